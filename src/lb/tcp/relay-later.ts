@@ -3,7 +3,7 @@
  * use for it, and it takes 10 MB. Until then the newest plan of each proxy is kept for it.
  */
 import type { RelayThread } from './relay-link.ts';
-import type { FromRelay, ToRelay } from './relay-protocol.ts';
+import { type FromRelay, NO_COUNTS, type ToRelay } from './relay-protocol.ts';
 
 export function relayLater(start: () => RelayThread): RelayThread {
   const plans = new Map<number, ToRelay>();
@@ -16,17 +16,20 @@ export function relayLater(start: () => RelayThread): RelayThread {
     plans.clear();
     return begun;
   };
+  const tell = (message: FromRelay): void => {
+    for (const listener of listeners) listener(message);
+  };
   return {
     post(message) {
       if (message.kind === 'open') thread ??= begin();
       if (thread !== null) thread.post(message);
       else if (message.kind === 'plan') plans.set(message.proxy, message);
-      else if (message.kind === 'leave') plans.delete(message.proxy);
-      else if (message.kind === 'end-idle') {
-        const { proxy, question } = message;
-        for (const listener of listeners) {
-          listener({ kind: 'ended', proxy, question, connections: 0 });
-        }
+      else if (message.kind === 'leave') {
+        plans.delete(message.proxy);
+        // Its frontend waits to hear that the last client has gone.
+        tell({ kind: 'counts', proxy: message.proxy, counts: NO_COUNTS });
+      } else if (message.kind === 'end-idle') {
+        tell({ kind: 'ended', proxy: message.proxy, question: message.question, connections: 0 });
       }
     },
     onMessage(listener) {

@@ -27,7 +27,7 @@ import { connectReason, type Prober } from '../health/probe.ts';
 import { ProbeSchedule } from '../health/probe-schedule.ts';
 import type { DesiredFrontend, HealthCheck, IdleLimit } from '../ports.ts';
 import { firstChoice } from '../preference.ts';
-import type { ProxyCounts } from '../tcp/relay-protocol.ts';
+import { NO_COUNTS, type ProxyCounts } from '../tcp/relay-protocol.ts';
 import type { ListenerSockets } from '../tcp/sockets.ts';
 import {
   type Backend,
@@ -66,12 +66,6 @@ const FORGIVE_MS: Millis = 5_000;
  * or repeat a packet of their handshake that was lost (RFC 6298: after 1 s, and again after 2).
  */
 export const LAST_COMERS_MS: Millis = 4_000;
-
-const NO_COUNTS: ProxyCounts = {
-  clients: 0,
-  counters: { accepted: 0, unserved: 0, overLimit: 0, connectFailures: 0 },
-  backends: new Map(),
-};
 
 export class Frontend {
   readonly #parts: FrontendParts;

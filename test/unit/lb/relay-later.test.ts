@@ -40,5 +40,8 @@ test('the thread starts with the first listener, and knows every plan that still
     { kind: 'open', proxy: 1, listener: 7 },
     { kind: 'reset', proxy: 1 },
   ]);
-  assert.equal(heard.length, 1);
+  assert.deepEqual(
+    heard.map(({ kind }) => kind),
+    ['counts', 'failed'],
+  );
 });

@@ -8,6 +8,7 @@ import { test } from 'node:test';
 import { fileURLToPath } from 'node:url';
 import { createThreadHost } from '../../../src/lb/worker/thread.ts';
 import { until } from '../../lab/clock.ts';
+import { frontendOf } from './world.ts';
 
 test('a thread that is ended while it loads does not take its process along', async () => {
   await using folder = await mkdtempDisposable(join(tmpdir(), 'holdfast-thread-'));
@@ -22,4 +23,20 @@ test('a thread that is ended while it loads does not take its process along', as
   await writeFile(process.env.GATE, '');
 
   assert.equal(await ended.promise, 'exited with status 1');
+});
+
+test('a worker that has never carried anybody ends by itself when it is told to', async (t) => {
+  const worker = createThreadHost(
+    fileURLToPath(new URL('../../../src/lb/worker/worker.ts', import.meta.url)),
+  ).spawn();
+  t.after(() => worker.kill());
+  let reason: string | undefined;
+  worker.onExit((why) => {
+    reason = why;
+  });
+  const assignment = { frontend: frontendOf([]), carries: false, preferredPort: 0, favoured: [] };
+  worker.send({ kind: 'assign', leads: true, assignments: [assignment] });
+  worker.send({ kind: 'drain', graceMs: 0 });
+
+  assert.equal(await until(() => reason, { what: 'it to end' }), 'exited with status 0');
 });
