@@ -41,12 +41,15 @@ export type ProbeParts = TrustParts;
 
 /** An answer's body is read and thrown away up to this size, so that the server may finish it. */
 const MAX_BODY_BYTES = 64 * 1024;
+/** Of a body, and of interim answers (1xx): each costs the loop, which may be the agent's own. */
+const MAX_PIECES = 64;
 /**
  * What nearly every server agrees on keys by. Node would begin with a dearer group, for secrets
  * that nobody has; and a server of OpenSSL's takes secp384r1 where it is offered, which costs three
  * times as much.
  */
 const CHEAP_GROUPS = 'X25519:prime256v1';
+const NO_HTTP = 'connected, but no HTTP is spoken';
 const NO_TLS = 'connected, but no TLS is spoken';
 /** Backends of one frontend whose TLS sessions are remembered. */
 const SESSIONS_MAX = 100;
@@ -226,6 +229,8 @@ function probeHttp(
       else settle(false, connectErrorReason(error), isRefusal(error));
     });
     request.on('close', () => {
+      // A switch to another protocol is neither an answer nor an error.
+      settle(false, NO_HTTP);
       timer.cancel();
       signal.removeEventListener('abort', abort);
     });
@@ -278,7 +283,11 @@ function startRequest(
       connection: keeps ? 'keep-alive' : 'close',
     },
   };
-  return check.type === 'https' ? https.request(options) : http.request(options);
+  const request = check.type === 'https' ? https.request(options) : http.request(options);
+  let pieces = 0;
+  return request.on('information', () => {
+    if (++pieces > MAX_PIECES && !request.destroyed) request.destroy(new Error('it says too much'));
+  });
 }
 
 function judge(
@@ -295,10 +304,11 @@ function judge(
 
 function discard(response: http.IncomingMessage): void {
   let bytes = 0;
+  let pieces = 0;
   response.on('error', () => undefined);
   response.on('data', (chunk: Buffer) => {
     bytes += chunk.length;
-    if (bytes > MAX_BODY_BYTES) response.destroy();
+    if (bytes > MAX_BODY_BYTES || ++pieces > MAX_PIECES) response.destroy();
   });
 }
 
@@ -328,7 +338,7 @@ function answerErrorReason(error: Error): string {
   const code = errorCode(error) ?? '';
   if (code === 'ECONNRESET') return 'connected, but closed without an answer';
   if (code === 'EPROTO' || code.startsWith('ERR_SSL')) return NO_TLS;
-  if (code.startsWith('HPE_')) return 'connected, but no HTTP is spoken';
+  if (code.startsWith('HPE_')) return NO_HTTP;
   // Certificate errors (CERT_HAS_EXPIRED, ERR_TLS_CERT_ALTNAME_INVALID, …) explain themselves.
   return `connected, but: ${error.message}`;
 }

@@ -11,10 +11,12 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { after, suite, test } from 'node:test';
 import type { TLSSocket } from 'node:tls';
+import fc from 'fast-check';
 import { systemClock } from '../../../src/base/clock.ts';
 import type { ProbeResult } from '../../../src/lb/health/health.ts';
 import { createProber } from '../../../src/lb/health/probe.ts';
 import type { HealthCheck } from '../../../src/lb/ports.ts';
+import { patienceMs } from '../../lab/clock.ts';
 import { pauseProcess } from '../pause.ts';
 import { certificateFor } from './certificates.ts';
 import { ManualClock } from './manual-clock.ts';
@@ -366,5 +368,44 @@ suite('probes in turn', () => {
       refused: true,
       reason: 'connect refused',
     });
+  });
+});
+
+suite('a server that answers oddly', () => {
+  /** Says `first`, and then `again` for as long as it is listened to. */
+  function saying(first: string, again = ''): net.Server {
+    return net.createServer((socket) => {
+      const more = (error?: Error | null): void => {
+        if (!error && again !== '') socket.write(again, (why) => setImmediate(more, why));
+      };
+      socket.on('error', () => undefined).once('data', () => socket.write(first, more));
+    });
+  }
+
+  test('is left where it only ever asks for patience', async () => {
+    const result = await probing(saying('', 'HTTP/1.1 102 Processing\r\n\r\n'), { type: 'http' });
+
+    assert.deepEqual([result.healthy, result.reason], [false, 'connected, but: it says too much']);
+  });
+
+  test('is judged where it switches to another protocol', { timeout: patienceMs }, async () => {
+    const upgrade = 'HTTP/1.1 101 Switching\r\nconnection: upgrade\r\nupgrade: other\r\n\r\n';
+    const result = await probing(saying(upgrade), { type: 'http' });
+
+    assert.deepEqual([result.acceptsTcp, result.healthy], [true, false]);
+  });
+
+  test('never ends the process that asks, which may be the agent', async () => {
+    const piece = fc.constantFrom(
+      ...[100, 101, 200, 204, 999].map((status) => `HTTP/1.1 ${status} X\r\n`),
+      ...['HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n', 'transfer-encoding: chunked\r\n\r\n'],
+      ...['content-length: 2\r\n', 'keep-alive: timeout=0\r\n', '\r\n', '1\r\nx\r\n', '\0'],
+    );
+    for (const pieces of fc.sample(fc.array(piece), { seed: 1, numRuns: 100 })) {
+      const server = net.createServer((socket) => {
+        socket.on('error', () => undefined).once('data', () => socket.end(pieces.join('')));
+      });
+      assert.equal((await probing(server, { type: 'http' })).acceptsTcp, true);
+    }
   });
 });
