@@ -63,6 +63,7 @@ import type { KernelParts } from './lb/kernel/paths.ts';
 import { slotsOf } from './lb/kernel/slots.ts';
 import { rebalance } from './lb/rebalance.ts';
 import { workerCount } from './lb/worker/pool.ts';
+import { createRestingHost } from './lb/worker/resting.ts';
 import { createThreadHost } from './lb/worker/thread.ts';
 import type { HostFence, Relayed } from './linux/fence/host-fence.ts';
 import { filesNaming } from './linux/host/address-files.ts';
@@ -208,12 +209,13 @@ class Agent {
     this.#admit(formerRelay());
     const link = createPacketLink(clock, probeCodec);
     this.#member = this.#newMember(fence, link);
+    const threads = createThreadHost(workerEntry());
     this.#lb = new LbController({
       clock,
       random: this.#random,
       log,
       workers: createWorkerHost({ entry: workerEntry(), listeners }),
-      restingWorker: createThreadHost(workerEntry()),
+      restingWorker: createRestingHost({ clock, log, random: this.#random, threads }),
       workerCount: workerCount(availableParallelism()),
       steering,
       kernel: this.#kernelParts(gate),

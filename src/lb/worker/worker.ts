@@ -4,12 +4,12 @@
  * may die without moving the VIP. Such a process lives exactly as long as its channel: an agent
  * that is gone, however it ended, takes its workers with it.
  *
- * Where the kernel carries everything, the same program only probes, in a thread of the agent.
+ * Where the kernel carries everything and there is much to probe, the same program does only that,
+ * in a thread of the agent (resting.ts).
  */
 import { randomInt } from 'node:crypto';
 import { promises as files, readFileSync } from 'node:fs';
 import { parentPort } from 'node:worker_threads';
-import { unreachable } from '../../base/assert.ts';
 import { systemClock } from '../../base/clock.ts';
 import type { Logger } from '../../base/log.ts';
 import { prng } from '../../base/prng.ts';
@@ -20,6 +20,7 @@ import { createListenerSockets, tuneConnection } from '../../linux/sockets/strea
 import { relayLater } from '../tcp/relay-later.ts';
 import { startRelay } from '../tcp/relay-start.ts';
 import { Balancer } from './balancer.ts';
+import { obey } from './obey.ts';
 import {
   type FromWorker,
   type FrontendReport,
@@ -85,28 +86,7 @@ function main(): void {
       log.warn('lb.bad-message', { reason: message.invalid });
       return;
     }
-    switch (message.kind) {
-      case 'assign':
-        return balancer.assign(message.assignments, message.leads);
-      case 'verdicts':
-        return balancer.learn(message.verdicts);
-      case 'failed':
-        return balancer.hear(message);
-      case 'release':
-        return balancer.release(message.address);
-      case 'end-idle':
-        void balancer.endIdle(message).then((connections) => {
-          outbox.send({ kind: 'ended', question: message.question, connections });
-        });
-        return;
-      case 'ping':
-        return outbox.send({ kind: 'pong' });
-      case 'drain':
-        void balancer.drain(message.graceMs).then(leave);
-        return;
-      default:
-        unreachable(message);
-    }
+    obey(message, balancer, { answer: outbox.send, leave });
   });
   process.on('disconnect', leave);
 }

@@ -1,0 +1,40 @@
+/** What a worker does about each message of its agent, wherever it runs. */
+import { unreachable } from '../../base/assert.ts';
+import type { Frontends } from './frontends.ts';
+import type { FromWorker, ToWorker } from './protocol.ts';
+
+export interface Reactions {
+  readonly answer: (message: FromWorker) => void;
+  /** The last client has gone: the worker is to end. */
+  readonly leave: () => void;
+}
+
+export function obey(message: ToWorker, frontends: Frontends, { answer, leave }: Reactions): void {
+  switch (message.kind) {
+    case 'assign':
+      frontends.assign(message.assignments, message.leads);
+      return;
+    case 'verdicts':
+      frontends.learn(message.verdicts);
+      return;
+    case 'failed':
+      frontends.hear(message);
+      return;
+    case 'release':
+      frontends.release(message.address);
+      return;
+    case 'end-idle':
+      void frontends.endIdle(message).then((connections) => {
+        answer({ kind: 'ended', question: message.question, connections });
+      });
+      return;
+    case 'ping':
+      answer({ kind: 'pong' });
+      return;
+    case 'drain':
+      void frontends.drain(message.graceMs).then(leave);
+      return;
+    default:
+      unreachable(message);
+  }
+}
