@@ -118,8 +118,17 @@ export function mapIpv4(register: Register): Line[] {
   return [shiftLeft(register, 16), orValue(register, 0xffff), shiftLeft(register, 16)];
 }
 
-export function assemble(lines: readonly Line[]): Buffer {
-  checkFrame(lines);
+/**
+ * How the slots begin that helpers fill. Without CAP_PERFMON no one way suits all kernels: Linux
+ * 7.3 lets nobody read there unless the program has written first, and older ones may take such a
+ * zero for a saved register.
+ */
+export type Buffers = 'untouched' | 'zeroed';
+
+export function assemble(body: readonly Line[], buffers: Buffers = 'untouched'): Buffer {
+  checkFrame(body);
+  const zeroed = buffers === 'zeroed' ? [...filledSlots(body)] : [];
+  const lines = [...zeroed.map((slot) => storeLongValue(slot, 0)), ...body];
   const places = new Map<string, number>();
   let slots = 0;
   for (const entry of lines) {
@@ -151,10 +160,18 @@ function checkFrame(lines: readonly Line[]): void {
     .map(({ offset }) => offset);
   const within = slots.find((slot) => slot % SLOT_BYTES !== 0);
   assert(within === undefined, `a store to the frame at ${within} is none to a whole slot`);
-  for (const { fills } of instructions) {
-    if (fills === null) continue;
-    const { offset, bytes } = fills;
-    const shared = slots.find((slot) => slot + SLOT_BYTES > offset && slot < offset + bytes);
-    assert(shared === undefined, `a helper fills the slot at ${shared}, which is stored to`);
+  const filled = filledSlots(lines);
+  const shared = slots.find((slot) => filled.has(slot));
+  assert(shared === undefined, `a helper fills the slot at ${shared}, which is stored to`);
+}
+
+function filledSlots(lines: readonly Line[]): ReadonlySet<number> {
+  const slots = new Set<number>();
+  for (const entry of lines) {
+    if (typeof entry === 'string' || entry.fills === null) continue;
+    const { offset, bytes } = entry.fills;
+    const first = Math.floor(offset / SLOT_BYTES) * SLOT_BYTES;
+    for (let slot = first; slot < offset + bytes; slot += SLOT_BYTES) slots.add(slot);
   }
+  return slots;
 }

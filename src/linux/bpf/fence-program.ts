@@ -12,6 +12,7 @@ import {
   addValue,
   assemble,
   atomicAdd,
+  type Buffers,
   call,
   callToFill,
   exit,
@@ -109,9 +110,13 @@ const TOO_BIG = 2;
 const NEIGHBOUR_TARGET = 48;
 
 /** The bytes of the program for one direction, bound to the maps' descriptors. */
-export function fenceProgram(direction: Direction, maps: FenceMaps): Buffer {
+export function fenceProgram(direction: Direction, maps: FenceMaps, buffers?: Buffers): Buffer {
+  return assemble(fenceLines(direction, maps), buffers);
+}
+
+function fenceLines(direction: Direction, maps: FenceMaps): Line[] {
   const at = OFFSETS[direction];
-  return assemble([
+  return [
     // r6 = the packet.
     move(6, 1),
     // First the clock: on the holder, whose frames are many, most of them need no more.
@@ -167,7 +172,7 @@ export function fenceProgram(direction: Direction, maps: FenceMaps): Buffer {
     'next',
     moveValue(0, NEXT),
     exit(),
-  ]);
+  ];
 }
 
 /**

@@ -51,7 +51,7 @@ import {
   createMap,
   deleteFromMap,
   detachTcxById,
-  loadClassifier,
+  loadFittingClassifier,
   lookUpMap,
   MapType,
   preparedUpdate,
@@ -256,7 +256,10 @@ export class EbpfFence implements HostFence {
 
   #load(): Programs {
     const load = (direction: Direction): Program => {
-      const fd = loadClassifier(fenceProgram(direction, this.#maps), PROGRAM_NAME);
+      const fd = loadFittingClassifier(
+        (buffers) => fenceProgram(direction, this.#maps, buffers),
+        PROGRAM_NAME,
+      );
       return { fd, id: programId(fd) };
     };
     return { ingress: load('ingress'), egress: load('egress') };

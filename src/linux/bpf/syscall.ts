@@ -4,7 +4,7 @@
  * bpf_attr` of linux/bpf.h, written by hand.
  */
 import { openSync } from 'node:fs';
-import { OperatingError } from '../../base/errors.ts';
+import { errorCode, OperatingError } from '../../base/errors.ts';
 import {
   addressOf,
   check,
@@ -15,6 +15,7 @@ import {
   unless,
   withoutSignals,
 } from '../libc.ts';
+import type { Buffers } from './assembler.ts';
 
 /** bpf(2) has a number of its own on each architecture. */
 const SYSCALL_NUMBERS: Readonly<Record<string, number>> = { x64: 321, arm64: 280 };
@@ -135,6 +136,16 @@ export function deleteFromMap(map: number, key: Uint8Array): void {
 /** Loads a classifier and returns its descriptor. */
 export function loadClassifier(instructions: Buffer, name: string): number {
   return load(CLASSIFIER, instructions, name);
+}
+
+/** Loads a classifier in the form that this kernel takes ({@link Buffers}). */
+export function loadFittingClassifier(program: (buffers: Buffers) => Buffer, name: string): number {
+  try {
+    return loadClassifier(program('untouched'), name);
+  } catch (error) {
+    if (errorCode(error) !== `${CLASSIFIER.what}-refused`) throw error;
+    return loadClassifier(program('zeroed'), name);
+  }
 }
 
 /** Loads a program that chooses sockets (Linux 5.9) and returns its descriptor. */

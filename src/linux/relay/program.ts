@@ -18,6 +18,7 @@ import {
   addValue,
   andValue,
   assemble,
+  type Buffers,
   call,
   exit,
   jump,
@@ -109,8 +110,8 @@ import { askSelf, findSocket, PROXY } from './server.ts';
  * The bytes of the program, bound to the maps' descriptors. r6 is the packet, r7 what is known of
  * its VIP and port, r8 who may be asked, r9 the order from here on.
  */
-export function relayProgram(maps: RelayMaps): Buffer {
-  return assemble([
+export function relayProgram(maps: RelayMaps, buffers?: Buffers): Buffer {
+  const lines = [
     move(6, 1),
     // Where a switch does not know the receiver, it sends to everybody.
     loadWord(7, 6, SKB_RECEIVER),
@@ -168,7 +169,8 @@ export function relayProgram(maps: RelayMaps): Buffer {
     'next',
     moveValue(0, NEXT),
     exit(),
-  ]);
+  ];
+  return assemble(lines, buffers);
 }
 
 /** Neighbouring ports get neighbouring slots: a client that opens many is spread evenly. */

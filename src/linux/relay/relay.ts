@@ -12,7 +12,7 @@ import {
   createMap,
   deleteFromMap,
   fillArray,
-  loadClassifier,
+  loadFittingClassifier,
   type MapShape,
   MapType,
   programId,
@@ -112,7 +112,10 @@ export class Relay {
       members: newMap('macs', hash, [MEMBER_KEY_BYTES, 4, MACS_MAX]),
       others: newMap('others', recentlyUsed, [FLOW_BYTES, 4, OTHERS_MAX]),
     };
-    this.#program = loadClassifier(relayProgram({ ...this.#maps, cells }), RELAY_FILTER.name);
+    this.#program = loadFittingClassifier(
+      (buffers) => relayProgram({ ...this.#maps, cells }, buffers),
+      RELAY_FILTER.name,
+    );
     this.#id = programId(this.#program);
   }
 

@@ -49,3 +49,10 @@ test('neither the fence nor the steering stores less than a slot', () => {
     );
   }
 });
+
+test('what helpers fill is zeroed first where that is asked for, each slot once', () => {
+  const body = [...callToFill(1, -20, 6), ...callToFill(1, -16, 8)];
+  const zeros = assemble([storeLongValue(-24, 0), storeLongValue(-16, 0)]);
+
+  assert.deepEqual(assemble(body, 'zeroed'), Buffer.concat([zeros, assemble(body)]));
+});
