@@ -171,13 +171,11 @@ const actions = {
 };
 
 async function ask(target: Target): Promise<Answer> {
-  const resentBefore = resentSyns();
+  const unanswered = countUnanswered();
   if (IN_HTTP) {
     const outcome = await askHttp(target, PATIENCE_MS);
     if (outcome === null) return { silent: true };
-    return 'said' in outcome
-      ? parse(outcome.said)
-      : failure(outcome.error, resentSyns() - resentBefore);
+    return 'said' in outcome ? parse(outcome.said) : failure(outcome.error, unanswered());
   }
   return new Promise((resolve) => {
     const socket = net.connect({ ...target, timeout: PATIENCE_MS });
@@ -189,7 +187,7 @@ async function ask(target: Target): Promise<Answer> {
     socket.setEncoding('utf8');
     socket.on('data', (text: string) => end(parse(text, socket.localPort)));
     socket.on('timeout', () => end({ silent: true }));
-    socket.on('error', (error) => end(failure(error, resentSyns() - resentBefore)));
+    socket.on('error', (error) => end(failure(error, unanswered())));
   });
 }
 
@@ -198,7 +196,16 @@ function failure({ code = '' }: NodeJS.ErrnoException, refusedAfter: number): An
   return isRefusal ? { refusedAfter } : { failed: code };
 }
 
-/** First packets of connections that this host had to send again, because nobody answered them. */
+/**
+ * First packets that nobody answers from now on. The kernel waits a second for that (RFC 6298). It
+ * sends one again at once where a former connection by the same port has answered (TIME-WAIT).
+ */
+function countUnanswered(): () => number {
+  const [before, since] = [resentSyns(), performance.now()];
+  return () => (performance.now() - since < 900 ? 0 : resentSyns() - before);
+}
+
+/** First packets of connections that this host had to send again. */
 function resentSyns(): number {
   const text = readFileSync('/proc/self/net/netstat', 'utf8');
   const [names = [], values = []] = text.split('\n').map((row) => row.split(' '));
