@@ -209,9 +209,11 @@ function probeHttp(
     signal.addEventListener('abort', abort);
     request.on('socket', (socket: Socket) => {
       acceptsTcp = request.reusedSocket;
-      socket.once('connect', () => {
-        acceptsTcp = true;
-      });
+      if (!acceptsTcp) {
+        socket.once('connect', () => {
+          acceptsTcp = true;
+        });
+      }
       if (!way.keeps) lastProbes.add(socket);
       // One that ends after its first answer is how that server serves everybody.
       else if (request.reusedSocket) lost = lossOf(socket);
@@ -241,12 +243,18 @@ function probeHttp(
 /** Connections that have been asked to end. */
 const lastProbes = new WeakSet<Socket>();
 
+/** One for each connection, however many probes it carries. */
+const losses = new WeakMap<Socket, Promise<void>>();
+
 function lossOf(socket: Socket): Promise<void> {
-  return new Promise((lost) => {
-    socket.once('close', () => {
-      if (!lastProbes.has(socket)) lost();
-    });
+  const known = losses.get(socket);
+  if (known !== undefined) return known;
+  const { promise, resolve } = Promise.withResolvers<void>();
+  socket.once('close', () => {
+    if (!lastProbes.has(socket)) resolve();
   });
+  losses.set(socket, promise);
+  return promise;
 }
 
 /** An end without an answer is one, too: the next connection will tell more. */
