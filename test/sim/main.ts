@@ -17,7 +17,7 @@ import { traceLine } from '../../src/raft/trace.ts';
 import type { TraceEvent } from '../../src/raft/trace-event.ts';
 import { runBatch, type Sums } from './batch.ts';
 import { mutants } from './mutants/all.ts';
-import { hunt, type Mutant } from './mutants/hunt.ts';
+import { type Copy, copyOfSources, hunt, type Mutant } from './mutants/hunt.ts';
 import { conditions, faultKinds } from './options.ts';
 import { type Outcome, simulate } from './simulation.ts';
 import { Trace } from './trace.ts';
@@ -154,8 +154,9 @@ async function huntAll(): Promise<boolean> {
   const count = todo.length;
   let caught = 0;
   const work = async (): Promise<void> => {
+    await using copy = await copyOfSources();
     for (let mutant = todo.shift(); mutant !== undefined; mutant = todo.shift()) {
-      const [by, seeds] = await tried(mutant);
+      const [by, seeds] = await tried(copy, mutant);
       if (by !== null) caught++;
       console.log(line([mutant.name, mutant.stands, by ?? 'ESCAPED', seeds]));
     }
@@ -167,8 +168,8 @@ async function huntAll(): Promise<boolean> {
 }
 
 /** What caught `mutant`, null for nothing; and after how many seeds of how many. */
-async function tried(mutant: Mutant): Promise<readonly [string | null, string]> {
-  const { caught } = await hunt(mutant, whole('from', values.from));
+async function tried(copy: Copy, mutant: Mutant): Promise<readonly [string | null, string]> {
+  const { caught } = await hunt(copy, mutant, whole('from', values.from));
   if ('title' in mutant.by) return [caught === null ? null : `test: ${mutant.by.title}`, ''];
   const { seeds } = mutant.by;
   return [

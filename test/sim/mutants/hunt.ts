@@ -5,7 +5,7 @@
  * that costs time but no safety, the one test that is named.
  */
 import { spawn } from 'node:child_process';
-import { cp, mkdtemp, readFile, rm, symlink, writeFile } from 'node:fs/promises';
+import { cp, mkdtempDisposable, readFile, rm, symlink, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { assert } from '../../../src/base/assert.ts';
@@ -54,17 +54,28 @@ const root = join(import.meta.dirname, '../../..');
 /** What the simulator and the tests of the pure rooms run on. */
 const copied = ['package.json', 'src', 'proto/gen', 'test', 'bench', 'packaging'];
 
-/** Tries `mutant` on a mutated copy. Leaves nothing behind. */
-export async function hunt(mutant: Mutant, from = 1): Promise<Verdict> {
-  const dir = await mkdtemp(join(tmpdir(), 'holdfast-mutant-'));
+export interface Copy extends AsyncDisposable {
+  readonly path: string;
+}
+
+/** One serves many mutants in turn: Node.js knows what it has compiled by the path of a file. */
+export async function copyOfSources(): Promise<Copy> {
+  const copy = await mkdtempDisposable(join(tmpdir(), 'holdfast-mutant-'));
+  for (const path of copied) await cp(join(root, path), join(copy.path, path), { recursive: true });
+  await symlink(join(root, 'node_modules'), join(copy.path, 'node_modules'));
+  return copy;
+}
+
+/** Tries `mutant` on the copy, and leaves that as it was. */
+export async function hunt({ path: dir }: Copy, mutant: Mutant, from = 1): Promise<Verdict> {
   try {
-    for (const path of copied) await cp(join(root, path), join(dir, path), { recursive: true });
-    await symlink(join(root, 'node_modules'), join(dir, 'node_modules'));
     for (const patch of mutant.patches) await apply(dir, patch);
     const { by } = mutant;
     return 'seeds' in by ? await bySeeds(dir, by, from) : await byTest(dir, by);
   } finally {
-    await rm(dir, { recursive: true, force: true });
+    for (const { file } of mutant.patches) await cp(join(root, file), join(dir, file));
+    // The simulator would go on where it was.
+    await rm(join(dir, '.cache'), { recursive: true, force: true });
   }
 }
 
