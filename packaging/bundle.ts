@@ -73,6 +73,9 @@ export async function bundle(target: string, options: BundleOptions = {}): Promi
     target: 'node24',
     external: native,
     banner: { js: banner },
+    // V8 keeps the text in memory. Names stay, and lines are short: a stack is still to be read.
+    minifyWhitespace: true,
+    lineLimit: 200,
     legalComments: 'none',
     metafile: true,
     logLevel: 'warning',

@@ -2,7 +2,7 @@
  * Says in the log when the event loop runs so late that it eats into the lease: an agent that turns
  * too slowly loses the VIP to its own fence, and the reason is on this host and nowhere else.
  */
-import type { Clock, Millis, Timer } from '../base/clock.ts';
+import { atBeat, type Clock, type Millis, type Timer } from '../base/clock.ts';
 import type { Logger } from '../base/log.ts';
 
 export interface LoopWatchParts {
@@ -32,7 +32,7 @@ export function watchLoop(parts: LoopWatchParts): { close(): void } {
     log.warn('agent.loop-late', { delayMs, leaseSpareMs: spare });
   };
   const wait = (): void => {
-    timer = clock.after(LOOK_EVERY_MS, () => {
+    timer = atBeat(clock, LOOK_EVERY_MS, () => {
       wait();
       look();
     });

@@ -2,7 +2,7 @@
  * The local configuration of one node, `agent.yaml`: who this node is and what differs from host to
  * host. Read once, validated once, then frozen; what the cluster should do is the spec's business.
  */
-import { z } from 'zod';
+import * as z from 'zod';
 import { OperatingError } from '../base/errors.ts';
 import { formatInterfaceSelector, parseInterfaceSelector } from '../base/interface-selector.ts';
 import { canonicalIp, isLoopback } from '../base/ip.ts';

@@ -3,8 +3,8 @@
  * the agent can keep it a backup, and what was added for it. It may hold a password, so it is
  * root's alone.
  */
-import { mkdirSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs';
-import { z } from 'zod';
+import { mkdirSync, readFileSync, renameSync, rmSync, statSync, writeFileSync } from 'node:fs';
+import * as z from 'zod';
 import { errorCode, OperatingError } from '../base/errors.ts';
 import type { Election } from '../migration/speaker.ts';
 import { migrationNote, type Paths } from './paths.ts';
@@ -57,6 +57,8 @@ const recordSchema = z.object({
 export function readMigration(paths: Pick<Paths, 'dataDir'>): MigrationRecord | null {
   const file = migrationNote(paths);
   try {
+    // The holder asks each second, and an exception is dear.
+    if (statSync(file, { throwIfNoEntry: false }) === undefined) return null;
     return recordSchema.parse(JSON.parse(readFileSync(file, 'utf8')));
   } catch (error) {
     if (errorCode(error) === 'ENOENT') return null;

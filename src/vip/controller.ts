@@ -190,6 +190,7 @@ export class VipController {
     if (allowed && fence.intact()) {
       fence.open(this.#deadline);
       this.#counters.fenceRenewals++;
+      this.#scheduleDrop();
       if (now < this.#nextPassAt) return;
     }
     this.#pass();
@@ -484,9 +485,9 @@ export class VipController {
     return Math.ceil(leftMs / 1000) + SPARE_LIFETIME_SECONDS;
   }
 
-  /** One timer for the whole tenure: when it rings, it asks how far the lease reaches by now. */
+  /** Set anew with each renewal: to be woken by an old one costs an idle host more. */
   #scheduleDrop(): void {
-    if (this.#dropTimer !== null) return;
+    this.#dropTimer?.cancel();
     const { clock, marginMs } = this.#parts;
     this.#dropTimer = clock.after(this.#deadline - marginMs - clock.now(), () => {
       this.#dropTimer = null;

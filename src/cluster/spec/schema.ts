@@ -1,5 +1,5 @@
 /** The shape of the operator's document (`apply -f`): what each field may be by itself. */
-import { z } from 'zod';
+import * as z from 'zod';
 import { formatInterfaceSelector, parseInterfaceSelector } from '../../base/interface-selector.ts';
 import { addressWithin, canonicalIp } from '../../base/ip.ts';
 import { defaultHealthCheck, maxFrontends, maxStaticBackends, maxVips } from './defaults.ts';

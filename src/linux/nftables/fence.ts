@@ -64,6 +64,10 @@ const MEMBERS = 'members';
 const KEY = 'numgen inc mod 1 offset 1';
 /** Ends each guard. Every frame of a VIP comes by: one rule costs less than a chain of its own. */
 const UNLESS_LEASED = `${KEY} != @${SET} drop`;
+const RENEWALS = STEPS_MS.map((stepMs, step) => {
+  const port = SHUT_PORT + step + 1;
+  return `    udp dport ${port} update @${SET} { ${KEY} timeout ${stepMs}ms }\n`;
+}).join('');
 
 export class NftFence implements HostFence {
   readonly kind = 'nft';
@@ -280,10 +284,6 @@ function fenceRules(
     const chain = { link, place, priority, relayed };
     return guardChain('ingress', chain, here) + guardChain('egress', chain, here);
   });
-  const renewals = STEPS_MS.map((stepMs, step) => {
-    const port = SHUT_PORT + step + 1;
-    return `    udp dport ${port} update @${SET} { ${KEY} timeout ${stepMs}ms }\n`;
-  });
   const members = `  set ${MEMBERS} {\n    type ether_addr\n  }\n`;
   return `${relayed.size > 0 ? members : ''}  set ${SET} {
     typeof ${KEY}
@@ -292,7 +292,7 @@ function fenceRules(
   }
   chain renew {
     udp dport ${SHUT_PORT} delete @${SET} { ${KEY} }
-${renewals.join('')}${priority === PRIORITY ? '    drop\n' : ''}  }
+${RENEWALS}${priority === PRIORITY ? '    drop\n' : ''}  }
   chain loopback {
     type filter hook ingress device "lo" priority ${priority}; policy accept;
     ip daddr ${RENEWAL_ADDRESS} goto renew
