@@ -31,6 +31,7 @@ import { rehearse } from './agent/rehearsal/rehearsal.ts';
 import { linked, relayedIn } from './agent/relaying.ts';
 import { attempt, listenAt } from './agent/start-stop.ts';
 import type { LocalVips } from './agent/vips/local-vips.ts';
+import { QuietPeriod } from './agent/vips/quiet-period.ts';
 import { connectOnce, Reachability } from './agent/vips/reachability.ts';
 import { beat } from './agent/watchdog.ts';
 import { type Clock, sleep, systemClock, type Timer } from './base/clock.ts';
@@ -326,8 +327,11 @@ class Agent {
     this.#member.start();
     this.#lb.start();
     this.#onlookers.start(version);
-    this.#ruleWatch = watchRules(this.#parts.clock, () => this.#lb.hostChanged());
+    // A VIP that comes or goes changes a route.
+    const ruleLook = new QuietPeriod(this.#parts.clock, CLAIM_MS, () => this.#lb.hostChanged());
+    this.#ruleWatch = watchRules(this.#parts.clock, () => ruleLook.act());
     this.#vips.vip.onChange(({ address, held }) => {
+      ruleLook.begin();
       if (held) this.#receiveSoon(address);
       else this.#releaseSoon(address);
       notifier.status(statusLine(this.#sources));

@@ -135,6 +135,8 @@ export interface Question {
    * needs for a first answer and one that contradicts it.
    */
   readonly source?: string;
+  /** Goes by the first answer, as a client does, and waits for no other. */
+  readonly firstOnly?: boolean;
   /** Told once whoever answers at once has been heard. */
   readonly onLooked?: () => void;
   /** Told of each answer as soon as it is heard. */

@@ -62,19 +62,17 @@ export class Availability {
   }
 
   start(): void {
-    const { clock, harmless, pulse, vip } = this.#parts;
+    const { harmless, pulse, vip } = this.#parts;
     this.#vigil.start();
     pulse.listen({
-      onRelease: harmless(() => {
-        this.#vigil.suspect((doubt) => doubt.gone(clock.now(), HANDED_OVER));
-      }),
+      onRelease: harmless(() => this.#vigil.released(HANDED_OVER)),
       onSilence: harmless(() => this.#vigil.suspectSilence()),
       onReturn: harmless(() => this.#vigil.askSoon()),
     });
     vip.onChange(
       harmless(({ held, reason }) => {
         if (held) this.#vigil.askSoon();
-        else this.#vigil.suspect((doubt) => doubt.gone(clock.now(), reason));
+        else this.#vigil.released(reason);
       }),
     );
   }

@@ -114,6 +114,9 @@ export class Vigil {
       this.suspect((doubt) => doubt.gone(clock.now() - silentMs, 'its holder was silent'));
     }
     this.#reign = { leader, term };
+    const isWaiting = this.#watches.size > 0 && this.#dueAt > clock.now() + SOONEST_MS;
+    // It has yet to commit its first entry, and to claim.
+    if (isWaiting && before?.term !== term) this.#askAfter(SOONEST_MS);
   }
 
   /** The leader is not heard, and with it perhaps the VIPs have gone. */
@@ -138,6 +141,15 @@ export class Vigil {
       note(watch.doubt);
     }
     if (this.#watches.size > 0) this.#askAfter(0);
+  }
+
+  /**
+   * The holder has let go. Nobody need be asked to know that, and its successor waits for this
+   * host's vote: questions begin when another one leads, or when that is overdue.
+   */
+  released(why: string): void {
+    this.suspect((doubt) => doubt.gone(this.#parts.clock.now(), why));
+    if (this.#watches.size > 0) this.#askAfter(CAMPAIGN_MS);
   }
 
   /** There may be an answer by now, or in a moment: the pauses between questions begin anew. */

@@ -14,7 +14,7 @@ import type { Operations } from '../../cluster/operations.ts';
 import { memberById } from '../../cluster/state/state.ts';
 import type { Observation } from '../../cluster/status/observations.ts';
 import type { ClusterView } from '../../cluster/view.ts';
-import type { AnnounceLink, Link, VipPlacement } from '../../vip/ports.ts';
+import type { AnnounceLink, Link, Question, VipPlacement } from '../../vip/ports.ts';
 
 /** A new holder has claimed by then. */
 const FIRST_AFTER_MS: Millis = 100;
@@ -76,7 +76,8 @@ export class Reachability {
   async wrongNow(address: string): Promise<string | null> {
     const view = this.#parts.node.view();
     const vips = this.#parts.vips().filter((vip) => vip.address === address);
-    const answers = await this.#ask(vips, view);
+    // It is asked again and again until this has ended.
+    const answers = await this.#ask(vips, view, { firstOnly: true });
     return vips.length === 0 ? null : wrongWith(address, answers.get(address) ?? [], view);
   }
 
@@ -141,6 +142,7 @@ export class Reachability {
   async #ask(
     vips: readonly VipPlacement[],
     view: ClusterView,
+    how: Pick<Question, 'firstOnly'> = {},
   ): Promise<ReadonlyMap<string, readonly string[] | string>> {
     const links = this.#parts.links();
     const ours = new Set(view.state.spec.vips.map(({ address }) => address));
@@ -155,7 +157,7 @@ export class Reachability {
       [...groups.values()].map(async ({ name, source, addresses }) => {
         const from = source === undefined ? {} : { source };
         try {
-          const question = { addresses, waitMs: ANSWER_MS, ...from };
+          const question = { addresses, waitMs: ANSWER_MS, ...from, ...how };
           return [...(await this.#parts.link.probe(name, question))];
         } catch (error) {
           return addresses.map((address): [string, string] => [address, describeError(error)]);

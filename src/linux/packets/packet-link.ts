@@ -113,12 +113,13 @@ interface Ear {
 async function probe(
   { clock, codec, listeners }: Probing,
   name: string,
-  { addresses, waitMs, source, onAnswer, onLooked }: Question,
+  { addresses, waitMs, source, firstOnly, onAnswer, onLooked }: Question,
 ): Promise<ReadonlyMap<string, readonly string[]>> {
   const { index, mac, own } = ethernetLink(name);
   const ears: Ear[] = [];
   const answers = new Map(addresses.map((address) => [address, new Set<string>()]));
   const beganAt = clock.now();
+  const moreMs = firstOnly === true ? 0 : SECOND_ANSWER_MS;
   let end = beganAt + waitMs;
   const hear = (ear: Ear, frame: Uint8Array): void => {
     for (const address of ear.addresses) {
@@ -130,7 +131,7 @@ async function probe(
       onAnswer?.(address, claimant);
       // A client goes by the first answer; a second one is known soon, too.
       const isAnswered = [...answers.values()].every(({ size }) => size > 0);
-      if (source !== undefined && isAnswered) end = Math.min(end, clock.now() + SECOND_ANSWER_MS);
+      if (source !== undefined && isAnswered) end = Math.min(end, clock.now() + moreMs);
     }
   };
   try {

@@ -132,7 +132,7 @@ function stage() {
     onUnanswered: (unanswered) => told.push(unanswered),
   });
   pulse.listen({
-    onRelease: () => vigil.suspect((doubt) => doubt.gone(clock.now(), 'handed over')),
+    onRelease: () => vigil.released('handed over'),
     onSilence: () => vigil.suspectSilence(),
     onReturn: () => vigil.askSoon(),
   });
@@ -175,6 +175,7 @@ describe('Vigil', () => {
     world.answers = false;
     hear({ type: 'lease-release' });
     await pass(30, false);
+    assert.equal(world.asked, 0, 'nothing is in the way of the election');
     lead('c', 4);
     world.answers = true;
     await pass(1_000);
