@@ -22,6 +22,8 @@ const LATEST_MS: Millis = 5_000;
 const EACH_MS: Millis = 3;
 /** Whoever may be the next holder has better things to do in its first moments. */
 const CAMPAIGN_MS: Millis = 100;
+/** A new leader has claimed by then, and the clients that waited have been served. */
+const SUCCESSION_MS: Millis = 20;
 /** Longer than any neighbour takes. */
 const ANSWER_MS: Millis = 250;
 /** A timer that is later than this was not the only thing that waited. */
@@ -89,6 +91,8 @@ export class Vigil {
   #beganAt: Millis = 0;
   #timer: Timer | null = null;
   #dueAt: Millis = 0;
+  /** While the VIPs are handed over, nothing is asked. */
+  #quietUntil: Millis = Number.NEGATIVE_INFINITY;
   #stopWatching: () => void = () => undefined;
   #isStopped = false;
 
@@ -114,9 +118,7 @@ export class Vigil {
       this.suspect((doubt) => doubt.gone(clock.now() - silentMs, 'its holder was silent'));
     }
     this.#reign = { leader, term };
-    const isWaiting = this.#watches.size > 0 && this.#dueAt > clock.now() + SOONEST_MS;
-    // It has yet to commit its first entry, and to claim.
-    if (isWaiting && before?.term !== term) this.#askAfter(SOONEST_MS);
+    if (before?.term !== term && clock.now() < this.#quietUntil) this.askSoon();
   }
 
   /** The leader is not heard, and with it perhaps the VIPs have gone. */
@@ -148,14 +150,16 @@ export class Vigil {
    * host's vote: questions begin when another one leads, or when that is overdue.
    */
   released(why: string): void {
-    this.suspect((doubt) => doubt.gone(this.#parts.clock.now(), why));
-    if (this.#watches.size > 0) this.#askAfter(CAMPAIGN_MS);
+    const now = this.#parts.clock.now();
+    this.#quietUntil = now + CAMPAIGN_MS;
+    this.suspect((doubt) => doubt.gone(now, why));
   }
 
   /** There may be an answer by now, or in a moment: the pauses between questions begin anew. */
   askSoon(): void {
     if (this.#watches.size === 0) return;
     this.#beganAt = this.#parts.clock.now();
+    this.#quietUntil = Math.min(this.#quietUntil, this.#beganAt + SUCCESSION_MS);
     this.#askAfter(0);
   }
 
@@ -181,9 +185,10 @@ export class Vigil {
   #askAfter(delayMs: Millis): void {
     const { clock, harmless } = this.#parts;
     this.#timer?.cancel();
-    this.#dueAt = clock.now() + delayMs;
+    const now = clock.now();
+    this.#dueAt = Math.max(now + delayMs, this.#quietUntil);
     const ask = harmless(() => this.#askAll());
-    this.#timer = clock.after(delayMs, ask);
+    this.#timer = clock.after(this.#dueAt - now, ask);
   }
 
   #askAll(): void {

@@ -177,6 +177,8 @@ describe('Vigil', () => {
     await pass(30, false);
     assert.equal(world.asked, 0, 'nothing is in the way of the election');
     lead('c', 4);
+    // It claims when its first entry is committed.
+    await pass(10);
     world.answers = true;
     await pass(1_000);
 
@@ -184,7 +186,17 @@ describe('Vigil', () => {
       told.map(({ cause, counts, reason }) => [cause, counts, reason]),
       [['moved', true, 'it moved from b to c']],
     );
-    assert.ok((told[0]?.forMs ?? 0) >= 30 && (told[0]?.forMs ?? 0) <= 40, `${told[0]?.forMs} ms`);
+    assert.ok((told[0]?.forMs ?? 0) >= 40 && (told[0]?.forMs ?? 0) <= 50, `${told[0]?.forMs} ms`);
+  });
+
+  it('asks all the same where nobody follows a holder that has let go', async () => {
+    const { world, hear, pass } = stage();
+    await pass(1_000);
+
+    hear({ type: 'lease-release' });
+    await pass(110, false);
+
+    assert.ok(world.asked > 0);
   });
 
   it('measures a holder that vanished from its last sign of life on', async () => {
