@@ -89,9 +89,11 @@ const actions = {
 
   async askMany(targets: readonly Target[]): Promise<Answer[]> {
     const answers: Answer[] = [];
+    // Once for all: to ask the kernel costs more than a connection.
+    const unanswered = countUnanswered();
     const next = targets.entries();
     const lane = async (): Promise<void> => {
-      for (const [index, target] of next) answers[index] = await ask(target);
+      for (const [index, target] of next) answers[index] = await ask(target, unanswered);
     };
     await Promise.all(Array.from({ length: AT_ONCE }, lane));
     return answers;
@@ -170,8 +172,7 @@ const actions = {
   },
 };
 
-async function ask(target: Target): Promise<Answer> {
-  const unanswered = countUnanswered();
+async function ask(target: Target, unanswered = countUnanswered()): Promise<Answer> {
   if (IN_HTTP) {
     const outcome = await askHttp(target, PATIENCE_MS);
     if (outcome === null) return { silent: true };
