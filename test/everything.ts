@@ -105,7 +105,7 @@ const kernel = globSync(
 );
 const inOrder = kernel.sort().toSorted((a, b) => place(a) - place(b));
 const computed = compute();
-await sideBySide(inOrder, file, { always: filesAtOnce });
+await sideBySide(inOrder, file, { always: filesAtOnce, extra: 2 });
 await script('vm-only');
 await computed;
 end();
