@@ -3,18 +3,23 @@
  * (SECONDS=…), how long it takes to start, and beside it Debian's keepalived with HAProxy doing the
  * same job on the same hosts: one address, three servers, a check of each every second.
  */
-import { existsSync, readdirSync, readFileSync } from 'node:fs';
+import { defined } from '../src/base/assert.ts';
+import { timingOf } from '../src/cluster/timing/timing.ts';
+import { calmRoundMs } from '../src/raft/config.ts';
 import { ApiServer } from '../test/lab/api-server.ts';
 import type { Child } from '../test/lab/children.ts';
-import { lasting, monotonicMs } from '../test/lab/clock.ts';
+import { lasting, monotonicMs, until } from '../test/lab/clock.ts';
 import { Cluster } from '../test/lab/cluster.ts';
+import { quantile } from '../test/lab/gaps.ts';
 import { startHaproxy } from '../test/lab/haproxy.ts';
 import type { Host } from '../test/lab/host.ts';
 import { startKeepalived } from '../test/lab/keepalived.ts';
 import { createLab } from '../test/lab/lab.ts';
 import { table } from '../test/lab/story.ts';
-import { family } from './balancing/contenders.ts';
-import { noteHeadlines, sharesOf } from './brief.ts';
+import { isBrief, noteHeadlines, sharesOf } from './brief.ts';
+import { retime } from './failover/contender.ts';
+import { startFloor } from './idle/floor.ts';
+import { type Usage, usageOf } from './idle/usage.ts';
 
 const seconds = Number(process.env.SECONDS ?? 30);
 /** Just-in-time compilation, the first probes and a first proxy are not idling. */
@@ -23,98 +28,100 @@ const settlingMs = 40_000;
 const peersVip = '10.77.0.200';
 const peersPort = 8_443;
 
-interface Usage {
-  readonly cpuSeconds: number;
-  /** Resident memory, with shared pages divided among those who share them. */
-  readonly pssMb: number;
-  readonly processes: number;
+const peers = 'keepalived and HAProxy';
+
+interface Row {
+  readonly host: Host;
+  readonly what: string;
+  readonly daemons: readonly Child[];
 }
 
-function usageOf(daemons: readonly Child[]): Usage {
-  // What a daemon runs for a moment may have ended since it was listed.
-  const all = daemons.flatMap((daemon) => family(daemon));
-  const pids = all.filter((pid) => existsSync(`/proc/${pid}/task`));
-  return {
-    cpuSeconds: sum(pids.map(cpuSecondsOf)),
-    pssMb: sum(pids.map(pssMbOf)),
-    processes: pids.length,
-  };
+/** What each takes once it has settled. */
+async function idle(rows: readonly Row[]): Promise<readonly (Row & Usage)[]> {
+  await lasting(settlingMs);
+  const before = rows.map(({ daemons }) => usageOf(daemons).cpuSeconds);
+  await lasting(seconds * 1_000);
+  return rows.map((row, at) => {
+    const usage = usageOf(row.daemons);
+    return { ...row, ...usage, cpuSeconds: usage.cpuSeconds - (before[at] ?? 0) };
+  });
 }
 
-/** The scheduler's own count in ns, of each thread: the clock's ticks flatter who wakes often. */
-function cpuSecondsOf(pid: number): number {
-  const threads = readdirSync(`/proc/${pid}/task`);
-  const counts = threads.map((id) => readFileSync(`/proc/${pid}/task/${id}/schedstat`, 'utf8'));
-  return sum(counts.map((text) => Number(text.split(' ')[0]))) / 1e9;
+async function timed(act: () => Promise<unknown>): Promise<number> {
+  const began = monotonicMs();
+  await act();
+  return monotonicMs() - began;
 }
 
-function pssMbOf(pid: number): number {
-  const text = readFileSync(`/proc/${pid}/smaps_rollup`, 'utf8');
-  return Number(/^Pss:\s+(\d+)/m.exec(text)?.[1] ?? 0) / 1_024;
-}
-
-function sum(values: readonly number[]): number {
-  return values.reduce((total, value) => total + value, 0);
+function spread(timesMs: readonly number[]): string {
+  const [low, median, high] = [0, 0.5, 1].map((q) => quantile(timesMs, q).toFixed(0));
+  return `${median} ms (${low} to ${high})`;
 }
 
 await using lab = await createLab();
 await ApiServer.startAll(lab.hosts);
-const forming = monotonicMs();
-const cluster = await Cluster.form(lab, { timing: 'auto' });
-const formedMs = monotonicMs() - forming;
-const startTimes = new Map<Host, number>();
+const cluster = await Cluster.initialise(lab, lab.host('n1'), [], 'auto');
+await cluster.join(lab.host('n2'));
+const last = lab.host('n3');
+await last.must(cluster.joinArgs(last));
+cluster.count(last);
+const formedMs = await timed(() => last.startAgent().then(() => cluster.settled()));
+const startsMs: number[] = [];
 for (const host of lab.hosts) {
   await host.stopAgent();
-  const began = monotonicMs();
-  await host.startAgent();
-  startTimes.set(host, monotonicMs() - began);
+  startsMs.push(await timed(() => host.startAgent()));
   await cluster.settled();
 }
+
+// Where `auto` settles on a quiet network, and what costs most.
+await retime(cluster, 'lan');
+const leader = await until(async () => (await cluster.leader()) ?? false, { what: 'a leader' });
+const roleOf = (host: Host): string => (host === leader ? 'leader' : 'follower');
 const keepalived = startKeepalived(lab.hosts, { vip: peersVip, advertSeconds: 1 });
-const leader = await cluster.leader();
-const rows = lab.hosts.flatMap((host) => {
-  const vrrp = keepalived.get(host.name);
-  const peers = [startHaproxy(lab.hosts, host, peersPort), ...(vrrp === undefined ? [] : [vrrp])];
-  const role = host === leader ? 'Holdfast, leader' : 'Holdfast, follower';
-  return [
-    { host, what: role, daemons: [host.agent], startMs: startTimes.get(host) },
-    { host, what: 'keepalived and HAProxy', daemons: peers, startMs: undefined },
-  ];
-});
+const measured = await idle(
+  lab.hosts.flatMap((host) => {
+    const vrrp = defined(keepalived.get(host.name), 'a keepalived');
+    return [
+      { host, what: `Holdfast, ${roleOf(host)}`, daemons: [host.agent] },
+      { host, what: peers, daemons: [startHaproxy(lab.hosts, host, peersPort), vrrp] },
+    ];
+  }),
+);
+const answersMs: number[] = [];
+for (let each = 0; each < 11; each++) answersMs.push(await timed(() => leader.must(['status'])));
 
-await lasting(settlingMs);
-const before = rows.map(({ daemons }) => usageOf(daemons));
-await lasting(seconds * 1_000);
-const after = rows.map(({ daemons }) => usageOf(daemons));
+/** Not before: it shares the pages of Node.js, and would make the agents look smaller. */
+async function floor(): Promise<readonly Row[]> {
+  const followers = lab.hosts.filter((host) => host !== leader);
+  const everyMs = calmRoundMs(timingOf('lan'));
+  const rows: Row[] = [];
+  for (const host of [...followers, leader]) {
+    const child = await startFloor(host, host === leader ? followers : [], everyMs);
+    rows.push({ host, what: `Node.js, heartbeats alone, ${roleOf(host)}`, daemons: [child] });
+  }
+  return rows;
+}
 
+const lines = [...measured, ...(isBrief ? [] : await idle(await floor()))]
+  .toSorted((a, b) => a.what.localeCompare(b.what))
+  .map(({ host, what, cpuSeconds, pssMb, rssMb, processes }) => [
+    ...[host.name, what, `${((100 * cpuSeconds) / seconds).toFixed(2)} %`],
+    ...[`${pssMb.toFixed(0)} MB`, `${rssMb.toFixed(0)} MB`, `${processes}`],
+  ]);
 console.log(`An idle control plane of three over ${seconds} s, on Node ${process.versions.node}\n`);
-const lines = rows.map(({ host, what, startMs }, at) => {
-  const [then, now] = [before[at], after[at]];
-  const cpu = ((now?.cpuSeconds ?? 0) - (then?.cpuSeconds ?? 0)) / seconds;
-  return [
-    host.name,
-    what,
-    `${(100 * cpu).toFixed(2)} %`,
-    `${(now?.pssMb ?? 0).toFixed(0)} MB`,
-    `${now?.processes}`,
-    startMs === undefined ? '' : `${startMs.toFixed(0)} ms`,
-  ];
-});
-const head = ['host', 'what', 'processor', 'memory', 'processes', 'ready after'];
-console.log(table([head, ...lines.toSorted((a, b) => `${a[1]}`.localeCompare(`${b[1]}`))]));
-console.log(`\ninit, two joins and three settled voters: ${(formedMs / 1_000).toFixed(1)} s`);
+console.log(table([['host', 'what', 'processor', 'memory', 'resident', 'processes'], ...lines]));
+console.log(`\nan agent is ready after ${spread(startsMs)}`);
+console.log(`three voters are settled ${formedMs.toFixed(0)} ms after the last join`);
+console.log(`holdfast status answers in ${spread(answersMs)}`);
 
-const cpuSecondsIn = (at: number): number =>
-  (after[at]?.cpuSeconds ?? 0) - (before[at]?.cpuSeconds ?? 0);
 /** Of each host, ours by what its neighbours take. */
-const shares = (of: (at: number) => number): readonly number[] => {
-  const [ours, theirs] = [true, false].map((isOurs) =>
-    rows.flatMap(({ what }, at) => (what.startsWith('Holdfast') === isOurs ? of(at) : [])),
+const shares = (figure: keyof Usage): readonly number[] =>
+  sharesOf(
+    measured.filter(({ what }) => what !== peers).map((row) => row[figure]),
+    measured.filter(({ what }) => what === peers).map((row) => row[figure]),
   );
-  return sharesOf(ours ?? [], theirs ?? []);
-};
-const beside = { who: '', peer: 'keepalived and HAProxy', better: 'less' } as const;
+const beside = { who: '', peer: peers, better: 'less' } as const;
 noteHeadlines([
-  { what: 'processor of an idle host', ...beside, shares: shares(cpuSecondsIn) },
-  { what: 'memory of an idle host', ...beside, shares: shares((at) => after[at]?.pssMb ?? 0) },
+  { what: 'processor of an idle host', ...beside, shares: shares('cpuSeconds') },
+  { what: 'memory of an idle host', ...beside, shares: shares('pssMb') },
 ]);

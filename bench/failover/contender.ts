@@ -61,7 +61,7 @@ export function holdfast(timing: TimingProfile): Contender {
   };
 }
 
-async function retime(cluster: Cluster, timing: TimingProfile): Promise<void> {
+export async function retime(cluster: Cluster, timing: TimingProfile): Promise<void> {
   const leader = cluster.lab.host((await cluster.settled()).self.name);
   const document = (await leader.json(['get', 'spec'])) as { spec: Record<string, unknown> };
   const changed = { ...document, spec: { ...document.spec, timing } };

@@ -1,0 +1,41 @@
+/** What some daemons and their children have taken of processor and memory. */
+import { existsSync, readdirSync, readFileSync } from 'node:fs';
+import type { Child } from '../../test/lab/children.ts';
+import { family } from '../balancing/contenders.ts';
+
+export interface Usage {
+  readonly cpuSeconds: number;
+  /** Resident memory, with shared pages divided among those who share them. */
+  readonly pssMb: number;
+  /** With those pages counted in full for each process. */
+  readonly rssMb: number;
+  readonly processes: number;
+}
+
+export function usageOf(daemons: readonly Child[]): Usage {
+  // What a daemon runs for a moment may have ended since it was listed.
+  const all = daemons.flatMap((daemon) => family(daemon));
+  const pids = all.filter((pid) => existsSync(`/proc/${pid}/task`));
+  return {
+    cpuSeconds: sum(pids.map(cpuSecondsOf)),
+    pssMb: sum(pids.map((pid) => megabytesOf(pid, 'Pss'))),
+    rssMb: sum(pids.map((pid) => megabytesOf(pid, 'Rss'))),
+    processes: pids.length,
+  };
+}
+
+/** The scheduler's own count in ns, of each thread: the clock's ticks flatter who wakes often. */
+function cpuSecondsOf(pid: number): number {
+  const threads = readdirSync(`/proc/${pid}/task`);
+  const counts = threads.map((id) => readFileSync(`/proc/${pid}/task/${id}/schedstat`, 'utf8'));
+  return sum(counts.map((text) => Number(text.split(' ')[0]))) / 1e9;
+}
+
+function megabytesOf(pid: number, field: 'Pss' | 'Rss'): number {
+  const text = readFileSync(`/proc/${pid}/smaps_rollup`, 'utf8');
+  return Number(new RegExp(`^${field}:\\s+(\\d+)`, 'm').exec(text)?.[1] ?? 0) / 1_024;
+}
+
+function sum(values: readonly number[]): number {
+  return values.reduce((total, value) => total + value, 0);
+}
