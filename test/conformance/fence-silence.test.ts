@@ -45,7 +45,8 @@ async function startHolder(fence: 'ebpf' | 'nft' | 'double'): Promise<ChildProce
   const child = spawn('setpriv', ['--bounding-set', RIGHTS, ...node], {
     stdio: ['ignore', 'pipe', 'inherit'],
   });
-  await once(child.stdout ?? child, 'data');
+  await Promise.race([once(child.stdout ?? child, 'data'), once(child, 'exit')]);
+  assert.equal(child.exitCode ?? child.signalCode, null, 'the holder has ended before it held');
   return child;
 }
 
