@@ -5,7 +5,7 @@
  *
  * The lab mostly waits, so several of its files run at once (lanes.ts), the longest first. The test
  * VM comes last: an emulated machine is slow enough by itself, and both its agents and the kernel's
- * tools keep time. What only computes runs beside both, on what they leave of the processors.
+ * tools keep time. What only computes runs beside it, on the processor that it mostly leaves.
  */
 import { spawn } from 'node:child_process';
 import { globSync } from 'node:fs';
@@ -34,6 +34,7 @@ const longest = [
   ...['relay', 'migration', 'ansible', 'campaign', 'membership-recover', 'lb-health'],
   ...['forwarder-proxy', 'failover', 'forwarder-nftables', 'recipes', 'forwarder-proxy-nft'],
   ...['restart', 'workers', 'readme', 'elsewhere', 'forwarder-http', 'lb-places', 'lb-user'],
+  ...['upgrade', 'power', 'contents', 'witness'],
 ];
 /** Nothing hangs for ever; no file takes nearly as long. */
 const hungAfterMs = 1_800_000;
@@ -104,8 +105,6 @@ const kernel = globSync(
   { exclude: ['test/tidy.test.ts'] },
 );
 const inOrder = kernel.sort().toSorted((a, b) => place(a) - place(b));
-const computed = compute();
 await sideBySide(inOrder, file, { always: filesAtOnce, extra: 2 });
-await script('vm-only');
-await computed;
+await Promise.all([script('vm-only'), compute()]);
 end();
