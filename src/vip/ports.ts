@@ -135,7 +135,7 @@ export interface Question {
    * needs for a first answer and one that contradicts it.
    */
   readonly source?: string;
-  /** Goes by the first answer, as a client does, and waits for no other. */
+  /** With `source`: goes by the first answer, as a client does, and waits for no other. */
   readonly firstOnly?: boolean;
   /** Told once whoever answers at once has been heard. */
   readonly onLooked?: () => void;

@@ -56,7 +56,7 @@ class RestingWorker implements WorkerProcess {
     });
   }
 
-  /** Like any worker it hears later, and a fault of its own ends it and not the agent. */
+  /** It hears later, like any worker. A failed order ends it; a probe that throws, the agent. */
   send(message: ToWorker): void {
     Promise.resolve()
       .then(() => this.#hear(message))
