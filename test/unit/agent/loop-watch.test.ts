@@ -42,8 +42,9 @@ async function standstill(fromMs: number, toMs: number): Promise<number> {
   const said = Promise.withResolvers<Record<string, unknown>>();
   const log: Logger = { ...silentLogger, warn: (_event, fields) => said.resolve(fields ?? {}) };
   const delays = new TimerDelays();
-  const clock = delays.watch(systemClock());
   const begun = performance.now();
+  // The watch looks at whole seconds of its clock.
+  const clock = delays.watch(systemClock(() => performance.now() - begun));
   const longestDelay = () => delays.longest();
   const watch = watchLoop({ clock, log, spareMs: () => 300, longestDelay });
   const standStill = (): void => {
