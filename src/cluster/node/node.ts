@@ -73,6 +73,7 @@ export class ClusterNode {
   #leaderHeardAt: Millis = Number.NEGATIVE_INFINITY;
   #slowTimer: Timer | null = null;
   #processing = false;
+  #isLeaving = false;
   #state: 'new' | 'running' | 'stopped' = 'new';
 
   constructor(options: NodeOptions, ports: NodePorts) {
@@ -195,6 +196,8 @@ export class ClusterNode {
    */
   async stop(): Promise<void> {
     if (this.#state === 'running' && this.#lease.role === 'leader') {
+      this.#isLeaving = true;
+      this.#tellEligibility();
       await this.#handOver.leave();
     }
     if (this.#state === 'running') this.#close();
@@ -205,7 +208,7 @@ export class ClusterNode {
   setEligibility(eligibility: Eligibility): void {
     this.#eligibility = eligibility;
     this.#run(() => {
-      this.#raw.setEligibility(this.eligibility());
+      this.#tellEligibility();
       // A leader that cannot hold the VIP any more hands it over at once (rule R8).
       if (this.#lease.role === 'leader' && !eligibility.eligible) this.#doLeaderTasks();
     });
@@ -482,14 +485,19 @@ export class ClusterNode {
     const why = this.#disk.trouble;
     if (why === null) log.info('node.disk-well');
     else log.warn('node.disk-trouble', { why });
-    this.#raw.setEligibility(this.eligibility());
+    this.#tellEligibility();
+  }
+
+  /** Who leaves still answers its successor, which may stop too and look for one of its own. */
+  #tellEligibility(): void {
+    const leaving = { eligible: false, reason: 'the agent is stopping' };
+    this.#raw.setEligibility(this.#isLeaving ? leaving : this.eligibility());
   }
 
   /** The last that a leader does whom nobody succeeds: the VIP goes, and everybody is told so. */
   #letGo(): void {
     const { clock, sink } = this.#ports;
     this.#run(() => {
-      this.#raw.setEligibility({ eligible: false, reason: 'the agent is stopping' });
       // The view must say the same: whoever asks it meanwhile would claim the VIP anew.
       this.#lease = { ...this.#lease, deadline: 0, wantsRelease: true };
       sink.update(this.#lease);
