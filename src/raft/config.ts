@@ -44,7 +44,12 @@ export type ProposeResult =
 
 export type TransferResult =
   | { readonly ok: true }
-  | { readonly ok: false; readonly reason: string };
+  | {
+      readonly ok: false;
+      readonly reason: string;
+      /** The target was not heard of late: its next echo may change the answer. */
+      readonly isSilent?: true;
+    };
 
 export type ReadIndexResult =
   | { readonly ok: true }

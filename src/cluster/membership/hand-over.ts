@@ -45,9 +45,10 @@ export class HandOver {
    *
    * @param to null for the best of those who may.
    * @param why for whoever reads later who held the VIP
+   * @param patienceMs how long to wait for a successor that is silent
    * @throws OperatingError (as a rejection) not-leader, transfer-refused, transfer-failed
    */
-  async transfer(to: NodeId | null, why: string): Promise<NodeId> {
+  async transfer(to: NodeId | null, why: string, patienceMs: Millis = 0): Promise<NodeId> {
     const { clock, log, selfId, raw, machine, watches } = this.#parts;
     const lease = this.#parts.lease();
     if (lease?.role !== 'leader') throw notLeader(machine.state, lease?.leader ?? null);
@@ -56,10 +57,18 @@ export class HandOver {
     if (target === null) throw transferRefused('no other voter may lead at the moment');
     if (target === selfId) return target;
     let refusal: string | null = null;
+    let isSilent = false;
     this.#parts.run(() => {
       const result = raw.transferLeader(clock.now(), target);
-      if (!result.ok) refusal = result.reason;
+      if (result.ok) return;
+      refusal = result.reason;
+      isSilent = result.isSilent === true;
     });
+    if (isSilent && patienceMs > 0) {
+      const { heartbeatMs } = this.#parts.timing();
+      await sleep(clock, heartbeatMs);
+      return this.transfer(to, why, patienceMs - heartbeatMs);
+    }
     if (refusal !== null) throw transferRefused(named(refusal, target, machine.state));
     log.info('node.hands-over', { to: nameOf(target, machine.state), term, why });
     const timeoutMs = 4 * this.#parts.timing().promiseMs;

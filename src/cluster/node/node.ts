@@ -38,6 +38,7 @@ import {
   type NodePorts,
   proposalTimeoutMs,
   raftLimits,
+  silentSuccessorMs,
   slowTickMs,
 } from './parts.ts';
 import { PeerList } from './peer-list.ts';
@@ -107,7 +108,7 @@ export class ClusterNode {
       log: ports.log,
       holdDown: options.holdDown ?? defaultHoldDown,
       promote: (ids) => this.propose({ type: 'promote-members', ids }),
-      handOn: (to, why) => this.transfer(to, why),
+      handOn: (to, why) => this.#handOver.transfer(to, why),
     });
     this.#handOver = new HandOver({
       clock,
@@ -187,7 +188,7 @@ export class ClusterNode {
    * @throws OperatingError (as a rejection) not-leader, transfer-refused, transfer-failed
    */
   async transfer(to: NodeId | null, why = 'somebody asked for it'): Promise<NodeId> {
-    return this.#handOver.transfer(to, why);
+    return this.#handOver.transfer(to, why, silentSuccessorMs);
   }
 
   /**

@@ -26,6 +26,8 @@ export const maxAppendsUnderWay = 2;
 
 /** How long a caller waits for the quorum. */
 export const proposalTimeoutMs: Millis = 5_000;
+/** How long a transfer that somebody asked for waits for a successor that is busy, and silent. */
+export const silentSuccessorMs: Millis = 2_000;
 /** How long a stopping node goes on voting for its successor (rule R8). */
 export const stopTimeoutMs: Millis = 1_000;
 /** How long it then goes on following, so that the successor has what it needs to claim. */

@@ -13,33 +13,38 @@ import type { NodeId } from '../types.ts';
 /** Starts a transfer to `to`, or says why not. To this node itself: ends one under way. */
 export function transferLeader(core: Core, to: NodeId): TransferResult {
   const { leadership } = core;
-  if (leadership === null) return { ok: false, reason: 'this node does not lead' };
-  if (leadership.lease.released) return { ok: false, reason: 'leadership was already given away' };
+  if (leadership === null) return refused('this node does not lead');
+  if (leadership.lease.released) return refused('leadership was already given away');
   if (to === core.id) {
     leadership.transfer = null;
     return { ok: true };
   }
   if (leadership.transfer?.to === to) return { ok: true };
-  const reason = refusal(core, leadership, to);
-  if (reason !== undefined) return { ok: false, reason };
+  const fitness = checkTarget(core, leadership, to);
+  if (!fitness.ok) return fitness;
   leadership.transfer = { to, giveUpAt: core.now + core.timing.promiseMs };
   levelTransferTarget(core, leadership);
   return { ok: true };
 }
 
-function refusal(core: Core, leadership: Leadership, to: NodeId): string | undefined {
+function checkTarget(core: Core, leadership: Leadership, to: NodeId): TransferResult {
   const peer = core.tracker.get(to);
-  if (peer === undefined) return `${to} is not a member`;
-  if (!core.tracker.quorum.incoming.includes(to)) return `${to} is not a voter`;
-  if (hasPendingConfChange(core, leadership)) return 'a membership change is pending';
+  if (peer === undefined) return refused(`${to} is not a member`);
+  if (!core.tracker.quorum.incoming.includes(to)) return refused(`${to} is not a voter`);
+  if (hasPendingConfChange(core, leadership)) return refused('a membership change is pending');
   const silentMs = core.now - (peer.lastEchoAt ?? Number.NEGATIVE_INFINITY);
   if (silentMs > transferRecencyRounds * calmRoundMs(core.timing)) {
-    return `${to} was not heard within ${transferRecencyRounds} heartbeats`;
+    const reason = `${to} was not heard within ${transferRecencyRounds} heartbeats`;
+    return { ok: false, reason, isSilent: true };
   }
   if (peer.eligibility?.eligible !== true) {
-    return `${to} is not eligible: ${peer.eligibility?.reason ?? 'unknown'}`;
+    return refused(`${to} is not eligible: ${peer.eligibility?.reason ?? 'unknown'}`);
   }
-  return undefined;
+  return { ok: true };
+}
+
+function refused(reason: string): TransferResult {
+  return { ok: false, reason };
 }
 
 /** Whether the target holds the whole log, so that only the VIP stands in the way. */

@@ -24,3 +24,53 @@ test('a successor that stops too hands nothing back to the leader that stops', a
   const called = cluster.sent.filter(({ type }) => type === 'timeout-now').map(({ to }) => to);
   assert.deepEqual([...new Set(called)], ['n3']);
 });
+
+/** n1 leads, and has not heard n3 for more than two rounds. */
+async function withSilentVoter(): Promise<TestCluster> {
+  const cluster = await three();
+  cluster.cut('n3', 'n1');
+  await cluster.clock.advance(500);
+  return cluster;
+}
+
+test('a transfer waits for a successor that is silent for a moment, and keeps the VIP', async () => {
+  const cluster = await withSilentVoter();
+
+  const [leader] = await Promise.all([
+    cluster.node('n1').transfer('n3'),
+    (async () => {
+      await cluster.clock.advance(300);
+      assert.equal(cluster.leader()?.id, 'n1');
+      cluster.heal();
+      await cluster.elected('n1');
+    })(),
+  ]);
+
+  assert.equal(leader, 'n3');
+});
+
+test('a transfer to a member that stays silent is refused, and nothing is given up', async () => {
+  const cluster = await withSilentVoter();
+  const { term } = cluster.node('n1').view();
+
+  await assert.rejects(cluster.settled(cluster.node('n1').transfer('n3')), /n3 was not heard/);
+
+  cluster.heal();
+  await cluster.clock.advance(1_000);
+  assert.equal(cluster.leader()?.node.view().term, term);
+});
+
+test('a transfer that waits ends with the leadership', async () => {
+  const cluster = await withSilentVoter();
+  const refused = assert.rejects(cluster.node('n1').transfer('n3'), { code: 'not-leader' });
+
+  await cluster.settled(Promise.all([cluster.node('n1').transfer('n2'), refused]));
+});
+
+test('a transfer to a member that may not hold the VIP is refused without waiting', async () => {
+  const cluster = await three();
+  cluster.node('n3').setEligibility({ eligible: false, reason: 'eth0 is down' });
+  await cluster.clock.advance(500);
+
+  await assert.rejects(cluster.node('n1').transfer('n3'), /eth0 is down/);
+});
