@@ -105,6 +105,6 @@ const kernel = globSync(
   { exclude: ['test/tidy.test.ts'] },
 );
 const inOrder = kernel.sort().toSorted((a, b) => place(a) - place(b));
-await sideBySide(inOrder, file, { always: filesAtOnce, extra: 2 });
+await sideBySide(inOrder, file, { always: filesAtOnce });
 await Promise.all([script('vm-only'), compute()]);
 end();

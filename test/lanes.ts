@@ -1,5 +1,5 @@
 /**
- * Runs test files side by side: as many as a busy machine bears, and more while the processors
+ * Runs test files side by side: as many as a busy machine bears, and one more while the processors
  * have time to spare. Most files wait more than they compute.
  */
 import { readFileSync } from 'node:fs';
@@ -7,13 +7,11 @@ import { setTimeout as pause } from 'node:timers/promises';
 
 /** So much of all processors is left over where one more file fits. */
 const ROOM = 0.3;
-const WATCHED_MS = 3_000;
+const WATCHED_MS = 10_000;
 
 export interface Lanes {
   /** Files that always run at the same time. */
   readonly always: number;
-  /** Files that may run beside those; default 1. */
-  readonly extra?: number;
   /** Watches the processors for a while: the share of their time that nobody needed. */
   readonly spare?: () => Promise<number>;
 }
@@ -22,23 +20,17 @@ export interface Lanes {
 export async function sideBySide(
   names: readonly string[],
   run: (name: string) => Promise<void>,
-  { always, extra = 1, spare = spareTime }: Lanes,
+  { always, spare = spareTime }: Lanes,
 ): Promise<void> {
   const waiting = [...names];
-  // One after the other: the same room must not be given to two.
-  let watching = Promise.resolve(0);
-  const hasRoom = async (): Promise<boolean> => {
-    watching = watching.then(spare);
-    return (await watching) >= ROOM;
-  };
   const lane = async (isExtra: boolean): Promise<void> => {
     while (waiting.length > 0) {
-      if (isExtra && !(await hasRoom())) continue;
+      if (isExtra && (await spare()) < ROOM) continue;
       const name = waiting.shift();
       if (name !== undefined) await run(name);
     }
   };
-  await Promise.all(Array.from({ length: always + extra }, (_, at) => lane(at >= always)));
+  await Promise.all([lane(true), ...Array.from({ length: always }, () => lane(false))]);
 }
 
 async function spareTime(): Promise<number> {
