@@ -71,6 +71,10 @@ test('a transfer to a member that may not hold the VIP is refused without waitin
   const cluster = await three();
   cluster.node('n3').setEligibility({ eligible: false, reason: 'eth0 is down' });
   await cluster.clock.advance(500);
+  const askedAt = cluster.clock.now();
 
-  await assert.rejects(cluster.node('n1').transfer('n3'), /eth0 is down/);
+  await assert.rejects(cluster.settled(cluster.node('n1').transfer('n3')), /eth0 is down/);
+
+  const { heartbeatMs } = cluster.node('n1').timing().timing;
+  assert.ok(cluster.clock.now() - askedAt < heartbeatMs, 'within a round of the virtual clock');
 });
