@@ -98,10 +98,10 @@ pictures: root
 
 soak: tools build
 	@HOLDFAST_SOAK_MINUTES=$(or $(MINUTES),10) HOLDFAST_SOAK_EVERY_MS=2 \
-	  $(node) --test --test-reporter=spec test/lab/lb-soak.ts
+	  $(node) --test --test-reporter=spec test/lab/balancing/lb-soak.ts
 
 campaign: tools build
-	@RUNS=$(or $(RUNS),30) $(node) test/lab/campaign.ts
+	@RUNS=$(or $(RUNS),30) $(node) test/lab/campaign/campaign.ts
 
 demo: tools build
 	@$(node) test/lab/demo.ts

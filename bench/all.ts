@@ -5,7 +5,7 @@
 import { spawnSync } from 'node:child_process';
 import { mkdirSync, rmSync, writeFileSync } from 'node:fs';
 import { availableParallelism } from 'node:os';
-import { quantile } from '../test/lab/gaps.ts';
+import { quantile } from '../test/lab/harness/gaps.ts';
 import { type Headline, readHeadlines } from './brief.ts';
 
 const benches: readonly (readonly [name: string, settings: Readonly<Record<string, string>>])[] = [

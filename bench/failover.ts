@@ -11,8 +11,8 @@
  * Every measurement is written down at once: a bench that was interrupted goes on where it was.
  */
 import { writeFileSync } from 'node:fs';
-import { quantile } from '../test/lab/gaps.ts';
-import { duration, table } from '../test/lab/story.ts';
+import { quantile } from '../test/lab/harness/gaps.ts';
+import { duration, table } from '../test/lab/harness/story.ts';
 import { isBrief, noteHeadlines, sharesOf } from './brief.ts';
 import {
   type Contender,

@@ -2,7 +2,7 @@
  * A bench as a picture: for each panel and contender every measurement as a dot on a logarithmic
  * axis, with its median as a bar. Plain SVG, made by hand. Pure.
  */
-import { quantile } from '../test/lab/gaps.ts';
+import { quantile } from '../test/lab/harness/gaps.ts';
 
 export interface Series {
   readonly label: string;

@@ -10,8 +10,8 @@
 import { fork } from 'node:child_process';
 import { once } from 'node:events';
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
-import { quantile } from '../test/lab/gaps.ts';
-import { table } from '../test/lab/story.ts';
+import { quantile } from '../test/lab/harness/gaps.ts';
+import { table } from '../test/lab/harness/story.ts';
 import { type Headline, isBrief, noteHeadlines, sharesOf } from './brief.ts';
 import { type Contender, startEtcd, startHoldfast } from './proposals/contenders.ts';
 import type { Load, LoadResult } from './proposals/load.ts';

@@ -10,7 +10,7 @@
  *
  * Every turn is written down at once: a bench that was interrupted goes on where it was.
  */
-import { createLab } from '../test/lab/lab.ts';
+import { createLab } from '../test/lab/harness/lab.ts';
 import { setting } from './balancing/turns.ts';
 import { isBrief, noteHeadlines } from './brief.ts';
 import { Ledger } from './ledger.ts';

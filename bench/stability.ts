@@ -7,12 +7,12 @@
  */
 import { spawn } from 'node:child_process';
 import { availableParallelism } from 'node:os';
-import { ApiServer } from '../test/lab/api-server.ts';
-import { lasting, monotonicMs } from '../test/lab/clock.ts';
-import { Cluster } from '../test/lab/cluster.ts';
-import { createLab, type Lab } from '../test/lab/lab.ts';
-import { Observer } from '../test/lab/observer.ts';
-import { table } from '../test/lab/story.ts';
+import { ApiServer } from '../test/lab/harness/api-server.ts';
+import { lasting, monotonicMs } from '../test/lab/harness/clock.ts';
+import { Cluster } from '../test/lab/harness/cluster.ts';
+import { createLab, type Lab } from '../test/lab/harness/lab.ts';
+import { Observer } from '../test/lab/harness/observer.ts';
+import { table } from '../test/lab/harness/story.ts';
 
 const minutes = Number(process.env.MINUTES ?? 0.25);
 const only = process.env.ONLY ?? '';

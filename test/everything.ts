@@ -101,7 +101,7 @@ const isWell = (await script('ok')) && (await script('bundle'));
 if (!(await hosts) || !isWell || !(await script('pack-quickly'))) end();
 
 const kernel = globSync(
-  ['lab/*', 'conformance/*', 'packages/*', '*'].map((place) => `test/${place}.test.ts`),
+  ['lab/*/*', 'conformance/*', 'packages/*', '*'].map((place) => `test/${place}.test.ts`),
   { exclude: ['test/tidy.test.ts'] },
 );
 const inOrder = kernel.sort().toSorted((a, b) => place(a) - place(b));

@@ -7,7 +7,7 @@ import { execFileSync } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'node:test';
-import { alertsFile, readAlerts } from './lab/prometheus.ts';
+import { alertsFile, readAlerts } from './lab/harness/prometheus.ts';
 
 const here = import.meta.dirname;
 

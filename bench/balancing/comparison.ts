@@ -1,6 +1,6 @@
 /** What contenders that took turns have shown, and each beside HAProxy in the same round. */
-import { quantile } from '../../test/lab/gaps.ts';
-import { table } from '../../test/lab/story.ts';
+import { quantile } from '../../test/lab/harness/gaps.ts';
+import { table } from '../../test/lab/harness/story.ts';
 import type { Headline } from '../brief.ts';
 import type { Load } from './load.ts';
 

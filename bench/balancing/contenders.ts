@@ -4,9 +4,9 @@
  */
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import type { Child } from '../../test/lab/children.ts';
-import type { Host } from '../../test/lab/host.ts';
-import { must } from '../../test/lab/shell.ts';
+import type { Child } from '../../test/lab/harness/children.ts';
+import type { Host } from '../../test/lab/harness/host.ts';
+import { must } from '../../test/lab/harness/shell.ts';
 import { listening, type Needs, type Scene, servicePort } from './scene.ts';
 
 /** It ends with the lab. */

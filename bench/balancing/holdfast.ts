@@ -1,9 +1,9 @@
 /** Each data path of Holdfast, with real agents. */
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { carriedBy } from '../../test/lab/agent-view.ts';
-import { Cluster } from '../../test/lab/cluster.ts';
-import { changeSpec } from '../../test/lab/spec.ts';
+import { carriedBy } from '../../test/lab/harness/agent-view.ts';
+import { Cluster } from '../../test/lab/harness/cluster.ts';
+import { changeSpec } from '../../test/lab/harness/spec.ts';
 import { type Contender, family } from './contenders.ts';
 import { listening, type Scene, servicePort } from './scene.ts';
 

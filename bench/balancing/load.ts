@@ -3,10 +3,10 @@ import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { readFileSync } from 'node:fs';
 import { fileURLToPath } from 'node:url';
-import { lasting } from '../../test/lab/clock.ts';
-import type { Host } from '../../test/lab/host.ts';
-import { inNamespace } from '../../test/lab/namespace.ts';
-import { failure } from '../../test/lab/shell.ts';
+import { lasting } from '../../test/lab/harness/clock.ts';
+import type { Host } from '../../test/lab/harness/host.ts';
+import { inNamespace } from '../../test/lab/harness/namespace.ts';
+import { failure } from '../../test/lab/harness/shell.ts';
 import { servicePort } from './scene.ts';
 
 /** How late a program may end, on a machine that has much else to do. */

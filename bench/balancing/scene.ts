@@ -5,11 +5,11 @@
 import { truncateSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { defined } from '../../src/base/assert.ts';
-import { until } from '../../test/lab/clock.ts';
-import type { Host } from '../../test/lab/host.ts';
-import { addKubeProxy } from '../../test/lab/kube-proxy.ts';
-import { createLab, type Lab } from '../../test/lab/lab.ts';
-import { failure } from '../../test/lab/shell.ts';
+import { until } from '../../test/lab/harness/clock.ts';
+import type { Host } from '../../test/lab/harness/host.ts';
+import { addKubeProxy } from '../../test/lab/harness/kube-proxy.ts';
+import { createLab, type Lab } from '../../test/lab/harness/lab.ts';
+import { failure } from '../../test/lab/harness/shell.ts';
 
 export const servicePort = 6443;
 const SERVERS = 3;

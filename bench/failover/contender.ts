@@ -1,12 +1,12 @@
 /** Who competes for the VIP in the failover bench; put back in order after each fault. */
 import { stringify } from 'yaml';
 import type { TimingProfile } from '../../src/cluster/spec/spec.ts';
-import type { Child } from '../../test/lab/children.ts';
-import { until } from '../../test/lab/clock.ts';
-import { Cluster } from '../../test/lab/cluster.ts';
-import { startKeepalived } from '../../test/lab/keepalived.ts';
-import type { Lab } from '../../test/lab/lab.ts';
-import { run } from '../../test/lab/shell.ts';
+import type { Child } from '../../test/lab/harness/children.ts';
+import { until } from '../../test/lab/harness/clock.ts';
+import { Cluster } from '../../test/lab/harness/cluster.ts';
+import { startKeepalived } from '../../test/lab/harness/keepalived.ts';
+import type { Lab } from '../../test/lab/harness/lab.ts';
+import { run } from '../../test/lab/harness/shell.ts';
 
 /**
  * What happens to the holder. `unplug` pulls its cable, so that it sees its link go down; `cut`

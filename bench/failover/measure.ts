@@ -1,10 +1,10 @@
 /** One fault at the holder of the VIP, and what the client and the wire saw of it. */
-import { ApiServer, apiServerPort } from '../../test/lab/api-server.ts';
-import { lasting, monotonicMs, until } from '../../test/lab/clock.ts';
-import { createLab, type Lab } from '../../test/lab/lab.ts';
-import { Observer } from '../../test/lab/observer.ts';
-import { firstClaimAfter } from '../../test/lab/tenures.ts';
-import { clientGap, Traffic } from '../../test/lab/traffic.ts';
+import { ApiServer, apiServerPort } from '../../test/lab/harness/api-server.ts';
+import { lasting, monotonicMs, until } from '../../test/lab/harness/clock.ts';
+import { createLab, type Lab } from '../../test/lab/harness/lab.ts';
+import { Observer } from '../../test/lab/harness/observer.ts';
+import { firstClaimAfter } from '../../test/lab/harness/tenures.ts';
+import { clientGap, Traffic } from '../../test/lab/harness/traffic.ts';
 import type { Contender, Contestants, FaultKind } from './contender.ts';
 
 export interface Measurement {

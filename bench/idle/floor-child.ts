@@ -4,7 +4,7 @@
  */
 import { once } from 'node:events';
 import { connect, createServer } from 'node:tls';
-import { serveStation, stationConfig } from '../../test/lab/station-child.ts';
+import { serveStation, stationConfig } from '../../test/lab/harness/programs/station-child.ts';
 
 export interface FloorConfig {
   readonly certificate: string;

@@ -1,8 +1,8 @@
 /** Starts the program that only sends or answers heartbeats (floor-child.ts). */
-import { selfSigned } from '../../test/lab/api-server.ts';
-import type { Child } from '../../test/lab/children.ts';
-import type { Host } from '../../test/lab/host.ts';
-import { Station } from '../../test/lab/station.ts';
+import { selfSigned } from '../../test/lab/harness/api-server.ts';
+import type { Child } from '../../test/lab/harness/children.ts';
+import type { Host } from '../../test/lab/harness/host.ts';
+import { Station } from '../../test/lab/harness/station.ts';
 import type { FloorConfig } from './floor-child.ts';
 
 /** @param followers that run it already; none for a follower */

@@ -1,6 +1,6 @@
 /** What some daemons and their children have taken of processor and memory. */
 import { existsSync, readdirSync, readFileSync } from 'node:fs';
-import type { Child } from '../../test/lab/children.ts';
+import type { Child } from '../../test/lab/harness/children.ts';
 import { family } from '../balancing/contenders.ts';
 
 export interface Usage {

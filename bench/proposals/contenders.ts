@@ -15,7 +15,7 @@ import { createCa, createKey, createRequest, issueNodeCertificate } from '../../
 import type { Snapshot } from '../../src/raft/types.ts';
 import type { TlsMaterial } from '../../src/rpc/tls/material.ts';
 import { createDataDir } from '../../src/storage/data-dir.ts';
-import { lasting, until } from '../../test/lab/clock.ts';
+import { lasting, until } from '../../test/lab/harness/clock.ts';
 import type { MemberSettings } from './member.ts';
 
 export interface Contender {

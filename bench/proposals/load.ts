@@ -6,7 +6,7 @@
  * One message in, one out, any number of times: a {@link Load}, then its {@link LoadResult}.
  */
 import { type ClientHttp2Session, connect } from 'node:http2';
-import { quantile } from '../../test/lab/gaps.ts';
+import { quantile } from '../../test/lab/harness/gaps.ts';
 
 export interface Load {
   readonly port: number;

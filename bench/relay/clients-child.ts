@@ -4,8 +4,12 @@
  * cost little, because the servers and balancers share its processors.
  */
 import { connect, type Socket } from 'node:net';
-import { lasting, monotonicMs } from '../../test/lab/clock.ts';
-import { serveStation, stationConfig, takePrecedence } from '../../test/lab/station-child.ts';
+import { lasting, monotonicMs } from '../../test/lab/harness/clock.ts';
+import {
+  serveStation,
+  stationConfig,
+  takePrecedence,
+} from '../../test/lab/harness/programs/station-child.ts';
 
 export interface ClientsConfig {
   readonly address: string;

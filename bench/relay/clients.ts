@@ -1,7 +1,7 @@
 /** The clients of the relay bench from its side: started in the lab, and what they have felt. */
-import { lasting, until } from '../../test/lab/clock.ts';
-import type { Host } from '../../test/lab/host.ts';
-import { Station } from '../../test/lab/station.ts';
+import { lasting, until } from '../../test/lab/harness/clock.ts';
+import type { Host } from '../../test/lab/harness/host.ts';
+import { Station } from '../../test/lab/harness/station.ts';
 import type { ClientsConfig, ClientsReport } from './clients-child.ts';
 
 export class Clients implements AsyncDisposable {

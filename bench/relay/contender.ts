@@ -1,17 +1,17 @@
 /** Who leads clients to the API servers in the relay bench; both run on the same hosts. */
 import { existsSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { carriedBy } from '../../test/lab/agent-view.ts';
-import { apiServerPort } from '../../test/lab/api-server.ts';
-import type { Child } from '../../test/lab/children.ts';
-import { lasting, patienceMs, until } from '../../test/lab/clock.ts';
-import { Cluster } from '../../test/lab/cluster.ts';
-import { startHaproxy } from '../../test/lab/haproxy.ts';
-import type { Host } from '../../test/lab/host.ts';
-import { startKeepalived } from '../../test/lab/keepalived.ts';
-import type { Lab } from '../../test/lab/lab.ts';
-import { failure, must, run } from '../../test/lab/shell.ts';
-import { changeSpec } from '../../test/lab/spec.ts';
+import { carriedBy } from '../../test/lab/harness/agent-view.ts';
+import { apiServerPort } from '../../test/lab/harness/api-server.ts';
+import type { Child } from '../../test/lab/harness/children.ts';
+import { lasting, patienceMs, until } from '../../test/lab/harness/clock.ts';
+import { Cluster } from '../../test/lab/harness/cluster.ts';
+import { startHaproxy } from '../../test/lab/harness/haproxy.ts';
+import type { Host } from '../../test/lab/harness/host.ts';
+import { startKeepalived } from '../../test/lab/harness/keepalived.ts';
+import type { Lab } from '../../test/lab/harness/lab.ts';
+import { failure, must, run } from '../../test/lab/harness/shell.ts';
+import { changeSpec } from '../../test/lab/harness/spec.ts';
 
 export interface Contender {
   readonly name: string;

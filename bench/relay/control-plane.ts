@@ -1,8 +1,8 @@
 /** Three hosts with an API server each, and what may happen to them whoever balances. */
-import { ApiServer } from '../../test/lab/api-server.ts';
-import { lasting, monotonicMs } from '../../test/lab/clock.ts';
-import type { Host } from '../../test/lab/host.ts';
-import type { Lab } from '../../test/lab/lab.ts';
+import { ApiServer } from '../../test/lab/harness/api-server.ts';
+import { lasting, monotonicMs } from '../../test/lab/harness/clock.ts';
+import type { Host } from '../../test/lab/harness/host.ts';
+import type { Lab } from '../../test/lab/harness/lab.ts';
 import type { ServerEnd } from './verdict.ts';
 
 /** An API server that was told to end takes nobody new, and serves on whom it has, for so long. */

@@ -1,5 +1,5 @@
 /** What the relay bench has found, in tables: each contender's figures, and ours by the peers'. */
-import { duration, table } from '../../test/lab/story.ts';
+import { duration, table } from '../../test/lab/harness/story.ts';
 import type { Headline } from '../brief.ts';
 import { type Verdict, waitMs } from './verdict.ts';
 

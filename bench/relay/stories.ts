@@ -1,7 +1,7 @@
 /** What happens to a control plane in the relay bench, and how it is put back in order. */
 
-import { lasting } from '../../test/lab/clock.ts';
-import type { Host } from '../../test/lab/host.ts';
+import { lasting } from '../../test/lab/harness/clock.ts';
+import type { Host } from '../../test/lab/harness/host.ts';
 import type { Contender } from './contender.ts';
 import type { ControlPlane } from './control-plane.ts';
 

@@ -1,7 +1,7 @@
 /** A story is played to a contender under load; then everything is put back in its place. */
-import { lasting, monotonicMs } from '../../test/lab/clock.ts';
-import type { Host } from '../../test/lab/host.ts';
-import { must } from '../../test/lab/shell.ts';
+import { lasting, monotonicMs } from '../../test/lab/harness/clock.ts';
+import type { Host } from '../../test/lab/harness/host.ts';
+import { must } from '../../test/lab/harness/shell.ts';
 import { Clients } from './clients.ts';
 import type { Contender } from './contender.ts';
 import type { ControlPlane } from './control-plane.ts';

@@ -1,5 +1,5 @@
 /** What a fault has cost the clients, apart from what no balancer can save. Pure. */
-import { longestGap } from '../../test/lab/gaps.ts';
+import { longestGap } from '../../test/lab/harness/gaps.ts';
 import type { Attempt, ClientsReport } from './clients-child.ts';
 
 /** A server's end, from when it was told to until it was gone: its connections go along. */

@@ -11,7 +11,7 @@ import { createPacketLink } from '../../src/linux/packets/packet-link.ts';
 import { rawNow } from '../../src/linux/process/clock.ts';
 import { probeCodec } from '../../src/vip/frames.ts';
 import type { AddressTable, VipPlacement } from '../../src/vip/ports.ts';
-import { until } from '../lab/clock.ts';
+import { until } from '../lab/harness/clock.ts';
 import { FakeClock, FakeKernel } from './fakes.ts';
 import { addNamespace, cable, enterFreshNamespace, inNamespace, macOf, run } from './netns.ts';
 import { answerKind, Wire } from './wire.ts';

@@ -9,7 +9,7 @@ import { arpProbe, encodeArp, gratuitousArp } from '../../src/vip/arp.ts';
 import { rivalOf } from '../../src/vip/frames.ts';
 import { neighbourProbe, unsolicitedAdvertisement } from '../../src/vip/ndp.ts';
 import type { VipPlacement } from '../../src/vip/ports.ts';
-import { until } from '../lab/clock.ts';
+import { until } from '../lab/harness/clock.ts';
 import { addNamespace, cable, enterFreshNamespace, inNamespace, run } from './netns.ts';
 import { Wire } from './wire.ts';
 

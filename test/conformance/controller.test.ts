@@ -13,7 +13,7 @@ import { createPacketLink } from '../../src/linux/packets/packet-link.ts';
 import { rawNow } from '../../src/linux/process/clock.ts';
 import { VipController } from '../../src/vip/controller.ts';
 import { probeCodec } from '../../src/vip/frames.ts';
-import { until } from '../lab/clock.ts';
+import { until } from '../lab/harness/clock.ts';
 import { EVERY_ANSWER, fenceBench, VIPS } from './fence-bench.ts';
 import { run } from './netns.ts';
 

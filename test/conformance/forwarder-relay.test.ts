@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { ForwardPlan } from '../../src/lb/ports.ts';
-import { until } from '../lab/clock.ts';
+import { until } from '../lab/harness/clock.ts';
 import { type Answer, type ForwarderWorld, forwarderSuite } from './forwarder-suite.ts';
 import { createNetwork, type Hosts, type Network } from './forwarder-world.ts';
 import { run } from './netns.ts';

@@ -14,7 +14,7 @@ import type {
   Protocol,
   Scheduler,
 } from '../../src/lb/ports.ts';
-import { until } from '../lab/clock.ts';
+import { until } from '../lab/harness/clock.ts';
 
 /**
  * Where a connection begins: at a host that is nothing else, at the holder itself, at a host

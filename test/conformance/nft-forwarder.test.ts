@@ -13,7 +13,7 @@ import { slotsOf } from '../../src/lb/kernel/slots.ts';
 import type { ForwardPlan } from '../../src/lb/ports.ts';
 import { sweep } from '../../src/linux/cleanup.ts';
 import { createNftForwarder } from '../../src/linux/nftables/forwarder.ts';
-import { until } from '../lab/clock.ts';
+import { until } from '../lab/harness/clock.ts';
 import { enterFreshNamespace, run } from './netns.ts';
 
 enterFreshNamespace();

@@ -22,7 +22,7 @@ import {
 } from '../../src/linux/process/capabilities.ts';
 import { rawNow } from '../../src/linux/process/clock.ts';
 import { createListenerSockets } from '../../src/linux/sockets/stream-sockets.ts';
-import { until } from '../lab/clock.ts';
+import { until } from '../lab/harness/clock.ts';
 import { isInside } from '../vm/inside.ts';
 import { dial, line, type Place } from '../vm/sockets.ts';
 import { addNamespace, cable, enterFreshNamespace, run } from './netns.ts';

@@ -12,7 +12,7 @@ import { test } from 'node:test';
 import { systemClock } from '../../src/base/clock.ts';
 import { OperatingError } from '../../src/base/errors.ts';
 import { openLogStorage } from '../../src/storage/log-storage.ts';
-import { lasting, until } from '../lab/clock.ts';
+import { lasting, until } from '../lab/harness/clock.ts';
 import {
   contents,
   holdsWhatWasDurable,

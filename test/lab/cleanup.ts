@@ -1,6 +1,6 @@
 /** `make cleanup`: takes down the labs of processes that were killed before they could. */
-import { requireRoot } from './lab.ts';
-import { sweepDeadLabs } from './teardown.ts';
+import { requireRoot } from './harness/lab.ts';
+import { sweepDeadLabs } from './harness/teardown.ts';
 
 requireRoot();
 const swept = sweepDeadLabs();

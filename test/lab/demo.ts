@@ -2,15 +2,15 @@
  * `make demo`: three hosts form a cluster by the real CLI, a fourth sends traffic, the leader is
  * killed, and a table says what that cost. The exit status is 1 when a promise was broken.
  */
-import { ApiServer, apiServerPort } from './api-server.ts';
-import { lasting, monotonicMs, until } from './clock.ts';
-import { Cluster } from './cluster.ts';
-import { unevenness } from './gaps.ts';
-import { createLab, type Lab } from './lab.ts';
-import { Observer, type WireReport } from './observer.ts';
-import { duration, shareRows, table, tenureRows } from './story.ts';
-import { clientGap, perServer, Traffic } from './traffic.ts';
-import type { TrafficReport } from './traffic-child.ts';
+import { ApiServer, apiServerPort } from './harness/api-server.ts';
+import { lasting, monotonicMs, until } from './harness/clock.ts';
+import { Cluster } from './harness/cluster.ts';
+import { unevenness } from './harness/gaps.ts';
+import { createLab, type Lab } from './harness/lab.ts';
+import { Observer, type WireReport } from './harness/observer.ts';
+import type { TrafficReport } from './harness/programs/traffic-child.ts';
+import { duration, shareRows, table, tenureRows } from './harness/story.ts';
+import { clientGap, perServer, Traffic } from './harness/traffic.ts';
 
 /** Traffic before the leader dies and after somebody else took over. */
 const quietMs = 4_000;

@@ -5,9 +5,9 @@
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
-import { Browser, type BrowserPage, type Window } from './browser.ts';
-import { until } from './clock.ts';
-import { Scene } from './scene.ts';
+import { Browser, type BrowserPage, type Window } from './harness/browser.ts';
+import { until } from './harness/clock.ts';
+import { Scene } from './harness/scene.ts';
 
 const docs = fileURLToPath(new URL('../../docs/', import.meta.url));
 const open = ['--http-listen', '0.0.0.0'];

@@ -4,9 +4,9 @@ import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { after, before, test } from 'node:test';
 import { root } from '../../packaging/bundle.ts';
-import type { Booted } from '../lab/booted.ts';
-import { createLab, type Lab } from '../lab/lab.ts';
-import { failure, must } from '../lab/shell.ts';
+import type { Booted } from '../lab/harness/booted.ts';
+import { createLab, type Lab } from '../lab/harness/lab.ts';
+import { failure, must } from '../lab/harness/shell.ts';
 import { bootAll, holderAmong, packages } from './debian.ts';
 
 const playbook = join(root, 'packaging/ansible/site.yml');

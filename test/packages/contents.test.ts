@@ -10,7 +10,7 @@ import { root } from '../../packaging/bundle.ts';
 import { tarball } from '../../packaging/packages/formats.ts';
 import { pack } from '../../packaging/packages/pack.ts';
 import { release } from '../../packaging/release.ts';
-import { must, run } from '../lab/shell.ts';
+import { must, run } from '../lab/harness/shell.ts';
 import { makePackages, packages } from './debian.ts';
 
 let temporary: Awaited<ReturnType<typeof mkdtempDisposable>>;

@@ -5,10 +5,10 @@ import { root } from '../../packaging/bundle.ts';
 import { deb, rpm, tarball } from '../../packaging/packages/formats.ts';
 import { pack } from '../../packaging/packages/pack.ts';
 import type { StatusDocument } from '../../src/cluster/status/document.ts';
-import { Booted } from '../lab/booted.ts';
-import { until } from '../lab/clock.ts';
-import type { Host } from '../lab/host.ts';
-import type { Lab } from '../lab/lab.ts';
+import { Booted } from '../lab/harness/booted.ts';
+import { until } from '../lab/harness/clock.ts';
+import type { Host } from '../lab/harness/host.ts';
+import type { Lab } from '../lab/harness/lab.ts';
 
 const debian = join(root, '.cache/hosts/debian-12');
 export const architecture = process.arch === 'arm64' ? 'arm64' : 'x64';

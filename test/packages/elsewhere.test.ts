@@ -5,9 +5,9 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { test } from 'node:test';
 import { root } from '../../packaging/bundle.ts';
-import { Cluster } from '../lab/cluster.ts';
-import { createLab } from '../lab/lab.ts';
-import { must } from '../lab/shell.ts';
+import { Cluster } from '../lab/harness/cluster.ts';
+import { createLab } from '../lab/harness/lab.ts';
+import { must } from '../lab/harness/shell.ts';
 import { bootAll, holderAmong, packages } from './debian.ts';
 import { Typist, typedLines } from './typed.ts';
 

@@ -4,11 +4,11 @@
  */
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
-import { ApiServer, apiServerPort } from '../lab/api-server.ts';
-import type { Booted } from '../lab/booted.ts';
-import { until } from '../lab/clock.ts';
-import { createLab, type Lab } from '../lab/lab.ts';
-import { assertNeverTwo, Observer } from '../lab/observer.ts';
+import { ApiServer, apiServerPort } from '../lab/harness/api-server.ts';
+import type { Booted } from '../lab/harness/booted.ts';
+import { until } from '../lab/harness/clock.ts';
+import { createLab, type Lab } from '../lab/harness/lab.ts';
+import { assertNeverTwo, Observer } from '../lab/harness/observer.ts';
 import { bootAll, holderAmong, packages, statusOn } from './debian.ts';
 import { Typist, typedLines } from './typed.ts';
 

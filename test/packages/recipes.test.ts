@@ -5,8 +5,8 @@ import { join } from 'node:path';
 import { after, before, test } from 'node:test';
 import { root } from '../../packaging/bundle.ts';
 import type { LocalStatus } from '../../src/local/status.ts';
-import type { Booted } from '../lab/booted.ts';
-import { createLab, type Lab } from '../lab/lab.ts';
+import type { Booted } from '../lab/harness/booted.ts';
+import { createLab, type Lab } from '../lab/harness/lab.ts';
 import { bootAll, bootOne, holderAmong, packages, statusOn } from './debian.ts';
 import { Typist, typedLines } from './typed.ts';
 

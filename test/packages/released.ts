@@ -8,7 +8,7 @@ import { stop } from 'esbuild';
 import { bundle, root } from '../../packaging/bundle.ts';
 import { deb } from '../../packaging/packages/formats.ts';
 import { pack } from '../../packaging/packages/pack.ts';
-import { buildOlder, olderVersion } from '../lab/older-build.ts';
+import { buildOlder, olderVersion } from '../lab/harness/older-build.ts';
 import { architecture, packages } from './debian.ts';
 
 const released = { commit: 'daba2a4', version: '0.1.0' } as const;

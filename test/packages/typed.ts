@@ -7,7 +7,7 @@
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { root } from '../../packaging/bundle.ts';
-import type { Booted } from '../lab/booted.ts';
+import type { Booted } from '../lab/harness/booted.ts';
 
 export interface TypedLine {
   /** As in the prompt: `node1`. */

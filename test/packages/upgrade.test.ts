@@ -5,11 +5,11 @@
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { release } from '../../packaging/release.ts';
-import { ApiServer, apiServerPort } from '../lab/api-server.ts';
-import type { Booted } from '../lab/booted.ts';
-import type { InitResult } from '../lab/cluster.ts';
-import { createLab, type Lab } from '../lab/lab.ts';
-import { assertNeverTwo, Observer } from '../lab/observer.ts';
+import { ApiServer, apiServerPort } from '../lab/harness/api-server.ts';
+import type { Booted } from '../lab/harness/booted.ts';
+import type { InitResult } from '../lab/harness/cluster.ts';
+import { createLab, type Lab } from '../lab/harness/lab.ts';
+import { assertNeverTwo, Observer } from '../lab/harness/observer.ts';
 import { bootAll, holderAmong, packages, statusOn } from './debian.ts';
 import { releasedPackages } from './released.ts';
 

@@ -5,14 +5,14 @@
  */
 import { cpSync } from 'node:fs';
 import { join } from 'node:path';
-import { withAgentOf } from '../lab/agent-view.ts';
-import { asUnit } from '../lab/as-unit.ts';
-import { until } from '../lab/clock.ts';
-import type { Host } from '../lab/host.ts';
-import { createLab, type Lab, secondPort } from '../lab/lab.ts';
-import { Observer } from '../lab/observer.ts';
-import { must } from '../lab/shell.ts';
-import { servedPort } from '../lab/wire.ts';
+import { withAgentOf } from '../lab/harness/agent-view.ts';
+import { asUnit } from '../lab/harness/as-unit.ts';
+import { until } from '../lab/harness/clock.ts';
+import type { Host } from '../lab/harness/host.ts';
+import { createLab, type Lab, secondPort } from '../lab/harness/lab.ts';
+import { Observer } from '../lab/harness/observer.ts';
+import { must } from '../lab/harness/shell.ts';
+import { servedPort } from '../lab/harness/wire.ts';
 import { prepared } from './machine.ts';
 import { dial, line, serve } from './sockets.ts';
 

@@ -11,7 +11,7 @@ import { createIpvsForwarder } from '../../src/linux/ipvs/forwarder.ts';
 import { watchRules } from '../../src/linux/netlink/kernel-events.ts';
 import { createTrial } from '../../src/linux/packets/trial.ts';
 import { run } from '../conformance/netns.ts';
-import { lasting } from '../lab/clock.ts';
+import { lasting } from '../lab/harness/clock.ts';
 import { assertInside } from './inside.ts';
 import { createScene, type IpvsScene, nets, port } from './ipvs-scene.ts';
 

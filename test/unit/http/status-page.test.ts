@@ -14,7 +14,7 @@ import { Rates } from '../../../src/http/page/rates.ts';
 import type { Shown } from '../../../src/http/page/shown.ts';
 import { wholeView } from '../../../src/http/page/whole-view.ts';
 import { HttpServer } from '../../../src/http/server.ts';
-import { until } from '../../lab/clock.ts';
+import { until } from '../../lab/harness/clock.ts';
 import { healthy, wallNowMs, withoutHolder } from '../cli/documents.ts';
 
 const seen = { rateOf: () => 2.5, wallNowMs, pageAt: () => null } satisfies Partial<Shown>;

@@ -1,7 +1,12 @@
 /** The campaign's page: what it counts, and that it hides nothing. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { campaignPage, isDone, type RunRecord, seedOf } from '../../lab/campaign-record.ts';
+import {
+  campaignPage,
+  isDone,
+  type RunRecord,
+  seedOf,
+} from '../../lab/campaign/campaign-record.ts';
 
 const good: RunRecord = {
   build: 'b',

@@ -1,7 +1,7 @@
 /** The ruleset that a set of faults becomes. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { blocksBetween, rulesFor } from '../../lab/faults.ts';
+import { blocksBetween, rulesFor } from '../../lab/harness/faults.ts';
 
 test('rulesFor() replaces the whole ruleset in one transaction', () => {
   assert.equal(

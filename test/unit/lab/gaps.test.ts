@@ -1,7 +1,7 @@
 /** Gaps, tallies and quantiles on hand-made numbers. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { longestGap, quantile, tally, unevenness } from '../../lab/gaps.ts';
+import { longestGap, quantile, tally, unevenness } from '../../lab/harness/gaps.ts';
 
 const cases = [
   { name: 'between two successes', at: [0, 5, 105, 110], window: [0, 110], want: [100, 5] },

@@ -1,7 +1,7 @@
 /** The texts that the demo and the benches print. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { duration, shareRows, table, tenureRows } from '../../lab/story.ts';
+import { duration, shareRows, table, tenureRows } from '../../lab/harness/story.ts';
 
 test('duration() speaks in ms below a second', () => {
   assert.deepEqual([duration(38.4), duration(999), duration(1_250)], ['38 ms', '999 ms', '1.25 s']);

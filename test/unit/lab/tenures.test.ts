@@ -1,7 +1,7 @@
 /** Tenures and overlaps of hand-written claims. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { firstClaimAfter, overlapsOf, type Seen, tenuresOf } from '../../lab/tenures.ts';
+import { firstClaimAfter, overlapsOf, type Seen, tenuresOf } from '../../lab/harness/tenures.ts';
 
 /** `'A0 A5 B200'`: host A claimed at 0 and at 5 ms, B at 200. */
 function claims(text: string): readonly Seen[] {

@@ -1,7 +1,7 @@
 /** Frames that prove a claim, and frames that prove none. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { claimOf, ipv6Bytes, ipv6Text, knock, knockTcp, question } from '../../lab/wire.ts';
+import { claimOf, ipv6Bytes, ipv6Text, knock, knockTcp, question } from '../../lab/harness/wire.ts';
 
 const self = { mac: '02:00:00:4d:00:fe', ipv4: '10.77.0.250', ipv6: 'fd77::250' };
 const vips = new Set(['10.77.0.100', 'fd77::100']);

@@ -16,7 +16,7 @@ import { systemClock } from '../../../src/base/clock.ts';
 import type { ProbeResult } from '../../../src/lb/health/health.ts';
 import { createProber } from '../../../src/lb/health/probe.ts';
 import type { HealthCheck } from '../../../src/lb/ports.ts';
-import { patienceMs } from '../../lab/clock.ts';
+import { patienceMs } from '../../lab/harness/clock.ts';
 import { pauseProcess } from '../pause.ts';
 import { certificateFor } from './certificates.ts';
 import { ManualClock } from './manual-clock.ts';

@@ -9,7 +9,7 @@ import type { HealthCheck } from '../../../src/lb/ports.ts';
 import { type BackendReport, parseFromWorker } from '../../../src/lb/worker/protocol.ts';
 import { createRestingHost, isLight } from '../../../src/lb/worker/resting.ts';
 import { createThreadHost } from '../../../src/lb/worker/thread.ts';
-import { patienceMs, until } from '../../lab/clock.ts';
+import { patienceMs, until } from '../../lab/harness/clock.ts';
 import { Backend, frontendOf, TCP_CHECK } from './world.ts';
 
 const entry = fileURLToPath(new URL('../../../src/lb/worker/worker.ts', import.meta.url));

@@ -7,7 +7,7 @@ import { join } from 'node:path';
 import { test } from 'node:test';
 import { fileURLToPath } from 'node:url';
 import { createThreadHost } from '../../../src/lb/worker/thread.ts';
-import { until } from '../../lab/clock.ts';
+import { until } from '../../lab/harness/clock.ts';
 import { frontendOf } from './world.ts';
 
 test('a thread that is ended while it loads does not take its process along', async () => {

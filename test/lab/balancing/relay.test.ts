@@ -1,0 +1,253 @@
+/**
+ * Connections outlive the host that holds the VIP, and a restarted API server refuses nobody:
+ * lasting connections and new ones all the time, while what is behind the address comes and goes.
+ */
+import assert from 'node:assert/strict';
+import { existsSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { relaying, statusOf } from '../harness/agent-view.ts';
+import { apiServerPort } from '../harness/api-server.ts';
+import { lasting, monotonicMs, patienceMs, until } from '../harness/clock.ts';
+import { moveTo } from '../harness/hand-over.ts';
+import { Held } from '../harness/held.ts';
+import type { Host } from '../harness/host.ts';
+import { fetchFrom } from '../harness/reach.ts';
+import { addRouter, defaultRoute } from '../harness/router.ts';
+import { type Scene, scenarios } from '../harness/scene.ts';
+import { must } from '../harness/shell.ts';
+import { changeSpec } from '../harness/spec.ts';
+import { spreadAnew } from '../harness/spread-anew.ts';
+import type { Traffic } from '../harness/traffic.ts';
+
+const scenario = scenarios({ prepare: relay });
+
+const STREAMS = 24;
+/** A few rounds of probes, and of what clients say. */
+const MOMENT_MS = 1_500;
+
+async function relay(scene: Scene): Promise<void> {
+  await changeSpec(scene, (spec) => {
+    for (const frontend of spec.frontends as { dataPath: string }[]) frontend.dataPath = 'relay';
+  });
+  await relaying(scene);
+}
+
+async function stateOf(host: Host, backend: string): Promise<string | null | undefined> {
+  const [frontend] = (await statusOf(host)).frontends;
+  return frontend?.backends.find(({ name }) => name === backend)?.state;
+}
+
+async function clients(scene: Scene): Promise<Traffic> {
+  const traffic = await scene.traffic({ everyMs: 10, streams: STREAMS });
+  await until(async () => (await traffic.report()).openStreams === STREAMS, {
+    what: 'all streams',
+  });
+  await traffic.forget();
+  return traffic;
+}
+
+/**
+ * No stream ended but those of `lost`, and whoever came after `since` was served. That a client had
+ * to ask again (`lost`, to the client) while nobody held the VIP is no refusal.
+ */
+async function assertUnhurt(
+  traffic: Traffic,
+  { lost = null, since = 0 }: { readonly lost?: string | null; readonly since?: number } = {},
+): Promise<void> {
+  const report = await traffic.stop();
+  const refused = report.failures.filter(
+    ({ reason, started }) => reason !== 'lost' && started >= since,
+  );
+  assert.deepEqual(refused, []);
+  assert.deepEqual(
+    report.streamEnds.filter(({ server }) => server !== lost),
+    [],
+  );
+  assert.ok(report.successes.length > 0);
+}
+
+async function movedFrom(scene: Scene, former: Host): Promise<void> {
+  await scene.observer.waitForHolder(scene.lab.vip, (host) => host !== former.name);
+}
+
+scenario('a hand-over ends no lasting connection', async (scene) => {
+  const traffic = await clients(scene);
+  const former = await scene.holder();
+
+  await former.must(['transfer']);
+  await movedFrom(scene, former);
+  await lasting(MOMENT_MS);
+
+  const { streamEnds } = await traffic.stop();
+  assert.deepEqual(streamEnds, []);
+});
+
+scenario('a killed agent ends no lasting connection, and refuses nobody', async (scene) => {
+  const traffic = await clients(scene);
+  const former = await scene.holder();
+
+  await former.killAgent();
+  await movedFrom(scene, former);
+  await lasting(MOMENT_MS);
+  await former.startAgent();
+  await relaying(scene);
+
+  await assertUnhurt(traffic);
+});
+
+scenario('an agent that starts anew takes nobody for a former client', async (scene) => {
+  const port = apiServerPort;
+  const connections = { address: scene.lab.vip, port, count: STREAMS, firstPort: 20_000 };
+  const holder = await scene.holder();
+  const server = scene.servers.find(({ host }) => host !== holder);
+  assert.ok(server !== undefined);
+  const former = await Held.open(scene.lab.client, connections);
+  await server.host.killAgent();
+  await server.host.startAgent();
+  await relaying(scene);
+  await former.stop();
+
+  // The same ports have their connections elsewhere now.
+  await server.setMode('deaf');
+  const held = await Held.open(scene.lab.client, connections);
+  const { servers } = await held.report();
+  await server.setMode('ok');
+  await moveTo(server.host);
+
+  assert.ok(!servers.includes(server.host.name));
+  assert.deepEqual(await held.speak(), { answered: STREAMS, ended: {}, silent: 0 });
+  await held.stop();
+});
+
+scenario('API servers that restart one after the other refuse nobody', async (scene) => {
+  const traffic = await clients(scene);
+
+  for (const server of scene.servers) {
+    const { name } = server.host;
+    // As at a graceful end: it says that it goes, then takes nobody, and goes on with those it has.
+    await server.setMode(500);
+    await until(async () => (await stateOf(server.host, name)) === 'down', {
+      what: `${name} to know that its server goes`,
+    });
+    await lasting(MOMENT_MS);
+    await server.setMode('deaf');
+    await lasting(MOMENT_MS);
+    await server.setMode('ok');
+    await lasting(MOMENT_MS);
+  }
+
+  await assertUnhurt(traffic);
+});
+
+scenario('a restarted API server gets its share of lasting connections again', async (scene) => {
+  await spreadAnew(scene);
+});
+
+scenario('a killed API server loses its own connections, and refuses nobody', async (scene) => {
+  const traffic = await clients(scene);
+  const [server] = scene.servers;
+  assert.ok(server !== undefined);
+
+  await server.setMode('refuse');
+  const since = monotonicMs();
+  await lasting(MOMENT_MS);
+  await server.setMode('ok');
+  await lasting(MOMENT_MS);
+
+  await assertUnhurt(traffic, { lost: server.host.name, since });
+});
+
+scenario('a holder that loses its cable takes only its own server along', async (scene) => {
+  const traffic = await clients(scene);
+  const former = await scene.holder();
+
+  await scene.lab.switch.cut(former.name);
+  await movedFrom(scene, former);
+  await lasting(MOMENT_MS);
+  const { streamEnds } = await traffic.report();
+  await scene.lab.switch.heal();
+  await relaying(scene);
+  await traffic.stop();
+
+  assert.deepEqual(
+    streamEnds.filter(({ server }) => server !== former.name),
+    [],
+  );
+});
+
+scenario('hosts that are maintained one after the other refuse nobody', async (scene) => {
+  const traffic = await clients(scene);
+  const ended = new Set<string>();
+  const judge = async (): Promise<void> => {
+    const { failures, streamEnds } = await traffic.report();
+    // While the address moves, the kernel of a client asks again by itself.
+    assert.deepEqual(
+      failures.filter(({ reason }) => reason !== 'lost'),
+      [],
+    );
+    assert.deepEqual(
+      streamEnds.filter(({ server }) => !ended.has(server)),
+      [],
+    );
+  };
+
+  for (const [index, server] of scene.servers.entries()) {
+    const { name } = server.host;
+    // Once from the host itself, and twice from another one.
+    const typedAt = scene.servers[index === 0 ? 0 : index - 1]?.host ?? server.host;
+    const begun = join(typedAt.directory, `begun-${name}`);
+    const done = join(typedAt.directory, `done-${name}`);
+    const work = `touch ${begun}; until test -e ${done}; do sleep 0.1; done`;
+    const how = ['--data-dir', typedAt.dataDir, '--wait', '2s', '--', 'sh', '-c', work];
+    // It does much one after the other, each of which may take as long as any command.
+    const maintained = typedAt.exec([typedAt.program, 'maintain', name, ...how], {
+      timeoutMs: 5 * patienceMs,
+    });
+    await until(() => existsSync(begun), { what: `work on ${name}` });
+    const { streamServers } = await traffic.report();
+    await judge();
+
+    await server.setMode(500);
+    await lasting(MOMENT_MS);
+    await server.setMode('deaf');
+    await lasting(MOMENT_MS);
+    // Its end takes along whoever would not leave.
+    ended.add(name);
+    await server.setMode('refuse');
+    await lasting(MOMENT_MS);
+    await server.setMode('ok');
+    writeFileSync(done, '');
+    const { code, stderr } = await maintained;
+    assert.equal(code, 0, stderr);
+    // Those that last are waited for, wherever the command was typed.
+    if (streamServers.includes(name))
+      assert.match(stderr, /\d connections? to its API server left/);
+    await judge();
+  }
+
+  await traffic.stop();
+});
+
+scenario('a host is not taken out of service while another one is', async (scene) => {
+  const [first, second] = scene.lab.hosts;
+  assert.ok(first !== undefined && second !== undefined);
+  await first.must(['maintain', first.name, '--wait', '10ms']);
+
+  const refused = await second.cli(['maintain', second.name]);
+  await second.must(['maintain', first.name, '--end']);
+
+  assert.equal(refused.code, 1);
+  assert.match(refused.stderr, new RegExp(`${first.name} is out of service.*--end`, 's'));
+});
+
+scenario('a client behind a narrow link has all of a long answer', async ({ lab }) => {
+  const router = await addRouter(lab);
+  for (const host of lab.hosts) await defaultRoute(host, router);
+  // The client takes longer packets than the router may send to it.
+  await must(['ip', '-n', router.namespace, 'link', 'set', 'far', 'mtu', '1300']);
+  const urls = Array<string>(12).fill(`line://${lab.vip}:${apiServerPort}/page`);
+
+  const answers = await fetchFrom(router.client, urls);
+
+  assert.deepEqual([...new Set(answers.map(({ body }) => body.length))], [100_000]);
+});

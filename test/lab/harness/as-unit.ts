@@ -1,0 +1,53 @@
+/**
+ * What the unit makes of its service, as far as that goes without systemd: its capabilities and
+ * limits, no way to gain more of them, and files that it may not write. All is read from the unit.
+ */
+import assert from 'node:assert/strict';
+import { readFileSync } from 'node:fs';
+import { fileURLToPath } from 'node:url';
+import { rightsIn, rightsOfUnit } from '../../../src/linux/process/capabilities.ts';
+import type { Host } from './host.ts';
+
+const unit = readFileSync(new URL('../../../systemd/holdfast.service', import.meta.url), 'utf8');
+/** In the place of CacheDirectory=: an agent that compiles everything anew starts late. */
+const compiled = fileURLToPath(new URL('../../../.cache/compiled', import.meta.url));
+
+function setting(name: string): string {
+  const value = new RegExp(`^${name}=(.*)$`, 'm').exec(unit)?.[1];
+  if (value === undefined) throw new Error(`the unit has no ${name}`);
+  return value;
+}
+
+/** ProtectSystem=strict and ProtectKernelTunables=, in the mounts that `ip netns exec` has made. */
+const protect = `
+for path in $1; do mount --bind "$path" "$path"; done
+mount -o remount,bind,ro /
+mount --bind /proc/sys /proc/sys
+for path in $2; do mount --bind "$path" "$path"; done
+mount -o remount,bind,ro /proc/sys
+shift 2
+exec "$@"
+`;
+
+/** To be put before the command that starts an agent, which may write in `writable` alone. */
+export function asUnit(writable: readonly string[]): readonly string[] {
+  const limits = ['NOFILE', 'RTPRIO', 'MEMLOCK'].map((name) => {
+    const value = setting(`Limit${name}`).replace('infinity', 'unlimited');
+    return `--${name.toLowerCase()}=${value}`;
+  });
+  const rights = [...rightsOfUnit(unit)].map((name) => `+${name.slice(4).toLowerCase()}`);
+  const privileges = setting('NoNewPrivileges') === 'yes' ? ['--no-new-privs'] : [];
+  return [
+    ...['sh', '-ec', protect, 'sh', [...writable, compiled].join(' '), setting('ReadWritePaths')],
+    ...['prlimit', ...limits, '--'],
+    ...['setpriv', '--bounding-set', ['-all', ...rights].join(), '--inh-caps', '-all'],
+    ...[...privileges, '--'],
+  ];
+}
+
+/** Fails unless the kernel says that the host's agent has what the unit gives, and no more. */
+export function assertUnitRights({ name, agent }: Pick<Host, 'name' | 'agent'>): void {
+  const status = readFileSync(`/proc/${agent.pid}/status`, 'utf8');
+  assert.deepEqual([...rightsIn(status)].sort(), [...rightsOfUnit(unit)].sort(), name);
+  assert.match(status, /^NoNewPrivs:\s*1$/m, name);
+}

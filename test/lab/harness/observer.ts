@@ -1,0 +1,157 @@
+/**
+ * The observer on the wire, from the test's side: who claimed the VIP when, whether two hosts ever
+ * did at once, and a way to wait for the next holder.
+ */
+import { lasting, until } from './clock.ts';
+import type { Lab } from './lab.ts';
+import type { ObserverConfig, Record } from './programs/observer-child.ts';
+import { Station } from './station.ts';
+import {
+  defaultSilenceMs,
+  describeTenures,
+  type Overlap,
+  overlapsOf,
+  type Seen,
+  type Tenure,
+  tenuresOf,
+} from './tenures.ts';
+
+export interface HolderChange {
+  readonly vip: string;
+  readonly host: string | null;
+  readonly at: number;
+}
+
+export interface WireReport {
+  readonly records: readonly Record[];
+  readonly tenures: readonly Tenure[];
+  readonly overlaps: readonly Overlap[];
+}
+
+/** How often each VIP is asked for; the resolution of everything that the observer says. */
+const questionEveryMs = 5;
+
+/** One and the same holder for so long counts as quiet. */
+const quietMs = 700;
+
+export class Observer {
+  readonly #station: Station;
+  readonly #holders = new Map<string, string | null>();
+  readonly #changes: HolderChange[] = [];
+  readonly #silenceMs: number;
+
+  private constructor(station: Station, everyMs: number) {
+    this.#station = station;
+    this.#silenceMs = defaultSilenceMs * (everyMs / questionEveryMs);
+  }
+
+  /** Watches `vips` (the lab's own unless told otherwise) until the lab is closed. */
+  static async start(
+    lab: Lab,
+    vips: readonly string[] = lab.vips,
+    everyMs = questionEveryMs,
+  ): Promise<Observer> {
+    const post = await lab.observationPost();
+    const config: ObserverConfig = { vips, questionEveryMs: everyMs, ...post };
+    let observer: Observer | undefined;
+    const station = await Station.start({
+      namespace: lab.switchNamespace,
+      program: new URL('programs/observer-child.ts', import.meta.url),
+      config,
+      logFile: lab.logFile('observer'),
+      onEvent: (_name, value) => observer?.note(value as HolderChange),
+    });
+    observer = new Observer(station, everyMs);
+    return observer;
+  }
+
+  /** The host that claimed the VIP last, null when nobody does now. */
+  holder(vip: string): string | null {
+    return this.#holders.get(vip) ?? null;
+  }
+
+  /** Every change of holder, in order. */
+  get changes(): readonly HolderChange[] {
+    return this.#changes;
+  }
+
+  /**
+   * Resolves when somebody has claimed, since an instant of the lab's clock, a VIP that nobody had
+   * for so long. Shorter silences do not count: a busy machine makes some.
+   */
+  async waitForReturn(vip: string, silenceMs: number, since: number): Promise<void> {
+    await until(
+      () => {
+        const changes = this.#changes.filter((change) => change.vip === vip);
+        return changes.some(({ host, at }, i) => {
+          const former = changes[i - 1];
+          if (former?.host !== null || host === null) return false;
+          return at >= since && at - former.at > silenceMs;
+        });
+      },
+      { what: `${vip} to come back after ${silenceMs} ms`, saw: () => this.#changes.slice(-6) },
+    );
+  }
+
+  note(change: HolderChange): void {
+    this.#holders.set(change.vip, change.host);
+    this.#changes.push(change);
+  }
+
+  /** Resolves with the holder as soon as it is a host that `accept` wants (default: any host). */
+  waitForHolder(vip: string, accept: (host: string) => boolean = () => true): Promise<string> {
+    return until(
+      () => {
+        const host = this.holder(vip);
+        return host !== null && accept(host) ? host : undefined;
+      },
+      { everyMs: 5, what: `another holder of ${vip}`, saw: () => this.holder(vip) ?? 'nobody' },
+    );
+  }
+
+  /** The holder, once nobody else was seen for a while; forgets what came before. */
+  waitForQuiet(vip: string): Promise<string> {
+    return until(
+      async () => {
+        await this.forget();
+        await lasting(quietMs);
+        const { tenures } = await this.report(vip);
+        return tenures.length === 1 ? tenures[0]?.host : undefined;
+      },
+      { what: `a single holder of ${vip}` },
+    );
+  }
+
+  /** Everything seen of one VIP since the observer started or was told to forget. */
+  async report(vip: string): Promise<WireReport> {
+    const all = (await this.#station.request('records', null)) as readonly Record[];
+    const records = all.filter((record) => record.vip === vip);
+    const tenures = tenuresOf(records, this.#silenceMs);
+    return { records, tenures, overlaps: overlapsOf(tenures) };
+  }
+
+  async forget(): Promise<void> {
+    await this.#station.request('forget', null);
+  }
+
+  async stop(): Promise<void> {
+    await this.#station.stop();
+  }
+}
+
+/** Throws with the whole story when two hosts held the VIP at one instant. */
+export function assertNeverTwo(report: WireReport): void {
+  if (report.overlaps.length === 0) return;
+  const origin = report.tenures[0]?.from ?? 0;
+  const first = report.overlaps[0];
+  const near = report.records.filter(
+    ({ at }: Seen) => first !== undefined && Math.abs(at - first.from) < 250,
+  );
+  const story = near.map(
+    ({ at, host, kind }) => `${((at - origin) / 1e3).toFixed(4)} ${host} ${kind}`,
+  );
+  throw new Error(
+    `two holders at once: ${JSON.stringify(report.overlaps)}\n` +
+      `${describeTenures(report.tenures, origin)}\n${story.join('\n')}`,
+  );
+}

@@ -1,0 +1,124 @@
+/**
+ * Connections that are held open and say nothing until they are told to: `speak` sends a line on
+ * each and tells what came of it.
+ */
+import { connect, type Socket } from 'node:net';
+import { lasting, patienceMs } from '../clock.ts';
+import { serveStation, stationConfig, takePrecedence } from './station-child.ts';
+
+export interface HeldConfig {
+  readonly address: string;
+  readonly port: number;
+  readonly count: number;
+  /** Of the clients' own ports; else one by chance. */
+  readonly firstPort?: number;
+}
+
+export interface HeldReport {
+  readonly open: number;
+  /** Who serves them, each once. */
+  readonly servers: readonly string[];
+  /** How many ended, by the server that served them and the reason: `n1 ECONNRESET`. */
+  readonly ends: Readonly<Record<string, number>>;
+}
+
+export interface SpeakReport {
+  readonly answered: number;
+  /** By reason: `ECONNRESET`, `end`, … */
+  readonly ended: Readonly<Record<string, number>>;
+  /** Neither answered nor ended, however long it was waited for. */
+  readonly silent: number;
+}
+
+interface Held {
+  readonly socket: Socket;
+  readonly server: string;
+  /** Told what comes next: an answer, or the reason of the end. */
+  hear: (what: string) => void;
+}
+
+const openAtOnce = 50;
+const retryAfterMs = 100;
+const config = stationConfig<HeldConfig>();
+const held = new Set<Held>();
+/**
+ * Several ports of a VIP lead to the same port of the same servers, which cannot tell apart what a
+ * client says from one port to both. So each has ports of its own, below those of the kernel:
+ * 10,001 to 19,000, or 20,001 to 29,000.
+ */
+const anyPort = 10_000 + (config.port % 2) * 10_000 + Math.floor(Math.random() * 8_000);
+let localPort = config.firstPort ?? anyPort;
+const ends: Record<string, number> = {};
+const answer = 'answer';
+
+/** Held is what has been served once; until then it is tried again, as any client would. */
+async function open(): Promise<void> {
+  while (!(await attempt())) await lasting(retryAfterMs);
+}
+
+function attempt(): Promise<boolean> {
+  return new Promise((resolve) => {
+    const { address: host, port } = config;
+    localPort += 1;
+    const socket = connect({ host, port, localPort, noDelay: true });
+    let each: Held | null = null;
+    let reason = 'end';
+    socket.on('connect', () => socket.write('echo\n'));
+    socket.on('data', (chunk) => {
+      if (each !== null) {
+        each.hear(answer);
+        return;
+      }
+      each = { socket, server: chunk.toString().trim(), hear: () => undefined };
+      held.add(each);
+      resolve(true);
+    });
+    socket.on('error', (error: NodeJS.ErrnoException) => {
+      reason = error.code ?? error.message;
+    });
+    socket.on('close', () => {
+      if (each === null) {
+        resolve(false);
+        return;
+      }
+      held.delete(each);
+      const key = `${each.server} ${reason}`;
+      ends[key] = (ends[key] ?? 0) + 1;
+      each.hear(reason);
+    });
+  });
+}
+
+async function speak(): Promise<SpeakReport> {
+  let answered = 0;
+  let silent = 0;
+  const ended: Record<string, number> = {};
+  await Promise.all(
+    [...held].map(async (each) => {
+      const { promise, resolve } = Promise.withResolvers<string | null>();
+      const timer = setTimeout(() => resolve(null), patienceMs / 4);
+      each.hear = resolve;
+      each.socket.write('?\n');
+      const heard = await promise;
+      clearTimeout(timer);
+      each.hear = () => undefined;
+      if (heard === null) silent += 1;
+      if (heard === answer) answered += 1;
+      else if (heard !== null) ended[heard] = (ended[heard] ?? 0) + 1;
+    }),
+  );
+  return { answered, ended, silent };
+}
+
+takePrecedence();
+for (let left = config.count; left > 0; left -= openAtOnce) {
+  await Promise.all(Array.from({ length: Math.min(left, openAtOnce) }, open));
+}
+serveStation({
+  speak,
+  report: (): HeldReport => ({
+    open: held.size,
+    servers: [...new Set([...held].map(({ server }) => server))],
+    ends,
+  }),
+});

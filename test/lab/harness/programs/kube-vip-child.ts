@@ -1,0 +1,75 @@
+/**
+ * Acts as kube-vip is documented to: elects by the Lease of the Kubernetes API as client-go does,
+ * sets the address without an end while it leads, and ends when it could not renew in time. It
+ * leaves the address behind when it is told to end, as one that was killed does.
+ */
+import { execFileSync } from 'node:child_process';
+import { systemClock } from '../../../../src/base/clock.ts';
+import { apiClient } from '../../../../src/cli/migrate/api-client.ts';
+import { lasting, monotonicMs } from '../clock.ts';
+
+export interface KubeVipConfig {
+  readonly node: string;
+  readonly vip: string;
+  readonly server: string;
+  readonly ca: string;
+  readonly token: string;
+}
+
+interface Lease {
+  readonly metadata: { readonly resourceVersion: string };
+  readonly spec: { readonly holderIdentity: string; readonly leaseDurationSeconds: number };
+}
+
+const renewDeadlineMs = 2_000;
+const retryMs = 300;
+const leaseSeconds = 3;
+const path = '/apis/coordination.k8s.io/v1/namespaces/kube-system/leases/plndr-cp-lock';
+
+const { node, vip, server, ca, token } = JSON.parse(process.argv[2] ?? '') as KubeVipConfig;
+const access = { server: new URL(server), ca, token, certificate: undefined, key: undefined };
+const ask = apiClient(systemClock(), access);
+const address = (verb: 'add' | 'del'): void => {
+  try {
+    execFileSync('ip', ['addr', verb, `${vip}/32`, 'dev', 'eth0'], { stdio: 'ignore' });
+  } catch {
+    // It is as it should be.
+  }
+};
+
+let seen = '';
+let seenAt = 0;
+let renewedAt: number | null = null;
+
+/** Whether this node leads now. */
+async function acquireOrRenew(): Promise<boolean> {
+  const { body } = await ask('GET', path);
+  const lease = body as Lease;
+  const { resourceVersion } = lease.metadata;
+  if (resourceVersion !== seen) {
+    seen = resourceVersion;
+    seenAt = monotonicMs();
+  }
+  const { holderIdentity: holder, leaseDurationSeconds } = lease.spec;
+  const isValid = holder !== '' && monotonicMs() - seenAt < leaseDurationSeconds * 1_000;
+  if (holder !== node && isValid) return false;
+  const spec = { ...lease.spec, holderIdentity: node, leaseDurationSeconds: leaseSeconds };
+  const renewTime = new Date().toISOString();
+  return (await ask('PUT', path, { ...lease, spec: { ...spec, renewTime } })).status === 200;
+}
+
+address('del');
+for (;;) {
+  const leads = await acquireOrRenew().catch(() => false);
+  if (leads) {
+    if (renewedAt === null) {
+      address('add');
+      execFileSync('arping', ['-U', '-c', '1', '-I', 'eth0', vip], { stdio: 'ignore' });
+    }
+    renewedAt = monotonicMs();
+  } else if (renewedAt !== null && monotonicMs() - renewedAt > renewDeadlineMs) {
+    address('del');
+    process.exit(1);
+  }
+  await lasting(retryMs);
+}

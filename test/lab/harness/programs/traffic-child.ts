@@ -1,0 +1,215 @@
+/**
+ * The traffic client's program: a new connection every few milliseconds, each on its own, and some
+ * long-lived ones that are opened again when they break. Whose first packet was lost has failed,
+ * though the kernel would send it again: that is counted and not timed, so a slow machine loses
+ * nothing.
+ */
+import { connect, type Socket } from 'node:net';
+import koffi from 'koffi';
+import { monotonicMs } from '../clock.ts';
+import { serveStation, stationConfig, takePrecedence } from './station-child.ts';
+
+export interface TrafficConfig {
+  readonly address: string;
+  readonly port: number;
+  /** Between the beginnings of two attempts; 0 for no attempts at all. */
+  readonly everyMs: number;
+  readonly giveUpMs: number;
+  /** Long-lived connections to keep. */
+  readonly streams: number;
+  /** On those nothing is said once their server is known, by the kernel neither. */
+  readonly quiet?: boolean;
+}
+
+export interface Success {
+  readonly started: number;
+  readonly at: number;
+  readonly server: string;
+}
+
+export interface Failure {
+  readonly started: number;
+  readonly at: number;
+  /**
+   * `ECONNREFUSED`, `ECONNRESET`, `EHOSTUNREACH`, … or `lost`: the first packet had to be sent
+   * again; or `timeout`, or `empty`: no answer came.
+   */
+  readonly reason: string;
+}
+
+export interface StreamEnd {
+  readonly at: number;
+  /** Who had served it. */
+  readonly server: string;
+  /** `end` for an orderly end, else the error's code. */
+  readonly reason: string;
+  /** How long nothing had come before. */
+  readonly silentMs: number;
+}
+
+export interface TrafficReport {
+  readonly since: number;
+  readonly until: number;
+  readonly successes: readonly Success[];
+  readonly failures: readonly Failure[];
+  /** When the attempts began that have no outcome yet. */
+  readonly openSince: readonly number[];
+  readonly streamEnds: readonly StreamEnd[];
+  readonly openStreams: number;
+  /** Who serves each of them. */
+  readonly streamServers: readonly string[];
+}
+
+/** As clients of Kubernetes do (Go: after 15 s), only sooner, because a test waits for it. */
+const keepAliveAfterMs = 1_000;
+/** A stream that cannot be opened is tried again after this. */
+const streamRetryMs = 200;
+
+/**
+ * How long the kernel waits for the answer to a first packet (RFC 6298). One that was sent again
+ * sooner was not lost: its port had served another connection behind the same translation, which
+ * the server still remembered (TIME-WAIT) and let go at once.
+ */
+const firstResentAfterMs = 1_000;
+
+/** TCP_INFO of getsockopt(2): where it has the number of segments that were sent again. */
+const tcpInfo = { level: 6, name: 11, bytes: 256, resentAt: 100 };
+const libc = koffi.load('libc.so.6');
+const getSocketOption: (
+  fd: number,
+  level: number,
+  name: number,
+  value: Buffer,
+  length: Uint32Array,
+) => number = libc.func('int getsockopt(int, int, int, _Out_ void *, _Inout_ uint32_t *)');
+
+function resent(socket: Socket): number {
+  const { fd } = (socket as unknown as { readonly _handle: { readonly fd: number } })._handle;
+  const { level, name, bytes, resentAt } = tcpInfo;
+  const value = Buffer.alloc(bytes);
+  const code = getSocketOption(fd, level, name, value, Uint32Array.of(bytes));
+  if (code !== 0) throw new Error(`getsockopt: errno ${koffi.errno()}`);
+  return value.readUInt32LE(resentAt);
+}
+
+const config = stationConfig<TrafficConfig>();
+const successes: Success[] = [];
+const failures: Failure[] = [];
+const streamEnds: StreamEnd[] = [];
+const openStreams = new Map<Socket, string>();
+const attempts = new Map<Socket, number>();
+let finish: (() => void) | null = null;
+let since = monotonicMs();
+let nextAt = since;
+
+function attempt(): void {
+  const started = monotonicMs();
+  const socket = connect({ host: config.address, port: config.port, noDelay: true });
+  attempts.set(socket, started);
+  const isOver = (): void => {
+    attempts.delete(socket);
+    if (attempts.size === 0) finish?.();
+  };
+  let answer = '';
+  let reason = 'empty';
+  const timer = setTimeout(() => {
+    reason = 'timeout';
+    socket.destroy();
+  }, config.giveUpMs);
+  socket.on('connect', () => {
+    if (resent(socket) === 0 || monotonicMs() - started < firstResentAfterMs) {
+      socket.write('whoami\n');
+      return;
+    }
+    reason = 'lost';
+    socket.destroy();
+  });
+  socket.on('data', (chunk) => {
+    answer += chunk.toString('latin1');
+    if (!answer.endsWith('\n')) return;
+    successes.push({ started, at: monotonicMs(), server: answer.trim() });
+    reason = '';
+    clearTimeout(timer);
+    socket.end();
+    // Its end may take long where nobody is left to confirm it.
+    isOver();
+  });
+  socket.on('error', (error: NodeJS.ErrnoException) => {
+    if (reason === 'empty') reason = error.code ?? error.message;
+  });
+  socket.on('close', () => {
+    clearTimeout(timer);
+    if (reason !== '') failures.push({ started, at: monotonicMs(), reason });
+    isOver();
+  });
+}
+
+/** Keeps the schedule: an attempt that comes late does not delay those after it. */
+function schedule(): void {
+  if (config.everyMs === 0 || finish !== null) return;
+  const now = monotonicMs();
+  while (nextAt <= now) {
+    attempt();
+    nextAt += config.everyMs;
+  }
+  setTimeout(schedule, Math.max(1, nextAt - monotonicMs()));
+}
+
+function keepStream(): void {
+  const socket = connect({ host: config.address, port: config.port, noDelay: true });
+  if (config.quiet !== true) socket.setKeepAlive(true, keepAliveAfterMs);
+  let lastData = monotonicMs();
+  let reason = 'end';
+  let server = '';
+  socket.on('connect', () => socket.write(config.quiet === true ? 'echo\n' : 'stream\n'));
+  socket.on('data', (chunk) => {
+    server ||= chunk.toString('latin1').trim().split(' ')[0] ?? '';
+    lastData = monotonicMs();
+    openStreams.set(socket, server);
+  });
+  socket.on('error', (error: NodeJS.ErrnoException) => {
+    reason = error.code ?? error.message;
+  });
+  socket.on('close', () => {
+    openStreams.delete(socket);
+    const at = monotonicMs();
+    if (server !== '') streamEnds.push({ at, server, reason, silentMs: at - lastData });
+    setTimeout(keepStream, streamRetryMs);
+  });
+}
+
+takePrecedence();
+schedule();
+for (let i = 0; i < config.streams; i++) keepStream();
+
+function report(): TrafficReport {
+  return {
+    since,
+    until: monotonicMs(),
+    successes,
+    failures,
+    openSince: [...attempts.values()],
+    streamEnds,
+    openStreams: openStreams.size,
+    streamServers: [...openStreams.values()],
+  };
+}
+
+/** Begins nothing more; resolves when it is known of every attempt what came of it. */
+async function lastReport(): Promise<TrafficReport> {
+  await new Promise<void>((resolve) => {
+    finish = resolve;
+    if (attempts.size === 0) resolve();
+  });
+  return report();
+}
+
+serveStation({
+  report,
+  lastReport,
+  forget: () => {
+    for (const list of [successes, failures, streamEnds]) list.length = 0;
+    since = monotonicMs();
+    return null;
+  },
+});

@@ -1,0 +1,61 @@
+/**
+ * Who gets answers from an address: real connections from every place, each counted, while the
+ * holder has to ask anew who its neighbours are.
+ */
+import assert from 'node:assert/strict';
+import { fileURLToPath } from 'node:url';
+import { apiServerPort } from './api-server.ts';
+import type { Fetched, Host } from './host.ts';
+import { inNamespace } from './namespace.ts';
+import { must } from './shell.ts';
+
+const fetchProgram = fileURLToPath(new URL('programs/fetch-child.ts', import.meta.url));
+
+/** From each place to each address. */
+const connections = 10;
+
+/** Somewhere that clients are. */
+export type Place = Pick<Host, 'name' | 'namespace'>;
+
+/** Asks each once, from there; the URLs are fetch-child.ts's. */
+export async function fetchFrom(
+  { namespace }: Pick<Place, 'namespace'>,
+  urls: readonly string[],
+): Promise<readonly Fetched[]> {
+  const argv = [process.execPath, fetchProgram, ...urls];
+  return JSON.parse(await must(inNamespace(namespace, argv))) as Fetched[];
+}
+
+/** What came of the connections, as `place address: outcome`, for each that was not answered. */
+export async function unanswered(
+  places: readonly Place[],
+  addresses: readonly string[],
+): Promise<readonly string[]> {
+  const odd = await Promise.all(
+    places.map(async ({ name, namespace }) => {
+      const urls = addresses.flatMap((address) => {
+        const host = address.includes(':') ? `[${address}]` : address;
+        return Array<string>(connections).fill(`line://${host}:${apiServerPort}/whoami`);
+      });
+      const answers = await fetchFrom({ namespace }, urls);
+      assert.equal(answers.length, urls.length);
+      return answers.flatMap(({ status, error }, at) =>
+        status === 200 ? [] : [`${name} ${addresses[Math.floor(at / connections)]}: ${error}`],
+      );
+    }),
+  );
+  return [...new Set(odd.flat())].sort();
+}
+
+/**
+ * Fails unless every place has all its answers from every address. The holder's neighbours are
+ * forgotten first: an old entry would hide that it cannot make a new one.
+ */
+export async function assertReached(
+  holder: Place,
+  places: readonly Place[],
+  addresses: readonly string[],
+): Promise<void> {
+  await must(inNamespace(holder.namespace, ['ip', 'neigh', 'flush', 'all']));
+  assert.deepEqual(await unanswered(places, addresses), [], `while ${holder.name} holds them`);
+}

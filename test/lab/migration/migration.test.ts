@@ -1,0 +1,208 @@
+/**
+ * From Debian's keepalived and HAProxy to Holdfast and back, and from what acts as kube-vip, under
+ * 200 connections a second to the address that stays: no two hosts ever answer, and how long none
+ * did is told.
+ */
+import assert from 'node:assert/strict';
+import { existsSync, readFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { type TestContext, test } from 'node:test';
+import { defined } from '../../../src/base/assert.ts';
+import { ApiServer, apiServerPort } from '../harness/api-server.ts';
+import { until } from '../harness/clock.ts';
+import { Cluster } from '../harness/cluster.ts';
+import type { Host } from '../harness/host.ts';
+import { createLab, type Lab, logTails } from '../harness/lab.ts';
+import { assertNeverTwo, Observer } from '../harness/observer.ts';
+import { failure } from '../harness/shell.ts';
+import { clientGap, perFailure, Traffic } from '../harness/traffic.ts';
+import { startKubeVips } from './kube-vip.ts';
+import {
+  balancedPort,
+  type OldTools,
+  type OldToolsOptions,
+  secret,
+  startOldTools,
+} from './old-tools.ts';
+
+/** What is typed on a host beside the words of the command. */
+interface Arguments {
+  readonly run: (host: Host) => readonly string[];
+  readonly rollback: (host: Host) => readonly string[];
+}
+
+class Move {
+  readonly #context: TestContext;
+  readonly #observer: Observer;
+  readonly #traffic: Traffic;
+  readonly #arguments: Arguments;
+  readonly lab: Lab;
+
+  private constructor(
+    context: TestContext,
+    lab: Lab,
+    parts: { readonly observer: Observer; readonly traffic: Traffic; readonly given: Arguments },
+  ) {
+    this.#context = context;
+    this.#observer = parts.observer;
+    this.#traffic = parts.traffic;
+    this.#arguments = parts.given;
+    this.lab = lab;
+  }
+
+  /** The old tools serve, and a cluster has formed beside them. */
+  static async begin(
+    context: TestContext,
+    lab: Lab,
+    port: number,
+    start: () => Promise<Arguments>,
+  ): Promise<Move> {
+    await ApiServer.startAll(lab.hosts);
+    const observer = await Observer.start(lab);
+    const given = await start();
+    await observer.waitForHolder(lab.vip);
+    const traffic = await Traffic.start(lab.client, { address: lab.vip, port });
+    await until(async () => (await traffic.report()).successes.length > 20, { what: 'answers' });
+    // Old tools that start together may both hold it for a moment: that is theirs.
+    await observer.waitForQuiet(lab.vip);
+    const move = new Move(context, lab, { observer, traffic, given });
+    await move.step('form the cluster', async () => {
+      const [first, ...others] = lab.hosts as [Host, ...Host[]];
+      const cluster = await Cluster.initialise(lab, first, ['--beside']);
+      for (const host of others) await cluster.join(host, first);
+      await cluster.settled();
+    });
+    return move;
+  }
+
+  /** Those that have the address not, and behind them the one that has it. */
+  holderLast(): readonly [...Host[], Host] {
+    const holder = this.lab.host(this.#observer.holder(this.lab.vip) ?? '');
+    return [...this.lab.hosts.filter((host) => host !== holder), holder];
+  }
+
+  /** Plays a part of it, and tells how long the client had no answer. */
+  async step(name: string, play: () => Promise<void>): Promise<void> {
+    await this.#traffic.forget();
+    await play();
+    const enough = (await this.#traffic.report()).successes.length + 200;
+    await until(async () => (await this.#traffic.report()).successes.length > enough, {
+      what: `answers after "${name}"`,
+    });
+    const report = await this.#traffic.report();
+    const gapMs = Math.round(clientGap(report).lengthMs);
+    const failed = JSON.stringify([...perFailure(report)]);
+    this.#context.diagnostic(`${name}: longest gap ${gapMs} ms; failed: ${failed}`);
+    assertNeverTwo(await this.#observer.report(this.lab.vip));
+  }
+
+  async run(host: Host): Promise<void> {
+    await this.command(host, ['run', ...this.#arguments.run(host)]);
+  }
+
+  async rollback(host: Host): Promise<void> {
+    await this.command(host, ['rollback', ...this.#arguments.rollback(host)]);
+  }
+
+  async command(host: Host, args: readonly string[]): Promise<void> {
+    const outcome = await host.cli(['migrate', ...args]);
+    assert.equal(outcome.code, 0, failure(outcome));
+    assert.ok(!`${outcome.stdout}${outcome.stderr}`.includes(secret));
+  }
+}
+
+async function play(story: (lab: Lab) => Promise<void>): Promise<void> {
+  const lab = await createLab();
+  try {
+    await story(lab);
+    assert.ok(!lab.hosts.some(({ agentLog }) => agentLog.includes(secret)));
+  } catch (error) {
+    throw new Error(`${String(error)}\n${logTails(lab)}`, { cause: error });
+  } finally {
+    await lab.close();
+  }
+}
+
+/** Debian's keepalived and HAProxy on each host. */
+async function fromKeepalived(
+  context: TestContext,
+  lab: Lab,
+  options: Omit<OldToolsOptions, 'vip'>,
+): Promise<Move> {
+  return Move.begin(context, lab, balancedPort, async () => {
+    const tools = startOldTools(lab.hosts, { vip: lab.vip, ...options });
+    const of = (host: Host): OldTools => defined(tools.get(host.name), host.name);
+    return {
+      run: (host) => {
+        const { keepalived, haproxy, stop } = of(host);
+        return ['--keepalived', keepalived, '--haproxy', haproxy, '--stop', stop];
+      },
+      rollback: (host) => ['--start', of(host).start],
+    };
+  });
+}
+
+test('keepalived and HAProxy give way, come back, and go for good', async (context) => {
+  await play(async (lab) => {
+    const move = await fromKeepalived(context, lab, { prefix: '', election: 'unicast' });
+    const { hosts } = lab;
+    const [first, ...others] = move.holderLast().toReversed() as [Host, ...Host[]];
+    await move.step('run on the holder', () => move.run(first));
+    await move.step('run on the others', async () => {
+      for (const host of others) await move.run(host);
+    });
+    await move.step('rollback on one', () => move.rollback(first));
+    await move.step('rollback on the others', async () => {
+      for (const host of others) await move.rollback(host);
+    });
+    await move.step('run again', async () => {
+      for (const host of hosts) await move.run(host);
+    });
+    await move.step('finish', async () => {
+      for (const host of hosts) await move.command(host, ['finish', '--disable', 'true']);
+    });
+    for (const host of hosts) {
+      const keepalived = join(host.directory, 'etc', 'keepalived.conf');
+      assert.ok(!existsSync(keepalived));
+      assert.match(readFileSync(`${keepalived}.before-holdfast`, 'utf8'), /vrrp_instance VI_1/);
+    }
+  });
+});
+
+test('a host wins the election of a keepalived elsewhere', async (context) => {
+  await play(async (lab) => {
+    const move = await fromKeepalived(context, lab, { prefix: '/24', election: 'multicast' });
+    const [second, third, first] = move.holderLast() as [Host, Host, Host];
+    await move.step('run beside the holder', () => move.run(second));
+    await move.step('run on the others', async () => {
+      await move.run(first);
+      await move.run(third);
+    });
+    await move.step('rollback', async () => {
+      for (const host of [third, second, first]) await move.rollback(host);
+    });
+  });
+});
+
+test('kube-vip gives way and comes back', async (context) => {
+  await play(async (lab) => {
+    let leaseHolder = async (): Promise<string> => '';
+    const move = await Move.begin(context, lab, apiServerPort, async () => {
+      const vips = await startKubeVips(lab);
+      leaseHolder = vips.leaseHolder;
+      return {
+        run: (host) => ['--kube-vip', vips.manifest(host), '--kubeconfig', vips.kubeconfig],
+        rollback: () => [],
+      };
+    });
+    const [second, third, first] = move.holderLast() as [Host, Host, Host];
+    await move.step('run on the holder', () => move.run(first));
+    assert.equal(await leaseHolder(), `holdfast-${first.name}`);
+    await move.step('run on the others', async () => {
+      await move.run(second);
+      await move.run(third);
+    });
+    await move.step('rollback', () => move.rollback(third));
+    assert.equal(await leaseHolder(), third.name);
+  });
+});

@@ -1,0 +1,128 @@
+/**
+ * What happens to a cluster, and which alert a real Prometheus raises for it: each in the story
+ * that it is for, and in no other. What takes hours, promtool plays (test/monitoring.test.ts).
+ */
+import assert from 'node:assert/strict';
+import { readFileSync } from 'node:fs';
+import { fileURLToPath } from 'node:url';
+import { until } from '../harness/clock.ts';
+import { endpoint, metric, metricsOf } from '../harness/endpoints.ts';
+import { Forger } from '../harness/forger.ts';
+import { moveTo } from '../harness/hand-over.ts';
+import type { Host } from '../harness/host.ts';
+import { Prometheus } from '../harness/prometheus.ts';
+import { type Scene, scenarios } from '../harness/scene.ts';
+import { must } from '../harness/shell.ts';
+
+const everywhere = ['--http-listen', '0.0.0.0:7444'];
+const withoutBpf = fileURLToPath(new URL('../harness/programs/without-bpf.ts', import.meta.url));
+const dashboardFile = new URL('../../../packaging/monitoring/dashboard.json', import.meta.url);
+let prometheus: Prometheus;
+
+const scenario = scenarios({
+  hosts: 4,
+  initArgs: everywhere,
+  joinArgs: everywhere,
+  prepare: async ({ lab }) => {
+    prometheus = await Prometheus.start(lab);
+  },
+});
+
+/** Three of the four vote, and one of those leads. */
+async function another(role: 'voter' | 'learner', { cluster, lab }: Scene): Promise<Host> {
+  const { members, self } = await cluster.settled();
+  const found = members.find((member) => member.role === role && member.name !== self.name);
+  assert.ok(found !== undefined, `there is no other ${role}`);
+  return lab.host(found.name);
+}
+
+scenario('all is well: no alert, and metrics that promtool has nothing to say about', async (s) => {
+  const holder = await s.holder();
+  const { body } = await endpoint(holder, '/metrics');
+  // The library's own names for what Node.js does.
+  const ours = body.split('\n').filter((line) => !/^(?:# \w+ )?nodejs_/.test(line));
+  assert.equal(await must(['promtool', 'check', 'metrics'], { input: ours.join('\n') }), '');
+
+  const { members } = await s.cluster.status(holder);
+  const own = members.find(({ name }) => name === holder.name)?.certExpires ?? '';
+  const ends = metric(await metricsOf(holder), 'holdfast_certificate_expiry_timestamp_seconds');
+  assert.equal(ends, Date.parse(own) / 1_000);
+  await prometheus.fires();
+});
+
+interface Dashboard {
+  readonly panels: readonly { title: string; targets: readonly { expr: string }[] }[];
+}
+
+scenario('each panel of the dashboard has something to show', async () => {
+  const { panels } = JSON.parse(readFileSync(dashboardFile, 'utf8')) as Dashboard;
+  for (const { title, targets } of panels) {
+    for (const { expr } of targets) {
+      const asked = expr
+        .replaceAll(/\$(?:job|cluster)\b/g, '.*')
+        .replaceAll('$__rate_interval', '5s');
+      assert.doesNotMatch(asked, /\$/);
+      await until(async () => (await prometheus.query(asked)).length > 0, {
+        what: `something to show in "${title}"`,
+        saw: () => asked,
+      });
+    }
+  }
+});
+
+scenario('API servers are down: one, and then all', async ({ servers }) => {
+  await servers[1]?.setMode('refuse');
+  await prometheus.fires('HoldfastBackendDown');
+  await Promise.all(servers.map((server) => server.setMode('refuse')));
+  await prometheus.fires('HoldfastNoBackend');
+});
+
+scenario('a whole host is off that can be spared', async (scene) => {
+  const { name } = await another('learner', scene);
+  await scene.lab.switch.unplug(name);
+  await prometheus.fires('HoldfastMemberMissing');
+});
+
+scenario('a voter is down, and comes back without a right', async (scene) => {
+  const voter = await another('voter', scene);
+  await voter.killAgent();
+  await prometheus.fires('HoldfastQuorumAtRisk');
+  voter.agentWrapper = [process.execPath, withoutBpf];
+  await voter.startAgent();
+  await prometheus.fires('HoldfastGuardMissing');
+  await voter.stopAgent();
+  voter.agentWrapper = [];
+  await voter.startAgent();
+});
+
+scenario('the hosts do not hear each other, and nobody holds the address', async ({ lab }) => {
+  await lab.switch.partition(lab.hosts.map(({ name }) => [name]));
+  await prometheus.fires('HoldfastAddressHeldByNobody');
+});
+
+scenario('a switch swallows all questions for the address', async (scene) => {
+  const { lab } = scene;
+  const successor = await another('voter', scene);
+  const ports = lab.hosts.map(({ name }) => `"${name}"`).join(', ');
+  const rule = `iifname { ${ports} } arp daddr ip ${lab.vip} drop`;
+  const chain = `chain forward { type filter hook forward priority 1; ${rule}; }`;
+  const nft = ['ip', 'netns', 'exec', lab.switchNamespace, 'nft'];
+  await must([...nft, '-f', '-'], { input: `table bridge deaf { ${chain}; }\n` });
+  try {
+    await moveTo(successor);
+    await prometheus.fires('HoldfastAddressNotReached');
+  } finally {
+    await must([...nft, 'delete', 'table', 'bridge', 'deaf']);
+  }
+});
+
+// The last one: it is told for a quarter of an hour.
+scenario('a stranger claims the address', async ({ lab }) => {
+  const forger = new Forger(lab.client);
+  try {
+    forger.claim(lab.vip, '02:aa:00:00:00:01');
+    await prometheus.fires('HoldfastAddressContested');
+  } finally {
+    forger.stop();
+  }
+});

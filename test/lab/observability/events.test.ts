@@ -1,0 +1,152 @@
+/** What `holdfast events` tells of a cluster's life, from all members, once and in order. */
+import assert from 'node:assert/strict';
+import type { Told } from '../../../src/events/story.ts';
+import { until } from '../harness/clock.ts';
+import { handsOver, moveTo } from '../harness/hand-over.ts';
+import type { Host } from '../harness/host.ts';
+import { scenarios } from '../harness/scene.ts';
+
+const scenario = scenarios({});
+
+async function eventsOf(host: Host, args: readonly string[] = []): Promise<readonly Told[]> {
+  const lines = await host.must(['events', '-o', 'json', ...args]);
+  return lines
+    .split('\n')
+    .filter((line) => line !== '')
+    .map((line) => JSON.parse(line) as Told);
+}
+
+/** Resolves with the last events of these names, once they are there in this order. */
+function eventually(
+  host: Host,
+  names: readonly string[],
+  fits: (told: readonly Told[]) => boolean = () => true,
+): Promise<readonly Told[]> {
+  let last: readonly Told[] = [];
+  return until(
+    async () => {
+      last = await eventsOf(host);
+      const found = last.filter(({ event }) => names.includes(event)).slice(-names.length);
+      const isOrdered = found.map(({ event }) => event).join() === names.join();
+      return isOrdered && fits(found) ? found : undefined;
+    },
+    {
+      everyMs: 500,
+      what: `the events ${names.join()}`,
+      saw: () => last.map(({ message }) => message),
+    },
+  );
+}
+
+scenario('a hand-over that somebody asked for is told once, by any member', async (scene) => {
+  const { lab, cluster } = scene;
+  const holder = await scene.holder();
+  const [next, other] = lab.hosts.filter((host) => host !== holder);
+  assert.ok(next !== undefined && other !== undefined);
+
+  await moveTo(next);
+  await cluster.settled();
+
+  const names = ['vip.withdrawn', 'leader.elected', 'vip.moved'];
+  const fits = (told: readonly Told[]) => told[1]?.seenBy.length === 3;
+  const [released, elected, moved] = await eventually(other, names, fits);
+  assert.deepEqual(released?.seenBy, [holder.name]);
+  assert.match(
+    elected?.message ?? '',
+    new RegExp(
+      `^${next.name} leads in term \\d+: ${holder.name} handed over, because somebody asked`,
+    ),
+  );
+  assert.deepEqual([moved?.from, moved?.seenBy], [holder.name, [next.name]]);
+  assert.deepEqual(moved?.addresses, [lab.vip]);
+});
+
+scenario(
+  'a killed holder is missed, replaced, and tells how it ended when it is back',
+  async (scene) => {
+    const { lab, cluster } = scene;
+    const holder = await scene.holder();
+    const [other] = lab.hosts.filter((host) => host !== holder);
+    assert.ok(other !== undefined);
+
+    await holder.killAgent();
+    const [elected] = await eventually(other, ['leader.elected'], ([told]) => {
+      return told?.former === holder.name;
+    });
+    await eventually(other, ['member.unreachable'], ([told]) => told?.name === holder.name);
+    const gone = await other.cli(['events']);
+    await holder.startAgent();
+    await cluster.settled();
+    const [back] = await eventually(other, ['member.back'], ([told]) => told?.seenBy.length === 2);
+    const [started] = await eventually(other, ['agent.started'], ([told]) => {
+      return told?.seenBy[0] === holder.name;
+    });
+
+    assert.match(elected?.message ?? '', new RegExp(`: ${holder.name} was silent for \\d+ ms$`));
+    assert.match(
+      gone.stderr,
+      new RegExp(`^warning: ${holder.name} cannot tell what it saw: `, 'm'),
+    );
+    assert.match(gone.stdout, new RegExp(`${holder.name} cannot be reached$`, 'm'));
+    assert.equal(back?.name, holder.name);
+    assert.equal(started?.former, 'ended');
+  },
+);
+
+scenario('an API server that fails is told once, with the reason of its probes', async (scene) => {
+  const { lab, cluster } = scene;
+  const [host] = lab.hosts;
+  assert.ok(host !== undefined);
+  await cluster.settled();
+
+  await scene.server(host.name).setMode(500);
+  const [down] = await eventually(host, ['backend.down'], ([told]) => told?.seenBy.length === 3);
+  await scene.server(host.name).setMode('ok');
+  await eventually(host, ['backend.down', 'backend.up'], ([, told]) => told?.seenBy.length === 3);
+
+  assert.equal(down?.backend, host.name);
+  assert.match(String(down?.reason), /500/);
+});
+
+scenario('a host whose agent is down tells what it saw itself', async (scene) => {
+  const { lab, cluster } = scene;
+  const host = await scene.holder();
+  await handsOver(host, () => host.stopAgent());
+
+  const { stdout, stderr, code } = await host.cli(['events', '--since', '1h']);
+  await host.startAgent();
+  await cluster.settled();
+
+  assert.equal(code, 0);
+  assert.match(stderr, /^warning: no agent runs here/);
+  assert.match(
+    stdout,
+    new RegExp(
+      `${host.name} let go of ${lab.vip}: .*\n(?:.*\n)*.*the agent of ${host.name} stopped\n$`,
+    ),
+  );
+});
+
+scenario('--follow tells what happens from now on', async (scene) => {
+  const { lab, cluster } = scene;
+  const [host] = lab.hosts;
+  assert.ok(host !== undefined);
+  const argv = [host.program, 'events', '-f', '--since', '1s', '--data-dir', host.dataDir];
+  const follower = host.spawn(argv, { log: 'follow' });
+  const holder = await scene.holder();
+  const [next] = lab.hosts.filter((candidate) => candidate !== holder);
+  assert.ok(next !== undefined);
+
+  await moveTo(next);
+  await until(
+    () => follower.log().includes(`${lab.vip} moved from ${holder.name} to ${next.name}`),
+    {
+      what: 'the move to be told',
+      saw: () => follower.log(),
+    },
+  );
+  await follower.stop();
+  await cluster.settled();
+
+  assert.equal(follower.log().match(/ leads in term /g)?.length, 1, 'told once');
+});

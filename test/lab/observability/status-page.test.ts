@@ -1,0 +1,135 @@
+/** The status page in a real browser: every member has it, and it changes before one's eyes. */
+import assert from 'node:assert/strict';
+import { writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { readAgentConfig, writeAgentConfig } from '../../../src/config/agent-file.ts';
+import { selfSigned } from '../harness/api-server.ts';
+import { Browser, type BrowserPage, desk } from '../harness/browser.ts';
+import { until } from '../harness/clock.ts';
+import type { Host } from '../harness/host.ts';
+import { type Scene, scenarios } from '../harness/scene.ts';
+
+const port = 7444;
+const open = ['--http-listen', `0.0.0.0:${port}`];
+
+let browser: Browser;
+const scenario = scenarios({
+  initArgs: open,
+  joinArgs: open,
+  prepare: async ({ lab }) => {
+    browser = await Browser.start(lab.client);
+  },
+});
+
+function look(address: string): Promise<BrowserPage> {
+  return browser.open(`http://${address}:${port}/`);
+}
+
+/** Waits until a person would read this there. */
+async function reads(page: BrowserPage, wanted: RegExp): Promise<void> {
+  let last = '';
+  await until(
+    async () => {
+      last = await page.text();
+      return wanted.test(last);
+    },
+    { everyMs: 20, what: `the page to say ${wanted}`, saw: () => last },
+  );
+}
+
+async function split(scene: Scene): Promise<{ readonly holder: Host; readonly others: Host[] }> {
+  const holder = await scene.holder();
+  return { holder, others: scene.lab.hosts.filter((host) => host !== holder) };
+}
+
+scenario('every member shows who has the address, and who takes it over', async (scene) => {
+  const { lab } = scene;
+  const { holder, others } = await split(scene);
+  const pages = await Promise.all(others.map(({ address }) => look(address)));
+  const lost = await look(holder.address);
+  const following = await look(lab.vip);
+  for (const page of [...pages, lost, following]) {
+    await reads(page, new RegExp(`${lab.vip} is served by ${holder.name}\\n`));
+    await page.evaluate('window.before = document.querySelector("h1"); null');
+  }
+
+  await holder.killAgent();
+  const heirs = others.map(({ name }) => name).join('|');
+  for (const page of [...pages, following]) {
+    await reads(page, new RegExp(`${lab.vip} is served by (?:${heirs})\\n`));
+    await reads(page, new RegExp(`${holder.name} .* is not reachable: start its agent`));
+    assert.equal(await page.evaluate('window.before.isConnected'), true, 'it was not redrawn');
+  }
+  await reads(lost, new RegExp(`${holder.name} does not answer since \\d\\d:\\d\\d:\\d\\dZ`));
+  const links = await lost.evaluate('[...document.querySelectorAll("#lost a")].map((a) => a.href)');
+  const expected = others.map(({ address }) => `http://${address}:${port}/`);
+  assert.deepEqual(links, expected);
+
+  await holder.startAgent();
+  await reads(lost, new RegExp(`seen by ${holder.name}\\n`));
+  for (const page of pages) {
+    await reads(page, /3 of 3 voters answer/);
+    assert.deepEqual(page.complaints, []);
+  }
+});
+
+scenario('a dead backend is named everywhere, with the reason', async (scene) => {
+  const { holder, others } = await split(scene);
+  const [victim] = others;
+  assert.ok(victim !== undefined);
+  const pages = await Promise.all(scene.lab.hosts.map(({ address }) => look(address)));
+
+  await scene.server(victim.name).setMode('refuse');
+  for (const page of pages) {
+    await reads(page, new RegExp(`backend ${victim.name} of kube-apiserver is down: .*refused`));
+    await reads(page, new RegExp(`served by ${holder.name}\\n`));
+  }
+  await scene.server(victim.name).setMode('ok');
+  for (const page of pages) await reads(page, /^HEALTHY/);
+});
+
+scenario('a member without a quorum says so, and what to do', async (scene) => {
+  const { holder, others } = await split(scene);
+  const [survivor, third] = others;
+  assert.ok(survivor !== undefined && third !== undefined);
+  const page = await look(survivor.address);
+
+  await Promise.all([holder.killAgent(), third.killAgent()]);
+  await reads(page, new RegExp(`^DOWN[^\\n]*\\n+Nobody serves ${scene.lab.vip}\\n`));
+  await reads(page, /no quorum, so nobody serves the VIP: 2 of 3 voters/);
+  const anew = await look(survivor.address);
+  await reads(anew, /holdfast recover --force-new-cluster/);
+
+  await Promise.all([holder.startAgent(), third.startAgent()]);
+  await reads(page, new RegExp(`${scene.lab.vip} is served by `));
+});
+
+scenario('with TLS and a token, one is asked once, and then sees it live', async (scene) => {
+  const { others } = await split(scene);
+  const [host] = others;
+  assert.ok(host !== undefined);
+  const path = join(host.dataDir, 'agent.yaml');
+  const before = await readAgentConfig(path);
+  const token = 'for-those-who-may-look';
+  const files = { certificate: `${path}.crt`, key: `${path}.key`, tokenFile: `${path}.token` };
+  const texts = { ...(await selfSigned()), tokenFile: token };
+  for (const name of ['certificate', 'key', 'tokenFile'] as const) {
+    writeFileSync(files[name], texts[name], { mode: 0o600 });
+  }
+  const { tokenFile, ...tls } = files;
+  writeAgentConfig(path, { ...before, http: { ...before.http, tls, tokenFile } });
+  await host.stopAgent();
+  await host.startAgent();
+
+  const page = await browser.open(`https://${host.address}:${port}/`, desk, token);
+  await reads(page, new RegExp(`seen by ${host.name}\\n`));
+  await (await scene.holder()).must(['transfer']);
+  await reads(page, /Who had the address\n+\w+ → n\d \d+s ago/);
+  const holder = await scene.holder();
+  await reads(page, new RegExp(`${scene.lab.vip} is served by ${holder.name}\\n`));
+  assert.equal(page.prompts, 1);
+
+  writeAgentConfig(path, before);
+  await host.stopAgent();
+  await host.startAgent();
+});

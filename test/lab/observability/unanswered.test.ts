@@ -1,0 +1,122 @@
+/** For how long an address did not answer, as every member says it, and whose trouble it was. */
+import assert from 'node:assert/strict';
+import type { UnansweredStatus } from '../../../src/cluster/status/document.ts';
+import { statusOf } from '../harness/agent-view.ts';
+import { lasting, until } from '../harness/clock.ts';
+import { metric, metricsOf } from '../harness/endpoints.ts';
+import type { Host } from '../harness/host.ts';
+import { scenarios } from '../harness/scene.ts';
+
+const scenario = scenarios({});
+
+async function unansweredOf(host: Host): Promise<UnansweredStatus> {
+  const { vips } = await statusOf(host);
+  const [vip] = vips;
+  assert.ok(vip?.unanswered != null, `${host.name} can tell`);
+  return vip.unanswered;
+}
+
+/** Resolves once `host` counts more than `before`. */
+function counted(host: Host, before: UnansweredStatus): Promise<UnansweredStatus> {
+  let last = before;
+  return until(
+    async () => {
+      last = await unansweredOf(host);
+      return last.dayMs > before.dayMs ? last : undefined;
+    },
+    { everyMs: 100, what: `${host.name} to count the silence`, saw: () => last },
+  );
+}
+
+// First: what several hosts could not reach within half a minute is told as one.
+scenario('a member that was cut off does not blame the address', async (scene) => {
+  const { lab, cluster } = scene;
+  const holder = await scene.holder();
+  const [cutOff] = lab.hosts.filter((host) => host !== holder);
+  assert.ok(cutOff !== undefined);
+  const before = await unansweredOf(cutOff);
+
+  await lab.switch.cut(cutOff.name);
+  await until(async () => (await statusOf(cutOff)).cluster.quorum === false, {
+    what: `${cutOff.name} to miss its leader`,
+  });
+  // Long enough to ask in vain.
+  await lasting(1_000);
+  await lab.switch.heal();
+  await cluster.settled();
+  let silences: readonly string[] = [];
+  const told = await until(
+    async () => {
+      const lines = await cutOff.must(['events', '-o', 'json']);
+      silences = lines.split('\n').filter((line) => line.includes('"vip.unanswered"'));
+      return silences.at(-1)?.includes('"counts":false') ? silences.at(-1) : undefined;
+    },
+    { everyMs: 500, what: 'the silence to be told', saw: () => silences },
+  );
+
+  assert.equal((await unansweredOf(cutOff)).dayMs, before.dayMs);
+  assert.match(told, /this host did not hear its holder|this host was cut off/);
+});
+
+scenario('all who stay count the time without a holder, also after a restart', async (scene) => {
+  const { lab, cluster } = scene;
+  const holder = await scene.holder();
+  const others = lab.hosts.filter((host) => host !== holder);
+  const [one] = others;
+  assert.ok(one !== undefined);
+  const before = await Promise.all(others.map(unansweredOf));
+  const traffic = await scene.traffic();
+
+  await lab.switch.unplug(holder.name);
+  const heir = await scene.observer.waitForHolder(lab.vip, (host) => host !== holder.name);
+  const after = await Promise.all(
+    others.map((host, at) => counted(host, before[at] as UnansweredStatus)),
+  );
+  await traffic.stop();
+  await lab.switch.heal();
+  await cluster.settled();
+
+  for (const { newest } of after) {
+    assert.equal(newest[0]?.reason, `it moved from ${holder.name} to ${heir}`);
+  }
+  const labels = [`vip="${lab.vip}"`, 'window="day"', 'cause="moved"'];
+  const shown = metric(await metricsOf(one), 'holdfast_vip_unanswered_seconds', labels);
+  assert.ok((shown ?? 0) > 0, 'the metric says so, too');
+  const known = await unansweredOf(one);
+  await one.stopAgent();
+  await one.startAgent();
+  await counted(one, { ...known, dayMs: known.dayMs - 1 });
+});
+
+scenario('a member that was cut off passes commands on as soon as it is back', async (scene) => {
+  const { lab, cluster } = scene;
+  const holder = await scene.holder();
+  const [cutOff] = lab.hosts.filter((host) => host !== holder);
+  assert.ok(cutOff !== undefined);
+  const command = ['token', 'create'];
+  await cutOff.must(command);
+
+  await lab.switch.cut(cutOff.name);
+  // It goes out by the connection that stands, and TCP says it again ever more seldom.
+  const inVain = cutOff.cli(command);
+  await lasting(7_000);
+  await lab.switch.heal();
+  await inVain;
+  await cluster.settled();
+
+  await cutOff.must(command);
+});
+
+scenario('an address behind which nobody serves does not answer, for nobody', async (scene) => {
+  const { lab, cluster } = scene;
+  const before = await Promise.all(lab.hosts.map(unansweredOf));
+
+  await Promise.all(scene.servers.map((server) => server.setMode('refuse')));
+  const [first] = await Promise.all(
+    lab.hosts.map((host, at) => counted(host, before[at] as UnansweredStatus)),
+  );
+  await Promise.all(scene.servers.map((server) => server.setMode('ok')));
+  await cluster.settled();
+
+  assert.match(first?.newest[0]?.reason ?? '', /refused/);
+});
