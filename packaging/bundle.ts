@@ -1,5 +1,5 @@
 /**
- * Bundles the program: entry points (the CLI with the agent, the worker, its relay, the listener of
+ * Bundles the program: entry points (the CLI with the agent, the worker, its proxy, the listener of
  * `holdfast local`) over shared chunks, so that each loads only what it needs. The same sources
  * give the same bytes. Packages with native parts stay outside and are found in node_modules.
  */
@@ -44,7 +44,7 @@ const lean: Plugin = {
 const program = {
   main: 'src/main.ts',
   worker: 'src/lb/worker/worker.ts',
-  relay: 'src/lb/tcp/relay-thread.ts',
+  proxy: 'src/lb/tcp/proxy-thread.ts',
   local: 'src/local/main.ts',
   'local-ask': 'src/local/ask.ts',
   install: 'packaging/host/install.ts',

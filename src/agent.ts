@@ -5,7 +5,6 @@
 import { randomInt } from 'node:crypto';
 import { availableParallelism } from 'node:os';
 import { fileURLToPath } from 'node:url';
-import { Absentees, kernelAnswers, membersHeard } from './agent/absentees.ts';
 import { localPeer, readersGid, refuseWithoutRights, standing } from './agent/access.ts';
 import { CertificateAlarms } from './agent/certificate-alarms.ts';
 import { CLAIM_MS, ClusterMember } from './agent/cluster-member.ts';
@@ -25,14 +24,15 @@ import { Copies } from './agent/identity/copies.ts';
 import { DuplicateWatch } from './agent/identity/duplicate-watch.ts';
 import { checkIdentity } from './agent/identity/identity.ts';
 import { watchLoop } from './agent/loop-watch.ts';
+import { Monitors } from './agent/monitors.ts';
 import { OldElection } from './agent/old-election.ts';
-import { Onlookers } from './agent/onlookers.ts';
-import { rehearse } from './agent/rehearsal/rehearsal.ts';
 import { linked, relayedIn } from './agent/relaying.ts';
 import { attempt, listenAt } from './agent/start-stop.ts';
+import { kernelAnswers, membersHeard, UnreachableMembers } from './agent/unreachable-members.ts';
 import type { LocalVips } from './agent/vips/local-vips.ts';
 import { QuietPeriod } from './agent/vips/quiet-period.ts';
 import { connectOnce, Reachability } from './agent/vips/reachability.ts';
+import { warmUp } from './agent/warm-up/warm-up.ts';
 import { beat } from './agent/watchdog.ts';
 import { type Clock, sleep, systemClock, type Timer } from './base/clock.ts';
 import { describeError } from './base/errors.ts';
@@ -63,8 +63,8 @@ import { ordersOf } from './lb/kernel/orders.ts';
 import type { KernelParts } from './lb/kernel/paths.ts';
 import { slotsOf } from './lb/kernel/slots.ts';
 import { rebalance } from './lb/rebalance.ts';
+import { createHealthCheckHost } from './lb/worker/health-check-worker.ts';
 import { workerCount } from './lb/worker/pool.ts';
-import { createRestingHost } from './lb/worker/resting.ts';
 import { createThreadHost } from './lb/worker/thread.ts';
 import type { HostFence, Relayed } from './linux/fence/host-fence.ts';
 import { filesNaming } from './linux/host/address-files.ts';
@@ -183,11 +183,11 @@ class Agent {
   readonly #copies: Copies;
   readonly #guards: Guards;
   readonly #duplicateWatch: DuplicateWatch;
-  readonly #absentees: Absentees;
+  readonly #unreachableMembers: UnreachableMembers;
   #relayed: Relayed = { vips: new Set(), macs: new Set() };
   #frontends: readonly FrontendDuty[] = [];
   readonly #oldElection: OldElection;
-  readonly #onlookers: Onlookers;
+  readonly #monitors: Monitors;
   #loopWatch: { close(): void } | null = null;
   #ruleWatch: { close(): void } | null = null;
   /** Whether it has asked for real-time priority. */
@@ -216,7 +216,7 @@ class Agent {
       random: this.#random,
       log,
       workers: createWorkerHost({ entry: workerEntry(), listeners }),
-      restingWorker: createRestingHost({ clock, log, random: this.#random, threads }),
+      healthCheckWorker: createHealthCheckHost({ clock, log, random: this.#random, threads }),
       workerCount: workerCount(availableParallelism()),
       steering,
       kernel: this.#kernelParts(gate),
@@ -225,7 +225,7 @@ class Agent {
         return new Set(all.map(({ address }) => address));
       },
     });
-    this.#absentees = this.#newAbsentees();
+    this.#unreachableMembers = this.#newUnreachableMembers();
     this.#oldElection = this.#newOldElection();
     this.#renewal = this.#newRenewal();
     this.#sources = this.#newSources(fence);
@@ -237,7 +237,7 @@ class Agent {
       operationsOf: (id) => this.#rpc.operationsOf(id),
       onDuplicate: (error) => this.#fail(error),
     });
-    this.#onlookers = new Onlookers({
+    this.#monitors = new Monitors({
       ...{ clock, log, recorder: parts.recorder, node: this.#node, vips: this.#vips, lb: this.#lb },
       peers: () => this.#rpc.peers(),
       guards: () => guards.list(),
@@ -265,11 +265,11 @@ class Agent {
     });
   }
 
-  #newAbsentees(): Absentees {
+  #newUnreachableMembers(): UnreachableMembers {
     const { clock, config } = this.#parts;
     // Whatever the port is, a host that is there says something.
     const { port } = listenAt(config.listen, defaultGrpcPort);
-    return new Absentees({
+    return new UnreachableMembers({
       clock,
       // Only who relays asks for them: elsewhere a host that is away for days costs nothing.
       heard: () => (this.#relayed.vips.size === 0 ? null : membersHeard(this.#node)),
@@ -296,7 +296,7 @@ class Agent {
     process.once('SIGTERM', stop).once('SIGINT', stop);
     // Rule R11: whatever a former process left goes before anything else begins.
     this.#member.clean();
-    await rehearse(config.log, log, () => {
+    await warmUp(config.log, log, () => {
       this.#table.links();
       this.#table.ours();
     });
@@ -326,7 +326,7 @@ class Agent {
     // knows of its cluster is old until then, and would undo what a former agent's rules serve.
     this.#member.start();
     this.#lb.start();
-    this.#onlookers.start(version);
+    this.#monitors.start(version);
     // A VIP that comes or goes changes a route.
     const ruleLook = new QuietPeriod(this.#parts.clock, CLAIM_MS, () => this.#lb.hostChanged());
     this.#ruleWatch = watchRules(this.#parts.clock, () => ruleLook.act());
@@ -382,7 +382,7 @@ class Agent {
     const { log, notifier } = this.#parts;
     notifier.stopping();
     log.info('agent.stopping');
-    this.#onlookers.stopLooking();
+    this.#monitors.stopLooking();
     this.#loopWatch?.close();
     this.#ruleWatch?.close();
     this.#starting?.cancel();
@@ -401,7 +401,7 @@ class Agent {
     // Last, because it takes the kernel long: shut, the fence stands in nobody's way.
     await attempt(log, 'fence', () => this.#vips.stop());
     await attempt(log, 'http', () => this.#http.stop());
-    await attempt(log, 'onlookers', () => this.#onlookers.stop());
+    await attempt(log, 'monitors', () => this.#monitors.stop());
     this.#table.close();
     log.info('agent.stopped');
   }
@@ -475,7 +475,7 @@ class Agent {
         setPeers: (peers) => this.#rpc.transport.setPeers(peers),
       },
       balance: (frontends) => this.#balance(frontends),
-      onLease: () => this.#absentees.look(),
+      onLease: () => this.#unreachableMembers.look(),
       afterTurn: (callback) => void setImmediate(callback),
       // The first turn reads what has arrived, the second runs after it.
       yieldToIo: (callback) => void setImmediate(() => setImmediate(callback)),
@@ -503,7 +503,7 @@ class Agent {
       conflicts: () => this.#vips.conflicts(),
       isContested: () => this.#vips.alarms().length > 0,
       certificateEnds: () => this.#renewal.certificate.notAfterMs,
-      availability: () => this.#onlookers.availability,
+      availability: () => this.#monitors.availability,
       guards: () => this.#guards.list(),
       eligibility: () => this.#node.eligibility(),
       awaitsFirstServer: awaitFirstServer({
@@ -557,7 +557,7 @@ class Agent {
       links: () => this.#table.links(),
       connect: (address, port, timeoutMs) => connectOnce(clock, address, port, timeoutMs),
       report: (report) => {
-        this.#onlookers.availability.observed(report);
+        this.#monitors.availability.observed(report);
         return this.#rpc.operations.observe(report);
       },
     });
@@ -632,11 +632,11 @@ class Agent {
       local: { path: paths.socket, peerOf: localPeer, gid: readersGid() },
       tune: (socket) => void hurry(socket),
       deliver: (message) => {
-        this.#onlookers.pulse.note(message);
+        this.#monitors.liveness.note(message);
         this.#node.receive(message);
       },
       onUnreachable: (id) => {
-        this.#onlookers.pulse.lost(id);
+        this.#monitors.liveness.lost(id);
         this.#node.reportUnreachable(id);
       },
       onSnapshotResult: (id, ok) => this.#node.reportSnapshot(id, ok),

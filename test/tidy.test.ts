@@ -81,7 +81,7 @@ test('every source file is reached from an entry point or a test', () => {
   const queue = [
     'src/main.ts',
     'src/lb/worker/worker.ts',
-    'src/lb/tcp/relay-thread.ts',
+    'src/lb/tcp/proxy-thread.ts',
     'src/http/page/browser/follow.ts',
     'src/local/main.ts',
     'src/local/ask.ts',

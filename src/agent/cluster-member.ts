@@ -1,6 +1,6 @@
 /**
  * A member of the cluster on its host: the node, the duties that follow from what it knows, and the
- * VIPs here. The simulator and the rehearsal run exactly this, on a kernel and a network of theirs.
+ * VIPs here. The simulator and the warm-up run exactly this, on a kernel and a network of theirs.
  */
 import type { Millis } from '../base/clock.ts';
 import { Duties, type DutiesParts } from '../cluster/duties.ts';

@@ -48,7 +48,7 @@ export interface LbControllerParts {
   readonly log: Logger;
   readonly workers: WorkerHost;
   /** Where a worker probes while the kernel carries everything. */
-  readonly restingWorker: WorkerHost | null;
+  readonly healthCheckWorker: WorkerHost | null;
   /** How many worker processes share the clients. */
   readonly workerCount: number;
   readonly steering: Steering;
@@ -133,7 +133,7 @@ export class LbController {
       random,
       log,
       host: parts.workers,
-      resting: parts.restingWorker,
+      resting: parts.healthCheckWorker,
       count: parts.workerCount,
       onStart: () => this.#assign(true),
       onReport: (frontends) => this.#reported(frontends),

@@ -1,5 +1,5 @@
 /** What several workers report of one frontend, as one report. */
-import type { ProxyCounters } from './tcp/relay-protocol.ts';
+import type { ProxyCounters } from './tcp/messages.ts';
 import type { BackendReport, FrontendReport } from './worker/protocol.ts';
 
 /**

@@ -3,7 +3,7 @@
  * goes on growing.
  */
 
-import type { ProxyCounters } from './tcp/relay-protocol.ts';
+import type { ProxyCounters } from './tcp/messages.ts';
 import type { FrontendReport } from './worker/protocol.ts';
 
 const ZERO: ProxyCounters = { accepted: 0, unserved: 0, overLimit: 0, connectFailures: 0 };

@@ -8,10 +8,10 @@ import { describeError, OperatingError } from '../base/errors.ts';
 import type { Fields } from '../base/log-line.ts';
 import type { Prng } from '../base/prng.ts';
 import type { ApiServers } from '../cluster/api-servers.ts';
+import { lead } from './connection.ts';
 import { listenAt } from './listening.ts';
-import { lead } from './passage.ts';
 import { answers } from './probe.ts';
-import { type KnownServer, ServerBook } from './server-book.ts';
+import { type KnownServer, ServerPool } from './server-pool.ts';
 import type { LocalSettings } from './settings.ts';
 import type { LocalStatus } from './status.ts';
 
@@ -37,7 +37,7 @@ export interface ListenerPorts {
 export class Listener {
   readonly #settings: LocalSettings;
   readonly #ports: ListenerPorts;
-  readonly #books: ReadonlyMap<number, ServerBook>;
+  readonly #books: ReadonlyMap<number, ServerPool>;
   readonly #sockets = new Set<Server>();
   readonly #clients = new Set<Socket>();
   #servers: ApiServers;
@@ -55,7 +55,7 @@ export class Listener {
     this.#settings = settings;
     this.#ports = ports;
     this.#servers = servers ?? { members: [], ports: [] };
-    this.#books = new Map(settings.ports.map((port) => [port, new ServerBook(ports.random)]));
+    this.#books = new Map(settings.ports.map((port) => [port, new ServerPool(ports.random)]));
     this.#learn(this.#servers);
   }
 
@@ -63,10 +63,10 @@ export class Listener {
   async start(): Promise<void> {
     const { catchVip } = this.#settings;
     const hosts = catchVip ? ['127.0.0.1', '::1'] : ['127.0.0.1'];
-    for (const [port, book] of this.#books) {
+    for (const [port, pool] of this.#books) {
       for (const host of hosts) {
         try {
-          this.#sockets.add(await listenAt({ host, port }, (client) => this.#serve(client, book)));
+          this.#sockets.add(await listenAt({ host, port }, (client) => this.#serve(client, pool)));
         } catch (error) {
           // A host may be without IPv6.
           if (host === '127.0.0.1') throw error;
@@ -89,11 +89,11 @@ export class Listener {
 
   async status(): Promise<LocalStatus> {
     const { clock } = this.#ports;
-    const ports = [...this.#books].map(async ([port, book]) => ({
+    const ports = [...this.#books].map(async ([port, pool]) => ({
       port,
       vips: this.#servers.ports.find((each) => each.port === port)?.vips ?? [],
       servers: await Promise.all(
-        book.all().map(async (server) => {
+        pool.all().map(async (server) => {
           const isThere = await answers(server, clock);
           server.failed = !isThere;
           const { address, port, draining, ready, open: connections } = server;
@@ -119,12 +119,12 @@ export class Listener {
     await this.#asking;
   }
 
-  #serve(client: Socket, book: ServerBook): void {
+  #serve(client: Socket, pool: ServerPool): void {
     const { clock, tune } = this.#ports;
     this.#clients.add(client);
     client.once('close', () => this.#clients.delete(client));
     const onFailure = (server: KnownServer): void => this.#failed(server);
-    void lead(client, { clock, book, tune, onFailure }).then((isServed) => {
+    void lead(client, { clock, pool, tune, onFailure }).then((isServed) => {
       if (isServed) return;
       // All that is known may have been replaced since.
       if (clock.now() - this.#askedAt >= askAtMostEveryMs) this.refresh();
@@ -143,7 +143,7 @@ export class Listener {
     if (this.#nextProbe !== null || this.#isClosed) return;
     const { clock, log } = this.#ports;
     this.#nextProbe = clock.after(probeEveryMs, async () => {
-      const silent = [...this.#books.values()].flatMap((book) => book.all()).filter(hasFailed);
+      const silent = [...this.#books.values()].flatMap((pool) => pool.all()).filter(hasFailed);
       for (const server of silent) {
         if (!(await answers(server, clock))) continue;
         server.failed = false;
@@ -180,15 +180,15 @@ export class Listener {
 
   #learn(servers: ApiServers): void {
     this.#servers = servers;
-    for (const [port, book] of this.#books) {
+    for (const [port, pool] of this.#books) {
       // Where a cluster serves this port no more, what was known is better than nothing.
       const served = servers.ports.find((each) => each.port === port);
-      if (served !== undefined && served.servers.length > 0) book.learn(served.servers);
+      if (served !== undefined && served.servers.length > 0) pool.learn(served.servers);
     }
   }
 
   #names(): readonly string[] {
-    const all = [...this.#books.values()].flatMap((book) => book.all());
+    const all = [...this.#books.values()].flatMap((pool) => pool.all());
     return all.map(({ address, port }) => `${address}:${port}`);
   }
 

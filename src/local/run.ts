@@ -46,7 +46,7 @@ export async function runLocal(paths: LocalPaths, notifySocket: string | null): 
   process.on('SIGHUP', () => listener.refresh());
   await listener.start();
   await rm(paths.socket, { force: true });
-  const desk = await listenAt({ path: paths.socket }, async (socket) => {
+  const discovery = await listenAt({ path: paths.socket }, async (socket) => {
     socket.on('error', () => undefined);
     socket.end(JSON.stringify(await listener.status()));
   });
@@ -58,7 +58,7 @@ export async function runLocal(paths: LocalPaths, notifySocket: string | null): 
   await ended;
   notifier.stopping();
   stopReleasing();
-  desk.close();
+  discovery.close();
   // The VIP itself serves again before this listener is gone.
   if (settings.catchVip) await releaseVips().catch(() => undefined);
   await listener.close();

@@ -23,7 +23,7 @@ import type { TransportCounters } from './raft/counters.ts';
 import { raftService } from './raft/service.ts';
 import { type PeerView, RaftTransport } from './raft/transport.ts';
 import { Refusals } from './refusals.ts';
-import { ServersDesk } from './servers/desk.ts';
+import { DiscoveryServer } from './servers/discovery-server.ts';
 import { defaultGateLimits, type GateLimits, plainAddress } from './tls/handshake-gate.ts';
 import { NodeTls, type TlsMaterial } from './tls/material.ts';
 import type { Judgement, PeerIdentity, StandingOf } from './tls/peer-identity.ts';
@@ -80,7 +80,7 @@ export class Rpc {
   readonly #members: MemberServers;
   readonly #forwarder: Forwarder;
   readonly #joins: JoinServer;
-  readonly #servers: ServersDesk;
+  readonly #servers: DiscoveryServer;
   readonly #peers = new Map<NodeId, PeerAddress>();
   readonly #seenAddresses = new Set<string>();
   #listener: Listener | null = null;
@@ -117,7 +117,7 @@ export class Rpc {
       clock,
       refusals: this.#refusals,
     });
-    this.#servers = new ServersDesk({
+    this.#servers = new DiscoveryServer({
       ...options,
       tell: options.apiServers,
       refusals: this.#refusals,

@@ -14,7 +14,7 @@ import type {
   IdleLimit,
   Redirect,
 } from '../../src/lb/ports.ts';
-import type { ProxyCounts } from '../../src/lb/tcp/relay-protocol.ts';
+import type { ProxyCounts } from '../../src/lb/tcp/messages.ts';
 import type { Fd } from '../../src/lb/tcp/sockets.ts';
 import { Listener } from '../../src/lb/worker/listener.ts';
 import { createSteering } from '../../src/linux/create-steering.ts';

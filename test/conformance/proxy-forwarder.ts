@@ -14,9 +14,9 @@ import type {
   IdleLimit,
   Redirect,
 } from '../../src/lb/ports.ts';
-import type { RelayThread } from '../../src/lb/tcp/relay-link.ts';
-import type { ProxyCounts, ProxyPlan } from '../../src/lb/tcp/relay-protocol.ts';
-import { startRelay } from '../../src/lb/tcp/relay-start.ts';
+import type { ProxyCounts, ProxyPlan } from '../../src/lb/tcp/messages.ts';
+import type { ProxyThread } from '../../src/lb/tcp/proxy-link.ts';
+import { startProxyThread } from '../../src/lb/tcp/proxy-start.ts';
 import { Balancer } from '../../src/lb/worker/balancer.ts';
 import type { Assignment, FrontendReport } from '../../src/lb/worker/protocol.ts';
 import type { ChosenSteering } from '../../src/linux/create-steering.ts';
@@ -34,7 +34,7 @@ export class ProxyForwarder implements Forwarder {
   readonly kind = 'nftables';
   readonly #steering: ChosenSteering['steering'];
   readonly #listeners: ChosenSteering['listeners'];
-  readonly #relay = new ProxyWatch();
+  readonly #engine = new ProxyWatch();
   #balancer: Balancer;
   readonly #reports = new Map<string, FrontendReport>();
   /** What was planned last for each frontend; those that are planned no more lead nobody in. */
@@ -70,7 +70,7 @@ export class ProxyForwarder implements Forwarder {
 
   async sever(_frontend: Endpoint, { address, port }: Endpoint): Promise<number> {
     await sleep(COUNTS_MS);
-    return this.#relay.sever(address, port);
+    return this.#engine.sever(address, port);
   }
 
   endIdle(plan: ForwardPlan, backend: ForwardBackend, limit: IdleLimit): Promise<number> {
@@ -89,7 +89,7 @@ export class ProxyForwarder implements Forwarder {
 
   async counts(): Promise<readonly ForwardCount[]> {
     await sleep(COUNTS_MS);
-    return this.#relay.counts();
+    return this.#engine.counts();
   }
 
   async clear(): Promise<void> {
@@ -123,7 +123,7 @@ export class ProxyForwarder implements Forwarder {
       maxFlows: 1_000,
       maxHttpClients: 1_000,
       tune: tuneConnection,
-      relay: this.#relay.start(),
+      engine: this.#engine.start(),
     });
   }
 
@@ -161,13 +161,13 @@ function assignmentOf({ relay: _, ...plan }: ForwardPlan): Assignment {
 
 /** The relay's thread, with a note of what it was told and what it tells. */
 class ProxyWatch {
-  #thread: RelayThread | null = null;
+  #thread: ProxyThread | null = null;
   /** Where proxies have led, ever: whom to sever is told by name. */
   readonly #targets = new Map<string, { readonly proxy: number; readonly name: string }>();
   readonly #counts = new Map<number, ProxyCounts>();
 
-  start(): RelayThread {
-    const thread = startRelay({
+  start(): ProxyThread {
+    const thread = startProxyThread({
       maxConnections: 9_000,
       onEnd: (reason) => {
         throw new Error(`the relay ended: ${reason}`);

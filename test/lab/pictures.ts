@@ -11,7 +11,7 @@ import { Scene } from './harness/scene.ts';
 
 const docs = fileURLToPath(new URL('../../docs/', import.meta.url));
 const open = ['--http-listen', '0.0.0.0'];
-const desk: Window = { width: 960, height: 400, scale: 1.5 };
+const discovery: Window = { width: 960, height: 400, scale: 1.5 };
 const phone: Window = { width: 390, height: 400, scale: 1.5, dark: true };
 
 /** The page takes the font of the reader's system; a server has none that one would choose. */
@@ -58,18 +58,18 @@ try {
   const other = lab.hosts.find((host) => host !== holder);
   const third = lab.hosts.find((host) => host !== holder && host !== other);
   if (other === undefined || third === undefined) throw new Error('a cluster of three is needed');
-  const page = await browser.open(`http://${other.address}:7444/`, desk);
+  const page = await browser.open(`http://${other.address}:7444/`, discovery);
   await using _clients = await scene.traffic({ streams: 24, everyMs: 40 });
 
   await scene.server(third.name).setMode('refuse');
   await says(page, /down for [2-5]\ds/, carries);
-  await take(page, desk, 'status-page-backend.png');
+  await take(page, discovery, 'status-page-backend.png');
 
   await scene.server(third.name).setMode('ok');
   await says(page, /^HEALTHY/);
   await holder.killAgent();
   await says(page, /For \d\ds, .* had it before/, /DEGRADED/, carries);
-  await take(page, desk, 'status-page-failover.png');
+  await take(page, discovery, 'status-page-failover.png');
   await take(page, phone, 'status-page-phone.png');
 } finally {
   await scene.close();

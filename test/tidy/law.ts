@@ -159,12 +159,12 @@ export const law: readonly Room[] = [
     why: 'where a thread that only probes begins',
   },
   {
-    room: 'lb/tcp/relay-start.ts',
+    room: 'lb/tcp/proxy-start.ts',
     may: ['base', 'linux/sockets/wakeup.ts', 'node:worker_threads'],
     why: 'where the second thread of a worker begins',
   },
   {
-    room: 'lb/tcp/relay-thread.ts',
+    room: 'lb/tcp/proxy-thread.ts',
     may: [
       'base',
       'linux/sockets/stream-sockets.ts',

@@ -12,12 +12,12 @@ import { decodeRecords } from '../../events/record.ts';
 import type { JournalPage } from '../../storage/journal.ts';
 import type { VipController } from '../../vip/controller.ts';
 import type { VipPlacement } from '../../vip/ports.ts';
+import type { CatchAndLog } from '../catch-and-log.ts';
 import type { FormerAgent, Recorder } from '../events/recorder.ts';
-import type { Harmless } from '../harmless.ts';
-import type { Pulse } from '../pulse.ts';
+import type { LeaderLiveness } from '../leader-liveness.ts';
 import type { Connect } from '../vips/reachability.ts';
 import { type CauseShare, Figure } from './figure.ts';
-import { type Target, type Unanswered, Vigil } from './vigil.ts';
+import { OutageProber, type Target, type Unanswered } from './outage-prober.ts';
 
 /** Of what is written down. */
 const UNANSWERED = 'vip.unanswered';
@@ -27,9 +27,9 @@ const HANDED_OVER = 'its holder handed over';
 
 export interface AvailabilityParts {
   readonly clock: Clock;
-  readonly harmless: Harmless;
+  readonly catchAndLog: CatchAndLog;
   readonly node: Pick<ClusterNode, 'view' | 'onView' | 'raftStatus'>;
-  readonly pulse: Pulse;
+  readonly liveness: LeaderLiveness;
   readonly recorder: Pick<Recorder, 'note' | 'read'>;
   readonly vip: Pick<VipController, 'onChange' | 'eligibility'>;
   /** The VIPs that have an interface here. */
@@ -41,15 +41,15 @@ export interface AvailabilityParts {
 
 export class Availability {
   readonly #parts: AvailabilityParts;
-  readonly #vigil: Vigil;
+  readonly #outageProber: OutageProber;
   readonly #figure: Figure;
 
   constructor(parts: AvailabilityParts) {
-    const { clock, harmless, node, pulse, awaitsFirstServer, vip } = parts;
+    const { clock, catchAndLog, node, liveness, awaitsFirstServer, vip } = parts;
     this.#parts = parts;
     this.#figure = new Figure(clock.wallNow());
-    this.#vigil = new Vigil({
-      ...{ clock, harmless, node, pulse, awaitsFirstServer },
+    this.#outageProber = new OutageProber({
+      ...{ clock, catchAndLog, node, liveness, awaitsFirstServer },
       targets: () => this.#targets(),
       connect: parts.connect,
       linkTrouble: () => {
@@ -62,17 +62,17 @@ export class Availability {
   }
 
   start(): void {
-    const { harmless, pulse, vip } = this.#parts;
-    this.#vigil.start();
-    pulse.listen({
-      onRelease: harmless(() => this.#vigil.released(HANDED_OVER)),
-      onSilence: harmless(() => this.#vigil.suspectSilence()),
-      onReturn: harmless(() => this.#vigil.askSoon()),
+    const { catchAndLog, liveness, vip } = this.#parts;
+    this.#outageProber.start();
+    liveness.listen({
+      onRelease: catchAndLog(() => this.#outageProber.released(HANDED_OVER)),
+      onSilence: catchAndLog(() => this.#outageProber.suspectSilence()),
+      onReturn: catchAndLog(() => this.#outageProber.askSoon()),
     });
     vip.onChange(
-      harmless(({ held, reason }) => {
-        if (held) this.#vigil.askSoon();
-        else this.#vigil.released(reason);
+      catchAndLog(({ held, reason }) => {
+        if (held) this.#outageProber.askSoon();
+        else this.#outageProber.released(reason);
       }),
     );
   }
@@ -84,7 +84,9 @@ export class Availability {
     const { voters } = node.raftStatus().config;
     const isNeeded = voters.length - 1 <= voters.length / 2;
     if (isNeeded && offMs > 0) {
-      this.#vigil.suspect((doubt) => doubt.gone(clock.now() - offMs, 'the agent was stopped'));
+      this.#outageProber.suspect((suspicion) =>
+        suspicion.gone(clock.now() - offMs, 'the agent was stopped'),
+      );
     }
     // Backwards, so that nothing is met that this process has added itself meanwhile.
     for (let page: JournalPage | null = null; page?.hasMore !== false; ) {
@@ -102,22 +104,22 @@ export class Availability {
 
   /** Something speaks against the VIPs. */
   suspect(): void {
-    this.#vigil.suspect();
+    this.#outageProber.suspect();
   }
 
   stop(): void {
-    this.#parts.pulse.listen(null);
-    this.#vigil.stop();
+    this.#parts.liveness.listen(null);
+    this.#outageProber.stop();
   }
 
   /** Null for a VIP that nobody here could ask. */
   of(address: string): UnansweredStatus | null {
     if (!this.#targets().some((target) => target.address === address)) return null;
-    return this.#figure.of(address, this.#parts.clock.wallNow(), this.#vigil.present());
+    return this.#figure.of(address, this.#parts.clock.wallNow(), this.#outageProber.present());
   }
 
   shares(address: string): readonly CauseShare[] {
-    return this.#figure.shares(address, this.#parts.clock.wallNow(), this.#vigil.present());
+    return this.#figure.shares(address, this.#parts.clock.wallNow(), this.#outageProber.present());
   }
 
   #targets(): readonly Target[] {

@@ -5,7 +5,7 @@
 import type { Millis } from '../../base/clock.ts';
 import type { UnansweredStatus } from '../../cluster/status/document.ts';
 import type { EventRecord } from '../../events/record.ts';
-import type { Cause, Unanswered } from './vigil.ts';
+import type { Cause, Unanswered } from './outage-prober.ts';
 
 const hourMs: Millis = 3_600_000;
 export const windowsMs = { day: 24 * hourMs, week: 168 * hourMs, month: 720 * hourMs } as const;

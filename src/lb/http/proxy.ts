@@ -15,7 +15,7 @@ import { describeError, errorCode } from '../../base/errors.ts';
 import type { Logger } from '../../base/log.ts';
 import { trustReader } from '../health/tls-trust.ts';
 import type { HttpOptions, IdleLimit } from '../ports.ts';
-import type { ProxyCounters, ProxyPlan } from '../tcp/relay-protocol.ts';
+import type { ProxyCounters, ProxyPlan } from '../tcp/messages.ts';
 import type { Fd } from '../tcp/sockets.ts';
 import type { FrontendProxy, ProxyEvents } from '../worker/proxy.ts';
 import { HttpClient } from './client.ts';

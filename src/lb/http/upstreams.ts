@@ -11,8 +11,8 @@ import { afterReading } from '../health/fair-timeout.ts';
 import type { ConnectFailure } from '../health/health.ts';
 import type { TrustOptions } from '../health/tls-trust.ts';
 import { createPicker, type Picker, pick, withCandidates } from '../scheduler.ts';
-import { CONNECT_TIMEOUT_MS, FINAL_CONNECT_TIMEOUT_MS } from '../tcp/relay.ts';
-import type { ProxyBackend, ProxyPlan } from '../tcp/relay-protocol.ts';
+import type { ProxyBackend, ProxyPlan } from '../tcp/messages.ts';
+import { CONNECT_TIMEOUT_MS, FINAL_CONNECT_TIMEOUT_MS } from '../tcp/proxy.ts';
 
 export interface UpstreamParts {
   readonly clock: Clock;

@@ -11,7 +11,7 @@ import * as dgram from 'node:dgram';
 import type { Clock, Millis, Timer } from '../../base/clock.ts';
 import { errorCode } from '../../base/errors.ts';
 import { createPicker, type Picker, pick, withCandidates } from '../scheduler.ts';
-import type { ProxyBackend, ProxyCounters, ProxyPlan } from '../tcp/relay-protocol.ts';
+import type { ProxyBackend, ProxyCounters, ProxyPlan } from '../tcp/messages.ts';
 import type { Fd } from '../tcp/sockets.ts';
 import type { FrontendProxy, ProxyEvents } from '../worker/proxy.ts';
 

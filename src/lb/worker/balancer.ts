@@ -2,7 +2,7 @@
 import type { Socket } from 'node:net';
 import { HttpProxy } from '../http/proxy.ts';
 import type { DesiredFrontend } from '../ports.ts';
-import { RelayLink, type RelayThread } from '../tcp/relay-link.ts';
+import { ProxyLink, type ProxyThread } from '../tcp/proxy-link.ts';
 import type { ListenerSockets } from '../tcp/sockets.ts';
 import { UdpProxy } from '../udp/proxy.ts';
 import { Frontends, type FrontendsParts } from './frontends.ts';
@@ -19,37 +19,37 @@ export interface BalancerParts extends Omit<FrontendsParts, 'listenersOf' | 'cre
   /** Sets on a connected socket what every connection has. */
   readonly tune: (socket: Socket) => void;
   /** Carries the connections; it is ended with the balancer. */
-  readonly relay: RelayThread;
+  readonly engine: ProxyThread;
 }
 
 export class Balancer extends Frontends {
-  readonly #relay: RelayLink;
+  readonly #engine: ProxyLink;
 
   constructor(parts: BalancerParts) {
-    const relay = new RelayLink(parts.relay);
+    const engine = new ProxyLink(parts.engine);
     super({
       ...parts,
       listenersOf: ({ protocol, address }) =>
         protocol === 'tcp' ? parts.listeners : parts.createDatagramListeners(address),
-      createProxy: (frontend, events) => createProxy(frontend, events, relay, parts),
+      createProxy: (frontend, events) => createProxy(frontend, events, engine, parts),
     });
-    this.#relay = relay;
+    this.#engine = engine;
   }
 
   override close(): void {
     super.close();
-    this.#relay.close();
+    this.#engine.close();
   }
 }
 
 function createProxy(
   { name, address, protocol, dataPath, http }: DesiredFrontend,
   events: ProxyEvents,
-  relay: RelayLink,
+  engine: ProxyLink,
   { clock, log, readFile, readFileNow, maxFlows, maxHttpClients, tune }: BalancerParts,
 ): FrontendProxy {
   if (protocol === 'udp') return new UdpProxy(events, { clock, address, maxFlows });
-  if (dataPath !== 'http') return relay.createProxy(events);
+  if (dataPath !== 'http') return engine.createProxy(events);
   return new HttpProxy(events, {
     clock,
     log: log.child({ frontend: name }),

@@ -27,7 +27,7 @@ import { connectReason, type Prober } from '../health/probe.ts';
 import { ProbeSchedule } from '../health/probe-schedule.ts';
 import type { DesiredFrontend, HealthCheck, IdleLimit } from '../ports.ts';
 import { firstChoice } from '../preference.ts';
-import { NO_COUNTS, type ProxyCounts } from '../tcp/relay-protocol.ts';
+import { NO_COUNTS, type ProxyCounts } from '../tcp/messages.ts';
 import type { ListenerSockets } from '../tcp/sockets.ts';
 import {
   type Backend,

@@ -25,7 +25,7 @@ export class Listener {
   #keeper: Fd | null = null;
   #port: number;
   #mayMove: boolean;
-  /** Where clients come in; the relay closes it. */
+  /** Where clients come in; the proxy closes it. */
   #listener: Fd | null = null;
 
   constructor(options: ListenerOptions) {

@@ -6,7 +6,7 @@
 
 import type { ConnectFailure, Health } from '../health/health.ts';
 import type { BackendView, DesiredFrontend, HttpOptions, IdleLimit } from '../ports.ts';
-import type { ProxyCounters } from '../tcp/relay-protocol.ts';
+import type { ProxyCounters } from '../tcp/messages.ts';
 
 /** A frontend that the worker is to run. */
 export interface Assignment {

@@ -2,7 +2,7 @@
 
 import type { ConnectFailure } from '../health/health.ts';
 import type { IdleLimit } from '../ports.ts';
-import type { ProxyCounts, ProxyPlan } from '../tcp/relay-protocol.ts';
+import type { ProxyCounts, ProxyPlan } from '../tcp/messages.ts';
 import type { Fd } from '../tcp/sockets.ts';
 
 export interface ProxyEvents {

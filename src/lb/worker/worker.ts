@@ -5,7 +5,7 @@
  * that is gone, however it ended, takes its workers with it.
  *
  * Where the kernel carries everything and there is much to probe, the same program does only that,
- * in a thread of the agent (resting.ts).
+ * in a thread of the agent (health-check-worker.ts).
  */
 import { randomInt } from 'node:crypto';
 import { promises as files, readFileSync } from 'node:fs';
@@ -17,10 +17,10 @@ import { takeNormalPriority } from '../../linux/process/priority.ts';
 import { endWithParent, inheritedListeners } from '../../linux/process/worker-process.ts';
 import { createDatagramListeners } from '../../linux/sockets/datagram-sockets.ts';
 import { createListenerSockets, tuneConnection } from '../../linux/sockets/stream-sockets.ts';
-import { relayLater } from '../tcp/relay-later.ts';
-import { startRelay } from '../tcp/relay-start.ts';
+import { lazyProxyThread } from '../tcp/lazy-thread.ts';
+import { startProxyThread } from '../tcp/proxy-start.ts';
 import { Balancer } from './balancer.ts';
-import { obey } from './obey.ts';
+import { handleMessage } from './handle-message.ts';
 import {
   type FromWorker,
   type FrontendReport,
@@ -61,8 +61,8 @@ function main(): void {
     maxHttpClients: MAX_HTTP_CLIENTS,
     readFileNow: (path) => readFileSync(path, 'utf8'),
     tune: tuneConnection,
-    relay: relayLater(() =>
-      startRelay({
+    engine: lazyProxyThread(() =>
+      startProxyThread({
         maxConnections: MAX_CONNECTIONS,
         // Nobody would be served any more: the agent starts another process.
         onEnd: (reason) => {
@@ -86,7 +86,7 @@ function main(): void {
       log.warn('lb.bad-message', { reason: message.invalid });
       return;
     }
-    obey(message, balancer, { answer: outbox.send, leave });
+    handleMessage(message, balancer, { answer: outbox.send, leave });
   });
   process.on('disconnect', leave);
 }

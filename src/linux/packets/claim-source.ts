@@ -38,12 +38,12 @@ interface Wanted {
 }
 
 export function createClaimSource(clock: Clock, rivalOf: RivalCodec): ClaimSource {
-  return new Ears(clock, rivalOf);
+  return new ConflictListeners(clock, rivalOf);
 }
 
-class Ears implements ClaimSource {
+class ConflictListeners implements ClaimSource {
   readonly #rivalOf: RivalCodec;
-  readonly #ears = new Map<string, Ear>();
+  readonly #listeners = new Map<string, Ear>();
   readonly #readiness: ReadinessWatch;
   #onClaim: (claim: Claim) => void = () => undefined;
 
@@ -58,22 +58,22 @@ class Ears implements ClaimSource {
 
   listen(vips: readonly VipPlacement[], onClaim: (claim: Claim) => void): void {
     this.#onClaim = onClaim;
-    const wanted = new Map(wantedEars(vips).map((each) => [JSON.stringify(each), each]));
-    for (const [key, { fd }] of this.#ears) {
+    const wanted = new Map(wantedListeners(vips).map((each) => [JSON.stringify(each), each]));
+    for (const [key, { fd }] of this.#listeners) {
       if (wanted.has(key)) continue;
       this.#close(fd);
-      this.#ears.delete(key);
+      this.#listeners.delete(key);
     }
-    for (const [key, each] of wanted) if (!this.#ears.has(key)) this.#open(key, each);
+    for (const [key, each] of wanted) if (!this.#listeners.has(key)) this.#open(key, each);
   }
 
   forget(): void {
-    for (const ear of this.#ears.values()) this.#heardBy(ear);
+    for (const ear of this.#listeners.values()) this.#heardBy(ear);
   }
 
   close(): void {
-    for (const { fd } of this.#ears.values()) this.#close(fd);
-    this.#ears.clear();
+    for (const { fd } of this.#listeners.values()) this.#close(fd);
+    this.#listeners.clear();
     this.#readiness.close();
   }
 
@@ -94,12 +94,12 @@ class Ears implements ClaimSource {
       closePacketSocket(fd);
       return;
     }
-    this.#ears.set(key, { fd, addresses });
+    this.#listeners.set(key, { fd, addresses });
     this.#readiness.add(fd);
   }
 
   #look(): boolean {
-    const heard = [...this.#ears.values()].map((ear) => this.#heardBy(ear));
+    const heard = [...this.#listeners.values()].map((ear) => this.#heardBy(ear));
     // After all sockets are read: whoever is told may change what is listened for.
     for (const claim of heard.flatMap(({ claims }) => claims)) this.#onClaim(claim);
     return heard.some(({ frames }) => frames > 0);
@@ -119,7 +119,7 @@ class Ears implements ClaimSource {
   }
 }
 
-function wantedEars(vips: readonly VipPlacement[]): Wanted[] {
+function wantedListeners(vips: readonly VipPlacement[]): Wanted[] {
   const wanted: Wanted[] = [];
   for (const name of new Set(vips.map((vip) => vip.interface))) {
     const index = interfaceIndex(name);

@@ -116,7 +116,7 @@ async function probe(
   { addresses, waitMs, source, firstOnly, onAnswer, onLooked }: Question,
 ): Promise<ReadonlyMap<string, readonly string[]>> {
   const { index, mac, own } = ethernetLink(name);
-  const ears: Ear[] = [];
+  const conflictListeners: Ear[] = [];
   const answers = new Map(addresses.map((address) => [address, new Set<string>()]));
   const beganAt = clock.now();
   const moreMs = firstOnly === true ? 0 : SECOND_ANSWER_MS;
@@ -139,7 +139,7 @@ async function probe(
       const asked = addresses.filter((address) => address.includes(':') === ipv6);
       if (asked.length === 0) continue;
       const listener = listeners.take(index, ipv6);
-      ears.push({ listener, ipv6, addresses: asked });
+      conflictListeners.push({ listener, ipv6, addresses: asked });
       for (const address of asked) {
         const sent = send(listener, name, codec.question(address, mac, source));
         if (!sent.ok) throw new OperatingError({ code: 'probe-failed', message: sent.error ?? '' });
@@ -149,12 +149,13 @@ async function probe(
     for (let looks = 0; looks === 0 || clock.now() < end; looks++) {
       const everyMs = clock.now() - beganAt < LOOK_OFTEN_MS ? LOOK_EVERY_MS : LOOK_LATER_MS;
       await sleep(clock, Math.min(everyMs, end - clock.now()));
-      for (const ear of ears) for (const frame of received(ear.listener)) hear(ear, frame);
+      for (const ear of conflictListeners)
+        for (const frame of received(ear.listener)) hear(ear, frame);
       if (looks === 0) onLooked?.();
     }
     return new Map([...answers].map(([address, macs]) => [address, [...macs]]));
   } finally {
-    for (const { listener, ipv6 } of ears) listeners.giveBack(index, ipv6, listener);
+    for (const { listener, ipv6 } of conflictListeners) listeners.giveBack(index, ipv6, listener);
   }
 }
 

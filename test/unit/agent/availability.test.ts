@@ -3,10 +3,10 @@ import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { setImmediate as turn } from 'node:timers/promises';
 import { type Evidence, ownTrouble } from '../../../src/agent/availability/blame.ts';
-import { Doubt } from '../../../src/agent/availability/doubt.ts';
 import { Figure } from '../../../src/agent/availability/figure.ts';
-import { type Unanswered, Vigil } from '../../../src/agent/availability/vigil.ts';
-import { Pulse } from '../../../src/agent/pulse.ts';
+import { OutageProber, type Unanswered } from '../../../src/agent/availability/outage-prober.ts';
+import { SuspectedOutage } from '../../../src/agent/availability/suspected-outage.ts';
+import { LeaderLiveness } from '../../../src/agent/leader-liveness.ts';
 import { emptyState, type Member } from '../../../src/cluster/state/state.ts';
 import type { ClusterView } from '../../../src/cluster/view.ts';
 import type { Message } from '../../../src/raft/message.ts';
@@ -16,60 +16,60 @@ const vip = '10.0.0.100';
 const promiseMs = 400;
 const members = [{ id: 'a', role: 'voter' }] as unknown as readonly Member[];
 
-describe('Doubt', () => {
+describe('SuspectedOutage', () => {
   it('counts from the first question without an answer to the first with one', () => {
-    const doubt = new Doubt();
-    for (const at of [10, 20, 30, 40]) doubt.asked(at);
-    doubt.failed('refused');
+    const suspicion = new SuspectedOutage();
+    for (const at of [10, 20, 30, 40]) suspicion.asked(at);
+    suspicion.failed('refused');
 
-    assert.deepEqual(doubt.answered(40), { from: 10, to: 40, why: 'refused' });
+    assert.deepEqual(suspicion.answered(40), { from: 10, to: 40, why: 'refused' });
   });
 
   it('takes some lost packets for none, nor answers that come late', () => {
-    const doubt = new Doubt();
-    for (const at of [10, 20, 25]) doubt.asked(at);
-    assert.equal(doubt.answered(25), null);
+    const suspicion = new SuspectedOutage();
+    for (const at of [10, 20, 25]) suspicion.asked(at);
+    assert.equal(suspicion.answered(25), null);
 
-    for (const at of [30, 40, 50]) doubt.asked(at);
+    for (const at of [30, 40, 50]) suspicion.asked(at);
     assert.deepEqual(
-      [doubt.answered(30), doubt.answered(40), doubt.answered(50)],
+      [suspicion.answered(30), suspicion.answered(40), suspicion.answered(50)],
       [null, null, null],
     );
   });
 
   it('counts from the last sign of life where the holder had fallen silent', () => {
-    const doubt = new Doubt();
-    doubt.silentSince(5);
-    for (const at of [200, 210, 220, 230]) doubt.asked(at);
+    const suspicion = new SuspectedOutage();
+    suspicion.silentSince(5);
+    for (const at of [200, 210, 220, 230]) suspicion.asked(at);
 
-    assert.equal(doubt.answered(230)?.from, 5);
+    assert.equal(suspicion.answered(230)?.from, 5);
   });
 
   it('believes an answer more than a silence', () => {
-    const doubt = new Doubt();
-    doubt.silentSince(5);
-    doubt.asked(200);
-    assert.equal(doubt.answered(200), null);
-    for (const at of [210, 220, 230, 240]) doubt.asked(at);
+    const suspicion = new SuspectedOutage();
+    suspicion.silentSince(5);
+    suspicion.asked(200);
+    assert.equal(suspicion.answered(200), null);
+    for (const at of [210, 220, 230, 240]) suspicion.asked(at);
 
-    assert.equal(doubt.answered(240)?.from, 210);
+    assert.equal(suspicion.answered(240)?.from, 210);
   });
 
   it('needs no question where the holder has let go', () => {
-    const doubt = new Doubt();
-    doubt.gone(100, 'handed over');
-    doubt.asked(112);
+    const suspicion = new SuspectedOutage();
+    suspicion.gone(100, 'handed over');
+    suspicion.asked(112);
 
-    assert.deepEqual(doubt.answered(112), { from: 100, to: 112, why: 'handed over' });
+    assert.deepEqual(suspicion.answered(112), { from: 100, to: 112, why: 'handed over' });
   });
 
   it('leaves out the time for which this process was not there', () => {
-    const doubt = new Doubt();
-    doubt.gone(100, 'handed over');
-    doubt.absent(5_000);
-    doubt.asked(5_130);
+    const suspicion = new SuspectedOutage();
+    suspicion.gone(100, 'handed over');
+    suspicion.absent(5_000);
+    suspicion.asked(5_130);
 
-    assert.deepEqual(doubt.answered(5_130), { from: 100, to: 130, why: 'handed over' });
+    assert.deepEqual(suspicion.answered(5_130), { from: 100, to: 130, why: 'handed over' });
   });
 });
 
@@ -100,7 +100,7 @@ describe('ownTrouble()', () => {
 /** A follower of `b`, and an address that answers as a test says. */
 function stage() {
   const clock = new FakeClock();
-  const pulse = new Pulse(clock);
+  const liveness = new LeaderLiveness(clock);
   const world = { answers: true, role: 'follower', leader: 'b', term: 3, asked: 0 };
   const told: Unanswered[] = [];
   const view = () =>
@@ -110,10 +110,10 @@ function stage() {
       state: { ...emptyState, members },
     }) as unknown as ClusterView;
   const listeners: ((view: ClusterView) => void)[] = [];
-  const vigil = new Vigil({
+  const outageProber = new OutageProber({
     clock,
-    harmless: (act) => act,
-    pulse,
+    catchAndLog: (act) => act,
+    liveness,
     node: {
       view,
       onView: (listener) => {
@@ -131,12 +131,12 @@ function stage() {
     othersReach: async () => null,
     onUnanswered: (unanswered) => told.push(unanswered),
   });
-  pulse.listen({
-    onRelease: () => vigil.released('handed over'),
-    onSilence: () => vigil.suspectSilence(),
-    onReturn: () => vigil.askSoon(),
+  liveness.listen({
+    onRelease: () => outageProber.released('handed over'),
+    onSilence: () => outageProber.suspectSilence(),
+    onReturn: () => outageProber.askSoon(),
   });
-  vigil.start();
+  outageProber.start();
   const lead = (leader: string, term: number): void => {
     Object.assign(world, { leader, term });
     for (const listener of listeners) listener(view());
@@ -147,7 +147,7 @@ function stage() {
     Object.assign(world, { role: 'follower' });
   };
   const hear = (message: object): void => {
-    pulse.note({ from: world.leader, term: world.term, promiseMs, ...message } as Message);
+    liveness.note({ from: world.leader, term: world.term, promiseMs, ...message } as Message);
   };
   /** The leader is heard every 100 ms, where it is. */
   const pass = async (ms: number, isHeard = true): Promise<void> => {
@@ -157,10 +157,10 @@ function stage() {
       for (let each = 0; each < 3; each++) await turn();
     }
   };
-  return { clock, pulse, vigil, world, told, lead, campaign, hear, pass };
+  return { clock, liveness, outageProber, world, told, lead, campaign, hear, pass };
 }
 
-describe('Vigil', () => {
+describe('OutageProber', () => {
   it('asks nothing as long as the leader is heard', async () => {
     const { world, pass } = stage();
     await pass(5_000);
@@ -253,10 +253,10 @@ describe('Vigil', () => {
   });
 
   it('asks a host whose daemon was killed until its fence has shut', async () => {
-    const { pulse, world, told, lead, hear, pass } = stage();
+    const { liveness, world, told, lead, hear, pass } = stage();
     await pass(1_000);
 
-    pulse.lost('b');
+    liveness.lost('b');
     await pass(300, false);
     world.answers = false;
     await pass(100, false);
@@ -284,14 +284,14 @@ describe('Vigil', () => {
   });
 
   it('asks ever more seldom, and tells what goes on', async () => {
-    const { vigil, world, told, pass } = stage();
+    const { outageProber, world, told, pass } = stage();
     await pass(1_000);
 
     world.answers = false;
-    vigil.suspect();
+    outageProber.suspect();
     await pass(60_000);
 
-    const [present] = vigil.present();
+    const [present] = outageProber.present();
     assert.deepEqual([present?.counts, present?.cause], [true, 'silent']);
     assert.ok((present?.forMs ?? 0) >= 59_000);
     assert.ok(world.asked < 200, `${world.asked} questions in a minute`);

@@ -15,7 +15,7 @@ import { decodeRecords } from '../../../src/events/record.ts';
 import { FakeClock } from '../../conformance/fakes.ts';
 
 /** A recorder over a disk that takes lines as long as it is told to. */
-function desk(former = '') {
+function discovery(former = '') {
   const clock = new FakeClock();
   const disk = { text: former, isFull: false, writes: 0, aheadMs: 0 };
   const page = () => {
@@ -52,7 +52,7 @@ function desk(former = '') {
 
 describe('Recorder', () => {
   it('writes a moment later, all at once, and nothing before the start', async () => {
-    const { disk, recorder, pass, events } = desk();
+    const { disk, recorder, pass, events } = discovery();
     recorder.note('node.disk-trouble', {});
     await pass(5_000);
     assert.equal(disk.text, '');
@@ -76,14 +76,16 @@ describe('Recorder', () => {
     ['vip.claimed', 100_000, 'host-down'],
   ] as const) {
     it(`finds that the former agent was ${end} by its last line`, async () => {
-      const { recorder } = desk(`${line('agent.started', 200_000)}${line(last, agoMs)}{"cut sho`);
+      const { recorder } = discovery(
+        `${line('agent.started', 200_000)}${line(last, agoMs)}{"cut sho`,
+      );
 
       assert.equal((await recorder.start('1.0.0'))?.end, end);
     });
   }
 
   it('goes on when the disk has room again, with what it still has', async () => {
-    const { disk, recorder, pass, events } = desk();
+    const { disk, recorder, pass, events } = discovery();
     await recorder.start('1.0.0');
     disk.isFull = true;
     for (let each = 0; each < 250; each++) recorder.note('member.back', { name: `n${each}` });
@@ -96,7 +98,7 @@ describe('Recorder', () => {
   });
 
   it('writes the same thing down ever more seldom, and says how often it was', async () => {
-    const { disk, recorder, pass } = desk();
+    const { disk, recorder, pass } = discovery();
     await recorder.start('1.0.0');
     for (let minute = 0; minute < 24 * 60; minute++) {
       recorder.note('backend.down', { frontend: 'api', backend: 'n1' });
@@ -110,7 +112,7 @@ describe('Recorder', () => {
   });
 
   it('notes that the clock was set', async () => {
-    const { disk, recorder, pass } = desk();
+    const { disk, recorder, pass } = discovery();
     await recorder.start('1.0.0');
     recorder.lookAtClock();
     disk.aheadMs = -3_600_000;
@@ -123,7 +125,7 @@ describe('Recorder', () => {
   });
 
   it('says its last words when the process ends, and a late end when it was', async () => {
-    const { clock, disk, recorder } = desk();
+    const { clock, disk, recorder } = discovery();
     await recorder.start('1.0.0');
     recorder.note('vip.withdrawn', { address: '10.0.0.100', term: 3, leaseLeftMs: -500 });
     recorder.lastWords();

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { type GuardParts, Guards } from '../../../src/agent/guards.ts';
-import { inMemoryHost } from '../../../src/agent/rehearsal/in-memory-host.ts';
+import { inMemoryHost } from '../../../src/agent/warm-up/in-memory-host.ts';
 import type { Gap } from '../../../src/linux/fence/guard-gap.ts';
 
 const { fence } = inMemoryHost('10.0.0.11');

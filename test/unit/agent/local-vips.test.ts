@@ -1,8 +1,8 @@
 // A claim waits for the first look at who answers for the VIP, and for nothing after it.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { inMemoryHost } from '../../../src/agent/rehearsal/in-memory-host.ts';
 import { LocalVips } from '../../../src/agent/vips/local-vips.ts';
+import { inMemoryHost } from '../../../src/agent/warm-up/in-memory-host.ts';
 import { silentLogger } from '../../../src/base/log.ts';
 import type { ClusterState } from '../../../src/cluster/state/state.ts';
 import { emptyState } from '../../../src/cluster/state/state.ts';

@@ -64,7 +64,7 @@ class World implements WorkerHost, Steering {
     random: prng(1),
     log: recorder(this.log),
     workers: this,
-    restingWorker: null,
+    healthCheckWorker: null,
     workerCount: 1,
     steering: this,
     kernel: {

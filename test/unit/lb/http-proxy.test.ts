@@ -10,7 +10,7 @@ import { systemClock } from '../../../src/base/clock.ts';
 import { silentLogger } from '../../../src/base/log.ts';
 import { HttpProxy } from '../../../src/lb/http/proxy.ts';
 import type { HttpOptions } from '../../../src/lb/ports.ts';
-import type { ProxyBackend, ProxyCounts } from '../../../src/lb/tcp/relay-protocol.ts';
+import type { ProxyBackend, ProxyCounts } from '../../../src/lb/tcp/messages.ts';
 import {
   createListenerSockets,
   tuneConnection,

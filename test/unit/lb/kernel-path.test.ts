@@ -98,7 +98,7 @@ class World {
     clock: this.clock,
     random: prng(1),
     log: silentLogger,
-    restingWorker: null,
+    healthCheckWorker: null,
     workerCount: 1,
     workers: { spawn: () => this.#spawn() },
     steering: {
@@ -352,7 +352,7 @@ suite('dataPath nftables', () => {
       clock: world.clock,
       random: prng(1),
       log: silentLogger,
-      restingWorker: null,
+      healthCheckWorker: null,
       workerCount: 1,
       workers: { spawn: () => assert.fail('nobody is needed') },
       steering: { set: async () => undefined, clear: async () => undefined },

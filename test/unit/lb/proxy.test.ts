@@ -10,7 +10,7 @@ import { setTimeout as sleep, setImmediate as turn } from 'node:timers/promises'
 import { Worker as Thread } from 'node:worker_threads';
 import { reset } from '../../../src/lb/http/reset.ts';
 import type { DesiredFrontend } from '../../../src/lb/ports.ts';
-import { FINAL_CONNECT_TIMEOUT_MS } from '../../../src/lb/tcp/relay.ts';
+import { FINAL_CONNECT_TIMEOUT_MS } from '../../../src/lb/tcp/proxy.ts';
 import {
   ask,
   Backend,

@@ -4,7 +4,7 @@ import * as dgram from 'node:dgram';
 import { once } from 'node:events';
 import { suite, test } from 'node:test';
 import type { Scheduler } from '../../../src/lb/ports.ts';
-import type { ProxyBackend, ProxyCounts } from '../../../src/lb/tcp/relay-protocol.ts';
+import type { ProxyBackend, ProxyCounts } from '../../../src/lb/tcp/messages.ts';
 import { FLOW_IDLE_MS, UdpProxy } from '../../../src/lb/udp/proxy.ts';
 import { createDatagramListeners } from '../../../src/linux/sockets/datagram-sockets.ts';
 import { ManualClock } from './manual-clock.ts';

@@ -70,7 +70,7 @@ class Agent {
       random: prng(1),
       log: silentLogger,
       workers: this.host,
-      restingWorker: null,
+      healthCheckWorker: null,
       workerCount,
       steering: this.steering,
       kernel: {

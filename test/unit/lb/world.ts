@@ -12,7 +12,7 @@ import { silentLogger } from '../../../src/base/log.ts';
 import { prng } from '../../../src/base/prng.ts';
 import { reset } from '../../../src/lb/http/reset.ts';
 import type { DesiredBackend, DesiredFrontend, HealthCheck } from '../../../src/lb/ports.ts';
-import { startRelay } from '../../../src/lb/tcp/relay-start.ts';
+import { startProxyThread } from '../../../src/lb/tcp/proxy-start.ts';
 import { Balancer } from '../../../src/lb/worker/balancer.ts';
 import type { FrontendReport } from '../../../src/lb/worker/protocol.ts';
 import { createDatagramListeners } from '../../../src/linux/sockets/datagram-sockets.ts';
@@ -178,7 +178,7 @@ export class Balance {
       maxHttpClients: options.maxHttpClients ?? 100,
       readFileNow: options.readFileNow ?? (() => assert.fail('no file was named')),
       tune: tuneConnection,
-      relay: startRelay({
+      engine: startProxyThread({
         maxConnections: options.maxConnections ?? 1_000,
         onEnd: (reason) => {
           throw new Error(`the relay ended: ${reason}`);

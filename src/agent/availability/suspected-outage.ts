@@ -18,7 +18,7 @@ export interface Outage {
 /** So many questions in a row without an answer are no accident. */
 const QUESTIONS = 3;
 
-export class Doubt {
+export class SuspectedOutage {
   /** When the holder was last known to be well; null where nothing speaks against it. */
   #vouchedAt: Millis | null = null;
   /** It was given up: nobody need be asked to know that. */

@@ -1,20 +1,20 @@
-/** Starts the relay's thread in this process. */
+/** Starts the proxy's thread in this process. */
 import { Worker } from 'node:worker_threads';
 import { describeError } from '../../base/errors.ts';
 import { Wakeup } from '../../linux/sockets/wakeup.ts';
-import type { RelayThread, RelayThreadData } from './relay-link.ts';
-import type { FromRelay } from './relay-protocol.ts';
+import type { FromProxy } from './messages.ts';
+import type { ProxyThread, ProxyThreadData } from './proxy-link.ts';
 
-export interface RelayOptions {
+export interface ProxyThreadOptions {
   /** Clients that all proxies together may hold; above that the answer is a reset at once. */
   readonly maxConnections: number;
   /** The thread has ended by itself, and every connection with it. */
   readonly onEnd: (reason: string) => void;
 }
 
-export function startRelay({ maxConnections, onEnd }: RelayOptions): RelayThread {
+export function startProxyThread({ maxConnections, onEnd }: ProxyThreadOptions): ProxyThread {
   const wakeup = new Wakeup();
-  const workerData: RelayThreadData = { wakeup: wakeup.ends, maxConnections };
+  const workerData: ProxyThreadData = { wakeup: wakeup.ends, maxConnections };
   const thread = new Worker(entry(), { workerData });
   let isAsked = false;
   thread.on('error', (error) => onEnd(describeError(error)));
@@ -29,12 +29,12 @@ export function startRelay({ maxConnections, onEnd }: RelayOptions): RelayThread
       thread.postMessage(message);
       wakeup.ring();
     },
-    onMessage: (listener) => void thread.on('message', (raw: FromRelay) => listener(raw)),
+    onMessage: (listener) => void thread.on('message', (raw: FromProxy) => listener(raw)),
   };
 }
 
 /** Built, the thread's program lies beside this one; in the source tree it is in this room. */
 function entry(): URL {
-  const path = import.meta.url.endsWith('.ts') ? './relay-thread.ts' : './relay.js';
+  const path = import.meta.url.endsWith('.ts') ? './proxy-thread.ts' : './proxy.js';
   return new URL(path, import.meta.url);
 }

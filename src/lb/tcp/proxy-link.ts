@@ -1,34 +1,34 @@
 /**
- * The relay thread as the worker's main thread sees it: proxies that are told whom to serve, and
+ * The proxy thread as the worker's main thread sees it: proxies that are told whom to serve, and
  * tell how it goes. What is told takes effect before any client that comes later is looked at.
  */
 import { assert } from '../../base/assert.ts';
 import type { FrontendProxy, ProxyEvents } from '../worker/proxy.ts';
-import type { FromRelay, ToRelay } from './relay-protocol.ts';
+import type { FromProxy, ToProxy } from './messages.ts';
 import type { Fd } from './sockets.ts';
 
 /** What the thread is started with. */
-export interface RelayThreadData {
+export interface ProxyThreadData {
   /** Of linux/sockets/wakeup.ts. */
   readonly wakeup: { readonly fd: Fd; readonly rung: SharedArrayBuffer };
   readonly maxConnections: number;
 }
 
-/** A thread that runs the relay, and the way to it. */
-export interface RelayThread {
-  post(message: ToRelay): void;
-  onMessage(listener: (message: FromRelay) => void): void;
+/** A thread that runs the proxy, and the way to it. */
+export interface ProxyThread {
+  post(message: ToProxy): void;
+  onMessage(listener: (message: FromProxy) => void): void;
 }
 
-export class RelayLink {
-  readonly #thread: RelayThread;
+export class ProxyLink {
+  readonly #thread: ProxyThread;
   readonly #proxies = new Map<number, ProxyEvents>();
   #lastId = 0;
   /** Who waits to hear how many idle clients were reset. */
   readonly #waiting = new Map<number, (connections: number) => void>();
   #lastQuestion = 0;
 
-  constructor(thread: RelayThread) {
+  constructor(thread: ProxyThread) {
     this.#thread = thread;
     thread.onMessage((message) => this.#heard(message));
   }
@@ -38,7 +38,7 @@ export class RelayLink {
     this.#proxies.set(proxy, events);
     let isPlanned = false;
     let isLeft = false;
-    const post = (message: ToRelay): void => {
+    const post = (message: ToProxy): void => {
       assert(isPlanned, 'a proxy begins with a plan');
       this.#thread.post(message);
     };
@@ -69,7 +69,7 @@ export class RelayLink {
     this.#thread.post({ kind: 'end' });
   }
 
-  #heard(message: FromRelay): void {
+  #heard(message: FromProxy): void {
     if (message.kind === 'ended') {
       this.#waiting.get(message.question)?.(message.connections);
       this.#waiting.delete(message.question);

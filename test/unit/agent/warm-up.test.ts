@@ -1,14 +1,14 @@
-// The rehearsal comes to its end with the real parts, says nothing, and leaves nothing running.
+// The warm-up comes to its end with the real parts, says nothing, and leaves nothing running.
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
 import { test } from 'node:test';
 
-const source = new URL('../../../src/agent/rehearsal/rehearsal.ts', import.meta.url).href;
+const source = new URL('../../../src/agent/warm-up/warm-up.ts', import.meta.url).href;
 
 test('hand-overs are played to the end, in silence, and the process may end then', () => {
-  const script = `import { rehearse } from '${source}';
+  const script = `import { warmUp } from '${source}';
     const log = { warn: (...said) => console.log(...said) };
-    await rehearse({ level: 'debug', format: 'text' }, log, () => undefined);
+    await warmUp({ level: 'debug', format: 'text' }, log, () => undefined);
     process.on('exit', () => console.log('ended by itself'));`;
 
   const said = execFileSync(process.execPath, ['--input-type=module', '-e', script], {

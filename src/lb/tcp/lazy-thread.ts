@@ -1,22 +1,23 @@
 /**
- * A relay thread that begins with the first listener it is given: a worker that only probes has no
+ * A proxy thread that begins with the first listener it is given: a worker that only probes has no
  * use for it, and it takes 10 MB. Until then the newest plan of each proxy is kept for it.
  */
-import type { RelayThread } from './relay-link.ts';
-import { type FromRelay, NO_COUNTS, type ToRelay } from './relay-protocol.ts';
 
-export function relayLater(start: () => RelayThread): RelayThread {
-  const plans = new Map<number, ToRelay>();
-  const listeners: ((message: FromRelay) => void)[] = [];
-  let thread: RelayThread | null = null;
-  const begin = (): RelayThread => {
+import { type FromProxy, NO_COUNTS, type ToProxy } from './messages.ts';
+import type { ProxyThread } from './proxy-link.ts';
+
+export function lazyProxyThread(start: () => ProxyThread): ProxyThread {
+  const plans = new Map<number, ToProxy>();
+  const listeners: ((message: FromProxy) => void)[] = [];
+  let thread: ProxyThread | null = null;
+  const begin = (): ProxyThread => {
     const begun = start();
     for (const listener of listeners) begun.onMessage(listener);
     for (const plan of plans.values()) begun.post(plan);
     plans.clear();
     return begun;
   };
-  const tell = (message: FromRelay): void => {
+  const tell = (message: FromProxy): void => {
     for (const listener of listeners) listener(message);
   };
   return {

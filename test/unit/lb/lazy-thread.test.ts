@@ -1,15 +1,15 @@
 /** A relay that begins with its first listener: when it starts, and what it is told then. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { relayLater } from '../../../src/lb/tcp/relay-later.ts';
-import type { FromRelay, ToRelay } from '../../../src/lb/tcp/relay-protocol.ts';
+import { lazyProxyThread } from '../../../src/lb/tcp/lazy-thread.ts';
+import type { FromProxy, ToProxy } from '../../../src/lb/tcp/messages.ts';
 
 test('the thread starts with the first listener, and knows every plan that still holds', () => {
-  const told: ToRelay[] = [];
-  const heard: FromRelay[] = [];
+  const told: ToProxy[] = [];
+  const heard: FromProxy[] = [];
   let starts = 0;
-  let say: (message: FromRelay) => void = () => undefined;
-  const relay = relayLater(() => {
+  let say: (message: FromProxy) => void = () => undefined;
+  const engine = lazyProxyThread(() => {
     starts++;
     return {
       post: (message) => void told.push(message),
@@ -18,19 +18,19 @@ test('the thread starts with the first listener, and knows every plan that still
       },
     };
   });
-  const planOf = (proxy: number, scheduler: 'weighted' | 'round-robin'): ToRelay => {
+  const planOf = (proxy: number, scheduler: 'weighted' | 'round-robin'): ToProxy => {
     return { kind: 'plan', proxy, plan: { scheduler, backends: [] } };
   };
 
-  relay.onMessage((message) => heard.push(message));
-  relay.post(planOf(1, 'weighted'));
-  relay.post(planOf(1, 'round-robin'));
-  relay.post(planOf(2, 'weighted'));
-  relay.post({ kind: 'reset', proxy: 2 });
-  relay.post({ kind: 'leave', proxy: 2 });
+  engine.onMessage((message) => heard.push(message));
+  engine.post(planOf(1, 'weighted'));
+  engine.post(planOf(1, 'round-robin'));
+  engine.post(planOf(2, 'weighted'));
+  engine.post({ kind: 'reset', proxy: 2 });
+  engine.post({ kind: 'leave', proxy: 2 });
   assert.equal(starts, 0);
-  relay.post({ kind: 'open', proxy: 1, listener: 7 });
-  relay.post({ kind: 'reset', proxy: 1 });
+  engine.post({ kind: 'open', proxy: 1, listener: 7 });
+  engine.post({ kind: 'reset', proxy: 1 });
   const failure = { kind: 'refused', reason: 'no' } as const;
   say({ kind: 'failed', proxy: 1, backend: 'n1', failure });
 

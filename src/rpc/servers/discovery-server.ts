@@ -19,19 +19,19 @@ const withinMs: Millis = 5_000;
 const failedTokens = { burst: 10, perSecond: 1 / 6 };
 const maxAddresses = 1_024;
 
-export interface ServersDeskOptions {
+export interface DiscoveryServerOptions {
   /** @throws OperatingError for a token that is not good for this */
   readonly tell: (token: string) => ApiServers;
   readonly clock: Clock;
   readonly refusals: Refusals;
 }
 
-export class ServersDesk {
-  readonly #options: ServersDeskOptions;
+export class DiscoveryServer {
+  readonly #options: DiscoveryServerOptions;
   readonly #failures = new AddressBuckets(failedTokens, maxAddresses);
   readonly #sockets = new Set<TLSSocket>();
 
-  constructor(options: ServersDeskOptions) {
+  constructor(options: DiscoveryServerOptions) {
     this.#options = options;
   }
 

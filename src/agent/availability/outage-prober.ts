@@ -8,11 +8,11 @@ import type { Clock, Millis, Timer } from '../../base/clock.ts';
 import type { ClusterNode } from '../../cluster/node/node.ts';
 import { memberById } from '../../cluster/state/state.ts';
 import type { ClusterView } from '../../cluster/view.ts';
-import type { Harmless } from '../harmless.ts';
-import type { Pulse } from '../pulse.ts';
+import type { CatchAndLog } from '../catch-and-log.ts';
+import type { LeaderLiveness } from '../leader-liveness.ts';
 import type { Connect } from '../vips/reachability.ts';
 import { type Evidence, ownTrouble } from './blame.ts';
-import { Doubt, type Outage } from './doubt.ts';
+import { type Outage, SuspectedOutage } from './suspected-outage.ts';
 
 /** A question is repeated after this share of the time that it has taken so far. */
 const SHARE = 0.05;
@@ -53,11 +53,14 @@ export interface Target {
   readonly port: number;
 }
 
-export interface VigilParts {
+export interface OutageProberDeps {
   readonly clock: Clock;
-  readonly harmless: Harmless;
+  readonly catchAndLog: CatchAndLog;
   readonly node: Pick<ClusterNode, 'view' | 'onView'>;
-  readonly pulse: Pick<Pulse, 'steadySince' | 'heardAt' | 'electionAt' | 'farewellBefore'>;
+  readonly liveness: Pick<
+    LeaderLiveness,
+    'steadySince' | 'heardAt' | 'electionAt' | 'farewellBefore'
+  >;
   /** The VIPs, each with a port that somebody listens on. */
   readonly targets: () => readonly Target[];
   readonly connect: Connect;
@@ -76,7 +79,7 @@ interface Reign {
 }
 
 interface Watch {
-  readonly doubt: Doubt;
+  readonly suspicion: SuspectedOutage;
   readonly target: Target;
   /** Who led when the doubt arose. */
   readonly reign: Reign | null;
@@ -84,8 +87,8 @@ interface Watch {
   linkTrouble: string | null;
 }
 
-export class Vigil {
-  readonly #parts: VigilParts;
+export class OutageProber {
+  readonly #parts: OutageProberDeps;
   readonly #watches = new Map<string, Watch>();
   #reign: Reign | null = null;
   #beganAt: Millis = 0;
@@ -96,26 +99,26 @@ export class Vigil {
   #stopWatching: () => void = () => undefined;
   #isStopped = false;
 
-  constructor(parts: VigilParts) {
+  constructor(parts: OutageProberDeps) {
     this.#parts = parts;
   }
 
   start(): void {
-    const { harmless, node } = this.#parts;
-    this.#stopWatching = node.onView(harmless((view) => this.#viewChanged(view)));
+    const { catchAndLog, node } = this.#parts;
+    this.#stopWatching = node.onView(catchAndLog((view) => this.#viewChanged(view)));
     this.#viewChanged(node.view());
   }
 
   #viewChanged({ role, leader, term, selfId }: ClusterView): void {
-    const { clock, pulse } = this.#parts;
+    const { clock, liveness } = this.#parts;
     if (role === 'pre-candidate' || role === 'candidate') this.suspectSilence();
     if (leader === null) return;
     const before = this.#reign;
     const isAnother = before !== null && before.leader !== leader && before.leader !== selfId;
-    const silentMs = isAnother ? (pulse.farewellBefore(term)?.silentMs ?? null) : null;
+    const silentMs = isAnother ? (liveness.farewellBefore(term)?.silentMs ?? null) : null;
     // Nobody is elected before the silent one's lease has ended.
     if (silentMs !== null) {
-      this.suspect((doubt) => doubt.gone(clock.now() - silentMs, 'its holder was silent'));
+      this.suspect((suspicion) => suspicion.gone(clock.now() - silentMs, 'its holder was silent'));
     }
     this.#reign = { leader, term };
     if (before?.term !== term && clock.now() < this.#quietUntil) this.askSoon();
@@ -123,24 +126,29 @@ export class Vigil {
 
   /** The leader is not heard, and with it perhaps the VIPs have gone. */
   suspectSilence(): void {
-    const { node, pulse } = this.#parts;
+    const { node, liveness } = this.#parts;
     // Who led until now has heard nobody for long, and knows itself what it let go of.
-    const heardAt = this.#reign?.leader === node.view().selfId ? null : pulse.heardAt;
-    this.suspect((doubt) => {
-      if (heardAt !== null) doubt.silentSince(heardAt);
+    const heardAt = this.#reign?.leader === node.view().selfId ? null : liveness.heardAt;
+    this.suspect((suspicion) => {
+      if (heardAt !== null) suspicion.silentSince(heardAt);
     });
   }
 
   /** Something speaks against the VIPs: asks until they answer. */
-  suspect(note: (doubt: Doubt) => void = () => undefined): void {
+  suspect(note: (suspicion: SuspectedOutage) => void = () => undefined): void {
     if (this.#isStopped) return;
     if (this.#watches.size === 0) this.#beganAt = this.#parts.clock.now();
     for (const target of this.#parts.targets()) {
       const known = this.#watches.get(target.address);
-      const fresh = { doubt: new Doubt(), target, reign: this.#reign, linkTrouble: null };
+      const fresh = {
+        suspicion: new SuspectedOutage(),
+        target,
+        reign: this.#reign,
+        linkTrouble: null,
+      };
       const watch = known ?? fresh;
       this.#watches.set(target.address, watch);
-      note(watch.doubt);
+      note(watch.suspicion);
     }
     if (this.#watches.size > 0) this.#askAfter(0);
   }
@@ -152,7 +160,7 @@ export class Vigil {
   released(why: string): void {
     const now = this.#parts.clock.now();
     this.#quietUntil = now + CAMPAIGN_MS;
-    this.suspect((doubt) => doubt.gone(now, why));
+    this.suspect((suspicion) => suspicion.gone(now, why));
   }
 
   /** There may be an answer by now, or in a moment: the pauses between questions begin anew. */
@@ -168,7 +176,7 @@ export class Vigil {
     if (this.#parts.awaitsFirstServer()) return [];
     const now = this.#parts.clock.now();
     return [...this.#watches.values()].flatMap((watch) => {
-      const outage = watch.doubt.present(now);
+      const outage = watch.suspicion.present(now);
       return outage === null ? [] : [this.#judged(watch, outage, null)];
     });
   }
@@ -183,17 +191,17 @@ export class Vigil {
   }
 
   #askAfter(delayMs: Millis): void {
-    const { clock, harmless } = this.#parts;
+    const { clock, catchAndLog } = this.#parts;
     this.#timer?.cancel();
     const now = clock.now();
     this.#dueAt = Math.max(now + delayMs, this.#quietUntil);
-    const ask = harmless(() => this.#askAll());
+    const ask = catchAndLog(() => this.#askAll());
     this.#timer = clock.after(this.#dueAt - now, ask);
   }
 
   #askAll(): void {
-    const { clock, harmless, node, targets } = this.#parts;
-    const failed = harmless((error: unknown) => {
+    const { clock, catchAndLog, node, targets } = this.#parts;
+    const failed = catchAndLog((error: unknown) => {
       throw error;
     });
     const now = clock.now();
@@ -203,7 +211,7 @@ export class Vigil {
     const mayClaim = role !== 'follower' && lease.deadline === 0;
     const isBusy = mayClaim && now - this.#beganAt < CAMPAIGN_MS;
     for (const [address, watch] of this.#watches) {
-      if (lateMs > LATE_MS) watch.doubt.absent(lateMs);
+      if (lateMs > LATE_MS) watch.suspicion.absent(lateMs);
       if (!present.has(address)) this.#watches.delete(address);
       else if (!isBusy) this.#ask(watch).catch(failed);
     }
@@ -216,17 +224,17 @@ export class Vigil {
     const { clock, connect } = this.#parts;
     const { address, port } = watch.target;
     const askedAt = clock.now();
-    watch.doubt.asked(askedAt);
+    watch.suspicion.asked(askedAt);
     const why = await connect(address, port, ANSWER_MS);
     if (this.#watches.get(address) !== watch) return;
     if (why !== null) {
       watch.linkTrouble ??= this.#parts.linkTrouble();
-      watch.doubt.failed(why);
+      watch.suspicion.failed(why);
       return;
     }
-    const outage = watch.doubt.answered(askedAt);
+    const outage = watch.suspicion.answered(askedAt);
     // While no leader is heard, the address may yet go.
-    if (this.#leads() || this.#parts.pulse.steadySince !== null) this.#watches.delete(address);
+    if (this.#leads() || this.#parts.liveness.steadySince !== null) this.#watches.delete(address);
     if (outage !== null) await this.#tell(watch, outage);
   }
 
@@ -264,14 +272,14 @@ export class Vigil {
     { from, to }: Outage,
     othersReached: boolean | null,
   ): Evidence {
-    const { node, pulse } = this.#parts;
+    const { node, liveness } = this.#parts;
     const { selfId, leader, term, state } = node.view();
-    const steadySince = pulse.steadySince ?? Number.POSITIVE_INFINITY;
+    const steadySince = liveness.steadySince ?? Number.POSITIVE_INFINITY;
     return {
       ...{ othersReached, linkTrouble },
       heardLeader: leader === selfId || steadySince <= from || to - steadySince > HEARD_MS,
       isSameReign: reign !== null && reign.leader === leader && reign.term === term,
-      sawElection: pulse.electionAt >= from || memberById(state, selfId)?.role !== 'voter',
+      sawElection: liveness.electionAt >= from || memberById(state, selfId)?.role !== 'voter',
     };
   }
 

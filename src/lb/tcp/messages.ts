@@ -1,5 +1,5 @@
 /**
- * What a worker's main thread and its relay thread say to each other. Both are one program, and
+ * What a worker's main thread and its proxy thread say to each other. Both are one program, and
  * what passes is typed data between them: nothing here comes from outside.
  */
 import type { ConnectFailure } from '../health/health.ts';
@@ -19,10 +19,10 @@ export interface ProxyPlan {
   readonly backends: readonly ProxyBackend[];
 }
 
-export type ToRelay =
+export type ToProxy =
   /** From now on clients of this proxy go to these. Makes the proxy where there is none. */
   | { readonly kind: 'plan'; readonly proxy: number; readonly plan: ProxyPlan }
-  /** Clients come in by this descriptor, which is the relay's to close. */
+  /** Clients come in by this descriptor, which is the proxy's to close. */
   | { readonly kind: 'open'; readonly proxy: number; readonly listener: Fd }
   /** No further clients; those that are connected stay. */
   | { readonly kind: 'shut'; readonly proxy: number }
@@ -43,7 +43,7 @@ export type ToRelay =
   /** The thread ends, and with it every connection. */
   | { readonly kind: 'end' };
 
-export type FromRelay =
+export type FromProxy =
   /** A connection to a backend failed; the next one is being tried. */
   | {
       readonly kind: 'failed';

@@ -6,8 +6,8 @@ import { systemClock } from '../../../src/base/clock.ts';
 import { silentLogger } from '../../../src/base/log.ts';
 import { prng } from '../../../src/base/prng.ts';
 import type { HealthCheck } from '../../../src/lb/ports.ts';
+import { createHealthCheckHost, isLight } from '../../../src/lb/worker/health-check-worker.ts';
 import { type BackendReport, parseFromWorker } from '../../../src/lb/worker/protocol.ts';
-import { createRestingHost, isLight } from '../../../src/lb/worker/resting.ts';
 import { createThreadHost } from '../../../src/lb/worker/thread.ts';
 import { patienceMs, until } from '../../lab/harness/clock.ts';
 import { Backend, frontendOf, TCP_CHECK } from './world.ts';
@@ -20,7 +20,7 @@ async function stage(t: TestContext, spawnThread = createThreadHost(entry).spawn
   const backend = await new Backend('a').start();
   const spawn = t.mock.fn(spawnThread);
   const parts = { clock: systemClock(), random: prng(1), log: silentLogger, threads: { spawn } };
-  const worker = createRestingHost(parts).spawn();
+  const worker = createHealthCheckHost(parts).spawn();
   t.after(() => {
     worker.kill();
     backend.stop();

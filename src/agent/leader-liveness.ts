@@ -16,7 +16,7 @@ export interface Farewell {
   readonly silentMs: Millis | null;
 }
 
-export interface PulseListener {
+export interface LivenessListener {
   /** The leader has let go of the VIPs. */
   onRelease(): void;
   /** The leader may be gone. */
@@ -37,9 +37,9 @@ interface Heard {
 /** Half of what a follower promises is two heartbeats and more. */
 const PAUSE_SHARE = 0.5;
 
-export class Pulse {
+export class LeaderLiveness {
   readonly #clock: Clock;
-  #listener: PulseListener | null = null;
+  #listener: LivenessListener | null = null;
   #heard: Heard | null = null;
   #before: Farewell | null = null;
   #steadySince: Millis | null = null;
@@ -49,7 +49,7 @@ export class Pulse {
     this.#clock = clock;
   }
 
-  listen(listener: PulseListener | null): void {
+  listen(listener: LivenessListener | null): void {
     this.#listener = listener;
   }
 

@@ -12,19 +12,19 @@ import { defined, unreachable } from '../../base/assert.ts';
 import { systemClock } from '../../base/clock.ts';
 import { createStreamSockets } from '../../linux/sockets/stream-sockets.ts';
 import { Wakeup } from '../../linux/sockets/wakeup.ts';
-import { TcpRelay } from './relay.ts';
-import type { RelayThreadData } from './relay-link.ts';
-import type { FromRelay, ToRelay } from './relay-protocol.ts';
+import type { FromProxy, ToProxy } from './messages.ts';
+import { TcpProxyEngine } from './proxy.ts';
+import type { ProxyThreadData } from './proxy-link.ts';
 
 /** Nothing needs it: whoever wants something wakes the thread. */
 const MAX_SLEEP_MS = 60_000;
 
-function main(port: MessagePort, { wakeup: ends, maxConnections }: RelayThreadData): void {
+function main(port: MessagePort, { wakeup: ends, maxConnections }: ProxyThreadData): void {
   const sockets = createStreamSockets();
   const poller = sockets.createPoller();
   const wakeup = new Wakeup(ends);
   poller.watchListener(ends.fd, 0);
-  const relay = new TcpRelay(poller, {
+  const engine = new TcpProxyEngine(poller, {
     clock: systemClock(),
     sockets,
     maxConnections,
@@ -32,35 +32,35 @@ function main(port: MessagePort, { wakeup: ends, maxConnections }: RelayThreadDa
     heed,
   });
   let isOver = false;
-  const obey = (message: ToRelay): void => {
+  const handleMessage = (message: ToProxy): void => {
     switch (message.kind) {
       case 'plan':
-        relay.plan(message.proxy, message.plan);
+        engine.plan(message.proxy, message.plan);
         return;
       case 'open':
-        relay.open(message.proxy, message.listener);
+        engine.open(message.proxy, message.listener);
         return;
       case 'shut':
-        relay.shut(message.proxy);
+        engine.shut(message.proxy);
         return;
       case 'reset':
-        relay.reset(message.proxy);
+        engine.reset(message.proxy);
         return;
       case 'sever':
-        relay.sever(message.proxy, message.backend);
+        engine.sever(message.proxy, message.backend);
         return;
       case 'end-idle': {
         const { proxy, question } = message;
-        const connections = relay.endIdle(proxy, message.backend, message.limit);
-        port.postMessage({ kind: 'ended', proxy, question, connections } satisfies FromRelay);
+        const connections = engine.endIdle(proxy, message.backend, message.limit);
+        port.postMessage({ kind: 'ended', proxy, question, connections } satisfies FromProxy);
         return;
       }
       case 'leave':
-        relay.leave(message.proxy);
+        engine.leave(message.proxy);
         return;
       case 'end':
         isOver = true;
-        relay.close();
+        engine.close();
         return;
       default:
         unreachable(message);
@@ -71,12 +71,12 @@ function main(port: MessagePort, { wakeup: ends, maxConnections }: RelayThreadDa
     if (!wakeup.rang()) return;
     let next = receiveMessageOnPort(port);
     while (next !== undefined) {
-      obey(next.message as ToRelay);
+      handleMessage(next.message as ToProxy);
       next = receiveMessageOnPort(port);
     }
   }
-  while (!isOver) relay.turn(MAX_SLEEP_MS);
+  while (!isOver) engine.turn(MAX_SLEEP_MS);
   poller.close();
 }
 
-main(defined(parentPort, 'the other thread') as MessagePort, workerData as RelayThreadData);
+main(defined(parentPort, 'the other thread') as MessagePort, workerData as ProxyThreadData);

@@ -5,7 +5,7 @@
  */
 import { connect, type Socket } from 'node:net';
 import type { Clock, Millis, Timer } from '../base/clock.ts';
-import type { KnownServer, ServerBook } from './server-book.ts';
+import type { KnownServer, ServerPool } from './server-pool.ts';
 
 /** In one network a server accepts within a millisecond, or is gone. */
 const connectMs: Millis = 1_000;
@@ -18,9 +18,9 @@ const tlsHandshake = 0x16;
 
 export const lively = { noDelay: true, keepAlive: true, keepAliveInitialDelay: 10_000 } as const;
 
-export interface PassageParts {
+export interface ConnectionDeps {
   readonly clock: Clock;
-  readonly book: ServerBook;
+  readonly pool: ServerPool;
   /** Sets when the kernel gives up a connection whose other side is gone. */
   readonly tune: (socket: Socket) => void;
   /** It did not take a connection, or not answer on it. */
@@ -28,8 +28,8 @@ export interface PassageParts {
 }
 
 /** Leads `client`, which is paused, to the first server that answers; false where none does. */
-export async function lead(client: Socket, parts: PassageParts): Promise<boolean> {
-  const candidates = parts.book.candidates();
+export async function lead(client: Socket, parts: ConnectionDeps): Promise<boolean> {
+  const candidates = parts.pool.candidates();
   const held: Buffer[] = [];
   let isGone = false;
   client.on('error', () => undefined);
@@ -46,7 +46,7 @@ export async function lead(client: Socket, parts: PassageParts): Promise<boolean
   return false;
 }
 
-interface AttemptParts extends PassageParts {
+interface AttemptParts extends ConnectionDeps {
   readonly client: Socket;
   readonly server: KnownServer;
   /** What the client has said so far. */
@@ -64,9 +64,9 @@ class Attempt {
   #isSettled = false;
 
   constructor(parts: AttemptParts) {
-    const { clock, client, server, book } = parts;
+    const { clock, client, server, pool } = parts;
     this.#parts = parts;
-    book.use(server);
+    pool.use(server);
     this.outcome = new Promise((resolve) => {
       this.#settle = resolve;
     });

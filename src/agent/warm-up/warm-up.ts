@@ -37,7 +37,7 @@ const VIP = '192.0.2.100';
  * @param options of the log, whose lines are made as they would be, and thrown away
  * @param look reads of this host what a claim reads
  */
-export async function rehearse(options: LogOptions, log: Logger, look: () => void): Promise<void> {
+export async function warmUp(options: LogOptions, log: Logger, look: () => void): Promise<void> {
   try {
     const stage = new Stage(options);
     let holder = await stage.holder(null);
@@ -158,6 +158,6 @@ function firstSnapshot(): Snapshot {
   });
   return {
     meta: { index, term: 1, config: { ...emptyConfig, voters: [...PLAYERS] } },
-    data: encodeState({ ...emptyState, clusterId: 'rehearsal', spec, members }),
+    data: encodeState({ ...emptyState, clusterId: 'warm-up', spec, members }),
   };
 }

@@ -6,21 +6,21 @@
 import { InvariantViolation } from '../../base/assert.ts';
 import { describeError } from '../../base/errors.ts';
 import type { DesiredFrontend, WorkerHost, WorkerProcess } from '../ports.ts';
-import { NO_COUNTS } from '../tcp/relay-protocol.ts';
+import { NO_COUNTS } from '../tcp/messages.ts';
 import { Frontends, type FrontendsParts } from './frontends.ts';
-import { obey } from './obey.ts';
+import { handleMessage } from './handle-message.ts';
 import type { ToWorker } from './protocol.ts';
 import type { FrontendProxy, ProxyEvents } from './proxy.ts';
 
-export interface RestingParts extends Pick<FrontendsParts, 'clock' | 'random' | 'log'> {
+export interface HealthCheckWorkerDeps extends Pick<FrontendsParts, 'clock' | 'random' | 'log'> {
   readonly threads: WorkerHost;
 }
 
 /** At once, and in a second: two frontends of five members. Each may be a TLS handshake. */
 const LIGHT_PROBES = 10;
 
-export function createRestingHost(parts: RestingParts): WorkerHost {
-  return { spawn: () => new RestingWorker(parts), isPatient: true };
+export function createHealthCheckHost(parts: HealthCheckWorkerDeps): WorkerHost {
+  return { spawn: () => new HealthCheckWorker(parts), isPatient: true };
 }
 
 /** Whether the agent's own loop can bear the probes of these frontends. */
@@ -34,7 +34,7 @@ export function isLight(frontends: readonly DesiredFrontend[]): boolean {
   return probes <= LIGHT_PROBES;
 }
 
-class RestingWorker implements WorkerProcess {
+class HealthCheckWorker implements WorkerProcess {
   readonly pid = process.pid;
   readonly #threads: WorkerHost;
   readonly #frontends: Frontends;
@@ -43,7 +43,7 @@ class RestingWorker implements WorkerProcess {
   #thread: WorkerProcess | null = null;
   #isOver = false;
 
-  constructor({ threads, ...parts }: RestingParts) {
+  constructor({ threads, ...parts }: HealthCheckWorkerDeps) {
     this.#threads = threads;
     this.#frontends = new Frontends({
       ...parts,
@@ -82,7 +82,7 @@ class RestingWorker implements WorkerProcess {
     if (this.#thread !== null) this.#thread.send(message);
     else if (!isLight(assigned.map(({ frontend }) => frontend))) this.#moveOut(message);
     else {
-      obey(message, this.#frontends, {
+      handleMessage(message, this.#frontends, {
         answer: (answer) => this.#say(answer),
         leave: () => this.#end('has left'),
       });

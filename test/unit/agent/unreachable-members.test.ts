@@ -1,14 +1,14 @@
 /** Who is not heard gets no new connections until his host answers, or he is heard again. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { Absentees } from '../../../src/agent/absentees.ts';
+import { UnreachableMembers } from '../../../src/agent/unreachable-members.ts';
 import { ManualClock } from '../lb/manual-clock.ts';
 
 test('a leader tells who is absent, once it has had time to hear everybody', async () => {
   const clock = new ManualClock();
   const told: string[] = [];
   let heard: ReadonlyMap<string, boolean> | null = null;
-  const absentees = new Absentees({
+  const unreachableMembers = new UnreachableMembers({
     clock,
     heard: () => heard,
     answers: async () => true,
@@ -21,7 +21,7 @@ test('a leader tells who is absent, once it has had time to hear everybody', asy
   const later = async (next: typeof heard): Promise<void> => {
     heard = next;
     await clock.advance(100);
-    absentees.look();
+    unreachableMembers.look();
   };
 
   await later(
@@ -67,7 +67,7 @@ test('a host is dead when it has not answered for a while, and alive when it doe
   let isHeard = true;
   let isThere = true;
   let dead: readonly string[] = [];
-  const absentees = new Absentees({
+  const unreachableMembers = new UnreachableMembers({
     clock,
     heard: () => new Map([['n2', isHeard]]),
     answers: async (_address, withinMs) => {
@@ -82,7 +82,7 @@ test('a host is dead when it has not answered for a while, and alive when it doe
   const pass = async (ms: number): Promise<void> => {
     for (let past = 0; past < ms; past += 100) {
       await clock.advance(100);
-      absentees.look();
+      unreachableMembers.look();
     }
   };
 

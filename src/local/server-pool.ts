@@ -18,7 +18,7 @@ export interface KnownServer {
   turn: number;
 }
 
-export class ServerBook {
+export class ServerPool {
   readonly #random: Prng;
   #servers: readonly KnownServer[] = [];
   #turns = 1;

@@ -9,8 +9,8 @@ import type { GuardStatus } from '../../cluster/status/document.ts';
 import type { ClusterView } from '../../cluster/view.ts';
 import type { LbController } from '../../lb/controller.ts';
 import type { PeerView } from '../../rpc/raft/transport.ts';
-import type { Harmless } from '../harmless.ts';
-import type { Pulse } from '../pulse.ts';
+import type { CatchAndLog } from '../catch-and-log.ts';
+import type { LeaderLiveness } from '../leader-liveness.ts';
 import { Backends } from './backends.ts';
 import { Contacts } from './contacts.ts';
 import { LostGuards } from './guards.ts';
@@ -23,12 +23,12 @@ const LEADERLESS_LOOKS = 3;
 /** Guards are asked of the kernel, so not at each look. */
 const GUARDS_EVERY = 5;
 
-export interface LookoutParts {
+export interface EventWatcherDeps {
   readonly clock: Clock;
-  readonly harmless: Harmless;
+  readonly catchAndLog: CatchAndLog;
   readonly recorder: Pick<Recorder, 'note' | 'sawTerm' | 'lookAtClock'>;
   readonly node: Pick<ClusterNode, 'view' | 'onView' | 'raftStatus'>;
-  readonly pulse: Pick<Pulse, 'farewellBefore'>;
+  readonly liveness: Pick<LeaderLiveness, 'farewellBefore'>;
   readonly peers: () => readonly PeerView[];
   readonly lb: Pick<LbController, 'view' | 'onChange'>;
   readonly guards: () => readonly GuardStatus[];
@@ -38,8 +38,8 @@ export interface LookoutParts {
   readonly onBackends: () => void;
 }
 
-export class Lookout {
-  readonly #parts: LookoutParts;
+export class EventWatcher {
+  readonly #parts: EventWatcherDeps;
   readonly #contacts = new Contacts();
   readonly #backends = new Backends();
   readonly #guards = new LostGuards();
@@ -54,16 +54,16 @@ export class Lookout {
   #timer: Timer | null = null;
   #stops: readonly (() => void)[] = [];
 
-  constructor(parts: LookoutParts) {
+  constructor(parts: EventWatcherDeps) {
     this.#parts = parts;
     this.#view = parts.node.view();
     this.#knownIndex = parts.node.raftStatus().commit;
   }
 
   start(): void {
-    const { harmless, node, lb } = this.#parts;
+    const { catchAndLog, node, lb } = this.#parts;
     this.#stops = [
-      node.onView(harmless((view) => this.#viewChanged(view))),
+      node.onView(catchAndLog((view) => this.#viewChanged(view))),
       lb.onChange(() => {
         this.#isBalancerNews = true;
       }),
@@ -78,8 +78,8 @@ export class Lookout {
   }
 
   #wait(): void {
-    const { clock, harmless } = this.#parts;
-    const look = harmless(() => this.#look());
+    const { clock, catchAndLog } = this.#parts;
+    const look = catchAndLog(() => this.#look());
     this.#timer = atBeat(clock, EVERY_MS, () => {
       this.#wait();
       look();
@@ -106,7 +106,7 @@ export class Lookout {
     if (before === null && leader !== selfId) return;
     const nameOf = (id: string): string => memberById(state, id)?.name ?? id;
     const isOwn = before?.leader === selfId;
-    const farewell = isOwn ? null : this.#parts.pulse.farewellBefore(term);
+    const farewell = isOwn ? null : this.#parts.liveness.farewellBefore(term);
     const former = before === null ? null : nameOf(before.leader);
     this.#parts.recorder.note('leader.elected', {
       ...{ leader: nameOf(leader), former, term },

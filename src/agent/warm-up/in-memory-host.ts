@@ -1,4 +1,4 @@
-/** A host in memory for the rehearsal: a clock, a link, an address table and a fence. */
+/** A host in memory for the warm-up: a clock, a link, an address table and a fence. */
 import type { Clock, Millis, Timer } from '../../base/clock.ts';
 import type { AgentConfig } from '../../config/agent-config.ts';
 import type { HostFence } from '../../linux/fence/host-fence.ts';

@@ -5,12 +5,12 @@
 import { describeError } from '../base/errors.ts';
 import type { Logger } from '../base/log.ts';
 
-export type Harmless = <Args extends readonly unknown[]>(
+export type CatchAndLog = <Args extends readonly unknown[]>(
   act: (...args: Args) => void,
 ) => (...args: Args) => void;
 
 /** Wraps functions, of whose failures the log hears the first one. */
-export function harmless(log: Logger): Harmless {
+export function catchAndLog(log: Logger): CatchAndLog {
   let isTold = false;
   return (act) =>
     (...args) => {

@@ -11,7 +11,7 @@ import type { ClusterNode } from '../cluster/node/node.ts';
 import { memberById } from '../cluster/state/state.ts';
 import type { AbsentHosts } from '../lb/ports.ts';
 
-export interface AbsenteesParts {
+export interface UnreachableMembersDeps {
   readonly clock: Clock;
   /** The other members by their hosts' addresses, and whether they are heard; null: not leading. */
   readonly heard: () => ReadonlyMap<string, boolean> | null;
@@ -29,8 +29,8 @@ const ASK_EVERY_MS: Millis = 100;
 /** A host that is silent for so long takes its connections along. */
 const DEAD_AFTER_MS: Millis = 700;
 
-export class Absentees {
-  readonly #parts: AbsenteesParts;
+export class UnreachableMembers {
+  readonly #parts: UnreachableMembersDeps;
   #lookedAt: Millis = Number.NEGATIVE_INFINITY;
   #leadsSince: Millis | null = null;
   #missed: ReadonlySet<string> = new Set();
@@ -40,7 +40,7 @@ export class Absentees {
   /** Missed hosts that are asked again and again. */
   readonly #asked = new Set<string>();
 
-  constructor(parts: AbsenteesParts) {
+  constructor(parts: UnreachableMembersDeps) {
     this.#parts = parts;
   }
 

@@ -9,7 +9,11 @@ export interface Reactions {
   readonly leave: () => void;
 }
 
-export function obey(message: ToWorker, frontends: Frontends, { answer, leave }: Reactions): void {
+export function handleMessage(
+  message: ToWorker,
+  frontends: Frontends,
+  { answer, leave }: Reactions,
+): void {
   switch (message.kind) {
     case 'assign':
       frontends.assign(message.assignments, message.leads);

@@ -12,16 +12,16 @@ import type { LbController } from '../lb/controller.ts';
 import type { FrontendView } from '../lb/ports.ts';
 import type { PeerView } from '../rpc/raft/transport.ts';
 import { Availability } from './availability/availability.ts';
-import { Lookout } from './events/lookout.ts';
+import { catchAndLog } from './catch-and-log.ts';
+import { EventWatcher } from './events/event-watcher.ts';
 import type { Recorder } from './events/recorder.ts';
-import { harmless } from './harmless.ts';
-import { Pulse } from './pulse.ts';
+import { LeaderLiveness } from './leader-liveness.ts';
 import type { LocalVips } from './vips/local-vips.ts';
 import { connectOnce } from './vips/reachability.ts';
 
 const isRelayed = ({ dataPath }: FrontendView): boolean => dataPath === 'relay';
 
-export interface OnlookerParts {
+export interface MonitorDeps {
   readonly clock: Clock;
   readonly log: Logger;
   readonly recorder: Recorder;
@@ -36,18 +36,18 @@ export interface OnlookerParts {
   readonly wrongOnLink: (address: string) => Promise<string | null>;
 }
 
-export class Onlookers {
+export class Monitors {
   /** To be told of each message between members. */
-  readonly pulse: Pulse;
+  readonly liveness: LeaderLiveness;
   readonly availability: Availability;
-  readonly #parts: OnlookerParts;
-  readonly #lookout: Lookout;
+  readonly #parts: MonitorDeps;
+  readonly #eventWatcher: EventWatcher;
 
-  constructor(parts: OnlookerParts) {
+  constructor(parts: MonitorDeps) {
     const { clock, log, vips, operationsOf } = parts;
     this.#parts = parts;
-    this.pulse = new Pulse(clock);
-    const common = { ...parts, harmless: harmless(log), pulse: this.pulse };
+    this.liveness = new LeaderLiveness(clock);
+    const common = { ...parts, catchAndLog: catchAndLog(log), liveness: this.liveness };
     this.availability = new Availability({
       ...common,
       vip: vips.vip,
@@ -58,18 +58,21 @@ export class Onlookers {
       },
       statusOf: (id) => operationsOf(id).status({ linearizable: false }),
     });
-    this.#lookout = new Lookout({ ...common, onBackends: () => this.availability.suspect() });
+    this.#eventWatcher = new EventWatcher({
+      ...common,
+      onBackends: () => this.availability.suspect(),
+    });
   }
 
   start(version: string): void {
-    this.#lookout.start();
+    this.#eventWatcher.start();
     this.availability.start();
     void this.#remember(version);
   }
 
   /** Only what becomes of the VIPs is of interest from here on. */
   stopLooking(): void {
-    this.#lookout.stop();
+    this.#eventWatcher.stop();
   }
 
   async stop(): Promise<void> {

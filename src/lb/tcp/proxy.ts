@@ -13,6 +13,7 @@ import type { Clock, Millis } from '../../base/clock.ts';
 import type { ConnectFailure } from '../health/health.ts';
 import type { IdleLimit } from '../ports.ts';
 import { createPicker, type Picker, pick, withCandidates } from '../scheduler.ts';
+import type { FromProxy, ProxyBackend, ProxyCounters, ProxyPlan } from './messages.ts';
 import { PipePool } from './pipe-pool.ts';
 import {
   flush,
@@ -24,7 +25,6 @@ import {
   release,
   type Side,
 } from './pump.ts';
-import type { FromRelay, ProxyBackend, ProxyCounters, ProxyPlan } from './relay-protocol.ts';
 import {
   type Fd,
   type Poller,
@@ -67,16 +67,16 @@ const LOCAL_ERRORS: ReadonlySet<string> = new Set([
   'EADDRNOTAVAIL',
 ]);
 
-export interface TcpRelayParts {
+export interface TcpProxyEngineDeps {
   readonly clock: Clock;
   readonly sockets: StreamSockets;
   readonly maxConnections: number;
-  readonly tell: (message: FromRelay) => void;
+  readonly tell: (message: FromProxy) => void;
   /**
    * Does what was decided meanwhile. Asked before clients are looked at: one that comes in after a
    * decision finds it in force, though both may be told of at once.
    *
-   * @param isWoken the poller tells of a descriptor that is no socket of the relay's
+   * @param isWoken the poller tells of a descriptor that is no socket of the proxy's
    */
   readonly heed: (isWoken: boolean) => void;
 }
@@ -123,8 +123,8 @@ interface Attempt {
   readonly timeoutMs: Millis;
 }
 
-export class TcpRelay {
-  readonly #parts: TcpRelayParts;
+export class TcpProxyEngine {
+  readonly #parts: TcpProxyEngineDeps;
   readonly #sockets: StreamSockets;
   readonly #poller: Poller;
   readonly #proxies = new Map<number, FrontendProxy>();
@@ -150,7 +150,7 @@ export class TcpRelay {
   #countsDueAt: Millis = Number.POSITIVE_INFINITY;
 
   /** @param poller which the caller may watch for what wakes it, too. */
-  constructor(poller: Poller, parts: TcpRelayParts) {
+  constructor(poller: Poller, parts: TcpProxyEngineDeps) {
     this.#poller = poller;
     this.#parts = parts;
     this.#sockets = parts.sockets;

@@ -1,8 +1,8 @@
 /** The relay alone, between a poller and sockets that do what the test says. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { TcpRelay } from '../../../src/lb/tcp/relay.ts';
-import type { ProxyPlan } from '../../../src/lb/tcp/relay-protocol.ts';
+import type { ProxyPlan } from '../../../src/lb/tcp/messages.ts';
+import { TcpProxyEngine } from '../../../src/lb/tcp/proxy.ts';
 import {
   type Poller,
   Readiness,
@@ -39,17 +39,17 @@ test('a client that came in after a decision finds it in force, though both are 
       return upstream;
     },
   } as unknown as StreamSockets;
-  const relay = new TcpRelay(poller, {
+  const engine = new TcpProxyEngine(poller, {
     clock: new ManualClock(),
     sockets,
     maxConnections: 10,
     tell: () => undefined,
-    heed: () => relay.plan(1, planOf('2')),
+    heed: () => engine.plan(1, planOf('2')),
   });
-  relay.plan(1, planOf('1'));
-  relay.open(1, listener);
+  engine.plan(1, planOf('1'));
+  engine.open(1, listener);
 
-  relay.turn(0);
+  engine.turn(0);
 
   assert.deepEqual(connected, [2]);
 });
@@ -76,20 +76,20 @@ async function crowd(standing: number) {
       return 1_000 + newest;
     },
   } as unknown as StreamSockets;
-  const relay = new TcpRelay(poller, {
+  const engine = new TcpProxyEngine(poller, {
     clock,
     sockets,
     maxConnections: 1_000,
     tell: () => undefined,
     heed: () => undefined,
   });
-  relay.plan(1, planOf('1'));
-  relay.open(1, listener);
+  engine.plan(1, planOf('1'));
+  engine.open(1, listener);
 
   // Of the first turn nobody is refused: it is not known yet that somebody is left.
-  relay.turn(0);
+  engine.turn(0);
   await clock.advance(standing);
-  while (waiting.length > 0) relay.turn(0);
+  while (waiting.length > 0) engine.turn(0);
 
   assert.equal(served.length + refused.length, 200);
   return { refused, late: late.filter((fd) => fd >= first + 64) };
