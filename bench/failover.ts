@@ -122,7 +122,9 @@ const takeovers = (who: string, fault: string): readonly number[] =>
 noteHeadlines(
   (['SIGTERM', 'cut', 'SIGKILL'] as const).map((fault) => ({
     what: `time until another host holds the VIP, after ${fault}`,
-    ...{ who: 'auto', peer: 'keepalived, 1 s', better: 'less' },
+    who: 'auto',
+    peer: 'keepalived, 1 s',
+    better: 'less',
     shares: sharesOf(takeovers('holdfast, auto', fault), takeovers('keepalived, 1 s', fault)),
   })),
 );

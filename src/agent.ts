@@ -144,7 +144,16 @@ export async function runAgent(config: AgentConfig, options: AgentOptions): Prom
     await checkIdentity({ clock, log, config, paths, keys: pki, storage });
     const { watchdogMs } = environment;
     const agent = new Agent({
-      ...{ config, paths, log, clock, delays, notifier, watchdogMs, pki, storage, recorder },
+      config,
+      paths,
+      log,
+      clock,
+      delays,
+      notifier,
+      watchdogMs,
+      pki,
+      storage,
+      recorder,
     });
     return await agent.run();
   } finally {
@@ -233,12 +242,18 @@ class Agent {
     this.#reporter = this.#newReporter();
     this.#reachability = this.#newReachability(link);
     this.#duplicateWatch = new DuplicateWatch({
-      ...{ clock, node: this.#node },
+      clock,
+      node: this.#node,
       operationsOf: (id) => this.#rpc.operationsOf(id),
       onDuplicate: (error) => this.#fail(error),
     });
     this.#monitors = new Monitors({
-      ...{ clock, log, recorder: parts.recorder, node: this.#node, vips: this.#vips, lb: this.#lb },
+      clock,
+      log,
+      recorder: parts.recorder,
+      node: this.#node,
+      vips: this.#vips,
+      lb: this.#lb,
       peers: () => this.#rpc.peers(),
       guards: () => guards.list(),
       awaitsFirstServer: this.#sources.awaitsFirstServer,
@@ -427,7 +442,9 @@ class Agent {
     const random = this.#random;
     const virtualServers = createIpvsForwarder(log);
     const relay = new RelayForwarder({
-      ...{ log, slots: slotsOf, orders: ordersOf },
+      log,
+      slots: slotsOf,
+      orders: ordersOf,
       cells: 'problem' in gate ? gate : gate.cells,
       carries: (vip) => this.#vips.carried().some(({ address }) => address === vip),
     });
@@ -463,7 +480,14 @@ class Agent {
   #newMember(fence: HostFence, link: AnnounceLink): ClusterMember {
     const { config, clock, storage, log, paths } = this.#parts;
     return new ClusterMember({
-      ...{ clock, storage, log, config, fence, link, table: this.#table, rng: this.#random },
+      clock,
+      storage,
+      log,
+      config,
+      fence,
+      link,
+      table: this.#table,
+      rng: this.#random,
       options: {
         selfId: config.node.id,
         holdDown: { ...defaultHoldDown, holdMs: config.preemptDelaySeconds * 1_000 },
@@ -507,7 +531,11 @@ class Agent {
       guards: () => this.#guards.list(),
       eligibility: () => this.#node.eligibility(),
       awaitsFirstServer: awaitFirstServer({
-        ...{ clock, log, mark: firstServerMark(paths), lb: this.#lb, node: this.#node },
+        clock,
+        log,
+        mark: firstServerMark(paths),
+        lb: this.#lb,
+        node: this.#node,
         statusOf: (id) => this.#rpc.operationsOf(id).status({ linearizable: false }),
       }),
       alarms: () => [
@@ -523,7 +551,9 @@ class Agent {
   #newOldElection(): OldElection {
     const { clock, log, paths } = this.#parts;
     return new OldElection({
-      ...{ clock, log, open: openElectionSocket },
+      clock,
+      log,
+      open: openElectionSocket,
       holding: () => this.#vips.vip.holding(),
       read: () => readMigration(paths),
     });

@@ -12,17 +12,9 @@ import {
   law,
   type Room,
 } from './tidy/law.ts';
-import {
-  type Import,
-  listFiles,
-  longFunctions,
-  readSources,
-  root,
-  type SourceFile,
-} from './tidy/source.ts';
+import { type Import, listFiles, readSources, root, type SourceFile } from './tidy/source.ts';
 
 const maxColumns = 100;
-const maxFunctionLines = 70;
 /** What the formatter cannot break: the name of a test, a line that is one string. */
 const unbreakable = /^\s*(?:(?:(?:await )?(?:t\.)?test|it|describe)\(['`]|(?:\w+: )?'[^']*',$)/;
 
@@ -129,28 +121,6 @@ test('no line is longer than the page', () => {
     ),
   );
   none(wide);
-});
-
-test('functions stay short, and those on the list of exceptions only get shorter', () => {
-  const listPath = join(root, 'test/tidy/long-functions.json');
-  const granted = JSON.parse(readFileSync(listPath, 'utf8')) as Record<string, number>;
-  const found = new Map<string, number>(
-    everything
-      .filter(({ path }) => !path.endsWith('.test.ts'))
-      .flatMap((file) =>
-        longFunctions(file, maxFunctionLines).map((item): [string, number] => [
-          `${file.path} ${item.name}`,
-          item.lines,
-        ]),
-      ),
-  );
-  const grown = [...found]
-    .filter(([name, lines]) => lines > (granted[name] ?? maxFunctionLines))
-    .map(([name, lines]) => `${name} has ${lines} lines, at most ${granted[name] ?? 70} allowed`);
-  const stale = Object.entries(granted)
-    .filter(([name, lines]) => (found.get(name) ?? 0) < lines)
-    .map(([name]) => `${name} is shorter now: lower it in test/tidy/long-functions.json`);
-  none([...grown, ...stale]);
 });
 
 /** The rows that apply to a file: its own, then those of the folders around it. */

@@ -60,7 +60,10 @@ export const holdfastRelay: Contender = {
 
 function frontendOf({ lab, servers }: Scene, dataPath: string): object {
   return {
-    ...{ name: 'service', vip: lab.vip, port: servicePort, dataPath },
+    name: 'service',
+    vip: lab.vip,
+    port: servicePort,
+    dataPath,
     backends: { static: servers.map(({ address }) => ({ address, port: servicePort })) },
     healthCheck: { type: 'tcp' },
   };

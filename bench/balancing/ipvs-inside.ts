@@ -22,8 +22,11 @@ function kernelPath(create: () => Forwarder): Contender {
     async start({ lab, balancer, servers }) {
       await addAddress(balancer, lab.vip);
       const backends = servers.map((server) => ({
-        ...{ name: server.name, address: server.address, port: servicePort },
-        ...{ weight: 1, mode: 'masquerade' as const },
+        name: server.name,
+        address: server.address,
+        port: servicePort,
+        weight: 1,
+        mode: 'masquerade' as const,
       }));
       const frontend = { name: 'service', address: lab.vip, port: servicePort } as const;
       const plan = { ...frontend, protocol: 'tcp', scheduler: 'round-robin', backends } as const;
@@ -49,7 +52,8 @@ const contenders = [direct, haproxy, kernelPath(createIpvsForwarder), kernelPath
 const scenes = await createScenes(contenders);
 try {
   await takeTurns(new ToldLedger('ipvs'), {
-    ...{ scenes, contenders },
+    scenes,
+    contenders,
     rounds: setting('ROUNDS', 10),
     seconds: setting('SECONDS', 2),
     more: async () => ({}),

@@ -80,8 +80,12 @@ async function measure<More>(
   const eightStreams = await inTurn(standing, bytes(8));
   const others = await inTurn(standing, (it) => more(it, round));
   return standing.map((it) => ({
-    ...{ contender: it.name, round, keepAlive: keepAlive(it), anew: anew(it) },
-    ...{ oneStream: oneStream(it), eightStreams: eightStreams(it) },
+    contender: it.name,
+    round,
+    keepAlive: keepAlive(it),
+    anew: anew(it),
+    oneStream: oneStream(it),
+    eightStreams: eightStreams(it),
     ...others(it),
   }));
 }

@@ -46,7 +46,10 @@ export class ClusterMember {
       onChange: () => guarded(() => this.#duties.hostChanged()),
     });
     this.#duties = new Duties({
-      ...{ clock, balance, marginMs: agentMarginMs, vip: this.vips },
+      clock,
+      balance,
+      marginMs: agentMarginMs,
+      vip: this.vips,
       problem: (state) => this.vips.place(state),
     });
     const update = (lease: LeaseView): void => {

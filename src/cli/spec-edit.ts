@@ -62,7 +62,13 @@ export function addFrontend(wanted: NewFrontend): SpecEdit {
     const vip = wanted.vip ?? onlyVip(spec);
     const { name, port, protocol, dataPath, scheduler, prefer, healthCheck } = wanted;
     const frontend: FrontendSpec = {
-      ...{ name, vip, port, protocol, dataPath, scheduler, prefer },
+      name,
+      vip,
+      port,
+      protocol,
+      dataPath,
+      scheduler,
+      prefer,
       backends: {
         members: wanted.memberPort === null ? null : { port: wanted.memberPort },
         drainedMembers: [],

@@ -98,7 +98,12 @@ export class Control implements Operations {
     const seen = new Map(vips.map(({ address, observedBy }) => [address, observedBy]));
     return {
       ...here,
-      ...{ view, verdict, waitingFor, warnings, cluster, members },
+      view,
+      verdict,
+      waitingFor,
+      warnings,
+      cluster,
+      members,
       vips: here.vips.map((vip) => ({
         ...vip,
         observedBy: seen.get(vip.address) ?? vip.observedBy,
@@ -315,7 +320,12 @@ export class Control implements Operations {
       throw badReport(`${duplicate.name} has the address ${address} already`);
     await this.#ports.node.propose({
       type: 'update-member',
-      ...{ id, version, formatVersion, address, certExpires, macs },
+      id,
+      version,
+      formatVersion,
+      address,
+      certExpires,
+      macs,
     });
   }
 

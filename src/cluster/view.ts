@@ -41,7 +41,13 @@ export function viewOf(from: Vantage): ClusterView {
   const { state, appliedIndex, appliedTerm } = machine;
   const hearsLeader = leader !== null && now - leaderHeardAt <= promiseMs;
   return {
-    ...{ selfId, role, term, leader, state, lease, appliedIndex },
+    selfId,
+    role,
+    term,
+    leader,
+    state,
+    lease,
+    appliedIndex,
     quorum: role === 'leader' ? deadline > now : hearsLeader,
     ownTermApplied: role === 'leader' && appliedTerm === term,
     removed: state.removedIds.includes(selfId),

@@ -123,7 +123,9 @@ export class LbController {
     });
     this.#kernel = new KernelPaths({
       ...parts.kernel,
-      ...{ clock, random, log },
+      clock,
+      random,
+      log,
       onChange: () => this.#arrange(),
       onCount: () => this.#changed(),
       onLed: (frontend, backend, led) => this.#tally.led(frontend, backend, led),
@@ -581,7 +583,10 @@ export class LbController {
       return { ...view, weight, ...counts };
     }
     return {
-      ...{ name, address, port, weight },
+      name,
+      address,
+      port,
+      weight,
       state: 'down',
       sinceWallMs: this.#absentSinceWallMs,
       reason: report === undefined ? this.#absence : 'no probe has ended yet',

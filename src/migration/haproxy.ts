@@ -219,7 +219,8 @@ function checkOf(pool: Lines): OldCheck {
   const at = inter.indexOf('inter');
   const times = {
     intervalMs: (at < 0 ? null : milliseconds(inter[at + 1])) ?? 2_000,
-    ...{ rise: number('rise', 2), fall: number('fall', 3) },
+    rise: number('rise', 2),
+    fall: number('fall', 3),
   };
   if (isChecked !== true) return { type: 'none', path: null, status: null, ...times };
   const asked = pool.last('option', 'httpchk');

@@ -46,8 +46,12 @@ interface Reading {
 export function readStatements(text: string, file: string, include: Include): Syntax {
   const root: Draft = { file, line: 1, words: ['the file'], block: [] };
   const reading: Reading = {
-    ...{ include, definitions: new Map(), remarks: [], open: [root] },
-    ...{ files: 0, statements: 0 },
+    include,
+    definitions: new Map(),
+    remarks: [],
+    open: [root],
+    files: 0,
+    statements: 0,
   };
   readFile(reading, { file, text }, 0);
   const left = reading.open.at(-1);

@@ -72,7 +72,11 @@ function instanceOf(statement: Statement, common: 2 | 3): VrrpInstance {
   const auth = find(statement, 'authentication');
   const kind = auth === undefined ? undefined : valueIn(auth, 'auth_type')?.toUpperCase();
   return {
-    ...{ file, line, name, interface: link, addresses },
+    file,
+    line,
+    name,
+    interface: link,
+    addresses,
     version: isIpv6 || own === '3' || (own === undefined && common === 3) ? 3 : 2,
     routerId: number('virtual_router_id', 1, 255, null),
     priority: number('priority', 1, 255, 100),

@@ -74,8 +74,14 @@ function oldOne(fields: Fields, place: Place): KubeVip {
     const times = { intervalMs: 1_000, rise: 2, fall: 2 };
     return [
       {
-        ...{ ...place, name, address, families: [], port, servers },
-        ...{ scheduler: 'round-robin', check: { ...check, ...times } },
+        ...place,
+        name,
+        address,
+        families: [],
+        port,
+        servers,
+        scheduler: 'round-robin',
+        check: { ...check, ...times },
       },
     ];
   });

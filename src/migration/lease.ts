@@ -93,7 +93,10 @@ export class LeaseHolder {
       const now = new Date(this.#clock.wallNow()).toISOString().replace('Z', '000Z');
       const isNew = lease.spec?.holderIdentity !== holderIdentity;
       const spec = {
-        ...{ ...lease.spec, holderIdentity, leaseDurationSeconds, renewTime: now },
+        ...lease.spec,
+        holderIdentity,
+        leaseDurationSeconds,
+        renewTime: now,
         ...(isNew && { acquireTime: now }),
         leaseTransitions: (lease.spec?.leaseTransitions ?? 0) + (isNew ? 1 : 0),
       };

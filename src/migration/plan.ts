@@ -68,10 +68,17 @@ function frontendOf(door: OldFrontend, vip: string, names: Set<string>): Fronten
   // A server that is the frontend itself would be a loop; HAProxy would have had one.
   const servers = door.servers.filter(({ address, port }) => address !== vip || port !== door.port);
   return {
-    ...{ name: nameFor(door.name, names), vip, port: door.port, protocol: 'tcp' },
-    ...{ dataPath: 'auto', scheduler: door.scheduler, prefer: 'any', http: null },
+    name: nameFor(door.name, names),
+    vip,
+    port: door.port,
+    protocol: 'tcp',
+    dataPath: 'auto',
+    scheduler: door.scheduler,
+    prefer: 'any',
+    http: null,
     backends: {
-      ...{ members: null, drainedMembers: [] },
+      members: null,
+      drainedMembers: [],
       static: servers.map(({ address, port, weight, disabled: draining }) => {
         return { address, port, weight, draining, mode: 'masquerade' };
       }),
@@ -82,8 +89,14 @@ function frontendOf(door: OldFrontend, vip: string, names: Set<string>): Fronten
 
 function apiServerAt(vip: string, port: number, names: Set<string>): FrontendSpec {
   return {
-    ...{ name: nameFor('kube-apiserver', names), vip, port, protocol: 'tcp' },
-    ...{ dataPath: 'auto', scheduler: 'round-robin', prefer: 'any', http: null },
+    name: nameFor('kube-apiserver', names),
+    vip,
+    port,
+    protocol: 'tcp',
+    dataPath: 'auto',
+    scheduler: 'round-robin',
+    prefer: 'any',
+    http: null,
     backends: { members: { port }, drainedMembers: [], static: [] },
     healthCheck: defaultHealthCheck,
   };
@@ -93,7 +106,10 @@ function checkOf(check: OldCheck): HealthCheckSpec {
   const { type, intervalMs, rise, fall } = check;
   return {
     ...defaultHealthCheck,
-    ...{ type, intervalMs, rise, fall },
+    type,
+    intervalMs,
+    rise,
+    fall,
     path: check.path ?? defaultHealthCheck.path,
     expectStatus: check.status ?? defaultHealthCheck.expectStatus,
   };

@@ -36,7 +36,13 @@ export function electionsOf(instances: readonly VrrpInstance[]): readonly Electi
   return instances
     .filter(({ isSealed, addresses }) => !isSealed && addresses.length > 0)
     .map(({ interface: link, version, routerId, advertMs, password, source, peers, ...rest }) => ({
-      ...{ interface: link, version, routerId, advertMs, password, source, peers },
+      interface: link,
+      version,
+      routerId,
+      advertMs,
+      password,
+      source,
+      peers,
       addresses: rest.addresses.map(({ address }) => address),
     }));
 }

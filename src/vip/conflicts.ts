@@ -153,7 +153,14 @@ export class Conflicts {
       const forMs = Math.round(now - firstAt);
       const reason = this.#outcome(address, member);
       log.error('vip.conflict', {
-        ...{ address, mac, member, claims, holder, term: term(), forMs, reason },
+        address,
+        mac,
+        member,
+        claims,
+        holder,
+        term: term(),
+        forMs,
+        reason,
       });
     }
     return isNews;

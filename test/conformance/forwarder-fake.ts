@@ -129,7 +129,11 @@ export class FakeWorld implements ForwarderWorld {
     this.#own = `${NETS[family]}10`;
     this.vip = `${NETS[family]}100`;
     const backend = (name: string, address: string): ForwardBackend => ({
-      ...{ name, address, port: this.port, weight: 1, mode: 'masquerade' },
+      name,
+      address,
+      port: this.port,
+      weight: 1,
+      mode: 'masquerade',
     });
     this.local = backend('holder', this.#own);
     this.remote = [1, 2, 3].map((n) => backend(`b${n}`, `${NETS[family]}1${n}`));

@@ -92,7 +92,10 @@ test('all orders may change at once, as they do when a host falls silent', async
   const { backends, plan } = await begin(4);
   const weighted = (extra: number): readonly ForwardPlan[] =>
     Array.from({ length: 30 }, (_, index) => ({
-      ...{ ...plan, name: `api-${index}`, port: 7_000 + index, scheduler: 'weighted' },
+      ...plan,
+      name: `api-${index}`,
+      port: 7_000 + index,
+      scheduler: 'weighted',
       backends: backends.map((each, at) => ({ ...each, weight: at === 0 ? index + extra : 40 })),
     }));
   await cluster.set(weighted(1));

@@ -32,7 +32,10 @@ function plan(index: number, backends = BACKENDS): ForwardPlan {
     protocol: 'tcp',
     scheduler: 'round-robin',
     backends: Array.from({ length: backends }, (_, n) => ({
-      ...{ name: `b${n}`, address: `10.2.${n}.${index & 255}`, port: 6443, weight: 1 },
+      name: `b${n}`,
+      address: `10.2.${n}.${index & 255}`,
+      port: 6443,
+      weight: 1,
       mode: 'masquerade',
     })),
   };

@@ -151,8 +151,16 @@ function assignmentOf({ relay: _, ...plan }: ForwardPlan): Assignment {
       prefer: 'any',
       backends: plan.backends.map((backend) => ({ ...backend, draining: false })),
       healthCheck: {
-        ...{ type: 'none', path: '/', intervalMs: 1_000, timeoutMs: 1_000, rise: 2, fall: 2 },
-        ...{ expectStatus: 200, caFile: null, systemTrust: false, serverName: null },
+        type: 'none',
+        path: '/',
+        intervalMs: 1_000,
+        timeoutMs: 1_000,
+        rise: 2,
+        fall: 2,
+        expectStatus: 200,
+        caFile: null,
+        systemTrust: false,
+        serverName: null,
       },
       http: null,
     },
@@ -197,7 +205,10 @@ class ProxyWatch {
   counts(): ForwardCount[] {
     return [...this.#counts].flatMap(([proxy, { backends }]) =>
       [...backends].map(([backend, { open, total }]) => ({
-        ...{ frontend: String(proxy), backend, connections: open, total },
+        frontend: String(proxy),
+        backend,
+        connections: open,
+        total,
       })),
     );
   }

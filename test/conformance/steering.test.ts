@@ -64,7 +64,10 @@ function steeringScene(rights: Rights) {
     return server;
   };
   return {
-    ...{ table, chosen, listeners, servers },
+    table,
+    chosen,
+    listeners,
+    servers,
     /** On every address, as an API server does. */
     async serveApi(): Promise<Server> {
       const server = serve('api').listen(PORT, '::');

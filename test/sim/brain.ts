@@ -104,10 +104,18 @@ export class NodeBrain implements Brain, Transport {
     this.#options = options;
     const compaction = { maxEntries: options.compactAfterEntries, maxBytes: 1_000_000 };
     this.#member = new ClusterMember({
-      ...{ clock, storage, rng, table: kernel, fence: kernel, link: kernel, source: kernel.claims },
+      clock,
+      storage,
+      rng,
+      table: kernel,
+      fence: kernel,
+      link: kernel,
+      source: kernel.claims,
       ...(trace === undefined ? {} : { trace }),
       options: {
-        ...{ selfId: around.id, compaction, timing: hastyTiming },
+        selfId: around.id,
+        compaction,
+        timing: hastyTiming,
         holdDown: options.ranks.holdDown,
       },
       config: { interface: null, interfaces: {} },
@@ -149,7 +157,9 @@ export class NodeBrain implements Brain, Transport {
     const status = this.#node.raftStatus();
     const peers = status.peers.map((peer) => ({
       ...peer,
-      ...{ recentlyActive: true, state: 'replicate' as const, match: status.lastIndex },
+      recentlyActive: true,
+      state: 'replicate' as const,
+      match: status.lastIndex,
     }));
     const isUnderWay = status.pendingConfChange;
     return isUnderWay || learnersToPromote({ ...status, peers }, this.state()).length > 0;

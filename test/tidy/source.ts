@@ -1,8 +1,4 @@
-/**
- * The project's own text as data: which files there are, what each imports, and how long its
- * functions are. It reads code as Biome lays it out (a block closes at the indentation of the line
- * that opened it), which is far less than a parser and enough for the rules of the house.
- */
+/** Lists the source files of the project and their imports, for the repository lint. */
 import { readdirSync, readFileSync } from 'node:fs';
 import { dirname, join, normalize, relative } from 'node:path';
 import { fileURLToPath } from 'node:url';
@@ -18,12 +14,6 @@ export interface Import {
   readonly typeOnly: boolean;
   /** `import('…')`: loaded later, if at all. */
   readonly lazy: boolean;
-}
-
-export interface LongFunction {
-  readonly name: string;
-  readonly line: number;
-  readonly lines: number;
 }
 
 export interface SourceFile {
@@ -102,56 +92,4 @@ function isTypeOnly(clause: string): boolean {
 function resolve(path: string, specifier: string): string | null {
   if (!specifier.startsWith('.')) return null;
   return relative(root, join(root, dirname(path), specifier));
-}
-
-const notFunctions =
-  /^(?:\}\s*)?(?:if|else|for|while|do|switch|try|catch|finally|with|return|throw|case|default)\b/;
-
-/** The functions and methods of `file` that are longer than `limit` lines. */
-export function longFunctions(file: SourceFile, limit: number): LongFunction[] {
-  const lines = file.code.split('\n');
-  const found: LongFunction[] = [];
-  lines.forEach((line, opening) => {
-    if (!line.endsWith('{')) return;
-    const indent = indentOf(line);
-    const first = headerStart(lines, opening, indent);
-    const header = lines
-      .slice(first, opening + 1)
-      .join(' ')
-      .trim();
-    if (!isFunctionHeader(header)) return;
-    const closing = lines.findIndex(
-      (other, index) => index > opening && indentOf(other) === indent && /^\s*\}/.test(other),
-    );
-    const length = closing - first + 1;
-    if (length > limit) found.push({ name: nameOf(header), line: first + 1, lines: length });
-  });
-  return found;
-}
-
-function headerStart(lines: readonly string[], opening: number, indent: number): number {
-  let first = opening;
-  while (/^\s*[)\]}>]/.test(lines[first] ?? '') && first > 0) {
-    do first--;
-    while (first > 0 && (indentOf(lines[first] ?? '') !== indent || lines[first]?.trim() === ''));
-  }
-  return first;
-}
-
-function isFunctionHeader(header: string): boolean {
-  if (notFunctions.test(header)) return false;
-  if (/\bfunction\b/.test(header) || /=>\s*\{$/.test(header)) return true;
-  return /^[\w#*\s]+(?:<.*>)?\(.*\)(?::\s*.+)?\s*\{$/.test(header);
-}
-
-function nameOf(header: string): string {
-  const named =
-    /\bfunction\*?\s+(\w+)/.exec(header) ??
-    /(?:const|let)\s+(\w+)(?::[^=]+)?\s*=/.exec(header) ??
-    /^(?:(?:async|static|override|get|set|private|protected|public)\s+)*\*?(#?\w+)/.exec(header);
-  return named?.[1] ?? header;
-}
-
-function indentOf(line: string): number {
-  return line.length - line.trimStart().length;
 }

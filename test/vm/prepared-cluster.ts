@@ -74,7 +74,9 @@ function configOf(
   advertise: string,
 ): AgentConfig {
   return {
-    ...{ node, cluster, advertise },
+    node,
+    cluster,
+    advertise,
     role: 'voter',
     listen: defaultListen,
     http: { listen: defaultHttpListen },

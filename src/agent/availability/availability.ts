@@ -49,7 +49,11 @@ export class Availability {
     this.#parts = parts;
     this.#figure = new Figure(clock.wallNow());
     this.#outageProber = new OutageProber({
-      ...{ clock, catchAndLog, node, liveness, awaitsFirstServer },
+      clock,
+      catchAndLog,
+      node,
+      liveness,
+      awaitsFirstServer,
       targets: () => this.#targets(),
       connect: parts.connect,
       linkTrouble: () => {

@@ -84,7 +84,9 @@ export class Figure {
     const all = [...present.filter((each) => each.address === address && each.counts), ...known];
     const since = Math.max(this.#sinceWallMs, wallNowMs - windowsMs.month);
     return {
-      ...{ dayMs: sum('day'), weekMs: sum('week'), monthMs: sum('month') },
+      dayMs: sum('day'),
+      weekMs: sum('week'),
+      monthMs: sum('month'),
       since: new Date(since).toISOString(),
       newest: all.slice(0, NEWEST).map(({ atWallMs, forMs, reason }) => {
         return { at: new Date(atWallMs).toISOString(), forMs, reason };
@@ -122,7 +124,11 @@ function unansweredOf({ event, atWallMs, facts }: EventRecord): Unanswered | nul
   const known = causes.find((each) => each === cause);
   if (known === undefined || typeof forMs !== 'number' || forMs < 0) return null;
   return {
-    ...{ address, atWallMs, forMs, cause: known },
-    ...{ reason: String(reason), counts: counts !== false },
+    address,
+    atWallMs,
+    forMs,
+    cause: known,
+    reason: String(reason),
+    counts: counts !== false,
   };
 }

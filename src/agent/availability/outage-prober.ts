@@ -276,7 +276,8 @@ export class OutageProber {
     const { selfId, leader, term, state } = node.view();
     const steadySince = liveness.steadySince ?? Number.POSITIVE_INFINITY;
     return {
-      ...{ othersReached, linkTrouble },
+      othersReached,
+      linkTrouble,
       heardLeader: leader === selfId || steadySince <= from || to - steadySince > HEARD_MS,
       isSameReign: reign !== null && reign.leader === leader && reign.term === term,
       sawElection: liveness.electionAt >= from || memberById(state, selfId)?.role !== 'voter',

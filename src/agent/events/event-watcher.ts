@@ -109,7 +109,9 @@ export class EventWatcher {
     const farewell = isOwn ? null : this.#parts.liveness.farewellBefore(term);
     const former = before === null ? null : nameOf(before.leader);
     this.#parts.recorder.note('leader.elected', {
-      ...{ leader: nameOf(leader), former, term },
+      leader: nameOf(leader),
+      former,
+      term,
       ...farewell,
     });
   }

@@ -48,7 +48,11 @@ export async function checkIdentity(parts: IdentityParts): Promise<void> {
     caCertificate: keys.ca.certificate,
   });
   await refuseCopies({
-    ...{ clock, log, state, nodeId: config.node.id, dataDir: paths.dataDir },
+    clock,
+    log,
+    state,
+    nodeId: config.node.id,
+    dataDir: paths.dataDir,
     suffix: paths.given === null ? '' : ` --data-dir ${paths.dataDir}`,
     macs: hostMacs(links),
     addresses: new Set(own.map(([address]) => address)),

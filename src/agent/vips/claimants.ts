@@ -35,11 +35,22 @@ export class Claimants {
     this.#parts = parts;
     const term = (): number => parts.view().term;
     this.#rivals = new Rivals({
-      ...{ clock, link, log, holds, term, onChange, onHeard },
+      clock,
+      link,
+      log,
+      holds,
+      term,
+      onChange,
+      onHeard,
       known: () => this.#known(),
     });
     this.#conflicts = new Conflicts({
-      ...{ clock, log, holds, term, defend, onChange },
+      clock,
+      log,
+      holds,
+      term,
+      defend,
+      onChange,
       isOwn: (mac) => this.#ownMacs.has(mac),
       memberOf: (mac) => this.#memberOf(mac),
       policyOf: (address) =>

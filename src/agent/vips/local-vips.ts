@@ -71,7 +71,12 @@ export class LocalVips implements VipHolder {
     this.#unmanaged = new UnmanagedVips(parts.unmanaged ?? UNTOLD);
     this.#vip = new VipController({ clock, table, fence, link, log, marginMs: agentMarginMs });
     this.#claimants = new Claimants({
-      ...{ clock, log, link, source, view, onChange },
+      clock,
+      log,
+      link,
+      source,
+      view,
+      onChange,
       holds: (address) => this.#vip.holds(address),
       defend: (address) => this.#vip.defend(address),
       onHeard: () => {

@@ -145,9 +145,19 @@ function firstSnapshot(): Snapshot {
   const index = 1;
   const members = PLAYERS.map(
     (id): Member => ({
-      ...{ id, name: id, address: `${id}:7443`, publicKeyHash: id, version: '', certExpires: '' },
-      ...{ role: 'voter', joinsAs: 'voter', priority: 0, draining: false, formatVersion },
-      ...{ macs: [], joinedIndex: index },
+      id,
+      name: id,
+      address: `${id}:7443`,
+      publicKeyHash: id,
+      version: '',
+      certExpires: '',
+      role: 'voter',
+      joinsAs: 'voter',
+      priority: 0,
+      draining: false,
+      formatVersion,
+      macs: [],
+      joinedIndex: index,
     }),
   );
   const spec = defaultSpec({

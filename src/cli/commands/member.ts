@@ -99,7 +99,9 @@ function registerChanges(member: Command, context: Context, done: Done): void {
           throw new UsageError('say what to set: --priority N or --address HOST[:PORT]');
         }
         return change(context, options, {
-          ...{ name, draining: null, force: false },
+          name,
+          draining: null,
+          force: false,
           priority:
             priority === undefined
               ? null

@@ -32,8 +32,12 @@ export function apiClient(clock: Clock, access: ApiAccess): AskApi {
       };
       const base = server.pathname.replace(/\/$/, '');
       const asked = request(new URL(`${base}${path}`, server), {
-        ...{ method, headers, agent: false },
-        ...{ ca, cert, key },
+        method,
+        headers,
+        agent: false,
+        ca,
+        cert,
+        key,
       });
       const timer = clock.after(withinMs, () => fail('it takes too long'));
       asked.on('error', (error) => fail(error.message));

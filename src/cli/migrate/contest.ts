@@ -63,6 +63,8 @@ function byVrrp(speaker: Speaker): Contest {
 }
 
 const noTerminal = {
-  ...{ out: () => undefined, err: () => undefined, isScreen: false },
+  out: () => undefined,
+  err: () => undefined,
+  isScreen: false,
   readInput: async () => '',
 };

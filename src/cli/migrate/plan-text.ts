@@ -15,27 +15,39 @@ export function stepsOf({ spec }: Plan): readonly PlannedStep[] {
   const none = 'none';
   return [
     {
-      ...{ where: 'the first host', command: `holdfast init --vip ${vips} --beside`, gap: none },
+      where: 'the first host',
+      command: `holdfast init --vip ${vips} --beside`,
+      gap: none,
       what: 'a cluster beside the old tool, which keeps the address; start the agent',
     },
     {
-      ...{ where: 'each other host', command: 'holdfast join …', gap: none },
+      where: 'each other host',
+      command: 'holdfast join …',
+      gap: none,
       what: 'as `init` says; start the agent',
     },
     {
-      ...{ where: 'the host that has the address', command: 'holdfast migrate run' },
-      ...{ what: 'Holdfast balances, then holds; the old tool stops here', gap: 'under 0.3 s' },
+      where: 'the host that has the address',
+      command: 'holdfast migrate run',
+      what: 'Holdfast balances, then holds; the old tool stops here',
+      gap: 'under 0.3 s',
     },
     {
-      ...{ where: 'each other host', command: 'holdfast migrate run', gap: none },
+      where: 'each other host',
+      command: 'holdfast migrate run',
+      gap: none,
       what: 'the old tool stops here as well',
     },
     {
-      ...{ where: 'each host, if need be', command: 'holdfast migrate rollback' },
-      ...{ what: 'the old tool has the address again', gap: 'under 0.3 s' },
+      where: 'each host, if need be',
+      command: 'holdfast migrate rollback',
+      what: 'the old tool has the address again',
+      gap: 'under 0.3 s',
     },
     {
-      ...{ where: 'each host', command: 'holdfast migrate finish', gap: none },
+      where: 'each host',
+      command: 'holdfast migrate finish',
+      gap: none,
       what: 'the old configuration is put aside, and there is no way back',
     },
   ];

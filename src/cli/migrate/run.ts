@@ -85,7 +85,10 @@ function recordOf({ tools, kubeconfig }: TakeOver, vips: readonly string[]): Mig
   const left = haproxy?.left ?? [];
   const lease = kubeVip?.lease ?? null;
   return {
-    ...{ version: 1, phase: 'begun', vips, left },
+    version: 1,
+    phase: 'begun',
+    vips,
+    left,
     elections: electionsOf(keepalived?.instances ?? []),
     lease: lease === null ? null : { ...lease, kubeconfig },
     files: { ...files, haproxy: left.length === 0 ? files.haproxy : null },
@@ -211,7 +214,8 @@ async function letGoElsewhere(
     return true;
   };
   await waitUntil(clock, isSilent, {
-    ...{ withinMs: LET_GO_WITHIN_MS, everyMs: 1 },
+    withinMs: LET_GO_WITHIN_MS,
+    everyMs: 1,
     otherwise: () =>
       refusal(
         `${mac} keeps the address${contest.problem === null ? '' : ` (${contest.problem})`}`,

@@ -150,7 +150,11 @@ export async function writeKeys(
   const csr = await createRequest({ key, name: node.name });
   const signer = certificateSigner(ca, world.clock);
   const certificate = await signer.sign({
-    ...{ csr, clusterId: cluster.id, nodeId: node.id, name: node.name, address: advertise },
+    csr,
+    clusterId: cluster.id,
+    nodeId: node.id,
+    name: node.name,
+    address: advertise,
   });
   writePki(world.paths.pki, { caCertificate: ca.certificate, caKey: ca.key, certificate, key });
   const [leaf] = parseCertificates(certificate) ?? [];

@@ -131,7 +131,10 @@ export function specFromProto(spec: pb.Spec): Spec {
         members: frontend.membersPort === 0 ? null : { port: frontend.membersPort },
         drainedMembers: frontend.drainedMembers,
         static: frontend.staticBackends.map(({ address, port, weight, draining, mode }) => ({
-          ...{ address, port, weight, draining },
+          address,
+          port,
+          weight,
+          draining,
           mode:
             mode === pb.ForwardMode.UNSPECIFIED
               ? 'masquerade'

@@ -241,7 +241,10 @@ export function offlineStatus(facts: OfflineFacts): StatusDocument {
 function offlineMember(member: Member): MemberStatus {
   const { id, name, address, role } = member;
   return {
-    ...{ id, name, address, role },
+    id,
+    name,
+    address,
+    role,
     reachable: null,
     lastContactMs: null,
     matchIndex: null,

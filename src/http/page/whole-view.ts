@@ -17,7 +17,10 @@ export function wholeView(here: StatusDocument, leader: StatusDocument | null): 
   const { verdict, waitingFor = null, cluster, members, vips, frontends } = leader;
   return {
     ...here,
-    ...{ waitingFor, cluster, members, vips },
+    waitingFor,
+    cluster,
+    members,
+    vips,
     // Where members relay, this one has asked all of them.
     frontends: countedAs(frontends, here),
     verdict: graver(verdict, here.verdict),

@@ -189,7 +189,9 @@ function probeHttp(
     const request = startRequest(target, check, way);
     const settle = (healthy: boolean, reason: string, refused = false): void =>
       resolve({
-        ...{ acceptsTcp, healthy, reason },
+        acceptsTcp,
+        healthy,
+        reason,
         ...(refused && { refused }),
         ...(lost !== undefined && { lost }),
       });

@@ -24,8 +24,12 @@ export interface Side {
 
 export function newSide(fd: Fd): Side {
   return {
-    ...{ fd, waiting: null, pipe: null, isBulky: false },
-    ...{ readEnded: false, writeEnded: false },
+    fd,
+    waiting: null,
+    pipe: null,
+    isBulky: false,
+    readEnded: false,
+    writeEnded: false,
   };
 }
 

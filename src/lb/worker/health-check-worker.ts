@@ -115,7 +115,11 @@ class HealthCheckWorker implements WorkerProcess {
 function withoutClients({ counted }: ProxyEvents): FrontendProxy {
   const nothing = (): void => undefined;
   return {
-    ...{ plan: nothing, open: never, shut: nothing, resetClients: nothing, sever: nothing },
+    plan: nothing,
+    open: never,
+    shut: nothing,
+    resetClients: nothing,
+    sever: nothing,
     endIdle: () => Promise.resolve(0),
     leave: () => counted(NO_COUNTS),
   };

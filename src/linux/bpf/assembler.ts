@@ -43,8 +43,13 @@ const STORE_LONG = 0x7b;
 const STORE_LONG_VALUE = 0x7a;
 
 const NOTHING: Omit<Instruction, 'code'> = {
-  ...{ to: 0, from: 0, offset: 0, target: null, immediate: 0 },
-  ...{ wide: false, fills: null },
+  to: 0,
+  from: 0,
+  offset: 0,
+  target: null,
+  immediate: 0,
+  wide: false,
+  fills: null,
 };
 
 function line(code: number, parts: Partial<Omit<Instruction, 'code'>>): Instruction {

@@ -205,7 +205,8 @@ function tablesBySource(socket: NetlinkSocket, family: IpFamily): ReadonlySet<nu
   const payload = headerFor(family);
   const tables = new Set<number>();
   for (const { payload: rule } of socket.dump({
-    ...{ type: RTM_GETRULE, payload },
+    type: RTM_GETRULE,
+    payload,
     what: 'list routing rules',
   })) {
     const sourceBits = rule.readUInt8(2);

@@ -35,8 +35,14 @@ export class StandIn {
         this.#socket,
         { address, interface: LOOPBACK },
         {
-          ...{ index, bytes: defined(parseIp(address), address), label: null, protocol: PROTOCOL },
-          ...{ metric: 0, scope: SCOPE_GLOBAL, flags: FLAGS, validSeconds: this.#seconds },
+          index,
+          bytes: defined(parseIp(address), address),
+          label: null,
+          protocol: PROTOCOL,
+          metric: 0,
+          scope: SCOPE_GLOBAL,
+          flags: FLAGS,
+          validSeconds: this.#seconds,
         },
       );
     }

@@ -209,15 +209,16 @@ function decodeConnection(bytes: Buffer, protocol: number): Connection | null {
   const key = id === undefined ? ends : Buffer.concat([ends, attribute(CTA_ID, id)]);
   const state = stateOf(attributes.get(CTA_PROTOINFO));
   return {
-    ...{ client: to.source, to: to.destination },
-    ...{ answers: answers.source, returnsTo: answers.destination },
-    ...{
-      state,
-      key,
-      ends,
-      isAnswered: ((attributes.get(CTA_STATUS)?.[3] ?? 0) & SEEN_REPLY) !== 0,
-      secondsLeft: attributes.get(CTA_TIMEOUT)?.readUInt32BE(0) ?? 0,
-    },
+    client: to.source,
+    to: to.destination,
+    answers: answers.source,
+    returnsTo: answers.destination,
+
+    state,
+    key,
+    ends,
+    isAnswered: ((attributes.get(CTA_STATUS)?.[3] ?? 0) & SEEN_REPLY) !== 0,
+    secondsLeft: attributes.get(CTA_TIMEOUT)?.readUInt32BE(0) ?? 0,
   };
 }
 

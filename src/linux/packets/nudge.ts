@@ -31,8 +31,13 @@ export function nudge(connections: readonly Silent[]): void {
   if (fd < 0) return;
   for (const { to, client } of connections) {
     const packet = encodeSegment({
-      ...{ from: to.address, fromPort: to.port, to: client.address, toPort: client.port },
-      ...{ flags: TcpFlag.ack, sequence: 0, acknowledges: 0 },
+      from: to.address,
+      fromPort: to.port,
+      to: client.address,
+      toPort: client.port,
+      flags: TcpFlag.ack,
+      sequence: 0,
+      acknowledges: 0,
     });
     const where = socketAddress(isV4, client.address);
     sendTo(fd, packet, packet.length, 0, where, where.length);

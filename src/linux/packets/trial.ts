@@ -192,7 +192,11 @@ class TunTrial implements Trial {
     const { random } = this.#parts;
     const { client, device } = ADDRESSES[family];
     return {
-      ...{ from: client, to: device, toPort, flags: TcpFlag.syn, acknowledges: 0 },
+      from: client,
+      to: device,
+      toPort,
+      flags: TcpFlag.syn,
+      acknowledges: 0,
       fromPort: firstPort + Math.floor(random() * PORTS),
       sequence: Math.floor(random() * 2 ** 32),
     };
@@ -230,7 +234,10 @@ class TunTrial implements Trial {
 function planFor(server: Endpoint, { address, port }: Endpoint): ForwardPlan {
   const backend = { name: TRIAL_DEVICE, address, port, weight: 1, mode: 'masquerade' } as const;
   return {
-    ...{ ...server, name: TRIAL_DEVICE, protocol: 'tcp', scheduler: 'round-robin' },
+    ...server,
+    name: TRIAL_DEVICE,
+    protocol: 'tcp',
+    scheduler: 'round-robin',
     backends: [backend],
   };
 }

@@ -113,8 +113,10 @@ interface TooBig {
 function readTooBig({ kind, headerBytes, from, bytes }: TooBig): Line[] {
   const read = (offset: number, to: number, length: number): Line[] =>
     readPacket({
-      ...{ from: FROM_NETWORK_HEADER, at: [move(2, 8), addValue(2, offset)] },
-      ...{ to, bytes: length },
+      from: FROM_NETWORK_HEADER,
+      at: [move(2, 8), addValue(2, offset)],
+      to,
+      bytes: length,
     });
   return [
     ...read(0, SENDER, 2),

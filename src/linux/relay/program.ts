@@ -120,8 +120,10 @@ export function relayProgram(maps: RelayMaps, buffers?: Buffers): Buffer {
     jumpIfEqual(7, IS_COPY, 'copy'),
     // Both headers of a segment in IPv4 are as long as the one of IPv6 alone.
     ...readPacket({
-      ...{ from: FROM_NETWORK_HEADER, at: [moveValue(2, 0)] },
-      ...{ to: HEADER, bytes: Ipv6.bytes },
+      from: FROM_NETWORK_HEADER,
+      at: [moveValue(2, 0)],
+      to: HEADER,
+      bytes: Ipv6.bytes,
     }),
     loadWord(7, 6, SKB_PROTOCOL),
     jumpIfEqual(7, PROTOCOL_IPV4, 'ipv4'),

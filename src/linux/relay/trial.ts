@@ -67,7 +67,11 @@ export function createRelayTrial({ clock, random }: RelayTrialParts): Trial {
     // There is no program, and an answer would be the holder's own.
     if (!macs.includes(to)) return `${member.address} answers by another card than that of ${vip}`;
     const syn: Segment = {
-      ...{ from: own, to: vip, toPort: port, flags: TcpFlag.syn, acknowledges: 0 },
+      from: own,
+      to: vip,
+      toPort: port,
+      flags: TcpFlag.syn,
+      acknowledges: 0,
       fromPort: FIRST_PORT + Math.floor(random() * PORTS),
       sequence: Math.floor(random() * 2 ** 32),
     };

@@ -248,7 +248,9 @@ suite('HTTP through the VIP', () => {
     await changeSpec({ lab, cluster }, (spec) => {
       spec.frontends.push(
         frontend('later', lab.vip, {
-          ...{ port: 9443, dataPath: 'http', healthCheck: { type: 'none' } },
+          port: 9443,
+          dataPath: 'http',
+          healthCheck: { type: 'none' },
           http: { tls: { certFile: lacking, keyFile: keyFile(holder) } },
         }),
       );

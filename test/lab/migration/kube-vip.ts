@@ -45,7 +45,8 @@ export async function startKubeVips(lab: Lab): Promise<KubeVips> {
     kubelet(host, manifest(host), common);
   }
   return {
-    ...{ manifest, kubeconfig },
+    manifest,
+    kubeconfig,
     leaseHolder: async () =>
       ((await api.request('lease', null)) as { holderIdentity: string }).holderIdentity,
   };
@@ -103,7 +104,9 @@ async function certificateFor(address: string): Promise<{ certificate: string; k
   const algorithm = { name: 'ECDSA', namedCurve: 'P-256', hash: 'SHA-256' };
   const keys = await webcrypto.subtle.generateKey(algorithm, true, ['sign', 'verify']);
   const certificate = await X509CertificateGenerator.createSelfSigned({
-    ...{ name: 'CN=kube-apiserver', keys, signingAlgorithm: algorithm },
+    name: 'CN=kube-apiserver',
+    keys,
+    signingAlgorithm: algorithm,
     extensions: [new SubjectAlternativeNameExtension([{ type: 'ip', value: address }])],
   });
   const der = Buffer.from(await webcrypto.subtle.exportKey('pkcs8', keys.privateKey));

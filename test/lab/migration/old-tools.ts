@@ -60,7 +60,9 @@ function startOn(
   const main = pid('main');
   const end = `kill $(cat ${main}); while [ -e ${main} ]; do sleep 0.05; done`;
   return {
-    ...{ keepalived, haproxy, start: `touch ${wanted}` },
+    keepalived,
+    haproxy,
+    start: `touch ${wanted}`,
     stop: `rm -f ${wanted}; if [ -e ${main} ]; then ${end}; fi`,
   };
 }

@@ -105,8 +105,12 @@ function stage() {
   const told: Unanswered[] = [];
   const view = () =>
     ({
-      ...{ selfId: 'a', quorum: world.leader !== '', lease: { deadline: 0 } },
-      ...{ role: world.role, leader: world.leader || null, term: world.term },
+      selfId: 'a',
+      quorum: world.leader !== '',
+      lease: { deadline: 0 },
+      role: world.role,
+      leader: world.leader || null,
+      term: world.term,
       state: { ...emptyState, members },
     }) as unknown as ClusterView;
   const listeners: ((view: ClusterView) => void)[] = [];
@@ -307,8 +311,12 @@ describe('Figure', () => {
     forMs: number,
     change: Partial<Unanswered> = {},
   ): Unanswered => ({
-    ...{ address: vip, atWallMs: now - hoursAgo * hourMs, forMs },
-    ...{ cause: 'moved', reason: 'it moved', counts: true },
+    address: vip,
+    atWallMs: now - hoursAgo * hourMs,
+    forMs,
+    cause: 'moved',
+    reason: 'it moved',
+    counts: true,
     ...change,
   });
 

@@ -35,7 +35,11 @@ test('the first healthy API server ends the wait, across restarts of the agent',
   const alone = { view: () => ({ leader: 'n1', selfId: 'n1' }), onView: () => () => undefined };
   const start = () =>
     awaitFirstServer({
-      ...{ mark, lb, clock, log: silentLogger, node: alone as unknown as FirstServerParts['node'] },
+      mark,
+      lb,
+      clock,
+      log: silentLogger,
+      node: alone as unknown as FirstServerParts['node'],
       statusOf: () => Promise.reject(new Error('there is nobody to ask')),
     });
   const waits = start();
@@ -75,7 +79,10 @@ test('a host that was off meanwhile hears of the first API server from its leade
   ];
   const asked: string[] = [];
   const waits = awaitFirstServer({
-    ...{ mark, clock, log: silentLogger, node: node as unknown as FirstServerParts['node'] },
+    mark,
+    clock,
+    log: silentLogger,
+    node: node as unknown as FirstServerParts['node'],
     lb: { view: () => [], onChange: () => () => undefined },
     statusOf(id) {
       asked.push(id);

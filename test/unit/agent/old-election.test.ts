@@ -8,12 +8,23 @@ import type { Election } from '../../../src/migration/speaker.ts';
 import { FakeClock } from '../../conformance/fakes.ts';
 
 const election: Election = {
-  ...{ interface: 'eth0', version: 2, routerId: 51, advertMs: 1_000, password: null },
-  ...{ source: null, peers: ['10.0.0.12', '10.0.0.13'], addresses: ['10.0.0.100'] },
+  interface: 'eth0',
+  version: 2,
+  routerId: 51,
+  advertMs: 1_000,
+  password: null,
+  source: null,
+  peers: ['10.0.0.12', '10.0.0.13'],
+  addresses: ['10.0.0.100'],
 };
 const migration: MigrationRecord = {
-  ...{ version: 1, phase: 'taken', vips: ['10.0.0.100'], elections: [election], lease: null },
-  ...{ left: [], files: { keepalived: null, haproxy: null, kubeVip: null } },
+  version: 1,
+  phase: 'taken',
+  vips: ['10.0.0.100'],
+  elections: [election],
+  lease: null,
+  left: [],
+  files: { keepalived: null, haproxy: null, kubeVip: null },
 };
 
 function stage() {
@@ -21,7 +32,8 @@ function stage() {
   const sent: string[] = [];
   const world = { holding: false, record: null as MigrationRecord | null, opened: 0, closed: 0 };
   const elections = new OldElection({
-    ...{ clock, log: silentLogger },
+    clock,
+    log: silentLogger,
     holding: () => world.holding,
     read: () => world.record,
     open: () => {

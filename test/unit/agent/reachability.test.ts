@@ -52,7 +52,11 @@ function stage(leader = 'b') {
     vips: () => carried,
     links: () => [
       {
-        ...{ index: 2, name: 'eth0', mac: '02:00:00:00:00:01', up: true, loopback: false },
+        index: 2,
+        name: 'eth0',
+        mac: '02:00:00:00:00:01',
+        up: true,
+        loopback: false,
         addresses: [
           { address: vip.address, prefixLength: 32 },
           { address: 'fd00::1', prefixLength: 64 },
@@ -95,7 +99,9 @@ describe('Reachability', () => {
     assert.deepEqual(asked, ['10.0.0.1']);
     assert.deepEqual(reports, [
       {
-        ...{ nodeId: 'a', term: 3, ageMs: 0 },
+        nodeId: 'a',
+        term: 3,
+        ageMs: 0,
         observations: [{ address: vip.address, reached: true, reason: '' }],
       },
     ]);

@@ -24,7 +24,10 @@ function stage() {
     unmanaged.look([VIP], [{ name: 'eth0', addresses } as unknown as Link], ours);
   };
   return {
-    ...{ unmanaged, look, noted: () => noted.length, notes: () => notes },
+    unmanaged,
+    look,
+    noted: () => noted.length,
+    notes: () => notes,
     mend: () => {
       files = [];
     },

@@ -29,9 +29,19 @@ const marginMs = 60;
 
 function member(name: string, fields: Partial<Member> = {}): Member {
   return {
-    ...{ id: name, name, address: '10.0.0.11:7443', role: 'voter', joinsAs: 'voter' },
-    ...{ publicKeyHash: name, priority: 0, draining: false, version: '', formatVersion: 1 },
-    ...{ certExpires: '', macs: [], joinedIndex: 1 },
+    id: name,
+    name,
+    address: '10.0.0.11:7443',
+    role: 'voter',
+    joinsAs: 'voter',
+    publicKeyHash: name,
+    priority: 0,
+    draining: false,
+    version: '',
+    formatVersion: 1,
+    certExpires: '',
+    macs: [],
+    joinedIndex: 1,
     ...fields,
   };
 }
@@ -76,19 +86,25 @@ const cases: readonly Case[] = [
   { state: 'knows no leader', role: 'follower', leader: null, vip: /^no leader is known$/ },
   {
     state: 'is a learner',
-    ...{ role: 'follower', leader: 'n2', self: { role: 'learner' } },
+    role: 'follower',
+    leader: 'n2',
+    self: { role: 'learner' },
     vip: /^n2 leads; a learner holds nothing until it is promoted$/,
     selfReason: /^a learner holds nothing until it is promoted$/,
   },
   {
     state: 'is a witness',
-    ...{ role: 'follower', leader: 'n2', self: { role: 'witness', joinsAs: 'witness' } },
+    role: 'follower',
+    leader: 'n2',
+    self: { role: 'witness', joinsAs: 'witness' },
     vip: /^n2 leads; a witness votes and holds nothing$/,
     selfReason: /^a witness votes and holds nothing$/,
   },
   {
     state: 'is drained',
-    ...{ role: 'follower', leader: 'n2', self: { draining: true } },
+    role: 'follower',
+    leader: 'n2',
+    self: { draining: true },
     vip: /^n2 leads; this node is drained$/,
     selfReason: /^this node is drained$/,
   },
@@ -101,7 +117,9 @@ const cases: readonly Case[] = [
   },
   {
     state: 'follows, and its link is down',
-    ...{ role: 'follower', leader: 'n2', host: (kernel) => kernel.plug('eth0', { up: false }) },
+    role: 'follower',
+    leader: 'n2',
+    host: (kernel) => kernel.plug('eth0', { up: false }),
     vip: /^n2 leads; interface eth0 is down or has no carrier$/,
     selfReason: /^interface eth0 is down or has no carrier$/,
   },
@@ -134,7 +152,8 @@ const cases: readonly Case[] = [
   },
   {
     state: 'has yielded it to a stranger',
-    ...{ claimedBy: strangerMac, onConflict: 'yield' },
+    claimedBy: strangerMac,
+    onConflict: 'yield',
     vip: /^it was yielded to 02:aa:00:00:00:01, which is no member$/,
     warns: /which is no member, and yielded/,
   },
@@ -179,7 +198,9 @@ const cases: readonly Case[] = [
   },
   {
     state: 'follows with a full disk',
-    ...{ role: 'follower', leader: 'n2', diskTrouble: 'its disk has not finished a write' },
+    role: 'follower',
+    leader: 'n2',
+    diskTrouble: 'its disk has not finished a write',
     vip: /^n2 leads$/,
     selfReason: /^it cannot write its log: its disk has not finished a write$/,
   },
@@ -222,7 +243,9 @@ const cases: readonly Case[] = [
   },
   {
     state: 'was removed from the cluster',
-    ...{ role: 'follower', leader: null, view: { removed: true } },
+    role: 'follower',
+    leader: null,
+    view: { removed: true },
     vip: /^this node was removed from the cluster$/,
     selfReason: /./,
   },
@@ -245,15 +268,30 @@ function viewOf(row: Case): ClusterView {
   const role = row.role ?? 'leader';
   const leader = row.leader === undefined ? 'n1' : row.leader;
   const lease: LeaseView = {
-    ...{ role, term: 3, leader, deadline: role === 'leader' ? 400 : 0, claimNotBefore: 0 },
-    ...{ ownTermCommitted: true, released: false, wantsRelease: false },
+    role,
+    term: 3,
+    leader,
+    deadline: role === 'leader' ? 400 : 0,
+    claimNotBefore: 0,
+    ownTermCommitted: true,
+    released: false,
+    wantsRelease: false,
     ...row.lease,
   };
   const state = stateWith(row.self ?? {}, row.onConflict);
   const ownTermApplied = role === 'leader';
   return {
-    ...{ selfId: 'n1', role, term: 3, leader, state, lease, quorum: leader !== null },
-    ...{ appliedIndex: 7, ownTermApplied, removed: false, atMs: 0 },
+    selfId: 'n1',
+    role,
+    term: 3,
+    leader,
+    state,
+    lease,
+    quorum: leader !== null,
+    appliedIndex: 7,
+    ownTermApplied,
+    removed: false,
+    atMs: 0,
     ...row.view,
   };
 }
@@ -300,22 +338,43 @@ async function statusOf(row: Case): Promise<StatusDocument> {
   conflicts.stop();
   const own = eligibilityOf(view, { marginMs, problem: problem() });
   const local = localFacts({
-    ...{ version: '1.0.0', name: 'n1', vip, placed, peers: () => [], observed: () => null },
+    version: '1.0.0',
+    name: 'n1',
+    vip,
+    placed,
+    peers: () => [],
+    observed: () => null,
     lb: { view: () => [] },
     fence: { standing: () => ['ebpf', 'nft'] },
     eligibility: () => (row.diskTrouble === undefined ? own : withTrouble(row.diskTrouble)),
     alarms: () => [...rivals.alarms(), ...conflicts.alarms()],
   });
   return buildStatus({
-    ...{ kind: 'local', view, raft, transitions: [], observed: [], wallNowMs: 0, ageMs: 0, local },
+    kind: 'local',
+    view,
+    raft,
+    transitions: [],
+    observed: [],
+    wallNowMs: 0,
+    ageMs: 0,
+    local,
     timing: new TimingChoice('auto').view(),
   });
 }
 
 const raft: RaftStatus = {
-  ...{ id: 'n1', term: 3, vote: 'n1', commit: 7, applied: 7, firstIndex: 1, lastIndex: 7 },
-  ...{ promiseRemainingMs: 0, leaseRemainingMs: 400, transferTarget: null },
-  ...{ pendingConfChange: false, peers: [] },
+  id: 'n1',
+  term: 3,
+  vote: 'n1',
+  commit: 7,
+  applied: 7,
+  firstIndex: 1,
+  lastIndex: 7,
+  promiseRemainingMs: 0,
+  leaseRemainingMs: 400,
+  transferTarget: null,
+  pendingConfChange: false,
+  peers: [],
   role: 'leader',
   leader: 'n1',
   config: { ...emptyConfig, voters: ['n1', 'n2', 'n3'] },

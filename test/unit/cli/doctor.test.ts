@@ -227,7 +227,8 @@ test('an API server with clearly too few clients is one, where none lets go of t
       ...frontend,
       backends: frontend.backends.map((backend, at) => ({
         ...backend,
-        ...{ state: 'up' as const, connections: counts[at] ?? 0 },
+        state: 'up' as const,
+        connections: counts[at] ?? 0,
       })),
     }));
     return { status: { value: { ...healthy, frontends } } };

@@ -96,8 +96,12 @@ test('nothing is given back or finished where nothing was begun', async () => {
 test('a host remembers a migration, and tells nobody what stands in a file that is damaged', () => {
   const paths = { dataDir: join(folder, 'data') };
   const record: MigrationRecord = {
-    ...{ version: 1, phase: 'begun', vips: ['10.0.0.100'], elections: [] },
-    ...{ lease: null, left: [] },
+    version: 1,
+    phase: 'begun',
+    vips: ['10.0.0.100'],
+    elections: [],
+    lease: null,
+    left: [],
     files: { keepalived, haproxy: null, kubeVip: null },
   };
   assert.equal(readMigration(paths), null);

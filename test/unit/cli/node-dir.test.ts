@@ -26,8 +26,11 @@ function folder(t: TestContext) {
 
 function configOf(nodeId: string, path: string) {
   const document = {
-    ...{ apiVersion: 'holdfast/v1', kind: 'Agent', advertise: '10.0.0.1' },
-    ...{ node: { id: nodeId, name: 'n2' }, cluster: { id: 'cafe', name: 'prod' } },
+    apiVersion: 'holdfast/v1',
+    kind: 'Agent',
+    advertise: '10.0.0.1',
+    node: { id: nodeId, name: 'n2' },
+    cluster: { id: 'cafe', name: 'prod' },
   };
   return parseAgentConfig(document, path);
 }

@@ -33,7 +33,9 @@ class Cluster {
     getSpec: async () => {
       const spec = defaultSpec({
         vips: [{ address: '10.0.0.100', interface: null }],
-        ...{ vipPort: 6443, backendPort: 6443, frontends: [] },
+        vipPort: 6443,
+        backendPort: 6443,
+        frontends: [],
       });
       const frontends = spec.frontends.map((frontend) => ({ ...frontend, ...this.change }));
       return specToDocument({ clusterName: 'prod', revision: 1, spec: { ...spec, frontends } });

@@ -54,7 +54,10 @@ class Lab {
       peer: alone ? null : (peer) => this.control(peer, true),
       readEvents: async () => ({
         lines: Buffer.from(`seen by ${id}`),
-        ...{ start: 0, end: 11, hasMore: false, wallNowMs: this.cluster.clock.wallNow() },
+        start: 0,
+        end: 11,
+        hasMore: false,
+        wallNowMs: this.cluster.clock.wallNow(),
       }),
       rebalance: async ({ surplus }) =>
         surplus.map(({ server, connections }) => ({ server, connections, ended: connections })),
@@ -428,7 +431,11 @@ test('setMember() tells the others where a silent member moved', async () => {
 
   await lab.ask('n1', (operations) =>
     operations.setMember({
-      ...{ name: 'n3', priority: null, address: 'elsewhere:7443', draining: null, force: false },
+      name: 'n3',
+      priority: null,
+      address: 'elsewhere:7443',
+      draining: null,
+      force: false,
     }),
   );
 

@@ -47,8 +47,16 @@ const snapshot = bootstrapSnapshot({
 function join(id: string, name: string, joinsAs: 'voter' | 'witness' = 'voter'): Command {
   return {
     type: 'add-member',
-    ...{ id, name, address: `${name}:7443`, joinsAs, publicKeyHash: `key-${id}` },
-    ...{ version: '1', formatVersion: 2, certExpires: '', tokenId: 'aaaaaa', nowWallMs },
+    id,
+    name,
+    address: `${name}:7443`,
+    joinsAs,
+    publicKeyHash: `key-${id}`,
+    version: '1',
+    formatVersion: 2,
+    certExpires: '',
+    tokenId: 'aaaaaa',
+    nowWallMs,
   };
 }
 
@@ -80,7 +88,11 @@ const history: readonly Command[] = [
   { type: 'promote-members', ids: ['b', 'c'] },
   {
     type: 'update-member',
-    ...{ id: 'b', address: 'n2:7443', version: '1', formatVersion: 2, certExpires: '' },
+    id: 'b',
+    address: 'n2:7443',
+    version: '1',
+    formatVersion: 2,
+    certExpires: '',
     macs: ['02:00:00:00:00:0b'],
   },
   { type: 'set-spec', spec: drained, expectedRevision: null },

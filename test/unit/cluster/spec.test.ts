@@ -159,7 +159,9 @@ const refusals: readonly {
       frontends: [
         { ...frontend, healthCheck: { type: 'http', trust: 'system' } },
         {
-          ...{ ...frontend, name: 'b', port: 1 },
+          ...frontend,
+          name: 'b',
+          port: 1,
           healthCheck: { caFile: '/etc/ca.crt', trust: 'none' },
         },
       ],
@@ -380,15 +382,23 @@ const rich = parse({
       },
       { name: 'dns', vip: 'fd00::64', port: 53, protocol: 'udp' },
       {
-        ...{ name: 'direct', vip: '10.0.0.100', port: 6445, dataPath: 'ipvs' },
+        name: 'direct',
+        vip: '10.0.0.100',
+        port: 6445,
+        dataPath: 'ipvs',
         backends: {
           static: ['masquerade', 'direct', 'tunnel'].map((mode, index) => ({
-            ...{ address: `10.0.0.3${index}`, port: 6445, mode },
+            address: `10.0.0.3${index}`,
+            port: 6445,
+            mode,
           })),
         },
       },
       {
-        ...{ name: 'dashboard', vip: '10.0.0.100', port: 443, dataPath: 'http' },
+        name: 'dashboard',
+        vip: '10.0.0.100',
+        port: 443,
+        dataPath: 'http',
         healthCheck: { trust: 'system', serverName: 'dashboard.example' },
         http: {
           tls: { certFile: '/etc/tls.crt', keyFile: '/etc/tls.key' },
@@ -396,7 +406,10 @@ const rich = parse({
         },
       },
       {
-        ...{ name: 'api-by-token', vip: '10.0.0.100', port: 8443, dataPath: 'http' },
+        name: 'api-by-token',
+        vip: '10.0.0.100',
+        port: 8443,
+        dataPath: 'http',
         http: { backendTls: { caFile: '/etc/ca.crt' }, terminateKubernetesApi: true },
       },
     ],

@@ -383,7 +383,11 @@ describe('observedBy', () => {
   ];
   const state = { ...founded, members };
   const observed = (nodeId: string, reason: string, atWallMs = wallNowMs + 5) => ({
-    ...{ nodeId, address: '10.0.0.100', reached: reason === '', reason, atWallMs },
+    nodeId,
+    address: '10.0.0.100',
+    reached: reason === '',
+    reason,
+    atWallMs,
   });
 
   it('says of each other member whether it reaches the VIP, and in words why not', () => {
@@ -421,7 +425,9 @@ describe('observedBy', () => {
 test('Observations keep the newest report of each member about the present leader', () => {
   const observations = new Observations();
   const report = (nodeId: string, term: number, reached: boolean) => ({
-    ...{ nodeId, term, ageMs: 100 },
+    nodeId,
+    term,
+    ageMs: 100,
     observations: [{ address: '10.0.0.100', reached, reason: 'x'.repeat(300) }],
   });
   observations.note(report('n2', 3, false), 3, 1_000);
@@ -443,7 +449,10 @@ test('before the first API server nothing is wrong, and status says what comes n
   const down = { ...backend, state: 'down', reason: 'connect refused' } as const;
   const frontends = local.frontends.map((each) => ({ ...each, backends: [down] }));
   const refused = {
-    ...{ nodeId: 'n2', address: '10.0.0.100', reached: false, atWallMs: wallNowMs },
+    nodeId: 'n2',
+    address: '10.0.0.100',
+    reached: false,
+    atWallMs: wallNowMs,
     reason: 'connect to port 6443 refused',
   };
   const members = [...founded.members, member('n2')];

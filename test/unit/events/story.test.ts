@@ -33,7 +33,8 @@ const handOver = (aheadMs: number): Testimony[] => {
   const former = { former: 'n1', handedOver: true, silentMs: null };
   return [
     {
-      ...{ member: 'n1', aheadMs: 0 },
+      member: 'n1',
+      aheadMs: 0,
       records: [
         elected(-90_000, 7, 'n1'),
         at(-90_000, 'vip.claimed', 7, { address: vip, reason: 'leads' }),
@@ -43,7 +44,8 @@ const handOver = (aheadMs: number): Testimony[] => {
       ],
     },
     {
-      ...{ member: 'n2', aheadMs: 0 },
+      member: 'n2',
+      aheadMs: 0,
       records: [
         elected(12 + aheadMs, 8, 'n2', former),
         at(17 + aheadMs, 'vip.claimed', 8, { address: vip, reason: 'leads' }),
@@ -98,7 +100,8 @@ test('what a process wrote down before its clock was set is put right, and nothi
   const hour = 3_600_000;
   const told = story([
     {
-      ...{ member: 'n1', aheadMs: 0 },
+      member: 'n1',
+      aheadMs: 0,
       records: [
         at(-2 * hour, 'agent.stopped', 1),
         at(-hour, 'agent.started', 1, { version: '1' }),
@@ -117,7 +120,8 @@ test('what a process wrote down before its clock was set is put right, and nothi
 test('what lasted for a while stands where it began, whatever was written down meanwhile', () => {
   const told = story([
     {
-      ...{ member: 'n1', aheadMs: 0 },
+      member: 'n1',
+      aheadMs: 0,
       records: [
         at(0, 'node.disk-trouble', 3),
         at(100, 'node.disk-well', 4),

@@ -58,7 +58,12 @@ interface Port extends AsyncDisposable {
 async function open(access: HttpAccess): Promise<Port> {
   const fine = () => reportOf([]);
   const http = new HttpServer({
-    ...{ host: '127.0.0.1', port: 0, log: silentLogger, livez: fine, readyz: fine, access },
+    host: '127.0.0.1',
+    port: 0,
+    log: silentLogger,
+    livez: fine,
+    readyz: fine,
+    access,
     facts: () => assert.fail('nobody scrapes'),
     page: {
       clock: systemClock(),

@@ -202,7 +202,11 @@ suite('whoever looks', () => {
     const world = { document: healthy, looks: 0, held: Promise.resolve(), listeners };
     const fine = () => reportOf([]);
     const server = new HttpServer({
-      ...{ host: '127.0.0.1', port: 0, log: silentLogger, livez: fine, readyz: fine },
+      host: '127.0.0.1',
+      port: 0,
+      log: silentLogger,
+      livez: fine,
+      readyz: fine,
       facts: () => assert.fail('nobody scrapes'),
       page: {
         clock: systemClock(),
@@ -298,7 +302,9 @@ suite('whoever looks', () => {
   test('is not waited for when gone before the first word', () => {
     const listeners = new Set<() => void>();
     const live = new Live({
-      ...{ clock: systemClock(), log: silentLogger, look: () => assert.fail('nobody looks') },
+      clock: systemClock(),
+      log: silentLogger,
+      look: () => assert.fail('nobody looks'),
       onNews: (listener) => {
         listeners.add(listener);
         return () => listeners.delete(listener);

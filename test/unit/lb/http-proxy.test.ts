@@ -292,7 +292,10 @@ suite('an upgrade through a proxy for HTTP', () => {
         const heads: http.IncomingMessage[] = [];
         echo(world.server('a').server, heads);
         const request = http.request({
-          ...{ host: HOST, port: world.port, agent: false, method },
+          host: HOST,
+          port: world.port,
+          agent: false,
+          method,
           path: '/api/v1/namespaces/x/pods/y/exec?command=sh',
           headers: { connection: 'Upgrade', upgrade: protocol },
         });
@@ -352,7 +355,11 @@ suite('TLS on a proxy for HTTP', () => {
     await withProxy({ names: ['a'], options }, async (world) => {
       echo(world.server('a').server);
       const request = https.request({
-        ...{ host: HOST, port: world.port, agent: false, ca: ours.cert, method: 'POST' },
+        host: HOST,
+        port: world.port,
+        agent: false,
+        ca: ours.cert,
+        method: 'POST',
         headers: { connection: 'Upgrade', upgrade: 'SPDY/3.1' },
       });
       request.end();

@@ -16,11 +16,22 @@ const FRONTEND = frontendOf(BACKENDS, { dataPath: 'ipvs' });
 function report(...states: readonly BackendReport['state'][]): FrontendReport {
   const counts = { connections: 0, totalConnections: 0, sinceWallMs: 1 };
   return {
-    ...{ name: FRONTEND.name, port: 0, serving: false, error: null, clients: 0 },
+    name: FRONTEND.name,
+    port: 0,
+    serving: false,
+    error: null,
+    clients: 0,
     counters: { accepted: 0, unserved: 0, overLimit: 0, connectFailures: 0 },
     backends: BACKENDS.map(({ name, address, port, weight }, index) => ({
-      ...{ name, address, port, weight, ...counts },
-      ...{ state: states[index] ?? 'up', reason: '', judged: true, gone: false },
+      name,
+      address,
+      port,
+      weight,
+      ...counts,
+      state: states[index] ?? 'up',
+      reason: '',
+      judged: true,
+      gone: false,
     })),
   };
 }
@@ -50,8 +61,11 @@ function relayMembers(
 ): readonly RelayMember[] {
   const relay = { link: 'eth0', macs: [], awaited: [] };
   const plan = relayPlanOf(frontendOf(backends, { dataPath: 'auto', relay }), {
-    ...{ plan: planOf(FRONTEND, report(), undefined), report: undefined },
-    ...{ leads: false, ownFirst: false, isShut: false },
+    plan: planOf(FRONTEND, report(), undefined),
+    report: undefined,
+    leads: false,
+    ownFirst: false,
+    isShut: false,
     home: new Set(['10.0.0.20']),
     absent: { missed: new Set(), dead: new Set() },
     reaches: () => true,

@@ -81,8 +81,10 @@ suite('a TCP probe', () => {
     const result = await probe(await closedPort(), { type: 'tcp' });
 
     assert.deepEqual(result, {
-      ...{ acceptsTcp: false, healthy: false },
-      ...{ refused: true, reason: 'connect refused' },
+      acceptsTcp: false,
+      healthy: false,
+      refused: true,
+      reason: 'connect refused',
     });
   });
 

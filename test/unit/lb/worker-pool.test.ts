@@ -140,7 +140,12 @@ function reported(more: Partial<FrontendReport> & { open?: number; total?: numbe
     kind: 'report',
     frontends: [
       {
-        ...{ name: 'api', port: 40_000, serving: true, error: null, clients: open, counters },
+        name: 'api',
+        port: 40_000,
+        serving: true,
+        error: null,
+        clients: open,
+        counters,
         backends: [{ ...backend, ...seen, connections: open, totalConnections: total }],
         ...rest,
       },
@@ -153,7 +158,10 @@ const VERDICTS: readonly FrontendVerdicts[] = [
     frontend: 'api',
     backends: [
       {
-        ...{ name: 'n1', address: '10.0.0.11', port: 6443, sinceWallMs: 1 },
+        name: 'n1',
+        address: '10.0.0.11',
+        port: 6443,
+        sinceWallMs: 1,
         health: { ...UNKNOWN, verdict: 'up' },
       },
     ],

@@ -61,10 +61,20 @@ test('frontends, their servers, weights and checks', () => {
     ['registry', '10.0.0.100', '4', 5000, 'least-connections', ['fd00::21 5000 1 false']],
   ]);
   assert.deepEqual(frontends[0]?.check, {
-    ...{ type: 'https', path: '/healthz', status: 200, intervalMs: 3_000, rise: 2, fall: 4 },
+    type: 'https',
+    path: '/healthz',
+    status: 200,
+    intervalMs: 3_000,
+    rise: 2,
+    fall: 4,
   });
   assert.deepEqual(frontends[2]?.check, {
-    ...{ type: 'tcp', path: null, status: null, intervalMs: 500, rise: 1, fall: 4 },
+    type: 'tcp',
+    path: null,
+    status: null,
+    intervalMs: 500,
+    rise: 1,
+    fall: 4,
   });
   assert.deepEqual(left, ['listen stats']);
   assert.deepEqual(

@@ -60,9 +60,18 @@ test('a file that was written by hand says what it means', () => {
       { address: '10.0.0.101', prefixLength: 32, interface: null },
     ]);
     assert.deepEqual(rest, {
-      ...{ name: 'VI_1', interface: 'bond0.12', version: 2, routerId: 51, priority: 101 },
-      ...{ advertMs: 500, password: '4be3#7 !x', isSealed: false, source: '10.0.0.11' },
-      ...{ peers: ['10.0.0.12', '10.0.0.13'], excluded: [], scripts: ['check_apiserver'] },
+      name: 'VI_1',
+      interface: 'bond0.12',
+      version: 2,
+      routerId: 51,
+      priority: 101,
+      advertMs: 500,
+      password: '4be3#7 !x',
+      isSealed: false,
+      source: '10.0.0.11',
+      peers: ['10.0.0.12', '10.0.0.13'],
+      excluded: [],
+      scripts: ['check_apiserver'],
     });
     assert.deepEqual(
       remarks.map(({ what, line: at }) => [what, at]),

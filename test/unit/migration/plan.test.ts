@@ -86,7 +86,9 @@ test('servers that are all the members are written as members', () => {
   const backendsWith = (...members: readonly string[]) =>
     withMembers(spec, new Set(members)).frontends[0]?.backends;
   assert.deepEqual(backendsWith('10.0.0.11', '10.0.0.12'), {
-    ...{ members: { port: 6443 }, drainedMembers: [], static: [] },
+    members: { port: 6443 },
+    drainedMembers: [],
+    static: [],
   });
   assert.equal(backendsWith('10.0.0.11', '10.0.0.12', '10.0.0.13')?.static.length, 2);
   assert.equal(backendsWith('10.0.0.11', '10.0.0.13')?.static.length, 2);
@@ -131,10 +133,15 @@ test('the config.yaml of the old kube-vip brings its balancers along', () => {
   const kubeVip = parseKubeVip(
     {
       localPeer: { id: 'server1', address: '192.168.0.70', port: 10000 },
-      ...{ vip: '192.168.0.75', interface: 'ens192', startAsLeader: true },
+      vip: '192.168.0.75',
+      interface: 'ens192',
+      startAsLeader: true,
       loadBalancers: [
         {
-          ...{ name: 'Kubernetes Control Plane', type: 'tcp', port: 6443, bindToVip: true },
+          name: 'Kubernetes Control Plane',
+          type: 'tcp',
+          port: 6443,
+          bindToVip: true,
           backends: [{ address: '192.168.0.70', port: 6444 }],
         },
         { name: 'web', type: 'http', port: 80, backends: [{ url: 'https://192.168.0.70:6444' }] },

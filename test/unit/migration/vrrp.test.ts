@@ -4,8 +4,12 @@ import { test } from 'node:test';
 import { type Advertisement, encodeAdvertisement, vrrpGroup } from '../../../src/migration/vrrp.ts';
 
 const plain: Advertisement = {
-  ...{ version: 2, routerId: 54, priority: 100, advertMs: 1_000 },
-  ...{ addresses: ['10.9.0.103'], password: null },
+  version: 2,
+  routerId: 54,
+  priority: 100,
+  advertMs: 1_000,
+  addresses: ['10.9.0.103'],
+  password: null,
 };
 const linkLocal = 'fe80::ff:fe00:11';
 
@@ -13,7 +17,10 @@ const seen: readonly (readonly [string, Advertisement, from: string, to: string,
   [
     'version 2 with a password',
     {
-      ...{ ...plain, routerId: 51, priority: 101, password: '42' },
+      ...plain,
+      routerId: 51,
+      priority: 101,
+      password: '42',
       addresses: ['10.9.0.100', '10.9.0.101'],
     },
     ...(['10.9.0.11', vrrpGroup[4]] as const),
@@ -28,7 +35,11 @@ const seen: readonly (readonly [string, Advertisement, from: string, to: string,
   [
     'version 3',
     {
-      ...{ ...plain, version: 3, routerId: 52, priority: 102, advertMs: 500 },
+      ...plain,
+      version: 3,
+      routerId: 52,
+      priority: 102,
+      advertMs: 500,
       addresses: ['10.9.0.102'],
     },
     ...(['10.9.0.11', vrrpGroup[4]] as const),

@@ -75,13 +75,18 @@ const samples: {
     args: [{ member: 'n2', after: 2 ** 40, before: null }],
     result: {
       lines: Buffer.from('{}\n'),
-      ...{ start: 2 ** 40, end: 2 ** 40 + 3, hasMore: true, wallNowMs: 1_800_000_000_000 },
+      start: 2 ** 40,
+      end: 2 ** 40 + 3,
+      hasMore: true,
+      wallNowMs: 1_800_000_000_000,
     },
   },
   rebalance: {
     args: [
       {
-        ...{ member: 'n2', frontend: 'api', silentMs: 2_000 },
+        member: 'n2',
+        frontend: 'api',
+        silentMs: 2_000,
         surplus: [{ server: 'n1', connections: 5 }],
       },
     ],
@@ -94,12 +99,22 @@ const samples: {
   admit: {
     args: [
       {
-        ...{ token: 't', name: 'n', address: 'h:1', role: 'witness', csr: 'c', version: 'v' },
-        ...{ formatVersion: 1, replace: null },
+        token: 't',
+        name: 'n',
+        address: 'h:1',
+        role: 'witness',
+        csr: 'c',
+        version: 'v',
+        formatVersion: 1,
+        replace: null,
       },
     ],
     result: {
-      ...{ clusterId: 'c', clusterName: 'n', nodeId: 'i', certificate: 'p', caCertificate: 'q' },
+      clusterId: 'c',
+      clusterName: 'n',
+      nodeId: 'i',
+      certificate: 'p',
+      caCertificate: 'q',
       caKey: null,
       vips: [
         { address: '10.0.0.1', interface: null },
@@ -112,7 +127,11 @@ const samples: {
   report: {
     args: [
       {
-        ...{ nodeId: 'b', version: 'v', formatVersion: 1, address: 'h:1', certExpires: 'e' },
+        nodeId: 'b',
+        version: 'v',
+        formatVersion: 1,
+        address: 'h:1',
+        certExpires: 'e',
         macs: ['m'],
       },
     ],
@@ -233,14 +252,18 @@ test('an error arrives with code, hint and facts, however large they are', patie
       applySpec: () =>
         Promise.reject(
           new OperatingError({
-            ...{ code: 'spec-invalid', message: 'the spec is not valid', hint: 'correct it' },
+            code: 'spec-invalid',
+            message: 'the spec is not valid',
+            hint: 'correct it',
             facts: { problems },
           }),
         ),
       revokeToken: (id) =>
         Promise.reject(
           new OperatingError({
-            ...{ code: 'token-unknown', message: `no ${id}`, facts: { huge: 'x'.repeat(20_000) } },
+            code: 'token-unknown',
+            message: `no ${id}`,
+            facts: { huge: 'x'.repeat(20_000) },
           }),
         ),
       canStop: () => Promise.reject(new TypeError('broken')),
@@ -255,7 +278,9 @@ test('an error arrives with code, hint and facts, however large they are', patie
     assert.deepEqual(
       { code, message, hint, facts },
       {
-        ...{ code: 'spec-invalid', message: 'the spec is not valid', hint: 'correct it' },
+        code: 'spec-invalid',
+        message: 'the spec is not valid',
+        hint: 'correct it',
         facts: { problems },
       },
     );

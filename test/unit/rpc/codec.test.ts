@@ -148,7 +148,12 @@ function entry(index: number, term: number): Entry {
 
 test('decodeMessage() says why it refuses', () => {
   const appendOf = (entries: Entry[]): WireableMessage => ({
-    ...{ type: 'append', ...route, term: 3, prevIndex: 4, prevTerm: 2, commit: 0 },
+    type: 'append',
+    ...route,
+    term: 3,
+    prevIndex: 4,
+    prevTerm: 2,
+    commit: 0,
     entries,
   });
   const wire = RaftMessage.decode(encodeMessage(heartbeat));
@@ -184,7 +189,12 @@ test('a term beyond the safe integers is refused', () => {
 test('decoded entries do not keep the received buffer alive', () => {
   const bytes = Buffer.from(
     encodeMessage({
-      ...{ type: 'append', ...route, term: 2, prevIndex: 4, prevTerm: 2, commit: 0 },
+      type: 'append',
+      ...route,
+      term: 2,
+      prevIndex: 4,
+      prevTerm: 2,
+      commit: 0,
       entries: [entry(5, 2)],
     }),
   );

@@ -41,10 +41,16 @@ function admitting(cluster: TestCluster, tokens: string[]) {
     const certificate = await issueNodeCertificate({
       ca: cluster.ca,
       csr: request.csr,
-      ...{ clusterId: 'c-1', nodeId: 'new', name: request.name, wallNowMs: Date.now() },
+      clusterId: 'c-1',
+      nodeId: 'new',
+      name: request.name,
+      wallNowMs: Date.now(),
     });
     return {
-      ...{ clusterId: 'c-1', clusterName: 'test', nodeId: 'new', certificate },
+      clusterId: 'c-1',
+      clusterName: 'test',
+      nodeId: 'new',
+      certificate,
       caCertificate: cluster.ca.certificate,
       caKey: cluster.ca.key,
       vips: [{ address: '10.0.0.100', interface: null }],

@@ -38,7 +38,9 @@ function parts(): readonly Uint8Array[] {
   const data = new Uint8Array(3 * snapshotChunkBytes).fill(7);
   const meta = { index: 5, term: 1, config: { ...emptyConfig, voters: ['a', 'b'] } };
   const message: InstallSnapshot = {
-    ...{ type: 'snapshot', ...route, term: 1 },
+    type: 'snapshot',
+    ...route,
+    term: 1,
     snapshot: { meta, data },
   };
   return [...snapshotChunks(message, createHash('sha256').update(data).digest())];

@@ -74,7 +74,13 @@ test('appends and snapshots arrive whole, and the sender learns of it', patience
   const [a, b] = [node(cluster, 'a'), node(cluster, 'b')];
   const data = new Uint8Array(300_000).map((_, index) => index % 251);
   const append: Append = {
-    ...{ type: 'append', from: 'a', to: 'b', term: 1, prevIndex: 0, prevTerm: 0, commit: 0 },
+    type: 'append',
+    from: 'a',
+    to: 'b',
+    term: 1,
+    prevIndex: 0,
+    prevTerm: 0,
+    commit: 0,
     entries: [{ index: 1, term: 1, type: 'normal', data }],
   };
 
@@ -233,7 +239,10 @@ test('a renewed certificate is used without a restart', patience, async (t) => {
   const certificate = await issueNodeCertificate({
     ca: cluster.ca,
     csr: await createRequest({ key: old.key, name: 'a' }),
-    ...{ clusterId: 'c-1', nodeId: 'a', name: 'a', wallNowMs: Date.now() },
+    clusterId: 'c-1',
+    nodeId: 'a',
+    name: 'a',
+    wallNowMs: Date.now(),
   });
   a.rpc.updateCertificates({ ...old, certificate });
   b.alarms.length = 0;
@@ -265,7 +274,13 @@ test('an oversized append is dropped and reported, and the stream stays', patien
   const dials = a.rpc.counters().transport.dials;
 
   a.rpc.transport.send({
-    ...{ type: 'append', from: 'a', to: 'b', term: 1, prevIndex: 0, prevTerm: 0, commit: 0 },
+    type: 'append',
+    from: 'a',
+    to: 'b',
+    term: 1,
+    prevIndex: 0,
+    prevTerm: 0,
+    commit: 0,
     entries: [{ index: 1, term: 1, type: 'normal', data: new Uint8Array(maxMessageBytes + 1) }],
   });
   await exchange(a, b, 2);
@@ -410,7 +425,13 @@ test(
 );
 
 const emptyAppend: Append = {
-  ...{ type: 'append', from: 'a', to: 'b', term: 1, prevIndex: 0, prevTerm: 0, commit: 0 },
+  type: 'append',
+  from: 'a',
+  to: 'b',
+  term: 1,
+  prevIndex: 0,
+  prevTerm: 0,
+  commit: 0,
   entries: [],
 };
 

@@ -9,8 +9,15 @@ import { FakeClock, FakeKernel } from '../../conformance/fakes.ts';
 const vip = { address: '10.0.0.100', interface: 'eth0' };
 const mac = '02:00:00:00:00:01';
 const link = {
-  ...{ index: 1, name: 'eth0', mac, up: true, loopback: false, addresses: [] },
-  ...{ carrierChanges: 1, carriers: ['eth1'], defaultRouteOf: [] },
+  index: 1,
+  name: 'eth0',
+  mac,
+  up: true,
+  loopback: false,
+  addresses: [],
+  carrierChanges: 1,
+  carriers: ['eth1'],
+  defaultRouteOf: [],
 } as const;
 
 function stage(change: Partial<Link> = {}) {

@@ -91,8 +91,11 @@ test('set() without a hold closes the fence around the VIP in advance', () => {
   assert.equal(controller.holding(), false);
   assert.deepEqual(controller.view(), [
     {
-      ...{ ...A, heldHere: false, sinceWallMs: 1_800_000_000_000 },
-      ...{ reason: 'not-leader', transitions: 0 },
+      ...A,
+      heldHere: false,
+      sinceWallMs: 1_800_000_000_000,
+      reason: 'not-leader',
+      transitions: 0,
     },
   ]);
 });

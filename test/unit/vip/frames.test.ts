@@ -128,8 +128,11 @@ test('no bytes whatsoever make a decoder throw', () => {
 test('claimant() for an asker counts answers to it, and no announcement', () => {
   const answer = (targetAddress: string): Uint8Array =>
     encodeArp({
-      ...{ operation: 'reply', senderMac: MAC, senderAddress: '10.0.0.100' },
-      ...{ targetMac: MAC, targetAddress },
+      operation: 'reply',
+      senderMac: MAC,
+      senderAddress: '10.0.0.100',
+      targetMac: MAC,
+      targetAddress,
     });
   const [request, reply] = announcement('10.0.0.100', MAC);
 

@@ -119,8 +119,12 @@ describe('Rivals', () => {
     let heard = 0;
     const { rivals } = stage();
     const asking = new Rivals({
-      ...{ clock: systemClock(), log: silentLogger, known: () => new Set<string>() },
-      ...{ holds: () => false, term: () => 3, onChange: () => undefined },
+      clock: systemClock(),
+      log: silentLogger,
+      known: () => new Set<string>(),
+      holds: () => false,
+      term: () => 3,
+      onChange: () => undefined,
       onHeard: () => {
         heard++;
       },

@@ -9,8 +9,14 @@ const VIP = '10.0.0.100';
 
 function link(index: number, ...addresses: readonly string[]): Link {
   return {
-    ...{ index, name: `eth${index}`, mac: `02:00:00:00:00:0${index}`, up: true, loopback: false },
-    ...{ carrierChanges: 0, carriers: [], defaultRouteOf: [] },
+    index,
+    name: `eth${index}`,
+    mac: `02:00:00:00:00:0${index}`,
+    up: true,
+    loopback: false,
+    carrierChanges: 0,
+    carriers: [],
+    defaultRouteOf: [],
     addresses: addresses.map((text): LinkAddress => {
       const [address = '', prefixLength] = text.split('/');
       return { address, prefixLength: Number(prefixLength) };
