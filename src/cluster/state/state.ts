@@ -9,7 +9,7 @@ import type { Spec } from '../spec/spec.ts';
  * The newest format of commands and state that this program understands. Raised whenever an older
  * program would misread what this one writes.
  */
-export const formatVersion = 6;
+export const formatVersion = 7;
 
 /** A cluster serves one control plane: more hosts than this are a mistake, not a need. */
 export const maxMembers = 16;
