@@ -37,7 +37,7 @@ export interface ListenerPorts {
 export class Listener {
   readonly #settings: LocalSettings;
   readonly #ports: ListenerPorts;
-  readonly #books: ReadonlyMap<number, ServerPool>;
+  readonly #pools: ReadonlyMap<number, ServerPool>;
   readonly #sockets = new Set<Server>();
   readonly #clients = new Set<Socket>();
   #servers: ApiServers;
@@ -55,7 +55,7 @@ export class Listener {
     this.#settings = settings;
     this.#ports = ports;
     this.#servers = servers ?? { members: [], ports: [] };
-    this.#books = new Map(settings.ports.map((port) => [port, new ServerPool(ports.random)]));
+    this.#pools = new Map(settings.ports.map((port) => [port, new ServerPool(ports.random)]));
     this.#learn(this.#servers);
   }
 
@@ -63,7 +63,7 @@ export class Listener {
   async start(): Promise<void> {
     const { catchVip } = this.#settings;
     const hosts = catchVip ? ['127.0.0.1', '::1'] : ['127.0.0.1'];
-    for (const [port, pool] of this.#books) {
+    for (const [port, pool] of this.#pools) {
       for (const host of hosts) {
         try {
           this.#sockets.add(await listenAt({ host, port }, (client) => this.#serve(client, pool)));
@@ -89,7 +89,7 @@ export class Listener {
 
   async status(): Promise<LocalStatus> {
     const { clock } = this.#ports;
-    const ports = [...this.#books].map(async ([port, pool]) => ({
+    const ports = [...this.#pools].map(async ([port, pool]) => ({
       port,
       vips: this.#servers.ports.find((each) => each.port === port)?.vips ?? [],
       servers: await Promise.all(
@@ -143,7 +143,7 @@ export class Listener {
     if (this.#nextProbe !== null || this.#isClosed) return;
     const { clock, log } = this.#ports;
     this.#nextProbe = clock.after(probeEveryMs, async () => {
-      const silent = [...this.#books.values()].flatMap((pool) => pool.all()).filter(hasFailed);
+      const silent = [...this.#pools.values()].flatMap((pool) => pool.all()).filter(hasFailed);
       for (const server of silent) {
         if (!(await answers(server, clock))) continue;
         server.failed = false;
@@ -180,7 +180,7 @@ export class Listener {
 
   #learn(servers: ApiServers): void {
     this.#servers = servers;
-    for (const [port, pool] of this.#books) {
+    for (const [port, pool] of this.#pools) {
       // Where a cluster serves this port no more, what was known is better than nothing.
       const served = servers.ports.find((each) => each.port === port);
       if (served !== undefined && served.servers.length > 0) pool.learn(served.servers);
@@ -188,7 +188,7 @@ export class Listener {
   }
 
   #names(): readonly string[] {
-    const all = [...this.#books.values()].flatMap((pool) => pool.all());
+    const all = [...this.#pools.values()].flatMap((pool) => pool.all());
     return all.map(({ address, port }) => `${address}:${port}`);
   }
 
