@@ -39,8 +39,8 @@ export function refuseWithoutRights(): void {
   if (missing.length === 0) return;
   throw new OperatingError({
     code: 'capability-missing',
-    message: `the agent may not do its work here: it lacks ${missing.join(', ')}`,
-    hint: 'start it as root, or by the systemd unit that comes with it',
+    message: `the agent has insufficient privileges: it lacks ${missing.join(', ')}`,
+    hint: 'start it as root, or with the packaged systemd unit',
     facts: { missing },
   });
 }

@@ -86,7 +86,7 @@ function localVips({ vip, placed, observed, availability }: LocalSources): reado
       interfaceFrom: from,
       heldHere: view?.heldHere ?? false,
       sinceWallMs: view?.sinceWallMs ?? null,
-      reason: view?.reason ?? problem ?? 'not looked at yet',
+      reason: view?.reason ?? problem ?? 'not checked yet',
       observed: observed(address),
       unanswered: availability?.().of(address) ?? null,
     };
@@ -187,7 +187,7 @@ function timingFacts({ timing, delayMs, changes }: TimingView): HttpFacts['timin
 /** Whether this process does its work; when it does not, a restart helps. */
 export function livez({ node }: FactSources): HealthReport {
   const running = node.isRunning();
-  const detail = running ? 'takes part' : 'has stopped';
+  const detail = running ? 'running' : 'stopped';
   return reportOf([{ name: 'node', ok: running, detail }]);
 }
 
@@ -212,5 +212,5 @@ export function statusLine({ node, vip }: Pick<FactSources, 'node' | 'vip'>): st
   const held = vip.view().filter(({ heldHere }) => heldHere);
   if (held.length > 0) return `holds ${held.map(({ address }) => address).join(', ')}`;
   const name = leader === null ? null : (memberById(state, leader)?.name ?? leader);
-  return name === null ? `${role}, no leader is known` : `${role}, ${name} leads`;
+  return name === null ? `${role}, no leader is known` : `${role}, ${name} is the leader`;
 }

@@ -82,7 +82,9 @@ export class Guards {
     const { chosenFence, chosenSteering, watchdogMs, unfenced } = this.#parts;
     const trouble = unfenced();
     const found = [
-      trouble === null ? null : gapOf('fence', 'this host can hold no VIP', trouble, UNFENCED_CURE),
+      trouble === null
+        ? null
+        : gapOf('fence', 'this host cannot hold a VIP', trouble, UNFENCED_CURE),
       chosenFence.gap,
       ...this.fence.gaps(),
       chosenSteering.gap(),
@@ -93,10 +95,11 @@ export class Guards {
   }
 }
 
-const UNFENCED_CURE = 'mend that, or have others hold it: `holdfast member drain` with its name';
+const UNFENCED_CURE =
+  'fix the cause, or move the VIP to another member with `holdfast member drain NAME`';
 
 const UNWATCHED: Gap = {
   guard: 'fence-watchdog',
-  problem: 'nobody restarts this agent when it hangs: systemd does not watch it',
-  cure: 'start it by the unit that comes with Holdfast, which has WatchdogSec',
+  problem: 'the systemd watchdog is off, so a hung agent is not restarted',
+  cure: 'start the agent with the packaged unit, which sets WatchdogSec',
 };

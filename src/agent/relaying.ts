@@ -16,7 +16,7 @@ export function linked(
     if ('problem' in relay) return { ...frontend, relay };
     const place = placed.find(({ address }) => address === frontend.address);
     if (place === undefined || place.interface === null || place.problem !== null) {
-      const problem = place?.problem ?? 'no interface here carries the VIP';
+      const problem = place?.problem ?? 'this host has no interface for the VIP';
       return { ...frontend, relay: { problem } };
     }
     return { ...frontend, relay: { ...relay, link: place.interface } };

@@ -6,7 +6,7 @@ import { parseEndpoint } from '../config/endpoint.ts';
 export function listenAt(address: string, defaultPort: number) {
   const parsed = parseEndpoint(address, defaultPort);
   if (parsed !== null) return parsed;
-  throw new OperatingError({ code: 'config-invalid', message: `${address} is no HOST:PORT` });
+  throw new OperatingError({ code: 'config-invalid', message: `${address} is not HOST:PORT` });
 }
 
 /** One part that cannot be stopped must not keep the others. */

@@ -64,7 +64,7 @@ function noCluster(paths: Paths): OperatingError {
   return new OperatingError({
     code: 'agent-down',
     message: 'this host has no cluster yet',
-    hint: 'run `holdfast init` on the first host, or `holdfast join` on a further one',
+    hint: 'run `holdfast init` on the first host, or `holdfast join` on the others',
     facts: { dir: paths.dataDir, isBare: true },
   });
 }

@@ -45,14 +45,14 @@ export interface OutputOptions extends CommonOptions {
 export function withDataDir(command: Command): Command {
   return command.option(
     '--data-dir <dir>',
-    'all files of the node (default: /var/lib/holdfast and /etc/holdfast)',
+    'node directory (default: /var/lib/holdfast and /etc/holdfast)',
   );
 }
 
 /** Adds `--data-dir` and `-o json`. */
 export function withOutput(command: Command, formats: readonly string[] = ['json']): Command {
   return withDataDir(command).addOption(
-    new Option('-o, --output <format>', 'print this format').choices([...formats]),
+    new Option('-o, --output <format>', 'output format').choices([...formats]),
   );
 }
 

@@ -8,11 +8,11 @@ interface Help {
 }
 
 const begin = 'Set up a cluster:';
-const look = 'See how it is:';
-const change = 'Change what is served:';
+const look = 'Inspect and troubleshoot:';
+const change = 'Configure VIPs and load balancing:';
 const members = 'Members and maintenance:';
-const disaster = 'After a loss:';
-const end = 'Take a host out:';
+const disaster = 'Backup and recovery:';
+const end = 'Remove a host:';
 export const others = 'Other commands:';
 
 const helpOf: Readonly<Record<string, Help>> = {

@@ -32,7 +32,7 @@ async function readFile(path: string, maxBytes: number): Promise<Uint8Array> {
     throw new OperatingError({
       code: 'file-unreadable',
       message: `${path} cannot be read: ${why}`,
-      hint: 'give another path, or - for standard input',
+      hint: 'use another path, or - for standard input',
       facts: { path },
       cause: error,
     });
@@ -40,9 +40,9 @@ async function readFile(path: string, maxBytes: number): Promise<Uint8Array> {
 }
 
 const reasons: Readonly<Record<string, string>> = {
-  ENOENT: 'it is not there',
-  EISDIR: 'it is a folder',
-  EACCES: 'this user may not read it',
+  ENOENT: 'it does not exist',
+  EISDIR: 'it is a directory',
+  EACCES: 'permission denied',
 };
 
 /** What a person calls it. */

@@ -69,7 +69,7 @@ export async function readSpecOffline(paths: Paths): Promise<SpecDocument> {
   if (state === null) {
     throw new OperatingError({
       code: 'spec-unknown',
-      message: 'the spec is in the log, which another process has open or nobody can open',
+      message: 'cannot read the spec: the Raft log is locked by another process or unreadable',
     });
   }
   const { clusterName, spec, specRevision: revision } = state;
@@ -89,7 +89,7 @@ function heldVip({ address, interface: link }: VipPlacement): VipStatus {
     holder: null,
     heldHere: true,
     since: null,
-    reason: 'the address is on this host, and mute while the agent does not renew its lease',
+    reason: 'the VIP is on this host, but fenced while the agent does not renew its lease',
     observedBy: {},
   };
 }

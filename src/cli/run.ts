@@ -72,7 +72,7 @@ export function commandLine(context: Context): Promise<Command> {
 async function assemble(args: readonly string[], context: Context, record: Done): Promise<Command> {
   const program = new Command('holdfast');
   program
-    .description('One address that always answers for a bare-metal Kubernetes control plane.')
+    .description('A virtual IP (VIP) and load balancer for bare-metal Kubernetes.')
     .exitOverride()
     .configureOutput({
       writeOut: (text) => context.terminal.out(text),

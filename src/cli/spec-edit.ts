@@ -32,8 +32,8 @@ export function addVip(address: string, interfaceName: string | null): SpecEdit 
   return (spec) => {
     const known = spec.vips.find((vip) => vip.address === address);
     if (known !== undefined && (interfaceName ?? known.interface) !== known.interface) {
-      const now = known.interface ?? 'that of its subnet';
-      throw refusal('vip-exists', `the VIP ${address} is there already, on interface ${now}`, {
+      const now = known.interface ?? 'chosen by subnet';
+      throw refusal('vip-exists', `the VIP ${address} already exists, on interface ${now}`, {
         hint: 'change it with `holdfast get spec` and `holdfast apply`',
       });
     }
@@ -80,7 +80,7 @@ export function addFrontend(wanted: NewFrontend): SpecEdit {
     const known = spec.frontends.find((each) => each.name === name);
     if (known !== undefined && JSON.stringify(known) === JSON.stringify(frontend)) return spec;
     if (known !== undefined) {
-      throw refusal('frontend-exists', `a frontend ${name} is there already`, {
+      throw refusal('frontend-exists', `a frontend ${name} already exists`, {
         hint: 'choose another name, or change it with `holdfast get spec` and `holdfast apply`',
       });
     }
@@ -191,7 +191,7 @@ function frontendNamed(spec: Spec, name: string): FrontendSpec {
 function onlyFrontend(spec: Spec): FrontendSpec {
   const [first, ...more] = spec.frontends;
   if (first !== undefined && more.length === 0) return first;
-  throw refusal('frontend-ambiguous', 'which frontend is meant is not clear', {
+  throw refusal('frontend-ambiguous', 'the frontend is ambiguous', {
     hint: `name it with --frontend: ${listed(spec.frontends.map((each) => each.name))}`,
   });
 }
@@ -199,7 +199,7 @@ function onlyFrontend(spec: Spec): FrontendSpec {
 function onlyVip(spec: Spec): string {
   const [first, ...more] = spec.vips;
   if (first !== undefined && more.length === 0) return first.address;
-  throw refusal('vip-ambiguous', 'which VIP is meant is not clear', {
+  throw refusal('vip-ambiguous', 'the VIP is ambiguous', {
     hint: `name it with --vip: ${listed(spec.vips.map((vip) => vip.address))}`,
   });
 }
@@ -226,7 +226,7 @@ function unknownBackend(
 
 function unknown(kind: string, name: string, there: string): OperatingError {
   return refusal(`${kind.toLowerCase()}-unknown`, `there is no ${kind} ${name}`, {
-    hint: `there is: ${there}`,
+    hint: `available: ${there}`,
   });
 }
 

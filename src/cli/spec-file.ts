@@ -59,7 +59,7 @@ function refuseEmpty(text: string, name: string): void {
   if (/^(?!\s*(?:#|---|\.\.\.|$))/m.test(text)) return;
   throw new OperatingError({
     code: 'spec-empty',
-    message: `${name} ${text.trim() === '' ? 'is empty' : 'holds nothing but comments'}`,
+    message: `${name} ${text.trim() === '' ? 'is empty' : 'contains only comments'}`,
     hint: 'nothing was changed; `holdfast get spec` prints a spec to begin with',
   });
 }
@@ -80,7 +80,7 @@ function refuseExcess(text: string, name: string): void {
     throw new OperatingError({
       code: 'spec-too-large',
       message: `${name} has ${count} entries with ${key}:, and a spec has ${limit}`,
-      hint: 'nothing was changed; see that it is the right file',
+      hint: 'nothing was changed; check that it is the right file',
       facts: { key, count, most },
     });
   }
@@ -112,7 +112,7 @@ function placed(text: string, parsed: ParsedYaml): Mistake {
 /** Where the value alone does not show what is wrong with it. */
 const hints: readonly (readonly [pattern: RegExp, hint: string])[] = [
   [/ must be a whole number \(is \d+\)$/, ': leave out the quotes'],
-  [/ \(is null\)$/, ': nothing stands behind its colon'],
+  [/ \(is null\)$/, ': the key has no value'],
   [/ must be a string \(is \d+\)$/, ': write it with its unit, or in quotes'],
 ];
 
@@ -123,7 +123,9 @@ function strangeLetters(text: string): Mistake[] {
   if (!text.includes('\ufffd')) return [];
   return text.split('\n').flatMap((line, index) => {
     if (!line.replace(lineComment, '').includes('\ufffd')) return [];
-    return [{ line: index + 1, text: 'it holds a letter that is not UTF-8: save it as UTF-8' }];
+    return [
+      { line: index + 1, text: 'it contains a character that is not UTF-8: save it as UTF-8' },
+    ];
   });
 }
 
@@ -132,7 +134,7 @@ function causes(text: string, mistakes: readonly Mistake[]): readonly Mistake[] 
   for (const [index, line] of text.split('\n').entries()) {
     const [left] = /\{\{.*?\}\}|\{%.*?%\}/.exec(line.replace(lineComment, '')) ?? [];
     if (left === undefined) continue;
-    return [{ line: index + 1, text: `it is a template that nobody has filled in (${left})` }];
+    return [{ line: index + 1, text: `it is an unrendered template (${left})` }];
   }
   const tab = mistakes.find((each) => each.text.includes('indented by a tab'));
   if (tab !== undefined) return [tab];
@@ -154,7 +156,7 @@ function refusal(
   }
   return new OperatingError({
     code,
-    message: `${what}: ${lines.length > 1 ? `it has ${lines.length} mistakes, see above` : only}`,
+    message: `${what}: ${lines.length > 1 ? `it has ${lines.length} errors, see above` : only}`,
     hint: 'nothing was changed; correct the document and apply it again',
     facts: { problems: mistakes.map(({ text }) => text) },
   });

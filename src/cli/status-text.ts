@@ -146,12 +146,13 @@ function unansweredText(vips: readonly VipStatus[]): string {
     .sort((one, other) => other.monthMs - one.monthMs)
     .slice(0, shownUnanswered)
     .map(({ address, dayMs, weekMs, monthMs, since, newest }) => {
-      if (monthMs === 0) return `${address} has answered all the time since ${shortTime(since)}\n`;
-      const sums = `${span(dayMs)} of the last day, ${span(weekMs)} of the week, ${span(monthMs)}`;
+      if (monthMs === 0) return `${address} has had no downtime since ${shortTime(since)}\n`;
+      const sums =
+        `${span(dayMs)} in the last day, ${span(weekMs)} in the last week, ` + `${span(monthMs)}`;
       const times = newest.slice(0, shownUnanswered).map(({ at, forMs, reason }) => {
         return `${shortTime(at)}  for ${span(forMs)}  ${reason}\n`;
       });
-      return `${address} did not answer for ${sums} of the month\n${times.join('')}`;
+      return `${address} downtime: ${sums} in the last month\n${times.join('')}`;
     })
     .join('');
 }
@@ -162,7 +163,7 @@ function frontendsText(frontends: readonly FrontendStatus[]): string {
       const at = frontend.address.includes(':') ? `[${frontend.address}]` : frontend.address;
       const path = `${frontend.dataPath} (${frontend.dataPathReason})`;
       const backends = frontend.backends.length === 0 ? '' : backendTable(frontend);
-      return `${frontend.name} ${at}:${frontend.port} by ${path}\n${backends}`;
+      return `${frontend.name} ${at}:${frontend.port} via ${path}\n${backends}`;
     })
     .join('\n');
 }
@@ -179,7 +180,7 @@ export function backendTable({ backends }: FrontendStatus): string {
       backend.since === null ? '' : shortTime(backend.since),
       backend.connections === null
         ? ''
-        : `${backend.connections} (${backend.totalConnections ?? '?'} ever)`,
+        : `${backend.connections} (${backend.totalConnections ?? '?'} total)`,
       backend.reason,
     ]),
   );

@@ -9,8 +9,8 @@ export function sweptText(done: {
   const { removed, restored = [], failed = [], mute = [] } = done;
   const lines = [
     ...removed.map((what) => `removed ${what}`),
-    ...restored.map((what) => `put back ${what}`),
-    ...failed.map((what) => `could not put back ${what}: run \`sysctl -w ${what}\``),
+    ...restored.map((what) => `restored ${what}`),
+    ...failed.map((what) => `could not restore ${what}: run \`sysctl -w ${what}\``),
     ...(mute.length > 0 ? [keptText(mute)] : []),
   ];
   return lines.map((line) => `${line}\n`).join('');
@@ -18,7 +18,8 @@ export function sweptText(done: {
 
 function keptText(mute: readonly string[]): string {
   return (
-    `left the fence: others set ${mute.join(', ')} on this host, which would answer beside the ` +
-    'holder; take it out of the network configuration, then run `holdfast cleanup` again'
+    `kept the fence: ${mute.join(', ')} is configured on this host outside Holdfast and ` +
+    'would conflict with the holder; remove it from the network configuration, then run ' +
+    '`holdfast cleanup` again'
   );
 }

@@ -43,7 +43,7 @@ export function systemTerminal(): Terminal {
       throw new OperatingError({
         code: 'output-lost',
         message: `the result could not be written (${failure})`,
-        hint: 'see that there is room where it goes; the command itself was carried out',
+        hint: 'check for free space at the destination; the command itself was carried out',
       });
     },
     readInput: (maxBytes) =>
@@ -117,7 +117,7 @@ export async function readBounded(
       throw new OperatingError({
         code: 'file-unreadable',
         message: `${name} cannot be read: it is larger than ${maxBytes / 1024 / 1024} MiB`,
-        hint: 'see that it is the right one; nothing was changed',
+        hint: 'check that it is the right file; nothing was changed',
       });
     }
   }

@@ -43,18 +43,21 @@ export function parseYaml(text: string): ParsedYaml {
   const documents = [...all].filter((each) => each.errors.length > 0 || !isEmpty(each.contents));
   const lineAt = (offset: number): number => lines.linePos(offset).line;
   const [document, second] = documents;
-  if (document === undefined) return refused(null, 'it holds nothing');
+  if (document === undefined) return refused(null, 'it is empty');
   const mistakes = documents.flatMap(({ errors }) =>
     errors.map(({ code, message, pos }) => ({ line: lineAt(pos[0]), text: words(code, message) })),
   );
   if (mistakes.length > 0) return { ok: false, mistakes };
   if (second !== undefined) {
-    return refused(lineAt(second.range[0]), 'a second document begins here, and one is meant');
+    return refused(
+      lineAt(second.range[0]),
+      'a second document begins here, but only one is allowed',
+    );
   }
   // Aliases are values that are there once: only who follows them one by one sees them grow.
   const value: unknown = document.toJS({ maxAliasCount: -1 });
   if (!isWithin(value, maxValues)) {
-    return refused(null, `its aliases (*) stand for more than ${maxValues} values`);
+    return refused(null, `its aliases (*) expand to more than ${maxValues} values`);
   }
   return { ok: true, value, lineOf: (path) => lineOf(document, path, lineAt) };
 }
@@ -68,7 +71,7 @@ function refused(line: number | null, text: string): ParsedYaml {
 }
 
 function words(code: string, message: string): string {
-  if (code === 'TAB_AS_INDENT') return 'it is indented by a tab, and YAML wants spaces';
+  if (code === 'TAB_AS_INDENT') return 'it is indented by a tab, but YAML requires spaces';
   const [first = ''] = message.split('\n');
   return first.charAt(0).toLowerCase() + first.slice(1).replace(/[:.]$/, '');
 }

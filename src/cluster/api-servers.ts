@@ -46,8 +46,8 @@ export function tellApiServers(
   if (memberById(state, selfId) === undefined) {
     throw new OperatingError({
       code: 'not-ready',
-      message: 'this host does not know its cluster yet, or is no member any more',
-      hint: 'ask another member',
+      message: 'this host has not received the cluster state yet, or is no longer a member',
+      hint: 'try another member',
     });
   }
   authenticateToken(crypto, state, request.token, request.nowWallMs, 'local');

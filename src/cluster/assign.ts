@@ -74,7 +74,7 @@ export function assign(view: ClusterView, self: AssignSelf, now: Millis): Assign
     vip: {
       vips: state.spec.vips,
       hold: refusal === null ? { epoch: term, deadline: lease.deadline } : null,
-      reason: refusal ?? `leads term ${term} with the lease of the quorum`,
+      reason: refusal ?? `leader in term ${term} with a valid lease`,
     },
     lb: balance(view),
   };
@@ -88,8 +88,8 @@ export function eligibilityOf(view: ClusterView, self: AssignSelf): Eligibility 
 
 function ineligible(member: Member | undefined, self: AssignSelf): string | null {
   if (member === undefined) return 'this node is not a member';
-  if (member.joinsAs === 'witness') return 'a witness votes and holds nothing';
-  if (member.role !== 'voter') return 'a learner holds nothing until it is promoted';
+  if (member.joinsAs === 'witness') return 'a witness never holds a VIP';
+  if (member.role !== 'voter') return 'a learner cannot hold a VIP until it is promoted';
   if (member.draining) return 'this node is drained';
   return self.problem;
 }
@@ -103,24 +103,25 @@ function refuseHold(view: ClusterView, self: AssignSelf, now: Millis): string | 
   if (reason !== null) return reason;
   if (lease.released || lease.wantsRelease) return `the lease of term ${term} was handed over`;
   if (!lease.ownTermCommitted || !view.ownTermApplied) {
-    return `waits for the first entry of term ${term} to be applied`;
+    return `waiting for the first entry of term ${term} to be applied`;
   }
-  if (lease.deadline === 0) return 'waits for the quorum to answer the first heartbeat';
-  if (lease.deadline - self.marginMs <= now) return 'the lease has run out';
+  if (lease.deadline === 0) return 'waiting for a quorum to acknowledge the first heartbeat';
+  if (lease.deadline - self.marginMs <= now) return 'the lease has expired';
   if (lease.claimNotBefore > now) return 'an older leader may still hold the VIP';
   return null;
 }
 
 function whoLeads(view: ClusterView): string {
   if (view.leader === null) return 'no leader is known';
-  return `${memberById(view.state, view.leader)?.name ?? view.leader} leads`;
+  return `${memberById(view.state, view.leader)?.name ?? view.leader} is the leader`;
 }
 
 function balance(view: ClusterView): Assignment['lb'] {
   const { state } = view;
   const self = memberById(state, view.selfId);
   if (self === undefined) return { frontends: [], reason: 'this node is not a member' };
-  if (self.joinsAs === 'witness') return { frontends: [], reason: 'a witness balances nothing' };
+  if (self.joinsAs === 'witness')
+    return { frontends: [], reason: 'a witness does no load balancing' };
   const frontends = state.spec.frontends.map((frontend) => frontendDuty(frontend, state));
   return { frontends, reason: 'every member that may hold a VIP is ready to balance' };
 }
@@ -144,13 +145,13 @@ function relayDuty(frontend: FrontendSpec, state: ClusterState): RelayDuty {
   const members = state.members.filter(({ joinsAs }) => joinsAs !== 'witness');
   const own = new Set(members.map(({ address }) => hostOf(address)));
   const stranger = frontend.backends.static.find(({ address }) => !own.has(address));
-  if (stranger !== undefined) return { problem: `${stranger.address} is no member` };
+  if (stranger !== undefined) return { problem: `${stranger.address} is not a member` };
   const older = members.find((member) => member.formatVersion < RELAYS_FROM_FORMAT);
   if (older !== undefined) return { problem: `${older.name} runs an older version` };
   // It answers by whichever card it likes, and the relay has its place on one of them.
   const several = members.find(({ macs }) => macs.length > 1);
   if (several !== undefined && frontend.dataPath === 'auto') {
-    return { problem: `${several.name} speaks by several cards where the VIPs are` };
+    return { problem: `${several.name} has several NICs on the VIP networks` };
   }
   const awaited = members.filter(({ macs }) => macs.length === 0);
   return {

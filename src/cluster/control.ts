@@ -252,7 +252,7 @@ export class Control implements Operations {
       return { ok: false, reason: `without ${asked} there would be no quorum` };
     }
     if (member.id === status.id && bestSuccessor(status, this.#state) === null) {
-      return { ok: false, reason: `${asked} leads, and no other voter could hold the VIP` };
+      return { ok: false, reason: `${asked} is the leader, and no other voter could hold the VIP` };
     }
     return { ok: true, reason: `the quorum and the VIP do not need ${asked}` };
   }
@@ -288,7 +288,7 @@ export class Control implements Operations {
     const { node, peer, readEvents } = this.#ports;
     const id = member === null ? null : memberNamed(this.#state, member).id;
     if (id === null || id === node.view().selfId) return readEvents(request);
-    if (peer === null) throw badRequest('a member tells what it has seen itself');
+    if (peer === null) throw badRequest('a member reports only its own events');
     return peer(id).readEvents({ ...request, member: null });
   }
 
@@ -296,7 +296,7 @@ export class Control implements Operations {
     const { node, peer, rebalance } = this.#ports;
     const id = member === null ? null : memberNamed(this.#state, member).id;
     if (id === null || id === node.view().selfId) return rebalance(request);
-    if (peer === null) throw badRequest('a member ends only what it carries itself');
+    if (peer === null) throw badRequest('a member closes only its own connections');
     return peer(id).rebalance({ ...request, member: null });
   }
 
@@ -353,7 +353,7 @@ export class Control implements Operations {
       throw new OperatingError({
         code: 'key-mismatch',
         message: 'this request is not signed with the key under which the node was admitted',
-        hint: 'a node with a new key joins anew: `holdfast reset`, then `holdfast join`',
+        hint: 'a node with a new key must rejoin: `holdfast reset`, then `holdfast join`',
       });
     }
     const { id: nodeId, name, address } = member;
@@ -412,13 +412,17 @@ function refuseUnconfirmed(reasons: readonly string[]): void {
   throw new OperatingError({
     code: 'needs-confirmation',
     message: `${reasons.join('; ')}; nothing was changed`,
-    hint: 'repeat it with --yes if that is meant',
+    hint: 'repeat it with --yes to confirm',
     facts: { reasons },
   });
 }
 
 function badRequest(message: string): OperatingError {
-  return new OperatingError({ code: 'bad-request', message, hint: 'ask that member itself' });
+  return new OperatingError({
+    code: 'bad-request',
+    message,
+    hint: 'send the request to that member',
+  });
 }
 
 function badReport(message: string): OperatingError {

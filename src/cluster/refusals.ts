@@ -12,11 +12,11 @@ export function notLeader(state: ClusterState, leader: NodeId | null): Operating
     message:
       member === undefined
         ? 'no leader is known at the moment, so nothing can be changed'
-        : `this node does not lead; ${member.name} does`,
+        : `this node is not the leader; ${member.name} is`,
     hint:
       member === undefined
         ? 'see `holdfast status`: more than half of the voters must run and reach each other'
-        : `ask ${member.name} at ${member.address}`,
+        : `send the request to ${member.name} at ${member.address}`,
     facts: {
       leader:
         member === undefined ? null : { id: member.id, name: member.name, address: member.address },
@@ -38,7 +38,7 @@ export function noQuorum(timeoutMs: number): OperatingError {
 export function wouldLoseQuorum(name: string, hint: string): OperatingError {
   return new OperatingError({
     code: 'would-lose-quorum',
-    message: `without ${name} too few voters would be up, and nobody could serve the VIP`,
+    message: `without ${name} the cluster would lose quorum and the VIP`,
     hint,
     facts: { name },
   });
@@ -48,7 +48,7 @@ export function nodeStopped(): OperatingError {
   return new OperatingError({
     code: 'node-stopped',
     message: 'the agent is stopping',
-    hint: 'ask again in a moment',
+    hint: 'try again in a moment',
   });
 }
 
@@ -56,7 +56,7 @@ export function nodeStopped(): OperatingError {
 export function transferRefused(reason: string): OperatingError {
   return new OperatingError({
     code: 'transfer-refused',
-    message: `the leadership stays where it is: ${reason}`,
+    message: `leadership was not transferred: ${reason}`,
     hint: 'see `holdfast status` for which voters are up and eligible',
     facts: { reason },
   });

@@ -24,10 +24,10 @@ export function checkTokenRequest(request: CreateTokenRequest): void {
     throw badRequest(`a token lives ${formatDuration(low)} to ${formatDuration(high)}`);
   }
   if (uses !== null && !(Number.isInteger(uses) && uses >= 1 && uses <= maxTokenUses)) {
-    throw badRequest(`a token is good for 1 to ${maxTokenUses} joins`);
+    throw badRequest(`a token allows 1 to ${maxTokenUses} joins`);
   }
   if (description.length > maxDescriptionChars) {
-    throw badRequest(`a description has at most ${maxDescriptionChars} letters`);
+    throw badRequest(`a description has at most ${maxDescriptionChars} characters`);
   }
 }
 
@@ -70,8 +70,10 @@ export function checkUntranslated(
       if (member === undefined || mode === 'masquerade') continue;
       throw new OperatingError({
         code: 'member-untranslated',
-        message: `${frontend}: ${address} is ${member.name}, and no member is reached by ${mode}`,
-        hint: 'leave its mode out, or let it be a backend as a member; nothing was changed',
+        message:
+          `${frontend}: ${address} is the member ${member.name}, and a member cannot use ` +
+          `mode ${mode}`,
+        hint: 'omit its mode, or use it as a member backend; nothing was changed',
         facts: { frontend, member: member.name, address, port, mode },
       });
     }

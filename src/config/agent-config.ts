@@ -75,7 +75,7 @@ function endpoint(defaultPort: number) {
 }
 
 /** The agent runs in no folder that anybody thinks of. */
-const file = text(/^\/[^\0]{1,4095}$/, 'the full path of a file, from /');
+const file = text(/^\/[^\0]{1,4095}$/, 'an absolute file path');
 
 const http = z
   .strictObject({
@@ -158,7 +158,7 @@ function contradictions(config: z.output<typeof schema>): string[] {
   const isOpen = http !== null && !isLoopback(http.host);
   if (isOpen && config.http.tokenFile !== undefined && config.http.tls === undefined) {
     const way = `its way to ${config.http.listen}`;
-    problems.push(`http.tokenFile: needs http.tls, or others read the token on ${way}`);
+    problems.push(`http.tokenFile: needs http.tls, or the token is unencrypted on ${way}`);
   }
   if (config.role === 'witness' && config.interface !== null) {
     problems.push('interface: contradicts role: witness, which never holds a VIP');

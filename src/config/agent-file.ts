@@ -58,7 +58,7 @@ export function writeAgentConfig(path: string, config: AgentConfig): void {
     throw new OperatingError({
       code: 'config-not-writable',
       message: `${path} cannot be written (${errorCode(error) ?? 'unknown error'})`,
-      hint: 'run as root, and see that there is space on the disk',
+      hint: 'run as root, and check for free disk space',
       facts: { path },
       cause: error,
     });
@@ -77,7 +77,7 @@ async function readText(path: string): Promise<string> {
         ? `this node is not prepared: ${path} is missing`
         : `${path} cannot be read (${code ?? 'unknown error'})`,
       hint: missing
-        ? 'run `holdfast init` on the first host or `holdfast join` on a further one'
+        ? 'run `holdfast init` on the first host or `holdfast join` on the others'
         : 'run as root',
       facts: { path },
       cause: error,

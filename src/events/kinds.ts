@@ -34,7 +34,9 @@ export const kinds: Readonly<Record<string, Kind>> = {
     return `the agent of ${member} started (${facts.version})${formerEnd(facts.former)}`;
   }),
   'agent.stopped': own(({ member }) => `the agent of ${member} stopped`),
-  'agent.failed': own(({ member, facts }) => `the agent of ${member} gave up: ${facts.why}`),
+  'agent.failed': own(
+    ({ member, facts }) => `the agent of ${member} exited with an error: ${facts.why}`,
+  ),
   'agent.crashed': own(({ member, facts }) => `the agent of ${member} crashed: ${facts.why}`),
   'clock.set': own(({ member, facts }) => {
     const seconds = Math.round(Number(facts.byMs) / 1_000);
@@ -42,9 +44,9 @@ export const kinds: Readonly<Record<string, Kind>> = {
     return `the clock of ${member} was set ${way} by ${Math.abs(seconds)} s`;
   }),
   'leader.elected': named(['leader'], ({ term, facts }) => {
-    return `${facts.leader} leads in term ${term}${formerLeader(facts)}`;
+    return `${facts.leader} became leader in term ${term}${formerLeader(facts)}`;
   }),
-  'leader.missing': noticed([], () => 'no leader is heard any more'),
+  'leader.missing': noticed([], () => 'lost contact with the leader'),
   'node.hands-over': own(({ member, facts }) => {
     return `${member} hands over to ${facts.to}: ${facts.why}`;
   }),
@@ -55,41 +57,41 @@ export const kinds: Readonly<Record<string, Kind>> = {
   }),
   'vip.withdrawn': own(({ member, addresses, facts }) => {
     const isLate = typeof facts.leaseLeftMs === 'number' && facts.leaseLeftMs < 0;
-    const how = isLate ? `, ${-Number(facts.leaseLeftMs)} ms after its fence had muted it` : '';
-    return `${member} let go of ${list(addresses)}: ${facts.reason}${how}`;
+    const how = isLate ? `, ${-Number(facts.leaseLeftMs)} ms after it was fenced` : '';
+    return `${member} released ${list(addresses)}: ${facts.reason}${how}`;
   }),
   'vip.repaired': own(({ member, addresses }) => {
-    return `somebody removed ${list(addresses)} from ${member}, which put it back`;
+    return `another process removed ${list(addresses)} from ${member}; the agent restored it`;
   }),
   'vip.unanswered': noticed(['address', 'counts'], ({ addresses, facts }) => {
     const own = facts.counts === false ? ' (not counted)' : '';
-    return `${list(addresses)} did not answer for ${facts.forMs} ms${own}: ${facts.reason}`;
+    return `${list(addresses)} was unavailable for ${facts.forMs} ms${own}: ${facts.reason}`;
   }),
   'vip.conflict': noticed(['address', 'mac'], ({ addresses, facts }) => {
-    const who = `${facts.member ?? 'a stranger'} (${facts.mac})`;
+    const who = `${facts.member ?? 'a non-member host'} (${facts.mac})`;
     return `${list(addresses)} was claimed by ${who}: ${facts.reason}`;
   }),
   'vip.stranger': noticed(['address', 'mac'], ({ addresses, facts }) => {
-    return `a stranger (${facts.mac}) answers for ${list(addresses)}: ${facts.reason}`;
+    return `a non-member host (${facts.mac}) answers for ${list(addresses)}: ${facts.reason}`;
   }),
   'vip.stranger-gone': noticed(['address', 'mac'], ({ addresses, facts }) => {
-    return `the stranger (${facts.mac}) answers no more for ${list(addresses)}`;
+    return `the non-member host (${facts.mac}) no longer answers for ${list(addresses)}`;
   }),
   'vip.fence-missing': own(({ member, facts }) => `${member} lost its fence: ${facts.reason}`),
   'vip.fence-failed': own(({ member, facts }) => `${member} has no fence: ${facts.reason}`),
   'guard.lost': own(({ member, facts }) => `${member} lost ${facts.guard}: ${facts.reason}`),
-  'guard.back': own(({ member, facts }) => `${member} has ${facts.guard} again`),
+  'guard.back': own(({ member, facts }) => `${member} restored ${facts.guard}`),
   'node.disk-trouble': own(({ member, facts }) => `${member} cannot write its log: ${facts.why}`),
   'node.disk-well': own(({ member }) => `${member} can write its log again`),
   'member.joined': named(['id'], ({ facts }) => `${facts.name} joined as ${facts.role}`),
-  'member.promoted': named(['id'], ({ facts }) => `${facts.name} votes from now on`),
-  'member.left': named(['id'], ({ facts }) => `${facts.name} is no member any more`),
+  'member.promoted': named(['id'], ({ facts }) => `${facts.name} was promoted to voter`),
+  'member.left': named(['id'], ({ facts }) => `${facts.name} is no longer a member`),
   'member.drained': noticed(['name'], ({ facts }) => `${facts.name} was drained: it holds no VIP`),
   'member.undrained': noticed(['name'], ({ facts }) => `${facts.name} may hold the VIP again`),
   'member.unreachable': noticed(['name'], ({ facts }) => `${facts.name} cannot be reached`),
-  'member.back': noticed(['name'], ({ facts }) => `${facts.name} is back`),
-  'member.cut-off': own(({ member }) => `${member} reaches no other member`),
-  'member.in-touch': own(({ member }) => `${member} reaches others again`),
+  'member.back': noticed(['name'], ({ facts }) => `${facts.name} is reachable again`),
+  'member.cut-off': own(({ member }) => `${member} cannot reach any other member`),
+  'member.in-touch': own(({ member }) => `${member} can reach other members again`),
   'spec.changed': named(['revision'], ({ facts }) => `the spec is at revision ${facts.revision}`),
   'backend.up': noticed(['frontend', 'backend'], backendIs('up')),
   'backend.degraded': noticed(['frontend', 'backend'], backendIs('degraded')),
@@ -118,8 +120,8 @@ function named(same: readonly string[], say: Kind['say']): Kind {
 }
 
 function formerEnd(former: Fact | undefined): string {
-  if (former === 'ended') return '; the one before it had crashed or been killed';
-  if (former === 'host-down') return '; the host had gone down without stopping it';
+  if (former === 'ended') return '; the previous agent crashed or was killed';
+  if (former === 'host-down') return '; the host had an unclean shutdown';
   return '';
 }
 
@@ -127,7 +129,7 @@ function formerLeader({ leader, former, handedOver, silentMs, why }: Facts): str
   if (former == null) return '';
   if (former === leader) return ', as before';
   if (handedOver === true) return `: ${former} handed over${why == null ? '' : `, because ${why}`}`;
-  return `: ${former} ${silentMs == null ? 'leads no more' : `was silent for ${silentMs} ms`}`;
+  return `: ${former} ${silentMs == null ? 'stepped down' : `sent no heartbeat for ${silentMs} ms`}`;
 }
 
 function backendIs(state: string): Kind['say'] {

@@ -76,9 +76,9 @@ export class Guard {
     const shown = tokenOf(headers.authorization ?? '');
     if (this.#token !== null && timingSafeEqual(hashOf(shown), this.#token)) return null;
     if (tokenFile === undefined) {
-      return { status: 403, type: TEXT, body: 'show a client certificate\n' };
+      return { status: 403, type: TEXT, body: 'a client certificate is required\n' };
     }
-    const body = 'show the token: as a password in a browser, else as Authorization: Bearer\n';
+    const body = 'a token is required: as the password in a browser, or as Authorization: Bearer\n';
     // Browsers ask their user for a name, which does not matter, and a password. Chromium does so
     // only where nothing but Basic is named.
     const challenge = { 'www-authenticate': 'Basic realm="Holdfast"' };
@@ -119,7 +119,7 @@ function hashOf(token: string): Buffer {
 function readToken(path: string): string {
   const token = readSecret(path).trim();
   if (tokenPattern.test(token)) return token;
-  throw unusable(path, 'holds no token', 'write 16 to 512 visible characters into it');
+  throw unusable(path, 'contains no token', 'write 16 to 512 visible characters into it');
 }
 
 function readTls({ certificate, key, clientCa }: TlsFiles): Readonly<Record<string, string>> {
@@ -133,16 +133,20 @@ function readTls({ certificate, key, clientCa }: TlsFiles): Readonly<Record<stri
 function readSecret(path: string): string {
   const text = readText(path);
   if ((statSync(path).mode & 0o007) === 0) return text;
-  throw unusable(path, 'is open to everybody on this host', `\`chmod 600 ${path}\``);
+  throw unusable(path, 'is accessible to all users of this host', `\`chmod 600 ${path}\``);
 }
 
 function readText(path: string): string {
   try {
     if (statSync(path).size <= maxFileBytes) return readFileSync(path, 'utf8');
   } catch (error) {
-    throw unusable(path, `cannot be read (${errorCode(error) ?? 'unknown error'})`, 'mend that');
+    throw unusable(
+      path,
+      `cannot be read (${errorCode(error) ?? 'unknown error'})`,
+      'check the path and its permissions',
+    );
   }
-  throw unusable(path, 'is too large', 'name the right file');
+  throw unusable(path, 'is too large', 'check the path');
 }
 
 function unusable(path: string, why: string, hint: string): OperatingError {

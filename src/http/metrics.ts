@@ -30,13 +30,13 @@ const BACKEND_STATES = ['up', 'degraded', 'down', 'draining'] as const;
 const METRICS: readonly Metric[] = [
   {
     name: 'build_info',
-    help: 'Constant 1; the labels say what runs',
+    help: 'Constant 1, labelled with build information',
     labels: ['version', 'node'],
     samples: ({ version, node }) => [{ labels: { version, node }, value: 1 }],
   },
-  single('is_leader', 'Whether this node leads the cluster', ({ raft }) => raft.isLeader),
-  single('has_leader', 'Whether this node knows a leader that lives', ({ raft }) => raft.hasLeader),
-  single('term', 'Present Raft term', ({ raft }) => raft.term),
+  single('is_leader', 'Whether this node is the Raft leader', ({ raft }) => raft.isLeader),
+  single('has_leader', 'Whether this node knows a live leader', ({ raft }) => raft.hasLeader),
+  single('term', 'Current Raft term', ({ raft }) => raft.term),
   single('commit_index', 'Highest committed log index known here', ({ raft }) => raft.commitIndex),
   single('applied_index', 'Highest log index applied here', ({ raft }) => raft.appliedIndex),
   single(
@@ -54,7 +54,7 @@ const METRICS: readonly Metric[] = [
   },
   {
     name: 'member_reachable',
-    help: 'Whether the leader hears the member; leader only',
+    help: 'Whether the leader can reach the member; leader only',
     labels: ['member', 'role'],
     samples: ({ members }) =>
       members.map(({ name: member, role, isReachable }) => ({
@@ -64,12 +64,12 @@ const METRICS: readonly Metric[] = [
   },
   optional(
     'spare_voters',
-    'How many more voters may fail before nobody holds the VIP; leader only',
+    'How many more voters can fail before quorum is lost; leader only',
     ({ spareVoters }) => spareVoters,
   ),
   single(
     'certificate_expiry_timestamp_seconds',
-    "When this node's certificate ends, in seconds since 1970",
+    "Expiry of this node's certificate, as Unix time",
     ({ certificateEndsWallMs }) => certificateEndsWallMs / 1_000,
   ),
   {
@@ -97,7 +97,7 @@ const METRICS: readonly Metric[] = [
   },
   {
     name: 'vip_unanswered_seconds',
-    help: 'For how long the VIP did not answer this host in the last day, week and month, and why',
+    help: 'VIP downtime seen by this host in the last day, week and month, by cause',
     labels: ['vip', 'window', 'cause'],
     samples: ({ vips }) =>
       vips.flatMap(({ address: vip, unanswered }) =>
@@ -114,12 +114,12 @@ const METRICS: readonly Metric[] = [
   ),
   single(
     'promise_seconds',
-    'How long followers promise to elect nobody else: E of the timing in force',
+    "Duration of the followers' promise not to elect another leader",
     ({ timing }) => timing.promiseMs / 1_000,
   ),
   optional(
     'quorum_delay_p999_seconds',
-    'How late the answers of the quorum to heartbeats are, 99.9th percentile; leader only',
+    'Latency of heartbeat acks from a quorum, 99.9th percentile; leader only',
     ({ timing: { delayMs } }) => (delayMs === null ? null : delayMs / 1_000),
   ),
   single(
@@ -135,7 +135,7 @@ const METRICS: readonly Metric[] = [
   ),
   single(
     'fence_expiries_total',
-    'Leases that ended before this process let go, so that the kernel fence stood in',
+    'Leases that expired before the agent released the VIP, so that the kernel fenced it',
     ({ fence }) => fence.expiries,
   ),
   optional(
@@ -145,14 +145,14 @@ const METRICS: readonly Metric[] = [
   ),
   {
     name: 'guard_up',
-    help: 'Whether the guard does all that it can; `holdfast status` says what it lacks',
+    help: 'Whether the guard is fully active; see `holdfast status` for details',
     labels: ['guard'],
     samples: ({ guards }) =>
       guards.map(({ name: guard, isUp }) => ({ labels: { guard }, value: Number(isUp) })),
   },
   {
     name: 'fence_standing',
-    help: '1 for each kind of kernel fence that stands; better: holdfast_guard_up, 0 without one',
+    help: '1 for each active kind of kernel fence; prefer holdfast_guard_up, which also reports 0',
     labels: ['kind'],
     samples: ({ fence }) => fence.standing.map((kind) => ({ labels: { kind }, value: 1 })),
   },
@@ -163,7 +163,7 @@ const METRICS: readonly Metric[] = [
   ),
   single(
     'arp_announcements_failed_total',
-    'Announcements that the link did not take',
+    'Announcements that could not be sent',
     ({ announcementsFailed }) => announcementsFailed,
   ),
   single(
@@ -173,17 +173,17 @@ const METRICS: readonly Metric[] = [
   ),
   single(
     'vip_contested',
-    'Whether another host claims a VIP, or others have set one on this host',
+    'Whether another host claims a VIP, or one is configured here outside Holdfast',
     ({ isContested }) => isContested,
   ),
   single(
     'vip_repairs_total',
-    'VIPs put back after somebody removed the address',
+    'VIPs restored after another process removed the address',
     ({ repairs }) => repairs,
   ),
   single(
     'awaits_first_server',
-    'Whether no API server was ever healthy, as before kubeadm init: none is missing yet',
+    'Whether the cluster is waiting for its first healthy API server',
     ({ awaitsFirstServer }) => awaitsFirstServer,
   ),
   perFrontend('frontend_up', 'Whether any backend serves its clients', ({ backends }) =>
@@ -210,7 +210,7 @@ const METRICS: readonly Metric[] = [
   perBackend('backend_connections', 'Connections open', ({ connections }) => connections),
   perBackend(
     'backend_connections_total',
-    'Connections ever sent to the backend by this node',
+    'Total connections sent to the backend by this node',
     ({ totalConnections }) => totalConnections,
   ),
   {
@@ -229,7 +229,7 @@ const METRICS: readonly Metric[] = [
   },
   single(
     'proxy_worker_restarts_total',
-    'Proxy workers started in place of one that was lost',
+    'Proxy worker restarts',
     ({ proxyWorkerRestarts }) => proxyWorkerRestarts,
   ),
   single(
@@ -273,7 +273,7 @@ export class MetricsPage {
     const histogram = this.#loopDelay;
     new Gauge({
       name: `${PREFIX}event_loop_delay_p99_seconds`,
-      help: 'How late the event loop ran its timers since the last scrape, 99th percentile',
+      help: 'Event-loop lag since the last scrape, 99th percentile',
       registers: [this.#registry],
       collect() {
         // The histogram holds the time from tick to tick, so an idle loop shows the probe's period.

@@ -551,7 +551,7 @@ export class LbController {
     const error = this.#kernel.error(kind);
     if (error !== null) return `the VIP is not forwarded, retrying: ${error}`;
     const trouble = dataPath === 'auto' ? null : this.#kernel.trouble(name, kind);
-    return trouble === null ? null : `${trouble}; ask for dataPath auto`;
+    return trouble === null ? null : `${trouble}; set dataPath: auto`;
   }
 
   /** That nobody is there to serve clients, which the backends tell as well. */
@@ -589,7 +589,7 @@ export class LbController {
       weight,
       state: 'down',
       sinceWallMs: this.#absentSinceWallMs,
-      reason: report === undefined ? this.#absence : 'no probe has ended yet',
+      reason: report === undefined ? this.#absence : 'no probe has completed yet',
       ...counts,
     };
   }

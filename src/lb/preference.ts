@@ -44,11 +44,11 @@ export function preferenceInWords(
   serving: readonly string[] | null,
 ): string | null {
   if (prefer !== 'local') return null;
-  if (favoured.length === 0) return 'prefer local: no backend is on this host, so all take turns';
+  if (favoured.length === 0) return 'prefer local: no backend is on this host, so all are used';
   const own = favoured.join(', ');
   if (serving === null) return `prefer local: ${own} first`;
   const first = serving.filter((name) => favoured.includes(name));
   if (first.length > 0) return `prefer local: new connections go to ${first.join(', ')}`;
-  const rest = serving.length > 0 ? 'the others serve' : 'and neither may any other';
-  return `prefer local: ${own} on this host may not be chosen, ${rest}`;
+  const rest = serving.length > 0 ? 'using the other backends' : 'and so are all others';
+  return `prefer local: ${own} on this host is unavailable, ${rest}`;
 }

@@ -109,7 +109,7 @@ function sweepUnmanaged(addresses: readonly string[]): string[] {
   } finally {
     socket.close();
   }
-  return found.map((address) => `address ${address}, which was not ours`);
+  return found.map((address) => `address ${address}, which was configured outside Holdfast`);
 }
 
 /**

@@ -17,8 +17,8 @@ export interface ChosenSteering {
 
 const DETACHED: Gap = {
   guard: 'steering',
-  problem: 'the VIPs’ clients miss the proxy: others detached the steering program',
-  cure: 'it is put back within seconds; if this lasts, see `bpftool link` for what others do',
+  problem: 'VIP traffic bypasses the proxy: another process detached the steering program',
+  cure: 'it is restored within seconds; if this persists, check `bpftool link`',
 };
 
 /**
@@ -50,7 +50,7 @@ export function createSteering(): ChosenSteering {
   } catch (error) {
     if (!(error instanceof OperatingError)) throw error;
     const reason = `by nftables, without eBPF: ${describeError(error)}`;
-    const follows = 'a firewall of this host may keep the VIPs’ clients from the proxy';
+    const follows = 'the host firewall may block VIP traffic to the proxy';
     const gap = ebpfGap('steering', follows, error);
     return { steering: translation, listeners: null, reason, gap: () => gap };
   }

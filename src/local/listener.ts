@@ -200,7 +200,7 @@ export class Listener {
     } catch (error) {
       const why = error instanceof OperatingError ? error.line : describeError(error);
       if (this.#vipProblem === null) this.#ports.log('warn', 'local.vip-not-caught', { why });
-      this.#vipProblem = `connections to the VIP do not come here: ${why}`;
+      this.#vipProblem = `connections to the VIP are not redirected to the local proxy: ${why}`;
     }
   }
 }

@@ -31,7 +31,7 @@ function failure({ host, port, path }: ListenOptions, cause: Error): OperatingEr
     return new OperatingError({
       code: 'port-in-use',
       message: `${place} is in use by another process`,
-      hint: `\`ss -ltnp sport = :${port}\` says which; an API server's own host needs no listener`,
+      hint: `find it with \`ss -ltnp sport = :${port}\`; a control-plane host needs no local proxy`,
       cause,
     });
   }

@@ -20,7 +20,7 @@ export interface LocalSettings {
   readonly catchVip: boolean;
 }
 
-const again = 'write it anew with `holdfast local join`';
+const again = 'recreate it with `holdfast local join`';
 
 /** @throws OperatingError `not-prepared`, `file-unreadable`, `config-invalid` */
 export async function readSettings(paths: LocalPaths): Promise<LocalSettings> {
@@ -30,14 +30,14 @@ export async function readSettings(paths: LocalPaths): Promise<LocalSettings> {
     !isListOf('string', members) || members.length === 0
       ? '`members` must name one HOST:PORT or more'
       : typeof token !== 'string' || typeof caHash !== 'string'
-        ? '`token` and `caHash` must be there'
+        ? '`token` and `caHash` are required'
         : !isListOf('number', ports) || ports.length === 0
           ? '`ports` must name one port or more'
           : null;
   if (problem === null) {
     return { members, token, caHash, ports, catchVip: catchVip === true } as LocalSettings;
   }
-  const message = `${path} is not as it must be: ${problem}`;
+  const message = `${path} is not valid: ${problem}`;
   throw new OperatingError({ code: 'config-invalid', message, hint: again, facts: { path } });
 }
 
@@ -49,7 +49,7 @@ async function textOf(path: string): Promise<string> {
     if (code === 'ENOENT') {
       throw new OperatingError({
         code: 'not-prepared',
-        message: `this host has not been told of a cluster: there is no ${path}`,
+        message: `no cluster is configured on this host: ${path} does not exist`,
         hint: 'run the command that `holdfast token create --local` prints on a member',
         cause,
       });
@@ -95,7 +95,7 @@ export async function writeWhole(path: string, value: unknown): Promise<void> {
     throw new OperatingError({
       code: 'file-not-writable',
       message: `${path} cannot be written (${errorCode(cause) ?? 'unknown error'})`,
-      hint: 'run this as root, and see that the disk has room',
+      hint: 'run this as root, and check for free disk space',
       facts: { path },
       cause,
     });

@@ -33,7 +33,7 @@ export async function askStatus(paths: LocalPaths): Promise<LocalStatus> {
     return JSON.parse(await text(connect(paths.socket))) as LocalStatus;
   } catch (cause) {
     if (errorCode(cause) === 'EACCES') {
-      const message = 'this user may not ask the listener';
+      const message = 'permission denied to query the local proxy';
       throw new OperatingError({ code: 'permission-denied', message, hint: 'use sudo', cause });
     }
     const run =
@@ -42,7 +42,7 @@ export async function askStatus(paths: LocalPaths): Promise<LocalStatus> {
         : `\`holdfast local run --data-dir ${paths.given}\``;
     throw new OperatingError({
       code: 'listener-down',
-      message: 'the listener does not run on this host',
+      message: 'the local proxy is not running on this host',
       hint: `start it with ${run}`,
       cause,
     });

@@ -34,11 +34,14 @@ export function readSections(
     if (kinds.has(first)) {
       sections.push({ ...place, kind: first, name: words[1] ?? '', lines: [] });
     } else if (first.startsWith('.')) {
-      throw refused(place, `${first}: parts with conditions are not read; give a copy without`);
+      throw refused(
+        place,
+        `${first}: conditional blocks are not supported; use a copy without them`,
+      );
     } else {
       const section = sections.at(-1);
       if (section === undefined) {
-        throw refused(place, 'it stands in no section, so this is no haproxy.cfg');
+        throw refused(place, 'this line is outside any section, so this is not a haproxy.cfg');
       }
       section.lines.push({ ...place, words });
     }

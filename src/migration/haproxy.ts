@@ -108,28 +108,35 @@ function frontendsOf(
     return [null];
   };
   if (door.value('mode') !== 'tcp') {
-    return leave(section, 'it speaks HTTP: Holdfast leads TCP, so leave this one to HAProxy');
+    return leave(
+      section,
+      'it uses HTTP mode: only TCP frontends are migrated, so leave it to HAProxy',
+    );
   }
   const chosen = door.all('use_backend')[0];
-  if (chosen !== undefined) return leave(chosen, 'it chooses a backend by rules of its own');
+  if (chosen !== undefined) return leave(chosen, 'it selects a backend by rules');
   const name = door.value('default_backend');
   const pool = section.kind === 'listen' && name === undefined ? door : backends.get(name ?? '');
-  if (pool === undefined) return leave(section, 'it leads to no backend of this file');
+  if (pool === undefined) return leave(section, 'its backend is not defined in this file');
   const servers = serversOf(pool, remarks);
   if (servers.length === 0)
     return leave(pool.section, 'no server of its backend can be taken over');
   const rules = ['tcp-request', 'tcp-response', 'stick-table', 'stick', 'acl'];
   for (const line of rules.flatMap((word) => [...door.all(word), ...pool.all(word)])) {
-    remarks.push({ ...placeOf(line), what: line.words[0] ?? '', why: 'there are no such rules' });
+    remarks.push({
+      ...placeOf(line),
+      what: line.words[0] ?? '',
+      why: 'these rules are not supported',
+    });
   }
   const common = { scheduler: schedulerOf(pool, servers), servers, check: checkOf(pool) };
   return door.all('bind').flatMap((line): readonly (OldFrontend | null)[] => {
     if (line.words.includes('ssl') || line.words.includes('accept-proxy')) {
-      return leave(line, 'it ends TLS or wants the PROXY protocol: leave this one to HAProxy');
+      return leave(line, 'it terminates TLS or accepts the PROXY protocol: leave it to HAProxy');
     }
     return (line.words[1] ?? '').split(',').flatMap((text): readonly (OldFrontend | null)[] => {
       const place = listenedAt(text, line.words);
-      if (place === null) return leave(line, 'it listens at a socket or at a range of ports');
+      if (place === null) return leave(line, 'it binds to a Unix socket or a port range');
       return [{ ...placeOf(line), name: section.name, ...place, ...common }];
     });
   });
@@ -161,7 +168,7 @@ function split(text: string): { readonly host: string; readonly port: number | n
 
 function serversOf(pool: Lines, remarks: Remark[]): readonly OldServer[] {
   for (const line of pool.all('server-template')) {
-    const why = 'servers that DNS names: write the addresses that they have';
+    const why = 'servers discovered through DNS: list their addresses instead';
     remarks.push({ ...placeOf(line), what: `server-template ${line.words[1] ?? ''}`, why });
   }
   return pool.all('server').flatMap((line) => {
@@ -173,12 +180,12 @@ function serversOf(pool: Lines, remarks: Remark[]): readonly OldServer[] {
     const { host, port } = split(at);
     const address = canonicalIp(host);
     if (port === null) return leave('it has no port of its own');
-    if (address === null) return leave('it is known by a name: write its address instead');
+    if (address === null) return leave('it uses a DNS name: write its address instead');
     if (options.includes('backup')) {
-      return leave('no server waits as a backup: add it by hand, and it always takes part');
+      return leave('backup servers are not supported: if added manually, it always gets traffic');
     }
     if (options.some((word) => /^(?:ssl|send-proxy)/.test(word))) {
-      return leave('it wants TLS or the PROXY protocol from the balancer');
+      return leave('it expects TLS or the PROXY protocol from the load balancer');
     }
     const weight = numberAfter(options, 'weight', 0, 256) ?? inherited(pool, 'weight', 256) ?? 1;
     const disabled = options.includes('disabled') || weight === 0;

@@ -82,7 +82,7 @@ function readLine(reading: Reading, line: string, place: Place, depth: number): 
   const words = wordsOf(expanded(reading, line, place), place);
   const [first = ''] = words;
   if (first.startsWith('@')) {
-    const why = 'a line for one configuration id: put it in or out by hand';
+    const why = 'a line conditional on the configuration id: resolve it manually';
     reading.remarks.push({ ...place, what: first, why });
     return;
   }
@@ -103,11 +103,11 @@ function addWords(reading: Reading, words: readonly string[], place: Place): voi
     if (word === OPENS) {
       // The brace may stand in a line of its own.
       const owner = statement ?? inner.block.at(-1);
-      if (owner === undefined) throw refused(place, 'a { stands behind nothing');
+      if (owner === undefined) throw refused(place, 'a { has no keyword before it');
       open.push(owner);
       statement = null;
     } else if (word === CLOSES) {
-      if (open.length === 1) throw refused(place, 'a } closes nothing');
+      if (open.length === 1) throw refused(place, 'unmatched }');
       open.pop();
       statement = null;
     } else if (statement === null) {

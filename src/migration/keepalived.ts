@@ -107,7 +107,7 @@ function addressesIn(statement: Statement, key: string): readonly OldAddress[] {
       const address = addressOf(entry);
       const bits = ipFamily(address) === 4 ? 32 : 128;
       const prefixLength = length === undefined ? bits : wholeNumber(length, 0, bits);
-      if (prefixLength === null) throw refused(entry, `${address} has a prefix of no length`);
+      if (prefixLength === null) throw refused(entry, `${address} has an invalid prefix length`);
       const device = words.indexOf('dev');
       return { address, prefixLength, interface: device < 0 ? null : (words[device + 1] ?? null) };
     }),
@@ -117,25 +117,25 @@ function addressesIn(statement: Statement, key: string): readonly OldAddress[] {
 function addressOf(entry: Statement): string {
   const [text = ''] = (entry.words[0] ?? '').split('/');
   const address = canonicalIp(text);
-  if (address === null) throw refused(entry, 'an IP address must stand here');
+  if (address === null) throw refused(entry, 'expected an IP address');
   return address;
 }
 
 /** What has no counterpart, or needs none, by the word that begins it. */
 const known: Readonly<Record<string, string>> = {
-  virtual_server: 'balancing by keepalived itself: write a frontend for it',
-  virtual_server_group: 'balancing by keepalived itself: write a frontend for it',
-  vrrp_sync_group: 'needed no more: all VIPs of a cluster move together',
-  vrrp_script: 'needed no more: a host that cannot serve is known by its lease and its checks',
-  static_ipaddress: 'stays what it is: put it into the network configuration of the host',
-  static_routes: 'stays what it is: put it into the network configuration of the host',
-  virtual_routes: 'routes that move with the address: give them to the hosts for good',
-  virtual_rules: 'rules that move with the address: give them to the hosts for good',
-  use_vmac: 'the address has the MAC of its holder, which is announced at each move',
-  notify: 'no program is run at a move: follow `holdfast events --follow`',
-  notify_master: 'no program is run at a move: follow `holdfast events --follow`',
-  notify_backup: 'no program is run at a move: follow `holdfast events --follow`',
-  notify_fault: 'no program is run at a move: follow `holdfast events --follow`',
+  virtual_server: "keepalived's own load balancing: write a frontend for it",
+  virtual_server_group: "keepalived's own load balancing: write a frontend for it",
+  vrrp_sync_group: 'no longer needed: all VIPs of a cluster move together',
+  vrrp_script: 'no longer needed: the lease and health checks detect a failed host',
+  static_ipaddress: 'static configuration: move it to the network configuration of the host',
+  static_routes: 'static configuration: move it to the network configuration of the host',
+  virtual_routes: 'routes that move with the VIP: configure them permanently on the hosts',
+  virtual_rules: 'rules that move with the VIP: configure them permanently on the hosts',
+  use_vmac: 'the VIP uses the MAC of its holder, which is announced on each failover',
+  notify: 'no script runs on failover: use `holdfast events --follow`',
+  notify_master: 'no script runs on failover: use `holdfast events --follow`',
+  notify_backup: 'no script runs on failover: use `holdfast events --follow`',
+  notify_fault: 'no script runs on failover: use `holdfast events --follow`',
   smtp_alert: 'no mail is sent: see the alerts for Prometheus',
 };
 

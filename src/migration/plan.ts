@@ -31,7 +31,7 @@ export function planOf({ keepalived, haproxy, kubeVip }: OldTools): Plan {
   const vips = [...new Set(all)];
   for (const { file, line, name, isSealed } of instances) {
     if (!isSealed) continue;
-    const why = 'its election is sealed by AH, so begin on the host that has the address';
+    const why = 'its VRRP uses AH authentication, so begin on the host that holds the VIP';
     remarks.push({ file, line, what: `vrrp_instance ${name}`, why });
   }
   const doors = [...(haproxy?.frontends ?? []), ...(kubeVip?.frontends ?? [])];
@@ -40,7 +40,7 @@ export function planOf({ keepalived, haproxy, kubeVip }: OldTools): Plan {
     const at = vips.filter((vip) => isFor(door, vip));
     if (at.length === 0) {
       const { file, line, name: what } = door;
-      remarks.push({ file, line, what, why: 'it does not listen at the address that moves' });
+      remarks.push({ file, line, what, why: 'it does not listen on the VIP' });
     }
     return at.map((vip) => frontendOf(door, vip, names));
   });

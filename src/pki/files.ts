@@ -175,7 +175,7 @@ function writeWhole(path: string, text: string): void {
     throw new OperatingError({
       code: 'pki-unwritable',
       message: `${path} cannot be written (${errorCode(error) ?? 'unknown error'})`,
-      hint: 'run as root, and see that there is space on the disk',
+      hint: 'run as root, and check for free disk space',
       facts: { path },
       cause: error,
     });

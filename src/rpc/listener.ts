@@ -184,7 +184,7 @@ function listenError(error: Error, options: ListenerOptions): OperatingError {
     return new OperatingError({
       code: 'port-in-use',
       message: `${where} is in use by another process`,
-      hint: `see which with \`ss -ltnp sport = :${options.port}\`, or choose another port`,
+      hint: `find it with \`ss -ltnp sport = :${options.port}\`, or choose another port`,
       facts,
       cause: error,
     });

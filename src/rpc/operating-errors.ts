@@ -40,7 +40,7 @@ function asOperating(error: unknown): OperatingError {
   if (error instanceof OperatingError) return error;
   return new OperatingError({
     code: 'internal',
-    message: `the agent failed at this: ${describeError(error)}`,
+    message: `the request failed in the agent: ${describeError(error)}`,
     hint: 'see its log (journalctl -u holdfast)',
   });
 }

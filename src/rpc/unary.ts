@@ -60,7 +60,7 @@ function explain(
   if (error.code === status.UNIMPLEMENTED) {
     return new OperatingError({
       code: 'not-supported',
-      message: 'the node asked does not know this request: it runs an older version',
+      message: 'the node does not support this request: it runs an older version',
       hint: 'upgrade holdfast there',
       cause: error,
     });
@@ -68,7 +68,7 @@ function explain(
   if (error.code === status.RESOURCE_EXHAUSTED) {
     return new OperatingError({
       code: 'too-large',
-      message: `the request or its answer is too large (${error.details})`,
+      message: `the request or its response is too large (${error.details})`,
       cause: error,
     });
   }

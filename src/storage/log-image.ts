@@ -120,7 +120,7 @@ export class LogImage implements LogReader {
     for (let at = from; at < this.#entries.length; at++) {
       const { index, term } = defined(this.#entries[at], 'entry');
       assert(index === this.firstIndex() + at, `entry ${index} is out of order`);
-      assert(term >= before, `the term falls at entry ${index}`);
+      assert(term >= before, `the term decreases at entry ${index}`);
       before = term;
     }
   }

@@ -111,7 +111,7 @@ export async function readStore(store: Store): Promise<StoreContents> {
     else if (key === hardKey) ending = decodeHardState(value);
     else if (key === snapshotKey) snapshot = decodeSnapshot(value);
     else if (isEntryKey(key)) entries.push(decodeEntry(key, value));
-    else throw dataCorrupt(`it holds ${JSON.stringify(key)}, which is not ours`);
+    else throw dataCorrupt(`it contains the unknown key ${JSON.stringify(key)}`);
   }
   if (identity === undefined) throw dataCorrupt('the identity is missing');
   if (ending === undefined) throw dataCorrupt('the hard state is missing');
@@ -137,9 +137,9 @@ function checkLog(hard: HardState, lastIndex: Index, start: EntryId, entries: re
   let before = start;
   for (const entry of entries) {
     if (entry.index !== before.index + 1) {
-      throw dataCorrupt(`the log has a hole after entry ${before.index}`);
+      throw dataCorrupt(`the log has a gap after entry ${before.index}`);
     }
-    if (entry.term < before.term) throw dataCorrupt(`the term falls at entry ${entry.index}`);
+    if (entry.term < before.term) throw dataCorrupt(`the term decreases at entry ${entry.index}`);
     before = entry;
   }
   if (before.index !== lastIndex) {
@@ -309,7 +309,7 @@ function writeFailure(error: unknown): OperatingError {
   return new OperatingError({
     code: 'data-write-failed',
     message: `the log cannot be written: ${cause instanceof Error ? cause.message : String(cause)}`,
-    hint: 'look at the disk: `df`, `dmesg`; the agent starts again by itself',
+    hint: 'check the disk: `df`, `dmesg`; the agent restarts automatically',
     cause: error,
   });
 }

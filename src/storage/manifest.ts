@@ -58,7 +58,7 @@ export function readManifest(records: readonly Uint8Array[]): StoreFiles {
           tables.add(newTable(reader));
           break;
         default:
-          throw dataCorrupt('the MANIFEST holds a field that nobody knows');
+          throw dataCorrupt('the MANIFEST contains an unknown field');
       }
     }
   }

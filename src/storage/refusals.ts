@@ -7,8 +7,8 @@ export function dataCorrupt(detail: string, cause?: unknown): OperatingError {
     code: 'data-corrupt',
     message: `the data directory is damaged: ${detail}`,
     hint:
-      'take the node out and in again: `holdfast reset` here, ' +
-      'then `holdfast join … --replace NAME` with a token of another member',
+      'replace the node: `holdfast reset` here, then `holdfast join … --replace NAME` with ' +
+      'a token from another member',
     facts: { detail },
     cause,
   });
@@ -17,8 +17,10 @@ export function dataCorrupt(detail: string, cause?: unknown): OperatingError {
 export function dataNewer(found: number, known: number): OperatingError {
   return new OperatingError({
     code: 'data-newer',
-    message: `the data directory has format version ${found}, and this program knows ${known}`,
-    hint: `install a version of holdfast that knows format ${found}; going back is not possible`,
+    message: `the data directory has format version ${found}, but this version supports ${known}`,
+    hint:
+      `install a version of holdfast that supports format ${found}; downgrades are ` +
+      'not possible',
     facts: { found, known },
   });
 }
@@ -64,7 +66,7 @@ export function openFailure(dir: string, error: unknown): OperatingError {
     return new OperatingError({
       code: 'data-not-writable',
       message: `${dir} cannot be written: ${detail}`,
-      hint: 'look why its file system is read-only: `dmesg`, `mount`; a failing disk is a reason',
+      hint: 'check why its file system is read-only (`dmesg`, `mount`); the disk may be failing',
       facts: { dir },
       cause: error,
     });
@@ -81,7 +83,7 @@ export function openFailure(dir: string, error: unknown): OperatingError {
   return new OperatingError({
     code: 'data-unusable',
     message: `${dir} cannot be used: ${detail}`,
-    hint: 'look at the disk: `df`, `dmesg`',
+    hint: 'check the disk: `df`, `dmesg`',
     facts: { dir, ...(code === undefined ? {} : { cause: code }) },
     cause: error,
   });

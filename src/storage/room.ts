@@ -101,7 +101,7 @@ function stillFull(dir: string): OperatingError {
   return new OperatingError({
     code: 'data-full',
     message: `there is no space left on the disk of ${dir}`,
-    hint: 'make room: `df`',
+    hint: 'free disk space: `df`',
     facts: { dir },
   });
 }

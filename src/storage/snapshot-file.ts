@@ -34,9 +34,9 @@ export function encodeSnapshotFile({ index, term, state }: SnapshotFile): string
 export function decodeSnapshotFile(text: string): SnapshotFile {
   const lines = text.trim().split(/\s*\n/);
   if (lines[0] !== begin) throw foreign();
-  if (lines.at(-1) !== end) throw damaged('its end is missing');
+  if (lines.at(-1) !== end) throw damaged('it is truncated');
   const base64 = lines.slice(1, -1).join('');
-  if (!/^[A-Za-z0-9+/]*={0,2}$/.test(base64)) throw damaged('it holds letters that do not belong');
+  if (!/^[A-Za-z0-9+/]*={0,2}$/.test(base64)) throw damaged('it contains invalid characters');
   try {
     const envelope = Envelope.decode(Buffer.from(base64, 'base64'));
     if (crc32c(envelope.body) !== envelope.crc32c) throw damaged('its checksum is wrong');
@@ -69,7 +69,7 @@ function damaged(why: string): OperatingError {
 function newer(found: number): OperatingError {
   return new OperatingError({
     code: 'snapshot-newer',
-    message: `the snapshot has format ${found}, and this program knows ${snapshotFileFormat}`,
+    message: `the snapshot has format ${found}, but this version supports ${snapshotFileFormat}`,
     hint: 'restore it with the version of holdfast that wrote it, or a later one',
     facts: { found, known: snapshotFileFormat },
   });

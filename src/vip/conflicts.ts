@@ -94,8 +94,8 @@ export class Conflicts {
   /** Why nobody is to hold this VIP for now, or null. */
   yielded(address: string): string | null {
     if (!this.#yielded.has(address)) return null;
-    const mac = this.#conflicts.get(address)?.mac ?? 'a stranger';
-    return `it was yielded to ${mac}, which is no member`;
+    const mac = this.#conflicts.get(address)?.mac ?? 'a non-member host';
+    return `it was yielded to ${mac}, which is not a member`;
   }
 
   /** Sentences for status: what somebody has done to find and to end. */
@@ -108,8 +108,8 @@ export class Conflicts {
       }
       const done = this.#parts.policyOf(address) === 'yield' ? 'yielded' : 'defended';
       return [
-        `${address} was claimed by ${mac}, which is no member, and ${done}: find that host and ` +
-          'take the address from it',
+        `${address} was claimed by ${mac}, which is not a member, and ${done}: find that ` +
+          'host and remove the address from it',
       ];
     });
   }
@@ -168,9 +168,9 @@ export class Conflicts {
 
   /** What a claim leads to, in words for the log. */
   #outcome(address: string, member: string | null): string {
-    if (member !== null) return 'a member claims it as well: everything is let go';
+    if (member !== null) return 'another member also claims it: releasing all VIPs';
     const yields = this.#parts.policyOf(address) === 'yield';
-    return `claimed by a stranger: ${yields ? 'yielded' : 'defended'}`;
+    return `claimed by a non-member host: ${yields ? 'yielded' : 'defended'}`;
   }
 
   #schedule(): void {

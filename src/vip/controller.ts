@@ -44,8 +44,8 @@ const TIDY_AFTER_MS: Millis = 100;
 const SPARE_LIFETIME_SECONDS = 2;
 
 /** Reasons that come from here alone, in words for log and status. */
-const LEASE_OVER = 'the lease has run out';
-const FENCE_GONE = 'others took the fence away, and nothing is held without one';
+const LEASE_OVER = 'the lease has expired';
+const FENCE_GONE = 'another process removed the fence, and no VIP is held without one';
 
 export interface VipControllerParts {
   readonly clock: Clock;
@@ -132,7 +132,7 @@ export class VipController {
 
   /** Removes what a former process left, and begins to watch. Nothing is held before. */
   start(): void {
-    this.#letGo('a former process left it');
+    this.#letGo('left over from a previous agent');
     this.#watch = this.#parts.table.watch(() => this.#wake());
   }
 
@@ -163,7 +163,7 @@ export class VipController {
       this.#deadline = Math.max(this.#deadline, hold.deadline);
     } else if (hold !== null) {
       // Another tenure inherits nothing, not even for an instant.
-      this.#letGo('another tenure begins');
+      this.#letGo('a new term began');
       this.#deadline = hold.deadline;
     } else if (before !== null) {
       this.#letGo(desired.reason);
@@ -395,7 +395,7 @@ export class VipController {
     const { log } = this.#parts;
     if (!isNew) {
       this.#counters.repairs++;
-      log.warn('vip.repaired', { ...vip, reason: 'somebody removed the address' });
+      log.warn('vip.repaired', { ...vip, reason: 'another process removed the address' });
       return;
     }
     this.#counters.claims++;
@@ -454,7 +454,7 @@ export class VipController {
     if (held === undefined || lateMs < 0) return;
     this.#counters.lateDrops++;
     const heldMs = Math.round(this.#parts.clock.now() - held.claimedAt);
-    const reason = 'the agent was late: its fence had let go before it';
+    const reason = 'the agent stalled: the fence expired before it released the VIP';
     this.#parts.log.warn('vip.fence-expired', { term: held.epoch, heldMs, lateMs, reason });
   }
 

@@ -85,7 +85,7 @@ export function decodeNdp(frame: Uint8Array): Solicitation | Advertisement | Not
   if (frame[20] !== NEXT_HEADER_ICMPV6) return { invalid: 'not ICMPv6' };
   if (frame[21] !== HOP_LIMIT) return { invalid: 'came from beyond this link' };
   const length = ((frame[18] ?? 0) << 8) | (frame[19] ?? 0);
-  if (length < MESSAGE_BYTES || ICMP_AT + length > frame.length) return { invalid: 'cut short' };
+  if (length < MESSAGE_BYTES || ICMP_AT + length > frame.length) return { invalid: 'truncated' };
   const message = frame.subarray(ICMP_AT, ICMP_AT + length);
   if (checksum(frame.subarray(22, 38), frame.subarray(38, 54), message) !== 0) {
     return { invalid: 'wrong checksum' };
@@ -93,7 +93,8 @@ export function decodeNdp(frame: Uint8Array): Solicitation | Advertisement | Not
   const source = formatIp(frame.subarray(22, 38));
   const target = formatIp(message.subarray(8, 24));
   if (message[0] === TYPE_SOLICITATION) return { kind: 'solicitation', source, target };
-  if (message[0] !== TYPE_ADVERTISEMENT) return { invalid: 'neither question nor answer' };
+  if (message[0] !== TYPE_ADVERTISEMENT)
+    return { invalid: 'neither solicitation nor advertisement' };
   const option = targetMac(message.subarray(MESSAGE_BYTES));
   return {
     kind: 'advertisement',

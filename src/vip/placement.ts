@@ -85,7 +85,7 @@ function select(wanted: string, { family, links, near }: Choice): Link | { refus
   switch (selector.by) {
     case 'name': {
       const link = links.find(({ name }) => name === selector.name);
-      return link ?? { refused: `interface ${selector.name} is not there` };
+      return link ?? { refused: `interface ${selector.name} does not exist` };
     }
     case 'mac': {
       const same = links.filter(({ mac }) => mac === selector.mac);
@@ -139,7 +139,7 @@ export function vipEligibility(vips: readonly VipPlacement[], links: readonly Li
 /** Why this interface can carry no VIP now, or null where it can. */
 export function linkTrouble(name: string, links: readonly Link[]): string | null {
   const link = links.find((candidate) => candidate.name === name);
-  if (link === undefined) return `interface ${name} is not there`;
+  if (link === undefined) return `interface ${name} does not exist`;
   if (link.mac === null) return `interface ${name} has no MAC address`;
   return link.up ? null : `interface ${name} is down or has no carrier`;
 }

@@ -34,7 +34,7 @@ export function plan(situation: Situation): Step[] {
   const leaving = new Set(stale.map((present) => present.address));
   return [
     ...[...leaving].map((address): Step => {
-      return { kind: 'withdraw', address, reason: 'not wanted here any more' };
+      return { kind: 'withdraw', address, reason: 'no longer assigned to this host' };
     }),
     ...vips.flatMap((vip) => stepsFor(vip, situation, leaving)),
   ];

@@ -82,7 +82,7 @@ export class Rivals {
   /** Why this host must not claim, or null. */
   problem(): string | null {
     for (const [address, { mac, blocks }] of this.#strangers) {
-      if (blocks) return `a stranger, ${mac}, answers for ${address}`;
+      if (blocks) return `a non-member host, ${mac}, answers for ${address}`;
     }
     return null;
   }
@@ -91,8 +91,8 @@ export class Rivals {
   alarms(): readonly string[] {
     return [...this.#strangers].map(
       ([address, { mac }]) =>
-        `${address} is also answered for by ${mac}, which is no member: find that host and ` +
-        'take the address from it',
+        `${address} is also in use by ${mac}, which is not a member: find that host and ` +
+        'remove the address from it',
     );
   }
 
@@ -158,7 +158,9 @@ export class Rivals {
     if (before?.mac === mac && before.blocks === blocks) return;
     this.#strangers.set(address, { mac, blocks });
     if (before?.mac !== mac) this.#conflicts++;
-    const reason = blocks ? 'it answers, so nobody claims' : 'it answers for a VIP that is held';
+    const reason = blocks
+      ? 'the address conflict blocks the claim'
+      : 'it answers for a VIP that is held';
     log.error('vip.stranger', { address, mac, blocks, term: term(), reason });
     onChange();
   }

@@ -5,7 +5,7 @@ export function cannotLetGo(cause: unknown): OperatingError {
   return new OperatingError({
     code: 'vip-stuck',
     message: `the VIP could not be withdrawn: ${describeError(cause)}`,
-    hint: 'the agent ends now, and `holdfast cleanup` removes what is left',
+    hint: 'the agent exits now, and `holdfast cleanup` removes what is left',
     cause,
   });
 }

@@ -33,8 +33,8 @@ export function unmanagedCure(unmanaged: UnmanagedVip, files: readonly string[])
   const { address, prefixLength, interface: link } = unmanaged;
   const source =
     files.length > 0
-      ? `take it out of ${files.join(' and ')}`
-      : `see that nothing sets it again: ${SOURCES}`;
+      ? `remove it from ${files.join(' and ')}`
+      : `make sure that nothing adds it again: ${SOURCES}`;
   return `run \`ip addr del ${address}/${prefixLength} dev ${link}\`, and ${source}`;
 }
 

@@ -358,7 +358,7 @@ test('send() reports a link that is not there', () => {
 
   const sent = link.send('eth9', new Uint8Array(42));
 
-  assert.deepEqual(sent, { ok: false, error: 'interface eth9 is not there' });
+  assert.deepEqual(sent, { ok: false, error: 'interface eth9 does not exist' });
 });
 
 test('the table of a closed socket is closed', () => {

@@ -95,9 +95,9 @@ test('a host firewall that drops our renewals leaves the eBPF fence alone for a 
     {
       guard: 'fence-nft',
       problem:
-        'eBPF alone guards the VIPs on this host: ' +
-        'its renewals may not leave on the loopback interface',
-      cure: 'let a firewall accept all output to lo',
+        'eBPF alone guards the VIPs on this host: its renewals are blocked on the ' +
+        'loopback interface',
+      cure: 'allow all output to lo in the firewall',
     },
   ]);
   assert.equal(fence.intact(), true);
@@ -123,7 +123,7 @@ test('gaps() tells of each line that others take away, until arm() has put it ba
   assert.deepEqual(named(), []);
   run('nft flush ruleset');
   assert.deepEqual(named(), [
-    'fence-nft: the nftables fence does not stand: others removed its table',
+    'fence-nft: the nftables fence is not installed: another process removed its table',
   ]);
 
   run('tc qdisc del dev eth0 clsact');
@@ -142,7 +142,7 @@ test('where somebody has an ingress qdisc, the others guard, and gaps() says why
     fence.arm(VIPS);
 
     assert.equal(fence.intact(), true);
-    const why = 'somebody has put the queueing discipline `ingress` where it needs clsact';
+    const why = 'the interface has an `ingress` qdisc, but the fence needs clsact';
     assert.deepEqual(named(), [`fence-ebpf: half of the eBPF fence is missing: ${why}`]);
     assert.equal(await learnsHolder(), true, 'a member is a client of the VIP as well');
   } finally {
@@ -165,8 +165,8 @@ test('a host without nft holds its VIPs behind eBPF alone, and says what is miss
 
   assert.deepEqual(await answers(), EVERY_ANSWER);
   assert.deepEqual(named(), [
-    'fence-arp: this host answers for its VIPs on every link, not on theirs alone: ' +
-      'the program nft is not installed',
+    'fence-arp: this host answers ARP for its VIPs on every interface: the program nft is ' +
+      'not installed',
     'fence-nft: eBPF alone guards the VIPs on this host: the program nft is not installed',
   ]);
   assert.deepEqual(

@@ -242,7 +242,7 @@ if (isInside()) {
     withRights(UNIT_RIGHTS, () => fence.arm(VIPS));
 
     assert.deepEqual(fence.standing(), ['nft']);
-    assert.match(fence.gaps()[0]?.problem ?? '', /^the eBPF fence does not stand: somebody/);
+    assert.match(fence.gaps()[0]?.problem ?? '', /^the eBPF fence is not attached: somebody/);
     assert.deepEqual(await bench.answers(), []);
     fence.open(rawNow() + 60_000);
     assert.deepEqual(await bench.answers(), EVERY_ANSWER);

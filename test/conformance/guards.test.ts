@@ -52,7 +52,7 @@ test('without CAP_BPF nftables guards alone: a gap with its reason and its cure'
   const steering = withRights(without('CAP_BPF'), createSteering).gap();
   assert.equal(
     steering?.problem,
-    `a firewall of this host may keep the VIPs’ clients from the proxy: ${reason}`,
+    `the host firewall may block VIP traffic to the proxy: ${reason}`,
   );
   assert.match(steering.cure, cure);
 });

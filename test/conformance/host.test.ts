@@ -130,7 +130,7 @@ test('a worker talks, runs at ordinary priority, and its end is told once', asyn
   await end;
   worker.send('into the void');
 
-  assert.deepEqual(ends, ['was ended by SIGKILL']);
+  assert.deepEqual(ends, ['was terminated by SIGKILL']);
   assert.deepEqual(takeNormalPriority(), { ok: true });
   assert.equal(policy('self'), 0);
 });

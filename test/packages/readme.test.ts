@@ -97,7 +97,7 @@ test('an installation over the same version hands over first, and goes on', asyn
   const holder = await holderAmong(hosts, 3);
   const said = await host(holder).sh(`cd ${packages} && apt install --reinstall ./holdfast_*.deb`);
 
-  assert.match(said, /leads now; restarting this host's agent/);
+  assert.match(said, /is now the leader; restarting this host's agent/);
   assert.notEqual(await holderAmong(hosts, 3), holder);
   assert.equal(await host(holder).sh('ls /usr/lib/holdfast/versions | wc -l'), '1\n');
 });

@@ -51,7 +51,7 @@ export class Typist {
   /** Returns what was printed; fails where the command does. */
   async type({ host, line }: TypedLine): Promise<string> {
     const booted = this.#hosts.get(host);
-    if (booted === undefined) throw new Error(`the page speaks of ${host}, which is not there`);
+    if (booted === undefined) throw new Error(`the page speaks of ${host}, which does not exist`);
     const filled = line
       .replaceAll(pagesNetwork, labNetwork)
       .replace('_amd64.deb', process.arch === 'arm64' ? '_arm64.deb' : '_amd64.deb')

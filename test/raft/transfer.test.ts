@@ -68,7 +68,7 @@ test('proposals are refused while leadership is on its way', () => {
 
 test('a transfer is refused with its reason', () => {
   const follower = Solo.of(3);
-  assert.match(refusal(transfer(follower, 'b')), /does not lead/);
+  assert.match(refusal(transfer(follower, 'b')), /is not the leader/);
 
   const solo = leading(MemoryLog.booted({ voters: names(3), learners: ['l'] }));
   assert.match(refusal(transfer(solo, 'z')), /not a member/);

@@ -22,10 +22,10 @@ export interface Evidence {
 /** Why it was the trouble of this host, in words; null where the address did not answer. */
 export function ownTrouble(evidence: Evidence): string | null {
   const { linkTrouble, heardLeader, othersReached, isSameReign, sawElection } = evidence;
-  if (linkTrouble !== null) return `this host had no way to it: ${linkTrouble}`;
+  if (linkTrouble !== null) return `this host had no connectivity: ${linkTrouble}`;
   if (heardLeader) return othersReached === true ? 'other members reached it' : null;
   if (sawElection) return null;
   return isSameReign
-    ? 'this host did not hear its holder either, which went on to lead'
-    : 'this host was cut off from the others';
+    ? 'this host also lost contact with the holder, which remained the leader'
+    : 'this host was partitioned from the others';
 }

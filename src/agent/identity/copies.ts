@@ -18,8 +18,8 @@ export class Copies {
   /** @param member the name of whom it is a copy */
   note(member: string, where: string): void {
     const sentence =
-      `a copy of ${member} was started at ${where}, and takes no part: there, run ` +
-      '`holdfast reset --yes` and join anew';
+      `a copy of ${member} was started at ${where} and is excluded: run \`holdfast reset ` +
+      '--yes` there and rejoin';
     if (!this.#until.has(sentence)) this.#log.warn('cluster.copy', { why: sentence });
     this.#until.set(sentence, this.#clock.now() + KEPT_MS);
   }

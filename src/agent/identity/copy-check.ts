@@ -144,8 +144,10 @@ async function copied(
   const reset = `holdfast reset --yes${parts.suffix}`;
   const error = new OperatingError({
     code: 'node-copied',
-    message: `this host is a copy of ${self.name}, which runs at ${where}: it takes no part`,
-    hint: `to make it one of its own, run \`${reset}\` and join anew`,
+    message:
+      `this host is a copy of ${self.name}, which runs at ${where}: it is excluded ` +
+      'from the cluster',
+    hint: `to make it a separate member, run \`${reset}\` and rejoin`,
     facts: { member: self.name, where },
   });
   noteAside(parts.dataDir, error.line);
@@ -158,10 +160,10 @@ function unsure(self: Member, dataDir: string): OperatingError {
     code: 'node-moved',
     message:
       `the data of ${self.name} was last used on another machine, which does not answer: ` +
-      'this host takes no part, because both would be one member',
+      'this host is excluded, because both would have the same identity',
     hint:
-      `if that machine is off for good, \`touch ${wordOfMove(dataDir)}\`; ` +
-      'if this disk is a copy, run `holdfast reset --yes` and join anew',
+      `if that machine is permanently off, \`touch ${wordOfMove(dataDir)}\`; if this disk ` +
+      'is a copy, run `holdfast reset --yes` and rejoin',
   });
 }
 

@@ -58,8 +58,8 @@ export class DuplicateWatch {
     onDuplicate(
       new OperatingError({
         code: 'node-copied',
-        message: `another host runs as ${self.name}, and the leader hears that one`,
-        hint: 'if the disk of this host is a copy, run `holdfast reset --yes` and join anew',
+        message: `another host runs as ${self.name}, and the leader is connected to that host`,
+        hint: 'if the disk of this host is a copy, run `holdfast reset --yes` and rejoin',
         facts: { member: self.name, address: self.address },
       }),
     );

@@ -46,7 +46,7 @@ const TEND_FENCE_MS: Millis = 1_000;
 
 const UNTOLD: UnmanagedParts = { filesNaming: () => [], note: () => undefined };
 
-const ASKING = { hold: null, reason: 'it asks the links who else has the VIP' };
+const ASKING = { hold: null, reason: 'probing for address conflicts' };
 
 export class LocalVips implements VipHolder {
   readonly #parts: LocalVipsParts;

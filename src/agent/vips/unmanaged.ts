@@ -77,13 +77,16 @@ export class UnmanagedVips {
     return [
       ...this.#present.map((unmanaged) => {
         const { address, prefixLength, interface: link } = unmanaged;
-        const here = `${address}/${prefixLength} is on ${link}, and not by us`;
+        const here = `${address}/${prefixLength} is configured on ${link} outside Holdfast`;
         const cure = unmanagedCure(unmanaged, filesNaming(address));
         return `${here}: clients on this host may not reach the holder; ${cure}`;
       }),
       ...this.#taken.map(({ address, interface: link }) => {
         const files = filesNaming(address).join(' and ');
-        return `${files} puts ${address} on ${link} again, beside its holder: take it out there`;
+        return (
+          `${files} will add ${address} to ${link} again, in conflict with the holder: ` +
+          'remove it from that file'
+        );
       }),
     ];
   }

@@ -76,7 +76,7 @@ class Stage {
       if (this.#failure !== null) throw this.#failure;
       this.#clock.advance(STEP_MS);
     }
-    throw new Error('nobody came to hold the VIP');
+    throw new Error('no member acquired the VIP');
   }
 
   async close(): Promise<void> {

@@ -22,17 +22,13 @@ const modes = ['masquerade', 'direct', 'tunnel'] as const;
 export const registerBackend: Register = (program, context, done) => {
   const backend = program
     .command('backend')
-    .description('API servers beside the members: add, remove, drain, list');
+    .description('manage backends: add, remove, drain, list');
 
-  withOutput(backend.command('add').description('add an API server'))
+  withOutput(backend.command('add').description('add a static backend'))
     .argument('<address:port>')
-    .option('--frontend <name>', 'for which frontend (default: the only one)')
-    .option('--weight <n>', `its share beside the others, 1 to ${maxWeight}`, '1')
-    .option(
-      '--mode <name>',
-      `${modes.join(', ')}: by the others packets stay as they are`,
-      modes[0],
-    )
+    .option('--frontend <name>', 'frontend name (default: the only one)')
+    .option('--weight <n>', `relative weight, 1 to ${maxWeight}`, '1')
+    .option('--mode <name>', `${modes.join(', ')}; only masquerade uses NAT`, modes[0])
     .option('--dry-run', 'show what would change, and change nothing')
     .action(
       done(async (given: string, options: BackendOptions) => {
@@ -45,9 +41,9 @@ export const registerBackend: Register = (program, context, done) => {
       }),
     );
 
-  withOutput(backend.command('remove').description('remove an API server'))
+  withOutput(backend.command('remove').description('remove a static backend'))
     .argument('<address[:port]>')
-    .option('--frontend <name>', 'for which frontend (default: all that have it)')
+    .option('--frontend <name>', 'frontend name (default: all that use the backend)')
     .option('--yes', 'confirm: remove even the last backend')
     .option('--dry-run', 'show what would change, and change nothing')
     .action(
@@ -60,10 +56,12 @@ export const registerBackend: Register = (program, context, done) => {
 
   for (const draining of [true, false]) {
     const name = draining ? 'drain' : 'undrain';
-    const what = draining ? 'give a backend no new connections' : 'give it connections again';
+    const what = draining
+      ? 'stop sending new connections to a backend'
+      : 'resume sending new connections to a backend';
     withOutput(backend.command(name).description(what))
       .argument('<backend>', 'name of a member, or address[:port]')
-      .option('--frontend <name>', 'for which frontend (default: all that have it)')
+      .option('--frontend <name>', 'frontend name (default: all that use the backend)')
       .option('--yes', 'confirm: drain even the last backend')
       .option('--dry-run', 'show what would change, and change nothing')
       .action(
@@ -78,7 +76,7 @@ export const registerBackend: Register = (program, context, done) => {
   }
 
   withOutput(backend.command('list').description('list the backends as this node sees them'))
-    .option('--frontend <name>', 'of which frontend (default: all)')
+    .option('--frontend <name>', 'frontend name (default: all)')
     .action(
       done(async (options: OutputOptions & { readonly frontend?: string }) => {
         const { frontends } = await readLists(context, options);
@@ -95,7 +93,7 @@ function backendAt(given: string): { readonly address: string; readonly port: nu
   const endpoint = /:\d+$/.test(given) ? parseEndpoint(given, 0) : null;
   const address = endpoint === null ? null : canonicalIp(endpoint.host);
   if (endpoint !== null && address !== null) return { address, port: endpoint.port };
-  throw new UsageError(`a backend must be ADDRESS:PORT, and is ${JSON.stringify(given)}`);
+  throw new UsageError(`a backend must be ADDRESS:PORT, got ${JSON.stringify(given)}`);
 }
 
 async function memberNamesOf(context: Context, options: BackendOptions): Promise<string[]> {
@@ -114,6 +112,6 @@ async function refuseMember(
   throw new OperatingError({
     code: 'backend-is-member',
     message: `${given} is a backend because it is a member`,
-    hint: `give it no new connections with \`holdfast backend drain ${given}\``,
+    hint: `stop new connections to it with \`holdfast backend drain ${given}\``,
   });
 }

@@ -7,10 +7,8 @@ import { type OutputOptions, pathsOf, print, type Register, withOutput } from '.
 import { sweptText } from '../swept-text.ts';
 
 export const registerCleanup: Register = (program, context, done) => {
-  withOutput(
-    program.command('cleanup').description('remove what a dead agent has left in the kernel'),
-  )
-    .option('--host', 'put back the host’s own settings as well: before Holdfast is removed')
+  withOutput(program.command('cleanup').description('remove kernel state left by a stopped agent'))
+    .option('--host', "also restore the host's sysctls, before uninstalling")
     .action(
       done(async (options: OutputOptions & { readonly host?: boolean }) => {
         const { lockNamespace } = await import('../../linux/process/netns-lock.ts');
@@ -19,7 +17,7 @@ export const registerCleanup: Register = (program, context, done) => {
         try {
           const paths = pathsOf(options);
           const done = options.host === true ? sweepHost(paths) : sweepAfterAgent(paths.dataDir);
-          print(context, options, done, sweptText(done) || 'nothing was left\n');
+          print(context, options, done, sweptText(done) || 'nothing to clean up\n');
         } finally {
           lock.release();
         }

@@ -8,7 +8,7 @@ import type { Register } from '../context.ts';
 export const registerCompletion: Register = (program, { terminal }, done) => {
   program
     .command('completion')
-    .description('print what a shell needs to complete commands and options')
+    .description('print a shell completion script')
     .addArgument(new Argument('<shell>').choices(Object.keys(scripts)))
     .action(
       done(async (shell: Shell) => {

@@ -5,7 +5,7 @@
 import { type OutputOptions, pathsOf, print, type Register, withOutput } from '../context.ts';
 
 export const registerDoctor: Register = (program, context, done) => {
-  withOutput(program.command('doctor').description('check this host, and say what to do')).action(
+  withOutput(program.command('doctor').description('check this host and suggest fixes')).action(
     done(async (options: OutputOptions) => {
       const { gather } = await import('../doctor/gather.ts');
       const { documentOf, doctorText } = await import('../doctor/check.ts');

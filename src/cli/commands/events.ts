@@ -30,10 +30,10 @@ const settledMs: Millis = 3_000;
 
 export const registerEvents: Register = (program, context, done) => {
   withOutput(
-    program.command('events').description('tell what happened to addresses, members and backends'),
+    program.command('events').description('show the event history of VIPs, members and backends'),
   )
     .option('--since <time>', 'how long ago (90m, 7d), or a time in UTC', '24h')
-    .option('-f, --follow', 'go on with what happens from now on')
+    .option('-f, --follow', 'stream new events')
     .action(done((options: EventsOptions) => tell(context, options)));
 };
 
@@ -51,7 +51,7 @@ async function tell(context: Context, options: EventsOptions): Promise<ExitCode>
   const first = story.tell().filter(({ at }) => Date.parse(at) >= sinceWallMs);
   show(context, options, first);
   if (options.follow !== true) {
-    if (isHeard && first.length === 0) terminal.err('nothing has happened since then\n');
+    if (isHeard && first.length === 0) terminal.err('no events in this period\n');
     return isHeard ? 0 : 1;
   }
   while ((await terminal.drain?.()) !== false) {
@@ -81,7 +81,11 @@ async function gather(
     if (errorCode(error) !== 'agent-down') throw error;
     const { openOwnRecord } = await import('../events/own-record.ts');
     const { name, read } = await openOwnRecord(pathsOf(options), context.clock);
-    reader.warnOnce('agent', 'no agent runs here, so this is only what this host saw', warn);
+    reader.warnOnce(
+      'agent',
+      "the agent is not running, so only this host's events are shown",
+      warn,
+    );
     return reader.read(read, [name], sinceWallMs, warn);
   }
 }

@@ -24,17 +24,23 @@ const preferences = ['any', 'local'] as const;
 const dataPaths = ['auto', 'relay', 'nftables', 'ipvs', 'proxy', 'http', 'none'] as const;
 
 export const registerFrontend: Register = (program, context, done) => {
-  const frontend = program.command('frontend').description('ports on a VIP: add, remove, list');
+  const frontend = program
+    .command('frontend')
+    .description('manage frontends (ports on a VIP): add, remove, list');
 
-  withOutput(frontend.command('add').description('serve one more port on a VIP'))
+  withOutput(frontend.command('add').description('add a load-balanced port to a VIP'))
     .argument('<name>')
     .requiredOption('--port <port>', 'the port on the VIP')
     .option('--vip <address>', 'which VIP (default: the only one)')
-    .option('--member-port <port>', 'the port of every member (default: that of the VIP)')
-    .option('--no-members', 'the members are no backends; add some with `backend add`')
-    .option('--check <type>', `how backends are probed: ${checks.join(', ')}`, 'tcp')
+    .option('--member-port <port>', 'backend port on the members (default: the frontend port)')
+    .option('--no-members', 'do not use the members as backends; see `backend add`')
+    .option('--check <type>', `health check type: ${checks.join(', ')}`, 'tcp')
     .option('--scheduler <name>', schedulers.join(', '), 'round-robin')
-    .option('--prefer <whom>', 'any, or local: this host first, while it may be chosen', 'any')
+    .option(
+      '--prefer <whom>',
+      "any, or local: prefer this host's backend while it is healthy",
+      'any',
+    )
     .option('--data-path <name>', dataPaths.join(', '), 'auto')
     .option('--dry-run', 'show what would change, and change nothing')
     .action(
@@ -61,7 +67,7 @@ export const registerFrontend: Register = (program, context, done) => {
       }),
     );
 
-  withOutput(frontend.command('remove').description('stop serving a port'))
+  withOutput(frontend.command('remove').description('remove a frontend'))
     .argument('<name>')
     .option('--yes', 'confirm: the port stops answering')
     .option('--dry-run', 'show what would change, and change nothing')

@@ -7,7 +7,7 @@ export const registerGet: Register = (program, context, done) => {
     'yaml',
     'json',
   ])
-    .option('--local', 'as this node knows it, without asking the quorum')
+    .option('--local', "read this node's copy, without contacting the quorum")
     .action(
       done(async (options: OutputOptions & { readonly local?: boolean }) => {
         const document = await withAgent(context, options, (agent) =>

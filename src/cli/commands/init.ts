@@ -59,27 +59,27 @@ interface InitResult {
 
 export const registerInit: Register = (program, context, done) => {
   withOutput(program.command('init').description('create a cluster on this host'))
-    .requiredOption('--vip <addresses>', 'the address to keep; repeatable, or with commas', joined)
+    .requiredOption(
+      '--vip <addresses>',
+      'virtual IP address; repeatable or comma-separated',
+      joined,
+    )
     .option('--vip-port <port>', 'the port on the VIP', '6443')
     .option('--backend-port <port>', 'the port of the API server on every member', '6443')
-    .option('--frontend <port>', 'a further port, PORT[:tcp|:https]; repeatable', listed, [])
-    .option('--interface <name>', 'of the VIP on this host (default: that of its subnet)')
-    .option('--name <name>', 'of this node (default: the host name)')
+    .option('--frontend <port>', 'an additional port, PORT[:tcp|:https]; repeatable', listed, [])
+    .option('--interface <name>', 'VIP interface on this host (default: chosen by subnet)')
+    .option('--name <name>', 'node name (default: the host name)')
     .option('--cluster-name <name>', 'of the cluster', 'holdfast')
-    .option('--advertise <host:port>', 'where the peers reach this host (default: by the VIP)')
+    .option('--advertise <host:port>', "address for peers (default: from the VIP's subnet)")
     .option(
       '--http-listen <host:port>',
-      `status page, metrics; 0.0.0.0 for all to read (127.0.0.1:${defaultHttpPort})`,
+      `address of the status page and metrics (127.0.0.1:${defaultHttpPort})`,
     )
     .option('--token-file <file>', 'use this join token; - for standard input')
     .option('--ca-cert <file>', 'use this CA (PEM); with --ca-key')
     .option('--ca-key <file>', 'the key of --ca-cert (PEM)')
-    .option(
-      '--peers <hosts>',
-      'hosts that may run this cluster already: refuse if one does',
-      joined,
-    )
-    .option('--beside', 'leave the address to the tool that has it, until `migrate run`')
+    .option('--peers <hosts>', 'refuse if one of these hosts already runs a cluster', joined)
+    .option('--beside', 'leave the VIP with its current tool until `migrate run`')
     .action(
       done(async (options: InitOptions) => {
         const paths = pathsOf(options);
@@ -120,7 +120,7 @@ async function requestOf(context: Context, options: InitOptions): Promise<FoundR
   const { givenToken } = await import('../prepare/secrets.ts');
   const { tokenFile, caCert, caKey, httpListen } = options;
   if ((caCert === undefined) !== (caKey === undefined)) {
-    throw new UsageError('--ca-cert and --ca-key go together: give both or none');
+    throw new UsageError('--ca-cert and --ca-key must be used together');
   }
   const vips = options.vip.split(',').map((text) => vipValue('--vip', text.trim()));
   if (new Set(vips).size !== vips.length) throw new UsageError('--vip names an address twice');
@@ -129,7 +129,7 @@ async function requestOf(context: Context, options: InitOptions): Promise<FoundR
       ? null
       : endpointValue('--advertise', options.advertise, defaultGrpcPort);
   if (advertise !== null && vips.includes(advertise.host)) {
-    throw new UsageError('--advertise is the VIP, which moves: give an address of this host’s own');
+    throw new UsageError('--advertise must not be the VIP: use a fixed address of this host');
   }
   const frontends = options.frontend.map(frontendValue);
   const vipPort = portValue('--vip-port', options.vipPort);
@@ -176,9 +176,9 @@ async function already(
       code: 'already-member',
       message:
         `this host is already a member of ${config.cluster.name} as ${config.node.name}, ` +
-        `made otherwise: ${difference}`,
+        `with different settings: ${difference}`,
       hint:
-        'change a cluster with `holdfast apply`; to begin anew, wipe this host with ' +
+        'change a cluster with `holdfast apply`; to start over, wipe this host with ' +
         `\`holdfast reset --yes${dataDirSuffix(paths)}\``,
       facts: { clusterId: config.cluster.id, nodeName: config.node.name },
     });
@@ -206,17 +206,16 @@ function foundedText(result: InitResult, paths: Paths, tokenExpires: string): st
     paths.given === null
       ? 'systemctl enable --now holdfast'
       : `holdfast agent${dataDirSuffix(paths)}`;
-  return `Cluster ${result.clusterName} is prepared, with ${result.nodeName} as its first member.
-
-Now start it on this host:
-  ${agent}
-
-Then, on each further host:
-  ${result.joinCommand}
-
-The token lives until ${shortTime(tokenExpires)}; later ones come from
-  holdfast token create --print-join-command
-`;
+  return (
+    `Cluster ${result.clusterName} is prepared, with ${result.nodeName} as its first ` +
+    'member.\n\n' +
+    'Now start it on this host:\n' +
+    `  ${agent}\n\n` +
+    'Then, on each additional host:\n' +
+    `  ${result.joinCommand}\n\n` +
+    `The token expires at ${shortTime(tokenExpires)}. To create another:\n` +
+    '  holdfast token create --print-join-command\n'
+  );
 }
 
 function alreadyText({ clusterName, nodeName }: InitResult): string {

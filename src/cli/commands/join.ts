@@ -42,21 +42,21 @@ interface JoinResult {
 export const registerJoin: Register = (program, context, done) => {
   withOutput(program.command('join').description('add this host to a cluster'))
     .argument('<peer>', `HOST[:PORT] of any member (port ${defaultGrpcPort})`)
-    .option('--token <token>', 'a join token; better kept in a file or in HOLDFAST_TOKEN')
+    .option('--token <token>', 'join token; prefer --token-file or HOLDFAST_TOKEN')
     .option('--token-file <file>', 'a file with the token; - for standard input')
     .requiredOption('--ca-hash <hash>', 'sha256:HEX of the cluster’s CA, as init printed it')
-    .option('--name <name>', 'of this node (default: the host name)')
+    .option('--name <name>', 'node name (default: the host name)')
     .option(
       '--advertise <host:port>',
-      'where the peers reach this host (default: as it reaches them)',
+      'address for peers (default: the source address towards them)',
     )
-    .option('--interface <name>', 'of the VIPs on this host (default: that of their subnet)')
+    .option('--interface <name>', 'VIP interface on this host (default: chosen by subnet)')
     .option(
       '--http-listen <host:port>',
-      `status page, metrics; 0.0.0.0 for all to read (127.0.0.1:${defaultHttpPort})`,
+      `address of the status page and metrics (127.0.0.1:${defaultHttpPort})`,
     )
     .option('--role <role>', 'voter, or witness: votes and never holds a VIP', 'voter')
-    .option('--replace <name>', 'take the place of a member whose disk is lost')
+    .option('--replace <name>', 'replace a member whose disk is lost')
     .action(
       done(async (peer: string, options: JoinOptions) => {
         const paths = pathsOf(options);
@@ -140,7 +140,7 @@ async function already(
   const { readPki } = await import('../../pki/files.ts');
   const { hash } = readPki(paths.pki).ca;
   const reset = `holdfast reset --yes${dataDirSuffix(paths)}`;
-  const begin = `to begin anew, \`holdfast leave\` and \`${reset}\``;
+  const begin = `to start over, run \`holdfast leave\` and \`${reset}\``;
   const here = `this host is already a member of ${config.cluster.name} as ${config.node.name}`;
   const facts = { clusterId: config.cluster.id, nodeName: config.node.name };
   if (hash !== request.caHash) {
@@ -154,7 +154,7 @@ async function already(
   const founder = origin.command === 'init' && config.node.name === request.name;
   const [difference] = founder ? [] : differences(origin, wanted);
   if (difference !== undefined) {
-    const message = `${here}, made otherwise: ${difference}`;
+    const message = `${here}, with different settings: ${difference}`;
     throw new OperatingError({ code: 'already-member', message, hint: begin, facts });
   }
   return resultOf(config, paths, true);

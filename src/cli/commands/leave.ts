@@ -18,13 +18,13 @@ const looks = 20;
 const lookEveryMs = 150;
 
 export const registerLeave: Register = (program, context, done) => {
-  withOutput(program.command('leave').description('remove this host from its cluster, for good'))
+  withOutput(program.command('leave').description('permanently remove this host from its cluster'))
     .option('--force', 'even if the others lose their quorum')
     .action(
       done(async (options: OutputOptions & { readonly force?: boolean }) => {
         const { self, cluster } = await withAgent(context, options, async (agent) => {
           const status = await agent.status({ linearizable: false });
-          context.terminal.err(`taking ${status.self.name} out of ${status.cluster.name} …\n`);
+          context.terminal.err(`removing ${status.self.name} from ${status.cluster.name} …\n`);
           await remove(context, agent, status.self, options.force === true);
           return status;
         });

@@ -31,17 +31,17 @@ interface JoinOptions extends OutputOptions {
 export const registerLocal: Register = (program, context, done) => {
   const local = program
     .command('local')
-    .description('lead a worker host to the API servers, also while the VIP is away');
+    .description('run an API server proxy on a worker node; works without the VIP');
   addJoin(local, context, done);
-  withDataDir(local.command('run').description('run the listener, as systemd does')).action(
+  withDataDir(local.command('run').description('run the local proxy, as systemd does')).action(
     done(async (options: CommonOptions) => {
       const { runLocal } = await import('../../local/run.ts');
       await runLocal(pathsOf(options), context.environment.notifySocket);
       return 0;
     }),
   );
-  withOutput(local.command('status').description('which API servers answer, asked just now'))
-    .option('--check', 'exit with 1 where none does')
+  withOutput(local.command('status').description('probe the API servers and show the results'))
+    .option('--check', 'exit with 1 if no API server responds')
     .action(
       done(async (options: OutputOptions & { readonly check?: boolean }) => {
         const { askStatus } = await import('../../local/status.ts');
@@ -51,7 +51,7 @@ export const registerLocal: Register = (program, context, done) => {
         return options.check === true && !isServed ? 1 : 0;
       }),
     );
-  withOutput(local.command('leave').description('forget the cluster on this host')).action(
+  withOutput(local.command('leave').description('remove the local proxy configuration')).action(
     done(async (options: OutputOptions) => {
       const removed = await forget(pathsOf(options));
       const text = removed.map((path) => `removed ${path}\n`).join('');
@@ -67,14 +67,14 @@ function pathsOf({ dataDir }: CommonOptions): LocalPaths {
 
 function addJoin(local: Command, context: Context, done: Done): void {
   withOutput(
-    local.command('join').description('learn the API servers from a member, and keep them'),
+    local.command('join').description('fetch the API server list from a member and store it'),
   )
     .argument('<member>', `HOST[:PORT] of any member (port ${defaultGrpcPort})`)
-    .option('--token <token>', 'from `token create --local`; better in a file or HOLDFAST_TOKEN')
+    .option('--token <token>', 'from `token create --local`; prefer a file or HOLDFAST_TOKEN')
     .option('--token-file <file>', 'a file with the token; - for standard input')
     .requiredOption('--ca-hash <hash>', 'sha256:HEX of the cluster’s CA, as init printed it')
-    .option('--port <port>', 'to serve on 127.0.0.1, as on the VIP; may be repeated', joined)
-    .option('--catch-vip', 'lead connections of this host to the VIP there, too')
+    .option('--port <port>', 'frontend port to serve on 127.0.0.1; repeatable', joined)
+    .option('--catch-vip', "also redirect this host's VIP connections to the proxy")
     .action(
       done(async (member: string, options: JoinOptions) => {
         const paths = pathsOf(options);
@@ -123,8 +123,8 @@ function requireServed({ ports }: ApiServers, wanted: readonly number[]): void {
   if (missing === undefined) return;
   throw new OperatingError({
     code: 'port-not-served',
-    message: `the cluster leads nobody to API servers by port ${missing}; nothing was written`,
-    hint: `give --port one of: ${served.join(', ') || 'none yet, see `holdfast frontend add`'}`,
+    message: `the cluster has no API server frontend on port ${missing}; nothing was written`,
+    hint: `set --port to one of: ${served.join(', ') || 'none yet, see `holdfast frontend add`'}`,
     facts: { port: missing, served },
   });
 }
@@ -132,7 +132,7 @@ function requireServed({ ports }: ApiServers, wanted: readonly number[]): void {
 async function joinedText({ ports }: ApiServers, paths: LocalPaths): Promise<string> {
   const lines = ports.map(({ port, servers }) => {
     const each = servers.map(({ address, port }) => formatEndpoint({ host: address, port }));
-    return `127.0.0.1:${port} will lead to ${each.join(', ') || 'no server yet'}.\n`;
+    return `127.0.0.1:${port} will forward to ${each.join(', ') || 'no server yet'}.\n`;
   });
   const verb = (await isRunning(paths)) ? 'restart' : 'enable --now';
   const start =
@@ -154,7 +154,7 @@ async function forget(paths: LocalPaths): Promise<readonly string[]> {
   if (await isRunning(paths)) {
     throw new OperatingError({
       code: 'listener-running',
-      message: 'the listener runs on this host, and nothing was done',
+      message: 'the local proxy is running on this host; nothing was changed',
       hint: 'stop it first with `systemctl disable --now holdfast-local`',
     });
   }
@@ -178,7 +178,7 @@ function statusText({ ports, catchesVip, toldAt, problems }: LocalStatus): strin
   });
   const told =
     toldAt === null
-      ? 'No member has told the list since the start: it is the stored one.'
-      : `The list is as a member told it at ${shortTime(toldAt)}.`;
+      ? 'Using the stored server list: no member has responded since startup.'
+      : `The server list was last updated at ${shortTime(toldAt)}.`;
   return [...parts, `${told}\n`, ...problems.map((problem) => `! ${problem}\n`)].join('\n');
 }

@@ -36,12 +36,12 @@ export const registerMaintain: Register = (program, context, done) => {
   withDataDir(
     program
       .command('maintain')
-      .description('take a host out of service, run a command, put it back'),
+      .description('drain a host, run a command, and return it to service'),
   )
     .argument('<name>', 'the member to work on')
-    .argument('[command...]', 'after --: what to run meanwhile, here where you type it')
-    .option('--wait <duration>', 'for connections to its API server to end by themselves', '30s')
-    .option('--end', 'put the host back: after an interrupted or an open maintenance')
+    .argument('[command...]', 'after --: the command to run, on the local host')
+    .option('--wait <duration>', 'time to wait for its API server connections to close', '30s')
+    .option('--end', 'end an open or interrupted maintenance')
     .action(
       done((name: string, command: readonly string[], options: MaintainOptions) => {
         const waitMs = durationValue('--wait', options.wait);
@@ -65,9 +65,9 @@ async function maintain(
 ): Promise<ExitCode> {
   const say = (text: string): void => context.terminal.err(`${text}\n`);
   await othersServe(context, options, name);
-  say(`moving the address away from ${name} …`);
+  say(`moving the VIP away from ${name} …`);
   await drainMember(context, options, name, true);
-  say(`giving its API server no new connections …`);
+  say('draining its API server …');
   await drainServer(context, options, name, true);
   await whileConnected(context, options, name, waitMs);
   const end = `holdfast maintain ${name} --end`;
@@ -84,7 +84,7 @@ async function maintain(
   throw new OperatingError({
     code: 'maintenance-failed',
     message: `${program} ${failure}, so ${name} stays out of service`,
-    hint: `mend that, then run \`${end}\``,
+    hint: `fix the cause, then run \`${end}\``,
   });
 }
 
@@ -115,12 +115,15 @@ function refuseWhileOthersAreMissing(status: StatusDocument, name: string): void
   const { members, frontends } = status;
   if (!members.some((member) => member.name === name)) {
     const names = members.map((member) => member.name).join(', ');
-    throw refusal(`there is no member ${name}`, `there is: ${names}`);
+    throw refusal(`there is no member ${name}`, `available: ${names}`);
   }
   const others = members.filter((member) => member.name !== name);
   const missing = others.find(({ reachable }) => reachable === false);
   if (missing !== undefined) {
-    throw refusal(`${missing.name} does not answer, and ${name} is needed`, 'bring it back first');
+    throw refusal(
+      `${missing.name} does not answer, and ${name} is needed`,
+      'restore that member first',
+    );
   }
   const drained = others.find(({ draining }) => draining);
   if (drained !== undefined) {
@@ -206,7 +209,9 @@ async function putBack(
       throw new OperatingError({
         code: 'maintenance-open',
         message: `the API server of ${name} is ${down.state}: ${down.reason}`,
-        hint: `the address stays away; mend that, then run \`holdfast maintain ${name} --end\``,
+        hint:
+          'the member stays drained; fix the cause, then run `holdfast maintain ' +
+          `${name} --end\``,
       });
     }
     await sleep(context.clock, LOOK_EVERY_MS);

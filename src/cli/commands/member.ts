@@ -32,7 +32,7 @@ const mostPriority = 10;
 export const registerMember: Register = (program, context, done) => {
   const member = program
     .command('member')
-    .description('members: list, drain, prefer, promote, remove');
+    .description('manage members: list, drain, set, promote, remove');
 
   withOutput(member.command('list').description('list the members as this node knows them')).action(
     done(async (options: OutputOptions) => {
@@ -42,9 +42,9 @@ export const registerMember: Register = (program, context, done) => {
     }),
   );
 
-  withOutput(member.command('remove').description('remove a member from the cluster, for good'))
+  withOutput(member.command('remove').description('permanently remove a member from the cluster'))
     .argument('<name>')
-    .option('--force', 'even if the quorum is lost with it')
+    .option('--force', 'even if the cluster loses quorum')
     .action(
       done(async (name: string, options: ForceOptions) => {
         context.terminal.err(`removing ${name} …\n`);
@@ -59,7 +59,9 @@ export const registerMember: Register = (program, context, done) => {
   registerChanges(member, context, done);
 
   withOutput(
-    member.command('can-stop').description('exit with 0 if the member may stop now, else with 1'),
+    member
+      .command('can-stop')
+      .description('exit with 0 if the member can safely stop, otherwise with 1'),
   )
     .argument('[name]', 'default: this node')
     .action(
@@ -75,7 +77,7 @@ function registerChanges(member: Command, context: Context, done: Done): void {
   withOutput(
     member
       .command('promote')
-      .description('let a learner vote now, even if the number of voters becomes even'),
+      .description('promote a learner, even if the number of voters becomes even'),
   )
     .argument('<name>')
     .action(
@@ -90,13 +92,16 @@ function registerChanges(member: Command, context: Context, done: Done): void {
 
   withOutput(member.command('set').description('set a member’s priority or address'))
     .argument('<name>')
-    .option('--priority <n>', `-${mostPriority} to ${mostPriority}; higher leads rather (0)`)
-    .option('--address <host:port>', 'where the others reach a member that moved')
+    .option(
+      '--priority <n>',
+      `-${mostPriority} to ${mostPriority}; higher is preferred as leader (0)`,
+    )
+    .option('--address <host:port>', 'new advertised address of the member')
     .action(
       done(async (name: string, options: SetOptions) => {
         const { priority, address } = options;
         if (priority === undefined && address === undefined) {
-          throw new UsageError('say what to set: --priority N or --address HOST[:PORT]');
+          throw new UsageError('nothing to set: use --priority N or --address HOST[:PORT]');
         }
         return change(context, options, {
           name,
@@ -118,7 +123,7 @@ function registerChanges(member: Command, context: Context, done: Done): void {
     member.command('drain').description('move the VIP away from a member, and keep it away'),
   )
     .argument('<name>')
-    .option('--force', 'even if nobody else could hold the VIP')
+    .option('--force', 'even if no other member can hold the VIP')
     .action(
       done(async (name: string, options: ForceOptions) => {
         const force = options.force === true;
@@ -143,7 +148,7 @@ async function change(
   request: MemberSetRequest,
 ): Promise<0> {
   const result = await withAgent(context, options, (agent) => agent.setMember(request));
-  const text = result.changed ? `${result.name} is changed` : `${result.name} was so already`;
+  const text = result.changed ? `${result.name} updated` : `${result.name} unchanged`;
   print(context, options, result, `${text}\n`);
   return 0;
 }

@@ -27,31 +27,41 @@ type FinishOptions = OutputOptions & { readonly disable?: string };
 export const registerMigrate: Register = (program, context, done) => {
   const migrate = program
     .command('migrate')
-    .description('move here from keepalived and HAProxy, or from kube-vip');
+    .description('migrate from keepalived and HAProxy, or from kube-vip');
 
   withOldTools(
-    withOutput(migrate.command('plan').description('print the spec that does the same')),
+    withOutput(migrate.command('plan').description('print the equivalent Holdfast spec')),
   ).action(done((options: PlanOptions) => plan(context, options)));
 
-  withOldTools(withOutput(migrate.command('run').description('take the address over on this host')))
-    .option('--stop <command>', 'stops the old tool here (default: as its package is)')
-    .option('--kubeconfig <file>', 'may change the lease of kube-vip', '/etc/kubernetes/admin.conf')
+  withOldTools(withOutput(migrate.command('run').description('take over the VIP on this host')))
+    .option('--stop <command>', 'command that stops the old tool (default: detected)')
+    .option(
+      '--kubeconfig <file>',
+      "kubeconfig that can update kube-vip's Lease",
+      '/etc/kubernetes/admin.conf',
+    )
     .action(done((options: RunOptions) => run(context, options)));
 
-  withOutput(migrate.command('rollback').description('give the address back to the old tool'))
-    .option('--start <command>', 'starts the old tool here (default: as its package is)')
+  withOutput(migrate.command('rollback').description('return the VIP to the old tool'))
+    .option('--start <command>', 'command that starts the old tool (default: detected)')
     .action(done((options: RollbackOptions) => rollback(context, options)));
 
-  withOutput(migrate.command('finish').description('put the old configuration aside'))
-    .option('--disable <command>', 'keeps the old tool from starting (default: by systemctl)')
+  withOutput(
+    migrate.command('finish').description('disable the old tool and archive its configuration'),
+  )
+    .option('--disable <command>', 'command that disables the old tool (default: systemctl)')
     .action(done((options: FinishOptions) => finish(context, options)));
 };
 
 function withOldTools(command: Command): Command {
   return command
-    .option('--keepalived <file>', 'its keepalived.conf', single('--keepalived'))
-    .option('--haproxy <file>', 'its haproxy.cfg', single('--haproxy'))
-    .option('--kube-vip <file>', 'its manifest, or the old config.yaml', single('--kube-vip'))
+    .option('--keepalived <file>', 'path to keepalived.conf', single('--keepalived'))
+    .option('--haproxy <file>', 'path to haproxy.cfg', single('--haproxy'))
+    .option(
+      '--kube-vip <file>',
+      'path to the kube-vip manifest or legacy config.yaml',
+      single('--kube-vip'),
+    )
     .option('--set <name=value>', 'a variable that haproxy.cfg uses; repeatable', listed, []);
 }
 
@@ -85,7 +95,7 @@ async function run(context: Context, options: RunOptions): Promise<ExitCode> {
   const vips = taken.vips.join(', ');
   const text = taken.already
     ? `the old tool has stopped on this host; Holdfast has ${vips}\n`
-    : `${vips} is Holdfast’s; now run the same on each other host\n`;
+    : `Holdfast holds ${vips}; now run the same on each other host\n`;
   print(context, options, taken, text);
   return 0;
 }
@@ -121,7 +131,7 @@ async function recordOf(options: OutputOptions): Promise<MigrationRecord> {
   if (record !== null) return record;
   throw new OperatingError({
     code: 'no-migration',
-    message: 'no migration is under way on this host',
+    message: 'no migration is in progress on this host',
     hint: 'begin with `holdfast migrate plan`',
   });
 }

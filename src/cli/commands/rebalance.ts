@@ -34,11 +34,11 @@ export const registerRebalance: Register = (program, context, done) => {
   withOutput(
     program
       .command('rebalance')
-      .description('end idle connections of busy API servers, so that clients spread anew'),
+      .description('close idle connections to busy backends so that clients reconnect'),
   )
-    .option('--frontend <name>', 'only this one (default: all)')
-    .option('--rate <count>', 'connections that end each second, at most', '5')
-    .option('--dry-run', 'show who has too many, and end nothing')
+    .option('--frontend <name>', 'frontend name (default: all)')
+    .option('--rate <count>', 'maximum connections closed per second', '5')
+    .option('--dry-run', 'show the imbalance without closing connections')
     .action(
       done((options: RebalanceOptions) => {
         const rate = countValue('--rate', options.rate, RATE_MAX);
@@ -85,7 +85,7 @@ async function chosen(
     const names = spec.frontends.map((frontend) => frontend.name).join(', ');
     throw refusal(
       name === null ? 'there is no frontend' : `there is no frontend ${name}`,
-      names === '' ? 'add one with `holdfast frontend add`' : `there is: ${names}`,
+      names === '' ? 'add one with `holdfast frontend add`' : `available: ${names}`,
     );
   }
   const refused = wanted.flatMap((frontend) => {
@@ -94,9 +94,12 @@ async function chosen(
   });
   const [first] = refused;
   if (first !== undefined && refused.length === wanted.length) {
-    throw refusal(`${first.frontend.name} cannot be spread: ${first.why.reason}`, first.why.cure);
+    throw refusal(
+      `${first.frontend.name} cannot be rebalanced: ${first.why.reason}`,
+      first.why.cure,
+    );
   }
-  for (const { frontend, why } of refused) say(`${frontend.name} is left as it is: ${why.reason}`);
+  for (const { frontend, why } of refused) say(`${frontend.name} is skipped: ${why.reason}`);
   return wanted.filter((frontend) => refusalOf(frontend) === null);
 }
 
@@ -109,6 +112,6 @@ function textOf({ frontend, isEven, reason, ended, servers }: Spread): string {
     [server, connections, fair, surplus].map(String),
   );
   const counts = table(['server', 'connections', 'fair share', 'too many'], rows);
-  const verdict = isEven ? 'connections are even' : `connections are not even; ${reason}`;
-  return `${counts}${frontend}: ${ended} ended, ${verdict}\n`;
+  const verdict = isEven ? 'connections are balanced' : `connections are not balanced; ${reason}`;
+  return `${counts}${frontend}: ${ended} closed, ${verdict}\n`;
 }

@@ -23,15 +23,15 @@ export const registerRecover: Register = (program, context, done) => {
   withOutput(
     program
       .command('recover')
-      .description('go on with one survivor when the quorum is lost for good'),
+      .description('recover from permanent quorum loss with one surviving member'),
   )
-    .requiredOption('--force-new-cluster', 'with this stopped node as the only member')
+    .requiredOption('--force-new-cluster', 'make this stopped node the only member')
     .requiredOption(
       '--fenced <names>',
-      'every other member: off for good, or never to run again',
+      'all other members, which must be permanently shut down',
       joined,
     )
-    .option('--yes', 'confirm: those who are named can never come back')
+    .option('--yes', 'confirm that the fenced members will never run again')
     .action(
       done(async (options: RecoverOptions) => {
         const paths = pathsOf(options);
@@ -47,15 +47,17 @@ export const registerRecover: Register = (program, context, done) => {
           paths.given === null
             ? 'systemctl start holdfast'
             : `holdfast agent${dataDirSuffix(paths)}`;
-        const text = `${result.nodeName} is now all that ${result.clusterName} has. Next, here:
-  ${start}
-It waits ${span(result.waitMs)} before it takes the VIP, as long as an earlier lease could last.
-
-${result.fenced.join(', ')} can never come back as they were. On each, before anything else runs:
-  holdfast reset --yes
-and then the command that this prints here:
-  holdfast token create --print-join-command
-`;
+        const text =
+          `${result.nodeName} is now the only member of ${result.clusterName}. Next, on this ` +
+          'host:\n' +
+          `  ${start}\n` +
+          `It waits ${span(result.waitMs)} before it takes the VIP, until any earlier lease ` +
+          'has expired.\n\n' +
+          `${result.fenced.join(', ')} must not restart with their old data. On each, before ` +
+          'the agent starts:\n' +
+          '  holdfast reset --yes\n' +
+          'Then run the join command that this prints on this host:\n' +
+          '  holdfast token create --print-join-command\n';
         print(context, options, result, text);
         return 0;
       }),
@@ -67,9 +69,9 @@ function unconfirmed(fenced: readonly string[]): OperatingError {
   return new OperatingError({
     code: 'unconfirmed',
     message:
-      `this would make this host the only member, and nothing was done; if one of ${names} still ` +
-      'runs, two hosts may hold the VIP, and what this host had not received is lost',
-    hint: 'switch them off for good, then repeat it with --yes',
+      `this would make this host the only member; nothing was changed. If one of ${names} ` +
+      'still runs, two hosts may hold the VIP; changes not replicated to this host are lost',
+    hint: 'shut them down permanently, then repeat it with --yes',
     facts: { fenced },
   });
 }

@@ -9,7 +9,7 @@ export const registerReset: Register = (program, context, done) => {
   withOutput(
     program.command('reset').description('delete the data, keys and configuration of this host'),
   )
-    .option('--yes', 'confirm: what is wiped does not come back')
+    .option('--yes', 'confirm permanent deletion')
     .action(
       done(async (options: OutputOptions & { readonly yes?: boolean }) => {
         const paths = pathsOf(options);
@@ -44,10 +44,10 @@ function answers(path: string): Promise<boolean> {
 }
 
 function unconfirmed(paths: Paths, left: boolean): OperatingError {
-  const hint = 'take it out of its cluster first with `holdfast leave`, then repeat with --yes';
+  const hint = 'remove it from its cluster first with `holdfast leave`, then repeat with --yes';
   return new OperatingError({
     code: 'unconfirmed',
-    message: `this would wipe the node in ${paths.dataDir}, and nothing was done`,
+    message: `this would wipe the node in ${paths.dataDir}; nothing was changed`,
     hint: left ? 'it has left its cluster: repeat with --yes' : hint,
     facts: { dir: paths.dataDir },
   });

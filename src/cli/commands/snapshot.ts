@@ -36,9 +36,7 @@ interface RestoreOptions extends OutputOptions {
 const maxSnapshotBytes = 256 * 1024 * 1024;
 
 export const registerSnapshot: Register = (program, context, done) => {
-  const snapshot = program
-    .command('snapshot')
-    .description('the state of the cluster: save, restore');
+  const snapshot = program.command('snapshot').description('back up and restore the cluster state');
 
   withOutput(snapshot.command('save').description('save the state to a file'))
     .argument('<file>', '- for standard output')
@@ -63,8 +61,7 @@ export const registerSnapshot: Register = (program, context, done) => {
 };
 
 /** Saving needs no quorum, because that is when it is needed most; but it must be said. */
-const behindWarning =
-  'warning: this node hears no quorum: what was agreed on without it is not in the snapshot\n';
+const behindWarning = 'warning: this node has no quorum: the snapshot may lack recent changes\n';
 
 /** The agent's, or the disk's where there is no agent. */
 async function savedState(context: Context, options: OutputOptions): Promise<SavedSnapshot> {
@@ -86,17 +83,17 @@ function registerRestore(snapshot: Command, context: Context, done: Done): void 
     snapshot.command('restore').description('create a new cluster on this host from a file'),
   )
     .argument('<file>', '- for standard input')
-    .option('--fenced <names>', 'every other member of before: off for good', joined)
-    .option('--name <name>', 'of this node (default: as it was, or the host name)')
-    .option('--interface <name>', 'of the VIPs on this host (default: that of their subnet)')
-    .option('--advertise <host:port>', 'where the peers reach this host (default: by the VIP)')
+    .option('--fenced <names>', 'all other former members, permanently shut down', joined)
+    .option('--name <name>', 'node name (default: the previous one, or the host name)')
+    .option('--interface <name>', 'VIP interface on this host (default: chosen by subnet)')
+    .option('--advertise <host:port>', "address for peers (default: from the VIP's subnet)")
     .option(
       '--http-listen <host:port>',
-      `status page, metrics; 0.0.0.0 for all to read (127.0.0.1:${defaultHttpPort})`,
+      `address of the status page and metrics (127.0.0.1:${defaultHttpPort})`,
     )
     .option('--ca-cert <file>', 'use this CA (PEM); with --ca-key')
     .option('--ca-key <file>', 'the key of --ca-cert (PEM)')
-    .option('--yes', 'confirm: what this node has now is replaced, and its cluster left')
+    .option('--yes', "confirm: replace this node's data and leave its cluster")
     .action(
       done(async (file: string, options: RestoreOptions) => {
         const request = await requestOf(context, file, options);
@@ -112,12 +109,14 @@ function registerRestore(snapshot: Command, context: Context, done: Done): void 
           paths.given === null
             ? 'systemctl enable --now holdfast'
             : `holdfast agent${dataDirSuffix(paths)}`;
-        const text = `A new ${result.clusterName} begins with ${result.nodeName} alone. Next, here:
-  ${start}
-${waitText(result.waitMs)}
-On each further host \`holdfast reset --yes\`, and then the command that this prints here:
-  holdfast token create --print-join-command
-`;
+        const text =
+          `Restored ${result.clusterName} with ${result.nodeName} as its only member. Next, ` +
+          'on this host:\n' +
+          `  ${start}\n` +
+          `${waitText(result.waitMs)}\n` +
+          'On each other host run `holdfast reset --yes`, then the join command that this ' +
+          'prints:\n' +
+          '  holdfast token create --print-join-command\n';
         print(context, options, result, text);
         return 0;
       }),
@@ -131,7 +130,7 @@ async function requestOf(
 ): Promise<RestoreRequest> {
   const { advertise, caCert, caKey, fenced, httpListen, interface: link } = options;
   if ((caCert === undefined) !== (caKey === undefined)) {
-    throw new UsageError('--ca-cert and --ca-key go together: give both or none');
+    throw new UsageError('--ca-cert and --ca-key must be used together');
   }
   return {
     fenced: fenced === undefined ? [] : namesValue('--fenced', fenced),
@@ -162,16 +161,16 @@ async function nameOf(options: RestoreOptions): Promise<string> {
 
 function waitText(waitMs: number): string {
   if (waitMs === 0) return '';
-  return `It waits ${span(waitMs)} before it takes the VIP: so long an earlier lease could last.\n`;
+  return `It waits ${span(waitMs)} before it takes the VIP, until any earlier lease has expired.\n`;
 }
 
 function unconfirmed(dir: string): OperatingError {
   return new OperatingError({
     code: 'unconfirmed',
     message:
-      `this would begin a new cluster in ${dir} with the saved state, and nothing was done; ` +
-      'where a former member still runs, two hosts may hold the VIP',
-    hint: 'switch the others off for good, then repeat it with --yes',
+      `this would create a new cluster in ${dir} from the snapshot; nothing was changed. ` +
+      'If a former member still runs, two hosts may hold the VIP',
+    hint: 'shut the others down permanently, then repeat it with --yes',
     facts: { dir },
   });
 }

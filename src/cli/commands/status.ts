@@ -31,10 +31,10 @@ const watchIntervalMs = 1000;
 const agentAway: ReadonlySet<string | undefined> = new Set(['agent-down', 'timeout']);
 
 export const registerStatus: Register = (program, context, done) => {
-  withOutput(program.command('status').description('show who holds the VIP, and why'))
-    .option('--watch', 'show it anew each second')
+  withOutput(program.command('status').description('show cluster health and the VIP holder'))
+    .option('--watch', 'refresh every second')
     .option('--check', 'print one line; exit status 0 if nothing is wrong, else 1')
-    .option('--linearizable', 'ask the quorum instead of this node alone')
+    .option('--linearizable', 'confirm the result with the quorum')
     .action(
       done(async (options: StatusOptions) => {
         if (options.watch === true) return watch(context, options);
@@ -70,7 +70,7 @@ export async function readStatus(
 /** For the lists: with a word about it where this node cannot tell what there is. */
 export async function readLists(context: Context, options: OutputOptions): Promise<StatusDocument> {
   const document = await readStatus(context, options);
-  const [why = 'this node does not know its cluster yet'] = document.warnings;
+  const [why = 'this node has not received the cluster state yet'] = document.warnings;
   if (!knowsCluster(document)) context.terminal.err(`warning: ${why}\n`);
   return document;
 }

@@ -12,9 +12,9 @@ export const registerSupportBundle: Register = (program, context, done) => {
   withOutput(
     program
       .command('support-bundle')
-      .description('write all that this host tells, but no secrets, to one file'),
+      .description('collect diagnostics, without secrets, into one file'),
   )
-    .argument('[file]', 'a new one (default: here, named after this host and the time)')
+    .argument('[file]', 'file to create (default: named after this host and the time)')
     .action(
       done(async (given: string | undefined, options: OutputOptions) => {
         const { archive, contentsText, gatherParts, writeNew } = await import(
@@ -38,8 +38,9 @@ export const registerSupportBundle: Register = (program, context, done) => {
           parts: parts.map(({ name, what, missing }) => ({ name, what, missing })),
         };
         const advice =
-          `wrote ${file} (${Math.ceil(size / 1024)} KiB), which only you may read\n` +
-          'keys, tokens and passwords were taken out; names and addresses of hosts are in it\n';
+          `wrote ${file} (${Math.ceil(size / 1024)} KiB), readable only by you\n` +
+          'keys, tokens and passwords were redacted; host names and addresses are ' +
+          'included\n';
         print(context, options, document, `${contentsText(parts)}\n${advice}`);
         return 0;
       }),

@@ -7,7 +7,7 @@ export const registerTransfer: Register = (program, context, done) => {
     .action(
       done(async (name: string | undefined, options: OutputOptions) => {
         const result = await withAgent(context, options, (agent) => agent.transfer(name ?? null));
-        print(context, options, result, `${result.leader} leads now\n`);
+        print(context, options, result, `${result.leader} is now the leader\n`);
         return 0;
       }),
     );

@@ -14,8 +14,8 @@ const hidden = /^\/(?:home|root|run\/user)\//;
 export const registerUnit: Register = (program, { terminal }, done) => {
   program
     .command('unit')
-    .description('print a systemd unit that runs this program from where it stands')
-    .option('--local', 'the one for `holdfast local`')
+    .description('print a systemd unit for this installation')
+    .option('--local', 'print the unit for `holdfast local`')
     .action(
       done(async (options: { readonly local?: boolean }) => {
         // The entry is one folder below the program's own, built or not.
@@ -23,7 +23,7 @@ export const registerUnit: Register = (program, { terminal }, done) => {
         if (hidden.test(home)) {
           throw new OperatingError({
             code: 'hidden-program',
-            message: `the program is in ${home}, which a service cannot see`,
+            message: `the program is in ${home}, which the service cannot access`,
             hint: 'install it for all users: `sudo npm install -g …`, or a package',
           });
         }

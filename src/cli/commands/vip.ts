@@ -11,11 +11,11 @@ interface AddOptions extends EditOptions {
 }
 
 export const registerVip: Register = (program, context, done) => {
-  const vip = program.command('vip').description('VIPs: add, remove, list');
+  const vip = program.command('vip').description('manage virtual IPs (VIPs): add, remove, list');
 
   withOutput(vip.command('add').description('add a VIP'))
     .argument('<address>')
-    .option('--interface <name>', 'on which interface (default: that of its subnet)')
+    .option('--interface <name>', 'VIP interface (default: chosen by subnet)')
     .option('--dry-run', 'show what would change, and change nothing')
     .action(
       done(async (given: string, options: AddOptions) => {
@@ -29,7 +29,7 @@ export const registerVip: Register = (program, context, done) => {
 
   withOutput(vip.command('remove').description('remove a VIP and its frontends'))
     .argument('<address>')
-    .option('--yes', 'confirm: the address stops answering')
+    .option('--yes', 'confirm: the VIP stops answering')
     .option('--dry-run', 'show what would change, and change nothing')
     .action(
       done(async (given: string, options: EditOptions) => {

@@ -30,7 +30,7 @@ export async function askAgent(context: Context, paths: Paths): Promise<AgentFac
         return { ...(await away(context, paths)), agentRuns, aside };
       }
       if (code === 'timeout') {
-        return silent(context, paths, `it runs, and has not answered for ${LONG}`);
+        return silent(context, paths, `it is running but has not answered for ${LONG}`);
       }
       if (code !== 'agent-down') {
         // Somebody is there, who did not want to talk to this user or of this.

@@ -68,11 +68,11 @@ export function apiServerChecks({ apiServer = null, status }: DoctorFacts): read
     return [
       warn(
         name,
-        `${few.server} has ${few.connections} connections by ${frontend.name}, and ${few.fair} ` +
-          'were its share: clients keep theirs for days',
-        'give each API server the flag --goaway-chance=0.001; for now, run `holdfast rebalance`',
+        `${few.server} has ${few.connections} connections through ${frontend.name}, but ` +
+          `its fair share is ${few.fair}: clients keep connections open for days`,
+        'set --goaway-chance=0.001 on each API server; for now, run `holdfast rebalance`',
       ),
     ];
   }
-  return [ok(name, 'no API server has clearly too few clients')];
+  return [ok(name, 'connections are balanced across the API servers')];
 }

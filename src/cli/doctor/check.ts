@@ -42,6 +42,6 @@ export function doctorText({ checks }: DoctorDocument): string {
   });
   const count = (status: Check['status']): number =>
     checks.filter((each) => each.status === status).length;
-  const sum = `${count('ok')} ok, ${count('warn')} to look at, ${count('fail')} to repair`;
+  const sum = `${count('ok')} ok, ${count('warn')} warned, ${count('fail')} failed`;
   return `${lines.join('\n')}\n\n${sum}\n`;
 }

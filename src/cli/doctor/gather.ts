@@ -92,7 +92,7 @@ export async function gather(context: Context, paths: Paths): Promise<DoctorFact
     ),
   ]);
   const vips = placed.map((vip, i): VipFacts => {
-    const silent = { unknown: 'it has no interface on which anybody could be asked' };
+    const silent = { unknown: 'cannot probe: the VIP has no interface' };
     const otherWays = otherWaysOf(vip, host.links);
     return { ...vip, answering: answering[i] ?? silent, sysctls: sysctlsOf(vip), otherWays };
   });
@@ -196,7 +196,7 @@ async function askFor(
 ): Promise<VipFacts['answering']> {
   const { address, interface: link } = vip;
   if (link === null || !links.some(({ name, up }) => name === link && up)) {
-    return { unknown: 'nobody could be asked: its interface is not up' };
+    return { unknown: 'cannot probe: its interface is not up' };
   }
   return found(async () => {
     const packets = createPacketLink(clock, probeCodec);
@@ -237,7 +237,7 @@ function peersOf(document: StatusDocument | null): readonly Peer[] {
 
 function connectTo(clock: Clock, { name, address }: Peer): Promise<DoctorFacts['peers'][number]> {
   const endpoint = parseEndpoint(address, defaultGrpcPort);
-  if (endpoint === null) return Promise.resolve({ name, address, problem: 'no HOST:PORT' });
+  if (endpoint === null) return Promise.resolve({ name, address, problem: 'not HOST:PORT' });
   return new Promise((resolve) => {
     const socket = connect({ ...endpoint });
     const end = (problem: string | null): void => {
@@ -245,7 +245,9 @@ function connectTo(clock: Clock, { name, address }: Peer): Promise<DoctorFacts['
       socket.destroy();
       resolve({ name, address, problem });
     };
-    const silence = `no connection within ${CONNECT_MS / 1_000} s: it is off, cut off, or slow`;
+    const silence =
+      `no connection within ${CONNECT_MS / 1_000} s: the host is down, unreachable ` +
+      'or overloaded';
     // What has arrived meanwhile counts, however late this process gets to read it.
     const late = clock.after(CONNECT_MS, () => void clock.after(0, () => end(silence)));
     socket.on('connect', () => end(null));
@@ -255,9 +257,9 @@ function connectTo(clock: Clock, { name, address }: Peer): Promise<DoctorFacts['
 
 function whyNoConnection(error: Error): string {
   const code = errorCode(error);
-  if (code === 'ECONNREFUSED') return 'it refuses connections: no agent listens there';
+  if (code === 'ECONNREFUSED') return 'connection refused: no agent is listening';
   if (code === 'EHOSTUNREACH' || code === 'ENETUNREACH') {
-    return `no connection: there is no way to it (${code})`;
+    return `no connection: the host is unreachable (${code})`;
   }
   return describeError(error);
 }

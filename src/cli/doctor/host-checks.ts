@@ -34,9 +34,9 @@ const WATCHED = 'systemd restarts an agent that hangs';
 /** What each guard does where nothing is wrong with it. */
 const GUARDS_WELL: Readonly<Record<string, string>> = {
   'fence-nft': 'the nftables fence works',
-  'fence-arp': 'questions for a VIP are answered on its own link alone',
-  steering: 'the kernel hands clients of the VIPs to the proxy when it looks for their socket',
-  'real-time': 'the agent may run before everything else',
+  'fence-arp': 'ARP requests for a VIP are answered only on its interface',
+  steering: 'eBPF socket lookup steers VIP connections to the proxy',
+  'real-time': 'the agent can use real-time priority',
   'fence-watchdog': WATCHED,
 };
 /** Without them a VIP may be guarded by one fence, or by none. */
@@ -44,19 +44,19 @@ const GRAVE: ReadonlySet<string> = new Set(['fence', 'fence-nft']);
 
 function guardChecks(facts: DoctorFacts): readonly Check[] {
   const { guards, unit, isRoot, load } = facts;
-  const where = guards.from === 'agent' ? '' : ' for an agent with the rights of its unit';
+  const where = guards.from === 'agent' ? '' : ' for an agent with the capabilities of its unit';
   const checks = guards.list.flatMap(({ name, problem, cure, slow }): readonly Check[] => {
     const well = name === 'fence-ebpf' ? ebpfWell(facts) : GUARDS_WELL[name];
     if (problem === null) return well === undefined ? [] : [ok(name, `${well}${where}`)];
     // A program that is slow is there.
-    if (slow === true) return [warn(name, problem, calmly(load, cure ?? 'look again'))];
+    if (slow === true) return [warn(name, problem, calmly(load, cure ?? 'run doctor again'))];
     const asRoot = isRoot || guards.from === 'agent' ? '' : 'run doctor as root to be sure; ';
     const judge = GRAVE.has(name) ? fail : warn;
     return [judge(name, problem, `${asRoot}${cure ?? 'see journalctl -u holdfast'}`)];
   });
   return [
     ...checks,
-    ok('fence-lifetime', 'the address goes by itself, seconds after the agent'),
+    ok('fence-lifetime', 'the VIP address expires within seconds if the agent stops'),
     // Whether it is watched, an agent that runs has said above.
     ...(guards.from === 'agent'
       ? []
@@ -80,15 +80,15 @@ function unitLine(name: string, unit: DoctorFacts['unit'], line: RegExp, good: s
   const there = unit !== null && line.test(unit.text);
   if (there) return ok(name, good);
   const what = unit === null ? 'the unit is not installed' : `${unit.path} lacks it`;
-  return warn(name, what, 'install the unit that comes with Holdfast');
+  return warn(name, what, 'install the packaged systemd unit');
 }
 
 function capabilities({ missingCapabilities, isRoot }: DoctorFacts): Check {
   const name = 'capabilities';
-  if (missingCapabilities.length === 0) return ok(name, 'NET_ADMIN, NET_RAW and BPF are there');
+  if (missingCapabilities.length === 0) return ok(name, 'NET_ADMIN, NET_RAW and BPF are available');
   const message = `${missingCapabilities.join(', ')} missing`;
   if (!isRoot) return warn(name, `${message} for this user`, 'run doctor as root');
-  return fail(name, message, 'the container or unit withholds them: add them to its set');
+  return fail(name, message, 'add these capabilities to the container or unit');
 }
 
 /** The limit that counts is the agent's; that of the shell is a poor second. */
@@ -97,7 +97,7 @@ function memoryLock({ lockableBytes, unit }: DoctorFacts): Check {
   if (unit !== null && /^LimitMEMLOCK=infinity$/m.test(unit.text)) {
     return ok(name, 'the unit lets the agent lock its memory');
   }
-  if ('unknown' in lockableBytes) return warn(name, lockableBytes.unknown, 'look at ulimit -l');
+  if ('unknown' in lockableBytes) return warn(name, lockableBytes.unknown, 'check ulimit -l');
   const { value } = lockableBytes;
   if (value === null) return ok(name, 'memory may be locked without limit');
   if (value >= LOCK_WANTED_BYTES) return ok(name, `${mib(value)} may be locked`);
@@ -106,9 +106,9 @@ function memoryLock({ lockableBytes, unit }: DoctorFacts): Check {
 
 function kernel({ kernelRelease }: DoctorFacts): Check {
   const message = `Linux ${kernelRelease}`;
-  if (isSince(KERNEL_BEST, kernelRelease)) return ok('kernel', `${message} has all that is used`);
+  if (isSince(KERNEL_BEST, kernelRelease)) return ok('kernel', `${message} supports all features`);
   if (isSince(KERNEL_WANTED, kernelRelease))
-    return ok('kernel', `${message} has all but TCX (6.6)`);
+    return ok('kernel', `${message} supports all features except TCX (6.6)`);
   return warn('kernel', `${message} has no nftables hook on egress`, 'use Linux 5.16 or newer');
 }
 
@@ -123,14 +123,18 @@ function clock({ clockSynchronised, wallNowMs }: DoctorFacts): Check {
   const name = 'clock';
   if (wallNowMs < FIRST_WALL_MS) {
     const now = new Date(wallNowMs).toISOString();
-    return fail(name, `the clock says ${now}`, 'set it: certificates are refused until then');
+    return fail(
+      name,
+      `the system time is ${now}`,
+      'set the clock: certificates are rejected until then',
+    );
   }
   if ('unknown' in clockSynchronised) {
-    return warn(name, clockSynchronised.unknown, 'see that a time daemon runs');
+    return warn(name, clockSynchronised.unknown, 'check that a time daemon is running');
   }
   if (clockSynchronised.value) return ok(name, 'the clock is synchronised');
   const hint = 'start chrony or systemd-timesyncd: certificates and logs depend on it';
-  return warn(name, 'nobody synchronises the clock', hint);
+  return warn(name, 'the clock is not synchronised', hint);
 }
 
 function disk({ disk: found, isRoot, load }: DoctorFacts): readonly Check[] {
@@ -142,9 +146,9 @@ function disk({ disk: found, isRoot, load }: DoctorFacts): readonly Check[] {
   const free = `${mib(freeBytes)} free at ${path}`;
   const space =
     freeBytes < DISK_FAIL_BYTES
-      ? fail('disk-space', free, 'make room: a full disk cannot take part in elections')
+      ? fail('disk-space', free, 'free disk space: a member with a full disk cannot vote')
       : freeBytes < DISK_WARN_BYTES
-        ? warn('disk-space', free, 'make room before it runs out')
+        ? warn('disk-space', free, 'free disk space before it runs out')
         : ok('disk-space', free);
   const took = `fdatasync takes ${fsyncMs.median.toFixed(1)} ms, ${fsyncMs.max.toFixed(1)} at most`;
   const slow = calmly(
@@ -163,8 +167,8 @@ function disk({ disk: found, isRoot, load }: DoctorFacts): readonly Check[] {
 /** What to do about something slow: where the whole host is, that comes first. */
 export function calmly(load: number | undefined, hint: string): string {
   if (load === undefined || load < BUSY_LOAD) return hint;
-  const busy = `${load.toFixed(0)} processes wait for each processor`;
-  return `${busy}: look again when this host is calm, and then: ${hint}`;
+  const busy = `the load is ${load.toFixed(0)} per CPU`;
+  return `${busy}: check again when this host is idle, and then: ${hint}`;
 }
 
 function mib(bytes: number): string {

@@ -39,8 +39,12 @@ export function nodeChecks(facts: DoctorFacts): readonly Check[] {
     ...facts.ports.map((port) => portCheck(port, facts)),
     ...facts.peers.map(({ name, address, problem }) =>
       problem === null
-        ? ok('peer', `${name} at ${address} can be connected`)
-        : fail('peer', `${name} at ${address}: ${problem}`, 'look at that host, and at firewalls'),
+        ? ok('peer', `${name} at ${address} is reachable`)
+        : fail(
+            'peer',
+            `${name} at ${address}: ${problem}`,
+            'check that host and any firewalls in between',
+          ),
     ),
     ...certificates(facts),
     unit(facts),
@@ -58,12 +62,12 @@ function node(facts: DoctorFacts): Check {
     return warn('agent', agentTrouble, 'run doctor as root');
   }
   if (agentTrouble !== null) {
-    const hint = 'see journalctl -u holdfast; systemd starts an agent that hangs anew';
+    const hint = 'see journalctl -u holdfast; systemd restarts a hung agent';
     return fail('agent', `the agent is slow: ${agentTrouble}`, calmly(load, hint));
   }
   if ('unknown' in status) return fail('agent', status.unknown, 'see journalctl -u holdfast');
   if (status.value === null) {
-    return ok('agent', 'this host is no node yet: `holdfast init` or `holdfast join` makes it one');
+    return ok('agent', 'this host is not a member yet: run `holdfast init` or `holdfast join`');
   }
   if (agentRuns) return ok('agent', `${status.value.self.name} runs`);
   return fail('agent', 'the agent does not answer', 'systemctl start holdfast');
@@ -71,7 +75,7 @@ function node(facts: DoctorFacts): Check {
 
 function vipChecks(vip: VipFacts, facts: DoctorFacts): readonly Check[] {
   const { address, interface: link, problem } = vip;
-  const hint = 'bring it up, or name another one in agent.yaml';
+  const hint = 'bring it up, or set another interface in agent.yaml';
   const place =
     problem === null
       ? ok('vip-interface', `${address} belongs on ${link}`)
@@ -91,11 +95,15 @@ function duplicate({ address, answering }: VipFacts, { status, isRoot }: DoctorF
   const mayAnswer = vip?.heldHere === true ? 0 : 1;
   const whose = macs.join(' and ');
   if (macs.length > mayAnswer) {
-    return fail(name, `${whose} answers for ${address} as well`, 'take it from that host');
+    return fail(
+      name,
+      `${whose} answers for ${address} as well`,
+      'remove the address from that host',
+    );
   }
-  if (macs.length === 0) return ok(name, `nobody else answers for ${address}`);
-  if (vip?.holder != null) return ok(name, `${address} is answered for by ${whose} alone`);
-  const hint = 'if that is no member, take the address from it';
+  if (macs.length === 0) return ok(name, `no other host answers for ${address}`);
+  if (vip?.holder != null) return ok(name, `only ${whose} answers for ${address}`);
+  const hint = 'if that host is not a member, remove the address from it';
   return warn(name, `${whose} answers for ${address}`, hint);
 }
 
@@ -104,7 +112,7 @@ function arpChecks(vip: VipFacts, { agentRuns }: DoctorFacts): readonly Check[] 
   if (link === null) return [];
   if (ipFamily(address) === 6) {
     if ((values.disable_ipv6 ?? 0) === 0) return [];
-    const message = `IPv6 is disabled on ${link}, which is to carry ${address}`;
+    const message = `IPv6 is disabled on ${link}, the interface for ${address}`;
     return [fail('sysctl-ipv6', message, `sysctl net.ipv6.conf.${link}.disable_ipv6=0`)];
   }
   const ignore = values.arp_ignore ?? 0;
@@ -116,21 +124,21 @@ function arpChecks(vip: VipFacts, { agentRuns }: DoctorFacts): readonly Check[] 
       : fail(
           'sysctl-arp-ignore',
           `arp_ignore is ${ignore} on ${link}: the kernel would not answer for ${address}`,
-          `set net.ipv4.conf.${link}.arp_ignore and that of all to 0 or 1`,
+          `set net.ipv4.conf.${link}.arp_ignore and net.ipv4.conf.all.arp_ignore to 0 or 1`,
         ),
     filter === 0
       ? ok('sysctl-arp-filter', `arp_filter is off on ${link}`)
       : warn(
           'sysctl-arp-filter',
           `arp_filter is on for ${link}: clients that are routed elsewhere get no answer`,
-          `set net.ipv4.conf.${link}.arp_filter and that of all to 0`,
+          `set net.ipv4.conf.${link}.arp_filter and net.ipv4.conf.all.arp_filter to 0`,
         ),
     announce >= ARP_ANNOUNCE_WANTED || !agentRuns
       ? ok('sysctl-arp-announce', `arp_announce is ${announce} on ${link}`)
       : warn(
           'sysctl-arp-announce',
-          `arp_announce is ${announce}, and the agent may not change it: routers on other links ` +
-            'do not tell this host where they are',
+          `arp_announce is ${announce}, and the agent cannot change it: routers on other ` +
+            "links may ignore this host's ARP requests",
           `set net.ipv4.conf.all.arp_announce to ${ARP_ANNOUNCE_WANTED}`,
         ),
     wayBack(vip, agentRuns),
@@ -145,19 +153,19 @@ function wayBack({ interface: link, sysctls, otherWays = [] }: VipFacts, agentRu
   if (filter !== RP_FILTER_STRICT || otherWays.length === 0 || !agentRuns) return ok(name, message);
   return warn(
     name,
-    `${message}, and the agent may not change it: clients who are answered by ` +
-      `${otherWays.join(' or ')} get nothing`,
+    `${message}, and the agent cannot change it: packets from clients routed through ` +
+      `${otherWays.join(' or ')} are dropped`,
     `set net.ipv4.conf.${link}.rp_filter to 2`,
   );
 }
 
 /** A frontend that nothing carries, though something was to, or that something is in the way of. */
 function dataPaths({ status }: DoctorFacts): readonly Check[] {
-  const hint = 'do what it says, or ask for dataPath auto';
+  const hint = 'fix the reported cause, or set dataPath: auto';
   return (known(status)?.frontends ?? []).flatMap((frontend) => {
     const { name, dataPath, dataPathReason, dataPathTrouble: trouble } = frontend;
     if (trouble !== undefined)
-      return [fail('data-path', `${name} by ${dataPath}: ${trouble}`, hint)];
+      return [fail('data-path', `${name} via ${dataPath}: ${trouble}`, hint)];
     const isMissing = dataPath === 'none' && !asAsked(dataPathReason);
     return isMissing ? [fail('data-path', `${name}: ${dataPathReason}`, hint)] : [];
   });
@@ -210,10 +218,10 @@ function conntrackChecks(conntrack: DoctorFacts['conntrack'], isUsed: boolean): 
         )
       : ok('sysctl-conntrack', used);
   const name = 'sysctl-conntrack-timeout';
-  const idle = `conntrack forgets a connection that is silent for ${establishedSeconds} s`;
+  const idle = `conntrack expires idle connections after ${establishedSeconds} s`;
   if (!isUsed || establishedSeconds >= IDLE_WANTED_SECONDS) return [room, ok(name, idle)];
   const sysctl = `net.netfilter.nf_conntrack_tcp_timeout_established=${IDLE_WANTED_SECONDS}`;
-  return [room, warn(name, `${idle}, and idle watches are cut`, `sysctl ${sysctl} or more`)];
+  return [room, warn(name, `${idle}, which breaks idle watches`, `sysctl ${sysctl} or more`)];
 }
 
 function portCheck({ port, what, listeners }: DoctorFacts['ports'][number], facts: DoctorFacts) {
@@ -221,19 +229,28 @@ function portCheck({ port, what, listeners }: DoctorFacts['ports'][number], fact
   if (listeners.length === 0) {
     if (!facts.agentRuns || what === 'vip') return ok(name, `${port} is free (${what})`);
     if ((facts.agentTrouble ?? facts.aside ?? null) !== null)
-      return ok(name, `nobody listens on ${port} yet (${what})`);
-    return fail(name, `nobody listens on ${port} (${what})`, 'see journalctl -u holdfast');
+      return ok(name, `no process listens on ${port} yet (${what})`);
+    return fail(name, `no process listens on ${port} (${what})`, 'see journalctl -u holdfast');
   }
   const said = listeners.map(({ address, program }) => `${program ?? 'somebody'} on ${address}`);
   const who = [...new Set(said)].join(', ');
   const vips = new Set(facts.vips.map(({ address }) => address));
   if (what === 'vip') {
     const onVip = listeners.filter(({ address }) => vips.has(address));
-    if (onVip.length === 0) return ok(name, `${port} has ${who}: the VIP is served before it`);
-    return warn(name, `${port} of a VIP is taken by ${who}`, 'end it, or move the frontend');
+    if (onVip.length === 0)
+      return ok(name, `${port} is also used by ${who}: the frontend takes precedence on the VIP`);
+    return warn(
+      name,
+      `${port} of a VIP is in use by ${who}`,
+      'stop that process, or change the frontend port',
+    );
   }
-  if (facts.agentRuns) return ok(name, `${port} is the agent's (${what})`);
-  return fail(name, `${port} (${what}) is taken by ${who}`, 'end it, or change agent.yaml');
+  if (facts.agentRuns) return ok(name, `${port} is used by the agent (${what})`);
+  return fail(
+    name,
+    `${port} (${what}) is in use by ${who}`,
+    'stop that process, or change agent.yaml',
+  );
 }
 
 function certificates(facts: DoctorFacts): readonly Check[] {
@@ -241,13 +258,13 @@ function certificates(facts: DoctorFacts): readonly Check[] {
   if (known(status) === null && 'value' in status) return [];
   if ('unknown' in found) {
     if (!isRoot) return [warn('certificate', found.unknown, 'run doctor as root')];
-    return [fail('certificate', found.unknown, 'restore the files, or reset and join anew')];
+    return [fail('certificate', found.unknown, 'restore the files, or reset and rejoin')];
   }
   return found.value.map(({ what, notBeforeMs, notAfterMs }) => {
     const days = Math.floor((notAfterMs - wallNowMs) / DAY_MS);
     const until = `${what} is valid until ${new Date(notAfterMs).toISOString()}, ${days} days`;
     if (wallNowMs > notAfterMs)
-      return fail('certificate', `${what} has run out`, 'holdfast cert renew');
+      return fail('certificate', `${what} has expired`, 'holdfast cert renew');
     if (wallNowMs < notBeforeMs) {
       return fail('certificate', `${what} is not valid yet`, 'set the clock of this host');
     }
@@ -261,17 +278,17 @@ function certificates(facts: DoctorFacts): readonly Check[] {
 function unit({ unit: found, hasSystemd }: DoctorFacts): Check {
   const name = 'unit';
   if (found === null) {
-    const message = hasSystemd ? 'holdfast.service is not installed' : 'no systemd runs here';
+    const message = hasSystemd ? 'holdfast.service is not installed' : 'systemd is not running';
     const hint = '`holdfast unit > /etc/systemd/system/holdfast.service`';
-    return warn(name, message, `use the one that comes along, it restarts and cleans up: ${hint}`);
+    return warn(
+      name,
+      message,
+      `use the packaged unit, which restarts the agent and cleans up: ${hint}`,
+    );
   }
   const missing = UNIT_LINES.filter((line) => !new RegExp(`^${line}`, 'm').test(found.text));
   if (missing.length === 0) return ok(name, `${found.path} is installed and hardened`);
-  return warn(
-    name,
-    `${found.path} lacks ${missing.join(', ')}`,
-    'install the one that comes along',
-  );
+  return warn(name, `${found.path} lacks ${missing.join(', ')}`, 'install the packaged unit');
 }
 
 function foreign(facts: DoctorFacts): readonly Check[] {
@@ -280,19 +297,24 @@ function foreign(facts: DoctorFacts): readonly Check[] {
     ...found.addresses.map(({ address, interface: link, cure }) =>
       fail(
         'foreign-address',
-        `${address} is on ${link}, and not by us`,
-        cure ?? 'take it away there, and find out who put it',
+        `${address} is configured on ${link} outside Holdfast`,
+        cure ?? 'remove it, and find out what added it',
       ),
     ),
     ...(found.files ?? []).map(({ address, file }) =>
       warn(
         'foreign-file',
-        `${file} names ${address}: from the next boot until the agent runs, two hosts may answer`,
-        'take the address out of it, or remove the file',
+        `${file} configures ${address}: after a reboot, two hosts may answer until the ` +
+          'agent starts',
+        'remove the address from the file, or delete the file',
       ),
     ),
     ...found.rivals.map((rival) =>
-      warn('foreign-rival', `${rival} runs here as well`, 'see that it does not move the same VIP'),
+      warn(
+        'foreign-rival',
+        `${rival} runs here as well`,
+        'check that it does not manage the same VIP',
+      ),
     ),
     foreignPrograms(found.programs, facts),
     ...foreignChains(found.chains, facts),
@@ -301,7 +323,8 @@ function foreign(facts: DoctorFacts): readonly Check[] {
 
 /** What helps to see what could not be seen. */
 function toLookAgain(found: { readonly cause?: string }, { isRoot, load }: DoctorFacts): string {
-  if (found.cause === 'slow') return calmly(load, 'look again: the ruleset may be very large');
+  if (found.cause === 'slow')
+    return calmly(load, 'run doctor again: the ruleset may be very large');
   if (found.cause === 'missing') return 'install nftables';
   return isRoot ? 'give doctor CAP_NET_ADMIN and CAP_BPF' : 'run doctor as root';
 }
@@ -310,9 +333,9 @@ function foreignPrograms(found: DoctorFacts['foreign']['programs'], facts: Docto
   const name = 'foreign-programs';
   if ('unknown' in found) return warn(name, found.unknown, toLookAgain(found, facts));
   const theirs = found.value.filter(({ count }) => count > 0);
-  if (theirs.length === 0) return ok(name, 'nobody else has TCX programs on a VIP interface');
+  if (theirs.length === 0) return ok(name, 'no other TCX programs are attached to a VIP interface');
   const where = theirs.map(({ interface: link, count }) => `${count} on ${link}`).join(', ');
-  return ok(name, `others have TCX programs (${where}); the fence goes before them`);
+  return ok(name, `other TCX programs are attached (${where}); the fence runs before them`);
 }
 
 function foreignChains(
@@ -325,22 +348,22 @@ function foreignChains(
     const trouble = chainTrouble(chain);
     return trouble === null ? [] : [trouble];
   });
-  return troubles.length > 0 ? troubles : [ok(name, 'no foreign rules stand in the way')];
+  return troubles.length > 0 ? troubles : [ok(name, 'no conflicting firewall rules found')];
 }
 
 function chainTrouble({ family, table, name, hook, policy }: ForeignChain): Check | null {
   const which = `${family} ${table} ${name}`;
   const id = 'foreign-rules';
   if (family === 'arp') {
-    return warn(id, `the chain ${which} filters ARP`, 'see that it lets the VIP be asked for');
+    return warn(id, `the chain ${which} filters ARP`, 'check that it accepts ARP for the VIP');
   }
   if (family === 'netdev') {
-    return warn(id, `the chain ${which} filters an interface`, 'see that it lets the VIP pass');
+    return warn(id, `the chain ${which} filters an interface`, 'check that it accepts VIP traffic');
   }
   if (policy !== 'drop') return null;
   if (hook === 'output') {
     return warn(id, `the chain ${which} drops output`, 'accept output to lo, and tcp port 7443');
   }
   if (hook !== 'input') return null;
-  return warn(id, `the chain ${which} drops input`, 'accept tcp port 7443 and those of the VIP');
+  return warn(id, `the chain ${which} drops input`, 'accept tcp port 7443 and the frontend ports');
 }

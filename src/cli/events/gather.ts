@@ -44,7 +44,11 @@ export class Reader {
           this.#said.delete(member);
           return { member, aheadMs: this.#ahead.get(member)?.ms ?? 0, records };
         } catch (error) {
-          this.warnOnce(member, `${member} cannot tell what it saw: ${describeError(error)}`, warn);
+          this.warnOnce(
+            member,
+            `cannot fetch events from ${member}: ${describeError(error)}`,
+            warn,
+          );
           return null;
         }
       }),

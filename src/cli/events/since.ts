@@ -19,7 +19,7 @@ export function sinceValue(text: string, wallNowMs: number): number {
   const instant = Date.parse(isDay || time?.[1] !== undefined ? text : `${text}Z`);
   if (time !== null && !Number.isNaN(instant)) return instant;
   throw new UsageError(
-    `--since must be a time like 2026-01-31 or '2026-01-31 03:00' (UTC), or how long ago, like ` +
-      `90m or 7d, and is ${JSON.stringify(text.slice(0, 40))}`,
+    "--since must be a time like 2026-01-31 or '2026-01-31 03:00' (UTC), or a duration " +
+      `like 90m or 7d, got ${JSON.stringify(text.slice(0, 40))}`,
   );
 }

@@ -39,13 +39,13 @@ export function apiClient(clock: Clock, access: ApiAccess): AskApi {
         cert,
         key,
       });
-      const timer = clock.after(withinMs, () => fail('it takes too long'));
+      const timer = clock.after(withinMs, () => fail('the request timed out'));
       asked.on('error', (error) => fail(error.message));
       asked.on('response', (response) => {
         let text = '';
         response.setEncoding('utf8').on('data', (part: string) => {
           text += part;
-          if (text.length > maxBytes) fail('it says too much');
+          if (text.length > maxBytes) fail('the response is too large');
         });
         response.on('end', () => {
           timer.cancel();

@@ -23,7 +23,7 @@ export async function finish(
   const isHeld = status.vips.every(({ holder }) => holder !== null);
   if (record.phase !== 'taken' || !isHeld || !hasTaken(status, record.vips)) {
     throw refusal(
-      'the address is not Holdfast’s yet, or the old tool still runs here',
+      'Holdfast does not hold the VIP yet, or the old tool still runs here',
       'run `holdfast migrate run` first',
     );
   }

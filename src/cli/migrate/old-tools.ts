@@ -56,7 +56,7 @@ export async function readOldTools(
   };
   if (files.keepalived === null && files.kubeVip === null) throw nothingFound(files.haproxy);
   if (files.keepalived !== null && files.kubeVip !== null) {
-    throw new UsageError('keepalived and kube-vip are both here: name one with its flag');
+    throw new UsageError('found both keepalived and kube-vip: select one with its flag');
   }
   const text = (path: string): Promise<string> => readInput(terminal, path, maxFileBytes);
   const variables = variablesOf(options.set);
@@ -75,12 +75,10 @@ export async function readOldTools(
 
 function nothingFound(haproxy: string | null): OperatingError {
   const what =
-    haproxy === null
-      ? 'no keepalived and no kube-vip'
-      : 'HAProxy, but nothing that holds an address';
+    haproxy === null ? 'no keepalived and no kube-vip' : 'HAProxy, but no tool that holds a VIP';
   return new OperatingError({
     code: 'no-old-tool',
-    message: `there is ${what} in the usual places`,
+    message: `found ${what} in the default locations`,
     hint: 'name the file with --keepalived or --kube-vip',
   });
 }
@@ -107,7 +105,7 @@ function included(pattern: string, from: string): readonly IncludedFile[] {
     throw new OperatingError({
       code: 'file-unreadable',
       message: `${file} has more than ${maxFileBytes} bytes`,
-      hint: 'see that it is the right file',
+      hint: 'check that it is the right file',
     });
   });
 }

@@ -18,18 +18,18 @@ export function stepsOf({ spec }: Plan): readonly PlannedStep[] {
       where: 'the first host',
       command: `holdfast init --vip ${vips} --beside`,
       gap: none,
-      what: 'a cluster beside the old tool, which keeps the address; start the agent',
+      what: 'creates a cluster while the old tool keeps the VIP; start the agent',
     },
     {
       where: 'each other host',
       command: 'holdfast join …',
       gap: none,
-      what: 'as `init` says; start the agent',
+      what: 'as printed by `init`; start the agent',
     },
     {
-      where: 'the host that has the address',
+      where: 'the current VIP holder',
       command: 'holdfast migrate run',
-      what: 'Holdfast balances, then holds; the old tool stops here',
+      what: 'Holdfast takes over load balancing, then the VIP; the old tool stops',
       gap: 'under 0.3 s',
     },
     {
@@ -39,24 +39,24 @@ export function stepsOf({ spec }: Plan): readonly PlannedStep[] {
       what: 'the old tool stops here as well',
     },
     {
-      where: 'each host, if need be',
+      where: 'each host, if needed',
       command: 'holdfast migrate rollback',
-      what: 'the old tool has the address again',
+      what: 'the old tool holds the VIP again',
       gap: 'under 0.3 s',
     },
     {
       where: 'each host',
       command: 'holdfast migrate finish',
       gap: none,
-      what: 'the old configuration is put aside, and there is no way back',
+      what: 'archives the old configuration; rollback is no longer possible',
     },
   ];
 }
 
 export function remarksText({ remarks }: Plan): string {
-  if (remarks.length === 0) return 'Everything has a counterpart.\n';
+  if (remarks.length === 0) return 'All settings can be migrated.\n';
   const rows = remarks.map(({ file, line, what, why }) => [`${file}:${line}`, what, why]);
-  return `Not carried over:\n${table(['where', 'what', 'why'], rows)}`;
+  return `Not migrated:\n${table(['where', 'what', 'why'], rows)}`;
 }
 
 export function stepsText(plan: Plan): string {

@@ -65,7 +65,7 @@ async function returnHere(
   try {
     // Those of the other hosts stay out until the one of this host has risen.
     await contest.begin();
-    say('letting go of the address …');
+    say('releasing the VIP …');
     await keepingUp(world, standIn, async () => {
       await applyEditBy(agent, { yes: true }, (spec) => without(spec, new Set(vips)));
     });
@@ -76,7 +76,7 @@ async function returnHere(
       withinMs: RISES_WITHIN_MS,
       otherwise: () =>
         refusal(
-          'the old tool does not take the address, which stands on lo for a minute',
+          'the old tool did not take the VIP, which stays on lo for one minute',
           'see its log, or run `holdfast migrate run` again',
         ),
     });

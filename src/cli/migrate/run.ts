@@ -105,7 +105,7 @@ async function clearAway(world: MigrationWorld, vips: readonly string[]): Promis
       const here = table.links().flatMap(({ addresses }) => addresses);
       return !here.some(({ address }) => vips.includes(address));
     };
-    const otherwise = (): OperatingError => refusal('the address is still here', '');
+    const otherwise = (): OperatingError => refusal('the VIP is still on this host', '');
     await waitUntil(world.clock, isGone, { withinMs: ENDS_WITHIN_MS, otherwise }).catch(() =>
       table.remove(vips),
     );
@@ -120,23 +120,23 @@ async function take(world: MigrationWorld, plan: Plan, contest: Contest): Promis
   const wanted = withMembers(plan.spec, membersOf(await look(world)));
   const change = (link: string | null) =>
     prepareEdit(agent, { yes: true }, (spec) => joined(spec, wanted, link));
-  say('balancing beside the old tool …');
+  say('starting load balancing alongside the old tool …');
   await (await change(nowhere))();
   try {
     await served(world, wanted);
     await leadHere(world);
     const claim = await change(null);
-    say('taking the address …');
+    say('taking over the VIP …');
     await contest.begin();
     await letGoElsewhere(world, [...vips], contest);
     await claim();
     // Another member will do as well: this one may be busy, and have handed it over.
     await waitUntil(world.clock, async () => isHeld(await look(world), vips), {
       withinMs: HELD_WITHIN_MS,
-      otherwise: () => refusal('nobody could hold the address', 'see `holdfast status`'),
+      otherwise: () => refusal('no member could hold the VIP', 'see `holdfast status`'),
     });
   } catch (error) {
-    say('giving everything back …');
+    say('rolling back …');
     await applyEditBy(agent, { yes: true }, (spec) => without(spec, vips));
     throw error;
   }
@@ -185,7 +185,10 @@ async function served(world: MigrationWorld, wanted: Spec): Promise<void> {
   await waitUntil(world.clock, isServed, {
     withinMs: SERVED_WITHIN_MS,
     otherwise: () =>
-      refusal(`no server behind ${missing} is well`, 'mend that, or its check in the old file'),
+      refusal(
+        `no backend of ${missing} is healthy`,
+        'fix the backends, or their health check in the old configuration',
+      ),
   });
 }
 
@@ -218,8 +221,8 @@ async function letGoElsewhere(
     everyMs: 1,
     otherwise: () =>
       refusal(
-        `${mac} keeps the address${contest.problem === null ? '' : ` (${contest.problem})`}`,
-        'run this on the host that has the address',
+        `${mac} still holds the VIP${contest.problem === null ? '' : ` (${contest.problem})`}`,
+        'run this on the host that holds the VIP',
       ),
   });
 }

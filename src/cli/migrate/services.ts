@@ -38,7 +38,7 @@ function manifestIn(file: string, flag: string): string {
   if (/\/manifests\/[^/]+$/.test(file)) return file;
   throw new OperatingError({
     code: 'old-tool-unknown',
-    message: `${file} is not among a kubelet’s manifests, so how kube-vip runs is not known`,
+    message: `${file} is not a static pod manifest, so Holdfast cannot tell how kube-vip is run`,
     hint: `give the command with ${flag}, such as \`kubectl -n kube-system …\``,
   });
 }

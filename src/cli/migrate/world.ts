@@ -54,11 +54,12 @@ export function hasTaken({ vips }: StatusDocument, addresses: readonly string[])
 export async function leadHere(world: MigrationWorld): Promise<void> {
   const { self, cluster } = await look(world);
   if (cluster.leader === self.name) return;
-  world.say(`${self.name} is to lead …`);
+  world.say(`transferring leadership to ${self.name} …`);
   await world.agent.transfer(self.name);
   await waitUntil(world.clock, async () => (await look(world)).cluster.leader === self.name, {
     withinMs: 10_000,
-    otherwise: () => refusal(`${self.name} does not lead`, 'see `holdfast status`, and try again'),
+    otherwise: () =>
+      refusal(`${self.name} is not the leader`, 'see `holdfast status`, and try again'),
   });
 }
 
@@ -67,7 +68,7 @@ export function refuseUnlessWell({ members, cluster, self }: StatusDocument): vo
   if (cluster.quorum !== true) throw refusal('the cluster has no quorum', 'see `holdfast status`');
   const missing = members.find(({ reachable }) => reachable === false);
   if (missing !== undefined) {
-    throw refusal(`${missing.name} does not answer`, 'bring it back, then run this again');
+    throw refusal(`${missing.name} does not answer`, 'restore that member, then run this again');
   }
   const own = members.find(({ name }) => name === self.name);
   if (own?.role !== 'voter') {
@@ -89,7 +90,7 @@ export async function serve(command: string): Promise<void> {
     throw new OperatingError({
       code: 'old-tool-stuck',
       message: `\`${command}\` failed: ${describeError(error)}`,
-      hint: 'mend that, then run this again',
+      hint: 'fix the cause, then run this again',
       cause: error,
     });
   }

@@ -69,7 +69,7 @@ export async function enterCluster(request: EnterRequest, world: World): Promise
   writePki(paths.pki, { key });
   const carrier = likelyCarrier(request, links, own);
   if (carrier !== undefined) readyLink(carrier);
-  say(`asking ${address} for admission …`);
+  say(`requesting admission from ${address} …`);
   const admitted = await requestAdmission({
     address,
     caHash: request.caHash,
@@ -141,7 +141,7 @@ function refuseMissing(wanted: string, links: readonly Link[]): void {
   const names = links.filter((link) => !link.loopback).map(({ name }) => name);
   throw new OperatingError({
     code: 'interface-missing',
-    message: `interface ${wanted} is not there`,
+    message: `interface ${wanted} does not exist`,
     hint: `this host has ${names.join(', ') || 'none'}`,
     facts: { interface: wanted, interfaces: names },
   });
@@ -158,7 +158,7 @@ function warnOfVips(
   for (const unmanaged of unmanagedOf(vips, links, [])) {
     const { address, interface: link } = unmanaged;
     const cure = unmanagedCure(unmanaged, filesNaming(address));
-    say(`warning: the VIP ${address} is on ${link} already, and not by us: ${cure}`);
+    say(`warning: the VIP ${address} is already configured on ${link} outside Holdfast: ${cure}`);
   }
   if (request.role === 'witness') return;
   for (const vip of admitted.vips) {
@@ -209,7 +209,7 @@ function unreachablePeer(peer: Endpoint, why: string): OperatingError {
   return new OperatingError({
     code: 'peer-unreachable',
     message: `${address} cannot be reached (${why})`,
-    hint: 'see that its agent runs and that no firewall is between; or name another member',
+    hint: 'check that its agent is running and no firewall blocks it, or use another member',
     facts: { peer: address },
   });
 }

@@ -31,7 +31,7 @@ async function refuseAnswering(member: Member, clusterId: string, clock: Clock):
   throw new OperatingError({
     code: 'not-fenced',
     message: `${member.name} is alive: it answers at ${member.address}; nothing was changed`,
-    hint: 'with it the quorum may come back; else switch it off for good, then repeat this',
+    hint: 'it may restore the quorum; otherwise shut it down permanently, then retry',
     facts: { name: member.name, address: member.address },
   });
 }
@@ -51,8 +51,8 @@ async function refuseHeld(
     if (use.by !== 'stranger') continue;
     throw new OperatingError({
       code: 'vip-in-use',
-      message: `the VIP ${address} answers from ${use.mac}: somebody still holds it`,
-      hint: 'find that host and switch it off for good, then repeat this; nothing was changed',
+      message: `the VIP ${address} answers from ${use.mac}: another host still holds it`,
+      hint: 'find that host and shut it down permanently, then retry; nothing was changed',
       facts: { vip: address, mac: use.mac },
     });
   }

@@ -130,7 +130,7 @@ export async function inspectHost(
     const carriers = new Set(placements.map((vip) => vip.interface));
     for (const link of links.filter(({ name }) => carriers.has(name))) readyLink(link);
   } else {
-    world.say('looking whether the address is free …');
+    world.say('checking that the VIP is unused …');
     await Promise.all(placements.map((vip) => refuseTaken(vip, links, world)));
   }
   await refuseRivals(request.peers, world);
@@ -234,7 +234,7 @@ function ownEndpoint(placements: readonly VipPlacement[], links: readonly Link[]
   throw new OperatingError({
     code: 'no-own-address',
     message: `this host has no address of its own on ${placements[0]?.interface ?? 'any link'}`,
-    hint: 'give the address under which the peers reach it with --advertise',
+    hint: 'set the address that peers should use with --advertise',
   });
 }
 
@@ -244,7 +244,7 @@ function takenHere(unmanaged: UnmanagedVip): OperatingError {
   return new OperatingError({
     code: 'vip-in-use',
     message: `the VIP ${vip} is an address of this host already (on ${link})`,
-    hint: `take another address, or ${cure}; \`holdfast cleanup\` removes one of ours`,
+    hint: `choose another address, or ${cure}; \`holdfast cleanup\` removes one left by Holdfast`,
     facts: { vip, interface: link },
   });
 }
@@ -256,13 +256,15 @@ async function refuseTaken(
 ): Promise<void> {
   const use = await vipUse(vip, links, clock);
   if (use.by === 'unknown') {
-    say(`warning: whether ${vip.address} is in use could not be found out: ${use.why}`);
+    say(`warning: cannot check whether ${vip.address} is in use: ${use.why}`);
   }
   if (use.by === 'stranger') {
     throw new OperatingError({
       code: 'vip-in-use',
       message: `the VIP ${vip.address} answers already, from ${use.mac} on ${vip.interface}`,
-      hint: 'if a cluster has it, join that one with `holdfast join`; else take a free address',
+      hint:
+        'if a cluster holds it, join that one with `holdfast join`; otherwise choose a ' +
+        'free address',
       facts: { vip: vip.address, mac: use.mac, interface: vip.interface },
     });
   }
@@ -270,7 +272,7 @@ async function refuseTaken(
 
 async function refuseRivals(peers: readonly Endpoint[], { clock, say }: World): Promise<void> {
   const rival = await findRival(peers, clock, (host) =>
-    say(`warning: the name ${host} of --peers does not resolve here, so nobody there was asked`),
+    say(`warning: the name ${host} in --peers does not resolve here, so that host was not checked`),
   );
   if (rival === null) return;
   throw new OperatingError({

@@ -120,8 +120,8 @@ export async function freeListenHost(port: number): Promise<string> {
     if (code === 'EAFNOSUPPORT' || code === 'EADDRNOTAVAIL') continue;
     throw new OperatingError({
       code: code === 'EADDRINUSE' ? 'port-in-use' : 'port-not-usable',
-      message: `port ${port} cannot be listened on (${code})`,
-      hint: `see who has it with \`ss -ltnp sport = :${port}\`, or give --advertise HOST:PORT`,
+      message: `cannot listen on port ${port} (${code})`,
+      hint: `find the process with \`ss -ltnp sport = :${port}\`, or use --advertise HOST:PORT`,
       facts: { port },
     });
   }

@@ -40,14 +40,14 @@ export async function existingNode(paths: Paths): Promise<ExistingNode | null> {
     const remains = await remainsOf(paths);
     if (remains === null || (await readRecord(join(paths.dataDir, markerName))) !== null)
       return null;
-    throw incomplete(paths, `${remains} is there, and the node’s log is not`);
+    throw incomplete(paths, `${remains} exists, but the Raft log is missing`);
   }
   if (config === null) throw incomplete(paths, `${paths.config} is missing`);
   if (config.cluster.id !== identity.clusterId || config.node.id !== identity.nodeId) {
     throw new OperatingError({
       code: 'data-foreign',
-      message: `${paths.config} is of another node than ${paths.raft}`,
-      hint: 'put the right ones together, or give another --data-dir',
+      message: `${paths.config} and ${paths.raft} belong to different nodes`,
+      hint: 'restore matching files, or use another --data-dir',
       facts: { config: config.node.id, raft: identity.nodeId },
     });
   }
@@ -192,8 +192,8 @@ function incomplete(paths: Paths, why: string): OperatingError {
   const reset = `holdfast reset --yes${dataDirSuffix(paths)}`;
   return new OperatingError({
     code: 'data-incomplete',
-    message: `${paths.dataDir} holds remains of a node: ${why}`,
-    hint: `restore what is missing, or begin anew after \`${reset}\``,
+    message: `${paths.dataDir} contains incomplete node data: ${why}`,
+    hint: `restore what is missing, or start over with \`${reset}\``,
     facts: { dir: paths.dataDir },
   });
 }

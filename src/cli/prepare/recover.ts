@@ -43,7 +43,7 @@ export async function recoverNode(fenced: readonly string[], world: World): Prom
     const others = state.members.filter(({ id }) => id !== self.id);
     if (others.length === 0) throw alone(self.name);
     checkFenced(state.members, self.name, fenced);
-    say('looking whether anybody is still there …');
+    say('checking that the other members are down …');
     await refuseLiving(state, others, config, clock);
     await rewriteLog(paths.raft, { clock, maxMs: lockWaitMs }, (found) =>
       newEpoch(survivorIn(found)),
@@ -109,7 +109,7 @@ function nobodyHere(paths: Paths): OperatingError {
 function alone(name: string): OperatingError {
   return new OperatingError({
     code: 'nothing-to-recover',
-    message: `${name} is the only member of its cluster and needs nobody`,
+    message: `${name} is the only member of its cluster and needs no recovery`,
     hint: 'start it: `systemctl start holdfast`',
   });
 }
@@ -118,7 +118,7 @@ function alone(name: string): OperatingError {
 export function cannotAdmit(): OperatingError {
   return new OperatingError({
     code: 'ca-key-missing',
-    message: 'this node has no CA key, so no further host could ever join it',
+    message: 'this node has no CA key, so no other host could join it',
     hint: 'do this on a voter',
   });
 }

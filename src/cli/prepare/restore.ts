@@ -120,7 +120,7 @@ async function formerGround(
   const { survivor, promiseMaxMs } = await survivorAtRest(paths);
   const { state, self } = survivor;
   checkFenced(state.members, self.name, request.fenced);
-  say('looking whether anybody is still there …');
+  say('checking that the other members are down …');
   const others = state.members.filter(({ id }) => id !== self.id);
   await refuseLiving(state, others, former, clock);
   return { config: renewed(former, state.clusterName), ca, key, promiseMaxMs };
@@ -171,7 +171,9 @@ function refuseFlags(request: RestoreRequest, former: AgentConfig): void {
   if (!given && name === former.node.name) return;
   throw new OperatingError({
     code: 'already-member',
-    message: `${former.node.name} is here already, and keeps its own name, addresses and CA`,
+    message:
+      `${former.node.name} already exists on this host, and keeps its own name, ` +
+      'addresses and CA',
     hint: 'repeat it without those flags, or wipe this host first with `holdfast reset --yes`',
     facts: { nodeName: former.node.name },
   });

@@ -18,7 +18,7 @@ export async function savedAtRest(paths: Paths): Promise<SavedSnapshot> {
   if (view.kind === 'locked') {
     throw new OperatingError({
       code: 'agent-down',
-      message: 'the agent runs and does not answer',
+      message: 'the agent is running but does not answer',
       hint: 'see its log (journalctl -u holdfast)',
     });
   }

@@ -76,7 +76,7 @@ export class Members {
 function reasonOf(error: unknown): string | null {
   switch (errorCode(error)) {
     case 'not-supported':
-      return 'runs an older version, which cannot tell its connections: upgrade holdfast there';
+      return 'runs an older version, which cannot report its connections: upgrade holdfast there';
     case 'peer-unreachable':
     case 'outcome-unknown':
     case 'timeout':

@@ -8,12 +8,12 @@ export interface Refusal {
 
 /** Why clients that connect anew would be no better spread, and what would change that; or null. */
 export function refusalOf({ protocol, dataPath, scheduler, prefer }: FrontendSpec): Refusal | null {
-  const cure = 'change that with `holdfast get spec` and `holdfast apply`, or leave it';
-  if (protocol === 'udp') return { reason: 'udp has no connections', cure: 'nothing is to do' };
-  if (dataPath === 'none') return { reason: 'with dataPath none nothing is balanced', cure };
+  const cure = 'to change that, use `holdfast get spec` and `holdfast apply`';
+  if (protocol === 'udp') return { reason: 'udp has no connections', cure: 'no action is needed' };
+  if (dataPath === 'none') return { reason: 'dataPath none does no load balancing', cure };
   if (scheduler === 'source-hash') {
-    return { reason: 'with source-hash each client comes back to the same server', cure };
+    return { reason: 'with source-hash each client reconnects to the same backend', cure };
   }
   if (prefer !== 'local') return null;
-  return { reason: "with prefer: local all clients come back to the holder's own server", cure };
+  return { reason: "with prefer: local all clients reconnect to the holder's own backend", cure };
 }

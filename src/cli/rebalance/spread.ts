@@ -70,9 +70,11 @@ interface Standing {
 }
 
 function reasonToEnd({ dryRun, pass, fruitless }: Standing): string | null {
-  if (dryRun) return 'nothing was ended: this was a dry run';
+  if (dryRun) return 'nothing was closed: this was a dry run';
   if (fruitless >= FRUITLESS_MAX) return 'no connection is idle now: try again at a quieter time';
-  return pass > PASSES_MAX ? 'clients come back to where they were: look at who they are' : null;
+  return pass > PASSES_MAX
+    ? 'clients reconnect to the same backends: check their configuration'
+    : null;
 }
 
 /** Ends what is idle of the surplus, so many each second; resolves with how many have ended. */
@@ -96,7 +98,7 @@ async function endSome(
       left.set(server, now === 0 ? 0 : (left.get(server) ?? 0) - now);
     }
     if (clock.now() - toldAt >= TELL_EVERY_MS) {
-      say(`${frontend}: ${ended} connections ended`);
+      say(`${frontend}: ${ended} connections closed`);
       toldAt = clock.now();
     }
     await sleep(clock, SECOND_MS);

@@ -38,7 +38,7 @@ export async function gatherParts(parts: readonly Part[]): Promise<readonly Gath
       gathered.push({ name, what, text, missing: null });
     } catch (error) {
       const missing = redact(describeError(error)).replaceAll(/\s*\n\s*/g, ' ');
-      gathered.push({ name, what, text: `not there: ${missing}\n`, missing });
+      gathered.push({ name, what, text: `unavailable: ${missing}\n`, missing });
     }
   }
   return gathered;
@@ -49,7 +49,7 @@ export function contentsText(parts: readonly Gathered[]): string {
   const rows = parts.map(({ name, what, text, missing }) => [
     name,
     missing === null ? String(Buffer.byteLength(text)) : '',
-    missing === null ? what : `not there: ${missing}`,
+    missing === null ? what : `unavailable: ${missing}`,
   ]);
   return table(['file', 'bytes', 'what'], rows);
 }
@@ -91,7 +91,7 @@ function notWritable(path: string, cause: unknown): OperatingError {
   const code = errorCode(cause);
   return new OperatingError({
     code: 'file-not-writable',
-    message: code === 'EEXIST' ? `${path} is there already` : `${path} cannot be written (${code})`,
+    message: code === 'EEXIST' ? `${path} already exists` : `${path} cannot be written (${code})`,
     hint: 'give another path: holdfast support-bundle FILE',
     facts: { path },
     cause,

@@ -43,7 +43,7 @@ export function kernelParts(places: Places, paths: Paths): readonly Part[] {
   return [
     {
       name: 'addresses.txt',
-      what: 'addresses of this host, and the links of the VIPs',
+      what: 'host addresses and VIP interfaces',
       read: async () => {
         const links = linksOf(await places()).map((link) =>
           command('ip', '-s', '-d', 'link', 'show', 'dev', link),
@@ -53,7 +53,7 @@ export function kernelParts(places: Places, paths: Paths): readonly Part[] {
     },
     {
       name: 'routes.txt',
-      what: 'routes, and the rules that choose among them',
+      what: 'routes and routing rules',
       read: () =>
         sections([
           command('ip', 'rule'),
@@ -64,7 +64,7 @@ export function kernelParts(places: Places, paths: Paths): readonly Part[] {
     },
     {
       name: 'neighbours.txt',
-      what: 'whom this host takes for the holder',
+      what: 'neighbour entries for the VIPs',
       read: async () => {
         const vips = (await places()).map(({ address }) => address);
         if (vips.length === 0) throw noVips();
@@ -73,7 +73,7 @@ export function kernelParts(places: Places, paths: Paths): readonly Part[] {
     },
     {
       name: 'nftables.txt',
-      what: 'our tables, and of others the chains without their rules',
+      what: "Holdfast's tables, and other chains without their rules",
       read: readRuleset,
     },
     {
@@ -94,7 +94,7 @@ export function kernelParts(places: Places, paths: Paths): readonly Part[] {
     },
     {
       name: 'sysctls.txt',
-      what: 'settings that matter here, and what Holdfast has changed',
+      what: 'relevant sysctls, and those that Holdfast changed',
       read: async () => readSettings(linksOf(await places()), paths),
     },
   ];
@@ -124,10 +124,10 @@ function readSettings(links: readonly string[], { hostSettings }: Paths): Promis
     ),
   );
   const lines = [...SETTINGS, ...ofLinks].map((name) => {
-    return `${name} = ${sysctl(name.split('/')) ?? 'not there'}`;
+    return `${name} = ${sysctl(name.split('/')) ?? 'unavailable'}`;
   });
   return sections([
     ['now', () => lines.join('\n')],
-    ['changed by Holdfast, with what was there before', () => readFileSync(hostSettings, 'utf8')],
+    ['changed by Holdfast, with the previous values', () => readFileSync(hostSettings, 'utf8')],
   ]);
 }

@@ -64,7 +64,7 @@ export async function readJournal(): Promise<string> {
 export async function readMetrics(paths: Paths): Promise<string> {
   const { http } = await readAgentConfig(paths.config);
   const listen = parseEndpoint(http.listen, defaultHttpPort);
-  if (listen === null) throw new Error(`${http.listen} is no HOST:PORT`);
+  if (listen === null) throw new Error(`${http.listen} is not HOST:PORT`);
   const at = formatEndpoint({ ...listen, host: LOOPBACK[listen.host] ?? listen.host });
   try {
     const signal = AbortSignal.timeout(METRICS_WITHIN_MS);

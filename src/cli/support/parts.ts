@@ -20,27 +20,25 @@ export function supportParts(context: Context, options: OutputOptions): readonly
   const findings = once(() => gather(context, paths));
   const part = (name: string, what: string, read: Part['read']): Part => ({ name, what, read });
   return [
-    part('versions.txt', 'of Holdfast, and of what it stands on', readVersions),
-    part('status.txt', 'what `holdfast status` says', async () =>
+    part('versions.txt', 'versions of Holdfast and the platform', readVersions),
+    part('status.txt', 'output of `holdfast status`', async () =>
       statusText(await status(), context.clock.wallNow()),
     ),
-    part('status.json', 'the same for programs', async () =>
-      JSON.stringify(await status(), null, 2),
-    ),
-    part('doctor.txt', 'what `holdfast doctor` says', async () => {
+    part('status.json', 'the status as JSON', async () => JSON.stringify(await status(), null, 2)),
+    part('doctor.txt', 'output of `holdfast doctor`', async () => {
       const facts = await findings();
       return doctorText(documentOf([...nodeChecks(facts), ...hostChecks(facts)]));
     }),
-    part('spec.yaml', 'what the cluster is to do, as this node knows it', async () =>
+    part('spec.yaml', "this node's copy of the cluster spec", async () =>
       formatYaml(await readSpec(context, options)),
     ),
     part('agent.yaml', "this node's own configuration", async () =>
       formatYaml(agentDocument(await readAgentConfig(paths.config))),
     ),
     part('files.txt', "names and sizes of the node's files", () => readFiles(paths)),
-    part('unit.txt', 'the unit, and how systemd sees it', readUnit),
+    part('unit.txt', 'the systemd unit and its state', readUnit),
     part('journal.txt', 'the last lines of its log', readJournal),
-    part('metrics.txt', 'what Prometheus would get', () => readMetrics(paths)),
+    part('metrics.txt', 'Prometheus metrics', () => readMetrics(paths)),
     ...kernelParts(async () => (await findings()).vips, paths),
   ];
 }

@@ -16,7 +16,7 @@ export async function sections(questions: readonly Question[]): Promise<string> 
       texts.push(`# ${heading}\n${(await ask()).trimEnd() || 'nothing'}\n`);
     } catch (error) {
       failures.push(error);
-      texts.push(`# ${heading}\nnot there: ${describeError(error)}\n`);
+      texts.push(`# ${heading}\nunavailable: ${describeError(error)}\n`);
     }
   }
   if (failures.length === questions.length) throw failures[0];

@@ -44,7 +44,7 @@ export async function removeMember(
   }
   if (!request.force && isLastToHold(state, member)) throw nobodyLeft(member.name);
   if (member.id === status.id && bestSuccessor(status, state) !== null) {
-    await handOver(node, 'it is to be no member any more');
+    await handOver(node, 'it is being removed');
   }
   await node.propose({ type: 'remove-member', id: member.id });
   return { removed: member.name };
@@ -71,7 +71,7 @@ function voterWarnings(voters: number): readonly string[] {
     );
   }
   if (voters > maxVoters) {
-    warnings.push(`more than ${maxVoters} voters make every change slower and nothing safer`);
+    warnings.push(`more than ${maxVoters} voters slow down every change for little benefit`);
   }
   return warnings;
 }
@@ -91,7 +91,7 @@ export async function setMember(
   if (draining === true && !member.draining && member.id === node.view().selfId) {
     const successor = bestSuccessor(node.raftStatus(), state);
     if (successor === null && !force) throw nobodyElse(name);
-    if (successor !== null) await handOver(node, 'it is to hold no VIP any more');
+    if (successor !== null) await handOver(node, 'it is being drained');
   }
   const command = { type: 'set-member', id: member.id, priority, address, draining } as const;
   const { changed } = await node.propose(command);
@@ -125,8 +125,8 @@ function checkMove(node: ClusterNode, member: Member, address: string): void {
 function notCaughtUp({ name, address }: Member): OperatingError {
   return new OperatingError({
     code: 'not-caught-up',
-    message: `${name} does not have the whole log yet, and would cost the others their quorum`,
-    hint: `see that its agent runs and is reachable at ${address}; then repeat it`,
+    message: `${name} has not caught up with the log; promoting it would risk the quorum`,
+    hint: `check that its agent is running and reachable at ${address}, then retry`,
     facts: { name, address },
   });
 }
@@ -143,7 +143,7 @@ function nobodyLeft(name: string): OperatingError {
   return new OperatingError({
     code: 'nobody-else',
     message: `without ${name} no member could hold the VIP: the others are witnesses or drained`,
-    hint: 'undrain or join another host first; or repeat it with --force, and nobody holds the VIP',
+    hint: 'undrain or join another host first, or use --force to leave the VIP without a holder',
     facts: { name },
   });
 }
@@ -152,7 +152,7 @@ function nobodyElse(name: string): OperatingError {
   return new OperatingError({
     code: 'nobody-else',
     message: `${name} holds the VIP, and no other voter could; nothing was changed`,
-    hint: 'see `holdfast status` for why; or repeat it with --force, and nobody holds the VIP',
+    hint: 'see `holdfast status` for the reason, or use --force to leave the VIP without a holder',
     facts: { name },
   });
 }

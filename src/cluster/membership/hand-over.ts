@@ -54,7 +54,7 @@ export class HandOver {
     if (lease?.role !== 'leader') throw notLeader(machine.state, lease?.leader ?? null);
     const { term } = lease;
     const target = to ?? bestSuccessor(raw.status(clock.now()), machine.state);
-    if (target === null) throw transferRefused('no other voter may lead at the moment');
+    if (target === null) throw transferRefused('no other voter is currently eligible to lead');
     if (target === selfId) return target;
     let refusal: string | null = null;
     let isSilent = false;
@@ -74,11 +74,11 @@ export class HandOver {
     const timeoutMs = 4 * this.#parts.timing().promiseMs;
     return watches.add(
       timeoutMs,
-      () => transferRefused('it took too long'),
+      () => transferRefused('the transfer timed out'),
       (view) => {
         if (view.leader !== null && view.leader !== selfId) return view.leader;
         const isOver = view.term === term && raw.status(view.atMs).transferTarget === null;
-        if (isOver && view.role === 'leader') throw transferRefused('it was given up');
+        if (isOver && view.role === 'leader') throw transferRefused('the transfer was aborted');
         return undefined;
       },
     );

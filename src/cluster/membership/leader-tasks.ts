@@ -58,7 +58,7 @@ export class LeaderTasks {
         : bestSuccessor(status, state);
     if (successor !== null) {
       const event = eligible ? 'node.handed-to-preferred' : 'node.handed-on';
-      const why = eligible ? 'a preferred host may lead again' : eligibility.reason;
+      const why = eligible ? 'a preferred host is eligible again' : eligibility.reason;
       const handOn = this.#ports.handOn(successor, why).catch((error: unknown) => {
         this.#preference.refused(successor);
         throw error;

@@ -93,7 +93,9 @@ export function diskNotWell(trouble: string): OperatingError {
   return new OperatingError({
     code: 'disk-trouble',
     message: `the leader cannot write its log: ${trouble}; nothing was changed`,
-    hint: 'make room on its disk (`df`), or look what keeps it busy (`dmesg`); it goes on by itself',
+    hint:
+      'free disk space on the leader (`df`) or check for I/O stalls (`dmesg`); writes resume ' +
+      'automatically',
     facts: { trouble },
   });
 }

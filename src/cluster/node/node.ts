@@ -187,7 +187,7 @@ export class ClusterNode {
    * @param why in words, for the log
    * @throws OperatingError (as a rejection) not-leader, transfer-refused, transfer-failed
    */
-  async transfer(to: NodeId | null, why = 'somebody asked for it'): Promise<NodeId> {
+  async transfer(to: NodeId | null, why = 'an operator requested it'): Promise<NodeId> {
     return this.#handOver.transfer(to, why, silentSuccessorMs);
   }
 

@@ -153,7 +153,7 @@ function busy(): OperatingError {
 function dropped(): OperatingError {
   return new OperatingError({
     code: 'proposal-dropped',
-    message: 'the leadership changed before the change was agreed on; nothing was changed',
+    message: 'the leadership changed before the change was committed; nothing was changed',
     hint: 'try again',
   });
 }
@@ -162,14 +162,14 @@ function outcomeUnknown(): OperatingError {
   return new OperatingError({
     code: 'outcome-unknown',
     message: 'this node fell behind; the change may or may not have happened',
-    hint: 'look with `holdfast get spec` or `holdfast status`, then try again if need be',
+    hint: 'check with `holdfast get spec` or `holdfast status`, then retry if needed',
   });
 }
 
 function invalidChange(detail: string): OperatingError {
   return new OperatingError({
     code: 'invalid-change',
-    message: `the membership cannot be changed so: ${detail}`,
+    message: `invalid membership change: ${detail}`,
     hint: 'see `holdfast member list`',
   });
 }

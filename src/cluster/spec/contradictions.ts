@@ -71,7 +71,7 @@ function frontendProblems(path: string, frontend: FrontendDraft, options: ParseO
   }
   if (frontend.prefer === 'local' && frontend.dataPath === 'none') {
     problems.push(
-      `${path}.prefer: local contradicts ${path}.dataPath: none, by which nothing is balanced`,
+      `${path}.prefer: local contradicts ${path}.dataPath: none, which does no load balancing`,
     );
   }
   const { static: fixed, drainedMembers, members } = frontend.backends;
@@ -105,14 +105,14 @@ function modeProblems(path: string, { dataPath, port, backends }: FrontendDraft)
     const problems: string[] = [];
     if (dataPath !== 'ipvs') {
       problems.push(
-        `${at}.mode: ${mode} contradicts ${path}.dataPath: ${dataPath}; only ipvs leaves ` +
-          'packets untranslated',
+        `${at}.mode: ${mode} contradicts ${path}.dataPath: ${dataPath}; only ipvs ` +
+          'supports this mode',
       );
     }
     if (backend.port !== port) {
       problems.push(
-        `${at}.port: must be ${port}, the port of ${path}, because by ${mode} packets keep it ` +
-          `(is ${backend.port})`,
+        `${at}.port: must be ${port}, the port of ${path}, because mode ${mode} does not ` +
+          `rewrite ports (is ${backend.port})`,
       );
     }
     return problems;
@@ -150,7 +150,7 @@ export interface TrustDraft {
 
 function trustProblems(path: string, { caFile, trust }: TrustDraft): string[] {
   if (caFile === undefined || trust === undefined) return [];
-  return [`${path}.trust: contradicts ${path}.caFile, against which is verified`];
+  return [`${path}.trust: contradicts ${path}.caFile; set only one`];
 }
 
 function httpProblems(path: string, frontend: FrontendDraft): string[] {
@@ -167,9 +167,9 @@ function httpProblems(path: string, frontend: FrontendDraft): string[] {
   }
   if (isKubernetesApi(frontend) && !terminateKubernetesApi) {
     problems.push(
-      `${path}.dataPath: http ends TLS here, and with it login by client certificate, which ` +
-        `kubeadm, kubelets and admin kubeconfigs use at the Kubernetes API; use auto, or say ` +
-        `${path}.http.terminateKubernetesApi: true`,
+      `${path}.dataPath: http terminates TLS, which breaks the client certificate ` +
+        'authentication that kubeadm, kubelets and admin kubeconfigs use at the Kubernetes ' +
+        `API; use auto, or set ${path}.http.terminateKubernetesApi: true`,
     );
   }
   return problems;

@@ -69,7 +69,7 @@ const healthCheckSchema = z.strictObject({
   path: z
     .string()
     .regex(/^\/[\x21-\x7e]{0,255}$/, {
-      error: (issue) => `must begin with / and hold no space (is ${show(issue.input)})`,
+      error: (issue) => `must begin with / and contain no space (is ${show(issue.input)})`,
     })
     .optional(),
   interval: duration.default(defaultHealthCheck.intervalMs),

@@ -6,11 +6,11 @@ import type { Member } from '../state/state.ts';
 /** What no host can answer for, whatever its subnets are: the network, and what it is. */
 const impossible: readonly (readonly [network: string, prefixLength: number, what: string])[] = [
   ['255.255.255.255', 32, 'is the broadcast address'],
-  ['0.0.0.0', 8, 'stands for no host'],
-  ['127.0.0.0', 8, 'is of the loopback interface'],
+  ['0.0.0.0', 8, 'is the unspecified address'],
+  ['127.0.0.0', 8, 'is a loopback address'],
   ['224.0.0.0', 4, 'is a multicast address'],
-  ['::', 128, 'stands for no host'],
-  ['::1', 128, 'is of the loopback interface'],
+  ['::', 128, 'is the unspecified address'],
+  ['::1', 128, 'is a loopback address'],
   ['ff00::', 8, 'is a multicast address'],
   ['fe80::', 10, 'is link-local, so clients would have to name an interface with it'],
 ];
@@ -19,12 +19,12 @@ const impossible: readonly (readonly [network: string, prefixLength: number, wha
 export function vipProblem(address: string): string | null {
   if (inSubnet(address, '::ffff:0.0.0.0', 96)) {
     const inner = formatIp((parseIp(address) ?? new Uint8Array(16)).slice(12));
-    return `is an IPv4 address in the clothes of IPv6: write ${inner}`;
+    return `is an IPv4-mapped IPv6 address: write ${inner}`;
   }
   const row = impossible.find(([network, prefixLength]) =>
     inSubnet(address, network, prefixLength),
   );
-  return row === undefined ? null : `${row[2]}: take a free address of the hosts’ subnet`;
+  return row === undefined ? null : `${row[2]}: choose a free address in the hosts’ subnet`;
 }
 
 /** An interface's own addresses, each with the length of its subnet's prefix. */
@@ -40,9 +40,9 @@ export function subnetProblem(address: string, links: readonly Subnets[]): strin
     if (prefixLength > 30 || !inSubnet(address, network, prefixLength)) continue;
     const subnet = `${networkOf(address, prefixLength)}/${prefixLength}`;
     const hosts = hostBits(address, prefixLength);
-    if (hosts === 0) return `is the address of the subnet ${subnet} itself: take a free one in it`;
+    if (hosts === 0) return `is the network address of ${subnet}: choose a free host address`;
     if (hosts === 2 ** (32 - prefixLength) - 1) {
-      return `is the broadcast address of ${subnet}: take a free one in it`;
+      return `is the broadcast address of ${subnet}: choose a free host address`;
     }
   }
   return null;
@@ -55,7 +55,7 @@ export function memberAddressProblem(
 ): string | null {
   const member = members.find((each) => hostOf(each.address) === address);
   if (member === undefined) return null;
-  return `is ${member.name}’s own address, and a VIP moves: take a free one`;
+  return `is ${member.name}’s own address: choose a free one`;
 }
 
 function hostBits(address: string, prefixLength: number): number {

@@ -131,7 +131,7 @@ export function memberConflict(
     return {
       code: 'name-taken',
       message: `a member named ${joiner.name} exists already, with another key`,
-      hint: `choose another --name, or take its place with --replace ${joiner.name}`,
+      hint: `choose another --name, or replace that member with --replace ${joiner.name}`,
       facts: { name: joiner.name, address: named.address },
     };
   }
@@ -148,14 +148,14 @@ export function memberConflict(
   if (neighbour !== undefined) {
     return {
       ...addressTaken(neighbour),
-      hint: `choose another --advertise, or take its place with --replace ${neighbour.name}`,
+      hint: `choose another --advertise, or replace that member with --replace ${neighbour.name}`,
     };
   }
   if (memberById(state, joiner.id) !== undefined || state.removedIds.includes(joiner.id)) {
     return {
       code: 'id-taken',
       message: `the node id ${joiner.id} was used before`,
-      hint: 'join again: a new id is made',
+      hint: 'join again to get a new id',
     };
   }
   if (state.members.length >= maxMembers) {
@@ -186,7 +186,7 @@ function promoteMembers(state: ClusterState, ids: readonly NodeId[], index: numb
   if (stranger !== undefined || ids.length === 0) {
     return refused(state, {
       code: 'not-a-learner',
-      message: `${stranger ?? 'nobody'} is no learner, so it cannot be promoted`,
+      message: `${stranger ?? 'nobody'} is not a learner, so it cannot be promoted`,
     });
   }
   const members = state.members.map((member) =>

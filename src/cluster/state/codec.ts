@@ -91,7 +91,7 @@ function decoding<T>(what: string, decode: () => T): T {
     if (error instanceof OperatingError) throw error;
     throw new OperatingError({
       code: 'entry-unknown',
-      message: `${what} cannot be understood: ${describeError(error)}`,
+      message: `${what} cannot be decoded: ${describeError(error)}`,
       hint: 'the cluster may run a newer version: install that version on this host too',
       cause: error,
     });
@@ -102,7 +102,7 @@ function refuseNewer(version: number, what: string): void {
   if (version <= formatVersion) return;
   throw new OperatingError({
     code: 'data-newer',
-    message: `${what} has format version ${version}, and this program knows ${formatVersion}`,
+    message: `${what} has format version ${version}, but this version supports ${formatVersion}`,
     hint: 'install the version that the other members run',
     facts: { found: version, known: formatVersion },
   });

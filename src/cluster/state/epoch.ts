@@ -101,14 +101,14 @@ export function checkFenced(
   if (missing.length === 0 && strange.length === 0) return;
   const problems = [
     ...(missing.length > 0 ? [`it leaves out ${missing.join(', ')}`] : []),
-    ...(strange.length > 0 ? [`${strange.join(', ')} is no other member`] : []),
+    ...(strange.length > 0 ? [`${strange.join(', ')} is not one of the other members`] : []),
   ];
   throw new OperatingError({
     code: 'not-all-fenced',
     message:
       `--fenced must name exactly the other members (${others.join(', ') || 'nobody'}): ` +
       problems.join('; '),
-    hint: 'switch every one of them off for good, then name them all; nothing was changed',
+    hint: 'shut all of them down permanently, then list them all; nothing was changed',
     facts: { members: others, missing, strange },
   });
 }
@@ -116,7 +116,7 @@ export function checkFenced(
 function nothingKnown(): OperatingError {
   return new OperatingError({
     code: 'nothing-known',
-    message: 'this node never received the state of its cluster, so nothing can go on from here',
+    message: 'this node never received the state of its cluster, so it cannot be used for recovery',
     hint: 'recover on a host that was a voter, or restore a snapshot',
   });
 }
@@ -124,7 +124,7 @@ function nothingKnown(): OperatingError {
 function wasRemoved(): OperatingError {
   return new OperatingError({
     code: 'removed-member',
-    message: 'this node is not a member of its cluster any more, which goes on without it',
+    message: 'this node is no longer a member of its cluster',
     hint: 'wipe it with `holdfast reset --yes`, then join again',
   });
 }
@@ -132,7 +132,7 @@ function wasRemoved(): OperatingError {
 function witness({ name }: Member): OperatingError {
   return new OperatingError({
     code: 'witness',
-    message: `${name} is a witness: it has no key to admit others with and may hold no VIP`,
+    message: `${name} is a witness: it has no CA key and cannot hold a VIP`,
     hint: 'recover on a voter, or restore a snapshot on a new host',
   });
 }

@@ -123,7 +123,7 @@ function countFailuresLeft(facts: StatusFacts, members: readonly MemberStatus[])
   return Math.max(0, up - (Math.floor(voters.length / 2) + 1));
 }
 
-const ANOTHERS = 'another tool has it: `holdfast migrate run`';
+const ANOTHERS = 'another tool holds it: `holdfast migrate run`';
 
 function vipStatus(address: string, specified: string | null, facts: StatusFacts): VipStatus {
   const { view, local } = facts;
@@ -139,7 +139,7 @@ function vipStatus(address: string, specified: string | null, facts: StatusFacts
     holder: specified !== nowhere && (isLeader ? heldHere : view.quorum) ? leader : null,
     heldHere,
     since: vipSince(isLeader ? (here?.sinceWallMs ?? null) : null, facts),
-    reason: here?.reason ?? (specified === nowhere ? ANOTHERS : 'this host does not carry it'),
+    reason: here?.reason ?? (specified === nowhere ? ANOTHERS : 'not configured on this host'),
     observedBy: observedBy(address, facts),
     unanswered: here?.unanswered ?? null,
   };
@@ -157,7 +157,7 @@ function frontendStatus(spec: FrontendSpec, local: LocalFacts): FrontendStatus {
     address: spec.vip,
     port: spec.port,
     dataPath: here?.dataPath ?? spec.dataPath,
-    dataPathReason: here?.dataPathReason ?? 'not in force on this host',
+    dataPathReason: here?.dataPathReason ?? 'not active on this host',
     ...(here?.dataPathTrouble !== undefined && { dataPathTrouble: here.dataPathTrouble }),
     backends: (here?.backends ?? []).map(({ sinceWallMs, ...backend }) => ({
       ...backend,

@@ -38,7 +38,7 @@ export class Transitions {
     if (leader === this.#leader) return;
     const atWallMs = this.#clock.wallNow();
     const to = nameOf(state, leader);
-    const reason = to === null ? 'the leader is not heard any more' : `elected in term ${term}`;
+    const reason = to === null ? 'lost contact with the leader' : `elected in term ${term}`;
     this.#add({ atWallMs, term, from: this.#name, to, reason });
     this.#leader = leader;
     this.#name = to;

@@ -36,7 +36,8 @@ export function statusWarnings(
     return { verdict: 'down', waitingFor: null, warnings: [sentence] };
   }
   if (!view.state.members.some((member) => member.id === view.selfId)) {
-    const sentence = 'this node has joined and waits for the leader; is port 7443 reachable here?';
+    const sentence =
+      'this node has joined and is waiting for the leader; check that port 7443 is reachable';
     const warnings = [sentence, ...local.alarms, ...missingGuards(facts)];
     return { verdict: 'unknown', waitingFor: null, warnings };
   }
@@ -82,8 +83,8 @@ function noQuorumSentence(members: readonly MemberStatus[]): string {
   const needed = Math.floor(voters.length / 2) + 1;
   const names = voters.map((voter) => voter.name).join(', ');
   return (
-    `no quorum, so nobody serves the VIP: ${needed} of ${voters.length} voters (${names}) ` +
-    'must run and reach each other on their gRPC port; start those that are down'
+    `no quorum, so the VIP is down: ${needed} of ${voters.length} voters (${names}) must ` +
+    'run and reach each other on their gRPC port; start those that are down'
   );
 }
 
@@ -93,9 +94,9 @@ function recoveryAdvice(view: ClusterView, members: readonly MemberStatus[]): st
   const others = members.filter(({ id }) => id !== view.selfId).map(({ name }) => name);
   if (self?.joinsAs !== 'voter' || others.length === 0) return [];
   return [
-    `only if the quorum is lost for good: stop this agent and run \`holdfast recover ` +
+    'only if the quorum is permanently lost: stop this agent and run `holdfast recover ' +
       `--force-new-cluster --fenced ${others.join(',')} --yes\` here; if one of these still ` +
-      'runs, two hosts may hold the VIP, and what this host had not received is lost',
+      'runs, two hosts may hold the VIP; changes not replicated to this host are lost',
   ];
 }
 
@@ -104,8 +105,8 @@ function unreachableMembers(members: readonly MemberStatus[]): string[] {
     .filter((member) => member.reachable === false)
     .map(
       ({ name, address }) =>
-        `${name} (${address}) is not reachable: start its agent, or ` +
-        `\`holdfast member remove ${name}\` if it is gone for good`,
+        `${name} (${address}) is not reachable: start its agent, or \`holdfast member ` +
+        `remove ${name}\` if it is permanently lost`,
     );
 }
 
@@ -113,7 +114,7 @@ function backendFaults(facts: StatusFacts): string[] {
   return facts.local.frontends.flatMap((frontend) => {
     const down = frontend.backends.filter((backend) => backend.state === 'down');
     if (down.length === 0) {
-      const none = `${frontend.name} has no backend: \`holdfast backend add\` gives it one`;
+      const none = `${frontend.name} has no backend: add one with \`holdfast backend add\``;
       return frontend.backends.length === 0 ? [none] : [];
     }
     // None has ever been there, or the first one is about to come.
@@ -134,7 +135,7 @@ function backendFaults(facts: StatusFacts): string[] {
 /** All backends may be well while clients get nothing, or get in where they should not. */
 function pathFaults({ local }: StatusFacts): string[] {
   return local.frontends.flatMap(({ name, dataPath, dataPathTrouble: trouble }) =>
-    trouble === undefined ? [] : [`${name} by ${dataPath} on ${local.name}: ${trouble}`],
+    trouble === undefined ? [] : [`${name} via ${dataPath} on ${local.name}: ${trouble}`],
   );
 }
 
@@ -144,7 +145,7 @@ function ownFaults(facts: StatusFacts): string[] {
   if (view.leader !== view.selfId) return [];
   return local.vips
     .filter((vip) => !vip.heldHere)
-    .map((vip) => `this node leads and does not hold ${vip.address}: ${vip.reason}`);
+    .map((vip) => `this node is the leader but does not hold ${vip.address}: ${vip.reason}`);
 }
 
 /** Every way in which this host guards less than it could. */
@@ -164,7 +165,7 @@ function unreachedVips(facts: StatusFacts): string[] {
     .filter(({ reached }) => !reached)
     .map(({ nodeId, address, reason }) => {
       const name = memberById(state, nodeId)?.name ?? nodeId;
-      return `${name} does not reach ${address}: ${reason}`;
+      return `${name} cannot reach ${address}: ${reason}`;
     });
 }
 

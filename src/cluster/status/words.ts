@@ -17,7 +17,7 @@ export function verdictWord({ verdict, waitingFor = null }: StatusDocument): str
 
 /** An agent that is down, or has just joined, knows no VIP: which is not the same as none. */
 export function noVipPhrase({ verdict }: StatusDocument): string {
-  return verdict === 'unknown' ? 'what is served is not known here' : 'no VIP is configured';
+  return verdict === 'unknown' ? 'the VIP state is not known on this host' : 'no VIP is configured';
 }
 
 /** How many more failures the VIP survives; empty where another sentence says it better. */

@@ -77,7 +77,7 @@ export const UNKNOWN: Health = {
   misses: 0,
   gone: false,
   refuses: false,
-  reason: 'no probe has ended yet',
+  reason: 'no probe has completed yet',
 };
 
 /** `health` after one more result. */

@@ -49,8 +49,8 @@ const MAX_PIECES = 64;
  * times as much.
  */
 const CHEAP_GROUPS = 'X25519:prime256v1';
-const NO_HTTP = 'connected, but no HTTP is spoken';
-const NO_TLS = 'connected, but no TLS is spoken';
+const NO_HTTP = 'connected, but the response is not HTTP';
+const NO_TLS = 'connected, but the response is not TLS';
 /** Backends of one frontend whose TLS sessions are remembered. */
 const SESSIONS_MAX = 100;
 /** A server that has not answered in this time is taken for one that never will. */
@@ -166,7 +166,7 @@ function probeTcp(
     };
     const fail = (reason: string, refused = false): void =>
       end({ acceptsTcp: false, healthy: false, reason, ...(refused && { refused }) });
-    const abort = (): void => fail('given up');
+    const abort = (): void => fail('cancelled');
     const timer = afterReading(clock, check.timeoutMs, () =>
       fail(`timed out after ${check.timeoutMs} ms`),
     );
@@ -196,7 +196,7 @@ function probeHttp(
         ...(lost !== undefined && { lost }),
       });
     const abort = (): void => {
-      settle(false, 'given up');
+      settle(false, 'cancelled');
       request.destroy();
     };
     const timer = afterReading(clock, check.timeoutMs, () => {
@@ -296,7 +296,8 @@ function startRequest(
   const request = check.type === 'https' ? https.request(options) : http.request(options);
   let pieces = 0;
   return request.on('information', () => {
-    if (++pieces > MAX_PIECES && !request.destroyed) request.destroy(new Error('it says too much'));
+    if (++pieces > MAX_PIECES && !request.destroyed)
+      request.destroy(new Error('the response is too large'));
   });
 }
 

@@ -72,7 +72,7 @@ class HealthCheckWorker implements WorkerProcess {
   }
 
   kill(): void {
-    if (this.#thread === null) this.#end('was ended');
+    if (this.#thread === null) this.#end('was terminated');
     else this.#thread.kill();
   }
 
@@ -84,7 +84,7 @@ class HealthCheckWorker implements WorkerProcess {
     else {
       handleMessage(message, this.#frontends, {
         answer: (answer) => this.#say(answer),
-        leave: () => this.#end('has left'),
+        leave: () => this.#end('has exited'),
       });
     }
   }
@@ -126,5 +126,5 @@ function withoutClients({ counted }: ProxyEvents): FrontendProxy {
 }
 
 function never(): never {
-  throw new InvariantViolation('a resting worker has no clients, and reads no files');
+  throw new InvariantViolation('a health-check worker has no clients and reads no files');
 }

@@ -234,10 +234,11 @@ export class EbpfFence implements HostFence {
     const rule = this.#weakHost.gaps();
     if (standing === places) return rule;
     const follows =
-      standing === 0 ? 'the eBPF fence does not stand' : 'half of the eBPF fence is missing';
-    const why = this.#clsactRefusal ?? 'others took it away, or put a program before it';
+      standing === 0 ? 'the eBPF fence is not attached' : 'half of the eBPF fence is missing';
+    const why =
+      this.#clsactRefusal ?? 'another process removed it, or attached a program before it';
     const cure =
-      'it is put back; if this lasts, see `tc qdisc` and `bpftool net` for what others do';
+      'it is restored automatically; if this persists, check `tc qdisc` and `bpftool net`';
     return [gapOf('fence-ebpf', follows, why, cure), ...rule];
   }
 
@@ -273,7 +274,7 @@ export class EbpfFence implements HostFence {
         if (link !== undefined) return link.index;
         throw new OperatingError({
           code: 'interface-missing',
-          message: `interface ${vip.interface} is not there`,
+          message: `interface ${vip.interface} does not exist`,
           facts: { interface: vip.interface },
         });
       }),

@@ -189,7 +189,7 @@ function load(kind: ProgramKind, instructions: Buffer, name: string): number {
 /** The line of the verifier's log that says why; figures of what it did may come after it. */
 function verdictIn(log: string): string {
   const lines = log.split('\n').filter((line) => !VERIFIER_FIGURES.test(line));
-  return lines.at(-1) ?? 'it does not say why';
+  return lines.at(-1) ?? 'no reason given';
 }
 
 /** The programs of one TCX chain in the order in which they run, and the chain's revision. */
@@ -277,7 +277,7 @@ export function attachSocketLookup(program: number): number {
 export function isAttached(link: number): boolean {
   // struct bpf_link_info: type, id, program, -, then the namespace's number, 0 for none.
   const info = Buffer.alloc(32);
-  readInfo(link, info, 'read about the steering program');
+  readInfo(link, info, 'query the steering program');
   return info.readUInt32LE(16) !== 0;
 }
 
@@ -302,7 +302,7 @@ export function programName(id: number): string | null {
 /** struct bpf_prog_info: type, id, tag, …, name at 64. */
 function programInfo(program: number): { readonly id: number; readonly name: string } {
   const info = Buffer.alloc(96);
-  readInfo(program, info, 'read about a BPF program');
+  readInfo(program, info, 'query a BPF program');
   const name = info.toString('latin1', 64, 80).replace(/\0.*$/s, '');
   return { id: info.readUInt32LE(4), name };
 }
@@ -357,6 +357,6 @@ function syscallNumber(): number {
   if (number !== undefined) return number;
   throw new OperatingError({
     code: 'no-ebpf',
-    message: `eBPF is not used on the processor architecture ${process.arch}`,
+    message: `eBPF is not supported on the CPU architecture ${process.arch}`,
   });
 }

@@ -28,7 +28,7 @@ export function createFence(): ChosenFence {
     const ebpf = new EbpfFence({ beside: true });
     const fence = new DoubleFence(ebpf, new NftFence({ beside: true }));
     const gate = { cells: ebpf.cells, admit: (relayed: Relayed) => fence.admit(relayed) };
-    const reason = 'the kernel runs the eBPF fence, and nftables stands beside it';
+    const reason = 'the eBPF and nftables fences are both active';
     return { fence, reason, gate, gap: null };
   } catch (error) {
     if (!(error instanceof OperatingError)) throw error;

@@ -54,7 +54,7 @@ export class DoubleFence implements HostFence {
     const [gap] = this.gaps();
     throw new OperatingError({
       code: 'no-fence',
-      message: `no fence stands: ${gap?.problem ?? 'others take each away'}`,
+      message: `no fence is active: ${gap?.problem ?? 'another process keeps removing them'}`,
       ...(gap === undefined ? {} : { hint: gap.cure }),
     });
   }

@@ -19,10 +19,8 @@ export interface Gap {
   readonly cure: string;
 }
 
-const RIGHTS_CURE =
-  'let the agent have CAP_BPF and the system call bpf, as the unit that comes with Holdfast does';
-const VERIFIER_CURE =
-  'start a kernel that takes it, such as that of Debian 12, and report the reason';
+const RIGHTS_CURE = 'allow CAP_BPF and the bpf system call, as the packaged unit does';
+const VERIFIER_CURE = "boot a kernel that accepts it, such as Debian 12's, and report the error";
 
 /** For a program that could not be loaded: the verifier's refusal is no matter of rights. */
 export function ebpfGap(guard: GuardName, follows: string, error: OperatingError): Gap {

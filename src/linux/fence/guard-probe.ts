@@ -48,15 +48,25 @@ async function probeNft(rights: Rights): Promise<ProbedGap | null> {
   );
   // Of all rights the program nft needs this one alone.
   if (!rights.has('CAP_NET_ADMIN')) {
-    return gapOf('fence-nft', NO_NFT, 'the unit does not give CAP_NET_ADMIN', 'let it do so');
+    return gapOf(
+      'fence-nft',
+      NO_NFT,
+      'the unit does not give CAP_NET_ADMIN',
+      'add it to CapabilityBoundingSet',
+    );
   }
   try {
     await runNft(['-c', '-f', '-'], `table netdev holdfast_doctor {\n${chains.join('\n')}\n}\n`);
     return null;
   } catch (error) {
     if (errorCode(error) === 'slow') {
-      const follows = 'the nftables fence could not be tried';
-      const gap = gapOf('fence-nft', follows, error, 'look again: the ruleset may be very large');
+      const follows = 'the nftables fence could not be tested';
+      const gap = gapOf(
+        'fence-nft',
+        follows,
+        error,
+        'run doctor again: the ruleset may be very large',
+      );
       return { ...gap, slow: true };
     }
     const isMissing = errorCode(error) === 'missing';

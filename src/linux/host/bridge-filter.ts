@@ -24,8 +24,8 @@ export function bridgeInTheWay(socket: NetlinkSocket, backend: string): string |
   if (link === undefined || link.bridge === null) return null;
   if (!link.bridge.filtered.includes(family) && !isSet(family)) return null;
   return (
-    `${link.name} leads its frames through the firewall (${SETTING[family]}), ` +
-    'and drops what is translated there'
+    `${link.name} passes bridged frames through the firewall (${SETTING[family]}) and ` +
+    'drops DNAT traffic'
   );
 }
 

@@ -62,7 +62,7 @@ export function kernelRelease(): string {
 export function clockSynchronised(): Looked<boolean> {
   return look(() => {
     const state = adjustTime(Buffer.alloc(TIMEX_BYTES));
-    if (state < 0) throw new Error('the kernel does not tell of its clock');
+    if (state < 0) throw new Error('the kernel does not report its clock status');
     return state !== TIME_ERROR;
   });
 }
@@ -169,7 +169,7 @@ function programName(pid: string): string {
     const title = name === 'node' ? readFileSync(`/proc/${pid}/cmdline`, 'latin1') : '';
     return title.startsWith('holdfast ') ? 'holdfast' : name;
   } catch {
-    return 'a program that has ended';
+    return 'a process that has exited';
   }
 }
 

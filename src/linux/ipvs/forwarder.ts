@@ -89,13 +89,13 @@ class IpvsForwarder implements Forwarder, PlanHost {
 
   unavailable(): string | null {
     if (interfaceIndex(KUBE_IPVS_DEVICE) !== 0) {
-      return 'kube-proxy runs in IPVS mode and deletes virtual servers of others';
+      return 'kube-proxy runs in IPVS mode and deletes other IPVS services';
     }
     const servers = VirtualServers.open();
     if (servers === null) {
       return (
-        'the kernel module ip_vs is not loaded: run modprobe ip_vs, and name it in a file of' +
-        ' /etc/modules-load.d'
+        'the kernel module ip_vs is not loaded: run modprobe ip_vs, and add it to ' +
+        '/etc/modules-load.d'
       );
     }
     servers.close();
@@ -218,7 +218,7 @@ class IpvsForwarder implements Forwarder, PlanHost {
     throw new OperatingError({
       code: 'ipvs-missing',
       message: 'the kernel has no IPVS',
-      hint: 'run modprobe ip_vs, and name it in a file of /etc/modules-load.d',
+      hint: 'run modprobe ip_vs, and add it to /etc/modules-load.d',
     });
   }
 
@@ -376,8 +376,8 @@ function refuseUnroutable(plans: readonly ForwardPlan[]): void {
     if (wrong === undefined) continue;
     throw new OperatingError({
       code: 'backend-unroutable',
-      message: `${name}: ${wrong.name} is reached unchanged, so its port must be ${port}`,
-      hint: `let it listen on port ${port}, or let its packets be translated`,
+      message: `${name}: ${wrong.name} is reached without NAT, so its port must be ${port}`,
+      hint: `make it listen on port ${port}, or use mode masquerade`,
     });
   }
 }
@@ -394,7 +394,7 @@ export function removeVirtualServers(): string[] {
   try {
     for (const service of servers.services()) {
       servers.removeService(service);
-      removed.push(`IPv${service.family} virtual server of mark 0x${service.mark.toString(16)}`);
+      removed.push(`IPv${service.family} IPVS service with mark 0x${service.mark.toString(16)}`);
     }
   } finally {
     servers.close();

@@ -41,7 +41,7 @@ export function turnOnSettings(): void {
       throw new OperatingError({
         code: 'sysctl-refused',
         message: `${setting.name} could not be set to 1: ${describeError(error)}`,
-        hint: `run sysctl -w ${setting.name}=1, and name it in /etc/sysctl.d`,
+        hint: `run sysctl -w ${setting.name}=1, and add it to /etc/sysctl.d`,
         cause: error,
       });
     }

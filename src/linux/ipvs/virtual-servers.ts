@@ -46,7 +46,7 @@ export class VirtualServers {
 
   services(): IpvsService[] {
     return this.#netlink
-      .dump({ command: Command.getService, attributes: [], what: 'list virtual servers' })
+      .dump({ command: Command.getService, attributes: [], what: 'list IPVS services' })
       .map(decodeService)
       .filter((service) => service !== null)
       .filter(({ mark }) => isOurs(mark));
@@ -103,14 +103,14 @@ export class VirtualServers {
     const answer = this.#netlink.ask({
       command: Command.getConfig,
       attributes: [],
-      what: 'read the time-outs of virtual servers',
+      what: 'read the IPVS timeouts',
     });
     const present = answer === null ? null : decodeTcpTimeout(answer);
     if (present !== null && present >= seconds) return;
     this.#netlink.acknowledge({
       command: Command.setConfig,
       attributes: encodeTcpTimeout(seconds),
-      what: 'set the time-out of idle connections of virtual servers',
+      what: 'set the IPVS idle timeout',
     });
   }
 
@@ -151,4 +151,4 @@ export function nextMark(last: number | null, taken: ReadonlySet<number>): numbe
 }
 
 const nameOf = ({ family, mark }: IpvsServiceKey): string =>
-  `the IPv${family} virtual server of mark 0x${mark.toString(16)}`;
+  `the IPv${family} IPVS service with mark 0x${mark.toString(16)}`;

@@ -124,7 +124,7 @@ function putOne(
   if (index === 0) {
     throw new OperatingError({
       code: 'interface-missing',
-      message: `interface ${vip.interface} is not there`,
+      message: `interface ${vip.interface} does not exist`,
       facts: { interface: vip.interface },
     });
   }

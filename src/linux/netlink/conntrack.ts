@@ -131,7 +131,7 @@ export class Conntrack {
   }
 
   #delete(payload: Uint8Array): void {
-    const request = { type: IPCTNL_MSG_CT_DELETE, payload, what: 'end a connection' };
+    const request = { type: IPCTNL_MSG_CT_DELETE, payload, what: 'delete a conntrack entry' };
     unless([Errno.ENOENT], () => this.#ending.acknowledge(request));
   }
 

@@ -89,7 +89,7 @@ function familyId(socket: NetlinkSocket, name: string): number | null {
   ]);
   let id: number | null = null;
   unless([Errno.ENOENT], () => {
-    const what = `look for the kernel's family ${name}`;
+    const what = `resolve the generic netlink family ${name}`;
     const answer = socket.ask({ type: GENL_ID_CTRL, payload, what });
     const bytes = decodeAttributes(answer?.payload.subarray(HEADER_BYTES) ?? Buffer.alloc(0));
     id = bytes.get(CTRL_ATTR_FAMILY_ID)?.readUInt16LE(0) ?? null;

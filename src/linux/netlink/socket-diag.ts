@@ -41,7 +41,11 @@ export class SocketDiag {
     if (!isKnown || cookie === null) return false;
     request.set(cookie, REQUEST_COOKIE);
     return unless([Errno.ENOENT, Errno.EOPNOTSUPP], () =>
-      this.#socket.acknowledge({ type: SOCK_DESTROY, payload: request, what: 'end a connection' }),
+      this.#socket.acknowledge({
+        type: SOCK_DESTROY,
+        payload: request,
+        what: 'delete a conntrack entry',
+      }),
     );
   }
 

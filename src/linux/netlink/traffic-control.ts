@@ -102,8 +102,8 @@ function refuseIngress(socket: NetlinkSocket, index: number): void {
   if (interfacesWithClsact(socket).includes(index)) return;
   throw new OperatingError({
     code: 'clsact-refused',
-    message: 'somebody has put the queueing discipline `ingress` where it needs clsact',
-    hint: 'put their filters into a clsact, which takes the same ones',
+    message: 'the interface has an `ingress` qdisc, but the fence needs clsact',
+    hint: 'replace it with a clsact qdisc, which accepts the same filters',
   });
 }
 

@@ -58,7 +58,7 @@ export class WeakHostRule {
       nftSync(replaceTable('arp', body));
     } catch (error) {
       if (!(error instanceof OperatingError)) throw error;
-      const follows = 'this host answers for its VIPs on every link, not on theirs alone';
+      const follows = 'this host answers ARP for its VIPs on every interface';
       const gap = gapOf(
         'fence-arp',
         follows,

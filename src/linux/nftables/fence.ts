@@ -110,7 +110,7 @@ export class NftFence implements HostFence {
       if (links.some((link) => link.name === name)) continue;
       throw new OperatingError({
         code: 'interface-missing',
-        message: `interface ${name} is not there`,
+        message: `interface ${name} does not exist`,
         facts: { interface: name },
       });
     }
@@ -149,14 +149,15 @@ export class NftFence implements HostFence {
     const gaps = [...(this.#weakHost?.gaps() ?? [])];
     if (this.#armed === null || !this.#guards) return gaps;
     if (!this.#beside && !this.#kept) {
-      const follows = '`nft flush ruleset` by anybody would leave the VIPs without a fence';
-      const why = 'no process could keep a table of its own';
+      const follows = '`nft flush ruleset` would leave the VIPs without a fence';
+      const why = 'process-owned nftables tables are unavailable';
       gaps.unshift(gapOf('fence-nft', follows, why, 'use Linux 5.12 and nftables 0.9.9 or newer'));
     }
     if (!this.intact()) {
-      const why = 'others removed its table';
-      const cure = 'it is put back; if this lasts, see what runs `nft flush ruleset`';
-      gaps.unshift(gapOf('fence-nft', 'the nftables fence does not stand', why, cure));
+      const why = 'another process removed its table';
+      const cure =
+        'it is restored automatically; if this persists, check what runs `nft flush ruleset`';
+      gaps.unshift(gapOf('fence-nft', 'the nftables fence is not installed', why, cure));
     }
     return gaps;
   }
@@ -241,7 +242,7 @@ export class NftFence implements HostFence {
   #send(port: number): void {
     this.#to.writeUInt16BE(port, 2);
     const sent = sendTo(this.#socket, this.#datagram, 1, 0, this.#to, this.#to.length);
-    if (sent < 0 && lastErrno() === Errno.EPERM) throw unreachable('may not leave');
+    if (sent < 0 && lastErrno() === Errno.EPERM) throw unreachable('are blocked');
     check(sent, 'send the renewal of the fence to itself');
   }
 }
@@ -251,7 +252,7 @@ export function unreachable(what: string): OperatingError {
   return new OperatingError({
     code: 'fence-unreachable',
     message: `its renewals ${what} on the loopback interface`,
-    hint: 'let a firewall accept all output to lo',
+    hint: 'allow all output to lo in the firewall',
   });
 }
 

@@ -321,5 +321,5 @@ function whyNot(): string | null {
   });
   if (error !== undefined) return 'the program nft is not installed';
   const [reason = ''] = stderr.trim().split('\n');
-  return status === 0 ? null : `nftables cannot translate here: ${reason}`;
+  return status === 0 ? null : `nftables NAT is unavailable: ${reason}`;
 }

@@ -103,7 +103,7 @@ export function hasTable(socket: NetlinkSocket, family: NftFamily, name = TABLE)
  */
 export function rulesetNumber(socket: NetlinkSocket): number {
   const payload = Uint8Array.of(0, 0, 0, 0);
-  const what = 'ask for the number of the ruleset';
+  const what = 'read the ruleset generation';
   const answer = socket.ask({ type: NFT_MSG_GETGEN, payload, what });
   const attributes = decodeAttributes((answer?.payload ?? Buffer.alloc(4)).subarray(4));
   return attributes.get(NFTA_GEN_ID)?.readUInt32BE(0) ?? 0;
@@ -156,7 +156,7 @@ export function setIsEmpty(family: NftFamily, set: string, table = TABLE): boole
       attribute(NFTA_LIST_TABLE, cString(table)),
       attribute(NFTA_LIST_SET, cString(set)),
     ]);
-    const what = `look into the nft set ${set}`;
+    const what = `read the nft set ${set}`;
     let empty = true;
     // Somebody may have flushed the whole ruleset: what is not there holds nothing.
     unless([Errno.ENOENT], () => {
@@ -187,8 +187,8 @@ function failure(error: Error | undefined, stderr: string): OperatingError {
   ) {
     return new OperatingError({
       code: 'nft-slow',
-      message: `nft had not read a ruleset after ${TIMEOUT_MS / 1_000} s`,
-      hint: 'see whether this host is overloaded, or its ruleset very large',
+      message: `nft did not load a ruleset within ${TIMEOUT_MS / 1_000} s`,
+      hint: 'check whether this host is overloaded or its ruleset is very large',
       cause: error,
     });
   }

@@ -92,7 +92,7 @@ function send(
   frame: Uint8Array,
 ): { readonly ok: boolean; readonly error?: string } {
   const index = interfaceIndex(interfaceName);
-  if (index === 0) return { ok: false, error: `interface ${interfaceName} is not there` };
+  if (index === 0) return { ok: false, error: `interface ${interfaceName} does not exist` };
   const error = sendFrame(fd, index, frame);
   return error === null ? { ok: true } : { ok: false, error };
 }
@@ -177,7 +177,7 @@ function ethernetLink(name: string): EthernetLink {
     }
     throw new OperatingError({
       code: link === undefined ? 'interface-missing' : 'interface-not-ethernet',
-      message: `interface ${name} ${link === undefined ? 'is not there' : 'has no MAC address'}`,
+      message: `interface ${name} ${link === undefined ? 'does not exist' : 'has no MAC address'}`,
       facts: { interface: name },
     });
   } finally {

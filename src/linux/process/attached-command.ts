@@ -15,7 +15,8 @@ export async function runAttached(
       child.once('error', (error) => resolve(`could not be started (${error.message})`));
       child.once('exit', (status, signal) => {
         if (status === 0) resolve(null);
-        else resolve(signal === null ? `failed with status ${status}` : `was ended by ${signal}`);
+        else
+          resolve(signal === null ? `failed with status ${status}` : `was terminated by ${signal}`);
       });
     });
   } finally {

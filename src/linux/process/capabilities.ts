@@ -94,7 +94,7 @@ export function withRights<T>(rights: Rights, action: () => T): T {
 /** As {@link withRights}, until what it returns is called. */
 export function takeRights(rights: Rights): () => void {
   const before = new Uint32Array(SETS);
-  check(capget(HEADER, before), 'ask for the rights of this process');
+  check(capget(HEADER, before), 'read the capabilities of this process');
   const now = Uint32Array.from(before);
   for (const half of [0, 1]) {
     const names = NAMES.slice(32 * half, 32 * (half + 1));
@@ -102,6 +102,6 @@ export function takeRights(rights: Rights): () => void {
     // struct __user_cap_data_struct: effective, permitted, inheritable.
     now[3 * half] = wanted & (before[3 * half + 1] ?? 0);
   }
-  check(capset(HEADER, now), 'go on with other rights');
-  return () => void check(capset(HEADER, before), 'take the former rights back');
+  check(capset(HEADER, now), 'change capabilities');
+  return () => void check(capset(HEADER, before), 'restore capabilities');
 }

@@ -20,7 +20,7 @@ export interface ToolOptions {
 const TIMEOUT_MS = 15_000;
 const MAX_BYTES = 64 * 1024 * 1024;
 const MAX_COMPLAINT = 64 * 1024;
-const CUT = '[more was left out]';
+const CUT = '[output truncated]';
 
 /** @throws OperatingError with a {@link ToolFailure} as its code */
 export async function runTool(

@@ -53,7 +53,7 @@ function workerProcess(child: ChildProcess): WorkerProcess {
     for (const listener of listeners) listener(why);
   };
   child.once('exit', (code, signal) => {
-    ended(signal === null ? `exited with status ${code}` : `was ended by ${signal}`);
+    ended(signal === null ? `exited with status ${code}` : `was terminated by ${signal}`);
   });
   // A failed start has no exit; a failed `send` is followed by one.
   child.on('error', (error) => {
@@ -88,5 +88,5 @@ export function inheritedListeners(): Fd | null {
  * this call is noticed by its closed channel.
  */
 export function endWithParent(): void {
-  check(processControl(PR_SET_PDEATHSIG, SIGKILL), 'ask to be ended with the parent process');
+  check(processControl(PR_SET_PDEATHSIG, SIGKILL), 'set the parent-death signal');
 }

@@ -37,7 +37,7 @@ export function createDatagramListeners(address: string): ListenerSockets {
   // A connected socket takes datagrams of one peer; everybody else's are refused by the kernel.
   const refuse = (fd: Fd): void => {
     const nobody = socketAddress(isSix ? '::1' : '127.0.0.1', DISCARD_PORT);
-    check(connectSocket(fd, nobody, nobody.length), 'keep a port');
+    check(connectSocket(fd, nobody, nobody.length), 'reserve a port');
   };
   return {
     claim(port) {

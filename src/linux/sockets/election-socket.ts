@@ -45,7 +45,7 @@ export function openElectionSocket(election: Election): ElectionSocket {
   if (index === 0) {
     throw new OperatingError({
       code: 'interface-missing',
-      message: `interface ${link} of the old tool is not there`,
+      message: `interface ${link} of the old tool does not exist`,
     });
   }
   const isSix = ipFamily(peers[0] ?? addresses[0] ?? '') === 6;
@@ -53,7 +53,7 @@ export function openElectionSocket(election: Election): ElectionSocket {
   if (source === null) {
     throw new OperatingError({
       code: 'no-own-address',
-      message: `this host has no address of its own on ${link}, from which it could speak`,
+      message: `this host has no source address on ${link}`,
     });
   }
   const fd = check(socket(isSix ? AF_INET6 : AF_INET, RAW, IPPROTO_VRRP), 'open a raw socket');
@@ -76,7 +76,7 @@ export function openElectionSocket(election: Election): ElectionSocket {
       check(setSocketOption(fd, level, option, value, value.length), 'set up a raw socket');
     }
     const from = onLink(source, index);
-    check(bind(fd, from, from.length), `speak from ${source}`);
+    check(bind(fd, from, from.length), `bind to ${source}`);
   } catch (error) {
     closeFd(fd);
     throw error;

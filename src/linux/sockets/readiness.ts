@@ -39,7 +39,7 @@ export class ReadinessWatch {
 
   /** From now on there is a look whenever `fd` has something to read. */
   add(fd: number): void {
-    check(controlFd(fd, F_SETOWN, process.pid), 'ask for signals of a socket');
+    check(controlFd(fd, F_SETOWN, process.pid), 'enable signals on a socket');
     this.#fds.add(fd);
     if (this.#timer !== null) return;
     setAsync(fd, true);

@@ -10,7 +10,7 @@ import type { Append, Heartbeat, InstallSnapshot, LeaseRelease, Message } from '
 import type { NodeId } from '../types.ts';
 import { campaign, mayCampaign } from './candidate.ts';
 
-const justStarted = { eligible: false, reason: 'it has started a moment ago' } as const;
+const justStarted = { eligible: false, reason: 'it has just started' } as const;
 
 /** Handles a message of this term as a follower or candidate; the latter gives way to a leader. */
 export function stepFollower(core: Core, m: Message): void {

@@ -13,8 +13,8 @@ import type { NodeId } from '../types.ts';
 /** Starts a transfer to `to`, or says why not. To this node itself: ends one under way. */
 export function transferLeader(core: Core, to: NodeId): TransferResult {
   const { leadership } = core;
-  if (leadership === null) return refused('this node does not lead');
-  if (leadership.lease.released) return refused('leadership was already given away');
+  if (leadership === null) return refused('this node is not the leader');
+  if (leadership.lease.released) return refused('leadership was already transferred');
   if (to === core.id) {
     leadership.transfer = null;
     return { ok: true };
@@ -34,7 +34,7 @@ function checkTarget(core: Core, leadership: Leadership, to: NodeId): TransferRe
   if (hasPendingConfChange(core, leadership)) return refused('a membership change is pending');
   const silentMs = core.now - (peer.lastEchoAt ?? Number.NEGATIVE_INFINITY);
   if (silentMs > transferRecencyRounds * calmRoundMs(core.timing)) {
-    const reason = `${to} was not heard within ${transferRecencyRounds} heartbeats`;
+    const reason = `${to} did not respond within ${transferRecencyRounds} heartbeats`;
     return { ok: false, reason, isSilent: true };
   }
   if (peer.eligibility?.eligible !== true) {

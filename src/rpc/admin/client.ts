@@ -45,8 +45,8 @@ function knock(socketPath: string): Promise<void> {
 
 /** For whoever is neither root nor in the group that the socket is given to. */
 export const rightsHint =
-  'repeat it with `sudo`; to look without it, join the group holdfast ' +
-  '(`sudo usermod -aG holdfast $USER`) and log in again';
+  'repeat it with `sudo`; for read-only access, join the group holdfast (`sudo usermod -aG ' +
+  'holdfast $USER`) and log in again';
 
 /** Whether the socket was given to a group; without one, root alone may use it. */
 function hasGroup(socketPath: string): boolean {
@@ -62,7 +62,7 @@ function connectError(error: Error, socketPath: string): OperatingError {
   if (code === 'EACCES' || code === 'EPERM') {
     return new OperatingError({
       code: 'permission-denied',
-      message: 'you may not talk to the agent',
+      message: 'permission denied to connect to the agent',
       hint: hasGroup(socketPath) ? rightsHint : 'repeat it with `sudo`',
       facts: { socketPath },
       cause: error,
@@ -72,7 +72,7 @@ function connectError(error: Error, socketPath: string): OperatingError {
   if (code === 'EAGAIN') {
     return new OperatingError({
       code: 'timeout',
-      message: `the agent takes no connections now (${socketPath})`,
+      message: `the agent is not accepting connections (${socketPath})`,
       hint: 'see `journalctl -u holdfast`',
       facts: { socketPath },
       cause: error,
@@ -84,7 +84,7 @@ function connectError(error: Error, socketPath: string): OperatingError {
 export function agentDown(socketPath: string, cause: unknown): OperatingError {
   return new OperatingError({
     code: 'agent-down',
-    message: `the agent is not running on this host (nobody answers on ${socketPath})`,
+    message: `the agent is not running on this host (no listener on ${socketPath})`,
     hint: 'start it with `systemctl start holdfast`',
     facts: { socketPath },
     cause,

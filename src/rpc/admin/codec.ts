@@ -96,8 +96,8 @@ function read<T>(decode: () => T): T {
     if (error instanceof OperatingError) throw error;
     throw new OperatingError({
       code: 'bad-request',
-      message: 'the other side sent what this program cannot read',
-      hint: 'see that both run the same version of holdfast',
+      message: 'the peer sent a message that this version cannot decode',
+      hint: 'check that both run the same version of holdfast',
       cause: error,
     });
   }

@@ -145,7 +145,7 @@ function call<K extends OperationName>(
 function unknownPeer(id: string): OperatingError {
   return new OperatingError({
     code: 'peer-unreachable',
-    message: `the member ${id} cannot be asked: where it is reached is not known here`,
+    message: `cannot contact the member ${id}: its address is unknown`,
     hint: 'try again in a moment; see `holdfast status`',
     facts: { id },
   });

@@ -151,7 +151,7 @@ function listenError(path: string, error: Error): OperatingError {
   return new OperatingError({
     code: 'socket-failed',
     message: `cannot listen on ${path} (${errorCode(error) ?? error.message})`,
-    hint: 'see that the folder is there and belongs to the user that runs the agent',
+    hint: 'check that the directory exists and belongs to the user that runs the agent',
     facts: { path },
     cause: error,
   });

@@ -109,11 +109,11 @@ function noteCopy(caller: Caller, where: unknown): void {
 function refuseOperation(caller: Caller, name: OperationName): void {
   switch (caller.kind) {
     case 'stranger':
-      throw denied('you may not talk to the agent', rightsHint);
+      throw denied('permission denied to connect to the agent', rightsHint);
     case 'local':
-      if (memberOperations.has(name)) throw denied('only members may ask this of each other');
+      if (memberOperations.has(name)) throw denied('only members may make this request');
       if (caller.readOnly && !readOperations.has(name)) {
-        throw denied('the group holdfast may read, not change', 'repeat it with `sudo`');
+        throw denied('the group holdfast has read-only access', 'repeat it with `sudo`');
       }
       return;
     case 'member':
@@ -129,7 +129,8 @@ function refuseSubject(caller: Caller, args: OperationArgs<OperationName>): void
   if (caller.kind !== 'member') return;
   const [first] = args;
   if (typeof first !== 'object' || first === null || !('nodeId' in first)) return;
-  if (first.nodeId !== caller.nodeId) throw denied('a member may only speak for itself');
+  if (first.nodeId !== caller.nodeId)
+    throw denied('a member may only make this request for itself');
 }
 
 function denied(message: string, hint?: string): OperatingError {

@@ -112,7 +112,7 @@ function explain(error: ServiceError, address: string): OperatingError {
   return new OperatingError({
     code: 'peer-unreachable',
     message: `no member answers at ${address} (${failureText(error.details)})`,
-    hint: 'see that the agent runs there, and that this host may reach that port',
+    hint: 'check that the agent is running there and that its port is reachable',
     facts: { address },
     cause: error,
   });

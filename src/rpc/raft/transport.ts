@@ -215,7 +215,7 @@ export class RaftTransport implements Transport {
   #acceptSnapshot(peer: PeerIdentity, call: InboundStream, done: sendUnaryData<Uint8Array>): void {
     const { nodeId } = peer;
     const assembler = this.#snapshots.begin({ from: nodeId, to: this.#self }, () =>
-      call.destroy(new Error('another call took its place')),
+      call.destroy(new Error('replaced by a newer stream')),
     );
     const offer = assembler.unfinished;
     let whole: Message | null = null;
@@ -246,7 +246,7 @@ export class RaftTransport implements Transport {
     done: sendUnaryData<Uint8Array>,
     offer: string | null = null,
   ): void {
-    call.on('error', () => done({ details: 'broken off' }, null));
+    call.on('error', () => done({ details: 'aborted' }, null));
     if (this.#closed) {
       call.destroy(new Error('stopping'));
       return;

@@ -48,7 +48,7 @@ export async function askApiServers(options: AskOptions): Promise<ApiServers> {
 function askMember(address: string, options: AskOptions): Promise<ApiServers> {
   const { clock, caHash, token } = options;
   const at = parseHostPort(address);
-  if (at === null) return Promise.reject(unreachable(address, 'this is no host:port'));
+  if (at === null) return Promise.reject(unreachable(address, 'not a valid host:port'));
   return new Promise((resolve, reject) => {
     const socket = connect(at);
     const end = (outcome: ApiServers | OperatingError): void => {
@@ -106,12 +106,12 @@ function converse(socket: Socket, { address, token, judge, end }: Conversation):
 }
 
 const reasons: Readonly<Record<string, string>> = {
-  ECONNREFUSED: 'nobody listens there',
-  ECONNRESET: 'it hung up',
-  EHOSTUNREACH: 'no way there',
-  ENETUNREACH: 'no way there',
+  ECONNREFUSED: 'connection refused',
+  ECONNRESET: 'connection closed',
+  EHOSTUNREACH: 'host unreachable',
+  ENETUNREACH: 'host unreachable',
   ETIMEDOUT: 'no answer',
-  ENOTFOUND: 'the name is not known',
+  ENOTFOUND: 'the name does not resolve',
 };
 
 function wordsOf(error: Error): string {
@@ -123,7 +123,7 @@ function unreachable(address: string, why: string): OperatingError {
   return new OperatingError({
     code: 'peer-unreachable',
     message: `no member answers at ${address} (${why})`,
-    hint: 'see that the agent runs there, and that this host may reach that port',
+    hint: 'check that the agent is running there and that its port is reachable',
     facts: { address, why },
   });
 }
@@ -135,14 +135,14 @@ function nobody(failures: readonly OperatingError[]): OperatingError {
   return new OperatingError({
     code: 'peer-unreachable',
     message: `no member answers: ${each || 'none is known'}`,
-    hint: 'see that agents run there, and that this host may reach that port',
+    hint: 'check that the agents are running and that their port is reachable',
   });
 }
 
 function older(address: string): OperatingError {
   return new OperatingError({
     code: 'version-too-old',
-    message: `the member at ${address} runs a version that knows no \`holdfast local\``,
+    message: `the member at ${address} runs a version that does not support \`holdfast local\``,
     hint: 'install the same version there first',
   });
 }

@@ -88,7 +88,7 @@ export class DiscoveryServer {
 function badQuestion(): OperatingError {
   return new OperatingError({
     code: 'bad-request',
-    message: 'this is no question that this version understands',
+    message: 'this version does not support the request',
     hint: 'install the same version on both hosts',
   });
 }
@@ -96,7 +96,7 @@ function badQuestion(): OperatingError {
 function tooManyAttempts(): OperatingError {
   return new OperatingError({
     code: 'too-many-attempts',
-    message: 'too many questions from this address had a token that is not valid',
+    message: 'too many requests from this address had an invalid token',
     hint: 'wait a minute, then use a fresh one from `holdfast token create --local`',
   });
 }

@@ -124,7 +124,7 @@ for (const how of ['stopAgent', 'killAgent'] as const) {
     await observer.waitForHolder(lab.vip, (host) => host !== holder.name);
     await traffic.forget();
     await until(async () => (await traffic.report()).successes.length > 100, {
-      what: 'new connections by the new holder',
+      what: 'new connections through the new holder',
     });
     const { openStreams, streamEnds } = await traffic.report();
     await holder.startAgent();

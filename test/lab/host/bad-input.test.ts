@@ -72,7 +72,7 @@ const bareHostRows: readonly Row[] = [
     code: 2,
   },
   {
-    name: 'an interface that is not there',
+    name: 'an interface that does not exist',
     args: ({ vip }) => ['init', '--vip', vip, '--interface', 'eth9'],
     says: /eth9/,
   },
@@ -127,7 +127,7 @@ const bareHostRows: readonly Row[] = [
   },
   { name: 'an agent before init', args: () => ['agent'], says: /init.*join/ },
   {
-    name: 'a token file that is not there',
+    name: 'a token file that does not exist',
     args: ({ vip }) => ['init', '--vip', vip, '--token-file', '/nowhere/token'],
     says: /\/nowhere\/token/,
   },

@@ -53,7 +53,7 @@ test('addresses of which the subnet makes something else are refused as a VIP', 
   const init = (vip: string) => one.cli(['init', '--vip', vip]);
 
   refused(await init('10.77.0.255'), /10\.77\.0\.255, which is the broadcast address of 10\.77/);
-  refused(await init('10.77.0.0'), /10\.77\.0\.0, which is the address of the subnet/);
+  refused(await init('10.77.0.0'), /10\.77\.0\.0, which is the network address of/);
   refused(await init(one.address), /is an address of this host already/);
 });
 
@@ -97,7 +97,7 @@ test('a plain user is told what it takes, in one line', async () => {
   const ask = (...args: readonly string[]) =>
     one.exec([...plain, ...args, '--data-dir', one.dataDir]);
 
-  refused(await ask('status'), /you may not talk to the agent; repeat it with `sudo`/);
+  refused(await ask('status'), /permission denied to connect to the agent; repeat it with `sudo`/);
   refused(await ask('vip', 'list'), /`sudo`/);
 
   // As where the host has the group holdfast, and this user is not in it.

@@ -128,7 +128,7 @@ test('a VIP that a file of the host sets stays mute when the agent has stopped',
   await until(
     async () => {
       const { warnings } = (await booted.json(['holdfast', 'status'])) as StatusDocument;
-      return warnings.some((warning) => warning.includes(`take it out of ${file}`));
+      return warnings.some((warning) => warning.includes(`remove it from ${file}`));
     },
     { what: 'status to name the file' },
   );

@@ -97,7 +97,10 @@ test('a user who may not ask is told so, and nobody is to end the agent', async 
   const { checks } = JSON.parse(stdout) as DoctorDocument;
 
   const agent = checks.find(({ name }) => name === 'agent');
-  assert.match(`${agent?.status} ${agent?.message}`, /^warn you may not talk to the agent/);
+  assert.match(
+    `${agent?.status} ${agent?.message}`,
+    /^warn permission denied to connect to the agent/,
+  );
   assert.deepEqual(
     checks.filter(({ name, status }) => name === 'port' && status !== 'ok'),
     [],

@@ -81,7 +81,7 @@ test('before init: a port that is taken, by its program', async () => {
   assert.equal(document.code, 1);
   assert.match(
     troubles(document).join('\n'),
-    /^fail port: 7443 \(members\) is taken by node on ::/,
+    /^fail port: 7443 \(members\) is in use by node on ::/,
   );
   await taker.stop();
 });
@@ -165,7 +165,7 @@ const kernelTroubles: readonly Trouble[] = [
       ip('addr', 'add', '10.77.0.100/32', 'dev', 'kube-ipvs0'),
     ],
     unmake: [ip('link', 'del', 'kube-ipvs0')],
-    said: /fail foreign-address: 10.77.0.100 is on kube-ipvs0, and not by us/,
+    said: /fail foreign-address: 10.77.0.100 is on kube-ipvs0 outside Holdfast/,
   },
 ];
 

@@ -54,7 +54,7 @@ scenario('a hand-over that somebody asked for is told once, by any member', asyn
   assert.match(
     elected?.message ?? '',
     new RegExp(
-      `^${next.name} leads in term \\d+: ${holder.name} handed over, because somebody asked`,
+      `^${next.name} became leader in term d+: ${holder.name} handed over, because somebody asked`,
     ),
   );
   assert.deepEqual([moved?.from, moved?.seenBy], [holder.name, [next.name]]);
@@ -82,11 +82,11 @@ scenario(
       return told?.seenBy[0] === holder.name;
     });
 
-    assert.match(elected?.message ?? '', new RegExp(`: ${holder.name} was silent for \\d+ ms$`));
     assert.match(
-      gone.stderr,
-      new RegExp(`^warning: ${holder.name} cannot tell what it saw: `, 'm'),
+      elected?.message ?? '',
+      new RegExp(`: ${holder.name} sent no heartbeat for d+ ms$`),
     );
+    assert.match(gone.stderr, new RegExp(`^warning: ${holder.name}: `, 'm'));
     assert.match(gone.stdout, new RegExp(`${holder.name} cannot be reached$`, 'm'));
     assert.equal(back?.name, holder.name);
     assert.equal(started?.former, 'ended');
@@ -122,7 +122,7 @@ scenario('a host whose agent is down tells what it saw itself', async (scene) =>
   assert.match(
     stdout,
     new RegExp(
-      `${host.name} let go of ${lab.vip}: .*\n(?:.*\n)*.*the agent of ${host.name} stopped\n$`,
+      `${host.name} released ${lab.vip}: .*\n(?:.*\n)*.*the agent of ${host.name} stopped\n$`,
     ),
   );
 });
@@ -148,5 +148,5 @@ scenario('--follow tells what happens from now on', async (scene) => {
   await follower.stop();
   await cluster.settled();
 
-  assert.equal(follower.log().match(/ leads in term /g)?.length, 1, 'told once');
+  assert.equal(follower.log().match(/ became leader in term /g)?.length, 1, 'told once');
 });

@@ -52,7 +52,7 @@ scenario('the holder renews its fence, the others drop what is sent to them', as
     const { self, vips } = await scene.cluster.status(host);
     assert.deepEqual(self.fences, ['ebpf', 'nft', 'lifetime']);
     const why =
-      host === holder ? /leads term \d+ with the lease/ : new RegExp(`${holder.name} lea`);
+      host === holder ? /leader in term \d+ with the lease/ : new RegExp(`${holder.name} lea`);
     assert.match(vips[0]?.reason ?? '', why);
   }
 });
@@ -188,5 +188,5 @@ scenario('a pause is an expiry of the fence, a new leader and a late loop', asyn
     /vip\.fence-expired .*term=\d+ heldMs=\d+ lateMs=\d+ reason="the agent was late/,
   );
   const heir = await scene.holder();
-  assert.match(heir.agentLog, /vip\.claimed .*term=\d+ leaseLeftMs=\d+ reason="leads term/);
+  assert.match(heir.agentLog, /vip\.claimed .*term=\d+ leaseLeftMs=\d+ reason="leader in term/);
 });

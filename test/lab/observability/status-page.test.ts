@@ -96,7 +96,7 @@ scenario('a member without a quorum says so, and what to do', async (scene) => {
 
   await Promise.all([holder.killAgent(), third.killAgent()]);
   await reads(page, new RegExp(`^DOWN[^\\n]*\\n+Nobody serves ${scene.lab.vip}\\n`));
-  await reads(page, /no quorum, so nobody serves the VIP: 2 of 3 voters/);
+  await reads(page, /no quorum, so the VIP is down: 2 of 3 voters/);
   const anew = await look(survivor.address);
   await reads(anew, /holdfast recover --force-new-cluster/);
 

@@ -68,11 +68,11 @@ const unbooted = ['unit.txt', 'journal.txt'];
 test('the holder shows its node, and what the kernel has of ours', async () => {
   const { files, missing } = await bundle('holder');
   const words: Readonly<Record<string, RegExp>> = {
-    'contents.txt': /^journal\.txt +- +not there: /m,
+    'contents.txt': /^journal\.txt +- +unavailable: /m,
     'versions.txt': /^nftables v/m,
     'status.txt': new RegExp(`${lab.vip} is served by ${host.name}`),
     'status.json': /"verdict": "/,
-    'doctor.txt': / to look at, \d+ to repair$/m,
+    'doctor.txt': / warned, \d+ failed$/m,
     'spec.yaml': new RegExp(`address: ${lab.vip}`),
     'agent.yaml': /advertise: /,
     'files.txt': /^-rw------- .* ca\.key$/m,
@@ -94,9 +94,9 @@ test('somebody without rights gets what everybody may see, and reasons for the r
   const { files, missing } = await bundle('nobody', nobody);
 
   assert.ok(missing.includes('agent.yaml'));
-  assert.match(files.get('agent.yaml') ?? '', /^not there: .*run as root/);
+  assert.match(files.get('agent.yaml') ?? '', /^unavailable: .*run as root/);
   assert.match(files.get('addresses.txt') ?? '', new RegExp(`inet ${lab.vip}/32 `));
-  assert.match(files.get('doctor.txt') ?? '', / to repair$/m);
+  assert.match(files.get('doctor.txt') ?? '', / failed$/m);
 });
 
 test('with the agent dead and nft gone, the disk and the rest of the host tell', async () => {
@@ -104,8 +104,8 @@ test('with the agent dead and nft gone, the disk and the rest of the host tell',
   const hide = 'mount -t tmpfs none /usr/sbin && exec "$@"';
   const { files, missing } = await bundle('dead', ['unshare', '--mount', 'sh', '-c', hide, 'sh']);
 
-  assert.match(files.get('nftables.txt') ?? '', /^not there: the program nft is not installed$/m);
-  assert.match(files.get('metrics.txt') ?? '', /^not there: no metrics from .*: ECONNREFUSED$/m);
+  assert.match(files.get('nftables.txt') ?? '', /^unavailable: the program nft is not installed$/m);
+  assert.match(files.get('metrics.txt') ?? '', /^unavailable: no metrics from .*: ECONNREFUSED$/m);
   assert.match(files.get('status.txt') ?? '', /the agent is not running on this host/);
   assert.match(files.get('spec.yaml') ?? '', new RegExp(`address: ${lab.vip}`));
   assert.ok(!missing.includes('doctor.txt'));
@@ -116,5 +116,5 @@ test('a file that is there is not written over', async () => {
   const { code, stderr } = await host.cli(['support-bundle', file]);
 
   assert.equal(code, 1);
-  assert.match(stderr, /is there already; give another path: holdfast support-bundle FILE$/m);
+  assert.match(stderr, /already exists; give another path: holdfast support-bundle FILE$/m);
 });

@@ -63,7 +63,7 @@ async function assertOneAnswers(holder: Host): Promise<void> {
 
 /** What the unit runs after each end of its agent leaves the fence. */
 async function assertMuteWithoutAgent(host: Host): Promise<void> {
-  assert.match(await host.must(['cleanup']), /left the fence: others set 10.77.0.100/);
+  assert.match(await host.must(['cleanup']), /kept the fence: 10.77.0.100/);
   await assertOneAnswers(first);
   await host.startAgent();
   await cluster.settled();
@@ -105,7 +105,7 @@ scenario('join warns, and status and doctor do as long as the address is there',
     everyMs: 100,
     what: 'doctor to tell of the address',
   });
-  assert.match(found, /10.77.0.100 is on eth0, and not by us: .*ip addr del/);
+  assert.match(found, /10.77.0.100 is on eth0 outside Holdfast: .*ip addr del/);
 });
 
 /** A busy agent may not answer `doctor` in time, which then knows of no VIP. */

@@ -24,10 +24,10 @@ test('a leader does not claim a VIP that a stranger answers for, and says who it
         const status = await cluster.status(host);
         return status.self.role === 'leader' && status.self.eligible === false ? status : undefined;
       },
-      { what: 'the leader to notice the stranger' },
+      { what: 'the leader to notice the non-member host' },
     );
     assert.match(refused.self.reason, /a stranger, 02:00:00:4d:00:[0-9a-f]{2}, answers for/);
-    assert.match(refused.warnings.join('\n'), /which is no member/);
+    assert.match(refused.warnings.join('\n'), /which is not a member/);
     assert.equal(refused.vips[0]?.heldHere, false);
     assert.match(
       host.agentLog,
@@ -42,7 +42,7 @@ test('a leader does not claim a VIP that a stranger answers for, and says who it
         const status = await cluster.status(host);
         return status.vips[0]?.heldHere === true ? true : undefined;
       },
-      { what: 'the VIP to be claimed once the stranger is gone' },
+      { what: 'the VIP to be claimed once the non-member host is gone' },
     );
   } finally {
     await lab.close();

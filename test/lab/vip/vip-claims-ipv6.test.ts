@@ -174,7 +174,7 @@ scenario('a stranger that has the IPv6 address for good is defended against', as
 
   // Whoever comes next does not know who was first, so it claims nothing until the stranger goes.
   await holder.killAgent();
-  await leaderWarns(scene, new RegExp(`${v6} is also answered for by ${lab.client.mac}`));
+  await leaderWarns(scene, new RegExp(`${v6} is also in use by ${lab.client.mac}`));
   await lasting(1_000);
   for (const vip of [v4, v6]) assert.equal(observer.holder(vip), null);
   await must([...atStranger, 'del', `${v6}/64`, 'dev', 'eth0']);

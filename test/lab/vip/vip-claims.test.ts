@@ -86,7 +86,7 @@ scenario('a switch that swallows the questions of one member is named', async (s
     `iifname "${blind.name}" arp daddr ip ${lab.vip} drop; }; }\n`;
   const nft = ['ip', 'netns', 'exec', lab.switchNamespace, 'nft'];
   await must([...nft, '-f', '-'], { input: rules });
-  const says = `${blind.name} does not reach ${lab.vip}: no ARP answer`;
+  const says = `${blind.name} cannot reach ${lab.vip}: no ARP answer`;
   try {
     await holder.must(['transfer', next.name]);
     const status = await leaderSays(scene, says, ({ warnings }) => warnings.includes(says));
@@ -118,7 +118,7 @@ scenario('one forged frame is answered at once, and the VIP stays', async (scene
   });
   assert.equal((await scene.holder()).name, holder.name, 'it stays where it was');
   const { warnings } = await scene.cluster.status(holder);
-  const says = `${lab.vip} was claimed by ${stranger}, which is no member, and defended`;
+  const says = `${lab.vip} was claimed by ${stranger}, which is not a member, and defended`;
   assert.match(warnings.join('\n'), new RegExp(says));
   const told = /vip\.conflict .*mac=02:aa:00:00:00:01 .*term=\d+ forMs=0 reason="[^"]*: defended"/;
   assert.match(holder.agentLog, told);

@@ -183,7 +183,7 @@ async function warned(
       return others.every(
         ({ name }) =>
           last?.vips.every(({ observedBy }) => observedBy[name] === false) &&
-          said.includes(`${name} does not reach ${lab.vip}: no ARP answer`),
+          said.includes(`${name} cannot reach ${lab.vip}: no ARP answer`),
       );
     },
     { what: 'the holder to hear that nobody sees its VIPs', saw: () => last },

@@ -137,7 +137,7 @@ function whyNot(holder: VipHost, lease: LeaseView): string | null {
   if (!holder.isVoter()) return 'it is no voter';
   if (!lease.ownTermCommitted) return 'nothing of its term is committed';
   if (lease.released) return 'it released the lease';
-  if (holder.localNow() >= lease.deadline) return 'its lease has run out';
+  if (holder.localNow() >= lease.deadline) return 'its lease has expired';
   if (holder.localNow() < lease.claimNotBefore) return 'an older promise is still owed';
   return null;
 }

@@ -46,7 +46,7 @@ export const kernelFaults: Catalogue<Kind> = {
     lan.stranger = true;
     faults.later(faults.duration(), () => {
       lan.stranger = false;
-      faults.note('the stranger is silent');
+      faults.note('the non-member host is silent');
     });
     return true;
   },

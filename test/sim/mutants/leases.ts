@@ -398,7 +398,7 @@ export const leases: readonly Mutant[] = [
     patches: [
       {
         file: 'src/vip/controller.ts',
-        find: "this.#letGo('a former process left it');",
+        find: "this.#letGo('left over from a previous agent');",
         replace: '',
       },
     ],

@@ -37,7 +37,7 @@ async function found(scene: Scene, looks = 2): Promise<number> {
     operationsOf: () =>
       ({
         async status() {
-          if (lastContactMs === null) throw new Error('this node does not lead');
+          if (lastContactMs === null) throw new Error('this node is not the leader');
           return { members: [{ id: 'a', reachable: true, lastContactMs }] };
         },
       }) as unknown as Operations,

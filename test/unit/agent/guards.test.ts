@@ -43,7 +43,7 @@ test('whatever is refused or lost is in the list', () => {
   const refused = { steering, listeners: null, gap: () => gap('steering') };
   assert.deepEqual(lacking({ chosenSteering: refused }), ['steering: no steering']);
   assert.deepEqual(lacking({ unfenced: () => 'fence: no such device' }), [
-    'fence: this host can hold no VIP: fence: no such device',
+    'fence: this host cannot hold a VIP: fence: no such device',
   ]);
   assert.match(lacking({ watchdogMs: null }).join(), /^fence-watchdog: nobody restarts this agent/);
   const refuse = (guards: Guards): void => guards.noteRealTime({ ok: false, reason: 'EPERM' });

@@ -60,10 +60,10 @@ describe('placeVips()', () => {
       },
     },
     {
-      name: 'says that an interface is not there',
+      name: 'says that an interface does not exist',
       spec: 'eth7',
       local: nothing,
-      want: { interface: 'eth7', from: 'spec', problem: 'interface eth7 is not there' },
+      want: { interface: 'eth7', from: 'spec', problem: 'interface eth7 does not exist' },
     },
   ];
   for (const { name, spec, local, want } of rows) {

@@ -81,7 +81,7 @@ interface Case {
 const mayHold = /^may hold the VIP$/;
 
 const cases: readonly Case[] = [
-  { state: 'leads with the lease', held: true, vip: /^leads term 3 with the lease of the quorum$/ },
+  { state: 'leads with the lease', held: true, vip: /^leader in term 3 with a valid lease$/ },
   { state: 'follows', role: 'follower', leader: 'n2', vip: /^n2 leads$/ },
   { state: 'knows no leader', role: 'follower', leader: null, vip: /^no leader is known$/ },
   {
@@ -89,16 +89,16 @@ const cases: readonly Case[] = [
     role: 'follower',
     leader: 'n2',
     self: { role: 'learner' },
-    vip: /^n2 leads; a learner holds nothing until it is promoted$/,
-    selfReason: /^a learner holds nothing until it is promoted$/,
+    vip: /^n2 leads; a learner cannot hold a VIP until it is promoted$/,
+    selfReason: /^a learner cannot hold a VIP until it is promoted$/,
   },
   {
     state: 'is a witness',
     role: 'follower',
     leader: 'n2',
     self: { role: 'witness', joinsAs: 'witness' },
-    vip: /^n2 leads; a witness votes and holds nothing$/,
-    selfReason: /^a witness votes and holds nothing$/,
+    vip: /^n2 leads; a witness never holds a VIP$/,
+    selfReason: /^a witness never holds a VIP$/,
   },
   {
     state: 'is drained',
@@ -113,7 +113,7 @@ const cases: readonly Case[] = [
     self: { draining: true },
     vip: /^this node is drained$/,
     selfReason: /^this node is drained$/,
-    warns: /this node leads and does not hold 10.0.0.100: this node is drained/,
+    warns: /this node is the leader but does not hold 10.0.0.100: this node is drained/,
   },
   {
     state: 'follows, and its link is down',
@@ -147,22 +147,22 @@ const cases: readonly Case[] = [
     state: 'defends it against a stranger',
     claimedBy: strangerMac,
     held: true,
-    vip: /^leads term 3/,
-    warns: /10.0.0.100 was claimed by 02:aa:00:00:00:01, which is no member, and defended/,
+    vip: /^leader in term 3/,
+    warns: /10.0.0.100 was claimed by 02:aa:00:00:00:01, which is not a member, and defended/,
   },
   {
     state: 'has yielded it to a stranger',
     claimedBy: strangerMac,
     onConflict: 'yield',
-    vip: /^it was yielded to 02:aa:00:00:00:01, which is no member$/,
-    warns: /which is no member, and yielded/,
+    vip: /^it was yielded to 02:aa:00:00:00:01, which is not a member$/,
+    warns: /which is not a member, and yielded/,
   },
   {
     state: 'has found a stranger who answers for it',
     stranger: true,
     vip: /^a stranger, 02:aa:00:00:00:01, answers for 10.0.0.100$/,
     selfReason: /^a stranger, 02:aa:00:00:00:01, answers for 10.0.0.100$/,
-    warns: /is also answered for by 02:aa:00:00:00:01, which is no member/,
+    warns: /is also in use by 02:aa:00:00:00:01, which is not a member/,
   },
   {
     state: 'waits for R4',
@@ -172,17 +172,17 @@ const cases: readonly Case[] = [
   {
     state: 'waits for R5',
     view: { ownTermApplied: false },
-    vip: /^waits for the first entry of term 3 to be applied$/,
+    vip: /^waiting for the first entry of term 3 to be applied$/,
   },
   {
     state: 'waits for R6',
     lease: { deadline: 0 },
-    vip: /^waits for the quorum to answer the first heartbeat$/,
+    vip: /^waiting for a quorum to acknowledge the first heartbeat$/,
   },
   {
-    state: 'has a lease that has run out',
+    state: 'has a lease that has expired',
     lease: { deadline: marginMs },
-    vip: /^the lease has run out$/,
+    vip: /^the lease has expired$/,
   },
   {
     state: 'has handed it over',
@@ -193,7 +193,7 @@ const cases: readonly Case[] = [
     state: 'has a full disk and nobody to hand it to',
     diskTrouble: 'there is no space left on the disk of its log',
     held: true,
-    vip: /^leads term 3/,
+    vip: /^leader in term 3/,
     selfReason: /^it cannot write its log: there is no space left on the disk of its log$/,
   },
   {
@@ -213,7 +213,7 @@ const cases: readonly Case[] = [
       kernel.removeFence();
       kernel.plug('eth0');
     },
-    vip: /^others took the fence away, and nothing is held without one$/,
+    vip: /^another process removed the fence, and no VIP is held without one$/,
   },
   {
     state: 'cannot have a fence',
@@ -239,7 +239,7 @@ const cases: readonly Case[] = [
       clock.pause(500);
       kernel.plug('eth0');
     },
-    vip: /^the lease has run out$/,
+    vip: /^the lease has expired$/,
   },
   {
     state: 'was removed from the cluster',

@@ -148,7 +148,7 @@ test('member set, drain and undrain ask for that one thing alone', async () => {
   for (const [args, want] of rows) {
     const { asked, out } = await command(['member', ...args], { agent });
     assert.deepEqual(asked, [['setMember', { ...nothing, ...want }]], args.join(' '));
-    assert.equal(out, 'n2 is changed\n');
+    assert.equal(out, 'n2 updated\n');
   }
   assert.equal((await command(['member', 'set', 'n2'], { agent })).code, 2);
   assert.equal((await command(['member', 'set', 'n2', '--priority', '99'], { agent })).code, 2);
@@ -223,11 +223,11 @@ test('token revoke sends the id alone, even where the whole token was pasted', a
 
 test('an address that can be no VIP is refused wherever one is given, with what to write', async () => {
   const rows: readonly (readonly [given: string, says: RegExp])[] = [
-    ['0.0.0.0', /stands for no host/],
+    ['0.0.0.0', /is the unspecified address/],
     ['255.255.255.255', /broadcast/],
     ['127.0.0.1', /loopback/],
     ['224.0.0.18', /multicast/],
-    ['::', /stands for no host/],
+    ['::', /is the unspecified address/],
     ['ff02::1', /multicast/],
     ['fe80::1', /link-local/],
     ['::ffff:10.0.0.100', /: write 10\.0\.0\.100;/],
@@ -293,7 +293,7 @@ test('apply refuses what is no YAML, or is not there, before it asks anybody', a
   assert.equal(broken.code, 1);
   assert.match(broken.err, /^holdfast: standard input is not YAML: .*\n$/);
   assert.equal(missing.code, 1);
-  assert.match(missing.err, /^holdfast: \/nowhere\/spec\.yaml cannot be read: it is not there;/);
+  assert.match(missing.err, /^holdfast: \/nowhere\/spec\.yaml cannot be read: it does not exist;/);
   assert.deepEqual([...broken.asked, ...missing.asked], []);
 });
 
@@ -364,7 +364,7 @@ const misused: readonly [args: readonly string[], says: RegExp][] = [
   [['status', '-o', 'xml'], /argument 'xml' is invalid/],
   [['apply'], /required option '-f, --file <file>' not specified/],
   [['vip', 'add'], /missing required argument 'address'/],
-  [['vip', 'add', '10.0.0.300'], /the VIP must be an IP address, and is "10\.0\.0\.300"/],
+  [['vip', 'add', '10.0.0.300'], /the VIP must be an IP address, got "10\.0\.0\.300"/],
   [['vip', 'add', '10.0.0.1', '--interface', 'a/b'], /--interface must be an interface name/],
   [['backend', 'add', '10.0.0.1'], /a backend must be ADDRESS:PORT/],
   [['backend', 'add', 'host:6443'], /a backend must be ADDRESS:PORT/],
@@ -374,7 +374,7 @@ const misused: readonly [args: readonly string[], says: RegExp][] = [
   [['token', 'create', '--ttl', 'soon'], /--ttl must be a duration like 90m or 24h/],
   [['token', 'create', '--uses', '-1'], /--uses must be a number/],
   [['init'], /required option '--vip <addresses>' not specified/],
-  [['init', '--vip', 'x', '--name', 'n1'], /--vip must be an IP address, and is "x"/],
+  [['init', '--vip', 'x', '--name', 'n1'], /--vip must be an IP address, got "x"/],
   [['init', '--vip', '10.0.0.1,10.0.0.1', '--name', 'n1'], /--vip names an address twice/],
   [['init', '--vip', '10.0.0.1', '--name', 'a b'], /--name must be 1 to 63 letters/],
   [

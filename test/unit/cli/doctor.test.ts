@@ -115,14 +115,17 @@ suite('each trouble is one line', () => {
   const table: readonly (readonly [Partial<DoctorFacts>, RegExp])[] = [
     [{ status: { unknown: 'broken' }, agentRuns: false, ports: [] }, /^fail agent: broken/],
     [{ agentRuns: false, ports: [] }, /^fail agent: the agent does not answer/],
-    [vip({ problem: 'interface eth9 is not there' }), /^fail vip-interface: 10.0.0.100: interface/],
+    [
+      vip({ problem: 'interface eth9 does not exist' }),
+      /^fail vip-interface: 10.0.0.100: interface/,
+    ],
     [vip({ answering: { value: ['aa', 'bb'] } }), /^fail vip-duplicate: aa and bb answers/],
     [vip({ answering: { unknown: 'no' } }), /^warn vip-duplicate: 10.0.0.100: no/],
     [vip({ sysctls: { arp_ignore: 8 } }), /^fail sysctl-arp-ignore: arp_ignore is 8 on eth0/],
     [vip({ sysctls: { arp_filter: 1 } }), /^warn sysctl-arp-filter/],
     [vip({ sysctls: { arp_announce: 0 } }), /^warn sysctl-arp-announce: arp_announce is 0/],
     [foreign({ files: [{ address: '10.0.0.9', file: '/f' }] }), /^warn foreign-file: .f names 10/],
-    [vip({ otherWays: ['eth1'] }), /^warn sysctl-rp-filter: .* are answered by eth1 get nothing/],
+    [vip({ otherWays: ['eth1'] }), /^warn sysctl-rp-filter: .* are answered by eth1 are dropped/],
     [
       vip({ address: 'fd00::1', sysctls: { disable_ipv6: 1 } }),
       /^fail sysctl-ipv6: IPv6 is disabled on eth0/,
@@ -141,14 +144,14 @@ suite('each trouble is one line', () => {
     ],
     [
       { ports: [{ port: 7443, what: 'members', listeners: [] }] },
-      /^fail port: nobody listens on 7443/,
+      /^fail port: no process listens on 7443/,
     ],
     [
       { peers: [{ name: 'n2', address: 'a:1', problem: 'refused' }] },
       /^fail peer: n2 at a:1: refused/,
     ],
     [{ certificates: { unknown: 'gone' } }, /^fail certificate: gone/],
-    [expires(-1), /^fail certificate: it has run out/],
+    [expires(-1), /^fail certificate: it has expired/],
     [expires(200, 90), /^fail certificate: it is not valid yet/],
     [expires(20), /^warn certificate: .* was not renewed in time/],
     [{ unit: { path: '/u', text: UNIT.replace('Restart=always\n', '') } }, /^warn unit: .*Restart/],
@@ -201,10 +204,10 @@ suite('each trouble is one line', () => {
 test('what is slow is called slow, and nobody is to install, start or end anything', () => {
   const slow = { unknown: 'nft is slow', cause: 'slow' } as const;
   const lines = examine({
-    agentTrouble: 'it runs, and has not answered for 10 s',
+    agentTrouble: 'it is running but has not answered for 10 s',
     guards: {
       from: 'probe',
-      list: [{ name: 'fence-nft', problem: 'nft is slow', cure: 'look again', slow: true }],
+      list: [{ name: 'fence-nft', problem: 'nft is slow', cure: 'run doctor again', slow: true }],
     },
     foreign: { ...WELL.foreign, chains: slow },
     load: 8,
@@ -216,7 +219,7 @@ test('what is slow is called slow, and nobody is to install, start or end anythi
     ['agent', 'foreign-rules', 'fence-nft', 'disk-sync'],
   );
   for (const { message, hint } of lines) {
-    assert.match(hint ?? '', /^8 processes wait for each processor: look again when/);
+    assert.match(hint ?? '', /^8 per CPU: run doctor again when/);
     assert.doesNotMatch(`${message} ${hint}`, /install|as root|end it|systemctl start/);
   }
 });
@@ -237,7 +240,10 @@ test('an API server with clearly too few clients is one, where none lets go of t
 
   const [line = '', ...more] = worse({ ...with3([150, 150, 3]), apiServer });
 
-  assert.match(line, /^warn api-server-clients: n3 has 3 connections by kube-apiserver, and 101 /);
+  assert.match(
+    line,
+    /^warn api-server-clients: n3 has 3 connections through kube-apiserver, and 101 /,
+  );
   assert.deepEqual(more, []);
   assert.deepEqual(worse({ ...with3([110, 100, 90]), apiServer }), []);
   assert.deepEqual(worse({ ...with3([2, 1, 0]), apiServer }), []);
@@ -270,7 +276,7 @@ test('without the agent, a taken port names who took it', () => {
 
   assert.match(
     worse({ agentRuns: false, ports }).join('\n'),
-    /7443 \(members\) is taken by haproxy/,
+    /7443 \(members\) is in use by haproxy/,
   );
 });
 
@@ -298,13 +304,13 @@ test('ip_forward is missed only where a frontend needs it', () => {
   const hasty = { count: 1, max: 9, establishedSeconds: 3_600 };
   assert.match(
     worse({ ...frontends('nftables'), ipForward: true, conntrack: hasty }).join(),
-    /warn sysctl-conntrack-timeout: .* silent for 3600 s, and idle watches are cut/,
+    /warn sysctl-conntrack-timeout: .* no contact for 3600 s, which breaks idle watches/,
   );
 });
 
 test('the page has a line for each check with what to do, and the sum', () => {
   const text = doctorText(documentOf(examine({ clockSynchronised: { value: false } })));
 
-  assert.match(text, /^WARN {2}clock +nobody synchronises the clock: start chrony/m);
-  assert.match(text, /\n\n\d+ ok, 1 to look at, 0 to repair\n$/);
+  assert.match(text, /^WARN {2}clock +the clock is not synchronised: start chrony/m);
+  assert.match(text, /\n\n\d+ ok, 1 warned, 0 failed\n$/);
 });

@@ -75,7 +75,7 @@ test('right after the start a command waits until the agent knows what it is ask
   assert.equal(check.asked.length, 4);
   // Later it is no start any more: what the agent says is how it is.
   const later = await ask(60_000, 'status', '--check');
-  assert.match(later.out, /^UNKNOWN: what is served is not known here; /);
+  assert.match(later.out, /^UNKNOWN: the VIP state is not known on this host; /);
   assert.equal(later.asked.length, 1);
 });
 

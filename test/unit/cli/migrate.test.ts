@@ -69,8 +69,8 @@ test('plan as JSON has the document, what is left, and the steps', async () => {
 });
 
 const refused: readonly (readonly [args: readonly string[], code: number, why: RegExp])[] = [
-  [['--haproxy', haproxy], 1, /HAProxy, but nothing that holds an address.*--keepalived/],
-  [['--keepalived', join(folder, 'none')], 1, /cannot be read: it is not there/],
+  [['--haproxy', haproxy], 1, /HAProxy, but no tool that holds a VIP.*--keepalived/],
+  [['--keepalived', join(folder, 'none')], 1, /cannot be read: it does not exist/],
   [['--keepalived', keepalived, '--kube-vip', haproxy], 2, /name one with its flag/],
   [['--keepalived', keepalived, '--haproxy', haproxy, '--set', 'x'], 2, /NAME=VALUE/],
   [['--kube-vip', file('bad.yaml', 'a: [\n')], 1, /bad\.yaml, line \d/],
@@ -89,7 +89,7 @@ test('nothing is given back or finished where nothing was begun', async () => {
   for (const word of ['rollback', 'finish']) {
     const { code, err } = await command(['migrate', word, '--data-dir', join(folder, 'none')]);
     assert.equal(code, 1);
-    assert.match(err, /no migration is under way on this host; begin with/);
+    assert.match(err, /no migration is in progress on this host; begin with/);
   }
 });
 

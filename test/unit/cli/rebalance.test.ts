@@ -90,7 +90,7 @@ test('a dry run ends nothing, and its exit status says whether there is somethin
 
   assert.equal(todo.code, 1);
   assert.match(todo.out, /^n1 +50 +34 +16$/m);
-  assert.match(todo.out, /0 ended, connections are not even; .*dry run/);
+  assert.match(todo.out, /0 ended, connections are not balanced; .*dry run/);
   assert.deepEqual(uneven.carried.n1, [50, 50, 0]);
   assert.equal(done.code, 0);
 });

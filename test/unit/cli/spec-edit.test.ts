@@ -120,17 +120,17 @@ const refused: readonly [what: string, before: Spec, edit: SpecEdit, line: strin
     'a VIP on another interface',
     one,
     addVip('10.0.0.100', 'eth1'),
-    'the VIP 10.0.0.100 is there already, on interface that of its subnet; ' +
-      'change it with `holdfast get spec` and `holdfast apply`',
+    'the VIP 10.0.0.100 already exists, on interface chosen by subnet; change it with ' +
+      '`holdfast get spec` and `holdfast apply`',
   ],
   [
-    'to remove a VIP that is not there',
+    'to remove a VIP that does not exist',
     one,
     removeVip('10.0.0.9'),
     'there is no VIP 10.0.0.9; there is: 10.0.0.100',
   ],
   [
-    'to remove a frontend that is not there',
+    'to remove a frontend that does not exist',
     two,
     removeFrontend('x'),
     'there is no frontend x; there is: kube-apiserver, port-9345',
@@ -139,10 +139,10 @@ const refused: readonly [what: string, before: Spec, edit: SpecEdit, line: strin
     'a backend for one of several frontends',
     two,
     addBackend(null, added),
-    'which frontend is meant is not clear; name it with --frontend: kube-apiserver, port-9345',
+    'the frontend is ambiguous; name it with --frontend: kube-apiserver, port-9345',
   ],
   [
-    'to remove a backend that is not there',
+    'to remove a backend that does not exist',
     withStatic,
     removeBackend(null, '10.0.0.51'),
     'there is no backend 10.0.0.51; there is: 10.0.0.50',
@@ -157,8 +157,8 @@ const refused: readonly [what: string, before: Spec, edit: SpecEdit, line: strin
     'a frontend with the name of another',
     one,
     addFrontend({ ...frontend, name: 'kube-apiserver' }),
-    'a frontend kube-apiserver is there already; ' +
-      'choose another name, or change it with `holdfast get spec` and `holdfast apply`',
+    'a frontend kube-apiserver already exists; choose another name, or change it with ' +
+      '`holdfast get spec` and `holdfast apply`',
   ],
 ];
 

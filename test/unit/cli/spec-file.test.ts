@@ -77,18 +77,18 @@ test('what cannot be read is refused in one line that names the cause', async ()
   const port = 'port: 6443';
   const rows: readonly (readonly [input: string | Uint8Array, says: RegExp])[] = [
     ['', /standard input is empty; /],
-    ['\n---\n', /standard input holds nothing but comments; /],
-    ['# apiVersion: holdfast/v1\n', /standard input holds nothing but comments; /],
+    ['\n---\n', /standard input contains only comments; /],
+    ['# apiVersion: holdfast/v1\n', /standard input contains only comments; /],
     [clean.replace(port, 'port: {{ port }}'), /line 9: it is a template .*\(\{\{ port \}\}\)/],
     [clean.replace(port, 'port: "{{ port }}"'), /line 9: it is a template .*\(\{\{ port \}\}\)/],
     [`{% if ha %}\n${clean}{% endif %}\n`, /line 1: it is a template .*\(\{% if ha %\}\)/],
-    [clean.replaceAll('    ', '\t'), /line 5: it is indented by a tab, and YAML wants spaces/],
+    [clean.replaceAll('    ', '\t'), /line 5: it is indented by a tab, but YAML requires spaces/],
     [`${clean}---\n${clean}`, /line 11: a second document begins here/],
     [
       clean.replace(port, 'port: "6443"'),
       /line 9: .*must be a whole number .*leave out the quotes/,
     ],
-    [clean.replace(port, 'port:'), /line 9: .*port.*nothing stands behind its colon/],
+    [clean.replace(port, 'port:'), /line 9: .*port.*the key has no value/],
     [
       Buffer.from(clean.replace('type: tcp', 'caFile: /etc/schl\xfcssel'), 'latin1'),
       /line 10: it holds a letter that is not UTF-8/,
@@ -126,10 +126,7 @@ test('every mistake is told, each with its line', async () => {
       'line 13: spec.frontends[2].name',
     ],
   );
-  assert.match(
-    lines.at(-1) ?? '',
-    /^holdfast: the spec is not valid: it has 6 mistakes, see above/,
-  );
+  assert.match(lines.at(-1) ?? '', /^holdfast: the spec is not valid: it has 6 errors, see above/);
   assert.equal(code, 1);
 });
 

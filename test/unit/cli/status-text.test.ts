@@ -85,10 +85,10 @@ test('statusText() says for how long a VIP did not answer, and why', () => {
     return statusText({ ...healthy, vips }, wallNowMs);
   };
 
-  assert.match(text(0), /^10\.0\.0\.100 has answered all the time since 2025-12-20 00:00:00Z$/m);
+  assert.match(text(0), /^10\.0\.0\.100 has had no downtime since 2025-12-20 00:00:00Z$/m);
   assert.match(
     text(312),
-    /did not answer for 0ms of the last day, 312ms of the week, 312ms of the/,
+    /did not answer for 0ms in the last day, 312ms in the last week, 312ms of the/,
   );
   assert.match(text(312), /^2026-01-01 00:00:00Z {2}for 312ms {2}it moved from n2 to n1$/m);
 });

@@ -25,7 +25,7 @@ test('a part that fails says why in its place, and none tells a secret', async (
   );
   assert.deepEqual(
     gathered.slice(0, 2).map(({ text }) => text),
-    ['token=[removed] and so on\n', 'not there: no answer to --password [removed]\n'],
+    ['token=[removed] and so on\n', 'unavailable: no answer to --password [removed]\n'],
   );
   assert.equal(gathered[2]?.text.length, MAX_PART);
 });
@@ -40,9 +40,9 @@ test('tar(1) reads the archive, and finds the list of its contents first', async
     ask('-xzOf', '-', 'holdfast-n1/contents.txt', 'holdfast-n1/ill.txt'),
     `FILE      BYTES    WHAT
 well.txt  26       a part
-ill.txt   -        not there: no answer to --password [removed]
+ill.txt   -        unavailable: no answer to --password [removed]
 long.txt  4194304  too much
-not there: no answer to --password [removed]
+unavailable: no answer to --password [removed]
 `,
   );
 });

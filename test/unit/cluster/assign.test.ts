@@ -105,21 +105,21 @@ const withheld: readonly {
     view: { ...leading, role: 'candidate', leader: null },
     want: 'no leader is known',
   },
-  { name: 'the lease has run out', view: leading, now: 941, want: 'the lease has run out' },
+  { name: 'the lease has expired', view: leading, now: 941, want: 'the lease has expired' },
   {
     name: 'no round was answered yet',
     view: withLease({ deadline: 0 }),
-    want: 'waits for the quorum to answer the first heartbeat',
+    want: 'waiting for a quorum to acknowledge the first heartbeat',
   },
   {
     name: 'its own term has no entry committed',
     view: withLease({ ownTermCommitted: false }),
-    want: 'waits for the first entry of term 3 to be applied',
+    want: 'waiting for the first entry of term 3 to be applied',
   },
   {
     name: 'its own term has no entry applied',
     view: { ...leading, ownTermApplied: false },
-    want: 'waits for the first entry of term 3 to be applied',
+    want: 'waiting for the first entry of term 3 to be applied',
   },
   {
     name: 'an older leader may still hold it',
@@ -144,7 +144,7 @@ const withheld: readonly {
   {
     name: 'the node is a witness',
     view: withSelf({ role: 'witness', joinsAs: 'witness' }),
-    want: 'a witness votes and holds nothing',
+    want: 'a witness never holds a VIP',
   },
   {
     name: 'its interface is down',
@@ -207,7 +207,7 @@ test('eligibilityOf() does not depend on who leads', () => {
   assert.equal(eligibilityOf(follower, self).eligible, true);
   assert.deepEqual(eligibilityOf(withSelf({ role: 'learner' }), self), {
     eligible: false,
-    reason: 'a learner holds nothing until it is promoted',
+    reason: 'a learner cannot hold a VIP until it is promoted',
   });
 });
 

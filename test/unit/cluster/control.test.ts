@@ -176,7 +176,7 @@ test('a transfer that is refused names the member as people know it', async () =
 
   await assert.rejects(
     lab.askAny((operations) => operations.transfer('two')),
-    /^OperatingError: the leadership stays where it is: two is not a voter$/,
+    /^OperatingError: leadership was not transferred: two is not a voter$/,
   );
 });
 

@@ -140,7 +140,7 @@ describe('Duties', () => {
     at(1_391);
     lease({ deadline: 1_450 });
 
-    assert.deepEqual(did.slice(1), ['drop: the lease has run out']);
+    assert.deepEqual(did.slice(1), ['drop: the lease has expired']);
   });
 
   it('says the whole duty again after a change of state', () => {

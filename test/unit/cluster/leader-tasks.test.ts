@@ -16,7 +16,7 @@ beforeEach(() => {
     log: silentLogger,
     holdDown: defaultHoldDown,
     promote: async (ids) => promoted.push([...ids]),
-    handOn: () => Promise.reject(new Error('nobody is to lead but this one')),
+    handOn: () => Promise.reject(new Error('nobody but this one')),
   });
 });
 

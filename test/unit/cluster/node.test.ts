@@ -178,7 +178,7 @@ test('a witness votes, so that one of two hosts may fail', async () => {
   cluster.node('n1').start();
   await cluster.join('n2');
   const witness = await cluster.join('n3', 'witness');
-  witness.node.setEligibility({ eligible: false, reason: 'a witness votes and holds nothing' });
+  witness.node.setEligibility({ eligible: false, reason: 'a witness never holds a VIP' });
   await cluster.clock.until('three voters', () =>
     [...cluster.hosts.values()].every(({ node }) => {
       const { voters, votersOutgoing } = node.raftStatus().config;

@@ -169,7 +169,7 @@ const refusals: readonly {
     want: [
       'spec.frontends[0].healthCheck.trust: contradicts spec.frontends[0].healthCheck.type: http',
       'spec.frontends[1].healthCheck.trust: contradicts ' +
-        'spec.frontends[1].healthCheck.caFile, against which is verified',
+        'spec.frontends[1].healthCheck.caFile; set only one',
     ],
   },
   {
@@ -183,9 +183,10 @@ const refusals: readonly {
     }),
     want: [0, 1].map(
       (index) =>
-        `spec.frontends[${index}].dataPath: http ends TLS here, and with it login by client ` +
-        'certificate, which kubeadm, kubelets and admin kubeconfigs use at the Kubernetes API; ' +
-        `use auto, or say spec.frontends[${index}].http.terminateKubernetesApi: true`,
+        `spec.frontends[${index}].dataPath: http terminates TLS, which breaks the client ` +
+        'certificate authentication that kubeadm, kubelets and admin kubeconfigs use at ' +
+        'the Kubernetes API; use auto, or set ' +
+        `spec.frontends[${index}].http.terminateKubernetesApi: true`,
     ),
   },
   {
@@ -233,19 +234,19 @@ const refusals: readonly {
     }),
     want: [
       'spec.frontends[0].backends.static[0].mode: direct contradicts ' +
-        'spec.frontends[0].dataPath: auto; only ipvs leaves packets untranslated',
+        'spec.frontends[0].dataPath: auto; only ipvs supports this mode',
       'spec.frontends[0].backends.static[1].mode: tunnel contradicts ' +
-        'spec.frontends[0].dataPath: auto; only ipvs leaves packets untranslated',
-      'spec.frontends[0].backends.static[1].port: must be 6443, the port of spec.frontends[0], ' +
-        'because by tunnel packets keep it (is 6444)',
+        'spec.frontends[0].dataPath: auto; only ipvs supports this mode',
+      'spec.frontends[0].backends.static[1].port: must be 6443, the port of ' +
+        'spec.frontends[0], because mode tunnel does not rewrite ports (is 6444)',
     ],
   },
   {
     name: 'a preference where nothing is balanced',
     document: withFrontend({ prefer: 'local', dataPath: 'none' }),
     want: [
-      'spec.frontends[0].prefer: local contradicts spec.frontends[0].dataPath: none, ' +
-        'by which nothing is balanced',
+      'spec.frontends[0].prefer: local contradicts spec.frontends[0].dataPath: none, which ' +
+        'does no load balancing',
     ],
   },
   {

@@ -92,7 +92,7 @@ const local: LocalFacts = {
       interfaceFrom: 'subnet',
       heldHere: true,
       sinceWallMs: wallNowMs,
-      reason: 'leads term 3',
+      reason: 'leader in term 3',
       observed: null,
     },
   ],
@@ -158,7 +158,7 @@ test('buildStatus() of a founder that serves', () => {
     holder: 'one',
     heldHere: true,
     since: '2026-01-01T00:00:00.000Z',
-    reason: 'leads term 3',
+    reason: 'leader in term 3',
     observedBy: {},
     unanswered: null,
   });
@@ -303,7 +303,7 @@ const judgements: readonly {
       local: { ...local, vips: local.vips.map((vip) => ({ ...vip, heldHere: false })) },
     },
     verdict: 'degraded',
-    want: /^this node leads and does not hold 10.0.0.100: leads term 3$/,
+    want: /^this node is the leader but does not hold 10.0.0.100: leader in term 3$/,
   },
   {
     name: 'the node was removed',
@@ -395,7 +395,7 @@ describe('observedBy', () => {
     const status = buildStatus({ ...facts, view: { ...view, state }, observed: reports });
 
     assert.deepEqual(status.vips[0]?.observedBy, { n2: true, n3: false, n4: null });
-    assert.ok(status.warnings.includes('n3 does not reach 10.0.0.100: no ARP answer'));
+    assert.ok(status.warnings.includes('n3 cannot reach 10.0.0.100: no ARP answer'));
     assert.equal(status.verdict, 'degraded');
   });
 
@@ -404,7 +404,7 @@ describe('observedBy', () => {
     const status = buildStatus({ ...facts, view: { ...view, state }, observed: reports });
 
     assert.deepEqual(status.vips[0]?.observedBy, { n2: null, n3: null, n4: null });
-    assert.doesNotMatch(status.warnings.join('\n'), /does not reach/);
+    assert.doesNotMatch(status.warnings.join('\n'), /cannot reach/);
   });
 
   it('as follower says what this host sees, and of the others nothing', () => {

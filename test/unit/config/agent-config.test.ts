@@ -91,13 +91,13 @@ const refused: readonly [what: string, document: unknown, problems: readonly str
   [
     'a token that others could read on its way, naming both',
     { ...least, http: { listen: '0.0.0.0', tokenFile: '/etc/holdfast/http.token' } },
-    ['http.tokenFile: needs http.tls, or others read the token on its way to 0.0.0.0:7444'],
+    ['http.tokenFile: needs http.tls, or the token is unencrypted on its way to 0.0.0.0:7444'],
   ],
   [
     'a file without its folder, and a certificate without its key',
     { ...least, http: { tls: { certificate: 'http.crt' } } },
     [
-      'http.tls.certificate: must be the full path of a file, from / (is http.crt)',
+      'http.tls.certificate: must be an absolute file path (is http.crt)',
       'http.tls.key: is missing',
     ],
   ],

@@ -61,10 +61,10 @@ test('a hand-over is told once, with its reason, whoever saw it', () => {
   assert.deepEqual(
     told.map(({ message }) => message),
     [
-      'n1 leads in term 7',
+      'n1 became leader in term 7',
       'n1 holds 10.0.0.100',
-      'n1 let go of 10.0.0.100: handed over',
-      'n2 leads in term 8: n1 handed over, because its agent is stopping',
+      'n1 released 10.0.0.100: handed over',
+      'n2 became leader in term 8: n1 handed over, because its agent is stopping',
       '10.0.0.100 moved from n1 to n2, after 17 ms without a holder',
     ],
   );

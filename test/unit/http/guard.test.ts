@@ -154,7 +154,7 @@ test('files that are missing or open to all keep readers out, and nothing else',
   assert.equal((await port.get(bearing(token)))[0], 401);
   assert.match(port.alarms().join(), /later cannot be read \(ENOENT\); .*no restart is needed/);
   file('later', 'short');
-  assert.match(port.alarms().join(), /later holds no token; write 16 to 512/);
+  assert.match(port.alarms().join(), /later contains no token; write 16 to 512/);
   file('later', token);
   chmodSync(path, 0o644);
   assert.match(port.alarms().join(), /open to everybody on this host; `chmod 600 \S+later`/);

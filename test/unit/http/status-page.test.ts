@@ -48,7 +48,7 @@ suite('what it says', () => {
     const said = words(healthy);
 
     assert.match(said, /HEALTHY cluster prod, seen by n1 10\.0\.0\.100 is served by n1 /);
-    assert.match(said, /For 3h 12m, since 2026-01-01 00:00:00Z; n2 had it before\./);
+    assert.match(said, /For 3h 12m, since 2026-01-01 00:00:00Z; n2\./);
     assert.match(said, /It survives 1 more failure\. Nothing to do\./);
   });
 

@@ -38,7 +38,7 @@ class FakeWorker implements WorkerProcess {
 
   kill(): void {
     this.killed = true;
-    this.exit('was ended by SIGKILL');
+    this.exit('was terminated by SIGKILL');
   }
 
   say(message: unknown): void {
@@ -272,12 +272,12 @@ suite('a lost worker', () => {
     const world = new World();
     await world.begin(API);
     const calls = world.declared.length;
-    world.worker.exit('was ended by SIGSEGV');
+    world.worker.exit('was terminated by SIGSEGV');
 
     assert.equal(world.controller.view()[0]?.backends[0]?.state, 'down');
     assert.match(
       world.controller.view()[0]?.dataPathReason ?? '',
-      /the proxy worker was ended by SIGSEGV; it is restarted/,
+      /the proxy worker was terminated by SIGSEGV; it is restarted/,
     );
     await world.clock.advance(100);
     assert.equal(world.workers.length, 2);
@@ -288,7 +288,7 @@ suite('a lost worker', () => {
         assignments: [{ frontend: API, carries: true, preferredPort: 40_000, favoured: [] }],
       },
     ]);
-    world.worker.exit('was ended by SIGSEGV');
+    world.worker.exit('was terminated by SIGSEGV');
     await world.clock.advance(100);
     assert.equal(world.workers.length, 2);
     await world.clock.advance(100);
@@ -301,7 +301,7 @@ suite('a lost worker', () => {
     const world = new World();
     await world.begin(API);
     world.worker.say({ kind: 'report', frontends: [report(API, 0, { total: 7 })] });
-    world.worker.exit('was ended by SIGSEGV');
+    world.worker.exit('was terminated by SIGSEGV');
     assert.equal(world.controller.view()[0]?.backends[0]?.totalConnections, 7);
     await world.clock.advance(100);
     world.worker.say({ kind: 'report', frontends: [report(API, 0, { total: 5 })] });
@@ -415,7 +415,7 @@ suite('the view', () => {
       backends?.map(({ name, state, reason }) => [name, state, reason]),
       [
         ['n1', 'up', '200 OK'],
-        ['n2', 'down', 'no probe has ended yet'],
+        ['n2', 'down', 'no probe has completed yet'],
       ],
     );
   });
@@ -428,7 +428,7 @@ suite('the view', () => {
     const heard = changes;
     assert.ok(heard > 0);
     stop();
-    world.worker.exit('was ended by SIGKILL');
+    world.worker.exit('was terminated by SIGKILL');
 
     assert.equal(changes, heard);
   });

@@ -221,7 +221,7 @@ suite('dataPath nftables', () => {
     const world = new World();
     await world.begin(ASKED);
     await world.report(ASKED, 'up', 'up', 'down');
-    world.exit('was ended by SIGKILL');
+    world.exit('was terminated by SIGKILL');
     await world.clock.advance(200);
     await world.report(ASKED, 'unknown', 'unknown', 'unknown');
     assert.equal(world.chosen, 'n1 n2');
@@ -339,7 +339,7 @@ suite('dataPath nftables', () => {
   test('leaves the connections of a former relay, also before it is known who relays', async () => {
     const world = new World();
     world.formerlyRelayed.add(AUTO.address);
-    await world.begin({ ...AUTO, relay: { problem: 'no interface here carries the VIP' } });
+    await world.begin({ ...AUTO, relay: { problem: 'this host has no interface for the VIP' } });
 
     const released = world.forwarder.log.filter((line) => line.startsWith('release'));
     assert.deepEqual(released, [`release ${AUTO.address} ${AUTO.port}`]);
@@ -380,7 +380,7 @@ test('a path that was asked for is kept, with a word about what is in its way', 
 
   assert.equal(world.path, 'nftables');
   const [view] = world.controller.view();
-  assert.equal(view?.dataPathTrouble, 'a firewall drops it; ask for dataPath auto');
+  assert.equal(view?.dataPathTrouble, 'a firewall drops it; set dataPath: auto');
   assert.match(world.reason, /^as asked; a firewall drops it/);
   world.fault = null;
   await world.clock.advance(60_000);
@@ -505,7 +505,7 @@ suite('prefer: local', () => {
     for (const state of ['down', 'draining']) {
       await world.report(PREFERS, 'up', state, 'up');
       assert.equal(world.chosen, 'n1 n3', state);
-      assert.match(world.reason, /prefer local: n2 on this host may not be chosen, the others/);
+      assert.match(world.reason, /prefer local: n2 on this host is unavailable, the others/);
     }
 
     await world.report(PREFERS, 'up', 'up', 'up');

@@ -30,8 +30,8 @@ test('firstChoice() is the favoured, and everybody where none of them may be cho
 suite('preferenceInWords()', () => {
   const table: readonly [readonly string[], readonly string[] | null, string][] = [
     [['n2'], ['n1', 'n2'], 'new connections go to n2'],
-    [['n2'], ['n1'], 'n2 on this host may not be chosen, the others serve'],
-    [['n2'], [], 'n2 on this host may not be chosen, and neither may any other'],
+    [['n2'], ['n1'], 'n2 on this host is unavailable, using the other backends'],
+    [['n2'], [], 'n2 on this host is unavailable, and so are all others'],
     [['n2'], null, 'n2 first'],
     [[], ['n1'], 'no backend is on this host, so all take turns'],
   ];

@@ -204,7 +204,7 @@ suite('an HTTP probe', () => {
       { type: 'http' },
     );
 
-    assert.equal(result.reason, 'connected, but no HTTP is spoken');
+    assert.equal(result.reason, 'connected, but the response is not HTTP');
   });
 
   test('does not swallow an endless body', async () => {
@@ -305,7 +305,7 @@ suite('an HTTPS probe', () => {
   test('says when no TLS is spoken', async () => {
     const result = await probing(http.createServer(answering(200)), { type: 'https' });
 
-    assert.equal(result.reason, 'connected, but no TLS is spoken');
+    assert.equal(result.reason, 'connected, but the response is not TLS');
   });
 });
 
@@ -387,7 +387,10 @@ suite('a server that answers oddly', () => {
   test('is left where it only ever asks for patience', async () => {
     const result = await probing(saying('', 'HTTP/1.1 102 Processing\r\n\r\n'), { type: 'http' });
 
-    assert.deepEqual([result.healthy, result.reason], [false, 'connected, but: it says too much']);
+    assert.deepEqual(
+      [result.healthy, result.reason],
+      [false, 'connected, but: the response is too large'],
+    );
   });
 
   test('is judged where it switches to another protocol', { timeout: patienceMs }, async () => {

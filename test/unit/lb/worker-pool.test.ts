@@ -54,7 +54,7 @@ class FakeWorker implements WorkerProcess {
   }
 
   die(): void {
-    this.#onExit('was ended by SIGKILL');
+    this.#onExit('was terminated by SIGKILL');
   }
 
   get isDraining(): boolean {
@@ -333,7 +333,7 @@ suite('a pool of workers', () => {
     const world = serving();
     world.worker(0).say(reported({ total: 5 }));
     for (const worker of [...world.workers]) worker.die();
-    assert.deepEqual(world.losses, ['was ended by SIGKILL']);
+    assert.deepEqual(world.losses, ['was terminated by SIGKILL']);
     await world.clock.advance(100);
 
     const leaders = world.workers.slice(3).filter(({ orders }) => orders?.leads);

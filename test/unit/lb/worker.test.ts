@@ -40,7 +40,7 @@ class ForkingHost implements WorkerHost {
       },
       onMessage: (listener) => void child.on('message', listener),
       onExit: (listener) =>
-        void child.on('exit', (code, signal) => listener(`was ended by ${signal ?? code}`)),
+        void child.on('exit', (code, signal) => listener(`was terminated by ${signal ?? code}`)),
       kill: () => void child.kill('SIGKILL'),
     };
   }
@@ -149,7 +149,10 @@ suite('a worker process', () => {
       await agent.view(({ backends }) => backends[0]?.totalConnections === 1);
       agent.worker.kill('SIGKILL');
       const lost = await agent.view(({ backends }) => backends[0]?.state === 'down');
-      assert.match(lost.dataPathReason, /the proxy worker was ended by SIGKILL; it is restarted/);
+      assert.match(
+        lost.dataPathReason,
+        /the proxy worker was terminated by SIGKILL; it is restarted/,
+      );
       await agent.view(({ backends }) => backends[0]?.state === 'up');
 
       assert.equal(agent.port, port);

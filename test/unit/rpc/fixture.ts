@@ -31,7 +31,7 @@ export const clusterId = 'c-1';
 /** Operations of which each test fills in what it needs. */
 export function operationsOf(given: Partial<Operations>): Operations {
   const missing = operationsBy(async (name) => {
-    throw new OperatingError({ code: 'not-in-this-test', message: `${name} is not there` });
+    throw new OperatingError({ code: 'not-in-this-test', message: `${name} does not exist` });
   });
   return { ...missing, ...given };
 }
@@ -39,7 +39,7 @@ export function operationsOf(given: Partial<Operations>): Operations {
 export function notLeader(leader: { id: string } | null): OperatingError {
   return new OperatingError({
     code: 'not-leader',
-    message: 'this node does not lead',
+    message: 'this node is not the leader',
     facts: { leader: leader === null ? null : { ...leader, name: leader.id, address: '' } },
   });
 }

@@ -51,8 +51,8 @@ describe('a stranger claims a VIP that is defended', () => {
     conflicts.heard({ address, mac: stranger });
 
     assert.deepEqual(conflicts.alarms(), [
-      `${address} was claimed by ${stranger}, which is no member, and defended: find that host ` +
-        'and take the address from it',
+      `${address} was claimed by ${stranger}, which is not a member, and defended: find ` +
+        'that host and remove the address from it',
     ]);
     clock.advance(60_001);
     assert.deepEqual(conflicts.alarms(), []);
@@ -79,7 +79,7 @@ describe('the log of a conflict', () => {
     }
 
     const told = { ...common, mac: stranger, member: null };
-    const reason = 'claimed by a stranger: defended';
+    const reason = 'claimed by a non-member host: defended';
     assert.deepEqual(logged, [
       { ...told, claims: 1, forMs: 0, reason },
       { ...told, claims: 3, forMs: 12_000, reason },
@@ -92,7 +92,7 @@ describe('the log of a conflict', () => {
     clock.advance(1_000);
     conflicts.heard({ address, mac: member });
 
-    const reason = 'a member claims it as well: everything is let go';
+    const reason = 'another member also claims it: releasing all VIPs';
     const told = { ...common, mac: member, member: 'n2' };
     assert.deepEqual(logged.slice(1), [{ ...told, claims: 1, forMs: 0, reason }]);
   });
@@ -103,7 +103,10 @@ describe('a stranger claims a VIP that is yielded', () => {
     it(`is left alone for ten seconds after its last claim, holding: ${holding}`, async () => {
       const { clock, conflicts, told } = stage('yield', holding);
       conflicts.heard({ address, mac: stranger });
-      assert.equal(conflicts.yielded(address), `it was yielded to ${stranger}, which is no member`);
+      assert.equal(
+        conflicts.yielded(address),
+        `it was yielded to ${stranger}, which is not a member`,
+      );
       clock.advance(5_000);
       conflicts.heard({ address, mac: stranger });
       clock.advance(9_999);

@@ -186,7 +186,7 @@ test('set() does not claim when less than the margin is left', () => {
   controller.set(leading(MARGIN_MS));
 
   assert.deepEqual(kernel.told(), ['guard 10.0.0.100@eth0']);
-  assert.equal(controller.view()[0]?.reason, 'the lease has run out');
+  assert.equal(controller.view()[0]?.reason, 'the lease has expired');
 });
 
 test('renew() opens the fence each time and refreshes the lifetime once a second', () => {
@@ -214,7 +214,7 @@ test('without a renewal it lets go one margin before the deadline', () => {
   clock.advance(1);
 
   assert.deepEqual(kernel.told(), ['shut', 'del 10.0.0.100']);
-  assert.deepEqual(transitions, ['10.0.0.100 gone in 7: the lease has run out']);
+  assert.deepEqual(transitions, ['10.0.0.100 gone in 7: the lease has expired']);
   assert.equal(controller.counters().lateDrops, 0);
 });
 
@@ -310,7 +310,7 @@ test('another tenure starts from nothing', () => {
     'add 10.0.0.100 dev eth0 valid_lft 3',
   ]);
   assert.deepEqual(transitions, [
-    '10.0.0.100 gone in 7: another tenure begins',
+    '10.0.0.100 gone in 7: a new term began',
     '10.0.0.100 held in 8: leader',
   ]);
 });
@@ -337,7 +337,7 @@ test('without its fence it lets go at once, and claims again behind a new one', 
     'add 10.0.0.100 dev eth0 valid_lft 3',
   ]);
   assert.deepEqual(transitions, [
-    '10.0.0.100 gone in 7: others took the fence away, and nothing is held without one',
+    '10.0.0.100 gone in 7: another process removed the fence, and no VIP is held without one',
     '10.0.0.100 held in 7: leader',
   ]);
 
@@ -348,7 +348,7 @@ test('without its fence it lets go at once, and claims again behind a new one', 
   assert.deepEqual(kernel.told(), ['shut', 'del 10.0.0.100']);
   assert.equal(
     controller.view()[0]?.reason,
-    'others took the fence away, and nothing is held without one',
+    'another process removed the fence, and no VIP is held without one',
   );
 
   clock.advance(900);
@@ -368,10 +368,10 @@ test('an interface that is missing or down is waited for', () => {
   const { clock, kernel, controller } = bench();
   kernel.unplug('eth0');
   controller.set(leading(10_000));
-  assert.equal(controller.view()[0]?.reason, 'interface eth0 is not there');
+  assert.equal(controller.view()[0]?.reason, 'interface eth0 does not exist');
   assert.deepEqual(controller.eligibility(), {
     eligible: false,
-    reason: 'interface eth0 is not there',
+    reason: 'interface eth0 does not exist',
   });
 
   kernel.plug('eth0', { up: false });
@@ -390,7 +390,7 @@ test('a VIP whose interface vanishes is not held any more', () => {
   kernel.unplug('eth0');
 
   assert.equal(controller.holding(), false);
-  assert.deepEqual(transitions, ['10.0.0.100 gone in 7: interface eth0 is not there']);
+  assert.deepEqual(transitions, ['10.0.0.100 gone in 7: interface eth0 does not exist']);
 });
 
 test('a lost carrier keeps the address, and its return announces it anew', () => {

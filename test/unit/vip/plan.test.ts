@@ -116,7 +116,7 @@ test('placeVip() finds the interface, warns, or says why not', () => {
     warning: outside(V, 'eth1'),
   });
   assert.deepEqual(placeVip(V, links, { wanted: 'eth7' }), {
-    refused: 'interface eth7 is not there',
+    refused: 'interface eth7 does not exist',
   });
   assert.deepEqual(placeVip(V, links, { wanted: 'tun2' }), {
     refused: 'interface tun2 has no MAC address',

@@ -154,7 +154,7 @@ describe('Rivals', () => {
     await settle();
 
     assert.equal(rivals.problem(), null);
-    assert.match(rivals.alarms()[0] ?? '', /10\.0\.0\.100 is also answered for by 02:aa/);
+    assert.match(rivals.alarms()[0] ?? '', /10\.0\.0\.100 is also in use by 02:aa/);
   });
 
   it('keeps the VIP from coming back while the stranger is there', async () => {

@@ -41,10 +41,10 @@ test('the cure is a command, and the file where it is known', () => {
 
   const command = 'run `ip addr del 10.0.0.100/24 dev eth0`, and ';
   const known = unmanagedCure(unmanaged, ['/etc/netplan/1.yaml']);
-  assert.equal(known, `${command}take it out of /etc/netplan/1.yaml`);
+  assert.equal(known, `${command}remove it from /etc/netplan/1.yaml`);
   assert.match(
     unmanagedCure(unmanaged, []),
-    /^run .*, and see that nothing sets it again: netplan, ifup/,
+    /^run .*, and make sure that nothing adds it again: netplan, ifup/,
   );
 });
 

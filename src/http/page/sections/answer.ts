@@ -53,14 +53,14 @@ function tenure({ document, wallNowMs }: Shown): string {
   if (vip === undefined || vip.holder === null || vip.since === null) return '';
   const change = document.transitions.find(({ to }) => to !== null);
   const before = change?.to === vip.holder ? change.from : null;
-  const heir = before === null ? '' : `; ${before} had it before`;
+  const heir = before === null ? '' : `; previously held by ${before}`;
   return `for ${age(vip.since, wallNowMs)}, since ${shortTime(vip.since)}${heir}`;
 }
 
 function nextSteps({ warnings, verdict }: StatusDocument): Html | null {
   if (warnings.length === 0) return null;
   return html`
-    <h2>${verdict === 'healthy' ? 'What comes next' : 'What is wrong, and what to do'}</h2>
+    <h2>${verdict === 'healthy' ? 'Next steps' : 'Warnings'}</h2>
     <ul>${warnings.map((line) => html`<li>${withCommands(line)}</li>`)}</ul>`;
 }
 

@@ -39,16 +39,16 @@ export function members({ document, pageAt }: Shown): Html | null {
 
 function quorum(all: readonly MemberStatus[]): string {
   const voters = all.filter(({ role }) => role !== 'learner');
-  const needed = `${Math.floor(voters.length / 2) + 1} must answer each other`;
+  const needed = `${Math.floor(voters.length / 2) + 1} needed for quorum`;
   if (voters.some(({ reachable }) => reachable === null)) {
     return `${count(voters.length, 'voter')}; ${needed}`;
   }
   const present = voters.filter(({ reachable }) => reachable === true).length;
-  return `${present} of ${count(voters.length, 'voter')} answer; ${needed}`;
+  return `${present} of ${count(voters.length, 'voter')} reachable; ${needed}`;
 }
 
 function contact({ reachable, lastContactMs }: MemberStatus): string {
-  if (reachable === null) return 'not known here';
+  if (reachable === null) return 'unknown';
   if (reachable) return 'answers';
-  return lastContactMs === null ? 'does not answer' : `silent for ${coarse(lastContactMs)}`;
+  return lastContactMs === null ? 'unreachable' : `no contact for ${coarse(lastContactMs)}`;
 }
