@@ -5,7 +5,6 @@ import { OperatingError } from '../../base/errors.ts';
 import type { Operations } from '../../cluster/operations.ts';
 import { maxAdminBytes } from '../limits.ts';
 import { callUnary } from '../unary.ts';
-import { type AdminConnection, type AdminOptions, agentDown } from './client.ts';
 import {
   type OperationArgs,
   type OperationName,
@@ -13,6 +12,7 @@ import {
   operationsBy,
   wireOf,
 } from './codec.ts';
+import { type AdminConnection, type AdminOptions, agentDown } from './connection.ts';
 
 /** Long enough for a proposal that waits for a quorum until it gives up, forwarding included. */
 const defaultTimeoutMs: Millis = 10_000;

@@ -4,20 +4,10 @@
  */
 import { lstatSync } from 'node:fs';
 import { connect } from 'node:net';
-import type { Clock, Millis } from '../../base/clock.ts';
 import { errorCode, OperatingError } from '../../base/errors.ts';
-import type { Operations } from '../../cluster/operations.ts';
+import { type AdminConnection, type AdminOptions, agentDown } from './connection.ts';
 
-export interface AdminOptions {
-  readonly socketPath: string;
-  readonly clock: Clock;
-  /** For everything but the local status. */
-  readonly timeoutMs?: Millis;
-  /** For the local status; short unless told otherwise, because whoever asks may do without. */
-  readonly statusTimeoutMs?: Millis;
-}
-
-export type AdminConnection = Operations & { close(): void };
+export { type AdminConnection, type AdminOptions, agentDown };
 
 /**
  * Connects to the agent of this host.
@@ -79,14 +69,4 @@ function connectError(error: Error, socketPath: string): OperatingError {
     });
   }
   return agentDown(socketPath, error);
-}
-
-export function agentDown(socketPath: string, cause: unknown): OperatingError {
-  return new OperatingError({
-    code: 'agent-down',
-    message: `the agent is not running on this host (no listener on ${socketPath})`,
-    hint: 'start it with `systemctl start holdfast`',
-    facts: { socketPath },
-    cause,
-  });
 }

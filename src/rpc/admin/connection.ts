@@ -1,0 +1,25 @@
+/** The types and errors of a connection to the local agent. Does not load gRPC. */
+import type { Clock, Millis } from '../../base/clock.ts';
+import { OperatingError } from '../../base/errors.ts';
+import type { Operations } from '../../cluster/operations.ts';
+
+export interface AdminOptions {
+  readonly socketPath: string;
+  readonly clock: Clock;
+  /** For every call except the local status. */
+  readonly timeoutMs?: Millis;
+  /** For the local status; short by default, because callers have an offline fallback. */
+  readonly statusTimeoutMs?: Millis;
+}
+
+export type AdminConnection = Operations & { close(): void };
+
+export function agentDown(socketPath: string, cause: unknown): OperatingError {
+  return new OperatingError({
+    code: 'agent-down',
+    message: `the agent is not running on this host (nothing is listening on ${socketPath})`,
+    hint: 'start it with `systemctl start holdfast`',
+    facts: { socketPath },
+    cause,
+  });
+}
