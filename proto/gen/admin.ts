@@ -242,6 +242,24 @@ export interface SignCertificateReply {
   certificate: string;
 }
 
+export interface RotateCaRequest {
+  /** PEM. */
+  certificate: string;
+  hash: string;
+  /** Hash of the CA that is replaced. */
+  replaces: string;
+}
+
+export interface MemberCaRequest {
+  nodeId: string;
+  hash: string;
+}
+
+export interface FetchCaKeyReply {
+  /** PEM. */
+  key: string;
+}
+
 function createBaseEmpty(): Empty {
   return {};
 }
@@ -2402,6 +2420,177 @@ export const SignCertificateReply: MessageFns<SignCertificateReply> = {
   },
 };
 
+function createBaseRotateCaRequest(): RotateCaRequest {
+  return { certificate: "", hash: "", replaces: "" };
+}
+
+export const RotateCaRequest: MessageFns<RotateCaRequest> = {
+  encode(message: RotateCaRequest, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.certificate !== "") {
+      writer.uint32(10).string(message.certificate);
+    }
+    if (message.hash !== "") {
+      writer.uint32(18).string(message.hash);
+    }
+    if (message.replaces !== "") {
+      writer.uint32(26).string(message.replaces);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): RotateCaRequest {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseRotateCaRequest();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.certificate = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.hash = reader.string();
+            continue;
+          }
+          case 3: {
+            if (tag !== 26) {
+              break;
+            }
+
+            message.replaces = reader.string();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseMemberCaRequest(): MemberCaRequest {
+  return { nodeId: "", hash: "" };
+}
+
+export const MemberCaRequest: MessageFns<MemberCaRequest> = {
+  encode(message: MemberCaRequest, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.nodeId !== "") {
+      writer.uint32(10).string(message.nodeId);
+    }
+    if (message.hash !== "") {
+      writer.uint32(18).string(message.hash);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): MemberCaRequest {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseMemberCaRequest();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.nodeId = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.hash = reader.string();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseFetchCaKeyReply(): FetchCaKeyReply {
+  return { key: "" };
+}
+
+export const FetchCaKeyReply: MessageFns<FetchCaKeyReply> = {
+  encode(message: FetchCaKeyReply, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.key !== "") {
+      writer.uint32(10).string(message.key);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): FetchCaKeyReply {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseFetchCaKeyReply();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.key = reader.string();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
 export type AdminService = typeof AdminService;
 export const AdminService = {
   status: {
@@ -2522,6 +2711,24 @@ export const AdminService = {
     responseSerialize: (value: Certificate): Buffer => Buffer.from(Certificate.encode(value).finish()),
     responseDeserialize: (value: Buffer): Certificate => Certificate.decode(value),
   },
+  caStatus: {
+    path: "/holdfast.admin.Admin/CaStatus" as const,
+    requestStream: false as const,
+    responseStream: false as const,
+    requestSerialize: (value: Empty): Buffer => Buffer.from(Empty.encode(value).finish()),
+    requestDeserialize: (value: Buffer): Empty => Empty.decode(value),
+    responseSerialize: (value: Document): Buffer => Buffer.from(Document.encode(value).finish()),
+    responseDeserialize: (value: Buffer): Document => Document.decode(value),
+  },
+  rotateCa: {
+    path: "/holdfast.admin.Admin/RotateCa" as const,
+    requestStream: false as const,
+    responseStream: false as const,
+    requestSerialize: (value: RotateCaRequest): Buffer => Buffer.from(RotateCaRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer): RotateCaRequest => RotateCaRequest.decode(value),
+    responseSerialize: (value: Empty): Buffer => Buffer.from(Empty.encode(value).finish()),
+    responseDeserialize: (value: Buffer): Empty => Empty.decode(value),
+  },
   /** The replicated state as the node asked has applied it. */
   saveSnapshot: {
     path: "/holdfast.admin.Admin/SaveSnapshot" as const,
@@ -2591,6 +2798,24 @@ export const AdminService = {
       Buffer.from(SignCertificateReply.encode(value).finish()),
     responseDeserialize: (value: Buffer): SignCertificateReply => SignCertificateReply.decode(value),
   },
+  fetchCaKey: {
+    path: "/holdfast.admin.Admin/FetchCaKey" as const,
+    requestStream: false as const,
+    responseStream: false as const,
+    requestSerialize: (value: MemberCaRequest): Buffer => Buffer.from(MemberCaRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer): MemberCaRequest => MemberCaRequest.decode(value),
+    responseSerialize: (value: FetchCaKeyReply): Buffer => Buffer.from(FetchCaKeyReply.encode(value).finish()),
+    responseDeserialize: (value: Buffer): FetchCaKeyReply => FetchCaKeyReply.decode(value),
+  },
+  confirmCa: {
+    path: "/holdfast.admin.Admin/ConfirmCa" as const,
+    requestStream: false as const,
+    responseStream: false as const,
+    requestSerialize: (value: MemberCaRequest): Buffer => Buffer.from(MemberCaRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer): MemberCaRequest => MemberCaRequest.decode(value),
+    responseSerialize: (value: Empty): Buffer => Buffer.from(Empty.encode(value).finish()),
+    responseDeserialize: (value: Buffer): Empty => Empty.decode(value),
+  },
 } as const;
 
 export interface AdminServer extends UntypedServiceImplementation {
@@ -2607,6 +2832,8 @@ export interface AdminServer extends UntypedServiceImplementation {
   transfer: handleUnaryCall<TransferRequest, TransferReply>;
   listCertificates: handleUnaryCall<Empty, ListCertificatesReply>;
   renewCertificate: handleUnaryCall<Empty, Certificate>;
+  caStatus: handleUnaryCall<Empty, Document>;
+  rotateCa: handleUnaryCall<RotateCaRequest, Empty>;
   /** The replicated state as the node asked has applied it. */
   saveSnapshot: handleUnaryCall<Empty, SavedSnapshot>;
   /** What a member has seen happen, in parts. */
@@ -2618,6 +2845,8 @@ export interface AdminServer extends UntypedServiceImplementation {
   report: handleUnaryCall<ReportRequest, Empty>;
   observe: handleUnaryCall<ObserveRequest, Empty>;
   signCertificate: handleUnaryCall<SignCertificateRequest, SignCertificateReply>;
+  fetchCaKey: handleUnaryCall<MemberCaRequest, FetchCaKeyReply>;
+  confirmCa: handleUnaryCall<MemberCaRequest, Empty>;
 }
 
 export interface AdminClient extends Client {
@@ -2807,6 +3036,30 @@ export interface AdminClient extends Client {
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: Certificate) => void,
   ): ClientUnaryCall;
+  caStatus(request: Empty, callback: (error: ServiceError | null, response: Document) => void): ClientUnaryCall;
+  caStatus(
+    request: Empty,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: Document) => void,
+  ): ClientUnaryCall;
+  caStatus(
+    request: Empty,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: Document) => void,
+  ): ClientUnaryCall;
+  rotateCa(request: RotateCaRequest, callback: (error: ServiceError | null, response: Empty) => void): ClientUnaryCall;
+  rotateCa(
+    request: RotateCaRequest,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: Empty) => void,
+  ): ClientUnaryCall;
+  rotateCa(
+    request: RotateCaRequest,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: Empty) => void,
+  ): ClientUnaryCall;
   /** The replicated state as the node asked has applied it. */
   saveSnapshot(
     request: Empty,
@@ -2906,6 +3159,33 @@ export interface AdminClient extends Client {
     metadata: Metadata,
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: SignCertificateReply) => void,
+  ): ClientUnaryCall;
+  fetchCaKey(
+    request: MemberCaRequest,
+    callback: (error: ServiceError | null, response: FetchCaKeyReply) => void,
+  ): ClientUnaryCall;
+  fetchCaKey(
+    request: MemberCaRequest,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: FetchCaKeyReply) => void,
+  ): ClientUnaryCall;
+  fetchCaKey(
+    request: MemberCaRequest,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: FetchCaKeyReply) => void,
+  ): ClientUnaryCall;
+  confirmCa(request: MemberCaRequest, callback: (error: ServiceError | null, response: Empty) => void): ClientUnaryCall;
+  confirmCa(
+    request: MemberCaRequest,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: Empty) => void,
+  ): ClientUnaryCall;
+  confirmCa(
+    request: MemberCaRequest,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: Empty) => void,
   ): ClientUnaryCall;
 }
 

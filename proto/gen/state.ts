@@ -226,6 +226,8 @@ export interface Command {
     | { $case: "addToken"; value: AddToken }
     | { $case: "revokeToken"; value: RevokeToken }
     | { $case: "setMember"; value: SetMember }
+    | { $case: "rotateCa"; value: RotateCa }
+    | { $case: "confirmCa"; value: ConfirmCa }
     | undefined;
 }
 
@@ -291,6 +293,28 @@ export interface RevokeToken {
   id: string;
 }
 
+/** Replaces the cluster CA and revokes all join tokens. Since format 7. */
+export interface RotateCa {
+  certificate: string;
+  hash: string;
+  /** Hash of the CA that is replaced. */
+  replaces: string;
+}
+
+/** A member has switched to the CA with this hash. Since format 7. */
+export interface ConfirmCa {
+  id: string;
+  hash: string;
+}
+
+export interface RotatedCa {
+  certificate: string;
+  hash: string;
+  confirmedIds: string[];
+  /** The most recently removed member when the rotation began; empty for none. */
+  lastRemovedId: string;
+}
+
 /** The whole replicated state, in a snapshot's data. */
 export interface ClusterState {
   formatVersion: number;
@@ -303,6 +327,8 @@ export interface ClusterState {
   tokens: Token[];
   /** MACs of former members: their stale answers for a VIP are no stranger's. */
   removedMacs: string[];
+  /** Absent until the first rotation. Since format 7. */
+  ca: RotatedCa | undefined;
 }
 
 export interface Member {
@@ -319,6 +345,8 @@ export interface Member {
   certExpires: string;
   macs: string[];
   joinedIndex: number;
+  /** Joined with a witness token. Since format 7. */
+  restricted: boolean;
 }
 
 export interface Token {
@@ -934,6 +962,12 @@ export const Command: MessageFns<Command> = {
       case "setMember":
         SetMember.encode(message.kind.value, writer.uint32(82).fork()).join();
         break;
+      case "rotateCa":
+        RotateCa.encode(message.kind.value, writer.uint32(90).fork()).join();
+        break;
+      case "confirmCa":
+        ConfirmCa.encode(message.kind.value, writer.uint32(98).fork()).join();
+        break;
     }
     return writer;
   },
@@ -1029,6 +1063,22 @@ export const Command: MessageFns<Command> = {
             }
 
             message.kind = { $case: "setMember", value: SetMember.decode(reader, reader.uint32()) };
+            continue;
+          }
+          case 11: {
+            if (tag !== 90) {
+              break;
+            }
+
+            message.kind = { $case: "rotateCa", value: RotateCa.decode(reader, reader.uint32()) };
+            continue;
+          }
+          case 12: {
+            if (tag !== 98) {
+              break;
+            }
+
+            message.kind = { $case: "confirmCa", value: ConfirmCa.decode(reader, reader.uint32()) };
             continue;
           }
         }
@@ -1679,6 +1729,210 @@ export const RevokeToken: MessageFns<RevokeToken> = {
   },
 };
 
+function createBaseRotateCa(): RotateCa {
+  return { certificate: "", hash: "", replaces: "" };
+}
+
+export const RotateCa: MessageFns<RotateCa> = {
+  encode(message: RotateCa, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.certificate !== "") {
+      writer.uint32(10).string(message.certificate);
+    }
+    if (message.hash !== "") {
+      writer.uint32(18).string(message.hash);
+    }
+    if (message.replaces !== "") {
+      writer.uint32(26).string(message.replaces);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): RotateCa {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseRotateCa();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.certificate = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.hash = reader.string();
+            continue;
+          }
+          case 3: {
+            if (tag !== 26) {
+              break;
+            }
+
+            message.replaces = reader.string();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseConfirmCa(): ConfirmCa {
+  return { id: "", hash: "" };
+}
+
+export const ConfirmCa: MessageFns<ConfirmCa> = {
+  encode(message: ConfirmCa, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.id !== "") {
+      writer.uint32(10).string(message.id);
+    }
+    if (message.hash !== "") {
+      writer.uint32(18).string(message.hash);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): ConfirmCa {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseConfirmCa();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.id = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.hash = reader.string();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseRotatedCa(): RotatedCa {
+  return { certificate: "", hash: "", confirmedIds: [], lastRemovedId: "" };
+}
+
+export const RotatedCa: MessageFns<RotatedCa> = {
+  encode(message: RotatedCa, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.certificate !== "") {
+      writer.uint32(10).string(message.certificate);
+    }
+    if (message.hash !== "") {
+      writer.uint32(18).string(message.hash);
+    }
+    for (const v of message.confirmedIds) {
+      writer.uint32(26).string(v!);
+    }
+    if (message.lastRemovedId !== "") {
+      writer.uint32(34).string(message.lastRemovedId);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): RotatedCa {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseRotatedCa();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.certificate = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.hash = reader.string();
+            continue;
+          }
+          case 3: {
+            if (tag !== 26) {
+              break;
+            }
+
+            message.confirmedIds.push(reader.string());
+            continue;
+          }
+          case 4: {
+            if (tag !== 34) {
+              break;
+            }
+
+            message.lastRemovedId = reader.string();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
 function createBaseClusterState(): ClusterState {
   return {
     formatVersion: 0,
@@ -1690,6 +1944,7 @@ function createBaseClusterState(): ClusterState {
     removedIds: [],
     tokens: [],
     removedMacs: [],
+    ca: undefined,
   };
 }
 
@@ -1721,6 +1976,9 @@ export const ClusterState: MessageFns<ClusterState> = {
     }
     for (const v of message.removedMacs) {
       writer.uint32(74).string(v!);
+    }
+    if (message.ca !== undefined) {
+      RotatedCa.encode(message.ca, writer.uint32(82).fork()).join();
     }
     return writer;
   },
@@ -1810,6 +2068,14 @@ export const ClusterState: MessageFns<ClusterState> = {
             message.removedMacs.push(reader.string());
             continue;
           }
+          case 10: {
+            if (tag !== 82) {
+              break;
+            }
+
+            message.ca = RotatedCa.decode(reader, reader.uint32());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1838,6 +2104,7 @@ function createBaseMember(): Member {
     certExpires: "",
     macs: [],
     joinedIndex: 0,
+    restricted: false,
   };
 }
 
@@ -1881,6 +2148,9 @@ export const Member: MessageFns<Member> = {
     }
     if (message.joinedIndex !== 0) {
       writer.uint32(104).uint64(message.joinedIndex);
+    }
+    if (message.restricted !== false) {
+      writer.uint32(112).bool(message.restricted);
     }
     return writer;
   },
@@ -2000,6 +2270,14 @@ export const Member: MessageFns<Member> = {
             }
 
             message.joinedIndex = longToNumber(reader.uint64());
+            continue;
+          }
+          case 14: {
+            if (tag !== 112) {
+              break;
+            }
+
+            message.restricted = reader.bool();
             continue;
           }
         }

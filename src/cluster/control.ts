@@ -8,6 +8,7 @@ import { type Clock, within } from '../base/clock.ts';
 import { errorCode, OperatingError } from '../base/errors.ts';
 import type { NodeId } from '../raft/types.ts';
 import { addressProblem, admit, refuseVipAsAddress } from './membership/admission.ts';
+import { caKeyFor, caStatus, rotateCa } from './membership/ca-rotation.ts';
 import { memberNamed, promoteMember, removeMember, setMember } from './membership/changes.ts';
 import { bestSuccessor, quorumWithout } from './membership/promotion.ts';
 import type { ClusterNode } from './node/node.ts';
@@ -17,16 +18,19 @@ import type {
   ApplySpecRequest,
   ApplySpecResult,
   Carried,
+  CaStatus,
   CertificateInfo,
   CreatedToken,
   CreateTokenRequest,
   EventsPage,
   EventsRequest,
+  MemberCaRequest,
   MemberRemoveRequest,
   MemberSetRequest,
   Operations,
   PromotedMember,
   RebalanceRequest,
+  RotateCaRequest,
   SavedSnapshot,
   SelfReport,
   SpecDocument,
@@ -278,6 +282,27 @@ export class Control implements Operations {
     const { selfId } = node.view();
     const name = memberById(this.#state, selfId)?.name ?? selfId;
     return { name, nodeId: selfId, expires };
+  }
+
+  async caStatus(): Promise<CaStatus> {
+    await this.#requireKnowingLeader();
+    await this.#ports.node.confirmRead();
+    return caStatus(this.#ports.node, this.#ports.signer);
+  }
+
+  async rotateCa(request: RotateCaRequest): Promise<void> {
+    this.#requireLeader();
+    await rotateCa(this.#ports.node, request);
+  }
+
+  async fetchCaKey(request: MemberCaRequest): Promise<{ readonly key: string }> {
+    return { key: caKeyFor(this.#state, this.#ports.signer, request) };
+  }
+
+  async confirmCa({ nodeId, hash }: MemberCaRequest): Promise<void> {
+    this.#requireLeader();
+    if (hash !== this.#state.ca?.hash) return;
+    await this.#ports.node.propose({ type: 'confirm-ca', id: nodeId, hash });
   }
 
   async saveSnapshot(): Promise<SavedSnapshot> {

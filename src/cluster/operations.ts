@@ -143,6 +143,32 @@ export interface CertificateInfo {
   readonly expires: string | null;
 }
 
+export interface RotateCaRequest {
+  /** PEM of the new CA. Its key stays on the host that created it until voters fetch it. */
+  readonly certificate: string;
+  readonly hash: string;
+  /** Hash of the CA that is replaced. */
+  readonly replaces: string;
+}
+
+/** A member's request about the CA with this hash. */
+export interface MemberCaRequest {
+  readonly nodeId: string;
+  readonly hash: string;
+}
+
+export interface CaStatus {
+  readonly caHash: string;
+  /** A member was removed after the latest rotation began, and may have the current key. */
+  readonly memberRemoved: boolean;
+  readonly members: readonly {
+    readonly name: string;
+    /** Has switched to the CA with `caHash`. */
+    readonly current: boolean;
+    readonly reachable: boolean;
+  }[];
+}
+
 export interface Verdict {
   readonly ok: boolean;
   readonly reason: string;
@@ -212,6 +238,13 @@ export interface Operations {
   listCertificates(): Promise<readonly CertificateInfo[]>;
   /** Renews the certificate of the node asked, now. */
   renewCertificate(): Promise<CertificateInfo>;
+  caStatus(): Promise<CaStatus>;
+  /** Starts a CA rotation; the members complete it on their own. */
+  rotateCa(request: RotateCaRequest): Promise<void>;
+  /** For voters only: the PEM key of the current CA. */
+  fetchCaKey(request: MemberCaRequest): Promise<{ readonly key: string }>;
+  /** For peers only: the member has switched to this CA. */
+  confirmCa(request: MemberCaRequest): Promise<void>;
   /** The replicated state as the node asked has applied it; needs no quorum. */
   saveSnapshot(): Promise<SavedSnapshot>;
   /** What a member has seen happen; needs no quorum. */
@@ -248,4 +281,7 @@ export const leaderOperations: ReadonlySet<keyof Operations> = new Set<keyof Ope
   'report',
   'observe',
   'signCertificate',
+  'caStatus',
+  'rotateCa',
+  'confirmCa',
 ]);

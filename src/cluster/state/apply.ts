@@ -6,7 +6,8 @@
 import { unreachable } from '../../base/assert.ts';
 import type { NodeId } from '../../raft/types.ts';
 import { sameSpec } from '../spec/diff.ts';
-import type { AddMember, Command, CommandResult, SetMember } from './command.ts';
+import { withConfirmedCa, withRotatedCa } from './ca.ts';
+import type { AddMember, Command, CommandResult, RotateCa, SetMember } from './command.ts';
 import {
   type ClusterState,
   type JoinToken,
@@ -19,7 +20,7 @@ import {
   memberByName,
   withoutDrainMarks,
 } from './state.ts';
-import { checkToken } from './tokens.ts';
+import { checkToken, tokenRole } from './tokens.ts';
 
 /** How long an expired or revoked token is remembered, so that a refusal can say which it was. */
 const deadTokenMemoryMs = 7 * 24 * 3600 * 1000;
@@ -50,6 +51,12 @@ export function apply(state: ClusterState, command: Command, index: number): App
       return addToken(state, command, index);
     case 'revoke-token':
       return revokeToken(state, command.id, index);
+    case 'rotate-ca':
+      return rotateCa(state, command, index);
+    case 'confirm-ca': {
+      const confirmed = withConfirmedCa(state, command);
+      return done(confirmed, index, confirmed !== state);
+    }
     default:
       return unreachable(command);
   }
@@ -112,6 +119,7 @@ function addMember(state: ClusterState, command: AddMember, index: number): Appl
     draining: false,
     macs: [],
     joinedIndex: index,
+    ...(tokenRole(command.tokenId) === 'witness' ? { restricted: true } : {}),
   };
   const tokens = state.tokens.map((each) => (each === token ? oneUseLess(each) : each));
   return done({ ...room, members: [...room.members, member], tokens }, index);
@@ -295,4 +303,16 @@ function revokeToken(state: ClusterState, id: string, index: number): Applied {
   if (token.revoked) return done(state, index, false);
   const tokens = state.tokens.map((each) => (each === token ? { ...each, revoked: true } : each));
   return done({ ...state, tokens }, index);
+}
+
+function rotateCa(state: ClusterState, command: RotateCa, index: number): Applied {
+  if (state.ca?.hash === command.hash) return done(state, index, false);
+  if (state.ca !== undefined && state.ca.hash !== command.replaces) {
+    return refused(state, {
+      code: 'ca-changed',
+      message: 'another CA rotation started in the meantime',
+      hint: 'check its progress with `holdfast cert rotate-ca --status`',
+    });
+  }
+  return done(withRotatedCa(state, command), index);
 }

@@ -55,10 +55,12 @@ export function encodeState(state: ClusterState): Uint8Array {
       role: roles[member.role],
       joinsAs: joinRoles[member.joinsAs],
       macs: [...member.macs],
+      restricted: member.restricted === true,
     })),
     removedIds: [...state.removedIds],
     removedMacs: [...state.removedMacs],
     tokens: state.tokens.map(tokenToProto),
+    ca: state.ca && { ...state.ca, confirmedIds: [...state.ca.confirmedIds] },
   }).finish();
 }
 
@@ -72,14 +74,16 @@ export function decodeState(bytes: Uint8Array): ClusterState {
       clusterName: state.clusterName,
       spec: specFromProto(defined(state.spec, 'spec')),
       specRevision: state.specRevision,
-      members: state.members.map((member) => ({
+      members: state.members.map(({ restricted, ...member }) => ({
         ...member,
+        ...(restricted ? { restricted } : {}),
         role: wordOf(roles, member.role, 'member role'),
         joinsAs: wordOf(joinRoles, member.joinsAs, 'joining role'),
       })),
       removedIds: state.removedIds,
       removedMacs: state.removedMacs,
       tokens: state.tokens.map(tokenFromProto),
+      ...(state.ca === undefined ? {} : { ca: state.ca }),
     };
   });
 }
@@ -159,6 +163,10 @@ function kindOf(command: Command): Kind {
       const { token, nowWallMs } = command;
       return { $case: 'addToken', value: { token: tokenToProto(token), nowWallMs } };
     }
+    case 'rotate-ca':
+      return { $case: 'rotateCa', value: command };
+    case 'confirm-ca':
+      return { $case: 'confirmCa', value: command };
     case 'revoke-token':
       return { $case: 'revokeToken', value: { id: command.id } };
     default:
@@ -200,6 +208,10 @@ function commandFrom(kind: Kind): Command {
       const token = tokenFromProto(defined(kind.value.token, 'token'));
       return { type: 'add-token', token, nowWallMs: kind.value.nowWallMs };
     }
+    case 'rotateCa':
+      return { type: 'rotate-ca', ...kind.value };
+    case 'confirmCa':
+      return { type: 'confirm-ca', ...kind.value };
     case 'revokeToken':
       return { type: 'revoke-token', id: kind.value.id };
     default:

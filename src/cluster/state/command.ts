@@ -7,6 +7,7 @@ import { unreachable } from '../../base/assert.ts';
 import type { ConfChange, MemberChange, NodeId } from '../../raft/types.ts';
 import type { Spec } from '../spec/spec.ts';
 import type { JoinToken } from './state.ts';
+import { tokenRole } from './tokens.ts';
 
 export type Command =
   | { readonly type: 'noop' }
@@ -29,6 +30,8 @@ export type Command =
       readonly macs: readonly string[];
     }
   | SetMember
+  | RotateCa
+  | ConfirmCa
   | { readonly type: 'add-token'; readonly token: JoinToken; readonly nowWallMs: number }
   | { readonly type: 'revoke-token'; readonly id: string };
 
@@ -61,6 +64,22 @@ export interface SetMember {
   readonly draining: boolean | null;
 }
 
+export interface RotateCa {
+  readonly type: 'rotate-ca';
+  /** PEM. */
+  readonly certificate: string;
+  readonly hash: string;
+  /** Hash of the CA that is replaced, so that only one of two concurrent rotations succeeds. */
+  readonly replaces: string;
+}
+
+/** A member has switched to the CA with this hash. */
+export interface ConfirmCa {
+  readonly type: 'confirm-ca';
+  readonly id: NodeId;
+  readonly hash: string;
+}
+
 export type CommandType = Command['type'];
 
 /** What became of an applied command; a refused one changed nothing. */
@@ -76,6 +95,9 @@ export type CommandResult =
 
 /** The lowest format version that understands `command`. */
 export function commandFormat(command: Command): number {
+  if (command.type === 'rotate-ca' || command.type === 'confirm-ca') return 7;
+  if (command.type === 'add-token' && tokenRole(command.token.id) !== null) return 7;
+  if (command.type === 'add-member' && tokenRole(command.tokenId) !== null) return 7;
   if (command.type === 'set-spec' && needsFormat6(command.spec)) return 6;
   if (command.type === 'set-spec' && needsFormat5(command.spec)) return 5;
   if (command.type === 'set-spec' && needsFormat4(command.spec)) return 4;
@@ -133,6 +155,8 @@ export function confChangeOf(command: Command): ConfChange | null {
     case 'set-member':
     case 'add-token':
     case 'revoke-token':
+    case 'rotate-ca':
+    case 'confirm-ca':
       return null;
     default:
       return unreachable(command);

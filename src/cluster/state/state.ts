@@ -44,6 +44,8 @@ export interface Member {
   readonly macs: readonly string[];
   /** Log index at which it was added. */
   readonly joinedIndex: number;
+  /** Joined with a witness token, so it may not administer the cluster. */
+  readonly restricted?: true;
 }
 
 export interface JoinToken {
@@ -57,6 +59,17 @@ export interface JoinToken {
   readonly revoked: boolean;
 }
 
+/** The CA that every member must switch to. */
+export interface RotatedCa {
+  /** PEM. */
+  readonly certificate: string;
+  readonly hash: string;
+  /** Members that have switched. */
+  readonly confirmedIds: readonly NodeId[];
+  /** The most recently removed member when the rotation began; empty for none. */
+  readonly lastRemovedId: NodeId;
+}
+
 export interface ClusterState {
   readonly clusterId: string;
   readonly clusterName: string;
@@ -68,6 +81,8 @@ export interface ClusterState {
   readonly removedIds: readonly NodeId[];
   readonly removedMacs: readonly string[];
   readonly tokens: readonly JoinToken[];
+  /** Absent until the first rotation. */
+  readonly ca?: RotatedCa;
 }
 
 /** What a joiner holds before the leader's first snapshot or append reaches it. */

@@ -2,20 +2,24 @@
  * Tokens, in kubeadm's form `abcdef.0123456789abcdef`: a public id and a secret. Only a hash of the
  * whole is stored, so that whoever reads the log, a snapshot or a backup cannot join with it.
  *
- * With `local-` in front a token only tells where the API servers are. The id says so, and members
- * that know no such tokens take them for malformed: they neither make one nor let anybody in by it.
+ * A prefix limits the token: `voter-` and `witness-` to joining in that role, `local-` to listing
+ * the API servers. The hash covers the prefix, and versions that predate a prefix reject the token.
  */
 import { defined } from '../../base/assert.ts';
 import { OperatingError } from '../../base/errors.ts';
 import type { Crypto } from '../ports.ts';
 import { isoTime } from '../spec/duration.ts';
-import type { ClusterState, JoinToken } from './state.ts';
+import type { ClusterState, JoinToken, Member } from './state.ts';
 
 /** What a token is good for: to join the cluster, or for `holdfast local`. */
 export type TokenUse = 'join' | 'local';
 
+export type JoinRole = Member['joinsAs'];
+
+export const joinRoles: readonly JoinRole[] = ['voter', 'witness'];
+
 const localPrefix = 'local-';
-const tokenPattern = /^(?:local-)?[a-z0-9]{6}\.[a-z0-9]{16}$/;
+const tokenPattern = /^(?:local-|voter-|witness-)?[a-z0-9]{6}\.[a-z0-9]{16}$/;
 const alphabet = 'abcdefghijklmnopqrstuvwxyz0123456789';
 const idLength = 6;
 const secretLength = 16;
@@ -27,15 +31,20 @@ export interface TokenProblem {
 }
 
 /** A new token: 83 bits of secret. */
-export function generateToken(crypto: Crypto, use: TokenUse = 'join'): string {
+export function generateToken(crypto: Crypto, use: TokenUse | JoinRole = 'join'): string {
   const letters = randomLetters(crypto, idLength + secretLength);
-  const prefix = use === 'local' ? localPrefix : '';
+  const prefix = use === 'join' ? '' : `${use}-`;
   return `${prefix}${letters.slice(0, idLength)}.${letters.slice(idLength)}`;
 }
 
 /** What a token, or its id, is good for. */
 export function tokenUse(tokenOrId: string): TokenUse {
   return tokenOrId.startsWith(localPrefix) ? 'local' : 'join';
+}
+
+/** The role that a token, or its id, is bound to; null if the joiner may choose. */
+export function tokenRole(tokenOrId: string): JoinRole | null {
+  return joinRoles.find((role) => tokenOrId.startsWith(`${role}-`)) ?? null;
 }
 
 function randomLetters(crypto: Crypto, count: number): string {

@@ -12,6 +12,7 @@ import { OperatingError } from '../../base/errors.ts';
 import type { OfferedService } from '../member-servers.ts';
 import { toStatus } from '../operating-errors.ts';
 import { sameBytes } from '../raft/service.ts';
+import type { Witness } from '../tls/peer-identity.ts';
 import { copyKey, forwardedKey } from '../unary.ts';
 import { rightsHint } from './client.ts';
 import {
@@ -33,6 +34,8 @@ export type Caller =
       readonly kind: 'member';
       readonly nodeId: string;
       readonly isMember: () => boolean;
+      /** Undefined unless the caller is a witness. */
+      readonly witness?: () => Witness | undefined;
       /** Told where a copy of this member has asked something. */
       readonly onCopy?: (where: string) => void;
     };
@@ -42,6 +45,7 @@ const readOperations: ReadonlySet<OperationName> = new Set<OperationName>([
   'getSpec',
   'listTokens',
   'listCertificates',
+  'caStatus',
   'canStop',
   'readEvents',
 ]);
@@ -52,6 +56,8 @@ const memberOperations: ReadonlySet<OperationName> = new Set<OperationName>([
   'report',
   'observe',
   'signCertificate',
+  'fetchCaKey',
+  'confirmCa',
 ]);
 
 /** The service as bytes, so that a request that cannot be read gets an answer that says so. */
@@ -95,9 +101,30 @@ async function answer<K extends OperationName>(
   refuseOperation(caller, name);
   const args = wire.readRequest(call.request);
   refuseSubject(caller, args);
+  const witness = caller.kind === 'member' ? caller.witness?.() : undefined;
+  if (witness?.restricted === true) refuseAdministration(witness, name, args);
   noteCopy(caller, call.metadata.get(copyKey)[0]);
   const mayForward = call.metadata.get(forwardedKey).length === 0;
-  return wire.writeReply(await forwarder.perform(name, args, mayForward));
+  const result = await forwarder.perform(name, args, mayForward);
+  // A voter that joins through a witness fetches the CA key from another voter instead.
+  const withholdsKey = name === 'admit' && witness !== undefined;
+  return wire.writeReply(withholdsKey ? Object.assign({}, result, { caKey: null }) : result);
+}
+
+/** Without this, a witness token would be enough to create a voter token. */
+function refuseAdministration(
+  witness: Witness,
+  name: OperationName,
+  [request]: OperationArgs<OperationName>,
+): void {
+  if (readOperations.has(name) || memberOperations.has(name)) return;
+  const subject =
+    typeof request === 'object' && request !== null && 'name' in request && request.name;
+  if ((name === 'removeMember' || name === 'setMember') && subject === witness.name) return;
+  throw denied(
+    'a member that joined with a witness token cannot change the cluster',
+    'run the command on a voter',
+  );
 }
 
 function noteCopy(caller: Caller, where: unknown): void {

@@ -12,6 +12,12 @@ import type { X509Certificate } from 'node:crypto';
 import type { Millis } from '../../base/clock.ts';
 import { type TimeValidity, verifyNodeCertificate } from '../../pki/inspect.ts';
 
+export interface Witness {
+  readonly name: string;
+  /** Joined with a witness token, so it may not administer the cluster. */
+  readonly restricted: boolean;
+}
+
 /** What the replicated state says of a node id. */
 export type Standing =
   | { readonly kind: 'member'; readonly publicKeyHash: string }

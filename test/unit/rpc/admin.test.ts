@@ -148,6 +148,10 @@ const samples: {
     ],
     result: undefined,
   },
+  caStatus: { args: [], result: { caHash: 'h', memberRemoved: false, members: [] } },
+  rotateCa: { args: [{ certificate: 'p', hash: 'h', replaces: 'g' }], result: undefined },
+  fetchCaKey: { args: [{ nodeId: 'b', hash: 'h' }], result: { key: 'k' } },
+  confirmCa: { args: [{ nodeId: 'b', hash: 'h' }], result: undefined },
   signCertificate: { args: [{ nodeId: 'b', csr: 'c' }], result: { certificate: 'p' } },
 };
 
@@ -207,7 +211,7 @@ test(
     const a = await cluster.start({ id: 'a', operations: recording([]) });
     const client = await connectAdmin({ socketPath: a.socketPath, clock });
     t.after(() => client.close());
-    const memberOnly = ['admit', 'report', 'observe', 'signCertificate'];
+    const memberOnly = ['admit', 'report', 'observe', 'signCertificate', 'fetchCaKey', 'confirmCa'];
 
     for (const name of operationNames) {
       if (memberOnly.includes(name)) {
