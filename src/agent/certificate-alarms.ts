@@ -13,7 +13,7 @@ export class CertificateAlarms {
   /** @param member what to call the member of this id */
   note(id: NodeId, member: string, time: string): void {
     const sentence =
-      `the certificate of ${member} is ${time}: the member was accepted by ` + 'its public key';
+      `the certificate of ${member} is ${time}: accepted by its public key`;
     if (this.#sentences.get(id) === sentence) return;
     this.#sentences.set(id, sentence);
     this.#log.warn('certificate.out-of-time', { member, time });

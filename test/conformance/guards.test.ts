@@ -46,7 +46,7 @@ test('without CAP_BPF nftables guards alone: a gap with its reason and its cure'
 
   assert.equal(fence.kind, 'nft');
   const reason = 'create a BPF map: Operation not permitted';
-  const cure = /let the agent have CAP_BPF/;
+  const cure = /allow CAP_BPF/;
   assert.equal(gap?.problem, `nftables alone guards the VIPs on this host: ${reason}`);
   assert.match(gap.cure, cure);
   const steering = withRights(without('CAP_BPF'), createSteering).gap();

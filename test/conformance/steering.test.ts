@@ -303,7 +303,7 @@ suite('at the socket look-up, beside a firewall and others', () => {
 
     detachPrograms();
 
-    assert.match(chosen.gap()?.problem ?? '', /others detached the steering program/);
+    assert.match(chosen.gap()?.problem ?? '', /another process detached the steering program/);
     assert.equal(await callFromPeer(VIPS[0] ?? '', PORT), 'refused');
     await chosen.steering.set(redirects);
     assert.equal(chosen.gap(), null);

@@ -44,12 +44,12 @@ test('a bridge whose frames pass the firewall is in the way, and no other', asyn
   };
 
   filters(1, 0);
-  assert.match((await tried('10.78.0.2')) ?? '', /^br0 leads .*bridge-nf-call-iptables/);
+  assert.match((await tried('10.78.0.2')) ?? '', /^br0 passes .*bridge-nf-call-iptables/);
   assert.equal(await tried('fd78::2'), null);
   filters(0, 1);
   assert.equal(await tried('10.78.0.2'), null);
-  assert.match((await tried('fd78::2')) ?? '', /^br0 leads .*bridge-nf-call-ip6tables/);
+  assert.match((await tried('fd78::2')) ?? '', /^br0 passes .*bridge-nf-call-ip6tables/);
   filters(0, 0);
   run('ip link set br0 type bridge nf_call_iptables 1');
-  assert.match((await tried('10.78.0.2')) ?? '', /^br0 leads /);
+  assert.match((await tried('10.78.0.2')) ?? '', /^br0 passes /);
 });

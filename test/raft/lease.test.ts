@@ -278,7 +278,7 @@ test('R2: who owes a promise since its restart is no successor yet, and says so'
   const again = new Solo(solo.disk);
   const echoed = (round: number): unknown =>
     only(again.step(heartbeat({ term: 2, round })), 'heartbeat-reply').eligibility.reason;
-  assert.match(`${echoed(2)}`, /has started a moment ago/);
+  assert.match(`${echoed(2)}`, /has just started/);
   again.now += 408;
   assert.equal(echoed(3), '');
 });

@@ -79,7 +79,7 @@ test('a transfer is refused with its reason', () => {
   assert.match(refusal(transfer(solo, 'b')), /not eligible: draining/);
 
   solo.pass(2 * lan.heartbeatMs + 1);
-  assert.match(refusal(transfer(solo, 'c')), /not heard within 2 heartbeats/);
+  assert.match(refusal(transfer(solo, 'c')), /did not respond within 2 heartbeats/);
 });
 
 test('a transfer is refused while a membership change is pending', () => {
@@ -138,7 +138,7 @@ test('after the release there is no way back, and in the end no leader', () => {
   transfer(solo, 'b');
   solo.raft.releaseLease(solo.now);
   solo.step(echo({ term: solo.term, round: 1 }));
-  assert.match(refusal(transfer(solo, 'a')), /given away/);
+  assert.match(refusal(transfer(solo, 'a')), /already transferred/);
   const out = solo.pass(lan.promiseMs - 10);
   assert.deepEqual(ofType(out, 'heartbeat'), []);
   assert.ok(ofType(out, 'timeout-now').length > 3, 'what may be lost is said again');

@@ -5,7 +5,7 @@ import { until } from './clock.ts';
 import type { Host } from './host.ts';
 
 /** What it says where it was too late for that. */
-const late = /the lease has expired|the agent was late/;
+const late = /the lease has expired|the agent stalled/;
 
 /** Plays what makes `holder` go; resolves when it has let go while it still had the lease. */
 export async function handsOver(holder: Host, leave: () => Promise<unknown>): Promise<void> {

@@ -104,7 +104,7 @@ test('a plain user is told what it takes, in one line', async () => {
   const socket = `${one.dataDir}/agent.sock`;
   for (const folder of [lab.directory, one.directory, one.dataDir]) chmodSync(folder, 0o711);
   chmodSync(socket, 0o660);
-  refused(await ask('status'), /`sudo`; to look without it, join the group holdfast/);
+  refused(await ask('status'), /`sudo`; for read-only access, join the group holdfast/);
 });
 
 test('once an API server was healthy, the loss of all is an outage, also after a restart', async () => {

@@ -169,7 +169,7 @@ test('a host that has left is not asked to leave again, and a reset leaves no tr
 
   const refused = await two.cli(['reset']);
   assert.equal(refused.code, 1);
-  assert.match(refused.stderr, /nothing was done; it has left its cluster: repeat with --yes/);
+  assert.match(refused.stderr, /nothing was changed; it has left its cluster: repeat with --yes/);
   await two.must(['reset', '--yes']);
 
   assert.deepEqual(await stateOf(two), untouched);
@@ -205,7 +205,7 @@ test('while there is a node, nothing is uninstalled', async () => {
 test('a host that is rid of Holdfast is what it was before', async () => {
   await booted.must(['systemctl', 'disable', '--now', 'holdfast']);
   const said = await booted.must(['holdfast', 'reset', '--yes']);
-  assert.match(said, /^put back net\.ipv4\.ip_forward=0$/m);
+  assert.match(said, /^restored net\.ipv4\.ip_forward=0$/m);
   const { code, stderr } = await uninstall();
 
   assert.equal(code, 0, stderr);

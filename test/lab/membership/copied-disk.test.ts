@@ -56,7 +56,7 @@ async function copyEnds(): Promise<string> {
   return copy.agentLog.slice(before);
 }
 
-const whatToDo = /copy of n2.* takes no part.*`holdfast reset --yes.*join/;
+const whatToDo = /copy of n2.* is excluded.*`holdfast reset --yes.*join/;
 
 async function warned(host: Host): Promise<string> {
   const { warnings } = (await host.json(['status'])) as StatusDocument;
@@ -131,7 +131,7 @@ test('a copy whose MACs are made up at each start ends when the leader hears the
   await copy.startAgent().catch(() => undefined);
 
   assert.notEqual((await copy.agent.ended).code, 0);
-  assert.match(copy.agentLog.slice(before), /another host runs as n2, and the leader hears that/);
+  assert.match(copy.agentLog.slice(before), /another host runs as n2, and the leader is connected to that/);
   await scene.cluster.settled();
 });
 

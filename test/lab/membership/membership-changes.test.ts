@@ -54,7 +54,7 @@ scenario('a learner that never catches up hurts nobody and can be removed', asyn
   await lab.switch.heal();
   await late.must(['reset', '--yes']);
 
-  assert.match(promote.stderr, /does not have the whole log yet/);
+  assert.match(promote.stderr, /has not caught up with the log/);
   assert.equal(during.members.find(({ name }) => name === late.name)?.role, 'learner');
   assert.equal(during.cluster.failuresLeft, 1, 'it counts for nothing');
   assert.deepEqual(
@@ -217,6 +217,6 @@ scenario('a removal that would cost the quorum is refused unless forced', async 
   await victim.must(['reset', '--yes']);
   await cluster.join(victim, holder);
 
-  assert.match(refused.stderr, /without n\d too few voters would be up.*--force/);
+  assert.match(refused.stderr, /without n\d the cluster would lose quorum.*--force/);
   assert.deepEqual([refused.code, canStop.code], [1, 1]);
 });

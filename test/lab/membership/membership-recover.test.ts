@@ -96,7 +96,7 @@ scenario('two of three are lost for good: the third goes on alone, and grows', a
   assert.match(told, /--force-new-cluster --fenced n\d,n\d --yes.*two hosts may hold the VIP/);
   assert.match(running.stderr, /an agent runs/);
   assert.match(tooFew.stderr, /it leaves out/);
-  assert.match(strangers.stderr, /n9 is no other member/);
+  assert.match(strangers.stderr, /n9 is not one of the other members/);
   for (const { code } of [living, running, tooFew, strangers]) assert.equal(code, 1);
   assert.deepEqual(
     alone.members.map(({ name, role }) => [name, role]),

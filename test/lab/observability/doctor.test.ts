@@ -67,7 +67,7 @@ test('before init: exit status 0, and what the host can do', async () => {
 
   assert.equal(document.code, 0);
   assert.deepEqual(troubles(document), []);
-  assert.match(checks(document, 'agent')[0]?.message ?? '', /no node yet/);
+  assert.match(checks(document, 'agent')[0]?.message ?? '', /not a member yet/);
   assert.match(checks(document, 'fence-ebpf')[0]?.message ?? '', /TCX/);
 });
 
@@ -199,8 +199,8 @@ test('an agent that was refused its eBPF programs says so, and doctor believes i
     },
     { everyMs: 200, what: 'its status to be degraded' },
   );
-  assert.match(text, new RegExp(`^! ${alone} permitted; let the agent have CAP_BPF`, 'm'));
-  assert.match(text, /^! a firewall of this host may keep .* from the proxy: create a BPF map/m);
+  assert.match(text, new RegExp(`^! ${alone} permitted; allow CAP_BPF`, 'm'));
+  assert.match(text, /^! the host firewall may block .* to the proxy: create a BPF map/m);
   assert.match(two.agentLog, /WARN +agent\.fence .*kind=nft/);
   const document = await examineRunning(two);
   assert.deepEqual(

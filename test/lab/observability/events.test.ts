@@ -118,7 +118,7 @@ scenario('a host whose agent is down tells what it saw itself', async (scene) =>
   await cluster.settled();
 
   assert.equal(code, 0);
-  assert.match(stderr, /^warning: no agent runs here/);
+  assert.match(stderr, /^warning: the agent is not running/);
   assert.match(
     stdout,
     new RegExp(

@@ -52,7 +52,7 @@ scenario('the holder renews its fence, the others drop what is sent to them', as
     const { self, vips } = await scene.cluster.status(host);
     assert.deepEqual(self.fences, ['ebpf', 'nft', 'lifetime']);
     const why =
-      host === holder ? /leader in term \d+ with the lease/ : new RegExp(`${holder.name} lea`);
+      host === holder ? /leader in term \d+ with a valid lease/ : new RegExp(`${holder.name} lea`);
     assert.match(vips[0]?.reason ?? '', why);
   }
 });
@@ -70,11 +70,11 @@ scenario('a fence that is bypassed is a miss, and the VIP is back at once', asyn
   await grown(holder, 'arp_announcements_total', announced, 2);
   assert.match(
     holder.agentLog,
-    /vip\.fence-missing .*fence=ebpf\+nft term=\d+ leaseLeftMs=-?\d+ reason="others took/,
+    /vip\.fence-missing .*fence=ebpf\+nft term=\d+ leaseLeftMs=-?\d+ reason="another process removed/,
   );
   assert.match(
     holder.agentLog,
-    /vip\.withdrawn .*term=\d+ heldMs=\d+ .*reason="others took the fence/,
+    /vip\.withdrawn .*term=\d+ heldMs=\d+ .*reason="another process removed the fence/,
   );
 });
 
@@ -185,7 +185,7 @@ scenario('a pause is an expiry of the fence, a new leader and a late loop', asyn
   });
   assert.match(
     holder.agentLog,
-    /vip\.fence-expired .*term=\d+ heldMs=\d+ lateMs=\d+ reason="the agent was late/,
+    /vip\.fence-expired .*term=\d+ heldMs=\d+ lateMs=\d+ reason="the agent stalled/,
   );
   const heir = await scene.holder();
   assert.match(heir.agentLog, /vip\.claimed .*term=\d+ leaseLeftMs=\d+ reason="leader in term/);

@@ -55,7 +55,7 @@ scenario('a member that was cut off does not blame the address', async (scene) =
   );
 
   assert.equal((await unansweredOf(cutOff)).dayMs, before.dayMs);
-  assert.match(told, /this host did not hear its holder|this host was cut off/);
+  assert.match(told, /this host also lost contact with the holder|this host was partitioned/);
 });
 
 scenario('all who stay count the time without a holder, also after a restart', async (scene) => {

@@ -26,12 +26,12 @@ test('a leader does not claim a VIP that a stranger answers for, and says who it
       },
       { what: 'the leader to notice the non-member host' },
     );
-    assert.match(refused.self.reason, /a stranger, 02:00:00:4d:00:[0-9a-f]{2}, answers for/);
+    assert.match(refused.self.reason, /a non-member host, 02:00:00:4d:00:[0-9a-f]{2}, answers for/);
     assert.match(refused.warnings.join('\n'), /which is not a member/);
     assert.equal(refused.vips[0]?.heldHere, false);
     assert.match(
       host.agentLog,
-      /vip\.stranger .*blocks=true term=\d+ reason="it answers, so nobody/,
+      /vip\.stranger .*blocks=true term=\d+ reason="the address conflict blocks/,
     );
     assert.equal(metric(await metricsOf(host), 'holdfast_vip_conflicts_total'), 1);
     assert.doesNotMatch(host.agentLog.split('vip.stranger').at(-1) ?? '', /vip\.claimed/);

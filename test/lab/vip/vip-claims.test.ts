@@ -191,7 +191,7 @@ scenario('a stranger that has the address for good is defended against', async (
   // Whoever comes next does not know who was first, so it claims nothing until the stranger goes.
   await holder.killAgent();
   await leaderSays(scene, 'the reason', ({ warnings }) => {
-    return warnings.join('\n').includes(`also answered for by ${lab.client.mac}`);
+    return warnings.join('\n').includes(`also in use by ${lab.client.mac}`);
   });
   await lasting(1_000);
   assert.equal(observer.holder(lab.vip), null);

@@ -47,7 +47,7 @@ test('a claim waits until those who answer at once were heard, and is asked for 
 
   localVips.take(DUTY);
   assert.equal(localVips.vip.holds(VIP), false);
-  assert.match(localVips.vip.view()[0]?.reason ?? '', /asks the links/);
+  assert.match(localVips.vip.view()[0]?.reason ?? '', /probing for address conflicts/);
 
   look();
   assert.equal(changes(), 1);

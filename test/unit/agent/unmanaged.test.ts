@@ -39,7 +39,7 @@ test('a VIP that others have set is told with its cure, until it is gone', () =>
   look(true);
 
   assert.deepEqual([unmanaged.any(), noted()], [true, 1]);
-  assert.match(unmanaged.alarms().join(), /^10.0.0.100\/32 is on eth0 outside Holdfast: .*netplan/);
+  assert.match(unmanaged.alarms().join(), /^10.0.0.100\/32 is configured on eth0 outside Holdfast: .*netplan/);
 
   look(false);
   assert.deepEqual([unmanaged.any(), noted(), unmanaged.alarms()], [false, 0, []]);
@@ -53,7 +53,7 @@ test('one that went with ours counts until no file brings it back', () => {
   assert.equal(notes(), 1, 'a successor waits: nothing is written');
   look(false);
   assert.deepEqual([unmanaged.any(), noted()], [true, 1]);
-  assert.match(unmanaged.alarms().join(), /netplan\/1.yaml puts 10.0.0.100 on eth0 again/);
+  assert.match(unmanaged.alarms().join(), /netplan\/1.yaml will add 10.0.0.100 to eth0 again/);
 
   mend();
   assert.deepEqual([unmanaged.alarms(), unmanaged.any(), noted()], [[], false, 0]);
@@ -67,7 +67,7 @@ test('one that became ours with a claim counts as well', () => {
   assert.equal(unmanaged.any(), true);
   unmanaged.released(VIP);
   look(false);
-  assert.match(unmanaged.alarms().join(), /^[^;]*puts 10.0.0.100 on eth0 again[^;]*$/);
+  assert.match(unmanaged.alarms().join(), /^[^;]*will add 10.0.0.100 to eth0 again[^;]*$/);
   mend();
   assert.deepEqual([unmanaged.alarms(), unmanaged.any()], [[], false]);
 });

@@ -82,14 +82,14 @@ const mayHold = /^may hold the VIP$/;
 
 const cases: readonly Case[] = [
   { state: 'leads with the lease', held: true, vip: /^leader in term 3 with a valid lease$/ },
-  { state: 'follows', role: 'follower', leader: 'n2', vip: /^n2 leads$/ },
+  { state: 'follows', role: 'follower', leader: 'n2', vip: /^n2 is the leader$/ },
   { state: 'knows no leader', role: 'follower', leader: null, vip: /^no leader is known$/ },
   {
     state: 'is a learner',
     role: 'follower',
     leader: 'n2',
     self: { role: 'learner' },
-    vip: /^n2 leads; a learner cannot hold a VIP until it is promoted$/,
+    vip: /^n2 is the leader; a learner cannot hold a VIP until it is promoted$/,
     selfReason: /^a learner cannot hold a VIP until it is promoted$/,
   },
   {
@@ -97,7 +97,7 @@ const cases: readonly Case[] = [
     role: 'follower',
     leader: 'n2',
     self: { role: 'witness', joinsAs: 'witness' },
-    vip: /^n2 leads; a witness never holds a VIP$/,
+    vip: /^n2 is the leader; a witness never holds a VIP$/,
     selfReason: /^a witness never holds a VIP$/,
   },
   {
@@ -105,7 +105,7 @@ const cases: readonly Case[] = [
     role: 'follower',
     leader: 'n2',
     self: { draining: true },
-    vip: /^n2 leads; this node is drained$/,
+    vip: /^n2 is the leader; this node is drained$/,
     selfReason: /^this node is drained$/,
   },
   {
@@ -120,7 +120,7 @@ const cases: readonly Case[] = [
     role: 'follower',
     leader: 'n2',
     host: (kernel) => kernel.plug('eth0', { up: false }),
-    vip: /^n2 leads; interface eth0 is down or has no carrier$/,
+    vip: /^n2 is the leader; interface eth0 is down or has no carrier$/,
     selfReason: /^interface eth0 is down or has no carrier$/,
   },
   {
@@ -160,8 +160,8 @@ const cases: readonly Case[] = [
   {
     state: 'has found a stranger who answers for it',
     stranger: true,
-    vip: /^a stranger, 02:aa:00:00:00:01, answers for 10.0.0.100$/,
-    selfReason: /^a stranger, 02:aa:00:00:00:01, answers for 10.0.0.100$/,
+    vip: /^a non-member host, 02:aa:00:00:00:01, answers for 10.0.0.100$/,
+    selfReason: /^a non-member host, 02:aa:00:00:00:01, answers for 10.0.0.100$/,
     warns: /is also in use by 02:aa:00:00:00:01, which is not a member/,
   },
   {
@@ -201,7 +201,7 @@ const cases: readonly Case[] = [
     role: 'follower',
     leader: 'n2',
     diskTrouble: 'its disk has not finished a write',
-    vip: /^n2 leads$/,
+    vip: /^n2 is the leader$/,
     selfReason: /^it cannot write its log: its disk has not finished a write$/,
   },
   {

@@ -167,7 +167,7 @@ test('recover does nothing before everything is said', async () => {
   assert.match(bare.err, /--force-new-cluster/);
   assert.match(nobody.err, /--fenced/);
   assert.equal(unconfirmed.code, 1);
-  assert.match(unconfirmed.err, /nothing was done; if one of n1, n2 still runs, two hosts may/);
+  assert.match(unconfirmed.err, /nothing was changed\. If one of n1, n2 still runs, two hosts may/);
   assert.match(empty.err, /there is no node in/);
 });
 
@@ -181,7 +181,7 @@ test('snapshot save writes what restore reads, and restore wants a confirmation'
   });
 
   assert.equal(err, '');
-  assert.match(behind.err, /^warning: this node hears no quorum/);
+  assert.match(behind.err, /^warning: this node has no quorum/);
   assert.equal(behind.out, out);
 
   assert.deepEqual(decodeSnapshotFile(out), { index: 5, term: 2, state: new Uint8Array([115]) });
@@ -260,7 +260,7 @@ test('a list may be given by repeating its flag, and a file only once', async ()
   const files = await command(['apply', '-f', 'a.yaml', '-f', 'b.yaml']);
 
   assert.match(twice.err, /--vip names an address twice/);
-  assert.match(fenced.err, /if one of n1, n2 still runs/);
+  assert.match(fenced.err, /If one of n1, n2 still runs/);
   assert.equal(files.code, 2);
   assert.match(files.err, /--file is given twice: give one of "a\.yaml", "b\.yaml"/);
 });
@@ -379,7 +379,7 @@ const misused: readonly [args: readonly string[], says: RegExp][] = [
   [['init', '--vip', '10.0.0.1', '--name', 'a b'], /--name must be 1 to 63 letters/],
   [
     ['init', '--vip', '10.0.0.1', '--name', 'n1', '--frontend', '9345:udp'],
-    /--frontend PORT: must be tcp or https, and is "udp"/,
+    /--frontend PORT: must be tcp or https, got "udp"/,
   ],
   [
     ['init', '--vip', '10.0.0.1', '--name', 'n1', '--frontend', '6443'],
@@ -387,7 +387,7 @@ const misused: readonly [args: readonly string[], says: RegExp][] = [
   ],
   [
     ['init', '--vip', '10.0.0.1', '--name', 'n1', '--ca-cert', 'x'],
-    /--ca-cert and --ca-key go together/,
+    /--ca-cert and --ca-key must be used together/,
   ],
   [
     ['join', '10.0.0.1', '--ca-hash', 'sha256:xyz', '--name', 'n2'],

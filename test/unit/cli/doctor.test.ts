@@ -124,8 +124,8 @@ suite('each trouble is one line', () => {
     [vip({ sysctls: { arp_ignore: 8 } }), /^fail sysctl-arp-ignore: arp_ignore is 8 on eth0/],
     [vip({ sysctls: { arp_filter: 1 } }), /^warn sysctl-arp-filter/],
     [vip({ sysctls: { arp_announce: 0 } }), /^warn sysctl-arp-announce: arp_announce is 0/],
-    [foreign({ files: [{ address: '10.0.0.9', file: '/f' }] }), /^warn foreign-file: .f names 10/],
-    [vip({ otherWays: ['eth1'] }), /^warn sysctl-rp-filter: .* are answered by eth1 are dropped/],
+    [foreign({ files: [{ address: '10.0.0.9', file: '/f' }] }), /^warn foreign-file: .f configures 10/],
+    [vip({ otherWays: ['eth1'] }), /^warn sysctl-rp-filter: .* routed through eth1 are dropped/],
     [
       vip({ address: 'fd00::1', sysctls: { disable_ipv6: 1 } }),
       /^fail sysctl-ipv6: IPv6 is disabled on eth0/,
@@ -140,7 +140,7 @@ suite('each trouble is one line', () => {
     ],
     [
       { status: { value: { ...healthy, frontends: [dropped] } } },
-      /^fail data-path: api by nftables: a firewall drops it/,
+      /^fail data-path: api via nftables: a firewall drops it/,
     ],
     [
       { ports: [{ port: 7443, what: 'members', listeners: [] }] },
@@ -157,7 +157,7 @@ suite('each trouble is one line', () => {
     [{ unit: { path: '/u', text: UNIT.replace('Restart=always\n', '') } }, /^warn unit: .*Restart/],
     [
       foreign({ addresses: [{ address: '10.0.0.100', interface: 'kube-ipvs0' }] }),
-      /^fail foreign-address: 10.0.0.100 is on kube-ipvs0/,
+      /^fail foreign-address: 10.0.0.100 is configured on kube-ipvs0/,
     ],
     [foreign({ rivals: ['keepalived'] }), /^warn foreign-rival: keepalived runs here/],
     [foreign({ chains: { value: [chain] } }), /^warn foreign-rules: .* drops input/],
@@ -183,7 +183,7 @@ suite('each trouble is one line', () => {
     [lacks('real-time', 'no'), /^warn real-time: no/],
     [{ lockableBytes: { value: 8 * 2 ** 20 } }, /^warn memory-lock: only 8 MiB/],
     [{ kernelRelease: '5.4.0' }, /^warn kernel: Linux 5.4.0/],
-    [{ clockSynchronised: { value: false } }, /^warn clock: nobody synchronises/],
+    [{ clockSynchronised: { value: false } }, /^warn clock: the clock is not synchronised/],
     [space(10 * 2 ** 20), /^fail disk-space: 10 MiB free/],
     [space(100 * 2 ** 20), /^warn disk-space: 100 MiB free/],
     [{ disk: { unknown: 'read-only' } }, /^fail disk-space: read-only/],
@@ -219,7 +219,7 @@ test('what is slow is called slow, and nobody is to install, start or end anythi
     ['agent', 'foreign-rules', 'fence-nft', 'disk-sync'],
   );
   for (const { message, hint } of lines) {
-    assert.match(hint ?? '', /^8 per CPU: run doctor again when/);
+    assert.match(hint ?? '', /^the load is 8 per CPU: check again when/);
     assert.doesNotMatch(`${message} ${hint}`, /install|as root|end it|systemctl start/);
   }
 });
@@ -242,7 +242,7 @@ test('an API server with clearly too few clients is one, where none lets go of t
 
   assert.match(
     line,
-    /^warn api-server-clients: n3 has 3 connections through kube-apiserver, and 101 /,
+    /^warn api-server-clients: n3 has 3 connections through kube-apiserver, .* share is 101:/,
   );
   assert.deepEqual(more, []);
   assert.deepEqual(worse({ ...with3([110, 100, 90]), apiServer }), []);
@@ -304,7 +304,7 @@ test('ip_forward is missed only where a frontend needs it', () => {
   const hasty = { count: 1, max: 9, establishedSeconds: 3_600 };
   assert.match(
     worse({ ...frontends('nftables'), ipForward: true, conntrack: hasty }).join(),
-    /warn sysctl-conntrack-timeout: .* no contact for 3600 s, which breaks idle watches/,
+    /warn sysctl-conntrack-timeout: .* after 3600 s, which breaks idle watches/,
   );
 });
 

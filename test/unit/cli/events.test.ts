@@ -71,7 +71,7 @@ test('a member that cannot tell is named, and the others are heard', async () =>
   const some = await command(['events'], { agent: agent({ n1: [down('n4', 5)], n3: [] }) });
   const none = await command(['events'], { agent: agent({}) });
 
-  assert.equal(some.err, 'warning: n2: an older version\n');
+  assert.equal(some.err, 'warning: cannot fetch events from n2: an older version\n');
   assert.match(some.out, /n4 cannot be reached\n$/);
   assert.deepEqual([some.code, none.code], [0, 1]);
 });

@@ -67,7 +67,7 @@ for (const { what, hash = caHash, args, status, says } of [
 
 test('status, run and leave say what is missing', async (t) => {
   const dir = ['--data-dir', folder(t)];
-  assert.match((await command(['local', 'status', ...dir])).err, /the listener does not run/);
+  assert.match((await command(['local', 'status', ...dir])).err, /the local proxy is not running/);
   assert.match((await command(['local', 'run', ...dir])).err, /token create --local/);
   assert.match((await command(['local', 'leave', ...dir])).out, /nothing to remove/);
 });

@@ -71,7 +71,7 @@ test('plan as JSON has the document, what is left, and the steps', async () => {
 const refused: readonly (readonly [args: readonly string[], code: number, why: RegExp])[] = [
   [['--haproxy', haproxy], 1, /HAProxy, but no tool that holds a VIP.*--keepalived/],
   [['--keepalived', join(folder, 'none')], 1, /cannot be read: it does not exist/],
-  [['--keepalived', keepalived, '--kube-vip', haproxy], 2, /name one with its flag/],
+  [['--keepalived', keepalived, '--kube-vip', haproxy], 2, /select one with its flag/],
   [['--keepalived', keepalived, '--haproxy', haproxy, '--set', 'x'], 2, /NAME=VALUE/],
   [['--kube-vip', file('bad.yaml', 'a: [\n')], 1, /bad\.yaml, line \d/],
 ];

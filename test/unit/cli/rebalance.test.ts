@@ -90,7 +90,7 @@ test('a dry run ends nothing, and its exit status says whether there is somethin
 
   assert.equal(todo.code, 1);
   assert.match(todo.out, /^n1 +50 +34 +16$/m);
-  assert.match(todo.out, /0 ended, connections are not balanced; .*dry run/);
+  assert.match(todo.out, /0 closed, connections are not balanced; .*dry run/);
   assert.deepEqual(uneven.carried.n1, [50, 50, 0]);
   assert.equal(done.code, 0);
 });
@@ -118,7 +118,7 @@ test('a member of an older version is named once, and the others do their part',
 
 test('where clients come back to the same server, it is refused with the reason', async () => {
   const refusals: readonly [change: Partial<FrontendSpec>, reason: RegExp][] = [
-    [{ scheduler: 'source-hash' }, /source-hash each client comes back to the same server/],
+    [{ scheduler: 'source-hash' }, /source-hash each client reconnects to the same backend/],
     [{ prefer: 'local' }, /prefer: local all clients come back/],
   ];
   for (const [change, reason] of refusals) {

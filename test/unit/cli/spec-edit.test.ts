@@ -127,13 +127,13 @@ const refused: readonly [what: string, before: Spec, edit: SpecEdit, line: strin
     'to remove a VIP that does not exist',
     one,
     removeVip('10.0.0.9'),
-    'there is no VIP 10.0.0.9; there is: 10.0.0.100',
+    'there is no VIP 10.0.0.9; available: 10.0.0.100',
   ],
   [
     'to remove a frontend that does not exist',
     two,
     removeFrontend('x'),
-    'there is no frontend x; there is: kube-apiserver, port-9345',
+    'there is no frontend x; available: kube-apiserver, port-9345',
   ],
   [
     'a backend for one of several frontends',
@@ -145,13 +145,13 @@ const refused: readonly [what: string, before: Spec, edit: SpecEdit, line: strin
     'to remove a backend that does not exist',
     withStatic,
     removeBackend(null, '10.0.0.51'),
-    'there is no backend 10.0.0.51; there is: 10.0.0.50',
+    'there is no backend 10.0.0.51; available: 10.0.0.50',
   ],
   [
     'to drain a name that nobody has',
     withStatic,
     drain('n9'),
-    'there is no backend n9; there is: n1, n2, n3, 10.0.0.50',
+    'there is no backend n9; available: n1, n2, n3, 10.0.0.50',
   ],
   [
     'a frontend with the name of another',

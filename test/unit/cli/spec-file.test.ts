@@ -79,9 +79,9 @@ test('what cannot be read is refused in one line that names the cause', async ()
     ['', /standard input is empty; /],
     ['\n---\n', /standard input contains only comments; /],
     ['# apiVersion: holdfast/v1\n', /standard input contains only comments; /],
-    [clean.replace(port, 'port: {{ port }}'), /line 9: it is a template .*\(\{\{ port \}\}\)/],
-    [clean.replace(port, 'port: "{{ port }}"'), /line 9: it is a template .*\(\{\{ port \}\}\)/],
-    [`{% if ha %}\n${clean}{% endif %}\n`, /line 1: it is a template .*\(\{% if ha %\}\)/],
+    [clean.replace(port, 'port: {{ port }}'), /line 9: it is an unrendered template \(\{\{ port \}\}\)/],
+    [clean.replace(port, 'port: "{{ port }}"'), /line 9: it is an unrendered template \(\{\{ port \}\}\)/],
+    [`{% if ha %}\n${clean}{% endif %}\n`, /line 1: it is an unrendered template \(\{% if ha %\}\)/],
     [clean.replaceAll('    ', '\t'), /line 5: it is indented by a tab, but YAML requires spaces/],
     [`${clean}---\n${clean}`, /line 11: a second document begins here/],
     [
@@ -157,7 +157,7 @@ test('aliases are welcome, as long as what they stand for stays small', async ()
   const { code, err } = await applied(many);
   assert.equal(code, 0, err);
   const refused = await applied(exponential);
-  assert.match(refused.err, /aliases \(\*\) stand for more than 500000 values/);
+  assert.match(refused.err, /aliases \(\*\) expand to more than 500000 values/);
   assert.equal(refused.specs.length, 0);
 });
 
@@ -173,7 +173,7 @@ test('mistakes for which the answer had no room are found here', async () => {
   const lines = err.trimEnd().split('\n');
   assert.equal(lines[0], 'line 11: spec.frontends[1].port: is missing');
   assert.equal(lines.at(-2), '… and 10 more');
-  assert.match(lines.at(-1) ?? '', /it has 60 mistakes/);
+  assert.match(lines.at(-1) ?? '', /it has 60 errors/);
 });
 
 test('ten thousand frontends are counted, and not parsed', async () => {

@@ -65,11 +65,11 @@ n3      10.0.0.13:7443  voter  yes        21ms          0.1.0    2027-01-01 00:0
 VIP         INTERFACE      HOLDER  SINCE                 REACHED BY  WHY
 10.0.0.100  eth0 (subnet)  n1      2026-01-01 00:00:00Z  n2, n3      leader with lease
 
-kube-apiserver 10.0.0.100:6443 by proxy (auto: no remote backend has been tried)
-BACKEND  ADDRESS         WEIGHT  STATE  SINCE                 CONNECTIONS  WHY
-n1       10.0.0.11:6443  1       up     2026-01-01 00:00:00Z  4 (17 ever)  200 OK
-n2       10.0.0.12:6443  1       up     2026-01-01 00:00:00Z  4 (17 ever)  200 OK
-n3       10.0.0.13:6443  1       down   2026-01-01 00:00:00Z  0 (17 ever)  connect refused
+kube-apiserver 10.0.0.100:6443 via proxy (auto: no remote backend has been tried)
+BACKEND  ADDRESS         WEIGHT  STATE  SINCE                 CONNECTIONS   WHY
+n1       10.0.0.11:6443  1       up     2026-01-01 00:00:00Z  4 (17 total)  200 OK
+n2       10.0.0.12:6443  1       up     2026-01-01 00:00:00Z  4 (17 total)  200 OK
+n3       10.0.0.13:6443  1       down   2026-01-01 00:00:00Z  0 (17 total)  connect refused
 
 2026-01-01 00:00:00Z  10.0.0.100  n2 → n1  n1 leads
 `,
@@ -88,7 +88,7 @@ test('statusText() says for how long a VIP did not answer, and why', () => {
   assert.match(text(0), /^10\.0\.0\.100 has had no downtime since 2025-12-20 00:00:00Z$/m);
   assert.match(
     text(312),
-    /did not answer for 0ms in the last day, 312ms in the last week, 312ms of the/,
+    /downtime: 0ms in the last day, 312ms in the last week, 312ms in the last month/,
   );
   assert.match(text(312), /^2026-01-01 00:00:00Z {2}for 312ms {2}it moved from n2 to n1$/m);
 });

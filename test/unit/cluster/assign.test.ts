@@ -98,7 +98,7 @@ const withheld: readonly {
   {
     name: 'another leads',
     view: { ...leading, role: 'follower', leader: 'n2' },
-    want: 'n2 leads',
+    want: 'n2 is the leader',
   },
   {
     name: 'nobody leads',

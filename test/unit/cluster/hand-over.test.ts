@@ -53,7 +53,7 @@ test('a transfer to a member that stays silent is refused, and nothing is given 
   const cluster = await withSilentVoter();
   const { term } = cluster.node('n1').view();
 
-  await assert.rejects(cluster.settled(cluster.node('n1').transfer('n3')), /n3 was not heard/);
+  await assert.rejects(cluster.settled(cluster.node('n1').transfer('n3')), /n3 did not respond/);
 
   cluster.heal();
   await cluster.clock.advance(1_000);

@@ -288,7 +288,7 @@ const judgements: readonly {
       },
     },
     verdict: 'degraded',
-    want: /^kube-apiserver by proxy on \S+: it is dropped$/,
+    want: /^kube-apiserver via proxy on \S+: it is dropped$/,
   },
   {
     name: 'the certificate ends soon',
@@ -315,7 +315,7 @@ const judgements: readonly {
     name: 'the node has not heard the leader yet',
     facts: { ...facts, view: { ...view, selfId: 'n9' } },
     verdict: 'unknown',
-    want: /waits for the leader/,
+    want: /is waiting for the leader/,
   },
 ];
 

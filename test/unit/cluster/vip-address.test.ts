@@ -10,7 +10,7 @@ test('subnetProblem() names the two addresses that no host of a subnet can have'
   ];
   const rows: readonly (readonly [string, RegExp | null])[] = [
     ['10.0.7.255', /^is the broadcast address of 10\.0\.4\.0\/22:/],
-    ['10.0.4.0', /^is the network address of 10\.0\.4\.0\/22 itself:/],
+    ['10.0.4.0', /^is the network address of 10\.0\.4\.0\/22:/],
     ['10.0.5.255', null],
     ['10.0.6.0', null],
     ['10.0.8.255', null],

@@ -157,7 +157,7 @@ test('files that are missing or open to all keep readers out, and nothing else',
   assert.match(port.alarms().join(), /later contains no token; write 16 to 512/);
   file('later', token);
   chmodSync(path, 0o644);
-  assert.match(port.alarms().join(), /open to everybody on this host; `chmod 600 \S+later`/);
+  assert.match(port.alarms().join(), /accessible to all users of this host; `chmod 600 \S+later`/);
   chmodSync(path, 0o600);
   assert.equal((await port.get(bearing(token)))[0], 200);
   assert.deepEqual(port.alarms(), []);

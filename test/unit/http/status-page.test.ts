@@ -48,7 +48,7 @@ suite('what it says', () => {
     const said = words(healthy);
 
     assert.match(said, /HEALTHY cluster prod, seen by n1 10\.0\.0\.100 is served by n1 /);
-    assert.match(said, /For 3h 12m, since 2026-01-01 00:00:00Z; n2\./);
+    assert.match(said, /For 3h 12m, since 2026-01-01 00:00:00Z; previously held by n2\./);
     assert.match(said, /It survives 1 more failure\. Nothing to do\./);
   });
 
@@ -63,7 +63,7 @@ suite('what it says', () => {
     const said = words(withoutHolder);
 
     assert.match(said, /DOWN cluster prod, seen by n1 Nobody serves 10\.0\.0\.100 No quorum\./);
-    assert.match(said, /what to do The quorum is lost: start the agents on n2 and n3\./);
+    assert.match(said, /Warnings The quorum is lost: start the agents on n2 and n3\./);
   });
 
   test('a command in a warning stands out', () => {

@@ -50,7 +50,7 @@ test('few probes need no thread', async (t) => {
   await finds('down');
   worker.send({ kind: 'drain', graceMs: 0 });
 
-  assert.equal(await ended, 'has left');
+  assert.equal(await ended, 'has exited');
   assert.equal(threads(), 0);
 });
 

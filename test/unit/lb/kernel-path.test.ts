@@ -505,7 +505,7 @@ suite('prefer: local', () => {
     for (const state of ['down', 'draining']) {
       await world.report(PREFERS, 'up', state, 'up');
       assert.equal(world.chosen, 'n1 n3', state);
-      assert.match(world.reason, /prefer local: n2 on this host is unavailable, the others/);
+      assert.match(world.reason, /prefer local: n2 on this host is unavailable, using the other/);
     }
 
     await world.report(PREFERS, 'up', 'up', 'up');

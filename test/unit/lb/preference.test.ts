@@ -33,7 +33,7 @@ suite('preferenceInWords()', () => {
     [['n2'], ['n1'], 'n2 on this host is unavailable, using the other backends'],
     [['n2'], [], 'n2 on this host is unavailable, and so are all others'],
     [['n2'], null, 'n2 first'],
-    [[], ['n1'], 'no backend is on this host, so all take turns'],
+    [[], ['n1'], 'no backend is on this host, so all are used'],
   ];
   for (const [favoured, serving, want] of table) {
     test(want, () => {

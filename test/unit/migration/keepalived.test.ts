@@ -113,7 +113,7 @@ test('an instance of IPv6 speaks version 3, and others the version of the file',
 
 const wrong: readonly (readonly [text: string, line: number, why: RegExp])[] = [
   ['vrrp_instance x {\n interface eth0\n', 1, /not closed/],
-  ['}\n', 1, /closes nothing/],
+  ['}\n', 1, /unmatched \}/],
   [`{`, 1, /behind nothing/],
   [instance('priority high'), 4, /priority of VI_1 must be a number from 1 to 255/],
   [instance('advert_int 1s'), 4, /advert_int/],

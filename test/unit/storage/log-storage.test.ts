@@ -188,7 +188,7 @@ test('a hole in the log is found', () =>
     await store.del(entryKey(3), { sync: true });
     await store.close();
 
-    await assert.rejects(open(dir), refusal('data-corrupt', /hole after entry 2/));
+    await assert.rejects(open(dir), refusal('data-corrupt', /gap after entry 2/));
   }));
 
 test('a log that ends too early is found', () =>
@@ -215,7 +215,7 @@ test('a value of a newer version is refused with both versions', () =>
     await store.put('hard', bytes, { sync: true });
     await store.close();
 
-    await assert.rejects(open(dir), refusal('data-newer', /version 7.*knows 1/));
+    await assert.rejects(open(dir), refusal('data-newer', /version 7.*supports 1/));
   }));
 
 test('a torn identity is found', () =>

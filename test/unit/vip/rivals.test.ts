@@ -86,7 +86,7 @@ describe('Rivals', () => {
     answer(member, stranger);
     void rivals.look([vip]);
     await settle();
-    assert.equal(rivals.problem(), `a stranger, ${stranger}, answers for 10.0.0.100`);
+    assert.equal(rivals.problem(), `a non-member host, ${stranger}, answers for 10.0.0.100`);
     assert.equal(changes(), 1);
 
     answer();
@@ -110,7 +110,7 @@ describe('Rivals', () => {
     answer(other);
     await again();
 
-    assert.equal(rivals.problem(), `a stranger, ${other}, answers for 10.0.0.100`);
+    assert.equal(rivals.problem(), `a non-member host, ${other}, answers for 10.0.0.100`);
     assert.equal(rivals.conflicts(), 2);
   });
 
@@ -165,7 +165,7 @@ describe('Rivals', () => {
     state.holds = false;
     await again();
 
-    assert.equal(rivals.problem(), `a stranger, ${stranger}, answers for 10.0.0.100`);
+    assert.equal(rivals.problem(), `a non-member host, ${stranger}, answers for 10.0.0.100`);
     assert.equal(rivals.conflicts(), 1, 'it is still the same one');
   });
 });
