@@ -231,6 +231,8 @@ export interface Observation {
   address: string;
   reached: boolean;
   reason: string;
+  /** Identifies the reason. Absent before state format 7. */
+  code?: string | undefined;
 }
 
 export interface SignCertificateRequest {
@@ -2250,7 +2252,7 @@ export const ObserveRequest: MessageFns<ObserveRequest> = {
 };
 
 function createBaseObservation(): Observation {
-  return { address: "", reached: false, reason: "" };
+  return { address: "", reached: false, reason: "", code: undefined };
 }
 
 export const Observation: MessageFns<Observation> = {
@@ -2263,6 +2265,9 @@ export const Observation: MessageFns<Observation> = {
     }
     if (message.reason !== "") {
       writer.uint32(26).string(message.reason);
+    }
+    if (message.code !== undefined) {
+      writer.uint32(34).string(message.code);
     }
     return writer;
   },
@@ -2302,6 +2307,14 @@ export const Observation: MessageFns<Observation> = {
             }
 
             message.reason = reader.string();
+            continue;
+          }
+          case 4: {
+            if (tag !== 34) {
+              break;
+            }
+
+            message.code = reader.string();
             continue;
           }
         }

@@ -111,6 +111,8 @@ export interface HeartbeatReply {
   round: number;
   eligible: boolean;
   reason: string;
+  /** Identifies the reason. Absent before state format 7. */
+  code?: string | undefined;
 }
 
 export interface MemberConfig {
@@ -870,7 +872,7 @@ export const Heartbeat: MessageFns<Heartbeat> = {
 };
 
 function createBaseHeartbeatReply(): HeartbeatReply {
-  return { round: 0, eligible: false, reason: "" };
+  return { round: 0, eligible: false, reason: "", code: undefined };
 }
 
 export const HeartbeatReply: MessageFns<HeartbeatReply> = {
@@ -883,6 +885,9 @@ export const HeartbeatReply: MessageFns<HeartbeatReply> = {
     }
     if (message.reason !== "") {
       writer.uint32(26).string(message.reason);
+    }
+    if (message.code !== undefined) {
+      writer.uint32(34).string(message.code);
     }
     return writer;
   },
@@ -922,6 +927,14 @@ export const HeartbeatReply: MessageFns<HeartbeatReply> = {
             }
 
             message.reason = reader.string();
+            continue;
+          }
+          case 4: {
+            if (tag !== 34) {
+              break;
+            }
+
+            message.code = reader.string();
             continue;
           }
         }

@@ -1,7 +1,6 @@
 /**
- * The status document as a page for the person who was woken up: the first line says whether the
- * address is served, by whom, since when and why, how many failures are left, and what to do next.
- * Pure; golden texts in the tests.
+ * Renders the status document for a terminal: the verdict on one short line, each warning once
+ * below it, then the details. Pure.
  */
 import type {
   FrontendStatus,
@@ -12,6 +11,7 @@ import type {
 import { failuresPhrase, noVipPhrase, verdictWord } from '../cluster/status/words.ts';
 import { shortTime, span, table } from './table.ts';
 
+const maxColumns = 100;
 /** At most this many of the newest changes of holder are shown. */
 const shownTransitions = 5;
 /** Of the VIPs that did not always answer, and of the times when. */
@@ -32,46 +32,41 @@ export function statusText(document: StatusDocument, wallNowMs: number): string 
   return sections.filter((section) => section !== '').join('\n');
 }
 
-/** The one line that answers the question; also what `--check` prints. */
+/** The verdict and the holder, with as much detail as fits one line; `--check` prints it too. */
 export function headline(document: StatusDocument, wallNowMs: number): string {
-  const parts = [
-    document.vips.length === 0
-      ? noVipPhrase(document)
-      : document.vips.map((vip) => vipPhrase(vip, document, wallNowMs)).join(', '),
-    failuresPhrase(document),
-    nextPhrase(document),
-  ];
-  return `${verdictWord(document)}: ${parts.filter((part) => part !== '').join('; ')}`;
+  const line = `${verdictWord(document)}: ${vipsPhrase(document)}`;
+  if (line.length > maxColumns) return `${line.slice(0, maxColumns - 1)}…`;
+  const age = agePhrase(document.vips, wallNowMs);
+  const failures = failuresPhrase(document);
+  const tolerance = failures === '' ? '' : `; ${failures}`;
+  const candidates = [line + age + tolerance, line + tolerance];
+  return candidates.find(({ length }) => length <= maxColumns) ?? line;
 }
 
-function vipPhrase(vip: VipStatus, document: StatusDocument, wallNowMs: number): string {
-  const why = vip.reason === '' ? '' : ` (${vip.reason})`;
-  if (vip.holder === null) {
-    const verb = document.view.kind === 'offline' ? 'is not known to be served' : 'is NOT served';
-    return vip.heldHere
-      ? `${vip.address} is held by this host${why}`
-      : `${vip.address} ${verb}${why}`;
+function vipsPhrase(document: StatusDocument): string {
+  const { vips, view, self } = document;
+  if (vips.length === 0) return noVipPhrase(document);
+  const unserved = vips.filter(({ holder }) => holder === null);
+  const subject = (some: readonly VipStatus[]): string =>
+    some.length === 1 ? `${some[0]?.address} is` : `${some.length} of ${vips.length} VIPs are`;
+  if (unserved.length > 0) {
+    if (unserved.every(({ heldHere }) => heldHere)) return `${subject(unserved)} held by this host`;
+    const state = view.kind === 'offline' ? 'not known to be served' : 'NOT served';
+    return `${subject(unserved)} ${state}`;
   }
-  const here = vip.holder === document.self.name ? ' (this host)' : '';
-  const since = sincePhrase(vip.since, wallNowMs);
-  return `${vip.address} is served by ${vip.holder}${here}${since}${why}`;
+  const holders = [...new Set(vips.map(({ holder }) => holder))].join(', ');
+  return `${subject(vips)} served by ${holders}${holders === self.name ? ' (this host)' : ''}`;
 }
 
-function sincePhrase(since: string | null, wallNowMs: number): string {
-  if (since === null) return '';
-  const at = Date.parse(since);
-  const age = Number.isNaN(at) ? '' : `, for ${span(wallNowMs - at)}`;
-  return ` since ${shortTime(since)}${age}`;
+/** The time since the latest claim; empty unless every VIP is served. */
+function agePhrase(vips: readonly VipStatus[], wallNowMs: number): string {
+  if (vips.some(({ holder }) => holder === null)) return '';
+  const latest = Math.max(...vips.map(({ since }) => Date.parse(since ?? '')));
+  return Number.isFinite(latest) ? ` for ${span(wallNowMs - latest)}` : '';
 }
 
-function nextPhrase({ verdict, warnings }: StatusDocument): string {
-  const [first] = warnings;
-  if (first !== undefined) return first.replace(/\.$/, '');
-  return verdict === 'healthy' ? 'nothing to do' : '';
-}
-
-function warningsText({ warnings }: StatusDocument): string {
-  return warnings.length < 2 ? '' : `${warnings.map((line) => `! ${line}`).join('\n')}\n`;
+export function warningsText({ warnings }: StatusDocument): string {
+  return [...new Set(warnings)].map((line) => `! ${line}\n`).join('');
 }
 
 function viewLine({ cluster, self, view }: StatusDocument): string {
@@ -115,7 +110,7 @@ function roleText({ role, priority, draining }: MemberStatus): string {
 export function vipTable(vips: readonly VipStatus[]): string {
   const from = (vip: VipStatus) => (vip.interfaceFrom === null ? '' : ` (${vip.interfaceFrom})`);
   return table(
-    ['vip', 'interface', 'holder', 'since', 'reached by', 'why'],
+    ['vip', 'interface', 'holder', 'since', 'reached by', 'reason'],
     vips.map((vip) => [
       vip.address,
       vip.interface === null ? '' : `${vip.interface}${from(vip)}`,
@@ -171,7 +166,7 @@ function frontendsText(frontends: readonly FrontendStatus[]): string {
 /** The table of `backend list`, which `status` shows for each frontend. */
 export function backendTable({ backends }: FrontendStatus): string {
   return table(
-    ['backend', 'address', 'weight', 'state', 'since', 'connections', 'why'],
+    ['backend', 'address', 'weight', 'state', 'since', 'connections', 'reason'],
     backends.map((backend) => [
       backend.name,
       `${backend.address.includes(':') ? `[${backend.address}]` : backend.address}:${backend.port}`,
@@ -189,7 +184,7 @@ export function backendTable({ backends }: FrontendStatus): string {
 function transitionsText({ transitions }: StatusDocument): string {
   if (transitions.length === 0) return '';
   const lines = transitions.slice(0, shownTransitions).map((change) => {
-    const way = `${change.from ?? 'nobody'} → ${change.to ?? 'nobody'}`;
+    const way = `${change.from ?? 'none'} → ${change.to ?? 'none'}`;
     return `${shortTime(change.at)}  ${change.vip}  ${way}  ${change.reason}`.trimEnd();
   });
   return `${lines.join('\n')}\n`;

@@ -129,7 +129,8 @@ function formerLeader({ leader, former, handedOver, silentMs, why }: Facts): str
   if (former == null) return '';
   if (former === leader) return ', as before';
   if (handedOver === true) return `: ${former} handed over${why == null ? '' : `, because ${why}`}`;
-  return `: ${former} ${silentMs == null ? 'stepped down' : `sent no heartbeat for ${silentMs} ms`}`;
+  if (silentMs == null) return `: ${former} stepped down`;
+  return `: ${former} sent no heartbeat for ${silentMs} ms`;
 }
 
 function backendIs(state: string): Kind['say'] {

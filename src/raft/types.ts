@@ -131,6 +131,8 @@ export interface LeaseView {
 export interface Eligibility {
   readonly eligible: boolean;
   readonly reason: string;
+  /** Identifies a reason that the leader acts on. Opaque to the Raft core. */
+  readonly code?: string;
 }
 
 /**

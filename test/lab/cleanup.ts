@@ -4,4 +4,4 @@ import { sweepDeadLabs } from './harness/teardown.ts';
 
 requireRoot();
 const swept = sweepDeadLabs();
-console.log(swept.length === 0 ? 'nothing to clean up behind' : `removed:\n${swept.join('\n')}`);
+console.log(swept.length === 0 ? 'nothing to clean up' : `removed:\n${swept.join('\n')}`);

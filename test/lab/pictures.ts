@@ -68,7 +68,7 @@ try {
   await scene.server(third.name).setMode('ok');
   await says(page, /^HEALTHY/);
   await holder.killAgent();
-  await says(page, /For \d\ds, .*/, /DEGRADED/, carries);
+  await says(page, /For \d\ds, .* previously held by/, /DEGRADED/, carries);
   await take(page, discovery, 'status-page-failover.png');
   await take(page, phone, 'status-page-phone.png');
 } finally {

@@ -91,7 +91,7 @@ export const registerFrontend: Register = (program, context, done) => {
         `${each.backends.filter((one) => one.state === 'up').length}/${each.backends.length}`,
         each.dataPathReason,
       ]);
-      const header = ['frontend', 'vip', 'port', 'data path', 'backends up', 'why'];
+      const header = ['frontend', 'vip', 'port', 'data path', 'backends up', 'reason'];
       print(context, options, { frontends }, table(header, rows));
       return 0;
     }),

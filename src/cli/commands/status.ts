@@ -17,7 +17,7 @@ import {
   withAgent,
   withOutput,
 } from '../context.ts';
-import { headline, statusText } from '../status-text.ts';
+import { headline, statusText, warningsText } from '../status-text.ts';
 
 export interface StatusOptions extends OutputOptions {
   readonly watch?: boolean;
@@ -112,6 +112,11 @@ function show(context: Context, options: StatusOptions, document: StatusDocument
   const now = context.clock.wallNow();
   const text = options.check === true ? `${headline(document, now)}\n` : statusText(document, now);
   print(context, options, document, text);
+  // Standard output stays one line, for scripts.
+  const needsAction = document.verdict !== 'healthy' || document.waitingFor != null;
+  if (options.check === true && options.output !== 'json' && needsAction) {
+    context.terminal.err(warningsText(document));
+  }
   return options.check === true && document.verdict !== 'healthy' ? 1 : 0;
 }
 

@@ -56,7 +56,7 @@ export function stepsOf({ spec }: Plan): readonly PlannedStep[] {
 export function remarksText({ remarks }: Plan): string {
   if (remarks.length === 0) return 'All settings can be migrated.\n';
   const rows = remarks.map(({ file, line, what, why }) => [`${file}:${line}`, what, why]);
-  return `Not migrated:\n${table(['where', 'what', 'why'], rows)}`;
+  return `Not migrated:\n${table(['where', 'what', 'reason'], rows)}`;
 }
 
 export function stepsText(plan: Plan): string {

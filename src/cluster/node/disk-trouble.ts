@@ -7,6 +7,7 @@ import type { Millis } from '../../base/clock.ts';
 import { OperatingError } from '../../base/errors.ts';
 import type { PeerStatus, RaftStatus } from '../../raft/rawnode.ts';
 import type { Eligibility, Index, NodeId } from '../../raft/types.ts';
+import { diskUnwritable, hasCode } from '../reasons.ts';
 
 /** A write that takes longer says that the disk is not to be relied on. */
 const stallMs: Millis = 1_000;
@@ -42,16 +43,13 @@ export class DiskWatch {
   }
 }
 
-/** Travels in the reason, which members of every version carry: it is read by the leader. */
-const prefix = 'it cannot write its log: ';
-
 export function withTrouble(trouble: string): Eligibility {
-  return { eligible: false, reason: `${prefix}${trouble}` };
+  return { eligible: false, ...diskUnwritable(trouble) };
 }
 
 /** Whether it is the disk that makes a member ineligible. */
-export function isOfDisk({ eligible, reason }: Eligibility): boolean {
-  return !eligible && reason.startsWith(prefix);
+export function isOfDisk(eligibility: Eligibility): boolean {
+  return !eligibility.eligible && hasCode(eligibility, 'disk-unwritable');
 }
 
 /** A vote has to be written before it is given: who wrote the newest entry could do that too. */

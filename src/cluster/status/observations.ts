@@ -10,6 +10,8 @@ export interface Observation {
   readonly reached: boolean;
   /** What went wrong, in words; empty where nothing did. */
   readonly reason: string;
+  /** See reasons.ts. */
+  readonly code?: string | undefined;
 }
 
 export interface ObservationReport {
@@ -47,8 +49,8 @@ export class Observations {
     const atWallMs = wallNowMs - ageMs;
     this.#reports.set(
       nodeId,
-      observations.map(({ address, reached, reason }) => {
-        return { nodeId, address, reached, reason: reason.slice(0, maxReasonChars), atWallMs };
+      observations.map(({ reason, ...observation }) => {
+        return { ...observation, nodeId, reason: reason.slice(0, maxReasonChars), atWallMs };
       }),
     );
   }

@@ -1,5 +1,6 @@
 /** Which members reach a VIP, from what they have told the leader: pure, for `status`. */
 
+import { hasCode } from '../reasons.ts';
 import type { VipStatus } from './document.ts';
 import type { StatusFacts } from './facts.ts';
 import type { LocalFacts } from './local-facts.ts';
@@ -35,6 +36,6 @@ export function currentObservations({ view, local, observed }: StatusFacts): rea
 
 /** While nobody serves yet, a connection that the VIP refuses has reached it. */
 function beforeServers<T extends Observation>(seen: T, { awaitsFirstServer }: LocalFacts): T {
-  const isAnswer = awaitsFirstServer === true && /^connect to port \d+ refused$/.test(seen.reason);
+  const isAnswer = awaitsFirstServer === true && hasCode(seen, 'connection-refused');
   return isAnswer ? { ...seen, reached: true, reason: '' } : seen;
 }

@@ -42,7 +42,7 @@ function lost({ document, pageAt }: Shown): Html {
     });
   return html`
     <section id="lost" role="alert">
-      <b>${document.self.name} does not answer since <time></time>.</b> Below is what it said last.
+      <b>${document.self.name} is unreachable since <time></time>.</b> Its last status is below.
       ${others.length === 0 ? null : html` Ask another member:${others}`}
     </section>`;
 }
@@ -60,6 +60,6 @@ function origin({ self, cluster }: StatusDocument): Html {
   return html`
     <footer>
       <p>${facts.filter((fact) => fact !== '').join(' · ')}</p>
-      <p>The same in a terminal: <code>holdfast status</code>. For programs:${links}</p>
+      <p>Command line: <code>holdfast status</code>. Endpoints:${links}</p>
     </footer>`;
 }

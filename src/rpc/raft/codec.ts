@@ -77,9 +77,12 @@ function encodeBody(message: WireableMessage): Body {
     case 'heartbeat':
       return { $case: 'heartbeat', value: message };
     case 'heartbeat-reply': {
-      const { eligible, reason } = message.eligibility;
+      const { eligible, reason, code } = message.eligibility;
       const short = reason.slice(0, maxReasonChars);
-      return { $case: 'heartbeatReply', value: { round: message.round, eligible, reason: short } };
+      return {
+        $case: 'heartbeatReply',
+        value: { round: message.round, eligible, reason: short, code },
+      };
     }
     case 'timeout-now':
       return { $case: 'timeoutNow', value: message.release };
@@ -143,9 +146,14 @@ function decodeBody(envelope: Envelope, body: Body): WireableMessage | Invalid {
       return { ...envelope, type: 'heartbeat', round, promiseMs, commit };
     }
     case 'heartbeatReply': {
-      const { round, eligible, reason } = body.value;
+      const { round, eligible, reason, code } = body.value;
       if (reason.length > maxReasonChars) return { invalid: 'too-long' };
-      return { ...envelope, type: 'heartbeat-reply', round, eligibility: { eligible, reason } };
+      return {
+        ...envelope,
+        type: 'heartbeat-reply',
+        round,
+        eligibility: { eligible, reason, ...(code !== undefined && { code }) },
+      };
     }
     case 'timeoutNow':
       return validRelease(body.value)

@@ -131,7 +131,10 @@ test('a copy whose MACs are made up at each start ends when the leader hears the
   await copy.startAgent().catch(() => undefined);
 
   assert.notEqual((await copy.agent.ended).code, 0);
-  assert.match(copy.agentLog.slice(before), /another host runs as n2, and the leader is connected to that/);
+  assert.match(
+    copy.agentLog.slice(before),
+    /another host runs as n2, and the leader is connected to that/,
+  );
   await scene.cluster.settled();
 });
 

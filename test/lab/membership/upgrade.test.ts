@@ -94,7 +94,7 @@ async function noWayBack(scene: Scene, older: string): Promise<void> {
   await host.startAgent().catch(() => undefined);
   const { code } = await host.agent.ended;
   assert.equal(code, 1);
-  const says = `has format version d+, but this version supports ${olderFormat}`;
+  const says = `has format version \\d+, but this version supports ${olderFormat}`;
   assert.match(host.agentLog.slice(before), new RegExp(says));
 
   await upgrade(scene, host);

@@ -165,7 +165,7 @@ const kernelTroubles: readonly Trouble[] = [
       ip('addr', 'add', '10.77.0.100/32', 'dev', 'kube-ipvs0'),
     ],
     unmake: [ip('link', 'del', 'kube-ipvs0')],
-    said: /fail foreign-address: 10.77.0.100 is on kube-ipvs0 outside Holdfast/,
+    said: /fail foreign-address: 10.77.0.100 is configured on kube-ipvs0 outside Holdfast/,
   },
 ];
 

@@ -54,7 +54,7 @@ scenario('a hand-over that somebody asked for is told once, by any member', asyn
   assert.match(
     elected?.message ?? '',
     new RegExp(
-      `^${next.name} became leader in term d+: ${holder.name} handed over, because somebody asked`,
+      `^${next.name} became leader in term \\d+: ${holder.name} handed over, because an operator`,
     ),
   );
   assert.deepEqual([moved?.from, moved?.seenBy], [holder.name, [next.name]]);
@@ -84,9 +84,12 @@ scenario(
 
     assert.match(
       elected?.message ?? '',
-      new RegExp(`: ${holder.name} sent no heartbeat for d+ ms$`),
+      new RegExp(`: ${holder.name} sent no heartbeat for \\d+ ms$`),
     );
-    assert.match(gone.stderr, new RegExp(`^warning: ${holder.name}: `, 'm'));
+    assert.match(
+      gone.stderr,
+      new RegExp(`^warning: cannot fetch events from ${holder.name}: `, 'm'),
+    );
     assert.match(gone.stdout, new RegExp(`${holder.name} cannot be reached$`, 'm'));
     assert.equal(back?.name, holder.name);
     assert.equal(started?.former, 'ended');

@@ -52,7 +52,9 @@ scenario('the holder renews its fence, the others drop what is sent to them', as
     const { self, vips } = await scene.cluster.status(host);
     assert.deepEqual(self.fences, ['ebpf', 'nft', 'lifetime']);
     const why =
-      host === holder ? /leader in term \d+ with a valid lease/ : new RegExp(`${holder.name} lea`);
+      host === holder
+        ? /leader in term \d+ with a valid lease/
+        : new RegExp(`${holder.name} is the leader`);
     assert.match(vips[0]?.reason ?? '', why);
   }
 });
@@ -70,7 +72,7 @@ scenario('a fence that is bypassed is a miss, and the VIP is back at once', asyn
   await grown(holder, 'arp_announcements_total', announced, 2);
   assert.match(
     holder.agentLog,
-    /vip\.fence-missing .*fence=ebpf\+nft term=\d+ leaseLeftMs=-?\d+ reason="another process removed/,
+    /vip\.fence-missing .*fence=ebpf\+nft term=\d+ leaseLeftMs=-?\d+ reason="another/,
   );
   assert.match(
     holder.agentLog,

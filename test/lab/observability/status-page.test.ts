@@ -60,7 +60,7 @@ scenario('every member shows who has the address, and who takes it over', async 
     await reads(page, new RegExp(`${holder.name} .* is not reachable: start its agent`));
     assert.equal(await page.evaluate('window.before.isConnected'), true, 'it was not redrawn');
   }
-  await reads(lost, new RegExp(`${holder.name} does not answer since \\d\\d:\\d\\d:\\d\\dZ`));
+  await reads(lost, new RegExp(`${holder.name} is unreachable since \\d\\d:\\d\\d:\\d\\dZ`));
   const links = await lost.evaluate('[...document.querySelectorAll("#lost a")].map((a) => a.href)');
   const expected = others.map(({ address }) => `http://${address}:${port}/`);
   assert.deepEqual(links, expected);
@@ -68,7 +68,7 @@ scenario('every member shows who has the address, and who takes it over', async 
   await holder.startAgent();
   await reads(lost, new RegExp(`seen by ${holder.name}\\n`));
   for (const page of pages) {
-    await reads(page, /3 of 3 voters answer/);
+    await reads(page, /3 of 3 voters reachable/);
     assert.deepEqual(page.complaints, []);
   }
 });
@@ -95,7 +95,7 @@ scenario('a member without a quorum says so, and what to do', async (scene) => {
   const page = await look(survivor.address);
 
   await Promise.all([holder.killAgent(), third.killAgent()]);
-  await reads(page, new RegExp(`^DOWN[^\\n]*\\n+Nobody serves ${scene.lab.vip}\\n`));
+  await reads(page, new RegExp(`^DOWN[^\\n]*\\n+No host serves ${scene.lab.vip}\\n`));
   await reads(page, /no quorum, so the VIP is down: 2 of 3 voters/);
   const anew = await look(survivor.address);
   await reads(anew, /holdfast recover --force-new-cluster/);
@@ -124,7 +124,7 @@ scenario('with TLS and a token, one is asked once, and then sees it live', async
   const page = await browser.open(`https://${host.address}:${port}/`, discovery, token);
   await reads(page, new RegExp(`seen by ${host.name}\\n`));
   await (await scene.holder()).must(['transfer']);
-  await reads(page, /Who had the address\n+\w+ → n\d \d+s ago/);
+  await reads(page, /Holder changes\n+\w+ → n\d \d+s ago/);
   const holder = await scene.holder();
   await reads(page, new RegExp(`${scene.lab.vip} is served by ${holder.name}\\n`));
   assert.equal(page.prompts, 1);

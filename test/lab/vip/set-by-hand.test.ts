@@ -105,7 +105,7 @@ scenario('join warns, and status and doctor do as long as the address is there',
     everyMs: 100,
     what: 'doctor to tell of the address',
   });
-  assert.match(found, /10.77.0.100 is on eth0 outside Holdfast: .*ip addr del/);
+  assert.match(found, /10.77.0.100 is configured on eth0 outside Holdfast: .*ip addr del/);
 });
 
 /** A busy agent may not answer `doctor` in time, which then knows of no VIP. */

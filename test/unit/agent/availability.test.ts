@@ -235,7 +235,7 @@ describe('OutageProber', () => {
       told.map(({ counts }) => counts),
       [false],
     );
-    assert.match(told[0]?.reason ?? '', /^this host did not hear its holder/);
+    assert.match(told[0]?.reason ?? '', /^this host also lost contact with the holder/);
   });
 
   it('does not count that a neighbour is found a second after the leader is heard', async () => {

@@ -45,7 +45,10 @@ test('whatever is refused or lost is in the list', () => {
   assert.deepEqual(lacking({ unfenced: () => 'fence: no such device' }), [
     'fence: this host cannot hold a VIP: fence: no such device',
   ]);
-  assert.match(lacking({ watchdogMs: null }).join(), /^fence-watchdog: the systemd watchdog is off/);
+  assert.match(
+    lacking({ watchdogMs: null }).join(),
+    /^fence-watchdog: the systemd watchdog is off/,
+  );
   const refuse = (guards: Guards): void => guards.noteRealTime({ ok: false, reason: 'EPERM' });
   assert.deepEqual(lacking({}, refuse), [
     'real-time: a busy host may cost the agent its lease: EPERM',

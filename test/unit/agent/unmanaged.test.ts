@@ -39,7 +39,10 @@ test('a VIP that others have set is told with its cure, until it is gone', () =>
   look(true);
 
   assert.deepEqual([unmanaged.any(), noted()], [true, 1]);
-  assert.match(unmanaged.alarms().join(), /^10.0.0.100\/32 is configured on eth0 outside Holdfast: .*netplan/);
+  assert.match(
+    unmanaged.alarms().join(),
+    /^10.0.0.100\/32 is configured on eth0 outside Holdfast: .*netplan/,
+  );
 
   look(false);
   assert.deepEqual([unmanaged.any(), noted(), unmanaged.alarms()], [false, 0, []]);

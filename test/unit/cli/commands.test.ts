@@ -66,15 +66,13 @@ test('status --check exits 0 while the first API server is waited for', async ()
     waitingFor: 'first-api-server',
     warnings: ['waiting for the first API server: `kubeadm init …`'],
   };
-  const { code, out } = await command(['status', '--check'], {
+  const { code, out, err } = await command(['status', '--check'], {
     agent: { status: async () => waiting },
   });
 
   assert.equal(code, 0);
-  assert.match(
-    out,
-    /^WAITING: 10\.0\.0\.100 is served by n1 .*; waiting for the first API server: `/,
-  );
+  assert.match(out, /^WAITING: 10\.0\.0\.100 is served by n1 .*\n$/);
+  assert.match(err, /^! waiting for the first API server: `/);
 });
 
 test('status --watch ends when nobody reads it any more', async () => {
@@ -188,7 +186,7 @@ test('snapshot save writes what restore reads, and restore wants a confirmation'
   const here = ['--name', 'n1', '--data-dir', '/nonexistent/holdfast'];
   const restore = await command(['snapshot', 'restore', '-', ...here], { input: out });
   assert.equal(restore.code, 1);
-  assert.match(restore.err, /nothing was done; where a former member still runs/);
+  assert.match(restore.err, /nothing was changed\. If a former member still runs/);
   const foreign = await command(['snapshot', 'restore', '-', '--yes', ...here], { input: 'x' });
   assert.match(foreign.err, /not a snapshot of Holdfast/);
 });

@@ -124,7 +124,10 @@ suite('each trouble is one line', () => {
     [vip({ sysctls: { arp_ignore: 8 } }), /^fail sysctl-arp-ignore: arp_ignore is 8 on eth0/],
     [vip({ sysctls: { arp_filter: 1 } }), /^warn sysctl-arp-filter/],
     [vip({ sysctls: { arp_announce: 0 } }), /^warn sysctl-arp-announce: arp_announce is 0/],
-    [foreign({ files: [{ address: '10.0.0.9', file: '/f' }] }), /^warn foreign-file: .f configures 10/],
+    [
+      foreign({ files: [{ address: '10.0.0.9', file: '/f' }] }),
+      /^warn foreign-file: .f configures 10/,
+    ],
     [vip({ otherWays: ['eth1'] }), /^warn sysctl-rp-filter: .* routed through eth1 are dropped/],
     [
       vip({ address: 'fd00::1', sysctls: { disable_ipv6: 1 } }),
@@ -220,7 +223,7 @@ test('what is slow is called slow, and nobody is to install, start or end anythi
   );
   for (const { message, hint } of lines) {
     assert.match(hint ?? '', /^the load is 8 per CPU: check again when/);
-    assert.doesNotMatch(`${message} ${hint}`, /install|as root|end it|systemctl start/);
+    assert.doesNotMatch(`${message} ${hint}`, /install|as root|stop that process|systemctl start/);
   }
 });
 

@@ -79,9 +79,18 @@ test('what cannot be read is refused in one line that names the cause', async ()
     ['', /standard input is empty; /],
     ['\n---\n', /standard input contains only comments; /],
     ['# apiVersion: holdfast/v1\n', /standard input contains only comments; /],
-    [clean.replace(port, 'port: {{ port }}'), /line 9: it is an unrendered template \(\{\{ port \}\}\)/],
-    [clean.replace(port, 'port: "{{ port }}"'), /line 9: it is an unrendered template \(\{\{ port \}\}\)/],
-    [`{% if ha %}\n${clean}{% endif %}\n`, /line 1: it is an unrendered template \(\{% if ha %\}\)/],
+    [
+      clean.replace(port, 'port: {{ port }}'),
+      /line 9: it is an unrendered template \(\{\{ port \}\}\)/,
+    ],
+    [
+      clean.replace(port, 'port: "{{ port }}"'),
+      /line 9: it is an unrendered template \(\{\{ port \}\}\)/,
+    ],
+    [
+      `{% if ha %}\n${clean}{% endif %}\n`,
+      /line 1: it is an unrendered template \(\{% if ha %\}\)/,
+    ],
     [clean.replaceAll('    ', '\t'), /line 5: it is indented by a tab, but YAML requires spaces/],
     [`${clean}---\n${clean}`, /line 11: a second document begins here/],
     [

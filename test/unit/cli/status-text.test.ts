@@ -9,25 +9,14 @@ const headlines: readonly [what: string, document: StatusDocument, line: string]
   [
     'a healthy cluster',
     healthy,
-    'HEALTHY: 10.0.0.100 is served by n1 (this host) since 2026-01-01 00:00:00Z, for 3h 12m ' +
-      '(leader with lease); it survives 1 more failure; nothing to do',
+    'HEALTHY: 10.0.0.100 is served by n1 (this host) for 3h 12m; it survives 1 more failure',
   ],
-  [
-    'a lost quorum, with what to do about it',
-    withoutHolder,
-    'DOWN: 10.0.0.100 is NOT served (no quorum); ' +
-      'The quorum is lost: start the agents on n2 and n3',
-  ],
-  [
-    'an agent that is down',
-    offline,
-    'UNKNOWN: 10.0.0.100 is not known to be served (the agent is not running here); ' +
-      'The agent is not running on this host: systemctl start holdfast',
-  ],
+  ['a lost quorum', withoutHolder, 'DOWN: 10.0.0.100 is NOT served'],
+  ['an agent that is down', offline, 'UNKNOWN: 10.0.0.100 is not known to be served'],
   [
     'a cluster without a VIP',
     { ...healthy, vips: [] },
-    'HEALTHY: no VIP is configured; it survives 1 more failure; nothing to do',
+    'HEALTHY: no VIP is configured; it survives 1 more failure',
   ],
   [
     'a holder elsewhere, and no failure left',
@@ -37,8 +26,7 @@ const headlines: readonly [what: string, document: StatusDocument, line: string]
       self: { ...healthy.self, name: 'n2' },
       cluster: { ...healthy.cluster, failuresLeft: 0 },
     },
-    'DEGRADED: 10.0.0.100 is served by n1 since 2026-01-01 00:00:00Z, for 3h 12m ' +
-      '(leader with lease); it survives no further failure',
+    'DEGRADED: 10.0.0.100 is served by n1 for 3h 12m; it survives no further failure',
   ],
 ];
 
@@ -62,11 +50,11 @@ n1      10.0.0.11:7443  voter  yes        0ms           0.1.0    2027-01-01 00:0
 n2      10.0.0.12:7443  voter  yes        21ms          0.1.0    2027-01-01 00:00:00Z
 n3      10.0.0.13:7443  voter  yes        21ms          0.1.0    2027-01-01 00:00:00Z
 
-VIP         INTERFACE      HOLDER  SINCE                 REACHED BY  WHY
+VIP         INTERFACE      HOLDER  SINCE                 REACHED BY  REASON
 10.0.0.100  eth0 (subnet)  n1      2026-01-01 00:00:00Z  n2, n3      leader with lease
 
 kube-apiserver 10.0.0.100:6443 via proxy (auto: no remote backend has been tried)
-BACKEND  ADDRESS         WEIGHT  STATE  SINCE                 CONNECTIONS   WHY
+BACKEND  ADDRESS         WEIGHT  STATE  SINCE                 CONNECTIONS   REASON
 n1       10.0.0.11:6443  1       up     2026-01-01 00:00:00Z  4 (17 total)  200 OK
 n2       10.0.0.12:6443  1       up     2026-01-01 00:00:00Z  4 (17 total)  200 OK
 n3       10.0.0.13:6443  1       down   2026-01-01 00:00:00Z  0 (17 total)  connect refused
@@ -98,4 +86,20 @@ test('statusText() lists every warning where there are several', () => {
     statusText(withoutHolder, wallNowMs),
     /\n! The quorum is lost: start the agents on n2 and n3\.\n! n2 was not heard of for 12 s\.\n/,
   );
+});
+
+test('the first line fits 100 columns with long names and many VIPs', () => {
+  for (const count of [1, 2, 32]) {
+    for (const holder of [null, 'control-plane-1', 'n'.repeat(63)]) {
+      const address = '2001:db8:aaaa:bbbb:cccc:dddd:eeee:ffff';
+      const vips = healthy.vips.flatMap((vip) => Array(count).fill({ ...vip, address, holder }));
+      assert.match(headline({ ...healthy, vips }, wallNowMs), /^HEALTHY: .{10,91}$/);
+    }
+  }
+});
+
+test('each warning appears once, below the first line', () => {
+  const text = statusText({ ...healthy, warnings: ['disk full', 'disk full'] }, wallNowMs);
+  assert.equal(text.split('disk full').length, 2);
+  assert.equal(text.split('\n')[2], '! disk full');
 });

@@ -35,7 +35,7 @@ test('checkUntranslated() refuses members, by either family, and nobody else', (
           assert.equal(error.code, 'member-untranslated');
           assert.equal(
             error.message,
-            `api: ${address} is ${member}, and a member cannot use mode ${mode}`,
+            `api: ${address} is the member ${member}, and a member cannot use mode ${mode}`,
           );
           return true;
         },

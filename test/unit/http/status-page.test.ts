@@ -62,7 +62,7 @@ suite('what it says', () => {
   test('without a holder: that, why, and what to do', () => {
     const said = words(withoutHolder);
 
-    assert.match(said, /DOWN cluster prod, seen by n1 Nobody serves 10\.0\.0\.100 No quorum\./);
+    assert.match(said, /DOWN cluster prod, seen by n1 No host serves 10\.0\.0\.100 No quorum\./);
     assert.match(said, /Warnings The quorum is lost: start the agents on n2 and n3\./);
   });
 
@@ -84,7 +84,7 @@ suite('what it says', () => {
     const frontends = [{ ...frontend, backends: [...many, { ...ill, name: 'zz' }] }];
     const said = words({ ...healthy, frontends });
 
-    assert.match(said, /why zz 10/);
+    assert.match(said, /reason zz 10/);
     assert.match(said, /and 77 more backends/);
   });
 });
@@ -271,7 +271,7 @@ suite('whoever looks', () => {
     assert.match(await nextBody(stream), /served by <b>n1</);
     world.document = withoutHolder;
     for (const listener of world.listeners) listener();
-    assert.match(await nextBody(stream), /Nobody serves/);
+    assert.match(await nextBody(stream), /No host serves/);
 
     gone.abort();
     await until(() => world.listeners.size === 0, { what: 'the last viewer to be forgotten' });

@@ -121,7 +121,10 @@ test('a variable of the environment must have a value', () => {
 });
 
 test('what is no haproxy.cfg is refused by its line', () => {
-  assert.throws(() => read('\n\nserver x 10.0.0.1:1\n'), /h\.cfg, line 3: this line is outside any section/);
+  assert.throws(
+    () => read('\n\nserver x 10.0.0.1:1\n'),
+    /h\.cfg, line 3: this line is outside any section/,
+  );
   assert.throws(() => read('global\n .if defined(X)\n'), /line 2: \.if/);
 });
 

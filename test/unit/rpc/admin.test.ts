@@ -143,7 +143,14 @@ const samples: {
         nodeId: 'b',
         term: 4,
         ageMs: 12.5,
-        observations: [{ address: '10.0.0.100', reached: false, reason: 'no ARP answer' }],
+        observations: [
+          {
+            address: '10.0.0.100',
+            reached: false,
+            code: 'connection-refused',
+            reason: 'no ARP answer',
+          },
+        ],
       },
     ],
     result: undefined,

@@ -14,7 +14,7 @@ export function addresses({ document, wallNowMs }: Shown): Html | null {
     return html`
       <tr>
         <th scope="row">${dot(isWell)}${address}</th>
-        <td>${holder ?? 'nobody'}${holder !== null && link !== null ? ` on ${link}` : null}</td>
+        <td>${holder ?? 'none'}${holder !== null && link !== null ? ` on ${link}` : null}</td>
         <td>${holder === null || since === null ? null : `for ${age(since, wallNowMs)}`}</td>
         <td>
           ${reached.length === 0 ? null : `reached by ${reached.map(([name]) => name).join(', ')}`}
@@ -25,10 +25,10 @@ export function addresses({ document, wallNowMs }: Shown): Html | null {
   });
   return html`
     <section>
-      <h2>Addresses</h2>
+      <h2>VIPs</h2>
       <table>
         <thead>
-          <tr><th>address</th><th>holder</th><th>since</th><th>seen</th><th>why</th></tr>
+          <tr><th>address</th><th>holder</th><th>since</th><th>seen</th><th>reason</th></tr>
         </thead>
         <tbody>${rows}</tbody>
       </table>

@@ -41,7 +41,7 @@ function holders(all: readonly VipStatus[]): readonly Html[] {
     const more = addresses.length - maxNamed;
     const named = more > 0 ? [...addresses.slice(0, maxNamed), `${more} more`] : addresses;
     const begin = at === 0 ? '' : ', ';
-    if (holder === null) return html`${begin}${at === 0 ? 'N' : 'n'}obody serves ${listed(named)}`;
+    if (holder === null) return html`${begin}${at === 0 ? 'N' : 'n'}o host serves ${listed(named)}`;
     const verb = addresses.length === 1 ? 'is' : 'are';
     return html`${begin}${listed(named)} ${verb} served by <b>${holder}</b>`;
   });

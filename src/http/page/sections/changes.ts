@@ -13,13 +13,13 @@ export function changes({ document, wallNowMs }: Shown): Html | null {
   const items = all.slice(0, maxShown).map(
     ({ at, from, to, reason }) => html`
       <li>
-        <b>${from ?? 'nobody'} → ${to ?? 'nobody'}</b> ${age(at, wallNowMs)} ago
+        <b>${from ?? 'none'} → ${to ?? 'none'}</b> ${age(at, wallNowMs)} ago
         <small>${reason}, <time datetime="${at}">${shortTime(at)}</time></small>
       </li>`,
   );
   return html`
     <section class="changes">
-      <h2>Who had the address</h2>
+      <h2>Holder changes</h2>
       <ol>${items}</ol>
     </section>`;
 }

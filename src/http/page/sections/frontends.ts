@@ -26,12 +26,12 @@ function frontend(each: FrontendStatus, rateOf: RateOf, wallNowMs: number): Html
   return html`
     <section>
       <h2>${name} <small>${at}:${port}</small></h2>
-      <p>by <b>${dataPath}</b> (${dataPathReason})</p>
+      <p>via <b>${dataPath}</b> (${dataPathReason})</p>
       <table>
         <thead>
           <tr>
             <th>backend</th><th>state</th><th class="figure">connections</th>
-            <th class="figure">new a second</th><th>why</th>
+            <th class="figure">new/s</th><th>reason</th>
           </tr>
         </thead>
         <tbody>
@@ -51,7 +51,7 @@ function backendRow(backend: Backend, rate: number | null, wallNowMs: number): H
       <th scope="row">${dot(isUp(backend))}${name} <small>${at}:${port}</small></th>
       <td>${state ?? 'unknown'}${forHow}</td>
       <td class="figure" data-unit="connections">${connections}</td>
-      <td class="figure" data-unit="new a second">${rate === null ? null : perSecond(rate)}</td>
+      <td class="figure" data-unit="new/s">${rate === null ? null : perSecond(rate)}</td>
       <td>${reason}</td>
     </tr>`;
 }

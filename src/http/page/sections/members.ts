@@ -49,6 +49,6 @@ function quorum(all: readonly MemberStatus[]): string {
 
 function contact({ reachable, lastContactMs }: MemberStatus): string {
   if (reachable === null) return 'unknown';
-  if (reachable) return 'answers';
+  if (reachable) return 'reachable';
   return lastContactMs === null ? 'unreachable' : `no contact for ${coarse(lastContactMs)}`;
 }

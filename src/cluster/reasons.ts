@@ -1,0 +1,35 @@
+/**
+ * Reasons that code acts on. Logic tests the code; the text is for people.
+ *
+ * Members before state format 7 send no code and match on the text, so the wording below is part of
+ * the protocol with them and must not change.
+ */
+
+export type ReasonCode = 'connection-refused' | 'disk-unwritable';
+
+export interface Reason {
+  readonly reason: string;
+  /** A {@link ReasonCode}, or one that only a newer member knows. */
+  readonly code?: string | undefined;
+}
+
+interface CodedReason extends Reason {
+  readonly code: ReasonCode;
+}
+
+const legacyText: Readonly<Record<ReasonCode, RegExp>> = {
+  'connection-refused': /^connect to port \d+ refused$/,
+  'disk-unwritable': /^it cannot write its log: /,
+};
+
+export function connectionRefused(port: number): CodedReason {
+  return { code: 'connection-refused', reason: `connect to port ${port} refused` };
+}
+
+export function diskUnwritable(detail: string): CodedReason {
+  return { code: 'disk-unwritable', reason: `it cannot write its log: ${detail}` };
+}
+
+export function hasCode({ code, reason }: Reason, expected: ReasonCode): boolean {
+  return code === undefined ? legacyText[expected].test(reason) : code === expected;
+}
