@@ -88,7 +88,7 @@ export class Guards {
       chosenFence.gap,
       ...this.fence.gaps(),
       chosenSteering.gap(),
-      this.#realTime.ok ? null : realTimeGap(this.#realTime.reason),
+      this.#realTime.ok ? null : realTimeGap(this.#realTime.reason, this.#realTime.remedy),
       watchdogMs === null ? UNWATCHED : null,
     ];
     return found.filter((gap) => gap !== null);

@@ -38,8 +38,9 @@ export function gapOf(guard: GuardName, follows: string, error: unknown, cure: s
   return { guard, problem: `${follows}: ${error.message}`, cure: known ?? cure };
 }
 
-export function realTimeGap(reason: string): Gap {
-  const follows = 'a busy host may cost the agent its lease';
-  const cure = 'set LimitRTPRIO=20 in the unit, or let the agent have CAP_SYS_NICE';
-  return gapOf('real-time', follows, reason, cure);
+export function realTimeGap(
+  reason: string,
+  remedy = 'start the agent with the packaged systemd unit',
+): Gap {
+  return gapOf('real-time', 'a busy host may cost the agent its lease', reason, remedy);
 }

@@ -35,7 +35,7 @@ export async function probeGuards(rights: Rights): Promise<readonly ProbedGap[]>
     withRights(rights, createFence).gap,
     nft,
     withRights(rights, createSteering).gap(),
-    priority.ok ? null : realTimeGap(priority.reason),
+    priority.ok ? null : realTimeGap(priority.reason, priority.remedy),
   ];
   return gaps.filter((gap) => gap !== null);
 }

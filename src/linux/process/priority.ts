@@ -10,8 +10,10 @@
  * a real-time thread takes their processor. On a busy host that held every ordinary program still
  * until the kernel's throttle ended it, for 0.95 s out of each second.
  */
-import { readdirSync, readFileSync } from 'node:fs';
+import { existsSync, readdirSync, readFileSync } from 'node:fs';
+import { setPriority } from 'node:os';
 import { Errno, KernelError, lastErrno, lockAllMemory, setScheduler } from '../libc.ts';
+import { rightsIn } from './capabilities.ts';
 
 /** sched.h */
 const SCHED_OTHER = 0;
@@ -21,6 +23,8 @@ const SCHED_RESET_ON_FORK = 0x40000000;
 const PRIORITY = 10;
 /** Below the thread for which they work. */
 const FILE_PRIORITY = 5;
+/** The highest priority of ordinary threads. */
+const FALLBACK_NICE = -20;
 /** libuv names the threads of its pool so, on which files are written. */
 const FILE_THREAD = 'libuv-worker';
 
@@ -31,7 +35,14 @@ const MCL_FUTURE = 2;
 /** With one of these V8 collects its garbage in the main thread; the launcher gives the first. */
 const OWN_GARBAGE = ['--single-threaded-gc', '--single-threaded'] as const;
 
-export type Granted = { readonly ok: true } | { readonly ok: false; readonly reason: string };
+export interface Denied {
+  readonly ok: false;
+  readonly reason: string;
+  /** Set where the cause is known. */
+  readonly remedy?: string;
+}
+
+export type Granted = { readonly ok: true } | Denied;
 
 /**
  * Gives the main thread, and the threads that write files, real-time priority, where the host and
@@ -52,9 +63,69 @@ export function takeRealTimePriority(): Granted {
   return main;
 }
 
+/** Takes real-time priority, or else the highest nice level. A denial says which one is active. */
+export function takeHighestPriority(): Granted {
+  const realTime = takeRealTimePriority();
+  if (realTime.ok) return realTime;
+  const isReniced = [process.pid, ...fileThreads()].every(renice);
+  const level = isReniced ? `nice ${FALLBACK_NICE}` : 'normal priority';
+  return { ...realTime, reason: `${realTime.reason}; running at ${level} instead` };
+}
+
+function renice(thread: number): boolean {
+  // The flag also keeps children from inheriting a negative nice level.
+  if (setScheduler(thread, SCHED_OTHER | SCHED_RESET_ON_FORK, Int32Array.of(0)) !== 0) return false;
+  try {
+    setPriority(thread, FALLBACK_NICE);
+    return true;
+  } catch {
+    return false;
+  }
+}
+
 function raise(thread: number, priority: number): Granted {
-  const policy = SCHED_RR | SCHED_RESET_ON_FORK;
-  return granted(setScheduler(thread, policy, Int32Array.of(priority)), 'real-time priority');
+  const result = setScheduler(thread, SCHED_RR | SCHED_RESET_ON_FORK, Int32Array.of(priority));
+  if (result !== 0 && lastErrno() === Errno.EPERM) return explainDenial();
+  return granted(result, 'real-time priority');
+}
+
+/** The kernel returns the same EPERM for every cause, so they are ruled out one by one. */
+function explainDenial(): Denied {
+  const denied = (cause: string, remedy: string): Denied => {
+    return { ok: false, reason: `no real-time priority: ${cause}`, remedy };
+  };
+  const limit = /^Max realtime priority +(\S+)/m.exec(readProc('limits'))?.[1];
+  if (Number(limit) < PRIORITY) {
+    if (!rightsIn().has('CAP_SYS_NICE')) {
+      const cause = `the agent lacks CAP_SYS_NICE and RLIMIT_RTPRIO is ${limit}`;
+      return denied(cause, 'set LimitRTPRIO=20 in the unit, or grant CAP_SYS_NICE');
+    }
+    if (!/^$|4294967295/.test(readProc('uid_map'))) {
+      const cause = `RLIMIT_RTPRIO is ${limit} and CAP_SYS_NICE has no effect in a user namespace`;
+      return denied(cause, 'raise the container’s rtprio limit to 20');
+    }
+  }
+  // The kernel rejects priority 0 with EINVAL before it checks permissions.
+  setScheduler(0, SCHED_RR, Int32Array.of(0));
+  if (lastErrno() === Errno.EPERM) {
+    const remedy = 'remove RestrictRealtime= from the unit, or allow sched_setscheduler';
+    return denied('a seccomp filter blocks it', remedy);
+  }
+  const cgroups = readProc('cgroup');
+  const v1 = /^\d+:(?:\w+,)*cpu(?:,\w+)*:(.*)$/m.exec(cgroups)?.[1];
+  const cgroup = v1 ?? /^0::(.*)$/m.exec(cgroups)?.[1] ?? '/';
+  return denied(
+    `cgroup ${cgroup} has no real-time budget (CONFIG_RT_GROUP_SCHED)`,
+    v1 === undefined
+      ? 'cgroup v2 cannot assign one, so use a kernel without that option if the VIP flaps'
+      : 'if the VIP flaps, set cpu.rt_runtime_us for that cgroup and its parents',
+  );
+}
+
+/** Empty where the kernel was built without that file. */
+function readProc(name: string): string {
+  const path = `/proc/self/${name}`;
+  return existsSync(path) ? readFileSync(path, 'utf8') : '';
 }
 
 function fileThreads(): number[] {
