@@ -9,12 +9,14 @@
  * Quick to lengthen (one delay that comes near the limit is enough), slow to shorten. A follower
  * takes over what its leader chose, and begins with it when it leads itself. Nothing here is
  * safety: any timing within the bounds keeps the lease exclusive.
+ *
+ * The steps beyond `wan` slow every failover down by seconds, so only an expired lease leads there.
  */
 import type { Millis } from '../../base/clock.ts';
 import { calmRoundMs } from '../../raft/config.ts';
 import type { Timing } from '../../raft/types.ts';
 import type { TimingProfile } from '../spec/spec.ts';
-import { agentMarginMs, leaseMs, timingName, timingOf } from './timing.ts';
+import { agentMarginMs, autoSteps, leaseMs, timingName, timingOf } from './timing.ts';
 
 export interface TimingLimits {
   /** A timing is kept for so long at least before a shorter one is tried. */
@@ -43,10 +45,11 @@ export interface TimingView {
 const lastWordsMs: Millis = 1_000;
 
 /** From the shortest to the longest. */
-const ladder = ['lan', 'balanced', 'wan'] as const;
+const ladder = ['lan', 'balanced', 'wan', 'slow', 'slowest'] as const;
 type Step = (typeof ladder)[number];
 const firstStep: Step = 'balanced';
-const longestStep: Step = 'wan';
+/** Followers must write a longer promise to disk before they can acknowledge it (rule R2). */
+const longestDisklessStep: Step = 'wan';
 
 /** The percentile must fit so many times, and a single delay so many. */
 const headroom = 3;
@@ -77,6 +80,7 @@ export class TimingChoice {
   #settledAt: Millis | null = null;
   #lookAt: Millis = Number.NEGATIVE_INFINITY;
   #patience = 1;
+  #hasDiskTrouble = false;
   /** Since when a leader asks for shorter promises than are in force here. */
   #shorterSince: Millis | null = null;
 
@@ -86,25 +90,31 @@ export class TimingChoice {
   }
 
   get timing(): Timing {
-    return timingOf(this.#isAuto ? this.#step : this.#spec);
+    return this.#isAuto ? autoSteps[this.#step] : timingOf(this.#spec);
   }
 
   setSpec(spec: TimingProfile | Timing): void {
     this.#spec = spec;
   }
 
+  /** Whether any follower cannot write its log. */
+  setDiskTrouble(hasDiskTrouble: boolean): void {
+    this.#hasDiskTrouble = hasDiskTrouble;
+  }
+
   /** The leader asked for promises of `promiseMs`. Whether the timing is another one now. */
   heard(promiseMs: Millis, now: Millis): boolean {
     this.#count = 0;
+    this.#hasDiskTrouble = false;
     this.#settledAt = null;
-    const step = ladder.find((each) => timingOf(each).promiseMs >= promiseMs) ?? 'wan';
+    const step = ladder.find((each) => autoSteps[each].promiseMs >= promiseMs) ?? 'wan';
     if (!this.#isAuto || step === this.#step) {
       this.#shorterSince = null;
       return false;
     }
     if (ladder.indexOf(step) < ladder.indexOf(this.#step)) {
       this.#shorterSince ??= now;
-      if (now - this.#shorterSince < lastWordsMs) return false;
+      if (now - this.#shorterSince < Math.max(lastWordsMs, this.timing.promiseMs)) return false;
     }
     this.#shorterSince = null;
     return this.#go(step, 'as the leader chose');
@@ -123,7 +133,8 @@ export class TimingChoice {
     this.#settledAt ??= now;
     if (!this.#isAuto) return false;
     if (delayMs * singleHeadroom > delayBorne(this.timing)) {
-      return this.#lengthen(now, `the quorum answered ${inMs(delayMs)} late`);
+      const leaseExpired = delayMs > delayBorne(this.timing);
+      return this.#lengthen(now, `the quorum answered ${inMs(delayMs)} late`, leaseExpired);
     }
     if (now < this.#lookAt) return false;
     this.#lookAt = now + lookEveryMs;
@@ -132,7 +143,12 @@ export class TimingChoice {
 
   /** A leader was deposed that turned out to live: the promises were too short. */
   deposedTheLiving(now: Millis): boolean {
-    return this.#isAuto && this.#lengthen(now, 'a leader was deposed that lived');
+    return this.#isAuto && this.#lengthen(now, 'a leader was deposed that lived', true);
+  }
+
+  /** This node lost its lease and was re-elected at once: the promises were too short. */
+  reelected(now: Millis): boolean {
+    return this.#isAuto && this.#lengthen(now, 'the lease expired on a live leader', true);
   }
 
   /**
@@ -143,8 +159,8 @@ export class TimingChoice {
     this.#settledAt = now;
     // Nothing else is a reason meanwhile.
     this.#lookAt = now + lookEveryMs;
-    if (!this.#isAuto || this.#step === longestStep) return false;
-    return this.#go(longestStep, 'a majority cannot write its log, and could elect nobody');
+    if (!this.#isAuto || this.#step === longestDisklessStep) return false;
+    return this.#go(longestDisklessStep, 'a majority cannot write its log, and could elect nobody');
   }
 
   view(): TimingView {
@@ -172,7 +188,7 @@ export class TimingChoice {
     }
     const shorter = ladder[ladder.indexOf(this.#step) - 1];
     this.#reason = measured;
-    if (shorter === undefined || delayMs * headroom > delayBorne(timingOf(shorter))) return false;
+    if (shorter === undefined || delayMs * headroom > delayBorne(autoSteps[shorter])) return false;
     const settledMs = now - (this.#settledAt ?? now);
     const { shortenAfterMs, delaysNeeded } = this.#limits;
     if (this.#count < delaysNeeded || settledMs < shortenAfterMs * this.#patience) return false;
@@ -180,11 +196,13 @@ export class TimingChoice {
     return this.#go(shorter, measured);
   }
 
-  #lengthen(now: Millis, reason: string): boolean {
+  #lengthen(now: Millis, reason: string, leaseExpired = false): boolean {
     // Also where nothing longer is left: calm begins anew.
     this.#settledAt = now;
     const longer = ladder[ladder.indexOf(this.#step) + 1];
     if (longer === undefined) return false;
+    const isBackoff = ladder.indexOf(longer) > ladder.indexOf(longestDisklessStep);
+    if (isBackoff && (!leaseExpired || this.#hasDiskTrouble)) return false;
     this.#patience = Math.min(2 * this.#patience, longestPatience);
     return this.#go(longer, reason);
   }

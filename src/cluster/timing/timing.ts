@@ -31,6 +31,16 @@ const profiles: Readonly<Record<Exclude<TimingProfile, 'auto'>, Timing>> = {
   },
 };
 
+/**
+ * The steps of `auto`. Those beyond `wan` keep its heartbeat rate: older versions honour any
+ * promise in a heartbeat (rule R3), but report a missing leader after 600 ms of silence.
+ */
+export const autoSteps = {
+  ...profiles,
+  slow: { ...profiles.wan, promiseMs: 1_200, jitterMs: 300 },
+  slowest: { ...profiles.wan, promiseMs: 2_400, jitterMs: 400 },
+} as const satisfies Record<string, Timing>;
+
 /** The values of a profile. `auto` begins as `balanced`; choice.ts says how it goes on. */
 export function timingOf(timing: TimingProfile | Timing): Timing {
   if (typeof timing !== 'string') return timing;

@@ -6,7 +6,7 @@
 import type { Millis } from '../../base/clock.ts';
 import type { RaftStatus } from '../../raft/rawnode.ts';
 import type { NodeId } from '../../raft/types.ts';
-import { isElectionBarred } from '../node/disk-trouble.ts';
+import { hasFollowerDiskTrouble, isElectionBarred } from '../node/disk-trouble.ts';
 import type { TimingChoice } from './choice.ts';
 
 export class TimingWatch {
@@ -16,6 +16,8 @@ export class TimingWatch {
   /** Whom this node's election deposed for being silent; if it answers soon, it was not dead. */
   #deposed: { readonly id: NodeId; readonly until: Millis } | null = null;
   #provenAt: Millis | null = null;
+  /** When this node stepped down with an expired lease; null once another leader is heard. */
+  #expiredAt: Millis | null = null;
 
   constructor(choice: TimingChoice) {
     this.#choice = choice;
@@ -24,6 +26,7 @@ export class TimingWatch {
   /** A leader's heartbeat. Whether the timing is another one now. */
   heartbeat(from: NodeId, promiseMs: Millis, now: Millis): boolean {
     this.#heard = { from, at: now };
+    this.#expiredAt = null;
     return this.#choice.heard(promiseMs, now);
   }
 
@@ -42,14 +45,22 @@ export class TimingWatch {
   proof(provenAt: Millis | null, now: Millis): boolean {
     const before = this.#provenAt;
     this.#provenAt = provenAt;
-    if (provenAt === null || provenAt === before) return false;
+    if (provenAt === before) return false;
+    const { promiseMs } = this.#choice.timing;
+    if (provenAt === null) {
+      this.#expiredAt = now - (before ?? now) >= promiseMs ? now : null;
+      return false;
+    }
     if (before !== null) return this.#choice.proved(now, now - before);
     this.#deposed = this.#whomItDeposed(provenAt);
-    return false;
+    this.#heard = null;
+    const isReelected = this.#expiredAt !== null && now - this.#expiredAt < 2 * promiseMs;
+    return isReelected && this.#choice.reelected(now);
   }
 
   /** As leader, now and then. Whether the timing is another one now. */
   disks(status: RaftStatus, trouble: string | null, now: Millis): boolean {
+    this.#choice.setDiskTrouble(hasFollowerDiskTrouble(status));
     return isElectionBarred(status, trouble !== null) && this.#choice.cling(now);
   }
 

@@ -194,3 +194,40 @@ test('a follower keeps the longest promise on disk whatever its profile', () => 
     assert.equal(timingOf(profile).longestPromiseMs, longest, profile);
   }
 });
+
+test('auto backs off beyond wan only after an expired lease, and returns when calm', () => {
+  const { choice, live } = leader();
+  live(10_000, 300);
+  assert.equal(choice.view().name, 'auto (wan)');
+
+  live(1, 400);
+  assert.equal(choice.timing.promiseMs, 1_200);
+  live(10_000, 3_000);
+  assert.equal(choice.timing.promiseMs, 2_400);
+
+  live(1_800_000);
+  assert.equal(choice.view().name, 'auto (lan)');
+});
+
+test('auto asks for no promise that a follower with a full disk could not record', () => {
+  const { choice, live, now } = leader();
+  live(10_000, 3_000);
+  choice.setDiskTrouble(true);
+  choice.cling(now());
+  live(10_000, 3_000);
+
+  assert.deepEqual(choice.timing, timingOf('wan'));
+});
+
+test('a prompt re-election after an expired lease lengthens the promises', () => {
+  const reelected = (stepsDownAt: number, electedAt: number): boolean => {
+    const watch = new TimingWatch(new TimingChoice('auto'));
+    watch.proof(0, 0);
+    watch.proof(null, stepsDownAt);
+    return watch.proof(electedAt, electedAt);
+  };
+
+  assert.equal(reelected(1_000, 1_500), true);
+  assert.equal(reelected(50, 550), false, 'an abandoned transfer');
+  assert.equal(reelected(400, 60_000), false, 'a long loss of quorum');
+});
