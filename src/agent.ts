@@ -6,6 +6,8 @@ import { randomInt } from 'node:crypto';
 import { availableParallelism } from 'node:os';
 import { fileURLToPath } from 'node:url';
 import { localPeer, readersGid, refuseWithoutRights, standing } from './agent/access.ts';
+import { AddressBook } from './agent/addresses/address-book.ts';
+import { resolveApiServers, resolveFrontends } from './agent/addresses/resolve.ts';
 import { CertificateAlarms } from './agent/certificate-alarms.ts';
 import { CLAIM_MS, ClusterMember } from './agent/cluster-member.ts';
 import { recorded } from './agent/events/recorded-log.ts';
@@ -46,7 +48,7 @@ import { defaultHoldDown } from './cluster/membership/preferred-host.ts';
 import { SelfReporter } from './cluster/membership/self-report.ts';
 import { diskAlarms } from './cluster/node/disk-trouble.ts';
 import type { ClusterNode } from './cluster/node/node.ts';
-import { subnetProblem } from './cluster/spec/vip-address.ts';
+import { memberAddressProblem, subnetProblem } from './cluster/spec/vip-address.ts';
 import { formatVersion, memberById } from './cluster/state/state.ts';
 import { Observations } from './cluster/status/observations.ts';
 import { agentMarginMs, leaseMs } from './cluster/timing/timing.ts';
@@ -79,7 +81,7 @@ import { createPacketLink } from './linux/packets/packet-link.ts';
 import { createTrial } from './linux/packets/trial.ts';
 import { rawNow } from './linux/process/clock.ts';
 import { lockNamespace } from './linux/process/netns-lock.ts';
-import { takeRealTimePriority } from './linux/process/priority.ts';
+import { takeHighestPriority } from './linux/process/priority.ts';
 import { createNotifier, type SystemdNotifier } from './linux/process/systemd.ts';
 import { createWorkerHost } from './linux/process/worker-process.ts';
 import { formerRelay } from './linux/relay/former.ts';
@@ -181,6 +183,7 @@ class Agent {
   readonly #random: Prng;
   readonly #table: ReturnType<typeof createAddressTable>;
   readonly #member: ClusterMember;
+  readonly #addresses: AddressBook;
   readonly #reachability: Reachability;
   readonly #lb: LbController;
   readonly #rpc: Rpc;
@@ -219,6 +222,7 @@ class Agent {
     this.#admit(formerRelay());
     const link = createPacketLink(clock, probeCodec);
     this.#member = this.#newMember(fence, link);
+    this.#addresses = this.#newAddressBook();
     const threads = createThreadHost(workerEntry());
     this.#lb = new LbController({
       clock,
@@ -280,6 +284,20 @@ class Agent {
     });
   }
 
+  #newAddressBook(): AddressBook {
+    const { clock, log, paths, config } = this.#parts;
+    return new AddressBook({
+      clock,
+      log,
+      paths,
+      advertise: config.advertise,
+      view: () => this.#node.view(),
+      links: () => this.#table.links(),
+      onPeers: (peers) => this.#rpc.transport.setPeers(peers),
+      onResolved: () => this.#lookAtLinks(),
+    });
+  }
+
   #newUnreachableMembers(): UnreachableMembers {
     const { clock, config } = this.#parts;
     // Whatever the port is, a host that is there says something.
@@ -287,7 +305,8 @@ class Agent {
     return new UnreachableMembers({
       clock,
       // Only who relays asks for them: elsewhere a host that is away for days costs nothing.
-      heard: () => (this.#relayed.vips.size === 0 ? null : membersHeard(this.#node)),
+      heard: () =>
+        this.#relayed.vips.size === 0 ? null : membersHeard(this.#node, this.#addresses.ipOf),
       answers: (address, withinMs) => kernelAnswers(clock, { address, port }, withinMs),
       onChange: (absent) => this.#lb.setAbsent(absent),
     });
@@ -311,6 +330,7 @@ class Agent {
     process.once('SIGTERM', stop).once('SIGINT', stop);
     // Rule R11: whatever a former process left goes before anything else begins.
     this.#member.clean();
+    this.#addresses.hostChanged();
     await warmUp(config.log, log, () => {
       this.#table.links();
       this.#table.ours();
@@ -340,6 +360,8 @@ class Agent {
     // First, so that nobody else hears of a change before the VIP has followed it. What this node
     // knows of its cluster is old until then, and would undo what a former agent's rules serve.
     this.#member.start();
+    this.#node.onView((view) => this.#addresses.viewChanged(view));
+    this.#addresses.viewChanged(this.#node.view());
     this.#lb.start();
     this.#monitors.start(version);
     // A VIP that comes or goes changes a route.
@@ -372,7 +394,7 @@ class Agent {
   #hurry(): void {
     if (this.#hurries) return;
     this.#hurries = true;
-    const priority = takeRealTimePriority();
+    const priority = takeHighestPriority();
     this.#guards.noteRealTime(priority);
     if (!priority.ok) this.#parts.log.warn('agent.no-real-time', { why: priority.reason });
   }
@@ -408,6 +430,7 @@ class Agent {
     this.#renewal.stop();
     this.#member.stopLooking();
     await attempt(log, 'node', () => this.#node.stop());
+    this.#addresses.stop();
     await attempt(log, 'vip', () => this.#vips.retire());
     await sleep(this.#parts.clock, CLAIM_MS);
     await attempt(log, 'lb', () => this.#lb.stop(DRAIN_MS));
@@ -468,7 +491,9 @@ class Agent {
 
   /** A VIP's interface may come, go or change at any time. */
   #lookAtLinks(): void {
-    this.#lb.set({ frontends: linked(this.#frontends, this.#vips.placed()) });
+    const { members } = this.#node.view().state;
+    const frontends = resolveFrontends(this.#frontends, members, this.#addresses.ipOf);
+    this.#lb.set({ frontends: linked(frontends, this.#vips.placed()) });
   }
 
   #admit(relayed: Relayed): void {
@@ -496,7 +521,7 @@ class Agent {
       unmanaged: { filesNaming, note: (unmanaged) => noteUnmanaged(paths.dataDir, unmanaged) },
       transport: {
         send: (message) => this.#rpc.transport.send(message),
-        setPeers: (peers) => this.#rpc.transport.setPeers(peers),
+        setPeers: (peers) => this.#addresses.setPeers(peers),
       },
       balance: (frontends) => this.#balance(frontends),
       onLease: () => this.#unreachableMembers.look(),
@@ -504,6 +529,7 @@ class Agent {
       // The first turn reads what has arrived, the second runs after it.
       yieldToIo: (callback) => void setImmediate(() => setImmediate(callback)),
       onHostChange: () => {
+        this.#addresses.hostChanged();
         this.#reporter.look();
         this.#lookAtLinks();
       },
@@ -539,6 +565,8 @@ class Agent {
         statusOf: (id) => this.#rpc.operationsOf(id).status({ linearizable: false }),
       }),
       alarms: () => [
+        ...this.#addresses.alarms(),
+        ...this.#monitors.flapping.alarms(),
         ...this.#certificateAlarms.list(),
         ...this.#copies.list(),
         ...this.#vips.alarms(),
@@ -634,7 +662,10 @@ class Agent {
       readEvents: (request) => this.#parts.recorder.readPage(request),
       rebalance: (request) => rebalance(this.#lb, request),
       unsupportedDataPath,
-      vipProblem: (address) => subnetProblem(address, this.#table.links()),
+      vipProblem: (address) =>
+        subnetProblem(address, this.#table.links()) ??
+        memberAddressProblem(address, this.#addresses.locate(this.#node.view().state.members)),
+      endpointOf: (member) => this.#addresses.endpointOf(member),
     };
     return new Rpc({
       listen: listenAt(config.listen, defaultGrpcPort),
@@ -653,11 +684,14 @@ class Agent {
       operations: new Control(ports),
       forwarded: new Control({ ...ports, peer: null }),
       apiServers: (token) =>
-        tellApiServers(
-          this.#node.view(),
-          ports.crypto,
-          { token, nowWallMs: clock.wallNow() },
-          (server) => this.#isDown(server),
+        resolveApiServers(
+          tellApiServers(
+            this.#node.view(),
+            ports.crypto,
+            { token, nowWallMs: clock.wallNow() },
+            (server) => this.#isDown(server),
+          ),
+          this.#addresses.ipOf,
         ),
       local: { path: paths.socket, peerOf: localPeer, gid: readersGid() },
       tune: (socket) => void hurry(socket),
@@ -679,7 +713,8 @@ class Agent {
   #isDown(server: { readonly address: string; readonly port: number }): boolean {
     const backends = this.#lb.view().flatMap((frontend) => frontend.backends);
     const found = backends.find(
-      ({ address, port }) => address === server.address && port === server.port,
+      ({ address, port }) =>
+        address === this.#addresses.ipOf(server.address) && port === server.port,
     );
     return found?.state === 'down';
   }

@@ -15,6 +15,7 @@ import { Availability } from './availability/availability.ts';
 import { catchAndLog } from './catch-and-log.ts';
 import { EventWatcher } from './events/event-watcher.ts';
 import type { Recorder } from './events/recorder.ts';
+import { FlapDetector } from './flapping.ts';
 import { LeaderLiveness } from './leader-liveness.ts';
 import type { LocalVips } from './vips/local-vips.ts';
 import { connectOnce } from './vips/reachability.ts';
@@ -40,6 +41,7 @@ export class Monitors {
   /** To be told of each message between members. */
   readonly liveness: LeaderLiveness;
   readonly availability: Availability;
+  readonly flapping: FlapDetector;
   readonly #parts: MonitorDeps;
   readonly #eventWatcher: EventWatcher;
 
@@ -48,6 +50,7 @@ export class Monitors {
     this.#parts = parts;
     this.liveness = new LeaderLiveness(clock);
     const common = { ...parts, catchAndLog: catchAndLog(log), liveness: this.liveness };
+    this.flapping = new FlapDetector(common);
     this.availability = new Availability({
       ...common,
       vip: vips.vip,
@@ -65,7 +68,9 @@ export class Monitors {
   }
 
   start(version: string): void {
+    const { log, node } = this.#parts;
     this.#eventWatcher.start();
+    node.onView(catchAndLog(log)((view) => this.flapping.observe(view)));
     this.availability.start();
     void this.#remember(version);
   }

@@ -121,13 +121,15 @@ export function kernelAnswers(
 /** The others by their hosts' addresses; null where this node does not lead. */
 export function membersHeard(
   node: Pick<ClusterNode, 'view' | 'raftStatus'>,
+  ipOf: (host: string) => string | null = (host) => host,
 ): ReadonlyMap<string, boolean> | null {
   const { role, state } = node.view();
   if (role !== 'leader') return null;
   const heard = new Map<string, boolean>();
   for (const { id, recentlyActive } of node.raftStatus().peers) {
     const member = memberById(state, id);
-    if (member !== undefined) heard.set(hostOf(member.address), recentlyActive);
+    const ip = member === undefined ? null : ipOf(hostOf(member.address));
+    if (ip !== null) heard.set(ip, recentlyActive);
   }
   return heard;
 }

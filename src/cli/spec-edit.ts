@@ -212,7 +212,7 @@ function isAt(backend: BackendAddress, other: BackendAddress): boolean {
 function isNamed(backend: StaticBackend, wanted: string): boolean {
   const { address, port } = backend;
   const shown = address.includes(':') ? `[${address}]:${port}` : `${address}:${port}`;
-  return wanted === shown || canonicalIp(wanted) === address;
+  return wanted === shown || (canonicalIp(wanted) ?? wanted) === address;
 }
 
 function unknownBackend(

@@ -6,7 +6,9 @@
 import { defined } from '../base/assert.ts';
 import { type Clock, within } from '../base/clock.ts';
 import { errorCode, OperatingError } from '../base/errors.ts';
+import { isHostName } from '../base/host-name.ts';
 import type { NodeId } from '../raft/types.ts';
+import { hostOf } from './assign.ts';
 import { addressProblem, admit, refuseVipAsAddress } from './membership/admission.ts';
 import { caKeyFor, caStatus, rotateCa } from './membership/ca-rotation.ts';
 import { memberNamed, promoteMember, removeMember, setMember } from './membership/changes.ts';
@@ -66,6 +68,8 @@ export interface ControlPorts extends ParseOptions {
    */
   readonly peer: ((id: NodeId) => Operations) | null;
   /** What members reach of the VIPs; one for all who answer for this node. */
+  /** A member's address after `member renumber`, which may have freed its old one for another. */
+  readonly endpointOf?: (member: { readonly id: string; readonly address: string }) => string;
   readonly observations: Observations;
   /** This host's own record of events. */
   readonly readEvents: (request: Omit<EventsRequest, 'member'>) => Promise<EventsPage>;
@@ -339,10 +343,14 @@ export class Control implements Operations {
     const known = memberById(this.#state, id);
     if (known?.address !== address) refuseVipAsAddress(this.#state, address);
     const duplicate = this.#state.members.find(
-      (each) => each.address === address && each.id !== id,
+      (each) => (this.#ports.endpointOf?.(each) ?? each.address) === address && each.id !== id,
     );
     if (duplicate !== undefined)
       throw badReport(`${duplicate.name} has the address ${address} already`);
+    if (known?.joinsAs === 'voter' && known.address !== address && isHostName(hostOf(address))) {
+      const older = this.#state.members.find((each) => each !== known && each.formatVersion < 7);
+      if (older !== undefined) throw badReport(`upgrade ${older.name} before using DNS names`);
+    }
     await this.#ports.node.propose({
       type: 'update-member',
       id,

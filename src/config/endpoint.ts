@@ -1,4 +1,5 @@
 /** `HOST[:PORT]` as people write it: names, IPv4, and IPv6 bare or in brackets. */
+import { isHostName } from '../base/host-name.ts';
 import { canonicalIp } from '../base/ip.ts';
 
 export interface Endpoint {
@@ -10,9 +11,6 @@ export const defaultGrpcPort = 7443;
 export const defaultHttpPort = 7444;
 export const defaultListen = `[::]:${defaultGrpcPort}`;
 export const defaultHttpListen = `127.0.0.1:${defaultHttpPort}`;
-
-const hostName = /^(?!-)[A-Za-z0-9-]{1,63}(?:\.(?!-)[A-Za-z0-9-]{1,63})*\.?$/;
-const maxNameLength = 253;
 
 /** What `text` means, with `defaultPort` where it names none; null where it is no endpoint. */
 export function parseEndpoint(text: string, defaultPort: number): Endpoint | null {
@@ -35,9 +33,5 @@ function parseBracketed(text: string): string | null {
 }
 
 function parseHost(text: string): string | null {
-  const ip = canonicalIp(text);
-  if (ip !== null) return ip;
-  // Digits and dots that are no address are a mistyped one, not a name.
-  if (/^[\d.]+$/.test(text) || text.length > maxNameLength || !hostName.test(text)) return null;
-  return text;
+  return canonicalIp(text) ?? (isHostName(text) ? text : null);
 }

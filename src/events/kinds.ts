@@ -38,6 +38,17 @@ export const kinds: Readonly<Record<string, Kind>> = {
     ({ member, facts }) => `the agent of ${member} exited with an error: ${facts.why}`,
   ),
   'agent.crashed': own(({ member, facts }) => `the agent of ${member} crashed: ${facts.why}`),
+  'agent.address-lost': own(({ member, facts }) => {
+    return `${member} lost its advertised address ${facts.ip}`;
+  }),
+  'agent.address-restored': own(({ member, facts }) => {
+    return `${member} has its advertised address ${facts.ip} again`;
+  }),
+  'dns.resolved': noticed(['host', 'answer'], ({ facts }) => {
+    return `${facts.host} resolves to ${facts.answer}`;
+  }),
+  'dns.failed': noticed(['host'], ({ facts }) => `cannot resolve ${facts.host}: ${facts.why}`),
+  'dns.recovered': noticed(['host'], ({ facts }) => `${facts.host} resolves again`),
   'clock.set': own(({ member, facts }) => {
     const seconds = Math.round(Number(facts.byMs) / 1_000);
     const way = seconds < 0 ? 'back' : 'forward';
@@ -59,6 +70,10 @@ export const kinds: Readonly<Record<string, Kind>> = {
     const isLate = typeof facts.leaseLeftMs === 'number' && facts.leaseLeftMs < 0;
     const how = isLate ? `, ${-Number(facts.leaseLeftMs)} ms after it was fenced` : '';
     return `${member} released ${list(addresses)}: ${facts.reason}${how}`;
+  }),
+  'vip.flapping': noticed([], ({ facts }) => {
+    const { failovers, minutes } = facts;
+    return `the VIP is flapping: ${failovers} unplanned failovers in ${minutes} minutes`;
   }),
   'vip.repaired': own(({ member, addresses }) => {
     return `another process removed ${list(addresses)} from ${member}; the agent restored it`;

@@ -1,4 +1,6 @@
 /** `host:port` as members write it: a name, an IPv4 address, or an IPv6 address in brackets. */
+import { isHostName } from '../base/host-name.ts';
+import { plainAddress } from './tls/handshake-gate.ts';
 
 export interface HostPort {
   readonly host: string;
@@ -12,4 +14,15 @@ export function parseHostPort(address: string): HostPort | null {
   const port = Number(match?.[3]);
   if (host === undefined || port < 1 || port > 65_535) return null;
   return { host, port };
+}
+
+export function hasDnsName(address: string): boolean {
+  return isHostName(parseHostPort(address)?.host ?? '');
+}
+
+/** Replaces the DNS name in a peer's advertised address with the IP address it connected from. */
+export function withoutDns(address: string, remoteIp: string | undefined): string {
+  if (remoteIp === undefined || !hasDnsName(address)) return address;
+  const ip = plainAddress(remoteIp);
+  return address.replace(/^[^:]+/, ip.includes(':') ? `[${ip}]` : ip);
 }

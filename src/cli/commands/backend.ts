@@ -25,7 +25,7 @@ export const registerBackend: Register = (program, context, done) => {
     .description('manage backends: add, remove, drain, list');
 
   withOutput(backend.command('add').description('add a static backend'))
-    .argument('<address:port>')
+    .argument('<address:port>', 'IP address or DNS name, and port')
     .option('--frontend <name>', 'frontend name (default: the only one)')
     .option('--weight <n>', `relative weight, 1 to ${maxWeight}`, '1')
     .option('--mode <name>', `${modes.join(', ')}; only masquerade uses NAT`, modes[0])
@@ -91,8 +91,7 @@ export const registerBackend: Register = (program, context, done) => {
 function backendAt(given: string): { readonly address: string; readonly port: number } {
   // A port is always given: what a backend listens on cannot be guessed.
   const endpoint = /:\d+$/.test(given) ? parseEndpoint(given, 0) : null;
-  const address = endpoint === null ? null : canonicalIp(endpoint.host);
-  if (endpoint !== null && address !== null) return { address, port: endpoint.port };
+  if (endpoint !== null) return { address: endpoint.host, port: endpoint.port };
   throw new UsageError(`a backend must be ADDRESS:PORT, got ${JSON.stringify(given)}`);
 }
 

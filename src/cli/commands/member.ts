@@ -7,6 +7,7 @@ import {
   type Context,
   type Done,
   type OutputOptions,
+  pathsOf,
   print,
   type Register,
   withAgent,
@@ -15,7 +16,7 @@ import {
 import { memberTable } from '../status-text.ts';
 import { UsageError } from '../usage.ts';
 import { endpointValue, integerValue } from '../values.ts';
-import { readLists } from './status.ts';
+import { readLists, readStatus } from './status.ts';
 
 interface SetOptions extends OutputOptions {
   readonly priority?: string;
@@ -57,6 +58,7 @@ export const registerMember: Register = (program, context, done) => {
     );
 
   registerChanges(member, context, done);
+  registerRenumber(member, context, done);
 
   withOutput(
     member
@@ -138,6 +140,24 @@ function registerChanges(member: Command, context: Context, done: Done): void {
       done(async (name: string, options: OutputOptions) => {
         const nothing = { priority: null, address: null };
         return change(context, options, { name, ...nothing, draining: false, force: false });
+      }),
+    );
+}
+
+function registerRenumber(member: Command, context: Context, done: Done): void {
+  withOutput(
+    member.command('renumber').description('record new member addresses here; needs no leader'),
+  )
+    .argument('<name=address...>', 'every member whose address changed, as NAME=HOST[:PORT]')
+    .action(
+      done(async (assignments: readonly string[], options: OutputOptions) => {
+        const { renumber } = await import('../prepare/renumber.ts');
+        const cluster = await readStatus(context, options);
+        const members = await renumber(pathsOf(options), cluster, assignments);
+        const lines = members.map(({ name, from, to }) => `${name}: ${from} -> ${to}\n`);
+        const next = 'Next: `systemctl restart holdfast`, and repeat both steps on every member.\n';
+        print(context, options, { members }, lines.join('') + next);
+        return 0;
       }),
     );
 }

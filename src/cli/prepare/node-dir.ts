@@ -7,6 +7,7 @@ import { mkdir, readdir, readFile, rm, rmdir, stat, writeFile } from 'node:fs/pr
 import { dirname, join } from 'node:path';
 import { errorCode, OperatingError } from '../../base/errors.ts';
 import { replay } from '../../cluster/state/state-machine.ts';
+import { dnsCacheFile, overridesFile } from '../../config/address-files.ts';
 import type { AgentConfig } from '../../config/agent-config.ts';
 import { readAgentConfigIfThere } from '../../config/agent-file.ts';
 import { firstServerMark, migrationNote, type Paths } from '../../config/paths.ts';
@@ -103,6 +104,7 @@ export async function wipeNode(paths: Paths): Promise<string[]> {
   for (const name of [originName, markerName, leftName, ...asideFiles])
     own.push(join(paths.dataDir, name));
   own.push(firstServerMark(paths), migrationNote(paths));
+  own.push(dnsCacheFile(paths).path, overridesFile(paths).path);
   own.push(unmanagedNotePath(paths.dataDir));
   for (const path of own) {
     const there = await isThere(path);

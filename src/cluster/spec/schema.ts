@@ -1,5 +1,6 @@
 /** The shape of the operator's document (`apply -f`): what each field may be by itself. */
 import * as z from 'zod';
+import { isHostName } from '../../base/host-name.ts';
 import { formatInterfaceSelector, parseInterfaceSelector } from '../../base/interface-selector.ts';
 import { addressWithin, canonicalIp } from '../../base/ip.ts';
 import { defaultHealthCheck, maxFrontends, maxStaticBackends, maxVips } from './defaults.ts';
@@ -9,14 +10,20 @@ import { show } from './schema-issues.ts';
 export const apiVersion = 'holdfast/v1';
 
 const port = z.int().min(1).max(65535);
-export const addressSchema = z.string().transform((text, context) => {
-  const canonical = canonicalIp(text);
-  if (canonical !== null) return canonical;
-  const inner = addressWithin(text);
-  const hint = inner === null ? '' : `: write ${inner}`;
-  context.addIssue({ code: 'custom', message: `must be an IP address (is ${show(text)})${hint}` });
-  return z.NEVER;
-});
+export const addressSchema = hostSchema('an IP address', () => false);
+const backendHost = hostSchema('an IP address or DNS name', isHostName);
+
+function hostSchema(expected: string, isName: (text: string) => boolean) {
+  return z.string().transform((text, context) => {
+    const host = isName(text) ? text : canonicalIp(text);
+    if (host !== null) return host;
+    const inner = addressWithin(text);
+    const hint = inner === null ? '' : `: write ${inner}`;
+    context.addIssue({ code: 'custom', message: `must be ${expected} (is ${show(text)})${hint}` });
+    return z.NEVER;
+  });
+}
+
 const duration = z.string().transform((text, context) => {
   const ms = parseDuration(text);
   if (ms !== null && ms >= 10 && ms <= 3_600_000) return ms;
@@ -44,7 +51,7 @@ export const vipSchema = z.strictObject({
 });
 
 const staticBackendSchema = z.strictObject({
-  address: addressSchema,
+  address: backendHost,
   port,
   weight: z.int().min(1).max(256).default(1),
   draining: z.boolean().default(false),

@@ -4,6 +4,7 @@
  * function on every member.
  */
 import { unreachable } from '../../base/assert.ts';
+import { isHostName } from '../../base/host-name.ts';
 import type { ConfChange, MemberChange, NodeId } from '../../raft/types.ts';
 import type { Spec } from '../spec/spec.ts';
 import type { JoinToken } from './state.ts';
@@ -95,6 +96,7 @@ export type CommandResult =
 
 /** The lowest format version that understands `command`. */
 export function commandFormat(command: Command): number {
+  if (addsDnsName(command)) return 7;
   if (command.type === 'rotate-ca' || command.type === 'confirm-ca') return 7;
   if (command.type === 'add-token' && tokenRole(command.token.id) !== null) return 7;
   if (command.type === 'add-member' && tokenRole(command.tokenId) !== null) return 7;
@@ -104,6 +106,17 @@ export function commandFormat(command: Command): number {
   if (command.type === 'set-spec' && needsFormat3(command.spec)) return 3;
   if (command.type === 'set-member') return 2;
   return command.type === 'add-member' && command.replaces !== undefined ? 2 : 1;
+}
+
+/** The data paths of older versions crash on a backend whose address is a DNS name. */
+function addsDnsName(command: Command): boolean {
+  if (command.type === 'set-spec') {
+    const backends = command.spec.frontends.flatMap((frontend) => frontend.backends.static);
+    return backends.some(({ address }) => isHostName(address));
+  }
+  const isBackend = command.type === 'add-member' && command.joinsAs !== 'witness';
+  if (!isBackend && command.type !== 'set-member') return false;
+  return isHostName(command.address?.replace(/:\d+$/, '') ?? '');
 }
 
 /** Older programs know no such path. */

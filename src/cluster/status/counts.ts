@@ -21,12 +21,12 @@ export function withCountsOf(
   here: StatusDocument,
   others: ReadonlyMap<string, StatusDocument | null>,
 ): StatusDocument {
-  const silent = new Set(
-    here.members.filter(({ id }) => others.get(id) === null).map(({ address }) => hostOf(address)),
-  );
+  const silent = here.members.filter(({ id }) => others.get(id) === null);
+  const isOnSilentHost = ({ name, address }: BackendStatus): boolean =>
+    silent.some((member) => member.name === name || hostOf(member.address) === address);
   const told = [...others.values()].filter((document) => document !== null);
   const countOf = (frontend: FrontendStatus, backend: BackendStatus): Counts => {
-    if (silent.has(backend.address)) return { connections: null, totalConnections: null };
+    if (isOnSilentHost(backend)) return { connections: null, totalConnections: null };
     const all = [backend, ...told.flatMap((each) => sameIn(each, frontend.name, backend.name))];
     return {
       connections: all.reduce((sum, { connections }) => sum + (connections ?? 0), 0),

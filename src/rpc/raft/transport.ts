@@ -21,7 +21,7 @@ import type { PeerAddress, Transport } from '../../cluster/ports.ts';
 import type { TimeValidity } from '../../pki/inspect.ts';
 import type { Message } from '../../raft/message.ts';
 import type { NodeId } from '../../raft/types.ts';
-import { parseHostPort } from '../address.ts';
+import { hasDnsName, parseHostPort, withoutDns } from '../address.ts';
 import { failureText } from '../failure-text.ts';
 import { maxControlBytes } from '../limits.ts';
 import { Refusals } from '../refusals.ts';
@@ -128,7 +128,7 @@ export class RaftTransport implements Transport {
     }
     servePlain(socket, {
       onGreeting: (address) => {
-        this.#arrive(peer, address);
+        this.#arrive(peer, withoutDns(address, socket.remoteAddress));
         socket.once('close', () => this.#leave(peer.nodeId));
       },
       onMessage: (bytes) => this.#take('control', peer, bytes),
@@ -274,6 +274,8 @@ export class RaftTransport implements Transport {
     const guest = { id, address, publicKeyHash: peer.publicKeyHash };
     const link = this.#guests.get(id);
     if (samePeer(link?.peer, guest)) return;
+    // The control stream has supplied an IP address; a name would cost a lookup on every dial.
+    if (link !== undefined && hasDnsName(address)) return;
     void link?.close();
     this.#guests.delete(id);
     if (this.#guests.size >= maxGuests) return;

@@ -365,7 +365,7 @@ const misused: readonly [args: readonly string[], says: RegExp][] = [
   [['vip', 'add', '10.0.0.300'], /the VIP must be an IP address, got "10\.0\.0\.300"/],
   [['vip', 'add', '10.0.0.1', '--interface', 'a/b'], /--interface must be an interface name/],
   [['backend', 'add', '10.0.0.1'], /a backend must be ADDRESS:PORT/],
-  [['backend', 'add', 'host:6443'], /a backend must be ADDRESS:PORT/],
+  [['backend', 'add', '10.0.0.256:6443'], /a backend must be ADDRESS:PORT/],
   [['backend', 'add', '10.0.0.1:1', '--weight', '0'], /--weight must be a number from 1 to 256/],
   [['frontend', 'add', 'a', '--port', '0'], /--port must be a port from 1 to 65535/],
   [['frontend', 'add', 'a', '--port', '1', '--check', 'x'], /--check must be tcp or http or/],

@@ -1,0 +1,68 @@
+/**
+ * Two host-local files in the data directory that an agent needs to find its peers before there is
+ * a leader: the last good DNS answers, and the addresses given to `member renumber`.
+ */
+import { readFileSync } from 'node:fs';
+import { rename, rm, writeFile } from 'node:fs/promises';
+import { join } from 'node:path';
+import * as z from 'zod';
+import { errorCode, OperatingError } from '../base/errors.ts';
+import { ipFamily } from '../base/ip.ts';
+import { defaultGrpcPort, parseEndpoint } from './endpoint.ts';
+import type { Paths } from './paths.ts';
+
+/** A member's new `host:port`. Applies only while the replicated state still has the old one. */
+export interface AddressOverride {
+  readonly from: string;
+  readonly to: string;
+}
+
+/** A map stored as one JSON object. An empty map has no file. */
+export interface MapFile<T> {
+  readonly path: string;
+  /** @throws OperatingError `file-unreadable` */
+  read(): Map<string, T>;
+  /** Replaces the file atomically. Concurrent writes take effect in call order. */
+  write(entries: ReadonlyMap<string, T>): Promise<void>;
+}
+
+/** IP addresses by DNS name. */
+export function dnsCacheFile({ dataDir }: Pick<Paths, 'dataDir'>): MapFile<readonly string[]> {
+  const ip = z.string().refine((text) => ipFamily(text) !== null);
+  return mapFile<readonly string[]>(join(dataDir, 'dns-cache.json'), z.array(ip));
+}
+
+/** Overrides by member ID. */
+export function overridesFile({ dataDir }: Pick<Paths, 'dataDir'>): MapFile<AddressOverride> {
+  const to = z.string().refine((text) => parseEndpoint(text, defaultGrpcPort) !== null);
+  return mapFile(join(dataDir, 'renumbered.json'), z.object({ from: z.string(), to }));
+}
+
+function mapFile<T>(path: string, value: z.ZodType<T>): MapFile<T> {
+  let lastWrite: Promise<void> = Promise.resolve();
+  return {
+    path,
+    read() {
+      try {
+        const document: unknown = JSON.parse(readFileSync(path, 'utf8'));
+        return new Map(Object.entries(z.record(z.string(), value).parse(document)));
+      } catch (cause) {
+        if (errorCode(cause) === 'ENOENT') return new Map();
+        const message = `${path} cannot be read (${errorCode(cause) ?? 'invalid content'})`;
+        throw new OperatingError({ code: 'file-unreadable', message, hint: 'delete it', cause });
+      }
+    },
+    write(entries) {
+      const write = (): Promise<void> => replaceFile(path, entries);
+      lastWrite = lastWrite.then(write, write);
+      return lastWrite;
+    },
+  };
+}
+
+async function replaceFile(path: string, entries: ReadonlyMap<string, unknown>): Promise<void> {
+  if (entries.size === 0) return rm(path, { force: true });
+  const text = `${JSON.stringify(Object.fromEntries(entries), null, 2)}\n`;
+  await writeFile(`${path}.tmp`, text, { mode: 0o600, flush: true });
+  await rename(`${path}.tmp`, path);
+}

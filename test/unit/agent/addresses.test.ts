@@ -1,0 +1,76 @@
+/** The DNS cache, and the choice of one address for a name. */
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { setImmediate as turn } from 'node:timers/promises';
+import { DnsCache } from '../../../src/agent/addresses/dns-cache.ts';
+import { pickAddress, resolveEndpoint } from '../../../src/agent/addresses/resolve.ts';
+import { silentLogger } from '../../../src/base/log.ts';
+import { FakeClock } from '../../conformance/fakes.ts';
+
+function fixture(...names: readonly string[]) {
+  const clock = new FakeClock();
+  const lookups: PromiseWithResolvers<readonly string[]>[] = [];
+  const changes: unknown[] = [];
+  const cache = new DnsCache({
+    clock,
+    log: silentLogger,
+    saved: new Map(),
+    lookup: () => {
+      const lookup = Promise.withResolvers<readonly string[]>();
+      lookups.push(lookup);
+      return lookup.promise;
+    },
+    onChange: (answers) => changes.push(answers),
+  });
+  cache.track(new Set(names));
+  clock.advance(1);
+  const wait = async (): Promise<void> => {
+    await turn();
+    clock.advance(60_000);
+  };
+  return { cache, lookups, changes, wait };
+}
+
+test('a hung DNS server occupies one thread, however many names there are', async () => {
+  const { cache, lookups, wait } = fixture('a', 'b', 'c', 'd', 'e');
+  cache.track(new Set(['f', 'g']));
+  await wait();
+  assert.equal(lookups.length, 1);
+
+  lookups[0]?.reject(new Error('timeout'));
+  await wait();
+  assert.equal(lookups.length, 2);
+});
+
+test('errors, empty answers and rotated records leave the last good answer', async () => {
+  const { cache, lookups, changes, wait } = fixture('a');
+  for (const answer of [['10.0.0.2', '10.0.0.1'], ['10.0.0.1', '10.0.0.2'], []]) {
+    lookups.at(-1)?.resolve(answer);
+    await wait();
+  }
+  lookups.at(-1)?.reject(Object.assign(new Error('no such name'), { code: 'ENOTFOUND' }));
+  await wait();
+
+  assert.deepEqual(cache.addresses('a'), ['10.0.0.1', '10.0.0.2']);
+  assert.equal(cache.error('a'), 'ENOTFOUND');
+  assert.equal(changes.length, 1);
+});
+
+test('a late answer for a name that is no longer used has no effect', async () => {
+  const { cache, lookups, changes, wait } = fixture('a');
+  cache.track(new Set());
+  lookups[0]?.resolve(['10.0.0.1']);
+  await wait();
+
+  assert.deepEqual([lookups.length, changes.length], [1, 0]);
+});
+
+test('a name stands for a routable address of the VIP’s family, never for a VIP', () => {
+  assert.equal(pickAddress(['10.0.0.1', 'fd00::1'], ['fd00::100']), 'fd00::1');
+  assert.equal(pickAddress(['127.0.1.1', '192.0.2.1'], ['192.0.2.100']), '192.0.2.1');
+  assert.equal(pickAddress(['0.0.0.0', '10.0.0.100', 'fe80::1'], ['10.0.0.100']), null);
+  assert.equal(
+    resolveEndpoint('n1.test:7443', () => 'fd00::1'),
+    '[fd00::1]:7443',
+  );
+});
