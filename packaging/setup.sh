@@ -8,7 +8,8 @@
 #   packaging/setup.sh etcd       those and etcd, for the bench beside it (root)
 #   packaging/setup.sh balancers  those and the peers and load of the balancing bench (root)
 #   packaging/setup.sh hosts      a fresh Debian 12 to install our packages on, and what they need (root)
-#   packaging/setup.sh vm         those of the lab, an emulator and Debian's kernel for it (root)
+#   packaging/setup.sh bpf        the compiler and headers for `npm run bpf` (root)
+#   packaging/setup.sh vm         those of the lab, an emulator and the kernels of Debian 11 and 12 (root)
 set -eu
 cd "$(dirname "$0")/.."
 
@@ -55,21 +56,39 @@ debian_packages() {
   done
 }
 
-# The test VM's kernel: Debian's own, unpacked beside the sources and never installed; of its
-# modules those that a network or the VM itself may want.
+# Downloads the kernel package of Debian release $1 into the current directory, from the mirror that
+# apt is configured for. Uses separate package lists, so the machine's apt state does not change.
+download_kernel() {
+  # shellcheck disable=SC2016 # apt expands it
+  find_mirror() { apt-get indextargets --format '$(REPO_URI)' 'Label: Debian' | head -n 1; }
+  [ -n "$(find_mirror)" ] || apt-get update -qq
+  mirror=$(find_mirror)
+  [ -n "$mirror" ] || fail 'apt has no Debian mirror; add one to /etc/apt/sources.list'
+  mkdir -p apt/lists/partial
+  keyring=/usr/share/keyrings/debian-archive-keyring.gpg
+  echo "deb [arch=amd64 target=Packages signed-by=$keyring] $mirror $1 main" >apt/sources.list
+  release=$1
+  set -- -o "Dir::Etc::SourceList=$PWD/apt/sources.list" -o Dir::Etc::SourceParts=- \
+    -o "Dir::State::Lists=$PWD/apt/lists" -o Dir::State::Status=/dev/null \
+    -o "Dir::Cache=$PWD/apt" -o APT::Sandbox::User=root
+  apt-get "$@" update -qq
+  package=$(apt-cache "$@" depends linux-image-amd64 | sed -n 's/^ *Depends: \(linux-image-.*\)$/\1/p')
+  [ -n "$package" ] || fail "$mirror has no kernel for Debian $release; use a mirror that has one"
+  apt-get "$@" download -qq "$package"
+  rm -r apt
+}
+
+# Unpacks the kernel of Debian release $1 for the test VM, with the modules for booting and networking.
 debian_kernel() {
-  target=.cache/vm/kernel
+  target=.cache/vm/$1
   [ ! -e "$target/complete" ] || return 0
   rm -rf "$target"
   mkdir -p "$target"
-  package=$(apt-cache depends linux-image-amd64 | sed -n 's/^ *Depends: \(linux-image-.*\)$/\1/p')
-  [ -n "$package" ] || fail 'apt knows no linux-image-amd64; run apt-get update'
-  (cd "$target" && apt-get download -qq -o APT::Sandbox::User=root "$package")
+  (cd "$target" && download_kernel "$1")
   dpkg-deb --fsys-tarfile "$target"/*.deb | tar -x -C "$target" --wildcards './boot/vmlinuz-*' \
     './lib/modules/*/modules.*' './lib/modules/*/kernel/net/*' './lib/modules/*/kernel/lib/*' \
     './lib/modules/*/kernel/crypto/*' './lib/modules/*/kernel/arch/x86/crypto/*' \
-    './lib/modules/*/kernel/fs/9p/*' './lib/modules/*/kernel/fs/fscache/*' \
-    './lib/modules/*/kernel/fs/netfs/*' './lib/modules/*/kernel/fs/overlayfs/*' \
+    './lib/modules/*/kernel/fs/*' \
     './lib/modules/*/kernel/drivers/virtio/*' './lib/modules/*/kernel/drivers/net/bonding/*' \
     './lib/modules/*/kernel/drivers/net/*.ko'
   rm "$target"/*.deb
@@ -98,6 +117,11 @@ for_unit_tests='openssl=openssl'
 for_the_lab='ip=iproute2 ping=iputils-ping nft=nftables arping=iputils-arping keepalived=keepalived
 tcpdump=tcpdump systemd-analyze=systemd strace=strace mkfs.ext4=e2fsprogs iptables-restore=iptables faketime=faketime
 prometheus=prometheus haproxy=haproxy'
+
+for_bpf='clang-14=clang-14'
+[ -e /usr/include/bpf/bpf_helpers.h ] || for_bpf="$for_bpf libbpf=libbpf-dev"
+# The conformance tests recompile the eBPF programs.
+for_the_lab="$for_the_lab $for_bpf"
 
 # Headless: some 300 MB, which only the lab needs.
 for_the_page=chromium-headless-shell=chromium-headless-shell
@@ -130,6 +154,10 @@ case ${1:-} in
     debian_packages "$for_unit_tests $for_the_lab $for_the_page"
     node_packages
     ;;
+  bpf)
+    debian_packages "$for_bpf"
+    node_packages
+    ;;
   pictures)
     [ -e "$inter" ] || for_the_page="$for_the_page inter=fonts-inter"
     debian_packages "$for_unit_tests $for_the_lab $for_the_page"
@@ -158,8 +186,9 @@ case ${1:-} in
     ;;
   vm)
     debian_packages "$for_unit_tests $for_the_lab $for_the_vm"
-    debian_kernel
+    debian_kernel bullseye
+    debian_kernel bookworm
     node_packages
     ;;
-  *) fail "unknown argument $1; it takes none, or: lab, pictures, packaging, hosts, etcd, balancers, vm" ;;
+  *) fail "unknown argument $1; it takes none, or: lab, bpf, pictures, packaging, hosts, etcd, balancers, vm" ;;
 esac

@@ -3,9 +3,9 @@ import assert from 'node:assert/strict';
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { test } from 'node:test';
-import { assemble, exit, type Line, moveValue } from '../../src/linux/bpf/assembler.ts';
 import { loadClassifier } from '../../src/linux/bpf/syscall.ts';
 import { closeFd } from '../../src/linux/libc.ts';
+import { CLEAR_R0, EXIT } from './foreign-program.ts';
 
 test('loadClassifier() loads while signals arrive', async () => {
   let signals = 0;
@@ -17,8 +17,8 @@ test('loadClassifier() loads while signals arrive', async () => {
   try {
     await once(process, 'SIGWINCH');
     // Long enough that a signal falls into most of the verifications.
-    const body = Array.from({ length: 8_000 }, (): Line => moveValue(0, 0));
-    const program = assemble([...body, exit()]);
+    const body = Array.from({ length: 8_000 }, () => CLEAR_R0);
+    const program = Buffer.concat([...body, EXIT]);
     for (let i = 0; i < 30; i++) closeFd(loadClassifier(program, 'holdfast_test'));
   } finally {
     storm.kill('SIGKILL');
@@ -29,10 +29,8 @@ test('loadClassifier() loads while signals arrive', async () => {
 });
 
 test('a program that the kernel refuses is refused with the reason, not with statistics', () => {
-  // It returns a register in which nothing is.
-  const program = assemble([exit()]);
-
-  assert.throws(() => loadClassifier(program, 'holdfast_test'), {
+  // Returns an uninitialized register.
+  assert.throws(() => loadClassifier(EXIT, 'holdfast_test'), {
     code: 'fence-refused',
     message: 'the kernel refused the fence program: R0 !read_ok',
   });

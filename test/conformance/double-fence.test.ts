@@ -5,18 +5,12 @@
 import assert from 'node:assert/strict';
 import { after, afterEach, beforeEach, test } from 'node:test';
 import { setTimeout as pause } from 'node:timers/promises';
-import { assemble, exit, moveValue } from '../../src/linux/bpf/assembler.ts';
-import {
-  attachTcxFirst,
-  detachTcxById,
-  loadClassifier,
-  programId,
-  Tcx,
-} from '../../src/linux/bpf/syscall.ts';
+import { attachTcxFirst, detachTcxById, programId, Tcx } from '../../src/linux/bpf/syscall.ts';
 import { createFence } from '../../src/linux/fence/create-fence.ts';
 import { interfaceIndex } from '../../src/linux/libc.ts';
 import { rawNow } from '../../src/linux/process/clock.ts';
 import { EVERY_ANSWER, fenceBench, VIPS } from './fence-bench.ts';
+import { loadForeignProgram } from './foreign-program.ts';
 import { run } from './netns.ts';
 
 const { answers, learnsHolder, close } = fenceBench();
@@ -69,7 +63,7 @@ test('the loss of clsact is borne, that of clsact and the rules is not', () => {
 });
 
 test('a foreign program at the head of TCX bypasses two lines: not borne', () => {
-  const program = loadClassifier(assemble([moveValue(0, 0), exit()]), 'foreign');
+  const program = loadForeignProgram();
   attachTcxFirst(eth0, program, Tcx.ingress);
   try {
     assert.equal(fence.intact(), false);

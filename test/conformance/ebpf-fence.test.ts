@@ -7,12 +7,10 @@ import { execFileSync, spawn } from 'node:child_process';
 import { text } from 'node:stream/consumers';
 import { after, afterEach, test } from 'node:test';
 import { setTimeout as pause } from 'node:timers/promises';
-import { assemble, exit, moveValue } from '../../src/linux/bpf/assembler.ts';
 import { EbpfFence } from '../../src/linux/bpf/fence.ts';
 import {
   attachTcxFirst,
   detachTcxById,
-  loadClassifier,
   programId,
   queryTcx,
   Tcx,
@@ -21,6 +19,7 @@ import { sweep, sweepIdle } from '../../src/linux/cleanup.ts';
 import { interfaceIndex } from '../../src/linux/libc.ts';
 import { rawNow } from '../../src/linux/process/clock.ts';
 import { EVERY_ANSWER, fenceBench, V4, VIPS } from './fence-bench.ts';
+import { loadForeignProgram } from './foreign-program.ts';
 import { run } from './netns.ts';
 
 const { answers, putAddresses, close } = fenceBench();
@@ -71,7 +70,7 @@ test('a fence that was taken away is missed, and arm() puts it back', () => {
 
 test('arm() goes before a foreign program, and leaves that one where it is', async () => {
   fence.arm(VIPS);
-  const foreign = loadClassifier(assemble([moveValue(0, 0), exit()]), 'foreign');
+  const foreign = loadForeignProgram();
   attachTcxFirst(eth0, foreign, Tcx.ingress);
   assert.equal(fence.intact(), false);
 

@@ -7,16 +7,10 @@ import { type ChildProcess, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { after, test } from 'node:test';
 import { setTimeout as pause } from 'node:timers/promises';
-import { assemble, exit, moveValue } from '../../src/linux/bpf/assembler.ts';
-import {
-  attachTcxFirst,
-  detachTcxById,
-  loadClassifier,
-  programId,
-  Tcx,
-} from '../../src/linux/bpf/syscall.ts';
+import { attachTcxFirst, detachTcxById, programId, Tcx } from '../../src/linux/bpf/syscall.ts';
 import { sweep } from '../../src/linux/cleanup.ts';
 import { interfaceIndex } from '../../src/linux/libc.ts';
+import { loadForeignProgram } from './foreign-program.ts';
 import { addNamespace, cable, enterFreshNamespace, inNamespace, macOf, run } from './netns.ts';
 import { answerKind, questions, Wire } from './wire.ts';
 
@@ -86,7 +80,7 @@ type Signal = 'SIGSTOP' | 'SIGKILL';
 
 /** A program of somebody else that lets everything pass and ends the chain. */
 function putForeignProgramFirst(): void {
-  const program = loadClassifier(assemble([moveValue(0, 0), exit()]), 'foreign');
+  const program = loadForeignProgram();
   for (const hook of [Tcx.ingress, Tcx.egress]) attachTcxFirst(eth0, program, hook);
   foreign.push(programId(program));
 }

@@ -21,24 +21,20 @@ import { fileURLToPath } from 'node:url';
 
 export const root = fileURLToPath(new URL('../..', import.meta.url));
 const cache = join(root, '.cache', 'vm');
-const kernel = join(cache, 'kernel');
 /** Data directories of a cluster, made before the machine starts. */
 export const prepared = join(cache, 'prepared');
 
-/** What the kernel needs before it sees any file of ours, each after what it stands on. */
-const bootModules = [
-  'drivers/virtio/virtio_ring',
-  'drivers/virtio/virtio',
-  'drivers/virtio/virtio_pci_modern_dev',
-  'drivers/virtio/virtio_pci_legacy_dev',
-  'drivers/virtio/virtio_pci',
-  'fs/netfs/netfs',
-  'fs/fscache/fscache',
-  'net/9p/9pnet',
-  'fs/9p/9p',
-  'net/9p/9pnet_virtio',
-  'fs/overlayfs/overlay',
-];
+/** The Debian release of each kernel that packaging/setup.sh unpacks. */
+const releases = { '5.10': 'bullseye', '6.1': 'bookworm' } as const;
+export type KernelSeries = keyof typeof releases;
+
+interface Kernel {
+  readonly path: string;
+  readonly version: string;
+}
+
+/** Needed to mount the host's files. */
+const bootModules = ['virtio_pci', '9p', '9pnet_virtio', 'overlay'];
 
 /**
  * Says little, ends where it fails, does not wait for chance. All else is as Debian boots it: a
@@ -47,6 +43,8 @@ const bootModules = [
 const kernelWords = ['console=ttyS0', 'quiet', 'panic=-1', 'random.trust_cpu=on'];
 
 export interface Job {
+  /** Default: 6.1. */
+  readonly kernel?: KernelSeries;
   /** Lines of sh(1), run as root in the machine. */
   readonly script: string;
   /** The machine is switched off after so long, whatever it does. */
@@ -64,22 +62,23 @@ export interface Ending {
 
 /** Boots a machine, runs the job's script, and switches the machine off. */
 export async function runInMachine(job: Job): Promise<Ending> {
-  const [version] = readdirSync(join(kernel, 'lib', 'modules'));
+  const path = join(cache, releases[job.kernel ?? '6.1']);
+  const [version] = existsSync(path) ? readdirSync(join(path, 'lib', 'modules')) : [];
   if (version === undefined) throw new Error('no kernel here: run packaging/setup.sh vm');
   const directory = mkdtempSync(join(cache, 'run-'));
   try {
-    return await boot(job, version, directory);
+    return await boot(job, { path, version }, directory);
   } finally {
     rmSync(directory, { recursive: true, force: true });
   }
 }
 
-async function boot(job: Job, version: string, directory: string): Promise<Ending> {
+async function boot(job: Job, kernel: Kernel, directory: string): Promise<Ending> {
   const nonce = basename(directory);
   const script = join(directory, 'job.sh');
-  writeFileSync(script, jobScript(job.script, nonce));
+  writeFileSync(script, jobScript(kernel, job.script, nonce));
   const console = join(directory, 'console.log');
-  const machine = spawn('setpriv', machineArguments(version, directory), {
+  const machine = spawn('setpriv', machineArguments(kernel, directory), {
     stdio: ['ignore', 'pipe', 'inherit'],
   });
   const forget = endWith(machine, directory);
@@ -109,13 +108,13 @@ async function boot(job: Job, version: string, directory: string): Promise<Endin
   return { status, trouble: `${why}; the kernel's last words:\n${said}` };
 }
 
-function machineArguments(version: string, directory: string): string[] {
+function machineArguments(kernel: Kernel, directory: string): string[] {
   return [
     ...['--pdeathsig', 'KILL', 'qemu-system-x86_64'],
     ...['-accel', 'tcg,thread=multi', '-cpu', 'max', '-smp', '2', '-m', '2048'],
     ...['-nodefaults', '-no-user-config', '-display', 'none', '-no-reboot'],
-    ...['-kernel', join(kernel, 'boot', `vmlinuz-${version}`)],
-    ...['-initrd', initramfs(version, directory)],
+    ...['-kernel', join(kernel.path, 'boot', `vmlinuz-${kernel.version}`)],
+    ...['-initrd', initramfs(kernel, directory)],
     ...['-append', [...kernelWords, `holdfast.vm=${join(directory, 'job.sh')}`].join(' ')],
     ...['-serial', `file:${join(directory, 'console.log')}`, '-serial', 'stdio'],
     '-fsdev',
@@ -125,8 +124,8 @@ function machineArguments(version: string, directory: string): string[] {
 }
 
 /** The machine's second serial line is the script's output; the first is the kernel's. */
-function jobScript(script: string, nonce: string): string {
-  return `KERNEL=${kernel}
+function jobScript(kernel: Kernel, script: string, nonce: string): string {
+  return `KERNEL=${kernel.path}
 . ${join(root, 'test/vm/guest.sh')}
 stty -F /dev/ttyS1 raw -echo 115200
 exec >/dev/ttyS1 2>&1 </dev/null
@@ -141,17 +140,17 @@ busybox poweroff -f
 }
 
 /** The first file system: a shell, the modules of the first minute, and what loads them. */
-function initramfs(version: string, directory: string): string {
+function initramfs(kernel: Kernel, directory: string): string {
   const tree = join(directory, 'tree');
   for (const name of ['bin', 'dev', 'modules']) mkdirSync(join(tree, name), { recursive: true });
   cpSync('/bin/busybox', join(tree, 'bin', 'busybox'), { dereference: true });
   cpSync(fileURLToPath(new URL('init.sh', import.meta.url)), join(tree, 'init'));
   chmodSync(join(tree, 'init'), 0o755);
-  const from = join(kernel, 'lib', 'modules', version, 'kernel');
-  for (const module of bootModules) {
-    cpSync(join(from, `${module}.ko`), join(tree, 'modules', `${basename(module)}.ko`));
-  }
-  const order = bootModules.map((module) => `${basename(module)}.ko\n`).join('');
+  const query = ['-d', kernel.path, '-S', kernel.version, '--show-depends', '-a', ...bootModules];
+  const listing = execFileSync('/sbin/modprobe', query, { encoding: 'utf8' });
+  const modules = [...new Set(listing.match(/\/.*\.ko/g))];
+  for (const module of modules) cpSync(module, join(tree, 'modules', basename(module)));
+  const order = modules.map((module) => `${basename(module)}\n`).join('');
   writeFileSync(join(tree, 'modules', 'order'), order);
   const image = join(directory, 'initramfs.cpio');
   execFileSync('sh', ['-c', `find . | cpio --quiet -o -H newc >${image}`], { cwd: tree });

@@ -1,44 +1,73 @@
 /**
- * Runs test files inside the test VM, all in one boot, and ends with their status.
+ * Runs test files in the test VM, with one boot per kernel.
  *
- *   node test/vm/main.ts [FILE…]      those of test/vm, and of the guards, unless told otherwise
- *   EXCEPT=agents,ipvs node …         but for those whose names begin so
+ *   node test/vm/main.ts              all suites
+ *   node test/vm/main.ts --short      the fence and program loading
+ *   node test/vm/main.ts FILE…        these files, on Linux 6.1
+ *   KERNEL=5.10,6.1                   selects kernels
+ *   EXCEPT=agents,ipvs                omits files by name prefix
+ *   ONLY=pattern                      selects tests, like --test-name-pattern
  */
-import { readdirSync } from 'node:fs';
+import { globSync, mkdtempSync, rmSync } from 'node:fs';
 import { basename, join } from 'node:path';
+import { parseArgs } from 'node:util';
 import { bundleTests } from './bundle.ts';
-import { prepared, root, runInMachine } from './machine.ts';
+import { type KernelSeries, prepared, root, runInMachine } from './machine.ts';
 import { prepareCluster } from './prepared-cluster.ts';
 
-/** Of whoever waits for something in there. */
+/** Timeout of each wait in a test. */
 const patienceSeconds = 300;
-/** Of the whole run, on a machine that has much else to do. */
+/** Timeout of each boot, generous enough for a busy host. */
 const timeoutMs = 3_600_000;
+const kernels: readonly KernelSeries[] = ['5.10', '6.1'];
 
-const except = (process.env.EXCEPT ?? '').split(',').filter(Boolean);
-/** Of the conformance suite, what Debian's kernel may refuse an agent with its unit's rights. */
-const guards = ['fence-port', 'steering', 'relay-load'].map(
-  (name) => `test/conformance/${name}.test.ts`,
-);
-const own = readdirSync(join(root, 'test/vm'))
-  .filter((name) => name.endsWith('.test.ts'))
-  .map((name) => `test/vm/${name}`)
-  .concat(guards)
-  .filter((path) => !except.some((begin) => basename(path).startsWith(begin)));
-const named = process.argv.slice(2);
-const files = named.length > 0 ? named : own;
+const conformance = (name: string): string => `test/conformance/${name}.test.ts`;
+const short = ['fence-packets', 'relay-load'].map(conformance);
+const guards = [...short, ...['fence-port', 'steering'].map(conformance)];
 
-if (files.some((file) => file.endsWith('/agents.test.ts'))) await prepareCluster(prepared);
-const bundles = await bundleTests(files, join(root, '.cache/vm/bundles'));
-/** Of all tests those whose names match, as `node --test-name-pattern` has it. */
-const only = process.env.ONLY === undefined ? '' : ` --test-name-pattern='${process.env.ONLY}'`;
-const options = `--enable-source-maps --test-reporter=spec --test-force-exit${only}`;
-const node = join(root, 'node_modules/.bin/node');
-const script = bundles.map((path) => `${node} ${options} ${path} || status=1`).join('\n');
-const { status, trouble } = await runInMachine({
-  script: `export HOLDFAST_PATIENCE_SECONDS=${patienceSeconds}\nstatus=0\n${script}\nexit $status`,
-  timeoutMs,
-  onLine: (line) => console.log(line),
+const { values, positionals: named } = parseArgs({
+  options: { short: { type: 'boolean' } },
+  allowPositionals: true,
 });
-if (status !== 0) console.error(status === null ? `the test VM: ${trouble}` : 'a test failed');
-process.exitCode = status === 0 ? 0 : 1;
+
+function filesFor(kernel: KernelSeries): readonly string[] {
+  if (named.length > 0) return named;
+  if (values.short) return short;
+  const own = kernel === '6.1' ? globSync('test/vm/*.test.ts', { cwd: root }).sort() : [];
+  const except = (process.env.EXCEPT ?? '').split(',').filter(Boolean);
+  return [...own, ...guards].filter(
+    (path) => !except.some((prefix) => basename(path).startsWith(prefix)),
+  );
+}
+
+async function runOn(kernel: KernelSeries, directory: string): Promise<void> {
+  const files = filesFor(kernel);
+  if (files.some((file) => file.endsWith('/agents.test.ts'))) await prepareCluster(prepared);
+  const bundles = await bundleTests(files, directory);
+  const only = process.env.ONLY === undefined ? '' : ` --test-name-pattern='${process.env.ONLY}'`;
+  const options = `--enable-source-maps --test-reporter=spec --test-force-exit${only}`;
+  const node = join(root, 'node_modules/.bin/node');
+  const script = [
+    `export HOLDFAST_PATIENCE_SECONDS=${patienceSeconds}`,
+    'uname -sr',
+    'status=0',
+    ...bundles.map((path) => `${node} ${options} ${path} || status=1`),
+    'exit $status',
+  ].join('\n');
+  const onLine = (line: string): void => console.log(line);
+  const { status, trouble } = await runInMachine({ kernel, script, timeoutMs, onLine });
+  if (status === 0) return;
+  console.error(`test VM with Linux ${kernel}: ${status === null ? trouble : 'a test failed'}`);
+  process.exitCode = 1;
+}
+
+for (const name of process.env.KERNEL?.split(',') ?? (named.length > 0 ? ['6.1'] : kernels)) {
+  const kernel = kernels.find((series) => series === name);
+  if (kernel === undefined) throw new Error(`unknown kernel ${name}: use ${kernels.join(' or ')}`);
+  const directory = mkdtempSync(join(root, '.cache/vm/bundles-'));
+  try {
+    await runOn(kernel, directory);
+  } finally {
+    rmSync(directory, { recursive: true, force: true });
+  }
+}

@@ -51,7 +51,7 @@ import {
   createMap,
   deleteFromMap,
   detachTcxById,
-  loadFittingClassifier,
+  loadClassifier,
   lookUpMap,
   MapType,
   preparedUpdate,
@@ -257,10 +257,7 @@ export class EbpfFence implements HostFence {
 
   #load(): Programs {
     const load = (direction: Direction): Program => {
-      const fd = loadFittingClassifier(
-        (buffers) => fenceProgram(direction, this.#maps, buffers),
-        PROGRAM_NAME,
-      );
+      const fd = loadClassifier(fenceProgram(direction, this.#maps), PROGRAM_NAME);
       return { fd, id: programId(fd) };
     };
     return { ingress: load('ingress'), egress: load('egress') };

@@ -28,6 +28,7 @@ const Command = {
   programLoad: 5,
   programAttach: 8,
   programDetach: 9,
+  programTestRun: 10,
   programFromId: 13,
   objectInfo: 15,
   programQuery: 16,
@@ -35,7 +36,7 @@ const Command = {
   linkCreate: 28,
 } as const;
 
-export const MapType = { hash: 1, array: 2, recentlyUsed: 9, sockets: 18 } as const;
+export const MapType = { hash: 1, array: 2, perCpuArray: 6, recentlyUsed: 9, sockets: 18 } as const;
 
 interface ProgramKind {
   readonly type: number;
@@ -190,6 +191,23 @@ function load(kind: ProgramKind, instructions: Buffer, name: string): number {
 function verdictIn(log: string): string {
   const lines = log.split('\n').filter((line) => !VERIFIER_FIGURES.test(line));
   return lines.at(-1) ?? 'no reason given';
+}
+
+/** Runs a classifier on one Ethernet frame; returns its TC_ACT_* verdict and output. */
+export function testRun(
+  program: number,
+  frame: Uint8Array,
+): { readonly verdict: number; readonly frame: Buffer } {
+  const output = Buffer.alloc(2 * frame.length);
+  const attributes = Buffer.alloc(80);
+  attributes.writeUInt32LE(program, 0);
+  attributes.writeUInt32LE(frame.length, 8);
+  attributes.writeUInt32LE(output.length, 12);
+  attributes.writeBigUInt64LE(addressOf(frame), 16);
+  attributes.writeBigUInt64LE(addressOf(output), 24);
+  bpf(Command.programTestRun, attributes, 'test a BPF program', [frame, output]);
+  const length = attributes.readUInt32LE(12);
+  return { verdict: attributes.readInt32LE(4), frame: output.subarray(0, length) };
 }
 
 /** The programs of one TCX chain in the order in which they run, and the chain's revision. */

@@ -2,15 +2,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import fc from 'fast-check';
-import {
-  assemble,
-  call,
-  exit,
-  jump,
-  jumpIfEqual,
-  loadMap,
-  moveValue,
-} from '../../../src/linux/bpf/assembler.ts';
+import { relocate } from '../../../src/linux/bpf/loader.ts';
 import { carriersOf } from '../../../src/linux/netlink/link-carriers.ts';
 import {
   attribute,
@@ -73,27 +65,15 @@ test('no bytes whatsoever make the decoders throw', () => {
   );
 });
 
-test('assemble() resolves labels over wide instructions', () => {
-  const program = assemble([
-    moveValue(0, -1),
-    jumpIfEqual(0, 7, 'end'),
-    loadMap(1, 9),
-    jump('end'),
-    call(5),
-    'end',
-    exit(),
-  ]);
+test('relocate() writes map descriptors and keeps the destination register', () => {
+  const instructions = 'b7000000ffffffff\n1803000000000000 0000000000000000';
+  const program = relocate({ instructions, relocations: { vips: [1] } }, { vips: 9 });
 
   assert.deepEqual(program.toString('hex').match(/.{16}/g), [
     'b7000000ffffffff',
-    '1500040007000000',
-    '1811000009000000',
+    '1813000009000000',
     '0000000000000000',
-    '0500010000000000',
-    '8500000005000000',
-    '9500000000000000',
   ]);
-  assert.throws(() => assemble([jump('nowhere'), exit()]));
 });
 
 test('steeringRules() translates on arrival and on leaving, and closes the proxy port', () => {

@@ -3,23 +3,22 @@
  * everything pass and end the chain, as a CNI's may. `detach` takes them away again.
  */
 
-import { assemble, exit, moveValue } from '../../../../src/linux/bpf/assembler.ts';
 import {
   attachTcxFirst,
   detachTcxById,
-  loadClassifier,
   programName,
   queryTcx,
   Tcx,
 } from '../../../../src/linux/bpf/syscall.ts';
 import { interfaceIndex } from '../../../../src/linux/libc.ts';
+import { loadForeignProgram } from '../../../conformance/foreign-program.ts';
 
 const name = 'lab_foreign';
 const link = interfaceIndex('eth0');
 
 for (const hook of [Tcx.ingress, Tcx.egress]) {
   if (process.argv[2] === 'attach') {
-    attachTcxFirst(link, loadClassifier(assemble([moveValue(0, 0), exit()]), name), hook);
+    attachTcxFirst(link, loadForeignProgram(name), hook);
     continue;
   }
   for (const id of queryTcx(link, hook)?.ids ?? []) {

@@ -1,0 +1,61 @@
+/*
+ * Types and helpers shared by all eBPF programs. After a change, run `npm run bpf`.
+ *
+ * The agent loads programs without CAP_PERFMON, so the verifier applies stricter rules than it does
+ * for root. Code that follows these three loads on every supported kernel:
+ *
+ * 1. Store to the stack only in whole 64-bit words; build map keys from __u64. Many kernels from
+ *    5.10 to 6.12 reject a narrower store to a slot that holds a spilled register. The build
+ *    checks this rule.
+ * 2. Call init_buffer() on stack memory before a helper writes to it.
+ * 3. Read packets with helpers. Direct access needs pointer comparisons, which older kernels forbid.
+ */
+#pragma once
+
+#include <stdbool.h>
+#include <stddef.h>
+
+#include <linux/bpf.h>
+
+#include <bpf/bpf_endian.h>
+#include <bpf/bpf_helpers.h>
+
+/* Declare a map as `extern struct bpf_map name;`. The agent creates it; loader.ts links it. */
+struct bpf_map;
+
+/* An IPv6 address in network byte order. IPv4 addresses are stored as ::ffff:a.b.c.d. */
+struct ip_address {
+  __u64 half[2];
+};
+
+/* The word that has the memory layout of `struct { __u32 first, second; }`. */
+static __always_inline __u64 pack_u32(__u32 first, __u32 second) {
+  return first | (__u64)second << 32;
+}
+
+static __always_inline struct ip_address ipv4_mapped(__be32 address) {
+  return (struct ip_address){{0, pack_u32(bpf_htonl(0xffff), address)}};
+}
+
+/* Looks up a map that has 32-bit keys, without a 32-bit store to the stack. */
+static __always_inline void *lookup_u32(struct bpf_map *map, __u32 key) {
+  __u64 word = key;
+  return bpf_map_lookup_elem(map, &word);
+}
+
+/*
+ * Zeroes stack memory that a helper will write to. `buffer` must be aligned and padded to 8 bytes,
+ * and `size` must be a constant.
+ *
+ * Linux 7.3 requires the buffer to be initialized. Older verifiers may track the stored zero as a
+ * spilled register and then reject the helper's bytewise writes (rule 1). The atomic add makes
+ * every verifier treat the slot as plain data.
+ */
+static __always_inline void init_buffer(void *buffer, __u32 size) {
+  volatile __u64 *words = buffer;
+#pragma unroll
+  for (__u32 i = 0; i < (size + 7) / 8; i++) {
+    words[i] = 0;
+    __sync_fetch_and_add(&words[i], 0);
+  }
+}
