@@ -7,11 +7,14 @@ node := node_modules/.bin/node
 
 .PHONY: help ok test test-packages test-vm sim mutants conformance unit-file lab soak campaign demo pictures build install uninstall \
   bench bench-failover bench-idle bench-stability bench-proposals bench-lb bench-relay bench-ipvs bench-storage cleanup setup \
-  packages tools root
+  packages tools root kubernetes test-all test-kubernetes demo-kubernetes bench-kubernetes
 
 help:
 	@echo 'make demo            three hosts, the real CLI, a killed leader: what a client sees (root)'
-	@echo 'make test            everything (root)'
+	@echo 'make demo-kubernetes real kubectl on a kubeadm cluster, through a failover (root)'
+	@echo 'make test            what CI runs: the fast suites, one Kubernetes cluster, the fence in a VM (root)'
+	@echo 'make test-all        also all mutants, 1,000 seeds, the package matrix and repeated suites (root)'
+	@echo 'make test-kubernetes the kubeadm recipe and fault scenarios on a real cluster (root)'
 	@echo 'make ok              types, lint, tidy and unit tests: the fast gate'
 	@echo 'make sim SEEDS=500   the cluster in one thread, by seed; SEED=17 replays one'
 	@echo 'make mutants         each known bug put in: what catches it, and how soon'
@@ -32,6 +35,7 @@ help:
 	@echo 'make bench-proposals writes a second and their latency beside etcd; ROUNDS=5 (root)'
 	@echo 'make bench-lb        balancing beside HAProxy and nginx; ROUNDS=20 (root)'
 	@echo 'make bench-relay     what clients feel of faults, beside keepalived and HAProxy; STREAMS=1000 RATE=500 (root)'
+	@echo 'make bench-kubernetes faults on a kubeadm cluster, compared with keepalived and HAProxy (root)'
 	@echo 'make bench-ipvs      virtual servers beside HAProxy, in the emulated machine; ROUNDS=10 (root)'
 	@echo 'make bench-storage   what a million writes leave on disk; WRITES=1000000'
 	@echo 'make cleanup         remove what an interrupted lab left behind (root)'
@@ -41,6 +45,9 @@ setup:
 
 tools: root
 	@packaging/setup.sh lab
+
+kubernetes: root
+	@packaging/setup.sh kubernetes
 
 root:
 	@[ "$$(id -u)" = 0 ] || { echo 'this needs root: it makes network namespaces' >&2; exit 1; }
@@ -54,6 +61,13 @@ build: setup
 test: tools
 	@packaging/setup.sh vm
 	@$(node) test/everything.ts
+
+test-all: tools
+	@packaging/setup.sh vm
+	@$(node) test/everything.ts --all
+
+test-kubernetes: kubernetes build
+	@$(node) --test --test-reporter=spec --test-concurrency=1 'test/kubernetes/*.test.ts'
 
 packages: build
 	@packaging/setup.sh packaging
@@ -106,6 +120,9 @@ campaign: tools build
 demo: tools build
 	@$(node) test/lab/demo.ts
 
+demo-kubernetes: kubernetes build
+	@$(node) test/kubernetes/demo.ts
+
 bench: root
 	@packaging/setup.sh balancers
 	@packaging/setup.sh etcd
@@ -135,6 +152,9 @@ bench-lb: root
 
 bench-relay: tools build
 	@STREAMS=$(or $(STREAMS),1000) RATE=$(or $(RATE),500) $(node) bench/relay.ts
+
+bench-kubernetes: kubernetes build
+	@$(node) bench/kubernetes.ts
 
 bench-ipvs: root
 	@packaging/setup.sh balancers

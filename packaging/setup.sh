@@ -8,6 +8,7 @@
 #   packaging/setup.sh etcd       those and etcd, for the bench beside it (root)
 #   packaging/setup.sh balancers  those and the peers and load of the balancing bench (root)
 #   packaging/setup.sh hosts      a fresh Debian 12 to install our packages on, and what they need (root)
+#   packaging/setup.sh kubernetes a Debian 12 node image with containerd, and Kubernetes and etcd (root)
 #   packaging/setup.sh bpf        the compiler and headers for `npm run bpf` (root)
 #   packaging/setup.sh vm         those of the lab, an emulator and the kernels of Debian 11 and 12 (root)
 set -eu
@@ -98,13 +99,13 @@ debian_kernel() {
   touch "$target/complete"
 }
 
-# A Debian 12 as its installer leaves it, but for what only machines need: hosts of the lab boot it.
+# debian_host TARGET PACKAGES: a minimal Debian 12 root file system for booted lab hosts.
 debian_host() {
-  target=.cache/hosts/debian-12
+  target=$1
   [ ! -e "$target/etc/debian_version" ] || return 0
   rm -rf "$target" "$target.new"
   mkdir -p "$target.new"
-  PATH=$PATH:/usr/sbin:/sbin debootstrap --variant=minbase --include="$1" bookworm "$target.new" \
+  PATH=$PATH:/usr/sbin:/sbin debootstrap --variant=minbase --include="$2" bookworm "$target.new" \
     >"$target.log" 2>&1 ||
     fail "debootstrap has failed: $(tail -n 1 "$target.log"); see $target.log"
   rm -f "$target.new"/var/cache/apt/archives/*.deb
@@ -135,6 +136,9 @@ for_hosts='debootstrap=debootstrap ansible-playbook=ansible-core ssh=openssh-cli
 groff=groff-base qemu-aarch64-static=qemu-user-static'
 # Its own services, and what Ansible asks for.
 on_hosts=systemd-sysv,dbus,nftables,iproute2,openssh-server,python3-apt
+
+on_nodes=systemd-sysv,dbus,nftables,iptables,iproute2,procps,busybox-static
+on_nodes=$on_nodes,containerd,runc,containernetworking-plugins
 
 for_the_vm='qemu-system-x86_64=qemu-system-x86 busybox=busybox-static cpio=cpio depmod=kmod
 ipvsadm=ipvsadm'
@@ -171,8 +175,14 @@ case ${1:-} in
     [ -e /usr/aarch64-linux-gnu/lib/libstdc++.so.6 ] ||
       for_hosts="$for_hosts libstdc++=libstdc++6-arm64-cross"
     debian_packages "$for_unit_tests $for_the_lab $for_packaging $for_hosts"
-    debian_host "$on_hosts"
+    debian_host .cache/hosts/debian-12 "$on_hosts"
     node_packages
+    ;;
+  kubernetes)
+    debian_packages "$for_unit_tests $for_the_lab $for_packaging debootstrap=debootstrap"
+    debian_host .cache/kubernetes/debian-12 "$on_nodes"
+    node_packages
+    node_modules/.bin/node test/kubernetes/prepare.ts
     ;;
   etcd)
     debian_packages "$for_unit_tests $for_the_lab $for_the_proposals_bench"
@@ -190,5 +200,5 @@ case ${1:-} in
     debian_kernel bookworm
     node_packages
     ;;
-  *) fail "unknown argument $1; it takes none, or: lab, bpf, pictures, packaging, hosts, etcd, balancers, vm" ;;
+  *) fail "unknown argument $1; it takes none, or: lab, bpf, pictures, packaging, hosts, kubernetes, etcd, balancers, vm" ;;
 esac

@@ -1,0 +1,103 @@
+/** Where the binaries come from. Each function returns the path of what it found or downloaded. */
+import { createHash } from 'node:crypto';
+import { existsSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { delimiter, join } from 'node:path';
+import { must, run } from '../lab/harness/shell.ts';
+import { debianLayer, kubernetesVersion, type Program } from './binaries.ts';
+
+const timeoutMs = 900_000;
+
+/** The CPU architecture as Go and OCI name it. */
+export const goArchitecture = process.arch === 'arm64' ? 'arm64' : 'amd64';
+
+const versionArguments: Partial<Record<Program, readonly string[]>> = {
+  kubeadm: ['version', '-o', 'short'],
+  kubectl: ['version', '--client'],
+};
+
+/** Every file with this name in a search path, in order. */
+export function which(name: string, searchPath: string): readonly string[] {
+  return searchPath
+    .split(delimiter)
+    .map((directory) => join(directory, name))
+    .filter(existsSync);
+}
+
+/** The first installed copy that has the pinned version (for etcd, any 3.5), or null. */
+export async function fromPath(program: Program, searchPath: string): Promise<string | null> {
+  for (const path of which(program, searchPath)) {
+    const { stdout } = await run([path, ...(versionArguments[program] ?? ['--version'])]);
+    const [version = ''] = /v?\d+\.\d+\.\d+/.exec(stdout) ?? [];
+    if (program === 'etcd' ? version.startsWith('3.5.') : version === kubernetesVersion) {
+      return path;
+    }
+  }
+  return null;
+}
+
+export async function fromCondaForge(program: Program, scratch: string): Promise<string> {
+  const prefix = join(scratch, 'conda');
+  if (!existsSync(prefix)) {
+    const packages = ['server', 'node', 'client'].map(
+      (part) => `kubernetes-${part}=${kubernetesVersion.slice(1)}`,
+    );
+    await must(['micromamba', 'create', '-qy', '-p', prefix, '-c', 'conda-forge', ...packages], {
+      timeoutMs,
+    });
+  }
+  return join(prefix, 'bin', program);
+}
+
+/** Downloads an official release binary and checks it against the published SHA-256 checksum. */
+export async function fromRelease(
+  program: Program,
+  scratch: string,
+  baseUrl: string,
+): Promise<string> {
+  const url = `${baseUrl}/${kubernetesVersion}/bin/linux/${goArchitecture}/${program}`;
+  const expected = (await download(`${url}.sha256`)).toString().slice(0, 64);
+  const content = await download(url);
+  if (createHash('sha256').update(content).digest('hex') !== expected) {
+    throw new Error(`${url} does not match its checksum; try again or use another mirror`);
+  }
+  const path = join(scratch, program);
+  writeFileSync(path, content, { mode: 0o755 });
+  return path;
+}
+
+async function download(url: string): Promise<Buffer> {
+  try {
+    const response = await fetch(url, { signal: AbortSignal.timeout(timeoutMs) });
+    if (!response.ok) throw new Error(`HTTP ${response.status}`);
+    return Buffer.from(await response.arrayBuffer());
+  } catch (cause) {
+    const remedy = `install micromamba, or put the ${kubernetesVersion} binaries on PATH`;
+    throw new Error(`cannot download ${url} (${String(cause)}); ${remedy}`, { cause });
+  }
+}
+
+/**
+ * Unpacks etcd 3.5 from Debian 13; the 3.4 in Debian 12 and conda-forge is too old for kubeadm.
+ * Private package lists leave this machine's apt state untouched.
+ */
+export async function etcdFromDebian(scratch: string): Promise<string> {
+  const directory = join(scratch, 'apt');
+  const lists = join(directory, 'lists');
+  const sources = join(directory, 'sources.list');
+  mkdirSync(join(lists, 'partial'), { recursive: true });
+  const bookworm = readFileSync(join(debianLayer, 'etc/apt/sources.list'), 'utf8');
+  writeFileSync(sources, bookworm.replaceAll('bookworm', 'trixie'));
+  const options = [
+    `Dir::Etc::SourceList=${sources}`,
+    'Dir::Etc::SourceParts=-',
+    `Dir::State::Lists=${lists}`,
+    `Dir::Cache=${directory}`,
+    'APT::Sandbox::User=root',
+  ].flatMap((option) => ['-o', option]);
+  for (const command of [['update'], ['download', 'etcd-server']]) {
+    await must(['apt-get', '-qq', ...options, ...command], { cwd: directory, timeoutMs });
+  }
+  const archives = readdirSync(directory).filter((name) => name.endsWith('.deb'));
+  await must(['dpkg-deb', '-x', ...archives, '.'], { cwd: directory });
+  return join(directory, 'usr/bin/etcd');
+}
