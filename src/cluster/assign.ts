@@ -4,6 +4,7 @@
  */
 import type { Millis } from '../base/clock.ts';
 import type { Eligibility } from '../raft/types.ts';
+import { effectiveHealthCheck } from './spec/defaults.ts';
 import type {
   FrontendSpec,
   HealthCheckSpec,
@@ -132,6 +133,7 @@ export function frontendDuty(frontend: FrontendSpec, state: ClusterState): Front
     ...rest,
     address,
     backends: [...memberBackends(frontend, state), ...staticBackends(frontend, state)],
+    healthCheck: effectiveHealthCheck(frontend.healthCheck),
     http: http && { tls: http.tls, backendTls: http.backendTls },
     relay: relayDuty(frontend, state),
   };

@@ -17,6 +17,8 @@ import {
   type ResolvedDataPath,
   resolveDataPath,
 } from './data-path.ts';
+import { hasVanished } from './health/health.ts';
+import { Resets } from './health/resets.ts';
 import { Departed } from './kernel/departed.ts';
 import { type KernelParts, KernelPaths } from './kernel/paths.ts';
 import { planOf, planOfAll, relayPlanOf } from './kernel/plans.ts';
@@ -97,6 +99,7 @@ export class LbController {
   /** Of each frontend, the hosts that were there from the first, and those reached since. */
   readonly #familiar = new Map<string, Set<string>>();
   readonly #departed: Departed;
+  readonly #resets: Resets;
   #absent: AbsentHosts = { missed: new Set(), dead: new Set() };
   #started = false;
   /** Before, what a former agent's kernel paths do is not wrong. */
@@ -112,6 +115,14 @@ export class LbController {
     this.#absence = 'the proxy worker is starting';
     this.#absentSinceWallMs = parts.clock.wallNow();
     const { clock, random, log } = parts;
+    this.#resets = new Resets({
+      clock,
+      log,
+      reset: async (frontend, backend, connections) => {
+        await this.recount();
+        return this.endIdle(frontend, backend, { connections, silentMs: 0 });
+      },
+    });
     this.#steering = new Reconciler({
       clock,
       random,
@@ -286,6 +297,7 @@ export class LbController {
   async stop(graceMs: Millis): Promise<void> {
     this.#started = false;
     this.#departed.stop();
+    this.#resets.follow([]);
     await this.#link.stop(graceMs);
     await this.#steering.stop();
     await this.#kernel.stop();
@@ -454,8 +466,7 @@ export class LbController {
   #letGo(kind: Forwarder['kind'], plan: ForwardPlan): void {
     for (const backend of this.#reports.get(plan.name)?.backends ?? []) {
       const key = JSON.stringify([plan.name, backend.name, backend.address, backend.port]);
-      // A server that ends gracefully goes on with whom it has, and members lead them there.
-      const isGone = backend.gone && !(kind === 'relay' && backend.refuses === true);
+      const isGone = hasVanished(backend, plan.protocol);
       if (!isGone) this.#gone.delete(key);
       if (!isGone || this.#gone.has(key)) continue;
       this.#gone.add(key);
@@ -502,10 +513,12 @@ export class LbController {
       if (port > 0 && desired.has(name)) this.#ports.set(name, port);
     }
     this.#arrange();
+    if (this.#started) this.#resets.follow(frontends);
     this.#changed();
   }
 
   #lost(reason: string): void {
+    this.#resets.follow([]);
     this.#tally.fold(this.#reports.values());
     this.#reports = new Map();
     this.#absence = `the proxy worker ${reason}; it is restarted`;

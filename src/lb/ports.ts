@@ -19,6 +19,11 @@ export interface HealthCheck {
   /** Failures in a row that make it not up. */
   readonly fall: number;
   readonly expectStatus: number;
+  /** For https with verification: a PEM client certificate and its key, on each host. */
+  readonly certFile?: string;
+  readonly keyFile?: string;
+  /** For https with verification: a file on each host that contains a bearer token. */
+  readonly tokenFile?: string;
   /** For https: a PEM file to verify against. */
   readonly caFile: string | null;
   /** For https: verify against what the host trusts; with neither, nothing is verified. */
@@ -97,6 +102,14 @@ export interface BackendView {
   readonly state: BackendState;
   readonly sinceWallMs: number;
   readonly reason: string;
+  /** The Kubernetes health checks that failed in the last probe. */
+  readonly failingChecks?: readonly string[];
+  /** It responds to probes with 401 or 403. */
+  readonly unauthorized?: boolean;
+  /** Degraded and in its grace period: new connections go to the other backends. */
+  readonly bypassed?: boolean;
+  /** It stayed broken while others were healthy: its connections are being reset. */
+  readonly resetting?: boolean;
   /** Open connections through this host's data path. */
   readonly connections: number;
   /** Connections ever sent to it through this host's data path. */

@@ -6,10 +6,10 @@ export const maxFrontends = 1_024;
 /** Of one frontend. */
 export const maxStaticBackends = 256;
 
-/** Serves unconfigured on kubeadm, k3s, RKE2 and Talos; etcd's elections are not its business. */
+/** Works unconfigured on kubeadm, k3s, RKE2 and Talos. */
 export const defaultHealthCheck: HealthCheckSpec = {
   type: 'https',
-  path: '/readyz?exclude=etcd&exclude=etcd-readiness',
+  path: '/readyz',
   intervalMs: 1000,
   timeoutMs: 1000,
   rise: 2,
@@ -19,6 +19,17 @@ export const defaultHealthCheck: HealthCheckSpec = {
   systemTrust: false,
   serverName: null,
 };
+
+/** The default of state formats up to 6. It kept an API server with a hung etcd member in use. */
+const formerDefaultPath = '/readyz?exclude=etcd&exclude=etcd-readiness';
+
+/**
+ * The check that is run for a stored one. The former default is replaced here and not in the log,
+ * so each host is fixed when it is upgraded, and applying an old export does not undo that.
+ */
+export function effectiveHealthCheck(check: HealthCheckSpec): HealthCheckSpec {
+  return check.path === formerDefaultPath ? { ...check, path: defaultHealthCheck.path } : check;
+}
 
 /** Of the Kubernetes API, by custom. */
 const kubernetesPort = 6443;

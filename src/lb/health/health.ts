@@ -1,17 +1,30 @@
 /**
- * What the probes' results add up to. Each backend has a verdict that only `rise` or `fall` results
- * in a row can turn, so that one lost packet does not move traffic; and all verdicts together
- * decide who serves, by one rule above the rest: a health check may steer traffic, never refuse all
- * of it. While no backend is up, those that still accept TCP go on serving, as `degraded`.
+ * Turns probe results into backend states. Each backend has a tier that changes after `rise` or
+ * `fall` consecutive results, so that one lost packet does not move traffic. New connections go to
+ * the best tier that is not empty: a health check may steer traffic, but never refuses all of it.
  *
  * Pure: results go in, new values come out; an unchanged value is the same object.
  */
-import type { BackendState } from '../ports.ts';
+import type { BackendState, Protocol } from '../ports.ts';
+import { failsOnlyEtcd, SHUTDOWN_CHECK } from './kubernetes-checks.ts';
+
+/**
+ * Best first. `unauthorized` (401, 403) is below `ready-except-etcd`, or a server that starts
+ * during an etcd outage would evict all others. A `failing` backend is usable if it accepts TCP.
+ */
+export const TIERS = ['ready', 'ready-except-etcd', 'unauthorized', 'failing'] as const;
+export type Tier = (typeof TIERS)[number];
 
 export interface ProbeResult {
   /** A TCP connection was established, whatever came of it afterwards. */
   readonly acceptsTcp: boolean;
   readonly healthy: boolean;
+  /** The server responded 401 or 403: it is running, but its readiness is unknown. */
+  readonly unauthorized?: boolean;
+  /** The Kubernetes health checks that fail. */
+  readonly failingChecks?: readonly string[];
+  /** The probe timed out; a second request found the failing checks. */
+  readonly timedOut?: boolean;
   /** Its host said at once that nobody listens. */
   readonly refused?: boolean;
   /** For people: `200 OK`, `connect refused`. */
@@ -49,6 +62,18 @@ export interface Thresholds {
 export interface Health {
   /** `unknown` until the first result, which decides alone. */
   readonly verdict: 'unknown' | 'up' | 'down';
+  /** Refines the verdict; if absent, `ready` when up and `failing` otherwise. */
+  readonly tier?: Tier;
+  /** Named by the last probe. */
+  readonly failingChecks?: readonly string[];
+  /** The last probe connected and got no response. */
+  readonly hung?: boolean;
+  /** The server has announced a graceful shutdown, and has not responded otherwise since. */
+  readonly stopping?: boolean;
+  /** It has been {@link isOutranked} for a whole grace period. */
+  readonly overdue?: boolean;
+  /** The last probe passed, whatever the verdict. */
+  readonly passed?: boolean;
   /** What the last probe or refusal showed. */
   readonly acceptsTcp: boolean;
   /** The last connection failed: clients try it after the others. */
@@ -82,20 +107,41 @@ export const UNKNOWN: Health = {
 
 /** `health` after one more result. */
 export function afterProbe(health: Health, result: ProbeResult, thresholds: Thresholds): Health {
-  const told = result.healthy ? 'up' : 'down';
-  const base = {
+  const { healthy, failingChecks = [] } = result;
+  const [current, tier] = [tierOf(health), tierOfResult(result)];
+  const hung = result.late !== undefined;
+  const base: Health = {
+    ...health,
     acceptsTcp: result.acceptsTcp,
     suspect: !result.acceptsTcp,
     refuses: result.refused === true,
+    failingChecks,
+    hung,
+    stopping: failingChecks.includes(SHUTDOWN_CHECK) || (hung && health.stopping === true),
+    passed: healthy,
     ...presence(health, result, thresholds.fall),
   };
-  const turned: Health = { ...base, verdict: told, streak: 0, reason: result.reason };
-  if (health.verdict === 'unknown' || health.verdict === told) return unlessSame(health, turned);
-  const needed = result.healthy ? thresholds.rise : thresholds.fall;
-  const streak = health.streak + 1;
+  const verdict = healthy ? 'up' : 'down';
+  const turned: Health = { ...base, verdict, tier, streak: 0, reason: result.reason };
+  if (health.verdict === 'unknown' || tier === current) return unlessSame(health, turned);
+  // The server has already waited for etcd and caches the result: another probe adds nothing.
+  if (tier === 'ready-except-etcd' && result.timedOut !== true) return turned;
+  const needed = TIERS.indexOf(tier) < TIERS.indexOf(current) ? thresholds.rise : thresholds.fall;
+  // Between tiers, a failure followed by a success must not add up to two successes.
+  const streak = current !== 'ready' && health.passed !== healthy ? 1 : health.streak + 1;
   if (streak >= needed) return turned;
-  const reason = `${result.reason} (${streak} of ${needed} before it counts as ${told})`;
-  return { ...base, verdict: health.verdict, streak, reason };
+  const progress =
+    verdict === health.verdict ? '' : ` (${streak} of ${needed} before it counts as ${verdict})`;
+  return { ...base, streak, reason: `${result.reason}${progress}` };
+}
+
+function tierOfResult({ healthy, unauthorized, failingChecks = [] }: ProbeResult): Tier {
+  if (healthy) return unauthorized === true ? 'unauthorized' : 'ready';
+  return failsOnlyEtcd(failingChecks) ? 'ready-except-etcd' : 'failing';
+}
+
+function tierOf({ tier, verdict }: Health): Tier {
+  return tier ?? (verdict === 'up' ? 'ready' : 'failing');
 }
 
 function presence(
@@ -108,6 +154,17 @@ function presence(
   if (acceptsTcp) return { misses: 0, gone: late !== undefined && health.gone };
   const misses = Math.min(health.misses + 1, fall);
   return { misses, gone: health.gone || misses >= fall };
+}
+
+/**
+ * Whether established connections have nothing left to talk to. A host that refuses TCP is running:
+ * either its server is finishing them in a graceful shutdown, or its kernel has closed them.
+ */
+export function hasVanished(
+  { gone, refuses }: { readonly gone: boolean; readonly refuses?: boolean },
+  protocol: Protocol,
+): boolean {
+  return gone && !(protocol === 'tcp' && refuses === true);
 }
 
 /** `health` after all patience with an answer has ended. */
@@ -144,6 +201,10 @@ export interface Standing {
   readonly usable: boolean;
   /** Usable, and not suspect: tried before those that are. */
   readonly preferred: boolean;
+  /** In its grace period: still in service, but new connections go to the others. */
+  readonly bypassed?: boolean;
+  /** Its established connections are to be reset. */
+  readonly resetting?: boolean;
   readonly reason: string;
 }
 
@@ -153,18 +214,70 @@ export interface Member {
   readonly health: Health;
 }
 
-/** The standing of each of `members`, in their order; they depend on each other by `degraded`. */
+/** The standing of each of `members`, in their order. */
 export function standings(members: readonly Member[]): Standing[] {
-  const someUp = members.some((member) => !member.draining && member.health.verdict === 'up');
-  return members.map(({ draining, health }) => {
-    const reason = health.reason;
-    if (draining) return idle('draining', `draining; ${reason}`);
-    const preferred = !health.suspect;
-    if (health.verdict === 'up') return { state: 'up', usable: true, preferred, reason };
-    if (someUp || !health.acceptsTcp) return idle('down', reason);
-    const why = `${reason}; serves because no backend is up and it accepts TCP`;
-    return { state: 'degraded', usable: true, preferred, reason: why };
+  const best = bestTier(members);
+  const active = members.filter(({ draining, health }) => !draining && health.acceptsTcp);
+  const passing = active.filter(
+    ({ health }) => health.passed === true && tierOf(health) !== 'failing',
+  );
+  const mayBypass =
+    passing.filter(({ health }) => tierOf(health) !== 'unauthorized').length * 2 >= active.length;
+  const mayReset = passing.length > 0 && !isMajorityBroken(members);
+  return members.map((member) => {
+    const standing = standingOf(member, best, mayBypass);
+    const { health } = member;
+    const resetting = mayReset && !standing.usable && health.overdue === true && isBroken(health);
+    return resetting ? { ...standing, resetting } : standing;
   });
+}
+
+function standingOf({ draining, health }: Member, best: Tier, mayBypass: boolean): Standing {
+  const { reason } = health;
+  const tier = tierOf(health);
+  const preferred = !health.suspect;
+  if (draining) return idle('draining', `draining; ${reason}`);
+  if (health.verdict === 'up') {
+    if (tier === best) return { state: 'up', usable: true, preferred, reason };
+    return idle('down', `${reason.replace(/^up, /, '')}, while other backends report readiness`);
+  }
+  if (!health.acceptsTcp) return idle('down', reason);
+  if (tier === 'ready-except-etcd' && (tier === best || health.overdue !== true)) {
+    const bypassed = mayBypass && health.passed !== true;
+    return { state: 'degraded', usable: true, preferred: preferred && !bypassed, bypassed, reason };
+  }
+  if (tier !== best) return idle('down', reason);
+  const why = `${reason}; serves because no backend is up and it accepts TCP`;
+  return { state: 'degraded', usable: true, preferred, reason: why };
+}
+
+function bestTier(members: readonly Member[]): Tier {
+  const available = members.filter(
+    ({ draining, health }) => !draining && (health.verdict === 'up' || health.acceptsTcp),
+  );
+  return TIERS.find((tier) => available.some(({ health }) => tierOf(health) === tier)) ?? 'failing';
+}
+
+/** Whether `member` accepts connections and fails its check while another backend is up. */
+export function isOutranked({ health }: Member, members: readonly Member[]): boolean {
+  if (health.verdict !== 'down' || (health.gone && !health.acceptsTcp)) return false;
+  const best = bestTier(members);
+  return best === 'ready' || best === 'unauthorized';
+}
+
+/** Whether no backend reaches etcd. */
+export function isOutage(members: readonly Member[]): boolean {
+  return bestTier(members) === 'ready-except-etcd';
+}
+
+/** The remaining backends could not take the clients of a majority. */
+export function isMajorityBroken(members: readonly Member[]): boolean {
+  return members.filter(({ health }) => isBroken(health)).length * 2 > members.length;
+}
+
+/** An error status that names no check does not count: many servers ask to be drained that way. */
+function isBroken({ hung, stopping, failingChecks = [] }: Health): boolean {
+  return stopping !== true && (hung === true || failingChecks.length > 0);
 }
 
 function idle(state: BackendState, reason: string): Standing {
@@ -174,6 +287,10 @@ function idle(state: BackendState, reason: string): Standing {
 function unlessSame(before: Health, after: Health): Health {
   const same =
     before.verdict === after.verdict &&
+    before.tier === after.tier &&
+    before.hung === after.hung &&
+    before.stopping === after.stopping &&
+    before.passed === after.passed &&
     before.acceptsTcp === after.acceptsTcp &&
     before.suspect === after.suspect &&
     before.streak === after.streak &&

@@ -120,5 +120,5 @@ export class ProbeSchedule {
 }
 
 function sameCheck(a: HealthCheck, b: HealthCheck): boolean {
-  return (Object.keys(a) as (keyof HealthCheck)[]).every((key) => a[key] === b[key]);
+  return (Object.keys({ ...a, ...b }) as (keyof HealthCheck)[]).every((key) => a[key] === b[key]);
 }

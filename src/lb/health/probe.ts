@@ -7,8 +7,8 @@
  * Handshakes agree on keys in the cheapest way that every server knows, and take up the last
  * session where nothing is verified.
  *
- * Certificates are verified only where the spec says against what: before kubeadm there is no CA to
- * trust, and a probe carries no secret.
+ * Certificates are verified only if the spec names a CA, because there is none before kubeadm has
+ * run. Credentials require verification.
  */
 import * as http from 'node:http';
 import * as https from 'node:https';
@@ -20,6 +20,8 @@ import { endpoint } from '../data-path.ts';
 import type { HealthCheck } from '../ports.ts';
 import { afterReading } from './fair-timeout.ts';
 import type { LateAnswer, ProbeResult } from './health.ts';
+import { pathWithoutEtcd } from './kubernetes-checks.ts';
+import { type Finding, judgeBody, judgeStatus, MAX_PIECES, readBody } from './response.ts';
 import { type TrustOptions, type TrustParts, trustReader } from './tls-trust.ts';
 
 export interface ProbeTarget {
@@ -39,10 +41,6 @@ export type Prober = (
 
 export type ProbeParts = TrustParts;
 
-/** An answer's body is read and thrown away up to this size, so that the server may finish it. */
-const MAX_BODY_BYTES = 64 * 1024;
-/** Of a body, and of interim answers (1xx): each costs the loop, which may be the agent's own. */
-const MAX_PIECES = 64;
 /**
  * What nearly every server agrees on keys by. Node would begin with a dearer group, for secrets
  * that nobody has; and a server of OpenSSL's takes secp384r1 where it is offered, which costs three
@@ -76,9 +74,17 @@ const PROBES_OF_CONNECTION = 5;
 /** A kept connection that nobody uses any more ends by itself. */
 const KEPT_IDLE_MS: Millis = 30_000;
 
+interface RequestOptions {
+  readonly agent: http.Agent;
+  readonly token?: string | undefined;
+  /** Whether the connection stays open for the next probe. */
+  readonly keeps: boolean;
+  readonly withoutEtcd?: boolean;
+}
+
 interface Agents {
   /** The one for the next probe, which may bring the connection of former ones along. */
-  next(way: ProbeWay): Promise<http.Agent>;
+  next(way: ProbeWay): Promise<Pick<RequestOptions, 'agent' | 'token'>>;
   /** Offers servers all that there is from now on; false where it did so already. */
   widen(): boolean;
 }
@@ -93,8 +99,8 @@ function webProber(check: HealthCheck, clock: Clock, agents: Agents): Prober {
     const name = endpoint(target.address, target.port);
     const uses = way === 'new connection' ? 0 : ((used.get(name) ?? 0) + 1) % PROBES_OF_CONNECTION;
     used.set(name, uses);
-    const agent = await agents.next(way);
-    const result = await probeHttp(target, check, clock, signal, { agent, keeps: uses > 0 });
+    const options = { ...(await agents.next(way)), keeps: uses > 0 };
+    const result = await probeAndDiagnose(target, check, clock, signal, options);
     // Servers end connections that have been idle; this one ended while we asked.
     return result === 'lost' ? probe(target, signal, 'new connection') : result;
   };
@@ -111,6 +117,37 @@ function webProber(check: HealthCheck, clock: Clock, agents: Agents): Prober {
   };
 }
 
+/**
+ * An API server waits longer for etcd than a probe waits for the server, so a hung etcd looks like
+ * a hung server. A slow probe is therefore joined by a second request that excludes etcd and has
+ * the same deadline.
+ */
+async function probeAndDiagnose(
+  target: ProbeTarget,
+  check: HealthCheck,
+  clock: Clock,
+  signal: AbortSignal,
+  options: RequestOptions,
+): Promise<ProbeResult | 'lost'> {
+  const probe = probeHttp(target, check, clock, signal, options);
+  const path = pathWithoutEtcd(check.path);
+  if (path === null) return probe;
+  let found: ProbeResult | undefined;
+  const timer = afterReading(clock, check.timeoutMs * 0.25, async () => {
+    const rest = { ...check, path, timeoutMs: check.timeoutMs * 0.75 };
+    const once = { ...options, keeps: false, withoutEtcd: true };
+    const diagnosis = await probeHttp(target, rest, clock, signal, once);
+    if (diagnosis === 'lost') return;
+    diagnosis.late?.giveUp();
+    found = diagnosis;
+  });
+  const result = await probe.finally(() => timer.cancel());
+  if (result === 'lost' || result.late === undefined) return result;
+  if (found?.failingChecks === undefined) return result;
+  result.late.giveUp();
+  return { ...found, timedOut: true };
+}
+
 /** Agents that verify as asked; one for as long as what they trust stays the same. */
 function httpsAgents(check: HealthCheck, parts: ProbeParts): Agents {
   let trust = trustReader({ ...check, groups: CHEAP_GROUPS }, parts);
@@ -123,7 +160,7 @@ function httpsAgents(check: HealthCheck, parts: ProbeParts): Agents {
         known?.byWay['any connection'].destroy();
         known = { options, byWay: byWay((keepAlive) => httpsAgent(options, keepAlive)) };
       }
-      return known.byWay[way];
+      return { agent: known.byWay[way], token: options.token };
     },
     widen() {
       if (isWide) return false;
@@ -140,14 +177,14 @@ function byWay(create: (keepAlive: boolean) => http.Agent): ByWay {
   return { 'any connection': create(true), 'new connection': create(false) };
 }
 
-function httpsAgent(options: TrustOptions, keepAlive: boolean): https.Agent {
+function httpsAgent({ token: _, ...options }: TrustOptions, keepAlive: boolean): https.Agent {
   const maxCachedSessions = options.rejectUnauthorized ? 0 : SESSIONS_MAX;
   return new https.Agent({ keepAlive, timeout: KEPT_IDLE_MS, maxCachedSessions, ...options });
 }
 
 function plainAgents(): Agents {
   const agents = byWay((keepAlive) => new http.Agent({ keepAlive, timeout: KEPT_IDLE_MS }));
-  return { next: async (way) => agents[way], widen: () => false };
+  return { next: async (way) => ({ agent: agents[way] }), widen: () => false };
 }
 
 function probeTcp(
@@ -181,31 +218,29 @@ function probeHttp(
   check: HealthCheck,
   clock: Clock,
   signal: AbortSignal,
-  way: { readonly agent: http.Agent; readonly keeps: boolean },
+  way: RequestOptions,
 ): Promise<ProbeResult | 'lost'> {
   return new Promise((resolve) => {
     let acceptsTcp = false;
     let lost: Promise<void> | undefined;
     const request = startRequest(target, check, way);
-    const settle = (healthy: boolean, reason: string, refused = false): void =>
-      resolve({
-        acceptsTcp,
-        healthy,
-        reason,
-        ...(refused && { refused }),
-        ...(lost !== undefined && { lost }),
-      });
+    /** Known once the headers have arrived; it stands if the body does not follow. */
+    let finding: Finding | undefined;
+    const conclude = (found: Finding): void =>
+      resolve({ acceptsTcp, ...found, ...(lost && { lost }) });
+    const fail = (reason: string, refused = false): void =>
+      conclude(finding ?? { healthy: false, reason, ...(refused && { refused }) });
     const abort = (): void => {
-      settle(false, 'cancelled');
+      fail('cancelled');
       request.destroy();
     };
     const timer = afterReading(clock, check.timeoutMs, () => {
-      if (acceptsTcp) {
+      if (acceptsTcp && finding === undefined) {
         const reason = `connected, but no answer within ${check.timeoutMs} ms`;
         resolve({ acceptsTcp, healthy: false, reason, late: lateAnswer(request, clock) });
         return;
       }
-      settle(false, `timed out after ${check.timeoutMs} ms`);
+      fail(`timed out after ${check.timeoutMs} ms`);
       request.destroy();
     });
     signal.addEventListener('abort', abort);
@@ -221,20 +256,26 @@ function probeHttp(
       else if (request.reusedSocket) lost = lossOf(socket);
     });
     request.on('response', (response) => {
-      const { healthy, reason } = judge(response, check.expectStatus);
-      settle(healthy, reason);
-      discard(response);
+      const expected = {
+        expectStatus: check.expectStatus,
+        hasCredentials: check.certFile !== undefined || check.tokenFile !== undefined,
+        withoutEtcd: way.withoutEtcd === true,
+      };
+      const byStatus = judgeStatus(response, expected);
+      finding = byStatus;
+      if (byStatus.healthy && !expected.withoutEtcd) conclude(byStatus);
+      readBody(response, (body) => conclude(judgeBody(byStatus, body, expected)));
     });
     request.on('error', (error) => {
       if (request.reusedSocket && !signal.aborted && errorCode(error) === 'ECONNRESET') {
         resolve('lost');
       }
-      if (acceptsTcp) settle(false, answerErrorReason(error));
-      else settle(false, connectErrorReason(error), isRefusal(error));
+      if (acceptsTcp) fail(answerErrorReason(error));
+      else fail(connectErrorReason(error), isRefusal(error));
     });
     request.on('close', () => {
       // A switch to another protocol is neither an answer nor an error.
-      settle(false, NO_HTTP);
+      fail(NO_HTTP);
       timer.cancel();
       signal.removeEventListener('abort', abort);
     });
@@ -278,7 +319,7 @@ function lateAnswer(request: http.ClientRequest, clock: Clock): LateAnswer {
 function startRequest(
   target: ProbeTarget,
   check: HealthCheck,
-  { agent, keeps }: { readonly agent: http.Agent; readonly keeps: boolean },
+  { agent, keeps, token }: RequestOptions,
 ): http.ClientRequest {
   const options = {
     host: target.address,
@@ -290,6 +331,7 @@ function startRequest(
     headers: {
       host: endpoint(target.address, target.port),
       'user-agent': 'holdfast-probe',
+      ...(token !== undefined && { authorization: `Bearer ${token}` }),
       connection: keeps ? 'keep-alive' : 'close',
     },
   };
@@ -298,28 +340,6 @@ function startRequest(
   return request.on('information', () => {
     if (++pieces > MAX_PIECES && !request.destroyed)
       request.destroy(new Error('the response is too large'));
-  });
-}
-
-function judge(
-  response: http.IncomingMessage,
-  expected: number,
-): { readonly healthy: boolean; readonly reason: string } {
-  const status = response.statusCode ?? 0;
-  const words = `${status} ${response.statusMessage ?? ''}`.trim();
-  if (status === expected) return { healthy: true, reason: words };
-  // Hardened API servers refuse anonymous probes; that they refuse proves that they serve.
-  if (status === 401 || status === 403) return { healthy: true, reason: 'up, anonymous refused' };
-  return { healthy: false, reason: status < 400 ? `${words}, not ${expected}` : words };
-}
-
-function discard(response: http.IncomingMessage): void {
-  let bytes = 0;
-  let pieces = 0;
-  response.on('error', () => undefined);
-  response.on('data', (chunk: Buffer) => {
-    bytes += chunk.length;
-    if (bytes > MAX_BODY_BYTES || ++pieces > MAX_PIECES) response.destroy();
   });
 }
 

@@ -1,8 +1,9 @@
-/** Whom a TLS client of ours believes: what a file holds, what this host trusts, or anybody. */
+/** What a TLS client verifies servers against, and the credentials that it presents to them. */
 import { createSecureContext, getCACertificates, type SecureContext } from 'node:tls';
 import type { Clock, Millis } from '../../base/clock.ts';
+import type { HealthCheck } from '../ports.ts';
 
-export interface TlsTrust {
+export interface TlsTrust extends Pick<HealthCheck, 'certFile' | 'keyFile' | 'tokenFile'> {
   /** PEM file to verify against. */
   readonly caFile: string | null;
   /** Verify against what this host trusts. With neither this nor a file, nothing is verified. */
@@ -23,34 +24,67 @@ export interface TrustParts {
 export interface TrustOptions {
   readonly secureContext: SecureContext;
   readonly rejectUnauthorized: boolean;
+  /** A bearer token; only present if servers are verified. */
+  readonly token?: string;
 }
 
 /** A changed CA file counts after this time at the latest. */
 const CA_REREAD_MS: Millis = 30_000;
+const CREDENTIALS_REREAD_MS: Millis = 5_000;
+const BEARER_TOKEN = /^[\x21-\x7e]{1,8192}$/;
 
-/** What is trusted at the time of each call: a file is read anew now and then. */
+interface Material {
+  readonly ca: string | string[];
+  readonly cert: string | undefined;
+  readonly key: string | undefined;
+  readonly token: string | undefined;
+}
+
+/** Returns the current options: the same object for as long as the files do not change. */
 export function trustReader(trust: TlsTrust, parts: TrustParts): () => Promise<TrustOptions> {
-  const isRead = trust.caFile !== null || trust.systemTrust;
-  let known: { readonly options: TrustOptions; readonly at: Millis } | null = null;
+  const verifies = trust.caFile !== null || trust.systemTrust;
+  const hasCredentials = trust.certFile !== undefined || trust.tokenFile !== undefined;
+  const rereadMs = hasCredentials ? CREDENTIALS_REREAD_MS : CA_REREAD_MS;
+  let known: { readonly options: TrustOptions; readonly content: string } | null = null;
+  let readAt: Millis = 0;
   return async () => {
-    const at = parts.clock.now();
-    if (known === null || (isRead && at >= known.at + CA_REREAD_MS)) {
-      known = { options: await read(trust, parts), at };
+    if (hasCredentials && !verifies) throw new Error('credentials require a verified server');
+    const now = parts.clock.now();
+    if (known !== null && (!verifies || now < readAt + rereadMs)) return known.options;
+    try {
+      const material = await read(trust, parts);
+      const content = JSON.stringify(material);
+      if (known?.content !== content) known = { options: optionsOf(trust, material), content };
+      readAt = now;
+    } catch (error) {
+      // A certificate and its key are not replaced atomically.
+      if (known === null || !hasCredentials || now >= readAt + CA_REREAD_MS) throw error;
     }
     return known.options;
   };
 }
 
-async function read(trust: TlsTrust, parts: TrustParts): Promise<TrustOptions> {
-  const { caFile, systemTrust, groups } = trust;
-  // An empty list keeps Node from loading its own store of public roots.
-  const ca = caFile !== null ? await parts.readFile(caFile) : systemTrust ? systemRoots() : [];
-  const rejectUnauthorized = caFile !== null || systemTrust;
+async function read(trust: TlsTrust, { readFile }: TrustParts): Promise<Material> {
+  const paths = [trust.caFile ?? undefined, trust.certFile, trust.keyFile, trust.tokenFile];
+  const [ca, cert, key, token] = await Promise.all(
+    paths.map((path) => (path === undefined ? undefined : readFile(path))),
+  );
+  // An empty list keeps Node from loading its own store of public roots; an empty string does not.
+  return { ca: ca || (trust.systemTrust ? systemRoots() : []), cert, key, token: token?.trim() };
+}
+
+function optionsOf(trust: TlsTrust, { ca, cert, key, token }: Material): TrustOptions {
+  if (token !== undefined && !BEARER_TOKEN.test(token)) {
+    throw new Error(`${trust.tokenFile} must contain one bearer token of at most 8192 characters`);
+  }
   const secureContext = createSecureContext({
     ca,
-    ...(groups !== undefined && { ecdhCurve: groups }),
+    // With TLS 1.2, Node sends the client certificate before it has verified the server.
+    ...(cert !== undefined && { cert, key, minVersion: 'TLSv1.3' }),
+    ...(trust.groups !== undefined && { ecdhCurve: trust.groups }),
   });
-  return { secureContext, rejectUnauthorized };
+  const rejectUnauthorized = trust.caFile !== null || trust.systemTrust;
+  return { secureContext, rejectUnauthorized, ...(token !== undefined && { token }) };
 }
 
 function systemRoots(): string[] {

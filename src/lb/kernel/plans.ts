@@ -25,7 +25,8 @@ export function planOf(
       each.address === desired.address && each.port === desired.port;
     const seen = report?.backends.find((each) => each.name === desired.name && sameEndpoint(each));
     const wasUsable = before?.backends.some(sameEndpoint) === true;
-    const isServing = seen?.state === 'up' || seen?.state === 'degraded';
+    const isServing =
+      seen?.state === 'up' || (seen?.state === 'degraded' && seen.bypassed !== true);
     const isUsable = seen?.judged === true ? isServing : wasUsable && seen?.state !== 'draining';
     if (!isUsable) return [];
     const { draining: _, ...backend } = desired;

@@ -4,6 +4,7 @@ import type { Millis, Timer } from '../../base/clock.ts';
 import {
   type Health,
   type LateAnswer,
+  type Member,
   type Standing,
   standings,
   UNKNOWN,
@@ -65,7 +66,13 @@ export function takesNothing(desired: DesiredBackend): boolean {
   return desired.draining || desired.weight <= 0;
 }
 
+export function memberOf({ desired, health }: Backend): Member {
+  return { draining: takesNothing(desired), health };
+}
+
 export function viewOf(backend: Backend): BackendReport {
+  const { failingChecks = [], tier } = backend.health;
+  const { bypassed, resetting } = backend.standing;
   return {
     name: backend.name,
     address: backend.address,
@@ -79,6 +86,10 @@ export function viewOf(backend: Backend): BackendReport {
     judged: backend.health.verdict !== 'unknown',
     gone: backend.health.gone,
     refuses: backend.health.refuses,
+    ...(failingChecks.length > 0 && { failingChecks }),
+    ...(tier === 'unauthorized' && { unauthorized: true }),
+    ...(bypassed === true && { bypassed }),
+    ...(resetting === true && { resetting }),
   };
 }
 

@@ -12,6 +12,7 @@ import type { Clock, Millis, Timer } from '../../base/clock.ts';
 import { describeError } from '../../base/errors.ts';
 import type { Logger } from '../../base/log.ts';
 import type { Prng } from '../../base/prng.ts';
+import { GracePeriods } from '../health/grace-periods.ts';
 import {
   afterConnect,
   afterConnectFailure,
@@ -19,6 +20,9 @@ import {
   afterSilence,
   type ConnectFailure,
   type Health,
+  hasVanished,
+  isMajorityBroken,
+  isOutranked,
   type Standing,
   standings,
   type Thresholds,
@@ -29,14 +33,7 @@ import type { DesiredFrontend, HealthCheck, IdleLimit } from '../ports.ts';
 import { firstChoice } from '../preference.ts';
 import { NO_COUNTS, type ProxyCounts } from '../tcp/messages.ts';
 import type { ListenerSockets } from '../tcp/sockets.ts';
-import {
-  type Backend,
-  newBackend,
-  sameEndpoint,
-  takesNothing,
-  verdictOf,
-  viewOf,
-} from './backend.ts';
+import { type Backend, memberOf, newBackend, sameEndpoint, verdictOf, viewOf } from './backend.ts';
 import { Listener } from './listener.ts';
 import type { Assignment, BackendVerdict, FrontendReport, FrontendVerdicts } from './protocol.ts';
 import type { FrontendProxy, ProxyEvents } from './proxy.ts';
@@ -73,6 +70,7 @@ export class Frontend {
   readonly #proxy: FrontendProxy;
   readonly #log: Logger;
   readonly #probes: ProbeSchedule;
+  readonly #gracePeriods: GracePeriods<Backend>;
   #desired: DesiredFrontend;
   #carries: boolean;
   #favoured: readonly string[];
@@ -99,8 +97,14 @@ export class Frontend {
       createProber: parts.createProber,
       onResult: (backend, result) =>
         this.#know(backend, afterProbe(backend.health, result, this.#thresholds())),
-      onSilence: (backend) => this.#know(backend, afterSilence(backend.health)),
+      onSilence: (backend) => {
+        if (isMajorityBroken([...this.#backends.values()].map(memberOf))) return;
+        this.#know(backend, afterSilence(backend.health));
+      },
     });
+    this.#gracePeriods = new GracePeriods(parts.clock, (backend) =>
+      this.#know(backend, { ...backend.health, overdue: true }),
+    );
     this.#log = parts.log.child({ frontend: desired.name });
     this.#proxy = parts.createProxy({
       failed: (name, failure) => this.#failed(name, failure),
@@ -189,6 +193,7 @@ export class Frontend {
   /** No new client, no more probes; resolves when the last client has gone. */
   drain(): Promise<void> {
     this.#closed = true;
+    this.#gracePeriods.stop();
     this.#reopen?.cancel();
     this.#lastComers?.cancel();
     this.#listener.close();
@@ -239,9 +244,9 @@ export class Frontend {
   /** Draws every conclusion from the health of the backends as it is now. */
   #judge(): void {
     const all = [...this.#backends.values()];
-    const judged = standings(
-      all.map(({ desired, health }) => ({ draining: takesNothing(desired), health })),
-    );
+    if (this.#leads && !this.#closed) this.#timeGracePeriods(all);
+    else this.#gracePeriods.stop();
+    const judged = standings(all.map(memberOf));
     for (const [index, backend] of all.entries()) {
       this.#stand(backend, defined(judged[index], 'the standing of a backend'));
     }
@@ -261,6 +266,16 @@ export class Frontend {
     });
     this.#moveListener(usable.length > 0);
     this.#parts.onChange();
+  }
+
+  #timeGracePeriods(all: readonly Backend[]): void {
+    const byBackend = new Map(all.map((backend) => [backend, memberOf(backend)]));
+    const members = [...byBackend.values()];
+    for (const [backend, member] of byBackend) {
+      if (backend.health.overdue !== true || isOutranked(member, members)) continue;
+      backend.health = { ...backend.health, overdue: false };
+    }
+    this.#gracePeriods.update(byBackend, this.#desired.healthCheck.intervalMs);
   }
 
   #stand(backend: Backend, standing: Standing): void {
@@ -354,7 +369,8 @@ export class Frontend {
 
   #know(backend: Backend, health: Health): void {
     if (health === backend.health) return;
-    const isLost = health.gone && !backend.health.gone;
+    const { protocol } = this.#desired;
+    const isLost = hasVanished(health, protocol) && !hasVanished(backend.health, protocol);
     backend.health = health;
     // The backend may have left the spec while a connection to it was under way.
     if (this.#backends.get(backend.name) !== backend) return;

@@ -4,7 +4,7 @@
  * message that is not understood is named instead of trusted.
  */
 
-import type { ConnectFailure, Health } from '../health/health.ts';
+import { type ConnectFailure, type Health, TIERS } from '../health/health.ts';
 import type { BackendView, DesiredFrontend, HttpOptions, IdleLimit } from '../ports.ts';
 import type { ProxyCounters } from '../tcp/messages.ts';
 
@@ -175,6 +175,7 @@ type Check = (value: unknown) => boolean;
 
 const isText: Check = (value) => typeof value === 'string';
 const isFlag: Check = (value) => typeof value === 'boolean';
+const isTexts: Check = (value) => Array.isArray(value) && value.every(isText);
 const isTextOrNull: Check = (value) => value === null || typeof value === 'string';
 
 function isCount(value: unknown): value is number {
@@ -200,6 +201,10 @@ function orNull(check: Check): Check {
   return (value) => value === null || check(value);
 }
 
+function optional(check: Check): Check {
+  return (value) => value === undefined || check(value);
+}
+
 function oneOf(...words: readonly string[]): Check {
   return (value) => typeof value === 'string' && words.includes(value);
 }
@@ -212,6 +217,9 @@ const isHealthCheck = isShape<DesiredFrontend['healthCheck']>({
   rise: isCount,
   fall: isCount,
   expectStatus: isCount,
+  certFile: optional(isText),
+  keyFile: optional(isText),
+  tokenFile: optional(isText),
   caFile: isTextOrNull,
   systemTrust: isFlag,
   serverName: isTextOrNull,
@@ -256,7 +264,7 @@ const isAssignment = isShape<Assignment>({
   frontend: isDesiredFrontend,
   carries: isFlag,
   preferredPort: isCount,
-  favoured: (value) => Array.isArray(value) && value.every(isText),
+  favoured: isTexts,
 });
 
 const isEndIdle = isShape<{ readonly kind: 'end-idle' } & EndIdle>({
@@ -279,7 +287,11 @@ const isBackendReport = isShape<BackendReport>({
   totalConnections: isCount,
   judged: isFlag,
   gone: isFlag,
-  refuses: (value) => value === undefined || isFlag(value),
+  failingChecks: optional(isTexts),
+  refuses: optional(isFlag),
+  unauthorized: optional(isFlag),
+  bypassed: optional(isFlag),
+  resetting: optional(isFlag),
 });
 
 const isReport = isShape<FrontendReport>({
@@ -303,6 +315,12 @@ const isVerdict = isShape<BackendVerdict>({
   port: isCount,
   health: isShape<Health>({
     verdict: oneOf('unknown', 'up', 'down'),
+    tier: optional(oneOf(...TIERS)),
+    failingChecks: optional(isTexts),
+    hung: optional(isFlag),
+    stopping: optional(isFlag),
+    overdue: optional(isFlag),
+    passed: optional(isFlag),
     acceptsTcp: isFlag,
     suspect: isFlag,
     streak: isCount,

@@ -77,5 +77,5 @@ function silenceOf(): (connection: Connection) => number {
     .map((name) => Number(readSetting(`${TIMEOUT}_${name}`)))
     .filter((seconds) => seconds < whole);
   const busyBelow = Math.max(0, ...shorter);
-  return ({ secondsLeft }) => (secondsLeft <= busyBelow ? 0 : whole - secondsLeft - 1);
+  return ({ secondsLeft }) => (secondsLeft <= busyBelow ? 0 : Math.max(0, whole - secondsLeft - 1));
 }

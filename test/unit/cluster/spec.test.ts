@@ -335,7 +335,7 @@ test('parseSpecDocument() fills every default', () => {
         backends: { members: null, drainedMembers: [], static: [] },
         healthCheck: {
           type: 'https',
-          path: '/readyz?exclude=etcd&exclude=etcd-readiness',
+          path: '/readyz',
           intervalMs: 1000,
           timeoutMs: 1000,
           rise: 2,

@@ -93,7 +93,7 @@ suite('a TCP probe', () => {
     const result = probe(await closedPort(), { type: 'tcp' }, giveUp.signal);
     giveUp.abort();
 
-    assert.equal((await result).reason, 'given up');
+    assert.equal((await result).reason, 'cancelled');
   });
 });
 
@@ -110,7 +110,8 @@ suite('an HTTP probe', () => {
     test(`takes ${status} for ${healthy ? 'up' : 'down'}`, async () => {
       const result = await probing(http.createServer(answering(status)), { type: 'http' });
 
-      assert.deepEqual(result, { acceptsTcp: true, healthy, reason });
+      const refusal = [401, 403].includes(status) && { unauthorized: true };
+      assert.deepEqual(result, { acceptsTcp: true, healthy, reason, ...refusal });
     });
   }
 

@@ -28,11 +28,27 @@ export interface ApiServerConfig {
  * answer to the same asker is 500; `hang`: takes connections and never answers; `refuse`: does not
  * listen; `deaf`: does not listen, but serves the connections that it has. The line protocol goes
  * on in all numeric modes, and while the endpoints are slow or flap.
+ *
+ * As kube-apiserver does, `etcd-down` and `stopping` name the failing check in a 500, and
+ * `etcd-hung` does so after 2 s, unless the request excludes etcd.
  */
-export type ApiServerMode = 'ok' | 401 | 403 | 500 | 'slow' | 'flap' | 'hang' | 'refuse' | 'deaf';
+export type ApiServerMode =
+  | 'ok'
+  | 401
+  | 403
+  | 500
+  | 'slow'
+  | 'flap'
+  | 'hang'
+  | 'refuse'
+  | 'deaf'
+  | 'etcd-down'
+  | 'etcd-hung'
+  | 'stopping';
 
 const streamEveryMs = 100;
 const slowAnswerMs = 5_000;
+const etcdTimeoutMs = 2_000;
 const page = Buffer.alloc(100_000, 'p');
 const floodChunk = Buffer.alloc(64 * 1_024, 'f');
 const tlsHandshakeByte = 0x16;
@@ -132,7 +148,10 @@ function respond(request: IncomingMessage, response: ServerResponse): void {
   const asker = `${request.socket.remoteAddress} ${request.url}`;
   const times = (asked.get(asker) ?? 0) + 1;
   asked.set(asker, times);
-  if (mode === 'slow') {
+  const isReadyz = request.url?.startsWith('/readyz') === true;
+  if (isReadyz && (mode === 'etcd-down' || mode === 'etcd-hung' || mode === 'stopping')) {
+    failReadiness(request, response);
+  } else if (mode === 'slow') {
     setTimeout(() => answer(request, response), slowAnswerMs);
   } else if (typeof mode === 'number' || (mode === 'flap' && times % 2 === 0)) {
     const status = mode === 'flap' ? 500 : mode;
@@ -140,6 +159,16 @@ function respond(request: IncomingMessage, response: ServerResponse): void {
   } else {
     answer(request, response);
   }
+}
+
+function failReadiness(request: IncomingMessage, response: ServerResponse): void {
+  const check = mode === 'stopping' ? 'shutdown' : 'etcd';
+  if (request.url?.includes(`exclude=${check}`)) {
+    response.end(`[+]ping ok\n[+]${check} excluded: ok\nreadyz check passed\n`);
+    return;
+  }
+  const body = `[+]ping ok\n[-]${check} failed: reason withheld\nreadyz check failed\n`;
+  setTimeout(() => response.writeHead(500).end(body), mode === 'etcd-hung' ? etcdTimeoutMs : 0);
 }
 
 function answer(request: IncomingMessage, response: ServerResponse): void {

@@ -1,0 +1,55 @@
+/** Reads the HTTP response to a probe, and determines what it says about the backend. */
+import type { IncomingMessage } from 'node:http';
+import type { ProbeResult } from './health.ts';
+import { excludedEtcd, failingChecksIn } from './kubernetes-checks.ts';
+
+const MAX_BODY_BYTES = 64 * 1024;
+/** Body chunks, or interim (1xx) responses: each takes a turn of what may be the agent's loop. */
+export const MAX_PIECES = 64;
+
+export type Finding = Pick<ProbeResult, 'healthy' | 'reason' | 'failingChecks' | 'unauthorized'>;
+
+export interface Expectation {
+  readonly expectStatus: number;
+  readonly hasCredentials: boolean;
+  /** The request excluded the etcd checks, because the full check is not returning. */
+  readonly withoutEtcd: boolean;
+}
+
+/** The finding by status code alone. */
+export function judgeStatus(response: IncomingMessage, expected: Expectation): Finding {
+  const { expectStatus, hasCredentials } = expected;
+  const status = response.statusCode ?? 0;
+  const text = `${status} ${response.statusMessage?.slice(0, 80) ?? ''}`.trim();
+  if (status === expectStatus) return { healthy: true, reason: text };
+  if (status === 401 || status === 403) {
+    const reason = `up, ${hasCredentials ? 'credentials' : 'anonymous'} refused`;
+    return { healthy: true, unauthorized: true, reason };
+  }
+  return { healthy: false, reason: status < 400 ? `${text}, not ${expectStatus}` : text };
+}
+
+/** `finding` with the checks that the body names. */
+export function judgeBody(finding: Finding, body: string, { withoutEtcd }: Expectation): Finding {
+  const failingChecks = failingChecksIn(body);
+  if (failingChecks.length > 0) {
+    const reason = `${finding.reason}, failing: ${failingChecks.join(', ')}`;
+    return { healthy: false, failingChecks, reason };
+  }
+  if (!withoutEtcd || !excludedEtcd(body)) return finding;
+  return { healthy: false, failingChecks: ['etcd'], reason: 'timed out, failing: etcd' };
+}
+
+/** Calls `onBody` with what has arrived when the body ends or exceeds its limits. */
+export function readBody(response: IncomingMessage, onBody: (body: string) => void): void {
+  let body = '';
+  let pieces = 0;
+  response.on('error', () => undefined);
+  response.on('end', () => onBody(body));
+  response.on('data', (chunk: Buffer) => {
+    body += chunk.toString('latin1');
+    if (body.length <= MAX_BODY_BYTES && ++pieces <= MAX_PIECES) return;
+    onBody(body);
+    response.destroy();
+  });
+}
