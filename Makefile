@@ -5,7 +5,7 @@ export PATH := $(CURDIR)/node_modules/.bin:$(PATH)
 export NODE_COMPILE_CACHE := $(CURDIR)/.cache/tests
 node := node_modules/.bin/node
 
-.PHONY: help ok test test-packages test-vm sim mutants conformance unit-file lab soak campaign demo pictures build install uninstall \
+.PHONY: help docs ok test test-packages test-vm sim mutants conformance unit-file lab soak campaign demo pictures build install uninstall \
   bench bench-failover bench-idle bench-stability bench-proposals bench-lb bench-relay bench-ipvs bench-storage cleanup setup \
   packages tools root kubernetes test-all test-kubernetes demo-kubernetes bench-kubernetes
 
@@ -24,6 +24,7 @@ help:
 	@echo 'make soak            balancing at full load, a fault every 10 s: no leak; MINUTES=10 (root)'
 	@echo 'make campaign        every fault, on three and five nodes: never two holders; RUNS=30 (root)'
 	@echo 'make pictures        the status page of a real cluster, as the docs show it (root)'
+	@echo 'make docs            regenerate the reference pages and JSON Schemas'
 	@echo 'make build           bundle into dist/, run as bin/holdfast'
 	@echo 'make packages        .deb, .rpm and .tar.gz for amd64 and arm64, into packages/ (root, to install the tools)'
 	@echo 'make install         the built program, its Node and the unit into /usr (root; DESTDIR=)'
@@ -54,6 +55,9 @@ root:
 
 ok: setup
 	@npm run --silent ok
+
+docs: setup
+	@$(node) packaging/docs/main.ts
 
 build: setup
 	@npm run --silent bundle

@@ -1,7 +1,4 @@
-/**
- * `make bench`: every comparison with a peer once, short, and one table of ratios, on stdout and in
- * docs/benchmarks.md. The benches themselves have the spreads, the pictures and the long runs.
- */
+/** `make bench`: runs a short version of every comparison and prints one table of ratios. */
 import { spawnSync } from 'node:child_process';
 import { mkdirSync, rmSync, writeFileSync } from 'node:fs';
 import { availableParallelism } from 'node:os';
@@ -35,21 +32,16 @@ function row({ what, who, peer, better, shares }: Headline): string {
   return `| ${what} | ${who} | ${peer} | ${median}${spread} | ${better} |`;
 }
 
-const page = `# Beside its peers
+const summary = `Ratios of Holdfast to the peer in the same round: median (minimum to maximum).
+The methods are in docs/reference/benchmarks.md.
 
-\`make bench\` runs every comparison once, short, on one machine, and writes this table: Holdfast's
-figure as a share of the peer's in the same round (median, lowest to highest). Long runs, with their
-methods: [failover](failover.md), [idle hosts](idle.md), [writes](proposals.md),
-[balancing](balancing.md).
-
-| what | Holdfast | peer | share | better is |
+| Measurement | Holdfast | Peer | Ratio | Better |
 |---|---|---|---|---|
 ${readHeadlines(gathered).map(row).join('\n')}
 
-${availableParallelism()} processors, Node ${process.versions.node}. \`ipvs\` was measured in an
+${availableParallelism()} CPUs, Node ${process.versions.node}. \`ipvs\` was measured in an
 emulated machine.
 `;
-console.log(`\n${page}`);
-if (failed.length === 0) writeFileSync(new URL('../docs/benchmarks.md', import.meta.url), page);
-else console.error(`failed: ${failed.map(([name]) => name).join(', ')}; the page is as it was`);
+console.log(`\n${summary}`);
+if (failed.length > 0) console.error(`failed: ${failed.map(([name]) => name).join(', ')}`);
 process.exitCode = failed.length === 0 ? 0 : 1;

@@ -2,7 +2,7 @@
  * `make bench-lb`: requests, connections and bytes through each data path, beside HAProxy and nginx
  * on the same machine in the same seconds; what counts are the ratios.
  *
- *     ROUNDS=20 SECONDS=1 node bench/balancing.ts  tables, and a picture in docs/balancing.svg
+ *     ROUNDS=20 SECONDS=1 node bench/balancing.ts  tables, and docs/images/balancing.svg
  *     ONLY=proxy node bench/balancing.ts           contenders whose name contains this; no picture
  *     KUBE_PROXY=1 node …                          beside the tables of kube-proxy; no picture
  *     FRESH=1 node …                               forgets what an interrupted bench has measured
@@ -94,7 +94,7 @@ function print(): void {
   const axis = { ticks: [0.25, 0.5, 1, 2, 4, 8], label: (share: number) => `${share}` };
   const caption = "Each round's figure as a share of HAProxy's; less is better for latencies";
   const drawn = picture(caption, axis, comparison.panels());
-  writeFileSync(new URL('../docs/balancing.svg', import.meta.url), drawn);
+  writeFileSync(new URL('../docs/images/balancing.svg', import.meta.url), drawn);
 }
 
 const scenes = await createScenes(contenders, { kubeProxy });

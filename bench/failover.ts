@@ -4,7 +4,7 @@
  * same minutes. Rounds are interleaved, so that whatever else this machine does befalls all alike;
  * and the two products, which mostly wait, are measured side by side, each in a lab of its own.
  *
- *     RUNS=30 node bench/failover.ts        table on stdout, picture in docs/failover.svg
+ *     RUNS=30 node bench/failover.ts        table on stdout, picture in docs/images/failover.svg
  *     ONLY=holdfast RUNS=5 node …           only contenders whose name begins so
  *     FRESH=1 node …                        forgets what an interrupted bench has measured
  *
@@ -113,7 +113,7 @@ const axis = {
   label: (ms: number) => (ms < 1_000 ? `${ms} ms` : `${ms / 1_000} s`),
 };
 const drawing = picture("The client's longest gap after a fault of the holder", axis, panels);
-if (!isBrief) writeFileSync(new URL('../docs/failover.svg', import.meta.url), drawing);
+if (!isBrief) writeFileSync(new URL('../docs/images/failover.svg', import.meta.url), drawing);
 
 const takeovers = (who: string, fault: string): readonly number[] =>
   ledger.entries

@@ -2,10 +2,11 @@
 import { mkdir, readFile, writeFile } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { gzipSync } from 'node:zlib';
+import type { Command } from 'commander';
 import { systemClock } from '../src/base/clock.ts';
 import { connectAgent } from '../src/cli/agent-connection.ts';
 import { scripts } from '../src/cli/completion/scripts.ts';
-import { type CommandWords, wordsOf } from '../src/cli/completion/words.ts';
+import { wordsOf } from '../src/cli/completion/words.ts';
 import { commandLine } from '../src/cli/run.ts';
 import { systemTerminal } from '../src/cli/terminal.ts';
 import { readEnvironment } from '../src/config/env.ts';
@@ -26,7 +27,7 @@ export async function writeHostFiles(target: string): Promise<void> {
     await mkdir(dirname(join(target, path)), { recursive: true });
     await writeFile(join(target, path), contents);
   };
-  const words = await allWords();
+  const words = wordsOf(await describedProgram());
   for (const [shell, path] of Object.entries(completions)) {
     await put(path, scripts[shell as keyof typeof scripts](words));
   }
@@ -38,18 +39,22 @@ export async function writeHostFiles(target: string): Promise<void> {
     ['packaging/monitoring/alerts.yaml', 'usr/share/doc/holdfast/examples/alerts.yaml'],
     ['packaging/monitoring/dashboard.json', 'usr/share/doc/holdfast/examples/dashboard.json'],
     ['packaging/copyright', 'usr/share/doc/holdfast/copyright'],
+    ['docs/reference/cluster.schema.json', 'usr/share/doc/holdfast/cluster.schema.json'],
+    ['docs/reference/agent.schema.json', 'usr/share/doc/holdfast/agent.schema.json'],
+    ['NOTICE', 'usr/share/doc/holdfast/NOTICE'],
     ['CHANGELOG.md', 'usr/share/doc/holdfast/CHANGELOG.md'],
   ] as const) {
     await put(path, await readFile(join(root, from)));
   }
 }
 
-async function allWords(): Promise<readonly CommandWords[]> {
+/** The whole command tree, for generating documentation and completions. */
+export function describedProgram(): Promise<Command> {
   const context = {
     terminal: systemTerminal(),
     environment: readEnvironment(),
     clock: systemClock(),
     connect: connectAgent,
   };
-  return wordsOf(await commandLine(context));
+  return commandLine(context);
 }

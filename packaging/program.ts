@@ -34,7 +34,7 @@ export async function assemble(target: string, options: ProgramOptions): Promise
   await rm(target, { recursive: true, force: true });
   await mkdir(join(target, 'bin'), { recursive: true });
   await cp(dist, join(target, 'dist'), { recursive: true });
-  for (const name of ['bin/holdfast', 'systemd', 'LICENSE']) {
+  for (const name of ['bin/holdfast', 'systemd', 'LICENSE', 'NOTICE']) {
     await cp(join(root, name), join(target, name), { recursive: true });
   }
   for (const name of ['install', 'uninstall']) {

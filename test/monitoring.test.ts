@@ -1,6 +1,6 @@
 /**
- * The alerts, as far as no cluster is needed: Prometheus' own tool finds them sound and plays the
- * hours that they wait, and docs/monitoring.md lists them (`packaging/setup.sh lab` installs it).
+ * Alert tests that need no cluster: promtool (from `packaging/setup.sh lab`) validates the rules
+ * and simulates their delays, and the manual lists them.
  */
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
@@ -34,8 +34,8 @@ test('each alert says what is wrong and what to do, and has had its story', () =
   }
 });
 
-test('docs/monitoring.md lists the alerts as they are', () => {
-  const page = readFileSync(join(here, '../docs/monitoring.md'), 'utf8');
+test('docs/guides/monitoring.md lists the alerts as they are', () => {
+  const page = readFileSync(join(here, '../docs/guides/monitoring.md'), 'utf8');
   const listed = page.match(/^\| Holdfast\w+ \| \w+ \| [^|]+ \|/gm);
 
   assert.deepEqual(

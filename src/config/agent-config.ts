@@ -85,7 +85,7 @@ const http = z
   })
   .prefault({});
 
-const schema = z.strictObject({
+export const agentSchema = z.strictObject({
   apiVersion: z.literal(apiVersion),
   kind: z.literal('Agent'),
   node: z.strictObject({ id, name }),
@@ -114,7 +114,7 @@ const schema = z.strictObject({
  * @throws OperatingError `config-invalid` with `facts.problems`, one line each
  */
 export function parseAgentConfig(document: unknown, path: string): AgentConfig {
-  const parsed = schema.safeParse(document, { reportInput: true });
+  const parsed = agentSchema.safeParse(document, { reportInput: true });
   const problems = parsed.success
     ? contradictions(parsed.data)
     : parsed.error.issues.flatMap(explain);
@@ -140,7 +140,7 @@ export function agentDocument(config: AgentConfig): Readonly<Record<string, unkn
 }
 
 /** What the fields say against each other, each problem naming both. */
-function contradictions(config: z.output<typeof schema>): string[] {
+function contradictions(config: z.output<typeof agentSchema>): string[] {
   const problems: string[] = [];
   const seen = new Map<string, string>();
   for (const vip of Object.keys(config.interfaces)) {

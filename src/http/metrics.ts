@@ -27,7 +27,7 @@ const LOOP_PROBE_MS = 50;
 /** States in which a backend may be, so that each has a series from the beginning. */
 const BACKEND_STATES = ['up', 'degraded', 'down', 'draining'] as const;
 
-const METRICS: readonly Metric[] = [
+export const METRICS: readonly Metric[] = [
   {
     name: 'build_info',
     help: 'Constant 1, labelled with build information',

@@ -1,6 +1,6 @@
 /**
  * `make pictures`: the status page of a real cluster with a dead backend, and of one whose holder
- * was killed, as docs/status-page.md shows them.
+ * was killed, as docs/guides/status-page.md shows them.
  */
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -9,7 +9,7 @@ import { Browser, type BrowserPage, type Window } from './harness/browser.ts';
 import { until } from './harness/clock.ts';
 import { Scene } from './harness/scene.ts';
 
-const docs = fileURLToPath(new URL('../../docs/', import.meta.url));
+const docs = fileURLToPath(new URL('../../docs/images/', import.meta.url));
 const open = ['--http-listen', '0.0.0.0'];
 const discovery: Window = { width: 960, height: 400, scale: 1.5 };
 const phone: Window = { width: 390, height: 400, scale: 1.5, dark: true };
@@ -44,7 +44,7 @@ async function says(page: BrowserPage, ...wanted: readonly RegExp[]): Promise<vo
 async function take(page: BrowserPage, window: Window, name: string): Promise<void> {
   await page.show(window);
   await page.picture(join(docs, name));
-  console.log(`docs/${name}`);
+  console.log(`docs/images/${name}`);
 }
 
 const initArgs = ['--cluster-name', 'prod', ...open];

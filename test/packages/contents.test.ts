@@ -68,6 +68,9 @@ test('rpm finds a sound package that starts nothing by itself', async () => {
     '/usr/bin/holdfast',
     '/usr/lib/systemd/system/holdfast.service',
     '/usr/lib/systemd/system/holdfast-local.service',
+    '/usr/share/doc/holdfast/NOTICE',
+    '/usr/share/doc/holdfast/cluster.schema.json',
+    '/usr/share/doc/holdfast/agent.schema.json',
     ...examples.map((name) => `/usr/share/doc/holdfast/examples/${name}`),
   ]) {
     assert.ok(files.includes(` ${path}`), path);

@@ -208,7 +208,8 @@ async function letGoElsewhere(
   const isSilent = async (): Promise<boolean> => {
     for (const address of vips) {
       const place = placeVip(address, links);
-      if ('refused' in place) throw refusal(place.refused, 'see docs/vips.md for --interface');
+      if ('refused' in place)
+        throw refusal(place.refused, 'see docs/guides/vips.md for --interface');
       const answer = await vipAnswers({ address, interface: place.interface }, clock);
       if (answer === null) continue;
       mac = answer;

@@ -50,21 +50,22 @@ export function isDone(records: readonly RunRecord[], run: Partial<RunRecord>): 
   );
 }
 
-const intro = `# The campaign: never two holders
+const intro = `# Fault campaign
 
-\`make campaign RUNS=30\` plays every fault below so many times on real agents in network
-namespaces, and looks for two hosts that hold a VIP at one instant. An observer in the switch asks
-for each VIP by ARP and neighbour solicitation every 5 ms, and sends packets for it straight to each
-host's MAC: an echo request every 10 ms, a TCP segment every 20 ms. Any answer makes its sender a
-holder at that instant. An interrupted campaign goes on where it was, as long as the program is the
-same; every run has a seed of its own, made of its setting, fault and number.
+\`make campaign RUNS=30\` injects each fault below 30 times into real agents in network namespaces,
+checks for split-brain, and generates this page. An observer in the switch probes for each VIP by
+ARP and NDP every 5 ms. It also sends packets for the VIP directly to each host's MAC address: an
+echo request every 10 ms and a TCP segment every 20 ms. Any reply counts its sender as a holder at
+that instant. Each run's seed is derived from its setting, fault and number. An interrupted campaign
+resumes if the build is unchanged.
 
-*Silence* is the longest time in which nobody answered, *mute after* the time from a SIGSTOP or
-SIGKILL to the last answer of that host for either VIP. Wall clocks are set for the agents alone, by
-a library between them and the C library; a whole machine's is set in the [test VM](test-vm.md).
-Several clusters are played on side by side, and leave no processor idle: that nobody ever shares
-the VIP has to hold there too, but silences are longer than on hosts of their own, and a run may
-not end in time. [failover.md](failover.md) has the times of a quiet machine.
+*Downtime* is the longest time without a reply. *Fenced after* is the time from a SIGSTOP or SIGKILL
+to that host's last reply for either VIP. Wall-clock jumps affect only the agents, through a
+preloaded library; the [test VM](design/testing.md#the-test-vm) changes a whole machine's clock.
+
+Several clusters run at once and saturate the CPUs. The guarantee must hold under that load too, but
+downtime is longer than on dedicated hosts, and a run can time out. See the
+[benchmarks](reference/benchmarks.md#failover) for failover times on an idle machine.
 `;
 
 /** The whole page; of each setting what its newest build has come to. */
@@ -114,8 +115,8 @@ function settingTable(records: readonly RunRecord[]): string {
     'runs',
     'with two holders',
     'unfinished',
-    'silence, median / max',
-    'mute after, count: max',
+    'downtime, median / max',
+    'fenced after, count: max',
     'seeds (hex)',
   ];
   const lines = [head, head.map(() => '---'), ...rows];

@@ -29,7 +29,7 @@ export interface ByTest {
 
 export interface Mutant {
   readonly name: string;
-  /** What it stands for: a bug of docs/known-bugs.md by its number, a rule of docs/lease.md. */
+  /** A bug number from docs/design/known-bugs.md, or a rule from docs/design/lease.md. */
   readonly stands: string;
   readonly by: BySeeds | ByTest;
   readonly patches: readonly Patch[];

@@ -1,4 +1,4 @@
-/** docs/known-bugs.md tells the truth: each of its rows names something, and all of that exists. */
+/** Every row of docs/design/known-bugs.md names tests, and all of them exist. */
 import assert from 'node:assert/strict';
 import { existsSync, globSync, readFileSync } from 'node:fs';
 import { basename, join } from 'node:path';
@@ -17,7 +17,7 @@ interface Row {
   readonly catchers: readonly string[];
 }
 
-const rows: readonly Row[] = readFileSync(join(root, 'docs/known-bugs.md'), 'utf8')
+const rows: readonly Row[] = readFileSync(join(root, 'docs/design/known-bugs.md'), 'utf8')
   .split('\n')
   .filter((line) => /^\| \d+ \|/.test(line))
   .map((line) => {

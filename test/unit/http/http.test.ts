@@ -236,7 +236,7 @@ suite('/metrics', () => {
     assert.deepEqual(left, []);
   });
 
-  test('says of each metric what docs/monitoring.md says', async () => {
+  test('says of each metric what docs/reference/metrics.md says', async () => {
     const { body } = await get('/metrics');
     const head = /^# HELP (holdfast_\S+) (.{10,})\n# TYPE \S+ (\S+)$/gm;
     const served = [...body.matchAll(head)].map(([, name = '', help, type]) => {
@@ -244,7 +244,10 @@ suite('/metrics', () => {
       const labels = [...series.matchAll(/(\w+)="/g)].map((match) => match[1]);
       return `| ${name} | ${type} | ${labels.join(', ')} | ${help} |`;
     });
-    const page = readFileSync(join(import.meta.dirname, '../../../docs/monitoring.md'), 'utf8');
+    const page = readFileSync(
+      join(import.meta.dirname, '../../../docs/reference/metrics.md'),
+      'utf8',
+    );
 
     assert.ok(served.length > 40);
     assert.deepEqual(page.match(/^\| holdfast_.*$/gm), served);

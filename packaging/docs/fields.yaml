@@ -1,0 +1,80 @@
+# Descriptions for the reference pages and JSON Schemas, by field path. Types, ranges and defaults
+# come from the zod schemas. `make docs` fails if a field is missing here or no longer exists.
+cluster:
+  apiVersion: Version of the document format.
+  kind: Type of the document.
+  metadata: Optional preconditions for `apply`.
+  metadata.name: If set, must match the cluster's name.
+  metadata.revision: Revision that this file is based on, as printed by `get spec`. `apply` fails if the spec has changed since.
+  spec: The desired configuration.
+  spec.timing: A [timing profile](../design/lease.md#timing) or explicit values. Shorter times fail over faster but tolerate less delay.
+  spec.timing.heartbeat: Heartbeat interval, at most a third of `promise`.
+  spec.timing.promise: How long a follower refuses to elect another leader after a heartbeat, from 100ms to 5s.
+  spec.timing.jitter: Maximum random delay added to the election timeout, from 10ms to 5s.
+  spec.vips: The [virtual IPs](../guides/vips.md). One member holds all of them.
+  spec.vips[].address: IPv4 or IPv6 address without a prefix length. It cannot be a broadcast, multicast, loopback or link-local address, or a member's own.
+  spec.vips[].interface: An [interface selector](../guides/vips.md#interface-selection). Defaults to the interface whose subnet contains the VIP.
+  spec.vips[].onConflict: Whether to keep or release the VIP when a [non-member claims it](../guides/vips.md#address-conflicts).
+  spec.frontends: The [load-balanced](../guides/load-balancing.md) ports.
+  spec.frontends[].name: Unique name of up to 63 letters, digits, dots, dashes and underscores.
+  spec.frontends[].vip: One of the addresses in `spec.vips`.
+  spec.frontends[].port: Port that clients connect to.
+  spec.frontends[].protocol: Transport protocol.
+  spec.frontends[].dataPath: How traffic is [forwarded](../guides/load-balancing.md#choose-a-data-path).
+  spec.frontends[].scheduler: How a backend is [chosen](../guides/load-balancing.md#schedulers) for a new connection.
+  spec.frontends[].prefer: With `local`, the holder's own backend gets all new connections while it is eligible.
+  spec.frontends[].backends: The servers behind this frontend.
+  spec.frontends[].backends.members: Makes every member except witnesses a backend.
+  spec.frontends[].backends.members.port: Port of the server on each member.
+  spec.frontends[].backends.drainedMembers: Names of members whose backends get no new connections. Requires `members`.
+  spec.frontends[].backends.static: Backends listed by address.
+  spec.frontends[].backends.static[].address: IP address of the backend.
+  spec.frontends[].backends.static[].port: Port of the backend.
+  spec.frontends[].backends.static[].weight: Relative share of connections, for schedulers that use weights.
+  spec.frontends[].backends.static[].draining: Sends no new connections to this backend.
+  spec.frontends[].backends.static[].mode: NAT (`masquerade`) or [direct server return](../guides/load-balancing.md#ipvs), which requires the `ipvs` data path and the frontend's port.
+  spec.frontends[].healthCheck: How each member [probes the backends](../guides/health-checks.md).
+  spec.frontends[].healthCheck.type: Probe type. `tcp` only connects, and `none` treats all backends as up. Defaults to `https`, or to `none` for UDP frontends, which cannot use `http` or `https`.
+  spec.frontends[].healthCheck.path: Request path for `http` and `https`. Defaults to the Kubernetes `/readyz` check.
+  spec.frontends[].healthCheck.interval: Time between probes.
+  spec.frontends[].healthCheck.timeout: Time after which a probe fails.
+  spec.frontends[].healthCheck.rise: Consecutive successes that mark a backend up.
+  spec.frontends[].healthCheck.fall: Consecutive failures that mark a backend down.
+  spec.frontends[].healthCheck.expectStatus: HTTP status of a healthy backend. Defaults to 200.
+  spec.frontends[].healthCheck.caFile: Absolute path, on each member, of the PEM CA bundle that verifies `https` backends. Cannot be combined with `trust`.
+  spec.frontends[].healthCheck.trust: With `system`, verifies `https` backends against the host's trust store. Without that or `caFile`, certificates are not verified.
+  spec.frontends[].healthCheck.serverName: Name for SNI and certificate verification. Defaults to the backend's address.
+  spec.frontends[].http: Settings for the `http` data path only.
+  spec.frontends[].http.tls: Terminates TLS. Without it, clients use plain HTTP.
+  spec.frontends[].http.tls.certFile: Absolute path of the PEM certificate on each member.
+  spec.frontends[].http.tls.keyFile: Absolute path of the PEM private key on each member.
+  spec.frontends[].http.backendTls: Connects to backends with TLS. Requires either `caFile` or `trust`.
+  spec.frontends[].http.backendTls.caFile: Absolute path, on each member, of the PEM CA bundle that verifies backends.
+  spec.frontends[].http.backendTls.trust: Verifies backends against the host's trust store (`system`), or not at all (`none`).
+  spec.frontends[].http.backendTls.serverName: Name for SNI and certificate verification. Defaults to the backend's address.
+  spec.frontends[].http.terminateKubernetesApi: Allows this data path in front of the Kubernetes API, where it breaks client-certificate authentication.
+agent:
+  apiVersion: Version of the document format.
+  kind: Type of the document.
+  node: This member's identity. Do not edit it.
+  node.id: ID generated by `init` or `join`.
+  node.name: Name of the member, from `--name` or the host name.
+  cluster: The cluster's identity. Do not edit it.
+  cluster.id: ID generated by `init`.
+  cluster.name: Name of the cluster, from `--cluster-name`.
+  role: Role that this member joined with. A [witness](../guides/witnesses.md) votes but never holds a VIP.
+  listen: Address (`HOST:PORT`) on which the agent accepts members and joining hosts.
+  advertise: Address (`HOST:PORT`) at which other members reach this one.
+  http: The listener for [metrics, health endpoints](../guides/monitoring.md) and the status page.
+  http.listen: Address (`HOST:PORT`) to listen on. The port must differ from that of `listen`.
+  http.tls: Serves HTTPS. The files are reloaded when they change.
+  http.tls.certificate: Absolute path of the PEM certificate.
+  http.tls.key: Absolute path of the PEM private key.
+  http.tls.clientCa: Absolute path of a PEM CA whose client certificates grant access.
+  http.tokenFile: Absolute path of a file with a token that [grants access](../guides/status-page.md#tls-and-authentication). Requires `tls` except on loopback.
+  interface: An [interface selector](../guides/vips.md#interface-selection) for all VIPs on this host. Overrides the spec. Not allowed on a witness.
+  interfaces: Interface selectors by VIP address. Overrides `interface`. Not allowed on a witness.
+  preemptDelaySeconds: How long a [higher-priority member](../guides/operations.md#prefer-a-host) must be eligible before this one hands over to it.
+  log: Logging settings.
+  log.level: Minimum severity that is logged.
+  log.format: Format of log lines.
