@@ -429,6 +429,7 @@ class Agent {
     this.#oldElection.stop();
     this.#renewal.stop();
     this.#member.stopLooking();
+    await attempt(log, 'grants', () => this.#member.grants.leave());
     await attempt(log, 'node', () => this.#node.stop());
     this.#addresses.stop();
     await attempt(log, 'vip', () => this.#vips.retire());

@@ -105,6 +105,21 @@ export interface Heartbeat {
   round: number;
   promiseMs: number;
   commit: number;
+  grant: Grant | undefined;
+}
+
+/** The right to hold Service VIPs. Sent only while the cluster has a pool. */
+export interface Grant {
+  incarnation: number;
+  askedAt: number;
+  lengthMs: number;
+}
+
+export interface GrantRequest {
+  incarnation: number;
+  askedAt: number;
+  applied: number;
+  refuses: string[];
 }
 
 export interface HeartbeatReply {
@@ -113,6 +128,7 @@ export interface HeartbeatReply {
   reason: string;
   /** Identifies the reason. Absent before state format 7. */
   code?: string | undefined;
+  grantRequest: GrantRequest | undefined;
 }
 
 export interface MemberConfig {
@@ -804,7 +820,7 @@ export const AppendReply: MessageFns<AppendReply> = {
 };
 
 function createBaseHeartbeat(): Heartbeat {
-  return { round: 0, promiseMs: 0, commit: 0 };
+  return { round: 0, promiseMs: 0, commit: 0, grant: undefined };
 }
 
 export const Heartbeat: MessageFns<Heartbeat> = {
@@ -817,6 +833,9 @@ export const Heartbeat: MessageFns<Heartbeat> = {
     }
     if (message.commit !== 0) {
       writer.uint32(24).uint64(message.commit);
+    }
+    if (message.grant !== undefined) {
+      Grant.encode(message.grant, writer.uint32(34).fork()).join();
     }
     return writer;
   },
@@ -858,6 +877,161 @@ export const Heartbeat: MessageFns<Heartbeat> = {
             message.commit = longToNumber(reader.uint64());
             continue;
           }
+          case 4: {
+            if (tag !== 34) {
+              break;
+            }
+
+            message.grant = Grant.decode(reader, reader.uint32());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseGrant(): Grant {
+  return { incarnation: 0, askedAt: 0, lengthMs: 0 };
+}
+
+export const Grant: MessageFns<Grant> = {
+  encode(message: Grant, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.incarnation !== 0) {
+      writer.uint32(9).double(message.incarnation);
+    }
+    if (message.askedAt !== 0) {
+      writer.uint32(17).double(message.askedAt);
+    }
+    if (message.lengthMs !== 0) {
+      writer.uint32(24).uint32(message.lengthMs);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): Grant {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseGrant();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 9) {
+              break;
+            }
+
+            message.incarnation = reader.double();
+            continue;
+          }
+          case 2: {
+            if (tag !== 17) {
+              break;
+            }
+
+            message.askedAt = reader.double();
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.lengthMs = reader.uint32();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseGrantRequest(): GrantRequest {
+  return { incarnation: 0, askedAt: 0, applied: 0, refuses: [] };
+}
+
+export const GrantRequest: MessageFns<GrantRequest> = {
+  encode(message: GrantRequest, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.incarnation !== 0) {
+      writer.uint32(9).double(message.incarnation);
+    }
+    if (message.askedAt !== 0) {
+      writer.uint32(17).double(message.askedAt);
+    }
+    if (message.applied !== 0) {
+      writer.uint32(24).uint64(message.applied);
+    }
+    for (const v of message.refuses) {
+      writer.uint32(34).string(v!);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): GrantRequest {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseGrantRequest();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 9) {
+              break;
+            }
+
+            message.incarnation = reader.double();
+            continue;
+          }
+          case 2: {
+            if (tag !== 17) {
+              break;
+            }
+
+            message.askedAt = reader.double();
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.applied = longToNumber(reader.uint64());
+            continue;
+          }
+          case 4: {
+            if (tag !== 34) {
+              break;
+            }
+
+            message.refuses.push(reader.string());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -872,7 +1046,7 @@ export const Heartbeat: MessageFns<Heartbeat> = {
 };
 
 function createBaseHeartbeatReply(): HeartbeatReply {
-  return { round: 0, eligible: false, reason: "", code: undefined };
+  return { round: 0, eligible: false, reason: "", code: undefined, grantRequest: undefined };
 }
 
 export const HeartbeatReply: MessageFns<HeartbeatReply> = {
@@ -888,6 +1062,9 @@ export const HeartbeatReply: MessageFns<HeartbeatReply> = {
     }
     if (message.code !== undefined) {
       writer.uint32(34).string(message.code);
+    }
+    if (message.grantRequest !== undefined) {
+      GrantRequest.encode(message.grantRequest, writer.uint32(42).fork()).join();
     }
     return writer;
   },
@@ -935,6 +1112,14 @@ export const HeartbeatReply: MessageFns<HeartbeatReply> = {
             }
 
             message.code = reader.string();
+            continue;
+          }
+          case 5: {
+            if (tag !== 42) {
+              break;
+            }
+
+            message.grantRequest = GrantRequest.decode(reader, reader.uint32());
             continue;
           }
         }

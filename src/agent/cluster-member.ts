@@ -4,6 +4,8 @@
  */
 import type { Millis } from '../base/clock.ts';
 import { Duties, type DutiesParts } from '../cluster/duties.ts';
+import { type GrantHolder, Grants } from '../cluster/grants/grants.ts';
+import { allVips } from '../cluster/grants/placement.ts';
 import { ClusterNode } from '../cluster/node/node.ts';
 import type { NodeOptions, NodePorts } from '../cluster/node/parts.ts';
 import { agentMarginMs } from '../cluster/timing/timing.ts';
@@ -14,11 +16,19 @@ import { QuietPeriod } from './vips/quiet-period.ts';
 /** The successor claims in these moments, perhaps on the same processors: nothing else begins. */
 export const CLAIM_MS: Millis = 60;
 
+const holdsNothing: GrantHolder = {
+  assign: () => undefined,
+  extend: () => undefined,
+  refusals: () => [allVips],
+};
+
 export interface ClusterMemberParts
   extends Omit<NodePorts, 'sink'>,
     Omit<LocalVipsParts, 'view' | 'onChange'>,
     Pick<DutiesParts, 'balance'> {
   readonly options: NodeOptions;
+  /** Holds this member's Service VIPs. */
+  readonly grantHolder?: GrantHolder;
   /** Told of the lease before anything is done about it. */
   readonly onLease?: (lease: LeaseView) => void;
   /** Told after this member has looked at a change of its host. */
@@ -32,6 +42,7 @@ export interface ClusterMemberParts
 export class ClusterMember {
   readonly node: ClusterNode;
   readonly vips: LocalVips;
+  readonly grants: Grants;
   readonly #parts: ClusterMemberParts;
   readonly #duties: Duties;
   readonly #hostLook: QuietPeriod;
@@ -55,8 +66,25 @@ export class ClusterMember {
     const update = (lease: LeaseView): void => {
       onLease?.(lease);
       this.#duties.update(lease);
+      this.grants.update();
     };
-    this.node = new ClusterNode(parts.options, { ...parts, sink: { update } });
+    this.node = new ClusterNode(parts.options, {
+      ...parts,
+      sink: { update },
+      transport: {
+        send: (message) => this.grants.send(message),
+        setPeers: (peers) => parts.transport.setPeers(peers),
+      },
+      onMessage: (message) => this.grants.received(message),
+    });
+    this.grants = new Grants({
+      clock,
+      log: parts.log,
+      rng: parts.rng,
+      node: this.node,
+      holder: parts.grantHolder ?? holdsNothing,
+      send: (message) => parts.transport.send(message),
+    });
     this.#hostLook = new QuietPeriod(clock, CLAIM_MS, () => {
       this.#duties.hostChanged();
       onHostChange?.();
@@ -72,6 +100,7 @@ export class ClusterMember {
   start(): void {
     const { table, afterTurn } = this.#parts;
     this.#duties.attach(this.node);
+    this.node.onView(() => this.grants.update());
     table.watch(() => this.#hostLook.act());
     this.vips.vip.onChange(() => this.#hostLook.begin());
     this.node.onView(({ role }) => {

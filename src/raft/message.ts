@@ -57,6 +57,25 @@ export interface AppendReply extends Envelope {
   readonly hintTerm: Term;
 }
 
+/** Bounds {@link GrantRequest.refuses}. */
+export const maxRefusals = 512;
+
+/** Rides on a heartbeat ack; the Raft core ignores it. See cluster/grants. */
+export interface GrantRequest {
+  /** Identifies the requesting process. */
+  readonly incarnation: number;
+  /** On the member's clock. */
+  readonly askedAt: Millis;
+  readonly applied: Index;
+  /** Addresses and pools that the member cannot hold. */
+  readonly refuses: readonly string[];
+}
+
+/** Rides on a heartbeat, and echoes the request that it answers. */
+export interface Grant extends Pick<GrantRequest, 'incarnation' | 'askedAt'> {
+  readonly lengthMs: Millis;
+}
+
 export interface Heartbeat extends Envelope {
   readonly type: 'heartbeat';
   /** Number of the round, growing within a term; echoed so that only the leader's clock counts. */
@@ -64,12 +83,14 @@ export interface Heartbeat extends Envelope {
   /** E of this round (rule R3). */
   readonly promiseMs: Millis;
   readonly commit: Index;
+  readonly grant?: Grant;
 }
 
 export interface HeartbeatReply extends Envelope {
   readonly type: 'heartbeat-reply';
   readonly round: number;
   readonly eligibility: Eligibility;
+  readonly grantRequest?: GrantRequest;
 }
 
 export interface InstallSnapshot extends Envelope {

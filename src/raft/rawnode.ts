@@ -113,6 +113,10 @@ export class RawNode {
     return nextDeadline(this.#core);
   }
 
+  get commitIndex(): Index {
+    return this.#core.log.committed;
+  }
+
   /** As leader: when the newest round that a quorum echoed was sent; the election before it. */
   get provenAt(): Millis | null {
     return this.#core.leadership?.lease.provenAt ?? null;

@@ -149,6 +149,7 @@ export class ClusterNode {
       } else if (message.type === 'heartbeat-reply') {
         this.#retimed(this.#timingWatch.echo(message.from, now));
       }
+      this.#ports.onMessage?.(message);
     });
   }
 
@@ -246,6 +247,10 @@ export class ClusterNode {
       promiseMs: this.#timing.timing.promiseMs,
       now: this.#ports.clock.now(),
     });
+  }
+
+  hasAppliedCommitted(): boolean {
+    return this.#machine.appliedIndex >= this.#raw.commitIndex;
   }
 
   /** Raft's own account of itself; its peers are known to the leader only. */

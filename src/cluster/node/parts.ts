@@ -3,6 +3,7 @@ import type { Clock, Millis } from '../../base/clock.ts';
 import type { Logger } from '../../base/log.ts';
 import type { Prng } from '../../base/prng.ts';
 import type { RaftConfig } from '../../raft/config.ts';
+import type { Message } from '../../raft/message.ts';
 import type { Index, NodeId } from '../../raft/types.ts';
 import type { HoldDown } from '../membership/preferred-host.ts';
 import type { LeaseSink, LogStorage, Transport } from '../ports.ts';
@@ -46,6 +47,8 @@ export interface NodePorts {
   readonly yieldToIo: (callback: () => void) => void;
   /** Told after each entry or snapshot that was applied; for whoever checks a node from outside. */
   readonly onApplied?: (index: Index, state: ClusterState) => void;
+  /** Called with each incoming message, after the core has stepped it. */
+  readonly onMessage?: (message: Message) => void;
   /** Told of everything that the core does. */
   readonly trace?: RaftConfig['trace'];
   /** The node cannot go on (a broken invariant, a failed write, an entry it does not know). */

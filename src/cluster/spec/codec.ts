@@ -78,6 +78,12 @@ export function specToProto(spec: Spec): pb.Spec {
       typeof spec.timing === 'string'
         ? { $case: 'profile', value: profiles[spec.timing] }
         : { $case: 'values', value: { ...spec.timing } },
+    pools: (spec.pools ?? []).map((pool) => ({
+      ...pool,
+      addresses: [...pool.addresses],
+      namespaces: [...pool.namespaces],
+      interface: pool.interface ?? '',
+    })),
     vips: spec.vips.map((vip) => ({
       address: vip.address,
       interface: vip.interface ?? '',
@@ -111,6 +117,9 @@ export function specToProto(spec: Spec): pb.Spec {
 export function specFromProto(spec: pb.Spec): Spec {
   return {
     timing: timingFromProto(defined(spec.timing, 'timing')),
+    ...(spec.pools.length > 0 && {
+      pools: spec.pools.map((pool) => ({ ...pool, interface: pool.interface || null })),
+    }),
     vips: spec.vips.map((vip) => ({
       address: vip.address,
       interface: vip.interface || null,

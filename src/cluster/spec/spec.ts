@@ -78,10 +78,25 @@ export interface FrontendSpec {
   readonly http: HttpSpec | null;
 }
 
+/** Addresses for Services of type LoadBalancer. */
+export interface PoolSpec {
+  readonly name: string;
+  /** CIDRs, and ranges written as `FIRST-LAST`. */
+  readonly addresses: readonly string[];
+  /** Empty for all. */
+  readonly namespaces: readonly string[];
+  /** As {@link VipSpec.interface}. */
+  readonly interface: string | null;
+  /** False: only for Services that request the pool or one of its addresses. */
+  readonly autoAssign: boolean;
+}
+
 export interface Spec {
   readonly timing: TimingProfile | Timing;
   readonly vips: readonly VipSpec[];
   readonly frontends: readonly FrontendSpec[];
+  /** Absent rather than empty. */
+  readonly pools?: readonly PoolSpec[];
 }
 
 /** A spec with the log index at which it was applied. */

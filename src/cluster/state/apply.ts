@@ -9,6 +9,14 @@ import { sameSpec } from '../spec/diff.ts';
 import { withConfirmedCa, withRotatedCa } from './ca.ts';
 import type { AddMember, Command, CommandResult, RotateCa, SetMember } from './command.ts';
 import {
+  isServiceVip,
+  maxAllocations,
+  noServices,
+  type SetAllocations,
+  withAllocations,
+  withPlacement,
+} from './services.ts';
+import {
   type ClusterState,
   type JoinToken,
   type Member,
@@ -49,6 +57,13 @@ export function apply(state: ClusterState, command: Command, index: number): App
       return setMember(state, command, index);
     case 'add-token':
       return addToken(state, command, index);
+    case 'set-allocations':
+      return setAllocations(state, command, index);
+    case 'place-vips': {
+      const memberIds = new Set(state.members.map(({ id }) => id));
+      const services = withPlacement(state.services ?? noServices, command, index, memberIds);
+      return done({ ...state, services }, index);
+    }
     case 'revoke-token':
       return revokeToken(state, command.id, index);
     case 'rotate-ca':
@@ -95,7 +110,32 @@ function setSpec(
     });
   }
   if (sameSpec(state.spec, command.spec)) return done(state, index, false);
-  return done({ ...state, spec: command.spec, specRevision: index }, index);
+  return unlessVipsOverlap(state, { ...state, spec: command.spec, specRevision: index }, index);
+}
+
+function setAllocations(state: ClusterState, command: SetAllocations, index: number): Applied {
+  const services = withAllocations(state.services ?? noServices, command);
+  if (services.allocations.size > maxAllocations) {
+    return refused(state, {
+      code: 'too-many-allocations',
+      message: `a cluster has at most ${maxAllocations} Service VIPs`,
+      hint: 'delete Services, or let them share addresses',
+    });
+  }
+  return unlessVipsOverlap(state, { ...state, services }, index);
+}
+
+/** An address under both the lease and a grant could have two holders. */
+function unlessVipsOverlap(state: ClusterState, next: ClusterState, index: number): Applied {
+  const both = next.spec.vips.find(({ address }) =>
+    isServiceVip(next.services ?? noServices, address),
+  );
+  if (both === undefined) return done(next, index);
+  return refused(state, {
+    code: 'address-in-use',
+    message: `${both.address} cannot be both a VIP of the spec and the address of a Service`,
+    hint: 'choose another address; nothing was changed',
+  });
 }
 
 function addMember(state: ClusterState, command: AddMember, index: number): Applied {

@@ -9,6 +9,14 @@ import { describeError, OperatingError } from '../../base/errors.ts';
 import { specFromProto, specToProto, type Words, wordOf } from '../spec/codec.ts';
 import { type Command, commandFormat } from './command.ts';
 import {
+  placeVipsFromProto,
+  placeVipsToProto,
+  servicesFromProto,
+  servicesToProto,
+  setAllocationsFromProto,
+  setAllocationsToProto,
+} from './services-codec.ts';
+import {
   type ClusterState,
   clusterFormatVersion,
   formatVersion,
@@ -60,6 +68,7 @@ export function encodeState(state: ClusterState): Uint8Array {
     removedIds: [...state.removedIds],
     removedMacs: [...state.removedMacs],
     tokens: state.tokens.map(tokenToProto),
+    services: state.services && servicesToProto(state.services),
     ca: state.ca && { ...state.ca, confirmedIds: [...state.ca.confirmedIds] },
   }).finish();
 }
@@ -83,6 +92,7 @@ export function decodeState(bytes: Uint8Array): ClusterState {
       removedIds: state.removedIds,
       removedMacs: state.removedMacs,
       tokens: state.tokens.map(tokenFromProto),
+      ...(state.services && { services: servicesFromProto(state.services) }),
       ...(state.ca === undefined ? {} : { ca: state.ca }),
     };
   });
@@ -167,6 +177,10 @@ function kindOf(command: Command): Kind {
       return { $case: 'rotateCa', value: command };
     case 'confirm-ca':
       return { $case: 'confirmCa', value: command };
+    case 'set-allocations':
+      return { $case: 'setAllocations', value: setAllocationsToProto(command) };
+    case 'place-vips':
+      return { $case: 'placeVips', value: placeVipsToProto(command) };
     case 'revoke-token':
       return { $case: 'revokeToken', value: { id: command.id } };
     default:
@@ -212,6 +226,10 @@ function commandFrom(kind: Kind): Command {
       return { type: 'rotate-ca', ...kind.value };
     case 'confirmCa':
       return { type: 'confirm-ca', ...kind.value };
+    case 'setAllocations':
+      return setAllocationsFromProto(kind.value);
+    case 'placeVips':
+      return placeVipsFromProto(kind.value);
     case 'revokeToken':
       return { type: 'revoke-token', id: kind.value.id };
     default:

@@ -7,6 +7,7 @@ import { unreachable } from '../../base/assert.ts';
 import { isHostName } from '../../base/host-name.ts';
 import type { ConfChange, MemberChange, NodeId } from '../../raft/types.ts';
 import type { Spec } from '../spec/spec.ts';
+import type { PlaceVips, SetAllocations } from './services.ts';
 import type { JoinToken } from './state.ts';
 import { tokenRole } from './tokens.ts';
 
@@ -31,6 +32,8 @@ export type Command =
       readonly macs: readonly string[];
     }
   | SetMember
+  | SetAllocations
+  | PlaceVips
   | RotateCa
   | ConfirmCa
   | { readonly type: 'add-token'; readonly token: JoinToken; readonly nowWallMs: number }
@@ -97,6 +100,8 @@ export type CommandResult =
 /** The lowest format version that understands `command`. */
 export function commandFormat(command: Command): number {
   if (addsDnsName(command)) return 7;
+  if (command.type === 'set-allocations' || command.type === 'place-vips') return 7;
+  if (command.type === 'set-spec' && command.spec.pools !== undefined) return 7;
   if (command.type === 'rotate-ca' || command.type === 'confirm-ca') return 7;
   if (command.type === 'add-token' && tokenRole(command.token.id) !== null) return 7;
   if (command.type === 'add-member' && tokenRole(command.tokenId) !== null) return 7;
@@ -163,6 +168,8 @@ export function confChangeOf(command: Command): ConfChange | null {
     case 'remove-member':
       return { mode: 'simple', changes: [{ type: 'remove', id: command.id }] };
     case 'noop':
+    case 'set-allocations':
+    case 'place-vips':
     case 'set-spec':
     case 'update-member':
     case 'set-member':

@@ -4,6 +4,7 @@
  */
 import type { NodeId } from '../../raft/types.ts';
 import type { Spec } from '../spec/spec.ts';
+import type { ServiceState } from './services.ts';
 
 /**
  * The newest format of commands and state that this program understands. Raised whenever an older
@@ -83,6 +84,8 @@ export interface ClusterState {
   readonly tokens: readonly JoinToken[];
   /** Absent until the first rotation. */
   readonly ca?: RotatedCa;
+  /** Absent until Service VIPs are used. */
+  readonly services?: ServiceState;
 }
 
 /** What a joiner holds before the leader's first snapshot or append reaches it. */

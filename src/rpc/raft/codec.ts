@@ -12,6 +12,7 @@ import {
 } from '../../../proto/gen/raft.ts';
 import { assert, unreachable } from '../../base/assert.ts';
 import type { InstallSnapshot, Message, MessageType, Release } from '../../raft/message.ts';
+import { maxRefusals } from '../../raft/message.ts';
 import type { Entry, NodeId } from '../../raft/types.ts';
 import {
   maxEntriesPerMessage,
@@ -75,13 +76,15 @@ function encodeBody(message: WireableMessage): Body {
     case 'append-reply':
       return { $case: 'appendReply', value: message };
     case 'heartbeat':
-      return { $case: 'heartbeat', value: message };
+      return { $case: 'heartbeat', value: { ...message, grant: message.grant } };
     case 'heartbeat-reply': {
       const { eligible, reason, code } = message.eligibility;
+      const request = message.grantRequest;
+      const grantRequest = request && { ...request, refuses: [...request.refuses] };
       const short = reason.slice(0, maxReasonChars);
       return {
         $case: 'heartbeatReply',
-        value: { round: message.round, eligible, reason: short, code },
+        value: { round: message.round, eligible, reason: short, code, grantRequest },
       };
     }
     case 'timeout-now':
@@ -141,18 +144,23 @@ function decodeBody(envelope: Envelope, body: Body): WireableMessage | Invalid {
       return { ...envelope, type: 'append-reply', index, rejected, hintIndex, hintTerm };
     }
     case 'heartbeat': {
-      const { round, promiseMs, commit } = body.value;
+      const { round, promiseMs, commit, grant } = body.value;
+      if (grant && !(validDuration(grant.lengthMs) && Number.isFinite(grant.askedAt))) {
+        return { invalid: 'bad-duration' };
+      }
       if (!validDuration(promiseMs)) return { invalid: 'bad-duration' };
-      return { ...envelope, type: 'heartbeat', round, promiseMs, commit };
+      return { ...envelope, type: 'heartbeat', round, promiseMs, commit, ...(grant && { grant }) };
     }
     case 'heartbeatReply': {
-      const { round, eligible, reason, code } = body.value;
+      const { round, eligible, reason, code, grantRequest } = body.value;
+      if ((grantRequest?.refuses.length ?? 0) > maxRefusals) return { invalid: 'too-long' };
       if (reason.length > maxReasonChars) return { invalid: 'too-long' };
       return {
         ...envelope,
         type: 'heartbeat-reply',
         round,
         eligibility: { eligible, reason, ...(code !== undefined && { code }) },
+        ...(grantRequest && { grantRequest }),
       };
     }
     case 'timeoutNow':

@@ -1,0 +1,140 @@
+/** The leader's side of grants: issues them, and proposes the moves that placement asks for. */
+import type { Clock, Timer } from '../../base/clock.ts';
+import { describeError } from '../../base/errors.ts';
+import type { Logger } from '../../base/log.ts';
+import type { Grant, GrantRequest } from '../../raft/message.ts';
+import type { Millis, NodeId, Term } from '../../raft/types.ts';
+import type { ClusterNode } from '../node/node.ts';
+import { minGrantMs, noServices, type PlaceVips } from '../state/services.ts';
+import { type ClusterState, memberById } from '../state/state.ts';
+import type { ClusterView } from '../view.ts';
+import { GrantLedger } from './ledger.ts';
+import { allVips, type Host, place } from './placement.ts';
+
+/** A grant outlasts an election, so that losing the leader interrupts no other member's VIPs. */
+const promisesPerGrant = 3;
+const retryMs: Millis = 250;
+
+export interface GrantorDeps {
+  readonly clock: Clock;
+  readonly log: Logger;
+  readonly node: Pick<
+    ClusterNode,
+    'view' | 'propose' | 'timing' | 'hasAppliedCommitted' | 'isRunning'
+  >;
+}
+
+export class Grantor {
+  readonly #deps: GrantorDeps;
+  #current: { readonly term: Term; readonly ledger: GrantLedger } | null = null;
+  /** The inputs of the last placement; null forces the next one. */
+  #placed: { readonly state: ClusterState; readonly fingerprint: string } | null = null;
+  #timer: Timer | null = null;
+  #isProposing = false;
+
+  constructor(deps: GrantorDeps) {
+    this.#deps = deps;
+  }
+
+  /** Handles a member's request; {@link latest} has the answer. */
+  request(id: NodeId, request: GrantRequest): void {
+    const view = this.#deps.node.view();
+    const ledger = this.#ledger(view);
+    if (ledger === null || memberById(view.state, id) === undefined) return;
+    const revokedAt = view.state.services?.revokedAt.get(id) ?? 0;
+    const releases = ledger.applied(id) < Math.min(revokedAt, request.applied);
+    if (ledger.note(id, request, view.appliedIndex, view.atMs) || releases) this.#schedule(0);
+    // A member may have applied a revocation before the leader, and lost it again in a restart.
+    if (this.#deps.node.hasAppliedCommitted()) ledger.issue(id, request, revokedAt, view.atMs);
+  }
+
+  latest(id: NodeId): Grant | undefined {
+    return this.#current?.ledger.latest(id);
+  }
+
+  /** Schedules a placement if its inputs have changed. Independent of the number of VIPs. */
+  check(view: ClusterView): void {
+    const ledger = this.#ledger(view);
+    if (ledger === null) return;
+    const isCurrent =
+      this.#placed?.state === view.state &&
+      this.#placed.fingerprint === ledger.fingerprint(view.atMs);
+    if (this.#nextGrantMs(ledger, view) !== null || !isCurrent) this.#schedule(0);
+  }
+
+  /** The members that are live; null unless this node is the leader and has its lease. */
+  hosts(view: ClusterView): ReadonlyMap<NodeId, Host> | null {
+    const ledger = this.#ledger(view);
+    if (ledger === null) return null;
+    const hosts = new Map<NodeId, Host>();
+    for (const { id, joinsAs, draining } of view.state.members) {
+      const standing = ledger.standing(id, view.atMs);
+      if (standing === null || joinsAs === 'witness') continue;
+      hosts.set(id, { standing, refuses: new Set(draining ? [allVips] : ledger.refuses(id)) });
+    }
+    return hosts;
+  }
+
+  /** Rule G3: null unless this node alone may act as leader at the instant of `view`. */
+  #ledger({ lease, ownTermApplied, term, state, atMs }: ClusterView): GrantLedger | null {
+    if (!ownTermApplied || lease.released || lease.wantsRelease) return null;
+    if (atMs >= lease.deadline || atMs < lease.claimNotBefore) return null;
+    if (this.#current?.term !== term) {
+      this.#current = {
+        term,
+        ledger: new GrantLedger(atMs, (state.services ?? noServices).grantMs),
+      };
+      this.#placed = null;
+    }
+    return this.#current.ledger;
+  }
+
+  /**
+   * The grant length to propose, if any (rule G6). Shorter grants start at once and are recorded
+   * when the longer ones have passed; longer grants start only after they are recorded.
+   */
+  #nextGrantMs(ledger: GrantLedger, { state, atMs }: ClusterView): Millis | null {
+    const { promiseMs } = this.#deps.node.timing().timing;
+    const wanted = Math.max(minGrantMs, Math.ceil(promisesPerGrant * promiseMs));
+    if (wanted < ledger.grantMs) ledger.grantMs = wanted;
+    if (wanted === ledger.grantMs && wanted === (state.services ?? noServices).grantMs) return null;
+    return ledger.lastExpiry() <= atMs + wanted ? wanted : null;
+  }
+
+  /** Placement runs in a turn of its own, never inside a lease renewal. */
+  #schedule(delayMs: Millis): void {
+    this.#placed = null;
+    if (this.#isProposing) return;
+    this.#timer ??= this.#deps.clock.after(delayMs, () => {
+      this.#timer = null;
+      if (this.#deps.node.isRunning()) this.#place();
+    });
+  }
+
+  #place(): void {
+    const view = this.#deps.node.view();
+    const [ledger, hosts] = [this.#ledger(view), this.hosts(view)];
+    if (ledger === null || hosts === null) return;
+    const { state, atMs } = view;
+    const steps = place(state.services ?? noServices, hosts, (it) => ledger.isReleased(it, atMs));
+    const grantMs = this.#nextGrantMs(ledger, view);
+    this.#placed = { state, fingerprint: ledger.fingerprint(atMs) };
+    if (steps.revoke.length + steps.assign.length === 0 && grantMs === null) return;
+    void this.#propose({ type: 'place-vips', ...steps, grantMs }, ledger);
+  }
+
+  async #propose(command: PlaceVips, ledger: GrantLedger): Promise<void> {
+    const { node, log } = this.#deps;
+    let delayMs = 0;
+    this.#isProposing = true;
+    try {
+      await node.propose(command);
+      ledger.grantMs = command.grantMs ?? ledger.grantMs;
+    } catch (error) {
+      log.debug('services.placement-failed', { why: describeError(error) });
+      delayMs = retryMs;
+    }
+    this.#isProposing = false;
+    if (node.isRunning()) this.#schedule(delayMs);
+  }
+}

@@ -1,0 +1,174 @@
+/**
+ * A member's side of grants: requests them on its heartbeat acks, and tells the holder which
+ * Service VIPs to hold until when. Inactive while the cluster has no pool.
+ */
+import type { Prng } from '../../base/prng.ts';
+import {
+  type Grant,
+  type GrantRequest,
+  type HeartbeatReply,
+  type Message,
+  maxRefusals,
+} from '../../raft/message.ts';
+import type { Index, Millis, NodeId } from '../../raft/types.ts';
+import type { Allocation } from '../state/services.ts';
+import type { ClusterState } from '../state/state.ts';
+import { leaseMs } from '../timing/timing.ts';
+import type { ClusterView } from '../view.ts';
+import { Grantor, type GrantorDeps } from './grantor.ts';
+import { allVips } from './placement.ts';
+
+/** How long a stopping member waits for the next batch of its VIPs to move. */
+const leaveStepMs: Millis = 300;
+
+export interface GrantedVip extends Allocation {
+  /** Larger for each later owner. */
+  readonly epoch: number;
+}
+
+/** Holds Service VIPs in the kernel. */
+export interface GrantHolder {
+  /** Holds exactly `vips` while the grant lasts. On return the kernel answers for no other. */
+  assign(vips: readonly GrantedVip[], state: ClusterState): void;
+  /** The grant lasts until `deadline`. Called for each heartbeat. */
+  extend(deadline: Millis): void;
+  /** Addresses and pool names that this host cannot hold now. Called for each heartbeat. */
+  refusals(): readonly string[];
+}
+
+export interface GrantsDeps extends GrantorDeps {
+  readonly rng: Prng;
+  readonly holder: GrantHolder;
+  readonly send: (message: Message) => void;
+}
+
+export class Grants {
+  readonly grantor: Grantor;
+  readonly #deps: GrantsDeps;
+  #isActive = false;
+  #incarnation: number | null = null;
+  #state: ClusterState | null = null;
+  #assigned: readonly GrantedVip[] = [];
+  /** Rule G4: the applied index as far as the kernel has followed it. */
+  #settled: Index = 0;
+  #deadline: Millis = 0;
+  #lastAck: HeartbeatReply | null = null;
+  #isLeaving = false;
+  #onFewer: (() => void) | null = null;
+
+  constructor(deps: GrantsDeps) {
+    this.#deps = deps;
+    this.grantor = new Grantor(deps);
+  }
+
+  /** Call after each change of the view and of the lease. */
+  update(): void {
+    const view = this.#deps.node.view();
+    const hasRevocation = this.#settle(view);
+    if (!this.#isActive) return;
+    if (hasRevocation || view.role === 'leader') this.#report(view);
+    this.grantor.check(view);
+  }
+
+  /** Sends a Raft message, with the request or grant that rides on it. */
+  send(message: Message): void {
+    this.#deps.send(this.#isActive ? this.#withGrant(message) : message);
+  }
+
+  /** Call after Raft has processed `message`. */
+  received(message: Message): void {
+    if (!this.#isActive) return;
+    if (message.type === 'heartbeat') this.#accept(message.grant);
+    else if (message.type === 'heartbeat-reply' && message.grantRequest !== undefined) {
+      this.grantor.request(message.from, message.grantRequest);
+    }
+  }
+
+  /** Asks the leader to move this member's VIPs, and waits for as long as that makes progress. */
+  async leave(): Promise<void> {
+    const { clock, node } = this.#deps;
+    this.#isLeaving = true;
+    if (this.#assigned.length === 0 || !node.isRunning()) return;
+    this.#report(node.view());
+    let before = Number.POSITIVE_INFINITY;
+    while (this.#assigned.length > 0 && this.#assigned.length < before) {
+      before = this.#assigned.length;
+      await new Promise<void>((resolve) => {
+        const timer = clock.after(leaveStepMs, resolve);
+        this.#onFewer = () => {
+          timer.cancel();
+          resolve();
+        };
+      });
+    }
+  }
+
+  /** Rule G1: makes the kernel follow the state. Returns whether a revocation took effect. */
+  #settle({ state, selfId, appliedIndex, removed }: ClusterView): boolean {
+    if (state !== this.#state) {
+      this.#state = state;
+      const wasActive = this.#isActive;
+      this.#isActive = usesGrants(state);
+      if (wasActive || this.#isActive) {
+        const before = this.#assigned.length;
+        this.#assigned = removed ? [] : assignedTo(selfId, state);
+        this.#deps.holder.assign(this.#assigned, state);
+        if (this.#assigned.length < before) this.#onFewer?.();
+      }
+    }
+    const hasRevocation = (state.services?.revokedAt.get(selfId) ?? 0) > this.#settled;
+    this.#settled = appliedIndex;
+    return hasRevocation;
+  }
+
+  /** Reports without waiting for a heartbeat. Raft treats the repeated ack as a duplicate. */
+  #report({ role, selfId, term }: ClusterView): void {
+    if (role === 'leader') {
+      this.grantor.request(selfId, this.#request());
+      this.#accept(this.grantor.latest(selfId));
+    } else if (this.#lastAck?.term === term) this.send(this.#lastAck);
+  }
+
+  #withGrant(message: Message): Message {
+    if (message.type === 'heartbeat-reply') {
+      this.#lastAck = message;
+      return { ...message, grantRequest: this.#request() };
+    }
+    if (message.type !== 'heartbeat') return message;
+    const grant = this.grantor.latest(message.to);
+    return grant === undefined ? message : { ...message, grant };
+  }
+
+  #request(): GrantRequest {
+    const { clock, holder, rng } = this.#deps;
+    this.#incarnation ??= rng() + rng() / 2 ** 32;
+    const refusals = holder.refusals();
+    return {
+      incarnation: this.#incarnation,
+      askedAt: clock.now(),
+      applied: this.#settled,
+      refuses: this.#isLeaving || refusals.length > maxRefusals ? [allVips] : refusals,
+    };
+  }
+
+  /** Rule G2: a grant counts from its request, and only for the process that made it. */
+  #accept(grant: Grant | undefined): void {
+    if (grant === undefined || grant.incarnation !== this.#incarnation) return;
+    const deadline = grant.askedAt + leaseMs(grant.lengthMs);
+    if (deadline <= this.#deadline) return;
+    this.#deadline = deadline;
+    this.#deps.holder.extend(deadline);
+  }
+}
+
+function usesGrants({ spec, services }: ClusterState): boolean {
+  if (spec.pools !== undefined) return true;
+  return services !== undefined && services.allocations.size + services.assignments.size > 0;
+}
+
+function assignedTo(id: NodeId, { services }: ClusterState): readonly GrantedVip[] {
+  return [...(services?.assignments ?? [])].flatMap(([address, { owner, revoked, index }]) => {
+    const allocation = owner === id && !revoked ? services?.allocations.get(address) : undefined;
+    return allocation === undefined ? [] : [{ ...allocation, epoch: index }];
+  });
+}

@@ -1,0 +1,117 @@
+/**
+ * The grants that one leader has issued in its term, and what each member last reported. Pure:
+ * times are arguments, on the leader's clock.
+ */
+import type { Grant, GrantRequest } from '../../raft/message.ts';
+import type { Index, Millis, NodeId } from '../../raft/types.ts';
+import type { Assignment } from '../state/services.ts';
+import type { Host } from './placement.ts';
+
+/** A move resets connections, so VIPs return only to a member that has stayed up this long. */
+const steadyAfterMs: Millis = 10_000;
+
+interface Account {
+  grant: Grant | undefined;
+  expiresAt: Millis;
+  applied: Index;
+  refuses: readonly string[];
+  /** A member is live while it keeps up with the log; heartbeats go on when its disk hangs. */
+  mustReach: Index;
+  liveUntil: Millis;
+  liveSince: Millis | null;
+}
+
+export class GrantLedger {
+  /** The length of new grants. */
+  grantMs: Millis;
+  readonly #inheritedUntil: Millis;
+  readonly #accounts = new Map<NodeId, Account>();
+
+  /** Rule G6: a former leader may have granted `grantMs` to every member just before `now`. */
+  constructor(now: Millis, grantMs: Millis) {
+    this.grantMs = grantMs;
+    this.#inheritedUntil = now + grantMs;
+  }
+
+  /** Records a report; returns whether placement may have something new to do. */
+  note(id: NodeId, request: GrantRequest, leaderApplied: Index, now: Millis): boolean {
+    const account = this.#account(id);
+    const before = { ...account };
+    if (account.mustReach === 0 || now >= account.liveUntil) account.mustReach = leaderApplied;
+    account.applied = Math.max(account.applied, request.applied);
+    account.refuses = request.refuses;
+    if (request.applied >= account.mustReach) {
+      if (account.liveSince === null || now >= account.liveUntil) account.liveSince = now;
+      account.liveUntil = now + this.grantMs;
+      account.mustReach = leaderApplied;
+    }
+    return (
+      account.liveSince !== before.liveSince || account.refuses.join() !== before.refuses.join()
+    );
+  }
+
+  /** Rules G3 and G4. The caller has checked its lease at `now`. */
+  issue(id: NodeId, request: GrantRequest, revokedAt: Index, now: Millis): void {
+    if (request.applied < revokedAt) return;
+    const account = this.#account(id);
+    const { incarnation, askedAt } = request;
+    account.grant = { incarnation, askedAt, lengthMs: this.grantMs };
+    account.expiresAt = Math.max(account.expiresAt, now + this.grantMs);
+  }
+
+  latest(id: NodeId): Grant | undefined {
+    return this.#accounts.get(id)?.grant;
+  }
+
+  /** The highest index that the member has reported as in effect in its kernel. */
+  applied(id: NodeId): Index {
+    return this.#account(id).applied;
+  }
+
+  hasExpired(id: NodeId, now: Millis): boolean {
+    return now >= this.#account(id).expiresAt;
+  }
+
+  /** Rule G5. */
+  isReleased({ owner, index }: Assignment, now: Millis): boolean {
+    return this.applied(owner) >= index || this.hasExpired(owner, now);
+  }
+
+  /** When the last outstanding grant ends. */
+  lastExpiry(): Millis {
+    const issued = [...this.#accounts.values()].map(({ expiresAt }) => expiresAt);
+    return Math.max(this.#inheritedUntil, ...issued);
+  }
+
+  /** Null for a member that is silent or stuck. */
+  standing(id: NodeId, now: Millis): Host['standing'] | null {
+    const { liveUntil, liveSince } = this.#account(id);
+    if (now >= liveUntil) return null;
+    if (liveSince === null) return 'unconfirmed';
+    return now - liveSince >= steadyAfterMs ? 'steady' : 'recent';
+  }
+
+  refuses(id: NodeId): readonly string[] {
+    return this.#account(id).refuses;
+  }
+
+  /** Changes whenever the passing of time changes a standing or ends a grant. */
+  fingerprint(now: Millis): string {
+    const ids = [...this.#accounts.keys()];
+    return ids.map((id) => `${this.standing(id, now)} ${this.hasExpired(id, now)}`).join();
+  }
+
+  #account(id: NodeId): Account {
+    const account = this.#accounts.get(id) ?? {
+      grant: undefined,
+      expiresAt: this.#inheritedUntil,
+      applied: 0,
+      refuses: [],
+      mustReach: 0,
+      liveUntil: this.#inheritedUntil,
+      liveSince: null,
+    };
+    this.#accounts.set(id, account);
+    return account;
+  }
+}

@@ -1,0 +1,121 @@
+/**
+ * Replicated state of Service VIPs. The Kubernetes controller writes allocations (which Services
+ * use an address); the leader writes assignments (which member holds it). Neither is in the spec.
+ */
+import type { Index, Millis, NodeId } from '../../raft/types.ts';
+
+export const maxAllocations = 4_096;
+export const minGrantMs: Millis = 1_000;
+
+export interface ServicePort {
+  /** `tcp`, `udp` or `sctp`. */
+  readonly protocol: string;
+  readonly port: number;
+}
+
+export interface ServiceUse {
+  /** `namespace/name`. */
+  readonly key: string;
+  readonly uid: string;
+  readonly ports: readonly ServicePort[];
+}
+
+export interface Allocation {
+  readonly address: string;
+  readonly pool: string;
+  readonly services: readonly ServiceUse[];
+  /** Services with the same non-empty key may share the address. */
+  readonly sharingKey: string;
+  /** With `externalTrafficPolicy: Local`, the members that have a ready endpoint; else null. */
+  readonly localMembers: readonly NodeId[] | null;
+}
+
+/** Outlives the allocation and the member, until the owner is known to have released the VIP. */
+export interface Assignment {
+  readonly owner: NodeId;
+  readonly revoked: boolean;
+  /** The entry that assigned or revoked it. Serves as the fencing epoch. */
+  readonly index: Index;
+}
+
+export interface ServiceState {
+  /** By address. */
+  readonly allocations: ReadonlyMap<string, Allocation>;
+  /** By address. */
+  readonly assignments: ReadonlyMap<string, Assignment>;
+  /** Each member's latest revocation (rule G4). */
+  readonly revokedAt: ReadonlyMap<NodeId, Index>;
+  /** Members that hold a Service VIP only if no other member can. */
+  readonly excludedIds: readonly NodeId[];
+  /** No outstanding grant has more time left than this (rule G6). */
+  readonly grantMs: Millis;
+}
+
+export const noServices: ServiceState = {
+  allocations: new Map(),
+  assignments: new Map(),
+  revokedAt: new Map(),
+  excludedIds: [],
+  grantMs: minGrantMs,
+};
+
+export interface SetAllocations {
+  readonly type: 'set-allocations';
+  /** Added, or replaced by address. */
+  readonly put: readonly Allocation[];
+  readonly remove: readonly string[];
+  /** Null leaves the list unchanged. */
+  readonly excludedIds: readonly NodeId[] | null;
+}
+
+export interface Reassignment {
+  readonly address: string;
+  /** Null leaves the VIP unassigned. */
+  readonly owner: NodeId | null;
+  /** Index of the revocation that the leader has waited out; 0 for an unassigned VIP. */
+  readonly after: Index;
+}
+
+export interface PlaceVips {
+  readonly type: 'place-vips';
+  readonly revoke: readonly string[];
+  readonly assign: readonly Reassignment[];
+  /** Null leaves the length unchanged. */
+  readonly grantMs: Millis | null;
+}
+
+export function withAllocations(services: ServiceState, command: SetAllocations): ServiceState {
+  const allocations = new Map(services.allocations);
+  for (const address of command.remove) allocations.delete(address);
+  for (const allocation of command.put) allocations.set(allocation.address, allocation);
+  return { ...services, allocations, excludedIds: command.excludedIds ?? services.excludedIds };
+}
+
+/** Skips the steps that were decided on a state which has changed since. */
+export function withPlacement(
+  services: ServiceState,
+  command: PlaceVips,
+  index: Index,
+  memberIds: ReadonlySet<NodeId>,
+): ServiceState {
+  const assignments = new Map(services.assignments);
+  const revokedAt = new Map([...services.revokedAt].filter(([id]) => memberIds.has(id)));
+  for (const address of command.revoke) {
+    const current = assignments.get(address);
+    if (current === undefined || current.revoked) continue;
+    assignments.set(address, { owner: current.owner, revoked: true, index });
+    revokedAt.set(current.owner, index);
+  }
+  for (const { address, owner, after } of command.assign) {
+    const current = assignments.get(address);
+    if (current !== undefined && !(current.revoked && current.index === after)) continue;
+    if (owner === null || !services.allocations.has(address)) assignments.delete(address);
+    else assignments.set(address, { owner, revoked: false, index });
+  }
+  return { ...services, assignments, revokedAt, grantMs: command.grantMs ?? services.grantMs };
+}
+
+/** Whether a Service uses the address, or a member may still hold it for one. */
+export function isServiceVip({ allocations, assignments }: ServiceState, address: string): boolean {
+  return allocations.has(address) || assignments.has(address);
+}
