@@ -15,15 +15,19 @@ const look = (vip = '10.0.0.100'): Promise<string | null> => firewall.chainAgain
 const input = 'add chain inet theirs input { type filter hook input priority 0 ; }';
 const f2b = ['-N f2b', '-A f2b -s 192.0.2.7 -j REJECT', '-A f2b -j RETURN'];
 
-afterEach(() => run('nft flush ruleset'));
+afterEach(() => {
+  run('nft flush ruleset');
+  for (const action of ['-F', '-X', '-t mangle -F']) run(`iptables-legacy ${action}`);
+  run('ip6tables-legacy -F');
+});
 
-function set(rules: readonly string[]): void {
+function set(rules: readonly string[], iptables = 'iptables'): void {
   if (rules.some((rule) => !rule.startsWith('-'))) {
     run('nft add table inet theirs');
     run(`nft ${input}`);
   }
   for (const rule of rules) {
-    if (rule.startsWith('-')) run(`iptables ${rule}`);
+    if (rule.startsWith('-')) run(`${iptables} ${rule}`);
     else if (/^add /.test(rule)) run(`nft ${rule}`);
     else run(`nft add rule inet theirs input ${rule}`);
   }
@@ -38,6 +42,11 @@ const against: readonly (readonly string[])[] = [
   [...f2b, '-A INPUT -p tcp -m multiport --dports 22,6000:7000 -j f2b'],
   ['-N list', '-A list -j DROP', '-A INPUT -s 192.0.2.7 -j list'],
   ['-A INPUT -p tcp --dport 22 -j ACCEPT', '-A INPUT -s 192.0.2.7 -d 10.0.0.0/24 -j DROP'],
+  ['-A INPUT -d 10.0.0.100 -p tcp --dport 6443 ! -s 10.0.0.0/24 -j DROP'],
+  ['-A INPUT -i lo -j ACCEPT', '-A INPUT -p tcp', '-A INPUT -i eth1 -p tcp --syn -j DROP'],
+  ['-A INPUT -m conntrack --ctstate ESTABLISHED -j ACCEPT', '-A INPUT -s 192.0.2.7 -j DROP'],
+  ['-A INPUT -m conntrack ! --ctstate NEW -j ACCEPT', '-A INPUT -s 192.0.2.7 -j DROP'],
+  ['-N empty', '-A INPUT -j empty', '-A INPUT -p tcp ! --dport 22 -s 192.0.2.7 -j DROP'],
   ['ip saddr 192.0.2.0/25 drop'],
   ['ip saddr { 192.0.2.1, 192.0.2.2 } tcp dport 6443 reject'],
   ['ip saddr vmap { 192.0.2.1 : drop }'],
@@ -66,6 +75,9 @@ const alike: readonly (readonly string[])[] = [
   ['-A INPUT -s 192.0.2.7 -j ACCEPT'],
   [...f2b, '-A INPUT -p tcp -m multiport --dports 22,80 -j f2b'],
   ['-A OUTPUT -s 192.0.2.7 -j DROP', '-A FORWARD -s 192.0.2.7 -j DROP'],
+  ['-A INPUT -s 192.0.2.7 -m conntrack --ctstate INVALID -j DROP'],
+  ['-A INPUT -m conntrack --ctstate NEW -j ACCEPT', '-A INPUT -s 192.0.2.7 -j DROP'],
+  ['-N empty', '-A INPUT -g empty', '-A INPUT -s 192.0.2.7 -j DROP'],
   ['iifname lo ip saddr 192.0.2.1 drop'],
   ['ct state established ip saddr 192.0.2.1 drop'],
   ['ip6 saddr fd00::/16 drop'],
@@ -108,3 +120,47 @@ test('each family has its own rules', async () => {
   assert.equal(await look('fd00::100'), 'ip6 filter INPUT');
   assert.equal(await look('fd00::100'), 'ip6 filter INPUT');
 });
+
+for (const rules of [...against, ...alike].filter(([first]) => first?.startsWith('-'))) {
+  test(`iptables-legacy gives the same result for ${rules.join(', ')}`, async () => {
+    set(rules, 'iptables-legacy');
+    assert.equal(await look(), against.includes(rules) ? 'iptables-legacy filter INPUT' : null);
+  });
+}
+
+for (const [rule, from, drops] of inBetween) {
+  test(`iptables-legacy gives the same result for ${rule} from ${from}`, async () => {
+    set([rule], 'iptables-legacy');
+    const backend = { address: '10.0.0.12', port: 6443 };
+    const found = await firewall.chainInBetween(backend, { from, to: 'eth0' });
+    assert.equal(found, drops ? 'iptables-legacy filter FORWARD' : null);
+  });
+}
+
+test('reads ip6tables-legacy and the mangle table', async () => {
+  run('ip6tables-legacy -A INPUT -d fd00::100 -p tcp --dport 6443 ! -s fd00::/64 -j DROP');
+  assert.equal(await look('fd00::100'), 'ip6tables-legacy filter INPUT');
+  assert.equal(await look('fd00::101'), null);
+  assert.equal(await look(), null);
+  run('iptables-legacy -t mangle -A INPUT -s 192.0.2.7 -j DROP');
+  assert.equal(await look(), 'iptables-legacy mangle INPUT');
+});
+
+for (const iptables of ['iptables', 'iptables-legacy']) {
+  test(`${iptables}: DNAT bypasses only rules for the VIP's address or port`, async () => {
+    const bypassed = (port = 6443): Promise<string | null> =>
+      firewall.chainBypassed({ address: '10.0.0.100', port: 6443 }, { address: '10.0.0.11', port });
+    set(['-A INPUT -s 192.0.2.7 -p tcp --dport 6443 -j DROP'], iptables);
+    assert.equal(await bypassed(), null);
+    assert.match((await bypassed(8443)) ?? '', /filter INPUT/);
+
+    set(
+      [
+        '-A INPUT -s 10.0.0.0/24 -j ACCEPT',
+        '-A INPUT -d 10.0.0.100 -p tcp --dport 6443 -m comment --comment api -j DROP',
+      ],
+      iptables,
+    );
+    assert.match((await bypassed()) ?? '', /filter INPUT/);
+  });
+}

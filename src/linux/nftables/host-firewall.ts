@@ -1,19 +1,19 @@
 /**
- * What the rules of this host's own firewall would do to clients, as far as no trial meets it:
- * those for what arrives (`input`) may drop some by where they come from, and what the kernel
- * passes on goes round them; those for what is passed on (`forward`) may drop what comes by one
- * link only.
+ * Inspects the host firewall for rules that the self-test's packets do not hit: `input` rules that
+ * drop some clients, which DNAT would bypass, and `forward` rules that apply to one interface only.
  *
- * The rules are read, of nftables and of iptables as it is today, and played with a packet of which
- * all but the source is known. Of what arrives, what is not understood may match: a host is rather
- * thought to keep somebody out than not.
+ * The rules of nftables, iptables-nft and iptables-legacy are evaluated for a SYN of which all but
+ * the source is known. In doubt, a rule that tests the source is assumed to drop some client.
  */
 import { ipFamily, parseIp } from '../../base/ip.ts';
 import { Errno, KernelError } from '../libc.ts';
 import { attribute, cString, decodeAttributes, fromCString } from '../netlink/message.ts';
 import type { NetlinkSocket } from '../netlink/socket.ts';
+import { type Drop, findDrops } from './chain-walk.ts';
+import { legacyOutcomes } from './legacy-rules.ts';
+import { legacyChains } from './legacy-tables.ts';
 import { NftFamily, rulesetNumber, TABLE } from './nft.ts';
-import { type Packet, playRule } from './play-rule.ts';
+import { type Outcome, type Packet, playRule } from './play-rule.ts';
 
 /** linux/netfilter/nf_tables.h, nfnetlink.h, linux/netfilter.h */
 const NFT_MSG_GETCHAIN = (10 << 8) | 4;
@@ -28,8 +28,6 @@ const NFTA_RULE_CHAIN = 2;
 const NFTA_RULE_EXPRESSIONS = 4;
 const HOOKS = { input: 1, forward: 2 } as const;
 const AF_INET6 = 10;
-/** So many chains are read for one question; a host with more to say surely keeps somebody out. */
-const MAX_CHAINS = 200;
 
 interface Chain {
   readonly family: number;
@@ -42,62 +40,83 @@ interface BaseChain extends Chain {
   readonly hook: number;
 }
 
-/** The rules of others in this network namespace. Answers are kept until any rule changes. */
+interface Endpoint {
+  readonly address: string;
+  readonly port: number;
+}
+
+interface Finding extends Drop {
+  /** The base chain, as shown to the operator. */
+  readonly chain: string;
+}
+
+/** Other programs' rules in this network namespace. nftables results are cached per ruleset. */
 export class Firewall {
   readonly #socket: NetlinkSocket;
   #ruleset: number | null = null;
   #chains: readonly BaseChain[] = [];
-  readonly #answers = new Map<string, string | null>();
+  readonly #answers = new Map<string, readonly Finding[]>();
 
-  /** @param socket of netfilter, and of nobody else while a question is open */
+  /** @param socket a netfilter socket that nothing else uses during a query */
   constructor(socket: NetlinkSocket) {
     this.#socket = socket;
   }
 
-  /** The chain that drops some clients of VIP:port by where they come from; null for none. */
-  chainAgainstSome(vip: string, port: number): Promise<string | null> {
-    return this.#find('input', vip, { port });
+  /** The input chain that drops some clients of VIP:port by their source, or null. */
+  async chainAgainstSome(vip: string, port: number): Promise<string | null> {
+    const drops = await this.#find('input', vip, { port });
+    return drops.find(({ clients }) => clients === 'some')?.chain ?? null;
   }
 
-  /**
-   * The chain that drops clients' packets between these links on their way to a backend, or some of
-   * them by where they come from; null for none.
-   */
-  chainInBetween(
-    backend: { readonly address: string; readonly port: number },
+  /** The input chain with a rule that drops packets for `vip` but not for `translated`, or null. */
+  async chainBypassed(vip: Endpoint, translated: Endpoint): Promise<string | null> {
+    const before = await this.#find('input', vip.address, { port: vip.port });
+    if (before.length === 0) return null;
+    const after = await this.#find('input', translated.address, { port: translated.port });
+    const kept = new Set(after.map(({ chain, rule }) => `${chain} ${rule}`));
+    return before.find(({ chain, rule }) => !kept.has(`${chain} ${rule}`))?.chain ?? null;
+  }
+
+  /** The forward chain that drops any client's packets between these interfaces, or null. */
+  async chainInBetween(
+    backend: Endpoint,
     links: { readonly from: string; readonly to: string },
   ): Promise<string | null> {
-    return this.#find('forward', backend.address, { port: backend.port, links });
+    const [drop] = await this.#find('forward', backend.address, { port: backend.port, links });
+    return drop?.chain ?? null;
   }
 
   async #find(
     hook: Hook,
     address: string,
     rest: Pick<Packet, 'port' | 'links'>,
-  ): Promise<string | null> {
+  ): Promise<readonly Finding[]> {
     const family = ipFamily(address);
     const to = parseIp(address);
-    if (family === null || to === null) return null;
+    if (family === null || to === null) return [];
+    const packet = { family, to, ...rest };
     await this.#refresh();
     const question = JSON.stringify([hook, address, rest]);
-    const known = this.#answers.get(question);
-    if (known !== undefined) return known;
-    const families: readonly number[] = [NftFamily.inet, family === 4 ? NftFamily.ip : AF_INET6];
-    const chains = this.#chains.filter(
-      (chain) => chain.hook === HOOKS[hook] && families.includes(chain.family),
-    );
-    let answer: string | null = null;
-    for (const chain of chains) {
-      const end = await new Reader(this.#socket, { family, to, ...rest }).play(chain, false);
-      // Of what arrives, the trial finds out by itself what nobody gets in by.
-      const isDropped = end === 'all are dropped' && hook === 'forward';
-      if (end === 'some are dropped' || isDropped) answer ??= nameOf(chain);
-    }
-    this.#answers.set(question, answer);
-    return answer;
+    const found = this.#answers.get(question) ?? (await this.#findInNftables(hook, packet));
+    this.#answers.set(question, found);
+    return [...found, ...(await findInLegacy(hook, packet))];
   }
 
-  /** The list is long where kube-proxy is: it is made anew only after a change. */
+  async #findInNftables(hook: Hook, packet: Packet): Promise<readonly Finding[]> {
+    const families: number[] = [NftFamily.inet, packet.family === 4 ? NftFamily.ip : AF_INET6];
+    const found: Finding[] = [];
+    for (const chain of this.#chains) {
+      if (chain.hook !== HOOKS[hook] || !families.includes(chain.family)) continue;
+      const drops = await findDrops(chain.name, async (name) => {
+        const rules = await listRules(this.#socket, { ...chain, name });
+        return outcomesOf(rules, packet);
+      });
+      for (const drop of drops) found.push({ ...drop, chain: nameOf(chain) });
+    }
+    return found;
+  }
+
+  /** kube-proxy creates many chains, so they are listed only after a change. */
   async #refresh(): Promise<void> {
     const ruleset = rulesetNumber(this.#socket);
     if (ruleset === this.#ruleset) return;
@@ -118,7 +137,7 @@ function nameOf({ family, table, name }: Chain): string {
   return `${known?.[0] ?? 'ip6'} ${table} ${name}`;
 }
 
-/** Null for one that filters nothing, or that only others lead to. */
+/** Null for a regular chain, and for a base chain that does not filter. */
 function baseChain(payload: Buffer): BaseChain | null {
   const attributes = decodeAttributes(payload.subarray(4));
   const text = (type: number): string => fromCString(attributes.get(type) ?? Buffer.alloc(0));
@@ -132,62 +151,42 @@ function baseChain(payload: Buffer): BaseChain | null {
   };
 }
 
-/** How it ends for clients; where it goes on, the next chain decides. */
-type End = 'some are dropped' | 'all are dropped' | 'all are accepted' | 'goes on';
+function* outcomesOf(rules: readonly Buffer[], packet: Packet): Generator<Outcome> {
+  for (const rule of rules) yield playRule(rule, packet);
+}
 
-class Reader {
-  readonly #socket: NetlinkSocket;
-  readonly #packet: Packet;
-  #chainsLeft = MAX_CHAINS;
-
-  constructor(socket: NetlinkSocket, packet: Packet) {
-    this.#socket = socket;
-    this.#packet = packet;
+async function findInLegacy(hook: Hook, packet: Packet): Promise<readonly Finding[]> {
+  const tool = packet.family === 4 ? 'iptables-legacy' : 'ip6tables-legacy';
+  const found: Finding[] = [];
+  for (const legacy of legacyChains(packet.family, HOOKS[hook])) {
+    const chain = `${tool} ${legacy.table} ${hook.toUpperCase()}`;
+    const drops = await findDrops(String(legacy.firstRule), async (offset) =>
+      legacyOutcomes(legacy, Number(offset), packet),
+    );
+    for (const drop of drops) found.push({ ...drop, chain });
   }
+  return found;
+}
 
-  /** @param isChosen whether only clients from somewhere come into this chain */
-  async play(chain: Chain, isChosen: boolean): Promise<End> {
-    if (this.#chainsLeft-- === 0) return 'some are dropped';
-    for (const expressions of await this.#rules(chain)) {
-      const { matches, looksAtSource, verdict } = playRule(expressions, this.#packet);
-      if (matches === 'no' || verdict === null) continue;
-      const isForSome = isChosen || looksAtSource;
-      const isForAll = matches === 'yes' && !looksAtSource;
-      if (verdict.kind === 'drop' && isForSome) return 'some are dropped';
-      if (verdict.kind === 'drop' || verdict.kind === 'accept') {
-        if (isForAll) return verdict.kind === 'drop' ? 'all are dropped' : 'all are accepted';
-        continue;
-      }
-      if (verdict.kind === 'return') {
-        if (isForAll) return 'goes on';
-        continue;
-      }
-      const end = await this.play({ ...chain, name: verdict.chain }, isForSome);
-      if (end === 'some are dropped' || (end !== 'goes on' && isForAll)) return end;
-      if (verdict.kind === 'goto' && isForAll) return 'goes on';
-    }
-    return 'goes on';
+async function listRules(
+  socket: NetlinkSocket,
+  { family, table, name }: Chain,
+): Promise<readonly Buffer[]> {
+  const payload = Buffer.concat([
+    Uint8Array.of(family, 0, 0, 0),
+    attribute(NFTA_RULE_TABLE, cString(table)),
+    attribute(NFTA_RULE_CHAIN, cString(name)),
+  ]);
+  const rules: Buffer[] = [];
+  const what = `list the rules of ${table} ${name}`;
+  try {
+    await socket.dumpInTurns({ type: NFT_MSG_GETRULE, payload, what }, (message) => {
+      const expressions = decodeAttributes(message.payload.subarray(4)).get(NFTA_RULE_EXPRESSIONS);
+      if (expressions !== undefined) rules.push(Buffer.from(expressions));
+    });
+  } catch (error) {
+    // The chain was just deleted, which triggers another inspection.
+    if (!(error instanceof KernelError && error.errno === Errno.ENOENT)) throw error;
   }
-
-  async #rules({ family, table, name }: Chain): Promise<readonly Buffer[]> {
-    const payload = Buffer.concat([
-      Uint8Array.of(family, 0, 0, 0),
-      attribute(NFTA_RULE_TABLE, cString(table)),
-      attribute(NFTA_RULE_CHAIN, cString(name)),
-    ]);
-    const rules: Buffer[] = [];
-    const what = `list the rules of ${table} ${name}`;
-    try {
-      await this.#socket.dumpInTurns({ type: NFT_MSG_GETRULE, payload, what }, (message) => {
-        const expressions = decodeAttributes(message.payload.subarray(4)).get(
-          NFTA_RULE_EXPRESSIONS,
-        );
-        if (expressions !== undefined) rules.push(Buffer.from(expressions));
-      });
-    } catch (error) {
-      // It has gone meanwhile, and whoever took it away causes another look.
-      if (!(error instanceof KernelError && error.errno === Errno.ENOENT)) throw error;
-    }
-    return rules;
-  }
+  return rules;
 }

@@ -1,9 +1,10 @@
 /**
- * One rule of nftables, as the kernel keeps it, played with the first packet of a TCP connection of
- * an unknown client: whether it matches, whether that depends on who the client is, and what
- * becomes of the packet then. Pure; what is not understood may match, and says nothing of a client.
+ * Evaluates one nftables rule, in the kernel's encoding, for a SYN from an unknown client: whether
+ * it matches, whether that depends on the client, and its verdict. Pure. An expression that is not
+ * understood may match, and is assumed not to depend on the client.
  */
 import { decodeAttributes, fromCString } from '../netlink/message.ts';
+import { evaluateMatch } from './xtables-match.ts';
 
 export interface Packet {
   readonly family: 4 | 6;
@@ -55,8 +56,6 @@ const DROP: Verdict = { kind: 'drop', chain: '' };
 const TCP = 6;
 const DPORT_AT = 2;
 const LOOPBACK = 127;
-/** Matches of iptables that nftables has no word for, and that look at the client's address. */
-const BY_SOURCE = ['set', 'iprange', 'geoip', 'recent', 'hashlimit', 'connlimit', 'mac'];
 
 export function playRule(expressions: Buffer, packet: Packet): Outcome {
   const play = new Play(packet);
@@ -117,7 +116,9 @@ class Play {
       case 'immediate':
         return this.#immediate(data);
       case 'match':
-        return this.#take(extension(data, this.#packet.port));
+        return this.#take(
+          evaluateMatch(textOf(data, 1), data.get(3) ?? Buffer.alloc(0), this.#packet.port),
+        );
       case 'target':
         if (textOf(data, 1) === 'REJECT') this.#verdict = DROP;
         return true;
@@ -247,23 +248,6 @@ function within(value: Value, data: Attributes): boolean | 'source' | null {
   if (!Buffer.isBuffer(value) || from === null || to === null) return null;
   const isInside = Buffer.compare(value, from) >= 0 && Buffer.compare(value, to) <= 0;
   return isInside === (number(data, 2) === 0);
-}
-
-/** struct xt_multiport_v1: flags, count, ports, which of them begin a range, inverted. */
-function extension(data: Attributes, port: number): boolean | 'source' | null {
-  const name = textOf(data, 1);
-  if (BY_SOURCE.includes(name)) return 'source';
-  const info = data.get(3);
-  if (name !== 'multiport' || info === undefined || info.length < 48 || info[0] !== 1) return null;
-  let isListed = false;
-  for (let at = 0; at < (info[1] ?? 0); at++) {
-    const first = info.readUInt16LE(2 + at * 2);
-    const isRange = info[32 + at] === 1;
-    const last = isRange ? info.readUInt16LE(4 + at * 2) : first;
-    if (port >= first && port <= last) isListed = true;
-    if (isRange) at++;
-  }
-  return isListed !== (info[47] === 1);
 }
 
 function number(data: Attributes, type: number): number {

@@ -1,0 +1,132 @@
+/** Evaluates iptables-legacy rules for a SYN from an unknown client. Pure. */
+import { fromCString } from '../netlink/message.ts';
+import type { LegacyChain } from './legacy-tables.ts';
+import type { Outcome, Packet, Verdict } from './play-rule.ts';
+import { evaluateMatch, type Match } from './xtables-match.ts';
+
+/** Offsets in `struct ipt_entry` and `struct ip6t_entry`. */
+const ENTRY = {
+  4: { links: 16, protocol: 80, flags: 82, inversions: 83, target: 88, next: 90, matches: 112 },
+  6: {
+    links: 64,
+    protocol: 128,
+    flags: 131,
+    inversions: 132,
+    target: 140,
+    next: 142,
+    matches: 168,
+  },
+} as const;
+const IPT_F_FRAG = 1;
+const IPT_F_GOTO = { 4: 2, 6: 4 } as const;
+const IPT_INV = { viaIn: 1, viaOut: 2, srcIp: 8, dstIp: 0x10, frag: 0x20, proto: 0x40 } as const;
+/** Matches and targets begin with their size, name and revision. */
+const EXTENSION_HEADER_BYTES = 32;
+const STANDARD_VERDICTS: ReadonlyMap<number, Verdict['kind']> = new Map([
+  [-1, 'drop'],
+  [-2, 'accept'],
+  [-5, 'return'],
+]);
+const IFNAMSIZ = 16;
+const IPPROTO_TCP = 6;
+const LOOPBACK_NETWORK = 127;
+
+/**
+ * The outcomes of the rules from `offset` on; a jump names its chain by offset. A user-defined
+ * chain ends with an unconditional return. The policy is omitted, as it is for nftables.
+ */
+export function* legacyOutcomes(
+  { entries, policy }: LegacyChain,
+  offset: number,
+  packet: Packet,
+): Generator<Outcome> {
+  const layout = ENTRY[packet.family];
+  for (let at = offset; at !== policy && at < entries.length; ) {
+    const entry = entries.subarray(at, at + entries.readUInt16LE(at + layout.next));
+    at += entry.length;
+    const results = [...headerMatches(entry, packet), ...extensionMatches(entry, packet)];
+    const certainty = results.includes(null) ? 'maybe' : 'yes';
+    yield {
+      matches: results.includes(false) ? 'no' : certainty,
+      looksAtSource: results.includes('source'),
+      verdict: verdictOf(entry, packet, at),
+    };
+  }
+}
+
+function headerMatches(entry: Buffer, { family, to, links }: Packet): readonly Match[] {
+  const layout = ENTRY[family];
+  const inverting = (flag: number, match: Match): Match =>
+    typeof match === 'boolean' && (entry.readUInt8(layout.inversions) & flag) !== 0
+      ? !match
+      : match;
+  // Addresses and interfaces alike are stored as two values followed by their two masks.
+  const pattern = (at: number, bytes: number): Pattern => ({
+    value: entry.subarray(at, at + bytes),
+    mask: entry.subarray(at + 2 * bytes, at + 3 * bytes),
+  });
+  const protocol = entry.readUInt16LE(layout.protocol);
+  const isForFragments = family === 4 && (entry.readUInt8(layout.flags) & IPT_F_FRAG) !== 0;
+  return [
+    inverting(IPT_INV.srcIp, matchSource(pattern(0, to.length))),
+    inverting(IPT_INV.dstIp, fits(to, pattern(to.length, to.length))),
+    inverting(IPT_INV.viaIn, matchLink(links?.from, pattern(layout.links, IFNAMSIZ))),
+    inverting(
+      IPT_INV.viaOut,
+      matchLink(links?.to ?? '', pattern(layout.links + IFNAMSIZ, IFNAMSIZ)),
+    ),
+    inverting(IPT_INV.proto, protocol === 0 || protocol === IPPROTO_TCP),
+    inverting(IPT_INV.frag, !isForFragments),
+  ];
+}
+
+interface Pattern {
+  readonly value: Buffer;
+  readonly mask: Buffer;
+}
+
+function fits(bytes: Uint8Array, { value, mask }: Pattern): boolean {
+  return mask.every((bits, at) => (((bytes[at] ?? 0) ^ value.readUInt8(at)) & bits) === 0);
+}
+
+function matchSource({ value, mask }: Pattern): Match {
+  if (mask.every((bits) => bits === 0)) return true;
+  // Remote clients never have a loopback address.
+  return value[0] === LOOPBACK_NETWORK ? false : 'source';
+}
+
+/** @param name undefined if clients may arrive on any interface but loopback */
+function matchLink(name: string | undefined, pattern: Pattern): Match {
+  if (name !== undefined) return fits(Buffer.from(name, 'latin1'), pattern);
+  if (pattern.mask[0] === 0) return true;
+  return fromCString(pattern.value) === 'lo' ? false : 'source';
+}
+
+function* extensionMatches(entry: Buffer, { family, port }: Packet): Generator<Match> {
+  const end = entry.readUInt16LE(ENTRY[family].target);
+  for (let at: number = ENTRY[family].matches; at < end; ) {
+    const { name, data } = extensionAt(entry, at);
+    yield evaluateMatch(name, data, port);
+    at += EXTENSION_HEADER_BYTES + data.length;
+  }
+}
+
+function extensionAt(entry: Buffer, at: number): { readonly name: string; readonly data: Buffer } {
+  const dataAt = at + EXTENSION_HEADER_BYTES;
+  return {
+    name: fromCString(entry.subarray(at + 2, dataAt - 1)),
+    data: entry.subarray(dataAt, at + entry.readUInt16LE(at)),
+  };
+}
+
+function verdictOf(entry: Buffer, { family }: Packet, nextRule: number): Verdict | null {
+  const { name, data } = extensionAt(entry, entry.readUInt16LE(ENTRY[family].target));
+  if (name !== '') return name === 'REJECT' ? { kind: 'drop', chain: '' } : null;
+  const verdict = data.readInt32LE(0);
+  const kind = STANDARD_VERDICTS.get(verdict);
+  if (kind !== undefined) return { kind, chain: '' };
+  // A rule without a target points at the next rule.
+  if (verdict < 0 || verdict === nextRule) return null;
+  const isGoto = (entry.readUInt8(ENTRY[family].flags) & IPT_F_GOTO[family]) !== 0;
+  return { kind: isGoto ? 'goto' : 'jump', chain: String(verdict) };
+}
