@@ -107,4 +107,5 @@ export interface BackendFacts {
   readonly state: string;
   readonly connections: number;
   readonly totalConnections: number;
+  readonly handshakes?: { readonly started: number; readonly completed: number };
 }

@@ -559,12 +559,12 @@ export class LbController {
     return steering === null ? null : `the VIP is not steered to the proxy, retrying: ${steering}`;
   }
 
-  /** What keeps the kernel from them, or lets in who should not be: `auto` would not be here. */
+  /** Why a kernel path fails clients or bypasses the firewall, or null. */
   #kernelTrouble({ name, dataPath }: DesiredFrontend, kind: Forwarder['kind']): string | null {
     const error = this.#kernel.error(kind);
     if (error !== null) return `the VIP is not forwarded, retrying: ${error}`;
-    const trouble = dataPath === 'auto' ? null : this.#kernel.trouble(name, kind);
-    return trouble === null ? null : `${trouble}; set dataPath: auto`;
+    const trouble = this.#kernel.trouble(name, kind);
+    return trouble === null || dataPath === 'auto' ? trouble : `${trouble}; set dataPath: auto`;
   }
 
   /** That nobody is there to serve clients, which the backends tell as well. */
@@ -583,14 +583,15 @@ export class LbController {
     frontend: string,
     { name, address, port, weight }: DesiredBackend,
     report: FrontendReport | undefined,
-  ): BackendView {
+  ): FrontendView['backends'][number] {
     const seen = report?.backends.find(
       (each) => each.name === name && each.address === address && each.port === port,
     );
     const forwarded = this.#kernel.connections(frontend, name);
     const connections = forwarded + (seen?.connections ?? 0);
     const totalConnections = this.#tally.connections(frontend, name, seen?.totalConnections ?? 0);
-    const counts = { connections, totalConnections };
+    const handshakes = this.#kernel.handshakes(frontend, address);
+    const counts = { connections, totalConnections, ...(handshakes !== null && { handshakes }) };
     if (seen !== undefined) {
       const { gone: _gone, judged: _judged, ...view } = seen;
       return { ...view, weight, ...counts };

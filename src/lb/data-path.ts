@@ -1,12 +1,12 @@
 /**
- * Which way a frontend's traffic takes: what `auto` means on this host, and what is refused with a
- * reason instead of being silently ignored.
+ * Selects a frontend's data path: resolves `auto` for this host, and rejects unsupported requests
+ * with a reason.
  */
 import { unreachable } from '../base/assert.ts';
 import { ipFamily } from '../base/ip.ts';
 import type { DataPath, DesiredFrontend, Forwarder } from './ports.ts';
 
-/** The path in force, and why it is this one. */
+/** The active data path, and why it was selected. */
 export interface ResolvedDataPath {
   readonly dataPath: DataPath;
   readonly reason: string;
@@ -15,7 +15,7 @@ export interface ResolvedDataPath {
 type Asked = Pick<DesiredFrontend, 'dataPath' | 'scheduler'>;
 type Kernel = Forwarder['kind'];
 
-/** More than these are not asked one after the other. */
+/** The most backends that the relay tries in turn. */
 export const MEMBERS_MAX = 8;
 
 /** What a real connection through the kernel showed. */
@@ -43,10 +43,10 @@ export function unsupportedDataPath({ dataPath, scheduler }: Asked): string | nu
       return null;
     case 'nftables':
       if (scheduler !== 'least-connections') return null;
-      return 'dataPath nftables cannot do least-connections: use auto or proxy, which can';
+      return 'dataPath nftables does not support least-connections: use auto or proxy';
     case 'relay':
       if (scheduler !== 'least-connections') return null;
-      return 'dataPath relay cannot do least-connections: use auto or proxy, which can';
+      return 'dataPath relay does not support least-connections: use auto or proxy';
     case 'ipvs':
       return null;
     default:
@@ -61,7 +61,7 @@ export function unsupportedDataPath({ dataPath, scheduler }: Asked): string | nu
 export function resolveDataPath(frontend: DesiredFrontend, host: HostPaths): ResolvedDataPath {
   const { dataPath } = frontend;
   if (dataPath === 'none') {
-    return { dataPath, reason: 'as asked: the VIP only, nothing is balanced' };
+    return { dataPath, reason: 'as asked: VIP only, no load balancing' };
   }
   const refusal = unsupportedDataPath(frontend);
   if (refusal !== null) return { dataPath: 'none', reason: refusal };
@@ -92,7 +92,7 @@ function automatic(frontend: DesiredFrontend, host: HostPaths): ResolvedDataPath
 }
 
 function unrelayed({ dataPath, reason }: ResolvedDataPath, why: string): ResolvedDataPath {
-  return { dataPath, reason: `${reason}; not relayed: ${why}` };
+  return { dataPath, reason: `${reason}; relay not used: ${why}` };
 }
 
 /** Whether members may pass connections of `frontend` on to this host. */
@@ -108,12 +108,12 @@ export function asksToRelay({ dataPath, protocol }: DesiredFrontend): boolean {
 /** Why members cannot pass the connections of `frontend` on to each other, or null. */
 function relayProblem(frontend: DesiredFrontend, host: HostPaths): string | null {
   const { relay, protocol, scheduler, backends } = frontend;
-  if (relay === undefined) return 'nobody has said which members there are';
+  if (relay === undefined) return 'the member list is not known yet';
   if ('problem' in relay) return relay.problem;
-  if (protocol !== 'tcp') return `${protocol} has no connections`;
-  if (scheduler === 'least-connections') return 'least-connections has to count them in one place';
-  if (backends.length < 2) return 'there is no other member';
-  if (backends.length > MEMBERS_MAX) return `it has more than ${MEMBERS_MAX} backends`;
+  if (protocol !== 'tcp') return `${protocol} is not supported`;
+  if (scheduler === 'least-connections') return 'least-connections is not supported';
+  if (backends.length < 2) return 'there are fewer than two backends';
+  if (backends.length > MEMBERS_MAX) return `there are more than ${MEMBERS_MAX} backends`;
   return outOfReach(frontend) ?? host.unavailable('relay');
 }
 
@@ -149,7 +149,7 @@ function outOfReach({ address, backends }: DesiredFrontend): string | null {
   for (const backend of backends) {
     const where = `backend ${endpoint(backend.address, backend.port)}`;
     if (ipFamily(backend.address) !== family) {
-      return `${where} is of another family than the VIP`;
+      return `${where} is not in the VIP's address family`;
     }
     if (backend.address === '::1' || backend.address.startsWith('127.')) {
       return `${where} is a loopback address`;

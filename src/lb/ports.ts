@@ -125,7 +125,8 @@ export interface FrontendView {
   readonly dataPathReason: string;
   /** What keeps clients out, or lets in who should not be; absent where all is well. */
   readonly dataPathTrouble?: string;
-  readonly backends: readonly BackendView[];
+  /** `handshakes` is absent if the frontend cannot use the relay. */
+  readonly backends: readonly (BackendView & { readonly handshakes?: Handshakes })[];
 }
 
 /** What one frontend did on this host since the agent started. */
@@ -298,8 +299,44 @@ export interface Way {
   readonly macs?: readonly string[];
 }
 
-/** Plays a client from outside, to see whether the kernel's translation works on this host. */
-export interface Trial {
+/** TCP handshakes that this host relayed to one backend while it held the VIP. */
+export interface Handshakes {
+  readonly started: number;
+  readonly completed: number;
+}
+
+/** Recent handshakes by client. `client` and `member` are IP addresses. */
+export interface HandshakeDetails {
+  /** Connections whose client has repeated its SYN and sent nothing else. */
+  readonly unanswered: readonly {
+    readonly client: string;
+    readonly member: string;
+    readonly firstAgoMs: Millis;
+    readonly lastAgoMs: Millis;
+  }[];
+  /** When each client last acknowledged or reset a SYN-ACK from each member. */
+  readonly answered: readonly {
+    readonly client: string;
+    readonly member: string;
+    readonly agoMs: Millis;
+  }[];
+}
+
+/** The relay program's record of client handshakes. */
+export interface HandshakeSource {
+  handshakeCounts(
+    frontend: Pick<ForwardPlan, 'address' | 'port'>,
+  ): readonly (Handshakes & { readonly member: string })[];
+  handshakeDetails(frontend: Pick<ForwardPlan, 'address' | 'port'>): HandshakeDetails;
+}
+
+/** The relay works between this host and a member, but the member accepts no new connections. */
+export interface Declined {
+  readonly declined: string;
+}
+
+/** The self-test of a kernel data path. `Other` is an outcome besides success and failure. */
+export interface Trial<Other = never> {
   /** Whether an address is another host's. */
   isRemote(address: string): boolean;
   /**
@@ -309,7 +346,7 @@ export interface Trial {
   run(
     backend: { readonly address: string; readonly port: number },
     way: Way,
-  ): Promise<string | null>;
+  ): Promise<string | null | Other>;
   /**
    * Why some client of `vip` that {@link run} does not play would get no answer from one of these
    * backends: by routes that look at the source, or rules about links. Null where nothing is known.
@@ -325,6 +362,13 @@ export interface Trial {
    * stranger. Never rejects.
    */
   keepsOut?(vip: string, port: number): Promise<string | null>;
+  /** Describes an input rule that DNAT from `vip` to `backend` bypasses, or null. Never rejects. */
+  bypassesFirewall?(
+    vip: Pick<ForwardPlan, 'address' | 'port'>,
+    backend: Pick<ForwardBackend, 'address' | 'port'>,
+  ): Promise<string | null>;
+  /** Whether this host has a route to an address. */
+  hasRoute?(address: string): boolean;
   close(): void;
 }
 

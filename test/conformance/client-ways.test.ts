@@ -53,11 +53,11 @@ for (const [family, from, gateway] of [
     run(`ip -${family} rule add from ${from} lookup 78`);
     await assertFound(family, null);
     run(`ip -${family} route add default via ${gateway} dev second table 78`);
-    await assertFound(family, /routes by source address .* answered by first, not by second/);
+    await assertFound(family, /routes by source address .* leave through first, not second/);
     run(`ip -${family} route flush table 78`);
     const office = family === 4 ? '10.200.0.0/16' : 'fd99::/48';
     run(`ip -${family} route add ${office} via ${gateway} dev second table 78`);
-    await assertFound(family, /answered by first, not by second/);
+    await assertFound(family, /leave through first, not second/);
     run(`ip -${family} rule del from ${from}`);
     await assertFound(family, null);
   });
@@ -65,7 +65,7 @@ for (const [family, from, gateway] of [
 
 test('a link that passes nothing on is found', async () => {
   run('sysctl -qw net.ipv4.conf.second.forwarding=0');
-  await assertFound(4, /does not pass on what comes in by second/);
+  await assertFound(4, /IP forwarding is disabled on second/);
   run('sysctl -qw net.ipv4.conf.second.forwarding=1');
   await assertFound(4, null);
 });

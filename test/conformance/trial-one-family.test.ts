@@ -34,7 +34,7 @@ test('IPv4 is tried without IPv6, and IPv6 once it is there', async (context) =>
 
   assert.equal(await trial.run({ address: '10.78.0.2', port: PORT }, way), null);
   const refused = await trial.run({ address: 'fd78::2', port: PORT }, way);
-  assert.match(refused ?? '', /^the kernel's path cannot be tried: /);
+  assert.match(refused ?? '', /^cannot run the data-path self-test: /);
   run('sysctl -qw net.ipv6.conf.all.disable_ipv6=0');
   run('ip addr add fd78::1/64 dev eth0 nodad');
   // A link that has just got IPv6 misses the first question for a neighbour.

@@ -59,7 +59,10 @@ suite('a trial', () => {
         'add chain inet theirs forward { type filter hook forward priority 0 ; policy drop ; }',
       );
 
-      assert.match((await trial.run({ address, port: PORT }, way)) ?? '', /drops what the kernel/);
+      assert.match(
+        (await trial.run({ address, port: PORT }, way)) ?? '',
+        /drops forwarded packets/,
+      );
 
       nft('delete table inet theirs');
       assert.equal(await trial.run({ address, port: PORT }, way), null);
@@ -74,7 +77,7 @@ suite('a trial', () => {
 
       assert.match(
         (await trial.run({ address, port: PORT }, way)) ?? '',
-        /refuses what the kernel/,
+        /rejects forwarded packets/,
       );
 
       nft('delete table inet theirs');
@@ -93,7 +96,7 @@ suite('a trial', () => {
     });
 
     test(`is refused by ${address} where nobody listens`, async () => {
-      assert.match((await trial.run({ address, port: CLOSED_PORT }, way)) ?? '', /refuses/);
+      assert.match((await trial.run({ address, port: CLOSED_PORT }, way)) ?? '', /rejects/);
     });
   }
 
@@ -103,10 +106,7 @@ suite('a trial', () => {
       assert.equal(await trial.detour?.(vip, [backend]), null);
       run(`${vip.includes(':') ? 'ip6tables' : 'iptables'} -A FORWARD -i eth0 -j DROP`);
 
-      assert.match(
-        (await trial.detour?.(vip, [backend])) ?? '',
-        /: see the chain ip6? filter FORWARD/,
-      );
+      assert.match((await trial.detour?.(vip, [backend])) ?? '', /: see chain ip6? filter FORWARD/);
 
       run('nft flush ruleset');
     });
@@ -120,12 +120,12 @@ suite('a trial', () => {
       for (const verdict of ['DROP', 'REJECT', 'REJECT --reject-with tcp-reset']) {
         run(`${tables} -A INPUT -p tcp --dport ${PORT} -j ${verdict}`);
         const said = await trial.keepsOut?.(vip, PORT);
-        assert.match(said ?? '', /firewall does not let everybody reach port 6443/, verdict);
+        assert.match(said ?? '', /firewall restricts port 6443/, verdict);
         assert.equal(await trial.keepsOut?.(vip, CLOSED_PORT), null, 'other ports are open');
         run(`${tables} -D INPUT -p tcp --dport ${PORT} -j ${verdict}`);
       }
       run(`${tables} -A INPUT -p tcp --dport ${PORT} -s ${stranger} -j DROP`);
-      assert.match((await trial.keepsOut?.(vip, PORT)) ?? '', /filter INPUT drops some/);
+      assert.match((await trial.keepsOut?.(vip, PORT)) ?? '', /filter INPUT filters by source/);
       run(`${tables} -D INPUT 2`);
       assert.equal(await trial.keepsOut?.(vip, PORT), null);
       run('nft flush ruleset');

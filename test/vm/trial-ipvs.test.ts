@@ -80,7 +80,7 @@ for (const net of nets) {
     for (const { what, hook, policy, rule } of firewalls) {
       test(`fails while a firewall ${what}`, async () => {
         protect(hook, policy, rule);
-        assert.match((await attempt()) ?? '', /drops what the kernel passes on/);
+        assert.match((await attempt()) ?? '', /drops forwarded packets/);
         assert.equal(await scene.ask('client', net, silentMs), 'silent');
 
         run('nft delete table inet theirs');

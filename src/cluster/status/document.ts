@@ -127,6 +127,8 @@ export interface FrontendStatus {
     readonly reason: string;
     readonly connections: number | null;
     readonly totalConnections: number | null;
+    /** Relayed by this host as the holder; absent if the frontend cannot use the relay. */
+    readonly handshakes?: { readonly started: number; readonly completed: number };
   }[];
 }
 

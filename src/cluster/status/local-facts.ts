@@ -29,6 +29,7 @@ export interface LocalBackend {
   readonly reason: string;
   readonly connections: number;
   readonly totalConnections: number;
+  readonly handshakes?: { readonly started: number; readonly completed: number };
 }
 
 export interface LocalFrontend {

@@ -87,6 +87,11 @@ export class Forwarding {
     if (this.#plans.length > 0) this.#reconciler.look();
   }
 
+  /** Resolves when the update in progress, if any, has ended. */
+  settled(): Promise<void> {
+    return this.#reconciler.settled();
+  }
+
   connections(frontend: string, backend: string): number {
     return this.#counts.get(keyOf(frontend, backend)) ?? 0;
   }

@@ -1,20 +1,30 @@
 /**
- * The paths in the kernel as this host has them: what they forward, whether `auto` trusts them, and
- * what became of it. Which frontend takes which path is decided by whoever asks.
+ * This host's kernel data paths: what they forward, and whether self-tests and live traffic show
+ * that they work. The caller decides which frontend takes which path.
  */
 import type { Clock, Millis } from '../../base/clock.ts';
 import type { Logger } from '../../base/log.ts';
 import type { Prng } from '../../base/prng.ts';
 import type { HostPaths, Trust } from '../data-path.ts';
-import type { ForwardBackend, Forwarder, ForwardPlan, Trial } from '../ports.ts';
+import type {
+  Declined,
+  ForwardBackend,
+  Forwarder,
+  ForwardPlan,
+  HandshakeSource,
+  Handshakes,
+  Trial,
+} from '../ports.ts';
 import { Forwarding, type ForwardingParts } from './forwarding.ts';
+import { HandshakeMonitor } from './handshakes.ts';
 import { type Candidate, type Target, Trials } from './trials.ts';
 
 export interface KernelParts {
   readonly forwarders: readonly Forwarder[];
   readonly trial: Trial;
-  /** Knocks at a member as whoever passes a connection on; absent where nobody relays. */
-  readonly relayTrial?: Trial;
+  /** The relay's self-test and live counters; absent without a relay. */
+  readonly relayTrial?: Trial<Declined>;
+  readonly handshakes?: HandshakeSource;
   /** VIPs of which a former process has relayed; its connections go on. */
   readonly formerlyRelayed?: ReadonlySet<string>;
   /** Whether a backend accepts a connection of this host's own. */
@@ -34,8 +44,8 @@ export interface KernelPathsParts extends KernelParts {
 
 type Kind = Forwarder['kind'];
 
-const inTurn = (names: string): string => `connections passed on to ${names} were answered`;
-const UNTRIED: Trust = { works: false, reason: 'nobody relays here' };
+const success = (names: string): string => `self-test answered by ${names}`;
+const UNTRIED: Trust = { works: false, reason: 'the relay is not available on this host' };
 
 /** What a host can do changes seldom, and to ask may take a process. */
 const ASK_AGAIN_MS: Millis = 30_000;
@@ -45,6 +55,7 @@ export class KernelPaths implements HostPaths {
   readonly #forwardings = new Map<Kind, Forwarding>();
   readonly #trials: Trials;
   readonly #relayTrials: Trials | null;
+  readonly #handshakes: HandshakeMonitor | null;
   readonly #answers = new Map<Kind, { readonly until: Millis; readonly answer: string | null }>();
 
   constructor(parts: KernelPathsParts) {
@@ -57,18 +68,38 @@ export class KernelPaths implements HostPaths {
       // Now, before anybody waits for this process.
       this.unavailable(forwarder.kind);
     }
-    const { trial, relayTrial, connects } = parts;
+    const { trial, relayTrial, handshakes, connects } = parts;
     const common = { clock, log, connects, onChange };
-    const success = (names: string): string =>
-      `a connection through the kernel to ${names} succeeded`;
     this.#trials = new Trials({ ...common, trial, success });
-    // The host's firewall is asked in the same way for both.
-    const keepsOut = (vip: string, port: number): Promise<string | null> =>
-      trial.keepsOut?.(vip, port) ?? Promise.resolve(null);
     this.#relayTrials =
       relayTrial === undefined
         ? null
-        : new Trials({ ...common, trial: { ...relayTrial, keepsOut }, success: inTurn });
+        : new Trials({ ...common, trial: this.#relayTest(relayTrial), success });
+    this.#handshakes =
+      handshakes === undefined
+        ? null
+        : new HandshakeMonitor({
+            ...common,
+            source: handshakes,
+            // On the other paths, all replies leave through this host.
+            fallbackHelps: ({ client, member }) =>
+              trial.isRemote(member) && trial.hasRoute?.(client) !== false,
+          });
+  }
+
+  /** The relay's probe together with the firewall inspection that all paths share. */
+  #relayTest(probe: Trial<Declined>): Trial<Declined> {
+    const { trial } = this.#parts;
+    return {
+      ...probe,
+      run: async (backend, way) => {
+        // The probe passes through this host's relay program, which may still be being installed.
+        await this.#forwardings.get('relay')?.settled();
+        return probe.run(backend, way);
+      },
+      keepsOut: async (vip, port) => trial.keepsOut?.(vip, port) ?? null,
+      bypassesFirewall: async (vip, backend) => trial.bypassesFirewall?.(vip, backend) ?? null,
+    };
   }
 
   unavailable(kind: Kind): string | null {
@@ -76,12 +107,17 @@ export class KernelPaths implements HostPaths {
     const known = this.#answers.get(kind);
     if (known !== undefined && now < known.until) return known.answer;
     const forwarding = this.#forwardings.get(kind);
-    const answer = forwarding === undefined ? `${kind} is not built yet` : forwarding.unavailable();
+    const answer =
+      forwarding === undefined
+        ? `${kind} is not available in this build`
+        : forwarding.unavailable();
     this.#answers.set(kind, { until: now + ASK_AGAIN_MS, answer });
     return answer;
   }
 
   trust(frontend: { readonly name: string }, kind: Kind): Trust {
+    const verdict = kind === 'relay' ? this.#handshakes?.verdict(frontend.name) : null;
+    if (verdict?.fallsBack === true) return { works: false, reason: verdict.reason };
     return this.#trialsOf(kind)?.trust(frontend.name) ?? UNTRIED;
   }
 
@@ -90,9 +126,15 @@ export class KernelPaths implements HostPaths {
     return this.#trialsOf(kind)?.isDeciding(frontend) ?? false;
   }
 
-  /** What stands between a frontend's clients and this path, as far as it was tried. */
+  /** The fault that a self-test or live traffic has shown on this path, or null. */
   trouble(frontend: string, kind: Kind): string | null {
-    return this.#trialsOf(kind)?.trouble(frontend) ?? null;
+    const verdict = kind === 'relay' ? this.#handshakes?.verdict(frontend) : null;
+    return this.#trialsOf(kind)?.trouble(frontend) ?? verdict?.reason ?? null;
+  }
+
+  /** Handshakes that this host has relayed to a backend; null if the frontend has no relay. */
+  handshakes(frontend: string, backendAddress: string): Handshakes | null {
+    return this.#handshakes?.counts(frontend, backendAddress) ?? null;
   }
 
   /** Whether this backend took a connection of the frontend when that was last tried. */
@@ -114,6 +156,7 @@ export class KernelPaths implements HostPaths {
   consider(candidates: readonly Candidate[]): void {
     const relayed = candidates.filter(({ way }) => way.kind === 'relay');
     this.#relayTrials?.consider(relayed);
+    this.#handshakes?.consider(relayed);
     this.#trials.consider(candidates.filter((each) => !relayed.includes(each)));
   }
 
@@ -190,6 +233,7 @@ export class KernelPaths implements HostPaths {
   async stop(): Promise<void> {
     this.#trials.stop();
     this.#relayTrials?.stop();
+    this.#handshakes?.stop();
     for (const forwarding of this.#forwardings.values()) await forwarding.stop();
   }
 }

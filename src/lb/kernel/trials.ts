@@ -1,19 +1,17 @@
 /**
- * Whether the kernel can be trusted with a frontend: only after a real connection through it to a
- * remote backend, because what breaks translation breaks it silently: a firewall that drops what is
- * passed on, untracked packets, programs of others on the links. Nor is it where real clients would
- * go another way than the one that is tried, or where the host's firewall keeps somebody out who
- * would get in by the kernel's path.
+ * Schedules the data-path self-tests and decides whether a kernel path can be trusted with
+ * a frontend. Kernel paths break silently (a firewall, untracked packets, another eBPF program), so
+ * trust needs a real handshake with each remote backend. It also needs the host's routes and
+ * firewall to treat real clients like the synthetic one.
  *
- * It does not flap. The first success counts at once; trust is lost by two failures in a row, and
- * won back by three successes in a row, not before a time that doubles with each loss. A failure
- * counts only where a direct connection to the same backend succeeds.
+ * The decision does not flap. The first result counts at once. Two consecutive failures lose trust;
+ * three consecutive successes restore it, after a hold time that doubles with each loss. A failure
+ * counts only if a direct connection to the same backend succeeds.
  */
 import type { Clock, Millis, Timer } from '../../base/clock.ts';
-import { ipFamily } from '../../base/ip.ts';
 import type { Logger } from '../../base/log.ts';
 import { endpoint, type Trust } from '../data-path.ts';
-import type { Trial, Way } from '../ports.ts';
+import type { Declined, Trial, Way } from '../ports.ts';
 
 export interface Target {
   readonly name: string;
@@ -28,17 +26,17 @@ export interface Candidate {
   readonly vip?: string;
   readonly way: Way;
   readonly backends: readonly Target[];
-  /** Nobody has asked for this path by name. */
+  /** Selected by `auto`, not named in the spec. */
   readonly isChosen?: boolean;
 }
 
 export interface TrialsParts {
   readonly clock: Clock;
   readonly log: Logger;
-  readonly trial: Trial;
+  readonly trial: Trial<Declined>;
   /** Whether the backend accepts a connection of this host's own. */
   readonly connects: (target: Target) => Promise<boolean>;
-  /** What has been shown, for people, by connections to these. */
+  /** The reason to show when these backends replied. */
   readonly success: (names: string) => string;
   /** Trust in some frontend changed, or its reason. */
   readonly onChange: () => void;
@@ -67,7 +65,12 @@ interface Record {
   heldUntil: Millis;
 }
 
-type Result = { readonly fault: string | null } | null;
+/** Null if inconclusive. */
+type Result = {
+  readonly fault: string | null;
+  /** The path works, but the member did not accept the connection. */
+  readonly declined?: string;
+} | null;
 type Question = readonly [string, () => Promise<Result>, (Target | 'firewall')?];
 
 export class Trials {
@@ -133,7 +136,10 @@ export class Trials {
     for (const known of [this.#records, this.#tried]) {
       for (const name of known.keys()) if (!names.has(name)) known.delete(name);
     }
-    for (const name of this.#shut) if (!names.has(name)) this.#shut.delete(name);
+    const chosen = new Set(
+      candidates.filter((each) => each.isChosen !== false).map(({ name }) => name),
+    );
+    for (const name of this.#shut) if (!chosen.has(name)) this.#shut.delete(name);
     if (this.#isAnyNew()) this.#within(0);
   }
 
@@ -164,22 +170,7 @@ export class Trials {
     this.#timer = null;
     this.#running = true;
     const results = new Map<string, Promise<Result>>();
-    for (const candidate of this.#candidates) {
-      this.#tried.set(candidate.name, textOf(candidate));
-      const remote = this.#remoteOf(candidate);
-      const tried: Result[] = [];
-      for (const [key, ask, about] of this.#questions(candidate, remote)) {
-        const result = results.get(key) ?? ask();
-        results.set(key, result);
-        const outcome = await result;
-        tried.push(outcome);
-        if (about === 'firewall') this.#noteFirewall(candidate.name, outcome);
-        else if (about !== undefined) this.#note(candidate.name, about, outcome);
-        // It is settled, and to wait for the next answer may take a second.
-        if (tried.at(-1)?.fault != null) break;
-      }
-      this.#judge(candidate.name, tried, remote);
-    }
+    for (const candidate of this.#candidates) await this.#test(candidate, results);
     this.#running = false;
     const pauseMs = this.#isStale ? Math.min(AFTER_CHANGE_MS, this.#pauseMs()) : this.#pauseMs();
     this.#isStale = false;
@@ -188,13 +179,39 @@ export class Trials {
     this.#within(this.#isAnyNew() ? 0 : pauseMs);
   }
 
+  /** @param results of this round, shared between frontends */
+  async #test(candidate: Candidate, results: Map<string, Promise<Result>>): Promise<void> {
+    const { name, way, isChosen } = candidate;
+    this.#tried.set(name, textOf(candidate));
+    const remote = this.#remoteOf(candidate);
+    const reached = (): string => remote.map((each) => this.reaches(name, each)).join();
+    const reachedBefore = reached();
+    // An explicit relay keeps serving through the members that pass. Otherwise the first fault
+    // settles it, and each further probe may take a second.
+    const testsAll = way.kind === 'relay' && isChosen !== true;
+    const outcomes = new Map<Target | string, Result>();
+    for (const [key, ask, about] of this.#questions(candidate, remote)) {
+      const result = results.get(key) ?? ask();
+      results.set(key, result);
+      const outcome = await result;
+      outcomes.set(about ?? key, outcome);
+      if (about === 'firewall') this.#noteFirewall(name, outcome);
+      else if (about !== undefined) this.#note(name, about, outcome);
+      if (outcome?.fault != null && !testsAll) break;
+    }
+    const replied = remote.filter((each) => isReply(outcomes.get(each)));
+    this.#judge(name, [...outcomes.values()], replied);
+    if (way.kind === 'relay' && reached() !== reachedBefore) this.#parts.onChange();
+  }
+
   #remoteOf({ backends }: Candidate): readonly Target[] {
     return backends.filter(({ address }) => this.#parts.trial.isRemote(address));
   }
 
   /** What there is to find out, each under a name that is the same for those who share it. */
   *#questions(candidate: Candidate, remote: readonly Target[]): Generator<Question> {
-    if (remote.length === 0) return;
+    const [first] = remote;
+    if (first === undefined) return;
     const { vip, way, isChosen = false } = candidate;
     const { trial } = this.#parts;
     // Who is relayed meets each host's own routes, as any client of it does.
@@ -202,11 +219,18 @@ export class Trials {
       const ends = remote.map(({ address, port }) => endpoint(address, port));
       yield [`detour ${vip} ${ends}`, () => objection(trial.detour?.(vip, remote))];
     }
-    // Virtual servers take in only whom the host's firewall has let in. Members do so as well, but
-    // rules may have been written for the VIP, or for a holder that speaks for its clients.
+    // IPVS runs after the input hook, so it bypasses no rule.
     if (vip !== undefined && (way.kind === 'nftables' || (way.kind === 'relay' && isChosen))) {
-      const name = `stranger ${ipFamily(vip)} ${way.port}`;
+      const name = `firewall ${vip} ${way.port}`;
       yield [name, () => objection(trial.keepsOut?.(vip, way.port)), 'firewall'];
+    } else if (vip !== undefined && way.kind === 'relay') {
+      // Each member's input rules still apply, but they see the backend's address and port.
+      const backend = candidate.backends.find((each) => !remote.includes(each)) ?? first;
+      const front = { address: vip, port: way.port };
+      yield [
+        `bypass ${vip} ${way.port}`,
+        () => objection(trial.bypassesFirewall?.(front, backend)),
+      ];
     }
     for (const target of remote) {
       const name = `${wayOf(way)} ${endpoint(target.address, target.port)}`;
@@ -239,20 +263,24 @@ export class Trials {
     const fault = await trial.run(target, way);
     if (fault === null) return { fault };
     // What is wrong with the backend itself is not the kernel's fault.
-    return (await connects(target)) ? { fault } : null;
+    if (!(await connects(target))) return null;
+    return typeof fault === 'string' ? { fault } : { fault: null, declined: fault.declined };
   }
 
+  /** @param targets the backends that replied */
   #judge(name: string, tried: readonly Result[], targets: readonly Target[]): void {
     // It may have gone meanwhile.
     if (!this.#candidates.some((candidate) => candidate.name === name)) return;
     const conclusive = tried.filter((result) => result !== null);
     if (conclusive.length === 0) return;
-    const failed = conclusive.find(({ fault }) => fault !== null);
+    // A member may decline connections, as long as another one accepts them.
+    const declined = targets.length === 0 ? conclusive[0]?.declined : undefined;
+    const fault = conclusive.find((each) => each.fault !== null)?.fault ?? declined;
     const record = this.#records.get(name) ?? newRecord();
     this.#records.set(name, record);
     const before = { ...record };
-    if (failed === undefined) this.#succeeded(record, targets);
-    else this.#failed(record, failed.fault ?? '');
+    if (fault === undefined) this.#succeeded(record, targets);
+    else this.#failed(record, fault);
     if (before.trusted !== record.trusted) this.#tell(name, record);
     if (before.trusted !== record.trusted || before.reason !== record.reason) {
       this.#parts.onChange();
@@ -302,7 +330,11 @@ export class Trials {
   }
 }
 
-/** That nothing speaks against the kernel's path does not show that it works. */
+function isReply(result: Result | undefined): boolean {
+  return result?.fault === null && result.declined === undefined;
+}
+
+/** An inspection can find a fault, but cannot show that the path works. */
 async function objection(asked: Promise<string | null> | undefined): Promise<Result> {
   const fault = await asked;
   return fault == null ? null : { fault };
@@ -310,7 +342,8 @@ async function objection(asked: Promise<string | null> | undefined): Promise<Res
 
 function textOf(candidate: Candidate): string {
   const backends = candidate.backends.map(({ address, port }) => endpoint(address, port));
-  return [wayOf(candidate.way), candidate.vip, candidate.way.port, ...backends].join(' ');
+  const { way, vip, isChosen } = candidate;
+  return [wayOf(way), vip, way.port, isChosen, ...backends].join(' ');
 }
 
 /** What is the same for those who share a trial: virtual servers take packets in by their port. */
@@ -319,7 +352,7 @@ function wayOf({ kind, port, vip, link }: Way): string {
   return kind === 'ipvs' ? `${kind} ${port}` : kind;
 }
 
-const UNTRIED = 'no connection through the kernel to a remote backend has been tried yet';
+const UNTRIED = 'no self-test has reached a remote backend yet';
 
 function newRecord(): Record {
   return { trusted: null, reason: UNTRIED, row: 0, losses: [], heldUntil: 0 };

@@ -107,14 +107,14 @@ function troubleBetween(socket: NetlinkSocket, journey: Journey): string | null 
   if (back.hops.length > 0 && textOf(back.hops) !== textOf(hops)) {
     const other = nameOf(back.hops[0]?.index ?? 0);
     return (
-      `this host routes by source address (ip rule): what the kernel translates would be ` +
-      `answered by ${other}${other === name ? ' and another gateway' : ''}, not by ${name}, ` +
-      'where clients come in'
+      `this host routes by source address (ip rule): replies to DNAT traffic would ` +
+      `leave through ${other}${other === name ? ' and another gateway' : ''}, not ${name}, ` +
+      'where clients arrive'
     );
   }
   const there = lookUp(socket, { from: client, to: backend, by: way.index });
   const isRefused = REFUSALS_OF_RP_FILTER.includes(there.errno);
-  return isRefused ? `rp_filter of ${name} drops what the kernel has translated` : null;
+  return isRefused ? `rp_filter on ${name} drops DNAT traffic` : null;
 }
 
 function nameOf(index: number): string {
@@ -132,7 +132,7 @@ function passesOn(link: string): boolean {
 }
 
 const notPassedOn = (link: string): string =>
-  `this host does not pass on what comes in by ${link}: net.ipv4.conf.${link}.forwarding is 0`;
+  `IP forwarding is disabled on ${link}: net.ipv4.conf.${link}.forwarding is 0`;
 
 const textOf = (hops: readonly Hop[]): string =>
   hops.map(({ index, gateway }) => `${index} ${gateway}`).join();

@@ -29,6 +29,7 @@ const RTM_GETADDR = 22;
 /** linux/if_link.h, linux/if_addr.h */
 const IFLA_ADDRESS = 1;
 const IFLA_IFNAME = 3;
+const IFLA_MTU = 4;
 const IFLA_LINK = 5;
 const IFLA_MASTER = 10;
 const IFLA_LINKINFO = 18;
@@ -63,6 +64,7 @@ export interface LinkRow {
   readonly mac: string | null;
   readonly up: boolean;
   readonly loopback: boolean;
+  readonly mtu: number | null;
   /** How often its carrier came or went. */
   readonly carrierChanges: number;
   /** The index of the bridge or bond that this link is a part of. */
@@ -134,6 +136,7 @@ export function decodeLink(bytes: Buffer): LinkRow | null {
     mac: ethernet ? Array.from(mac, (byte) => byte.toString(16).padStart(2, '0')).join(':') : null,
     up: (flags & IFF_UP) !== 0 && (flags & IFF_RUNNING) !== 0,
     loopback: (flags & IFF_LOOPBACK) !== 0,
+    mtu: number(attributes.get(IFLA_MTU)),
     carrierChanges: number(attributes.get(IFLA_CARRIER_CHANGES)) ?? 0,
     master: number(attributes.get(IFLA_MASTER)),
     parent: isHere ? number(attributes.get(IFLA_LINK)) : null,

@@ -47,7 +47,7 @@ export class TrialDevice {
       const request = Buffer.alloc(40);
       request.write(TRIAL_DEVICE, 'latin1');
       request.writeUInt16LE(IFF_TUN | IFF_NO_PI, 16);
-      check(ioctl(this.#fd, TUNSETIFF, request), `make the device ${TRIAL_DEVICE}`);
+      check(ioctl(this.#fd, TUNSETIFF, request), `create the device ${TRIAL_DEVICE}`);
       start(interfaceIndex(TRIAL_DEVICE));
     } catch (error) {
       closeSync(this.#fd);
@@ -93,7 +93,7 @@ function openTun(): number {
     throw new OperatingError({
       code: 'no-tun',
       message: `${PATH} cannot be opened`,
-      hint: 'let the agent have it (DeviceAllow=/dev/net/tun rw), and load the module tun',
+      hint: 'load the tun module and give the agent access (DeviceAllow=/dev/net/tun rw)',
       cause,
     });
   }
@@ -107,7 +107,7 @@ function start(index: number): void {
     payload.writeInt32LE(index, 4);
     payload.writeUInt32LE(IFF_UP, 8);
     payload.writeUInt32LE(IFF_UP, 12);
-    socket.acknowledge({ type: RTM_NEWLINK, payload, what: `start ${TRIAL_DEVICE}` });
+    socket.acknowledge({ type: RTM_NEWLINK, payload, what: `bring up ${TRIAL_DEVICE}` });
   } finally {
     socket.close();
   }

@@ -1,6 +1,6 @@
 /**
- * The few TCP segments of a client that only knocks, as bytes on a device without a link layer: IP
- * header, TCP header, no options, no payload. Pure; decoding is total.
+ * Encodes and decodes the self-test's TCP segments: IP header, TCP header, no payload. Pure;
+ * decoding never throws.
  */
 import { formatIp, parseIp } from '../../base/ip.ts';
 
@@ -14,6 +14,8 @@ export interface Segment {
   readonly flags: number;
   readonly sequence: number;
   readonly acknowledges: number;
+  /** The MSS option of a decoded segment. */
+  readonly mss?: number;
 }
 
 const TCP = 6;
@@ -21,6 +23,9 @@ const TCP_BYTES = 20;
 const IPV4_BYTES = 20;
 const IPV6_BYTES = 40;
 const HOPS = 64;
+/** The relay program adds to the window of a probe, so it must not be near the maximum. */
+const WINDOW = 0x1000;
+const TCPOPT = { eol: 0, nop: 1, mss: 2 } as const;
 /** RFC 792 and RFC 4443: destination unreachable. */
 const ICMP = { 4: { protocol: 1, unreachable: 3 }, 6: { protocol: 58, unreachable: 1 } } as const;
 
@@ -34,7 +39,7 @@ export function encodeSegment(segment: Segment): Buffer {
   tcp.writeUInt32BE(segment.acknowledges >>> 0, 8);
   tcp.writeUInt8((TCP_BYTES / 4) << 4, 12);
   tcp.writeUInt8(segment.flags, 13);
-  tcp.writeUInt16BE(0xffff, 14);
+  tcp.writeUInt16BE(WINDOW, 14);
   const pseudo = Buffer.from([0, TCP, 0, TCP_BYTES]);
   tcp.writeUInt16BE(checksum(from, to, pseudo, tcp), 16);
   return Buffer.concat([from.length === 4 ? ipv4(from, to) : ipv6(from, to), tcp]);
@@ -75,7 +80,7 @@ function checksum(...parts: readonly Uint8Array[]): number {
   return ~sum & 0xffff;
 }
 
-/** A TCP segment, the news that somebody does not let packets pass, or nothing of interest. */
+/** A TCP segment, an ICMP destination-unreachable error, or null for anything else. */
 export function decodePacket(packet: Buffer): Segment | 'unreachable' | null {
   const family = (packet[0] ?? 0) >> 4;
   if (family !== 4 && family !== 6) return null;
@@ -95,5 +100,14 @@ export function decodePacket(packet: Buffer): Segment | 'unreachable' | null {
     sequence: body.readUInt32BE(4),
     acknowledges: body.readUInt32BE(8),
     flags: body.readUInt8(13),
+    ...mssOption(body.subarray(TCP_BYTES, (body.readUInt8(12) >> 4) * 4)),
   };
+}
+
+function mssOption(options: Buffer): Pick<Segment, 'mss'> {
+  for (let at = 0; at + 4 <= options.length && options[at] !== TCPOPT.eol; ) {
+    if (options[at] === TCPOPT.mss) return { mss: options.readUInt16BE(at + 2) };
+    at += options[at] === TCPOPT.nop ? 1 : Math.max(2, options.readUInt8(at + 1));
+  }
+  return {};
 }

@@ -1,25 +1,24 @@
 /**
- * A client from outside, played on this host: a device of our own (trial-device.ts) on which a SYN
- * arrives for an address that is translated to a backend, as a client's would be for the VIP. It is
- * passed on, masqueraded and answered by whatever rules, routes and programs this host has, and the
- * answer comes back to the device, or it does not. No VIP is needed, and nobody else is concerned:
- * the connection is reset as soon as it is established.
+ * Self-test of the nftables and IPVS paths. A synthetic client sends a SYN through a TUN device
+ * (trial-device.ts) to an address that is DNATed to a backend, as the VIP would be. The packet
+ * passes this host's real rules, routes and programs, and the reply must return to the device. The
+ * test needs no VIP, and resets the connection as soon as the backend replies.
  *
- * Virtual servers take in what is for this host and send on what comes from it, so other rules are
- * in their way than in that of packets which are passed on. For them the device's own address has a
- * virtual server at the frontend's port, and the SYN is led there.
+ * IPVS traffic passes the input and output hooks instead of forward. To test it, the device's own
+ * address gets a virtual server on the frontend's port.
  */
 import type { Clock, Millis } from '../../base/clock.ts';
 import { describeError } from '../../base/errors.ts';
-import { type IpFamily, ipFamily } from '../../base/ip.ts';
+import { type IpFamily, ipFamily, parseIp } from '../../base/ip.ts';
 import { type Logger, silentLogger } from '../../base/log.ts';
 import type { Prng } from '../../base/prng.ts';
 import type { ForwardPlan, Trial, Way } from '../../lb/ports.ts';
 import { bridgeInTheWay } from '../host/bridge-filter.ts';
 import { detour, linksBetween } from '../host/client-routes.ts';
 import { enableForwarding } from '../host/forwarding-sysctls.ts';
+import { mtuMismatch } from '../host/mtu.ts';
 import type { PlanHost } from '../ipvs/forwarder.ts';
-import { listAddresses, NETLINK_ROUTE } from '../netlink/rtnetlink.ts';
+import { listAddresses, NETLINK_ROUTE, routeTo } from '../netlink/rtnetlink.ts';
 import { NetlinkSocket } from '../netlink/socket.ts';
 import { Firewall } from '../nftables/host-firewall.ts';
 import {
@@ -110,7 +109,7 @@ class TunTrial implements Trial {
       for (const backend of backends) {
         const links = linksBetween(this.#ways, vip, backend.address);
         const chain = links && (await this.#firewall.chainInBetween(backend, links));
-        if (chain !== null) return `${SILENCE}: see the chain ${chain}`;
+        if (chain !== null) return `${SILENCE}: see chain ${chain}`;
       }
       return null;
     });
@@ -119,21 +118,41 @@ class TunTrial implements Trial {
   keepsOut(vip: string, port: number): Promise<string | null> {
     return this.#inTurn(async () => {
       const chain = await this.#firewall.chainAgainstSome(vip, port);
-      if (chain !== null) return closed(port, `the chain ${chain} drops some by where they are`);
+      if (chain !== null) return closed(port, `chain ${chain} filters by source`);
       const family = ipFamily(vip) ?? 4;
+      // The synthetic client connects to the device's address, so it misses rules for the VIP.
+      const missed = await this.#bypassed(
+        { address: vip, port },
+        { address: ADDRESSES[family].device, port },
+      );
+      if (missed !== null) return missed;
       const device = this.#deviceFor(family);
       if (!hasTable(this.#netfilter, 'inet', TRIAL_TABLE)) await nft(trialRules(this.#targets));
       const syn = this.#synTo(family, port, STRANGERS_PORT);
       const before = await this.#letIn();
-      const answer = await this.#knock(device, syn, async () => (await this.#letIn()) > before);
-      return answer === true ? null : closed(port, 'a stranger is not let in');
+      const answer = await this.#probe(device, syn, async () => (await this.#letIn()) > before);
+      return answer === true ? null : closed(port, 'a test client was blocked');
     });
+  }
+
+  bypassesFirewall(vip: Endpoint, backend: Endpoint): Promise<string | null> {
+    return this.#inTurn(() => this.#bypassed(vip, backend));
+  }
+
+  hasRoute(address: string): boolean {
+    const bytes = parseIp(address);
+    return bytes !== null && routeTo(this.#route, bytes, null) !== null;
+  }
+
+  async #bypassed(vip: Endpoint, translated: Endpoint): Promise<string | null> {
+    const chain = await this.#firewall.chainBypassed(vip, translated);
+    return chain === null ? null : closed(vip.port, `chain ${chain} has a rule for the VIP`);
   }
 
   #inTurn(action: () => Promise<string | null>): Promise<string | null> {
     const outcome = this.#queue
       .then(action)
-      .catch((error: unknown) => `the kernel's path cannot be tried: ${describeError(error)}`);
+      .catch((error: unknown) => `cannot run the data-path self-test: ${describeError(error)}`);
     this.#queue = outcome;
     return outcome;
   }
@@ -162,14 +181,14 @@ class TunTrial implements Trial {
     const server = { address: ADDRESSES[family].device, port };
     if (kind === 'ipvs') await this.#parts.virtualServers.lodge(planFor(server, backend));
     const syn = this.#synTo(family, await this.#portOf(kind === 'ipvs' ? server : backend));
-    const answer = await this.#knock(device, syn);
+    const answer = await this.#probe(device, syn);
     const where = `${backend.address} port ${backend.port}`;
-    if (answer === null) return `${SILENCE} (${where} did not answer)`;
+    if (answer === null) return `${SILENCE} (${where} did not reply)`;
     if (answer === true) return null;
-    if (answer === 'unreachable') return `${REFUSAL} (no way to ${where})`;
+    if (answer === 'unreachable') return `${REFUSAL} (${where} is unreachable)`;
     if ((answer.flags & TcpFlag.rst) !== 0) return `${REFUSAL} (for ${where})`;
     device.send(encodeSegment({ ...syn, sequence: answer.acknowledges, flags: TcpFlag.rst }));
-    return null;
+    return mtuMismatch(this.#route, backend.address, answer.mss);
   }
 
   #deviceFor(family: IpFamily): TrialDevice {
@@ -207,7 +226,7 @@ class TunTrial implements Trial {
    *
    * @param isDone whether no answer is needed any more: true is returned then
    */
-  async #knock(
+  async #probe(
     device: TrialDevice,
     syn: Segment,
     isDone: () => Promise<boolean> = async () => false,
@@ -242,12 +261,11 @@ function planFor(server: Endpoint, { address, port }: Endpoint): ForwardPlan {
   };
 }
 
-const SILENCE = 'a firewall or program of this host drops what the kernel passes on';
-const REFUSAL = 'a firewall of this host refuses what the kernel passes on';
+const SILENCE = 'a firewall or eBPF program on this host drops forwarded packets';
+const REFUSAL = 'a firewall on this host rejects forwarded packets';
 
 const closed = (port: number, why: string): string =>
-  `this host's firewall does not let everybody reach port ${port} (${why}), and what the kernel ` +
-  'passes on goes round it';
+  `this host's firewall restricts port ${port} (${why}), and DNAT bypasses such rules`;
 
 /** What came back to the client that sent `syn`: an answer in TCP, or a refusal. */
 function answerTo(device: TrialDevice, syn: Segment): Segment | 'unreachable' | null {

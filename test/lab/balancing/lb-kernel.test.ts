@@ -55,7 +55,7 @@ function waitForPath(scene: Scene, host: Host, wanted: string, why: RegExp): Pro
   ).then(() => undefined);
 }
 
-const TRUSTED = /auto: a connection through the kernel to \S+, \S+, \S+ succeeded/;
+const TRUSTED = /auto: self-test answered by \S+, \S+, \S+/;
 
 scenario('auto takes the kernel on every host, spreads evenly, and says so', async (scene) => {
   for (const host of scene.cluster.hosts) await waitForPath(scene, host, 'nftables', TRUSTED);
@@ -112,12 +112,7 @@ scenario(
       await nft(...`add rule inet firewall input ${match} accept`.split(' '));
     }
     await nft('add', 'rule', 'inet', 'firewall', 'input', 'drop');
-    await waitForPath(
-      scene,
-      holder,
-      'proxy',
-      /auto: a firewall .* drops what the kernel passes on/,
-    );
+    await waitForPath(scene, holder, 'proxy', /auto: a firewall .* drops forwarded packets/);
     const traffic = await scene.traffic({ streams: 3 });
     // The firewall lets the kernel reach nobody but the server at home.
     await until(async () => perServer(await traffic.report()).size === 4, {

@@ -133,7 +133,7 @@ const hardships: readonly Hardship[] = [
     host: 'n1',
     what: 'Docker is started',
     begin: (host) => on(host, 'iptables-restore --noflush', docker),
-    why: /a firewall or program of this host drops what the kernel passes on/,
+    why: /a firewall or eBPF program on this host drops forwarded packets/,
   },
   {
     host: 'n2',
@@ -151,14 +151,14 @@ const hardships: readonly Hardship[] = [
     host: 'n3',
     what: 'a firewall that keeps somebody out',
     begin: (host) => on(host, `iptables -A INPUT -s ${router.subnet} -p tcp -j ${refusal}`),
-    why: /the chain ip filter INPUT drops some/,
+    why: /chain ip filter INPUT filters by source/,
     isShutOut: (place) => place === router.client,
   },
   {
     host: 'n3',
     what: 'a firewall that lets in some and nobody else',
     begin: (host) => on(host, 'iptables-restore', someSources),
-    why: /a stranger is not let in/,
+    why: /a test client was blocked/,
     isShutOut: (place) => place === router.client,
   },
 ];

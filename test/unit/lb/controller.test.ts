@@ -197,7 +197,7 @@ suite('LbController', () => {
 
     assert.equal(views[0]?.dataPath, 'proxy');
     assert.equal(views[1]?.dataPath, 'none');
-    assert.match(views[1]?.dataPathReason ?? '', /ipvs is not built/);
+    assert.match(views[1]?.dataPathReason ?? '', /ipvs is not available/);
   });
 
   test('gives no backend to a worker that is itself a frontend', async () => {

@@ -48,7 +48,11 @@ suite('resolveDataPath()', () => {
     { ask: { dataPath: 'nftables' }, on: BROKEN, want: 'nftables', reason: /as asked/ },
     { ask: { dataPath: 'nftables' }, on: BLIND, want: 'none', reason: /no nftables here/ },
     { ask: { dataPath: 'nftables', protocol: 'udp' }, want: 'nftables', reason: /as asked/ },
-    { ask: { dataPath: 'nftables', scheduler: LEAST }, want: 'none', reason: /cannot do least/ },
+    {
+      ask: { dataPath: 'nftables', scheduler: LEAST },
+      want: 'none',
+      reason: /does not support least/,
+    },
     { ask: { dataPath: 'nftables', backends: OTHER_FAMILY }, want: 'none', reason: /family/ },
     { ask: { dataPath: 'nftables', backends: LOOPBACK }, want: 'none', reason: /loopback/ },
     { ask: { dataPath: 'auto' }, want: 'nftables', reason: /auto: it worked/ },

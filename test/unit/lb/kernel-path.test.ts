@@ -398,7 +398,7 @@ suite('dataPath auto', () => {
     await world.clock.advance(10);
 
     assert.equal(world.path, 'nftables');
-    assert.match(world.reason, /auto: a connection through the kernel to n2, n3 succeeded/);
+    assert.match(world.reason, /auto: self-test answered by n2, n3/);
     assert.equal(world.chosen, 'n1 n2 n3');
     assert.deepEqual(world.redirects, []);
     assert.equal(world.assigned()?.carries, false);
@@ -418,7 +418,7 @@ suite('dataPath auto', () => {
     await alone.clock.advance(10);
 
     assert.equal(alone.assigned()?.carries, true);
-    assert.match(alone.reason, /no connection through the kernel to a remote backend/);
+    assert.match(alone.reason, /no self-test has reached a remote backend/);
   });
 
   test('tries virtual servers by themselves, at the port of the frontend', async () => {
@@ -479,7 +479,7 @@ suite('dataPath auto', () => {
     await world.clock.advance(60_000);
 
     assert.equal(world.path, 'proxy');
-    assert.match(world.reason, /to a remote backend has been tried yet/);
+    assert.match(world.reason, /no self-test has reached a remote backend/);
   });
 });
 
@@ -557,7 +557,7 @@ suite('prefer: local', () => {
     await world.report(frontend, 'up', 'up', 'up');
 
     assert.equal(world.path, 'nftables');
-    assert.match(world.reason, /through the kernel to n2, n3 succeeded/);
+    assert.match(world.reason, /self-test answered by n2, n3/);
     assert.equal(world.chosen, 'n1');
   });
 

@@ -122,7 +122,7 @@ suite('Trials', () => {
     await world.clock.advance(120_000);
 
     assert.deepEqual(world.tried, []);
-    assert.match(world.trials.trust('api').reason, /has been tried yet/);
+    assert.match(world.trials.trust('api').reason, /no self-test has reached/);
   });
 
   test('do not trust after one failure, and say why', async () => {

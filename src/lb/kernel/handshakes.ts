@@ -1,0 +1,213 @@
+/**
+ * Watches the handshakes of real clients on the relay, for faults that no self-test can see, such
+ * as a member without a route to some client.
+ *
+ * The counters only say when to look closer. A stall (stalls.ts) becomes a verdict if it persists
+ * between two successful direct connections to the backend, so an overloaded or dead backend is not
+ * blamed on the data path. Only real clients can show that the fault is fixed, and each attempt may
+ * fail some of them, so `auto` retries the relay rarely.
+ */
+import { atBeat, type Clock, type Millis, type Timer } from '../../base/clock.ts';
+import { describeError } from '../../base/errors.ts';
+import type { Logger } from '../../base/log.ts';
+import type { HandshakeDetails, HandshakeSource, Handshakes } from '../ports.ts';
+import { findStalls, type Stall } from './stalls.ts';
+import type { Candidate, Target } from './trials.ts';
+
+export interface HandshakeMonitorParts {
+  readonly clock: Clock;
+  readonly log: Logger;
+  readonly source: HandshakeSource;
+  readonly connects: (target: Target) => Promise<boolean>;
+  /** Whether another data path on this host could connect this client to this backend. */
+  readonly fallbackHelps: (stall: Stall) => boolean;
+  /** A verdict was reached or lifted. */
+  readonly onChange: () => void;
+}
+
+export interface Verdict {
+  readonly reason: string;
+  /** False: the frontend stays on the relay, and status reports the reason. */
+  readonly fallsBack: boolean;
+}
+
+const POLL_MS: Millis = 2_000;
+/** How long after an incomplete handshake the details are read: covers its retransmissions. */
+const INSPECT_FOR_MS: Millis = 20_000;
+const FIRST_HOLD_MS: Millis = 3_600_000;
+const MAX_HOLD_MS: Millis = 24 * FIRST_HOLD_MS;
+/** A warning outlasts its newest evidence by this long, unless the client is answered. */
+const WARN_FOR_MS: Millis = 600_000;
+const NONE: Handshakes = { started: 0, completed: 0 };
+
+interface Watched {
+  candidate: Candidate;
+  /** By backend address. */
+  healthySince: ReadonlyMap<string, Millis>;
+  counts: ReadonlyMap<string, Handshakes>;
+  inspectUntil: Millis;
+  inspectedAt: Millis;
+  /** When each backend with a stall first accepted a direct connection. */
+  suspects: ReadonlyMap<string, Millis>;
+  verdict:
+    | (Verdict & { readonly stall: Stall; readonly at: Millis; readonly until: Millis })
+    | null;
+  holdMs: Millis;
+}
+
+export class HandshakeMonitor {
+  readonly #parts: HandshakeMonitorParts;
+  #watched: ReadonlyMap<string, Watched> = new Map();
+  #timer: Timer | null = null;
+
+  constructor(parts: HandshakeMonitorParts) {
+    this.#parts = parts;
+  }
+
+  verdict(frontend: string): Verdict | null {
+    return this.#watched.get(frontend)?.verdict ?? null;
+  }
+
+  /** As of the last poll; null if the frontend cannot use the relay. */
+  counts(frontend: string, backendAddress: string): Handshakes | null {
+    const watched = this.#watched.get(frontend);
+    return watched === undefined ? null : (watched.counts.get(backendAddress) ?? NONE);
+  }
+
+  /** Watches exactly these frontends. Changing a frontend's `dataPath` lifts its verdict. */
+  consider(candidates: readonly Candidate[]): void {
+    const now = this.#parts.clock.now();
+    const next = new Map<string, Watched>();
+    for (const candidate of candidates) {
+      const known = this.#watched.get(candidate.name);
+      const isSame = known !== undefined && known.candidate.isChosen === candidate.isChosen;
+      const watched = isSame ? known : newWatched(candidate);
+      watched.candidate = candidate;
+      watched.healthySince = new Map(
+        candidate.backends.map(({ address }) => [
+          address,
+          watched.healthySince.get(address) ?? now,
+        ]),
+      );
+      next.set(candidate.name, watched);
+    }
+    this.#watched = next;
+    this.#schedule();
+  }
+
+  stop(): void {
+    this.#watched = new Map();
+    this.#timer?.cancel();
+  }
+
+  #schedule(): void {
+    if (this.#watched.size === 0) return;
+    this.#timer ??= atBeat(this.#parts.clock, POLL_MS, () => void this.#poll());
+  }
+
+  async #poll(): Promise<void> {
+    const { clock, log } = this.#parts;
+    const now = clock.now();
+    const all = [...this.#watched.values()];
+    try {
+      for (const watched of all) {
+        if (watched.verdict !== null && watched.verdict.until <= now) this.#lift(watched);
+        this.#count(watched);
+      }
+      // One frontend per poll: under a flood, the details are thousands of entries.
+      const [due] = all
+        .filter((each) => (each.verdict ? !each.verdict.fallsBack : now < each.inspectUntil))
+        .sort((a, b) => a.inspectedAt - b.inspectedAt);
+      if (due !== undefined) await this.#inspect(due);
+    } catch (error) {
+      log.debug('lb.not-counted', { reason: describeError(error) });
+    }
+    this.#timer = null;
+    this.#schedule();
+  }
+
+  #count(watched: Watched): void {
+    const { clock, source } = this.#parts;
+    const counts = new Map<string, Handshakes>();
+    for (const { member, started, completed } of source.handshakeCounts(endpointOf(watched))) {
+      const before = watched.counts.get(member) ?? NONE;
+      const isBehind = started - before.started > completed - before.completed;
+      if (isBehind) watched.inspectUntil = clock.now() + INSPECT_FOR_MS;
+      counts.set(member, { started, completed });
+    }
+    watched.counts = counts;
+  }
+
+  async #inspect(watched: Watched): Promise<void> {
+    const { clock, source, connects } = this.#parts;
+    const now = clock.now();
+    watched.inspectedAt = now;
+    const details = source.handshakeDetails(endpointOf(watched));
+    const { verdict } = watched;
+    if (verdict !== null && isAnswered(verdict.stall, details, now - verdict.at))
+      this.#lift(watched);
+    const healthyForMs = new Map([...watched.healthySince].map(([key, at]) => [key, now - at]));
+    const stalls = findStalls(details, healthyForMs).toSorted((a, b) => a.lastAgoMs - b.lastAgoMs);
+    const suspects = new Map<string, Millis>();
+    for (const backend of watched.candidate.backends) {
+      const stall = stalls.find(({ member }) => member === backend.address);
+      if (stall === undefined || !(await connects(backend))) continue;
+      const since = watched.suspects.get(backend.address) ?? clock.now();
+      suspects.set(backend.address, since);
+      const at = now - stall.lastAgoMs;
+      if (at > since) this.#confirm(watched, backend, stall, at);
+    }
+    watched.suspects = suspects;
+  }
+
+  /** @param at when the newest unanswered SYN arrived */
+  #confirm(watched: Watched, backend: Target, stall: Stall, at: Millis): void {
+    const { log, fallbackHelps, onChange } = this.#parts;
+    const { candidate, verdict } = watched;
+    if (this.#watched.get(candidate.name) !== watched || verdict?.fallsBack === true) return;
+    const fallsBack = candidate.isChosen === true && fallbackHelps(stall);
+    const until = at + (fallsBack ? watched.holdMs : WARN_FOR_MS);
+    if (verdict !== null && !fallsBack) {
+      watched.verdict = { ...verdict, until: Math.max(until, verdict.until) };
+      return;
+    }
+    if (fallsBack) watched.holdMs = Math.min(MAX_HOLD_MS, 2 * watched.holdMs);
+    const reason =
+      `client ${stall.client} gets replies from other backends but not from ${backend.name} ` +
+      `(on ${backend.name}, check \`ip route get ${stall.client}\`, rp_filter and the firewall)`;
+    watched.verdict = { reason, fallsBack, stall, at, until };
+    log.warn('lb.handshakes-failing', { frontend: candidate.name, reason, fallsBack });
+    onChange();
+  }
+
+  #lift(watched: Watched): void {
+    watched.verdict = null;
+    watched.suspects = new Map();
+    this.#parts.log.info('lb.handshake-verdict-lifted', { frontend: watched.candidate.name });
+    this.#parts.onChange();
+  }
+}
+
+function isAnswered(stall: Stall, { answered }: HandshakeDetails, withinMs: Millis): boolean {
+  return answered.some(
+    ({ client, member, agoMs }) =>
+      client === stall.client && member === stall.member && agoMs < withinMs,
+  );
+}
+
+function endpointOf({ candidate }: Watched): Pick<Target, 'address' | 'port'> {
+  return { address: candidate.vip ?? '', port: candidate.way.port };
+}
+
+function newWatched(candidate: Candidate): Watched {
+  return {
+    candidate,
+    healthySince: new Map(),
+    counts: new Map(),
+    inspectUntil: 0,
+    inspectedAt: 0,
+    suspects: new Map(),
+    verdict: null,
+    holdMs: FIRST_HOLD_MS,
+  };
+}

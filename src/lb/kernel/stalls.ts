@@ -1,0 +1,52 @@
+/**
+ * Finds clients that one backend fails to answer. Pure.
+ *
+ * The ratio of completed to started handshakes proves nothing, because anyone can send SYNs. The
+ * evidence here is per client: it retransmits SYNs to one backend in vain while it receives replies
+ * from another. A spoofed source receives no replies, and a port scanner receives them from all.
+ */
+import type { Millis } from '../../base/clock.ts';
+import type { HandshakeDetails } from '../ports.ts';
+
+export interface Stall {
+  readonly client: string;
+  /** The backend's address. */
+  readonly member: string;
+  /** Age of the newest unanswered SYN. */
+  readonly lastAgoMs: Millis;
+}
+
+/** Fewer consecutive failures may be packet loss. */
+const MIN_CONNECTIONS = 3;
+/** TCP first retransmits a SYN after a second; earlier repeats are duplicates. */
+const MIN_RETRANSMISSION_MS: Millis = 900;
+/** The reply to a newer SYN may still be in flight. */
+const ROUND_TRIP_MS: Millis = 300;
+const MAX_AGE_MS: Millis = 600_000;
+
+/** @param healthyForMs how long each usable backend has been so, by address */
+export function findStalls(
+  { unanswered, answered }: HandshakeDetails,
+  healthyForMs: ReadonlyMap<string, Millis>,
+): readonly Stall[] {
+  const answers = Map.groupBy(answered, ({ client }) => client);
+  const failed = unanswered.filter(({ client, member, firstAgoMs, lastAgoMs }) => {
+    const replies = answers.get(client);
+    if (replies === undefined || firstAgoMs - lastAgoMs < MIN_RETRANSMISSION_MS) return false;
+    const repliedAgoMs = replies.find((each) => each.member === member)?.agoMs ?? MAX_AGE_MS;
+    return firstAgoMs < Math.min(MAX_AGE_MS, repliedAgoMs, healthyForMs.get(member) ?? 0);
+  });
+  const stalls: Stall[] = [];
+  for (const [client, failures] of Map.groupBy(failed, (each) => each.client)) {
+    const byMember = Map.groupBy(failures, ({ member }) => member);
+    const working = (answers.get(client) ?? []).filter(({ member }) => !byMember.has(member));
+    for (const [member, all] of byMember) {
+      const lost = all.filter(({ lastAgoMs }) => lastAgoMs >= ROUND_TRIP_MS);
+      const beganAgoMs = Math.max(...lost.map(({ firstAgoMs }) => firstAgoMs));
+      if (lost.length < MIN_CONNECTIONS || !working.some(({ agoMs }) => agoMs < beganAgoMs))
+        continue;
+      stalls.push({ client, member, lastAgoMs: Math.min(...lost.map((each) => each.lastAgoMs)) });
+    }
+  }
+  return stalls;
+}

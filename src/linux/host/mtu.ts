@@ -1,0 +1,30 @@
+/**
+ * Detects a backend whose MTU is larger than this host's on the same link. On the kernel data paths
+ * the client negotiates its MSS with the backend, but sends its packets to the holder, whose NIC
+ * drops oversized frames without an ICMP error: handshakes succeed and large requests hang.
+ */
+import { parseIp } from '../../base/ip.ts';
+import { listLinks, routeTo } from '../netlink/rtnetlink.ts';
+import type { NetlinkSocket } from '../netlink/socket.ts';
+
+const TCP_IPV4_HEADER_BYTES = 40;
+const TCP_IPV6_HEADER_BYTES = 60;
+
+/**
+ * Describes the mismatch, or returns null.
+ *
+ * @param mss from the backend's SYN-ACK
+ */
+export function mtuMismatch(socket: NetlinkSocket, backend: string, mss = 0): string | null {
+  const address = parseIp(backend);
+  const route = address && routeTo(socket, address, null);
+  // Behind a router, a larger MTU says nothing about this link.
+  if (address === null || route === null || route.gateway !== null) return null;
+  const link = listLinks(socket).find(({ index }) => index === route.index);
+  const mtu = mss + (address.length === 4 ? TCP_IPV4_HEADER_BYTES : TCP_IPV6_HEADER_BYTES);
+  if (link?.mtu == null || mtu <= link.mtu) return null;
+  return (
+    `${link.name} has MTU ${link.mtu} but backend ${backend} has MTU ${mtu}, so this host would ` +
+    'drop large packets (set the same MTU on all hosts)'
+  );
+}
