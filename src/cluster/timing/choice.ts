@@ -70,7 +70,7 @@ export class TimingChoice {
   readonly #limits: TimingLimits;
   #spec: TimingProfile | Timing;
   #step: Step = firstStep;
-  #reason = 'where it begins';
+  #reason = 'initial profile';
   #changes = 0;
   /** The newest delays, in a ring. */
   readonly #delays = new Float64Array(delaysKept);
@@ -117,7 +117,7 @@ export class TimingChoice {
       if (now - this.#shorterSince < Math.max(lastWordsMs, this.timing.promiseMs)) return false;
     }
     this.#shorterSince = null;
-    return this.#go(step, 'as the leader chose');
+    return this.#go(step, 'chosen by the leader');
   }
 
   /**
@@ -143,7 +143,7 @@ export class TimingChoice {
 
   /** A leader was deposed that turned out to live: the promises were too short. */
   deposedTheLiving(now: Millis): boolean {
-    return this.#isAuto && this.#lengthen(now, 'a leader was deposed that lived', true);
+    return this.#isAuto && this.#lengthen(now, 'a live leader lost its leadership', true);
   }
 
   /** This node lost its lease and was re-elected at once: the promises were too short. */
@@ -160,7 +160,10 @@ export class TimingChoice {
     // Nothing else is a reason meanwhile.
     this.#lookAt = now + lookEveryMs;
     if (!this.#isAuto || this.#step === longestDisklessStep) return false;
-    return this.#go(longestDisklessStep, 'a majority cannot write its log, and could elect nobody');
+    return this.#go(
+      longestDisklessStep,
+      'a majority cannot write its log and could not elect a leader',
+    );
   }
 
   view(): TimingView {
@@ -168,7 +171,7 @@ export class TimingChoice {
     return {
       name: this.#isAuto ? `${name} (${this.#step})` : name,
       timing: this.timing,
-      reason: this.#isAuto ? this.#reason : 'as the spec says',
+      reason: this.#isAuto ? this.#reason : 'set in the spec',
       delayMs: this.#count === 0 ? null : this.#delay(),
       changes: this.#changes,
     };
@@ -181,7 +184,7 @@ export class TimingChoice {
   /** Of few delays the percentile is the longest: good enough not to shorten on, and no more. */
   #look(now: Millis): boolean {
     const delayMs = this.#delay();
-    const measured = `answers of the quorum take ${inMs(delayMs)} (99.9 %)`;
+    const measured = `quorum round trips take ${inMs(delayMs)} (99.9 %)`;
     const isPercentile = this.#count * (1 - percentile) >= 1;
     if (isPercentile && delayMs * headroom > delayBorne(this.timing)) {
       return this.#lengthen(now, measured);

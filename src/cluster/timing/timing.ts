@@ -77,7 +77,7 @@ export function timingProblems(timing: Timing): string[] {
   }
   // What is left of the lease once the agent's margin is taken must outlive a heartbeat.
   if (leaseMs(promiseMs) - agentMarginMs < heartbeatMs) {
-    problems.push(`promise: leaves no lease beside the margin of ${agentMarginMs}ms`);
+    problems.push(`promise: leaves no lease time after the margin of ${agentMarginMs}ms`);
   }
   return problems;
 }

@@ -49,7 +49,7 @@ test('auto begins as balanced and settles at lan within half a minute of calm', 
 
   assert.deepEqual(choice.timing, timingOf('lan'));
   assert.equal(choice.view().name, 'auto (lan)');
-  assert.match(choice.view().reason, /^answers of the quorum take 2\.0 ms/);
+  assert.match(choice.view().reason, /^quorum round trips take 2\.0 ms/);
 });
 
 test('auto does not shorten to what three times the delay would not fit into', () => {
@@ -167,7 +167,7 @@ test('an heir hears whether the leader that it deposed was dead', () => {
   assert.equal(watch.echo('former', 1_300), true);
   assert.equal(watch.echo('former', 1_310), false, 'once is enough');
 
-  assert.equal(choice.view().reason, 'a leader was deposed that lived');
+  assert.equal(choice.view().reason, 'a live leader lost its leadership');
 });
 
 test('who comes back late, or has let go, was not deposed by mistake', () => {
