@@ -213,6 +213,16 @@ export const METRICS: readonly Metric[] = [
     'Total connections sent to the backend by this node',
     ({ totalConnections }) => totalConnections,
   ),
+  perBackend(
+    'backend_handshakes_started_total',
+    'TCP handshakes that this node relayed to the backend',
+    ({ handshakes }) => handshakes?.started ?? 0,
+  ),
+  perBackend(
+    'backend_handshakes_completed_total',
+    'Relayed TCP handshakes that the client completed',
+    ({ handshakes }) => handshakes?.completed ?? 0,
+  ),
   {
     name: 'backend_state',
     help: '1 for the state that the backend is in',

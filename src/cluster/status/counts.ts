@@ -13,7 +13,8 @@ export function areRelayed({ dataPath }: FrontendStatus): boolean {
 }
 
 /**
- * The status of this host with everybody's counts; null for a server whose own host said nothing.
+ * The status of this host with all members' counts and data-path faults. The counts of a backend
+ * are null if its host did not reply.
  *
  * @param others what the other members say, by their ids; null for who did not answer
  */
@@ -33,7 +34,22 @@ export function withCountsOf(
       totalConnections: all.reduce((sum, { totalConnections }) => sum + (totalConnections ?? 0), 0),
     };
   };
-  return { ...here, frontends: here.frontends.map((each) => counted(each, countOf)) };
+  const whole = { ...here, frontends: here.frontends.map((each) => counted(each, countOf)) };
+  // Only the holder sees clients fail, and only a member itself can read its firewall.
+  const faults = told.flatMap((each) => dataPathFaults(each.self, each.frontends));
+  if (faults.length === 0) return whole;
+  const verdict = here.verdict === 'healthy' ? 'degraded' : here.verdict;
+  return { ...whole, verdict, warnings: [...here.warnings, ...faults] };
+}
+
+/** Warnings for a host's data paths, which may fail clients while every backend is healthy. */
+export function dataPathFaults(
+  host: { readonly name: string },
+  frontends: readonly Pick<FrontendStatus, 'name' | 'dataPath' | 'dataPathTrouble'>[],
+): string[] {
+  return frontends.flatMap(({ name, dataPath, dataPathTrouble: trouble }) =>
+    trouble === undefined ? [] : [`${name} via ${dataPath} on ${host.name}: ${trouble}`],
+  );
 }
 
 /** The frontends of one view with the counts of another where members relay. */

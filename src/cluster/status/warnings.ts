@@ -4,6 +4,7 @@ import { isKubernetesApi } from '../spec/defaults.ts';
 import { isoTime } from '../spec/duration.ts';
 import { memberById } from '../state/state.ts';
 import type { ClusterView } from '../view.ts';
+import { dataPathFaults } from './counts.ts';
 import type { MemberStatus, StatusDocument } from './document.ts';
 import type { StatusFacts } from './facts.ts';
 import { currentObservations } from './observed-by.ts';
@@ -44,7 +45,7 @@ export function statusWarnings(
   const faults = [
     ...unreachableMembers(members),
     ...backendFaults(facts),
-    ...pathFaults(facts),
+    ...dataPathFaults(local, local.frontends),
     ...ownFaults(facts),
     ...unreachedVips(facts),
     ...local.alarms,
@@ -130,13 +131,6 @@ function backendFaults(facts: StatusFacts): string[] {
         `start it on ${address}, its clients go to the others`,
     );
   });
-}
-
-/** All backends may be well while clients get nothing, or get in where they should not. */
-function pathFaults({ local }: StatusFacts): string[] {
-  return local.frontends.flatMap(({ name, dataPath, dataPathTrouble: trouble }) =>
-    trouble === undefined ? [] : [`${name} via ${dataPath} on ${local.name}: ${trouble}`],
-  );
 }
 
 /** A leader that serves nothing is worth a sentence. */
