@@ -35,6 +35,8 @@ const LATE_MS: Millis = 20;
 const HEARD_MS: Millis = 1_500;
 /** What the other members saw last is about the present after this time. */
 const OTHERS_LOOK_MS: Millis = 15_000;
+/** After this host has seen the first API server, the holder may need this long to see it too. */
+const FIRST_SERVER_GRACE_MS: Millis = 15_000;
 
 export type Cause = 'moved' | 'refused' | 'silent';
 
@@ -79,7 +81,9 @@ interface Reign {
 }
 
 interface Watch {
-  readonly suspicion: SuspectedOutage;
+  suspicion: SuspectedOutage;
+  /** When the first API server was last awaited; null if the VIP is expected to answer. */
+  awaitedAt: Millis | null;
   readonly target: Target;
   /** Who led when the doubt arose. */
   readonly reign: Reign | null;
@@ -145,6 +149,7 @@ export class OutageProber {
         target,
         reign: this.#reign,
         linkTrouble: null,
+        awaitedAt: this.#parts.awaitsFirstServer() ? this.#parts.clock.now() : null,
       };
       const watch = known ?? fresh;
       this.#watches.set(target.address, watch);
@@ -173,10 +178,9 @@ export class OutageProber {
 
   /** The VIPs that do not answer now, and whose fault that is. */
   present(): readonly Unanswered[] {
-    if (this.#parts.awaitsFirstServer()) return [];
     const now = this.#parts.clock.now();
     return [...this.#watches.values()].flatMap((watch) => {
-      const outage = watch.suspicion.present(now);
+      const outage = watch.awaitedAt === null ? watch.suspicion.present(now) : null;
       return outage === null ? [] : [this.#judged(watch, outage, null)];
     });
   }
@@ -211,6 +215,7 @@ export class OutageProber {
     const mayClaim = role !== 'follower' && lease.deadline === 0;
     const isBusy = mayClaim && now - this.#beganAt < CAMPAIGN_MS;
     for (const [address, watch] of this.#watches) {
+      this.#trackFirstServer(watch, now);
       if (lateMs > LATE_MS) watch.suspicion.absent(lateMs);
       if (!present.has(address)) this.#watches.delete(address);
       else if (!isBusy) this.#ask(watch).catch(failed);
@@ -218,6 +223,14 @@ export class OutageProber {
     if (this.#watches.size === 0) return;
     const pauseMs = Math.max(SOONEST_MS, EACH_MS * this.#watches.size);
     this.#askAfter(Math.min(LATEST_MS, Math.max(pauseMs, (now - this.#beganAt) * SHARE)));
+  }
+
+  /** The wait for the first API server is no outage, even if a probe sees its end late. */
+  #trackFirstServer(watch: Watch, now: Millis): void {
+    if (this.#parts.awaitsFirstServer()) watch.awaitedAt = now;
+    if (watch.awaitedAt === null || now - watch.awaitedAt < FIRST_SERVER_GRACE_MS) return;
+    watch.awaitedAt = null;
+    watch.suspicion = new SuspectedOutage();
   }
 
   async #ask(watch: Watch): Promise<void> {
@@ -235,7 +248,9 @@ export class OutageProber {
     const outage = watch.suspicion.answered(askedAt);
     // While no leader is heard, the address may yet go.
     if (this.#leads() || this.#parts.liveness.steadySince !== null) this.#watches.delete(address);
-    if (outage !== null) await this.#tell(watch, outage);
+    const wasAwaited = watch.awaitedAt !== null;
+    watch.awaitedAt = null;
+    if (outage !== null && !wasAwaited) await this.#tell(watch, outage);
   }
 
   #leads(): boolean {
@@ -244,8 +259,7 @@ export class OutageProber {
   }
 
   async #tell(watch: Watch, outage: Outage): Promise<void> {
-    const { othersReach, onUnanswered, awaitsFirstServer } = this.#parts;
-    if (awaitsFirstServer()) return;
+    const { othersReach, onUnanswered } = this.#parts;
     const isLong = outage.to - outage.from > OTHERS_LOOK_MS;
     const others = isLong ? await othersReach(watch.target.address) : null;
     onUnanswered(this.#judged(watch, outage, others));

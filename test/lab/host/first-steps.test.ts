@@ -5,11 +5,11 @@ import { after, before, test } from 'node:test';
 import type { StatusDocument } from '../../../src/cluster/status/document.ts';
 import { askStatus } from '../harness/agent-view.ts';
 import { ApiServer } from '../harness/api-server.ts';
-import { until } from '../harness/clock.ts';
+import { lasting, until } from '../harness/clock.ts';
 import { Cluster, type InitResult } from '../harness/cluster.ts';
 import type { Host } from '../harness/host.ts';
 import { createLab, type Lab } from '../harness/lab.ts';
-import { failure, type Outcome } from '../harness/shell.ts';
+import { failure, must, type Outcome } from '../harness/shell.ts';
 
 let lab: Lab;
 let one: Host;
@@ -88,7 +88,7 @@ test('before the first API server, status waits for it and says what comes next'
 
   const next = 'waiting for the first API server: `kubeadm init --control-plane-endpoint';
   assert.match(check.stdout, /^WAITING: /);
-  assert.ok(check.stdout.includes(`${next} ${lab.vip}:6443 --upload-certs\``), failure(check));
+  assert.ok(check.stderr.includes(`${next} ${lab.vip}:6443 --upload-certs\``), failure(check));
   assert.equal(check.code, 0);
 });
 
@@ -109,8 +109,20 @@ test('a plain user is told what it takes, in one line', async () => {
 
 test('once an API server was healthy, the loss of all is an outage, also after a restart', async () => {
   const isWaiting = ({ waitingFor }: StatusDocument) => waitingFor === 'first-api-server';
+  // After a restart of the holder, both members keep probing the VIP until it answers.
+  await one.stopAgent();
+  await one.startAgent();
+  await cluster.settled();
+  // After a long wait, probes are seconds apart and a health check sees the server first.
+  const route = (verb: string) =>
+    must(['ip', '-n', two.namespace, 'route', verb, 'prohibit', lab.vip]);
+  await route('add');
   const [server] = (await ApiServer.startAll([one])) as [ApiServer];
   await allSee('the first API server', (status) => !isWaiting(status));
+  await route('del');
+  // Every member probes the VIP within five seconds, and would record the outage then.
+  await lasting(6_000);
+  assert.doesNotMatch(await one.must(['events', '-o', 'json']), /vip\.unanswered/);
   await server.stop();
   const isOut = (status: StatusDocument) =>
     !isWaiting(status) &&
