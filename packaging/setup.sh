@@ -117,7 +117,7 @@ debian_host() {
 for_unit_tests='openssl=openssl'
 for_the_lab='ip=iproute2 ping=iputils-ping nft=nftables arping=iputils-arping keepalived=keepalived
 tcpdump=tcpdump systemd-analyze=systemd strace=strace mkfs.ext4=e2fsprogs iptables-restore=iptables faketime=faketime
-prometheus=prometheus haproxy=haproxy'
+prometheus=prometheus dnsmasq=dnsmasq-base haproxy=haproxy'
 
 for_bpf='clang-14=clang-14'
 [ -e /usr/include/bpf/bpf_helpers.h ] || for_bpf="$for_bpf libbpf=libbpf-dev"

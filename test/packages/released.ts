@@ -1,17 +1,17 @@
 /** The release that every later one has to take over from, in a package as it would be today. */
-import { spawnSync } from 'node:child_process';
-import { cpSync, mkdirSync, symlinkSync } from 'node:fs';
+import { cpSync } from 'node:fs';
 import { mkdtempDisposable } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
 import { stop } from 'esbuild';
-import { bundle, root } from '../../packaging/bundle.ts';
+import { bundle } from '../../packaging/bundle.ts';
 import { deb } from '../../packaging/packages/formats.ts';
 import { pack } from '../../packaging/packages/pack.ts';
 import { buildOlder, olderVersion } from '../lab/harness/older-build.ts';
+import { buildRelease, isInHistory, releases } from '../lab/harness/released-build.ts';
 import { architecture, packages } from './debian.ts';
 
-const released = { commit: 'daba2a4', version: '0.1.0' } as const;
+const [released] = releases;
 
 /** Where its .deb is. */
 export const releasedPackages = join(packages, 'released');
@@ -19,7 +19,7 @@ export const releasedPackages = join(packages, 'released');
 export async function packReleased(): Promise<void> {
   await using temporary = await mkdtempDisposable(join(tmpdir(), 'holdfast-released-'));
   const directory = temporary.path;
-  const built = buildReleased(directory) ?? (await buildStandIn(directory));
+  const built = await ((await isInHistory(released)) ? copyRelease : buildStandIn)(directory);
   const installer = join(directory, 'installer');
   const host = 'packaging/host';
   await bundle(installer, {
@@ -31,17 +31,11 @@ export async function packReleased(): Promise<void> {
   await pack({ architecture, formats: [deb], target, quick: true, other: built });
 }
 
-/** From its own sources; null where this clone lacks them. */
-function buildReleased(directory: string): { dist: string; version: string } | null {
-  const home = join(directory, 'released');
-  mkdirSync(home, { recursive: true });
-  const options = { cwd: root, maxBuffer: 256 * 1024 * 1024 } as const;
-  const archive = spawnSync('git', ['archive', released.commit], options);
-  if (archive.status !== 0) return null;
-  must(spawnSync('tar', ['-x', '-C', home], { input: archive.stdout }));
-  symlinkSync(join(root, 'node_modules'), join(home, 'node_modules'));
-  must(spawnSync(process.execPath, ['packaging/build.ts'], { cwd: home }));
-  return { dist: join(home, 'dist'), version: released.version };
+/** A copy, because the installer is added to it. */
+async function copyRelease(directory: string): Promise<{ dist: string; version: string }> {
+  const dist = join(directory, 'dist');
+  cpSync(join(await buildRelease(released), '../../dist'), dist, { recursive: true });
+  return { dist, version: released.version };
 }
 
 /** A clone without history still has something older to upgrade from. */
@@ -49,8 +43,4 @@ async function buildStandIn(directory: string): Promise<{ dist: string; version:
   console.log(`this clone lacks ${released.commit}: today's sources stand in, at its format`);
   const launcher = await buildOlder(directory);
   return { dist: join(dirname(dirname(launcher)), 'dist'), version: olderVersion };
-}
-
-function must({ status, stderr }: { status: number | null; stderr: Buffer }): void {
-  if (status !== 0) throw new Error(stderr.toString());
 }

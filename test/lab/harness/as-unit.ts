@@ -3,6 +3,7 @@
  * limits, no way to gain more of them, and files that it may not write. All is read from the unit.
  */
 import assert from 'node:assert/strict';
+import { execFileSync } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import { fileURLToPath } from 'node:url';
 import { rightsIn, rightsOfUnit } from '../../../src/linux/process/capabilities.ts';
@@ -16,6 +17,15 @@ function setting(name: string): string {
   const value = new RegExp(`^${name}=(.*)$`, 'm').exec(unit)?.[1];
   if (value === undefined) throw new Error(`the unit has no ${name}`);
   return value;
+}
+
+/** Like systemd, stays within the current hard limit where it may not be raised. */
+function closestLimit(name: string): string {
+  const wanted = setting(`Limit${name}`).replace('infinity', 'unlimited');
+  if (rightsIn().has('CAP_SYS_RESOURCE')) return wanted;
+  const query = [`--${name.toLowerCase()}`, '--output=HARD', '--noheadings'];
+  const hard = execFileSync('prlimit', query, { encoding: 'utf8' }).trim();
+  return hard === 'unlimited' || Number(wanted) <= Number(hard) ? wanted : hard;
 }
 
 /** ProtectSystem=strict and ProtectKernelTunables=, in the mounts that `ip netns exec` has made. */
@@ -32,8 +42,7 @@ exec "$@"
 /** To be put before the command that starts an agent, which may write in `writable` alone. */
 export function asUnit(writable: readonly string[]): readonly string[] {
   const limits = ['NOFILE', 'RTPRIO', 'MEMLOCK'].map((name) => {
-    const value = setting(`Limit${name}`).replace('infinity', 'unlimited');
-    return `--${name.toLowerCase()}=${value}`;
+    return `--${name.toLowerCase()}=${closestLimit(name)}`;
   });
   const rights = [...rightsOfUnit(unit)].map((name) => `+${name.slice(4).toLowerCase()}`);
   const privileges = setting('NoNewPrivileges') === 'yes' ? ['--no-new-privs'] : [];

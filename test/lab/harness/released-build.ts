@@ -1,0 +1,54 @@
+/** The released versions of Holdfast, built from git history and cached in `.cache/released`. */
+import { existsSync, mkdirSync, renameSync } from 'node:fs';
+import { mkdtempDisposable, symlink } from 'node:fs/promises';
+import { join } from 'node:path';
+import { root } from '../../../packaging/bundle.ts';
+import { must, run } from './shell.ts';
+
+export interface Release {
+  readonly commit: string;
+  readonly version: string;
+  /** Its format of the replicated state. */
+  readonly format: number;
+}
+
+export const releases = [
+  { commit: 'daba2a4', version: '0.1.0', format: 5 },
+  { commit: '3bebaf0', version: '0.2.0', format: 6 },
+] as const satisfies readonly Release[];
+
+const cache = join(root, '.cache/released');
+
+/** False in a shallow clone or a source archive. */
+export async function isInHistory({ commit }: Release): Promise<boolean> {
+  return (await run(['git', '-C', root, 'cat-file', '-e', `${commit}^{commit}`])).code === 0;
+}
+
+/** Builds a release with this checkout's Node.js and dependencies; returns its launcher. */
+export async function buildRelease(release: Release): Promise<string> {
+  const { commit } = release;
+  const launcher = join(cache, commit, 'bin/holdfast');
+  if (existsSync(launcher)) return launcher;
+  if (!(await isInHistory(release))) {
+    throw new Error(`this clone lacks the released commit ${commit}: run git fetch --unshallow`);
+  }
+  mkdirSync(cache, { recursive: true });
+  await using sources = await mkdtempDisposable(join(cache, 'building-'));
+  const archive = join(sources.path, 'sources.tar');
+  await must(['git', '-C', root, 'archive', '-o', archive, commit]);
+  await must(['tar', '-xf', archive, '-C', sources.path]);
+  await symlink('../../../node_modules', join(sources.path, 'node_modules'));
+  await must(['env', '-C', sources.path, process.execPath, 'packaging/build.ts']);
+  const built = join(sources.path, 'built');
+  mkdirSync(built);
+  for (const name of ['bin', 'dist', 'node_modules']) {
+    renameSync(join(sources.path, name), join(built, name));
+  }
+  try {
+    renameSync(built, join(cache, commit));
+  } catch (error) {
+    // Another test file may have finished the same build first.
+    if (!existsSync(launcher)) throw error;
+  }
+  return launcher;
+}
