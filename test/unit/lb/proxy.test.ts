@@ -74,7 +74,7 @@ function listening(name: string): { backend: Backend; accepted: () => Promise<ne
 
 async function readAll(socket: net.Socket): Promise<string> {
   let text = '';
-  for await (const chunk of socket) text += String(chunk);
+  for await (const chunk of socket.iterator({ destroyOnReturn: false })) text += String(chunk);
   return text;
 }
 
