@@ -3,7 +3,7 @@
  * change it. Groups come from the kernel too, so that users of any directory service are covered.
  */
 import { readFileSync } from 'node:fs';
-import type { Socket } from 'node:net';
+import type { Server, Socket } from 'node:net';
 import { check, getSocketOption } from '../libc.ts';
 
 const SOL_SOCKET = 1;
@@ -37,10 +37,10 @@ export function peerCredentials(fd: number): PeerCredentials {
   };
 }
 
-/** The descriptor of a connected socket; null once it is closed. */
-export function socketDescriptor(socket: Socket): number | null {
+/** The descriptor of a socket; null once it is closed. */
+export function socketDescriptor(socket: Socket | Server): number | null {
   // Node keeps it in an undocumented field, stable since its first versions.
-  const { _handle: handle } = socket as Socket & { _handle?: { readonly fd?: number } | null };
+  const { _handle: handle } = socket as { _handle?: { readonly fd?: number } | null };
   const fd = handle?.fd;
   return fd === undefined || fd < 0 ? null : fd;
 }
