@@ -30,6 +30,8 @@ const FLAGS: readonly string[] = [
 
 /** BPF_ST and BPF_STX of 4, 2 and 1 bytes. */
 const NARROW_STORES: readonly number[] = [0x62, 0x63, 0x6a, 0x6b, 0x72, 0x73];
+/** BPF_ATOMIC of 4 and 8 bytes. Linux 5.10 supports only operation 0, a plain add. */
+const ATOMICS: readonly number[] = [0xc3, 0xdb];
 const FRAME_POINTER = 10;
 
 export function listSources(): string[] {
@@ -44,7 +46,10 @@ export function generatedPath(source: string): string {
 export function compile(source: string): string {
   const object = execFileSync(CLANG, [...FLAGS, '-c', source, '-o', '-']);
   const programs = readFunctions(object);
-  for (const program of programs) checkStackStores(program, source);
+  for (const program of programs) {
+    checkStackStores(program, source);
+    checkAtomics(program);
+  }
   const loader = relative(dirname(generatedPath(source)), join(root, 'src/linux/bpf/loader.ts'));
   return `// Generated from ${basename(source)} by \`npm run bpf\`. Do not edit.
 import type { CompiledProgram } from '${loader}';
@@ -61,6 +66,14 @@ function checkStackStores({ name, code }: ElfFunction, source: string): void {
     `${name} stores less than 64 bits to the stack (${offsets.join(', ')}); see common.h. ` +
       `To find the source lines, run: ${CLANG} ${FLAGS.join(' ')} -g -S -o - ${source}`,
   );
+}
+
+function checkAtomics({ name, code }: ElfFunction): void {
+  for (const instruction of records(code, INSTRUCTION_BYTES)) {
+    if (ATOMICS.includes(instruction.readUInt8(0)) && instruction.readInt32LE(4) !== 0) {
+      throw new Error(`${name} has an atomic operation that Linux 5.10 lacks: use atomic_add()`);
+    }
+  }
 }
 
 function render({ name, code, references }: ElfFunction): string {

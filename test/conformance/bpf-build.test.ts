@@ -34,3 +34,8 @@ test('the build rejects global variables and calls, which the loader cannot link
   assert.throws(() => compileText('int x; int f(void) { return x; }'), /x, which is not a map/);
   assert.throws(() => compileText('int g(void); int f(void) { return g(); }'), /not a map/);
 });
+
+test('the build rejects atomic operations that Linux 5.10 lacks', () => {
+  const text = 'long f(long *x) { return __sync_fetch_and_add(x, 1); }';
+  assert.throws(() => compileText(text), /use atomic_add/);
+});

@@ -43,6 +43,11 @@ static __always_inline void *lookup_u32(struct bpf_map *map, __u32 key) {
   return bpf_map_lookup_elem(map, &word);
 }
 
+/* Use instead of __sync_fetch_and_add(), which clang compiles to an instruction of Linux 5.12. */
+static __always_inline void atomic_add(volatile __u64 *target, __u64 value) {
+  asm volatile("lock *(u64 *)(%0 + 0) += %1" : : "r"(target), "r"(value) : "memory");
+}
+
 /*
  * Zeroes stack memory that a helper will write to. `buffer` must be aligned and padded to 8 bytes,
  * and `size` must be a constant.
@@ -56,6 +61,6 @@ static __always_inline void init_buffer(void *buffer, __u32 size) {
 #pragma unroll
   for (__u32 i = 0; i < (size + 7) / 8; i++) {
     words[i] = 0;
-    __sync_fetch_and_add(&words[i], 0);
+    atomic_add(&words[i], 0);
   }
 }

@@ -144,7 +144,7 @@ static __always_inline int fence(struct __sk_buff *skb, enum direction direction
 
   __u64 *drops = lookup_u32(&cells, CELL_DROPS);
   if (drops)
-    __sync_fetch_and_add(drops, 1);
+    atomic_add(drops, 1);
   return TC_ACT_SHOT;
 }
 
