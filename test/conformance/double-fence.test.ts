@@ -122,7 +122,7 @@ test('gaps() tells of each line that others take away, until arm() has put it ba
 
   run('tc qdisc del dev eth0 clsact');
   const [ebpf = ''] = named();
-  assert.match(ebpf, /^fence-ebpf: (half of )?the eBPF fence .*: others took it away/);
+  assert.match(ebpf, /^fence-ebpf: (half of )?the eBPF fence .*: another process removed it/);
 
   fence.arm(VIPS);
   assert.deepEqual(named(), []);

@@ -6,7 +6,6 @@ import assert from 'node:assert/strict';
 import { after, afterEach, before, beforeEach, describe, test } from 'node:test';
 import { setTimeout as pause } from 'node:timers/promises';
 import { EbpfFence } from '../../src/linux/bpf/fence.ts';
-import { createFence } from '../../src/linux/fence/create-fence.ts';
 import { DoubleFence } from '../../src/linux/fence/double-fence.ts';
 import type { HostFence } from '../../src/linux/fence/host-fence.ts';
 import { NftFence } from '../../src/linux/nftables/fence.ts';
@@ -15,7 +14,6 @@ import {
   type Rights,
   takeRights,
   UNIT_RIGHTS,
-  withRights,
 } from '../../src/linux/process/capabilities.ts';
 import { rawNow } from '../../src/linux/process/clock.ts';
 import { isInside } from '../vm/inside.ts';
@@ -233,19 +231,3 @@ const suites: readonly FenceSuite[] = isInside()
       { kind: 'double', otherKind: 'ebpf', rights: UNIT_RIGHTS },
     ];
 for (const suite of suites) fenceSuite(suite);
-
-if (isInside()) {
-  test('without TCX, and with an ingress qdisc of somebody, nftables guards alone', async () => {
-    const { fence } = withRights(UNIT_RIGHTS, createFence);
-    run('tc qdisc del dev eth0 clsact');
-    run('tc qdisc add dev eth0 ingress');
-    withRights(UNIT_RIGHTS, () => fence.arm(VIPS));
-
-    assert.deepEqual(fence.standing(), ['nft']);
-    assert.match(fence.gaps()[0]?.problem ?? '', /^the eBPF fence is not attached: somebody/);
-    assert.deepEqual(await bench.answers(), []);
-    fence.open(rawNow() + 60_000);
-    assert.deepEqual(await bench.answers(), EVERY_ANSWER);
-    fence.disarm();
-  });
-}

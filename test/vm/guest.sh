@@ -18,5 +18,7 @@ mount --bind "$KERNEL/lib/modules/$(uname -r)" "/lib/modules/$(uname -r)"
 # One after the other on demand, they would take longer than whoever wants them waits.
 modprobe -a veth bridge dummy bonding 8021q ip_vs ip_vs_rr ip_vs_wrr ip_vs_wlc ip_vs_sh ip_vs_mh \
   nf_tables nft_ct nft_nat nft_masq nft_chain_nat nft_fib_inet nft_reject_inet nft_limit nft_log \
-  nft_numgen nft_hash nft_redir sch_ingress cls_bpf nf_conntrack_netlink
+  nft_numgen nft_hash nft_redir sch_ingress cls_bpf cls_u32 unix_diag nf_conntrack_netlink
 ip link set lo up
+# As in the systemd unit. Before Linux 5.11, eBPF maps count as locked memory.
+ulimit -l unlimited

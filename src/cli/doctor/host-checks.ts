@@ -10,7 +10,9 @@ const FSYNC_WARN_MS = 20;
 const FSYNC_FAIL_MS = 500;
 /** What the agent needs in memory, with room for its heap. */
 const LOCK_WANTED_BYTES = 256 * MIB;
-/** Ethernet hooks in both directions for nftables; the eBPF fence needs less. */
+/** The oldest tested kernel. */
+const KERNEL_MINIMUM = [5, 10] as const;
+/** The nftables egress hook. */
 const KERNEL_WANTED = [5, 16] as const;
 /** TCX. */
 const KERNEL_BEST = [6, 6] as const;
@@ -109,7 +111,9 @@ function kernel({ kernelRelease }: DoctorFacts): Check {
   if (isSince(KERNEL_BEST, kernelRelease)) return ok('kernel', `${message} supports all features`);
   if (isSince(KERNEL_WANTED, kernelRelease))
     return ok('kernel', `${message} supports all features except TCX (6.6)`);
-  return warn('kernel', `${message} has no nftables hook on egress`, 'use Linux 5.16 or newer');
+  if (isSince(KERNEL_MINIMUM, kernelRelease))
+    return ok('kernel', `${message} is supported; the nftables fence covers only ingress`);
+  return warn('kernel', `${message} is not supported`, 'use Linux 5.10 or newer');
 }
 
 type KernelVersion = readonly [major: number, minor: number];

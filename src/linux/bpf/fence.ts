@@ -1,44 +1,29 @@
 /**
- * The kernel's guard of the VIPs: a program on both directions of every interface that carries one,
- * with one absolute deadline. It needs nothing of the agent to fall shut, and it stays when the
- * agent is killed. Two places hold the same program: the TCX chain (Linux 6.6), at its head,
- * because a foreign TCX program may end a frame's way before clsact; and clsact, which every kernel
- * has and which tells a later agent which program was ours.
- *
- * A later agent closes first and removes second: its own, shut program stands before the dead
- * one's is taken away, so that there is no moment without a guard.
+ * The eBPF fence: fence.bpf.c on both directions of every interface that carries a VIP, with an
+ * absolute deadline. It closes without the agent's help and stays attached if the agent is killed.
+ * The next agent attaches its own, closed fence before it removes the old one.
  */
+
 import { assert, defined } from '../../base/assert.ts';
 import type { Millis } from '../../base/clock.ts';
 import { OperatingError } from '../../base/errors.ts';
 import { mappedIp } from '../../base/ip.ts';
 import type { Fd } from '../../lb/tcp/sockets.ts';
 import type { VipPlacement } from '../../vip/ports.ts';
-import {
-  fencedLinks,
-  isFenceProgram,
-  PROGRAM_NAME,
-  removeFence,
-  removeNftFence,
-} from '../fence/fence-removal.ts';
+import { fencedLinks, removeFence, removeNftFence } from '../fence/fence-removal.ts';
 import { type Gap, gapOf } from '../fence/guard-gap.ts';
 import type { HostFence, Relayed } from '../fence/host-fence.ts';
-import { closeFd, interfaceName } from '../libc.ts';
+import { interfaceName } from '../libc.ts';
 import { u32 } from '../netlink/message.ts';
 import { listLinks, NETLINK_ROUTE } from '../netlink/rtnetlink.ts';
 import { NetlinkSocket } from '../netlink/socket.ts';
-import {
-  DIRECTIONS,
-  filterProgramId,
-  putFilter,
-  removeFilters,
-} from '../netlink/traffic-control.ts';
+import { DIRECTIONS, FENCE_FILTER } from '../netlink/traffic-control.ts';
 import { WeakHostRule } from '../nftables/arp-rule.ts';
 import { monotonicNow, rawNow } from '../process/clock.ts';
+import { Attachment } from './attachment.ts';
 import {
   CELL_COUNT,
   Cell,
-  type Direction,
   type FenceMaps,
   fenceProgram,
   KEY_BYTES,
@@ -47,21 +32,16 @@ import {
   Vip,
 } from './fence-program.ts';
 import {
-  attachTcxFirst,
   createMap,
   deleteFromMap,
-  detachTcxById,
   loadClassifier,
   lookUpMap,
   MapType,
   preparedUpdate,
-  programId,
-  queryTcx,
-  Tcx,
   updateMap,
 } from './syscall.ts';
 
-/** More VIPs than anybody announces from one host. */
+/** Capacity of the VIP map. */
 const VIPS_MAX = 256;
 /** Of all members, on all links that carry VIPs. */
 const MACS_MAX = 256;
@@ -70,12 +50,6 @@ const MACS_MAX = 256;
  * clock (chrony by 8 %): only this share of the time left is used.
  */
 const SLEW_SHARE = 0.9;
-
-interface Program {
-  readonly fd: number;
-  readonly id: number;
-}
-type Programs = Readonly<Record<Direction, Program>>;
 
 export class EbpfFence implements HostFence {
   readonly kind = 'ebpf';
@@ -86,12 +60,12 @@ export class EbpfFence implements HostFence {
   /** The value that `#storeDeadline` stores: u64 nanoseconds, low half first. */
   readonly #deadline = new Uint32Array(2);
   readonly #hasTcx: boolean;
-  #programs: Programs;
+  /** One per direction. */
+  readonly #attachments: readonly Attachment[];
   /** Whether a former agent's programs have been looked for. */
   #swept = false;
   readonly #guardedLinks = new Set<number>();
-  readonly #beside: boolean;
-  /** Why it is not in clsact, where another line stands. */
+  /** Why the clsact filter could not be added, or null. */
   #clsactRefusal: unknown = null;
   readonly #guardedVips = new Set<string>();
   #relayed: Relayed = { vips: new Set(), macs: new Set() };
@@ -102,7 +76,6 @@ export class EbpfFence implements HostFence {
    * @param beside another fence of the same agent, which guards alone where clsact is refused
    */
   constructor({ beside = false }: { readonly beside?: boolean } = {}) {
-    this.#beside = beside;
     this.#maps = {
       vips: createMap({
         type: MapType.hash,
@@ -128,12 +101,19 @@ export class EbpfFence implements HostFence {
     };
     const bytes = new Uint8Array(this.#deadline.buffer);
     this.#storeDeadline = preparedUpdate(this.#maps.cells, u32(Cell.deadline), bytes);
-    this.#programs = this.#load();
-    const loopback = defined(
-      listLinks(this.#socket).find((link) => link.loopback),
-      'the loopback interface',
+    this.#attachments = DIRECTIONS.map(
+      (direction) =>
+        new Attachment({
+          filter: FENCE_FILTER,
+          direction,
+          load: () => loadClassifier(fenceProgram(direction, this.#maps), FENCE_FILTER.programName),
+          onFilterError: (error) => {
+            if (!this.#hasTcx && !beside) throw error;
+            this.#clsactRefusal = error;
+          },
+        }),
     );
-    this.#hasTcx = queryTcx(loopback.index, Tcx.ingress) !== null;
+    this.#hasTcx = this.#attachments.every(({ hasTcx }) => hasTcx);
   }
 
   arm(vips: readonly VipPlacement[], elsewhere: readonly VipPlacement[] = []): void {
@@ -145,9 +125,9 @@ export class EbpfFence implements HostFence {
       if (!this.#guardedVips.has(address)) this.#note(address);
       this.#guardedVips.add(address);
     }
-    if ([...wanted].some((index) => this.#bypassed(index))) this.#moveToFront();
     for (const index of wanted) {
-      if (!this.#guards(index) || !this.#filters(index)) this.#attach(index);
+      for (const attachment of this.#attachments) attachment.attach(index);
+      this.#guardedLinks.add(index);
     }
     for (const index of [...this.#guardedLinks]) if (!wanted.has(index)) this.#detach(index);
     if (!this.#swept) this.#takeOver(wanted);
@@ -193,23 +173,14 @@ export class EbpfFence implements HostFence {
   }
 
   intact(): boolean {
-    return this.#everyLink((index) => this.#guards(index));
+    return this.#everywhere((attachment, index) => attachment.runsFirst(index));
   }
 
-  /**
-   * In how many places (TCX, clsact) the programs stand on every guarded link; looks no further
-   * than for `enough` of them.
-   */
+  /** In how many hooks (TCX, clsact) the fence runs first. Stops counting at `enough`. */
   lines(enough: number): number {
-    const places = [this.#hasTcx ? 'tcx' : null, 'clsact'] as const;
-    let standing = 0;
-    for (const place of places) {
-      if (place === null || standing >= enough) continue;
-      const holds = (index: number): boolean =>
-        place === 'tcx' ? this.#heads(index) : this.#filters(index) && !this.#preceded(index);
-      if (this.#everyLink(holds)) standing++;
-    }
-    return standing;
+    const tcx = this.#hasTcx && this.#everywhere((each, index) => each.isFirstInTcx(index)) ? 1 : 0;
+    if (tcx >= enough) return tcx;
+    return tcx + (this.#everywhere((each, index) => each.isFirstInClsact(index)) ? 1 : 0);
   }
 
   standing(): readonly string[] {
@@ -255,14 +226,6 @@ export class EbpfFence implements HostFence {
     this.#storeDeadline();
   }
 
-  #load(): Programs {
-    const load = (direction: Direction): Program => {
-      const fd = loadClassifier(fenceProgram(direction, this.#maps), PROGRAM_NAME);
-      return { fd, id: programId(fd) };
-    };
-    return { ingress: load('ingress'), egress: load('egress') };
-  }
-
   #linksOf(vips: readonly VipPlacement[]): Set<number> {
     const links = listLinks(this.#socket);
     return new Set(
@@ -278,104 +241,21 @@ export class EbpfFence implements HostFence {
     );
   }
 
-  /**
-   * Whether our present programs stand on both sides of the interface, first where there is TCX.
-   */
-  #guards(index: number): boolean {
-    return this.#hasTcx ? this.#heads(index) : this.#filters(index);
-  }
-
-  /** Whether our present programs come first in both TCX chains. */
-  #heads(index: number): boolean {
-    return DIRECTIONS.every((direction) => {
-      const { id } = this.#programs[direction];
-      return queryTcx(index, Tcx[direction])?.ids[0] === id;
-    });
-  }
-
-  /** Whether a TCX program of somebody else may end a frame's way before clsact sees it. */
-  #preceded(index: number): boolean {
-    if (!this.#hasTcx) return false;
-    return DIRECTIONS.some((direction) => {
-      const [first] = queryTcx(index, Tcx[direction])?.ids ?? [];
-      return first !== undefined && first !== this.#programs[direction].id;
-    });
-  }
-
-  #everyLink(holds: (index: number) => boolean): boolean {
+  /** Whether `holds` is true in both directions of every fenced interface that still exists. */
+  #everywhere(holds: (attachment: Attachment, index: number) => boolean): boolean {
     for (const index of this.#guardedLinks) {
-      // A link that is gone lets nothing pass; asking for it costs, and is only done in doubt.
-      if (!holds(index) && interfaceName(index) !== null) return false;
+      if (this.#attachments.every((attachment) => holds(attachment, index))) continue;
+      if (interfaceName(index) !== null) return false;
     }
     return true;
   }
 
-  /** Whether our present programs are clsact's filters as well. */
-  #filters(index: number): boolean {
-    return DIRECTIONS.every((direction) => {
-      const { id } = this.#programs[direction];
-      return filterProgramId(this.#socket, index, direction) === id;
-    });
-  }
-
-  /** Whether our program is in the chain, but somebody else's has been put before it. */
-  #bypassed(index: number): boolean {
-    if (!this.#hasTcx) return false;
-    return DIRECTIONS.some((direction) => {
-      const ids = queryTcx(index, Tcx[direction])?.ids ?? [];
-      return ids.indexOf(this.#programs[direction].id) > 0;
-    });
-  }
-
-  /**
-   * A program cannot be moved within a chain: a second copy goes first, then the old one leaves.
-   */
-  #moveToFront(): void {
-    const old = this.#programs;
-    this.#programs = this.#load();
-    for (const index of this.#guardedLinks) this.#attach(index);
-    for (const direction of DIRECTIONS) closeFd(old[direction].fd);
-  }
-
-  /**
-   * Ours goes in first; whatever else of ours is there, a dead agent's or an older copy, leaves.
-   */
-  #attach(index: number): void {
-    for (const direction of DIRECTIONS) {
-      const { fd, id } = this.#programs[direction];
-      const stale = this.#oldPrograms(index, direction);
-      if (this.#hasTcx && queryTcx(index, Tcx[direction])?.ids[0] !== id) {
-        attachTcxFirst(index, fd, Tcx[direction]);
-      }
-      try {
-        putFilter(this.#socket, { index, direction }, fd);
-      } catch (error) {
-        // Somebody's `ingress` qdisc may be in the way; TCX alone guards as well.
-        if (!this.#hasTcx && !this.#beside) throw error;
-        this.#clsactRefusal = error;
-        removeFilters(this.#socket, index);
-      }
-      for (const old of stale) detachTcxById(index, old, Tcx[direction]);
-    }
-    this.#guardedLinks.add(index);
-  }
-
-  /** TCX programs of ours that are not the present ones. */
-  #oldPrograms(index: number, direction: Direction): number[] {
-    if (!this.#hasTcx) return [];
-    const filterId = filterProgramId(this.#socket, index, direction);
-    const ids = queryTcx(index, Tcx[direction])?.ids ?? [];
-    return ids.filter(
-      (id) => id !== this.#programs[direction].id && (id === filterId || isFenceProgram(id)),
-    );
-  }
-
   #detach(index: number): void {
-    removeFence(this.#socket, index);
+    for (const attachment of this.#attachments) attachment.detach(index);
     this.#guardedLinks.delete(index);
   }
 
-  /** A former agent's fences that ours does not replace would keep the VIPs mute for ever. */
+  /** Removes a previous agent's other fences, which would block the VIPs permanently. */
   #takeOver(wanted: ReadonlySet<number>): void {
     for (const index of fencedLinks(this.#socket)) {
       if (!wanted.has(index)) removeFence(this.#socket, index);

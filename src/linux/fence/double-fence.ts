@@ -1,10 +1,10 @@
 /**
- * Two guards of different kinds around the same VIPs, because either can be taken away by others:
- * `nft flush ruleset` removes the one, a foreign program at the head of TCX bypasses the other. A
- * frame passes only where both let it pass, so either alone still falls shut in time.
+ * Runs the eBPF and nftables fences together, because other software can disable either one:
+ * `nft flush ruleset` removes the rules, and an earlier tc program bypasses ours. A frame must
+ * pass both, so either one still closes on time.
  *
- * Three lines are counted: TCX, clsact, nftables. With fewer than two of them left the VIPs have to
- * go; with two, the missing one is put back and nothing else happens.
+ * There are three lines of defence: TCX, clsact and nftables. If two remain, the third is restored.
+ * If a loss leaves fewer than two, the VIPs are released first.
  */
 import type { Millis } from '../../base/clock.ts';
 import { OperatingError } from '../../base/errors.ts';
@@ -115,14 +115,16 @@ export class DoubleFence implements HostFence {
   gaps(): readonly Gap[] {
     if (this.#nftTrouble === null) return [...this.#ebpf.gaps(), ...this.#nft.gaps()];
     const follows = 'eBPF alone guards the VIPs on this host';
-    const cure = 'use Linux 5.16 or newer, with nftables';
+    const cure = 'use Linux 5.10 or newer, with nftables';
     return [...this.#ebpf.gaps(), gapOf('fence-nft', follows, this.#nftTrouble, cure)];
   }
 
   /** Asks for the cheap lines first: two are enough. */
   #count(): number {
     const nft = this.#nftTrouble === null && this.#nft.intact() ? 1 : 0;
-    return nft + this.#ebpf.lines(LINES_WANTED - nft);
+    const ebpf = this.#ebpf.lines(LINES_WANTED - nft);
+    // At least one line must cover egress.
+    return ebpf === 0 && this.#nft.ingressOnly ? 0 : nft + ebpf;
   }
 
   #armNft(): void {

@@ -28,11 +28,13 @@ export interface ProbedGap extends Gap {
 
 /** What an agent with these rights would lack here. */
 export async function probeGuards(rights: Rights): Promise<readonly ProbedGap[]> {
-  const nft = await probeNft(rights);
+  const ebpf = withRights(rights, createFence).gap;
+  // Without the eBPF fence, nftables must cover egress too.
+  const nft = await probeNft(rights, ebpf === null ? ['ingress'] : ['ingress', 'egress']);
   const priority = withRights(rights, takeRealTimePriority);
   if (priority.ok) takeNormalPriority();
   const gaps = [
-    withRights(rights, createFence).gap,
+    ebpf,
     nft,
     withRights(rights, createSteering).gap(),
     priority.ok ? null : realTimeGap(priority.reason, priority.remedy),
@@ -40,10 +42,10 @@ export async function probeGuards(rights: Rights): Promise<readonly ProbedGap[]>
   return gaps.filter((gap) => gap !== null);
 }
 
-/** Has the kernel check rules like the fence's, in both directions, without keeping them. */
-async function probeNft(rights: Rights): Promise<ProbedGap | null> {
+/** Checks that the kernel accepts chains on these hooks, without installing them. */
+async function probeNft(rights: Rights, hooks: readonly string[]): Promise<ProbedGap | null> {
   const link = nftInterface('lo');
-  const chains = ['ingress', 'egress'].map(
+  const chains = hooks.map(
     (hook) => `chain ${hook} { type filter hook ${hook} device ${link} priority -500; }`,
   );
   // Of all rights the program nft needs this one alone.

@@ -1,10 +1,11 @@
 /**
- * The classic place of a classifier: a `clsact` queueing discipline with a BPF filter on each side
- * (tc-bpf(8)), over rtnetlink. Our filters are known by their name and handle; a filter holds its
- * program, and the program's id tells which TCX programs were ours too.
+ * BPF filters on the `clsact` qdisc (tc-bpf(8)), over rtnetlink. Filters run in order of priority,
+ * and within one priority the newest runs first. Ours are recognized by name.
  */
+
 import { OperatingError } from '../../base/errors.ts';
 import type { Direction } from '../bpf/fence-program.ts';
+import { programId } from '../bpf/syscall.ts';
 import { Errno, unless } from '../libc.ts';
 import {
   attribute,
@@ -25,6 +26,7 @@ const RTM_DELTFILTER = 45;
 const RTM_GETTFILTER = 46;
 const TCA_KIND = 1;
 const TCA_OPTIONS = 2;
+const TCA_CHAIN = 11;
 /** linux/pkt_cls.h, linux/pkt_sched.h */
 const TCA_BPF_FD = 6;
 const TCA_BPF_NAME = 7;
@@ -37,18 +39,53 @@ const SIDES: Readonly<Record<Direction, number>> = { ingress: 0xfffffff2, egress
 /** struct tcmsg */
 const TCMSG_BYTES = 20;
 
-/** "HF": other owners of BPF filters (Cilium: 1) number theirs from the bottom. */
-const FILTER_HANDLE = 0x4846;
+const FIRST_PRIORITY = 1;
+/** Used if a classifier of another kind or protocol occupies the first priority. */
+const FALLBACK_PRIORITY = 2;
 /** ETH_P_ALL in network order. */
 const EVERY_PROTOCOL = 0x0300;
 
-/** A filter of ours: by its name it is known again, and the lower priority runs first. */
+/** Identifies one of our programs. */
 export interface Filter {
   readonly name: string;
-  readonly priority: number;
+  readonly programName: string;
+  /** This handle and the next are used in turn. Other tools count from 1. */
+  readonly handle: number;
 }
-export const FENCE_FILTER: Filter = { name: 'holdfast', priority: 1 };
-export const RELAY_FILTER: Filter = { name: 'holdfast_relay', priority: 2 };
+export const FENCE_FILTER: Filter = {
+  name: 'holdfast',
+  programName: 'holdfast_fence',
+  handle: 0x4846,
+};
+export const RELAY_FILTER: Filter = {
+  name: 'holdfast_relay',
+  programName: 'holdfast_relay',
+  handle: 0x4852,
+};
+/** In the order in which they should run. */
+export const OUR_FILTERS: readonly Filter[] = [FENCE_FILTER, RELAY_FILTER];
+
+export function predecessorsOf(filter: Filter): readonly Filter[] {
+  return OUR_FILTERS.slice(0, OUR_FILTERS.indexOf(filter));
+}
+
+/** One direction of an interface. */
+export interface Hook {
+  readonly index: number;
+  readonly direction: Direction;
+}
+
+interface Position {
+  readonly priority: number;
+  readonly handle: number;
+}
+
+export interface InstalledFilter extends Position {
+  /** Null for a foreign filter. */
+  readonly owner: Filter | null;
+  /** The id of its eBPF program, if it has one. */
+  readonly id: number | null;
+}
 
 export const DIRECTIONS: readonly Direction[] = ['ingress', 'egress'];
 
@@ -67,16 +104,45 @@ export function addClsact(socket: NetlinkSocket, index: number): void {
   );
 }
 
-/** Puts the program in our filter's place, creating or atomically replacing it. */
+/**
+ * Installs the program ahead of all foreign filters, replacing older copies without a gap. Changes
+ * nothing if there is nothing to improve, because each change triggers another reconciliation.
+ */
 export function putFilter(
   socket: NetlinkSocket,
-  place: { readonly index: number; readonly direction: Direction },
+  hook: Hook,
   program: number,
   filter = FENCE_FILTER,
 ): void {
-  const { index, direction } = place;
-  addClsact(socket, index);
-  refuseIngress(socket, index);
+  const installed = listFilters(socket, hook);
+  const [current, ...duplicates] = installed.filter(({ owner }) => owner === filter);
+  for (const duplicate of duplicates) deleteFilter(socket, hook, duplicate);
+  const write = (position: Position): void => writeFilter(socket, hook, position, program, filter);
+  const insertFirst = (handle: number): boolean =>
+    unless([Errno.EINVAL], () => write({ priority: FIRST_PRIORITY, handle }));
+
+  if (current === undefined) {
+    addClsact(socket, hook.index);
+    refuseIngress(socket, hook.index);
+    if (!insertFirst(filter.handle)) write({ priority: FALLBACK_PRIORITY, handle: filter.handle });
+    return;
+  }
+  const isInOrder = installed
+    .slice(0, installed.indexOf(current))
+    .every(({ owner }) => owner !== null && predecessorsOf(filter).includes(owner));
+  const freeHandle = current.handle === filter.handle ? filter.handle + 1 : filter.handle;
+  if (!isInOrder && insertFirst(freeHandle)) deleteFilter(socket, hook, current);
+  else if (current.id !== programId(program)) write(current);
+}
+
+/** Creates a filter, or atomically replaces the program of an existing one. */
+function writeFilter(
+  socket: NetlinkSocket,
+  hook: Hook,
+  position: Position,
+  program: number,
+  filter: Filter,
+): void {
   const options = Buffer.concat([
     attribute(TCA_BPF_FD, u32(program)),
     attribute(TCA_BPF_NAME, cString(filter.name)),
@@ -86,17 +152,17 @@ export function putFilter(
     type: RTM_NEWTFILTER,
     flags: NLM_F_CREATE | NLM_F_REPLACE,
     payload: Buffer.concat([
-      trafficHeader(index, FILTER_HANDLE, SIDES[direction], infoOf(filter)),
+      filterHeader(hook, position),
       attribute(TCA_KIND, cString('bpf')),
       attribute(TCA_OPTIONS, options),
     ]),
-    what: `add the ${direction} filter ${filter.name}`,
+    what: `add the ${hook.direction} filter ${filter.name}`,
   });
 }
 
 /**
- * The older `ingress` stands in the same place, and takes a filter for what leaves as one for what
- * arrives: this host would no longer hear from the VIP.
+ * The legacy `ingress` qdisc excludes clsact. It would attach an egress filter to ingress, which
+ * would drop traffic from the VIP to this host.
  */
 function refuseIngress(socket: NetlinkSocket, index: number): void {
   if (interfacesWithClsact(socket).includes(index)) return;
@@ -107,50 +173,66 @@ function refuseIngress(socket: NetlinkSocket, index: number): void {
   });
 }
 
-/** The id of the program in our filter's place, ours or a former agent's; null where none is. */
+/** The id of the program in our filter, whichever agent added it; null if there is none. */
 export function filterProgramId(
   socket: NetlinkSocket,
   index: number,
   direction: Direction,
   filter = FENCE_FILTER,
 ): number | null {
-  for (const { payload } of listFilters(socket, index, direction)) {
-    if (payload.readUInt32LE(8) !== FILTER_HANDLE) continue;
-    const options = decodeAttributes(payload.subarray(TCMSG_BYTES)).get(TCA_OPTIONS);
-    if (options === undefined) continue;
-    const attributes = decodeAttributes(options);
-    const name = attributes.get(TCA_BPF_NAME);
-    if (name === undefined || fromCString(name) !== filter.name) continue;
-    return attributes.get(TCA_BPF_ID)?.readUInt32LE(0) ?? 0;
-  }
-  return null;
+  return (
+    listFilters(socket, { index, direction }).find(({ owner }) => owner === filter)?.id ?? null
+  );
 }
 
-/** Removes our filter. The queueing discipline stays: see {@link removeIdleClsact}. */
-export function removeFilters(socket: NetlinkSocket, index: number, filter = FENCE_FILTER): void {
-  for (const direction of DIRECTIONS) {
-    if (filterProgramId(socket, index, direction, filter) === null) continue;
-    unless([Errno.ENOENT, Errno.ENODEV, Errno.EINVAL], () =>
-      socket.acknowledge({
-        type: RTM_DELTFILTER,
-        payload: Buffer.concat([
-          trafficHeader(index, FILTER_HANDLE, SIDES[direction], infoOf(filter)),
-          attribute(TCA_KIND, cString('bpf')),
-        ]),
-        what: `remove the ${direction} filter ${filter.name}`,
-      }),
-    );
+/** The filters that every frame passes through (chain 0), in the order in which they run. */
+export function listFilters(socket: NetlinkSocket, { index, direction }: Hook): InstalledFilter[] {
+  return dumpFilters(socket, index, direction).flatMap(({ payload }) => {
+    const attributes = decodeAttributes(payload.subarray(TCMSG_BYTES));
+    if ((attributes.get(TCA_CHAIN)?.readUInt32LE(0) ?? 0) !== 0) return [];
+    const isBpf = attributes.get(TCA_KIND)?.equals(cString('bpf')) === true;
+    const options = decodeAttributes((isBpf && attributes.get(TCA_OPTIONS)) || Buffer.alloc(0));
+    return {
+      priority: payload.readUInt32LE(16) >>> 16,
+      handle: payload.readUInt32LE(8),
+      owner:
+        OUR_FILTERS.find(({ name }) => options.get(TCA_BPF_NAME)?.equals(cString(name))) ?? null,
+      id: options.get(TCA_BPF_ID)?.readUInt32LE(0) ?? null,
+    };
+  });
+}
+
+/** Removes our filter. The qdisc stays: see {@link removeIdleClsact}. */
+export function removeFilters(
+  socket: NetlinkSocket,
+  index: number,
+  filter = FENCE_FILTER,
+  directions = DIRECTIONS,
+): void {
+  for (const direction of directions) {
+    for (const installed of listFilters(socket, { index, direction })) {
+      if (installed.owner === filter) deleteFilter(socket, { index, direction }, installed);
+    }
   }
+}
+
+function deleteFilter(socket: NetlinkSocket, hook: Hook, position: Position): void {
+  unless([Errno.ENOENT, Errno.ENODEV, Errno.EINVAL], () =>
+    socket.acknowledge({
+      type: RTM_DELTFILTER,
+      payload: Buffer.concat([filterHeader(hook, position), attribute(TCA_KIND, cString('bpf'))]),
+      what: `remove an ${hook.direction} filter`,
+    }),
+  );
 }
 
 /**
- * Removes the queueing discipline where nobody has a filter in it; whether that was so. Not at each
- * stop of an agent: the kernel takes the link's transmission away for that moment, as it does to
- * add one (qdisc_graft in net/sched/sch_api.c), and what the whole host sends then is lost.
+ * Removes the qdisc if it has no filters, and returns whether it did. Not done on every agent stop:
+ * adding or removing it briefly drops all outgoing traffic (qdisc_graft in net/sched/sch_api.c).
  */
 export function removeIdleClsact(socket: NetlinkSocket, index: number): boolean {
   const isInUse = (direction: Direction): boolean =>
-    listFilters(socket, index, direction).length > 0;
+    dumpFilters(socket, index, direction).length > 0;
   if (DIRECTIONS.some(isInUse)) return false;
   unless([Errno.ENOENT, Errno.ENODEV, Errno.EINVAL], () =>
     socket.acknowledge({
@@ -174,7 +256,7 @@ export function interfacesWithClsact(socket: NetlinkSocket): number[] {
   return indexes;
 }
 
-function listFilters(socket: NetlinkSocket, index: number, direction: Direction): NetlinkMessage[] {
+function dumpFilters(socket: NetlinkSocket, index: number, direction: Direction): NetlinkMessage[] {
   const payload = trafficHeader(index, 0, SIDES[direction], 0);
   const what = `list ${direction} filters`;
   return (
@@ -186,8 +268,8 @@ function listFilters(socket: NetlinkSocket, index: number, direction: Direction)
   );
 }
 
-function infoOf({ priority }: Filter): number {
-  return (priority << 16) | EVERY_PROTOCOL;
+function filterHeader({ index, direction }: Hook, { priority, handle }: Position): Buffer {
+  return trafficHeader(index, handle, SIDES[direction], (priority << 16) | EVERY_PROTOCOL);
 }
 
 function trafficHeader(index: number, handle: number, parent: number, info: number): Buffer {

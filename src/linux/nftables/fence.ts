@@ -1,28 +1,32 @@
 /**
- * The guard for hosts without eBPF, in nftables alone: frames for or from a VIP pass only while an
- * element with a timeout stands in a set. It is renewed from the packet path, by a datagram that
- * the agent sends to an address of the loopback. Renewed by transactions, it would keep
- * `iptables-save` and `nft list` from ending beside a large ruleset of somebody else.
+ * The nftables fence: frames to or from a VIP pass only while a set contains an element with a
+ * timeout. The agent renews the element by sending a datagram to a loopback address. Renewing by
+ * transaction would keep `iptables-save` and `nft list` from finishing on a large ruleset.
  *
- * The same rules stand twice: in a table that survives its agent, and, where this fence guards
- * alone, in one that survives others' `nft flush ruleset` (table-owner.ts). A frame passes only
- * where both let it pass.
+ * Without the eBPF fence, the rules are installed twice: in a table that outlives the agent, and
+ * in one that survives `nft flush ruleset` (table-owner.ts). A frame must pass both.
  *
- * Weaker than a deadline in one respect: the time is relative, counted from the datagram. So the
- * clock is read right before it is sent, and a pause between the two lengthens the lease by itself.
+ * The egress hook needs Linux 5.16. Without it, this fence covers only ingress and is used only in
+ * addition to the eBPF fence, because it cannot stop a late gratuitous ARP.
+ *
+ * The timeout is relative: a pause between reading the clock and sending extends the lease.
  */
+
 import { assert } from '../../base/assert.ts';
 import type { Millis } from '../../base/clock.ts';
-import { OperatingError } from '../../base/errors.ts';
+import { errorCode, OperatingError } from '../../base/errors.ts';
 import { ipFamily, parseIp } from '../../base/ip.ts';
 import { sameMembers } from '../../base/sets.ts';
 import type { VipPlacement } from '../../vip/ports.ts';
+import type { Direction } from '../bpf/fence-program.ts';
 import { fencedLinks, removeFence, removeNftFence } from '../fence/fence-removal.ts';
 import { type Gap, gapOf } from '../fence/guard-gap.ts';
 import type { HostFence, Relayed } from '../fence/host-fence.ts';
-import { check, Errno, lastErrno, sendTo, socket, unless } from '../libc.ts';
+import { check, Errno, lastErrno, sendTo, setSocketOption, socket, unless } from '../libc.ts';
+import { u32 } from '../netlink/message.ts';
 import { listLinks, NETLINK_ROUTE } from '../netlink/rtnetlink.ts';
 import { NetlinkSocket } from '../netlink/socket.ts';
+import { DIRECTIONS } from '../netlink/traffic-control.ts';
 import { rawNow } from '../process/clock.ts';
 import { WeakHostRule } from './arp-rule.ts';
 import {
@@ -40,8 +44,15 @@ import { endKeepers, KEPT_TABLE, keepTable } from './table-owner.ts';
 const AF_INET = 2;
 /** SOCK_DGRAM | SOCK_CLOEXEC */
 const SOCKET_TYPE = 2 | 0x80000;
+const SOL_SOCKET = 1;
+const SO_PRIORITY = 12;
 
-/** Nobody's loopback address ("HF"): its datagrams are ours alone, and end in the rules. */
+/**
+ * Authenticates renewals: a socket priority above 6 needs CAP_NET_ADMIN or CAP_NET_RAW. A packet
+ * mark needs the same, but CNIs rewrite marks.
+ */
+const RENEWAL_PRIORITY = { value: 0x4846_4846, text: '4846:4846' } as const;
+/** An otherwise unused loopback address ("HF"). */
 const RENEWAL_ADDRESS = '127.72.70.1';
 /** The port says what to do: this one closes, the ones after it open for one step's time each. */
 const SHUT_PORT = 7400;
@@ -89,6 +100,7 @@ export class NftFence implements HostFence {
   #members: ReadonlySet<string> = new Set();
   /** Whether the kept table is part of what is armed. */
   #kept = false;
+  #ingressOnly = false;
 
   /** @param beside another fence of the same agent, which sees to the rest of the host */
   constructor({ beside = false }: { readonly beside?: boolean } = {}) {
@@ -115,20 +127,18 @@ export class NftFence implements HostFence {
       });
     }
     const { vips: relayed, macs } = this.#relayed;
-    const body = fenceRules(places, relayed);
+    const body = fenceRules(places, relayed, DIRECTIONS);
     // A link that was made anew has lost its rules, though its name is the same.
     const indexes = places.map((vip) => links.find((link) => link.name === vip.interface)?.index);
     const armed = `${indexes.join(' ')}\n${body}`;
-    const whole = (): boolean => this.intact() && hasTable(this.#netfilter, 'ip');
-    const changes = this.#armed !== armed || (body !== '' && !whole());
+    const changes = this.#armed !== armed || (body !== '' && !this.intact());
     if (changes) {
-      const table = replaceTable('netdev', body) + membersAre(relayed, macs);
-      if (body !== '') nftSync(table + replaceTable('ip', senderRules()));
+      if (body !== '') this.#install(places);
       else removeNftFence();
       this.#kept =
         body !== '' &&
         !this.#beside &&
-        keepTable('netdev', fenceRules(places, new Set(), KEPT_PRIORITY));
+        keepTable('netdev', fenceRules(places, new Set(), DIRECTIONS, KEPT_PRIORITY));
       this.#armed = armed;
       this.#guards = body !== '';
     } else if (this.#guards && !sameMembers(this.#members, macs)) {
@@ -139,6 +149,36 @@ export class NftFence implements HostFence {
     this.#weakHost?.set(vips);
     if (!this.#swept) this.#takeOver();
     return changes;
+  }
+
+  /** Whether the installed rules omit egress, because the kernel or nft lacks that hook. */
+  get ingressOnly(): boolean {
+    return this.#ingressOnly;
+  }
+
+  #install(places: readonly VipPlacement[]): void {
+    const priority = u32(RENEWAL_PRIORITY.value);
+    const result = setSocketOption(
+      this.#socket,
+      SOL_SOCKET,
+      SO_PRIORITY,
+      priority,
+      priority.length,
+    );
+    check(result, 'set the socket priority for fence renewals');
+    const { vips, macs } = this.#relayed;
+    const install = (hooks: readonly Direction[]): void =>
+      nftSync(replaceTable('netdev', fenceRules(places, vips, hooks)) + membersAre(vips, macs));
+    if (!this.#ingressOnly) {
+      try {
+        install(DIRECTIONS);
+        return;
+      } catch (error) {
+        if (!this.#beside || errorCode(error) !== 'nft-failed') throw error;
+      }
+    }
+    install(['ingress']);
+    this.#ingressOnly = true;
   }
 
   trouble(): null {
@@ -276,6 +316,7 @@ function membersAre(relayed: ReadonlySet<string>, macs: ReadonlySet<string>): st
 function fenceRules(
   vips: readonly VipPlacement[],
   relayed: ReadonlySet<string>,
+  hooks: readonly Direction[],
   priority = PRIORITY,
 ): string {
   if (vips.length === 0) return '';
@@ -283,7 +324,7 @@ function fenceRules(
   const guards = links.map((link, place) => {
     const here = vips.filter((vip) => vip.interface === link);
     const chain = { link, place, priority, relayed };
-    return guardChain('ingress', chain, here) + guardChain('egress', chain, here);
+    return hooks.map((hook) => guardChain(hook, chain, here)).join('');
   });
   const members = `  set ${MEMBERS} {\n    type ether_addr\n  }\n`;
   return `${relayed.size > 0 ? members : ''}  set ${SET} {
@@ -296,13 +337,13 @@ function fenceRules(
 ${RENEWALS}${priority === PRIORITY ? '    drop\n' : ''}  }
   chain loopback {
     type filter hook ingress device "lo" priority ${priority}; policy accept;
-    ip daddr ${RENEWAL_ADDRESS} goto renew
+    ip daddr ${RENEWAL_ADDRESS} meta priority ${RENEWAL_PRIORITY.text} goto renew
   }
 ${guards.join('')}`;
 }
 
 function guardChain(
-  hook: 'ingress' | 'egress',
+  hook: Direction,
   {
     link,
     place,
@@ -350,14 +391,5 @@ function guardChain(
   return `  chain ${hook}${place} {
     type filter hook ${hook} device ${nftInterface(link)} priority ${priority}; policy accept;
 ${[...relaying, ...guarding].map((rule) => `    ${rule}\n`).join('')}  }
-`;
-}
-
-/** Nobody but the agent's user may renew. */
-function senderRules(): string {
-  return `  chain renewals {
-    type filter hook output priority -300; policy accept;
-    ip daddr ${RENEWAL_ADDRESS} meta skuid != ${process.geteuid?.() ?? 0} drop
-  }
 `;
 }

@@ -1,0 +1,187 @@
+/**
+ * Keeps one of our classifiers ahead of all foreign programs on an interface. A foreign program
+ * that returns TC_ACT_OK, as a CNI's does, hides the frame from every later one.
+ *
+ * The program is attached twice: to TCX (Linux 6.6), which runs first, and as a clsact filter.
+ * Both outlive the agent. Without CAP_SYS_ADMIN, TCX programs have only ids, so the filter's name
+ * is also how a later agent recognizes them.
+ *
+ * Programs are inserted at the front, so the relay may precede the fence until the fence is next
+ * armed. That is safe because the relay checks the lease itself and never returns TC_ACT_OK.
+ */
+import { listLinks, NETLINK_ROUTE } from '../netlink/rtnetlink.ts';
+import { NetlinkSocket } from '../netlink/socket.ts';
+import {
+  DIRECTIONS,
+  type Filter,
+  type Hook,
+  type InstalledFilter,
+  interfacesWithClsact,
+  listFilters,
+  OUR_FILTERS,
+  predecessorsOf,
+  putFilter,
+  removeFilters,
+} from '../netlink/traffic-control.ts';
+import type { Direction } from './fence-program.ts';
+import { attachTcxFirst, detachTcxById, programId, programName, queryTcx, Tcx } from './syscall.ts';
+
+const LOOPBACK_INDEX = 1;
+
+interface Program {
+  readonly fd: number;
+  readonly id: number;
+}
+
+export interface AttachmentOptions {
+  readonly filter: Filter;
+  readonly direction: Direction;
+  /** Loads a new copy of the program. Called at once, and at most once more. */
+  readonly load: () => number;
+  /** If given, a failure to add the filter is reported here, and TCX is used alone. */
+  readonly onFilterError?: (error: unknown) => void;
+}
+
+export class Attachment {
+  readonly hasTcx: boolean;
+  readonly #options: AttachmentOptions;
+  readonly #socket: NetlinkSocket;
+  /** A TCX program cannot be moved. To reorder without a gap, a second copy replaces the first. */
+  readonly #copies: Program[] = [];
+
+  constructor(options: AttachmentOptions) {
+    this.#options = options;
+    this.#loadCopy();
+    this.hasTcx = queryTcx(LOOPBACK_INDEX, Tcx.ingress) !== null;
+    this.#socket = new NetlinkSocket(NETLINK_ROUTE);
+  }
+
+  /**
+   * Attaches the program or restores its position, and only then detaches older copies, including
+   * a previous agent's. Changes nothing if the program is already in place.
+   */
+  attach(index: number): void {
+    const { filter, direction, onFilterError } = this.#options;
+    const hook = { index, direction };
+    const chain = this.#chain(index);
+    const filters = listFilters(this.#socket, hook);
+    const ahead = leading(chain, (id) => belongsTo(predecessorsOf(filter), id, filters));
+    const inPlace = this.#copies.find(({ id }) => id === chain[ahead.length]);
+    const program =
+      inPlace ?? this.#copies.find(({ id }) => !chain.includes(id)) ?? this.#loadCopy();
+    try {
+      putFilter(this.#socket, hook, program.fd, filter);
+    } catch (error) {
+      if (onFilterError === undefined) throw error;
+      onFilterError(error);
+      // A previous agent's filter must not stay active.
+      removeFilters(this.#socket, index, filter, [direction]);
+    }
+    if (this.hasTcx && inPlace === undefined) {
+      attachTcxFirst(index, program.fd, Tcx[direction]);
+    }
+    for (const id of chain) {
+      const isStale = id !== program.id && (this.#isCopy(id) || belongsTo([filter], id, filters));
+      if (isStale) detachTcxById(index, id, Tcx[direction]);
+    }
+  }
+
+  detach(index: number): void {
+    const { filter, direction } = this.#options;
+    for (const { id } of this.#copies) detachTcxById(index, id, Tcx[direction]);
+    removeProgram(this.#socket, index, filter, [direction]);
+  }
+
+  /** Whether the program is attached and no foreign program runs before it. */
+  runsFirst(index: number): boolean {
+    return this.hasTcx ? this.isFirstInTcx(index) : this.isFirstInClsact(index);
+  }
+
+  isFirstInTcx(index: number): boolean {
+    const chain = this.#chain(index);
+    return chain.some((id) => this.#isCopy(id)) && !this.#isPreceded(index, chain);
+  }
+
+  /** Also false if a foreign TCX program can end processing before our program has run. */
+  isFirstInClsact(index: number): boolean {
+    const filters = listFilters(this.#socket, { index, direction: this.#options.direction });
+    return (
+      leading(filters, ({ owner }) => owner !== null).some(({ id }) => this.#isCopy(id)) &&
+      !this.#isPreceded(index, this.#chain(index))
+    );
+  }
+
+  #isPreceded(index: number, chain: readonly number[]): boolean {
+    const hook = { index, direction: this.#options.direction };
+    const ahead = leading(chain, (id) => !this.#isCopy(id));
+    return ahead.some((id) => !isOurProgram(this.#socket, hook, id));
+  }
+
+  #chain(index: number): readonly number[] {
+    return this.hasTcx ? tcxChain({ index, direction: this.#options.direction }) : [];
+  }
+
+  #isCopy(id: number | null): boolean {
+    return this.#copies.some((copy) => copy.id === id);
+  }
+
+  #loadCopy(): Program {
+    const fd = this.#options.load();
+    const program = { fd, id: programId(fd) };
+    this.#copies.push(program);
+    return program;
+  }
+}
+
+/** Whether a TCX program is the fence or the relay, of this agent or a previous one. */
+export function isOurProgram(socket: NetlinkSocket, hook: Hook, id: number): boolean {
+  return belongsTo(OUR_FILTERS, id, listFilters(socket, hook));
+}
+
+/** The indexes of the interfaces on which any agent has attached this program. */
+export function linksWithProgram(socket: NetlinkSocket, filter: Filter): number[] {
+  const withClsact = new Set(interfacesWithClsact(socket));
+  const isAttached = (hook: Hook): boolean =>
+    (withClsact.has(hook.index) &&
+      listFilters(socket, hook).some(({ owner }) => owner === filter)) ||
+    tcxChain(hook).some((id) => programName(id) === filter.programName);
+  return listLinks(socket)
+    .map(({ index }) => index)
+    .filter((index) => DIRECTIONS.some((direction) => isAttached({ index, direction })));
+}
+
+/** Detaches this program from an interface, whichever agent attached it. Idempotent. */
+export function removeProgram(
+  socket: NetlinkSocket,
+  index: number,
+  filter: Filter,
+  directions = DIRECTIONS,
+): void {
+  for (const direction of directions) {
+    const filters = listFilters(socket, { index, direction });
+    for (const id of tcxChain({ index, direction })) {
+      if (belongsTo([filter], id, filters)) detachTcxById(index, id, Tcx[direction]);
+    }
+  }
+  removeFilters(socket, index, filter, directions);
+}
+
+function belongsTo(
+  owners: readonly Filter[],
+  id: number,
+  filters: readonly InstalledFilter[],
+): boolean {
+  const known = filters.find((filter) => filter.id === id)?.owner ?? null;
+  if (known !== null) return owners.includes(known);
+  return owners.some((owner) => owner.programName === programName(id));
+}
+
+function tcxChain({ index, direction }: Hook): readonly number[] {
+  return queryTcx(index, Tcx[direction])?.ids ?? [];
+}
+
+/** The longest prefix whose items all match. */
+function leading<T>(items: readonly T[], matches: (item: T) => boolean): readonly T[] {
+  const end = items.findIndex((item) => !matches(item));
+  return end < 0 ? items : items.slice(0, end);
+}
