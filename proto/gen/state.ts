@@ -466,6 +466,10 @@ export interface HealthCheck {
   systemTrust: boolean;
   /** Empty: the address. Since format 4. */
   serverName: string;
+  /** Paths of credentials on each host; empty for none. Since format 7. */
+  certFile: string;
+  keyFile: string;
+  tokenFile: string;
 }
 
 /** Service VIPs; src/cluster/state/services.ts explains the fields. Since format 7. */
@@ -3300,6 +3304,9 @@ function createBaseHealthCheck(): HealthCheck {
     caFile: "",
     systemTrust: false,
     serverName: "",
+    certFile: "",
+    keyFile: "",
+    tokenFile: "",
   };
 }
 
@@ -3334,6 +3341,15 @@ export const HealthCheck: MessageFns<HealthCheck> = {
     }
     if (message.serverName !== "") {
       writer.uint32(82).string(message.serverName);
+    }
+    if (message.certFile !== "") {
+      writer.uint32(90).string(message.certFile);
+    }
+    if (message.keyFile !== "") {
+      writer.uint32(98).string(message.keyFile);
+    }
+    if (message.tokenFile !== "") {
+      writer.uint32(106).string(message.tokenFile);
     }
     return writer;
   },
@@ -3429,6 +3445,30 @@ export const HealthCheck: MessageFns<HealthCheck> = {
             }
 
             message.serverName = reader.string();
+            continue;
+          }
+          case 11: {
+            if (tag !== 90) {
+              break;
+            }
+
+            message.certFile = reader.string();
+            continue;
+          }
+          case 12: {
+            if (tag !== 98) {
+              break;
+            }
+
+            message.keyFile = reader.string();
+            continue;
+          }
+          case 13: {
+            if (tag !== 106) {
+              break;
+            }
+
+            message.tokenFile = reader.string();
             continue;
           }
         }

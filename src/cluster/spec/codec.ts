@@ -5,6 +5,7 @@
 
 import * as pb from '../../../proto/gen/state.ts';
 import { assert, defined } from '../../base/assert.ts';
+import { credentialsOf } from './credentials.ts';
 import type {
   FrontendSpec,
   HealthCheckSpec,
@@ -107,6 +108,9 @@ export function specToProto(spec: Spec): pb.Spec {
         ...frontend.healthCheck,
         type: checkTypes[frontend.healthCheck.type],
         caFile: frontend.healthCheck.caFile ?? '',
+        certFile: frontend.healthCheck.certFile ?? '',
+        keyFile: frontend.healthCheck.keyFile ?? '',
+        tokenFile: frontend.healthCheck.tokenFile ?? '',
         serverName: frontend.healthCheck.serverName ?? '',
       },
       http: frontend.http === null ? undefined : httpToProto(frontend.http),
@@ -205,5 +209,6 @@ function checkFromProto(check: pb.HealthCheck): HealthCheckSpec {
     caFile: check.caFile || null,
     systemTrust,
     serverName: check.serverName || null,
+    ...credentialsOf(check),
   };
 }

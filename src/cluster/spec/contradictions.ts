@@ -4,6 +4,7 @@
  */
 
 import { timingProblems } from '../timing/timing.ts';
+import { credentialFields, credentialProblems } from './credentials.ts';
 import { defaultHealthCheck, isKubernetesApi } from './defaults.ts';
 import type { Draft, FrontendDraft } from './schema.ts';
 import type { FrontendSpec, HealthCheckSpec } from './spec.ts';
@@ -134,12 +135,18 @@ function healthCheckProblems(frontendPath: string, frontend: FrontendDraft): str
     problems.push(`${path}.type: ${type} contradicts ${frontendPath}.protocol: udp`);
   }
   const forWeb = isWeb ? [] : (['path', 'expectStatus'] as const);
-  const forTls = type === 'https' ? [] : (['caFile', 'trust', 'serverName'] as const);
+  const forTls =
+    type === 'https' ? [] : (['caFile', 'trust', 'serverName', ...credentialFields] as const);
   for (const key of [...forWeb, ...forTls]) {
     if (check[key] !== undefined)
       problems.push(`${path}.${key}: contradicts ${path}.type: ${type}`);
   }
-  return [...problems, ...trustProblems(path, check)];
+  const isVerified = check.caFile !== undefined || check.trust === 'system';
+  return [
+    ...problems,
+    ...trustProblems(path, check),
+    ...credentialProblems(path, check, isVerified),
+  ];
 }
 
 export interface TrustDraft {

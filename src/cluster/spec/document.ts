@@ -5,6 +5,7 @@
  */
 
 import type { SpecDocument } from '../operations.ts';
+import { credentialsOf } from './credentials.ts';
 import { defaultHealthCheck } from './defaults.ts';
 import { formatDuration } from './duration.ts';
 import { apiVersion } from './schema.ts';
@@ -108,6 +109,7 @@ function healthCheckBody(check: HealthCheckSpec): Readonly<Record<string, unknow
     path: check.path,
     expectStatus: check.expectStatus,
     ...(check.type === 'https' ? trustBody(check) : {}),
+    ...credentialsOf(check),
     ...common,
   };
 }

@@ -12,6 +12,7 @@ import {
   type SoundParts,
   type TrustDraft,
 } from './contradictions.ts';
+import { credentialsOf } from './credentials.ts';
 import { defaultHealthCheck, maxFrontends, maxVips } from './defaults.ts';
 import {
   addressSchema,
@@ -124,6 +125,7 @@ function complete(draft: Draft): Spec {
         fall: frontend.healthCheck.fall,
         expectStatus: frontend.healthCheck.expectStatus ?? defaultHealthCheck.expectStatus,
         ...trustOf(frontend.healthCheck),
+        ...credentialsOf(frontend.healthCheck),
       },
       http: frontend.http === undefined ? null : httpOf(frontend.http),
     })),

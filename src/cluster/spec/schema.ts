@@ -85,6 +85,9 @@ const healthCheckSchema = z.strictObject({
   fall: z.int().min(1).max(100).default(defaultHealthCheck.fall),
   expectStatus: z.int().min(100).max(599).optional(),
   ...trustFields,
+  certFile: file.optional(),
+  keyFile: file.optional(),
+  tokenFile: file.optional(),
 });
 
 const httpSchema = z.strictObject({

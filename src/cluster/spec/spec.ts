@@ -24,7 +24,14 @@ export interface StaticBackend {
   readonly mode: 'masquerade' | 'direct' | 'tunnel';
 }
 
-export interface HealthCheckSpec {
+/** Paths of files on each host; their content is never replicated. */
+export interface CredentialsSpec {
+  readonly certFile?: string;
+  readonly keyFile?: string;
+  readonly tokenFile?: string;
+}
+
+export interface HealthCheckSpec extends CredentialsSpec {
   readonly type: 'tcp' | 'http' | 'https' | 'none';
   readonly path: string;
   readonly intervalMs: number;

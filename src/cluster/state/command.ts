@@ -6,6 +6,7 @@
 import { unreachable } from '../../base/assert.ts';
 import { isHostName } from '../../base/host-name.ts';
 import type { ConfChange, MemberChange, NodeId } from '../../raft/types.ts';
+import { usesCredentials } from '../spec/credentials.ts';
 import type { Spec } from '../spec/spec.ts';
 import type { PlaceVips, SetAllocations } from './services.ts';
 import type { JoinToken } from './state.ts';
@@ -99,6 +100,7 @@ export type CommandResult =
 
 /** The lowest format version that understands `command`. */
 export function commandFormat(command: Command): number {
+  if (command.type === 'set-spec' && usesCredentials(command.spec)) return 7;
   if (addsDnsName(command)) return 7;
   if (command.type === 'set-allocations' || command.type === 'place-vips') return 7;
   if (command.type === 'set-spec' && command.spec.pools !== undefined) return 7;
