@@ -551,9 +551,11 @@ export class LbController {
     return preferenceInWords(frontend, favouredBy(frontend, this.#home), serving ?? null);
   }
 
-  /** What keeps the proxy from its clients, other than a backend or the worker itself. */
+  /** Why the proxy cannot serve clients. Without a report, the backends show the reason. */
   #userTrouble(report: FrontendReport | undefined): string | null {
     if (report === undefined) return null;
+    const { failure } = this.#link;
+    if (failure !== null) return `the proxy worker ${failure}; retrying`;
     if (report.error !== null) return `cannot listen: ${report.error}`;
     const steering = this.#steering.error;
     return steering === null ? null : `the VIP is not steered to the proxy, retrying: ${steering}`;

@@ -75,12 +75,18 @@ export class WorkerPool {
   /** Runs while no worker is to carry anything. */
   #idle: Timer | null = null;
   readonly #questions: Questions;
+  #lastLoss: string | null = null;
 
   constructor(parts: WorkerPoolParts) {
     this.#parts = parts;
     this.#questions = new Questions(parts.clock);
     this.#slots = Array.from({ length: parts.count }, () => this.#newSlot(parts.host));
     this.#resting = parts.resting === null ? null : this.#newSlot(parts.resting);
+  }
+
+  /** Why no proxy process is running, or null. Health checks may continue without one. */
+  get failure(): string | null {
+    return this.#slots.some(({ reports }) => reports.size > 0) ? null : this.#lastLoss;
   }
 
   /** Workers that were started to replace one that was lost. */
@@ -246,6 +252,7 @@ export class WorkerPool {
     if (hasFound && slot === this.#heir) this.#succeed(slot);
     switch (message.kind) {
       case 'report':
+        if (slot !== this.#resting) this.#lastLoss = null;
         for (const report of message.frontends) slot.reports.set(report.name, report);
         if (slot === this.#leader) this.#followPorts(message.frontends);
         this.#tell();
@@ -285,6 +292,7 @@ export class WorkerPool {
 
   #lost(slot: Slot, reason: string): void {
     slot.alive = false;
+    if (slot !== this.#resting) this.#lastLoss = reason;
     if (this.#heir === slot) this.#heir = null;
     const heir = this.#all().find(({ alive }) => alive) ?? null;
     if (heir === null) {

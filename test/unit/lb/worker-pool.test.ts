@@ -459,3 +459,17 @@ suite('a pool that may rest', () => {
     assert.deepEqual(world.resting[1]?.orders, { leads: true, ports: [0] });
   });
 });
+
+test('reports proxy processes that fail to start while health checks continue', () => {
+  const world = new World({ mayRest: true });
+  world.carries = false;
+  world.pool.start();
+  world.carries = true;
+  world.assign();
+  assert.equal(world.pool.failure, null);
+
+  for (const worker of world.workers) worker.die();
+
+  assert.deepEqual(world.losses, []);
+  assert.equal(world.pool.failure, 'was terminated by SIGKILL');
+});
