@@ -10,6 +10,7 @@ import { AddressBook } from './agent/addresses/address-book.ts';
 import { resolveApiServers, resolveFrontends } from './agent/addresses/resolve.ts';
 import { CertificateAlarms } from './agent/certificate-alarms.ts';
 import { CLAIM_MS, ClusterMember } from './agent/cluster-member.ts';
+import { Credentials } from './agent/credentials/credentials.ts';
 import { recorded } from './agent/events/recorded-log.ts';
 import type { Recorder } from './agent/events/recorder.ts';
 import {
@@ -89,10 +90,8 @@ import { RelayForwarder } from './linux/relay/forwarder.ts';
 import { createRelayTrial } from './linux/relay/trial.ts';
 import { openElectionSocket } from './linux/sockets/election-socket.ts';
 import { hurry } from './linux/sockets/tcp-options.ts';
-import { certificateSigner } from './pki/ca.ts';
 import { systemCrypto } from './pki/crypto.ts';
 import { readPki } from './pki/files.ts';
-import { Renewal } from './pki/renewal.ts';
 import { Rpc } from './rpc/server.ts';
 import { openLogStorage } from './storage/log-storage.ts';
 import { probeCodec, rivalOf } from './vip/frames.ts';
@@ -187,7 +186,7 @@ class Agent {
   readonly #reachability: Reachability;
   readonly #lb: LbController;
   readonly #rpc: Rpc;
-  readonly #renewal: Renewal;
+  readonly #credentials: Credentials;
   readonly #reporter: SelfReporter;
   readonly #http: HttpServer;
   readonly #sources: FactSources;
@@ -240,7 +239,7 @@ class Agent {
     });
     this.#unreachableMembers = this.#newUnreachableMembers();
     this.#oldElection = this.#newOldElection();
-    this.#renewal = this.#newRenewal();
+    this.#credentials = this.#newCredentials();
     this.#sources = this.#newSources(fence);
     this.#rpc = this.#newRpc();
     this.#reporter = this.#newReporter();
@@ -383,7 +382,7 @@ class Agent {
       this.#parts.delays.longest();
       this.#loopWatch = this.#watchLoop();
     });
-    this.#renewal.start();
+    this.#credentials.start();
     this.#reporter.start();
     this.#reachability.start();
     this.#duplicateWatch.start();
@@ -427,7 +426,7 @@ class Agent {
     this.#reachability.stop();
     this.#duplicateWatch.stop();
     this.#oldElection.stop();
-    this.#renewal.stop();
+    this.#credentials.stop();
     this.#member.stopLooking();
     await attempt(log, 'grants', () => this.#member.grants.leave());
     await attempt(log, 'node', () => this.#node.stop());
@@ -553,7 +552,7 @@ class Agent {
       observed: (address) => this.#reachability.seen(address),
       conflicts: () => this.#vips.conflicts(),
       isContested: () => this.#vips.alarms().length > 0,
-      certificateEnds: () => this.#renewal.certificate.notAfterMs,
+      certificateEnds: () => this.#credentials.renewal.certificate.notAfterMs,
       availability: () => this.#monitors.availability,
       guards: () => this.#guards.list(),
       eligibility: () => this.#node.eligibility(),
@@ -568,7 +567,11 @@ class Agent {
       alarms: () => [
         ...this.#addresses.alarms(),
         ...this.#monitors.flapping.alarms(),
-        ...this.#certificateAlarms.list(),
+        ...this.#credentials.alarms(),
+        ...this.#certificateAlarms.list({
+          members: this.#node.view().state.members,
+          wallNowMs: clock.wallNow(),
+        }),
         ...this.#copies.list(),
         ...this.#vips.alarms(),
         ...diskAlarms(this.#node.diskTrouble()),
@@ -599,7 +602,7 @@ class Agent {
         version,
         formatVersion,
         address: config.advertise,
-        certExpires: new Date(this.#renewal.certificate.notAfterMs).toISOString(),
+        certExpires: new Date(this.#credentials.renewal.certificate.notAfterMs).toISOString(),
         macs: this.#vips.macs(),
       }),
     });
@@ -622,23 +625,19 @@ class Agent {
     });
   }
 
-  #newRenewal(): Renewal {
+  #newCredentials(): Credentials {
     const { config, log, clock, paths, pki } = this.#parts;
-    const { id: nodeId, name } = config.node;
-    const signer = certificateSigner(pki.ca, clock);
-    const local = { clusterId: config.cluster.id, nodeId, name, address: config.advertise };
-    return new Renewal({
+    return new Credentials({
       clock,
       log,
+      config,
+      pki,
       folder: paths.pki,
-      keys: pki,
-      name,
-      sign: async (csr) => {
-        if (signer.caKey !== null) return signer.sign({ ...local, csr });
-        return (await this.#rpc.operations.signCertificate({ nodeId, csr })).certificate;
-      },
-      onRenewed: (keys) => {
-        this.#rpc.updateCertificates({ ...keys, caCertificate: pki.ca.certificate });
+      node: this.#node,
+      leader: () => this.#rpc.operations,
+      operationsOf: (id) => this.#rpc.operationsOf(id),
+      onChange: (material) => {
+        this.#rpc.updateCertificates(material);
         this.#reporter.look();
       },
     });
@@ -654,12 +653,12 @@ class Agent {
       node: this.#node,
       clock,
       crypto: systemCrypto(),
-      signer: certificateSigner(pki.ca, clock),
+      signer: this.#credentials.signer,
       localFacts: () => localFacts(this.#sources),
       peer: (id) => this.#rpc.operationsOf(id),
       observations: new Observations(),
       renewCertificate: async () =>
-        new Date((await this.#renewal.renew()).notAfterMs).toISOString(),
+        new Date((await this.#credentials.renewal.renew()).notAfterMs).toISOString(),
       readEvents: (request) => this.#parts.recorder.readPage(request),
       rebalance: (request) => rebalance(this.#lb, request),
       unsupportedDataPath,
@@ -705,7 +704,8 @@ class Agent {
         this.#node.reportUnreachable(id);
       },
       onSnapshotResult: (id, ok) => this.#node.reportSnapshot(id, ok),
-      onTimeAlarm: (id, time) => this.#certificateAlarms.note(id, this.#nameOf(id), time),
+      onTimeAlarm: (id, time, certificate) =>
+        this.#certificateAlarms.note(id, this.#nameOf(id), time, certificate),
       onCopy: (id, where) => this.#copies.note(this.#nameOf(id), where),
     });
   }

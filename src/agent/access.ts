@@ -3,7 +3,7 @@
  * process by its capabilities.
  */
 import { OperatingError } from '../base/errors.ts';
-import { type ClusterState, memberById } from '../cluster/state/state.ts';
+import { type ClusterState, clusterFormatVersion, memberById } from '../cluster/state/state.ts';
 import { missingCapabilities } from '../linux/process/capabilities.ts';
 import { groupId, inGroup, peerCredentials, socketDescriptor } from '../linux/process/peer-cred.ts';
 import type { LocalPeerOf } from '../rpc/admin/local-server.ts';
@@ -12,10 +12,21 @@ import type { Standing } from '../rpc/tls/peer-identity.ts';
 /** Whoever is in this group may read the local socket. */
 const READERS_GROUP = 'holdfast';
 
+/** From this state format on, every leader endorses the members that it admits. */
+const ENDORSEMENT_FORMAT = 7;
+
 export function standing(state: ClusterState, id: string): Standing {
   const member = memberById(state, id);
-  if (member !== undefined) return { kind: 'member', publicKeyHash: member.publicKeyHash };
-  return { kind: state.removedIds.includes(id) ? 'removed' : 'unknown' };
+  if (member !== undefined) {
+    const { name, publicKeyHash, restricted = false } = member;
+    if (member.joinsAs === 'voter') return { kind: 'member', publicKeyHash };
+    return { kind: 'member', publicKeyHash, witness: { name, restricted } };
+  }
+  if (state.removedIds.includes(id)) return { kind: 'removed' };
+  // A joiner does not know the members' versions before its first snapshot.
+  const knowsVersions = state.specRevision > 0;
+  const needsEndorsement = knowsVersions && clusterFormatVersion(state) >= ENDORSEMENT_FORMAT;
+  return { kind: 'unknown', needsEndorsement };
 }
 
 /** The group that the local socket is given to; null where the host has none. */

@@ -58,12 +58,21 @@ type Sink = Pick<BaseLogger, 'debug' | 'info' | 'warn' | 'error'> & { child(fiel
 
 function wrap(target: Sink): Logger {
   return {
-    debug: (event, fields = {}) => target.debug(fields, event),
-    info: (event, fields = {}) => target.info(fields, event),
-    warn: (event, fields = {}) => target.warn(fields, event),
-    error: (event, fields = {}) => target.error(fields, event),
-    child: (fields) => wrap(target.child(fields)),
+    debug: (event, fields = {}) => target.debug(safe(fields), event),
+    info: (event, fields = {}) => target.info(safe(fields), event),
+    warn: (event, fields = {}) => target.warn(safe(fields), event),
+    error: (event, fields = {}) => target.error(safe(fields), event),
+    child: (fields) => wrap(target.child(safe(fields))),
   };
+}
+
+const reservedKeys: readonly string[] = ['time', 'level', 'event'];
+
+/** Appends `_` to field names that would overwrite the line's timestamp, level or event. */
+function safe(fields: Fields): Fields {
+  if (!reservedKeys.some((key) => key in fields)) return fields;
+  const rename = (key: string): string => (reservedKeys.includes(key) ? `${key}_` : key);
+  return Object.fromEntries(Object.entries(fields).map(([key, value]) => [rename(key), value]));
 }
 
 function readable(line: string): string {

@@ -30,6 +30,8 @@ export interface ApiServers {
   /** `host:port` of each member, any of which can be asked again. */
   readonly members: readonly string[];
   readonly ports: readonly ServedPort[];
+  /** Set by the client: the CA to pin instead of the configured one, after a rotation. */
+  readonly caHash?: string;
 }
 
 /**

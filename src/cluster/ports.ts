@@ -74,6 +74,8 @@ export interface SignRequest {
   readonly name: string;
   /** `host:port` of the node's gRPC listener. */
   readonly address: string;
+  /** Set for a joiner, which the signing member then endorses. */
+  readonly admits?: { readonly publicKeyHash: string; readonly joinsAs: 'voter' | 'witness' };
 }
 
 /** The cluster's CA as the leader uses it; an unusable request rejects with `bad-request`. */
@@ -84,6 +86,8 @@ export interface CertificateSigner {
   readonly caHash: string;
   /** PEM; null where this node cannot sign. */
   readonly caKey: string | null;
+  /** Throws if the wall clock is evidently wrong. */
+  checkClock?(): void;
   /** PEM of a node certificate. */
   sign(request: SignRequest): Promise<string>;
   /** Lower-case hex SHA-256 of the public key that the request names and proves to own. */

@@ -31,11 +31,21 @@ const firstReleaseMs: Millis = 5_000;
 export async function runLocal(paths: LocalPaths, notifySocket: string | null): Promise<void> {
   const settings = await readSettings(paths);
   const clock = systemClock();
-  const listener = new Listener(settings, await readServers(paths), {
+  const stored = await readServers(paths);
+  let caHash = stored?.caHash ?? settings.caHash;
+  const listener = new Listener(settings, stored, {
     clock,
     random: prng(clock.wallNow() * 1_000 + process.pid),
     log: (level, event, fields = {}) => log(clock, level, event, fields),
-    ask: (members) => ask({ ...settings, members }),
+    ask: async (members) => {
+      const servers = await ask({ ...settings, members, caHash });
+      if (servers.caHash !== undefined) {
+        caHash = servers.caHash;
+        log(clock, 'info', 'local.ca-changed', { caHash });
+      }
+      // Stored with the list, because the service cannot write its settings.
+      return caHash === settings.caHash ? servers : { ...servers, caHash };
+    },
     store: (servers) => writeWhole(paths.servers, servers),
     catchVips,
     tune: (socket) => giveUpAfter(socket, silenceMs),
@@ -48,7 +58,7 @@ export async function runLocal(paths: LocalPaths, notifySocket: string | null): 
   await rm(paths.socket, { force: true });
   const discovery = await listenAt({ path: paths.socket }, async (socket) => {
     socket.on('error', () => undefined);
-    socket.end(JSON.stringify(await listener.status()));
+    socket.end(JSON.stringify({ ...(await listener.status()), caHash }));
   });
   const notifier = createNotifier(notifySocket ?? undefined);
   notifier.ready();

@@ -25,6 +25,8 @@ export interface LocalStatus {
   /** When a member told the list last, RFC 3339; null where none has since the start. */
   readonly toldAt: string | null;
   readonly problems: readonly string[];
+  /** The pinned cluster CA. */
+  readonly caHash?: string;
 }
 
 /** @throws OperatingError `listener-down`, `permission-denied` */

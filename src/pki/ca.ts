@@ -1,6 +1,6 @@
 /**
- * The cluster's CA as this node has it: checked once when it is loaded, then a signer for the
- * cluster room. The CA's key lies on every voter, so that any leader can sign.
+ * The cluster CA: validation when it is loaded, and the signer that admission uses. Every voter
+ * has the CA key, so that any leader can sign.
  */
 import {
   createPrivateKey,
@@ -11,7 +11,9 @@ import {
 import type { Clock, Millis } from '../base/clock.ts';
 import { OperatingError } from '../base/errors.ts';
 import type { CertificateSigner } from '../cluster/ports.ts';
-import { caHashOf, isSignedBy, parseCertificates, publicKeyHash, timeValidity } from './inspect.ts';
+import { type Endorser, endorse } from './endorsement.ts';
+import { caHashOf, isSignedBy, parseCertificates, publicKeyHash } from './inspect.ts';
+import { checkCaTime } from './validity.ts';
 
 const minRsaBits = 2_048;
 
@@ -44,9 +46,9 @@ export function loadCa(options: {
     throw caError('ca-invalid', 'the CA certificate is not a PEM certificate');
   }
   if (!first.ca || !isSelfConsistent(first)) {
-    throw caError('ca-invalid', 'the certificate given as CA is not the certificate of a CA');
+    throw caError('ca-invalid', 'the given certificate is not a CA certificate');
   }
-  if (options.wallNowMs !== null) checkTime(first, options.wallNowMs);
+  if (options.wallNowMs !== null) checkCaTime(authorities, options.wallNowMs);
   if (options.key !== null) checkKey(options.key, first);
   return {
     certificate: options.certificate,
@@ -56,15 +58,38 @@ export function loadCa(options: {
   };
 }
 
+/** What a running member adds when it signs for other hosts. */
+export interface SigningMember {
+  readonly endorser: Endorser;
+  /** Throws if the wall clock is evidently wrong. */
+  readonly checkClock: () => void;
+}
+
 /**
- * The CA as the leader's admission uses it; the X.509 library is loaded with the first signature.
+ * A signer that loads the X.509 library on first use.
+ *
+ * @param source a function if the CA can be rotated while the signer is in use
  */
-export function certificateSigner(ca: Ca, clock: Clock): CertificateSigner {
+export function certificateSigner(
+  source: Ca | (() => Ca),
+  clock: Clock,
+  member?: SigningMember,
+): CertificateSigner {
+  const current = typeof source === 'function' ? source : () => source;
   return {
-    caCertificate: ca.certificate,
-    caHash: ca.hash,
-    caKey: ca.key,
+    get caCertificate() {
+      return current().certificate;
+    },
+    get caHash() {
+      return current().hash;
+    },
+    get caKey() {
+      return current().key;
+    },
+    checkClock: () => member?.checkClock(),
     async sign(request) {
+      const ca = current();
+      member?.checkClock();
       if (ca.key === null) {
         throw new OperatingError({
           code: 'ca-key-missing',
@@ -72,6 +97,16 @@ export function certificateSigner(ca: Ca, clock: Clock): CertificateSigner {
           hint: 'transfer the leadership to a voter that has it',
         });
       }
+      const { admits, nodeId: id, clusterId } = request;
+      const endorsement =
+        admits &&
+        member &&
+        endorse(
+          member.endorser,
+          clusterId,
+          { id, publicKeyHash: admits.publicKeyHash },
+          admits.joinsAs === 'voter',
+        );
       const { issueNodeCertificate } = await import('./issue.ts');
       return issueNodeCertificate({
         ca: { certificate: ca.certificate, key: ca.key },
@@ -79,6 +114,7 @@ export function certificateSigner(ca: Ca, clock: Clock): CertificateSigner {
         clusterId: request.clusterId,
         nodeId: request.nodeId,
         name: request.name,
+        endorsement,
         wallNowMs: clock.wallNow(),
       });
     },
@@ -94,28 +130,11 @@ function isSelfConsistent(certificate: X509Certificate): boolean {
   return certificate.issuer !== certificate.subject || isSignedBy(certificate, certificate);
 }
 
-function checkTime(certificate: X509Certificate, wallNowMs: Millis): void {
-  const span = {
-    notBeforeMs: certificate.validFromDate.getTime(),
-    notAfterMs: certificate.validToDate.getTime(),
-  };
-  const time = timeValidity(span, wallNowMs);
-  if (time === 'valid') return;
-  throw new OperatingError({
-    code: 'ca-expired',
-    message:
-      `the CA certificate is valid from ${certificate.validFromDate.toISOString()} ` +
-      `to ${certificate.validToDate.toISOString()}, and now is not within`,
-    hint: "check this host's clock, or give another CA",
-    facts: { time },
-  });
-}
-
 function checkKey(keyPem: string, certificate: X509Certificate): void {
   const key = parseKey(keyPem);
-  if (key === null) throw caError('ca-key-invalid', 'the CA key is not a private key in PEM');
+  if (key === null) throw caError('ca-key-invalid', 'the CA key is not a PEM private key');
   if (publicKeyHash(createPublicKey(key)) !== publicKeyHash(certificate.publicKey)) {
-    throw caError('ca-key-mismatch', "the CA key is not the CA certificate's key");
+    throw caError('ca-key-mismatch', 'the CA key does not match the CA certificate');
   }
   const details = key.asymmetricKeyDetails;
   const known = ['prime256v1', 'secp384r1', 'secp521r1'].includes(details?.namedCurve ?? '');
@@ -123,7 +142,7 @@ function checkKey(keyPem: string, certificate: X509Certificate): void {
   if (!known && !rsa) {
     throw new OperatingError({
       code: 'ca-key-unsupported',
-      message: `the CA key is of a kind that is not supported (${key.asymmetricKeyType})`,
+      message: `the CA key type is not supported (${key.asymmetricKeyType})`,
       hint: 'use an ECDSA key on P-256, P-384 or P-521, or an RSA key of 2,048 bits or more',
     });
   }
@@ -141,6 +160,6 @@ function caError(code: string, message: string): OperatingError {
   return new OperatingError({
     code,
     message,
-    hint: 'give the CA certificate and its unencrypted private key, both in PEM',
+    hint: 'provide the CA certificate and its unencrypted private key in PEM format',
   });
 }

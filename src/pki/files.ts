@@ -9,18 +9,23 @@ import {
   fsyncSync,
   mkdirSync,
   openSync,
+  readdirSync,
   readFileSync,
   renameSync,
   rmSync,
-  writeSync,
+  writeFileSync,
 } from 'node:fs';
 import { dirname, join } from 'node:path';
+import { defined } from '../base/assert.ts';
 import { errorCode, OperatingError } from '../base/errors.ts';
 import { type Ca, loadCa } from './ca.ts';
 import { isSignedBy, parseCertificates, publicKeyHash } from './inspect.ts';
 
 const fileMode = 0o600;
 const folderMode = 0o700;
+/** Holds the files of a CA switch until all of them are in place. */
+const journalName = 'ca-switch.json';
+const stagedPrefix = 'staged-ca-';
 
 export interface PkiPaths {
   readonly caCertificate: string;
@@ -58,20 +63,21 @@ export function pkiPaths(folder: string): PkiPaths {
  */
 export function readPki(folder: string): Pki {
   const paths = pkiPaths(folder);
-  const caCertificate = readText(paths.caCertificate);
-  const certificate = readText(paths.certificate);
+  const journal = readJournal(folder);
+  const caCertificate = journal?.caCertificate ?? readText(paths.caCertificate);
+  const certificate = journal?.certificate ?? readText(paths.certificate);
   const key = readText(paths.key);
   const ca = loadCa({
     certificate: caCertificate,
-    key: readTextIfThere(paths.caKey),
+    key: journal === null ? readTextIfThere(paths.caKey) : journal.caKey,
     wallNowMs: null,
   });
   const [leaf] = parseCertificates(certificate) ?? [];
-  if (leaf === undefined) throw corrupt(paths.certificate, 'it holds no whole certificate');
+  if (leaf === undefined) throw corrupt(paths.certificate, 'it contains no valid certificate');
   if (publicKeyHash(leaf.publicKey) !== publicKeyHash(publicHalf(key, paths.key))) {
     throw new OperatingError({
       code: 'pki-key-mismatch',
-      message: `${paths.key} is not the key of ${paths.certificate}`,
+      message: `${paths.key} does not match ${paths.certificate}`,
       hint: rejoinHint,
       facts: { path: paths.key },
     });
@@ -107,19 +113,75 @@ export function writePki(
 ): void {
   const paths = pkiPaths(folder);
   mkdirSync(folder, { recursive: true, mode: folderMode });
+  finishCaSwitch(folder);
   if (parts.key !== undefined) writeWhole(paths.key, parts.key);
   if (parts.caKey !== undefined && parts.caKey !== null) writeWhole(paths.caKey, parts.caKey);
   if (parts.caCertificate !== undefined) writeWhole(paths.caCertificate, parts.caCertificate);
   if (parts.certificate !== undefined) writeWhole(paths.certificate, parts.certificate);
 }
 
-const rejoinHint = 'wipe this node with `holdfast reset` and join it again with --replace NAME';
+/** Files that are only usable together. */
+interface CaSwitch {
+  readonly caCertificate: string;
+  readonly caKey: string | null;
+  readonly certificate: string;
+}
+
+/** Replaces the CA and the node certificate atomically, and deletes the old CA key. */
+export function switchCa(folder: string, ca: Ca, certificate: string): void {
+  const journal: CaSwitch = { caCertificate: ca.certificate, caKey: ca.key, certificate };
+  writeWhole(join(folder, journalName), JSON.stringify(journal));
+  finishCaSwitch(folder);
+}
+
+/** Completes a CA switch that a crash interrupted, if there is one. */
+export function finishCaSwitch(folder: string): void {
+  const journal = readJournal(folder);
+  if (journal === null) return;
+  const paths = pkiPaths(folder);
+  if (journal.caKey === null) rmSync(paths.caKey, { force: true });
+  else writeWhole(paths.caKey, journal.caKey);
+  writeWhole(paths.caCertificate, journal.caCertificate);
+  writeWhole(paths.certificate, journal.certificate);
+  const staged = readdirSync(folder).filter((name) => name.startsWith(stagedPrefix));
+  for (const name of [...staged, journalName]) rmSync(join(folder, name), { force: true });
+  syncFolder(folder);
+}
+
+function readJournal(folder: string): CaSwitch | null {
+  const path = join(folder, journalName);
+  const text = readTextIfThere(path);
+  try {
+    return text === null ? null : (JSON.parse(text) as CaSwitch);
+  } catch {
+    throw corrupt(path, 'it is not valid JSON');
+  }
+}
+
+/** Stores the key of a new CA for the agent, which installs it once the rotation is committed. */
+export function stageCaKey(folder: string, ca: Ca): void {
+  writeWhole(stagedPath(folder, ca.hash), defined(ca.key, 'the key of a new CA'));
+}
+
+export function readStagedCaKey(folder: string, hash: string): string | null {
+  return readTextIfThere(stagedPath(folder, hash));
+}
+
+export function removeStagedCaKey(folder: string, hash: string): void {
+  rmSync(stagedPath(folder, hash), { force: true });
+}
+
+function stagedPath(folder: string, hash: string): string {
+  return join(folder, `${stagedPrefix}${hash.replaceAll(/\W/g, '-')}.key`);
+}
+
+const rejoinHint = 'run `holdfast reset`, then rejoin with `holdfast join --replace NAME`';
 
 function publicHalf(keyPem: string, path: string) {
   try {
     return createPublicKey(createPrivateKey(keyPem));
   } catch {
-    throw corrupt(path, 'it holds no whole private key');
+    throw corrupt(path, 'it contains no valid private key');
   }
 }
 
@@ -151,7 +213,7 @@ function readTextIfThere(path: string): string | null {
     throw new OperatingError({
       code: 'pki-unreadable',
       message: `${path} cannot be read (${errorCode(error) ?? 'unknown error'})`,
-      hint: 'run as root, and see that the data directory belongs to root',
+      hint: 'run as root, and check that root owns the data directory',
       facts: { path },
       cause: error,
     });
@@ -163,7 +225,7 @@ function writeWhole(path: string, text: string): void {
   try {
     const file = openSync(draft, 'wx', fileMode);
     try {
-      writeSync(file, text);
+      writeFileSync(file, text);
       fsyncSync(file);
     } finally {
       closeSync(file);

@@ -29,6 +29,9 @@ export interface NodeCertificate {
 
 export type TimeValidity = 'valid' | 'expired' | 'not-yet-valid';
 
+/** Reports a member that was accepted by its key although its certificate is not valid now. */
+export type TimeAlarm = (nodeId: string, time: TimeValidity, certificate?: NodeCertificate) => void;
+
 export type Verification =
   | { readonly ok: true; readonly time: TimeValidity; readonly certificate: NodeCertificate }
   | { readonly ok: false; readonly reason: 'foreign-ca' | 'not-a-node-certificate' };
@@ -67,6 +70,15 @@ export function parseCertificates(pem: string): readonly X509Certificate[] | nul
 
 /** What the certificate says of its node; null where it is no node certificate of Holdfast. */
 export function inspectNodeCertificate(certificate: X509Certificate): NodeCertificate | null {
+  try {
+    return readNodeCertificate(certificate);
+  } catch {
+    // Any client can present a certificate, including one with fields that cannot be decoded.
+    return null;
+  }
+}
+
+function readNodeCertificate(certificate: X509Certificate): NodeCertificate | null {
   const uris = (certificate.subjectAltName ?? '').split(', ').filter((n) => n.startsWith('URI:'));
   const match = uris.length === 1 ? uriPattern.exec(uris[0] ?? '') : null;
   const [, clusterId = '', nodeId = ''] = match ?? [];

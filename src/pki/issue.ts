@@ -1,9 +1,6 @@
 /**
  * Making certificates: the cluster's CA, requests, and node certificates signed by the CA. The only
  * importer of the X.509 library, which costs a process some 15 MB and 40 ms: load it lazily.
- *
- * A certificate starts 24 hours in the past, so that a host whose clock stands an hour back still
- * accepts a peer that was admitted just now.
  */
 import 'reflect-metadata';
 import {
@@ -13,18 +10,18 @@ import {
   type KeyObject,
   randomBytes,
   type webcrypto,
+  X509Certificate,
 } from 'node:crypto';
 import * as x509 from '@peculiar/x509';
 import type { Millis } from '../base/clock.ts';
 import { OperatingError } from '../base/errors.ts';
+import { caScope, endorse, endorsementOf, endorsementScheme } from './endorsement.ts';
 import { isIdentifier, nodeUri, publicKeyHash } from './inspect.ts';
+import { backdateMs, caLifeMs, nodeLifeMs } from './validity.ts';
 
-const dayMs = 24 * 3_600_000;
-export const caLifeMs: Millis = 3_650 * dayMs;
-export const nodeLifeMs: Millis = 365 * dayMs;
-export const backdateMs: Millis = dayMs;
+export { backdateMs, caLifeMs, nodeLifeMs };
 
-/** A request for a P-256 key is under 1 KB; more is not parsed. */
+/** A request with the longest endorsement is about 6 KB. */
 const maxRequestChars = 8_192;
 const serverAuth = '1.3.6.1.5.5.7.3.1';
 const clientAuth = '1.3.6.1.5.5.7.3.2';
@@ -41,19 +38,33 @@ export function createKey(): string {
   return privateKey.export({ type: 'pkcs8', format: 'pem' }).toString();
 }
 
-/** A new CA for one cluster: its own key, ten years, able to sign nodes but no other CA. */
+/** A new cluster CA with its own key. It can sign node certificates, but no further CA. */
 export async function createCa(options: {
   readonly clusterName: string;
   readonly wallNowMs: Millis;
+  /** Issues the CA as an intermediate; the result is then a bundle of both certificates. */
+  readonly parent?: KeyedCertificate | undefined;
+  /** The CA that is being rotated out, which endorses the new one. */
+  readonly predecessor?: KeyedCertificate | undefined;
 }): Promise<KeyedCertificate> {
+  const { parent, predecessor, wallNowMs } = options;
   const key = createKey();
   const keys = await keyPair(key);
-  const certificate = await x509.X509CertificateGenerator.createSelfSigned({
+  const keyHash = publicKeyHash(createPublicKey(key));
+  // Through DER, so that a private key in the same PEM file cannot end up in the bundle.
+  const issuer = parent && new x509.X509Certificate(new X509Certificate(parent.certificate).raw);
+  const signing = await signingKey(parent?.key ?? key);
+  // Unique, because the parent may be a former CA of the same cluster.
+  const subject = commonName(`holdfast-ca ${keyHash.slice(0, 8)} ${options.clusterName}`);
+  const certificate = await x509.X509CertificateGenerator.create({
     serialNumber: serialNumber(),
-    name: commonName(`holdfast-ca ${options.clusterName}`),
-    notBefore: new Date(options.wallNowMs - backdateMs),
-    notAfter: new Date(options.wallNowMs + caLifeMs),
-    keys,
+    subject,
+    issuer: issuer?.subjectName ?? subject,
+    notBefore: new Date(wallNowMs - backdateMs),
+    notAfter: new Date(Math.min(wallNowMs + caLifeMs, issuer?.notAfter.getTime() ?? Infinity)),
+    publicKey: keys.publicKey,
+    signingKey: signing.key,
+    signingAlgorithm: signing.algorithm,
     extensions: [
       new x509.BasicConstraintsExtension(true, 0, true),
       new x509.KeyUsagesExtension(
@@ -61,21 +72,70 @@ export async function createCa(options: {
         true,
       ),
       await x509.SubjectKeyIdentifierExtension.create(keys.publicKey),
+      ...(issuer === undefined ? [] : intermediateExtensions(issuer)),
+      ...endorsementExtensions(predecessor && endorseSuccessor(predecessor, keyHash)),
     ],
   });
-  return { certificate: pem(certificate), key };
+  return { certificate: pem(certificate) + (issuer === undefined ? '' : pem(issuer)), key };
+}
+
+/** The name constraints keep a stolen intermediate from impersonating the operator's servers. */
+function intermediateExtensions(issuer: x509.X509Certificate): x509.Extension[] {
+  // NameConstraints (RFC 5280 4.2.1.10), for which the library has no class.
+  const tag = { sequence: 0x30, permitted: 0xa0, excluded: 0xa1, dnsName: 0x82, ipAddress: 0x87 };
+  const der = (type: number, ...content: number[]): number[] => [type, content.length, ...content];
+  const subtree = (type: number, name: Buffer): number[] =>
+    der(tag.sequence, ...der(type, ...name));
+  const anyIpv4 = subtree(tag.ipAddress, Buffer.alloc(8));
+  const anyIpv6 = subtree(tag.ipAddress, Buffer.alloc(32));
+  const constraints = der(
+    tag.sequence,
+    ...der(tag.permitted, ...subtree(tag.dnsName, Buffer.from('holdfast'))),
+    ...der(tag.excluded, ...anyIpv4, ...anyIpv6),
+  );
+  const keyId = issuer.getExtension(x509.SubjectKeyIdentifierExtension)?.keyId;
+  return [
+    new x509.Extension('2.5.29.30', true, Uint8Array.from(constraints)),
+    ...(keyId === undefined ? [] : [new x509.AuthorityKeyIdentifierExtension(keyId)]),
+  ];
+}
+
+function endorseSuccessor({ certificate, key }: KeyedCertificate, keyHash: string): string {
+  const endorser = {
+    id: caScope,
+    key,
+    endorsement: endorsementOf(new X509Certificate(certificate)),
+  };
+  return endorse(endorser, caScope, { id: caScope, publicKeyHash: keyHash }, true);
+}
+
+function endorsementExtensions(endorsement = ''): x509.Extension[] {
+  if (endorsement === '') return [];
+  return [new x509.AuthorityInfoAccessExtension({ caIssuers: endorsementScheme + endorsement })];
+}
+
+/** An endorsement is verified by its own signatures, so it is safe to copy from a request. */
+function requestedEndorsement(request: x509.Pkcs10CertificateRequest): string | undefined {
+  const access = request.extensions.find(
+    (each) => each instanceof x509.AuthorityInfoAccessExtension,
+  );
+  const uri = access?.caIssuers[0]?.value;
+  return uri?.startsWith(endorsementScheme) ? uri.slice(endorsementScheme.length) : undefined;
 }
 
 /** A certificate request (PKCS #10) that proves possession of `key` (PEM). */
 export async function createRequest(options: {
   readonly key: string;
   readonly name: string;
+  /** Carried over into the renewed certificate. */
+  readonly endorsement?: string;
 }): Promise<string> {
   const keys = await keyPair(options.key);
   const request = await x509.Pkcs10CertificateRequestGenerator.create({
     name: commonName(options.name),
     keys,
     signingAlgorithm: { name: 'ECDSA', hash: 'SHA-256' },
+    extensions: endorsementExtensions(options.endorsement),
   });
   return pem(request);
 }
@@ -89,18 +149,20 @@ export interface NodeCertificateRequest {
   readonly nodeId: string;
   readonly name: string;
   readonly wallNowMs: Millis;
+  /** Default: the endorsement in the request. */
+  readonly endorsement?: string | undefined;
 }
 
 /**
  * Signs a node certificate (PEM) for one year, or less where the CA ends earlier. Of the request
- * only the key counts: every name comes from the signer.
+ * only the key and the endorsement are used: every name comes from the signer.
  *
  * @throws OperatingError `bad-request` for an unusable request.
  */
 export async function issueNodeCertificate(request: NodeCertificateRequest): Promise<string> {
   const { clusterId, nodeId } = request;
   if (!isIdentifier(clusterId) || !isIdentifier(nodeId)) {
-    throw badRequest('the ids do not fit into a certificate');
+    throw badRequest('the cluster ID or node ID is invalid');
   }
   const csr = await readRequest(request.csr);
   const issuer = new x509.X509Certificate(request.ca.certificate);
@@ -125,6 +187,7 @@ export async function issueNodeCertificate(request: NodeCertificateRequest): Pro
       ]),
       await x509.SubjectKeyIdentifierExtension.create(csr.publicKey),
       await x509.AuthorityKeyIdentifierExtension.create(issuer.publicKey),
+      ...endorsementExtensions(request.endorsement ?? requestedEndorsement(csr)),
     ],
   });
   return pem(certificate);

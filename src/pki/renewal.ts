@@ -1,17 +1,18 @@
 /**
- * Keeps a node's certificate alive: at two thirds of its life a new one is signed for the same key,
- * here where this node has the CA's key, else by the leader. Looked at when the agent starts, each
- * hour, and when somebody asks; a failure is tried again within minutes.
+ * Renews the node certificate, for the same key, at two thirds of its lifetime or when the CA
+ * changes. Checks at startup and hourly; after a failure or with a wrong clock, every minute.
  */
 import { X509Certificate } from 'node:crypto';
 import { defined } from '../base/assert.ts';
 import type { Clock, Millis, Timer } from '../base/clock.ts';
-import { describeError } from '../base/errors.ts';
+import { describeError, OperatingError } from '../base/errors.ts';
 import type { Logger } from '../base/log.ts';
-import { type NodeKeys, writePki } from './files.ts';
-import { inspectNodeCertificate, type NodeCertificate, renewalDue } from './inspect.ts';
+import type { Ca } from './ca.ts';
+import { endorsementOf } from './endorsement.ts';
+import { finishCaSwitch, type NodeKeys, switchCa, writePki } from './files.ts';
+import { inspectNodeCertificate, isSignedBy, type NodeCertificate, renewalDue } from './inspect.ts';
 
-const lookEveryMs: Millis = 3_600_000;
+const checkEveryMs: Millis = 3_600_000;
 const retryMs: Millis = 60_000;
 
 export interface RenewalParts {
@@ -21,28 +22,29 @@ export interface RenewalParts {
   readonly folder: string;
   readonly keys: NodeKeys;
   readonly name: string;
+  /** The CA on disk. The agent could not start with a certificate from another one. */
+  readonly ca?: () => Ca;
+  /** Whether the wall clock is right even though the certificate is dated in the future. */
+  readonly isClockConfirmed?: () => boolean;
   /** Signs a PEM request for this node. */
-  readonly sign: (csr: string) => Promise<string>;
-  /** Takes what was renewed, once it is on disk. */
-  readonly onRenewed: (keys: NodeKeys) => void;
+  readonly sign: (csr: string, newCa?: Ca) => Promise<string>;
+  /** Called once the new certificate is on disk. */
+  readonly onRenewed: (keys: NodeKeys, newCa?: Ca) => void;
 }
 
 export class Renewal {
   readonly #parts: RenewalParts;
-  #keys: NodeKeys;
   #certificate: NodeCertificate;
   #timer: Timer | null = null;
   #stopped = false;
 
   constructor(parts: RenewalParts) {
     this.#parts = parts;
-    this.#keys = parts.keys;
     this.#certificate = parse(parts.keys.certificate);
   }
 
-  /** Looks now, and then from time to time. */
   start(): void {
-    this.#look();
+    void this.#check();
   }
 
   stop(): void {
@@ -55,45 +57,60 @@ export class Renewal {
     return this.#certificate;
   }
 
-  /** Renews now; resolves with the new certificate. Rejects with what the signer says. */
-  async renew(): Promise<NodeCertificate> {
-    const { folder, name, sign, onRenewed, log } = this.#parts;
-    const { key } = this.#keys;
+  /**
+   * Renews now. Rejects with the signer's error or `bad-answer`, and then keeps the certificate.
+   *
+   * @param newCa installed together with the certificate that it signs
+   */
+  async renew(newCa?: Ca): Promise<NodeCertificate> {
+    const { folder, name, keys, sign, onRenewed, log } = this.#parts;
+    const { key } = keys;
     // The X.509 library is slow to load, and needed once in eight months.
     const { createRequest } = await import('./issue.ts');
-    const certificate = await sign(await createRequest({ key, name }));
-    const renewed = parse(certificate);
-    writePki(folder, { certificate });
-    this.#keys = { certificate, key };
+    const endorsement = endorsementOf(new X509Certificate(keys.certificate));
+    const certificate = await sign(await createRequest({ key, name, endorsement }), newCa);
+    const renewed = this.#validate(certificate, newCa ?? this.#parts.ca?.());
+    if (newCa === undefined) writePki(folder, { certificate });
+    else switchCa(folder, newCa, certificate);
     this.#certificate = renewed;
-    onRenewed(this.#keys);
+    onRenewed({ certificate, key }, newCa);
     log.info('certificate.renewed', { expires: new Date(renewed.notAfterMs).toISOString() });
     return renewed;
   }
 
-  #look(): void {
-    if (this.#stopped) return;
-    const { clock, log } = this.#parts;
-    const { certificate } = this;
-    const early = clock.wallNow() < certificate.notBeforeMs;
-    if (!early && !renewalDue(certificate, clock.wallNow())) {
-      this.#again(lookEveryMs);
-      return;
+  #validate(pem: string, ca: Ca | undefined): NodeCertificate {
+    const [issuer] = ca?.authorities ?? [];
+    if (issuer !== undefined && !isSignedBy(new X509Certificate(pem), issuer)) {
+      throw unusable('is signed by another CA', 'check `holdfast cert rotate-ca --status`');
     }
-    this.renew().then(
-      () => this.#again(lookEveryMs),
-      (error: unknown) => {
-        const expires = new Date(certificate.notAfterMs).toISOString();
-        log.warn('certificate.renewal-failed', { expires, why: describeError(error) });
-        this.#again(retryMs);
-      },
-    );
+    const renewed = parse(pem);
+    if (renewed.notAfterMs < this.#parts.clock.wallNow()) {
+      throw unusable('has already expired', 'check the clocks of this host and of the leader');
+    }
+    return renewed;
   }
 
-  #again(delayMs: Millis): void {
-    if (this.#stopped) return;
-    this.#timer = this.#parts.clock.after(delayMs, () => this.#look());
+  async #check(): Promise<void> {
+    const { clock, log, folder, isClockConfirmed } = this.#parts;
+    const { certificate } = this;
+    // A clock in the past (no RTC) would replace a good certificate with an expired one.
+    const isEarly = clock.wallNow() < certificate.notBeforeMs;
+    let delayMs = isEarly ? retryMs : checkEveryMs;
+    try {
+      finishCaSwitch(folder);
+      const isDue = isEarly ? isClockConfirmed?.() : renewalDue(certificate, clock.wallNow());
+      if (isDue) await this.renew();
+    } catch (error) {
+      const expires = new Date(certificate.notAfterMs).toISOString();
+      log.warn('certificate.renewal-failed', { expires, why: describeError(error) });
+      delayMs = retryMs;
+    }
+    if (!this.#stopped) this.#timer = clock.after(delayMs, () => void this.#check());
   }
+}
+
+function unusable(why: string, hint: string): OperatingError {
+  return new OperatingError({ code: 'bad-answer', message: `the new certificate ${why}`, hint });
 }
 
 function parse(certificate: string): NodeCertificate {

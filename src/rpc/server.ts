@@ -9,7 +9,7 @@ import type { Prng } from '../base/prng.ts';
 import type { ApiServers } from '../cluster/api-servers.ts';
 import type { Operations } from '../cluster/operations.ts';
 import type { PeerAddress, Transport } from '../cluster/ports.ts';
-import type { TimeValidity } from '../pki/inspect.ts';
+import type { TimeAlarm } from '../pki/inspect.ts';
 import type { Message } from '../raft/message.ts';
 import type { NodeId } from '../raft/types.ts';
 import { type HostPort, parseHostPort } from './address.ts';
@@ -26,7 +26,12 @@ import { Refusals } from './refusals.ts';
 import { DiscoveryServer } from './servers/discovery-server.ts';
 import { defaultGateLimits, type GateLimits, plainAddress } from './tls/handshake-gate.ts';
 import { NodeTls, type TlsMaterial } from './tls/material.ts';
-import type { Judgement, PeerIdentity, StandingOf } from './tls/peer-identity.ts';
+import {
+  isEndorsedByVoter,
+  type Judgement,
+  type PeerIdentity,
+  type StandingOf,
+} from './tls/peer-identity.ts';
 
 /** Addresses from which members came, beside those under which they are listed. */
 const maxSeenAddresses = 64;
@@ -56,7 +61,7 @@ export interface RpcOptions {
   readonly onUnreachable: (id: NodeId) => void;
   readonly onSnapshotResult: (id: NodeId, ok: boolean) => void;
   /** A known member was let in by its key although its certificate is out of time. */
-  readonly onTimeAlarm: (id: NodeId, time: TimeValidity) => void;
+  readonly onTimeAlarm: TimeAlarm;
   /** A copy of this member's disk was started there, and takes no part. */
   readonly onCopy?: (id: NodeId, where: string) => void;
   readonly gate?: GateLimits;
@@ -106,7 +111,12 @@ export class Rpc {
         adminService(this.#forwarder, {
           kind: 'member',
           nodeId: peer.nodeId,
-          isMember: () => this.#options.standingOf(peer.nodeId).kind === 'member',
+          isMember: () =>
+            this.#options.standingOf(peer.nodeId).kind === 'member' && this.#welcome(peer),
+          witness: () => {
+            const standing = this.#options.standingOf(peer.nodeId);
+            return standing.kind === 'member' ? standing.witness : undefined;
+          },
           onCopy: (where) => this.#options.onCopy?.(peer.nodeId, where),
         }),
       ],
@@ -212,12 +222,15 @@ export class Rpc {
   #welcome(peer: PeerIdentity): boolean {
     const standing = this.#options.standingOf(peer.nodeId);
     if (standing.kind === 'member') return standing.publicKeyHash === peer.publicKeyHash;
-    // Who asked for its own removal must get the answer: it stays as long as it is told the news.
-    return standing.kind === 'unknown' || this.#peers.has(peer.nodeId);
+    // A removed member stays connected for a grace period, to learn of its removal.
+    if (standing.kind === 'removed') return this.#peers.has(peer.nodeId);
+    if (standing.needsEndorsement !== true) return true;
+    return isEndorsedByVoter(peer, this.#tls.clusterId, this.#options.standingOf);
   }
 
   #admitted(judged: Extract<Judgement, { ok: true }>, from: string | undefined): void {
-    if (judged.time !== 'valid') this.#options.onTimeAlarm(judged.peer.nodeId, judged.time);
+    const { peer, time, certificate } = judged;
+    if (time !== 'valid') this.#options.onTimeAlarm(peer.nodeId, time, certificate);
     if (!judged.known || from === undefined || this.#seenAddresses.has(plainAddress(from))) return;
     if (this.#seenAddresses.size >= maxSeenAddresses) this.#seenAddresses.clear();
     this.#seenAddresses.add(plainAddress(from));

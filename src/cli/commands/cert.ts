@@ -1,9 +1,31 @@
-/** `holdfast cert list|renew`: certificates renew themselves; this shows them, or does it now. */
-import { type OutputOptions, print, type Register, withAgent, withOutput } from '../context.ts';
+/** `holdfast cert list|renew|rotate-ca`: member certificates and the cluster CA. */
+import type { Command } from 'commander';
+import type { CaStatus } from '../../cluster/operations.ts';
+import {
+  type Context,
+  type Done,
+  type OutputOptions,
+  pathsOf,
+  print,
+  type Register,
+  withAgent,
+  withOutput,
+} from '../context.ts';
 import { shortTime, span, table } from '../table.ts';
+import { UsageError } from '../usage.ts';
+import { durationValue } from '../values.ts';
+
+interface RotateOptions extends OutputOptions {
+  readonly status?: boolean;
+  readonly allowOffline?: boolean;
+  readonly force?: boolean;
+  readonly caCert?: string;
+  readonly caKey?: string;
+  readonly timeout: string;
+}
 
 export const registerCert: Register = (program, context, done) => {
-  const cert = program.command('cert').description('certificates of the members: list, renew');
+  const cert = program.command('cert').description('list and renew certificates, rotate the CA');
 
   withOutput(cert.command('list').description('list the certificates of all members')).action(
     done(async (options: OutputOptions) => {
@@ -25,11 +47,71 @@ export const registerCert: Register = (program, context, done) => {
     done(async (options: OutputOptions) => {
       const renewed = await withAgent(context, options, (agent) => agent.renewCertificate());
       const until = renewed.expires === null ? 'unknown' : shortTime(renewed.expires);
-      print(context, options, renewed, `${renewed.name} has a new certificate until ${until}\n`);
+      print(
+        context,
+        options,
+        renewed,
+        `${renewed.name} has a new certificate, valid until ${until}\n`,
+      );
       return 0;
     }),
   );
+
+  addRotateCa(cert, context, done);
 };
+
+function addRotateCa(cert: Command, context: Context, done: Done): void {
+  withOutput(cert.command('rotate-ca').description('replace the cluster CA without downtime'))
+    .option('--status', 'only show which members use the current CA')
+    .option('--allow-offline', 'do not wait for offline members; they switch when they return')
+    .option('--force', 'start a new rotation despite an unfinished one or a suspect clock')
+    .option('--ca-cert <file>', 'issue the new CA from this CA (PEM); needs --ca-key')
+    .option('--ca-key <file>', 'key of --ca-cert (PEM); used once, never stored')
+    .option('--timeout <duration>', 'how long to wait for the members', '2m')
+    .action(
+      done(async (options: RotateOptions) => {
+        const status = options.status
+          ? await withAgent(context, options, (agent) => agent.caStatus())
+          : await rotateCa(context, options);
+        const { caHash, members } = status;
+        const complete = members.every(({ current }) => current);
+        print(context, options, { caHash, complete, members }, caText(status));
+        return 0;
+      }),
+    );
+}
+
+async function rotateCa(context: Context, options: RotateOptions): Promise<CaStatus> {
+  const { caCert: certificate, caKey: key, allowOffline = false, force = false } = options;
+  if ((certificate === undefined) !== (key === undefined)) {
+    throw new UsageError('--ca-cert and --ca-key must be used together');
+  }
+  const ca = certificate === undefined || key === undefined ? null : { certificate, key };
+  const request = {
+    ca,
+    allowOffline,
+    force,
+    timeoutMs: durationValue('--timeout', options.timeout),
+  };
+  const { rotate } = await import('../ca-rotation.ts');
+  return withAgent(context, options, (agent) =>
+    rotate(request, {
+      agent,
+      clock: context.clock,
+      folder: pathsOf(options).pki,
+      say: (line) => context.terminal.err(`${line}\n`),
+    }),
+  );
+}
+
+function caText({ caHash, members }: CaStatus): string {
+  const rows = members.map(({ name, current, reachable }) => [
+    name,
+    current ? 'current' : 'pending',
+    reachable ? 'yes' : 'no',
+  ]);
+  return `CA hash: ${caHash}\n\n${table(['member', 'ca', 'reachable'], rows)}`;
+}
 
 function remaining(ms: number): string {
   if (Number.isNaN(ms)) return '';

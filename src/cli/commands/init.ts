@@ -76,8 +76,8 @@ export const registerInit: Register = (program, context, done) => {
       `address of the status page and metrics (127.0.0.1:${defaultHttpPort})`,
     )
     .option('--token-file <file>', 'use this join token; - for standard input')
-    .option('--ca-cert <file>', 'use this CA (PEM); with --ca-key')
-    .option('--ca-key <file>', 'the key of --ca-cert (PEM)')
+    .option('--ca-cert <file>', 'issue the cluster CA from this CA (PEM); needs --ca-key')
+    .option('--ca-key <file>', 'key of --ca-cert (PEM); used once, never stored')
     .option('--peers <hosts>', 'refuse if one of these hosts already runs a cluster', joined)
     .option('--beside', 'leave the VIP with its current tool until `migrate run`')
     .action(

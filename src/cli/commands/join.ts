@@ -25,7 +25,7 @@ interface JoinOptions extends OutputOptions {
   readonly advertise?: string;
   readonly interface?: string;
   readonly httpListen?: string;
-  readonly role: string;
+  readonly role?: string;
   readonly replace?: string;
 }
 
@@ -55,7 +55,10 @@ export const registerJoin: Register = (program, context, done) => {
       '--http-listen <host:port>',
       `address of the status page and metrics (127.0.0.1:${defaultHttpPort})`,
     )
-    .option('--role <role>', 'voter, or witness: votes and never holds a VIP', 'voter')
+    .option(
+      '--role <role>',
+      'voter, or witness (never holds a VIP); default: the token’s role, or voter',
+    )
     .option('--replace <name>', 'replace a member whose disk is lost')
     .action(
       done(async (peer: string, options: JoinOptions) => {
@@ -97,13 +100,15 @@ async function requestOf(
   const { defaultNodeName } = await import('../prepare/host.ts');
   const { givenToken } = await import('../prepare/secrets.ts');
   const { advertise, httpListen, replace } = options;
-  const role = choiceValue('--role', options.role, ['voter', 'witness']);
+  const { joinRoles, tokenRole } = await import('../../cluster/state/tokens.ts');
+  const token = await givenToken(context, options);
+  const role = choiceValue('--role', options.role ?? tokenRole(token ?? '') ?? 'voter', joinRoles);
   if (role === 'witness' && options.interface !== undefined) {
     throw new UsageError('--interface contradicts --role witness, which never holds a VIP');
   }
   return {
     peer: endpointValue('the peer', peer, defaultGrpcPort),
-    token: await givenToken(context, options),
+    token,
     caHash: matchingValue(
       '--ca-hash',
       options.caHash.toLowerCase(),
@@ -138,18 +143,21 @@ async function already(
   paths: Paths,
 ): Promise<JoinResult> {
   const { readPki } = await import('../../pki/files.ts');
-  const { hash } = readPki(paths.pki).ca;
+  const { caHashOf } = await import('../../pki/inspect.ts');
+  const { hash, authorities } = readPki(paths.pki).ca;
+  // The CA may have been rotated since the first join.
+  const joinedWith = origin['CA hash'] ?? hash;
   const reset = `holdfast reset --yes${dataDirSuffix(paths)}`;
   const begin = `to start over, run \`holdfast leave\` and \`${reset}\``;
   const here = `this host is already a member of ${config.cluster.name} as ${config.node.name}`;
   const facts = { clusterId: config.cluster.id, nodeName: config.node.name };
-  if (hash !== request.caHash) {
+  if (![joinedWith, ...authorities.map(caHashOf)].includes(request.caHash)) {
     const message = `${here}, which is another cluster: its CA is ${hash}`;
     throw new OperatingError({ code: 'other-cluster', message, hint: begin, facts });
   }
   const { differences } = await import('../prepare/node-dir.ts');
   const { originOf } = await import('../prepare/enter.ts');
-  const wanted = originOf({ ...request, token: '' });
+  const wanted = originOf({ ...request, token: '', caHash: joinedWith });
   // Whoever runs the join command on the founder too has the same cluster in mind.
   const founder = origin.command === 'init' && config.node.name === request.name;
   const [difference] = founder ? [] : differences(origin, wanted);

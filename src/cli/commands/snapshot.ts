@@ -91,8 +91,8 @@ function registerRestore(snapshot: Command, context: Context, done: Done): void 
       '--http-listen <host:port>',
       `address of the status page and metrics (127.0.0.1:${defaultHttpPort})`,
     )
-    .option('--ca-cert <file>', 'use this CA (PEM); with --ca-key')
-    .option('--ca-key <file>', 'the key of --ca-cert (PEM)')
+    .option('--ca-cert <file>', 'issue the cluster CA from this CA (PEM); needs --ca-key')
+    .option('--ca-key <file>', 'key of --ca-cert (PEM); used once, never stored')
     .option('--yes', "confirm: replace this node's data and leave its cluster")
     .action(
       done(async (file: string, options: RestoreOptions) => {

@@ -1,6 +1,4 @@
-/**
- * `holdfast token create|list|revoke`: what lets a further host in, or tells it of the API servers.
- */
+/** `holdfast token create|list|revoke`: tokens for joining hosts and for `holdfast local`. */
 import { errorCode, OperatingError } from '../../base/errors.ts';
 import type { CreatedToken, Operations } from '../../cluster/operations.ts';
 import {
@@ -13,10 +11,11 @@ import {
 } from '../context.ts';
 import { shortTime, table } from '../table.ts';
 import { UsageError } from '../usage.ts';
-import { countValue, durationValue } from '../values.ts';
+import { choiceValue, countValue, durationValue } from '../values.ts';
 
 interface CreateOptions extends OutputOptions {
   readonly local?: boolean;
+  readonly role?: string;
   readonly ttl?: string;
   readonly uses?: string;
   readonly description: string;
@@ -31,24 +30,23 @@ const localTtl = '87600h';
 const maxUses = 10_000;
 
 export const registerToken: Register = (program, context, done) => {
-  const token = program
-    .command('token')
-    .description('tokens of joining hosts: create, list, revoke');
+  const token = program.command('token').description('create, list and revoke tokens');
 
-  withOutput(token.command('create').description('create a token with which hosts may join'))
-    .option('--local', 'one for `holdfast local` alone: with it nobody can join')
-    .option('--ttl <duration>', `how long it lives (default: ${usualTtl}; with --local 10 years)`)
-    .option('--uses <n>', 'how many joins it is good for (default: any number)')
-    .option('--description <text>', 'what it is for', '')
-    .option('--print-join-command', 'print the join command alone')
+  withOutput(token.command('create').description('create a join token or a worker token'))
+    .option('--role <role>', 'admit only this role: voter or witness (default: either)')
+    .option('--local', 'create a worker token, valid only for `holdfast local`')
+    .option('--ttl <duration>', `lifetime (default: ${usualTtl}; 10 years with --local)`)
+    .option('--uses <n>', 'maximum number of joins (default: unlimited)')
+    .option('--description <text>', 'note shown by `token list`', '')
+    .option('--print-join-command', 'print only the join command')
     .action(
       done(async (options: CreateOptions) => {
         const created = await withAgent(context, options, (agent) => create(agent, options));
         const text =
           options.printJoinCommand === true
             ? `${created.joinCommand}\n`
-            : `${created.token}\n\nIt lives until ${shortTime(created.expires)}. ` +
-              `On a further host:\n  ${created.joinCommand}\n`;
+            : `${created.token}\n\nThe token expires at ${shortTime(created.expires)}. ` +
+              `On the new host, run:\n  ${created.joinCommand}\n`;
         print(context, options, created, text);
         return 0;
       }),
@@ -69,8 +67,8 @@ export const registerToken: Register = (program, context, done) => {
     }),
   );
 
-  withOutput(token.command('revoke').description('revoke a token at once'))
-    .argument('<id>', 'its first six letters')
+  withOutput(token.command('revoke').description('revoke a token immediately'))
+    .argument('<id>', 'the token ID: the part before the dot')
     .action(
       done(async (given: string, options: CommonOptions) => {
         // Whoever pastes the whole token means its public part; the secret goes no further.
@@ -90,23 +88,27 @@ async function create(agent: Operations, options: CreateOptions): Promise<Create
     description,
     token: null,
   };
-  if (!local) return agent.createToken(request);
-  if (uses !== undefined) throw new UsageError('--uses counts joins, and --local lets nobody join');
-  const { localTokenTtlMs } = await import('../../cluster/requests.ts');
-  if (request.ttlMs > localTokenTtlMs.high) throw new UsageError('--ttl is at most ten years');
-  const { generateToken } = await import('../../cluster/state/tokens.ts');
+  if (!local && options.role === undefined) return agent.createToken(request);
+  const { generateToken, joinRoles } = await import('../../cluster/state/tokens.ts');
   const { systemCrypto } = await import('../../pki/crypto.ts');
+  if (local) {
+    if (uses !== undefined) throw new UsageError('--uses cannot be combined with --local');
+    if (options.role !== undefined) throw new UsageError('--role cannot be combined with --local');
+    const { localTokenTtlMs } = await import('../../cluster/requests.ts');
+    if (request.ttlMs > localTokenTtlMs.high) throw new UsageError('--ttl is at most ten years');
+  }
+  const use = options.role === undefined ? 'local' : choiceValue('--role', options.role, joinRoles);
   try {
-    return await agent.createToken({ ...request, token: generateToken(systemCrypto(), 'local') });
+    return await agent.createToken({ ...request, token: generateToken(systemCrypto(), use) });
   } catch (error) {
-    // A leader that knows no such tokens takes it for a bad one, or its life for too long.
+    // An older leader rejects the prefix, or the lifetime of a worker token in these words.
     const code = errorCode(error);
-    if (code !== 'token-malformed' && code !== 'bad-request') throw error;
-    if (code === 'bad-request' && !/a token lives/.test(String(error))) throw error;
+    const rejectsTtl = local && code === 'bad-request' && /a token lives/.test(String(error));
+    if (code !== 'token-malformed' && !rejectsTtl) throw error;
     throw new OperatingError({
       code: 'version-too-old',
-      message: 'the leader runs a version that knows no `holdfast local`',
-      hint: 'upgrade it, or hand over to a newer one with `holdfast transfer`',
+      message: `the leader runs a version that does not support ${local ? '--local' : '--role'}`,
+      hint: 'upgrade all members, then try again',
       cause: error,
     });
   }

@@ -25,7 +25,7 @@ import { type Ca, certificateSigner, loadCa } from '../../pki/ca.ts';
 import { systemCrypto } from '../../pki/crypto.ts';
 import { writePki } from '../../pki/files.ts';
 import { parseCertificates } from '../../pki/inspect.ts';
-import { createCa, createKey, createRequest } from '../../pki/issue.ts';
+import { createCa, createKey, createRequest, type KeyedCertificate } from '../../pki/issue.ts';
 import { createDataDir } from '../../storage/data-dir.ts';
 import { placeVip } from '../../vip/placement.ts';
 import type { Link, VipPlacement } from '../../vip/ports.ts';
@@ -283,18 +283,20 @@ async function refuseRivals(peers: readonly Endpoint[], { clock, say }: World): 
   });
 }
 
-/** The CA of the operator's own, or a new one. */
+/** A new cluster CA. The operator's key only signs it as an intermediate and is never stored. */
 export async function chosenCa(
-  request: Pick<FoundRequest, 'ca' | 'clusterName'>,
+  { ca: files, clusterName }: Pick<FoundRequest, 'ca' | 'clusterName'>,
   clock: Clock,
+  predecessor?: KeyedCertificate,
 ): Promise<Ca> {
   const wallNowMs = clock.wallNow();
-  if (request.ca === null) {
-    const made = await createCa({ clusterName: request.clusterName, wallNowMs });
-    return loadCa({ ...made, wallNowMs: null });
+  let parent: KeyedCertificate | undefined;
+  if (files !== null) {
+    parent = { certificate: await readPem(files.certificate), key: await readPem(files.key) };
+    loadCa({ ...parent, wallNowMs });
   }
-  const certificate = await readPem(request.ca.certificate);
-  return loadCa({ certificate, key: await readPem(request.ca.key), wallNowMs });
+  const created = await createCa({ clusterName, wallNowMs, parent, predecessor });
+  return loadCa({ ...created, wallNowMs: null });
 }
 
 async function readPem(path: string): Promise<string> {

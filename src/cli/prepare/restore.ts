@@ -55,7 +55,8 @@ interface Ground {
 export async function restoreSnapshot(request: RestoreRequest, world: World): Promise<Restored> {
   const { paths } = world;
   const file = decodeSnapshotFile(request.text);
-  const state = decodeState(file.state);
+  // The new cluster uses this host's CA, not the one that the saved cluster rotated to.
+  const { ca: _, ...state } = decodeState(file.state);
   const lock = await lockNamespace();
   try {
     const existing = await existingNode(paths);

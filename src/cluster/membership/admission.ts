@@ -1,7 +1,4 @@
-/**
- * The leader's side of `join`: who comes with a good token and a name of its own gets an identity
- * that was never used before, a certificate for it, and a place among the learners.
- */
+/** The leader's side of `join`: checks the token, adds a learner and signs its certificate. */
 import type { Clock } from '../../base/clock.ts';
 import { OperatingError } from '../../base/errors.ts';
 import { parseIp } from '../../base/ip.ts';
@@ -18,7 +15,7 @@ import {
   type Member,
   memberByName,
 } from '../state/state.ts';
-import { authenticateToken } from '../state/tokens.ts';
+import { authenticateToken, tokenRole } from '../state/tokens.ts';
 import type { LocalFacts } from '../status/local-facts.ts';
 import { quorumWithout } from './promotion.ts';
 
@@ -46,7 +43,10 @@ export async function admit(ports: AdmissionPorts, request: AdmitRequest): Promi
   const view = node.view();
   checkShape(request);
   if (signer.caKey === null) throw cannotSign();
+  // A clock in the past would accept expired tokens.
+  signer.checkClock?.();
   const token = authenticateToken(crypto, view.state, request.token, clock.wallNow());
+  checkRole(view.state, request);
   checkVersion(request, clusterFormatVersion(view.state));
   refuseVipAsAddress(view.state, request.address);
   const publicKeyHash = await signer.publicKeyHashOf(request.csr);
@@ -90,23 +90,26 @@ async function answer(
   const { state } = ports.node.view();
   const member = memberByName(state, request.name);
   if (member === undefined || member.publicKeyHash !== outcome.publicKeyHash) {
-    throw badRequest(`the member ${request.name} was removed while it joined`);
+    throw badRequest(`the member ${request.name} was removed while it was joining`);
   }
   const { clusterId, clusterName, spec } = state;
+  // Read together with the start of signing, in case the CA is rotated meanwhile.
+  const { caCertificate, caKey } = signer;
   const certificate = await signer.sign({
     csr: request.csr,
     clusterId,
     nodeId: member.id,
     name: member.name,
     address: member.address,
+    admits: member,
   });
   return {
     clusterId,
     clusterName,
     nodeId: member.id,
     certificate,
-    caCertificate: signer.caCertificate,
-    caKey: member.joinsAs === 'witness' ? null : signer.caKey,
+    caCertificate,
+    caKey: member.joinsAs === 'voter' && request.role === 'voter' ? caKey : null,
     vips: spec.vips,
     members: state.members
       .filter((each) => each.id !== member.id)
@@ -127,7 +130,7 @@ function memberToReplace(
   const replaced = memberByName(state, replace);
   if (replaced === undefined) throw nobodyToReplace(state, replace);
   if (replaced.id === selfId) {
-    throw badRequest(`${replace} leads the cluster, so it is not lost and cannot be replaced`);
+    throw badRequest(`${replace} is the current leader and cannot be replaced`);
   }
   const status = node.raftStatus();
   const peer = status.peers.find((each) => each.id === replaced.id);
@@ -150,8 +153,23 @@ function nobodyToReplace(state: ClusterState, name: string): OperatingError {
   return new OperatingError({
     code: 'member-unknown',
     message: `there is no member named ${name} to replace; nothing was changed`,
-    hint: `the members are ${members.join(', ')}; a further host joins without --replace`,
+    hint: `the members are ${members.join(', ')}; omit --replace to add a host`,
     facts: { name, members },
+  });
+}
+
+/** A bound token admits only its role, and a witness token cannot displace a voter. */
+function checkRole(state: ClusterState, { token, role, replace }: AdmitRequest): void {
+  const bound = tokenRole(token);
+  const replacesVoter = replace !== null && memberByName(state, replace)?.joinsAs === 'voter';
+  if (bound === null || (bound === role && !(bound === 'witness' && replacesVoter))) return;
+  const action = bound === role ? `replace the voter ${replace}` : `admit a ${role}`;
+  const needed = bound === 'voter' ? 'witness' : 'voter';
+  throw new OperatingError({
+    code: 'token-wrong-role',
+    message: `a ${bound} token cannot ${action}; nothing was changed`,
+    hint: `create a token with \`holdfast token create --role ${needed}\``,
+    facts: { role: bound },
   });
 }
 
@@ -170,7 +188,7 @@ export function addressProblem(address: string): string | null {
   const match = /^(\[[0-9a-fA-F:.]+\]|[a-zA-Z0-9.-]{1,253}):(\d{1,5})$/.exec(address);
   const port = Number(match?.[2]);
   if (match === null || port < 1 || port > 65535) {
-    return `the address must be HOST:PORT (is ${address.slice(0, 80)})`;
+    return `the address must be HOST:PORT (got ${address.slice(0, 80)})`;
   }
   const bytes = parseIp(hostOf(address));
   if (bytes?.every((byte) => byte === 0)) return 'peers cannot dial an unspecified address';
@@ -187,8 +205,8 @@ export function refuseVipAsAddress({ spec }: ClusterState, address: string): voi
   if (!spec.vips.some((vip) => vip.address === host)) return;
   throw new OperatingError({
     code: 'address-is-vip',
-    message: `${host} is a VIP of the cluster, so it can be no member’s own address`,
-    hint: 'give an address of that host’s own; nothing was changed',
+    message: `${host} is a VIP of the cluster, so it cannot be a member address`,
+    hint: 'use the host’s own address; nothing was changed',
     facts: { address },
   });
 }
@@ -197,7 +215,7 @@ function checkVersion(request: AdmitRequest, needed: number): void {
   if (request.formatVersion >= needed) return;
   throw new OperatingError({
     code: 'version-too-old',
-    message: `the cluster is at format ${needed}; this version knows ${request.formatVersion}`,
+    message: `the cluster uses format ${needed}; this version supports ${request.formatVersion}`,
     hint: 'install the version that the members run',
     facts: { needed, found: request.formatVersion },
   });
@@ -207,7 +225,7 @@ function cannotSign(): OperatingError {
   return new OperatingError({
     code: 'ca-key-missing',
     message: 'the leader has no CA key and cannot sign certificates',
-    hint: 'hand over to a voter that has it with `holdfast transfer`, then try again',
+    hint: 'move leadership to a voter that has it with `holdfast transfer`, then try again',
   });
 }
 

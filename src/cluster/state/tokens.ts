@@ -73,13 +73,13 @@ export function tokenId(token: string, use: TokenUse = 'join'): string {
   const form = use === 'join' ? 'abcdef.0123456789abcdef' : 'local-abcdef.0123456789abcdef';
   const other =
     use === 'join'
-      ? 'this token only leads `holdfast local` to the API servers, and lets no host join'
-      : 'this token lets hosts join the cluster, and `holdfast local` takes none of these';
+      ? 'this token is only valid for `holdfast local` and cannot be used to join'
+      : 'this is a join token, which `holdfast local` does not accept';
   const name = use === 'join' ? 'join token' : 'token for `holdfast local`';
   throw new OperatingError({
     code: 'token-malformed',
     message: isToken ? other : `this is not a ${name}, which looks like ${form}`,
-    hint: `make one on a member ${hints[use]}`,
+    hint: `create one on a member ${hints[use]}`,
   });
 }
 
@@ -108,7 +108,7 @@ export function checkToken(
   nowWallMs: number,
   use: TokenUse = 'join',
 ): TokenProblem | null {
-  const hint = `make a new one on a member ${hints[use]}`;
+  const hint = `create a new one on a member ${hints[use]}`;
   const kind = use === 'join' ? 'join token' : 'token';
   if (token === undefined) {
     return { code: 'token-unknown', message: `the cluster does not know this ${kind}`, hint };
@@ -121,7 +121,7 @@ export function checkToken(
     return { code: 'token-expired', message: `the ${kind} ${token.id} expired at ${when}`, hint };
   }
   if (token.usesLeft !== null && token.usesLeft <= 0) {
-    const message = `the ${kind} ${token.id} was used as often as it may be`;
+    const message = `the ${kind} ${token.id} has no uses left`;
     return { code: 'token-used-up', message, hint };
   }
   return null;

@@ -10,7 +10,12 @@ import { type Clock, type Millis, sleep } from '../../base/clock.ts';
 import { OperatingError } from '../../base/errors.ts';
 import type { AdmitRequest, AdmitResult } from '../../cluster/operations.ts';
 import { loadCa } from '../../pki/ca.ts';
-import { inspectNodeCertificate, isSignedBy, parseCertificates } from '../../pki/inspect.ts';
+import {
+  caHashOf,
+  inspectNodeCertificate,
+  isSignedBy,
+  parseCertificates,
+} from '../../pki/inspect.ts';
 import { parseHostPort } from '../address.ts';
 import { fromJoinReply, toJoinRequest } from '../admin/codec.ts';
 import { failureText } from '../failure-text.ts';
@@ -95,7 +100,7 @@ function checkReply(result: AdmitResult, caHash: string): AdmitResult {
   const [leaf] = parseCertificates(result.certificate) ?? [];
   const node = leaf === undefined ? null : inspectNodeCertificate(leaf);
   const fits =
-    ca.hash === caHash &&
+    ca.authorities.map(caHashOf).includes(caHash) &&
     leaf !== undefined &&
     ca.authorities.some((authority) => isSignedBy(leaf, authority)) &&
     node?.nodeId === result.nodeId &&
@@ -103,15 +108,16 @@ function checkReply(result: AdmitResult, caHash: string): AdmitResult {
   if (fits) return result;
   throw new OperatingError({
     code: 'bad-answer',
-    message: 'the cluster answered with a certificate that does not fit its own CA or our id',
-    hint: 'see the log of the leader',
+    message:
+      'the cluster returned a certificate that does not match its CA or the assigned node ID',
+    hint: 'check the log of the leader',
   });
 }
 
 function explain(error: ServiceError, address: string): OperatingError {
   return new OperatingError({
     code: 'peer-unreachable',
-    message: `no member answers at ${address} (${failureText(error.details)})`,
+    message: `cannot reach a member at ${address} (${failureText(error.details)})`,
     hint: 'check that the agent is running there and that its port is reachable',
     facts: { address },
     cause: error,
@@ -121,14 +127,14 @@ function explain(error: ServiceError, address: string): OperatingError {
 function badCaHash(given: string): OperatingError {
   return new OperatingError({
     code: 'bad-ca-hash',
-    message: `${JSON.stringify(given.slice(0, 100))} is no CA hash (sha256: and 64 hex digits)`,
-    hint: 'use the one that `holdfast token create --print-join-command` prints on a member',
+    message: `${JSON.stringify(given.slice(0, 100))} is not a CA hash (sha256: and 64 hex digits)`,
+    hint: 'use the hash that `holdfast token create --print-join-command` prints on a member',
   });
 }
 
 function badAddress(given: string): OperatingError {
   return new OperatingError({
     code: 'bad-address',
-    message: `${JSON.stringify(given.slice(0, 100))} is no host:port`,
+    message: `${JSON.stringify(given.slice(0, 100))} is not a valid HOST:PORT`,
   });
 }

@@ -1,32 +1,45 @@
-/**
- * Whether a server is a member of the right cluster, for hosts that know one thing of it: the hash
- * of its CA's public key.
- */
+/** Authenticates a member to a joiner or a worker, which knows only the hash of the CA's key. */
 import type { X509Certificate } from 'node:crypto';
 import type { Millis } from '../../base/clock.ts';
 import { OperatingError } from '../../base/errors.ts';
+import { succeedsCa } from '../../pki/endorsement.ts';
 import { caHashOf, inspectNodeCertificate, isSignedBy, timeValidity } from '../../pki/inspect.ts';
 
-/** Null, or why nothing may be said to whoever shows this chain. */
+/** The CA that signed the leaf of a chain. */
+export function issuerIn([leaf, ...issuers]: readonly X509Certificate[]):
+  | X509Certificate
+  | undefined {
+  return leaf && issuers.find((issuer) => isSignedBy(leaf, issuer));
+}
+
+/**
+ * Null if the chain is trusted: `caHash` names the cluster CA, or the CA that issued it.
+ *
+ * @param followsRotation also accept a successor of that CA; the caller must then pin it
+ */
 export function judgeByCaHash(
   chain: readonly X509Certificate[],
   caHash: string,
   wallNowMs: Millis,
+  followsRotation = false,
 ): OperatingError | null {
   const [leaf, ...issuers] = chain;
   const node = leaf === undefined ? null : inspectNodeCertificate(leaf);
   if (leaf === undefined || node === null) return notHoldfast();
-  const shown = issuers.map(caHashOf);
-  const ca = issuers.find((issuer) => caHashOf(issuer) === caHash);
-  if (ca === undefined) return hashMismatch(caHash, shown[0] ?? null);
-  if (!isSignedBy(leaf, ca)) return hashMismatch(caHash, null);
+  const ca = issuerIn(chain);
+  if (ca === undefined) return hashMismatch(caHash, null);
+  const isTrusted =
+    caHashOf(ca) === caHash ||
+    issuers.some((parent) => caHashOf(parent) === caHash && isSignedBy(ca, parent)) ||
+    (followsRotation && succeedsCa(ca, caHash));
+  if (!isTrusted) return hashMismatch(caHash, caHashOf(ca));
   const time = timeValidity(node, wallNowMs);
   if (time === 'valid') return null;
   return new OperatingError({
     code: 'certificate-time',
     message:
       `the member's certificate is valid from ${new Date(node.notBeforeMs).toISOString()} to ` +
-      `${new Date(node.notAfterMs).toISOString()}, and here it is ` +
+      `${new Date(node.notAfterMs).toISOString()}, but the local time is ` +
       new Date(wallNowMs).toISOString(),
     hint: 'set the clocks of both hosts, then try again',
     facts: { time },
@@ -37,8 +50,8 @@ function hashMismatch(expected: string, shown: string | null): OperatingError {
   return new OperatingError({
     code: 'ca-hash-mismatch',
     message:
-      `the cluster's CA is not the one expected: --ca-hash says ${expected}, ` +
-      `the member shows ${shown ?? 'none that signed its certificate'}`,
+      `the cluster CA does not match: expected ${expected}, ` +
+      `the member presented ${shown ?? 'no CA that signed its certificate'}`,
     hint: 'use the hash that `holdfast token create --print-join-command` prints on a member',
     facts: { expected, shown },
   });
@@ -47,7 +60,7 @@ function hashMismatch(expected: string, shown: string | null): OperatingError {
 function notHoldfast(): OperatingError {
   return new OperatingError({
     code: 'not-holdfast',
-    message: 'who answers there is no member of a Holdfast cluster',
-    hint: 'give the address and gRPC port of a member (7443 unless it was changed)',
+    message: 'the server is not a member of a Holdfast cluster',
+    hint: 'use the address and gRPC port of a member (default: 7443)',
   });
 }

@@ -117,7 +117,7 @@ function decode(bytes: Uint8Array): JoinRequest {
   } catch (error) {
     throw new OperatingError({
       code: 'bad-request',
-      message: 'this is no join request that this version understands',
+      message: 'the join request cannot be decoded',
       cause: error,
     });
   }
@@ -126,7 +126,7 @@ function decode(bytes: Uint8Array): JoinRequest {
 function tooManyAttempts(): OperatingError {
   return new OperatingError({
     code: 'too-many-attempts',
-    message: 'too many joins from this address failed by their token',
-    hint: 'wait a minute, then use a fresh one from `holdfast token create`',
+    message: 'too many join attempts with an invalid token from this address',
+    hint: 'wait a minute, then use a new token from `holdfast token create`',
   });
 }

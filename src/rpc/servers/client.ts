@@ -7,8 +7,9 @@ import { createSecureContext } from 'node:tls';
 import type { Clock, Millis } from '../../base/clock.ts';
 import { errorCode, OperatingError } from '../../base/errors.ts';
 import type { ApiServers } from '../../cluster/api-servers.ts';
+import { caHashOf } from '../../pki/inspect.ts';
 import { parseHostPort } from '../address.ts';
-import { judgeByCaHash } from '../join/judge.ts';
+import { issuerIn, judgeByCaHash } from '../join/judge.ts';
 import { beginTls, chainOf } from '../tls/client.ts';
 import { maxAnswerBytes, parseAnswer, serversProtocol } from './protocol.ts';
 
@@ -51,11 +52,12 @@ function askMember(address: string, options: AskOptions): Promise<ApiServers> {
   if (at === null) return Promise.reject(unreachable(address, 'not a valid host:port'));
   return new Promise((resolve, reject) => {
     const socket = connect(at);
+    let presentedHash = caHash;
     const end = (outcome: ApiServers | OperatingError): void => {
       timer.cancel();
       socket.destroy();
       if (outcome instanceof OperatingError) reject(outcome);
-      else resolve(outcome);
+      else resolve(withPin(outcome, presentedHash === caHash ? null : presentedHash));
     };
     const timer = clock.after(answerTimeoutMs, () => end(unreachable(address, 'no answer')));
     socket.once('error', (error) => end(unreachable(address, wordsOf(error))));
@@ -64,10 +66,19 @@ function askMember(address: string, options: AskOptions): Promise<ApiServers> {
         address,
         end,
         token,
-        judge: (chain) => judgeByCaHash(chain, caHash, clock.wallNow()),
+        judge: (chain) => {
+          const issuer = issuerIn(chain);
+          if (issuer !== undefined) presentedHash = caHashOf(issuer);
+          return judgeByCaHash(chain, caHash, clock.wallNow(), true);
+        },
       });
     });
   });
+}
+
+/** The new pin comes from the verified certificate chain, never from the reply. */
+function withPin({ caHash: _, ...servers }: ApiServers, caHash: string | null): ApiServers {
+  return caHash === null ? servers : { ...servers, caHash };
 }
 
 interface Conversation {

@@ -55,10 +55,11 @@ export function parseAnswer(line: string): Answer | null {
 
 /** As a member told it, or as it was stored since; null where it is damaged. */
 export function parseApiServers(value: unknown): ApiServers | null {
-  const { members, ports } = fieldsOf(value) ?? {};
+  const { members, ports, caHash } = fieldsOf(value) ?? {};
   if (!Array.isArray(members) || !members.every(isText) || !Array.isArray(ports)) return null;
   const parsed = ports.map(parsePort);
-  return parsed.every((each) => each !== null) ? { members, ports: parsed } : null;
+  if (!parsed.every((each) => each !== null)) return null;
+  return { members, ports: parsed, ...(isText(caHash) ? { caHash } : {}) };
 }
 
 function parsePort(value: unknown): ServedPort | null {

@@ -7,7 +7,7 @@ import type { Socket } from 'node:net';
 import { connect, type SecureContext, type TLSSocket } from 'node:tls';
 import type { Clock, Millis } from '../../base/clock.ts';
 import type { PeerAddress } from '../../cluster/ports.ts';
-import type { TimeValidity } from '../../pki/inspect.ts';
+import type { TimeAlarm } from '../../pki/inspect.ts';
 import type { NodeTls } from './material.ts';
 import { judgeServer } from './peer-identity.ts';
 
@@ -25,7 +25,7 @@ export interface ExpectedMember {
   readonly clock: Clock;
   readonly peer: PeerAddress;
   /** The peer was accepted by its key, though its certificate is out of time. */
-  readonly onTimeAlarm: (nodeId: string, time: TimeValidity) => void;
+  readonly onTimeAlarm: TimeAlarm;
 }
 
 /** Lets nobody pass but this member. */
@@ -36,7 +36,7 @@ export function judgeMember({ tls, clock, peer, onTimeAlarm }: ExpectedMember): 
     const expected = { nodeId: peer.id, publicKeyHash: peer.publicKeyHash };
     const judged = judgeServer(leaf, trust, expected);
     if (!judged.ok) return new Error(judged.reason);
-    if (judged.time !== 'valid') onTimeAlarm(peer.id, judged.time);
+    if (judged.time !== 'valid') onTimeAlarm(peer.id, judged.time, judged.certificate);
     return null;
   };
 }

@@ -1,16 +1,21 @@
 /**
- * Who is at the other end of a TLS connection, and may we talk: a pure judgement of one
- * certificate.
+ * Authenticates the peer of a TLS connection from its certificate.
  *
- * A member is known by its id *and* its pinned key, so a certificate that fails only on time (all
- * expired while powered off, a clock at 1970) is still that member's, and is let in with an alarm.
- * A node that our state does not know yet but our CA signed is let in for Raft alone: it may be a
- * leader that joined while we were down, and only it can tell us so. For that node the certificate
- * is the whole proof, so it must be valid in time.
+ * A member is identified by its id and its pinned key. The issuer and the validity period do not
+ * matter, so neither a CA rotation nor a wrong clock can partition the cluster. A peer that is not
+ * in the local state may be a leader that joined while this host was down. It is accepted, for
+ * Raft only, if a current voter endorsed it.
  */
 import type { X509Certificate } from 'node:crypto';
 import type { Millis } from '../../base/clock.ts';
-import { type TimeValidity, verifyNodeCertificate } from '../../pki/inspect.ts';
+import { endorsementOf, isEndorsed } from '../../pki/endorsement.ts';
+import {
+  inspectNodeCertificate,
+  isSignedBy,
+  type NodeCertificate,
+  type TimeValidity,
+  timeValidity,
+} from '../../pki/inspect.ts';
 
 export interface Witness {
   readonly name: string;
@@ -20,9 +25,10 @@ export interface Witness {
 
 /** What the replicated state says of a node id. */
 export type Standing =
-  | { readonly kind: 'member'; readonly publicKeyHash: string }
+  | { readonly kind: 'member'; readonly publicKeyHash: string; readonly witness?: Witness }
   | { readonly kind: 'removed' }
-  | { readonly kind: 'unknown' };
+  /** While older versions can admit members, a valid CA signature replaces the endorsement. */
+  | { readonly kind: 'unknown'; readonly needsEndorsement?: boolean };
 
 export type StandingOf = (nodeId: string) => Standing;
 
@@ -32,6 +38,7 @@ export type Refusal =
   | 'foreign-cluster'
   | 'not-a-node-certificate'
   | 'removed-member'
+  | 'not-a-member'
   | 'unknown-key'
   | 'unexpected-node'
   | 'expired'
@@ -41,6 +48,7 @@ export type Refusal =
 export interface PeerIdentity {
   readonly nodeId: string;
   readonly publicKeyHash: string;
+  readonly endorsement?: string;
 }
 
 export type Judgement =
@@ -50,6 +58,7 @@ export type Judgement =
       /** In our state, with this key. */
       readonly known: boolean;
       readonly time: TimeValidity;
+      readonly certificate: NodeCertificate;
     }
   | { readonly ok: false; readonly reason: Refusal };
 
@@ -59,43 +68,84 @@ export interface Trust {
   readonly wallNowMs: Millis;
 }
 
-/** Judges whoever dialled us. */
+type Identified = Extract<Judgement, { ok: true }>;
+
+/** Authenticates the client of an inbound connection. */
 export function judgeClient(
   certificate: X509Certificate,
   trust: Trust,
   standingOf: StandingOf,
 ): Judgement {
-  const judged = judge(certificate, trust);
-  if (!judged.ok) return judged;
-  const { peer, time } = judged;
-  const standing = standingOf(peer.nodeId);
-  if (standing.kind === 'removed') return { ok: false, reason: 'removed-member' };
-  if (standing.kind === 'unknown') {
-    return time === 'valid' ? judged : { ok: false, reason: time };
-  }
-  if (standing.publicKeyHash !== peer.publicKeyHash) return { ok: false, reason: 'unknown-key' };
-  return { ...judged, known: true };
+  return judge(certificate, trust, (client) => {
+    const { peer, time } = client;
+    const standing = standingOf(peer.nodeId);
+    if (standing.kind === 'removed') return 'removed-member';
+    if (standing.kind === 'member') {
+      return standing.publicKeyHash === peer.publicKeyHash ? client : 'unknown-key';
+    }
+    const guest = { ...client, known: false };
+    if (isEndorsedByVoter(peer, trust.clusterId, standingOf)) return guest;
+    if (standing.needsEndorsement || !hasTrustedIssuer(certificate, trust)) return 'not-a-member';
+    return time === 'valid' ? guest : time;
+  });
 }
 
-/** Judges whom we dialled: it must be the node expected there, by id and by key. */
+/** Authenticates the server of an outbound connection: it must have the expected id and key. */
 export function judgeServer(
   certificate: X509Certificate | undefined,
   trust: Trust,
   expected: PeerIdentity,
 ): Judgement {
   if (certificate === undefined) return { ok: false, reason: 'no-certificate' };
-  const judged = judge(certificate, trust);
-  if (!judged.ok) return judged;
-  const { peer } = judged;
-  if (peer.nodeId !== expected.nodeId) return { ok: false, reason: 'unexpected-node' };
-  if (peer.publicKeyHash !== expected.publicKeyHash) return { ok: false, reason: 'unknown-key' };
-  return { ...judged, known: true };
+  return judge(certificate, trust, (server) => {
+    if (server.peer.nodeId !== expected.nodeId) return 'unexpected-node';
+    return server.peer.publicKeyHash === expected.publicKeyHash ? server : 'unknown-key';
+  });
 }
 
-function judge(certificate: X509Certificate, trust: Trust): Judgement {
-  const verdict = verifyNodeCertificate(certificate, trust.authorities, trust.wallNowMs);
-  if (!verdict.ok) return { ok: false, reason: verdict.reason };
-  const { clusterId, nodeId, publicKeyHash } = verdict.certificate;
-  if (clusterId !== trust.clusterId) return { ok: false, reason: 'foreign-cluster' };
-  return { ok: true, peer: { nodeId, publicKeyHash }, known: false, time: verdict.time };
+/**
+ * Rejecting removed endorsers costs no liveness: a state that contains a removal also contains
+ * every member that the removed one admitted.
+ */
+export function isEndorsedByVoter(
+  { nodeId: id, publicKeyHash, endorsement = '' }: PeerIdentity,
+  clusterId: string,
+  standingOf: StandingOf,
+): boolean {
+  return isEndorsed(endorsement, clusterId, { id, publicKeyHash }, (signer) => {
+    const standing = standingOf(signer.id);
+    if (standing.kind === 'unknown') return 'unknown';
+    const isVoter = standing.kind === 'member' && standing.witness === undefined;
+    return isVoter && standing.publicKeyHash === signer.publicKeyHash ? 'trusted' : 'rejected';
+  });
+}
+
+function judge(
+  certificate: X509Certificate,
+  trust: Trust,
+  decide: (peer: Identified) => Identified | Refusal,
+): Judgement {
+  const identified = identify(certificate, trust);
+  const result = typeof identified === 'string' ? identified : decide(identified);
+  if (typeof result !== 'string') return result;
+  const isForeign = result !== 'removed-member' && !hasTrustedIssuer(certificate, trust);
+  return { ok: false, reason: isForeign ? 'foreign-ca' : result };
+}
+
+function identify(x509: X509Certificate, trust: Trust): Identified | Refusal {
+  const certificate = inspectNodeCertificate(x509);
+  if (certificate === null) return 'not-a-node-certificate';
+  const { clusterId, nodeId, publicKeyHash } = certificate;
+  if (clusterId !== trust.clusterId) return 'foreign-cluster';
+  return {
+    ok: true,
+    peer: { nodeId, publicKeyHash, endorsement: endorsementOf(x509) },
+    known: true,
+    time: timeValidity(certificate, trust.wallNowMs),
+    certificate,
+  };
+}
+
+function hasTrustedIssuer(certificate: X509Certificate, { authorities }: Trust): boolean {
+  return authorities.some((authority) => isSignedBy(certificate, authority));
 }

@@ -4,10 +4,11 @@ import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type { StatusDocument } from '../../../src/cluster/status/document.ts';
 import { createRequest, issueNodeCertificate, nodeLifeMs } from '../../../src/pki/issue.ts';
+import { until } from '../harness/clock.ts';
 import type { Host } from '../harness/host.ts';
 import { scenarios } from '../harness/scene.ts';
 
-const scenario = scenarios({});
+const scenario = scenarios({ ownClocks: true });
 const dayMs = 24 * 60 * 60 * 1_000;
 
 /** Replaces the host's certificate by one for the same key as the cluster signed it at `wallMs`. */
@@ -65,3 +66,32 @@ scenario('cert renew replaces the certificate without a restart', async (scene) 
     assert.ok(leftMs > nodeLifeMs - 2 * dayMs, `${name} until ${certExpires}`);
   }
 });
+
+scenario(
+  'booting years in the past keeps the certificates, and the alarms clear',
+  async (scene) => {
+    const { lab, cluster } = scene;
+    const certificates = (): string[] =>
+      lab.hosts.map((host) => readFileSync(join(host.dataDir, 'pki', 'node.crt'), 'utf8'));
+    const before = certificates();
+    await Promise.all(lab.hosts.map((host) => host.stopAgent()));
+    for (const host of lab.hosts) host.setWallClock((-5 * 365 * dayMs) / 1_000);
+
+    await Promise.all(lab.hosts.map((host) => host.startAgent()));
+    const { warnings } = await cluster.settled();
+
+    assert.match(warnings.join(), /the clock of n\d is earlier than/);
+    assert.match(warnings.join(), /the certificate of n\d is not-yet-valid/);
+    const holder = await scene.holder();
+    assert.match(holder.agentLog, /^\d{4}-\S+Z WARN +certificate.out-of-time .*not-yet-valid/m);
+    assert.match((await holder.cli(['cert', 'renew'])).stderr, /not yet valid/);
+
+    for (const host of lab.hosts) host.setWallClock(0);
+    for (const host of lab.hosts) {
+      await until(async () => !/certificate/.test((await cluster.status(host)).warnings.join()), {
+        what: `the alarms of ${host.name} to clear`,
+      });
+    }
+    assert.deepEqual(certificates(), before);
+  },
+);

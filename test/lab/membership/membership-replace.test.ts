@@ -63,7 +63,7 @@ scenario('a living member is not replaced', async (scene) => {
 
   assert.match(alive.stderr, new RegExp(`${victim.name} is alive at`));
   assert.match(nobody.stderr, /no member named n9 to replace/);
-  assert.match(leads.stderr, new RegExp(`${holder.name} leads the cluster`));
+  assert.match(leads.stderr, new RegExp(`${holder.name} is the current leader`));
   assert.deepEqual([alive.code, nobody.code, leads.code], [1, 1, 1]);
   const after = await cluster.settled();
   assert.deepEqual(

@@ -42,7 +42,7 @@ test('a leader that knows no such tokens is named as the reason', async () => {
   ]) {
     const { code, err } = await command(['token', 'create', '--local'], { agent });
     assert.equal(code, 1);
-    assert.match(err, /the leader runs a version that knows no `holdfast local`; upgrade it/);
+    assert.match(err, /the leader runs a version that does not support --local; upgrade all/);
   }
 });
 

@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict';
 import { createHash, randomBytes } from 'node:crypto';
 import { test } from 'node:test';
+import { standing } from '../../../src/agent/access.ts';
 import { OperatingError } from '../../../src/base/errors.ts';
 import { Control } from '../../../src/cluster/control.ts';
 import type { AdmitRequest, CreatedToken, Operations } from '../../../src/cluster/operations.ts';
@@ -687,5 +688,92 @@ test('status() of a follower, confirmed by the quorum, is still about that follo
       ['n2', true],
       ['n3', true],
     ],
+  );
+});
+
+function addToken(lab: Lab, use: 'witness' | 'local'): Promise<CreatedToken> {
+  const token = generateToken(crypto, use);
+  return lab.askAny((each) =>
+    each.createToken({ ttlMs: 120_000, uses: null, description: '', token }),
+  );
+}
+
+const rotation = {
+  certificate: 'NEW CA',
+  hash: `sha256:${'1'.repeat(64)}`,
+  replaces: `sha256:${'0'.repeat(64)}`,
+};
+
+test('a witness token never yields the CA key', async () => {
+  const lab = await founded();
+  const { token } = await addToken(lab, 'witness');
+  const admit = (given: string, fields: Partial<AdmitRequest> = {}) =>
+    lab.askAny((each) => each.admit(request(given, fields)));
+  const fetchKey = (nodeId: string) =>
+    lab.control('n1').fetchCaKey({ nodeId, hash: signer.caHash });
+
+  await assert.rejects(admit(token), refusal('token-wrong-role'));
+  await assert.rejects(admit(token.replace('witness-', '')), refusal('token-unknown'));
+  const voter = await admit((await lab.token()).token);
+  assert.equal((await admit(token, { role: 'witness' })).caKey, null, 'a replayed voter request');
+  const witness = await admit(token, { role: 'witness', name: 'w', address: 'w:1', csr: 'w' });
+
+  assert.equal(witness.caKey, null);
+  await assert.rejects(fetchKey(witness.nodeId), { code: 'permission-denied' });
+  assert.deepEqual(await fetchKey(voter.nodeId), { key: 'CA KEY' });
+  const { members } = decodeState(lab.cluster.node('n1').savedState().state);
+  assert.deepEqual(
+    members.map(({ restricted }) => restricted),
+    [undefined, undefined, true],
+  );
+});
+
+test('a CA rotation revokes join tokens, tracks progress and survives a snapshot', async () => {
+  const lab = await grown();
+  const local = await addToken(lab, 'local');
+
+  await lab.askAny((each) => each.rotateCa(rotation));
+  await lab.askAny((each) => each.confirmCa({ nodeId: 'n2', hash: rotation.hash }));
+  await lab.askAny((each) => each.confirmCa({ nodeId: 'n3', hash: rotation.replaces }));
+
+  const { members } = await lab.askAny((each) => each.caStatus());
+  assert.deepEqual(
+    members.map(({ current }) => current),
+    [false, true, false],
+  );
+  assert.deepEqual(
+    (await lab.askAny((each) => each.listTokens())).map(({ id }) => id),
+    [local.id],
+  );
+  const concurrent = { ...rotation, hash: `sha256:${'2'.repeat(64)}` };
+  await assert.rejects(
+    lab.askAny((each) => each.rotateCa(concurrent)),
+    refusal('ca-changed'),
+  );
+  const node = lab.cluster.node('n1');
+  assert.deepEqual(decodeState(node.savedState().state).ca, node.view().state.ca);
+});
+
+test('token roles, rotation and mandatory endorsements wait for the oldest member', async () => {
+  const lab = await grown();
+  const unknown = () => standing(lab.cluster.node('n1').view().state, 'x');
+  assert.deepEqual(unknown(), { kind: 'unknown', needsEndorsement: true });
+
+  await lab.askAny((each) =>
+    each.report({
+      nodeId: 'n3',
+      version: '0.2.0',
+      formatVersion: 6,
+      address: 'n3:7443',
+      certExpires: '',
+      macs: [],
+    }),
+  );
+
+  assert.deepEqual(unknown(), { kind: 'unknown', needsEndorsement: false });
+  await assert.rejects(addToken(lab, 'witness'), refusal('version-too-low'));
+  await assert.rejects(
+    lab.askAny((each) => each.rotateCa(rotation)),
+    refusal('version-too-low'),
   );
 });

@@ -1,12 +1,13 @@
 /** Renewal at two thirds of a life, for the same key; a failure is tried again. */
 import assert from 'node:assert/strict';
-import { mkdtempSync, rmSync } from 'node:fs';
+import { mkdirSync, mkdtempSync, readdirSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { describe, it, type TestContext } from 'node:test';
 import { setTimeout as wait } from 'node:timers/promises';
 import { silentLogger } from '../../../src/base/log.ts';
-import { readPki, writePki } from '../../../src/pki/files.ts';
+import { loadCa } from '../../../src/pki/ca.ts';
+import { finishCaSwitch, readPki, stageCaKey, switchCa, writePki } from '../../../src/pki/files.ts';
 import {
   createCa,
   createKey,
@@ -14,12 +15,18 @@ import {
   issueNodeCertificate,
 } from '../../../src/pki/issue.ts';
 import { Renewal } from '../../../src/pki/renewal.ts';
+import { peersConfirmClock } from '../../../src/pki/validity.ts';
 
 const bornMs = Date.parse('2026-03-01T12:00:00Z');
 const dayMs = 86_400_000;
 const ca = await createCa({ clusterName: 'prod', wallNowMs: bornMs });
 
-async function stage(t: TestContext, nowMs: number, failures = 0) {
+async function stage(
+  t: TestContext,
+  nowMs: number,
+  failures = 0,
+  peerExpiries: readonly number[] = [],
+) {
   const folder = mkdtempSync(join(tmpdir(), 'holdfast-renewal-'));
   t.after(() => rmSync(folder, { recursive: true }));
   const key = createKey();
@@ -46,6 +53,7 @@ async function stage(t: TestContext, nowMs: number, failures = 0) {
     folder,
     keys: { certificate, key },
     name: 'n1',
+    isClockConfirmed: () => peersConfirmClock(peerExpiries, nowMs),
     sign: async (csr) => {
       if (left-- > 0) throw new Error('no leader');
       return issue(csr, nowMs);
@@ -98,6 +106,55 @@ describe('Renewal', () => {
     await done;
 
     assert.equal(renewals(), 1);
+  });
+
+  it('keeps a good certificate while the clock is years behind', async (t) => {
+    const { renewal, renewals, decided } = await stage(t, bornMs - 2_000 * dayMs, 0, [
+      bornMs + 365 * dayMs,
+    ]);
+    const done = decided();
+    renewal.start();
+    await done;
+
+    assert.equal(renewals(), 0);
+  });
+
+  it('replaces a certificate dated in the future if the peers confirm the clock', async (t) => {
+    const { renewal, renewals, decided } = await stage(t, bornMs - 40 * dayMs, 0, [bornMs]);
+    const done = decided();
+    renewal.start();
+    await done;
+
+    assert.equal(renewals(), 1);
+  });
+
+  it('installs a CA only with a certificate that it signed, and atomically', async (t) => {
+    const { renewal, folder, key } = await stage(t, bornMs);
+    const pem = await createCa({ clusterName: 'prod', wallNowMs: bornMs });
+    const next = loadCa({ ...pem, wallNowMs: null });
+    await assert.rejects(renewal.renew(next), { code: 'bad-answer' });
+    assert.equal(readPki(folder).ca.certificate, ca.certificate);
+
+    const csr = await createRequest({ key, name: 'n1' });
+    const certificate = await issueNodeCertificate({
+      ca: pem,
+      csr,
+      clusterId: 'c1',
+      nodeId: 'a1',
+      name: 'n1',
+      wallNowMs: bornMs,
+    });
+    stageCaKey(folder, next);
+    // Interrupts the switch after its first file.
+    rmSync(join(folder, 'ca.crt'));
+    mkdirSync(join(folder, 'ca.crt'));
+    assert.throws(() => switchCa(folder, next, certificate), { code: 'pki-unwritable' });
+    assert.equal(readPki(folder).ca.hash, next.hash);
+
+    rmSync(join(folder, 'ca.crt'), { recursive: true });
+    finishCaSwitch(folder);
+    assert.equal(readPki(folder).certificate, certificate);
+    assert.deepEqual(readdirSync(folder).sort(), ['ca.crt', 'ca.key', 'node.crt', 'node.key']);
   });
 
   it('tries again within a minute after a failure', async (t) => {

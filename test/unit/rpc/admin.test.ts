@@ -237,7 +237,15 @@ test('the group may read; others are told that they may not', patience, async (t
   const access = { now: 'read' as 'read' | 'none' };
   const peerOf = () => ({ uid: 1_000, access: access.now });
   const a = await cluster.start({ id: 'a', operations: recording([]), peerOf });
-  const readable = ['status', 'getSpec', 'listTokens', 'listCertificates', 'canStop', 'readEvents'];
+  const readable = [
+    'status',
+    'getSpec',
+    'listTokens',
+    'listCertificates',
+    'caStatus',
+    'canStop',
+    'readEvents',
+  ];
 
   const reader = await connectAdmin({ socketPath: a.socketPath, clock });
   for (const name of operationNames) {

@@ -125,17 +125,22 @@ test('foreign clusters and foreign CAs are refused on both sides', patience, asy
     material: await materialOf(cluster.ca, 'c', { clusterId: 'other' }),
   });
 
-  stranger.rpc.transport.setPeers([a.peer]);
+  // A foreign host at a member's address. A pinned key is accepted under any CA, for rotation.
+  const unpinned = ({ peer }: TestNode) => ({
+    ...peer,
+    publicKeyHash: namesake.peer.publicKeyHash,
+  });
+  stranger.rpc.transport.setPeers([unpinned(a)]);
   namesake.rpc.transport.setPeers([a.peer]);
-  a.rpc.transport.setPeers([stranger.peer, namesake.peer]);
+  a.rpc.transport.setPeers([unpinned(stranger), namesake.peer]);
 
   // Whoever dials finds out first: that the server is foreign. A dialler that does not care is
   // refused by the listener.
   await callUntil(stranger, 'a', () => !stranger.rpc.peers().some((peer) => peer.connected));
   const reasons = await Promise.all([
-    dialFailure(a, stranger.peer),
+    dialFailure(a, unpinned(stranger)),
     dialFailure(a, namesake.peer),
-    dialFailure(stranger, a.peer),
+    dialFailure(stranger, unpinned(a)),
   ]);
   assert.deepEqual(reasons, ['foreign-ca', 'foreign-cluster', 'foreign-ca']);
   assert.equal(a.inbox.length + stranger.inbox.length + namesake.inbox.length, 0);
