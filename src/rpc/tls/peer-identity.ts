@@ -11,10 +11,10 @@ import type { Millis } from '../../base/clock.ts';
 import { endorsementOf, isEndorsed } from '../../pki/endorsement.ts';
 import {
   inspectNodeCertificate,
-  isSignedBy,
   type NodeCertificate,
   type TimeValidity,
   timeValidity,
+  verifyNodeCertificate,
 } from '../../pki/inspect.ts';
 
 export interface Witness {
@@ -146,6 +146,7 @@ function identify(x509: X509Certificate, trust: Trust): Identified | Refusal {
   };
 }
 
-function hasTrustedIssuer(certificate: X509Certificate, { authorities }: Trust): boolean {
-  return authorities.some((authority) => isSignedBy(certificate, authority));
+function hasTrustedIssuer(certificate: X509Certificate, trust: Trust): boolean {
+  const verdict = verifyNodeCertificate(certificate, trust.authorities, trust.wallNowMs);
+  return verdict.ok || verdict.reason !== 'foreign-ca';
 }
