@@ -17,7 +17,7 @@ function progress(state: ProgressState, match: number, next: number): Progress {
   return got;
 }
 
-test('a window frees from its oldest message and wraps around', () => {
+test('a window frees from its oldest message and can be refilled', () => {
   const window = new Inflights(4, 0);
   for (let round = 0; round < 5; round++) {
     for (let i = 1; i <= 4; i++) window.add(round * 4 + i, 10);
@@ -32,7 +32,7 @@ test('a window frees from its oldest message and wraps around', () => {
   }
 });
 
-test('a window keeps its order when it grows while wrapped', () => {
+test('a window keeps its order when it grows after a partial acknowledgement', () => {
   const window = new Inflights(100, 0);
   for (let i = 1; i <= 4; i++) window.add(i, 1);
   window.freeThrough(3);

@@ -23,15 +23,12 @@ export interface LogSlice {
   readonly entries: readonly Entry[];
 }
 
-/** Whether the slice hangs together: indices without a gap, terms that never fall. */
-export function isValidSlice(slice: LogSlice): boolean {
-  let { index, term } = slice.prev;
-  for (const entry of slice.entries) {
-    if (entry.index !== index + 1 || entry.term < term) return false;
-    index = entry.index;
-    term = entry.term;
-  }
-  return true;
+/** Whether indices are contiguous and terms never decrease. */
+export function isValidSlice({ prev, entries }: LogSlice): boolean {
+  return entries.every(({ index, term }, position) => {
+    const before = entries[position - 1] ?? prev;
+    return index === before.index + 1 && term >= before.term;
+  });
 }
 
 export class RaftLog {
@@ -83,10 +80,9 @@ export class RaftLog {
 
   /** The term at `index`; undefined where the log no longer, or not yet, reaches. */
   term(index: Index): Term | undefined {
-    const known = this.unstable.term(index);
-    if (known !== undefined) return known;
-    const first = this.firstIndex();
-    if (index >= this.unstable.offset || index < first - 1) return undefined;
+    const isPending = index > this.stableIndex || index === this.unstable.snapshot?.meta.index;
+    if (isPending) return this.unstable.term(index);
+    if (index < this.firstIndex() - 1) return undefined;
     return index === 0 ? 0 : this.#storage.term(index);
   }
 
@@ -111,15 +107,12 @@ export class RaftLog {
     assert(low >= this.firstIndex(), 'slice of a compacted part');
     assert(high <= this.lastIndex() + 1, 'slice beyond the end');
     const { offset } = this.unstable;
-    if (low >= offset) return cutToSize(this.unstable.slice(low, high), maxBytes);
-    const cut = Math.min(high, offset);
-    const stable = this.#storage.entries(low, cut, maxBytes);
-    if (high <= offset || stable.length < cut - low) return stable;
-    const size = stable.reduce((sum, entry) => sum + entryBytes(entry), 0);
-    const rest = this.unstable.slice(offset, high);
-    const first = rest[0];
-    if (first === undefined || size + entryBytes(first) > maxBytes) return stable;
-    return stable.concat(cutToSize(rest, maxBytes - size));
+    const stored = low < offset ? this.#storage.entries(low, Math.min(high, offset), maxBytes) : [];
+    // Pending entries may follow only where that leaves no gap.
+    const next = low + stored.length;
+    if (next < offset) return stored;
+    const all = stored.concat(this.unstable.slice(next, high));
+    return all.slice(0, Math.max(1, stored.length, countWithin(all, maxBytes)));
   }
 
   /** Appends a leader's own entries. */
@@ -135,22 +128,19 @@ export class RaftLog {
    * entries prove it. Returns the last index known to match, or undefined if they do not meet.
    */
   maybeAppend(slice: LogSlice, commit: Index): Index | undefined {
-    assert(isValidSlice(slice), 'an append that does not hang together');
+    assert(isValidSlice(slice), 'an append has a gap or a decreasing term');
     if (!this.matches(slice.prev)) return undefined;
-    const lastNew = slice.prev.index + slice.entries.length;
+    // Entries that are already here are skipped, so a delayed append truncates nothing.
     const conflict = this.findConflict(slice.entries);
-    if (conflict !== 0) {
-      assert(conflict > this.#committed, 'a leader contradicts a committed entry');
-      this.append(slice.entries.slice(conflict - slice.prev.index - 1));
-    }
+    this.append(slice.entries.filter(({ index }) => conflict !== 0 && index >= conflict));
+    const lastNew = (slice.entries.at(-1) ?? slice.prev).index;
     this.commitTo(Math.min(commit, lastNew));
     return lastNew;
   }
 
   /** The first of `entries` that this log lacks or holds with another term; 0 for none. */
   findConflict(entries: readonly Entry[]): Index {
-    for (const entry of entries) if (!this.matches(entry)) return entry.index;
-    return 0;
+    return entries.find((entry) => !this.matches(entry))?.index ?? 0;
   }
 
   /**
@@ -158,22 +148,25 @@ export class RaftLog {
    * at `index` may still meet this one. An unknown term counts as a possible match, with term 0.
    */
   findConflictByTerm(index: Index, term: Term): EntryId {
-    for (let i = index; i > 0; i--) {
-      const own = this.term(i);
-      if (own === undefined) return { index: i, term: 0 };
-      if (own <= term) return { index: i, term: own };
+    const at = (i: Index): EntryId => ({ index: i, term: this.term(i) ?? 0 });
+    if (at(index).term <= term) return at(index);
+    // Terms never decrease along the log, so bisect: `low` qualifies and `high` does not.
+    let [low, high] = [0, index];
+    while (high - low > 1) {
+      const middle = low + Math.floor((high - low) / 2);
+      if (at(middle).term <= term) low = middle;
+      else high = middle;
     }
-    return { index: 0, term: 0 };
+    return at(low);
   }
 
   /** The commit mark never falls. */
   commitTo(index: Index): void {
-    if (index <= this.#committed) return;
     assert(
       index <= this.lastIndex(),
       `commit ${index} lies beyond the end ${this.lastIndex()} of the log: was the disk set back?`,
     );
-    this.#committed = index;
+    this.#committed = Math.max(this.#committed, index);
   }
 
   /**
@@ -228,11 +221,12 @@ export class RaftLog {
   }
 }
 
-function cutToSize(entries: Entry[], maxBytes: number): Entry[] {
-  let size = 0;
-  for (const [count, entry] of entries.entries()) {
-    size += entryBytes(entry);
-    if (size > maxBytes && count > 0) return entries.slice(0, count);
-  }
-  return entries;
+/** The length of the longest prefix that fits in `maxBytes`. */
+function countWithin(entries: readonly Entry[], maxBytes: number): number {
+  let remaining = maxBytes;
+  const excess = entries.findIndex((entry) => {
+    remaining -= entryBytes(entry);
+    return remaining < 0;
+  });
+  return excess === -1 ? entries.length : excess;
 }

@@ -1,6 +1,6 @@
 /**
- * What a leader believes of one member: how much of its log matches, and how fast to send. All
- * transitions between the three ways of sending happen in here.
+ * The leader's view of one member: how much of its log matches, and what may be sent next. The
+ * three states are those of etcd-io/raft (see NOTICE).
  *
  *            accepted append                          log behind is compacted
  *   probe ───────────────────────▶ replicate   any ───────────────────────────▶ snapshot
@@ -10,9 +10,10 @@
  * probe: one append at a time, looking for the point where the logs meet. replicate: a pipeline
  * limited by `Inflights`. snapshot: nothing but heartbeats until the snapshot is through.
  *
- * Invariants: 0 <= match < next; in `snapshot`, next = pendingSnapshot + 1.
+ * Invariants: `match` never decreases. `next` is derived, so it is always above `match`. A change
+ * of state starts a new `Flow`, so nothing in flight carries over.
  */
-import { assert, unreachable } from '../../base/assert.ts';
+import { assert } from '../../base/assert.ts';
 import type { Eligibility, Index, Millis, NodeId } from '../types.ts';
 import { Inflights } from './inflights.ts';
 
@@ -21,6 +22,16 @@ export type ProgressState = 'probe' | 'replicate' | 'snapshot';
 export interface ProgressLimits {
   readonly maxInflightMessages: number;
   readonly maxInflightBytes: number;
+}
+
+/** One uninterrupted attempt to bring the member up to date. */
+interface Flow {
+  readonly state: ProgressState;
+  /** The index up to which the member's log was assumed to match when the flow began. */
+  readonly origin: Index;
+  /** The same assumption now: the next append follows this index, unless `match` is higher. */
+  assumed: Index;
+  awaitsReply: boolean;
 }
 
 export class Progress {
@@ -40,19 +51,16 @@ export class Progress {
   eligibility: Eligibility | null = null;
 
   #match: Index;
-  #next: Index;
-  #state: ProgressState = 'probe';
-  #pendingSnapshot: Index = 0;
+  #flow: Flow;
   #sentCommit: Index = 0;
-  #flowPaused = false;
 
   constructor(id: NodeId, isLearner: boolean, match: Index, next: Index, limits: ProgressLimits) {
     assert(match < next, 'match must stay below next');
     this.id = id;
     this.isLearner = isLearner;
     this.#match = match;
-    this.#next = next;
     this.inflights = new Inflights(limits.maxInflightMessages, limits.maxInflightBytes);
+    this.#flow = newFlow('probe', next - 1);
   }
 
   get match(): Index {
@@ -60,123 +68,118 @@ export class Progress {
   }
 
   get next(): Index {
-    return this.#next;
+    return this.#prevIndex + 1;
   }
 
   get state(): ProgressState {
-    return this.#state;
+    return this.#flow.state;
   }
 
   get pendingSnapshot(): Index {
-    return this.#pendingSnapshot;
+    return this.state === 'snapshot' ? this.#flow.origin : 0;
   }
 
-  /** Whether no append may leave until something comes back. */
+  /** Whether appends must wait for a reply. */
   get isPaused(): boolean {
-    return this.#state === 'snapshot' || this.#flowPaused;
+    return this.state === 'snapshot' || this.#flow.awaitsReply;
   }
 
-  /**
-   * Whether an append would tell this member of a commit index that it can use and does not know.
-   */
+  /** Whether an empty append would raise the member's commit index. */
   canBumpCommit(commit: Index): boolean {
-    return commit > this.#sentCommit && this.#sentCommit < this.#next - 1;
+    return Math.min(commit, this.#prevIndex) > this.#sentCommit;
   }
 
-  /** Notes an append that left with `count` entries of `bytes` in all. */
+  /** Records an append of `count` entries and `bytes` bytes. */
   sentEntries(count: number, bytes: number): void {
-    switch (this.#state) {
-      case 'replicate':
-        if (count > 0) {
-          this.#next += count;
-          this.inflights.add(this.#next - 1, bytes);
-        }
-        // A full window lets one message more through after each heartbeat's echo: if everything in
-        // the window was lost, that message finds it out.
-        this.#flowPaused = this.inflights.full;
-        break;
-      case 'probe':
-        this.#flowPaused = true;
-        break;
-      case 'snapshot':
-        assert(false, 'no append leaves while a snapshot is under way');
-        break;
-      default:
-        unreachable(this.#state);
+    assert(this.state !== 'snapshot', 'an append was sent during a snapshot');
+    const isPipelined = this.state === 'replicate';
+    if (isPipelined && count > 0) {
+      this.#flow.assumed = this.#prevIndex + count;
+      this.inflights.add(this.#flow.assumed, bytes);
     }
+    this.#flow.awaitsReply = !isPipelined || this.inflights.full;
   }
 
   sentCommit(commit: Index): void {
     this.#sentCommit = commit;
   }
 
-  /** Takes an acknowledged `index`; false when it is no news. */
+  /** Records an acknowledged `index`. Returns whether `match` advanced. */
   maybeUpdate(index: Index): boolean {
-    if (index <= this.#match) return false;
-    this.#match = index;
-    this.#next = Math.max(this.#next, index + 1);
-    this.#flowPaused = false;
-    return true;
+    const advances = index > this.#match;
+    if (advances) {
+      this.#match = index;
+      this.inflights.freeThrough(index);
+      this.resumeFlow();
+    }
+    return advances;
   }
 
   /**
-   * Takes a rejection of the append whose `prevIndex` was `rejected`; `hint` is the last index at
-   * which the logs may still meet. False for a rejection that is out of date.
+   * Records that the member's log does not match at `rejected`, and matches at most up to `hint`.
+   * Returns false if that refutes no current assumption. A pipeline assumes every index above
+   * `match` and falls back to probing; the other states assume only one index.
    */
   maybeDecrease(rejected: Index, hint: Index): boolean {
-    if (this.#state === 'replicate') {
-      if (rejected <= this.#match) return false;
-      this.#next = this.#match + 1;
-    } else {
-      // A probe sends one at a time, so only an answer to that one counts.
-      if (this.#next - 1 !== rejected) return false;
-      this.#next = Math.max(Math.min(rejected, hint + 1), this.#match + 1);
-      this.#flowPaused = false;
-    }
-    this.#sentCommit = Math.min(this.#sentCommit, this.#next - 1);
+    const isPipelined = this.state === 'replicate';
+    const refutes = isPipelined ? rejected > this.#match : rejected === this.#prevIndex;
+    if (!refutes) return false;
+    if (isPipelined) this.becomeProbe();
+    else this.#rewind(Math.min(rejected - 1, hint));
     return true;
   }
 
-  /** An echo arrived: whatever was lost, one append may try again. */
+  /** Allows one more append, even into a full window, in case everything in flight was lost. */
   resumeFlow(): void {
-    this.#flowPaused = false;
+    this.#flow.awaitsReply = false;
   }
 
-  /** Holds the next probe back until something is heard. */
+  /** Holds back the next append until the member replies. */
   pauseFlow(): void {
-    this.#flowPaused = true;
+    this.#flow.awaitsReply = true;
   }
 
+  /** Probes from `match`, or from the end of the snapshot that was just delivered. */
   becomeProbe(): void {
-    const behind = this.#state === 'snapshot' ? this.#pendingSnapshot : 0;
-    this.#reset('probe');
-    this.#next = Math.max(this.#match, behind) + 1;
-    this.#sentCommit = Math.min(this.#sentCommit, this.#next - 1);
+    this.#probeFrom(this.pendingSnapshot);
   }
 
   becomeReplicate(): void {
-    this.#reset('replicate');
-    this.#next = this.#match + 1;
+    this.#begin('replicate', this.#match);
   }
 
   becomeSnapshot(index: Index): void {
-    this.#reset('snapshot');
-    this.#pendingSnapshot = index;
-    this.#next = index + 1;
-    this.#sentCommit = index;
+    this.#begin('snapshot', index);
+    this.sentCommit(index);
   }
 
-  /** The snapshot under way came to nothing: back to probing from what is known to match. */
   snapshotFailed(): void {
-    assert(this.#state === 'snapshot', 'no snapshot is under way');
-    this.#pendingSnapshot = 0;
-    this.becomeProbe();
+    assert(this.state === 'snapshot', 'no snapshot is in flight');
+    this.#probeFrom(this.#match);
   }
 
-  #reset(state: ProgressState): void {
-    this.#flowPaused = false;
-    this.#pendingSnapshot = 0;
-    this.#state = state;
+  get #prevIndex(): Index {
+    return Math.max(this.#match, this.#flow.assumed);
+  }
+
+  #begin(state: ProgressState, origin: Index): void {
+    this.#flow = newFlow(state, origin);
     this.inflights.reset();
   }
+
+  #probeFrom(index: Index): void {
+    this.#begin('probe', index);
+    this.#rewind(index);
+  }
+
+  /** Treats what was sent beyond `index` as lost, including the commit index that it carried. */
+  #rewind(index: Index): void {
+    this.#flow.assumed = index;
+    this.#sentCommit = Math.min(this.#sentCommit, this.#prevIndex);
+    this.resumeFlow();
+  }
+}
+
+function newFlow(state: ProgressState, origin: Index): Flow {
+  return { state, origin, assumed: origin, awaitsReply: false };
 }

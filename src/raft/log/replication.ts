@@ -6,7 +6,7 @@
 import { assert } from '../../base/assert.ts';
 import type { Core, Leadership } from '../core.ts';
 import type { AppendReply } from '../message.ts';
-import type { Entry, NodeId, Term } from '../types.ts';
+import type { Entry, Index, NodeId, Term } from '../types.ts';
 import { entryBytes } from './log.ts';
 import type { Progress } from './progress.ts';
 
@@ -89,25 +89,28 @@ export function handleAppendReply(core: Core, leadership: Leadership, m: AppendR
   if (peer === undefined || m.from === core.id) return;
   peer.lastHeardAt = core.now;
   if (m.rejected) {
-    // Where the follower has a smaller term than asked for, no entry of a later term can match.
-    const hint =
-      m.hintTerm > 0 ? core.log.findConflictByTerm(m.hintIndex, m.hintTerm).index : m.hintIndex;
-    if (!peer.maybeDecrease(m.index, hint)) return;
-    if (peer.state === 'replicate') peer.becomeProbe();
-    sendAppend(core, peer, true);
-    return;
+    if (peer.maybeDecrease(m.index, lastPossibleMatch(core, m))) sendAppend(core, peer, true);
+  } else if (m.index <= core.log.lastIndex() && recordAck(core, peer, m.index)) {
+    maybeCommit(core);
+    leadership.flushDue = true;
   }
-  if (m.index > core.log.lastIndex()) return;
-  const news = peer.maybeUpdate(m.index);
-  if (!news && !(peer.state === 'probe' && peer.match === m.index)) return;
-  if (peer.state === 'replicate') {
-    peer.inflights.freeThrough(m.index);
-  } else if (peer.state === 'probe' || peer.match + 1 >= core.log.firstIndex()) {
-    // A peer may come back into the log's reach by other means than the snapshot under way.
-    peer.becomeReplicate();
-  }
-  maybeCommit(core);
-  leadership.flushDue = true;
+}
+
+/** No entry with a term above the follower's hint can match. Term 0 means that it is unknown. */
+function lastPossibleMatch({ log }: Core, { hintIndex, hintTerm }: AppendReply): Index {
+  return hintTerm === 0 ? hintIndex : log.findConflictByTerm(hintIndex, hintTerm).index;
+}
+
+/** Returns whether the acknowledgement changed the member's progress. */
+function recordAck({ log }: Core, peer: Progress, index: Index): boolean {
+  const advanced = peer.maybeUpdate(index);
+  // A probe ends with any current ack. A snapshot ends once the log can take over, however the
+  // member got there.
+  const startsPipeline =
+    (peer.state === 'probe' && index === peer.match) ||
+    (peer.state === 'snapshot' && advanced && index >= log.firstIndex() - 1);
+  if (startsPipeline) peer.becomeReplicate();
+  return advanced || startsPipeline;
 }
 
 /** This node's own disk holds the log up to `index`. */

@@ -1,131 +1,134 @@
 /**
- * The end of the log that is not yet known to be durable, and a received snapshot in the same
- * state. What has been handed to the disk is `in progress` and is not handed out again; it stays in
- * here until the disk has answered, because until then it must not count.
+ * The tail of the log that is not durable yet. Entries and received snapshots pass through two
+ * stages: queued for the next Ready, then being written, until storage acknowledges them.
  *
- * Invariants: `entries[i].index = offset + i`; offset <= offsetInProgress <= offset +
- * entries.length; everything below `offset` is durable unless a snapshot is pending.
+ *   durable │ writing │ queued
+ *           ▲ offset  ▲ offsetInProgress
+ *
+ * Invariants: indices are contiguous from `offset` through both stages. At most one stage has a
+ * snapshot, and while one does, it replaces everything stored up to its index.
  */
 import { assert } from '../../base/assert.ts';
 import type { Entry, EntryId, Index, Snapshot, Term } from '../types.ts';
 
+interface Stage {
+  snapshot: Snapshot | null;
+  readonly entries: Entry[];
+}
+
 export class Unstable {
-  #entries: Entry[] = [];
-  #offset: Index;
-  #offsetInProgress: Index;
-  #snapshot: Snapshot | null = null;
-  #snapshotInProgress = false;
+  #writing: Stage = { snapshot: null, entries: [] };
+  #queued: Stage = { snapshot: null, entries: [] };
+  /** The index after the last entry of the log. Both offsets are derived from it. */
+  #end: Index;
 
   /** `offset` is the index after the last durable entry. */
   constructor(offset: Index) {
-    this.#offset = offset;
-    this.#offsetInProgress = offset;
+    this.#end = offset;
   }
 
   get offset(): Index {
-    return this.#offset;
+    return this.#end - this.length;
   }
 
-  /** The first index that was not handed to the disk yet. */
   get offsetInProgress(): Index {
-    return this.#offsetInProgress;
+    return this.#end - this.#queued.entries.length;
   }
 
   get snapshot(): Snapshot | null {
-    return this.#snapshot;
+    return this.#queued.snapshot ?? this.#writing.snapshot;
   }
 
   get length(): number {
-    return this.#entries.length;
+    return this.#writing.entries.length + this.#queued.entries.length;
   }
 
-  /** Whether everything in the log is durable. */
+  /** Whether the whole log is durable. */
   get isEmpty(): boolean {
-    return this.#entries.length === 0 && this.#snapshot === null;
+    return this.length === 0 && this.snapshot === null;
   }
 
-  /** The last index if it is known here. */
+  /** The last index of the log, unless the whole log is durable. */
   lastIndex(): Index | undefined {
-    if (this.#entries.length > 0) return this.#offset + this.#entries.length - 1;
-    return this.#snapshot?.meta.index;
+    return this.isEmpty ? undefined : this.#end - 1;
   }
 
-  /** The term at `index` if it is known here. */
+  /** The term of the pending entry or snapshot at `index`. */
   term(index: Index): Term | undefined {
-    if (index < this.#offset) {
-      const meta = this.#snapshot?.meta;
-      return meta !== undefined && meta.index === index ? meta.term : undefined;
-    }
-    return this.#entries[index - this.#offset]?.term;
+    const meta = this.snapshot?.meta;
+    return meta?.index === index ? meta.term : this.#entryAt(index)?.term;
   }
 
-  /** Entries in [low, high), both within what is held here. */
+  /** Entries in [low, high), which must all be pending. */
   slice(low: Index, high: Index): Entry[] {
-    assert(this.#offset <= low && low <= high, 'slice below the unstable part');
-    assert(high <= this.#offset + this.#entries.length, 'slice beyond the unstable part');
-    return this.#entries.slice(low - this.#offset, high - this.#offset);
+    const { offset } = this;
+    assert(offset <= low && low <= high && high <= this.#end, 'slice outside the unstable part');
+    return this.#writing.entries.concat(this.#queued.entries).slice(low - offset, high - offset);
   }
 
+  /** Whether anything is queued. */
   get hasNext(): boolean {
-    return (
-      this.#offsetInProgress < this.#offset + this.#entries.length || this.nextSnapshot() !== null
-    );
+    return this.#queued.entries.length > 0 || this.#queued.snapshot !== null;
   }
 
-  /** What the disk has not been given yet. */
   nextEntries(): Entry[] {
-    return this.#entries.slice(this.#offsetInProgress - this.#offset);
+    return [...this.#queued.entries];
   }
 
   nextSnapshot(): Snapshot | null {
-    return this.#snapshotInProgress ? null : this.#snapshot;
+    return this.#queued.snapshot;
   }
 
-  /** The disk has been given everything. */
+  /** Everything queued was submitted to storage. */
   acceptInProgress(): void {
-    this.#offsetInProgress = this.#offset + this.#entries.length;
-    this.#snapshotInProgress = this.#snapshot !== null;
+    if (!this.hasNext) return;
+    const entries = this.#writing.entries.concat(this.#queued.entries);
+    this.#writing = { snapshot: this.snapshot, entries };
+    this.#queued = { snapshot: null, entries: [] };
   }
 
-  /** The disk holds everything up to `id`; ignored if the log has changed there since. */
+  /** Storage has everything up to `id`. Ignored if that entry was replaced in the meantime. */
   stableTo(id: EntryId): void {
-    if (id.index < this.#offset || this.term(id.index) !== id.term) return;
-    this.#entries = this.#entries.slice(id.index + 1 - this.#offset);
-    this.#offset = id.index + 1;
-    this.#offsetInProgress = Math.max(this.#offsetInProgress, this.#offset);
-  }
-
-  /** The disk holds the snapshot at `index`; ignored if a newer one has come. */
-  stableSnapshotTo(index: Index): void {
-    if (this.#snapshot?.meta.index !== index) return;
-    this.#snapshot = null;
-    this.#snapshotInProgress = false;
-  }
-
-  /** Replaces the whole log by `snapshot`. */
-  restore(snapshot: Snapshot): void {
-    this.#entries = [];
-    this.#offset = snapshot.meta.index + 1;
-    this.#offsetInProgress = this.#offset;
-    this.#snapshot = snapshot;
-    this.#snapshotInProgress = false;
-  }
-
-  /** Appends `entries`, dropping whatever stood from the first of them on. */
-  truncateAndAppend(entries: readonly Entry[]): void {
-    const from = entries[0]?.index;
-    if (from === undefined) return;
-    if (from <= this.#offset) {
-      this.#entries = [...entries];
-      this.#offset = from;
-      this.#offsetInProgress = from;
-      return;
+    if (this.#entryAt(id.index)?.term !== id.term) return;
+    for (const { entries } of [this.#writing, this.#queued]) {
+      entries.splice(0, countBelow(entries, id.index + 1));
     }
-    const keep = from - this.#offset;
-    assert(keep <= this.#entries.length, 'a gap in the log');
-    this.#entries.length = keep;
-    for (const entry of entries) this.#entries.push(entry);
-    // What the disk was given from here on is void and must be given again.
-    this.#offsetInProgress = Math.min(this.#offsetInProgress, from);
   }
+
+  /** Storage has the snapshot at `index`. A newer snapshot stays pending. */
+  stableSnapshotTo(index: Index): void {
+    for (const stage of [this.#writing, this.#queued]) {
+      if (stage.snapshot?.meta.index === index) stage.snapshot = null;
+    }
+  }
+
+  /** Replaces the whole log with `snapshot`. */
+  restore(snapshot: Snapshot): void {
+    this.#writing = { snapshot: null, entries: [] };
+    this.#queued = { snapshot, entries: [] };
+    this.#end = snapshot.meta.index + 1;
+  }
+
+  /** Makes `tail` the end of the log, replacing all entries from its first index on. */
+  truncateAndAppend(tail: readonly Entry[]): void {
+    const from = tail[0]?.index ?? this.#end;
+    assert(from <= this.#end, 'a gap in the log');
+    for (const { entries } of [this.#writing, this.#queued]) {
+      entries.length = countBelow(entries, from);
+    }
+    for (const entry of tail) this.#queued.entries.push(entry);
+    this.#end = from + tail.length;
+  }
+
+  #entryAt(index: Index): Entry | undefined {
+    if (index < this.offset) return undefined;
+    return (
+      this.#writing.entries[index - this.offset] ??
+      this.#queued.entries[index - this.offsetInProgress]
+    );
+  }
+}
+
+function countBelow(entries: readonly Entry[], index: Index): number {
+  return entries.findLastIndex((entry) => entry.index < index) + 1;
 }

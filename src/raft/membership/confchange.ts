@@ -4,65 +4,44 @@
  * most one voter, so that every old majority meets every new one; anything larger goes through a
  * joint configuration, in which both majorities are asked (Raft dissertation, section 4.3).
  *
- * Invariants of every configuration that goes in or comes out: a learner votes nowhere; a learner
- * to be still votes in the outgoing half; without an outgoing half nobody is a learner to be and
- * there is nothing to leave by itself.
+ * A configuration is a function of two things: the role that each member is meant to have, and the
+ * outgoing voters. A member meant to be a learner is listed in `learnersNext` while it is still an
+ * outgoing voter, and in `learners` otherwise. Only a joint configuration can have `autoLeave`.
  */
 import { unreachable } from '../../base/assert.ts';
 import { ConfChangeError } from '../errors.ts';
 import type { ConfChange, MemberChange, MemberConfig, NodeId } from '../types.ts';
 
-interface Draft {
-  readonly voters: Set<NodeId>;
-  readonly outgoing: Set<NodeId>;
-  readonly learners: Set<NodeId>;
-  readonly learnersNext: Set<NodeId>;
-}
+type Role = 'voter' | 'learner';
+type Roles = ReadonlyMap<NodeId, Role | null>;
 
-/** Applies `changes` at once; refuses to move more than one voter or to touch a joint `config`. */
+const roleAfter = { 'add-voter': 'voter', 'add-learner': 'learner', remove: null } as const;
+
+/** Applies `changes` in one step. At most one voter may change, and `config` must not be joint. */
 export function simple(config: MemberConfig, changes: readonly MemberChange[]): MemberConfig {
-  checkInvariants(config);
-  if (isJoint(config)) {
-    throw new ConfChangeError('already-joint', 'a simple change cannot be made in a joint config');
-  }
-  const draft = draftOf(config);
-  applyChanges(draft, changes);
-  if (distance(config.voters, draft.voters) > 1) {
-    throw new ConfChangeError('too-many-voters', 'a simple change moves at most one voter');
-  }
-  return finish(draft, false);
+  const next = configOf(targetRoles(config, changes), [], false);
+  const added = next.voters.filter((id) => !config.voters.includes(id));
+  const removed = config.voters.filter((id) => !next.voters.includes(id));
+  if (added.length + removed.length <= 1) return next;
+  throw new ConfChangeError('too-many-voters', 'a simple change moves at most one voter');
 }
 
-/** Makes today's voters the outgoing half and applies `changes` to the incoming one. */
+/** Applies `changes`, and keeps the current voters as the outgoing half. */
 export function enterJoint(
   config: MemberConfig,
   autoLeave: boolean,
   changes: readonly MemberChange[],
 ): MemberConfig {
-  checkInvariants(config);
-  if (isJoint(config)) {
-    throw new ConfChangeError('already-joint', 'the config is already joint');
-  }
-  if (config.voters.length === 0) {
-    throw new ConfChangeError('no-voters', 'a config without voters cannot become joint');
-  }
-  const draft = draftOf(config);
-  for (const id of config.voters) draft.outgoing.add(id);
-  applyChanges(draft, changes);
-  return finish(draft, autoLeave);
+  const next = configOf(targetRoles(config, changes), config.voters, autoLeave);
+  if (isJoint(next)) return next;
+  throw new ConfChangeError('no-voters', 'a config without voters cannot become joint');
 }
 
-/** Drops the outgoing half; its learners to be become learners. */
+/** The same roles without the outgoing half. */
 export function leaveJoint(config: MemberConfig): MemberConfig {
-  checkInvariants(config);
-  if (!isJoint(config)) {
-    throw new ConfChangeError('not-joint', 'a config that is not joint cannot be left');
-  }
-  const draft = draftOf(config);
-  for (const id of draft.learnersNext) draft.learners.add(id);
-  draft.learnersNext.clear();
-  draft.outgoing.clear();
-  return finish(draft, false);
+  const roles = rolesOf(config);
+  if (isJoint(config)) return configOf(roles, [], false);
+  throw new ConfChangeError('not-joint', 'a config that is not joint cannot be left');
 }
 
 /** The configuration after `change`: what a node puts in force when it applies the entry. */
@@ -81,8 +60,7 @@ export function changed(config: MemberConfig, change: ConfChange): MemberConfig 
 
 /** Takes over a configuration from a snapshot or a disk, checked and in canonical order. */
 export function restore(config: MemberConfig): MemberConfig {
-  checkInvariants(config);
-  return finish(draftOf(config), config.autoLeave);
+  return configOf(rolesOf(config), config.votersOutgoing, config.autoLeave);
 }
 
 /** Whether two configurations are in force. */
@@ -90,97 +68,52 @@ export function isJoint(config: MemberConfig): boolean {
   return config.votersOutgoing.length > 0;
 }
 
-/** Throws unless the configuration agrees with itself (see the head of this file). */
+/** Throws unless `config` has the form described in this file's header. */
 export function checkInvariants(config: MemberConfig): void {
-  const refuse = (why: string): never => {
-    throw new ConfChangeError('inconsistent', why);
-  };
-  const incoming = new Set(config.voters);
-  const outgoing = new Set(config.votersOutgoing);
-  const learners = new Set(config.learners);
-  for (const id of config.learnersNext) {
-    if (!outgoing.has(id)) refuse(`${id} is to become a learner but is no outgoing voter`);
-    if (learners.has(id)) refuse(`${id} is to become a learner and is one`);
-    if (incoming.has(id)) refuse(`${id} is to become a learner and stays a voter`);
+  const { voters, votersOutgoing, learners, learnersNext } = config;
+  const misplaced = [...learners, ...learnersNext].find((id) => {
+    const wrongList = votersOutgoing.includes(id) ? learners : learnersNext;
+    return voters.includes(id) || wrongList.includes(id);
+  });
+  if (misplaced !== undefined) {
+    throw new ConfChangeError('inconsistent', `${misplaced} has conflicting roles`);
   }
-  for (const id of learners) {
-    if (incoming.has(id) || outgoing.has(id)) refuse(`${id} is a voter and a learner`);
+  if (config.autoLeave && !isJoint(config)) {
+    throw new ConfChangeError('inconsistent', 'autoLeave is set in a config that is not joint');
   }
-  if (outgoing.size > 0) return;
-  if (config.learnersNext.length > 0) refuse('learners to be without an outgoing config');
-  if (config.autoLeave) refuse('nothing to leave by itself');
 }
 
-function draftOf(config: MemberConfig): Draft {
+function rolesOf(config: MemberConfig): Roles {
+  checkInvariants(config);
+  return new Map<NodeId, Role>([
+    ...config.voters.map((id) => [id, 'voter'] as const),
+    ...[...config.learners, ...config.learnersNext].map((id) => [id, 'learner'] as const),
+  ]);
+}
+
+/** The last change that names a member decides its role. */
+function targetRoles(config: MemberConfig, changes: readonly MemberChange[]): Roles {
+  const roles = new Map(rolesOf(config));
+  if (isJoint(config)) throw new ConfChangeError('already-joint', 'the config is already joint');
+  for (const { id, type } of changes) {
+    if (id === '') throw new ConfChangeError('empty-id', 'a change must name a node');
+    if (type !== 'update') roles.set(id, roleAfter[type]);
+  }
+  if (withRole(roles, 'voter').length > 0) return roles;
+  throw new ConfChangeError('no-voters', 'the change would leave no voter');
+}
+
+function configOf(roles: Roles, outgoing: readonly NodeId[], autoLeave: boolean): MemberConfig {
+  const learners = withRole(roles, 'learner');
   return {
-    voters: new Set(config.voters),
-    outgoing: new Set(config.votersOutgoing),
-    learners: new Set(config.learners),
-    learnersNext: new Set(config.learnersNext),
-  };
-}
-
-function finish(draft: Draft, autoLeave: boolean): MemberConfig {
-  const config: MemberConfig = {
-    voters: [...draft.voters].sort(),
-    votersOutgoing: [...draft.outgoing].sort(),
-    learners: [...draft.learners].sort(),
-    learnersNext: [...draft.learnersNext].sort(),
+    voters: withRole(roles, 'voter'),
+    votersOutgoing: [...new Set(outgoing)].sort(),
+    learners: learners.filter((id) => !outgoing.includes(id)),
+    learnersNext: learners.filter((id) => outgoing.includes(id)),
     autoLeave,
   };
-  checkInvariants(config);
-  return config;
 }
 
-function applyChanges(draft: Draft, changes: readonly MemberChange[]): void {
-  for (const change of changes) {
-    if (change.id === '') throw new ConfChangeError('empty-id', 'a change must name a node');
-    switch (change.type) {
-      case 'add-voter':
-        makeVoter(draft, change.id);
-        break;
-      case 'add-learner':
-        makeLearner(draft, change.id);
-        break;
-      case 'remove':
-        remove(draft, change.id);
-        break;
-      case 'update':
-        break;
-      default:
-        unreachable(change.type);
-    }
-  }
-  if (draft.voters.size === 0) {
-    throw new ConfChangeError('no-voters', 'the change would leave no voter');
-  }
-}
-
-function makeVoter(draft: Draft, id: NodeId): void {
-  draft.learners.delete(id);
-  draft.learnersNext.delete(id);
-  draft.voters.add(id);
-}
-
-function makeLearner(draft: Draft, id: NodeId): void {
-  if (draft.learners.has(id)) return;
-  draft.voters.delete(id);
-  // Whoever still votes in the outgoing half cannot be a learner yet.
-  if (draft.outgoing.has(id)) draft.learnersNext.add(id);
-  else draft.learners.add(id);
-}
-
-function remove(draft: Draft, id: NodeId): void {
-  draft.voters.delete(id);
-  draft.learners.delete(id);
-  draft.learnersNext.delete(id);
-}
-
-/** How many voters the two sets do not share. */
-function distance(before: readonly NodeId[], after: ReadonlySet<NodeId>): number {
-  const old = new Set(before);
-  let count = 0;
-  for (const id of old) if (!after.has(id)) count += 1;
-  for (const id of after) if (!old.has(id)) count += 1;
-  return count;
+function withRole(roles: Roles, role: Role): NodeId[] {
+  return [...roles.keys()].filter((id) => roles.get(id) === role).sort();
 }

@@ -32,44 +32,25 @@ export function committedIndexBy(config: QuorumConfig, ackedOf: (id: NodeId) => 
   return Math.min(majorityIndex(config.incoming, ackedOf), majorityIndex(config.outgoing, ackedOf));
 }
 
-/**
- * The state of an election; an empty configuration is won, so that it never blocks the other half.
- */
+/** Won once a quorum has granted its vote, lost once those that have not refused are no quorum. */
 export function voteResult(config: QuorumConfig, votes: ReadonlyMap<NodeId, boolean>): VoteResult {
-  const incoming = majorityVote(config.incoming, votes);
-  const outgoing = majorityVote(config.outgoing, votes);
-  if (incoming === outgoing) return incoming;
-  if (incoming === 'lost' || outgoing === 'lost') return 'lost';
-  return 'pending';
+  const isQuorum = (agrees: (id: NodeId) => boolean): boolean =>
+    isMajority(config.incoming, agrees) && isMajority(config.outgoing, agrees);
+  if (isQuorum((id) => votes.get(id) === true)) return 'won';
+  return isQuorum((id) => votes.get(id) !== false) ? 'pending' : 'lost';
 }
 
-function majoritySize(voters: number): number {
-  return Math.floor(voters / 2) + 1;
+/** An empty set agrees to everything, so that it never blocks the other half of a joint quorum. */
+function isMajority<T>(voters: readonly T[], agrees: (voter: T) => boolean): boolean {
+  return voters.length === 0 || 2 * voters.filter(agrees).length > voters.length;
 }
 
+/** The highest index that a majority has reached. Quadratic, but there are only a few voters. */
 function majorityIndex(voters: readonly NodeId[], ackedOf: (id: NodeId) => Index): Index {
-  if (voters.length === 0) return Number.POSITIVE_INFINITY;
   const acked = voters.map(ackedOf);
-  // Voters are few: insertion beats a general sort and its comparator.
-  for (let i = 1; i < acked.length; i++) {
-    const value = acked[i] ?? 0;
-    let j = i - 1;
-    for (; j >= 0 && (acked[j] ?? 0) > value; j--) acked[j + 1] = acked[j] ?? 0;
-    acked[j + 1] = value;
+  let best = voters.length === 0 ? Number.POSITIVE_INFINITY : 0;
+  for (const index of acked) {
+    if (index > best && isMajority(acked, (other) => other >= index)) best = index;
   }
-  return acked[voters.length - majoritySize(voters.length)] ?? 0;
-}
-
-function majorityVote(voters: readonly NodeId[], votes: ReadonlyMap<NodeId, boolean>): VoteResult {
-  if (voters.length === 0) return 'won';
-  let granted = 0;
-  let missing = 0;
-  for (const id of voters) {
-    const vote = votes.get(id);
-    if (vote === undefined) missing += 1;
-    else if (vote) granted += 1;
-  }
-  const needed = majoritySize(voters.length);
-  if (granted >= needed) return 'won';
-  return granted + missing >= needed ? 'pending' : 'lost';
+  return best;
 }

@@ -77,16 +77,16 @@ function handleHeartbeat(core: Core, m: Heartbeat): void {
 
 function handleAppend(core: Core, m: Append): void {
   const { log } = core;
-  if (m.prevIndex < log.committed) {
-    accept(core, m.from, log.committed);
-    return;
-  }
-  const prev = { term: m.prevTerm, index: m.prevIndex };
-  const matched = log.maybeAppend({ prev, entries: m.entries }, m.commit);
-  if (matched !== undefined) {
-    accept(core, m.from, matched);
-    return;
-  }
+  const slice = { prev: { term: m.prevTerm, index: m.prevIndex }, entries: m.entries };
+  // Committed entries match every leader's log, so they need no comparison.
+  const matched = m.prevIndex < log.committed ? log.committed : log.maybeAppend(slice, m.commit);
+  if (matched === undefined) reject(core, m);
+  else accept(core, m.from, matched);
+}
+
+/** The hint is the last position at which the two logs can still match. */
+function reject(core: Core, m: Append): void {
+  const { log } = core;
   const hint = log.findConflictByTerm(Math.min(m.prevIndex, log.lastIndex()), m.prevTerm);
   core.sendLogReply({
     type: 'append-reply',

@@ -250,8 +250,8 @@ export const elections: readonly Mutant[] = [
     patches: [
       {
         file: 'src/raft/membership/quorum.ts',
-        find: 'const outgoing = majorityVote(config.outgoing, votes);',
-        replace: "const outgoing = 'won' as VoteResult;",
+        find: ' && isMajority(config.outgoing, agrees)',
+        replace: '',
       },
     ],
   },

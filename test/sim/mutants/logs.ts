@@ -137,8 +137,9 @@ export const logs: readonly Mutant[] = [
     patches: [
       {
         file: 'src/raft/log/unstable.ts',
-        find: '    this.#entries.length = keep;\n    for (const entry of entries) this.#entries.push(entry);',
-        replace: '    this.#entries.splice(keep, entries.length, ...entries);',
+        find: '?.index ?? this.#end;',
+        replace:
+          '?.index ?? this.#end;\n    tail = tail.concat(this.#queued.entries.filter((e) => e.index >= from + tail.length));',
       },
     ],
   },
@@ -179,8 +180,8 @@ export const logs: readonly Mutant[] = [
     patches: [
       {
         file: 'src/raft/log/unstable.ts',
-        find: 'meta.index === index ? meta.term : undefined;',
-        replace: 'meta.index === index ? 0 : undefined;',
+        find: '=== index ? meta.term :',
+        replace: '=== index ? 0 :',
       },
     ],
   },
@@ -206,8 +207,8 @@ export const logs: readonly Mutant[] = [
     patches: [
       {
         file: 'src/raft/log/unstable.ts',
-        find: 'if (this.#snapshot?.meta.index !== index) return;',
-        replace: 'if (this.#snapshot === null || index < 0) return;',
+        find: 'if (stage.snapshot?.meta.index === index) stage',
+        replace: 'if (index >= 0) stage',
       },
     ],
   },
@@ -236,8 +237,8 @@ export const logs: readonly Mutant[] = [
     patches: [
       {
         file: 'src/raft/log/progress.ts',
-        find: '  resumeFlow(): void {\n    this.#flowPaused = false;',
-        replace: '  resumeFlow(): void {\n    this.#flowPaused &&= this.inflights.full;',
+        find: '  resumeFlow(): void {\n    this.#flow.awaitsReply = false;',
+        replace: '  resumeFlow(): void {\n    this.#flow.awaitsReply &&= this.inflights.full;',
       },
     ],
   },
