@@ -1,7 +1,7 @@
 # Every target sets up what it needs; the first run on a machine takes a minute or two for that.
 
 export PATH := $(CURDIR)/node_modules/.bin:$(PATH)
-# Hundreds of processes run the same sources; each would compile them anew.
+# Hundreds of processes run the same sources; the cache compiles them once.
 export NODE_COMPILE_CACHE := $(CURDIR)/.cache/tests
 node := node_modules/.bin/node
 
@@ -10,36 +10,36 @@ node := node_modules/.bin/node
   packages tools root kubernetes test-all test-kubernetes demo-kubernetes bench-kubernetes
 
 help:
-	@echo 'make demo            three hosts, the real CLI, a killed leader: what a client sees (root)'
-	@echo 'make demo-kubernetes real kubectl on a kubeadm cluster, through a failover (root)'
-	@echo 'make test            what CI runs: the fast suites, one Kubernetes cluster, the fence in a VM (root)'
-	@echo 'make test-all        also all mutants, 1,000 seeds, the package matrix and repeated suites (root)'
-	@echo 'make test-kubernetes the kubeadm recipe and fault scenarios on a real cluster (root)'
-	@echo 'make ok              types, lint, tidy and unit tests: the fast gate'
-	@echo 'make sim SEEDS=500   the cluster in one thread, by seed; SEED=17 replays one'
-	@echo 'make mutants         each known bug put in: what catches it, and how soon'
-	@echo 'make lab             real agents in network namespaces (root)'
-	@echo 'make test-packages   our packages on fresh Debian hosts that are booted for it (root)'
-	@echo 'make test-vm         what needs another kernel or another clock, in an emulated machine (root)'
-	@echo 'make soak            balancing at full load, a fault every 10 s: no leak; MINUTES=10 (root)'
-	@echo 'make campaign        every fault, on three and five nodes: never two holders; RUNS=30 (root)'
-	@echo 'make pictures        the status page of a real cluster, as the docs show it (root)'
-	@echo 'make docs            regenerate the reference pages and JSON Schemas'
-	@echo 'make build           bundle into dist/, run as bin/holdfast'
-	@echo 'make packages        .deb, .rpm and .tar.gz for amd64 and arm64, into packages/ (root, to install the tools)'
-	@echo 'make install         the built program, its Node and the unit into /usr (root; DESTDIR=)'
-	@echo 'make uninstall       the host as it was before; refuses while there is a node (root; DESTDIR=)'
-	@echo 'make bench           every comparison once, short, in one table of ratios (root)'
-	@echo 'make bench-failover  failover beside keepalived; RUNS=10 (root)'
-	@echo 'make bench-idle      processor and memory of an idle host beside keepalived and HAProxy (root)'
-	@echo 'make bench-stability elections that nobody needed, under hardship; MINUTES=15 (root)'
-	@echo 'make bench-proposals writes a second and their latency beside etcd; ROUNDS=5 (root)'
-	@echo 'make bench-lb        balancing beside HAProxy and nginx; ROUNDS=20 (root)'
-	@echo 'make bench-relay     what clients feel of faults, beside keepalived and HAProxy; STREAMS=1000 RATE=500 (root)'
-	@echo 'make bench-kubernetes faults on a kubeadm cluster, compared with keepalived and HAProxy (root)'
-	@echo 'make bench-ipvs      virtual servers beside HAProxy, in the emulated machine; ROUNDS=10 (root)'
-	@echo 'make bench-storage   what a million writes leave on disk; WRITES=1000000'
-	@echo 'make cleanup         remove what an interrupted lab left behind (root)'
+	@echo 'make demo              kill the leader of three hosts and show what a client sees (root)'
+	@echo 'make demo-kubernetes   real kubectl on a kubeadm cluster, through a failover (root)'
+	@echo 'make test              what CI runs: the fast suites, one Kubernetes cluster, the fence in a VM (root)'
+	@echo 'make test-all          also all mutants, 1,000 seeds, the package matrix and repeated suites (root)'
+	@echo 'make test-kubernetes   the kubeadm recipe and fault scenarios on a real cluster (root)'
+	@echo 'make ok                the fast gate: types, lint, unit tests and documentation checks'
+	@echo 'make sim SEEDS=500     the deterministic simulator; SEED=17 replays one seed'
+	@echo 'make mutants           inject each known bug and report what catches it'
+	@echo 'make lab               real agents in network namespaces (root)'
+	@echo 'make test-packages     the packages on freshly booted Debian hosts (root)'
+	@echo 'make test-vm           tests that need another kernel or clock, in QEMU (root)'
+	@echo 'make soak              full load with a fault every 10 s, checking for leaks; MINUTES=10 (root)'
+	@echo 'make campaign          repeated fault injection, checking for split-brain; RUNS=30 (root)'
+	@echo 'make pictures          regenerate the screenshots of the status page (root)'
+	@echo 'make docs              regenerate the reference pages and JSON Schemas'
+	@echo 'make build             bundle into dist/, run as bin/holdfast'
+	@echo 'make packages          .deb, .rpm and .tar.gz for amd64 and arm64, into packages/ (root, to install the tools)'
+	@echo 'make install           install the program, Node.js and the units into /usr (root; DESTDIR=)'
+	@echo 'make uninstall         remove them; refuses while the host is a member (root; DESTDIR=)'
+	@echo 'make bench             a short run of the benchmarks, as one table of ratios (root)'
+	@echo 'make bench-failover    failover time compared with keepalived; RUNS=10 (root)'
+	@echo 'make bench-idle        idle CPU and memory compared with keepalived and HAProxy (root)'
+	@echo 'make bench-stability   unnecessary elections under stress; MINUTES=15 (root)'
+	@echo 'make bench-proposals   write throughput and latency compared with etcd; ROUNDS=5 (root)'
+	@echo 'make bench-lb          load balancing compared with HAProxy and nginx; ROUNDS=20 (root)'
+	@echo 'make bench-relay       connections lost in faults, compared with keepalived and HAProxy; STREAMS=1000 RATE=500 (root)'
+	@echo 'make bench-kubernetes  faults on a kubeadm cluster, compared with keepalived and HAProxy (root)'
+	@echo 'make bench-ipvs        IPVS compared with HAProxy, in QEMU; ROUNDS=10 (root)'
+	@echo 'make bench-storage     disk usage after many writes; WRITES=1000000'
+	@echo 'make cleanup           remove what an interrupted lab left behind (root)'
 
 setup:
 	@packaging/setup.sh
@@ -51,7 +51,7 @@ kubernetes: root
 	@packaging/setup.sh kubernetes
 
 root:
-	@[ "$$(id -u)" = 0 ] || { echo 'this needs root: it makes network namespaces' >&2; exit 1; }
+	@[ "$$(id -u)" = 0 ] || { echo 'this needs root: it creates network namespaces' >&2; exit 1; }
 
 ok: setup
 	@npm run --silent ok

@@ -1,5 +1,6 @@
-# What a cluster serves: `holdfast apply -f cluster.yaml`, after `holdfast diff -f cluster.yaml`.
-# `holdfast get spec` prints what is in force. Everything but the addresses may be left out.
+# yaml-language-server: $schema=/usr/share/doc/holdfast/cluster.schema.json
+# Example spec. Preview it with `holdfast diff -f cluster.yaml`, then use `holdfast apply -f`.
+# `holdfast get spec` prints the active spec. Frontends are optional.
 apiVersion: holdfast/v1
 kind: Cluster
 spec:
@@ -13,7 +14,7 @@ spec:
       backends:
         members:
           port: 6443
-    # Another service, on hosts that are no members.
+    # Another service, on hosts that are not members.
     - name: registry
       vip: 10.0.0.100
       port: 5000

@@ -1,4 +1,4 @@
-/** The manual page holdfast(8), from what the commands say of themselves. */
+/** The manual page holdfast(8), generated from the CLI's definitions. */
 import type { CommandWords, OptionWords } from '../src/cli/completion/words.ts';
 import { examplesOf } from '../src/cli/help.ts';
 
@@ -13,13 +13,10 @@ function text(words: string): string {
 }
 
 const files = [
-  ['/etc/holdfast/agent.yaml', 'this node: name, addresses, interface, log'],
-  ['/etc/holdfast/local.json', 'on a worker: whom `holdfast local` asks, and its token'],
+  ['/etc/holdfast/agent.yaml', 'configuration of this member'],
+  ['/etc/holdfast/local.json', 'on a worker node: member addresses and the token'],
   ['/var/lib/holdfast', "the node's keys and the cluster's state"],
-  [
-    '/run/holdfast/agent.sock',
-    'where the commands reach the agent; for root and the group holdfast',
-  ],
+  ['/run/holdfast/agent.sock', 'admin socket, accessible to root and the group holdfast'],
 ] as const;
 
 export function manualPage(
@@ -30,7 +27,7 @@ export function manualPage(
   return [
     `.TH HOLDFAST 8 "${about.date}" "Holdfast ${about.version}"`,
     '.SH NAME',
-    'holdfast \\- one address that always answers for a bare\\-metal Kubernetes control plane',
+    'holdfast \\- virtual IP and load balancer for bare\\-metal Kubernetes control planes',
     '.SH SYNOPSIS',
     '.B holdfast',
     '.I command',
@@ -42,7 +39,7 @@ export function manualPage(
         'servers. No second host ever holds the address.',
     ),
     '.PP',
-    'On the first host, then on each other one as it says:',
+    'Run this on the first host. It prints the join command for the other hosts.',
     '.PP',
     '.nf',
     '.RS',
@@ -52,8 +49,8 @@ export function manualPage(
     '.SH COMMANDS',
     ...commands.flatMap(section),
     '.SH EXIT STATUS',
-    '0: done, or the answer is yes. 1: it failed, or the answer is no. 2: the command line made no',
-    'sense, and nothing was done.',
+    '0: success, or the answer is yes. 1: failure, or the answer is no.',
+    '2: usage error; nothing was done.',
     '.SH FILES',
     ...files.flatMap(([path, what]) => ['.TP', `.I ${text(path)}`, text(what)]),
     '.SH SEE ALSO',

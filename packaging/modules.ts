@@ -59,7 +59,7 @@ async function moduleFolder(name: string): Promise<string> {
 
 async function fetched(name: string): Promise<string> {
   const locked = packages[`node_modules/${name}`];
-  if (locked === undefined) throw new Error(`package-lock.json does not know ${name}`);
+  if (locked === undefined) throw new Error(`package-lock.json has no entry for ${name}`);
   const { version, integrity } = locked;
   const folder = join(root, '.cache/npm', `${name.replace('/', '+')}-${version}`);
   if (existsSync(folder)) return folder;
@@ -75,7 +75,7 @@ async function fetched(name: string): Promise<string> {
     .update(await readFile(archive))
     .digest('base64');
   if (integrity !== `sha512-${sum}`) {
-    throw new Error(`${name}@${version} is not what package-lock.json names: its sum differs`);
+    throw new Error(`${name}@${version} does not match its checksum in package-lock.json`);
   }
   execFileSync('tar', ['-xzf', archive, '-C', draft, '--strip-components=1', '--no-same-owner']);
   await rm(archive);

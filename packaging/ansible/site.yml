@@ -1,5 +1,5 @@
 # ansible-playbook -i hosts.ini site.yml
-- name: One address for the control plane
+- name: Set up the control-plane VIP
   hosts: holdfast
   become: true
   roles:

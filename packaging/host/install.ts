@@ -35,7 +35,7 @@ async function copyTree(from: string, to: string): Promise<void> {
 }
 
 if (process.getuid?.() !== 0 && destination === '/') {
-  console.error('install: this needs root: repeat it with sudo');
+  console.error('install: this needs root: run it with sudo');
   process.exit(1);
 }
 process.umask(0o022);

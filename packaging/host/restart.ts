@@ -7,7 +7,7 @@ import { command, isThere } from './places.ts';
 
 const service = 'holdfast.service';
 const worker = 'holdfast-local.service';
-const byHand = `when that has changed, or a gap does not matter: systemctl restart ${service}`;
+const byHand = `once that is resolved, or if downtime is acceptable: systemctl restart ${service}`;
 
 export const hasSystemd = (): boolean => isThere('/run/systemd/system');
 
@@ -35,12 +35,12 @@ export function restartAgent(): boolean {
   }
   const restarted = run('systemctl', 'restart', service);
   if (restarted.status === 0) return true;
-  console.error(`holdfast: the agent does not start: see \`systemctl status ${service}\``);
+  console.error(`holdfast: the agent failed to start: see \`systemctl status ${service}\``);
   return false;
 }
 
 function later(reason: string): true {
-  console.log(`holdfast: the agent goes on with its former version: ${reason.trim()}`);
+  console.log(`holdfast: the agent is still running the old version: ${reason.trim()}`);
   console.log(`  ${byHand}`);
   return true;
 }

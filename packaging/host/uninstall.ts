@@ -33,13 +33,13 @@ function run(program: string, ...args: readonly string[]): boolean {
 const node = data.find(isThere);
 if (node !== undefined && !keepsData) {
   fail(
-    `a node is on this host (${node}), and nothing was done; take it out and wipe it first: ` +
+    `this host is still a member (${node}), so nothing was done; first run: ` +
       '`holdfast leave`, `systemctl disable --now holdfast`, `holdfast reset --yes`',
   );
 }
 if (isThere(worker) && !keepsData) {
   fail(
-    'this host still reaches API servers by `holdfast local`, and nothing was done; end that ' +
+    'this host still uses `holdfast local`, so nothing was done; remove it ' +
       'first: `systemctl disable --now holdfast-local`, `holdfast local leave`',
   );
 }
@@ -49,12 +49,12 @@ for (const service of underSystemd ? services : []) {
   fail(`the unit cannot be stopped: see \`systemctl status ${service}\``);
 }
 if (isHost && isThere(command) && !run(command, 'cleanup', '--host')) {
-  fail('the kernel could not be cleaned up, and the files stay: do what it says, and repeat');
+  fail('kernel cleanup failed, so no files were removed: fix the error above and retry');
 }
 const users = installed()
   .flatMap((each) => each.users)
   .filter((pid) => pid !== process.pid);
-if (users.length > 0) fail(`processes still run it: end ${users.join(', ')}, and repeat`);
+if (users.length > 0) fail(`still in use: stop processes ${users.join(', ')} and retry`);
 // A package's own files are its manager's business.
 const ours = keepsData ? [] : [...(await removeFiles(current)), command, library];
 for (const path of ours) {
@@ -79,7 +79,7 @@ if (node === undefined && !isThere(worker)) {
 } else {
   console.log(
     "holdfast: the node's data stays in /var/lib/holdfast and /etc/holdfast, and its cluster " +
-      'still counts it: there, `holdfast member remove NAME` takes it out',
+      'still lists it: run `holdfast member remove NAME` on another member',
   );
 }
 if (underSystemd) run('systemctl', 'daemon-reload');

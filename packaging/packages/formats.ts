@@ -53,7 +53,7 @@ Installed-Size: ${kilobytes}
 Depends: libc6 (>= 2.28), libstdc++6, nftables
 Section: admin
 Priority: optional
-Description: one address that always answers for a Kubernetes control plane
+Description: virtual IP and load balancer for bare-metal Kubernetes control planes
  One daemon runs on each control-plane host, under systemd. The daemons elect a
  leader, which holds a virtual IP address and balances its TCP connections over
  the API servers. No second host ever holds the address.

@@ -8,7 +8,7 @@
 Name: holdfast
 Version: %{release_version}
 Release: 1
-Summary: One address that always answers for a bare-metal Kubernetes control plane
+Summary: Virtual IP and load balancer for bare-metal Kubernetes control planes
 License: Apache-2.0
 Requires: nftables
 AutoReqProv: no

@@ -99,7 +99,7 @@ async function noteMute(
   for (const vip of lab.vips) {
     const { records } = await observer.report(vip);
     const claims = records.filter((record) => record.host === host.name && record.at > at);
-    note('mute after', claims.length === 0 ? 0 : Math.max(...claims.map((each) => each.at)) - at);
+    note('fenced after', claims.length === 0 ? 0 : Math.max(...claims.map((each) => each.at)) - at);
   }
 }
 
@@ -107,7 +107,7 @@ const nothing = (): Promise<void> => Promise.resolve();
 
 const fenceFaults: readonly Fault[] = [
   {
-    name: 'flush of all nft rules while holding',
+    name: 'nft flush ruleset while holding',
     alsoWithoutBpf: true,
     play: async ({ scene }) => {
       const holder = await scene.holder();
@@ -117,7 +117,7 @@ const fenceFaults: readonly Fault[] = [
     },
   },
   {
-    name: 'flush of all nft rules, then SIGSTOP',
+    name: 'nft flush ruleset, then SIGSTOP',
     alsoWithoutBpf: true,
     play: async (stage) => {
       await flush(await stage.scene.holder());
@@ -125,12 +125,12 @@ const fenceFaults: readonly Fault[] = [
     },
   },
   {
-    name: 'SIGSTOP, then flush of all nft rules',
+    name: 'SIGSTOP, then nft flush ruleset',
     alsoWithoutBpf: true,
     play: (stage) => stopAnd(stage, flush),
   },
   {
-    name: 'SIGKILL, then flush of all nft rules',
+    name: 'SIGKILL, then nft flush ruleset',
     alsoWithoutBpf: true,
     play: (stage) => killAnd(stage, flush),
   },
@@ -142,7 +142,7 @@ const fenceFaults: readonly Fault[] = [
       }),
   },
   {
-    name: 'a foreign TCX program first, while holding',
+    name: 'another TCX program attached first, while holding',
     play: async ({ scene }) => {
       const holder = await scene.holder();
       await foreign(holder, 'attach');
@@ -151,7 +151,7 @@ const fenceFaults: readonly Fault[] = [
     },
   },
   {
-    name: 'a foreign TCX program first, with SIGSTOP',
+    name: 'another TCX program attached first, with SIGSTOP',
     play: async (stage) => {
       const holder = await stage.scene.holder();
       await stopAnd(stage, (host) => foreign(host, 'attach'));
@@ -171,27 +171,27 @@ async function severed(stage: Stage, strike: (holder: Host) => Promise<void>): P
 
 const linkFaults: readonly Fault[] = [
   {
-    name: 'link of the holder loses its carrier',
+    name: 'carrier loss on the holder',
     testedInFailover: true,
     play: (stage) => severed(stage, ({ name }) => stage.scene.lab.switch.unplug(name)),
   },
   {
-    name: 'holder cut off in the switch',
+    name: 'holder partitioned at the switch',
     testedInFailover: true,
     play: (stage) => severed(stage, ({ name }) => stage.scene.lab.switch.cut(name)),
   },
   {
-    name: 'holder hears nobody',
+    name: 'one-way partition: holder cannot receive',
     testedInFailover: true,
     play: (stage) => severed(stage, ({ name }) => stage.scene.lab.switch.oneWay(name, 'in')),
   },
   {
-    name: 'nobody hears the holder',
+    name: 'one-way partition: holder cannot send',
     testedInFailover: true,
     play: (stage) => severed(stage, ({ name }) => stage.scene.lab.switch.oneWay(name, 'out')),
   },
   {
-    name: 'bridge: one node sees both sides',
+    name: 'partial partition: one node reaches both sides',
     alsoOnFive: true,
     play: async ({ scene, random }) => {
       const holder = await scene.holder();
@@ -227,7 +227,7 @@ const linkFaults: readonly Fault[] = [
     },
   },
   {
-    name: '20 % loss, and SIGKILL of the holder in it',
+    name: 'SIGKILL of the holder during 20% packet loss',
     alsoOnFive: true,
     play: async (stage) => {
       await stage.scene.lab.switch.loss(20);
@@ -262,7 +262,7 @@ const processFaults: readonly Fault[] = [
     },
   },
   {
-    name: 'all nodes killed and started, three rounds',
+    name: 'all nodes killed and restarted, three rounds',
     alsoOnFive: true,
     play: async ({ scene, random }) => {
       for (let round = 0; round < 3; round++) {
@@ -278,7 +278,7 @@ const processFaults: readonly Fault[] = [
     },
   },
   {
-    name: 'CPU starvation, and SIGSTOP of the holder in it',
+    name: 'SIGSTOP of the holder during CPU starvation',
     play: async (stage) => {
       const spin = ['sh', '-c', 'while :; do :; done'];
       const count = 2 * availableParallelism();
@@ -383,7 +383,7 @@ const hourSeconds = 3_600;
 
 const clockFaults: readonly Fault[] = [
   {
-    name: 'wall clocks set by an hour, both ways, and SIGKILL',
+    name: 'wall-clock jumps of one hour in both directions, with SIGKILL',
     setsClocks: true,
     play: async (stage) => {
       const { cluster } = stage.scene;

@@ -1,21 +1,21 @@
 /**
- * What the campaign remembers of each run, and the table that is made of it: pure, so that a run
- * that was interrupted goes on and the page always says how many runs there really were.
+ * The record of each campaign run, and the page generated from the records. Keeping them lets an
+ * interrupted campaign resume.
  */
 import { quantile } from '../harness/gaps.ts';
 
-/** The clusters on which faults are played. */
+/** The clusters on which faults are injected. */
 export const settings = [
   { name: 'three nodes', hosts: 3, bpf: true, ownClocks: false },
   { name: 'five nodes', hosts: 5, bpf: true, ownClocks: false },
-  { name: 'three nodes, eBPF refused', hosts: 3, bpf: false, ownClocks: false },
-  { name: 'three nodes, wall clocks that are set', hosts: 3, bpf: true, ownClocks: true },
+  { name: 'three nodes, eBPF unavailable', hosts: 3, bpf: false, ownClocks: false },
+  { name: 'three nodes, wall-clock jumps', hosts: 3, bpf: true, ownClocks: true },
 ] as const;
 
 export type Setting = (typeof settings)[number];
 
 export interface RunRecord {
-  /** Of what was tested: a run of another build is not done yet. */
+  /** The tested build. Runs of other builds do not count as done. */
   readonly build: string;
   readonly setting: string;
   readonly fault: string;
@@ -23,7 +23,7 @@ export interface RunRecord {
   readonly seed: number;
   /** Two hosts held a VIP at one instant for so long in all; zero-length ones count as 0.001. */
   readonly overlapMs: number;
-  /** Longest time in which nobody claimed a VIP. */
+  /** Longest time without a holder. */
   readonly silentMs: number;
   /** What the fault measured besides, ms by name. */
   readonly figures: Readonly<Record<string, readonly number[]>>;
@@ -31,7 +31,7 @@ export interface RunRecord {
   readonly failure: string | null;
 }
 
-/** Stands for itself: the same run of the same fault plays the same chances. */
+/** Deterministic, so that a run can be repeated with the same random choices. */
 export function seedOf(setting: string, fault: string, run: number): number {
   let hash = 0x811c9dc5;
   for (const byte of Buffer.from(`${setting}/${fault}/${run}`)) {
@@ -68,7 +68,7 @@ downtime is longer than on dedicated hosts, and a run can time out. See the
 [benchmarks](reference/benchmarks.md#failover) for failover times on an idle machine.
 `;
 
-/** The whole page; of each setting what its newest build has come to. */
+/** The page, with the results of each setting's newest build. */
 export function campaignPage(records: readonly RunRecord[]): string {
   const shown = settings.map(({ name }) => {
     const all = records.filter(({ setting }) => setting === name);
@@ -89,7 +89,7 @@ export function campaignPage(records: readonly RunRecord[]): string {
       `- ${setting}, ${fault}, run ${run}, seed ${seed.toString(16)}: ` +
       (overlapMs > 0 ? `two holders for ${overlapMs.toFixed(3)} ms` : shortened(failure ?? '')),
   );
-  const told = list.length === 0 ? '' : `\n## Runs that failed\n\n${list.join('\n')}\n`;
+  const told = list.length === 0 ? '' : `\n## Failed runs\n\n${list.join('\n')}\n`;
   return `${intro}\n${sections.join('\n')}${told}`;
 }
 
@@ -97,7 +97,7 @@ function settingTable(records: readonly RunRecord[]): string {
   const rows = [...new Set(records.map(({ fault }) => fault))].map((fault) => {
     const mine = records.filter((record) => record.fault === fault);
     const silences = mine.map(({ silentMs }) => silentMs);
-    const mutes = mine.flatMap(({ figures }) => figures['mute after'] ?? []);
+    const mutes = mine.flatMap(({ figures }) => figures['fenced after'] ?? []);
     const seeds = mine.map(({ seed }) => seed.toString(16));
     const shown = seeds.length > 2 ? `${seeds[0]} … ${seeds.at(-1)}` : seeds.join(' ');
     return [
@@ -127,7 +127,7 @@ function ms(value: number): string {
   return `${value.toFixed(0)} ms`;
 }
 
-/** The whole of it is where the campaign was played. */
+/** The full message stays in the campaign's records. */
 function shortened(failure: string): string {
   return failure.length > 120 ? `${failure.slice(0, 120)}…` : failure;
 }

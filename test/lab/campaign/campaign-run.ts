@@ -27,7 +27,7 @@ export async function playFault(
   await scene.lab.switch.heal();
   await scene.cluster.settled();
   const dead = scene.cluster.hosts.filter((host) => !host.agentRuns).map(({ name }) => name);
-  if (dead.length > 0) throw new Error(`the agent of ${dead.join(', ')} ended by itself`);
+  if (dead.length > 0) throw new Error(`the agent of ${dead.join(', ')} exited unexpectedly`);
   return { ...(await judge(scene)), figures };
 }
 

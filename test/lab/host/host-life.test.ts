@@ -198,7 +198,7 @@ test('while there is a node, nothing is uninstalled', async () => {
   const { code, stderr } = await uninstall();
 
   assert.equal(code, 1);
-  assert.match(stderr, /a node is on this host .*nothing was done/);
+  assert.match(stderr, /this host is still a member .*nothing was done/);
   assert.equal((await booted.must(['systemctl', 'is-active', 'holdfast'])).trim(), 'active');
 });
 

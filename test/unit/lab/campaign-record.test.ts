@@ -16,7 +16,7 @@ const good: RunRecord = {
   seed: 0xabc,
   overlapMs: 0,
   silentMs: 400,
-  figures: { 'mute after': [210, 380] },
+  figures: { 'fenced after': [210, 380] },
   failure: null,
 };
 

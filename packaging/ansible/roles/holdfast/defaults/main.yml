@@ -1,8 +1,8 @@
-# The address that the cluster keeps; several with commas. Used when the cluster is formed.
+# The VIPs, separated by commas. Used only when the cluster is created.
 holdfast_vips: ""
 # Further arguments of `holdfast init`, as a list: ["--frontend", "9345:tcp"].
 holdfast_init_args: []
-# The group of the inventory that is the cluster.
+# The inventory group of the members.
 holdfast_group: holdfast
 # Where `make packages` has put the packages, on the machine that runs Ansible.
 holdfast_packages: "{{ playbook_dir }}/../../packages"

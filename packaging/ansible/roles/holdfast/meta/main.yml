@@ -1,6 +1,6 @@
 galaxy_info:
   role_name: holdfast
-  description: One address that always answers for a bare-metal Kubernetes control plane
+  description: Virtual IP and load balancer for bare-metal Kubernetes control planes
   license: Apache-2.0
   min_ansible_version: "2.12"
   platforms:

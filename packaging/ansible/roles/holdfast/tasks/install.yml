@@ -1,4 +1,4 @@
-# One host at a time: an upgrade restarts the agent, once the address has been handed over.
+# One host at a time: an upgrade restarts the agent, once the VIP has been handed over.
 - name: Choose the package
   ansible.builtin.set_fact:
     holdfast_package: "{{ query('fileglob', holdfast_packages ~ '/' ~ pattern) | first | default('') }}"
@@ -8,32 +8,32 @@
       {{ 'holdfast_*_' ~ debian ~ '.deb' if ansible_pkg_mgr == 'apt'
       else 'holdfast-*.' ~ ansible_architecture ~ '.rpm' }}
 
-- name: See that there is one
+- name: Check that the package exists
   ansible.builtin.assert:
     that: holdfast_package | length > 0
     fail_msg: "no package for this host in {{ holdfast_packages }}: run `make packages`"
     quiet: true
 
-- name: Copy it
+- name: Copy the package
   ansible.builtin.copy:
     src: "{{ holdfast_package }}"
     dest: "/var/tmp/{{ holdfast_package | basename }}"
     mode: "0644"
 
-- name: Install it with apt
+- name: Install the package with apt
   ansible.builtin.apt:
     deb: "/var/tmp/{{ holdfast_package | basename }}"
   throttle: 1
   when: ansible_pkg_mgr == 'apt'
 
-- name: Install it with dnf
+- name: Install the package with dnf
   ansible.builtin.dnf:
     name: "/var/tmp/{{ holdfast_package | basename }}"
     disable_gpg_check: true
   throttle: 1
   when: ansible_pkg_mgr in ['dnf', 'dnf5']
 
-- name: Install it with zypper
+- name: Install the package with zypper
   ansible.builtin.command:
     argv:
       - zypper

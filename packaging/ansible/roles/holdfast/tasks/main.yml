@@ -1,8 +1,8 @@
-# Installs, forms, and grows: what is done already stays as it is.
+# Installs Holdfast, creates the cluster and joins new hosts. Idempotent.
 - name: Install
   ansible.builtin.include_tasks: install.yml
 
-- name: Look which hosts have a node
+- name: Find existing members
   ansible.builtin.stat:
     path: /etc/holdfast/agent.yaml
   delegate_to: "{{ item }}"
@@ -10,7 +10,7 @@
   loop: "{{ groups[holdfast_group] }}"
   register: holdfast_looked
 
-- name: Choose whom the others join
+- name: Choose the member to join through
   ansible.builtin.set_fact:
     holdfast_first: "{{ (holdfast_nodes + groups[holdfast_group]) | first }}"
     holdfast_is_new: "{{ holdfast_nodes | length == 0 }}"
@@ -20,15 +20,15 @@
     holdfast_nodes: >-
       {{ holdfast_looked.results | selectattr('stat.exists') | map(attribute='item') | list }}
 
-- name: See that there is an address for a new cluster
+- name: Check that a new cluster has a VIP
   ansible.builtin.assert:
     that: holdfast_vips | length > 0
     fail_msg: "set holdfast_vips to a free address of the hosts' subnet"
     quiet: true
   when: holdfast_is_new
 
-# What it prints holds a secret; what it says of a failure does not.
-- name: Form a cluster
+# Standard output contains a token; error messages do not.
+- name: Create the cluster
   ansible.builtin.shell:
     cmd: "{{ words | map('quote') | join(' ') }} > /dev/null"
     creates: /etc/holdfast/agent.yaml
@@ -36,14 +36,14 @@
     words: "{{ ['holdfast', 'init', '--vip', holdfast_vips] + holdfast_init_args }}"
   when: holdfast_is_new and inventory_hostname == holdfast_first
 
-- name: Run the agent where a node is
+- name: Start the agent on existing members
   ansible.builtin.systemd:
     name: holdfast
     enabled: true
     state: started
   when: holdfast_is_member or inventory_hostname == holdfast_first
 
-- name: Get a token for those who join
+- name: Create a join token
   ansible.builtin.command:
     argv: [holdfast, token, create, --ttl, 1h, --description, Ansible, -o, json]
   delegate_to: "{{ holdfast_first }}"
@@ -64,14 +64,14 @@
     words: "{{ created.joinCommand.split() }}"
   when: not holdfast_is_member and inventory_hostname != holdfast_first
 
-- name: Run the agent on the others
+- name: Start the agent on new members
   ansible.builtin.systemd:
     name: holdfast
     enabled: true
     state: started
 
-# Of an even number, one does not vote.
-- name: Wait until all of them are in, and vote
+# With an even number of hosts, one stays a learner.
+- name: Wait until all hosts have joined and been promoted
   ansible.builtin.command:
     argv: [holdfast, member, list, -o, json]
   register: holdfast_list
