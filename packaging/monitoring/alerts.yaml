@@ -79,6 +79,21 @@ groups:
             Run `holdfast status`: it says why it fails its check. Mend the server on that host;
             `holdfast backend remove` or `holdfast member remove` where it is gone for good.
 
+      - alert: HoldfastBackendCheckFailing
+        expr: |
+          max by (job, cluster, frontend, backend, check) (
+            holdfast_backend_check_failing{check!~"shutdown|etcd-readiness"} == 1
+              and on (job, instance) holdfast_is_leader == 1
+          )
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: Backend {{ $labels.backend }} of {{ $labels.frontend }} fails its {{ $labels.check }} check
+          runbook: >-
+            Run `holdfast status`, and read the API server's log on that host for the cause. If all
+            backends fail the etcd check, etcd has lost its quorum; if one does, check its etcd member.
+
       - alert: HoldfastQuorumAtRisk
         expr: |
           max by (job, cluster, member) (

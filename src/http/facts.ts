@@ -104,6 +104,7 @@ export interface FrontendFacts {
 
 export interface BackendFacts {
   readonly name: string;
+  readonly failingChecks?: readonly string[];
   readonly state: string;
   readonly connections: number;
   readonly totalConnections: number;

@@ -224,6 +224,17 @@ export const METRICS: readonly Metric[] = [
     ({ handshakes }) => handshakes?.completed ?? 0,
   ),
   {
+    name: 'backend_check_failing',
+    help: '1 for each Kubernetes health check that the backend fails',
+    labels: ['frontend', 'backend', 'check'],
+    samples: ({ frontends }) =>
+      frontends.flatMap(({ name: frontend, backends }) =>
+        backends.flatMap(({ name: backend, failingChecks = [] }) =>
+          failingChecks.map((check) => ({ labels: { frontend, backend, check }, value: 1 })),
+        ),
+      ),
+  },
+  {
     name: 'backend_state',
     help: '1 for the state that the backend is in',
     labels: ['frontend', 'backend', 'state'],

@@ -3,6 +3,7 @@ import { ipFamily } from '../../base/ip.ts';
 import { apiServerChecks } from './api-server.ts';
 import { type Check, fail, ok, warn } from './check.ts';
 import type { DoctorFacts, ForeignChain, VipFacts } from './facts.ts';
+import { credentialChecks } from './health-checks.ts';
 import { calmly, known } from './host-checks.ts';
 
 const DAY_MS = 86_400_000;
@@ -35,6 +36,7 @@ export function nodeChecks(facts: DoctorFacts): readonly Check[] {
     ...facts.vips.flatMap((vip) => vipChecks(vip, facts)),
     ...dataPaths(facts),
     ...apiServerChecks(facts),
+    ...credentialChecks(facts),
     ...sysctls(facts),
     ...facts.ports.map((port) => portCheck(port, facts)),
     ...facts.peers.map(({ name, address, problem }) =>

@@ -125,6 +125,14 @@ export interface FrontendStatus {
     readonly state: 'up' | 'degraded' | 'down' | 'draining' | null;
     readonly since: string | null;
     readonly reason: string;
+    /** The Kubernetes health checks that failed in the last probe; absent if none is named. */
+    readonly failingChecks?: readonly string[];
+    /** It responds to probes with 401 or 403, so its readiness is unknown. */
+    readonly unauthorized?: boolean;
+    /** Degraded and in its grace period: new connections go to the other backends. */
+    readonly bypassed?: boolean;
+    /** Its established connections are being reset. */
+    readonly resetting?: boolean;
     readonly connections: number | null;
     readonly totalConnections: number | null;
     /** Relayed by this host as the holder; absent if the frontend cannot use the relay. */

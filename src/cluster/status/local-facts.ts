@@ -27,6 +27,8 @@ export interface LocalBackend {
   readonly state: 'up' | 'degraded' | 'down' | 'draining';
   readonly sinceWallMs: number;
   readonly reason: string;
+  readonly failingChecks?: readonly string[];
+  readonly unauthorized?: boolean;
   readonly connections: number;
   readonly totalConnections: number;
   readonly handshakes?: { readonly started: number; readonly completed: number };

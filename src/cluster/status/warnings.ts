@@ -7,6 +7,7 @@ import type { ClusterView } from '../view.ts';
 import { dataPathFaults } from './counts.ts';
 import type { MemberStatus, StatusDocument } from './document.ts';
 import type { StatusFacts } from './facts.ts';
+import type { LocalBackend } from './local-facts.ts';
 import { currentObservations } from './observed-by.ts';
 
 /** Certificates renew themselves at two thirds of their life; later than this they did not. */
@@ -45,6 +46,7 @@ export function statusWarnings(
   const faults = [
     ...unreachableMembers(members),
     ...backendFaults(facts),
+    ...degradedBackends(facts),
     ...dataPathFaults(local, local.frontends),
     ...ownFaults(facts),
     ...unreachedVips(facts),
@@ -111,6 +113,26 @@ function unreachableMembers(members: readonly MemberStatus[]): string[] {
     );
 }
 
+/** They are in service, but their clients may see errors. */
+function degradedBackends({ local }: StatusFacts): string[] {
+  if (local.awaitsFirstServer === true) return [];
+  return local.frontends.flatMap(({ name, backends }) =>
+    backends
+      .filter(({ state }) => state === 'degraded')
+      .map(
+        (each) => `backend ${each.name} of ${name} is degraded: ${each.reason}; ${remedyFor(each)}`,
+      ),
+  );
+}
+
+function remedyFor({ address, state, failingChecks = [], unauthorized }: LocalBackend): string {
+  if (unauthorized === true) return 'give the health check credentials if this lasts';
+  if (failingChecks.includes('shutdown')) return 'wait for it to restart';
+  if (failingChecks.some((name) => name.startsWith('etcd'))) return `check the etcd of ${address}`;
+  const isRunning = state === 'degraded' || failingChecks.length > 0;
+  return isRunning ? `check its log on ${address}` : `start it on ${address}`;
+}
+
 function backendFaults(facts: StatusFacts): string[] {
   return facts.local.frontends.flatMap((frontend) => {
     const down = frontend.backends.filter((backend) => backend.state === 'down');
@@ -126,9 +148,9 @@ function backendFaults(facts: StatusFacts): string[] {
       ];
     }
     return down.map(
-      ({ name, reason, address }) =>
-        `backend ${name} of ${frontend.name} is down: ${reason}; ` +
-        `start it on ${address}, its clients go to the others`,
+      (backend) =>
+        `backend ${backend.name} of ${frontend.name} is down: ${backend.reason}; ` +
+        `${remedyFor(backend)}, its clients go to the others`,
     );
   });
 }

@@ -5,49 +5,61 @@
  * is attributed to one backend.
  */
 import type { Clock, Millis, Timer } from '../../base/clock.ts';
-import { isOutage, isOutranked, type Member } from './health.ts';
+import { type Health, isBrokenAlone, isOutage, isOutranked, type Member } from './health.ts';
 
 const MIN_GRACE_MS: Millis = 4_000;
 const GRACE_INTERVALS = 4;
 /** API servers reconnect to etcd with backoff, so after a long outage they return far apart. */
 const MAX_RECOVERY_MS: Millis = 120_000;
 
-export class GracePeriods<Key> {
+/** Each flag is set once its condition has held for a grace period, and cleared when it ends. */
+const FLAGS = [
+  { flag: 'overdue', holds: isOutranked },
+  { flag: 'resetDue', holds: isBrokenAlone },
+] as const;
+
+export class GracePeriods<Backend extends { health: Health }> {
   readonly #clock: Clock;
-  readonly #onOverdue: (key: Key) => void;
-  readonly #timers = new Map<Key, Timer>();
+  readonly #onExpiry: () => void;
+  readonly #flags = FLAGS.map((each) => ({ ...each, timers: new Map<Backend, Timer>() }));
   /** The current outage of all backends. */
   #outageSince: Millis | null = null;
 
-  constructor(clock: Clock, onOverdue: (key: Key) => void) {
+  /** @param onExpiry a flag has been set in the health of a backend */
+  constructor(clock: Clock, onExpiry: () => void) {
     this.#clock = clock;
-    this.#onOverdue = onOverdue;
+    this.#onExpiry = onExpiry;
   }
 
-  /** Starts and cancels timers to match the current health of all backends. */
-  update(backends: ReadonlyMap<Key, Member>, intervalMs: Millis): void {
+  /** Starts timers and clears flags to match the current health of all backends. */
+  update(backends: ReadonlyMap<Backend, Member>, intervalMs: Millis): void {
     const now = this.#clock.now();
     const members = [...backends.values()];
     const outageMs = Math.min(now - (this.#outageSince ?? now), MAX_RECOVERY_MS);
     const graceMs = Math.max(MIN_GRACE_MS, GRACE_INTERVALS * intervalMs, outageMs);
     this.#outageSince = isOutage(members) ? (this.#outageSince ?? now) : null;
-    for (const [key, timer] of this.#timers) {
-      const member = backends.get(key);
-      if (member !== undefined && isOutranked(member, members)) continue;
-      timer.cancel();
-      this.#timers.delete(key);
-    }
-    for (const [key, member] of backends) {
-      if (this.#timers.has(key) || !isOutranked(member, members)) continue;
-      this.#timers.set(
-        key,
-        this.#clock.after(graceMs, () => this.#onOverdue(key)),
-      );
+    for (const { flag, holds, timers } of this.#flags) {
+      for (const backend of new Set([...timers.keys(), ...backends.keys()])) {
+        const member = backends.get(backend);
+        if (member === undefined || !holds(member, members)) {
+          timers.get(backend)?.cancel();
+          timers.delete(backend);
+          if (backend.health[flag] === true) backend.health = { ...backend.health, [flag]: false };
+        } else if (!timers.has(backend)) {
+          const expire = (): void => {
+            backend.health = { ...backend.health, [flag]: true };
+            this.#onExpiry();
+          };
+          timers.set(backend, this.#clock.after(graceMs, expire));
+        }
+      }
     }
   }
 
   stop(): void {
-    for (const timer of this.#timers.values()) timer.cancel();
-    this.#timers.clear();
+    for (const { timers } of this.#flags) {
+      for (const timer of timers.values()) timer.cancel();
+      timers.clear();
+    }
   }
 }

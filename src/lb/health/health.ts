@@ -72,6 +72,8 @@ export interface Health {
   readonly stopping?: boolean;
   /** It has been {@link isOutranked} for a whole grace period. */
   readonly overdue?: boolean;
+  /** It has been {@link isBrokenAlone} for a whole grace period. */
+  readonly resetDue?: boolean;
   /** The last probe passed, whatever the verdict. */
   readonly passed?: boolean;
   /** What the last probe or refusal showed. */
@@ -223,11 +225,11 @@ export function standings(members: readonly Member[]): Standing[] {
   );
   const mayBypass =
     passing.filter(({ health }) => tierOf(health) !== 'unauthorized').length * 2 >= active.length;
-  const mayReset = passing.length > 0 && !isMajorityBroken(members);
+  const mayReset = passing.length > 0;
   return members.map((member) => {
     const standing = standingOf(member, best, mayBypass);
     const { health } = member;
-    const resetting = mayReset && !standing.usable && health.overdue === true && isBroken(health);
+    const resetting = mayReset && !standing.usable && health.resetDue === true;
     return resetting ? { ...standing, resetting } : standing;
   });
 }
@@ -263,6 +265,11 @@ export function isOutranked({ health }: Member, members: readonly Member[]): boo
   if (health.verdict !== 'down' || (health.gone && !health.acceptsTcp)) return false;
   const best = bestTier(members);
   return best === 'ready' || best === 'unauthorized';
+}
+
+/** Whether `member` is broken while the others can take its clients. */
+export function isBrokenAlone(member: Member, members: readonly Member[]): boolean {
+  return isBroken(member.health) && isOutranked(member, members) && !isMajorityBroken(members);
 }
 
 /** Whether no backend reaches etcd. */

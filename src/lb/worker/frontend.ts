@@ -22,7 +22,6 @@ import {
   type Health,
   hasVanished,
   isMajorityBroken,
-  isOutranked,
   type Standing,
   standings,
   type Thresholds,
@@ -102,9 +101,7 @@ export class Frontend {
         this.#know(backend, afterSilence(backend.health));
       },
     });
-    this.#gracePeriods = new GracePeriods(parts.clock, (backend) =>
-      this.#know(backend, { ...backend.health, overdue: true }),
-    );
+    this.#gracePeriods = new GracePeriods(parts.clock, () => this.#judge());
     this.#log = parts.log.child({ frontend: desired.name });
     this.#proxy = parts.createProxy({
       failed: (name, failure) => this.#failed(name, failure),
@@ -244,8 +241,10 @@ export class Frontend {
   /** Draws every conclusion from the health of the backends as it is now. */
   #judge(): void {
     const all = [...this.#backends.values()];
-    if (this.#leads && !this.#closed) this.#timeGracePeriods(all);
-    else this.#gracePeriods.stop();
+    if (this.#leads && !this.#closed) {
+      const members = new Map(all.map((backend) => [backend, memberOf(backend)]));
+      this.#gracePeriods.update(members, this.#desired.healthCheck.intervalMs);
+    } else this.#gracePeriods.stop();
     const judged = standings(all.map(memberOf));
     for (const [index, backend] of all.entries()) {
       this.#stand(backend, defined(judged[index], 'the standing of a backend'));
@@ -266,16 +265,6 @@ export class Frontend {
     });
     this.#moveListener(usable.length > 0);
     this.#parts.onChange();
-  }
-
-  #timeGracePeriods(all: readonly Backend[]): void {
-    const byBackend = new Map(all.map((backend) => [backend, memberOf(backend)]));
-    const members = [...byBackend.values()];
-    for (const [backend, member] of byBackend) {
-      if (backend.health.overdue !== true || isOutranked(member, members)) continue;
-      backend.health = { ...backend.health, overdue: false };
-    }
-    this.#gracePeriods.update(byBackend, this.#desired.healthCheck.intervalMs);
   }
 
   #stand(backend: Backend, standing: Standing): void {

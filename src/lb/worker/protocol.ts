@@ -319,6 +319,7 @@ const isVerdict = isShape<BackendVerdict>({
     failingChecks: optional(isTexts),
     hung: optional(isFlag),
     stopping: optional(isFlag),
+    resetDue: optional(isFlag),
     overdue: optional(isFlag),
     passed: optional(isFlag),
     acceptsTcp: isFlag,

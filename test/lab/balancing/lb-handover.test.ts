@@ -33,13 +33,12 @@ async function lostOnlyAside(clients: Clients): Promise<void> {
   });
 }
 
-scenario('one that refuses TCP loses its connections, the others none', async (s) => {
+scenario('an unreachable backend loses its connections, the others none', async (s) => {
   await allUp(s);
   const clients = await Clients.start(s, { everyMs: 0, streams: 12 });
   const held = await onEachPath(({ port }) => hold(s, port, 12));
 
-  // It serves those that it has: whoever ends them, it is not the server.
-  await s.server(aside).setMode('deaf');
+  await s.lab.switch.cut(aside);
 
   await lostOnlyAside(clients);
   for (const silent of held) {
@@ -56,15 +55,6 @@ scenario('one that refuses TCP loses its connections, the others none', async (s
     const ended = Object.keys(ends);
     assert.ok(ended.length > 0 && ended.every((end) => end.startsWith(aside)), ended.join());
   }
-});
-
-scenario('one that nobody reaches any more loses its connections', async (s) => {
-  await allUp(s);
-  const clients = await Clients.start(s, { everyMs: 0, streams: 12 });
-
-  await s.lab.switch.cut(aside);
-
-  await lostOnlyAside(clients);
 });
 
 for (const { how, count, leave } of [

@@ -95,7 +95,7 @@ scenario('one that answers 500 gets no new connection, and keeps those it has', 
 
 const refused = /anonymous refused/;
 
-scenario('401 and 403 count as up, and the reason says so', async (scene) => {
+scenario('401 and 403 rank below 200, and count as up where all respond so', async (scene) => {
   await scene.server('n1').setMode(401);
   await scene.server(aside).setMode(403);
 
@@ -106,9 +106,13 @@ scenario('401 and 403 count as up, and the reason says so', async (scene) => {
       reasons = await reasonOn(holder, backend);
       return reasons.length === ports.length && reasons.every((each) => refused.test(each));
     };
-    await until(isTold, { what: `the reason why ${backend} is up`, saw: () => reasons });
+    await until(isTold, { what: `the reason of ${backend}`, saw: () => reasons });
   }
+  await waitForStates(scene, { n1: 'down', [aside]: 'down' });
+  await setAll(scene, 401);
   await allUp(scene);
+  const { stdout } = await holder.cli(['doctor']);
+  assert.match(stdout, /health-check-credentials/);
 });
 
 scenario('all are slow to say that they are ready: they go on serving, degraded', async (scene) => {
@@ -196,7 +200,7 @@ scenario('a new holder knows whom not to choose', async (scene) => {
 });
 
 scenario(
-  'one that hangs is left in 30 s; a flapping one meanwhile loses nothing',
+  'one that hangs is left after the grace period; a flapping one meanwhile loses nothing',
   async (scene) => {
     await allUp(scene);
     const clients = await Clients.start(scene, { streams: 12 });
@@ -204,10 +208,6 @@ scenario(
 
     await scene.server(aside).setMode('hang');
     await waitForStates(scene, { [aside]: 'down' });
-    await clients.look((report) => {
-      assert.deepEqual(report.streamEnds, [], 'it may come to itself');
-      assert.ok(report.streamServers.includes(aside), 'one of the streams is its own');
-    });
     for (let turn = 0; turn < 4; turn++) {
       await scene.server('n2').setMode(500);
       await waitForStates(scene, { [aside]: 'down', n2: 'down' });
@@ -219,7 +219,7 @@ scenario(
 
     await clients.stop((report) => {
       const ends = report.streamEnds.map(({ server, at }) => ({ server, afterMs: at - hungAt }));
-      const wrong = ends.filter(({ server, afterMs }) => server !== aside || afterMs < 29_000);
+      const wrong = ends.filter(({ server, afterMs }) => server !== aside || afterMs < 4_000);
       assert.deepEqual(wrong, [], 'only those of the hung one, and not sooner');
       assert.ok(ends.length > 0, 'it was left');
     });

@@ -77,6 +77,12 @@ scenario('API servers are down: one, and then all', async ({ servers }) => {
   await prometheus.fires('HoldfastNoBackend');
 });
 
+scenario('etcd is down for all API servers: the alert names the check', async ({ servers }) => {
+  await Promise.all(servers.map((server) => server.setMode('etcd-down')));
+  await prometheus.fires('HoldfastBackendCheckFailing');
+  assert.notDeepEqual(await prometheus.query('ALERTS{check="etcd"}'), []);
+});
+
 scenario('a whole host is off that can be spared', async (scene) => {
   const { name } = await another('learner', scene);
   await scene.lab.switch.unplug(name);

@@ -61,7 +61,13 @@ const FACTS: HttpFacts = {
       connectFailures: 4,
       backends: [
         { name: 'n1', state: 'up', connections: 2, totalConnections: 50 },
-        { name: 'n2', state: 'degraded', connections: 0, totalConnections: 40 },
+        {
+          name: 'n2',
+          state: 'degraded',
+          failingChecks: ['etcd'],
+          connections: 0,
+          totalConnections: 40,
+        },
       ],
     },
   ],

@@ -1,0 +1,183 @@
+/** Backend tiers, grace periods and resets of one frontend, on a manual clock. */
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { silentLogger } from '../../../src/base/log.ts';
+import { prng } from '../../../src/base/prng.ts';
+import type { ProbeResult } from '../../../src/lb/health/health.ts';
+import { RESET_BATCH, RESET_EVERY_MS, Resets } from '../../../src/lb/health/resets.ts';
+import { planOf } from '../../../src/lb/kernel/plans.ts';
+import { Frontend } from '../../../src/lb/worker/frontend.ts';
+import { ManualClock } from './manual-clock.ts';
+import { Backend, frontendOf, TCP_CHECK } from './world.ts';
+
+const failed = { acceptsTcp: true, healthy: false, reason: 'failed' };
+const nothing = (): void => undefined;
+const results = {
+  ok: { acceptsTcp: true, healthy: true, reason: '200 OK' },
+  403: { acceptsTcp: true, healthy: true, unauthorized: true, reason: 'up, anonymous refused' },
+  500: failed,
+  etcd: { ...failed, failingChecks: ['etcd', 'etcd-readiness'] },
+  slowEtcd: { ...failed, failingChecks: ['etcd'], timedOut: true },
+  stopping: { ...failed, failingChecks: ['shutdown', 'etcd'] },
+  hung: { ...failed, late: { came: new Promise<boolean>(nothing), giveUp: nothing } },
+  refused: { ...failed, acceptsTcp: false, refused: true },
+} satisfies Record<string, ProbeResult>;
+type Mode = keyof typeof results;
+
+class Fixture {
+  readonly clock = new ManualClock();
+  /** Backends that were ever down, and ever lost their connections. */
+  readonly evicted = new Set<string>();
+  readonly reset = new Set<string>();
+  fewestServing = 3;
+  #modes: readonly Mode[] = [];
+  readonly #desired = frontendOf(
+    ['a', 'b', 'c'].map((name, port) => new Backend(name).desired({ port })),
+    { healthCheck: { ...TCP_CHECK, intervalMs: 1_000, rise: 2, fall: 2 } },
+  );
+  readonly frontend = new Frontend(
+    { frontend: this.#desired, carries: false, preferredPort: 0, favoured: [] },
+    true,
+    {
+      clock: this.clock,
+      random: prng(1),
+      log: silentLogger,
+      createProber:
+        () =>
+        async ({ port }) =>
+          results[this.#modes[port] ?? 'ok'],
+      onChange: () => queueMicrotask(() => this.#record()),
+      onCount: nothing,
+      onFailure: nothing,
+      listeners: {
+        claim: () => ({ fd: 1, port: 1 }),
+        listen: () => 1,
+        refuse: nothing,
+        close: nothing,
+      },
+      createProxy: () => ({
+        plan: nothing,
+        open: nothing,
+        shut: nothing,
+        resetClients: nothing,
+        sever: (name) => void this.reset.add(name),
+        endIdle: async () => 0,
+        leave: nothing,
+      }),
+    },
+  );
+
+  /** The backends that get new connections. */
+  get serving(): string {
+    return planOf(this.#desired, this.frontend.report(), undefined)
+      .backends.map(({ name }) => name)
+      .join('');
+  }
+
+  async run(ms: number, ...modes: readonly Mode[]): Promise<void> {
+    if (this.clock.now() === 0) await this.clock.advance(1);
+    this.#modes = modes;
+    await this.clock.advance(ms);
+  }
+
+  #record(): void {
+    if (this.clock.now() === 0) return;
+    this.fewestServing = Math.min(this.fewestServing, this.serving.length);
+    for (const { name, state, resetting } of this.frontend.report().backends) {
+      if (state === 'down') this.evicted.add(name);
+      if (resetting === true) this.reset.add(name);
+    }
+  }
+}
+
+const table: readonly [modes: readonly Mode[], serving: string, reset: string][] = [
+  [['etcd', 'ok', 'ok'], 'bc', 'a'],
+  [['slowEtcd', 'ok', 'ok'], 'bc', 'a'],
+  [['hung', 'ok', 'ok'], 'bc', 'a'],
+  [['hung', 403, 403], 'bc', 'a'],
+  [['hung', 'refused', 'ok'], 'c', 'a'],
+  [['hung', 'etcd', 'ok'], 'c', ''],
+  [['hung', 'etcd', 'etcd'], 'bc', ''],
+  [['hung', 'hung', 'hung'], 'abc', ''],
+  [['stopping', 'ok', 'ok'], 'bc', ''],
+  [['refused', 'ok', 'ok'], 'bc', ''],
+  [[500, 'ok', 'ok'], 'bc', ''],
+  [[403, 'ok', 'ok'], 'bc', ''],
+  [[403, 'etcd', 'etcd'], 'bc', ''],
+  [[403, 403, 403], 'abc', ''],
+];
+for (const [modes, serving, reset] of table) {
+  test(`${modes.join(', ')}: ${serving} serve, ${reset || 'none'} is reset`, async () => {
+    const fixture = new Fixture();
+    await fixture.run(4_000, ...modes);
+    assert.equal(fixture.reset.size, 0, 'within the grace period');
+    await fixture.run(3_000, ...modes);
+    assert.deepEqual([fixture.serving, [...fixture.reset].join('')], [serving, reset]);
+  });
+}
+
+test('one probe that times out during an etcd election changes nothing', async () => {
+  const fixture = new Fixture();
+  await fixture.run(1_000, 'slowEtcd');
+  await fixture.run(10_000);
+  assert.equal(fixture.fewestServing, 3);
+});
+
+test('an etcd outage that probes see at different moments evicts and resets nothing', async () => {
+  for (const [outageMs, lagMs] of [
+    [1_000, 1_000],
+    [5_000, 2_000],
+    [60_000, 20_000],
+  ] as const) {
+    const fixture = new Fixture();
+    await fixture.run(2_000, 'etcd');
+    await fixture.run(1_000, 'etcd', 'etcd');
+    await fixture.run(outageMs, 'etcd', 'etcd', 'etcd');
+    await fixture.run(lagMs, 'etcd', 'etcd');
+    await fixture.run(lagMs, 'etcd');
+    await fixture.run(70_000);
+    assert.deepEqual([...fixture.evicted, ...fixture.reset], [], `${outageMs} ms`);
+    assert.deepEqual([fixture.fewestServing, fixture.serving], [2, 'abc']);
+  }
+});
+
+test('a hung etcd leader is bypassed as soon as the others have elected a new one', async () => {
+  const fixture = new Fixture();
+  await fixture.run(2_000, 'slowEtcd', 'slowEtcd', 'slowEtcd');
+  await fixture.run(1_000, 'etcd');
+  assert.equal(fixture.serving, 'bc');
+  await fixture.run(5_000, 'etcd');
+  assert.deepEqual([...fixture.reset], ['a']);
+});
+
+test('a server that slows down while it shuts down keeps its connections', async () => {
+  const fixture = new Fixture();
+  await fixture.run(1_000, 'stopping');
+  await fixture.run(20_000, 'hung');
+  assert.equal(fixture.reset.size, 0);
+});
+
+test('a broken majority that recovers one by one is not reset', async () => {
+  const fixture = new Fixture();
+  await fixture.run(20_000, 'etcd', 'etcd');
+  await fixture.run(2_000, 'etcd');
+  await fixture.run(10_000);
+  assert.equal(fixture.reset.size, 0);
+});
+
+test('resets come in batches, and stop when the backend recovers', async () => {
+  const fixture = new Fixture();
+  const batches: string[] = [];
+  const resets = new Resets({
+    clock: fixture.clock,
+    log: silentLogger,
+    reset: async (_, backend, limit) => batches.push(`${backend} ${limit}`),
+  });
+  await fixture.run(10_000, 'hung');
+  resets.follow([fixture.frontend.report()]);
+  resets.follow([fixture.frontend.report()]);
+  await fixture.run(2 * RESET_EVERY_MS);
+  resets.follow([fixture.frontend.report()]);
+  await fixture.run(60_000);
+  assert.deepEqual(batches, Array(3).fill(`a ${RESET_BATCH}`));
+});
