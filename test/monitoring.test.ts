@@ -24,7 +24,7 @@ test('each alert waits as long as it should, and means the right cluster', () =>
 });
 
 test('each alert says what is wrong and what to do, and has had its story', () => {
-  const stories = ['lab/alerts.test.ts', 'monitoring/alerts.yaml']
+  const stories = ['lab/observability/alerts.test.ts', 'monitoring/alerts.yaml']
     .map((file) => readFileSync(join(here, file), 'utf8'))
     .join('\n');
   for (const { alert, annotations } of readAlerts()) {

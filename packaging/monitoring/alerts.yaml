@@ -1,8 +1,8 @@
-# Alerts for Prometheus: each says what is wrong, and in `runbook` what to do. Name this file under
-# `rule_files`; for the Prometheus Operator, its groups are the `spec` of a PrometheusRule.
+# Prometheus alerting rules. List this file under `rule_files`; with the Prometheus Operator, put
+# its groups in the `spec` of a PrometheusRule.
 #
-# Clusters are told apart by `job`, which has to contain "holdfast", and by a label `cluster` where
-# the targets have one. One cause is one alert: what follows from it stays silent.
+# Clusters are identified by `job`, which must contain "holdfast", and an optional `cluster` label.
+# One cause raises one alert: alerts for its consequences are suppressed.
 groups:
   - name: holdfast
     rules:
@@ -12,11 +12,11 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: No agent of {{ $labels.job }} answers Prometheus
+          summary: Prometheus cannot scrape any agent of {{ $labels.job }}
           runbook: >-
-            Look at `systemctl status holdfast` on the control-plane hosts, and start what is down.
-            Where the agents run, Prometheus does not get to them: see `http.listen` in their
-            agent.yaml, and the firewall in between.
+            Check `systemctl status holdfast` on the control-plane hosts and start any
+            stopped agent. If the agents are running, check `http.listen` in their
+            agent.yaml and the firewall.
 
       - alert: HoldfastAddressHeldByNobody
         expr: max by (job, cluster, vip) (holdfast_vip_held) == 0
@@ -24,10 +24,10 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: No host holds {{ $labels.vip }}, and nothing answers there
+          summary: The VIP {{ $labels.vip }} is down because no host holds it
           runbook: >-
-            Run `holdfast status` on a control-plane host: its first line says why, and what to do.
-            Mostly too few agents run or reach each other: start those that are down.
+            Run `holdfast status` on a control-plane host for the cause. Usually the quorum
+            is lost: start the stopped agents and check that they can reach each other.
 
       - alert: HoldfastAddressNotReached
         expr: |
@@ -38,11 +38,11 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: A host holds {{ $labels.vip }}, and no other member gets through to it
+          summary: The VIP {{ $labels.vip }} is held, but no other member can reach it
           runbook: >-
-            Run `holdfast status` on the holder: it says what the others see instead. Look between
-            the hosts for port security, ARP suppression, a wrong VLAN or a firewall;
-            `holdfast transfer` moves the address to another host meanwhile.
+            Run `holdfast status` on the holder to see what the other members report. Check
+            for port security, ARP suppression, a wrong VLAN or a firewall. Meanwhile,
+            `holdfast transfer` moves the VIP to another host.
 
       - alert: HoldfastNoBackend
         expr: |
@@ -55,11 +55,11 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: No backend of {{ $labels.frontend }} answers, and its clients are refused
+          summary: All backends of {{ $labels.frontend }} are down, and clients are refused
           runbook: >-
-            Run `holdfast status`: it says why each of them fails its check. For API servers look at
-            `crictl ps -a --name kube-apiserver` and its log on their hosts: mostly etcd has lost its
-            quorum, a disk is full, or certificates have expired.
+            Run `holdfast status` to see why each health check fails. For API servers, check
+            `crictl ps -a --name kube-apiserver` and the container logs. Common causes are a
+            lost etcd quorum, a full disk and expired certificates.
 
       - alert: HoldfastBackendDown
         expr: |
@@ -76,8 +76,8 @@ groups:
         annotations:
           summary: The backend {{ $labels.backend }} of {{ $labels.frontend }} is down
           runbook: >-
-            Run `holdfast status`: it says why it fails its check. Mend the server on that host;
-            `holdfast backend remove` or `holdfast member remove` where it is gone for good.
+            Run `holdfast status` to see why its health check fails, and fix the server. If it is
+            permanently gone, use `holdfast backend remove` or `holdfast member remove`.
 
       - alert: HoldfastBackendCheckFailing
         expr: |
@@ -104,12 +104,12 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: Without {{ $labels.member }}, the next failure takes the address away
+          summary: Voter {{ $labels.member }} is unreachable, and one more failure takes the VIP down
           runbook: >-
-            Leave the other hosts alone until {{ $labels.member }} is back: see to its power, its
-            network and `systemctl status holdfast` there. If it is lost for good, run `holdfast
-            token create --print-join-command`, and what that prints with `--replace
-            {{ $labels.member }}` on a new host.
+            Do not restart other hosts. Check power, network and `systemctl status holdfast`
+            on {{ $labels.member }}. If it is permanently lost, run `holdfast token create
+            --print-join-command`, then run the printed command on a new host with
+            `--replace {{ $labels.member }}`.
 
       - alert: HoldfastMemberMissing
         expr: |
@@ -121,42 +121,42 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: The leader does not hear {{ $labels.member }}, and the cluster bears it
+          summary: Member {{ $labels.member }} is unreachable from the leader
           runbook: >-
-            See to its power, its network and `systemctl status holdfast` there. If it is lost for
-            good, run `holdfast member remove {{ $labels.member }}`.
+            Check power, network and `systemctl status holdfast` on that host. If it is
+            permanently lost, run `holdfast member remove {{ $labels.member }}`.
 
-      # Those left out look after the agent: without them the address is guarded as well.
+      # The excluded guards do not affect fencing.
       - alert: HoldfastGuardMissing
         expr: holdfast_guard_up{guard!~"arp-announce|real-time|fence-watchdog"} == 0
         for: 10m
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} lacks a guard: {{ $labels.guard }}"
+          summary: The guard {{ $labels.guard }} is missing on {{ $labels.instance }}
           runbook: >-
-            Run `holdfast status` on that host: it says what follows from it, and the cure.
+            Run `holdfast status` on that host for the impact and the remedy.
 
       - alert: HoldfastAddressContested
         expr: holdfast_vip_contested == 1 or increase(holdfast_vip_conflicts_total[15m]) > 0
         labels:
           severity: warning
         annotations:
-          summary: Somebody else claims an address of {{ $labels.instance }}
+          summary: Address conflict for a VIP on {{ $labels.instance }}
           runbook: >-
-            Run `holdfast status` on that host, or `journalctl -u holdfast -g vip.conflict`: they name
-            the other's MAC address, or the file that sets it. Take the address from there.
+            Run `holdfast status` or `journalctl -u holdfast -g vip.conflict` on that host
+            to find the conflicting MAC address or configuration file, and remove the VIP
+            there.
 
       - alert: HoldfastAddressMoves
         expr: max by (job, cluster) (increase(holdfast_leader_changes_total[1h])) > 5
         labels:
           severity: warning
         annotations:
-          summary: The address has moved {{ $value | printf "%.0f" }} times within an hour
+          summary: The VIP moved {{ $value | printf "%.0f" }} times in the last hour
           runbook: >-
-            Run `holdfast status`: it lists the last moves. On a host that lost the address,
-            `journalctl -u holdfast -g vip.withdrawn` says why. `holdfast member drain NAME` keeps it
-            away from a host in trouble until that is mended.
+            Run `holdfast events` for the reason of each move. `holdfast member drain NAME`
+            keeps the VIP off an unstable host until it is fixed.
 
       - alert: HoldfastCertificateEnds
         expr: holdfast_certificate_expiry_timestamp_seconds - time() < 30 * 86400
@@ -164,7 +164,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: The certificate of {{ $labels.instance }} ends in {{ $value | humanizeDuration }}
+          summary: The certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}
           runbook: >-
-            It should have renewed itself months ago: run `holdfast cert renew` on that host, which
-            says why it cannot.
+            Automatic renewal has failed. Run `holdfast cert renew` on that host to retry
+            and see the error.
