@@ -46,7 +46,6 @@ const program = {
   worker: 'src/lb/worker/worker.ts',
   proxy: 'src/lb/tcp/proxy-thread.ts',
   local: 'src/local/main.ts',
-  'local-ask': 'src/local/ask.ts',
   install: 'packaging/host/install.ts',
   uninstall: 'packaging/host/uninstall.ts',
 };

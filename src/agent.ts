@@ -62,9 +62,11 @@ import { version } from './config/version.ts';
 import { HttpServer } from './http/server.ts';
 import { LbController } from './lb/controller.ts';
 import { unsupportedDataPath } from './lb/data-path.ts';
+import { isAvoided } from './lb/health/health.ts';
 import { ordersOf } from './lb/kernel/orders.ts';
 import type { KernelParts } from './lb/kernel/paths.ts';
 import { slotsOf } from './lb/kernel/slots.ts';
+import type { BackendView } from './lb/ports.ts';
 import { rebalance } from './lb/rebalance.ts';
 import { createHealthCheckHost } from './lb/worker/health-check-worker.ts';
 import { workerCount } from './lb/worker/pool.ts';
@@ -242,6 +244,7 @@ class Agent {
     this.#credentials = this.#newCredentials();
     this.#sources = this.#newSources(fence);
     this.#rpc = this.#newRpc();
+    this.#lb.onChange(() => this.#rpc.notifyWorkers());
     this.#reporter = this.#newReporter();
     this.#reachability = this.#newReachability(link);
     this.#duplicateWatch = new DuplicateWatch({
@@ -689,7 +692,8 @@ class Agent {
             this.#node.view(),
             ports.crypto,
             { token, nowWallMs: clock.wallNow() },
-            (server) => this.#isDown(server),
+            (server) => isAvoided(this.#backendAt(server)),
+            (server) => this.#backendAt(server)?.resetting === true,
           ),
           this.#addresses.ipOf,
         ),
@@ -711,13 +715,12 @@ class Agent {
   }
 
   /** What this host's health checks say of a backend. */
-  #isDown(server: { readonly address: string; readonly port: number }): boolean {
+  #backendAt(server: Pick<BackendView, 'address' | 'port'>): BackendView | undefined {
     const backends = this.#lb.view().flatMap((frontend) => frontend.backends);
-    const found = backends.find(
+    return backends.find(
       ({ address, port }) =>
         address === this.#addresses.ipOf(server.address) && port === server.port,
     );
-    return found?.state === 'down';
   }
 }
 

@@ -76,7 +76,6 @@ test('every source file is reached from an entry point or a test', () => {
     'src/lb/tcp/proxy-thread.ts',
     'src/http/page/browser/follow.ts',
     'src/local/main.ts',
-    'src/local/ask.ts',
     ...entries,
   ];
   for (let path = queue.pop(); path !== undefined; path = queue.pop()) {

@@ -16,6 +16,8 @@ export interface ApiServer {
   readonly draining: boolean;
   /** Whether its health check passes, as the member sees it that tells. */
   readonly ready: boolean;
+  /** It stayed broken while others were healthy: its connections are to be reset. */
+  readonly resetting?: true;
 }
 
 type Place = Pick<ApiServer, 'address' | 'port'>;
@@ -44,6 +46,7 @@ export function tellApiServers(
   crypto: Crypto,
   request: { readonly token: string; readonly nowWallMs: number },
   isDown: (server: Place) => boolean,
+  isResetting?: (server: Place) => boolean,
 ): ApiServers {
   if (memberById(state, selfId) === undefined) {
     throw new OperatingError({
@@ -53,19 +56,24 @@ export function tellApiServers(
     });
   }
   authenticateToken(crypto, state, request.token, request.nowWallMs, 'local');
-  return apiServersOf(state, isDown);
+  return apiServersOf(state, isDown, isResetting);
 }
 
 /**
  * What the proxies would open (data path `http`) cannot be reached past them, so it is left out.
  */
-export function apiServersOf(state: ClusterState, isDown: (server: Place) => boolean): ApiServers {
+export function apiServersOf(
+  state: ClusterState,
+  isDown: (server: Place) => boolean,
+  isResetting?: (server: Place) => boolean,
+): ApiServers {
   const ports = new Map<number, ServedPort>();
   for (const frontend of state.spec.frontends) {
     if (frontend.protocol !== 'tcp' || frontend.dataPath === 'http') continue;
     const { address: vip, port, backends } = frontendDuty(frontend, state);
     const servers = backends.map(({ address, port, draining }) => {
-      return { address, port, draining, ready: !isDown({ address, port }) };
+      const server = { address, port, draining, ready: !isDown({ address, port }) };
+      return isResetting?.(server) === true ? { ...server, resetting: true as const } : server;
     });
     const known = ports.get(port);
     // One address of a host's own can stand for one service: the first that has the port.
@@ -74,5 +82,9 @@ export function apiServersOf(state: ClusterState, isDown: (server: Place) => boo
       ports.set(port, { ...known, vips: [...known.vips, vip] });
     }
   }
-  return { members: state.members.map(({ address }) => address), ports: [...ports.values()] };
+  // Workers use the first member that answers, and a witness runs no health checks.
+  const members = state.members.toSorted(
+    (a, b) => Number(a.joinsAs === 'witness') - Number(b.joinsAs === 'witness'),
+  );
+  return { members: members.map(({ address }) => address), ports: [...ports.values()] };
 }

@@ -127,6 +127,13 @@ class Attempt {
     const { client, server } = this.#parts;
     const upstream = this.#upstream;
     server.failed = false;
+    const reset = (): void => {
+      // A socket that is being shut down cannot be reset.
+      if (client.writableEnded) client.destroy();
+      else client.resetAndDestroy();
+    };
+    server.established.add(reset);
+    client.once('close', () => server.established.delete(reset));
     // A pipe says nothing of an end that came before it.
     if (client.readableEnded) upstream.end();
     else client.pipe(upstream);

@@ -8,17 +8,22 @@ import { describeError, OperatingError } from '../base/errors.ts';
 import type { Fields } from '../base/log-line.ts';
 import type { Prng } from '../base/prng.ts';
 import type { ApiServers } from '../cluster/api-servers.ts';
+import type { Watch } from '../rpc/servers/client.ts';
 import { lead } from './connection.ts';
 import { listenAt } from './listening.ts';
 import { answers } from './probe.ts';
 import { type KnownServer, ServerPool } from './server-pool.ts';
-import type { LocalSettings } from './settings.ts';
+import { type LocalSettings, servedHere } from './settings.ts';
 import type { LocalStatus } from './status.ts';
 
-/** So long may a server that answers, but is not ready, get new connections. */
+/** Between requests, the member pushes changes; one of an older version does not. */
 const askEveryMs: Millis = 60_000;
 /** However often clients find no server. */
 const askAtMostEveryMs: Millis = 10_000;
+/** Spreads the reconnects of all workers after their member has gone. */
+const rewatchWithinMs: Millis = 5_000;
+const resetBatch = 20;
+const resetEveryMs: Millis = 500;
 const probeEveryMs: Millis = 2_000;
 
 export interface ListenerPorts {
@@ -26,7 +31,7 @@ export interface ListenerPorts {
   readonly random: Prng;
   readonly log: (level: 'info' | 'warn', event: string, fields?: Fields) => void;
   /** Asks the members; rejects where none answers, or the token is not valid. */
-  readonly ask: (members: readonly string[]) => Promise<ApiServers>;
+  readonly ask: (members: readonly string[], watch: Watch) => Promise<ApiServers>;
   /** Keeps the list for the next start. */
   readonly store: (servers: ApiServers) => Promise<void>;
   /** Leads this host's connections to the VIPs here. */
@@ -49,6 +54,10 @@ export class Listener {
   #askedAt: Millis = Number.NEGATIVE_INFINITY;
   #nextAsk: Timer | null = null;
   #nextProbe: Timer | null = null;
+  #nextReset: Timer | null = null;
+  #watch: AbortController | null = null;
+  /** Applies one list after the other to the disk and the firewall. */
+  #applied: Promise<void> = Promise.resolve();
   #isClosed = false;
 
   constructor(settings: LocalSettings, servers: ApiServers | null, ports: ListenerPorts) {
@@ -109,11 +118,19 @@ export class Listener {
     };
   }
 
-  /** Takes no more, and ends what stands. */
-  async close(): Promise<void> {
+  /** Stops following the members; resolves when the firewall is no longer being changed. */
+  async unsubscribe(): Promise<void> {
     this.#isClosed = true;
     this.#nextAsk?.cancel();
     this.#nextProbe?.cancel();
+    this.#nextReset?.cancel();
+    this.#watch?.abort();
+    await this.#applied;
+  }
+
+  /** Stops listening and closes all connections. */
+  async close(): Promise<void> {
+    await this.unsubscribe();
     for (const server of this.#sockets) server.close();
     for (const client of this.#clients) client.destroy();
     await this.#asking;
@@ -155,27 +172,66 @@ export class Listener {
   }
 
   async #ask(): Promise<void> {
-    const { ask, clock, log, store, random } = this.#ports;
+    const { ask, random } = this.#ports;
     const members = new Set([...this.#servers.members, ...this.#settings.members]);
+    const former = this.#watch;
+    this.#watch = new AbortController();
+    const watch: Watch = {
+      signal: this.#watch.signal,
+      onUpdate: (servers) => this.#receive(servers),
+      onEnd: () => this.#askAfter(rewatchWithinMs * (0.2 + 0.8 * random())),
+    };
     try {
-      const servers = await ask([...members]);
-      this.#toldAt = clock.wallNow();
-      const isNew = JSON.stringify(servers) !== JSON.stringify(this.#servers);
-      if (isNew) this.#learn(servers);
-      if (this.#problem !== null || isNew) log('info', 'local.told', { servers: this.#names() });
-      this.#problem = null;
-      if (isNew) await store(servers);
+      this.#receive(await ask([...members], watch));
     } catch (error) {
-      const problem = describeError(error);
-      if (problem !== this.#problem && !this.#isClosed)
-        log('warn', 'local.not-told', { why: problem });
-      this.#problem = problem;
+      this.#report(error);
+      // The firewall may have been flushed since.
+      await this.#catchVips();
     }
-    // Somebody may have emptied the firewall since.
-    await this.#catchVips();
+    former?.abort();
+    // Jitter keeps hosts that were started together from asking together.
+    this.#askAfter(askEveryMs * (0.8 + 0.4 * random()));
+  }
+
+  #askAfter(delayMs: Millis): void {
+    this.#nextAsk?.cancel();
+    if (!this.#isClosed) this.#nextAsk = this.#ports.clock.after(delayMs, () => this.refresh());
+  }
+
+  #receive(all: ApiServers): void {
     if (this.#isClosed) return;
-    // Many hosts that were started together do not ask together for ever.
-    this.#nextAsk = clock.after(askEveryMs * (0.8 + 0.4 * random()), () => this.refresh());
+    const { clock, log, store } = this.#ports;
+    const servers = servedHere(all, this.#settings.ports);
+    this.#toldAt = clock.wallNow();
+    const isNew = JSON.stringify(servers) !== JSON.stringify(this.#servers);
+    if (isNew) this.#learn(servers);
+    if (this.#problem !== null || isNew) log('info', 'local.told', { servers: this.#names() });
+    this.#problem = null;
+    if (this.#nextReset === null) this.#resetBroken();
+    this.#applied = this.#applied.then(async () => {
+      if (isNew) await store(servers).catch((error: unknown) => this.#report(error));
+      await this.#catchVips();
+    });
+  }
+
+  #report(error: unknown): void {
+    const why = describeError(error);
+    if (why !== this.#problem && !this.#isClosed)
+      this.#ports.log('warn', 'local.not-told', { why });
+    this.#problem = why;
+  }
+
+  /** Only a list fresh from a member starts this: a stored verdict may be outdated. */
+  #resetBroken(): void {
+    const { clock, log } = this.#ports;
+    const batch = this.#servers.ports
+      .flatMap(({ port, servers }) => this.#pools.get(port)?.toReset(servers) ?? [])
+      .slice(0, resetBatch);
+    this.#nextReset = null;
+    if (batch.length === 0) return;
+    for (const reset of batch) reset();
+    log('info', 'local.connections-reset', { connections: batch.length });
+    this.#nextReset = clock.after(resetEveryMs, () => this.#resetBroken());
   }
 
   #learn(servers: ApiServers): void {

@@ -1,6 +1,5 @@
 /** Plugs the listener together with this host, and runs it until it is told to end. */
 import { rm } from 'node:fs/promises';
-import { fileURLToPath } from 'node:url';
 import { type Clock, type Millis, systemClock } from '../base/clock.ts';
 import { type Fields, logLine } from '../base/log-line.ts';
 import { prng } from '../base/prng.ts';
@@ -9,12 +8,11 @@ import type { LocalPaths } from '../config/paths.ts';
 import { catchVips, releaseVips } from '../linux/nftables/caught-vips.ts';
 import { releaseProgram } from '../linux/process/resident.ts';
 import { createNotifier } from '../linux/process/systemd.ts';
-import { runTool } from '../linux/process/tool.ts';
 import { giveUpAfter } from '../linux/sockets/tcp-options.ts';
-import { parseApiServers, parseLine } from '../rpc/servers/protocol.ts';
+import { askApiServers, type Watch } from '../rpc/servers/client.ts';
 import { Listener } from './listener.ts';
 import { listenAt } from './listening.ts';
-import { type LocalSettings, readServers, readSettings, writeWhole } from './settings.ts';
+import { readServers, readSettings, writeWhole } from './settings.ts';
 
 /** A server that has not acknowledged for so long is gone; a busy one always does. */
 const silenceMs: Millis = 15_000;
@@ -33,18 +31,21 @@ export async function runLocal(paths: LocalPaths, notifySocket: string | null): 
   const clock = systemClock();
   const stored = await readServers(paths);
   let caHash = stored?.caHash ?? settings.caHash;
+  const pin = (servers: ApiServers): ApiServers => {
+    if (servers.caHash !== undefined && servers.caHash !== caHash) {
+      caHash = servers.caHash;
+      log(clock, 'info', 'local.ca-changed', { caHash });
+    }
+    // Stored with the list, because the service cannot write its settings.
+    return caHash === settings.caHash ? servers : { ...servers, caHash };
+  };
   const listener = new Listener(settings, stored, {
     clock,
     random: prng(clock.wallNow() * 1_000 + process.pid),
     log: (level, event, fields = {}) => log(clock, level, event, fields),
-    ask: async (members) => {
-      const servers = await ask({ ...settings, members, caHash });
-      if (servers.caHash !== undefined) {
-        caHash = servers.caHash;
-        log(clock, 'info', 'local.ca-changed', { caHash });
-      }
-      // Stored with the list, because the service cannot write its settings.
-      return caHash === settings.caHash ? servers : { ...servers, caHash };
+    ask: async (members, { signal, onUpdate, onEnd }) => {
+      const watch: Watch = { signal, onEnd, onUpdate: (servers) => onUpdate(pin(servers)) };
+      return pin(await askApiServers({ ...settings, members, caHash, clock, watch }));
     },
     store: (servers) => writeWhole(paths.servers, servers),
     catchVips,
@@ -70,6 +71,7 @@ export async function runLocal(paths: LocalPaths, notifySocket: string | null): 
   stopReleasing();
   discovery.close();
   // The VIP itself serves again before this listener is gone.
+  await listener.unsubscribe();
   if (settings.catchVip) await releaseVips().catch(() => undefined);
   await listener.close();
 }
@@ -81,14 +83,6 @@ function releaseNowAndThen(clock: Clock): () => void {
   };
   let next = clock.after(firstReleaseMs, release);
   return () => next.cancel();
-}
-
-/** Built, the program that asks lies beside this one; in the source tree it is in this room. */
-async function ask(settings: LocalSettings): Promise<ApiServers> {
-  const path = import.meta.url.endsWith('.ts') ? './ask.ts' : './local-ask.js';
-  const program = fileURLToPath(new URL(path, import.meta.url));
-  const answer = await runTool(process.execPath, [program], { input: JSON.stringify(settings) });
-  return parseApiServers(parseLine(answer)) ?? { members: [], ports: [] };
 }
 
 function log(clock: Clock, level: string, event: string, fields: Fields): void {

@@ -10,6 +10,8 @@ export interface KnownServer {
   readonly port: number;
   draining: boolean;
   ready: boolean;
+  /** For each established connection, the function that resets it. */
+  readonly established: Set<() => void>;
   /** It did not answer when it was tried last. */
   failed: boolean;
   /** Connections that stand, or are tried. */
@@ -33,7 +35,16 @@ export class ServerPool {
       const known = this.#servers.find((each) => each.address === address && each.port === port);
       if (known === undefined) {
         // Many hosts learn the same list, and must not all begin with its first server.
-        return { address, port, draining, ready, failed: false, open: 0, turn: this.#random() };
+        return {
+          address,
+          port,
+          draining,
+          ready,
+          established: new Set(),
+          failed: false,
+          open: 0,
+          turn: this.#random(),
+        };
       }
       return Object.assign(known, { draining, ready });
     });
@@ -48,6 +59,17 @@ export class ServerPool {
     return [...this.#servers].sort(
       (a, b) => reluctance(a) - reluctance(b) || a.open - b.open || a.turn - b.turn,
     );
+  }
+
+  /** The connections to servers marked for reset, provided this host reaches a ready one. */
+  toReset(verdicts: readonly ApiServer[]): readonly (() => void)[] {
+    if (!this.#servers.some(({ ready, failed }) => ready && !failed)) return [];
+    const broken = verdicts.filter(({ resetting }) => resetting === true);
+    return this.#servers
+      .filter(({ address, port }) =>
+        broken.some((each) => each.address === address && each.port === port),
+      )
+      .flatMap(({ established }) => [...established]);
   }
 
   /** A connection to it is tried: those that begin at the same time spread as well. */

@@ -143,6 +143,11 @@ export class Rpc {
     return this.#forwarder.operations;
   }
 
+  /** Pushes the list of API servers to the workers that watch it, if it has changed. */
+  notifyWorkers(): void {
+    this.#servers.notify();
+  }
+
   /** The operations of one member, whoever leads. */
   operationsOf(id: NodeId): Operations {
     return this.#forwarder.operationsOf(id);

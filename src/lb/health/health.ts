@@ -5,7 +5,7 @@
  *
  * Pure: results go in, new values come out; an unchanged value is the same object.
  */
-import type { BackendState, Protocol } from '../ports.ts';
+import type { BackendState, BackendView, Protocol } from '../ports.ts';
 import { failsOnlyEtcd, SHUTDOWN_CHECK } from './kubernetes-checks.ts';
 
 /**
@@ -285,6 +285,11 @@ export function isMajorityBroken(members: readonly Member[]): boolean {
 /** An error status that names no check does not count: many servers ask to be drained that way. */
 function isBroken({ hung, stopping, failingChecks = [] }: Health): boolean {
   return stopping !== true && (hung === true || failingChecks.length > 0);
+}
+
+/** Whether its health keeps new connections away from a backend. */
+export function isAvoided(backend: BackendView | undefined): boolean {
+  return backend?.state === 'down' || backend?.bypassed === true;
 }
 
 function idle(state: BackendState, reason: string): Standing {

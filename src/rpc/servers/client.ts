@@ -23,6 +23,15 @@ export interface AskOptions {
   /** `sha256:HEX`. */
   readonly caHash: string;
   readonly clock: Clock;
+  readonly watch?: Watch;
+}
+
+/** Keeps the connection open after the first answer, if the member supports that. */
+export interface Watch {
+  readonly signal: AbortSignal;
+  readonly onUpdate: (servers: ApiServers) => void;
+  /** The connection has ended, and not through `signal`. */
+  readonly onEnd: () => void;
 }
 
 /**
@@ -47,15 +56,15 @@ export async function askApiServers(options: AskOptions): Promise<ApiServers> {
 }
 
 function askMember(address: string, options: AskOptions): Promise<ApiServers> {
-  const { clock, caHash, token } = options;
+  const { clock, caHash, token, watch } = options;
   const at = parseHostPort(address);
   if (at === null) return Promise.reject(unreachable(address, 'not a valid host:port'));
   return new Promise((resolve, reject) => {
-    const socket = connect(at);
+    const socket = connect({ ...at, keepAlive: true, keepAliveInitialDelay: 5_000 });
     let presentedHash = caHash;
-    const end = (outcome: ApiServers | OperatingError): void => {
+    const end = (outcome: ApiServers | OperatingError, staysOpen = false): void => {
       timer.cancel();
-      socket.destroy();
+      if (!staysOpen) socket.destroy();
       if (outcome instanceof OperatingError) reject(outcome);
       else resolve(withPin(outcome, presentedHash === caHash ? null : presentedHash));
     };
@@ -66,6 +75,7 @@ function askMember(address: string, options: AskOptions): Promise<ApiServers> {
         address,
         end,
         token,
+        watch,
         judge: (chain) => {
           const issuer = issuerIn(chain);
           if (issuer !== undefined) presentedHash = caHashOf(issuer);
@@ -85,16 +95,15 @@ interface Conversation {
   readonly address: string;
   readonly token: string;
   readonly judge: (chain: ReturnType<typeof chainOf>) => OperatingError | null;
-  readonly end: (outcome: ApiServers | OperatingError) => void;
+  readonly watch: Watch | undefined;
+  readonly end: (outcome: ApiServers | OperatingError, staysOpen?: boolean) => void;
 }
 
-function converse(socket: Socket, { address, token, judge, end }: Conversation): void {
+function converse(socket: Socket, { address, token, judge, end, watch }: Conversation): void {
   // Only what the member shows counts, and nothing of it is in the system's store.
   const context = createSecureContext({ ca: [], minVersion: 'TLSv1.3' });
   const secure = beginTls(socket, context, [serversProtocol]);
-  const parts: Buffer[] = [];
-  let bytes = 0;
-  secure.once('error', (error) => {
+  secure.on('error', (error) => {
     const isOlder = errorCode(error)?.includes('NO_APPLICATION_PROTOCOL') === true;
     end(isOlder ? older(address) : unreachable(address, wordsOf(error)));
   });
@@ -102,17 +111,32 @@ function converse(socket: Socket, { address, token, judge, end }: Conversation):
     const refusal = judge(chainOf(secure));
     if (refusal !== null) end(refusal);
     else if (secure.alpnProtocol !== serversProtocol) end(older(address));
-    else secure.write(`${JSON.stringify({ token })}\n`);
+    else secure.write(`${JSON.stringify({ token, ...(watch && { watch: true }) })}\n`);
   });
-  secure.on('data', (part: Buffer) => {
-    bytes += part.length;
-    if (bytes > maxAnswerBytes) end(badAnswer(address));
-    else parts.push(part);
-  });
-  secure.once('end', () => {
-    const answer = parseAnswer(Buffer.concat(parts).toString());
+  let isWatching = false;
+  const onLine = (line: string): void => {
+    const answer = parseAnswer(line);
     if (answer === null) end(badAnswer(address));
-    else end('servers' in answer ? answer.servers : new OperatingError(answer.refusal));
+    else if ('refusal' in answer) end(new OperatingError(answer.refusal));
+    else if (isWatching) watch?.onUpdate(withPin(answer.servers, null));
+    else {
+      isWatching = answer.watching === true && watch?.signal.aborted === false;
+      if (isWatching) watch?.signal.addEventListener('abort', () => secure.destroy());
+      end(answer.servers, isWatching);
+    }
+  };
+  let partial = '';
+  secure.setEncoding('utf8').on('data', (text: string) => {
+    const lines = `${partial}${text}`.split('\n');
+    partial = lines.pop() ?? '';
+    // Each answer is complete, so only the newest matters.
+    const newest = lines.at(-1);
+    if (partial.length > maxAnswerBytes) end(badAnswer(address));
+    else if (newest !== undefined) onLine(newest);
+  });
+  secure.once('end', () => end(badAnswer(address)));
+  secure.once('close', () => {
+    if (isWatching && watch?.signal.aborted === false) watch.onEnd();
   });
 }
 

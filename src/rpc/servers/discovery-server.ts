@@ -1,6 +1,6 @@
 /**
- * Tells hosts that are no members where the API servers are: one question on a short-lived
- * connection, answered from what this member knows. Tokens that fail are rationed for each address.
+ * Serves the list of API servers to hosts that are not members, from this member's own state.
+ * Invalid tokens are rate-limited per address.
  */
 import type { TLSSocket } from 'node:tls';
 import type { Clock, Millis } from '../../base/clock.ts';
@@ -8,7 +8,8 @@ import { describeError, OperatingError } from '../../base/errors.ts';
 import type { ApiServers } from '../../cluster/api-servers.ts';
 import type { Refusals } from '../refusals.ts';
 import { AddressBuckets, plainAddress } from '../tls/handshake-gate.ts';
-import { type Answer, maxQuestionBytes, parseQuestion } from './protocol.ts';
+import { type Answer, maxQuestionBytes, parseQuestion, type Question } from './protocol.ts';
+import { Watchers } from './watchers.ts';
 
 /** Hosts that ask at one time; the others ask another member, or again. */
 const maxConnections = 64;
@@ -30,9 +31,23 @@ export class DiscoveryServer {
   readonly #options: DiscoveryServerOptions;
   readonly #failures = new AddressBuckets(failedTokens, maxAddresses);
   readonly #sockets = new Set<TLSSocket>();
+  readonly #watchers: Watchers;
 
   constructor(options: DiscoveryServerOptions) {
     this.#options = options;
+    this.#watchers = new Watchers(options.clock, (token) => {
+      try {
+        return lineOf({ servers: options.tell(token), watching: true });
+      } catch {
+        // The worker reconnects, and is given the reason then.
+        return null;
+      }
+    });
+  }
+
+  /** The list may have changed. */
+  notify(): void {
+    this.#watchers.notify();
   }
 
   /** Serves a finished TLS connection. */
@@ -56,19 +71,27 @@ export class DiscoveryServer {
       const end = heard.indexOf('\n');
       if (end < 0 && heard.length <= maxQuestionBytes) return;
       socket.removeAllListeners('data').resume();
-      socket.end(`${JSON.stringify(this.#answer(heard.slice(0, Math.max(end, 0)), from))}\n`);
+      const question = parseQuestion(heard.slice(0, Math.max(end, 0)));
+      const answer = this.#answer(question, from);
+      if (question?.watch !== true || 'refusal' in answer || this.#watchers.isFull) {
+        socket.end(lineOf(answer));
+        return;
+      }
+      timer.cancel();
+      this.#sockets.delete(socket);
+      this.#watchers.add(socket, question.token, lineOf({ ...answer, watching: true }));
     });
   }
 
   close(): void {
+    this.#watchers.close();
     for (const socket of this.#sockets) socket.destroy();
   }
 
-  #answer(line: string, from: string): Answer {
+  #answer(question: Question | null, from: string): Answer {
     const { clock, refusals, tell } = this.#options;
     try {
       if (!this.#failures.available(from, clock.now())) throw tooManyAttempts();
-      const question = parseQuestion(line);
       if (question === null) throw badQuestion();
       return { servers: tell(question.token) };
     } catch (error) {
@@ -83,6 +106,10 @@ export class DiscoveryServer {
       return { refusal: { code, message, ...(hint === undefined ? {} : { hint }) } };
     }
   }
+}
+
+function lineOf(answer: Answer): string {
+  return `${JSON.stringify(answer)}\n`;
 }
 
 function badQuestion(): OperatingError {

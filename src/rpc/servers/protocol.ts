@@ -1,7 +1,7 @@
 /**
  * How a host asks a member where the API servers are: over TLS on the members' port, chosen by
- * ALPN, one line of JSON goes there and one comes back. Small enough for a program that does little
- * else.
+ * ALPN, one line of JSON goes there and one comes back. If the question asks to watch and the
+ * member agrees, another line follows whenever the answer changes.
  */
 import type { ApiServer, ApiServers, ServedPort } from '../../cluster/api-servers.ts';
 
@@ -15,6 +15,8 @@ export const maxAnswerBytes = 4 * 1024 * 1024;
 
 export interface Question {
   readonly token: string;
+  /** Ignored by members of state format 6 and older. */
+  readonly watch?: true;
 }
 
 /** A refusal, with the fields of an OperatingError. */
@@ -24,7 +26,9 @@ export interface Refusal {
   readonly hint?: string;
 }
 
-export type Answer = { readonly servers: ApiServers } | { readonly refusal: Refusal };
+export type Answer =
+  | { readonly servers: ApiServers; readonly watching?: true }
+  | { readonly refusal: Refusal };
 
 type Fields = Readonly<Record<string, unknown>>;
 
@@ -39,15 +43,15 @@ export function parseLine(text: string): Fields | null {
 
 /** The question in a line; null where it is none. */
 export function parseQuestion(line: string): Question | null {
-  const { token } = parseLine(line) ?? {};
-  return typeof token === 'string' ? { token } : null;
+  const { token, watch } = parseLine(line) ?? {};
+  return typeof token === 'string' ? { token, ...(watch === true && { watch }) } : null;
 }
 
 /** The answer in a line; null where it is none that this version understands. */
 export function parseAnswer(line: string): Answer | null {
-  const { servers, refusal } = parseLine(line) ?? {};
+  const { servers, watching, refusal } = parseLine(line) ?? {};
   const parsed = parseApiServers(servers);
-  if (parsed !== null) return { servers: parsed };
+  if (parsed !== null) return { servers: parsed, ...(watching === true && { watching }) };
   const { code, message, hint } = fieldsOf(refusal) ?? {};
   if (typeof code !== 'string' || typeof message !== 'string') return null;
   return { refusal: { code, message, ...(typeof hint === 'string' ? { hint } : {}) } };
@@ -71,9 +75,15 @@ function parsePort(value: unknown): ServedPort | null {
 }
 
 function parseServer(value: unknown): ApiServer | null {
-  const { address, port, draining, ready } = fieldsOf(value) ?? {};
+  const { address, port, draining, ready, resetting } = fieldsOf(value) ?? {};
   if (!isText(address) || !isPort(port)) return null;
-  return { address, port, draining: draining === true, ready: ready !== false };
+  return {
+    address,
+    port,
+    draining: draining === true,
+    ready: ready !== false,
+    ...(resetting === true && { resetting }),
+  };
 }
 
 function fieldsOf(value: unknown): Fields | null {

@@ -55,6 +55,24 @@ test('the first member that answers is believed, and gets the token', patience, 
   assert.deepEqual(heard, [token]);
 });
 
+test('a watching worker gets each change, until its token is revoked', patience, async (t) => {
+  let answer = (): ApiServers => servers;
+  const { cluster, members, caHash } = await clusterOf(() => answer());
+  t.after(() => cluster.close());
+  const update = Promise.withResolvers<ApiServers>();
+  const end = Promise.withResolvers<void>();
+  const watch = { signal: t.signal, onUpdate: update.resolve, onEnd: end.resolve };
+  assert.deepEqual(await askApiServers({ members, token, caHash, clock, watch }), servers);
+
+  answer = () => ({ ...servers, ports: [] });
+  cluster.nodes.get('n0')?.rpc.notifyWorkers();
+  assert.deepEqual(await update.promise, answer());
+
+  answer = refusing('token-revoked');
+  cluster.nodes.get('n0')?.rpc.notifyWorkers();
+  await end.promise;
+});
+
 test('a token that is over is named, whoever else does not answer', patience, async (t) => {
   const { cluster, members, caHash } = await clusterOf(refusing('token-revoked'));
   t.after(() => cluster.close());

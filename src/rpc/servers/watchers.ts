@@ -1,0 +1,86 @@
+/** Workers that keep their connection open, and get a new answer whenever it changes. */
+import type { Socket } from 'node:net';
+import type { Clock, Millis, Timer } from '../../base/clock.ts';
+
+/** Further workers only poll. */
+const maxWatchers = 1_024;
+/** Workers reconnect every minute; an older connection was abandoned. */
+const lifetimeMs: Millis = 120_000;
+/** Updates are written in batches, because this thread also renews the lease. */
+const batchSize = 32;
+const batchEveryMs: Millis = 10;
+
+interface Watcher {
+  readonly socket: Socket;
+  readonly token: string;
+  sent: string;
+}
+
+export class Watchers {
+  readonly #clock: Clock;
+  readonly #lineFor: (token: string) => string | null;
+  readonly #all = new Set<Watcher>();
+  readonly #pending = new Set<Watcher>();
+  /** The current answer for each token. */
+  readonly #lines = new Map<string, string | null>();
+  #timer: Timer | null = null;
+
+  /** @param lineFor the current answer; null if the token is no longer accepted */
+  constructor(clock: Clock, lineFor: (token: string) => string | null) {
+    this.#clock = clock;
+    this.#lineFor = lineFor;
+  }
+
+  get isFull(): boolean {
+    return this.#all.size >= maxWatchers;
+  }
+
+  add(socket: Socket, token: string, first: string): void {
+    const watcher = { socket, token, sent: first };
+    const expiry = this.#clock.after(lifetimeMs, () => socket.destroy());
+    this.#all.add(watcher);
+    // A watcher sends nothing after its question.
+    socket.once('data', () => socket.destroy()).once('end', () => socket.destroy());
+    socket.once('close', () => {
+      expiry.cancel();
+      this.#all.delete(watcher);
+      this.#pending.delete(watcher);
+    });
+    socket.write(first);
+  }
+
+  /** The answer may have changed. */
+  notify(): void {
+    this.#lines.clear();
+    for (const watcher of this.#all) this.#pending.add(watcher);
+    this.#schedule();
+  }
+
+  close(): void {
+    this.#timer?.cancel();
+    for (const { socket } of this.#all) socket.destroy();
+  }
+
+  #schedule(): void {
+    if (this.#pending.size === 0) return;
+    this.#timer ??= this.#clock.after(batchEveryMs, () => {
+      this.#timer = null;
+      for (const watcher of [...this.#pending].slice(0, batchSize)) this.#update(watcher);
+      this.#schedule();
+    });
+  }
+
+  #update(watcher: Watcher): void {
+    const { socket, token } = watcher;
+    this.#pending.delete(watcher);
+    const line = this.#lines.get(token) ?? this.#lineFor(token);
+    this.#lines.set(token, line);
+    if (line === watcher.sent) return;
+    if (line === null || socket.writableNeedDrain) {
+      socket.destroy();
+      return;
+    }
+    watcher.sent = line;
+    socket.write(line);
+  }
+}
