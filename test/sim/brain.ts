@@ -5,6 +5,7 @@
 import { ClusterMember } from '../../src/agent/cluster-member.ts';
 import { unreachable } from '../../src/base/assert.ts';
 import { describeError } from '../../src/base/errors.ts';
+import type { GrantHolder } from '../../src/cluster/grants/grants.ts';
 import { promoteMember, removeMember, setMember } from '../../src/cluster/membership/changes.ts';
 import { learnersToPromote } from '../../src/cluster/membership/promotion.ts';
 import type { ClusterNode } from '../../src/cluster/node/node.ts';
@@ -35,6 +36,7 @@ import { bytesHash } from './checkers/raft.ts';
 import { INTERFACE, macOf, VIP } from './kernel.ts';
 import type { Options } from './options.ts';
 import type { Brain, Request, Surroundings } from './program.ts';
+import { pool } from './services.ts';
 import { traceLogger } from './trace-logger.ts';
 
 /** A run is short: here `auto` shortens as soon as a person would call it rash. */
@@ -48,7 +50,7 @@ export function firstSnapshot(first: readonly NodeId[], options: Options): Snaps
   const snapshot = bootstrapSnapshot({
     clusterId: CLUSTER,
     clusterName: CLUSTER,
-    spec: specWith(options.timing),
+    spec: specWith(options.timing, options),
     founder: { ...facts(first[0] ?? ''), version: '', certExpires: '' },
     tokens: [
       {
@@ -98,7 +100,7 @@ export class NodeBrain implements Brain, Transport {
   #peers: ReadonlySet<NodeId> = new Set();
   #state: ClusterState | null = null;
 
-  constructor(around: Surroundings, options: Options) {
+  constructor(around: Surroundings, options: Options, grantHolder?: GrantHolder) {
     const { clock, kernel, storage, rng, trace } = around;
     this.#around = around;
     this.#options = options;
@@ -120,6 +122,7 @@ export class NodeBrain implements Brain, Transport {
       },
       config: { interface: null, interfaces: {} },
       transport: this,
+      ...(grantHolder && { grantHolder }),
       log: traceLogger(around.note),
       onLease: (lease) => around.leaseIs(lease),
       balance: () => undefined,
@@ -204,8 +207,9 @@ export class NodeBrain implements Brain, Transport {
       stopped();
     };
     this.#member.stopLooking();
-    this.#node
-      .stop()
+    this.#member.grants
+      .leave()
+      .then(() => this.#node.stop())
       .then(end)
       .catch((error: unknown) => this.#around.died(error));
   }
@@ -263,10 +267,12 @@ export class NodeBrain implements Brain, Transport {
         return this.#set(request.id, { address: request.address });
       case 'remove':
         return this.#propose({ type: 'remove-member', id: request.id });
+      case 'set-allocations':
+        return this.#propose(request);
       case 'retime':
         return this.#propose({
           type: 'set-spec',
-          spec: specWith(request.timing),
+          spec: specWith(request.timing, this.#options),
           expectedRevision: null,
         });
       case 'transfer':
@@ -313,10 +319,11 @@ function facts(id: NodeId): Pick<Member, 'id' | 'name' | 'address' | 'publicKeyH
   return { id, name: id, address: `${id}:7443`, publicKeyHash: `key-${id}` };
 }
 
-function specWith(timing: Spec['timing']): Spec {
+function specWith(timing: Spec['timing'], { hasServices }: Options): Spec {
   return {
     timing,
     vips: [{ address: VIP, interface: INTERFACE, onConflict: 'defend' }],
     frontends: [],
+    ...(hasServices && { pools: [pool] }),
   };
 }

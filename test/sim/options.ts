@@ -124,7 +124,11 @@ export interface Options {
   /** `true`: nobody sets the wall clocks, whatever the faults. */
   readonly wallClocks: 'jump' | 'true';
   readonly ranks: Ranks;
+  readonly hasServices: boolean;
 }
+
+/** Seeds from here on have Service VIPs. */
+export const FIRST_SERVICE_SEED = 1_000_000;
 
 /** ρ of LEASE: the promise arithmetic holds up to it, so the simulator goes to its edge. */
 export const DRIFT_BOUND = 0.01;
@@ -143,14 +147,18 @@ export function optionsOf(world: World): Options {
   const random = world.random('options');
   const nodes = pick(random, [1, 2, 3, 3, 3, 3, 3, 3, 4, 5, 5, 5, 7]);
   const ranks = ranksOf(world, nodes);
+  const hasServices = world.seed >= FIRST_SERVICE_SEED;
   return {
-    mode: modeOf(world.random('mode')),
+    mode: hasServices ? 'promised' : modeOf(world.random('mode')),
     nodes,
     start: nodes > 1 && random() < 0.35 ? 'grown' : 'formed',
     timing: timingOf(world, pick(random, timings)),
     faultyMs: intBetween(random, 6_000, 14_000),
     // Removed from the hosts of a witness one by one, nobody would be left to hold the VIP.
-    faults: someFaults(random).filter((it) => it !== 'member-change' || ranks.witness === null),
+    faults: someFaults(random)
+      .filter((it) => it !== 'member-change' || ranks.witness === null)
+      // A paused machine keeps its grant as it keeps its lease; only the lease's bound is modelled.
+      .filter((it) => it !== 'vm-pause' || !hasServices),
     faultEveryMs: pick(random, [150, 400, 900, 2_000]),
     aimAtLeader: pick(random, [0.2, 0.5, 0.8]),
     net: netOf(random),
@@ -164,6 +172,7 @@ export function optionsOf(world: World): Options {
     compactAfterEntries: pick(random, [8, 30, 200]),
     pinnedPeers: random() < 0.5,
     ranks,
+    hasServices,
     wallClocks: 'jump',
   };
 }

@@ -3,6 +3,7 @@
  * asked of it, and what it tells. A host knows nothing else of the program.
  */
 import type { Prng } from '../../src/base/prng.ts';
+import type { SetAllocations } from '../../src/cluster/state/services.ts';
 import type { ClusterState, Member } from '../../src/cluster/state/state.ts';
 import type { RaftConfig } from '../../src/raft/config.ts';
 import type { Message } from '../../src/raft/message.ts';
@@ -51,6 +52,7 @@ export type Request =
   | { readonly type: 'promote'; readonly id: NodeId }
   | { readonly type: 'drain'; readonly id: NodeId; readonly draining: boolean }
   | { readonly type: 'move'; readonly id: NodeId; readonly address: string }
+  | SetAllocations
   | { readonly type: 'retime'; readonly timing: Timing | 'auto' }
   | { readonly type: 'transfer'; readonly to: NodeId | null };
 

@@ -4,6 +4,7 @@
  */
 import { strict as assert } from 'node:assert';
 import { describe, test } from 'node:test';
+import { FIRST_SERVICE_SEED } from './options.ts';
 import { type Outcome, simulate } from './simulation.ts';
 
 /** About 150 ms each; `make test` has 1,000 beside. */
@@ -31,6 +32,12 @@ describe('simulation', () => {
       }
       const replay = `node test/sim/main.ts --seed ${seed}`;
       assert.fail([...tail.slice(-40), `seed ${seed} broke ${failure.rule}; ${replay}`].join('\n'));
+    }
+  });
+
+  test('Service VIPs never have two holders, and all come back', async () => {
+    for (let seed = FIRST_SERVICE_SEED; seed < FIRST_SERVICE_SEED + SEEDS; seed++) {
+      assert.equal((await simulate(seed)).failure, null, `seed ${seed}`);
     }
   });
 

@@ -19,6 +19,7 @@ import { LogImage } from './log-image.ts';
 import { SimNet } from './net.ts';
 import { conditionsOf, describeOptions, type Mode, type Options, optionsOf } from './options.ts';
 import { recover } from './recovery.ts';
+import { SimServices } from './services.ts';
 import { Trace } from './trace.ts';
 import { Workload } from './workload.ts';
 import { type Failure, World } from './world.ts';
@@ -94,6 +95,7 @@ class Run {
   readonly #history: HistoryChecker;
   readonly #workload: Workload;
   readonly #faults: Faults;
+  readonly #services: SimServices | null;
   #recoveredMs: Millis | null = null;
   #wentOnAlone = false;
   #drill: DrillResult | null = null;
@@ -117,7 +119,10 @@ class Run {
           lan: this.#lan,
           number,
           log: number <= formed ? new LogImage(firstSnapshot(first, options)) : null,
-          boot: (around) => new NodeBrain(around, options),
+          boot: (around) => {
+            const host = defined(byId.get(around.id), 'the host');
+            return new NodeBrain(around, options, this.#services?.holderFor(host, around.clock));
+          },
           admitted: (id, members) => byId.get(id)?.provision(new LogImage(joinerLog(members))),
           trace: onState,
           answered: (request, answer) => this.#workload.answered(request, answer),
@@ -125,6 +130,7 @@ class Run {
     );
     for (const host of this.#hosts) byId.set(host.id, host);
     this.#raft = new RaftChecker(world, byId, (entry) => this.#history.committed(entry));
+    this.#services = options.hasServices ? new SimServices(world, this.#hosts) : null;
     this.#lan.inhabitedBy(this.#hosts);
     this.#raft.foundedOn(firstSnapshot(first, options).meta);
     this.#vip = new VipChecker(world, this.#hosts, [VIP]);
@@ -158,6 +164,7 @@ class Run {
       for (const host of this.#hosts.slice(1, nodes)) this.#workload.admit(host.id);
     }
     this.#workload.begin();
+    this.#services?.begin((command) => this.#workload.ask(command));
     this.#faults.begin();
     const goOn = (until: Millis, events: number): Promise<void> =>
       this.#world.run(
@@ -173,6 +180,7 @@ class Run {
     const healedAt = this.#world.now;
     this.#faults.heal();
     this.#workload.end();
+    this.#services?.end();
     const committed = this.#raft.committedIndex;
     let settled: number | null = null;
     const isWhole = (): boolean =>
@@ -180,11 +188,15 @@ class Run {
       this.#workload.isAcknowledgedSince(settled) &&
       this.#raft.committedIndex > committed &&
       this.#whatLacks() === null &&
+      this.#servicesLack() === null &&
       !this.#isUnderWay();
     let whole = false;
     while (!whole && !this.#world.isOver) {
       if (this.#world.now > healedAt + RECOVERY_MS) {
-        this.#world.fail('recovery', this.#whatLacks() ?? 'nothing is committed any more');
+        this.#world.fail(
+          'recovery',
+          this.#whatLacks() ?? this.#servicesLack() ?? 'nothing is committed any more',
+        );
         return;
       }
       if (this.#world.now > healedAt + SETTLE_MS) settled ??= this.#workload.mark();
@@ -284,6 +296,11 @@ class Run {
   #isUnderWay(): boolean {
     const leader = newestLeader(this.#hosts);
     return leader !== undefined && leader.platters.lastIndex() > this.#raft.committedIndex;
+  }
+
+  #servicesLack(): string | null {
+    const state = newestLeader(this.#hosts)?.state();
+    return state == null ? null : (this.#services?.whatLacks(state) ?? null);
   }
 
   /** What a healthy cluster has and this one has not, or null. */

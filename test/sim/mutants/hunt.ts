@@ -20,6 +20,8 @@ export interface Patch {
 /** Seeds in a row within which the simulator catches it, wherever they begin. */
 export interface BySeeds {
   readonly seeds: number;
+  /** Added to each seed. */
+  readonly after?: number;
 }
 
 export interface ByTest {
@@ -71,7 +73,7 @@ export async function hunt({ path: dir }: Copy, mutant: Mutant, from = 1): Promi
   try {
     for (const patch of mutant.patches) await apply(dir, patch);
     const { by } = mutant;
-    return 'seeds' in by ? await bySeeds(dir, by, from) : await byTest(dir, by);
+    return 'seeds' in by ? await bySeeds(dir, by, from + (by.after ?? 0)) : await byTest(dir, by);
   } finally {
     for (const { file } of mutant.patches) await cp(join(root, file), join(dir, file));
     // The simulator would go on where it was.

@@ -1,0 +1,34 @@
+/** Mutants of the rules for grants. See hunt.ts for what they are. */
+import { FIRST_SERVICE_SEED } from '../options.ts';
+import type { Mutant } from './hunt.ts';
+
+const by = { seeds: 300, after: FIRST_SERVICE_SEED };
+const member = 'src/cluster/grants/grants.ts';
+const ledger = 'src/cluster/grants/ledger.ts';
+
+export const grants: readonly Mutant[] = [
+  {
+    name: 'grant counted from its receipt',
+    stands: 'G2',
+    by,
+    patches: [{ file: member, find: 'grant.askedAt +', replace: 'this.#deps.clock.now() +' }],
+  },
+  {
+    name: 'grant to a lagging member',
+    stands: 'G4',
+    by,
+    patches: [{ file: ledger, find: 'if (request.applied < revokedAt) return;', replace: '' }],
+  },
+  {
+    name: 'grants of the former leader not waited out',
+    stands: 'G6',
+    by,
+    patches: [{ file: ledger, find: 'expiresAt: this.#inheritedUntil,', replace: 'expiresAt: 0,' }],
+  },
+  {
+    name: 'grant without a drift margin',
+    stands: 'G2',
+    by,
+    patches: [{ file: member, find: 'leaseMs(grant.lengthMs)', replace: 'grant.lengthMs' }],
+  },
+];

@@ -1,0 +1,111 @@
+/**
+ * Service VIPs in a simulated run: addresses are allocated, freed and pinned at random, and no two
+ * hosts may ever answer for one. The holder here uses its grant to the last instant, with none of
+ * the real one's margins, so that the rules alone must be enough.
+ */
+import type { Millis } from '../../src/base/clock.ts';
+import { type Prng, pick } from '../../src/base/prng.ts';
+import type { GrantHolder } from '../../src/cluster/grants/grants.ts';
+import type { PoolSpec } from '../../src/cluster/spec/spec.ts';
+import type { Allocation, SetAllocations } from '../../src/cluster/state/services.ts';
+import type { ClusterState } from '../../src/cluster/state/state.ts';
+import type { SimHost } from './host.ts';
+import { INTERFACE, type KernelState } from './kernel.ts';
+import type { SimProcess } from './process.ts';
+import type { World } from './world.ts';
+
+export const pool: PoolSpec = {
+  name: 'pool',
+  addresses: ['10.0.0.200-10.0.0.207'],
+  namespaces: [],
+  interface: INTERFACE,
+  autoAssign: true,
+};
+const addresses = Array.from({ length: 8 }, (_, at) => `10.0.0.${200 + at}`);
+
+interface Held {
+  addresses: ReadonlySet<string>;
+  deadline: Millis;
+}
+
+export class SimServices {
+  readonly #world: World;
+  readonly #hosts: readonly SimHost[];
+  readonly #random: Prng;
+  /** Outlives the process, but not a power cut. */
+  readonly #held = new WeakMap<KernelState, Held>();
+  #isOver = false;
+
+  constructor(world: World, hosts: readonly SimHost[]) {
+    this.#world = world;
+    this.#hosts = hosts;
+    this.#random = world.random('services');
+  }
+
+  holderFor(host: SimHost, process: SimProcess): GrantHolder {
+    const held: Held = { addresses: new Set(), deadline: 0 };
+    const change = (update: Partial<Held>): void =>
+      process.effect(() => {
+        this.#held.set(host.kernel.state, Object.assign(held, update));
+        this.#check(held.addresses);
+      });
+    change({});
+    return {
+      assign: (vips) => change({ addresses: new Set(vips.map(({ address }) => address)) }),
+      extend: (deadline) => change({ deadline }),
+      refusals: () => (host.kernel.linkUp ? [] : [pool.name]),
+    };
+  }
+
+  /** Plays the controller until {@link end}. */
+  begin(propose: (command: SetAllocations) => void): void {
+    this.#world.after(this.#random() * 600, () => {
+      if (this.#isOver) return;
+      const some = (share: number): string[] => addresses.filter(() => this.#random() < share);
+      const put = some(0.3).map((address) => this.#allocation(address));
+      propose({ type: 'set-allocations', put, remove: some(0.1), excludedIds: null });
+      this.begin(propose);
+    });
+  }
+
+  end(): void {
+    this.#isOver = true;
+  }
+
+  /** How a healed cluster differs from `state`, or null. */
+  whatLacks({ services, members }: ClusterState): string | null {
+    const able = members.filter(({ joinsAs, draining }) => joinsAs !== 'witness' && !draining);
+    for (const address of addresses) {
+      const allocation = services?.allocations.get(address);
+      const allowed = able.filter(
+        ({ id }) => allocation?.localMembers?.includes(id) ?? allocation !== undefined,
+      );
+      const [holder] = this.#holders(address);
+      const isRight =
+        holder === undefined ? allowed.length === 0 : allowed.some(({ id }) => id === holder);
+      if (!isRight) return `${address} is held by ${holder ?? 'no host'}`;
+    }
+    return null;
+  }
+
+  #allocation(address: string): Allocation {
+    const localMembers = this.#random() < 0.3 ? [pick(this.#random, this.#hosts).id] : null;
+    return { address, pool: pool.name, services: [], sharingKey: '', localMembers };
+  }
+
+  #holders(address: string): readonly string[] {
+    const answering = this.#hosts.filter((host) => {
+      const held = this.#held.get(host.kernel.state);
+      return held?.addresses.has(address) === true && host.localNow() < held.deadline;
+    });
+    return answering.map(({ id }) => id);
+  }
+
+  #check(changed: Iterable<string>): void {
+    for (const address of changed) {
+      const holders = this.#holders(address);
+      if (holders.length < 2) continue;
+      this.#world.fail('grant-exclusive', `${holders.join(' and ')} both answer for ${address}`);
+    }
+  }
+}
