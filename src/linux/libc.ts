@@ -108,6 +108,9 @@ export function splice(from: number, to: number, length: number, flags: number):
 export const ioctl: (fd: number, request: number, argument: Uint8Array) => number = library.func(
   'int ioctl(int, ulong, void *)',
 );
+export const createMemoryFile: (name: string, flags: number) => number = library.func(
+  'int memfd_create(const char *, unsigned int)',
+);
 export const closeFd: (fd: number) => number = library.func('int close(int)');
 export const interfaceIndex: (name: string) => number = library.func(
   'uint if_nametoindex(const char *)',

@@ -58,7 +58,7 @@ async function probeNft(rights: Rights, hooks: readonly string[]): Promise<Probe
     );
   }
   try {
-    await runNft(['-c', '-f', '-'], `table netdev holdfast_doctor {\n${chains.join('\n')}\n}\n`);
+    await runNft(['-c', `table netdev holdfast_doctor {\n${chains.join('\n')}\n}`]);
     return null;
   } catch (error) {
     if (errorCode(error) === 'slow') {

@@ -32,10 +32,11 @@ export function caughtVipRules(ports: readonly CaughtPort[]): string {
 
 /** @throws OperatingError where nft is missing or refuses */
 export async function catchVips(ports: readonly CaughtPort[]): Promise<void> {
-  await runTool('nft', ['-f', '-'], { input: caughtVipRules(ports) });
+  // As an argument: nftables 0.9.8 cannot read standard input from Node's pipes.
+  await runTool('nft', [caughtVipRules(ports)]);
 }
 
 /** Done already is fine. */
 export async function releaseVips(): Promise<void> {
-  await runTool('nft', ['-f', '-'], { input: removal });
+  await runTool('nft', [removal]);
 }

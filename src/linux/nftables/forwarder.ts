@@ -314,11 +314,8 @@ function keyOf(
 
 /** A dry run asks the kernel for everything that the rules are made of, and leaves nothing. */
 function whyNot(): string | null {
-  const input = wholeTable(NO_RULES);
-  const { error, status, stderr } = spawnSync('nft', ['-c', '-f', '-'], {
-    input,
-    encoding: 'utf8',
-  });
+  const script = wholeTable(NO_RULES);
+  const { error, status, stderr } = spawnSync('nft', ['-c', script], { encoding: 'utf8' });
   if (error !== undefined) return 'the program nft is not installed';
   const [reason = ''] = stderr.trim().split('\n');
   return status === 0 ? null : `nftables NAT is unavailable: ${reason}`;

@@ -2,10 +2,11 @@
  * The nft(8) binary: a script on its standard input is one transaction, all or nothing. The binary
  * and not netlink, because a ruleset as text is what a person will compare with `nft list ruleset`.
  */
-import { execFile, spawnSync } from 'node:child_process';
+import { type StdioOptions, spawn, spawnSync } from 'node:child_process';
+import { writeSync } from 'node:fs';
 import { assert } from '../../base/assert.ts';
 import { errorCode, OperatingError } from '../../base/errors.ts';
-import { Errno, unless } from '../libc.ts';
+import { check, closeFd, createMemoryFile, Errno, unless } from '../libc.ts';
 import { attribute, cString, decodeAttributes, fromCString } from '../netlink/message.ts';
 import { NetlinkSocket } from '../netlink/socket.ts';
 
@@ -38,26 +39,47 @@ const NFTA_LIST_ELEMENTS = 3;
 export const NftFamily = { inet: 1, ip: 2, arp: 3, netdev: 5 } as const;
 export type NftFamily = keyof typeof NftFamily;
 
-const OPTIONS = { timeout: TIMEOUT_MS, encoding: 'utf8' } as const;
+const MFD_CLOEXEC = 1;
 
-/** Runs `script` and waits; for the moments when nothing may go on before it is in force. */
+/** Runs `script` and blocks until it is active. */
 export function nftSync(script: string): void {
-  const { error, status, stderr } = spawnSync('nft', ['-f', '-'], { ...OPTIONS, input: script });
+  const { error, status, stderr } = withScript(script, (stdio) =>
+    spawnSync('nft', ['-f', '-'], { stdio, timeout: TIMEOUT_MS, encoding: 'utf8' }),
+  );
   if (error !== undefined) throw failure(error, '');
   if (status !== 0) throw failure(undefined, stderr);
 }
 
-/** Runs `script`; resolves when it is in force. */
+/** Runs `script`; resolves when it is active. */
 export function nft(script: string): Promise<void> {
   return new Promise((resolve, reject) => {
-    const child = execFile('nft', ['-f', '-'], OPTIONS, (error, _stdout, stderr) => {
-      if (error === null) resolve();
-      else reject(failure(error, stderr));
+    const signal = AbortSignal.timeout(TIMEOUT_MS);
+    const child = withScript(script, (stdio) => spawn('nft', ['-f', '-'], { stdio, signal }));
+    let stderr = '';
+    child.stderr?.setEncoding('utf8').on('data', (text: string) => {
+      stderr += text;
     });
-    // The process may be gone before it has read everything; its exit tells why.
-    child.stdin?.on('error', () => undefined);
-    child.stdin?.end(script);
+    let error: Error | undefined;
+    child.on('error', (cause) => {
+      error = cause;
+    });
+    child.once('close', (status) => (status === 0 ? resolve() : reject(failure(error, stderr))));
   });
+}
+
+/**
+ * Provides `script` as standard input in a memory file. Node's pipes are sockets, which nftables
+ * 0.9.8 (Debian 11) cannot read because it opens /dev/stdin.
+ */
+function withScript<T>(script: string, start: (stdio: StdioOptions) => T): T {
+  const file = check(createMemoryFile('nft-script', MFD_CLOEXEC), 'create a file for nft');
+  try {
+    // A positioned write leaves the file offset at 0.
+    assert(writeSync(file, script, 0) === Buffer.byteLength(script), 'the nft script is truncated');
+    return start([file, 'ignore', 'pipe']);
+  } finally {
+    closeFd(file);
+  }
 }
 
 /** A script that leaves exactly `body` in our table, whatever was in it before. */
@@ -181,10 +203,7 @@ function failure(error: Error | undefined, stderr: string): OperatingError {
       cause: error,
     });
   }
-  if (
-    errorCode(error) === 'ETIMEDOUT' ||
-    (error !== undefined && 'killed' in error && error.killed)
-  ) {
+  if (errorCode(error) === 'ETIMEDOUT' || errorCode(error) === 'ABORT_ERR') {
     return new OperatingError({
       code: 'nft-slow',
       message: `nft did not load a ruleset within ${TIMEOUT_MS / 1_000} s`,
