@@ -28,7 +28,7 @@ cluster:
   spec.frontends[].backends.members.port: Port of the server on each member.
   spec.frontends[].backends.drainedMembers: Names of members whose backends get no new connections. Requires `members`.
   spec.frontends[].backends.static: Backends listed by address.
-  spec.frontends[].backends.static[].address: IP address of the backend.
+  spec.frontends[].backends.static[].address: IP address or [DNS name](../guides/operations.md#use-dns-names) of the backend.
   spec.frontends[].backends.static[].port: Port of the backend.
   spec.frontends[].backends.static[].weight: Relative share of connections, for schedulers that use weights.
   spec.frontends[].backends.static[].draining: Sends no new connections to this backend.
@@ -67,7 +67,7 @@ agent:
   cluster.name: Name of the cluster, from `--cluster-name`.
   role: Role that this member joined with. A [witness](../guides/witnesses.md) votes but never holds a VIP.
   listen: Address (`HOST:PORT`) on which the agent accepts members and joining hosts.
-  advertise: Address (`HOST:PORT`) at which other members reach this one.
+  advertise: Address (`HOST:PORT`) at which other members reach this one. The host may be a DNS name.
   http: The listener for [metrics, health endpoints](../guides/monitoring.md) and the status page.
   http.listen: Address (`HOST:PORT`) to listen on. The port must differ from that of `listen`.
   http.tls: Serves HTTPS. The files are reloaded when they change.
