@@ -4,7 +4,7 @@
  * bpf_attr` of linux/bpf.h, written by hand.
  */
 import { openSync } from 'node:fs';
-import { errorCode, OperatingError } from '../../base/errors.ts';
+import { OperatingError } from '../../base/errors.ts';
 import {
   addressOf,
   check,
@@ -15,7 +15,6 @@ import {
   unless,
   withoutSignals,
 } from '../libc.ts';
-import type { Buffers } from './assembler.ts';
 
 /** bpf(2) has a number of its own on each architecture. */
 const SYSCALL_NUMBERS: Readonly<Record<string, number>> = { x64: 321, arm64: 280 };
@@ -32,6 +31,7 @@ const Command = {
   programFromId: 13,
   objectInfo: 15,
   programQuery: 16,
+  mapLookupBatch: 24,
   mapUpdateBatch: 26,
   linkCreate: 28,
 } as const;
@@ -129,6 +129,30 @@ export function lookUpMap(map: number, key: Uint8Array, value: Uint8Array): void
   bpf(Command.mapLookup, mapAttributes(map, key, value), 'read a BPF map', [key, value]);
 }
 
+/** Returns all keys and values of a hash map, with one system call (Linux 5.6). */
+export function readMap(
+  map: number,
+  { keyBytes, valueBytes, maxEntries }: Omit<MapShape, 'name'>,
+): readonly (readonly [key: Buffer, value: Buffer])[] {
+  const cursor = Buffer.alloc(8);
+  const keys = Buffer.alloc(maxEntries * keyBytes);
+  const values = Buffer.alloc(maxEntries * valueBytes);
+  const attributes = Buffer.alloc(56);
+  attributes.writeBigUInt64LE(addressOf(cursor), 8);
+  attributes.writeBigUInt64LE(addressOf(keys), 16);
+  attributes.writeBigUInt64LE(addressOf(values), 24);
+  attributes.writeUInt32LE(maxEntries, 32);
+  attributes.writeUInt32LE(map, 36);
+  // ENOENT marks the end of the map; the count is still valid.
+  unless([Errno.ENOENT], () => {
+    bpf(Command.mapLookupBatch, attributes, 'list a BPF map', [cursor, keys, values]);
+  });
+  return Array.from({ length: attributes.readUInt32LE(32) }, (_, index) => [
+    keys.subarray(index * keyBytes, (index + 1) * keyBytes),
+    values.subarray(index * valueBytes, (index + 1) * valueBytes),
+  ]);
+}
+
 export function deleteFromMap(map: number, key: Uint8Array): void {
   const attributes = mapAttributes(map, key, new Uint8Array(0));
   bpf(Command.mapDelete, attributes, 'delete from a BPF map', [key]);
@@ -137,16 +161,6 @@ export function deleteFromMap(map: number, key: Uint8Array): void {
 /** Loads a classifier and returns its descriptor. */
 export function loadClassifier(instructions: Buffer, name: string): number {
   return load(CLASSIFIER, instructions, name);
-}
-
-/** Loads a classifier in the form that this kernel takes ({@link Buffers}). */
-export function loadFittingClassifier(program: (buffers: Buffers) => Buffer, name: string): number {
-  try {
-    return loadClassifier(program('untouched'), name);
-  } catch (error) {
-    if (errorCode(error) !== `${CLASSIFIER.what}-refused`) throw error;
-    return loadClassifier(program('zeroed'), name);
-  }
 }
 
 /** Loads a program that chooses sockets (Linux 5.9) and returns its descriptor. */

@@ -1,9 +1,7 @@
 /**
- * The path `relay`: clients of a VIP are answered by the members themselves, and their connections
- * outlive the host that holds it. The program leads packets between hosts, the rules give them to
- * this host's server, and lead the clients on this host.
- *
- * What others pass on is taken for as long as this host's server runs, with or without an agent.
+ * The `relay` data path: members reply directly to the VIP's clients, so connections survive a
+ * failover. The eBPF program forwards packets between members. The nftables rules deliver them to
+ * the local backend, and balance local clients. Both keep working without an agent.
  */
 import type { Millis } from '../../base/clock.ts';
 import { OperatingError } from '../../base/errors.ts';
@@ -11,14 +9,16 @@ import type { Logger } from '../../base/log.ts';
 import type { ForwardCount, Forwarder, ForwardPlan, RelayMember } from '../../lb/ports.ts';
 import type { Fd } from '../../lb/tcp/sockets.ts';
 import { interfaceIndex } from '../libc.ts';
-import { Conntrack } from '../netlink/conntrack.ts';
-import { listAddresses, NETLINK_ROUTE } from '../netlink/rtnetlink.ts';
+import { Conntrack, type Endpoint } from '../netlink/conntrack.ts';
+import { listAddresses, listLinks, NETLINK_ROUTE } from '../netlink/rtnetlink.ts';
 import { NetlinkSocket } from '../netlink/socket.ts';
 import { NftForwarder } from '../nftables/forwarder.ts';
 import type { SlotsOf } from '../nftables/forwarding-rules.ts';
 import { tableExists } from '../nftables/nft.ts';
-import { EndFlag } from './layout.ts';
-import { Relay, type RelayEnd, SLOTS } from './relay.ts';
+import { disableBrokenEarlyDemux } from './early-demux.ts';
+import type { HandshakeCount, HandshakeDetails } from './handshakes.ts';
+import { FrontendFlag, type ProbeCounts, SLOTS } from './layout.ts';
+import { Relay, type RelayEnd } from './relay.ts';
 import { type HostedPlan, RELAY_TABLE, relayTable } from './rules.ts';
 
 interface OrderedMember {
@@ -29,7 +29,7 @@ interface OrderedMember {
 
 type Orders = readonly (readonly number[])[];
 
-/** For each slot the places of all members, in the order of asking. */
+/** For each slot, the members' positions in the order in which they are offered a packet. */
 export type OrdersOf = (members: readonly OrderedMember[], slots: number) => Orders;
 
 export interface RelayParts {
@@ -49,13 +49,16 @@ export class RelayForwarder implements Forwarder {
   readonly #route = new NetlinkSocket(NETLINK_ROUTE);
   readonly #conntrack = new Conntrack();
   #relay: Relay | { readonly problem: string } | null = null;
-  /** The last plan of each VIP and port, also of those that have left this path. */
-  readonly #plans = new Map<string, HostedPlan>();
-  /** Those that led the last time, and those of whose connections some may have other paths. */
-  #leading: ReadonlySet<string> = new Set();
-  #isFirst = true;
+  /** The latest plan of each frontend, including frontends that moved to another data path. */
+  #plans: ReadonlyMap<string, HostedPlan> = new Map();
+  /** Frontends that the program has been configured with. */
+  #declared: ReadonlySet<string> = new Set();
+  /** Frontends whose new connections are relayed. */
+  #active: ReadonlySet<string> = new Set();
+  /** Frontends that may have connections on another data path. */
   readonly #mixed = new Set<string>();
-  /** Those in force, by their members as text: to work them out takes as long as a heartbeat. */
+  #isFirst = true;
+  /** Orders by member list. They are cached because computing one takes a heartbeat interval. */
   #orders: ReadonlyMap<string, Orders> = new Map();
 
   constructor(parts: RelayParts) {
@@ -68,10 +71,7 @@ export class RelayForwarder implements Forwarder {
     return 'problem' in relay ? relay.problem : this.#rules.unavailable();
   }
 
-  /**
-   * Where this path is left, its connections go on, and new ones are others' business. So is an
-   * address that has left the cluster: another tool may have it.
-   */
+  /** A frontend without a plan keeps its connections, unless its VIP has left the cluster. */
   async set(plans: readonly ForwardPlan[]): Promise<void> {
     const relay = this.#load();
     if ('problem' in relay) return;
@@ -81,41 +81,69 @@ export class RelayForwarder implements Forwarder {
       const isOurs = this.#parts.carries(plan.address);
       if (isOurs && !wanted.has(key)) wanted.set(key, abandoned(plan));
     }
-    // A former agent's rules serve until ours stand; its program knows nothing of this one's fence.
-    const haveRules = this.#isFirst
-      ? tableExists('inet', RELAY_TABLE)
-      : [...wanted.keys()].every((key) => this.#plans.has(key));
+    if (wanted.size > 0) disableBrokenEarlyDemux(this.#parts.log);
+    const takesOver = this.#isFirst && tableExists('inet', RELAY_TABLE);
+    const hasRules = takesOver || [...wanted.keys()].every((key) => this.#declared.has(key));
+    this.#plans = wanted;
+    // The program needs rules that deliver its packets, and a previous agent's rules will do. That
+    // agent's program is replaced early because it cannot see this agent's lease.
+    if (takesOver) await this.#adoptRemapped(relay);
+    if (hasRules) this.#declare(relay);
+    // The previous program may have accepted more connections during the first listing.
+    if (takesOver) await this.#adoptRemapped(relay);
     this.#isFirst = false;
-    this.#plans.clear();
-    for (const [key, plan] of wanted) this.#plans.set(key, plan);
-    // Else they come first: what the program leaves to this host is for its server.
-    if (haveRules) this.#declare(relay, this.#leading);
-    await this.#rules.set([...wanted.values()]);
-    const leading = new Set([...wanted].filter(([, { relay }]) => relay.leads).map(([key]) => key));
-    const newly = [...leading].filter((key) => !this.#leading.has(key));
-    if (newly.length > 0) await this.#findOthers(relay, newly);
-    this.#leading = leading;
-    this.#declare(relay, leading);
+    await this.#setRules();
+    if (!hasRules) {
+      this.#declare(relay);
+      await this.#setRules();
+    }
+    const active = new Set([...wanted].filter(([, { relay }]) => relay.leads).map(([key]) => key));
+    const newly = [...active].filter((key) => !this.#active.has(key));
+    await this.#findOthers(relay, newly);
+    this.#active = active;
+    this.#declare(relay);
   }
 
-  /** Connections that begin meanwhile are noted by the program, which does not lead yet. */
-  async #findOthers(relay: Relay, newly: readonly string[]): Promise<void> {
-    this.#declare(relay, this.#leading);
-    for (const key of newly) {
-      const plan = this.#plans.get(key);
-      if (plan === undefined) continue;
-      const { own } = plan.relay;
-      await this.#conntrack.to(plan.address, 'tcp', ({ client, to, answers, state }) => {
-        if (state !== 'open' || to.port !== plan.port) return;
-        // This host's server is found by its sockets, whoever has led the client there.
-        if (answers.address === own?.address && answers.port === own.port) return;
-        relay.leave(plan, client);
-        this.#mixed.add(key);
+  #setRules(): Promise<void> {
+    const bridges = listLinks(this.#route).filter(({ bridge }) => bridge !== null);
+    const plans = [...this.#plans].map(([key, plan]): HostedPlan => {
+      const isBridge = bridges.some(({ name }) => name === plan.relay.link);
+      return { ...plan, reinjects: isBridge && this.#declared.has(key) };
+    });
+    return this.#rules.set(plans);
+  }
+
+  /** Recovers from conntrack what the previous program kept in its map `remapped`. */
+  async #adoptRemapped(relay: Relay): Promise<void> {
+    for (const vip of new Set([...this.#plans.values()].map(({ address }) => address))) {
+      await this.#conntrack.to(vip, 'tcp', ({ client, to, answers, returnsTo, state }) => {
+        if (state !== 'open' || returnsTo.port === client.port) return;
+        const { own, former } = this.#plans.get(keyOf(to))?.relay ?? {};
+        if (answers.address === own?.address || answers.address === former) relay.adopt(to, client);
       });
     }
   }
 
-  #declare(relay: Relay, leading: ReadonlySet<string>): void {
+  /** Finds connections on other data paths. The program records those that open meanwhile. */
+  async #findOthers(relay: Relay, newly: readonly string[]): Promise<void> {
+    for (const key of newly) {
+      const plan = this.#plans.get(key);
+      if (plan === undefined) continue;
+      const { own } = plan.relay;
+      await this.#conntrack.to(plan.address, 'tcp', ({ client, to, answers, returnsTo, state }) => {
+        if (state !== 'open' || to.port !== plan.port) return;
+        if (answers.address !== own?.address || answers.port !== own.port) {
+          relay.leave(plan, client);
+          this.#mixed.add(key);
+        } else if (returnsTo.port !== client.port) {
+          // The local backend's other connections are found by their sockets.
+          relay.adopt(plan, client);
+        }
+      });
+    }
+  }
+
+  #declare(relay: Relay): void {
     const plans = [...this.#plans.values()];
     const macs = plans.flatMap((plan) => plan.relay.macs);
     const links = plans.map((plan) => interfaceIndex(plan.relay.link)).filter((index) => index > 0);
@@ -125,10 +153,15 @@ export class RelayForwarder implements Forwarder {
       const text = JSON.stringify(members);
       const known = orders.get(text) ?? this.#orders.get(text);
       orders.set(text, known ?? this.#parts.orders(members, SLOTS));
-      return this.#endOf(plan, leading.has(key), orders.get(text) ?? []);
+      return this.#endOf(plan, this.#active.has(key), orders.get(text) ?? []);
     });
     this.#orders = orders;
     relay.set(ends, new Set(macs), new Set(links));
+    this.#declared = new Set(this.#plans.keys());
+  }
+
+  get #loaded(): Relay | null {
+    return this.#relay instanceof Relay ? this.#relay : null;
   }
 
   #load(): Relay | { readonly problem: string } {
@@ -139,21 +172,21 @@ export class RelayForwarder implements Forwarder {
       this.#relay = new Relay(cells);
     } catch (error) {
       if (!(error instanceof OperatingError)) throw error;
-      this.#relay = { problem: `the kernel does not relay: ${error.message}` };
+      this.#relay = { problem: `cannot load the relay program: ${error.message}` };
     }
     return this.#relay;
   }
 
-  #endOf(plan: HostedPlan, leads: boolean, orders: Orders): RelayEnd {
+  #endOf(plan: HostedPlan, isActive: boolean, orders: Orders): RelayEnd {
     const { address, port, scheduler, relay } = plan;
     const { members, own, former, ownFirst } = relay;
     const key = keyOf(plan);
-    if (!leads) this.#mixed.add(key);
+    if (!isActive) this.#mixed.add(key);
     const flags =
-      (scheduler === 'source-hash' ? EndFlag.byAddress : 0) |
-      (ownFirst ? EndFlag.ownFirst : 0) |
-      (leads ? EndFlag.leads : 0) |
-      (this.#mixed.has(key) ? EndFlag.mixed : 0);
+      (scheduler === 'source-hash' ? FrontendFlag.sourceHash : 0) |
+      (ownFirst ? FrontendFlag.preferLocal : 0) |
+      (isActive ? FrontendFlag.active : 0) |
+      (this.#mixed.has(key) ? FrontendFlag.mixed : 0);
     const server = own && { place: members.indexOf(own), port: own.port, former };
     return { address, port, members, orders, own: server, flags };
   }
@@ -169,14 +202,12 @@ export class RelayForwarder implements Forwarder {
     return this.#rules.endIdle(...idle);
   }
 
-  /** Nothing that is relayed ends with the VIP. What came by other paths does. */
+  /** Relayed connections survive the release of a VIP; those on other data paths do not. */
   async release(address: string): Promise<number> {
-    const relay = this.#relay;
-    if (relay === null || 'problem' in relay) return 0;
     for (const [key, plan] of this.#plans) {
       if (plan.address !== address) continue;
       this.#mixed.delete(key);
-      relay.forgetLeft(plan);
+      this.#loaded?.forgetLeft(plan);
     }
     return 0;
   }
@@ -189,17 +220,33 @@ export class RelayForwarder implements Forwarder {
     return this.#rules.counts(mayLagMs);
   }
 
-  /** What others pass on to this host's server, and its answers, need no agent. */
+  armProbe(member: string, sequence: number, acknowledges: number): void {
+    this.#loaded?.armProbe(member, sequence, acknowledges);
+  }
+
+  probeCounts(): ProbeCounts {
+    return this.#loaded?.probeCounts() ?? { forwarded: 0, declined: 0 };
+  }
+
+  handshakeCounts(frontend: Endpoint): readonly HandshakeCount[] {
+    return this.#loaded?.handshakes.counts(frontend) ?? [];
+  }
+
+  handshakeDetails(frontend: Endpoint): HandshakeDetails {
+    return this.#loaded?.handshakes.details(frontend) ?? { unanswered: [], answered: [] };
+  }
+
+  /** Leaves the program and rules installed for the local backend's connections. */
   retire(): Promise<void> {
     return this.set([]);
   }
 
   async clear(): Promise<void> {
-    const relay = this.#relay;
-    if (relay !== null && !('problem' in relay)) relay.set([], new Set(), new Set());
-    this.#plans.clear();
+    this.#loaded?.set([], new Set(), new Set());
+    this.#plans = new Map();
+    this.#declared = new Set();
     this.#mixed.clear();
-    this.#leading = new Set();
+    this.#active = new Set();
     await this.#rules.clear();
   }
 }
@@ -207,7 +254,7 @@ export class RelayForwarder implements Forwarder {
 function orderedMembers({ scheduler, relay }: HostedPlan): readonly OrderedMember[] {
   const isWeighted = scheduler !== 'round-robin';
   return relay.members.map(({ name, weight, isLast = false }) => ({
-    // A host that moves keeps its place: its own view may lag behind, and orders have to agree.
+    // By name, so that a renumbered host keeps its position in every order.
     key: name,
     weight: isWeighted || weight === 0 ? weight : 1,
     isLast,
@@ -230,7 +277,7 @@ function hostedOn(
   return [[keyOf(plan), { ...plan, relay: { ...relay, own, former } }]];
 }
 
-/** What others pass on is taken all the same, and what lives elsewhere is led there. */
+/** Keeps relaying existing connections, and accepting packets from other members. */
 function abandoned(plan: HostedPlan): HostedPlan {
   return { ...plan, relay: { ...plan.relay, leads: false } };
 }

@@ -1,65 +1,132 @@
-/** What the relay's program finds in its maps, and the agent keeps there. */
+/** The byte layout of the relay's map entries, as declared in maps.h. Pure. */
+import { assert, defined } from '../../base/assert.ts';
+import { formatIp, ipFamily, mappedIp, parseIp } from '../../base/ip.ts';
+import type { Endpoint } from '../netlink/conntrack.ts';
+import { AF_INET, AF_INET6 } from '../netlink/rtnetlink.ts';
 
-export interface RelayMaps {
-  /** Hash: address of 16 bytes (IPv4 as ::ffff:a.b.c.d) and port (network order) → {@link End}. */
-  readonly ends: number;
-  /** Array: slot → the order of members there, a byte for each, first the lowest. */
-  readonly orders: number;
-  /** Array: member → where it is, as struct bpf_redir_neigh. */
-  readonly hops: number;
-  /** Hash: MAC of a member, with two bytes of zeros → u32. */
-  readonly members: number;
-  /** Array: the fence's deadline comes first. */
-  readonly cells: number;
-  /** LRU hash: {@link flowKey} of connections that came to the VIP here by another path → u32. */
-  readonly others: number;
+export const SLOTS = 1_024;
+export const ORDER_LENGTH = 8;
+const NO_MEMBER = 0xff;
+
+/** The size of each struct in bytes. */
+export const SizeOf = {
+  frontendKey: 24,
+  frontend: 64,
+  flowKey: 48,
+  flow: 12,
+  backendKey: 32,
+  handshakeCounters: 16,
+  handshake: 32,
+  clientKey: 48,
+  nextHop: 20,
+  probe: 36,
+  scratch: 256,
+} as const;
+
+/** enum frontend_flag */
+export const FrontendFlag = { sourceHash: 1, preferLocal: 2, active: 4, mixed: 8 } as const;
+
+/** struct frontend. Members are given by number. */
+export interface FrontendEntry {
+  readonly firstSlot: number;
+  readonly flags: number;
+  readonly accepting: readonly number[];
+  readonly alive: readonly number[];
+  readonly local: (Endpoint & { readonly member: number; readonly former: string | null }) | null;
+  readonly generation: number;
 }
 
-export const END_KEY_BYTES = 20;
+export function encodeFrontend(entry: FrontendEntry): Buffer {
+  const { local } = entry;
+  const value = Buffer.alloc(SizeOf.frontend);
+  value.writeUInt32LE(entry.firstSlot, 0);
+  value.writeUInt32LE(entry.flags, 4);
+  value.writeUInt32LE(bitMask(entry.accepting), 8);
+  value.writeUInt32LE(bitMask(entry.alive), 12);
+  value.writeUInt32LE(local?.member ?? NO_MEMBER, 16);
+  value.writeUInt16BE(local?.port ?? 0, 20);
+  value.set(encodeAddress(local?.address ?? '::'), 24);
+  value.set(encodeAddress(local?.former ?? '::'), 40);
+  value.writeUInt32LE(entry.generation, 56);
+  return value;
+}
 
-export const HOP_BYTES = 20;
+function bitMask(members: readonly number[]): number {
+  return members.reduce((mask, member) => mask | (1 << member), 0) >>> 0;
+}
 
-/** The client's address as in a key, both ports as in the packet, the number of VIP and port. */
-export const FLOW_BYTES = 24;
+/** @param numbers the member number for each position that `orders` uses */
+export function encodeOrders(
+  orders: readonly (readonly number[])[],
+  numbers: readonly number[],
+): Buffer {
+  const bytes = Buffer.alloc(SLOTS * ORDER_LENGTH, NO_MEMBER);
+  for (const [slot, order] of orders.entries()) {
+    assert(order.length <= ORDER_LENGTH, 'too many members in an order');
+    for (const [rank, position] of order.entries()) {
+      bytes[slot * ORDER_LENGTH + rank] = defined(numbers[position], 'a member of the order');
+    }
+  }
+  return bytes;
+}
 
-/** Slots of an order; a power of two. */
-export const SLOT_BITS = 10;
+/** struct frontend_key, which is also the layout of the client in struct flow_key. */
+export function endpointKey({ address, port }: Endpoint): Buffer {
+  const key = Buffer.alloc(SizeOf.frontendKey);
+  key.set(encodeAddress(address));
+  key.writeUInt16BE(port, 16);
+  return key;
+}
 
-/** Members in the order of a slot. */
-export const ORDER_LENGTH = 8;
+export function flowKey(frontend: Endpoint, client: Endpoint): Buffer {
+  return Buffer.concat([endpointKey(frontend), endpointKey(client)]);
+}
 
-/** No member. */
-export const NOBODY = 0xff;
+export function backendKey(frontend: Endpoint, member: number): Buffer {
+  const key = Buffer.concat([endpointKey(frontend)], SizeOf.backendKey);
+  key.writeUInt32LE(member, SizeOf.frontendKey);
+  return key;
+}
 
-/** What is known of a VIP and port: numbers of four bytes, then this host's server. */
-export const End = {
-  /** Its first slot. */
-  slots: 0,
-  flags: 4,
-  /** Bits by member: who may be given new connections, and who may have old ones. */
-  fresh: 8,
-  alive: 12,
-  /** This host's own number among the members, or {@link NOBODY}. */
-  self: 16,
-  /** Of this host's server, in network order. */
-  port: 20,
-  /** As in the key. */
-  address: 24,
-  /** What tells it from others, in flows. */
-  number: 40,
-  /** The address that the server had before, or zeros. */
-  former: 48,
-} as const;
+/** struct flow in the state FLOW_ADOPTED. */
+export const ADOPTED_FLOW: Uint8Array = new Uint8Array(SizeOf.flow);
 
-export const END_BYTES = 64;
+/** Offsets in struct handshake. */
+export const HandshakeField = { firstSynNs: 0, lastSynNs: 8, member: 20, syns: 24 } as const;
 
-export const EndFlag = {
-  /** The client's address alone says where it goes. */
-  byAddress: 1,
-  /** This host is asked before the order. */
-  ownFirst: 2,
-  /** New connections take this way; else whoever holds the VIP leaves them to its other paths. */
-  leads: 4,
-  /** There may be connections that came by another path. */
-  mixed: 8,
-} as const;
+/** struct bpf_redir_neigh */
+export function encodeNextHop(address: string): Buffer {
+  const nextHop = Buffer.alloc(SizeOf.nextHop);
+  nextHop.writeUInt32LE(ipFamily(address) === 4 ? AF_INET : AF_INET6);
+  nextHop.set(defined(parseIp(address), `address ${address}`), 4);
+  return nextHop;
+}
+
+export interface ProbeCounts {
+  /** Times that this host's program forwarded the probe as a SYN. */
+  readonly forwarded: number;
+  /** Times that the member returned that SYN. */
+  readonly declined: number;
+}
+
+export function encodeProbe(member: string, sequence: number, acknowledges: number): Buffer {
+  const probe = Buffer.alloc(SizeOf.probe);
+  probe.writeUInt32LE(sequence, 0);
+  probe.writeUInt32LE(acknowledges, 4);
+  probe.set(encodeNextHop(member), 16);
+  return probe;
+}
+
+export function decodeProbe(probe: Buffer): ProbeCounts {
+  return { forwarded: probe.readUInt32LE(8), declined: probe.readUInt32LE(12) };
+}
+
+/** struct ip_address */
+function encodeAddress(address: string): Uint8Array {
+  return defined(mappedIp(address), `address ${address}`);
+}
+
+export function decodeAddress(bytes: Buffer, offset: number): string {
+  const isIpv4 = bytes.readBigUInt64BE(offset) === 0n && bytes.readUInt32BE(offset + 8) === 0xffff;
+  return formatIp(bytes.subarray(isIpv4 ? offset + 12 : offset, offset + 16));
+}

@@ -1,239 +1,249 @@
 /**
- * The relay of this host: what the program (program.ts) is to know, kept in the kernel's maps, and
- * its place on the VIPs' links. It stays when its agent ends, so that the connections of this
- * host's server go on; the next agent puts its own in the same place.
+ * Loads the relay program (relay.bpf.c), fills its maps and attaches it to the VIPs' interfaces.
+ * It stays attached when the agent exits, so that the local backend keeps its connections. The next
+ * agent replaces it.
  */
-import { assert, defined } from '../../base/assert.ts';
+import { defined } from '../../base/assert.ts';
 import { OperatingError } from '../../base/errors.ts';
-import { ipFamily, mappedIp, parseIp } from '../../base/ip.ts';
 import type { Fd } from '../../lb/tcp/sockets.ts';
-import { MEMBER_KEY_BYTES, macKey } from '../bpf/fence-program.ts';
+import { Attachment, linksWithProgram, removeProgram } from '../bpf/attachment.ts';
+import { macKey } from '../bpf/fence-program.ts';
+import { relocate } from '../bpf/loader.ts';
 import {
-  createMap,
+  addToMap,
   deleteFromMap,
   fillArray,
-  loadFittingClassifier,
-  type MapShape,
-  MapType,
-  programId,
+  loadClassifier,
+  lookUpMap,
   updateMap,
 } from '../bpf/syscall.ts';
 import type { Endpoint } from '../netlink/conntrack.ts';
 import { u32 } from '../netlink/message.ts';
 import { listLinks, NETLINK_ROUTE } from '../netlink/rtnetlink.ts';
 import { NetlinkSocket } from '../netlink/socket.ts';
+import { RELAY_FILTER } from '../netlink/traffic-control.ts';
+import { relayProgram } from './gen/relay.ts';
+import { Handshakes } from './handshakes.ts';
 import {
-  filterProgramId,
-  interfacesWithClsact,
-  putFilter,
-  RELAY_FILTER,
-  removeFilters,
-} from '../netlink/traffic-control.ts';
-import {
-  END_BYTES,
-  END_KEY_BYTES,
-  End,
-  EndFlag,
-  FLOW_BYTES,
-  HOP_BYTES,
-  NOBODY,
+  ADOPTED_FLOW,
+  decodeProbe,
+  encodeFrontend,
+  encodeNextHop,
+  encodeOrders,
+  encodeProbe,
+  endpointKey,
+  type FrontendEntry,
+  FrontendFlag,
+  flowKey,
   ORDER_LENGTH,
-  type RelayMaps,
-  SLOT_BITS,
+  type ProbeCounts,
+  SizeOf,
+  SLOTS,
 } from './layout.ts';
-import { relayProgram } from './program.ts';
-
-export const SLOTS = 2 ** SLOT_BITS;
-const ENDS_MAX = 256;
-const MEMBERS_MAX = 32;
-const MACS_MAX = 256;
-/** Connections by other paths, of which the least recently heard is forgotten. */
-const OTHERS_MAX = 16_384;
-/** Orders at the same time: frontends with the same members share one. */
-const ORDERS_MAX = 32;
-/** All may change at once, and the new ones stand before the old ones go. */
-const ORDER_PLACES = 2 * ORDERS_MAX;
-/** linux/socket.h */
-const AF_INET = 2;
-const AF_INET6 = 10;
+import {
+  createRelayMaps,
+  FRONTENDS_MAX,
+  MEMBERS_MAX,
+  ORDER_TABLE_CAPACITY,
+  ORDER_TABLES_MAX,
+} from './maps.ts';
 
 export interface RelayMember {
   readonly address: string;
-  /** May be given new connections; may have old ones. */
+  /** Accepts new connections. */
   readonly fresh: boolean;
+  /** May have existing connections. */
   readonly alive: boolean;
 }
 
-/** One VIP and port. */
-export interface RelayEnd {
-  readonly address: string;
-  readonly port: number;
+/** A frontend: one VIP and port. */
+export interface RelayEnd extends Endpoint {
   /** At most {@link ORDER_LENGTH}. */
   readonly members: readonly RelayMember[];
-  /** For each slot the members' places in the list. */
+  /** For each slot, positions in `members`. */
   readonly orders: readonly (readonly number[])[];
-  /** This host's own server: its place in the list, its port, and the address it had before. */
+  /** The local backend: its position in `members`, its port and its previous address. */
   readonly own: {
     readonly place: number;
     readonly port: number;
     readonly former: string | null;
   } | null;
-  /** Of `EndFlag`. */
+  /** A combination of {@link FrontendFlag}. */
   readonly flags: number;
 }
 
 export class Relay {
   readonly #socket = new NetlinkSocket(NETLINK_ROUTE);
-  readonly #maps: Readonly<Record<Exclude<keyof RelayMaps, 'cells'>, Fd>>;
-  readonly #program: Fd;
-  readonly #id: number;
-  /** Each member's number, as long as it is in some order. */
+  readonly #maps = createRelayMaps();
+  readonly #cells: Fd;
+  readonly #attachment: Attachment;
+  readonly handshakes = new Handshakes(this.#maps);
+  /** Member numbers by address. */
   readonly #numbers = new Map<string, number>();
-  /** Where which orders stand. */
-  readonly #orders = new Map<string, number>();
-  /** What the kernel knows of each VIP and port, by its key. */
-  readonly #ends = new Map<string, Buffer>();
-  /** No VIP and port has had it yet: what is remembered by a former number is forgotten. */
-  #nextNumber = 0;
+  /** The index of each table of orders, by its contents. */
+  readonly #orderTables = new Map<string, number>();
+  /** A copy of the kernel's map, by {@link idOf}. */
+  readonly #frontends = new Map<string, FrontendEntry>();
+  #nextGeneration = 0;
   #macs: ReadonlySet<string> = new Set();
-  /** Null until it has been said for the first time. */
+  /** Null before the first call of {@link set}. */
   #links: ReadonlySet<number> | null = null;
 
   /**
-   * @param cells the fence's map with the deadline
-   * @throws OperatingError where the kernel or the capabilities do not allow it
+   * @param cells the fence's map with the lease deadline
+   * @throws OperatingError if the kernel refuses the program
    */
   constructor(cells: Fd) {
-    const { hash, array, recentlyUsed } = MapType;
-    this.#maps = {
-      ends: newMap('ends', hash, [END_KEY_BYTES, END_BYTES, ENDS_MAX]),
-      orders: newMap('orders', array, [4, ORDER_LENGTH, ORDER_PLACES * SLOTS]),
-      hops: newMap('hops', array, [4, HOP_BYTES, MEMBERS_MAX]),
-      members: newMap('macs', hash, [MEMBER_KEY_BYTES, 4, MACS_MAX]),
-      others: newMap('others', recentlyUsed, [FLOW_BYTES, 4, OTHERS_MAX]),
-    };
-    this.#program = loadFittingClassifier(
-      (buffers) => relayProgram({ ...this.#maps, cells }, buffers),
-      RELAY_FILTER.name,
-    );
-    this.#id = programId(this.#program);
+    this.#cells = cells;
+    const load = (): Fd => this.load();
+    this.#attachment = new Attachment({ filter: RELAY_FILTER, direction: 'ingress', load });
+  }
+
+  /** Loads a copy of the program that uses this relay's maps. */
+  load(): Fd {
+    const code = relocate(relayProgram, { ...this.#maps, cells: this.#cells });
+    return loadClassifier(code, RELAY_FILTER.programName);
   }
 
   /**
-   * Makes exactly this stand: what is new before what leads there, and what is old after it.
+   * Replaces the configuration. Entries are added before anything refers to them, and removed
+   * after nothing does.
    *
-   * @param macs of the members
-   * @param links by their index, those that carry these VIPs
+   * @param macs the members' MAC addresses
+   * @param links the indexes of the VIPs' interfaces
    */
-  set(ends: readonly RelayEnd[], macs: ReadonlySet<string>, links: ReadonlySet<number>): void {
+  set(frontends: readonly RelayEnd[], macs: ReadonlySet<string>, links: ReadonlySet<number>): void {
     for (const mac of macs) {
       if (!this.#macs.has(mac)) updateMap(this.#maps.members, macKey(mac), u32(1));
     }
-    const orders = new Set<string>();
-    const keys = new Set<string>();
-    for (const end of ends) {
-      const numbers = end.members.map(({ address }) => this.#numberOf(address));
-      const order = encodeOrders(end, numbers);
-      orders.add(order);
-      if (orders.size > ORDERS_MAX) throw full(ORDERS_MAX, 'groups of members');
-      const key = endKey(end);
-      this.#put(key, encodeEnd(end, numbers, [this.#placeOf(order), this.#numberFor(key)]));
-      keys.add(key.toString('hex'));
+    const tables = new Set<string>();
+    for (const frontend of frontends) {
+      const numbers = frontend.members.map(({ address }) => this.#numberOf(address));
+      const table = encodeOrders(frontend.orders, numbers).toString('latin1');
+      tables.add(table);
+      if (tables.size > ORDER_TABLES_MAX) throw full(ORDER_TABLES_MAX, 'groups of members');
+      this.#put(frontend, this.#entryOf(frontend, this.#firstSlotOf(table)));
     }
-    for (const index of links) {
-      if (this.stands(index)) continue;
-      putFilter(this.#socket, { index, direction: 'ingress' }, this.#program, RELAY_FILTER);
+    const backends = frontends.flatMap((frontend) =>
+      frontend.members.map(({ address }) => ({
+        frontend: { address: frontend.address, port: frontend.port },
+        member: address,
+        number: this.#numberOf(address),
+      })),
+    );
+    this.handshakes.set(backends);
+    this.#attachTo(links);
+
+    const ids = new Set(frontends.map(idOf));
+    for (const id of this.#frontends.keys()) {
+      if (!ids.has(id)) deleteFromMap(this.#maps.frontends, Buffer.from(id, 'hex'));
     }
-    // The first time, a former agent's programs are looked for.
-    for (const index of this.#links ?? interfacesWithClsact(this.#socket)) {
-      if (!links.has(index)) removeFilters(this.#socket, index, RELAY_FILTER);
-    }
-    for (const key of this.#ends.keys()) {
-      if (!keys.has(key)) deleteFromMap(this.#maps.ends, Buffer.from(key, 'hex'));
-    }
-    keepOnly(this.#ends, keys);
     for (const mac of this.#macs) {
       if (!macs.has(mac)) deleteFromMap(this.#maps.members, macKey(mac));
     }
-    const members = new Set(ends.flatMap((end) => end.members.map(({ address }) => address)));
-    keepOnly(this.#numbers, members);
-    keepOnly(this.#orders, orders);
-    [this.#macs, this.#links] = [new Set(macs), new Set(links)];
+    keepOnly(this.#frontends, ids);
+    keepOnly(this.#numbers, new Set(backends.map(({ member }) => member)));
+    keepOnly(this.#orderTables, tables);
+    this.#macs = new Set(macs);
   }
 
-  /** Leaves a connection that came by another path to that one. */
-  leave({ address, port }: Pick<RelayEnd, 'address' | 'port'>, client: Endpoint): void {
-    const end = this.#ends.get(endKey({ address, port }).toString('hex'));
-    if (end === undefined) return;
-    const flow = Buffer.alloc(FLOW_BYTES);
-    flow.set(defined(mappedIp(client.address), `address ${client.address}`));
-    flow.writeUInt16BE(client.port, 16);
-    flow.writeUInt16BE(port, 18);
-    flow.writeUInt32LE(end.readUInt32LE(End.number), 20);
-    updateMap(this.#maps.others, flow, u32(1));
+  /** Takes over a connection of the local backend whose source port conntrack has remapped. */
+  adopt(frontend: Endpoint, client: Endpoint): void {
+    addToMap(this.#maps.remapped, flowKey(frontend, client), ADOPTED_FLOW);
   }
 
-  /** Connections by other paths have ended: the same clients may have others here or elsewhere. */
-  forgetLeft({ address, port }: Pick<RelayEnd, 'address' | 'port'>): void {
-    const key = endKey({ address, port });
-    const end = this.#ends.get(key.toString('hex'));
-    if (end === undefined) return;
-    const flags = end.readUInt32LE(End.flags);
-    end.writeUInt32LE(this.#nextNumber++, End.number);
-    if ((flags & EndFlag.leads) !== 0) end.writeUInt32LE(flags & ~EndFlag.mixed, End.flags);
-    this.#put(key, end);
+  /** Leaves a connection to the data path on which it was opened. */
+  leave(frontend: Endpoint, client: Endpoint): void {
+    const entry = this.#frontends.get(idOf(frontend));
+    if (entry === undefined) return;
+    updateMap(this.#maps.bypassed, flowKey(frontend, client), u32(entry.generation));
   }
 
-  /** Whether a program of ours is in its place on this link. */
+  /** Forgets the connections on other data paths after they have ended: clients reuse ports. */
+  forgetLeft(frontend: Endpoint): void {
+    const entry = this.#frontends.get(idOf(frontend));
+    if (entry === undefined) return;
+    const isActive = (entry.flags & FrontendFlag.active) !== 0;
+    const flags = isActive ? entry.flags & ~FrontendFlag.mixed : entry.flags;
+    this.#put(frontend, { ...entry, flags, generation: this.#nextGeneration++ });
+  }
+
+  /** Arms the self-test (forward_probe in relay.bpf.c) and zeroes its counts. */
+  armProbe(member: string, sequence: number, acknowledges: number): void {
+    updateMap(this.#maps.probes, u32(0), encodeProbe(member, sequence, acknowledges));
+  }
+
+  probeCounts(): ProbeCounts {
+    const probe = Buffer.alloc(SizeOf.probe);
+    lookUpMap(this.#maps.probes, u32(0), probe);
+    return decodeProbe(probe);
+  }
+
+  /** Whether the program is attached to the interface, ahead of all foreign programs. */
   stands(index: number): boolean {
-    if (this.#links?.has(index) !== true) return false;
-    return filterProgramId(this.#socket, index, 'ingress', RELAY_FILTER) === this.#id;
+    return this.#attachment.runsFirst(index);
   }
 
-  #put(key: Buffer, end: Buffer): void {
-    updateMap(this.#maps.ends, key, end);
-    this.#ends.set(key.toString('hex'), end);
+  #attachTo(links: ReadonlySet<number>): void {
+    for (const index of links) this.#attachment.attach(index);
+    // The first call also removes a previous agent's programs.
+    for (const index of this.#links ?? linksWithProgram(this.#socket, RELAY_FILTER)) {
+      if (!links.has(index)) this.#attachment.detach(index);
+    }
+    this.#links = new Set(links);
   }
 
-  #numberFor(key: Buffer): number {
-    const known = this.#ends.get(key.toString('hex'));
-    if (known !== undefined) return known.readUInt32LE(End.number);
-    if (this.#ends.size >= ENDS_MAX) throw full(ENDS_MAX, 'frontends');
-    return this.#nextNumber++;
+  #entryOf(frontend: RelayEnd, firstSlot: number): FrontendEntry {
+    const { members, own, flags } = frontend;
+    const known = this.#frontends.get(idOf(frontend));
+    if (known === undefined && this.#frontends.size >= FRONTENDS_MAX) {
+      throw full(FRONTENDS_MAX, 'frontends');
+    }
+    const numberOf = ({ address }: RelayMember): number => this.#numberOf(address);
+    const entry = {
+      firstSlot,
+      flags,
+      accepting: members.filter(({ fresh }) => fresh).map(numberOf),
+      alive: members.filter(({ alive }) => alive).map(numberOf),
+      generation: known?.generation ?? this.#nextGeneration++,
+    };
+    if (own === null) return { ...entry, local: null };
+    const { address } = defined(members[own.place], 'the local member');
+    const local = { member: this.#numberOf(address), address, port: own.port, former: own.former };
+    return { ...entry, local };
   }
 
-  /** The member's number; its way is in the kernel. */
+  #put(frontend: Endpoint, entry: FrontendEntry): void {
+    updateMap(this.#maps.frontends, endpointKey(frontend), encodeFrontend(entry));
+    this.#frontends.set(idOf(frontend), entry);
+  }
+
+  /** Assigns a number and stores the next hop if the member is new. */
   #numberOf(address: string): number {
     const known = this.#numbers.get(address);
     if (known !== undefined) return known;
-    const number = unused(this.#numbers, MEMBERS_MAX, 'members');
-    updateMap(this.#maps.hops, u32(number), encodeHop(address));
+    const number = lowestUnused(this.#numbers, MEMBERS_MAX, 'members');
+    updateMap(this.#maps.hops, u32(number), encodeNextHop(address));
     this.#numbers.set(address, number);
     return number;
   }
 
-  /** The first slot of these orders, which are in the kernel. */
-  #placeOf(orders: string): number {
-    const known = this.#orders.get(orders);
+  /** Stores the table if it is new. */
+  #firstSlotOf(table: string): number {
+    const known = this.#orderTables.get(table);
     if (known !== undefined) return known * SLOTS;
-    const place = unused(this.#orders, ORDER_PLACES, 'groups of members');
-    const bytes = Buffer.from(orders, 'latin1');
-    fillArray(this.#maps.orders, place * SLOTS, bytes, ORDER_LENGTH);
-    this.#orders.set(orders, place);
-    return place * SLOTS;
+    const index = lowestUnused(this.#orderTables, ORDER_TABLE_CAPACITY, 'groups of members');
+    fillArray(this.#maps.orders, index * SLOTS, Buffer.from(table, 'latin1'), ORDER_LENGTH);
+    this.#orderTables.set(table, index);
+    return index * SLOTS;
   }
 }
 
-function newMap(
-  name: string,
-  type: MapShape['type'],
-  [keyBytes, valueBytes, maxEntries]: readonly [number, number, number],
-): Fd {
-  return createMap({ name: `holdfast_${name}`, type, keyBytes, valueBytes, maxEntries });
+function idOf(frontend: Endpoint): string {
+  return endpointKey(frontend).toString('hex');
 }
 
-/** The lowest number that none of these has. */
-function unused(taken: ReadonlyMap<string, number>, max: number, what: string): number {
+function lowestUnused(taken: ReadonlyMap<string, number>, max: number, what: string): number {
   const numbers = new Set(taken.values());
   for (let number = 0; number < max; number++) if (!numbers.has(number)) return number;
   throw full(max, what);
@@ -242,8 +252,8 @@ function unused(taken: ReadonlyMap<string, number>, max: number, what: string): 
 function full(max: number, what: string): OperatingError {
   return new OperatingError({
     code: 'relay-full',
-    message: `the relay has room for ${max} ${what}`,
-    hint: 'ask for dataPath nftables on some frontends',
+    message: `the relay supports at most ${max} ${what}`,
+    hint: 'set `dataPath: nftables` on some frontends',
   });
 }
 
@@ -251,65 +261,11 @@ function keepOnly(known: Map<string, unknown>, wanted: ReadonlySet<string>): voi
   for (const key of known.keys()) if (!wanted.has(key)) known.delete(key);
 }
 
-/** For each slot the numbers of the members, and NOBODY to the end. */
-function encodeOrders({ orders }: RelayEnd, numbers: readonly number[]): string {
-  const bytes = Buffer.alloc(SLOTS * ORDER_LENGTH, NOBODY);
-  for (const [slot, order] of orders.entries()) {
-    assert(order.length <= ORDER_LENGTH, 'more members than an order has room for');
-    for (const [at, place] of order.entries()) {
-      bytes[slot * ORDER_LENGTH + at] = defined(numbers[place], 'a member of the order');
-    }
-  }
-  return bytes.toString('latin1');
-}
-
-function encodeEnd(
-  { members, own, flags }: RelayEnd,
-  numbers: readonly number[],
-  [firstSlot, number]: readonly [number, number],
-): Buffer {
-  const bitsOf = (which: 'fresh' | 'alive'): number =>
-    members.reduce((bits, member, at) => bits + (member[which] ? 2 ** (numbers[at] ?? 0) : 0), 0);
-  const value = Buffer.alloc(END_BYTES);
-  value.writeUInt32LE(firstSlot, End.slots);
-  value.writeUInt32LE(flags, End.flags);
-  value.writeUInt32LE(bitsOf('fresh'), End.fresh);
-  value.writeUInt32LE(bitsOf('alive'), End.alive);
-  value.writeUInt32LE(own === null ? NOBODY : (numbers[own.place] ?? NOBODY), End.self);
-  value.writeUInt32LE(number, End.number);
-  if (own === null) return value;
-  const address = members[own.place]?.address ?? '';
-  value.writeUInt16BE(own.port, End.port);
-  value.set(defined(mappedIp(address), `address ${address}`), End.address);
-  if (own.former !== null) {
-    value.set(defined(mappedIp(own.former), `address ${own.former}`), End.former);
-  }
-  return value;
-}
-
-/** Address and port in network order, as in the packet. */
-function endKey({ address, port }: Pick<RelayEnd, 'address' | 'port'>): Buffer {
-  const key = Buffer.alloc(END_KEY_BYTES);
-  key.set(defined(mappedIp(address), `address ${address}`));
-  key.writeUInt16BE(port, 16);
-  return key;
-}
-
-/** struct bpf_redir_neigh: the family, and the neighbour's address. */
-function encodeHop(address: string): Buffer {
-  const hop = Buffer.alloc(HOP_BYTES);
-  hop.writeUInt32LE(ipFamily(address) === 4 ? AF_INET : AF_INET6);
-  hop.set(defined(parseIp(address), `address ${address}`), 4);
-  return hop;
-}
-
-/** Takes the relay off every link; the names of those that had one. */
+/** Detaches the relay from every interface, and describes what it removed. */
 export function removeRelay(socket: NetlinkSocket): string[] {
   const names = new Map(listLinks(socket).map((link) => [link.index, link.name]));
-  return interfacesWithClsact(socket)
-    .filter((index) => filterProgramId(socket, index, 'ingress', RELAY_FILTER) !== null)
-    .map((index) => {
-      removeFilters(socket, index, RELAY_FILTER);
-      return `relay on ${names.get(index)}`;
-    });
+  return linksWithProgram(socket, RELAY_FILTER).map((index) => {
+    removeProgram(socket, index, RELAY_FILTER);
+    return `relay on ${names.get(index)}`;
+  });
 }

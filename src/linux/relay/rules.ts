@@ -1,10 +1,15 @@
 /**
- * What the relay needs of nftables, in a table of its own. A connection that the program has left
- * to this host is given to its server: the VIP is not this host's address, and the server may
- * listen on its own alone. Clients on this host and in its pods are led by the same plans as on the
- * path `nftables`, and need no holder. What no member has passed on is taken only where the VIP is,
- * also while the program is not in its place. What is passed on and is not translated belongs to a
- * connection that this host had by another path, and that nobody has any more: it is reset. Pure.
+ * The relay's nftables table. Pure.
+ *
+ * - `take` applies DNAT to packets that the program delivers locally: the VIP is not an address of
+ *   this host, and the backend may listen on one address only. Packets that no member forwarded
+ *   are taken only on the holder, even if the program is missing.
+ * - `choose` balances clients on this host and in its pods, as the `nftables` data path does.
+ * - `unknown` resets forwarded packets that were not translated. They belong to a connection that
+ *   this host had on another data path.
+ * - `bridged` postpones conntrack and NAT. br_netfilter runs the prerouting hooks at the bridge
+ *   port, before the fence and the program see the frame on the bridge. The program reinjects the
+ *   packets that stay here. This also works without br_netfilter, which may be enabled at any time.
  */
 import type { ForwardPlan, RelayMember, RelayPlan } from '../../lb/ports.ts';
 import {
@@ -25,23 +30,28 @@ import { nftInterface, TABLE } from '../nftables/nft.ts';
 
 export const RELAY_TABLE = `${TABLE}_relay`;
 
-/** A plan on a host: with its own server, where it has one. */
+/** A plan with this host's backend, if it has one. */
 export interface HostedPlan extends ForwardPlan {
   readonly relay: RelayPlan & {
     readonly own: RelayMember | null;
-    /** The address that the server had before: its connections have it still. */
+    /** The backend's previous address, which older connections still use. */
     readonly former: string | null;
   };
+  /** The interface is a bridge, and the program is attached to it. */
+  readonly reinjects?: boolean;
 }
 
-/** Before the table of the path `nftables`, which knows nothing of what members pass on. */
+/** enum tag in relay.bpf.c */
+const Tag = { bridged: '4846:1', accepted: '4846:2', tentative: '4846:3' } as const;
+
+/** Before the table of the `nftables` data path, which would balance relayed packets again. */
 const PRIORITY = NAT_PRIORITY - 1;
 
 export const relayTable: ForwardTable = {
   name: RELAY_TABLE,
   rulesOf: (plans, before, slots) => {
     const hosted = plans.filter((plan): plan is HostedPlan => plan.relay !== undefined);
-    // Where today's paths lead, they lead this host's clients as well.
+    // While another data path is active, it also balances the local clients.
     const led = forwardRules(
       hosted.filter(({ relay }) => relay.leads),
       before,
@@ -57,14 +67,18 @@ export const relayTable: ForwardTable = {
       const { link, leads, own, macs } = plan.relay;
       put('links', nftInterface(link));
       for (const mac of macs) put('members', mac);
+      const family = familyOf(plan);
+      const end = `${plan.address} . tcp . ${plan.port}`;
+      if (plan.reinjects === true) {
+        put('bridges', nftInterface(link));
+        put(`bridged${family}`, end);
+      }
       if (own === null) continue;
       const chain = `own_${chainOf(plan)}`;
       const counter = counterOf(plan, own);
       chains.set(chain, giveTo(own, counter));
       const counting = chainOf(plan);
       counters.set(counting, new Set([...(counters.get(counting) ?? []), counter]));
-      const family = familyOf(plan);
-      const end = `${plan.address} . tcp . ${plan.port}`;
       put(`ends${family}`, end);
       const element = `${end} : goto ${chain}`;
       put(`passed${family}`, element);
@@ -78,7 +92,23 @@ export const relayTable: ForwardTable = {
   set members {
     type ether_addr
   }
+  set bridges {
+    type ifname
+  }
+  chain postpone {
+    meta priority ${Tag.accepted} accept
+    meta priority ${Tag.tentative} accept
+    ether saddr != @members fib daddr type != local accept
+    meta priority set ${Tag.bridged} notrack
+  }
+  chain bridged {
+    type filter hook prerouting priority raw - 1; policy accept;
+    iifname != @bridges accept
+    ip daddr . meta l4proto . th dport @bridged4 goto postpone
+    ip6 daddr . meta l4proto . th dport @bridged6 goto postpone
+  }
   chain take {
+    meta priority ${Tag.tentative} drop
     ${OPENS} ip daddr . meta l4proto . th dport @refused4 return
     ${OPENS} ip6 daddr . meta l4proto . th dport @refused6 return
     fib daddr type local goto hold
@@ -91,7 +121,9 @@ export const relayTable: ForwardTable = {
   }
   chain unknown {
     type filter hook prerouting priority dstnat + 1; policy accept;
+    meta priority ${Tag.tentative} ct state != { established, related } drop
     ether saddr != @members return
+    meta priority ${Tag.bridged} return
     fib daddr type local return
     ip daddr . meta l4proto . th dport @ends4 reject with tcp reset
     ip6 daddr . meta l4proto . th dport @ends6 reject with tcp reset
@@ -117,6 +149,9 @@ function declareSets(family: 4 | 6): string {
   }
   map taken${family} {
     type ${end} : verdict
+  }
+  set bridged${family} {
+    type ${end}
   }
   set ends${family} {
     type ${end}

@@ -1,0 +1,22 @@
+/**
+ * Works around a kernel bug that breaks connections whose source port conntrack has remapped.
+ *
+ * TCP early demux picks a packet's socket before the input hook remaps the port. Before Linux 6.7
+ * that choice is kept, so the packet goes to the open connection that it collided with.
+ */
+import { release } from 'node:os';
+import type { Logger } from '../../base/log.ts';
+import { changeSetting, readSetting } from '../host/settings.ts';
+
+/** Also applies to IPv6. */
+const SETTING = 'net/ipv4/tcp_early_demux';
+
+export function disableBrokenEarlyDemux(log: Logger): void {
+  const [major = 0, minor = 0] = release()
+    .split('.')
+    .map((part) => Number.parseInt(part, 10));
+  const isFixed = major > 6 || (major === 6 && minor >= 7);
+  if (isFixed || readSetting(SETTING) === '0') return;
+  changeSetting(SETTING, '0');
+  log.info('host.early-demux-disabled', { sysctl: SETTING.replaceAll('/', '.') });
+}

@@ -1,0 +1,125 @@
+/** Reads what the relay program records about clients' handshakes on the holder (handshakes.h). */
+import type { Millis } from '../../base/clock.ts';
+import { deleteFromMap, lookUpMap, readMap, updateMap } from '../bpf/syscall.ts';
+import type { Endpoint } from '../netlink/conntrack.ts';
+import { monotonicNow } from '../process/clock.ts';
+import { backendKey, decodeAddress, endpointKey, HandshakeField, SizeOf } from './layout.ts';
+import { MAP_SHAPES, type RelayMaps } from './maps.ts';
+
+export interface HandshakeCount {
+  /** The member's address. */
+  readonly member: string;
+  /** Falls by one when a SYN moves on to another member. */
+  readonly started: number;
+  readonly completed: number;
+}
+
+/** A handshake whose SYN the client has retransmitted. */
+export interface UnansweredHandshake {
+  readonly client: string;
+  readonly member: string;
+  readonly syns: number;
+  readonly firstAgoMs: Millis;
+  readonly lastAgoMs: Millis;
+}
+
+/** The latest SYN-ACK of a member that reached a client. */
+export interface AnsweredHandshake {
+  readonly client: string;
+  readonly member: string;
+  readonly agoMs: Millis;
+}
+
+export interface HandshakeDetails {
+  readonly unanswered: readonly UnansweredHandshake[];
+  readonly answered: readonly AnsweredHandshake[];
+}
+
+export interface CountedBackend {
+  readonly frontend: Endpoint;
+  readonly member: string;
+  readonly number: number;
+}
+
+interface Counter extends CountedBackend {
+  /** Member numbers are reused: older records belong to another member. */
+  readonly since: Millis;
+}
+
+export class Handshakes {
+  readonly #maps: RelayMaps;
+  readonly #counters = new Map<string, Counter>();
+
+  constructor(maps: RelayMaps) {
+    this.#maps = maps;
+  }
+
+  /** Keeps counters for exactly these backends. */
+  set(backends: readonly CountedBackend[]): void {
+    const wanted = new Map(backends.map((each) => [idOf(each), each]));
+    for (const [id, { frontend, number }] of this.#counters) {
+      if (wanted.has(id)) continue;
+      deleteFromMap(this.#maps.counters, backendKey(frontend, number));
+      this.#counters.delete(id);
+    }
+    for (const [id, backend] of wanted) {
+      if (this.#counters.has(id)) continue;
+      const zero = Buffer.alloc(SizeOf.handshakeCounters);
+      updateMap(this.#maps.counters, backendKey(backend.frontend, backend.number), zero);
+      this.#counters.set(id, { ...backend, since: monotonicNow() });
+    }
+  }
+
+  counts(frontend: Endpoint): readonly HandshakeCount[] {
+    const value = Buffer.alloc(SizeOf.handshakeCounters);
+    return this.#countersOf(frontend).map(({ member, number }) => {
+      lookUpMap(this.#maps.counters, backendKey(frontend, number), value);
+      const started = Math.max(0, Number(value.readBigInt64LE(0)));
+      return { member, started, completed: Number(value.readBigInt64LE(8)) };
+    });
+  }
+
+  details(frontend: Endpoint): HandshakeDetails {
+    const prefix = endpointKey(frontend);
+    const counters = this.#countersOf(frontend);
+    const memberOf = (key: Buffer, number: number, at: Millis): string | undefined =>
+      prefix.compare(key, 0, prefix.length) === 0
+        ? counters.find((each) => each.number === number && each.since <= at)?.member
+        : undefined;
+    const pending = readMap(this.#maps.pending, MAP_SHAPES.pending);
+    const answers = readMap(this.#maps.answered, MAP_SHAPES.answered);
+    const now = monotonicNow();
+
+    const unanswered = pending.flatMap(([key, value]): UnansweredHandshake[] => {
+      const syns = value.readUInt32LE(HandshakeField.syns);
+      if (syns < 2) return [];
+      const first = readTime(value, HandshakeField.firstSynNs);
+      const last = readTime(value, HandshakeField.lastSynNs);
+      const member = memberOf(key, value.readUInt32LE(HandshakeField.member), last);
+      if (member === undefined) return [];
+      const client = decodeAddress(key, SizeOf.frontendKey);
+      return [{ client, member, syns, firstAgoMs: now - first, lastAgoMs: now - last }];
+    });
+    const answered = answers.flatMap(([key, value]): AnsweredHandshake[] => {
+      const at = readTime(value, 0);
+      const member = memberOf(key, key.readUInt32LE(SizeOf.frontendKey), at);
+      if (member === undefined) return [];
+      return [{ client: decodeAddress(key, SizeOf.backendKey), member, agoMs: now - at }];
+    });
+    return { unanswered, answered };
+  }
+
+  #countersOf({ address, port }: Endpoint): readonly Counter[] {
+    return [...this.#counters.values()].filter(
+      ({ frontend }) => frontend.address === address && frontend.port === port,
+    );
+  }
+}
+
+function idOf({ frontend, member, number }: CountedBackend): string {
+  return `${frontend.address} ${frontend.port} ${member} ${number}`;
+}
+
+function readTime(value: Buffer, offset: number): Millis {
+  return Number(value.readBigUInt64LE(offset)) / 1e6;
+}

@@ -1,0 +1,174 @@
+/* Parses a frame into the client's connection, and rewrites its TTL. */
+#pragma once
+
+#include <linux/if_ether.h>
+#include <linux/in.h>
+#include <linux/ip.h>
+#include <linux/ipv6.h>
+#include <linux/tcp.h>
+
+#include "maps.h"
+
+/* net/ip.h */
+#define IP_MF 0x2000
+#define IP_OFFSET 0x1fff
+/* linux/icmp.h and linux/icmpv6.h; the former needs libc headers. */
+#define ICMP_DEST_UNREACH 3
+#define ICMP_FRAG_NEEDED 4
+#define ICMPV6_PKT_TOOBIG 2
+
+union ip_header {
+  struct iphdr v4;
+  struct ipv6hdr v6;
+};
+
+struct icmp_error {
+  __u8 type;
+  __u8 code;
+  __sum16 checksum;
+  __be32 mtu;
+  union ip_header quoted;
+};
+
+/*
+ * The packet being processed. It lives in a per-CPU map: without CAP_PERFMON the verifier allows
+ * no direct packet access, and its rules for stack buffers differ between kernel versions.
+ */
+struct packet {
+  struct flow_key flow;
+  union ip_header ip;
+  struct tcphdr tcp;
+  __u32 l4_offset;
+  /* In host byte order. */
+  __u32 seq;
+  __u32 ack_seq;
+  /* The IPv4 TTL or the IPv6 hop limit. */
+  __u8 ttl;
+  bool is_ipv6;
+  /* An ICMP error stands for an ACK of the segment that it quotes. It has no `seq`. */
+  bool is_icmp;
+  /* Arguments of the next helper call. */
+  union {
+    __u32 index;
+    __u64 mac;
+    __u8 macs[2][ETH_ALEN];
+    struct icmp_error icmp;
+    struct bpf_sock_tuple tuple;
+    struct flow flow;
+    struct handshake handshake;
+    struct {
+      struct client_key key;
+      __u64 now_ns;
+    } answer;
+    struct backend_key backend;
+    struct {
+      union ip_header ip;
+      struct tcphdr tcp;
+    } translated;
+  } arg;
+};
+
+_Static_assert(sizeof(struct packet) <= SCRATCH_BYTES, "update SCRATCH_BYTES and layout.ts");
+
+static __always_inline bool is_syn(const struct packet *packet) {
+  return packet->tcp.syn && !packet->tcp.ack;
+}
+
+static __always_inline bool load_l3(struct __sk_buff *skb, __u32 offset, void *to, __u32 length) {
+  /* Unlike bpf_skb_load_bytes_relative, this also reads headers that a NIC left in pages. */
+  return bpf_skb_load_bytes(skb, ETH_HLEN + offset, to, length) == 0;
+}
+
+static __always_inline void copy_ipv6(void *to, const void *from) {
+  __builtin_memcpy(__builtin_assume_aligned(to, 8), __builtin_assume_aligned(from, 8), 16);
+}
+
+static __always_inline __be32 ipv4_of(const struct ip_address *address) {
+  return address->half[1] >> 32;
+}
+
+static __always_inline bool parse_tcp(struct __sk_buff *skb, struct packet *packet) {
+  if (!load_l3(skb, packet->l4_offset, &packet->tcp, sizeof(packet->tcp))) return false;
+  packet->is_icmp = false;
+  packet->flow.client_port = packet->tcp.source;
+  packet->flow.frontend.port = packet->tcp.dest;
+  packet->seq = bpf_ntohl(packet->tcp.seq);
+  packet->ack_seq = bpf_ntohl(packet->tcp.ack_seq);
+  return true;
+}
+
+/*
+ * A router sends "packet too big" to the VIP. Path MTU discovery only works if the message
+ * reaches the member that sent the quoted segment, so it is relayed like the client's packets.
+ */
+static __always_inline bool parse_too_big(struct __sk_buff *skb, struct packet *packet) {
+  struct icmp_error *icmp = &packet->arg.icmp;
+  __u32 length = offsetof(struct icmp_error, quoted) +
+                 (packet->is_ipv6 ? sizeof(struct ipv6hdr) : sizeof(struct iphdr));
+
+  if (!load_l3(skb, packet->l4_offset, icmp, length)) return false;
+  if (packet->is_ipv6) {
+    if (icmp->type != ICMPV6_PKT_TOOBIG || icmp->quoted.v6.nexthdr != IPPROTO_TCP) return false;
+    copy_ipv6(&packet->flow.client, &icmp->quoted.v6.daddr);
+  } else {
+    if (icmp->type != ICMP_DEST_UNREACH || icmp->code != ICMP_FRAG_NEEDED ||
+        icmp->quoted.v4.protocol != IPPROTO_TCP)
+      return false;
+    packet->flow.client = ipv4_mapped(icmp->quoted.v4.daddr);
+  }
+
+  /* Only the ports and the sequence number are always quoted (RFC 792). */
+  __builtin_memset(&packet->tcp, 0, sizeof(packet->tcp));
+  if (!load_l3(skb, packet->l4_offset + length, &packet->tcp, offsetof(struct tcphdr, ack_seq)))
+    return false;
+  packet->is_icmp = true;
+  packet->tcp.ack = 1;
+  packet->flow.client_port = packet->tcp.dest;
+  packet->flow.frontend.port = packet->tcp.source;
+  packet->ack_seq = bpf_ntohl(packet->tcp.seq);
+  return true;
+}
+
+/* Returns false unless the frame is unfragmented TCP, or a "packet too big" error about TCP. */
+static __always_inline bool parse_packet(struct __sk_buff *skb, struct packet *packet) {
+  union ip_header *ip = &packet->ip;
+  __u8 protocol;
+
+  if (skb->protocol == bpf_htons(ETH_P_IP)) {
+    if (!load_l3(skb, 0, ip, sizeof(ip->v4)) || ip->v4.frag_off & bpf_htons(IP_MF | IP_OFFSET))
+      return false;
+    packet->is_ipv6 = false;
+    packet->ttl = ip->v4.ttl;
+    packet->l4_offset = ip->v4.ihl * 4;
+    packet->flow.client = ipv4_mapped(ip->v4.saddr);
+    packet->flow.frontend.vip = ipv4_mapped(ip->v4.daddr);
+    protocol = ip->v4.protocol;
+  } else if (skb->protocol == bpf_htons(ETH_P_IPV6)) {
+    if (!load_l3(skb, 0, ip, sizeof(ip->v6))) return false;
+    packet->is_ipv6 = true;
+    packet->ttl = ip->v6.hop_limit;
+    packet->l4_offset = sizeof(ip->v6);
+    copy_ipv6(&packet->flow.client, &ip->v6.saddr);
+    copy_ipv6(&packet->flow.frontend.vip, &ip->v6.daddr);
+    protocol = ip->v6.nexthdr;
+  } else {
+    return false;
+  }
+
+  if (protocol == IPPROTO_TCP) return parse_tcp(skb, packet);
+  if (protocol == (packet->is_ipv6 ? IPPROTO_ICMPV6 : IPPROTO_ICMP))
+    return parse_too_big(skb, packet);
+  return false;
+}
+
+static __always_inline void set_ttl(struct __sk_buff *skb, struct packet *packet, __u8 ttl) {
+  __u32 offset = offsetof(struct ipv6hdr, hop_limit);
+
+  if (!packet->is_ipv6) {
+    offset = offsetof(struct iphdr, ttl);
+    bpf_l3_csum_replace(skb, ETH_HLEN + offsetof(struct iphdr, check), bpf_htons(packet->ttl << 8),
+                        bpf_htons(ttl << 8), sizeof(__sum16));
+  }
+  packet->ttl = ttl;
+  bpf_skb_store_bytes(skb, ETH_HLEN + offset, &packet->ttl, sizeof(packet->ttl), 0);
+}

@@ -1,0 +1,271 @@
+/*
+ * The relay: selects the member that serves a client of the VIP. It runs at the ingress of the
+ * VIP's interface on every member.
+ *
+ * Each connection hashes to an order of members. The holder offers a packet to the first of them
+ * by rewriting the MAC addresses. That member accepts the packet if its backend owns the
+ * connection (ownership.h); rules.ts then applies DNAT, and the backend replies directly to the
+ * client. Otherwise the member returns the packet, and the holder offers it to the next one. If
+ * all decline, the holder's TCP stack resets the connection.
+ *
+ * The holder needs no state to find a connection, so connections survive a failover. Only the
+ * holder walks the order, so members may disagree about it while membership changes.
+ *
+ * The hash and the use of the TTL are a protocol between members of different versions.
+ */
+#include "../bpf/common.h"
+#include "../bpf/deadline.h"
+
+#include <linux/if_packet.h>
+#include <linux/pkt_cls.h>
+
+#include "handshakes.h"
+#include "ownership.h"
+
+/*
+ * The TTL counts the offers. The first member that declines sets it to this value, and each later
+ * hop decrements it: it is odd on the way back to the holder and even on the way to a member. It
+ * only ever falls from here, so a packet cannot loop, even through a host that routes it.
+ */
+#define TTL_FIRST_RETURN 17
+
+#define HASH_MULTIPLIER 0x1e3779b1
+
+/* Tags in skb->priority, shared with rules.ts. CNIs use all bits of skb->mark between them. */
+enum tag {
+  /* br_netfilter ran the prerouting hooks before this program, and rules.ts skipped NAT. */
+  TAG_BRIDGED = 0x48460001,
+  /* This program passed the packet to the local stack. */
+  TAG_ACCEPTED = 0x48460002,
+  /* The same, but rules.ts drops the packet unless conntrack knows its connection. */
+  TAG_TENTATIVE = 0x48460003,
+};
+
+/* Reinjection clears skb->priority, so a tag makes that trip in the 16 bits of skb->tc_index. */
+#define TC_INDEX_OF(tag) (0x4840 | ((tag)&0xf))
+
+enum origin {
+  FROM_CLIENT,
+  /* Another member asks whether the packet belongs to this host. */
+  OFFERED,
+  /* A member declined a packet that this host offered. */
+  RETURNED,
+};
+
+struct route {
+  /* Whether the local backend comes before `member`. */
+  bool tries_local;
+  /* The next remote member, or NO_MEMBER. */
+  __u32 member;
+};
+
+/* Passes the packet on to other tc programs and the local stack. */
+static __always_inline int deliver(struct __sk_buff *skb, enum tag tag) {
+  if (skb->priority == TAG_BRIDGED) {
+    /* Reinjection discards br_netfilter's state, so the prerouting hooks run again. */
+    skb->tc_index = TC_INDEX_OF(tag);
+    return bpf_redirect(skb->ifindex, BPF_F_INGRESS);
+  }
+  skb->priority = tag;
+  return TC_ACT_UNSPEC;
+}
+
+static __always_inline void deliver_tentative_copy(struct __sk_buff *skb) {
+  skb->tc_index = TC_INDEX_OF(TAG_TENTATIVE);
+  bpf_clone_redirect(skb, skb->ifindex, BPF_F_INGRESS);
+  skb->tc_index = 0;
+}
+
+/* A delivered packet comes here again after reinjection, and in clsact after TCX. */
+static __always_inline bool was_delivered(struct __sk_buff *skb) {
+  __u32 index = skb->tc_index;
+
+  if (index == TC_INDEX_OF(TAG_ACCEPTED) || index == TC_INDEX_OF(TAG_TENTATIVE)) {
+    skb->priority = index == TC_INDEX_OF(TAG_ACCEPTED) ? TAG_ACCEPTED : TAG_TENTATIVE;
+    skb->tc_index = 0;
+  }
+  return skb->priority == TAG_ACCEPTED || skb->priority == TAG_TENTATIVE;
+}
+
+static __always_inline int redirect_to(struct __sk_buff *skb, struct bpf_redir_neigh *next_hop) {
+  skb->priority = 0;
+  return bpf_redirect_neigh(skb->ifindex, next_hop, sizeof(*next_hop), 0);
+}
+
+static __always_inline int offer(struct __sk_buff *skb, struct packet *packet, __u32 member) {
+  packet->arg.index = member;
+  struct bpf_redir_neigh *next_hop = bpf_map_lookup_elem(&hops, &packet->arg.index);
+
+  return next_hop ? redirect_to(skb, next_hop) : TC_ACT_SHOT;
+}
+
+static __always_inline int return_to_sender(struct __sk_buff *skb, struct packet *packet) {
+  if (packet->ttl <= 1) return deliver(skb, TAG_ACCEPTED);
+  set_ttl(skb, packet, packet->ttl > TTL_FIRST_RETURN ? TTL_FIRST_RETURN : packet->ttl - 1);
+  bpf_skb_load_bytes(skb, 0, packet->arg.macs, sizeof(packet->arg.macs));
+  bpf_skb_store_bytes(skb, offsetof(struct ethhdr, h_dest), packet->arg.macs[1], ETH_ALEN, 0);
+  bpf_skb_store_bytes(skb, offsetof(struct ethhdr, h_source), packet->arg.macs[0], ETH_ALEN, 0);
+  skb->priority = 0;
+  return bpf_redirect(skb->ifindex, 0);
+}
+
+static __always_inline enum origin origin_of(struct __sk_buff *skb, struct packet *packet) {
+  packet->arg.mac = 0;
+  bpf_skb_load_bytes(skb, offsetof(struct ethhdr, h_source), &packet->arg.mac, ETH_ALEN);
+  if (!bpf_map_lookup_elem(&members, &packet->arg.mac)) return FROM_CLIENT;
+  /* TTL 1 is not a return: a client on the same link may well use it. */
+  if (packet->ttl <= TTL_FIRST_RETURN && packet->ttl % 2 == 1 && packet->ttl != 1) return RETURNED;
+  return OFFERED;
+}
+
+/* Consecutive ports get consecutive slots, which spreads one client's connections evenly. */
+static __always_inline __u32 slot_of(const struct packet *packet, const struct frontend *frontend) {
+  const struct ip_address *client = &packet->flow.client;
+  __u64 hash = packet->is_ipv6 ? (client->half[0] * HASH_MULTIPLIER) ^ client->half[1]
+                               : (__u64)ipv4_of(client) << 32;
+  __u32 slot = hash * HASH_MULTIPLIER >> (64 - SLOT_BITS);
+
+  /* Linux gives connect() every other port. */
+  if (!(frontend->flags & FRONTEND_SOURCE_HASH)) slot += bpf_ntohs(packet->flow.client_port) / 2;
+  return slot % (1 << SLOT_BITS);
+}
+
+/* Finds the next stop in the connection's order, after the members that have declined. */
+static __always_inline struct route
+next_route(struct packet *packet, const struct frontend *frontend, enum origin origin) {
+  __u32 eligible = is_syn(packet) ? frontend->accepting : frontend->alive;
+  __u32 declined = origin == RETURNED ? (TTL_FIRST_RETURN - packet->ttl) / 2u + 1 : 0;
+  struct route route = {.member = NO_MEMBER};
+
+  packet->arg.index = frontend->first_slot + slot_of(packet, frontend);
+  const __u8 *order = bpf_map_lookup_elem(&orders, &packet->arg.index);
+  if (!order) return route;
+#pragma unroll
+  for (int i = 0; i < ORDER_LENGTH; i++) {
+    __u32 member = order[i];
+
+    if (member == NO_MEMBER) break;
+    if (!(eligible >> member & 1)) continue;
+    if (member == frontend->local_member) {
+      route.tries_local = declined == 0;
+    } else if (declined-- == 0) {
+      route.member = member;
+      break;
+    }
+  }
+  if (frontend->flags & FRONTEND_PREFER_LOCAL) route.tries_local = origin == FROM_CLIENT;
+  return route;
+}
+
+/* A connection stays on the data path that was active on the holder when it opened. */
+static __always_inline bool bypasses_relay(struct __sk_buff *skb, struct packet *packet,
+                                           const struct frontend *frontend) {
+  const struct flow_key *flow = &packet->flow;
+
+  if ((frontend->flags & (FRONTEND_ACTIVE | FRONTEND_MIXED)) == FRONTEND_ACTIVE) return false;
+  if (is_syn(packet)) {
+    if (frontend->flags & FRONTEND_ACTIVE) {
+      bpf_map_delete_elem(&bypassed, flow);
+      return false;
+    }
+    bpf_map_update_elem(&bypassed, flow, &frontend->generation, BPF_ANY);
+    return true;
+  }
+
+  const __u32 *generation = bpf_map_lookup_elem(&bypassed, flow);
+  if (generation && *generation == frontend->generation) return true;
+  /* The proxy's sockets have the VIP as their local address. */
+  __u32 state = release_socket(
+      lookup_socket(skb, packet, flow->client_port, &flow->frontend.vip, flow->frontend.port));
+  return state != BPF_TCP_CLOSE && state != BPF_TCP_LISTEN && state != BPF_TCP_TIME_WAIT;
+}
+
+static __always_inline struct probe *find_probe(struct packet *packet) {
+  packet->arg.index = 0;
+  struct probe *probe = bpf_map_lookup_elem(&probes, &packet->arg.index);
+
+  if (!probe || !probe->next_hop.nh_family || packet->is_icmp) return NULL;
+  return probe->seq == packet->seq && probe->ack_seq == packet->ack_seq ? probe : NULL;
+}
+
+/*
+ * The self-test sends a member an ACK of no connection. The member returns it, so it arrives here
+ * from the wire, as a client's packet does. It then goes to that member again, as a SYN.
+ */
+static __always_inline int forward_probe(struct __sk_buff *skb, struct packet *packet,
+                                         struct probe *probe) {
+  const __u16 ack_minus_syn = 0x10 - 0x02;
+  struct tcphdr *tcp = &packet->tcp;
+
+  if (!tcp->ack || tcp->syn || tcp->rst || tcp->fin) {
+    probe->declined++;
+    return TC_ACT_SHOT;
+  }
+  tcp->ack = 0;
+  tcp->syn = 1;
+  /* The window gains what the flags lose, so the checksum stays valid. */
+  tcp->window = bpf_htons(bpf_ntohs(tcp->window) + ack_minus_syn);
+  bpf_skb_store_bytes(skb, ETH_HLEN + packet->l4_offset, tcp, sizeof(*tcp), 0);
+  set_ttl(skb, packet, IPDEFTTL);
+  probe->forwarded++;
+  return redirect_to(skb, &probe->next_hop);
+}
+
+static __always_inline int dispatch(struct __sk_buff *skb, struct packet *packet,
+                                    const struct frontend *frontend, enum origin origin) {
+  struct route route = {.tries_local = true, .member = NO_MEMBER};
+
+  if (origin != OFFERED) route = next_route(packet, frontend, origin);
+
+  switch (route.tries_local ? local_ownership(skb, packet, frontend) : NOT_OWNED) {
+  case OWNED:
+    if (origin != OFFERED) assign_handshake(packet, frontend->local_member);
+    return deliver(skb, TAG_ACCEPTED);
+  case MAYBE_OPENING:
+    /* If the handshake is another connection's, the client retransmits after it. */
+    return deliver(skb, TAG_TENTATIVE);
+  case MAYBE_CLOSING:
+    /* TIME_WAIT lasts too long for that, so the other members get the packet as well. */
+    deliver_tentative_copy(skb);
+    break;
+  case NOT_OWNED:
+    break;
+  }
+
+  if (origin == OFFERED) return return_to_sender(skb, packet);
+  assign_handshake(packet, route.member);
+  if (route.member == NO_MEMBER) return deliver(skb, TAG_ACCEPTED);
+  if (origin == RETURNED) set_ttl(skb, packet, packet->ttl - 1);
+  return offer(skb, packet, route.member);
+}
+
+SEC("tc") int relay(struct __sk_buff *skb) {
+  /* A switch floods frames whose destination it has not learned. */
+  if (skb->pkt_type == PACKET_OTHERHOST || was_delivered(skb)) return TC_ACT_UNSPEC;
+
+  struct packet *packet = lookup_u32(&scratch, 0);
+  if (!packet) return TC_ACT_UNSPEC;
+  const struct frontend *frontend = NULL;
+  if (parse_packet(skb, packet)) frontend = bpf_map_lookup_elem(&frontends, &packet->flow.frontend);
+  if (!frontend) return skb->priority == TAG_BRIDGED ? deliver(skb, TAG_ACCEPTED) : TC_ACT_UNSPEC;
+
+  enum origin origin = origin_of(skb, packet);
+  if (origin == RETURNED) {
+    struct probe *probe = find_probe(packet);
+
+    if (probe) return forward_probe(skb, packet, probe);
+  } else if (origin == FROM_CLIENT || packet->ttl > TTL_FIRST_RETURN) {
+    /* On its first hop, a member's packet may come from a client on that member. */
+    if (deadline_is_valid(CELL_LEASE_DEADLINE)) {
+      if (bypasses_relay(skb, packet, frontend)) return deliver(skb, TAG_ACCEPTED);
+    } else if (origin == FROM_CLIENT) {
+      /*
+       * The client's neighbour entry is stale, and a reset would end a connection on
+       * another member. The fence drops this too, but a stopped agent has no fence.
+       */
+      return TC_ACT_SHOT;
+    }
+  }
+  if (origin == FROM_CLIENT) track_handshake(packet);
+  return dispatch(skb, packet, frontend, origin);
+}
