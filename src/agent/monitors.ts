@@ -57,7 +57,9 @@ export class Monitors {
       carried: () => vips.carried(),
       connect: async (address: string, port: number, timeoutMs: Millis) => {
         const why = await connectOnce(clock, address, port, timeoutMs);
-        return why ?? (this.#isLedHere(address) ? parts.wrongOnLink(address) : null);
+        if (why !== null || !this.#isLedHere(address)) return why;
+        const reason = await parts.wrongOnLink(address);
+        return reason === null ? null : { reason };
       },
       statusOf: (id) => operationsOf(id).status({ linearizable: false }),
     });

@@ -122,7 +122,9 @@ export class OutageProber {
     const silentMs = isAnother ? (liveness.farewellBefore(term)?.silentMs ?? null) : null;
     // Nobody is elected before the silent one's lease has ended.
     if (silentMs !== null) {
-      this.suspect((suspicion) => suspicion.gone(clock.now() - silentMs, 'its holder was silent'));
+      this.suspect((suspicion) =>
+        suspicion.gone(clock.now() - silentMs, 'its holder stopped sending heartbeats'),
+      );
     }
     this.#reign = { leader, term };
     if (before?.term !== term && clock.now() < this.#quietUntil) this.askSoon();
@@ -242,7 +244,7 @@ export class OutageProber {
     if (this.#watches.get(address) !== watch) return;
     if (why !== null) {
       watch.linkTrouble ??= this.#parts.linkTrouble();
-      watch.suspicion.failed(why);
+      watch.suspicion.failed(why.reason, why.code);
       return;
     }
     const outage = watch.suspicion.answered(askedAt);
@@ -270,7 +272,7 @@ export class OutageProber {
     const { from, to, why } = outage;
     const trouble = ownTrouble(this.#evidence(watch, outage, othersReached));
     const moved = this.#moveSince(watch.reign);
-    const isSilent = moved === null && !isRefusal(why);
+    const isSilent = moved === null && outage.code !== 'connection-refused';
     return {
       address: watch.target.address,
       atWallMs: Math.round(clock.wallNow() - (clock.now() - from)),
@@ -307,8 +309,4 @@ export class OutageProber {
       ? `${nameOf(leader)} had lost its lease`
       : `it moved from ${nameOf(before.leader)} to ${nameOf(leader)}`;
   }
-}
-
-function isRefusal(why: string): boolean {
-  return why.endsWith('refused');
 }

@@ -13,6 +13,8 @@ export interface Outage {
   readonly to: Millis;
   /** What became of the questions, in words. */
   readonly why: string;
+  /** The reason code of `why`, if it has one. */
+  readonly code?: string;
 }
 
 /** So many questions in a row without an answer are no accident. */
@@ -26,7 +28,7 @@ export class SuspectedOutage {
   /** The first questions since the last answer; more would say no more. */
   #asked: readonly Millis[] = [];
   #answeredAt: Millis = Number.NEGATIVE_INFINITY;
-  #why = 'no answer';
+  #failure: Pick<Outage, 'why' | 'code'> = { why: 'no answer' };
   #whyGone: string | null = null;
   /** For how long this process itself was not there to hear an answer. */
   #absentMs: Millis = 0;
@@ -47,9 +49,8 @@ export class SuspectedOutage {
     if (this.#asked.length < QUESTIONS) this.#asked = [...this.#asked, at];
   }
 
-  /** @param why in words, for whoever reads of it */
-  failed(why: string): void {
-    this.#why = why;
+  failed(why: string, code?: string): void {
+    this.#failure = code === undefined ? { why } : { why, code };
   }
 
   absent(ms: Millis): void {
@@ -84,6 +85,7 @@ export class SuspectedOutage {
     const unanswered = this.#asked.filter((at) => at < to);
     if (!this.#isGone && unanswered.length < QUESTIONS) return null;
     const from = this.#vouchedAt ?? unanswered[0] ?? to;
-    return { from, to: Math.max(from, to - this.#absentMs), why: this.#whyGone ?? this.#why };
+    const cause = this.#whyGone === null ? this.#failure : { why: this.#whyGone };
+    return { from, to: Math.max(from, to - this.#absentMs), ...cause };
   }
 }

@@ -11,6 +11,7 @@ import { type IpFamily, ipFamily } from '../../base/ip.ts';
 import type { Logger } from '../../base/log.ts';
 import type { ClusterNode } from '../../cluster/node/node.ts';
 import type { Operations } from '../../cluster/operations.ts';
+import { connectionRefused, type Reason } from '../../cluster/reasons.ts';
 import { memberById } from '../../cluster/state/state.ts';
 import type { Observation } from '../../cluster/status/observations.ts';
 import type { ClusterView } from '../../cluster/view.ts';
@@ -40,7 +41,7 @@ export interface ReachabilityParts {
   readonly report: Operations['observe'];
 }
 
-export type Connect = (address: string, port: number, timeoutMs: Millis) => Promise<string | null>;
+export type Connect = (address: string, port: number, timeoutMs: Millis) => Promise<Reason | null>;
 
 export class Reachability {
   readonly #parts: ReachabilityParts;
@@ -132,8 +133,8 @@ export class Reachability {
     return Promise.all(
       vips.map(async ({ address }) => {
         const wrong = wrongWith(address, answers.get(address) ?? [], view);
-        const why = wrong ?? (await this.#connect(address, view));
-        return { address, reached: why === null, reason: why ?? '' };
+        const failure = wrong === null ? await this.#connect(address, view) : { reason: wrong };
+        return { address, reached: failure === null, reason: '', ...failure };
       }),
     );
   }
@@ -167,7 +168,7 @@ export class Reachability {
     return new Map<string, readonly string[] | string>(answers.flat());
   }
 
-  async #connect(address: string, view: ClusterView): Promise<string | null> {
+  async #connect(address: string, view: ClusterView): Promise<Reason | null> {
     const frontend = view.state.spec.frontends.find(
       ({ vip, protocol }) => vip === address && protocol === 'tcp',
     );
@@ -182,19 +183,21 @@ export function connectOnce(
   address: string,
   port: number,
   timeoutMs: Millis,
-): Promise<string | null> {
+): Promise<Reason | null> {
   return new Promise((resolve) => {
     const socket = connect({ host: address, port });
-    const end = (why: string | null): void => {
+    const end = (why: Reason | null): void => {
       timer.cancel();
       socket.destroy();
       resolve(why);
     };
-    const timer = clock.after(timeoutMs, () => end(`connect to port ${port} timed out`));
+    const timer = clock.after(timeoutMs, () =>
+      end({ reason: `connect to port ${port} timed out` }),
+    );
     socket.once('connect', () => end(null));
     socket.on('error', (error: NodeJS.ErrnoException) => {
       const refused = error.code === 'ECONNREFUSED';
-      end(refused ? `connect to port ${port} refused` : `connect to port ${port}: ${error.code}`);
+      end(refused ? connectionRefused(port) : { reason: `connect to port ${port}: ${error.code}` });
     });
   });
 }

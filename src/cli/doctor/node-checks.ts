@@ -1,5 +1,6 @@
 /** Facts of this node's place in the cluster and on the network → checks. Pure. */
 import { ipFamily } from '../../base/ip.ts';
+import type { FrontendStatus } from '../../cluster/status/document.ts';
 import { apiServerChecks } from './api-server.ts';
 import { type Check, fail, ok, warn } from './check.ts';
 import type { DoctorFacts, ForeignChain, VipFacts } from './facts.ts';
@@ -168,12 +169,16 @@ function dataPaths({ status }: DoctorFacts): readonly Check[] {
     const { name, dataPath, dataPathReason, dataPathTrouble: trouble } = frontend;
     if (trouble !== undefined)
       return [fail('data-path', `${name} via ${dataPath}: ${trouble}`, hint)];
-    const isMissing = dataPath === 'none' && !asAsked(dataPathReason);
+    const isMissing = dataPath === 'none' && !requestsNoDataPath(frontend);
     return isMissing ? [fail('data-path', `${name}: ${dataPathReason}`, hint)] : [];
   });
 }
 
-const asAsked = (reason: string): boolean => reason.startsWith('as asked');
+/** An older agent reports this only in the text of the reason. */
+function requestsNoDataPath({ requestedDataPath, dataPathReason }: FrontendStatus): boolean {
+  if (requestedDataPath === undefined) return dataPathReason.startsWith('as asked');
+  return requestedDataPath === 'none';
+}
 
 function sysctls(facts: DoctorFacts): readonly Check[] {
   const frontends = known(facts.status)?.frontends ?? [];

@@ -115,6 +115,8 @@ export interface FrontendStatus {
   readonly port: number;
   readonly dataPath: string;
   readonly dataPathReason: string;
+  /** What the spec requests; absent from an older agent. */
+  readonly requestedDataPath?: string;
   /** What is wrong with the path itself, on this host; absent where nothing is. */
   readonly dataPathTrouble?: string;
   readonly backends: readonly {

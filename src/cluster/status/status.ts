@@ -157,6 +157,7 @@ function frontendStatus(spec: FrontendSpec, local: LocalFacts): FrontendStatus {
     address: spec.vip,
     port: spec.port,
     dataPath: here?.dataPath ?? spec.dataPath,
+    requestedDataPath: spec.dataPath,
     dataPathReason: here?.dataPathReason ?? 'not active on this host',
     ...(here?.dataPathTrouble !== undefined && { dataPathTrouble: here.dataPathTrouble }),
     backends: (here?.backends ?? []).map(({ sinceWallMs, ...backend }) => ({

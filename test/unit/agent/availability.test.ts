@@ -128,7 +128,7 @@ function stage() {
     targets: () => [{ address: vip, port: 6443 }],
     connect: async () => {
       world.asked++;
-      return world.answers ? null : 'connect to port 6443 timed out';
+      return world.answers ? null : { reason: 'connect to port 6443 timed out' };
     },
     awaitsFirstServer: () => false,
     linkTrouble: () => null,

@@ -67,7 +67,7 @@ function stage(leader = 'b') {
         defaultRouteOf: [],
       },
     ],
-    connect: async () => world.connect,
+    connect: async () => (world.connect === null ? null : { reason: world.connect }),
     report: async (report) => void reports.push(report),
   });
   const pass = async (ms: number): Promise<void> => {
