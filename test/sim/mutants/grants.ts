@@ -28,7 +28,11 @@ export const grants: readonly Mutant[] = [
   {
     name: 'grant without a drift margin',
     stands: 'G2',
-    by,
+    // The overlap is at most 20 ms, which message delays hide in random runs.
+    by: {
+      file: 'test/unit/cluster/grants.test.ts',
+      title: 'the slowest clock ends a grant before the fastest leader reassigns',
+    },
     patches: [{ file: member, find: 'leaseMs(grant.lengthMs)', replace: 'grant.lengthMs' }],
   },
 ];
