@@ -476,7 +476,8 @@ class Agent {
     });
     return {
       forwarders: [relay, createNftForwarder(slotsOf, log), virtualServers],
-      relayTrial: createRelayTrial({ clock, random }),
+      relayTrial: createRelayTrial({ clock, random, relay }),
+      handshakes: relay,
       // Before anybody has said what is relayed from now on.
       formerlyRelayed: this.#relayed.vips,
       trial: createTrial({ clock, log, random, virtualServers }),

@@ -133,7 +133,12 @@ export class HandshakeMonitor {
       const before = watched.counts.get(member) ?? NONE;
       const isBehind = started - before.started > completed - before.completed;
       if (isBehind) watched.inspectUntil = clock.now() + INSPECT_FOR_MS;
-      counts.set(member, { started, completed });
+      // `started` drops when a SYN moves on to another member, which is not a counter reset.
+      const isReset = completed < before.completed || started === 0;
+      counts.set(member, {
+        started: isReset ? started : Math.max(started, before.started),
+        completed,
+      });
     }
     watched.counts = counts;
   }

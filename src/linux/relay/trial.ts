@@ -1,14 +1,23 @@
 /**
- * Whether a member takes what is passed on to it: this host knocks at the VIP as a client of its
- * own, and hands the frame to that member, as it would hand on anybody's. The answer comes from
- * whichever member serves, by the way of all answers. That shows each member's program, rules and
- * firewall, and that the network lets members speak for the VIP.
+ * Self-test of the relay. A host cannot send a frame to its own NIC, so the member under test
+ * reflects one:
+ *
+ * 1. This host sends the member an ACK for the VIP that belongs to no connection.
+ * 2. The member's relay program returns it, as it does any segment that it has no socket for.
+ * 3. It arrives here from the wire, like a client's packet. The local relay program recognises it,
+ *    turns it into a SYN and forwards it to that member, and to no other.
+ * 4. The member's backend replies directly, from the VIP.
+ *
+ * A SYN-ACK therefore shows that both programs ran, that the member's DNAT and firewall work, and
+ * that the network accepts other hosts' source addresses from members. The member's part is the
+ * normal relay protocol, so it may run any version. The test does not need the lease.
  */
 import { type Clock, type Millis, sleep } from '../../base/clock.ts';
 import { describeError } from '../../base/errors.ts';
 import { inSubnet, ipFamily } from '../../base/ip.ts';
 import type { Prng } from '../../base/prng.ts';
-import type { Trial, Way } from '../../lb/ports.ts';
+import type { Declined, Trial, Way } from '../../lb/ports.ts';
+import { mtuMismatch } from '../host/mtu.ts';
 import { interfaceIndex } from '../libc.ts';
 import { neighbourMac } from '../netlink/neighbours.ts';
 import { listAddresses, listLinks, NETLINK_ROUTE } from '../netlink/rtnetlink.ts';
@@ -23,10 +32,13 @@ import {
   sendFrame,
 } from '../packets/packet-socket.ts';
 import { decodePacket, encodeSegment, type Segment, TcpFlag } from '../packets/trial-packets.ts';
+import type { RelayForwarder } from './forwarder.ts';
 
 export interface RelayTrialParts {
   readonly clock: Clock;
   readonly random: Prng;
+  /** Without it, a SYN is sent straight to the member, which tests step 4 only. */
+  readonly relay?: Pick<RelayForwarder, 'armProbe' | 'probeCounts'>;
 }
 
 interface Endpoint {
@@ -35,97 +47,154 @@ interface Endpoint {
 }
 
 /** One packet may be lost. */
-const SYN_AFTER_MS: readonly Millis[] = [0, 250, 500];
+const SEND_AFTER_MS: readonly Millis[] = [0, 250, 500];
 const PATIENCE_MS: Millis = 1_000;
 const LOOK_EVERY_MS: Millis = 5;
 const LOOK_OFTEN_MS: Millis = 50;
-/** Below those that the kernel gives to clients (32768 and up), so that none is another's. */
+/** Below the kernel's ephemeral ports (32768 and up), to avoid real connections. */
 const FIRST_PORT = 20_000;
 const PORTS = 10_000;
 const ETHERNET_BYTES = 14;
 const IPPROTO_TCP = 6;
 
-export function createRelayTrial({ clock, random }: RelayTrialParts): Trial {
+type Outcome = string | null | Declined;
+
+export function createRelayTrial(parts: RelayTrialParts): Trial<Declined> {
   const route = new NetlinkSocket(NETLINK_ROUTE);
   let queue: Promise<unknown> = Promise.resolve();
-  /** Whoever was probed a moment ago is known; else the kernel may be asking just now. */
-  const macOf = async (address: string, link: string): Promise<string | null> => {
-    for (let waitedMs = 0; waitedMs < PATIENCE_MS; waitedMs += LOOK_OFTEN_MS) {
-      const mac = neighbourMac(route, interfaceIndex(link), address);
-      if (mac !== null) return mac;
-      await sleep(clock, LOOK_OFTEN_MS);
-    }
-    return null;
-  };
-  const knock = async (member: Endpoint, way: Way): Promise<string | null> => {
-    const { vip = '', link = '', macs = [], port } = way;
-    const mac = listLinks(route).find(({ name }) => name === link)?.mac;
-    const own = ownAddress(route, link, member.address);
-    if (mac == null || own === null) return `${member.address} is not on the link of ${vip}`;
-    const to = await macOf(member.address, link);
-    if (to === null) return `${member.address} is no neighbour on ${link}`;
-    // There is no program, and an answer would be the holder's own.
-    if (!macs.includes(to)) return `${member.address} answers by another card than that of ${vip}`;
-    const syn: Segment = {
-      from: own,
-      to: vip,
-      toPort: port,
-      flags: TcpFlag.syn,
-      acknowledges: 0,
-      fromPort: FIRST_PORT + Math.floor(random() * PORTS),
-      sequence: Math.floor(random() * 2 ** 32),
-    };
-    const send = (segment: Segment): void => {
-      sendFrame(socket, interfaceIndex(link), frameOf(segment, { from: mac, to }));
-    };
-    const socket = openPacketSocket();
-    try {
-      const type = ipFamily(vip) === 4 ? Ethertype.ipv4 : Ethertype.ipv6;
-      listenOn(socket, interfaceIndex(link), type, answersTo(syn));
-      const answer = await listen(clock, socket, syn, () => send(syn));
-      if (answer === null) return `${member.address} did not answer for ${vip}`;
-      if ((answer.flags & TcpFlag.rst) !== 0) return `${member.address} refused for ${vip}`;
-      send({ ...syn, sequence: answer.acknowledges, flags: TcpFlag.rst });
-      return null;
-    } finally {
-      closePacketSocket(socket);
-    }
-  };
+  let isClosed = false;
   return {
-    isRemote: (address) => !listAddresses(route).some((row) => row.address === address),
+    isRemote: (address) =>
+      !isClosed && !listAddresses(route).some((row) => row.address === address),
     run(member, way) {
       const outcome = queue
-        .then(() => knock(member, way))
-        .catch((error: unknown) => `members cannot be tried: ${describeError(error)}`);
+        .then(() => (isClosed ? 'the agent is stopping' : probeMember(parts, route, member, way)))
+        .catch((error: unknown) => `cannot run the relay self-test: ${describeError(error)}`);
       queue = outcome;
       return outcome;
     },
-    close: () => void queue.then(() => route.close()),
+    close() {
+      isClosed = true;
+      void queue.then(() => route.close());
+    },
   };
 }
 
-/** Sends until somebody answers; null where nobody does. */
-async function listen(
+async function probeMember(
+  { clock, random, relay }: RelayTrialParts,
+  route: NetlinkSocket,
+  { address }: Endpoint,
+  { vip = '', link = '', macs = [], port }: Way,
+): Promise<Outcome> {
+  const index = interfaceIndex(link);
+  const from = listLinks(route).find(({ name }) => name === link)?.mac;
+  const own = ownAddress(route, link, address);
+  if (from == null || own === null) return `${address} is not on the same link as ${vip}`;
+  const to = await resolveMac(clock, route, index, address);
+  if (to === null) return `${address} has no neighbour entry on ${link}`;
+  if (!macs.includes(to)) return `${address} is on a different NIC than the one used for ${vip}`;
+  const probe: Segment = {
+    from: own,
+    to: vip,
+    fromPort: FIRST_PORT + Math.floor(random() * PORTS),
+    toPort: port,
+    flags: relay === undefined ? TcpFlag.syn : TcpFlag.ack,
+    sequence: Math.floor(random() * 2 ** 32),
+    acknowledges: Math.floor(random() * 2 ** 32),
+  };
+  relay?.armProbe(address, probe.sequence, probe.acknowledges);
+  const socket = openPacketSocket();
+  const send = (segment: Segment): void =>
+    void sendFrame(socket, index, frameOf(segment, { from, to }));
+  try {
+    listenOn(
+      socket,
+      index,
+      ipFamily(vip) === 4 ? Ethertype.ipv4 : Ethertype.ipv6,
+      portFilter(probe),
+    );
+    const last = await exchange(clock, socket, probe, send);
+    if (last === null || !isSynAck(last, probe))
+      return diagnose(address, probe, last, relay?.probeCounts());
+    send({ ...probe, sequence: last.acknowledges, flags: TcpFlag.rst });
+    return mtuMismatch(route, address, last.mss);
+  } finally {
+    closePacketSocket(socket);
+  }
+}
+
+/** Tells at which step a probe was lost. */
+function diagnose(
+  member: string,
+  probe: Segment,
+  last: Segment | null,
+  { forwarded, declined }: ReturnType<RelayForwarder['probeCounts']> = {
+    forwarded: 1,
+    declined: 0,
+  },
+): Outcome {
+  if (declined > 0) return { declined: `${member} accepts no new connections for ${probe.to}` };
+  if (forwarded > 0) {
+    const what = last === null ? 'got no reply' : 'was refused';
+    return `a connection relayed to ${member} ${what} (check firewall and anti-spoofing rules)`;
+  }
+  const remedy = 'check for other tc, TCX or XDP programs';
+  if (last === null) {
+    return `the probe did not return from ${member} (${remedy}, and anti-spoofing filters)`;
+  }
+  // The packet socket sees the returned probe only if this host's program has not redirected it.
+  const host = last.from === probe.from ? 'this host' : member;
+  return `the relay program does not run on ${host} (${remedy})`;
+}
+
+/** Health checks keep the neighbour entry fresh, but the first one may still be resolving it. */
+async function resolveMac(
+  clock: Clock,
+  route: NetlinkSocket,
+  index: number,
+  address: string,
+): Promise<string | null> {
+  for (let waitedMs = 0; waitedMs < PATIENCE_MS; waitedMs += LOOK_OFTEN_MS) {
+    const mac = neighbourMac(route, index, address);
+    if (mac !== null) return mac;
+    await sleep(clock, LOOK_OFTEN_MS);
+  }
+  return null;
+}
+
+/** Sends the probe until a SYN-ACK arrives. Returns the last segment received, or null. */
+async function exchange(
   clock: Clock,
   socket: number,
-  syn: Segment,
-  send: () => void,
+  probe: Segment,
+  send: (segment: Segment) => void,
 ): Promise<Segment | null> {
   const began = clock.now();
-  const due = [...SYN_AFTER_MS];
+  const due = [...SEND_AFTER_MS];
+  let last: Segment | null = null;
   for (let elapsed = 0; elapsed < PATIENCE_MS; elapsed = clock.now() - began) {
     if (elapsed >= (due[0] ?? PATIENCE_MS)) {
       due.shift();
-      send();
+      send(probe);
     }
     await sleep(clock, LOOK_EVERY_MS);
-    for (const frame of received(socket)) {
-      const segment = decodePacket(Buffer.from(frame.subarray(ETHERNET_BYTES)));
-      if (segment === null || segment === 'unreachable') continue;
-      if (segment.toPort === syn.fromPort && segment.from === syn.to) return segment;
-    }
+    for (last of segmentsOf(socket, probe)) if (isSynAck(last, probe)) return last;
   }
-  return null;
+  return last;
+}
+
+/** Waiting segments between the probe's two addresses, in either direction. */
+function* segmentsOf(socket: number, probe: Segment): Generator<Segment> {
+  const ends = [probe.from, probe.to];
+  for (const frame of received(socket)) {
+    const segment = decodePacket(Buffer.from(frame.subarray(ETHERNET_BYTES)));
+    if (segment === null || segment === 'unreachable') continue;
+    if (ends.includes(segment.from) && ends.includes(segment.to)) yield segment;
+  }
+}
+
+function isSynAck({ flags, acknowledges }: Segment, probe: Segment): boolean {
+  return flags === (TcpFlag.syn | TcpFlag.ack) && acknowledges === (probe.sequence + 1) >>> 0;
 }
 
 /** This host's address in the subnet of another one. */
@@ -145,27 +214,18 @@ function frameOf(segment: Segment, macs: { readonly from: string; readonly to: s
   return Buffer.concat([header, packet]);
 }
 
-/** Lets segments through that come to the port from which `syn` went. */
-function answersTo({ to, fromPort }: Segment): readonly FilterStep[] {
-  const take: FilterStep = [0x06, 0, 0, 256];
-  const leave: FilterStep = [0x06, 0, 0, 0];
-  if (ipFamily(to) === 6) {
-    return [
-      [0x30, 0, 0, ETHERNET_BYTES + 6], // load the byte "next header"
-      [0x15, 0, 3, IPPROTO_TCP],
-      [0x28, 0, 0, ETHERNET_BYTES + 42], // load the port
-      [0x15, 0, 1, fromPort],
-      take,
-      leave,
-    ];
-  }
+/** Accepts TCP segments from or to the probe's source port. */
+function portFilter({ to, fromPort }: Segment): readonly FilterStep[] {
+  const isV4 = ipFamily(to) === 4;
   return [
-    [0x30, 0, 0, ETHERNET_BYTES + 9], // load the byte "protocol"
-    [0x15, 0, 4, IPPROTO_TCP],
-    [0xb1, 0, 0, ETHERNET_BYTES], // index = length of the IP header
-    [0x48, 0, 0, ETHERNET_BYTES + 2], // load the port behind it
+    [0x30, 0, 0, ETHERNET_BYTES + (isV4 ? 9 : 6)], // load the protocol
+    [0x15, 0, 6, IPPROTO_TCP],
+    isV4 ? [0xb1, 0, 0, ETHERNET_BYTES] : [0x01, 0, 0, 40], // X = length of the IP header
+    [0x48, 0, 0, ETHERNET_BYTES], // load the source port
+    [0x15, 2, 0, fromPort],
+    [0x48, 0, 0, ETHERNET_BYTES + 2], // load the destination port
     [0x15, 0, 1, fromPort],
-    take,
-    leave,
+    [0x06, 0, 0, 256], // accept
+    [0x06, 0, 0, 0], // ignore
   ];
 }
