@@ -43,8 +43,8 @@ const lean: Plugin = {
 
 const program = {
   main: 'src/main.ts',
-  worker: 'src/lb/worker/worker.ts',
-  proxy: 'src/lb/tcp/proxy-thread.ts',
+  worker: 'src/proxy-process/main.ts',
+  proxy: 'src/proxy-process/proxy-thread.ts',
   local: 'src/local/main.ts',
   install: 'packaging/host/install.ts',
   uninstall: 'packaging/host/uninstall.ts',

@@ -727,6 +727,6 @@ class Agent {
 
 /** Built, the worker lies beside this program; in the source tree it is in its room. */
 function workerEntry(): string {
-  const path = import.meta.url.endsWith('.ts') ? './lb/worker/worker.ts' : './worker.js';
+  const path = import.meta.url.endsWith('.ts') ? './proxy-process/main.ts' : './worker.js';
   return fileURLToPath(new URL(path, import.meta.url));
 }

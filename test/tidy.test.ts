@@ -72,8 +72,8 @@ test('every source file is reached from an entry point or a test', () => {
   const reached = new Set<string>();
   const queue = [
     'src/main.ts',
-    'src/lb/worker/worker.ts',
-    'src/lb/tcp/proxy-thread.ts',
+    'src/proxy-process/main.ts',
+    'src/proxy-process/proxy-thread.ts',
     'src/http/page/browser/follow.ts',
     'src/local/main.ts',
     ...entries,

@@ -16,12 +16,12 @@ import type {
 } from '../../src/lb/ports.ts';
 import type { ProxyCounts, ProxyPlan } from '../../src/lb/tcp/messages.ts';
 import type { ProxyThread } from '../../src/lb/tcp/proxy-link.ts';
-import { startProxyThread } from '../../src/lb/tcp/proxy-start.ts';
 import { Balancer } from '../../src/lb/worker/balancer.ts';
 import type { Assignment, FrontendReport } from '../../src/lb/worker/protocol.ts';
 import type { ChosenSteering } from '../../src/linux/create-steering.ts';
 import { createDatagramListeners } from '../../src/linux/sockets/datagram-sockets.ts';
 import { createListenerSockets, tuneConnection } from '../../src/linux/sockets/stream-sockets.ts';
+import { startProxyThread } from '../../src/proxy-process/proxy-start.ts';
 
 /** The relay tells of counts that have changed within this time. */
 const COUNTS_MS = 100;

@@ -44,16 +44,7 @@ export const law: readonly Room[] = [
   },
   {
     room: 'config',
-    may: [
-      'base',
-      'type migration',
-      'yaml',
-      'zod',
-      'node:fs',
-      'node:os',
-      'package.json',
-      'lb/worker/worker.ts',
-    ],
+    may: ['base', 'type migration', 'yaml', 'zod', 'node:fs', 'node:os', 'package.json'],
     why: 'the only reader of the environment and of the local file: validated once, then frozen',
   },
   {
@@ -140,38 +131,22 @@ export const law: readonly Room[] = [
     why: 'balances whatever it is told, in a process that knows neither raft nor the VIP',
   },
   {
-    room: 'lb/worker/worker.ts',
+    room: 'proxy-process',
     may: [
-      'linux/process/worker-process.ts',
-      'linux/process/priority.ts',
-      'linux/sockets/stream-sockets.ts',
-      'linux/sockets/datagram-sockets.ts',
       'base',
+      'lb',
+      'linux/process',
+      'linux/sockets',
       'node:fs',
       'node:crypto',
       'node:worker_threads',
     ],
-    why: 'a process of its own: it must die with its parent and give up real-time priority',
+    why: 'the composition root of the proxy processes, so that lb never imports linux',
   },
   {
     room: 'lb/worker/thread.ts',
     may: ['base', 'node:worker_threads'],
     why: 'where a thread that only probes begins',
-  },
-  {
-    room: 'lb/tcp/proxy-start.ts',
-    may: ['base', 'linux/sockets/wakeup.ts', 'node:worker_threads'],
-    why: 'where the second thread of a worker begins',
-  },
-  {
-    room: 'lb/tcp/proxy-thread.ts',
-    may: [
-      'base',
-      'linux/sockets/stream-sockets.ts',
-      'linux/sockets/wakeup.ts',
-      'node:worker_threads',
-    ],
-    why: 'a thread of its own: the composition root of whoever carries connections',
   },
   {
     room: 'linux',
@@ -320,7 +295,7 @@ export const bannedInSources: readonly Banned[] = [
   { pattern: /\bconsole\./, except: ['cli'], why: 'log by a Logger' },
   {
     pattern: /\bprocess\.exit\(/,
-    except: ['main.ts', 'lb/worker/worker.ts'],
+    except: ['main.ts', 'proxy-process/main.ts'],
     why: 'main.ts owns the exit code',
   },
   { pattern: /child_process/, except: ['linux'], why: 'programs are run by src/linux alone' },

@@ -8,13 +8,13 @@ import {
   receiveMessageOnPort,
   workerData,
 } from 'node:worker_threads';
-import { defined, unreachable } from '../../base/assert.ts';
-import { systemClock } from '../../base/clock.ts';
-import { createStreamSockets } from '../../linux/sockets/stream-sockets.ts';
-import { Wakeup } from '../../linux/sockets/wakeup.ts';
-import type { FromProxy, ToProxy } from './messages.ts';
-import { TcpProxyEngine } from './proxy.ts';
-import type { ProxyThreadData } from './proxy-link.ts';
+import { defined, unreachable } from '../base/assert.ts';
+import { systemClock } from '../base/clock.ts';
+import type { FromProxy, ToProxy } from '../lb/tcp/messages.ts';
+import { TcpProxyEngine } from '../lb/tcp/proxy.ts';
+import type { ProxyThreadData } from '../lb/tcp/proxy-link.ts';
+import { createStreamSockets } from '../linux/sockets/stream-sockets.ts';
+import { Wakeup } from '../linux/sockets/wakeup.ts';
 
 /** Nothing needs it: whoever wants something wakes the thread. */
 const MAX_SLEEP_MS = 60_000;

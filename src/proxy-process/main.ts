@@ -5,28 +5,28 @@
  * that is gone, however it ended, takes its workers with it.
  *
  * Where the kernel carries everything and there is much to probe, the same program does only that,
- * in a thread of the agent (health-check-worker.ts).
+ * in a thread of the agent (lb/worker/health-check-worker.ts).
  */
 import { randomInt } from 'node:crypto';
 import { promises as files, readFileSync } from 'node:fs';
 import { parentPort } from 'node:worker_threads';
-import { systemClock } from '../../base/clock.ts';
-import type { Logger } from '../../base/log.ts';
-import { prng } from '../../base/prng.ts';
-import { takeNormalPriority } from '../../linux/process/priority.ts';
-import { endWithParent, inheritedListeners } from '../../linux/process/worker-process.ts';
-import { createDatagramListeners } from '../../linux/sockets/datagram-sockets.ts';
-import { createListenerSockets, tuneConnection } from '../../linux/sockets/stream-sockets.ts';
-import { lazyProxyThread } from '../tcp/lazy-thread.ts';
-import { startProxyThread } from '../tcp/proxy-start.ts';
-import { Balancer } from './balancer.ts';
-import { handleMessage } from './handle-message.ts';
+import { systemClock } from '../base/clock.ts';
+import type { Logger } from '../base/log.ts';
+import { prng } from '../base/prng.ts';
+import { lazyProxyThread } from '../lb/tcp/lazy-thread.ts';
+import { Balancer } from '../lb/worker/balancer.ts';
+import { handleMessage } from '../lb/worker/handle-message.ts';
 import {
   type FromWorker,
   type FrontendReport,
   type FrontendVerdicts,
   parseToWorker,
-} from './protocol.ts';
+} from '../lb/worker/protocol.ts';
+import { takeNormalPriority } from '../linux/process/priority.ts';
+import { endWithParent, inheritedListeners } from '../linux/process/worker-process.ts';
+import { createDatagramListeners } from '../linux/sockets/datagram-sockets.ts';
+import { createListenerSockets, tuneConnection } from '../linux/sockets/stream-sockets.ts';
+import { startProxyThread } from './proxy-start.ts';
 
 /**
  * A connection costs two descriptors, and some hosts cap a process at 20,000. Above this the answer

@@ -1,9 +1,9 @@
 /** Starts the proxy's thread in this process. */
 import { Worker } from 'node:worker_threads';
-import { describeError } from '../../base/errors.ts';
-import { Wakeup } from '../../linux/sockets/wakeup.ts';
-import type { FromProxy } from './messages.ts';
-import type { ProxyThread, ProxyThreadData } from './proxy-link.ts';
+import { describeError } from '../base/errors.ts';
+import type { FromProxy } from '../lb/tcp/messages.ts';
+import type { ProxyThread, ProxyThreadData } from '../lb/tcp/proxy-link.ts';
+import { Wakeup } from '../linux/sockets/wakeup.ts';
 
 export interface ProxyThreadOptions {
   /** Clients that all proxies together may hold; above that the answer is a reset at once. */
