@@ -92,6 +92,8 @@ export class ProbeSchedule {
       if (backend.timer !== null && backend.probe === null) this.probeNow(backend);
     });
     if (result.late !== undefined) this.#waitFor(backend, result.late);
+    // One lost request says nothing about a server that has responded since.
+    else if (result.acceptsTcp) backend.late?.giveUp();
     onResult(backend, result);
   }
 

@@ -19,7 +19,7 @@ const results = {
   etcd: { ...failed, failingChecks: ['etcd', 'etcd-readiness'] },
   slowEtcd: { ...failed, failingChecks: ['etcd'], timedOut: true },
   stopping: { ...failed, failingChecks: ['shutdown', 'etcd'] },
-  hung: { ...failed, late: { came: new Promise<boolean>(nothing), giveUp: nothing } },
+  hung: failed,
   refused: { ...failed, acceptsTcp: false, refused: true },
 } satisfies Record<string, ProbeResult>;
 type Mode = keyof typeof results;
@@ -45,7 +45,7 @@ class Fixture {
       createProber:
         () =>
         async ({ port }) =>
-          results[this.#modes[port] ?? 'ok'],
+          this.#probe(port),
       onChange: () => queueMicrotask(() => this.#record()),
       onCount: nothing,
       onFailure: nothing,
@@ -78,6 +78,14 @@ class Fixture {
     if (this.clock.now() === 0) await this.clock.advance(1);
     this.#modes = modes;
     await this.clock.advance(ms);
+  }
+
+  #probe(port: number): ProbeResult {
+    const mode = this.#modes[port] ?? 'ok';
+    if (mode !== 'hung') return results[mode];
+    const { promise: came, resolve } = Promise.withResolvers<boolean>();
+    this.clock.after(30_000, () => resolve(false));
+    return { ...results.hung, late: { came, giveUp: () => resolve(true) } };
   }
 
   #record(): void {
@@ -154,6 +162,14 @@ test('a server that slows down while it shuts down keeps its connections', async
   const fixture = new Fixture();
   await fixture.run(1_000, 'stopping');
   await fixture.run(20_000, 'hung');
+  assert.equal(fixture.reset.size, 0);
+});
+
+test('an unanswered probe resets neither a recovered server nor a majority', async () => {
+  const fixture = new Fixture();
+  await fixture.run(1_000, 'hung');
+  await fixture.run(60_000);
+  await fixture.run(60_000, 'hung', 'hung');
   assert.equal(fixture.reset.size, 0);
 });
 
