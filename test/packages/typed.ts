@@ -1,13 +1,13 @@
 /**
- * What a page tells its readers to type, typed on real hosts: lines of its code blocks that begin
- * with a host's prompt, `node1# …` or `worker1# …`. Only the network's addresses, the kind of
- * processors and what `init` made up are filled in; whatever is not ours (kubeadm, say) is left
- * out.
+ * Runs the commands of a documentation page on booted hosts: the lines of its code blocks that
+ * begin with a prompt, `node1# …` or `worker1# …`. Only the addresses, the CPU architecture and the
+ * secrets that `init` printed are filled in.
  */
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { root } from '../../packaging/bundle.ts';
 import type { Booted } from '../lab/harness/booted.ts';
+import type { RunOptions } from '../lab/harness/shell.ts';
 
 export interface TypedLine {
   /** As in the prompt: `node1`. */
@@ -18,19 +18,28 @@ export interface TypedLine {
 const block = /^```[^\n]*\n([\s\S]*?)^```/gm;
 const ours = /(?:^|[ /])holdfast/;
 
-/** @param page from the project's root */
+/** The commands that concern Holdfast, without those of kubeadm and other tools. */
 export function typedLines(page: string): readonly TypedLine[] {
+  return promptLines(page).filter(({ line }) => ours.test(line));
+}
+
+/** @param page relative to the project's root */
+export function promptLines(page: string): readonly TypedLine[] {
   const text = readFileSync(join(root, page), 'utf8');
   const lines = [...text.matchAll(block)].flatMap(([, inside = '']) => inside.split('\n'));
   return lines.flatMap((each) => {
     const [, host, line] = /^((?:node|worker)\d)# (.*)$/.exec(each) ?? [];
-    return host === undefined || line === undefined || !ours.test(line) ? [] : [{ host, line }];
+    return host === undefined || line === undefined ? [] : [{ host, line }];
   });
 }
 
 /** The pages' network, and the lab's. */
 const pagesNetwork = /\b10\.0\.0\.(?=\d)/g;
 const labNetwork = '10.77.0.';
+
+export function withLabAddresses(text: string): string {
+  return text.replaceAll(pagesNetwork, labNetwork);
+}
 
 export class Typist {
   readonly #hosts: Map<string, Booted>;
@@ -49,15 +58,14 @@ export class Typist {
   }
 
   /** Returns what was printed; fails where the command does. */
-  async type({ host, line }: TypedLine): Promise<string> {
+  async type({ host, line }: TypedLine, options: RunOptions = {}): Promise<string> {
     const booted = this.#hosts.get(host);
     if (booted === undefined) throw new Error(`the page speaks of ${host}, which does not exist`);
-    const filled = line
-      .replaceAll(pagesNetwork, labNetwork)
+    const filled = withLabAddresses(line)
       .replace('_amd64.deb', process.arch === 'arm64' ? '_arm64.deb' : '_amd64.deb')
       .replace('--token …', `--token ${this.#token}`)
       .replace('--ca-hash sha256:…', `--ca-hash ${this.#caHash}`);
-    const said = await booted.sh(`cd '${this.#folder}' && ${filled}`);
+    const said = await booted.must(['sh', '-c', `cd '${this.#folder}' && ${filled}`], options);
     const [, token, caHash] = /--token (\S+) --ca-hash (\S+)/.exec(said) ?? [];
     this.#token = token ?? this.#token;
     this.#caHash = caHash ?? this.#caHash;

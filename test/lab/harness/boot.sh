@@ -2,7 +2,7 @@
 # Becomes the systemd of a container: of its own are processes, mounts and control groups; the files
 # of a system are seen as they are, and what is written over them stays in a directory of its own.
 #
-#   boot.sh DIRECTORY SHARED NAME [SYSTEM]
+#   boot.sh DIRECTORY SHARED NAME [SYSTEM [RUNS_CONTAINERS]]
 #
 # Run by unshare(1) as the first process. SHARED is there wherever it is, unchangeable. Without a
 # SYSTEM, this machine's own files are seen, without its services, and nothing outlives the container.
@@ -10,6 +10,7 @@ set -eu
 scratch=$1
 shared=$2
 system=${4:-/}
+runs_containers=${5:-false}
 mount --make-rprivate /
 hostname "$3"
 # An overlay cannot keep its changes within what it lies over.
@@ -25,7 +26,26 @@ mount --bind proc/sys proc/sys
 mount --bind proc/sys/net proc/sys/net
 mount -o remount,bind,ro proc/sys
 mount -t sysfs -o ro sysfs sys
-mount -t cgroup2 cgroup2 sys/fs/cgroup
+if "$runs_containers" && grep -q '^[0-9]*:memory:' /proc/self/cgroup; then
+  # The controllers are bound to cgroup v1, so the host gets the same hybrid layout.
+  mount -t tmpfs -o mode=755 tmpfs sys/fs/cgroup
+  while IFS=: read -r _ hierarchy _; do
+    case $hierarchy in
+      '') mount -o X-mount.mkdir -t cgroup2 cgroup2 sys/fs/cgroup/unified ;;
+      name=*) mount -o X-mount.mkdir -t cgroup -o "none,$hierarchy" cgroup "sys/fs/cgroup/${hierarchy#name=}" ;;
+      *) mount -o X-mount.mkdir -t cgroup -o "$hierarchy" cgroup "sys/fs/cgroup/$hierarchy" ;;
+    esac
+  done </proc/self/cgroup
+else
+  mount -t cgroup2 cgroup2 sys/fs/cgroup
+fi
+if "$runs_containers"; then
+  # Container snapshots are overlays, which cannot be stored on an overlay.
+  for state in containerd kubelet; do
+    mkdir -p "$scratch/$state"
+    mount -o X-mount.mkdir --bind "$scratch/$state" "var/lib/$state"
+  done
+fi
 mount -t tmpfs -o mode=755 tmpfs run
 mount -t tmpfs -o mode=1777 tmpfs tmp
 mkdir -p ".$shared"
@@ -58,5 +78,6 @@ fi
 mkdir -p old
 pivot_root . old
 umount -l /old
+if "$runs_containers"; then mount --make-rshared /; fi
 exec env -i container=lab PATH=/usr/sbin:/usr/bin:/sbin:/bin \
   /lib/systemd/systemd --system --unit=$unit --log-target=console --show-status=no

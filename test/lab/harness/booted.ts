@@ -5,23 +5,27 @@
 import { mkdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
+import { createCgroups } from './cgroups.ts';
 import { Child } from './children.ts';
 import { until } from './clock.ts';
 import type { Host } from './host.ts';
 import { inNamespace } from './namespace.ts';
 import { failure, type Outcome, type RunOptions, run } from './shell.ts';
-import { controlGroup } from './teardown.ts';
 
 const bootScript = fileURLToPath(new URL('boot.sh', import.meta.url));
 const sources = fileURLToPath(new URL('../../..', import.meta.url));
 const installer = join(sources, 'packaging/install.ts');
+/** kubeadm would copy the caller's proxy settings into its pods. */
+const cleanEnvironment = ['env', '-i', 'HOME=/root', 'PATH=/usr/sbin:/usr/bin'];
 
 /** Another system than this machine's. */
 export interface System {
-  /** Its root; nothing is written there. */
+  /** Its read-only root: a directory, or overlay layers as `top:bottom`. */
   readonly root: string;
   /** A folder of this machine that it sees under the same name. */
   readonly shared: string;
+  /** Gives the host the cgroup controllers and mounts that containerd and the kubelet need. */
+  readonly runsContainers?: boolean;
 }
 
 export class Booted {
@@ -45,18 +49,20 @@ export class Booted {
 
   async #start(): Promise<void> {
     const { namespace, directory, name } = this.#host;
-    const group = controlGroup(namespace);
-    if (group === null) throw new Error('systemd needs control groups of version 2: mount them');
+    const system: System = this.#system ?? { root: '/', shared: sources };
+    const { root, shared, runsContainers = false } = system;
     const scratch = join(directory, 'booted');
-    for (const folder of [group, scratch]) mkdirSync(folder, { recursive: true });
-    const { root, shared } = this.#system ?? { root: '/', shared: sources };
-    const unshare = [
-      ...['unshare', '--mount', '--pid', '--cgroup', '--ipc', '--uts', '--fork', '--kill-child'],
-      ...['sh', bootScript, scratch, shared, name, root],
-    ];
-    // Into the group first: the new world of control groups has its root there.
-    const enter = 'echo 0 >"$0/cgroup.procs" && exec "$@"';
-    const child = new Child(['sh', '-c', enter, group, ...inNamespace(namespace, unshare)], {
+    mkdirSync(scratch, { recursive: true });
+    const unshare = 'unshare --mount --pid --cgroup --ipc --uts --fork --kill-child'.split(' ');
+    const boot = ['sh', bootScript, scratch, shared, name, root, String(runsContainers)];
+    // Enter the cgroups first: they become the root of the new cgroup namespace.
+    const enter = createCgroups(namespace, runsContainers).flatMap((group) => [
+      'sh',
+      '-c',
+      'echo 0 >"$0/cgroup.procs" && exec "$@"',
+      group,
+    ]);
+    const child = new Child([...enter, ...inNamespace(namespace, [...unshare, ...boot])], {
       logFile: join(directory, 'systemd.log'),
     });
     this.#child = child;
@@ -91,7 +97,8 @@ export class Booted {
 
   /** Runs a short command beside systemd. */
   exec(argv: readonly string[], options: RunOptions = {}): Promise<Outcome> {
-    return run(['nsenter', '--target', `${this.#pid}`, '--all', '--', ...argv], options);
+    const clean = this.#system?.runsContainers === true ? cleanEnvironment : [];
+    return run(['nsenter', '--target', `${this.#pid}`, '--all', '--', ...clean, ...argv], options);
   }
 
   /** The standard output of one that must succeed. */

@@ -3,9 +3,10 @@
  * so that they can be taken down by name alone: at the end, on an exception, on Ctrl-C, and, when
  * the owner was killed outright, by the next lab.
  */
-import { existsSync, readdirSync, readFileSync, rmSync } from 'node:fs';
+import { existsSync, readdirSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
+import { removeCgroups } from './cgroups.ts';
 import { runSync } from './shell.ts';
 
 const namespacePattern = /^hfl(\d+)x\d+-/;
@@ -28,15 +29,6 @@ export function directoryName(sequence: number): string {
   return join(tmpdir(), `holdfast-lab-${process.pid}-${sequence}`);
 }
 
-/**
- * Of the host whose namespace has this name, where it runs a systemd of its own; null where this
- * machine has no control groups of version 2.
- */
-export function controlGroup(namespace: string): string | null {
-  const root = /^\S+ (\S+) cgroup2 /m.exec(readFileSync('/proc/mounts', 'utf8'))?.[1];
-  return root === undefined ? null : join(root, namespace);
-}
-
 function namespaces(): readonly string[] {
   return existsSync('/run/netns') ? readdirSync('/run/netns') : [];
 }
@@ -49,14 +41,7 @@ function remove(names: readonly string[]): void {
     if (living.length === 0) break;
     for (const pid of living) kill(Number(pid), 'SIGKILL');
   }
-  // What is in there cannot be deleted, but goes with its directory.
-  const groups = names
-    .map(controlGroup)
-    .filter((path) => path !== null)
-    .filter(existsSync);
-  if (groups.length > 0) {
-    runSync(['find', ...groups, '-depth', '-type', 'd', '-exec', 'rmdir', '{}', ';']);
-  }
+  for (const name of names) removeCgroups(name);
   if (names.length > 0) {
     runSync(['ip', '-batch', '-'], names.map((name) => `netns del ${name}\n`).join(''));
   }

@@ -1,0 +1,125 @@
+/**
+ * A Kubernetes API client that reads a ConfigMap, which takes a quorum read from etcd: on a new
+ * connection 20 times a second, and twice a second on each long-lived HTTP/2 connection.
+ * Like Go's HTTP/2 transport, it reconnects after a reset or GOAWAY and resends a request that
+ * crossed a GOAWAY. It retries nothing else and never abandons a silent connection.
+ */
+import { readFileSync } from 'node:fs';
+import { type ClientHttp2Session, connect, constants } from 'node:http2';
+import { createSecureContext } from 'node:tls';
+import { monotonicMs } from '../lab/harness/clock.ts';
+import { serveStation, stationConfig } from '../lab/harness/programs/station-child.ts';
+
+export interface ClientConfig {
+  /** `address:port` */
+  readonly endpoint: string;
+  readonly caFile: string;
+  readonly tokenFile: string;
+  readonly longLived: number;
+  readonly timeoutMs: number;
+}
+
+export interface Sample {
+  /** The index of the long-lived connection, or null for a new connection. */
+  readonly connection: number | null;
+  readonly startedAt: number;
+  /** `ok`, `pending`, `timeout`, `HTTP 500`, `ECONNRESET`, … */
+  outcome: string;
+}
+
+export interface ClientReport {
+  /** In starting order. */
+  readonly samples: readonly Sample[];
+  /** How often a long-lived connection had to be replaced. */
+  readonly reconnects: number;
+}
+
+const newEveryMs = 50;
+const longLivedEveryMs = 500;
+/** Bounds the load on servers that have fallen behind. */
+const maxNewInFlight = 100;
+/** The client exits by itself if its test hangs. */
+const lifetimeMs = 900_000;
+
+const config = stationConfig<ClientConfig>();
+const secureContext = createSecureContext({ ca: readFileSync(config.caFile) });
+const headers = {
+  ':path': '/api/v1/namespaces/default/configmaps/kube-root-ca.crt',
+  authorization: `Bearer ${readFileSync(config.tokenFile, 'utf8').trim()}`,
+};
+const samples: Sample[] = [];
+const inFlight = new Set<Promise<string>>();
+let newInFlight = 0;
+let reconnects = 0;
+
+function open(): ClientHttp2Session {
+  const { endpoint } = config;
+  const session = connect(`https://${endpoint}`, { secureContext, servername: 'kubernetes' });
+  // The session's requests report the error.
+  return session.on('error', () => undefined);
+}
+
+function send(session: ClientHttp2Session): Promise<string> {
+  return new Promise((resolve) => {
+    const stream = session.request(headers).resume();
+    stream.on('response', ({ ':status': code }) => resolve(code === 200 ? 'ok' : `HTTP ${code}`));
+    stream.on('error', (error: Error) => {
+      const { code = error.message } = (error.cause ?? error) as NodeJS.ErrnoException;
+      resolve(stream.rstCode === constants.NGHTTP2_REFUSED_STREAM ? 'REFUSED_STREAM' : code);
+    });
+    stream.on('close', () => resolve('closed'));
+  });
+}
+
+async function read(session: () => ClientHttp2Session, connection: number | null): Promise<void> {
+  const sample: Sample = { connection, startedAt: monotonicMs(), outcome: 'pending' };
+  samples.push(sample);
+  const { promise, resolve } = Promise.withResolvers<string>();
+  const timer = setTimeout(() => resolve('timeout'), config.timeoutMs);
+  void send(session())
+    .then((outcome) => (outcome === 'REFUSED_STREAM' ? send(session()) : outcome))
+    .then(resolve);
+  inFlight.add(promise);
+  sample.outcome = await promise;
+  inFlight.delete(promise);
+  clearTimeout(timer);
+}
+
+async function readOnNewConnection(): Promise<void> {
+  if (newInFlight >= maxNewInFlight) return;
+  newInFlight += 1;
+  let session: ClientHttp2Session | undefined;
+  await read(() => {
+    session?.destroy();
+    session = open();
+    return session;
+  }, null);
+  session?.destroy();
+  newInFlight -= 1;
+}
+
+function keepReading(connection: number): NodeJS.Timeout {
+  let session = open();
+  const current = (): ClientHttp2Session => {
+    if (session.closed || session.destroyed) {
+      reconnects += 1;
+      session = open();
+    }
+    return session;
+  };
+  return setInterval(() => void read(current, connection), longLivedEveryMs);
+}
+
+const timers = [
+  setInterval(() => void readOnNewConnection(), newEveryMs),
+  ...Array.from({ length: config.longLived }, (_, connection) => keepReading(connection)),
+];
+setTimeout(() => process.exit(1), lifetimeMs);
+serveStation({
+  report: (): ClientReport => ({ samples, reconnects }),
+  async finish(): Promise<ClientReport> {
+    for (const timer of timers) clearInterval(timer);
+    await Promise.all(inFlight);
+    return { samples, reconnects };
+  },
+});
