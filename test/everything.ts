@@ -1,64 +1,70 @@
 /**
- * What `make test` runs, and one closing line for all of it: `N passed, N failed`, and the names of
- * what has failed. The quick checks come first, and end the run where they fail; meanwhile the
- * Debian is made on which packages are tried.
+ * Runs `make test`, or `make test-all` with `--all`, and ends with one summary of what passed and
+ * what failed. suites.ts says which files belong to which target.
  *
- * The lab mostly waits, so several of its files run at once (lanes.ts), the longest first. The test
- * VM comes last: an emulated machine is slow enough by itself, and both its agents and the kernel's
- * tools keep time. What only computes runs beside it, on the processor that it mostly leaves.
+ * 1. The quick checks, which end the run if they fail. Root file systems are built meanwhile.
+ * 2. The lab. It mostly waits, so several files run at once (lanes.ts).
+ * 3. The Kubernetes cluster, alone, because it needs both cores of a small machine.
+ * 4. The test VM, with the simulator alongside at idle priority.
  */
 import { spawn } from 'node:child_process';
-import { globSync } from 'node:fs';
 import { Readable } from 'node:stream';
 import { text } from 'node:stream/consumers';
 import { run as runTests } from 'node:test';
 import { spec, type TestEvent } from 'node:test/reporters';
+import { parseArgs } from 'node:util';
 import { sideBySide } from './lanes.ts';
+import { suite } from './suites.ts';
 import { Tally } from './tally.ts';
 
 /**
- * Whatever keeps time goes first. The kernel weighs sessions before it looks at priorities within
- * them, and each agent leads one: so this is a session too, and a light one (sched(7), "The
- * autogroup feature"; not every kernel has it).
+ * Yields the CPU to timing-sensitive tests. With autogroup scheduling (sched(7)) the kernel weighs
+ * sessions before the priorities within them, so this also starts a session of low weight.
  */
-const lightly = 'echo 10 2>/dev/null > /proc/self/autogroup; exec "$@"';
-const whenIdle = [
-  ...['setsid', '--wait', 'sh', '-c', lightly, 'sh'],
-  ...['setpriv', '--pdeathsig', 'TERM', 'chrt', '--idle', '0', 'nice', '-n', '19'],
+const atIdlePriority = [
+  'setsid',
+  '--wait',
+  'sh',
+  '-c',
+  `echo 10 2>/dev/null > /proc/self/autogroup
+   exec setpriv --pdeathsig TERM chrt --idle 0 nice -n 19 "$@"`,
+  'sh',
 ];
 
-/** Files of the lab at the same time, also where another process takes one of two processors. */
+/** Lab files that always run at once, even if another process occupies one of two cores. */
 const filesAtOnce = 2;
-/** Who begins with the short ones waits in the end for a long one alone. */
-const longest = [
-  ...['relay', 'migration', 'ansible', 'campaign', 'membership-recover', 'lb-health'],
-  ...['forwarder-proxy', 'failover', 'forwarder-nftables', 'recipes', 'forwarder-proxy-nft'],
-  ...['restart', 'workers', 'readme', 'elsewhere', 'forwarder-http', 'lb-places', 'lb-user'],
-  ...['upgrade', 'power', 'contents', 'witness'],
-];
-/** Nothing hangs for ever; no file takes nearly as long. */
+/** Far longer than any file takes. */
 const hungAfterMs = 1_800_000;
 
-/** What the runner says of a whole file. */
+/** The runner's per-file totals. */
 const COUNT = /^(?:tests|suites|pass|fail|cancelled|skipped|todo|duration_ms) [\d.]+$/;
 
+const { all = false } = parseArgs({ options: { all: { type: 'boolean' } } }).values;
+const { concurrent, exclusive } = suite(all ? 'all' : 'default');
+const needsPackages = concurrent.some((name) => name.startsWith('test/packages/'));
 const tally = new Tally();
 
-/** A test file in a process of its own. */
+function elapsed(since: number): string {
+  return `${Math.round((performance.now() - since) / 1_000)} s`;
+}
+
+/** Runs a test file in its own process. */
 async function file(name: string): Promise<void> {
+  const started = performance.now();
   const tests = runTests({
     files: [name],
     timeout: hungAfterMs,
-    // As the agent runs: suites that take real-time priority ask for it.
+    // As the agent runs: suites that take real-time priority require it.
     execArgv: ['--single-threaded-gc'],
   });
   tally.follow(tests);
   for await (const line of Readable.from(withoutCounts(tests)).compose(new spec())) {
     process.stdout.write(String(line));
   }
+  console.log(`${name}: finished in ${elapsed(started)}`);
 }
 
-/** They are told for all files together. */
+/** The summary reports the totals of all files together. */
 async function* withoutCounts(events: AsyncIterable<TestEvent>): AsyncGenerator<TestEvent> {
   for await (const event of events) {
     const isCount = event.type === 'test:diagnostic' && COUNT.test(event.data.message);
@@ -66,45 +72,49 @@ async function* withoutCounts(events: AsyncIterable<TestEvent>): AsyncGenerator<
   }
 }
 
-/** One of package.json's scripts; what it says is told when it has ended. */
-async function script(name: string, how: 'now' | 'when idle' = 'now'): Promise<boolean> {
-  const argv = ['npm', 'run', '--silent', name];
-  const [program = '', ...args] = how === 'now' ? argv : [...whenIdle, ...argv];
+/** Runs a command and prints its output when it has exited. */
+async function command(line: string, wrapper: readonly string[] = []): Promise<boolean> {
+  const started = performance.now();
+  const [program = '', ...args] = [...wrapper, ...line.split(' ')];
   const child = spawn(program, args, { stdio: ['ignore', 'pipe', 'inherit'] });
-  const ended = new Promise<boolean>((resolve) => {
+  const exited = new Promise<boolean>((resolve) => {
     child.once('close', (code) => resolve(code === 0));
   });
-  const said = await text(child.stdout);
-  const isWell = await ended;
-  console.log(`npm run ${name}: ${isWell ? 'well' : 'FAILED'}\n${said}`);
-  tally.read(name, said, isWell);
-  return isWell;
+  const output = await text(child.stdout);
+  const passed = await exited;
+  console.log(`${line}: ${passed ? 'passed' : 'FAILED'} in ${elapsed(started)}\n${output}`);
+  tally.read(line, output, passed);
+  return passed;
 }
 
-async function compute(): Promise<void> {
-  for (const name of ['mutants', 'seeds']) await script(name, 'when idle');
+function script(name: string, wrapper: readonly string[] = []): Promise<boolean> {
+  return command(`npm run -s ${name}`, wrapper);
+}
+
+/** One after the other, because both use apt. */
+async function setUpHosts(): Promise<boolean> {
+  if (!(await command('packaging/setup.sh kubernetes'))) return false;
+  return !needsPackages || command('packaging/setup.sh hosts');
+}
+
+async function simulate(): Promise<void> {
+  for (const name of all ? ['mutants', 'seeds'] : ['sim -- --seeds=100']) {
+    await script(name, atIdlePriority);
+  }
 }
 
 function end(): never {
-  console.log(`${tally.slowestFiles()}\n`);
+  console.log(`${tally.slowestFiles()}\n${elapsed(0)} in total\n`);
   console.log(tally.closingLines());
   process.exit(tally.failures.length === 0 ? 0 : 1);
 }
 
-function place(file: string): number {
-  const at = longest.findIndex((name) => file.endsWith(`/${name}.test.ts`));
-  return at < 0 ? longest.length : at;
-}
+const hosts = setUpHosts();
+const built = (await script('ok')) && (await script('bundle'));
+if (!(await hosts) || !built) end();
+if (needsPackages && !(await script('pack-quickly'))) end();
 
-const hosts = script('make-hosts');
-const isWell = (await script('ok')) && (await script('bundle'));
-if (!(await hosts) || !isWell || !(await script('pack-quickly'))) end();
-
-const kernel = globSync(
-  ['lab/*/*', 'conformance/*', 'packages/*', '*'].map((place) => `test/${place}.test.ts`),
-  { exclude: ['test/tidy.test.ts'] },
-);
-const inOrder = kernel.sort().toSorted((a, b) => place(a) - place(b));
-await sideBySide(inOrder, file, { always: filesAtOnce });
-await Promise.all([script('vm-only'), compute()]);
+await sideBySide(concurrent, file, { always: filesAtOnce });
+for (const name of exclusive) await file(name);
+await Promise.all([script(all ? 'vm' : 'vm-short'), simulate()]);
 end();

@@ -1,0 +1,52 @@
+/** Which test files `make test` and `make test-all` run as root. A new file is in both. */
+import { globSync } from 'node:fs';
+
+/** Files that only `make test-all` runs, as paths below test/ without `.test.ts`. */
+export const extendedOnly: readonly string[] = [
+  // The package matrix. The Kubernetes test installs the .deb in `make test`.
+  'packages/ansible',
+  'packages/contents',
+  'packages/elsewhere',
+  'packages/readme',
+  'packages/recipes',
+  'packages/upgrade',
+  // The forwarder suite again; `make test` runs it on relay, nftables and the proxy.
+  'conformance/forwarder-http',
+  'conformance/forwarder-proxy-nft',
+  // The same scenario repeated for every fault, crash point or data path, or sustained load.
+  'conformance/store-faults-kill',
+  'lab/balancing/lb-health',
+  'lab/balancing/lb-places',
+  'lab/balancing/stress',
+  'lab/campaign/campaign',
+  'lab/storage/power',
+];
+
+/** Slow files start first, so that none of them runs alone at the end. */
+const slowestFirst = `relay migration ansible campaign membership-recover lb-health forwarder-proxy
+  failover forwarder-nftables recipes forwarder-proxy-nft restart workers readme elsewhere
+  forwarder-http lb-places lb-user upgrade power contents witness`.split(/\s+/);
+
+/** Run by quick.ts and vm/main.ts. */
+const runElsewhere = /^test\/(?:unit\/|raft\/|sim\/|vm\/|tidy\.test\.ts$)/;
+
+export interface Suite {
+  /** Files that mostly wait and can share the machine, in starting order. */
+  readonly concurrent: readonly string[];
+  /** Files that need the machine to themselves. */
+  readonly exclusive: readonly string[];
+}
+
+function rank(file: string): number {
+  const index = slowestFirst.findIndex((name) => file.endsWith(`/${name}.test.ts`));
+  return index < 0 ? slowestFirst.length : index;
+}
+
+export function suite(scope: 'default' | 'all'): Suite {
+  const omitted = scope === 'all' ? [] : extendedOnly.map((name) => `test/${name}.test.ts`);
+  const files = globSync('test/**/*.test.ts')
+    .filter((file) => !runElsewhere.test(file) && !omitted.includes(file))
+    .sort((a, b) => rank(a) - rank(b) || a.localeCompare(b));
+  const exclusive = files.filter((file) => file.startsWith('test/kubernetes/'));
+  return { concurrent: files.filter((file) => !exclusive.includes(file)), exclusive };
+}
