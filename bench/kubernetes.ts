@@ -99,7 +99,7 @@ function summarize(report: ClientReport, faultAt: number, target: Target): Summa
     };
   });
   return {
-    cells: [...kinds.flatMap(({ cells }) => cells), `${report.reconnects}`],
+    cells: [...kinds.flatMap(({ cells }) => cells), `${report.reconnects}`, `${report.resent}`],
     met: kinds.every(({ met }) => met),
   };
 }
@@ -140,17 +140,14 @@ async function measure(scenario: Scenario): Promise<readonly (readonly string[])
   ];
 }
 
-const rows: (readonly string[])[] = [
-  ['', '', 'new: failed', 'recovery', 'long-lived: failed', 'recovery', 'reconnects', 'target'],
+const columns = [
+  'new: failed',
+  'recovery',
+  'long-lived: failed',
+  'recovery',
+  'reconnects',
+  'resent',
 ];
+const rows: (readonly string[])[] = [['', '', ...columns, 'target']];
 for (const scenario of chosen) rows.push(...(await measure(scenario)));
-console.log(`
-${table(rows)}
-
-Load on each: 20 new connections a second, and ${load.longLived} HTTP/2 connections with
-2 requests a second. Requests time out after ${timeoutMs / 1_000} s. Only those that cross a
-GOAWAY are resent. A hang is SIGSTOP for 20 s.
-HAProxy checks /readyz every second, does not use \`on-marked-down shutdown-sessions\`, and is not
-drained in the rolling restart, which runs under \`holdfast maintain\`.
-Targets: after a hang, new connections recover within ${quickRecovery.newMs / 1_000} s and
-long-lived ones within ${quickRecovery.longLivedMs / 1_000} s; otherwise no request fails.`);
+console.log(`\n${table(rows)}\n\nMethod and targets: docs/reference/benchmarks.md`);

@@ -1,13 +1,14 @@
 /**
  * A Kubernetes API client that reads a ConfigMap, which takes a quorum read from etcd: on a new
  * connection 20 times a second, and twice a second on each long-lived HTTP/2 connection.
- * Like Go's HTTP/2 transport, it reconnects after a reset or GOAWAY and resends a request that
- * crossed a GOAWAY. It retries nothing else and never abandons a silent connection.
+ * Like client-go, it replaces a long-lived connection after a reset or GOAWAY, and resends a
+ * request that a stopping server turned away there. It retries nothing else, and never abandons a
+ * silent connection.
  */
 import { readFileSync } from 'node:fs';
 import { type ClientHttp2Session, connect, constants } from 'node:http2';
 import { createSecureContext } from 'node:tls';
-import { monotonicMs } from '../lab/harness/clock.ts';
+import { lasting, monotonicMs } from '../lab/harness/clock.ts';
 import { serveStation, stationConfig } from '../lab/harness/programs/station-child.ts';
 
 export interface ClientConfig {
@@ -32,8 +33,13 @@ export interface ClientReport {
   readonly samples: readonly Sample[];
   /** How often a long-lived connection had to be replaced. */
   readonly reconnects: number;
+  /** Requests that a stopping server turned away on a long-lived connection. */
+  readonly resent: number;
 }
 
+const turnedAway = 'GOAWAY or Retry-After';
+/** The API server's Retry-After while it shuts down. */
+const retryAfterMs = 1_000;
 const newEveryMs = 50;
 const longLivedEveryMs = 500;
 /** Bounds the load on servers that have fallen behind. */
@@ -51,6 +57,7 @@ const samples: Sample[] = [];
 const inFlight = new Set<Promise<string>>();
 let newInFlight = 0;
 let reconnects = 0;
+let resent = 0;
 
 function open(): ClientHttp2Session {
   const { endpoint } = config;
@@ -62,10 +69,13 @@ function open(): ClientHttp2Session {
 function send(session: ClientHttp2Session): Promise<string> {
   return new Promise((resolve) => {
     const stream = session.request(headers).resume();
-    stream.on('response', ({ ':status': code }) => resolve(code === 200 ? 'ok' : `HTTP ${code}`));
+    stream.on('response', ({ ':status': status, 'retry-after': retryAfter }) => {
+      if (status === 503 && retryAfter !== undefined) resolve(turnedAway);
+      else resolve(status === 200 ? 'ok' : `HTTP ${status}`);
+    });
     stream.on('error', (error: Error) => {
       const { code = error.message } = (error.cause ?? error) as NodeJS.ErrnoException;
-      resolve(stream.rstCode === constants.NGHTTP2_REFUSED_STREAM ? 'REFUSED_STREAM' : code);
+      resolve(stream.rstCode === constants.NGHTTP2_REFUSED_STREAM ? turnedAway : code);
     });
     stream.on('close', () => resolve('closed'));
   });
@@ -77,7 +87,12 @@ async function read(session: () => ClientHttp2Session, connection: number | null
   const { promise, resolve } = Promise.withResolvers<string>();
   const timer = setTimeout(() => resolve('timeout'), config.timeoutMs);
   void send(session())
-    .then((outcome) => (outcome === 'REFUSED_STREAM' ? send(session()) : outcome))
+    .then(async (outcome) => {
+      if (outcome !== turnedAway || connection === null) return outcome;
+      resent += 1;
+      await lasting(retryAfterMs);
+      return send(session());
+    })
     .then(resolve);
   inFlight.add(promise);
   sample.outcome = await promise;
@@ -88,13 +103,9 @@ async function read(session: () => ClientHttp2Session, connection: number | null
 async function readOnNewConnection(): Promise<void> {
   if (newInFlight >= maxNewInFlight) return;
   newInFlight += 1;
-  let session: ClientHttp2Session | undefined;
-  await read(() => {
-    session?.destroy();
-    session = open();
-    return session;
-  }, null);
-  session?.destroy();
+  const session = open();
+  await read(() => session, null);
+  session.destroy();
   newInFlight -= 1;
 }
 
@@ -116,10 +127,10 @@ const timers = [
 ];
 setTimeout(() => process.exit(1), lifetimeMs);
 serveStation({
-  report: (): ClientReport => ({ samples, reconnects }),
+  report: (): ClientReport => ({ samples, reconnects, resent }),
   async finish(): Promise<ClientReport> {
     for (const timer of timers) clearInterval(timer);
     await Promise.all(inFlight);
-    return { samples, reconnects };
+    return { samples, reconnects, resent };
   },
 });

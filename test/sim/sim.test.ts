@@ -7,7 +7,7 @@ import { describe, test } from 'node:test';
 import { FIRST_SERVICE_SEED } from './options.ts';
 import { type Outcome, simulate } from './simulation.ts';
 
-/** About 150 ms each; `make test` has 1,000 beside. */
+/** About 150 ms each; `make test-all` runs another 1,000. */
 const SEEDS = 12;
 
 /** What came of a seed: several tests look at the same run. */
