@@ -249,3 +249,28 @@ suite('Trials', () => {
     assert.equal(world.tried.length, 1);
   });
 });
+
+test('the relay is trusted while one member accepts, and only that member is named', async () => {
+  const clock = new ManualClock();
+  const n3 = { ...N2, name: 'n3', address: '10.0.0.13' };
+  const declining = new Set([N2.address]);
+  const trials = new Trials({
+    clock,
+    log: silentLogger,
+    trial: {
+      isRemote: () => true,
+      run: async ({ address }) => (declining.has(address) ? { declined: 'declined' } : null),
+      close: () => undefined,
+    },
+    success: (names) => names,
+    connects: async () => true,
+    onChange: () => undefined,
+  });
+  trials.consider([{ ...API, way: { kind: 'relay', port: 6443 }, backends: [N2, n3] }]);
+  await clock.advance(1);
+  assert.deepEqual(trials.trust('api'), { works: true, reason: 'n3' });
+
+  declining.add(n3.address);
+  await clock.advance(31_000);
+  assert.deepEqual(trials.trust('api'), { works: false, reason: 'declined' });
+});
