@@ -106,7 +106,7 @@ export interface BackendView {
   readonly failingChecks?: readonly string[];
   /** It responds to probes with 401 or 403. */
   readonly unauthorized?: boolean;
-  /** Degraded and in its grace period: new connections go to the other backends. */
+  /** It fails etcd and is not down yet: new connections go to the other backends. */
   readonly bypassed?: boolean;
   /** It stayed broken while others were healthy: its connections are being reset. */
   readonly resetting?: boolean;

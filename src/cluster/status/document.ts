@@ -131,7 +131,7 @@ export interface FrontendStatus {
     readonly failingChecks?: readonly string[];
     /** It responds to probes with 401 or 403, so its readiness is unknown. */
     readonly unauthorized?: boolean;
-    /** Degraded and in its grace period: new connections go to the other backends. */
+    /** It fails etcd and is not down yet: new connections go to the other backends. */
     readonly bypassed?: boolean;
     /** Its established connections are being reset. */
     readonly resetting?: boolean;

@@ -203,7 +203,7 @@ export interface Standing {
   readonly usable: boolean;
   /** Usable, and not suspect: tried before those that are. */
   readonly preferred: boolean;
-  /** In its grace period: still in service, but new connections go to the others. */
+  /** Fails etcd: still in service, but new connections go to the others. */
   readonly bypassed?: boolean;
   /** Its established connections are to be reset. */
   readonly resetting?: boolean;
@@ -237,16 +237,18 @@ export function standings(members: readonly Member[]): Standing[] {
 function standingOf({ draining, health }: Member, best: Tier, mayBypass: boolean): Standing {
   const { reason } = health;
   const tier = tierOf(health);
-  const preferred = !health.suspect;
+  // From the first failure: the server may have hidden it behind cached results for 3 s already.
+  const lacksEtcd = tier === 'ready-except-etcd' || failsOnlyEtcd(health.failingChecks ?? []);
+  const bypassed = mayBypass && lacksEtcd && health.passed !== true;
+  const preferred = !health.suspect && !bypassed;
   if (draining) return idle('draining', `draining; ${reason}`);
   if (health.verdict === 'up') {
-    if (tier === best) return { state: 'up', usable: true, preferred, reason };
+    if (tier === best) return { state: 'up', usable: true, preferred, bypassed, reason };
     return idle('down', `${reason.replace(/^up, /, '')}, while other backends report readiness`);
   }
   if (!health.acceptsTcp) return idle('down', reason);
   if (tier === 'ready-except-etcd' && (tier === best || health.overdue !== true)) {
-    const bypassed = mayBypass && health.passed !== true;
-    return { state: 'degraded', usable: true, preferred: preferred && !bypassed, bypassed, reason };
+    return { state: 'degraded', usable: true, preferred, bypassed, reason };
   }
   if (tier !== best) return idle('down', reason);
   const why = `${reason}; serves because no backend is up and it accepts TCP`;

@@ -26,7 +26,7 @@ export function planOf(
     const seen = report?.backends.find((each) => each.name === desired.name && sameEndpoint(each));
     const wasUsable = before?.backends.some(sameEndpoint) === true;
     const isServing =
-      seen?.state === 'up' || (seen?.state === 'degraded' && seen.bypassed !== true);
+      (seen?.state === 'up' || seen?.state === 'degraded') && seen.bypassed !== true;
     const isUsable = seen?.judged === true ? isServing : wasUsable && seen?.state !== 'draining';
     if (!isUsable) return [];
     const { draining: _, ...backend } = desired;

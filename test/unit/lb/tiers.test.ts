@@ -124,11 +124,12 @@ for (const [modes, serving, reset] of table) {
   });
 }
 
-test('one probe that times out during an etcd election changes nothing', async () => {
+test('one probe that times out on etcd bypasses the server only until the next', async () => {
   const fixture = new Fixture();
   await fixture.run(1_000, 'slowEtcd');
-  await fixture.run(10_000);
-  assert.equal(fixture.fewestServing, 3);
+  assert.deepEqual([fixture.serving, fixture.frontend.report().backends[0]?.state], ['bc', 'up']);
+  await fixture.run(1_000);
+  assert.equal(fixture.serving, 'abc');
 });
 
 test('an etcd outage that probes see at different moments evicts and resets nothing', async () => {
