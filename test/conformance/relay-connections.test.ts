@@ -1,8 +1,12 @@
-/** The relay finds each connection despite port collisions and bridges. Needs root. */
+/** The relay finds each connection despite port collisions, bridges and CNIs. Needs root. */
 import assert from 'node:assert/strict';
+import { execFileSync } from 'node:child_process';
 import { once } from 'node:events';
 import { after, before, test } from 'node:test';
+import { attachTcxFirst, queryTcx, Tcx } from '../../src/linux/bpf/syscall.ts';
+import { interfaceIndex } from '../../src/linux/libc.ts';
 import { until } from '../lab/harness/clock.ts';
+import { loadForeignProgram } from './foreign-program.ts';
 import { run } from './netns.ts';
 import {
   addressOf,
@@ -51,6 +55,15 @@ async function onAll(command: string): Promise<string> {
   let output = '';
   for (const member of MEMBERS) output += await lan.on(member, () => run(command));
   return output;
+}
+
+/** Puts programs that return TC_ACT_OK at the front of clsact and TCX, as a CNI does. */
+function addForeignPrograms(): void {
+  const command = 'filter add dev eth0 ingress prio 1 bpf da bytecode'.split(' ');
+  execFileSync('tc', [...command, '1,6 0 0 0']);
+  const index = interfaceIndex('eth0');
+  if (queryTcx(index, Tcx.ingress) !== null)
+    attachTcxFirst(index, loadForeignProgram(), Tcx.ingress);
 }
 
 for (const family of [4, 6] as const) {
@@ -193,5 +206,28 @@ for (const family of [4, 6] as const) {
     });
     const frontend = lan.plan(family, FrontendPort.same);
     assert.deepEqual(lan.relayOf('holder').handshakeCounts(frontend), expected);
+  });
+
+  test(`the relay runs before foreign programs that were attached first, IPv${family}`, async () => {
+    for (const member of MEMBERS) {
+      await lan.on(member, () => lan.relayOf(member).clear());
+      await lan.on(member, addForeignPrograms);
+      await lan.restart(member);
+    }
+    const clients = await viaVip(newPorts());
+    await finish(clients);
+    assert.deepEqual(backendsOf(clients), new Set(MEMBERS));
+  });
+
+  test(`connections survive foreign programs that are attached later, IPv${family}`, async () => {
+    const earlier = await viaVip(newPorts());
+    for (const member of MEMBERS) await lan.on(member, addForeignPrograms);
+
+    // The clients send while the relay is hidden, and retransmit once its position is restored.
+    await Promise.all([assertWorking(earlier), lan.accept(MEMBERS)]);
+
+    const later = await viaVip(newPorts());
+    await finish([...earlier, ...later]);
+    assert.deepEqual(backendsOf(later), new Set(MEMBERS));
   });
 }

@@ -107,8 +107,8 @@ export class RelayForwarder implements Forwarder {
   #setRules(): Promise<void> {
     const bridges = listLinks(this.#route).filter(({ bridge }) => bridge !== null);
     const plans = [...this.#plans].map(([key, plan]): HostedPlan => {
-      const isBridge = bridges.some(({ name }) => name === plan.relay.link);
-      return { ...plan, reinjects: isBridge && this.#declared.has(key) };
+      const kind = bridges.some(({ name }) => name === plan.relay.link) ? 'bridge' : 'other';
+      return { ...plan, attachedTo: this.#declared.has(key) ? kind : null };
     });
     return this.#rules.set(plans);
   }
@@ -279,5 +279,5 @@ function hostedOn(
 
 /** Keeps relaying existing connections, and accepting packets from other members. */
 function abandoned(plan: HostedPlan): HostedPlan {
-  return { ...plan, relay: { ...plan.relay, leads: false } };
+  return { ...plan, isRetired: true, relay: { ...plan.relay, leads: false } };
 }

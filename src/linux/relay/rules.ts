@@ -4,7 +4,10 @@
  * - `take` applies DNAT to packets that the program delivers locally: the VIP is not an address of
  *   this host, and the backend may listen on one address only. Packets that no member forwarded
  *   are taken only on the holder, even if the program is missing.
+ * - `unconfirmed` drops packets of unknown connections unless the program accepted them. While a
+ *   foreign program hides the relay, the holder would otherwise reset other members' connections.
  * - `choose` balances clients on this host and in its pods, as the `nftables` data path does.
+ *   A holder that uses another data path (`standby`) leaves them to that path.
  * - `unknown` resets forwarded packets that were not translated. They belong to a connection that
  *   this host had on another data path.
  * - `bridged` postpones conntrack and NAT. br_netfilter runs the prerouting hooks at the bridge
@@ -37,8 +40,10 @@ export interface HostedPlan extends ForwardPlan {
     /** The backend's previous address, which older connections still use. */
     readonly former: string | null;
   };
-  /** The interface is a bridge, and the program is attached to it. */
-  readonly reinjects?: boolean;
+  /** The frontend no longer uses the relay, or the agent has stopped: `backends` is outdated. */
+  readonly isRetired?: boolean;
+  /** The kind of interface on which the program handles this frontend; null until it does. */
+  readonly attachedTo?: 'bridge' | 'other' | null;
 }
 
 /** enum tag in relay.bpf.c */
@@ -51,12 +56,7 @@ export const relayTable: ForwardTable = {
   name: RELAY_TABLE,
   rulesOf: (plans, before, slots) => {
     const hosted = plans.filter((plan): plan is HostedPlan => plan.relay !== undefined);
-    // While another data path is active, it also balances the local clients.
-    const led = forwardRules(
-      hosted.filter(({ relay }) => relay.leads),
-      before,
-      slots,
-    );
+    const led = forwardRules(hosted.filter(balancesLocalClients), before, slots);
     const chains = new Map(led.chains);
     const counters = new Map(led.counters);
     const sets = new Map([...led.sets].map(([name, elements]) => [name, new Set(elements)]));
@@ -69,10 +69,9 @@ export const relayTable: ForwardTable = {
       for (const mac of macs) put('members', mac);
       const family = familyOf(plan);
       const end = `${plan.address} . tcp . ${plan.port}`;
-      if (plan.reinjects === true) {
-        put('bridges', nftInterface(link));
-        put(`bridged${family}`, end);
-      }
+      if (plan.attachedTo != null) put(`attached${family}`, end);
+      if (plan.attachedTo === 'bridge') put('bridges', nftInterface(link));
+      if (!leads) put(`standby${family}`, end);
       if (own === null) continue;
       const chain = `own_${chainOf(plan)}`;
       const counter = counterOf(plan, own);
@@ -104,11 +103,15 @@ export const relayTable: ForwardTable = {
   chain bridged {
     type filter hook prerouting priority raw - 1; policy accept;
     iifname != @bridges accept
-    ip daddr . meta l4proto . th dport @bridged4 goto postpone
-    ip6 daddr . meta l4proto . th dport @bridged6 goto postpone
+    ip daddr . meta l4proto . th dport @attached4 goto postpone
+    ip6 daddr . meta l4proto . th dport @attached6 goto postpone
+  }
+  chain unconfirmed {
+    ip daddr . meta l4proto . th dport @attached4 drop
+    ip6 daddr . meta l4proto . th dport @attached6 drop
   }
   chain take {
-    meta priority ${Tag.tentative} drop
+    tcp flags & syn == 0 meta priority != ${Tag.accepted} jump unconfirmed
     ${OPENS} ip daddr . meta l4proto . th dport @refused4 return
     ${OPENS} ip6 daddr . meta l4proto . th dport @refused6 return
     fib daddr type local goto hold
@@ -129,6 +132,8 @@ export const relayTable: ForwardTable = {
     ip6 daddr . meta l4proto . th dport @ends6 reject with tcp reset
   }
   chain choose {
+    ip daddr . meta l4proto . th dport @standby4 fib daddr type local return
+    ip6 daddr . meta l4proto . th dport @standby6 fib daddr type local return
 ${CHOOSING}  }
   chain arriving {
     type nat hook prerouting priority ${PRIORITY}; policy accept;
@@ -142,6 +147,14 @@ ${CHOOSING}  }
 ${SENDING}${REFUSING}`,
 };
 
+/**
+ * The holder may relay even if this host would not. It cannot serve this host's clients then: it
+ * takes their packets for offers, and this host drops returned packets that have its own address.
+ */
+function balancesLocalClients({ relay, backends, isRetired = false }: HostedPlan): boolean {
+  return relay.leads || (!isRetired && backends.length > 0);
+}
+
 function declareSets(family: 4 | 6): string {
   const end = `${ENDPOINT[family]} . inet_proto . inet_service`;
   return `  map passed${family} {
@@ -150,7 +163,10 @@ function declareSets(family: 4 | 6): string {
   map taken${family} {
     type ${end} : verdict
   }
-  set bridged${family} {
+  set standby${family} {
+    type ${end}
+  }
+  set attached${family} {
     type ${end}
   }
   set ends${family} {

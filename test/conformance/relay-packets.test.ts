@@ -1,0 +1,209 @@
+/** The relay program's verdict and output for single frames (BPF_PROG_TEST_RUN). Needs root. */
+import assert from 'node:assert/strict';
+import { once } from 'node:events';
+import { createServer } from 'node:net';
+import { after, before, test } from 'node:test';
+import { createMap, MapType, testRun, updateMap } from '../../src/linux/bpf/syscall.ts';
+import { u32 } from '../../src/linux/netlink/message.ts';
+import { encodeSegment, type Segment, TcpFlag } from '../../src/linux/packets/trial-packets.ts';
+import { UNIT_RIGHTS, withRights } from '../../src/linux/process/capabilities.ts';
+import { FrontendFlag, SLOTS } from '../../src/linux/relay/layout.ts';
+import { Relay, type RelayEnd } from '../../src/linux/relay/relay.ts';
+import { enterFreshNamespace } from './netns.ts';
+
+const TC_ACT_UNSPEC = -1;
+const TC_ACT_SHOT = 2;
+const TC_ACT_REDIRECT = 7;
+/** A test run receives the frame on the loopback interface, whose address is all zeros. */
+const Mac = { own: '000000000000', member: '020000000002', client: '020000000003' } as const;
+
+enterFreshNamespace();
+const backend = createServer();
+before(() => once(backend.listen(6443), 'listening'));
+after(() => backend.close());
+
+const cells = createMap({
+  type: MapType.array,
+  keyBytes: 4,
+  valueBytes: 8,
+  maxEntries: 1,
+  name: 'cells',
+});
+const relay = withRights(UNIT_RIGHTS, () => new Relay(cells));
+const program = withRights(UNIT_RIGHTS, () => relay.load());
+
+function setLease(isValid: boolean): void {
+  updateMap(cells, u32(0), Buffer.alloc(8, isValid ? 0x7f : 0));
+}
+
+function onesComplementSum(bytes: Buffer): number {
+  let sum = 0;
+  for (let at = 0; at < bytes.length; at += 2) sum += bytes.readUInt16BE(at);
+  return sum % 0xffff;
+}
+
+interface Frame extends Partial<Segment> {
+  readonly source?: string;
+  readonly destination?: string;
+  readonly ttl?: number;
+}
+
+// The slots are those that version 0.2.0 computes for the client's port 40,000.
+for (const { family, net, slot } of [
+  { family: 4, net: '10.83.0.', slot: 538 },
+  { family: 6, net: 'fd83::', slot: 415 },
+]) {
+  const frontend = { address: `${net}99`, port: 443 };
+  const client = `${net}20`;
+  const members = [1, 2, 3].map((host) => ({ address: net + host, fresh: true, alive: true }));
+  let fromPort = 20_000;
+
+  /** Starts a case as the holder, with a new client port. The local backend is member 0. */
+  const configure = (order: readonly number[], changes: Partial<RelayEnd> = {}): void => {
+    const orders = Array.from({ length: SLOTS }, () => order);
+    const own = { place: 0, port: 6443, former: null };
+    const entry = { ...frontend, members, orders, own, flags: FrontendFlag.active, ...changes };
+    relay.set([], new Set(), new Set());
+    relay.set([entry], new Set([Mac.member]), new Set());
+    setLease(true);
+    fromPort++;
+  };
+  const encode = (frame: Frame): Buffer => {
+    const { source = Mac.client, destination = Mac.own, ttl = 64 } = frame;
+    const packet = encodeSegment({
+      from: client,
+      fromPort,
+      to: frontend.address,
+      toPort: frontend.port,
+      flags: TcpFlag.ack,
+      sequence: 1_001,
+      acknowledges: 5_001,
+      ...frame,
+    });
+    packet.writeUInt8(ttl, family === 4 ? 8 : 7);
+    if (family === 4) {
+      packet.writeUInt16BE(0, 10);
+      packet.writeUInt16BE(0xffff - onesComplementSum(packet.subarray(0, 20)), 10);
+    }
+    const header = destination + source + (family === 4 ? '0800' : '86dd');
+    return Buffer.concat([Buffer.from(header, 'hex'), packet]);
+  };
+  /** Asserts the verdict, and that exactly the fields in `changes` were rewritten. */
+  const expect = (frame: Frame, verdict: number, changes: Frame = {}): void => {
+    const expected = { verdict, frame: encode({ ...frame, ...changes }) };
+    assert.deepEqual(testRun(program, encode(frame)), expected);
+  };
+  const counts = (): readonly string[] =>
+    relay.handshakes.counts(frontend).map(({ started, completed }) => `${completed}/${started}`);
+  const syn = { flags: TcpFlag.syn, sequence: 1_000 };
+  const source = Mac.member;
+
+  test(`other ports, other hosts' frames and truncated headers pass, IPv${family}`, () => {
+    configure([1]);
+    expect({}, TC_ACT_REDIRECT);
+    expect({ toPort: 444 }, TC_ACT_UNSPEC);
+    expect({ to: `${net}1` }, TC_ACT_UNSPEC);
+    expect({ destination: Mac.member }, TC_ACT_UNSPEC);
+    assert.equal(testRun(program, encode({}).subarray(0, -1)).verdict, TC_ACT_UNSPEC);
+  });
+
+  test(`without the lease only members' packets are handled, IPv${family}`, () => {
+    configure([0, 1]);
+    setLease(false);
+    expect(syn, TC_ACT_SHOT);
+    expect({ ttl: 17 }, TC_ACT_SHOT);
+    expect({ ...syn, source }, TC_ACT_UNSPEC);
+  });
+
+  test(`a member returns an unknown packet with an odd TTL, IPv${family}`, () => {
+    configure([0, 1]);
+    const swapped = { source: Mac.own, destination: Mac.member };
+    expect({ source }, TC_ACT_REDIRECT, { ...swapped, ttl: 17 });
+    expect({ source, ttl: 16 }, TC_ACT_REDIRECT, { ...swapped, ttl: 15 });
+    expect({ source, ttl: 1 }, TC_ACT_UNSPEC);
+  });
+
+  test(`the holder offers a SYN to each member in order, IPv${family}`, () => {
+    configure([2, 1, 0]);
+    expect(syn, TC_ACT_REDIRECT);
+    assert.deepEqual(counts(), ['0/0', '0/0', '0/1']);
+    expect({ ...syn, source, ttl: 17 }, TC_ACT_REDIRECT, { ttl: 16 });
+    assert.deepEqual(counts(), ['0/0', '0/1', '0/0']);
+    expect({ ...syn, source, ttl: 15 }, TC_ACT_UNSPEC);
+    expect({}, TC_ACT_REDIRECT);
+    expect({}, TC_ACT_REDIRECT);
+    assert.deepEqual(counts(), ['1/1', '0/0', '0/0']);
+  });
+
+  test(`the local backend is preferred only while it listens, IPv${family}`, () => {
+    const flags = FrontendFlag.active | FrontendFlag.preferLocal;
+    configure([1, 0], { flags });
+    expect(syn, TC_ACT_UNSPEC);
+    configure([1, 0], { flags, own: { place: 0, port: 6444, former: null } });
+    expect(syn, TC_ACT_REDIRECT);
+  });
+
+  test(`a connection hashes to the same slot as in earlier versions, IPv${family}`, () => {
+    configure([], { orders: Array.from({ length: SLOTS }, (_, at) => (at === slot ? [1] : [])) });
+    expect({ fromPort: 40_000 }, TC_ACT_REDIRECT);
+    expect({ fromPort: 40_001 }, TC_ACT_REDIRECT);
+    expect({ fromPort: 40_002 }, TC_ACT_UNSPEC);
+  });
+
+  test(`a connection stays on the data path on which it opened, IPv${family}`, () => {
+    configure([1], { flags: FrontendFlag.mixed });
+    expect({}, TC_ACT_REDIRECT);
+    expect(syn, TC_ACT_UNSPEC);
+    expect({}, TC_ACT_UNSPEC);
+    relay.forgetLeft(frontend);
+    expect({}, TC_ACT_REDIRECT);
+  });
+
+  test(`a remapped connection is followed by its sequence numbers, IPv${family}`, () => {
+    configure([0, 1]);
+    expect({ ...syn, sequence: 2 ** 32 - 1 }, TC_ACT_UNSPEC);
+    expect({ sequence: 0 }, TC_ACT_UNSPEC);
+    expect({ sequence: 2 ** 30 }, TC_ACT_REDIRECT);
+    expect({ acknowledges: 2 ** 30 }, TC_ACT_REDIRECT);
+    for (let sequence = 0; sequence <= 2 ** 32; sequence += 2 ** 25) {
+      expect({ sequence, acknowledges: sequence }, TC_ACT_UNSPEC);
+    }
+    expect({ flags: TcpFlag.fin | TcpFlag.ack }, TC_ACT_UNSPEC);
+    expect({ sequence: 1_002 }, TC_ACT_UNSPEC);
+  });
+
+  test(`retransmitted SYNs are listed until the client responds, IPv${family}`, () => {
+    configure([1]);
+    const listed = (): readonly string[] => {
+      const { unanswered, answered } = relay.handshakes.details(frontend);
+      return [
+        ...unanswered.map((each) => `${each.client} ${each.member} ${each.syns} SYNs`),
+        ...answered.map((each) => `${each.client} ${each.member} answered`),
+      ];
+    };
+    expect(syn, TC_ACT_REDIRECT);
+    assert.deepEqual(listed(), []);
+    expect(syn, TC_ACT_REDIRECT);
+    assert.deepEqual(listed(), [`${client} ${net}2 2 SYNs`]);
+    expect({ flags: TcpFlag.rst }, TC_ACT_REDIRECT);
+    assert.deepEqual(listed(), [`${client} ${net}2 answered`]);
+    assert.deepEqual(counts(), ['0/0', '0/1', '0/0']);
+  });
+
+  test(`a returned probe leaves as a SYN with a valid checksum, IPv${family}`, () => {
+    configure([]);
+    setLease(false);
+    relay.armProbe(`${net}2`, 77, 88);
+    const probe = { source, ttl: 17, sequence: 77, acknowledges: 88 };
+
+    const { verdict, frame } = testRun(program, encode(probe));
+    expect({ ...probe, flags: TcpFlag.syn }, TC_ACT_SHOT);
+
+    const expected = encode({ ...probe, ttl: 64, flags: TcpFlag.syn });
+    assert.equal(verdict, TC_ACT_REDIRECT);
+    // The window, and with it the checksum, differ.
+    assert.deepEqual(frame.subarray(0, -6), expected.subarray(0, -6));
+    assert.equal(onesComplementSum(frame), onesComplementSum(expected));
+    assert.deepEqual(relay.probeCounts(), { forwarded: 1, declined: 1 });
+  });
+}
