@@ -37,7 +37,7 @@ export const registerFrontend: Register = (program, context, done) => {
     .option('--check <type>', `health check type: ${checks.join(', ')}`, 'tcp')
     .option('--scheduler <name>', schedulers.join(', '), 'round-robin')
     .option(
-      '--prefer <whom>',
+      '--prefer <policy>',
       "any, or local: prefer this host's backend while it is healthy",
       'any',
     )

@@ -69,7 +69,7 @@ export const registerInit: Register = (program, context, done) => {
     .option('--frontend <port>', 'an additional port, PORT[:tcp|:https]; repeatable', listed, [])
     .option('--interface <name>', 'VIP interface on this host (default: chosen by subnet)')
     .option('--name <name>', 'node name (default: the host name)')
-    .option('--cluster-name <name>', 'of the cluster', 'holdfast')
+    .option('--cluster-name <name>', 'name of the cluster', 'holdfast')
     .option('--advertise <host:port>', "address for peers (default: from the VIP's subnet)")
     .option(
       '--http-listen <host:port>',
