@@ -33,10 +33,15 @@ export class Announcer {
     return this.#start + offsetOf(this.#passed);
   }
 
-  /** Whether to announce now. Several that are overdue count as one. */
-  due(now: Millis): boolean {
+  /**
+   * Whether to announce now. Several that are overdue count as one.
+   *
+   * @param slowdown multiplies the time until the next refresh
+   */
+  due(now: Millis, slowdown = 1): boolean {
     if (now < this.nextDeadline()) return false;
     while (now >= this.nextDeadline()) this.#passed++;
+    if (this.#passed >= BURST_MS.length) this.#passed += slowdown - 1;
     return true;
   }
 }

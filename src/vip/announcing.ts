@@ -1,14 +1,22 @@
-/**
- * Sends the announcements of the VIPs that are held, when their schedules say so. Before anything
- * leaves it asks whether the VIPs may still be held; what follows from a "no" is the asker's
- * matter.
- */
+/** Announces held VIPs by gratuitous ARP and unsolicited NA, each on its own schedule. */
 import type { Clock, Millis, Timer } from '../base/clock.ts';
 import { ipFamily } from '../base/ip.ts';
 import type { Logger } from '../base/log.ts';
 import { Announcer } from './announcer.ts';
 import { announcement, gatewayQuestion } from './frames.ts';
-import type { AddressTable, AnnounceLink, DefaultRoute, Link, VipPlacement } from './ports.ts';
+import type {
+  AddressTable,
+  AnnounceLink,
+  DefaultRoute,
+  Link,
+  Place,
+  VipAnnouncer,
+  VipPlacement,
+} from './ports.ts';
+
+/** VIPs handled in one turn of the event loop, and the pause in which the lease can be renewed. */
+export const BATCH_SIZE = 32;
+export const BATCH_PAUSE_MS: Millis = 2;
 
 export interface AnnouncingParts {
   readonly clock: Clock;
@@ -17,12 +25,6 @@ export interface AnnouncingParts {
   readonly log: Logger;
   /** Looks at the lease, and acts where it is over; whether announcing is right at `now`. */
   readonly mayAnnounce: (now: Millis) => boolean;
-}
-
-/** A VIP and the link that it has come to. */
-export interface Place {
-  readonly vip: VipPlacement;
-  readonly link: Link & { readonly mac: string };
 }
 
 interface Announced {
@@ -35,7 +37,7 @@ interface Announced {
   carriers: readonly string[];
 }
 
-export class Announcing {
+export class Announcing implements VipAnnouncer {
   readonly #parts: AnnouncingParts;
   readonly #announced = new Map<string, Announced>();
   #timer: Timer | null = null;
@@ -59,7 +61,10 @@ export class Announcing {
       const schedule = new Announcer(now);
       this.#announced.set(vip.address, { vip, schedule, mac, up, carrierChanges, carriers });
     }
-    this.#sendDue(now);
+    this.#sendDue(
+      places.flatMap(({ vip }) => this.#announced.get(vip.address) ?? []),
+      now,
+    );
     this.#schedule();
   }
 
@@ -80,7 +85,7 @@ export class Announcing {
     entry.carriers = link.carriers;
     if (!moved && !returned && !rerouted) return;
     entry.schedule.restart(this.#parts.clock.now());
-    this.#schedule();
+    this.#wakeIn(0);
   }
 
   /** Says once more, out of turn, where the VIP is: somebody else has claimed it. */
@@ -97,19 +102,33 @@ export class Announcing {
   }
 
   #schedule(): void {
-    this.#cancel();
     if (this.#announced.size === 0) return;
+    let next = Number.POSITIVE_INFINITY;
+    for (const { schedule } of this.#announced.values()) {
+      next = Math.min(next, schedule.nextDeadline());
+    }
+    const delayMs = next - this.#parts.clock.now();
+    this.#wakeIn(delayMs > 0 ? delayMs : BATCH_PAUSE_MS);
+  }
+
+  #wakeIn(delayMs: Millis): void {
+    this.#cancel();
     const { clock, mayAnnounce } = this.#parts;
-    const deadlines = [...this.#announced.values()].map(({ schedule }) => schedule.nextDeadline());
-    this.#timer = clock.after(Math.min(...deadlines) - clock.now(), () => {
+    this.#timer = clock.after(delayMs, () => {
       const now = clock.now();
-      if (mayAnnounce(now)) this.#sendDue(now);
+      if (mayAnnounce(now)) this.#sendDue(this.#announced.values(), now);
       this.#schedule();
     });
   }
 
-  #sendDue(now: Millis): void {
-    this.#send([...this.#announced.values()].filter(({ schedule }) => schedule.due(now)));
+  /** Sends one batch. Refreshes slow down as VIPs are added, so their total rate is bounded. */
+  #sendDue(entries: Iterable<Announced>, now: Millis): void {
+    const slowdown = Math.ceil(this.#announced.size / BATCH_SIZE);
+    const batch: Announced[] = [];
+    for (const entry of entries) {
+      if (entry.schedule.due(now, slowdown) && batch.push(entry) === BATCH_SIZE) break;
+    }
+    this.#send(batch);
   }
 
   /** The links first; their gateways must be looked up. */

@@ -13,15 +13,18 @@ import { InvariantViolation } from '../base/assert.ts';
 import type { Clock, Millis, Timer } from '../base/clock.ts';
 import { describeError } from '../base/errors.ts';
 import type { Logger } from '../base/log.ts';
-import { Announcing, type Place, placeOf } from './announcing.ts';
+import { Announcing, BATCH_PAUSE_MS, BATCH_SIZE, placeOf } from './announcing.ts';
 import { Guard } from './guard.ts';
 import { type Eligibility, linkTrouble, vipEligibility } from './placement.ts';
-import { plan, samePlacement, samePlacements, vipsOf } from './plan.ts';
+import { memberOf, plan, samePlacements, vipsOf } from './plan.ts';
 import type {
   AddressTable,
   AnnounceLink,
+  AnnouncerFactory,
   Fence,
   Link,
+  Place,
+  VipAnnouncer,
   VipDesired,
   VipPlacement,
   VipView,
@@ -55,6 +58,10 @@ export interface VipControllerParts {
   readonly log: Logger;
   /** Holding ends so long before the lease does. */
   readonly marginMs: Millis;
+  /** The default announces every VIP by ARP or NDP. */
+  readonly announcer?: AnnouncerFactory | undefined;
+  /** Infinite for a table whose entries neither expire nor can be changed by other processes. */
+  readonly passEveryMs?: Millis;
 }
 
 /** One VIP began or ended to be held here. */
@@ -97,7 +104,8 @@ export class VipController {
   readonly #reports: Reports;
   readonly #guard: Guard;
   readonly #listeners: ((transition: VipTransition) => void)[] = [];
-  readonly #announcing: Announcing;
+  readonly #neighbours: Announcing;
+  readonly #announcing: VipAnnouncer;
   readonly #counters: OwnCounters = {
     claims: 0,
     withdrawals: 0,
@@ -116,6 +124,7 @@ export class VipController {
   #watch: { close(): void } | null = null;
   #dropTimer: Timer | null = null;
   #tidyTimer: Timer | null = null;
+  #batchTimer: Timer | null = null;
 
   constructor(parts: VipControllerParts) {
     this.#parts = parts;
@@ -127,7 +136,8 @@ export class VipController {
       return false;
     };
     const { clock, link, table, log } = parts;
-    this.#announcing = new Announcing({ clock, link, table, log, mayAnnounce });
+    this.#neighbours = new Announcing({ clock, link, table, log, mayAnnounce });
+    this.#announcing = parts.announcer?.(this.#neighbours, mayAnnounce) ?? this.#neighbours;
   }
 
   /** Removes what a former process left, and begins to watch. Nothing is held before. */
@@ -229,7 +239,7 @@ export class VipController {
   }
 
   counters(): Readonly<VipCounters> {
-    const { sent, failed } = this.#announcing.counters;
+    const { sent, failed } = this.#neighbours.counters;
     return { ...this.#counters, announcementsSent: sent, announcementsFailed: failed };
   }
 
@@ -313,7 +323,7 @@ export class VipController {
   }
 
   #reconcile(links: readonly Link[]): void {
-    const { clock, table } = this.#parts;
+    const { clock, table, passEveryMs = PASS_EVERY_MS } = this.#parts;
     const now = clock.now();
     const steps = plan({
       vips: this.#desired.vips,
@@ -322,16 +332,19 @@ export class VipController {
       held: [...this.#held.values()].map((held) => held.vip),
     });
     const leaving = steps.filter((step) => step.kind === 'withdraw');
-    for (const { address, reason } of leaving) this.#withdraw([address], reason);
-    this.#claim(vipsOf(steps, 'claim', 'restore'), links);
+    for (const [reason, group] of Map.groupBy(leaving, (step) => step.reason)) {
+      const addresses = group.map(({ address }) => address);
+      this.#withdraw(addresses, reason);
+    }
+    this.#claimInBatches(vipsOf(steps, 'claim', 'restore'), links);
     this.#keep(vipsOf(steps, 'keep'), links);
     for (const step of steps) {
       if (step.kind === 'wait') this.#explain(step.vip.address, step.reason);
     }
     if (leaving.length > 0) this.#guard.arm(this.#toGuard(), links);
-    if (now >= this.#refreshAt) this.#refreshAt = now + PASS_EVERY_MS;
+    if (now >= this.#refreshAt) this.#refreshAt = now + passEveryMs;
     const complete = this.#held.size === this.#desired.vips.length;
-    this.#nextPassAt = now + (complete ? PASS_EVERY_MS : RETRY_EVERY_MS);
+    this.#nextPassAt = now + (complete ? passEveryMs : RETRY_EVERY_MS);
     this.#scheduleDrop();
   }
 
@@ -347,13 +360,25 @@ export class VipController {
 
   /** What is to be guarded: what is desired, and what is held elsewhere until it has gone. */
   #toGuard(): readonly VipPlacement[] {
+    const isDesired = memberOf(this.#desired.vips);
     const leaving = [...this.#held.values()]
       .map(({ vip }) => vip)
-      .filter((held) => !this.#desired.vips.some((vip) => samePlacement(vip, held)));
+      .filter((held) => !isDesired(held));
     return [...this.#desired.vips, ...(this.#desired.awaited ?? []), ...leaving];
   }
 
-  /** All of them at once: what a client waits for is the last one. */
+  /** The next plan or release cancels the remaining batches. */
+  #claimInBatches(vips: readonly VipPlacement[], links: readonly Link[]): void {
+    this.#batchTimer?.cancel();
+    if (vips.length > BATCH_SIZE) {
+      this.#batchTimer = this.#parts.clock.after(BATCH_PAUSE_MS, () => {
+        if (this.#isSafe()) this.#claimInBatches(vips.slice(BATCH_SIZE), links);
+        else this.#pass();
+      });
+    }
+    this.#claim(vips.slice(0, BATCH_SIZE), links);
+  }
+
   #claim(vips: readonly VipPlacement[], links: readonly Link[]): void {
     const { clock, fence } = this.#parts;
     const { hold } = this.#desired;
@@ -368,13 +393,13 @@ export class VipController {
       return;
     }
     fence.open(this.#deadline);
-    const former = new Map(this.#held);
+    const former = new Map(put.map(({ vip }) => [vip.address, this.#held.get(vip.address)]));
     for (const { vip } of put) {
       const claimedAt = former.get(vip.address)?.claimedAt ?? now;
       this.#held.set(vip.address, { vip, epoch: hold.epoch, claimedAt });
     }
     this.#announcing.begin(put);
-    for (const { vip } of put) this.#claimed(vip, !former.has(vip.address), now);
+    for (const { vip } of put) this.#claimed(vip, former.get(vip.address) === undefined, now);
   }
 
   /** Those that could be put; what is left of the others goes. */
@@ -422,6 +447,7 @@ export class VipController {
   /** Lets go of everything. Whatever fails, the rest is tried; then the first failure is thrown. */
   #letGo(reason: string): void {
     const { fence, table } = this.#parts;
+    this.#batchTimer?.cancel();
     this.#dropTimer?.cancel();
     this.#dropTimer = null;
     this.#nextPassAt = Number.NEGATIVE_INFINITY;

@@ -27,27 +27,39 @@ export type Step =
 
 /** The steps to take, in this order, while the lease allows to hold. */
 export function plan(situation: Situation): Step[] {
-  const { vips, ours, held } = situation;
-  const stale = [...ours, ...held].filter(
-    (present) => !vips.some((vip) => samePlacement(vip, present)),
-  );
-  const leaving = new Set(stale.map((present) => present.address));
-  return [
-    ...[...leaving].map((address): Step => {
-      return { kind: 'withdraw', address, reason: 'no longer assigned to this host' };
-    }),
-    ...vips.flatMap((vip) => stepsFor(vip, situation, leaving)),
-  ];
+  const { vips, links, ours, held } = situation;
+  const [isWanted, isPresent, isHeld] = [memberOf(vips), memberOf(ours), memberOf(held)];
+  const stale = [...ours, ...held].filter((vip) => !isWanted(vip));
+  const leaving = new Set(stale.map(({ address }) => address));
+  const steps = [...leaving].map((address): Step => {
+    return { kind: 'withdraw', address, reason: 'no longer assigned to this host' };
+  });
+  for (const vip of vips) {
+    // A stale duplicate on another link is withdrawn by address, which removes this one too.
+    const stays = !leaving.has(vip.address);
+    steps.push(...stepsFor(vip, links, stays && isPresent(vip), stays && isHeld(vip)));
+  }
+  return steps;
 }
 
-function stepsFor(vip: VipPlacement, situation: Situation, leaving: ReadonlySet<string>): Step[] {
-  // A stale duplicate on another link is withdrawn by address, so that this one goes with it.
-  const cleared = leaving.has(vip.address);
-  const present = !cleared && situation.ours.some((other) => samePlacement(vip, other));
-  const held = !cleared && situation.held.some((other) => samePlacement(vip, other));
+/** A constant-time membership test. */
+export function memberOf(vips: readonly VipPlacement[]): (vip: VipPlacement) => boolean {
+  const byLink = new Map<string, Set<string>>();
+  for (const { address, interface: link } of vips) {
+    byLink.set(link, (byLink.get(link) ?? new Set<string>()).add(address));
+  }
+  return (vip) => byLink.get(vip.interface)?.has(vip.address) === true;
+}
+
+function stepsFor(
+  vip: VipPlacement,
+  links: readonly Link[],
+  present: boolean,
+  held: boolean,
+): Step[] {
   // Without carrier an address harms nobody, and local clients may still use it.
   if (present && held) return [{ kind: 'keep', vip }];
-  const reason = linkTrouble(vip.interface, situation.links);
+  const reason = linkTrouble(vip.interface, links);
   if (reason === null) return [held ? { kind: 'restore', vip } : { kind: 'claim', vip }];
   const wait: Step = { kind: 'wait', vip, reason };
   return present || held ? [{ kind: 'withdraw', address: vip.address, reason }, wait] : [wait];

@@ -114,6 +114,33 @@ export interface Fence {
   disarm(): void;
 }
 
+/** A VIP and the link on which it is held. */
+export interface Place {
+  readonly vip: VipPlacement;
+  readonly link: Link & { readonly mac: string };
+}
+
+/** Tells the network which VIPs this host holds. Runs on the lease's thread: must not block. */
+export interface VipAnnouncer {
+  /** The VIPs are held from now on. Repeated for a VIP that had to be restored. */
+  begin(places: readonly Place[]): void;
+  /** The current state of a held VIP's link. */
+  see(vip: VipPlacement, link: Link): void;
+  /** Another host has claimed the VIP. */
+  defend(address: string): void;
+  /** The VIP is about to be released. Also called for VIPs that were never announced. */
+  end(address: string): void;
+}
+
+/**
+ * Builds a controller's announcer, which may delegate VIPs to `neighbours` (ARP and NDP). Before a
+ * delayed announcement it must call `mayAnnounce`, which releases the VIPs if the deadline is past.
+ */
+export type AnnouncerFactory = (
+  neighbours: VipAnnouncer,
+  mayAnnounce: (now: Millis) => boolean,
+) => VipAnnouncer;
+
 /** Raw frames on the VIP's links. */
 export interface AnnounceLink {
   /** Sends one frame; errors of a link that is going away are reported, not thrown. */

@@ -19,8 +19,9 @@ export class Reports {
 
   /** Forgets every VIP but these. */
   keepOnly(addresses: readonly string[]): void {
-    for (const address of [...this.#reports.keys()]) {
-      if (!addresses.includes(address)) this.#reports.delete(address);
+    const kept = new Set(addresses);
+    for (const address of this.#reports.keys()) {
+      if (!kept.has(address)) this.#reports.delete(address);
     }
   }
 

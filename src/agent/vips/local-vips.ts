@@ -18,6 +18,7 @@ import { VipController } from '../../vip/controller.ts';
 import type {
   AddressTable,
   AnnounceLink,
+  AnnouncerFactory,
   ClaimSource,
   Link,
   VipPlacement,
@@ -33,6 +34,7 @@ export interface LocalVipsParts {
   readonly table: AddressTable;
   readonly fence: HostFence;
   readonly link: AnnounceLink;
+  readonly announcer?: AnnouncerFactory;
   readonly source: ClaimSource;
   readonly view: () => ClusterView;
   /** Called when what this host may hold may have changed. */
@@ -65,11 +67,19 @@ export class LocalVips implements VipHolder {
   #toldTrouble: string | null = null;
 
   constructor(parts: LocalVipsParts) {
-    const { clock, log, table, fence, link, source, view, onChange } = parts;
+    const { clock, log, table, fence, link, announcer, source, view, onChange } = parts;
     this.#parts = parts;
     this.#places = new Places(clock);
     this.#unmanaged = new UnmanagedVips(parts.unmanaged ?? UNTOLD);
-    this.#vip = new VipController({ clock, table, fence, link, log, marginMs: agentMarginMs });
+    this.#vip = new VipController({
+      clock,
+      table,
+      fence,
+      link,
+      announcer,
+      log,
+      marginMs: agentMarginMs,
+    });
     this.#claimants = new Claimants({
       clock,
       log,
