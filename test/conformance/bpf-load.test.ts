@@ -35,3 +35,11 @@ test('a program that the kernel refuses is refused with the reason, not with sta
     message: 'the kernel refused the fence program: R0 !read_ok',
   });
 });
+
+test('the reason is reported also at the end of a long verifier log', () => {
+  const readUninitialized = Buffer.from('bf20000000000000', 'hex'); // r0 = r2
+  const body = Array.from({ length: 8_000 }, () => CLEAR_R0);
+  const program = Buffer.concat([...body, readUninitialized, EXIT]);
+
+  assert.throws(() => loadClassifier(program, 'holdfast_test'), { message: /R2 !read_ok$/ });
+});

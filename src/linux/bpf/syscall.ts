@@ -60,7 +60,9 @@ const NAME_BYTES = 15;
 const CHAIN_MAX = 64;
 /** What wakes a thread without a signal (live patches, the freezer) does so once. */
 const LOAD_ATTEMPTS = 50;
-const VERIFIER_LOG_BYTES = 64 * 1024;
+/** Before Linux 6.4, a log that overflows loses its end, which states the reason. */
+const VERIFIER_LOG_BYTES = 8 * 1024 * 1024;
+const REPORTED_LOG_BYTES = 16 * 1024;
 const VERIFIER_FIGURES = /^(processed \d+ insns|verification time|stack depth|$)/;
 
 export type TcxHook = typeof TCX_INGRESS | typeof TCX_EGRESS;
@@ -170,7 +172,6 @@ export function loadSocketLookup(instructions: Buffer, name: string): number {
 
 function load(kind: ProgramKind, instructions: Buffer, name: string): number {
   const licence = Buffer.from('GPL\0');
-  const log = Buffer.alloc(VERIFIER_LOG_BYTES);
   const attributes = Buffer.alloc(72);
   attributes.writeUInt32LE(kind.type, 0);
   attributes.writeUInt32LE(instructions.length / 8, 4);
@@ -178,12 +179,14 @@ function load(kind: ProgramKind, instructions: Buffer, name: string): number {
   attributes.writeBigUInt64LE(addressOf(licence), 16);
   attributes.write(name, 48, NAME_BYTES, 'latin1');
   attributes.writeUInt32LE(kind.attachType, 68);
-  const keep = [instructions, licence, log];
+  const keep = [instructions, licence];
   try {
     return loadProgram(attributes, keep);
   } catch (error) {
-    // Once more with a log: it costs time, and only a refusal has something to say.
+    // Retry with the verifier's log, which is too slow to enable on every load.
     if (!(error instanceof KernelError) || error.errno === Errno.EPERM) throw error;
+    const log = Buffer.alloc(VERIFIER_LOG_BYTES);
+    keep.push(log);
     attributes.writeUInt32LE(1, 24);
     attributes.writeUInt32LE(log.length, 28);
     attributes.writeBigUInt64LE(addressOf(log), 32);
@@ -191,7 +194,7 @@ function load(kind: ProgramKind, instructions: Buffer, name: string): number {
       closeFd(loadProgram(attributes, keep));
     });
     if (retried) throw error;
-    const text = log.toString('latin1').replace(/\0.*$/s, '').trim();
+    const text = log.subarray(0, log.indexOf(0)).subarray(-REPORTED_LOG_BYTES).toString().trim();
     throw new OperatingError({
       code: `${kind.what}-refused`,
       message: `the kernel refused the ${kind.what} program: ${verdictIn(text)}`,
