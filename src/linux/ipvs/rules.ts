@@ -82,7 +82,7 @@ const TABLE_BODY = `${declare(4)}${declare(6)}  set ports { type inet_service; }
   }
   chain refuse {
     meta l4proto tcp reject with tcp reset
-    reject with icmpx port-unreachable
+    reject with icmpx type port-unreachable
   }
   chain arriving {
     type filter hook input priority ${BEFORE_INPUT}; policy accept;

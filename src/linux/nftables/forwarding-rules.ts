@@ -224,8 +224,8 @@ export const REFUSING = `  chain refusing {
     ${OPENS} ip daddr . meta l4proto . th dport @refused4 reject with tcp reset
     ${OPENS} ip6 daddr . meta l4proto . th dport @refused6 reject with tcp reset
     meta l4proto != udp accept
-    ip daddr . meta l4proto . th dport @refused4 reject with icmpx port-unreachable
-    ip6 daddr . meta l4proto . th dport @refused6 reject with icmpx port-unreachable
+    ip daddr . meta l4proto . th dport @refused4 reject with icmpx type port-unreachable
+    ip6 daddr . meta l4proto . th dport @refused6 reject with icmpx type port-unreachable
   }
 `;
 
