@@ -22,3 +22,5 @@ modprobe -a veth bridge dummy bonding 8021q ip_vs ip_vs_rr ip_vs_wrr ip_vs_wlc i
 ip link set lo up
 # As in the systemd unit. Before Linux 5.11, eBPF maps count as locked memory.
 ulimit -l unlimited
+# Loads nft and its libraries into the page cache, so that the agent's first call does not time out.
+nft list tables

@@ -45,6 +45,8 @@ const kernelWords = ['console=ttyS0', 'quiet', 'panic=-1', 'random.trust_cpu=on'
 export interface Job {
   /** Default: 6.1. */
   readonly kernel?: KernelSeries;
+  /** Default: 2. On a busy host one is faster, because virtual CPUs spin waiting for each other. */
+  readonly cpus?: number;
   /** Lines of sh(1), run as root in the machine. */
   readonly script: string;
   /** The machine is switched off after so long, whatever it does. */
@@ -78,7 +80,7 @@ async function boot(job: Job, kernel: Kernel, directory: string): Promise<Ending
   const script = join(directory, 'job.sh');
   writeFileSync(script, jobScript(kernel, job.script, nonce));
   const console = join(directory, 'console.log');
-  const machine = spawn('setpriv', machineArguments(kernel, directory), {
+  const machine = spawn('setpriv', machineArguments(kernel, directory, job.cpus ?? 2), {
     stdio: ['ignore', 'pipe', 'inherit'],
   });
   const forget = endWith(machine, directory);
@@ -108,10 +110,19 @@ async function boot(job: Job, kernel: Kernel, directory: string): Promise<Ending
   return { status, trouble: `${why}; the kernel's last words:\n${said}` };
 }
 
-function machineArguments(kernel: Kernel, directory: string): string[] {
+function machineArguments(kernel: Kernel, directory: string, cpus: number): string[] {
   return [
     ...['--pdeathsig', 'KILL', 'qemu-system-x86_64'],
-    ...['-accel', 'tcg,thread=multi', '-cpu', 'max', '-smp', '2', '-m', '2048'],
+    ...[
+      '-accel',
+      'tcg,thread=multi',
+      '-cpu',
+      'qemu64,+rdrand,+ssse3,+sse4.1,+sse4.2,+popcnt',
+      '-smp',
+      String(cpus),
+      '-m',
+      '2048',
+    ],
     ...['-nodefaults', '-no-user-config', '-display', 'none', '-no-reboot'],
     ...['-kernel', join(kernel.path, 'boot', `vmlinuz-${kernel.version}`)],
     ...['-initrd', initramfs(kernel, directory)],

@@ -22,7 +22,7 @@ const timeoutMs = 3_600_000;
 const kernels: readonly KernelSeries[] = ['5.10', '6.1'];
 
 const conformance = (name: string): string => `test/conformance/${name}.test.ts`;
-const short = ['fence-packets', 'fence-order', 'relay-load'].map(conformance);
+const short = ['fence-packets', 'fence-order', 'relay-load', 'relay-packets'].map(conformance);
 const guards = [...short, ...['fence-port', 'steering', 'unprivileged'].map(conformance)];
 
 const { values, positionals: named } = parseArgs({
@@ -55,7 +55,8 @@ async function runOn(kernel: KernelSeries, directory: string): Promise<void> {
     'exit $status',
   ].join('\n');
   const onLine = (line: string): void => console.log(line);
-  const { status, trouble } = await runInMachine({ kernel, script, timeoutMs, onLine });
+  const cpus = files.every((file) => guards.includes(file)) ? 1 : 2;
+  const { status, trouble } = await runInMachine({ kernel, cpus, script, timeoutMs, onLine });
   if (status === 0) return;
   console.error(`test VM with Linux ${kernel}: ${status === null ? trouble : 'a test failed'}`);
   process.exitCode = 1;
