@@ -61,6 +61,7 @@ static __always_inline struct bpf_sock *lookup_socket(struct __sk_buff *skb, str
     copy_ipv6(tuple->ipv6.daddr, address);
     tuple->ipv6.sport = client_port;
     tuple->ipv6.dport = port;
+    keep_branches_apart();
     return bpf_skc_lookup_tcp(skb, tuple, sizeof(tuple->ipv6), BPF_F_CURRENT_NETNS, 0);
   }
   tuple->ipv4.saddr = ipv4_of(&packet->flow.client);

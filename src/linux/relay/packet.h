@@ -70,6 +70,14 @@ struct packet {
 
 _Static_assert(sizeof(struct packet) <= SCRATCH_BYTES, "update SCRATCH_BYTES and layout.ts");
 
+/*
+ * Keeps clang from merging accesses to different fields in two branches into one access with a
+ * variable offset, which older verifiers reject without CAP_PERFMON.
+ */
+static __always_inline void keep_branches_apart(void) {
+  barrier();
+}
+
 static __always_inline bool is_syn(const struct packet *packet) {
   return packet->tcp.syn && !packet->tcp.ack;
 }
@@ -94,6 +102,7 @@ static __always_inline bool parse_tcp(struct __sk_buff *skb, struct packet *pack
   packet->flow.frontend.port = packet->tcp.dest;
   packet->seq = bpf_ntohl(packet->tcp.seq);
   packet->ack_seq = bpf_ntohl(packet->tcp.ack_seq);
+  keep_branches_apart();
   return true;
 }
 
@@ -151,6 +160,7 @@ static __always_inline bool parse_packet(struct __sk_buff *skb, struct packet *p
     copy_ipv6(&packet->flow.client, &ip->v6.saddr);
     copy_ipv6(&packet->flow.frontend.vip, &ip->v6.daddr);
     protocol = ip->v6.nexthdr;
+    keep_branches_apart();
   } else {
     return false;
   }

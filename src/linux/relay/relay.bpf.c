@@ -133,7 +133,9 @@ static __always_inline __u32 slot_of(const struct packet *packet, const struct f
 /* Finds the next stop in the connection's order, after the members that have declined. */
 static __always_inline struct route
 next_route(struct packet *packet, const struct frontend *frontend, enum origin origin) {
-  __u32 eligible = is_syn(packet) ? frontend->accepting : frontend->alive;
+  __u32 eligible = frontend->alive;
+  keep_branches_apart();
+  if (is_syn(packet)) eligible = frontend->accepting;
   __u32 declined = origin == RETURNED ? (TTL_FIRST_RETURN - packet->ttl) / 2u + 1 : 0;
   struct route route = {.member = NO_MEMBER};
 
@@ -250,6 +252,8 @@ SEC("tc") int relay(struct __sk_buff *skb) {
   if (!frontend) return skb->priority == TAG_BRIDGED ? deliver(skb, TAG_ACCEPTED) : TC_ACT_UNSPEC;
 
   enum origin origin = origin_of(skb, packet);
+  /* Otherwise clang tests the map pointer again, which older verifiers reject. */
+  barrier_var(origin);
   if (origin == RETURNED) {
     struct probe *probe = find_probe(packet);
 
