@@ -90,6 +90,7 @@ import { createWorkerHost } from './linux/process/worker-process.ts';
 import { formerRelay } from './linux/relay/former.ts';
 import { RelayForwarder } from './linux/relay/forwarder.ts';
 import { createRelayTrial } from './linux/relay/trial.ts';
+import { ebpfResponders } from './linux/responder/responder.ts';
 import { openElectionSocket } from './linux/sockets/election-socket.ts';
 import { hurry } from './linux/sockets/tcp-options.ts';
 import { systemCrypto } from './pki/crypto.ts';
@@ -436,6 +437,7 @@ class Agent {
     this.#addresses.stop();
     await attempt(log, 'vip', () => this.#vips.retire());
     await sleep(this.#parts.clock, CLAIM_MS);
+    await attempt(log, 'services', () => this.#member.serviceVips.stop());
     await attempt(log, 'lb', () => this.#lb.stop(DRAIN_MS));
     // Peers dial anew at once, and the successor has better things to do in its first moments.
     await attempt(log, 'rpc', () => this.#rpc.close());
@@ -521,6 +523,7 @@ class Agent {
         selfId: config.node.id,
         holdDown: { ...defaultHoldDown, holdMs: config.preemptDelaySeconds * 1_000 },
       },
+      responders: ebpfResponders,
       source: createClaimSource(clock, rivalOf),
       unmanaged: { filesNaming, note: (unmanaged) => noteUnmanaged(paths.dataDir, unmanaged) },
       transport: {
@@ -578,6 +581,7 @@ class Agent {
         }),
         ...this.#copies.list(),
         ...this.#vips.alarms(),
+        ...this.#member.serviceVips.alarms(),
         ...diskAlarms(this.#node.diskTrouble()),
         ...this.#http.alarms(),
       ],

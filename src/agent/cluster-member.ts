@@ -5,29 +5,24 @@
 import type { Millis } from '../base/clock.ts';
 import { Duties, type DutiesParts } from '../cluster/duties.ts';
 import { type GrantHolder, Grants } from '../cluster/grants/grants.ts';
-import { allVips } from '../cluster/grants/placement.ts';
 import { ClusterNode } from '../cluster/node/node.ts';
 import type { NodeOptions, NodePorts } from '../cluster/node/parts.ts';
 import { agentMarginMs } from '../cluster/timing/timing.ts';
 import type { LeaseView } from '../raft/types.ts';
 import { LocalVips, type LocalVipsParts } from './vips/local-vips.ts';
 import { QuietPeriod } from './vips/quiet-period.ts';
+import { ServiceVips, type ServiceVipsDeps } from './vips/service-vips.ts';
 
 /** The successor claims in these moments, perhaps on the same processors: nothing else begins. */
 export const CLAIM_MS: Millis = 60;
 
-const holdsNothing: GrantHolder = {
-  assign: () => undefined,
-  extend: () => undefined,
-  refusals: () => [allVips],
-};
-
 export interface ClusterMemberParts
   extends Omit<NodePorts, 'sink'>,
     Omit<LocalVipsParts, 'view' | 'onChange'>,
+    Pick<ServiceVipsDeps, 'responders'>,
     Pick<DutiesParts, 'balance'> {
   readonly options: NodeOptions;
-  /** Holds this member's Service VIPs. */
+  /** Replaces {@link ClusterMember.serviceVips} as the holder of grants, for simulations. */
   readonly grantHolder?: GrantHolder;
   /** Told of the lease before anything is done about it. */
   readonly onLease?: (lease: LeaseView) => void;
@@ -42,6 +37,7 @@ export interface ClusterMemberParts
 export class ClusterMember {
   readonly node: ClusterNode;
   readonly vips: LocalVips;
+  readonly serviceVips: ServiceVips;
   readonly grants: Grants;
   readonly #parts: ClusterMemberParts;
   readonly #duties: Duties;
@@ -77,16 +73,18 @@ export class ClusterMember {
       },
       onMessage: (message) => this.grants.received(message),
     });
+    this.serviceVips = new ServiceVips(parts);
     this.grants = new Grants({
       clock,
       log: parts.log,
       rng: parts.rng,
       node: this.node,
-      holder: parts.grantHolder ?? holdsNothing,
+      holder: parts.grantHolder ?? this.serviceVips,
       send: (message) => parts.transport.send(message),
     });
     this.#hostLook = new QuietPeriod(clock, CLAIM_MS, () => {
       this.#duties.hostChanged();
+      this.serviceVips.hostChanged();
       onHostChange?.();
     });
   }
@@ -94,6 +92,7 @@ export class ClusterMember {
   /** Removes what a former process left of the VIPs (rule R11). Nobody may claim before. */
   clean(): void {
     this.vips.start();
+    this.serviceVips.start();
   }
 
   /** Takes part from now on. */

@@ -73,14 +73,14 @@ export class Duties implements LeaseSink {
   #mayRenew(lease: LeaseView, view: ClusterView): boolean {
     if (this.#held === null || lease.role !== 'leader') return false;
     if (lease.released || lease.wantsRelease) return false;
-    if (this.#held.term !== lease.term || this.#held.state !== view.state) return false;
+    if (this.#held.term !== lease.term || affectsDuties(this.#held.state, view.state)) return false;
     return this.#parts.clock.now() < lease.deadline - this.#parts.marginMs;
   }
 
   #viewChanged(): void {
     if (this.#node === null) return;
     const view = this.#node.view();
-    if (view.state !== this.#state) {
+    if (this.#state === null || affectsDuties(this.#state, view.state)) {
       this.#state = view.state;
       this.#lookAtHost(view);
       this.#parts.balance(assign(view, this.#self, view.atMs).lb.frontends);
@@ -98,4 +98,9 @@ export class Duties implements LeaseSink {
     this.#held = vip.hold === null ? null : { term: vip.hold.epoch, state: view.state };
     this.#parts.vip.take(vip);
   }
+}
+
+/** Service VIPs change the state often, and no duty depends on them. */
+function affectsDuties(before: ClusterState, after: ClusterState): boolean {
+  return before.spec !== after.spec || before.members !== after.members;
 }

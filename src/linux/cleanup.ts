@@ -16,6 +16,7 @@ import { nftSync, removeTable, tableExists } from './nftables/nft.ts';
 import { TRIAL_TABLE } from './packets/trial.ts';
 import { removeRelay } from './relay/relay.ts';
 import { RELAY_TABLE } from './relay/rules.ts';
+import { removeResponder } from './responder/responder.ts';
 
 export interface SweepOptions {
   /** Leaves the fences: somebody else has put a VIP here, and nothing else would keep it mute. */
@@ -30,6 +31,7 @@ export function sweep({ fencesStay = false }: SweepOptions = {}): string[] {
   try {
     return [
       ...sweepAddresses(socket),
+      ...removeResponder(),
       ...(fencesStay ? [] : [...sweepFences(socket), ...removeNftFence()]),
       // The static rule against questions on other links is one of the fences.
       ...removeTables(fencesStay ? ['inet'] : ['inet', 'arp']),

@@ -27,6 +27,8 @@ import type { Direction } from './fence-program.ts';
 import { attachTcxFirst, detachTcxById, programId, programName, queryTcx, Tcx } from './syscall.ts';
 
 const LOOPBACK_INDEX = 1;
+/** The programs of this process, which each renewal can recognize without a netlink dump. */
+const loadedIds = new Set<number>();
 
 interface Program {
   readonly fd: number;
@@ -114,7 +116,7 @@ export class Attachment {
   #isPreceded(index: number, chain: readonly number[]): boolean {
     const hook = { index, direction: this.#options.direction };
     const ahead = leading(chain, (id) => !this.#isCopy(id));
-    return ahead.some((id) => !isOurProgram(this.#socket, hook, id));
+    return ahead.some((id) => !loadedIds.has(id) && !isOurProgram(this.#socket, hook, id));
   }
 
   #chain(index: number): readonly number[] {
@@ -129,11 +131,12 @@ export class Attachment {
     const fd = this.#options.load();
     const program = { fd, id: programId(fd) };
     this.#copies.push(program);
+    loadedIds.add(program.id);
     return program;
   }
 }
 
-/** Whether a TCX program is the fence or the relay, of this agent or a previous one. */
+/** Whether a TCX program belongs to this agent or a previous one. */
 export function isOurProgram(socket: NetlinkSocket, hook: Hook, id: number): boolean {
   return belongsTo(OUR_FILTERS, id, listFilters(socket, hook));
 }

@@ -3,7 +3,7 @@
 
 #include "common.h"
 
-/* Array of __u64, indexed by enum cell. A further deadline needs only a further cell. */
+/* Array of __u64, indexed by enum cell. */
 extern struct bpf_map cells;
 
 enum cell {
@@ -11,6 +11,8 @@ enum cell {
   CELL_LEASE_DEADLINE = 0,
   /* Number of frames that the fence has dropped. */
   CELL_DROPS = 1,
+  /* End of the grant, for Service VIPs. */
+  CELL_GRANT_DEADLINE = 2,
 };
 
 /* Whether the deadline in `cell` is in the future. A missing deadline counts as expired. */

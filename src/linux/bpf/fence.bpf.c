@@ -7,25 +7,7 @@
  */
 #include "common.h"
 #include "deadline.h"
-
-#include <linux/icmpv6.h>
-#include <linux/if_ether.h>
-#include <linux/in.h>
-#include <linux/ip.h>
-#include <linux/ipv6.h>
-#include <linux/pkt_cls.h>
-
-/* The headers that define these are internal to the kernel or depend on libc. */
-#define ICMP_DEST_UNREACH 3
-#define NDISC_NEIGHBOUR_SOLICITATION 135
-#define NDISC_NEIGHBOUR_ADVERTISEMENT 136
-
-/* Offsets from the network header. */
-#define ARP_SENDER_IP 14
-#define ARP_TARGET_IP 24
-#define ICMP_TYPE sizeof(struct iphdr) /* Routers send ICMP errors without IP options. */
-#define ICMPV6_TYPE sizeof(struct ipv6hdr)
-#define NDISC_TARGET (sizeof(struct ipv6hdr) + sizeof(struct icmp6hdr))
+#include "frame.h"
 
 enum direction { INGRESS, EGRESS };
 
@@ -38,23 +20,6 @@ struct vip {
 extern struct bpf_map vips;
 /* Hash used as a set: MAC addresses of members, zero-padded to 8 bytes. */
 extern struct bpf_map members;
-
-/* Reads up to 8 bytes, zero-padded. Returns 0 if the packet is too short. */
-static __always_inline __u64 load_field(struct __sk_buff *skb, enum bpf_hdr_start_off header,
-                                        __u32 offset, __u32 size) {
-  __u64 value;
-  init_buffer(&value, sizeof(value));
-  bpf_skb_load_bytes_relative(skb, offset, &value, size, header);
-  return value;
-}
-
-static __always_inline __u8 load_u8(struct __sk_buff *skb, __u32 offset) {
-  return load_field(skb, BPF_HDR_START_NET, offset, sizeof(__u8));
-}
-
-static __always_inline __be32 load_be32(struct __sk_buff *skb, __u32 offset) {
-  return load_field(skb, BPF_HDR_START_NET, offset, sizeof(__be32));
-}
 
 static __always_inline const struct vip *ipv4_vip_at(struct __sk_buff *skb, __u32 offset) {
   struct ip_address address = ipv4_mapped(load_be32(skb, offset));
@@ -70,7 +35,7 @@ static __always_inline const struct vip *ipv6_vip_at(struct __sk_buff *skb, __u3
 }
 
 static __always_inline bool is_from_member(struct __sk_buff *skb) {
-  __u64 mac = load_field(skb, BPF_HDR_START_MAC, offsetof(struct ethhdr, h_source), ETH_ALEN);
+  __u64 mac = load_source_mac(skb);
   return bpf_map_lookup_elem(&members, &mac);
 }
 
@@ -135,10 +100,7 @@ static __always_inline const struct vip *classify(struct __sk_buff *skb, enum di
 }
 
 static __always_inline int fence(struct __sk_buff *skb, enum direction direction) {
-  /*
-   * The lease covers every VIP, so the holder can skip parsing. For VIPs with different deadlines,
-   * store the cell in struct vip and check it after classify().
-   */
+  /* The lease covers every control-plane VIP, so the holder can skip parsing. */
   if (deadline_is_valid(CELL_LEASE_DEADLINE) || !classify(skb, direction))
     return TC_ACT_UNSPEC;
 

@@ -19,8 +19,8 @@ import { listLinks, NETLINK_ROUTE } from '../netlink/rtnetlink.ts';
 import { NetlinkSocket } from '../netlink/socket.ts';
 import { DIRECTIONS, FENCE_FILTER } from '../netlink/traffic-control.ts';
 import { WeakHostRule } from '../nftables/arp-rule.ts';
-import { monotonicNow, rawNow } from '../process/clock.ts';
 import { Attachment } from './attachment.ts';
+import { KernelDeadline } from './deadline.ts';
 import {
   CELL_COUNT,
   Cell,
@@ -37,7 +37,6 @@ import {
   loadClassifier,
   lookUpMap,
   MapType,
-  preparedUpdate,
   updateMap,
 } from './syscall.ts';
 
@@ -45,20 +44,13 @@ import {
 const VIPS_MAX = 256;
 /** Of all members, on all links that carry VIPs. */
 const MACS_MAX = 256;
-/**
- * The kernel's deadline counts CLOCK_MONOTONIC, which a time daemon may slew against the agent's
- * clock (chrony by 8 %): only this share of the time left is used.
- */
-const SLEW_SHARE = 0.9;
 
 export class EbpfFence implements HostFence {
   readonly kind = 'ebpf';
   readonly #socket = new NetlinkSocket(NETLINK_ROUTE);
   readonly #weakHost = new WeakHostRule();
   readonly #maps: FenceMaps;
-  readonly #storeDeadline: () => void;
-  /** The value that `#storeDeadline` stores: u64 nanoseconds, low half first. */
-  readonly #deadline = new Uint32Array(2);
+  readonly #deadline: KernelDeadline;
   readonly #hasTcx: boolean;
   /** One per direction. */
   readonly #attachments: readonly Attachment[];
@@ -99,8 +91,7 @@ export class EbpfFence implements HostFence {
         name: 'holdfast_cells',
       }),
     };
-    const bytes = new Uint8Array(this.#deadline.buffer);
-    this.#storeDeadline = preparedUpdate(this.#maps.cells, u32(Cell.deadline), bytes);
+    this.#deadline = new KernelDeadline(this.#maps.cells, Cell.deadline);
     this.#attachments = DIRECTIONS.map(
       (direction) =>
         new Attachment({
@@ -162,14 +153,11 @@ export class EbpfFence implements HostFence {
   }
 
   open(deadline: Millis): void {
-    // The order is the safe one: a pause between the two reads shortens the time that is left.
-    const monotonic = monotonicNow();
-    const leftMs = deadline - rawNow();
-    this.#store(leftMs > 0 ? (monotonic + leftMs * SLEW_SHARE) * 1e6 : 0);
+    this.#deadline.set(deadline);
   }
 
   shut(): void {
-    this.#store(0);
+    this.#deadline.clear();
   }
 
   intact(): boolean {
@@ -218,12 +206,6 @@ export class EbpfFence implements HostFence {
     const value = Buffer.alloc(8);
     lookUpMap(this.#maps.cells, u32(Cell.drops), value);
     return Number(value.readBigUInt64LE(0));
-  }
-
-  #store(nanoseconds: number): void {
-    this.#deadline[0] = nanoseconds % 2 ** 32;
-    this.#deadline[1] = Math.floor(nanoseconds / 2 ** 32);
-    this.#storeDeadline();
   }
 
   #linksOf(vips: readonly VipPlacement[]): Set<number> {

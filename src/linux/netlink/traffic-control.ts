@@ -62,8 +62,13 @@ export const RELAY_FILTER: Filter = {
   programName: 'holdfast_relay',
   handle: 0x4852,
 };
-/** In the order in which they should run. */
-export const OUR_FILTERS: readonly Filter[] = [FENCE_FILTER, RELAY_FILTER];
+export const RESPONDER_FILTER: Filter = {
+  name: 'holdfast_svc',
+  programName: 'holdfast_svc',
+  handle: 0x4856,
+};
+/** In the order in which they should run. The responder is attached last, so it is in front. */
+export const OUR_FILTERS: readonly Filter[] = [RESPONDER_FILTER, FENCE_FILTER, RELAY_FILTER];
 
 export function predecessorsOf(filter: Filter): readonly Filter[] {
   return OUR_FILTERS.slice(0, OUR_FILTERS.indexOf(filter));

@@ -1,0 +1,301 @@
+/**
+ * Takes each Service VIP that is assigned to this host through placement and a conflict probe to a
+ * VIP controller that runs on the grant. Revocations take effect at once; all else runs in batches.
+ */
+import type { Clock, Millis, Timer } from '../../base/clock.ts';
+import { describeError } from '../../base/errors.ts';
+import type { Logger } from '../../base/log.ts';
+import type { Allocation } from '../../cluster/state/services.ts';
+import type { ClusterState } from '../../cluster/state/state.ts';
+import { agentMarginMs } from '../../cluster/timing/timing.ts';
+import { BATCH_SIZE } from '../../vip/announcing.ts';
+import { VipController } from '../../vip/controller.ts';
+import { probeCodec } from '../../vip/frames.ts';
+import type {
+  AddressTable,
+  AnnounceLink,
+  AnnouncerFactory,
+  Link,
+  VipPlacement,
+} from '../../vip/ports.ts';
+import type { Responder } from '../../vip/responder.ts';
+import { responderTable } from '../../vip/responder-table.ts';
+import type { PoolPlaces } from './pool-places.ts';
+
+/** A neighbour answers a probe within this time. A later answer only raises an alarm. */
+const PROBE_MS: Millis = 5;
+/** Refused VIPs are examined again, and claims are read, this often. */
+const RECHECK_MS: Millis = 1_000;
+/** A conflict or failure blocks its VIP this long, which covers one lost probe. */
+const BLOCK_MS: Millis = 2_500;
+const DEFEND_EVERY_MS: Millis = 10_000;
+const ALARM_MS: Millis = 60_000;
+
+export interface GrantedVipsDeps {
+  readonly clock: Clock;
+  readonly log: Logger;
+  readonly table: AddressTable;
+  readonly link: AnnounceLink;
+  readonly announcer?: AnnouncerFactory;
+  readonly responder: Responder;
+}
+
+export interface RefusedVip {
+  readonly address: string;
+  readonly pool: string;
+  readonly reason: string;
+}
+
+/** Outlives the assignment while the VIP is refused, so that the leader does not send it back. */
+interface Entry {
+  allocation: Allocation;
+  isAssigned: boolean;
+  /** Null until it is placed. */
+  vip: VipPlacement | null;
+  /** Whether it has passed the probe. */
+  isCleared: boolean;
+  blockedUntil: Millis;
+  /** The last claim by another host that was defended against. */
+  rival: { readonly mac: string; readonly at: Millis } | null;
+}
+
+export class GrantedVips {
+  readonly controller: VipController;
+  readonly #deps: GrantedVipsDeps;
+  readonly #entries = new Map<string, Entry>();
+  readonly #refused = new Map<Entry, RefusedVip>();
+  readonly #queue = new Set<Entry>();
+  readonly #probing = new Set<Entry>();
+  #places: PoolPlaces;
+  #linksInUse: Link[] = [];
+  #deadline: Millis = 0;
+  #recheckAt: Millis = 0;
+  #timer: Timer | null = null;
+
+  constructor(deps: GrantedVipsDeps, places: PoolPlaces) {
+    const { clock, log, link, announcer, responder } = deps;
+    this.#deps = deps;
+    this.#places = places;
+    const table = responderTable({
+      responder,
+      links: () => this.#linksInUse,
+      defaultRoute: (family, name) => deps.table.defaultRoute(family, name),
+      onFailure: (address, error) => this.#block(address, describeError(error)),
+    });
+    this.controller = new VipController({
+      clock,
+      table,
+      link,
+      announcer,
+      fence: responder,
+      log: quiet(log),
+      marginMs: agentMarginMs,
+      passEveryMs: Number.POSITIVE_INFINITY,
+    });
+    this.controller.start();
+  }
+
+  assign(vips: readonly Allocation[], { services }: ClusterState): void {
+    const assigned = new Set(vips.map(({ address }) => address));
+    let hasLost = false;
+    for (const [address, entry] of this.#entries) {
+      if (assigned.has(address)) continue;
+      const isRefused = this.#refused.has(entry) && services?.allocations.has(address) === true;
+      hasLost ||= entry.isAssigned || !isRefused;
+      entry.isAssigned = false;
+      if (!isRefused) this.#forget(entry);
+    }
+    for (const allocation of vips) this.#add(allocation);
+    if (hasLost) this.#apply();
+    this.#schedule(0);
+  }
+
+  extend(deadline: Millis): void {
+    const now = this.#deps.clock.now();
+    this.#deadline = deadline;
+    this.controller.renew(deadline);
+    if (now >= this.#recheckAt) {
+      this.#recheckAt = now + RECHECK_MS;
+      this.#readClaims();
+      for (const entry of this.#refused.keys()) this.#queue.add(entry);
+    }
+    this.#schedule(0);
+  }
+
+  /** The host, the spec or the members have changed. */
+  setPlaces(places: PoolPlaces): void {
+    const hasChanged = places.fingerprint !== this.#places.fingerprint;
+    this.#places = places;
+    if (hasChanged) {
+      for (const entry of this.#entries.values()) this.#queue.add(entry);
+      this.#apply();
+      this.#schedule(0);
+    }
+    this.controller.look();
+  }
+
+  held(): readonly string[] {
+    return [...this.#entries.keys()].filter((address) => this.controller.holds(address));
+  }
+
+  refused(): readonly RefusedVip[] {
+    return [...this.#refused.values()];
+  }
+
+  /** Held VIPs that another host has claimed recently. */
+  contested(): readonly { readonly address: string; readonly mac: string }[] {
+    const since = this.#deps.clock.now() - ALARM_MS;
+    return [...this.#entries].flatMap(([address, { rival }]) =>
+      rival !== null && rival.at > since ? [{ address, mac: rival.mac }] : [],
+    );
+  }
+
+  stop(): void {
+    this.#timer?.cancel();
+    this.controller.stop({ fenceStays: true });
+    for (const entry of this.#entries.values()) this.#forget(entry);
+  }
+
+  #add(allocation: Allocation): void {
+    const entry = this.#entries.get(allocation.address) ?? {
+      allocation,
+      isAssigned: false,
+      vip: null,
+      isCleared: false,
+      blockedUntil: 0,
+      rival: null,
+    };
+    const { services, pool } = entry.allocation;
+    if (entry.isAssigned && services === allocation.services && pool === allocation.pool) return;
+    entry.allocation = allocation;
+    entry.isAssigned = true;
+    this.#entries.set(allocation.address, entry);
+    this.#queue.add(entry);
+  }
+
+  #forget(entry: Entry): void {
+    this.#entries.delete(entry.allocation.address);
+    for (const each of [this.#refused, this.#queue, this.#probing]) each.delete(entry);
+    this.#deps.responder.allow(entry.allocation.address, []);
+  }
+
+  /** Waits for a grant: without one the assignments may be outdated, as after a restart. */
+  #schedule(delayMs: Millis): void {
+    const { clock } = this.#deps;
+    if (this.#queue.size + this.#probing.size === 0 || clock.now() >= this.#deadline) return;
+    this.#timer ??= clock.after(delayMs, () => {
+      this.#step();
+      this.#timer = null;
+      this.#schedule(PROBE_MS);
+    });
+  }
+
+  /** Claims the batch that was probed, and probes the next. */
+  #step(): void {
+    const { clock, link } = this.#deps;
+    this.#readClaims();
+    for (const entry of this.#probing) {
+      if (clock.now() < entry.blockedUntil) continue;
+      this.#refused.delete(entry);
+      if (entry.isAssigned) entry.isCleared = true;
+      else this.#forget(entry);
+    }
+    this.#probing.clear();
+    for (const entry of [...this.#queue].slice(0, BATCH_SIZE)) {
+      this.#queue.delete(entry);
+      this.#examine(entry);
+    }
+    this.#apply();
+    for (const { vip } of this.#probing) {
+      const mac = this.#linksInUse.find(({ name }) => name === vip?.interface)?.mac;
+      if (vip !== null && mac != null)
+        link.send(vip.interface, probeCodec.question(vip.address, mac));
+    }
+  }
+
+  #examine(entry: Entry): void {
+    const { address, pool, services } = entry.allocation;
+    const { interface: name, problem } = this.#places.place(address, pool);
+    if (name === null || problem !== null) {
+      entry.vip = null;
+      if (!entry.isAssigned && this.#places.refusedPools.has(pool)) this.#forget(entry);
+      else this.#refuse(entry, problem ?? 'no interface was found');
+      return;
+    }
+    if (entry.vip?.interface !== name) {
+      entry.vip = { address, interface: name };
+      entry.isCleared = false;
+    }
+    try {
+      const ports = services.flatMap((service) => service.ports);
+      this.#deps.responder.allow(address, ports);
+    } catch (error) {
+      this.#block(address, describeError(error));
+    }
+    if (!entry.isCleared) this.#probing.add(entry);
+  }
+
+  #apply(): void {
+    const vips: VipPlacement[] = [];
+    const awaited: VipPlacement[] = [];
+    const names = new Set<string>();
+    for (const { vip, isAssigned, isCleared } of this.#entries.values()) {
+      if (vip === null) continue;
+      (isAssigned && isCleared ? vips : awaited).push(vip);
+      names.add(vip.interface);
+    }
+    // Without addresses, because the responder needs no fence on other links of the same subnet.
+    this.#linksInUse = this.#places.links
+      .filter(({ name }) => names.has(name))
+      .map((link) => ({ ...link, addresses: [] }));
+    const hold = { epoch: 0, deadline: this.#deadline };
+    this.controller.set({ vips, awaited, hold, reason: 'assigned to this host' });
+  }
+
+  #readClaims(): void {
+    const { clock, responder } = this.#deps;
+    const { ownMacs, memberMacs } = this.#places;
+    for (const { address, mac } of responder.claims()) {
+      const entry = this.#entries.get(address);
+      if (entry === undefined || ownMacs.has(mac) || memberMacs.has(mac)) continue;
+      if (!entry.isCleared) {
+        this.#block(address, `a non-member host, ${mac}, answers for ${address}`);
+      } else if (entry.rival === null || clock.now() - entry.rival.at >= DEFEND_EVERY_MS) {
+        // A single forged frame must not take a VIP down.
+        entry.rival = { mac, at: clock.now() };
+        this.controller.defend(address);
+      }
+    }
+  }
+
+  #block(address: string, reason: string): void {
+    const entry = this.#entries.get(address);
+    if (entry === undefined) return;
+    entry.blockedUntil = this.#deps.clock.now() + BLOCK_MS;
+    this.#refuse(entry, reason);
+  }
+
+  #refuse(entry: Entry, reason: string): void {
+    const { address, pool } = entry.allocation;
+    if (!this.#refused.has(entry) && !this.#places.refusedPools.has(pool)) {
+      this.#deps.log.warn('services.vip-refused', { address, pool, reason });
+    }
+    entry.isCleared = false;
+    this.#refused.set(entry, { address, pool, reason });
+  }
+}
+
+/** Keeps Service VIPs out of the control-plane VIP's events, and per-VIP lines out of the log. */
+function quiet(log: Logger): Logger {
+  const line: Logger['debug'] = (event, fields) => {
+    const level = event.startsWith('vip.fence') ? 'warn' : 'debug';
+    log[level](event.replace('vip.', 'services.holder-'), fields);
+  };
+  return {
+    debug: line,
+    info: line,
+    warn: line,
+    error: line,
+    child: (fields) => quiet(log.child(fields)),
+  };
+}

@@ -1,0 +1,216 @@
+/*
+ * Answers ARP and NDP for Service VIPs, and fences them, until the grant expires. The VIPs are not
+ * addresses of the host, so nothing answers for them without this program. Packets to a Service's
+ * ports continue to kube-proxy's rules; those to other ports are dropped.
+ */
+#include "../bpf/common.h"
+#include "../bpf/deadline.h"
+#include "../bpf/frame.h"
+
+#include <linux/if_packet.h>
+
+#define ICMP_TIME_EXCEEDED 11
+#define ARPOP_REQUEST 1
+#define IP_OFFSET 0x1fff
+#define IP6_OFFSET 0xfff8
+#define VLAN_VID_MASK 0x0fff
+#define NDISC_HOP_LIMIT 255
+#define NA_SOLICITED 0x4000
+
+/* Offsets from the network header. */
+#define ARP_OPERATION 6
+#define ARP_SENDER_MAC 8
+#define ARP_TARGET_MAC 18
+#define ICMPV6_CHECKSUM (ICMPV6_TYPE + 2)
+
+#define DESTINATION_PORT 2
+#define FRAGMENT_HEADER_SIZE 8
+#define ARP_FRAME_SIZE 42
+#define NA_FRAME_SIZE 86
+
+/* Mirrored in responder.ts. */
+struct service_vip {
+  /* The interface on which the VIP is held, or 0 while it is not held. */
+  __u32 ifindex;
+  /* A gratuitous ARP reply or an unsolicited NA, from which replies are made. */
+  __u8 reply[NA_FRAME_SIZE];
+};
+
+struct port_key {
+  struct ip_address address;
+  __u64 protocol_and_port;
+};
+
+/* Hash: struct ip_address -> struct service_vip. */
+extern struct bpf_map vips;
+/* Hash used as a set of struct port_key. */
+extern struct bpf_map ports;
+/* Hash: struct ip_address -> MAC of another host that claimed it. The agent drains it. */
+extern struct bpf_map claims;
+
+static __always_inline __u16 load_u16(struct __sk_buff *skb, __u32 offset) {
+  return bpf_ntohs(load_field(skb, BPF_HDR_START_NET, offset, sizeof(__be16)));
+}
+
+static __always_inline struct ip_address load_ipv4(struct __sk_buff *skb, __u32 offset) {
+  return ipv4_mapped(load_be32(skb, offset));
+}
+
+static __always_inline struct ip_address load_ipv6(struct __sk_buff *skb, __u32 offset) {
+  return (struct ip_address){{load_field(skb, BPF_HDR_START_NET, offset, 8),
+                              load_field(skb, BPF_HDR_START_NET, offset + 8, 8)}};
+}
+
+/* Writes up to 8 bytes at an offset from the MAC header. Returns 0 on success. */
+static __always_inline long store(struct __sk_buff *skb, __u32 offset, __u64 value, __u32 size) {
+  return bpf_skb_store_bytes(skb, offset, &value, size, 0);
+}
+
+static __always_inline const struct service_vip *find(struct ip_address address) {
+  return bpf_map_lookup_elem(&vips, &address);
+}
+
+static __always_inline bool is_held(const struct service_vip *vip) {
+  return vip->ifindex != 0 && deadline_is_valid(CELL_GRANT_DEADLINE);
+}
+
+static __always_inline bool may_answer(struct __sk_buff *skb, const struct service_vip *vip) {
+  return vip->ifindex == skb->ifindex && is_held(vip);
+}
+
+static __always_inline void note_claim(struct ip_address address, __u64 mac) {
+  if (find(address))
+    bpf_map_update_elem(&claims, &address, &mac, BPF_ANY);
+}
+
+/* The verdict for a packet whose transport header is at `offset`. */
+static __always_inline int filter_port(struct __sk_buff *skb, struct ip_address address,
+                                       __u8 protocol, __u32 offset) {
+  struct port_key key = {address, pack_u32(protocol, load_u16(skb, offset + DESTINATION_PORT))};
+  return bpf_map_lookup_elem(&ports, &key) ? TC_ACT_UNSPEC : TC_ACT_SHOT;
+}
+
+static __always_inline int receive_arp(struct __sk_buff *skb) {
+  __u64 mac = load_field(skb, BPF_HDR_START_NET, ARP_SENDER_MAC, ETH_ALEN);
+  __be32 sender = load_be32(skb, ARP_SENDER_IP);
+  __be32 target = load_be32(skb, ARP_TARGET_IP);
+  note_claim(ipv4_mapped(sender), mac);
+  const struct service_vip *vip = find(ipv4_mapped(target));
+  if (!vip || sender == target || load_u16(skb, ARP_OPERATION) != ARPOP_REQUEST)
+    return TC_ACT_UNSPEC;
+  if (!may_answer(skb, vip) || bpf_skb_store_bytes(skb, 0, vip->reply, ARP_FRAME_SIZE, 0) ||
+      store(skb, 0, mac, ETH_ALEN) || store(skb, ETH_HLEN + ARP_TARGET_MAC, mac, ETH_ALEN) ||
+      store(skb, ETH_HLEN + ARP_TARGET_IP, sender, sizeof(sender)))
+    return TC_ACT_SHOT;
+  return bpf_redirect(skb->ifindex, 0);
+}
+
+static __always_inline int receive_ipv4(struct __sk_buff *skb) {
+  struct ip_address address = load_ipv4(skb, offsetof(struct iphdr, daddr));
+  const struct service_vip *vip = find(address);
+  if (!vip)
+    return TC_ACT_UNSPEC;
+  if (!is_held(vip))
+    return TC_ACT_SHOT;
+  /* Later fragments have no port, and cannot be reassembled without the first. */
+  if (load_u16(skb, offsetof(struct iphdr, frag_off)) & IP_OFFSET)
+    return TC_ACT_UNSPEC;
+  __u32 offset = (load_u8(skb, 0) & 0xf) * 4;
+  __u8 protocol = load_u8(skb, offsetof(struct iphdr, protocol));
+  if (protocol != IPPROTO_ICMP)
+    return filter_port(skb, address, protocol, offset);
+  __u8 type = load_u8(skb, offset);
+  return type == ICMP_DEST_UNREACH || type == ICMP_TIME_EXCEEDED ? TC_ACT_UNSPEC : TC_ACT_SHOT;
+}
+
+/* The one's complement sum of the 16-bit words of `value`. */
+static __always_inline __u64 fold(__u64 value) {
+  value = (value & 0xffffffff) + (value >> 32);
+#pragma unroll
+  for (int i = 0; i < 3; i++)
+    value = (value & 0xffff) + (value >> 16);
+  return value;
+}
+
+/* Turns an unsolicited NA into a solicited one, updating its checksum as in RFC 1624. */
+static __always_inline bool address_reply(struct __sk_buff *skb, struct ip_address to, __u64 mac) {
+  const __u32 daddr = offsetof(struct ipv6hdr, daddr);
+  struct ip_address old = load_ipv6(skb, daddr);
+  /* The checksum, then the flags. */
+  __u64 fields = load_be32(skb, ICMPV6_CHECKSUM);
+  __u64 sum = (~fields & 0xffff) + fold(~old.half[0]) + fold(~old.half[1]) + fold(to.half[0]) +
+              fold(to.half[1]) + bpf_htons(NA_SOLICITED);
+  fields = (~fold(sum) & 0xffff) | (fields >> 16 | bpf_htons(NA_SOLICITED)) << 16;
+  return !store(skb, 0, mac, ETH_ALEN) && !store(skb, ETH_HLEN + ICMPV6_CHECKSUM, fields, 4) &&
+         !bpf_skb_store_bytes(skb, ETH_HLEN + daddr, &to, sizeof(to), 0);
+}
+
+static __always_inline int receive_solicitation(struct __sk_buff *skb) {
+  const struct service_vip *vip = find(load_ipv6(skb, NDISC_TARGET));
+  if (!vip)
+    return TC_ACT_UNSPEC;
+  if (!may_answer(skb, vip) || load_u8(skb, offsetof(struct ipv6hdr, hop_limit)) != NDISC_HOP_LIMIT)
+    return TC_ACT_SHOT;
+  __u64 mac = load_source_mac(skb);
+  struct ip_address sender = load_ipv6(skb, offsetof(struct ipv6hdr, saddr));
+  if (bpf_skb_change_tail(skb, NA_FRAME_SIZE, 0) ||
+      bpf_skb_store_bytes(skb, 0, vip->reply, NA_FRAME_SIZE, 0))
+    return TC_ACT_SHOT;
+  /* Duplicate address detection has no sender, and gets the unsolicited form (RFC 4861, 7.2.4). */
+  if ((sender.half[0] | sender.half[1]) && !address_reply(skb, sender, mac))
+    return TC_ACT_SHOT;
+  return bpf_redirect(skb->ifindex, 0);
+}
+
+static __always_inline int receive_ipv6(struct __sk_buff *skb) {
+  __u8 protocol = load_u8(skb, offsetof(struct ipv6hdr, nexthdr));
+  __u8 type = protocol == IPPROTO_ICMPV6 ? load_u8(skb, ICMPV6_TYPE) : 0;
+  if (type == NDISC_NEIGHBOUR_SOLICITATION)
+    return receive_solicitation(skb);
+  if (type == NDISC_NEIGHBOUR_ADVERTISEMENT)
+    note_claim(load_ipv6(skb, NDISC_TARGET), load_source_mac(skb));
+
+  struct ip_address address = load_ipv6(skb, offsetof(struct ipv6hdr, daddr));
+  const struct service_vip *vip = find(address);
+  if (!vip)
+    return TC_ACT_UNSPEC;
+  if (!is_held(vip) || type & ICMPV6_INFOMSG_MASK)
+    return TC_ACT_SHOT;
+  const __u32 offset = sizeof(struct ipv6hdr);
+  if (protocol == IPPROTO_ICMPV6)
+    return TC_ACT_UNSPEC;
+  if (protocol != IPPROTO_FRAGMENT)
+    return filter_port(skb, address, protocol, offset);
+  if (load_u16(skb, offset + 2) & IP6_OFFSET)
+    return TC_ACT_UNSPEC;
+  return filter_port(skb, address, load_u8(skb, offset), offset + FRAGMENT_HEADER_SIZE);
+}
+
+SEC("tc")
+int responder_ingress(struct __sk_buff *skb) {
+  /* These frames are for another host, or for a VLAN or macvlan on top of this interface. */
+  if (skb->pkt_type == PACKET_OTHERHOST || (skb->vlan_present && skb->vlan_tci & VLAN_VID_MASK))
+    return TC_ACT_UNSPEC;
+  switch (skb->protocol) {
+  case bpf_htons(ETH_P_ARP):
+    return receive_arp(skb);
+  case bpf_htons(ETH_P_IP):
+    return receive_ipv4(skb);
+  case bpf_htons(ETH_P_IPV6):
+    return receive_ipv6(skb);
+  default:
+    return TC_ACT_UNSPEC;
+  }
+}
+
+SEC("tc")
+int responder_egress(struct __sk_buff *skb) {
+  const struct service_vip *vip = NULL;
+  if (skb->protocol == bpf_htons(ETH_P_ARP))
+    vip = find(load_ipv4(skb, ARP_SENDER_IP));
+  else if (skb->protocol == bpf_htons(ETH_P_IP))
+    vip = find(load_ipv4(skb, offsetof(struct iphdr, saddr)));
+  else if (skb->protocol == bpf_htons(ETH_P_IPV6))
+    vip = find(load_ipv6(skb, offsetof(struct ipv6hdr, saddr)));
+  return vip && !is_held(vip) ? TC_ACT_SHOT : TC_ACT_UNSPEC;
+}

@@ -1,0 +1,189 @@
+/**
+ * Loads and feeds responder.bpf.c. It shares no program and no map with the control-plane fence, so
+ * it can fail alone, and a cluster without pools never loads it.
+ */
+import { defined } from '../../base/assert.ts';
+import type { Millis } from '../../base/clock.ts';
+import { OperatingError } from '../../base/errors.ts';
+import { formatIp, mappedIp } from '../../base/ip.ts';
+import type { Claim, Link, VipPlacement } from '../../vip/ports.ts';
+import type { OpenPort, Responder, ResponderHost } from '../../vip/responder.ts';
+import { Attachment, linksWithProgram, removeProgram } from '../bpf/attachment.ts';
+import { KernelDeadline } from '../bpf/deadline.ts';
+import { CELL_COUNT, Cell, KEY_BYTES } from '../bpf/fence-program.ts';
+import { relocate } from '../bpf/loader.ts';
+import {
+  createMap,
+  deleteFromMap,
+  loadClassifier,
+  type MapShape,
+  MapType,
+  readMap,
+  updateMap,
+} from '../bpf/syscall.ts';
+import { interfaceIndex, interfaceName } from '../libc.ts';
+import { u32 } from '../netlink/message.ts';
+import { NETLINK_ROUTE } from '../netlink/rtnetlink.ts';
+import { NetlinkSocket } from '../netlink/socket.ts';
+import { DIRECTIONS, RESPONDER_FILTER } from '../netlink/traffic-control.ts';
+import { responderEgressProgram, responderIngressProgram } from './gen/responder.ts';
+import { SolicitedGroups } from './solicited-groups.ts';
+
+function hash(name: string, keyBytes: number, valueBytes: number, maxEntries: number): MapShape {
+  return { type: MapType.hash, name, keyBytes, valueBytes, maxEntries };
+}
+
+/** struct service_vip. Has room for every allocation, and for a batch that replaces some. */
+const VIPS = hash('holdfast_svc', KEY_BYTES, 92, 4_352);
+const PORTS = hash('holdfast_ports', KEY_BYTES + 8, 4, 16_384);
+const CLAIMS = hash('holdfast_claims', KEY_BYTES, 8, 256);
+const CELLS: MapShape = { ...hash('holdfast_grant', 4, 8, CELL_COUNT), type: MapType.array };
+const NOT_HELD = Buffer.alloc(VIPS.valueBytes);
+const PROTOCOLS: Readonly<Record<string, number>> = { tcp: 6, udp: 17, sctp: 132 };
+
+export const ebpfResponders: ResponderHost = {
+  create: () => new EbpfResponder(),
+  sweep: () => void removeResponder(),
+};
+
+/** Detaches any agent's responder. Returns descriptions of what was removed. */
+export function removeResponder(): string[] {
+  const socket = new NetlinkSocket(NETLINK_ROUTE);
+  try {
+    return linksWithProgram(socket, RESPONDER_FILTER).map((index) => {
+      removeProgram(socket, index, RESPONDER_FILTER);
+      return `Service VIP responder on ${interfaceName(index)}`;
+    });
+  } finally {
+    socket.close();
+  }
+}
+
+class EbpfResponder implements Responder {
+  readonly kind = 'ebpf';
+  readonly #maps = {
+    vips: createMap(VIPS),
+    ports: createMap(PORTS),
+    claims: createMap(CLAIMS),
+    cells: createMap(CELLS),
+  };
+  readonly #deadline = new KernelDeadline(this.#maps.cells, Cell.grantDeadline);
+  readonly #attachments = DIRECTIONS.map((direction) => {
+    const code =
+      direction === 'ingress'
+        ? relocate(responderIngressProgram, this.#maps)
+        : relocate(responderEgressProgram, this.#maps);
+    const load = (): number => loadClassifier(code, RESPONDER_FILTER.programName);
+    return new Attachment({ filter: RESPONDER_FILTER, direction, load });
+  });
+  readonly #groups = new SolicitedGroups();
+  /** Attaching and detaching are slow, so an interface keeps the program until `disarm`. */
+  readonly #attached = new Set<number>();
+  #inUse: readonly number[] = [];
+  /** The map key of each armed VIP. */
+  readonly #armed = new Map<string, Uint8Array>();
+  /** For each VIP, its open ports as `protocol << 16 | port`. */
+  readonly #ports = new Map<string, Set<number>>();
+  #portCount = 0;
+
+  arm(vips: readonly VipPlacement[], elsewhere: readonly VipPlacement[] = []): void {
+    const wanted = new Set(vips.map(({ address }) => address));
+    for (const [address, key] of this.#armed) {
+      if (wanted.has(address)) continue;
+      deleteFromMap(this.#maps.vips, key);
+      this.#armed.delete(address);
+      this.#groups.leave(address);
+    }
+    for (const address of wanted) {
+      if (this.#armed.has(address)) continue;
+      const key = keyOf(address);
+      updateMap(this.#maps.vips, key, NOT_HELD);
+      this.#armed.set(address, key);
+    }
+    const names = new Set([...vips, ...elsewhere].map((vip) => vip.interface));
+    this.#inUse = [...names].map((name) => interfaceIndex(name)).filter((index) => index !== 0);
+    for (const index of this.#inUse) {
+      this.#attached.add(index);
+      for (const each of this.#attachments) {
+        if (!each.runsFirst(index) || !each.isFirstInClsact(index)) each.attach(index);
+      }
+    }
+  }
+
+  answer(address: string, { index }: Pick<Link, 'index'>, reply: Uint8Array): void {
+    const key = defined(this.#armed.get(address), `the fence of ${address}`);
+    if (address.includes(':')) this.#groups.join(address, index);
+    updateMap(this.#maps.vips, key, Buffer.concat([u32(index), reply], VIPS.valueBytes));
+  }
+
+  silence(address: string): void {
+    const key = this.#armed.get(address);
+    if (key !== undefined) updateMap(this.#maps.vips, key, NOT_HELD);
+  }
+
+  allow(address: string, ports: readonly OpenPort[]): void {
+    const wanted = new Set(
+      ports.map(({ protocol, port }) => ((PROTOCOLS[protocol] ?? 0) << 16) | port),
+    );
+    const open = this.#ports.get(address) ?? new Set<number>();
+    if (this.#portCount - open.size + wanted.size > PORTS.maxEntries) {
+      throw new OperatingError({
+        code: 'too-many-ports',
+        message: `this host has reached its limit of ${PORTS.maxEntries} Service ports`,
+        hint: 'add a speaker',
+      });
+    }
+    this.#ports.set(address, open);
+    const portKey = (id: number): Buffer =>
+      Buffer.concat([keyOf(address), u32(id >> 16), u32(id & 0xffff)]);
+    for (const id of open) {
+      if (wanted.delete(id)) continue;
+      deleteFromMap(this.#maps.ports, portKey(id));
+      open.delete(id);
+      this.#portCount--;
+    }
+    for (const id of wanted) {
+      updateMap(this.#maps.ports, portKey(id), u32(1));
+      open.add(id);
+      this.#portCount++;
+    }
+    if (open.size === 0) this.#ports.delete(address);
+  }
+
+  claims(): readonly Claim[] {
+    return readMap(this.#maps.claims, CLAIMS).map(([key, value]) => {
+      deleteFromMap(this.#maps.claims, key);
+      return {
+        address: formatIp(key).replace(/^::ffff:/, ''),
+        mac: value.toString('hex', 0, 6).replace(/..(?!$)/g, '$&:'),
+      };
+    });
+  }
+
+  open(deadline: Millis): void {
+    this.#deadline.set(deadline);
+  }
+
+  shut(): void {
+    this.#deadline.clear();
+  }
+
+  intact(): boolean {
+    return this.#inUse.every(
+      (index) =>
+        this.#attachments.every((each) => each.runsFirst(index)) || interfaceName(index) === null,
+    );
+  }
+
+  disarm(): void {
+    this.shut();
+    this.#groups.leaveAll();
+    this.arm([]);
+    for (const index of this.#attached) for (const each of this.#attachments) each.detach(index);
+    this.#attached.clear();
+  }
+}
+
+function keyOf(address: string): Uint8Array {
+  return defined(mappedIp(address), `address ${address}`);
+}

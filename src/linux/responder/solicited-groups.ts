@@ -1,0 +1,70 @@
+/**
+ * Memberships in the solicited-node multicast groups of IPv6 VIPs. Without them, NICs and switches
+ * with MLD snooping discard the neighbour solicitations. They end with the process.
+ */
+import { defined } from '../../base/assert.ts';
+import { parseIp } from '../../base/ip.ts';
+import { check, closeFd, Errno, setSocketOption, socket, unless } from '../libc.ts';
+import { u32 } from '../netlink/message.ts';
+import { AF_INET6 } from '../netlink/rtnetlink.ts';
+
+const SOCK_DGRAM_CLOEXEC = 2 | 0x80000;
+const IPPROTO_IPV6 = 41;
+const IPV6_JOIN_GROUP = 20;
+const IPV6_LEAVE_GROUP = 21;
+/** ff02::1:ff00:0/104 */
+const PREFIX = Buffer.from('ff0200000000000000000001ff', 'hex');
+/** `net.core.optmem_max` limits a socket to about 300 on older kernels. */
+const GROUPS_PER_SOCKET = 128;
+
+interface GroupSocket {
+  readonly fd: number;
+  count: number;
+}
+
+export class SolicitedGroups {
+  readonly #sockets: GroupSocket[] = [];
+  readonly #joined = new Map<string, { readonly owner: GroupSocket; readonly request: Buffer }>();
+
+  join(address: string, index: number): void {
+    const suffix = defined(parseIp(address), `address ${address}`).subarray(PREFIX.length);
+    // struct ipv6_mreq
+    const request = Buffer.concat([PREFIX, suffix, u32(index)]);
+    if (this.#joined.get(address)?.request.equals(request)) return;
+    this.leave(address);
+    const join = ({ fd }: GroupSocket): void => {
+      const result = setSocketOption(fd, IPPROTO_IPV6, IPV6_JOIN_GROUP, request, request.length);
+      check(result, `join the solicited-node group of ${address}`);
+    };
+    // VIPs that share a group use different sockets, so the kernel counts the references.
+    for (let at = 0; ; at++) {
+      const owner = this.#sockets[at] ?? this.#open();
+      if (owner.count >= GROUPS_PER_SOCKET) continue;
+      if (!unless([Errno.EADDRINUSE], () => join(owner))) continue;
+      owner.count++;
+      this.#joined.set(address, { owner, request });
+      return;
+    }
+  }
+
+  leave(address: string): void {
+    const joined = this.#joined.get(address);
+    if (joined === undefined) return;
+    const { owner, request } = joined;
+    setSocketOption(owner.fd, IPPROTO_IPV6, IPV6_LEAVE_GROUP, request, request.length);
+    owner.count--;
+    this.#joined.delete(address);
+  }
+
+  leaveAll(): void {
+    for (const { fd } of this.#sockets.splice(0)) closeFd(fd);
+    this.#joined.clear();
+  }
+
+  #open(): GroupSocket {
+    const fd = check(socket(AF_INET6, SOCK_DGRAM_CLOEXEC, 0), 'open an IPv6 socket');
+    const opened = { fd, count: 0 };
+    this.#sockets.push(opened);
+    return opened;
+  }
+}
