@@ -15,6 +15,12 @@ cluster:
   spec.vips[].address: IPv4 or IPv6 address without a prefix length. It cannot be a broadcast, multicast, loopback or link-local address, or a member's own.
   spec.vips[].interface: An [interface selector](../guides/vips.md#interface-selection). Defaults to the interface whose subnet contains the VIP.
   spec.vips[].onConflict: Whether to keep or release the VIP when a [non-member claims it](../guides/vips.md#address-conflicts).
+  spec.pools: Addresses for Services of type LoadBalancer. Pools must not overlap.
+  spec.pools[].name: Unique name of up to 63 letters, digits, dots, dashes and underscores.
+  spec.pools[].addresses: CIDRs, ranges (`FIRST-LAST`) or single addresses, IPv4 or IPv6. IPv4 addresses ending in .0 or .255 are assigned only on request.
+  spec.pools[].namespaces: Namespaces that may use the pool. Empty allows all.
+  spec.pools[].interface: An [interface selector](../guides/vips.md#interface-selection). Defaults to the interface whose subnet contains the address.
+  spec.pools[].autoAssign: If false, only Services that request the pool or one of its addresses use it.
   spec.frontends: The [load-balanced](../guides/load-balancing.md) ports.
   spec.frontends[].name: Unique name of up to 63 letters, digits, dots, dashes and underscores.
   spec.frontends[].vip: One of the addresses in `spec.vips`.

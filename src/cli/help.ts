@@ -64,6 +64,10 @@ const helpOf: Readonly<Record<string, Help>> = {
     task: change,
     examples: ['holdfast apply -f spec.yaml --dry-run', 'holdfast apply -f spec.yaml'],
   },
+  pool: {
+    task: change,
+    examples: ['holdfast pool add default 10.0.0.200-10.0.0.220', 'holdfast pool list'],
+  },
   vip: { task: change, examples: ['holdfast vip add 10.0.0.101', 'holdfast vip list'] },
   frontend: {
     task: change,

@@ -2,9 +2,16 @@
  * Small edits of the spec, as pure functions: what `vip add` and its kin do between reading the
  * spec and applying it again. Each refuses what it cannot do and says what there is instead.
  */
+import { isDeepStrictEqual } from 'node:util';
 import { OperatingError } from '../base/errors.ts';
 import { canonicalIp } from '../base/ip.ts';
-import type { FrontendSpec, HealthCheckSpec, Spec, StaticBackend } from '../cluster/spec/spec.ts';
+import type {
+  FrontendSpec,
+  HealthCheckSpec,
+  PoolSpec,
+  Spec,
+  StaticBackend,
+} from '../cluster/spec/spec.ts';
 
 export type SpecEdit = (spec: Spec) => Spec;
 
@@ -54,6 +61,26 @@ export function removeVip(address: string): SpecEdit {
       vips: spec.vips.filter((vip) => vip.address !== address),
       frontends: spec.frontends.filter((frontend) => frontend.vip !== address),
     };
+  };
+}
+
+export function addPool(pool: PoolSpec): SpecEdit {
+  return (spec) => {
+    const known = spec.pools?.find(({ name }) => name === pool.name);
+    if (known === undefined) return { ...spec, pools: [...(spec.pools ?? []), pool] };
+    if (isDeepStrictEqual(known, pool)) return spec;
+    throw refusal('pool-exists', `a pool ${pool.name} already exists`, {
+      hint: 'choose another name, or change it with `holdfast get spec` and `holdfast apply`',
+    });
+  };
+}
+
+export function removePool(name: string): SpecEdit {
+  return ({ pools = [], ...spec }) => {
+    const rest = pools.filter((pool) => pool.name !== name);
+    if (rest.length === pools.length)
+      throw unknown('pool', name, listed(pools.map((it) => it.name)));
+    return rest.length === 0 ? spec : { ...spec, pools: rest };
   };
 }
 

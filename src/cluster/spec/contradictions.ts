@@ -6,6 +6,7 @@
 import { timingProblems } from '../timing/timing.ts';
 import { credentialFields, credentialProblems } from './credentials.ts';
 import { defaultHealthCheck, isKubernetesApi } from './defaults.ts';
+import { poolOverlaps } from './pools.ts';
 import type { Draft, FrontendDraft } from './schema.ts';
 import type { FrontendSpec, HealthCheckSpec } from './spec.ts';
 
@@ -21,6 +22,7 @@ export interface ParseOptions {
 /** A draft with null in the place of what the schema refused. */
 export interface SoundParts {
   readonly timing: Draft['timing'];
+  readonly pools?: Draft['pools'];
   readonly vips: readonly (Draft['vips'][number] | null)[];
   readonly frontends: readonly (FrontendDraft | null)[];
   /** The VIP that each frontend names, also one that is refused for something else. */
@@ -41,6 +43,8 @@ export function contradictions(spec: SoundParts, options: ParseOptions): string[
     if (problem !== null) problems.push(`spec.vips[${index}].address: ${vip?.address} ${problem}`);
   }
   problems.push(
+    ...repeated('spec.pools', 'name', spec.pools ?? [], (pool) => pool.name),
+    ...poolOverlaps(spec.pools ?? []),
     ...repeated('spec.vips', 'address', spec.vips, (vip) => vip.address),
     ...repeated('spec.frontends', 'name', spec.frontends, (each) => each.name),
     ...repeated(

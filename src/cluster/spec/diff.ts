@@ -5,7 +5,8 @@
  */
 
 import { specBody } from './document.ts';
-import type { Spec } from './spec.ts';
+import { poolCovers } from './pools.ts';
+import type { PoolSpec, Spec } from './spec.ts';
 
 export function sameSpec(left: Spec, right: Spec): boolean {
   return diffSpecs(left, right).length === 0;
@@ -45,7 +46,17 @@ export function needsConfirmation(before: Spec, after: Spec): string[] {
       reasons.push(`the frontend ${frontend.name} would lose its last backend`);
     }
   }
+  for (const pool of before.pools ?? []) {
+    if (after.pools?.some((each) => servesAllOf(each, pool)) === true) continue;
+    reasons.push(`Services could lose their addresses from the pool ${pool.name}`);
+  }
   return reasons;
+}
+
+function servesAllOf(next: PoolSpec, pool: PoolSpec): boolean {
+  if (next.name !== pool.name || !poolCovers(next, pool)) return false;
+  if (next.namespaces.length === 0) return true;
+  return pool.namespaces.length > 0 && pool.namespaces.every((it) => next.namespaces.includes(it));
 }
 
 function hasBackends(frontend: Spec['frontends'][number]): boolean {

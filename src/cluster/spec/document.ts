@@ -45,6 +45,11 @@ export function specBody(spec: Spec): Readonly<Record<string, unknown>> {
       onConflict: vip.onConflict,
     })),
     frontends: spec.frontends.map(frontendBody),
+    ...(spec.pools && {
+      pools: spec.pools.map(({ interface: link, ...pool }) =>
+        link === null ? pool : { ...pool, interface: link },
+      ),
+    }),
   };
 }
 

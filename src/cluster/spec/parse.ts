@@ -113,6 +113,9 @@ function complete(draft: Draft): Spec {
   return {
     timing: typeof draft.timing === 'string' ? draft.timing : timingValues(draft.timing),
     vips: draft.vips.map((vip) => ({ ...vip, interface: vip.interface ?? null })),
+    ...(draft.pools.length > 0 && {
+      pools: draft.pools.map((pool) => ({ ...pool, interface: pool.interface ?? null })),
+    }),
     frontends: draft.frontends.map((frontend) => ({
       ...frontend,
       backends: { ...frontend.backends, members: frontend.backends.members ?? null },

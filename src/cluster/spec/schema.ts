@@ -5,6 +5,7 @@ import { formatInterfaceSelector, parseInterfaceSelector } from '../../base/inte
 import { addressWithin, canonicalIp } from '../../base/ip.ts';
 import { defaultHealthCheck, maxFrontends, maxStaticBackends, maxVips } from './defaults.ts';
 import { parseDuration } from './duration.ts';
+import { maxPoolNamespaces, maxPoolRanges, maxPools, rangeProblem } from './pools.ts';
 import { show } from './schema-issues.ts';
 
 export const apiVersion = 'holdfast/v1';
@@ -117,6 +118,23 @@ export const frontendSchema = z.strictObject({
   http: httpSchema.optional(),
 });
 
+const range = z.string().superRefine((text, context) => {
+  const problem = rangeProblem(text);
+  if (problem !== null)
+    context.addIssue({ code: 'custom', message: `${problem} (is ${show(text)})` });
+});
+const namespaceName = z.string().regex(/^[a-z0-9][a-z0-9-]{0,62}$/, {
+  error: (issue) => `must be the name of a Kubernetes namespace (is ${show(issue.input)})`,
+});
+
+const poolSchema = z.strictObject({
+  name,
+  addresses: z.array(range).min(1).max(maxPoolRanges),
+  namespaces: z.array(namespaceName).max(maxPoolNamespaces).default([]),
+  interface: selector.optional(),
+  autoAssign: z.boolean().default(true),
+});
+
 export const timingSchema = z.union([
   z.enum(['auto', 'lan', 'balanced', 'wan']),
   z.strictObject({ heartbeat: duration, promise: duration, jitter: duration }),
@@ -132,6 +150,7 @@ export const documentSchema = z.strictObject({
     timing: timingSchema.default('auto'),
     vips: z.array(vipSchema).max(maxVips),
     frontends: z.array(frontendSchema).max(maxFrontends).default([]),
+    pools: z.array(poolSchema).max(maxPools).default([]),
   }),
 });
 

@@ -126,7 +126,7 @@ function keep(record: RunRecord): void {
   const verdict = overlapMs > 0 ? `TWO HOLDERS for ${overlapMs.toFixed(3)} ms` : 'one holder';
   console.log(
     `${setting}, ${fault}, run ${run}, seed ${seed.toString(16)}: ${failure ?? verdict}, ` +
-      `no contact for ${silentMs.toFixed(0)} ms`,
+      `down for ${silentMs.toFixed(0)} ms`,
   );
 }
 

@@ -1,0 +1,85 @@
+/** `holdfast pool add|list|remove`: the addresses for Services of type LoadBalancer. */
+import { rangeProblem } from '../../cluster/spec/pools.ts';
+import type { PoolSpec } from '../../cluster/spec/spec.ts';
+import { type OutputOptions, print, type Register, withAgent, withOutput } from '../context.ts';
+import { type EditOptions, editSpec } from '../spec-change.ts';
+import { addPool, removePool } from '../spec-edit.ts';
+import { table } from '../table.ts';
+import { UsageError } from '../usage.ts';
+import { interfaceValue, joined, namesValue } from '../values.ts';
+
+interface AddOptions extends EditOptions {
+  readonly namespace?: string;
+  readonly interface?: string;
+  readonly autoAssign: boolean;
+}
+
+export const registerPool: Register = (program, context, done) => {
+  const pool = program
+    .command('pool')
+    .description('manage address pools for Services: add, remove, list');
+
+  withOutput(pool.command('add').description('add an address pool'))
+    .argument('<name>')
+    .argument('<addresses...>', 'CIDRs, ranges (FIRST-LAST) or single addresses')
+    .option('--namespace <name>', 'only for this namespace; repeatable (default: all)', joined)
+    .option('--interface <name>', 'VIP interface (default: chosen by subnet)')
+    .option('--no-auto-assign', 'only for Services that request the pool or an address in it')
+    .option('--dry-run', 'show what would change, and change nothing')
+    .action(
+      done(async (name: string, addresses: string[], options: AddOptions) => {
+        await editSpec(context, options, addPool(poolFrom(name, addresses, options)));
+        return 0;
+      }),
+    );
+
+  withOutput(pool.command('remove').description('remove an address pool'))
+    .argument('<name>')
+    .option('--yes', 'confirm: its Services lose their addresses')
+    .option('--dry-run', 'show what would change, and change nothing')
+    .action(
+      done(async (name: string, options: EditOptions) => {
+        await editSpec(context, options, removePool(name));
+        return 0;
+      }),
+    );
+
+  withOutput(pool.command('list').description('list the pools as this node knows them')).action(
+    done(async (options: OutputOptions) => {
+      const { parseSpecDocument } = await import('../../cluster/spec/parse.ts');
+      const document = await withAgent(context, options, (agent) => agent.getSpec({ local: true }));
+      const { pools = [] } = parseSpecDocument(document, { unsupportedDataPath: () => null }).spec;
+      print(context, options, { pools }, poolTable(pools));
+      return 0;
+    }),
+  );
+};
+
+function poolFrom(name: string, given: readonly string[], options: AddOptions): PoolSpec {
+  const addresses = given.flatMap((list) => list.split(',')).map((text) => text.trim());
+  for (const text of addresses) {
+    const problem = rangeProblem(text);
+    if (problem !== null) throw new UsageError(`${JSON.stringify(text.slice(0, 100))} ${problem}`);
+  }
+  const { namespace, interface: link, autoAssign } = options;
+  return {
+    name,
+    addresses,
+    namespaces: namespace === undefined ? [] : namesValue('--namespace', namespace),
+    interface: link === undefined ? null : interfaceValue('--interface', link),
+    autoAssign,
+  };
+}
+
+function poolTable(pools: readonly PoolSpec[]): string {
+  return table(
+    ['pool', 'addresses', 'namespaces', 'interface', 'auto-assign'],
+    pools.map((pool) => [
+      pool.name,
+      pool.addresses.join(', '),
+      pool.namespaces.join(', ') || 'all',
+      pool.interface ?? '',
+      pool.autoAssign ? 'yes' : 'no',
+    ]),
+  );
+}

@@ -1,0 +1,107 @@
+/** The address ranges of pools: parsing, membership and enumeration. */
+import { formatIp, type IpFamily, parseIp } from '../../base/ip.ts';
+import type { PoolSpec } from './spec.ts';
+import { vipProblem } from './vip-address.ts';
+
+export const maxPools = 64;
+export const maxPoolRanges = 64;
+export const maxPoolNamespaces = 256;
+
+export interface AddressRange {
+  readonly family: IpFamily;
+  readonly first: bigint;
+  readonly last: bigint;
+}
+
+type Pool = Pick<PoolSpec, 'addresses'>;
+
+/** Parses `ADDRESS`, `FIRST-LAST` or a CIDR without host bits; null for anything else. */
+export function parseRange(text: string): AddressRange | null {
+  const [, start = '', end, prefix] = /^([^-/]+)(?:-([^-/]+)|\/(\d{1,3}))?$/.exec(text) ?? [];
+  const [from, to] = [single(start), single(end ?? start)];
+  if (from === null || to?.family !== from.family || to.last < from.first) return null;
+  if (prefix === undefined) return { ...from, last: to.last };
+  const hostBits = (from.family === 4 ? 32 : 128) - Number(prefix);
+  if (hostBits < 0) return null;
+  const mask = (1n << BigInt(hostBits)) - 1n;
+  return (from.first & mask) === 0n ? { ...from, last: from.first | mask } : null;
+}
+
+/** Why `text` cannot be part of a pool, or null. */
+export function rangeProblem(text: string): string | null {
+  const range = parseRange(text);
+  if (range === null) {
+    return 'must be an address, a range like 10.0.0.200-10.0.0.220, or a CIDR without host bits';
+  }
+  for (const value of [range.first, range.last]) {
+    const address = addressOf(range.family, value);
+    const problem = vipProblem(address);
+    if (problem !== null) return `includes ${address}, which ${problem}`;
+  }
+  return null;
+}
+
+export function poolContains(pool: Pool, address: string): boolean {
+  const wanted = single(address);
+  return wanted !== null && rangesOf(pool).some((range) => covers(range, wanted));
+}
+
+/** Whether every address of `inner` is in one of the ranges of `outer`. */
+export function poolCovers(outer: Pool, inner: Pool): boolean {
+  return rangesOf(inner).every((part) => rangesOf(outer).some((range) => covers(range, part)));
+}
+
+/**
+ * The addresses for automatic allocation, in order. Skips those that are usually special in their
+ * subnet: IPv4 ending in .0 or .255, and the subnet-router anycast address of an IPv6 /64.
+ */
+export function* poolAddresses(pool: Pool, family: IpFamily): Generator<string> {
+  for (const range of rangesOf(pool)) {
+    if (range.family !== family) continue;
+    for (let value = range.first; value <= range.last; value++) {
+      const host = BigInt.asUintN(family === 4 ? 8 : 64, value);
+      if (host !== 0n && !(family === 4 && host === 255n)) yield addressOf(family, value);
+    }
+  }
+}
+
+/** One line for each range that overlaps another: an address belongs to one pool. */
+export function poolOverlaps(pools: readonly Pool[]): string[] {
+  const ranges = pools.flatMap((pool, at) =>
+    rangesOf(pool).map((range, index) => ({
+      ...range,
+      path: `spec.pools[${at}].addresses[${index}]`,
+    })),
+  );
+  ranges.sort((a, b) => a.family - b.family || Number(a.first - b.first));
+  return ranges.flatMap(({ family, first, path }, at) => {
+    const before = ranges[at - 1];
+    return before?.family === family && before.last >= first
+      ? [`${path}: overlaps ${before.path}`]
+      : [];
+  });
+}
+
+const parsed = new WeakMap<Pool['addresses'], readonly AddressRange[]>();
+
+function rangesOf({ addresses }: Pool): readonly AddressRange[] {
+  const ranges = parsed.get(addresses) ?? addresses.flatMap((text) => parseRange(text) ?? []);
+  parsed.set(addresses, ranges);
+  return ranges;
+}
+
+function covers(outer: AddressRange, inner: AddressRange): boolean {
+  return outer.family === inner.family && outer.first <= inner.first && inner.last <= outer.last;
+}
+
+function single(text: string): AddressRange | null {
+  const bytes = parseIp(text.trim());
+  if (bytes === null) return null;
+  const value = bytes.reduce((sum, byte) => (sum << 8n) | BigInt(byte), 0n);
+  return { family: bytes.length === 4 ? 4 : 6, first: value, last: value };
+}
+
+function addressOf(family: IpFamily, value: bigint): string {
+  const byteAt = (_: unknown, at: number): number => Number((value >> BigInt(8 * at)) & 255n);
+  return formatIp(Uint8Array.from({ length: family === 4 ? 4 : 16 }, byteAt).reverse());
+}
