@@ -141,3 +141,9 @@ function longestZeroRun(parts: readonly string[]): { start: number; length: numb
   }
   return best;
 }
+
+/** The host of `host:port` or `[host]:port`, without brackets. */
+export function hostOf(address: string): string {
+  const host = address.slice(0, address.lastIndexOf(':'));
+  return host.startsWith('[') ? host.slice(1, -1) : host;
+}

@@ -3,6 +3,7 @@
  * what it knows. Pure; its words are plain data that the agent hands to the two rooms.
  */
 import type { Millis } from '../base/clock.ts';
+import { hostOf } from '../base/ip.ts';
 import type { Eligibility } from '../raft/types.ts';
 import { effectiveHealthCheck } from './spec/defaults.ts';
 import type {
@@ -193,8 +194,4 @@ function staticBackends(frontend: FrontendSpec, state: ClusterState): BackendDut
   }));
 }
 
-/** The host of `host:port` or `[host]:port`, without brackets. */
-export function hostOf(address: string): string {
-  const host = address.slice(0, address.lastIndexOf(':'));
-  return host.startsWith('[') ? host.slice(1, -1) : host;
-}
+export { hostOf };

@@ -1,6 +1,5 @@
 /** Which addresses can be a VIP: one that a single host can have, and that clients can name. */
-import { formatIp, inSubnet, ipFamily, parseIp } from '../../base/ip.ts';
-import { hostOf } from '../assign.ts';
+import { formatIp, hostOf, inSubnet, ipFamily, parseIp } from '../../base/ip.ts';
 import type { Member } from '../state/state.ts';
 
 /** What no host can answer for, whatever its subnets are: the network, and what it is. */
