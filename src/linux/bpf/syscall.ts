@@ -135,6 +135,8 @@ export function lookUpMap(map: number, key: Uint8Array, value: Uint8Array): void
 export function readMap(
   map: number,
   { keyBytes, valueBytes, maxEntries }: Omit<MapShape, 'name'>,
+  /** Selects by the value at `offset`, before anything is allocated for the entry. */
+  keep: (values: Buffer, offset: number) => boolean = () => true,
 ): readonly (readonly [key: Buffer, value: Buffer])[] {
   const cursor = Buffer.alloc(8);
   const keys = Buffer.alloc(maxEntries * keyBytes);
@@ -149,7 +151,12 @@ export function readMap(
   unless([Errno.ENOENT], () => {
     bpf(Command.mapLookupBatch, attributes, 'list a BPF map', [cursor, keys, values]);
   });
-  return Array.from({ length: attributes.readUInt32LE(32) }, (_, index) => [
+  const count = attributes.readUInt32LE(32);
+  const kept: number[] = [];
+  for (let index = 0; index < count; index++) {
+    if (keep(values, index * valueBytes)) kept.push(index);
+  }
+  return kept.map((index) => [
     keys.subarray(index * keyBytes, (index + 1) * keyBytes),
     values.subarray(index * valueBytes, (index + 1) * valueBytes),
   ]);

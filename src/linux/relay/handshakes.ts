@@ -46,6 +46,11 @@ interface Counter extends CountedBackend {
   readonly since: Millis;
 }
 
+/** A flood fills the map, and decoding all of it would delay the lease's thread. */
+const UNANSWERED_MAX = 256;
+/** Unanswered handshakes stay until they are evicted; old ones must not use up the limit. */
+const UNANSWERED_MAX_AGE_MS: Millis = 600_000;
+
 export class Handshakes {
   readonly #maps: RelayMaps;
   readonly #counters = new Map<string, Counter>();
@@ -86,13 +91,20 @@ export class Handshakes {
       prefix.compare(key, 0, prefix.length) === 0
         ? counters.find((each) => each.number === number && each.since <= at)?.member
         : undefined;
-    const pending = readMap(this.#maps.pending, MAP_SHAPES.pending);
+    const oldest = monotonicNow() - UNANSWERED_MAX_AGE_MS;
+    let kept = 0;
+    const pending = readMap(this.#maps.pending, MAP_SHAPES.pending, (values, at) => {
+      if (kept === UNANSWERED_MAX || values.readUInt32LE(at + HandshakeField.syns) < 2)
+        return false;
+      if (readTime(values, at + HandshakeField.lastSynNs) < oldest) return false;
+      kept++;
+      return true;
+    });
     const answers = readMap(this.#maps.answered, MAP_SHAPES.answered);
     const now = monotonicNow();
 
     const unanswered = pending.flatMap(([key, value]): UnansweredHandshake[] => {
       const syns = value.readUInt32LE(HandshakeField.syns);
-      if (syns < 2) return [];
       const first = readTime(value, HandshakeField.firstSynNs);
       const last = readTime(value, HandshakeField.lastSynNs);
       const member = memberOf(key, value.readUInt32LE(HandshakeField.member), last);
