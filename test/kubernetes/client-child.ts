@@ -9,7 +9,11 @@ import { readFileSync } from 'node:fs';
 import { type ClientHttp2Session, connect, constants } from 'node:http2';
 import { createSecureContext } from 'node:tls';
 import { lasting, monotonicMs } from '../lab/harness/clock.ts';
-import { serveStation, stationConfig } from '../lab/harness/programs/station-child.ts';
+import {
+  serveStation,
+  stationConfig,
+  takePrecedence,
+} from '../lab/harness/programs/station-child.ts';
 
 export interface ClientConfig {
   /** `address:port` */
@@ -121,6 +125,7 @@ function keepReading(connection: number): NodeJS.Timeout {
   return setInterval(() => void read(current, connection), longLivedEveryMs);
 }
 
+takePrecedence();
 const timers = [
   setInterval(() => void readOnNewConnection(), newEveryMs),
   ...Array.from({ length: config.longLived }, (_, connection) => keepReading(connection)),

@@ -23,6 +23,8 @@ function kubeadmConfig(controlPlaneEndpoint: string): string {
       imageRepository,
       etcd: { local: { imageTag: etcdTag } },
       dns: { disabled: true },
+      // RSA handshakes and key generation would take much of a small machine's CPU.
+      encryptionAlgorithm: 'ECDSA-P256',
       networking: { podSubnet: podNetwork },
     },
     {

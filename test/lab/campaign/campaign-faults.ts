@@ -27,7 +27,7 @@ export interface Fault {
   readonly name: string;
   /** A scenario of failover.test.ts plays it in `make test`. */
   readonly testedInFailover?: true;
-  /** Takes another course with more than three nodes: `make test` plays it on five as well. */
+  /** Behaves differently with more than three nodes: `make test-all` also runs it on five. */
   readonly alsoOnFive?: true;
   /** Concerns the fence itself: also played where eBPF is refused. */
   readonly alsoWithoutBpf?: true;
