@@ -64,6 +64,22 @@ test('every claim of every VIP is heard', async () => {
   assert.deepEqual(await said([question], 1), [`10.77.0.101 at ${rival}`]);
 });
 
+test('claims are heard among any number of VIPs', async () => {
+  for (const length of [120, 1_000]) {
+    const more = Array.from({ length }, (_, at) => [
+      `10.78.${at >> 8}.${at & 0xff}`,
+      `fd77::1:${at}`,
+    ]);
+    listen([...vips, ...more.flat().map((address) => ({ address, interface: 'eth0' }))]);
+    const heardOf = await said([...gratuitousArp('10.77.0.102', rival), ...claims], claims.length);
+    assert.deepEqual(
+      heardOf.sort(),
+      vips.map((vip) => `${vip.address} at ${rival}`),
+    );
+  }
+  listen();
+});
+
 test('probes, answers to probes and claims of other addresses are not', async () => {
   const answer = {
     operation: 'reply',

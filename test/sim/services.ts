@@ -1,14 +1,18 @@
 /**
  * Service VIPs in a simulated run: addresses are allocated, freed and pinned at random, and no two
  * hosts may ever answer for one. The holder here uses its grant to the last instant, with none of
- * the real one's margins, so that the rules alone must be enough.
+ * the real one's margins, so that the rules alone must be enough. Every fourth seed runs the real
+ * holder instead.
  */
+import { ServiceVips } from '../../src/agent/vips/service-vips.ts';
 import type { Millis } from '../../src/base/clock.ts';
+import { silentLogger } from '../../src/base/log.ts';
 import { type Prng, pick } from '../../src/base/prng.ts';
 import type { GrantHolder } from '../../src/cluster/grants/grants.ts';
 import type { PoolSpec } from '../../src/cluster/spec/spec.ts';
 import type { Allocation, SetAllocations } from '../../src/cluster/state/services.ts';
 import type { ClusterState } from '../../src/cluster/state/state.ts';
+import { FakeResponder } from '../conformance/fake-responder.ts';
 import type { SimHost } from './host.ts';
 import { INTERFACE, type KernelState } from './kernel.ts';
 import type { SimProcess } from './process.ts';
@@ -50,6 +54,7 @@ export class SimServices {
         this.#check(held.addresses);
       });
     change({});
+    if (this.#world.seed % 4 === 3) return realHolder(host, process, change);
     return {
       assign: (vips) => change({ addresses: new Set(vips.map(({ address }) => address)) }),
       extend: (deadline) => change({ deadline }),
@@ -108,4 +113,32 @@ export class SimServices {
       this.#world.fail('grant-exclusive', `${holders.join(' and ')} both answer for ${address}`);
     }
   }
+}
+
+function realHolder(
+  { kernel }: SimHost,
+  process: SimProcess,
+  change: (held: Held) => void,
+): GrantHolder {
+  const responder = new FakeResponder();
+  responder.onChange = () =>
+    change({ addresses: new Set(responder.replies.keys()), deadline: responder.deadline });
+  const holder = new ServiceVips({
+    clock: process,
+    log: silentLogger,
+    config: { interface: null, interfaces: {} },
+    table: { links: () => kernel.links(kernel.state, process.time), defaultRoute: () => null },
+    link: { send: () => ({ ok: true }), probe: () => Promise.resolve(new Map()) },
+    responders: { create: () => responder, sweep: () => undefined },
+  });
+  let wasUp = kernel.linkUp;
+  return {
+    assign: (vips, state) => holder.assign(vips, state),
+    refusals: () => holder.refusals(),
+    extend(deadline) {
+      if (wasUp !== kernel.linkUp) holder.hostChanged();
+      wasUp = kernel.linkUp;
+      holder.extend(deadline);
+    },
+  };
 }

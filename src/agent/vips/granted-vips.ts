@@ -34,7 +34,7 @@ const ALARM_MS: Millis = 60_000;
 export interface GrantedVipsDeps {
   readonly clock: Clock;
   readonly log: Logger;
-  readonly table: AddressTable;
+  readonly table: Pick<AddressTable, 'links' | 'defaultRoute'>;
   readonly link: AnnounceLink;
   readonly announcer?: AnnouncerFactory;
   readonly responder: Responder;

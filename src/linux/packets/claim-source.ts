@@ -5,7 +5,7 @@
 
 import { defined } from '../../base/assert.ts';
 import type { Clock, Millis } from '../../base/clock.ts';
-import { ipFamily, parseIp } from '../../base/ip.ts';
+import { formatIp, ipFamily, parseIp } from '../../base/ip.ts';
 import type { Claim, ClaimSource, VipPlacement } from '../../vip/ports.ts';
 import { Errno, interfaceIndex, unless } from '../libc.ts';
 import { ReadinessWatch } from '../sockets/readiness.ts';
@@ -21,13 +21,21 @@ import {
 
 /** Of a rival that does not stop, so many looks are enough: a conflict lasts longer. */
 const BUSY_EVERY_MS: Millis = 40;
+/** Offsets of the claimed address in a frame. */
+const ARP_SENDER = 28;
+const NA_TARGET = 62;
+/** A socket filter's size is limited. More addresses are matched as one range. */
+const MAX_COMPARISONS = 128;
+const ACCEPT: FilterStep = [0x06, 0, 0, FRAME_BYTES];
+const REJECT: FilterStep = [0x06, 0, 0, 0];
 
 /** The MAC that claims `address` with this frame, or null. */
 export type RivalCodec = (address: string, frame: Uint8Array) => string | null;
 
 interface Ear {
   readonly fd: number;
-  readonly addresses: readonly string[];
+  readonly family: 4 | 6;
+  readonly addresses: ReadonlySet<string>;
 }
 
 /** One for the interface with this index, one family and these addresses. */
@@ -94,7 +102,7 @@ class ConflictListeners implements ClaimSource {
       closePacketSocket(fd);
       return;
     }
-    this.#listeners.set(key, { fd, addresses });
+    this.#listeners.set(key, { fd, family, addresses: new Set(addresses) });
     this.#readiness.add(fd);
   }
 
@@ -105,15 +113,18 @@ class ConflictListeners implements ClaimSource {
     return heard.some(({ frames }) => frames > 0);
   }
 
-  #heardBy({ fd, addresses }: Ear): { readonly frames: number; readonly claims: readonly Claim[] } {
+  #heardBy({ fd, family, addresses }: Ear): {
+    readonly frames: number;
+    readonly claims: readonly Claim[];
+  } {
     const claims: Claim[] = [];
     let frames = 0;
     for (const frame of received(fd)) {
       frames += 1;
-      for (const address of addresses) {
-        const mac = this.#rivalOf(address, frame);
-        if (mac !== null) claims.push({ address, mac });
-      }
+      const [from, bytes] = family === 4 ? [ARP_SENDER, 4] : [NA_TARGET, 16];
+      const address = formatIp(frame.subarray(from, from + bytes));
+      const mac = addresses.has(address) ? this.#rivalOf(address, frame) : null;
+      if (mac !== null) claims.push({ address, mac });
     }
     return { frames, claims };
   }
@@ -137,28 +148,33 @@ function wantedListeners(vips: readonly VipPlacement[]): Wanted[] {
 
 /** Frames of ARP whose sender is one of the addresses. */
 export function arpFilter(addresses: readonly string[]): readonly FilterStep[] {
-  return [[0x20, 0, 0, 28], ...takeOneOf(addresses.map((address) => word(address, 0)))];
+  return [[0x20, 0, 0, ARP_SENDER], ...takeOneOf(addresses.map((address) => word(address, 0)))];
 }
 
 /** Neighbour advertisements whose target ends as one of the addresses does. */
 export function advertisementFilter(addresses: readonly string[]): readonly FilterStep[] {
-  const rest = takeOneOf(addresses.map((address) => word(address, 12)));
   return [
     [0x30, 0, 0, 20], // load the byte "next header"
-    [0x15, 0, rest.length + 1, 58], // ICMPv6?
+    [0x15, 0, 2, 58], // ICMPv6?
     [0x30, 0, 0, 54], // load the byte "type"
-    [0x15, 0, rest.length - 1, 136], // advertisement?
-    [0x20, 0, 0, 74], // load the last word of the target
-    ...rest,
+    [0x15, 1, 0, 136], // advertisement?
+    REJECT,
+    [0x20, 0, 0, NA_TARGET + 12], // load the last word of the target
+    ...takeOneOf(addresses.map((address) => word(address, 12))),
   ];
 }
 
-/** Takes the frame if the word just loaded is one of `values`; the last step leaves it. */
+/** Accepts the frame if the loaded word is in `values`. Jumps are 8 bits, so they stay local. */
 function takeOneOf(values: readonly number[]): FilterStep[] {
-  const steps = values.map(
-    (value, at): FilterStep => [0x15, values.length - at, 0, value], // to "take it"
-  );
-  return [...steps, [0x06, 0, 0, 0], [0x06, 0, 0, FRAME_BYTES]];
+  if (values.length <= MAX_COMPARISONS) {
+    return [...values.flatMap((value): FilterStep[] => [[0x15, 0, 1, value], ACCEPT]), REJECT];
+  }
+  return [
+    [0x35, 0, 2, Math.min(...values)], // at least the lowest?
+    [0x25, 1, 0, Math.max(...values)], // above the highest?
+    ACCEPT,
+    REJECT,
+  ];
 }
 
 /** Four bytes of an address as a number in host order, as a filter compares them. */

@@ -1,0 +1,124 @@
+/**
+ * The responder for Service VIPs, with the unit's capabilities and a real neighbour. As under
+ * kube-proxy's IPVS mode, the VIPs are also on a local interface, with strict ARP. Needs root.
+ */
+import assert from 'node:assert/strict';
+import { createSocket } from 'node:dgram';
+import { once } from 'node:events';
+import { writeFileSync } from 'node:fs';
+import { after, test } from 'node:test';
+import { defined } from '../../src/base/assert.ts';
+import { EbpfFence } from '../../src/linux/bpf/fence.ts';
+import { interfaceIndex } from '../../src/linux/libc.ts';
+import { UNIT_RIGHTS, withRights } from '../../src/linux/process/capabilities.ts';
+import { rawNow } from '../../src/linux/process/clock.ts';
+import { ebpfResponders, removeResponder } from '../../src/linux/responder/responder.ts';
+import { announcement, probeCodec } from '../../src/vip/frames.ts';
+import { until } from '../lab/harness/clock.ts';
+import { addNamespace, cable, enterFreshNamespace, enterNamespace, inNamespace, macOf, run } from './netns.ts';
+import { answerKind, Wire } from './wire.ts';
+
+const families = [
+  { vip: '10.77.0.200', host: '10.77.0.1', type: 'udp4' },
+  { vip: 'fd77::200', host: 'fd77::1', type: 'udp6' },
+] as const;
+const HOUR_MS = 3_600_000;
+
+enterFreshNamespace();
+const peer = addNamespace('peer');
+cable('eth0', peer, { v4: '10.77.0', v6: 'fd77' });
+writeFileSync('/proc/sys/net/ipv4/conf/all/arp_ignore', '1');
+for (const { vip } of families) run(`ip addr add ${vip} dev lo`);
+const [mac, peerMac] = [macOf('eth0'), inNamespace(peer, () => macOf('eth0'))];
+const wire = inNamespace(peer, () => new Wire('eth0'));
+const responder = withRights(UNIT_RIGHTS, ebpfResponders.create);
+after(() => wire.close());
+
+function hold(addresses: readonly string[]): void {
+  withRights(UNIT_RIGHTS, () => {
+    responder.arm(addresses.map((address) => ({ address, interface: 'eth0' })));
+    const link = { index: interfaceIndex('eth0') };
+    for (const vip of addresses) responder.answer(vip, link, defined(announcement(vip, mac).at(-1), vip));
+    responder.open(rawNow() + HOUR_MS);
+  });
+}
+
+/** The reply for the host's own address marks the end of the wait. */
+async function answers(vip: string, host = '10.77.0.1'): Promise<boolean> {
+  wire.take();
+  for (const address of [vip, host]) wire.send(probeCodec.question(address, peerMac));
+  const frames: Buffer[] = [];
+  const hasReply = (address: string): boolean => {
+    frames.push(...wire.take());
+    return frames.some((frame) => answerKind(address, frame) !== null);
+  };
+  await until(() => hasReply(host), { what: "the host's own reply" });
+  return hasReply(vip);
+}
+
+for (const { vip, host, type } of families) {
+  test(`${vip} is answered for and announced only while it is held`, async () => {
+    const own = new Wire('eth0');
+    const announces = (): boolean => announcement(vip, mac).some((frame) => own.send(frame));
+    const ends = [() => responder.silence(vip), () => responder.open(rawNow() + 20), () => responder.shut()];
+    for (const end of ends) {
+      hold([vip]);
+      assert.deepEqual([await answers(vip), announces()], [true, true]);
+      end();
+      const past = rawNow() + 20;
+      await until(() => rawNow() > past, { what: 'the deadline' });
+      assert.deepEqual([await answers(vip), announces()], [false, false]);
+    }
+    own.close();
+  });
+
+  test(`${vip} passes its open ports only, also in fragments`, async () => {
+    hold([vip]);
+    await using server = createSocket(type).bind(53);
+    await once(server, 'listening');
+    const sizes: number[] = [];
+    server.on('message', ({ length }) => sizes.push(length));
+    const leave = enterNamespace(peer);
+    await using client = createSocket(type).bind();
+    await once(client, 'listening').finally(leave);
+    run(`ip -n ${peer} neigh flush dev eth0`);
+
+    responder.allow(vip, [{ protocol: 'udp', port: 53 }]);
+    for (const size of [1, 4_000]) client.send(Buffer.alloc(size), 53, vip);
+    await until(() => sizes.length === 2, { what: 'both datagrams', saw: () => sizes });
+    assert.match(run(`ip -n ${peer} neigh show ${vip}`), new RegExp(`${mac} REACHABLE`));
+
+    responder.allow(vip, [{ protocol: 'tcp', port: 53 }, { protocol: 'udp', port: 54 }]);
+    for (const size of [2, 4_001]) client.send(Buffer.alloc(size), 53, vip);
+    client.send(Buffer.alloc(3), 53, host);
+    await until(() => sizes.includes(3), { what: 'the datagram to the host' });
+    assert.deepEqual(sizes, [1, 4_000, 3]);
+  });
+
+  test(`another host's claim of ${vip} is reported once`, async () => {
+    hold([vip]);
+    for (const frame of announcement(vip, peerMac)) wire.send(frame);
+    await answers(vip);
+    assert.deepEqual([responder.claims(), responder.claims()], [[{ address: vip, mac: peerMac }], []]);
+  });
+}
+
+test('a solicited-node group is joined for as long as a VIP needs it', () => {
+  const groups = (): number => run('ip -6 maddr show dev eth0').split(/ff02::1:ff07:\d{1,3}\b/).length - 1;
+  hold([...Array.from({ length: 500 }, (_, at) => `fd77::7:${at}`), 'fd78::7:499']);
+  assert.equal(groups(), 500);
+  hold(['fd78::7:499']);
+  assert.equal(groups(), 1);
+});
+
+test('it coexists with the control-plane fence, and is removed without any state', async () => {
+  const { vip } = families[0];
+  const fence = new EbpfFence();
+  fence.arm([{ address: '10.77.0.100', interface: 'eth0' }]);
+  hold([vip]);
+  assert.deepEqual([fence.intact(), responder.intact(), await answers(vip)], [true, true, true]);
+  assert.deepEqual(withRights(UNIT_RIGHTS, removeResponder), ['Service VIP responder on eth0']);
+  assert.deepEqual([fence.intact(), responder.intact(), await answers(vip)], [true, false, false]);
+  hold([vip]);
+  assert.deepEqual([fence.intact(), responder.intact(), await answers(vip)], [true, true, true]);
+});

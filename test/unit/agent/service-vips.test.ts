@@ -1,0 +1,170 @@
+/** The holder of Service VIPs on a virtual clock: revocation, refusals, failures and scale. */
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { ServiceVips } from '../../../src/agent/vips/service-vips.ts';
+import { silentLogger } from '../../../src/base/log.ts';
+import { noServices } from '../../../src/cluster/state/services.ts';
+import { emptyState } from '../../../src/cluster/state/state.ts';
+import { FakeResponder } from '../../conformance/fake-responder.ts';
+import { FakeClock, FakeKernel } from '../../conformance/fakes.ts';
+
+const [A, B] = ['10.0.8.1', '10.0.8.2'];
+const RIVAL = '02:00:00:00:00:99';
+const addresses = [{ address: '10.0.0.1', prefixLength: 16 }];
+const pool = {
+  name: 'lan',
+  addresses: ['10.0.0.0/8'],
+  namespaces: [],
+  interface: null,
+  autoAssign: true,
+};
+const spec = { ...emptyState.spec, pools: [pool] };
+
+function fail(): never {
+  throw new Error('no memory');
+}
+
+class Fixture {
+  readonly clock = new FakeClock();
+  readonly kernel = new FakeKernel(this.clock);
+  readonly responder = new FakeResponder();
+  readonly responders = { create: () => this.responder, sweep: () => undefined };
+  readonly holder = new ServiceVips({
+    clock: this.clock,
+    log: silentLogger,
+    table: this.kernel,
+    link: this.kernel,
+    config: { interface: null, interfaces: {} },
+    responders: this.responders,
+  });
+
+  constructor(assigned: readonly string[]) {
+    this.kernel.plug('eth0', { addresses });
+    this.assign(assigned);
+  }
+
+  assign(assigned: readonly string[], allocated = assigned, port = 80): void {
+    const services = [{ key: 'a/b', uid: '1', ports: [{ protocol: 'tcp', port }] }];
+    const vip = (address: string) => ({
+      address,
+      services,
+      pool: pool.name,
+      sharingKey: '',
+      localMembers: null,
+      epoch: 1,
+    });
+    const allocations = new Map(allocated.map((address) => [address, vip(address)]));
+    this.holder.assign(assigned.map(vip), {
+      ...emptyState,
+      spec,
+      services: { ...noServices, allocations },
+    });
+  }
+
+  /** Lets time pass with a grant every 100 ms. */
+  run(forMs: number): void {
+    for (let passed = 0; passed < forMs; passed += 100) {
+      this.holder.extend(this.clock.now() + 1_000);
+      this.clock.advance(100);
+    }
+  }
+
+  answered(): readonly string[] {
+    return this.clock.now() < this.responder.deadline ? [...this.responder.replies.keys()] : [];
+  }
+}
+
+test('a VIP is held only under a grant, and a revocation is complete on return', () => {
+  const it = new Fixture([A, B]);
+  it.clock.advance(1_000);
+  assert.deepEqual(it.answered(), []);
+  it.run(100);
+  assert.deepEqual(it.answered(), [A, B]);
+  it.assign([B], [A, B], 443);
+  assert.deepEqual(it.answered(), [B]);
+  it.clock.advance(1_000);
+  assert.deepEqual([it.answered(), it.holder.held()], [[], []]);
+  it.run(100);
+  assert.deepEqual(it.holder.held(), [B]);
+  assert.deepEqual([...it.responder.ports], [[B, [{ protocol: 'tcp', port: 443 }]]]);
+});
+
+test('an address of the host or outside its subnets is refused and never fenced', () => {
+  const refused = ['10.0.0.1', '10.9.0.1'];
+  const it = new Fixture([A, ...refused]);
+  it.run(100);
+  assert.deepEqual([...it.responder.armed], [A]);
+  it.assign([A], [A, ...refused]);
+  it.run(5_000);
+  assert.deepEqual(it.holder.refusals(), refused);
+  it.assign([A]);
+  assert.deepEqual(it.holder.refusals(), []);
+});
+
+test('a conflict blocks a claim while it lasts, but only raises an alarm for a held VIP', () => {
+  const it = new Fixture([A]);
+  it.run(100);
+  it.assign([A, B]);
+  it.responder.heard.push({ address: A, mac: RIVAL }, { address: B, mac: RIVAL });
+  it.run(2_000);
+  assert.deepEqual([it.answered(), it.holder.refusals()], [[A], [B]]);
+  assert.match(it.holder.alarms().join(), new RegExp(`${A} is also in use by ${RIVAL}`));
+  it.run(2_000);
+  assert.deepEqual([it.answered(), it.holder.refusals()], [[A, B], []]);
+});
+
+test('replies follow the MAC of the link, and a link that is down refuses its pool', () => {
+  const it = new Fixture([A]);
+  it.run(100);
+  it.kernel.plug('eth0', { addresses, mac: RIVAL });
+  it.holder.hostChanged();
+  assert.equal(it.responder.replies.get(A)?.[11], 0x99);
+  it.kernel.plug('eth0', { addresses, up: false });
+  it.holder.hostChanged();
+  it.run(100);
+  assert.deepEqual([it.answered(), it.holder.refusals()], [[], [pool.name]]);
+});
+
+for (const method of ['arm', 'silence', 'allow', 'claims', 'intact'] as const) {
+  test(`a failure of ${method}() closes the fence, is not thrown, and heals`, (context) => {
+    const it = new Fixture([A, B]);
+    it.run(100);
+    const failing = context.mock.method(it.responder, method, fail);
+    it.assign([B]);
+    assert.ok(!it.answered().includes(A));
+    it.run(100);
+    assert.deepEqual([it.answered(), it.holder.refusals()], [[], ['*']]);
+    failing.mock.restore();
+    it.run(10_200);
+    assert.deepEqual([it.answered(), it.holder.refusals()], [[B], []]);
+  });
+}
+
+test('a host without eBPF refuses all Service VIPs and says why', () => {
+  const it = new Fixture([A]);
+  it.responders.create = fail;
+  it.run(100);
+  assert.deepEqual(it.holder.refusals(), ['*']);
+  assert.match(it.holder.problems()[0]?.reason ?? '', /need eBPF.*no memory/);
+});
+
+test('1,000 VIPs are claimed and announced in batches, and cost nothing while idle', () => {
+  const many = Array.from({ length: 1_000 }, (_, at) => `10.0.${1 + (at >> 8)}.${at & 0xff}`);
+  const it = new Fixture(many);
+  const framesAt = new Map<number, number>();
+  it.kernel.send = () => {
+    framesAt.set(it.clock.now(), (framesAt.get(it.clock.now()) ?? 0) + 1);
+    return { ok: true };
+  };
+  it.run(3_000);
+  it.clock.advance(2_000);
+  it.run(3_000);
+  assert.ok(Math.max(...framesAt.values()) <= 256);
+
+  framesAt.clear();
+  it.kernel.links = fail;
+  it.responder.arm = fail;
+  it.responder.answer = fail;
+  it.run(60_000);
+  assert.deepEqual([it.answered().length, framesAt.size], [1_000, 0]);
+});
