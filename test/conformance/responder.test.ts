@@ -15,7 +15,15 @@ import { rawNow } from '../../src/linux/process/clock.ts';
 import { ebpfResponders, removeResponder } from '../../src/linux/responder/responder.ts';
 import { announcement, probeCodec } from '../../src/vip/frames.ts';
 import { until } from '../lab/harness/clock.ts';
-import { addNamespace, cable, enterFreshNamespace, enterNamespace, inNamespace, macOf, run } from './netns.ts';
+import {
+  addNamespace,
+  cable,
+  enterFreshNamespace,
+  enterNamespace,
+  inNamespace,
+  macOf,
+  run,
+} from './netns.ts';
 import { answerKind, Wire } from './wire.ts';
 
 const families = [
@@ -38,7 +46,8 @@ function hold(addresses: readonly string[]): void {
   withRights(UNIT_RIGHTS, () => {
     responder.arm(addresses.map((address) => ({ address, interface: 'eth0' })));
     const link = { index: interfaceIndex('eth0') };
-    for (const vip of addresses) responder.answer(vip, link, defined(announcement(vip, mac).at(-1), vip));
+    for (const vip of addresses)
+      responder.answer(vip, link, defined(announcement(vip, mac).at(-1), vip));
     responder.open(rawNow() + HOUR_MS);
   });
 }
@@ -60,7 +69,11 @@ for (const { vip, host, type } of families) {
   test(`${vip} is answered for and announced only while it is held`, async () => {
     const own = new Wire('eth0');
     const announces = (): boolean => announcement(vip, mac).some((frame) => own.send(frame));
-    const ends = [() => responder.silence(vip), () => responder.open(rawNow() + 20), () => responder.shut()];
+    const ends = [
+      () => responder.silence(vip),
+      () => responder.open(rawNow() + 20),
+      () => responder.shut(),
+    ];
     for (const end of ends) {
       hold([vip]);
       assert.deepEqual([await answers(vip), announces()], [true, true]);
@@ -88,7 +101,10 @@ for (const { vip, host, type } of families) {
     await until(() => sizes.length === 2, { what: 'both datagrams', saw: () => sizes });
     assert.match(run(`ip -n ${peer} neigh show ${vip}`), new RegExp(`${mac} REACHABLE`));
 
-    responder.allow(vip, [{ protocol: 'tcp', port: 53 }, { protocol: 'udp', port: 54 }]);
+    responder.allow(vip, [
+      { protocol: 'tcp', port: 53 },
+      { protocol: 'udp', port: 54 },
+    ]);
     for (const size of [2, 4_001]) client.send(Buffer.alloc(size), 53, vip);
     client.send(Buffer.alloc(3), 53, host);
     await until(() => sizes.includes(3), { what: 'the datagram to the host' });
@@ -99,12 +115,16 @@ for (const { vip, host, type } of families) {
     hold([vip]);
     for (const frame of announcement(vip, peerMac)) wire.send(frame);
     await answers(vip);
-    assert.deepEqual([responder.claims(), responder.claims()], [[{ address: vip, mac: peerMac }], []]);
+    assert.deepEqual(
+      [responder.claims(), responder.claims()],
+      [[{ address: vip, mac: peerMac }], []],
+    );
   });
 }
 
 test('a solicited-node group is joined for as long as a VIP needs it', () => {
-  const groups = (): number => run('ip -6 maddr show dev eth0').split(/ff02::1:ff07:\d{1,3}\b/).length - 1;
+  const groups = (): number =>
+    run('ip -6 maddr show dev eth0').split(/ff02::1:ff07:\d{1,3}\b/).length - 1;
   hold([...Array.from({ length: 500 }, (_, at) => `fd77::7:${at}`), 'fd78::7:499']);
   assert.equal(groups(), 500);
   hold(['fd78::7:499']);

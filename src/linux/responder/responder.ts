@@ -134,8 +134,8 @@ class EbpfResponder implements Responder {
       });
     }
     this.#ports.set(address, open);
-    const portKey = (id: number): Buffer =>
-      Buffer.concat([keyOf(address), u32(id >> 16), u32(id & 0xffff)]);
+    const key = this.#armed.get(address) ?? keyOf(address);
+    const portKey = (id: number): Buffer => Buffer.concat([key, u32(id >> 16), u32(id & 0xffff)]);
     for (const id of open) {
       if (wanted.delete(id)) continue;
       deleteFromMap(this.#maps.ports, portKey(id));
