@@ -126,6 +126,7 @@ export function forwarderSuite(subject: ForwarderSubject): void {
       if (subject.nudges === true) nudging(bench);
       if (subject.endsOwnIdleOnly !== true) sharingAnew(bench, subject.relays === true);
       sharingOwn(bench);
+      emptying(bench);
       if (subject.protocols.includes('udp')) datagrams(bench);
     });
   }
@@ -595,6 +596,25 @@ function sharingAnew(bench: Bench, relays: boolean): void {
     const echoes = await Promise.all(open.map((each) => each.echo('there?')));
     assert.deepEqual(echoes.sort(), ['reset', 'there?']);
     for (const each of open) each.close();
+  });
+}
+
+function emptying(bench: Bench): void {
+  test('endIdle() resets the active connections of an evicted backend in batches', async () => {
+    const { world } = bench;
+    const broken = bench.remote(1);
+    await bench.set([broken]);
+    const open = [await world.open('client'), await world.open('client')];
+    await bench.set([bench.remote(0)], { servers: [bench.remote(0), broken] });
+    const reset = (connections: number): Promise<number> =>
+      world.forwarder.endIdle(bench.plan([]), broken, { connections, silentMs: 0 });
+
+    assert.equal(await reset(1), 1);
+    const echoes = await Promise.all(open.map((each) => each.echo('there?')));
+    assert.deepEqual(echoes.toSorted(), ['reset', 'there?']);
+    await reset(10);
+
+    assert.equal(await open[echoes.indexOf('there?')]?.ended(), 'reset');
   });
 }
 

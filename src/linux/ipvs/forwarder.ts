@@ -25,6 +25,7 @@ import { Conntrack } from '../netlink/conntrack.ts';
 import { endIdle } from '../netlink/idle-connections.ts';
 import { nft, nftSync, removeTable, tableExists } from '../nftables/nft.ts';
 import type { IpvsDest, IpvsDestKey, IpvsDestRow, IpvsService } from './codec.ts';
+import { resetRules } from './reset-rules.ts';
 import { IPVS_TABLE, ipvsRules } from './rules.ts';
 import { settingMissing, turnOnSettings } from './settings.ts';
 import { nextMark, VirtualServers } from './virtual-servers.ts';
@@ -133,11 +134,30 @@ class IpvsForwarder implements Forwarder, PlanHost {
     });
   }
 
-  /** Only where one end is on this host: virtual servers remember their connections themselves. */
+  /**
+   * Connections with no end on this host are only reset when a backend is being emptied: IPVS
+   * counts them as open until its destination is removed, which follows the last batch.
+   */
   async endIdle(frontend: Frontend, backend: IpvsDestKey, limit: IdleLimit): Promise<number> {
+    const isUsed = (): boolean =>
+      this.#plans.some(
+        (each) =>
+          keyOf(each) === keyOf(frontend) && each.backends.map(destOf).includes(destOf(backend)),
+      );
+    const empties = this.#marks.has(keyOf(frontend)) && limit.silentMs === 0 && !isUsed();
     const conntrack = new Conntrack();
     try {
-      return await endIdle(conntrack, { frontend, backend, limit, mayNudge: false });
+      const ended = await endIdle(conntrack, {
+        frontend,
+        backend,
+        limit,
+        mayNudge: empties,
+        intercept: async (connections) => {
+          await this.#inTurn(() => nft(resetRules(familyOf(frontend.address), connections)));
+        },
+      });
+      if (empties && ended < limit.connections && !isUsed()) await this.sever(frontend, backend);
+      return ended;
     } finally {
       conntrack.close();
     }

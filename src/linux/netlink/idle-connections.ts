@@ -20,12 +20,14 @@ export interface IdleConnections {
   readonly limit: IdleLimit;
   /** Whether this host may speak in the VIP's name, and forgets what it forwards. */
   readonly mayNudge: boolean;
+  /** Stops forwarding these connections, if deleting their conntrack entries does not. */
+  readonly intercept?: (connections: readonly Connection[]) => Promise<void>;
 }
 
 /** Returns how many have ended. */
 export async function endIdle(
   conntrack: Conntrack,
-  { frontend, backend, limit, mayNudge }: IdleConnections,
+  { frontend, backend, limit, mayNudge, intercept }: IdleConnections,
 ): Promise<number> {
   if (frontend.protocol !== 'tcp') return 0;
   const silence = silenceOf();
@@ -53,6 +55,7 @@ export async function endIdle(
   } finally {
     sockets.close();
   }
+  if (elsewhere.length > 0) await intercept?.(elsewhere);
   await endElsewhere(conntrack, elsewhere);
   return ended;
 }
