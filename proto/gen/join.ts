@@ -32,7 +32,7 @@ export interface JoinRequest {
   name: string;
   /** host:port under which the peers will reach the joiner. */
   address: string;
-  /** voter or witness */
+  /** voter, witness or speaker */
   role: string;
   /** PEM certificate request. */
   csr: string;

@@ -27,7 +27,15 @@ export namespace EntryType {
   export type UNRECOGNIZED = typeof EntryType.UNRECOGNIZED;
 }
 
-export const MemberRole = { UNSPECIFIED: 0, VOTER: 1, LEARNER: 2, WITNESS: 3, UNRECOGNIZED: -1 } as const;
+export const MemberRole = {
+  UNSPECIFIED: 0,
+  VOTER: 1,
+  LEARNER: 2,
+  WITNESS: 3,
+  /** SPEAKER - Since format 7. */
+  SPEAKER: 4,
+  UNRECOGNIZED: -1,
+} as const;
 
 export type MemberRole = typeof MemberRole[keyof typeof MemberRole];
 
@@ -36,6 +44,7 @@ export namespace MemberRole {
   export type VOTER = typeof MemberRole.VOTER;
   export type LEARNER = typeof MemberRole.LEARNER;
   export type WITNESS = typeof MemberRole.WITNESS;
+  export type SPEAKER = typeof MemberRole.SPEAKER;
   export type UNRECOGNIZED = typeof MemberRole.UNRECOGNIZED;
 }
 

@@ -20,7 +20,8 @@ export function standing(state: ClusterState, id: string): Standing {
   if (member !== undefined) {
     const { name, publicKeyHash, restricted = false } = member;
     if (member.joinsAs === 'voter') return { kind: 'member', publicKeyHash };
-    return { kind: 'member', publicKeyHash, witness: { name, restricted } };
+    const keyless = { name, restricted: restricted || member.joinsAs === 'speaker' };
+    return { kind: 'member', publicKeyHash, keyless };
   }
   if (state.removedIds.includes(id)) return { kind: 'removed' };
   // A joiner does not know the members' versions before its first snapshot.

@@ -7,6 +7,8 @@ import { describeError } from '../base/errors.ts';
 import type { Logger } from '../base/log.ts';
 import type { ClusterNode } from '../cluster/node/node.ts';
 import type { Operations } from '../cluster/operations.ts';
+import { isSpeaker } from '../cluster/state/roles.ts';
+import { memberById } from '../cluster/state/state.ts';
 import type { GuardStatus } from '../cluster/status/document.ts';
 import type { LbController } from '../lb/controller.ts';
 import type { FrontendView } from '../lb/ports.ts';
@@ -54,7 +56,11 @@ export class Monitors {
     this.availability = new Availability({
       ...common,
       vip: vips.vip,
-      carried: () => vips.carried(),
+      carried: () => {
+        // A hundred speakers must not all probe a VIP that is failing over.
+        const { state, selfId } = parts.node.view();
+        return isSpeaker(memberById(state, selfId)) ? [] : vips.carried();
+      },
       connect: async (address: string, port: number, timeoutMs: Millis) => {
         const why = await connectOnce(clock, address, port, timeoutMs);
         if (why !== null || !this.#isLedHere(address)) return why;

@@ -8,6 +8,7 @@ import { type Clock, type Millis, sleep } from '../base/clock.ts';
 import { sameMembers } from '../base/sets.ts';
 import { hostOf } from '../cluster/assign.ts';
 import type { ClusterNode } from '../cluster/node/node.ts';
+import { isSpeaker } from '../cluster/state/roles.ts';
 import { memberById } from '../cluster/state/state.ts';
 import type { AbsentHosts } from '../lb/ports.ts';
 
@@ -128,7 +129,7 @@ export function membersHeard(
   const heard = new Map<string, boolean>();
   for (const { id, recentlyActive } of node.raftStatus().peers) {
     const member = memberById(state, id);
-    const ip = member === undefined ? null : ipOf(hostOf(member.address));
+    const ip = member === undefined || isSpeaker(member) ? null : ipOf(hostOf(member.address));
     if (ip !== null) heard.set(ip, recentlyActive);
   }
   return heard;

@@ -28,3 +28,9 @@ export function shortTime(rfc3339: string): string {
   const match = /^(\d{4}-\d\d-\d\d)T(\d\d:\d\d:\d\d)(?:\.\d+)?Z$/.exec(rfc3339);
   return match === null ? rfc3339 : `${match[1]} ${match[2]}Z`;
 }
+
+/** `a, b, c and 97 more`. */
+export function abridged(names: readonly string[], shown = 3): string {
+  const rest = names.length > shown ? ` and ${names.length - shown} more` : '';
+  return `${names.slice(0, shown).join(', ')}${rest}`;
+}

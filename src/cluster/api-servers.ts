@@ -5,6 +5,7 @@
 import { OperatingError } from '../base/errors.ts';
 import { frontendDuty } from './assign.ts';
 import type { Crypto } from './ports.ts';
+import { withoutSpeakers } from './state/roles.ts';
 import { type ClusterState, memberById } from './state/state.ts';
 import { authenticateToken } from './state/tokens.ts';
 import type { ClusterView } from './view.ts';
@@ -83,7 +84,7 @@ export function apiServersOf(
     }
   }
   // Workers use the first member that answers, and a witness runs no health checks.
-  const members = state.members.toSorted(
+  const members = withoutSpeakers(state.members).toSorted(
     (a, b) => Number(a.joinsAs === 'witness') - Number(b.joinsAs === 'witness'),
   );
   return { members: members.map(({ address }) => address), ports: [...ports.values()] };

@@ -91,6 +91,7 @@ export function eligibilityOf(view: ClusterView, self: AssignSelf): Eligibility 
 function ineligible(member: Member | undefined, self: AssignSelf): string | null {
   if (member === undefined) return 'this node is not a member';
   if (member.joinsAs === 'witness') return 'a witness never holds a VIP';
+  if (member.joinsAs === 'speaker') return 'a speaker holds only Service VIPs';
   if (member.role !== 'voter') return 'a learner cannot hold a VIP until it is promoted';
   if (member.draining) return 'this node is drained';
   return self.problem;
@@ -122,8 +123,8 @@ function balance(view: ClusterView): Assignment['lb'] {
   const { state } = view;
   const self = memberById(state, view.selfId);
   if (self === undefined) return { frontends: [], reason: 'this node is not a member' };
-  if (self.joinsAs === 'witness')
-    return { frontends: [], reason: 'a witness does no load balancing' };
+  if (self.joinsAs !== 'voter')
+    return { frontends: [], reason: `a ${self.joinsAs} does no load balancing` };
   const frontends = state.spec.frontends.map((frontend) => frontendDuty(frontend, state));
   return { frontends, reason: 'every member that may hold a VIP is ready to balance' };
 }
@@ -145,10 +146,14 @@ const RELAYS_FROM_FORMAT = 6;
 
 /** Everybody who may hold the VIP has to know how, or else connections end with a hand-over. */
 function relayDuty(frontend: FrontendSpec, state: ClusterState): RelayDuty {
-  const members = state.members.filter(({ joinsAs }) => joinsAs !== 'witness');
+  const members = state.members.filter(({ joinsAs }) => joinsAs === 'voter');
   const own = new Set(members.map(({ address }) => hostOf(address)));
   const stranger = frontend.backends.static.find(({ address }) => !own.has(address));
-  if (stranger !== undefined) return { problem: `${stranger.address} is not a member` };
+  if (stranger !== undefined) {
+    const member = state.members.find(({ address }) => hostOf(address) === stranger.address);
+    const kind = member?.role === 'speaker' ? 'a speaker' : 'not a member';
+    return { problem: `${stranger.address} is ${kind}` };
+  }
   const older = members.find((member) => member.formatVersion < RELAYS_FROM_FORMAT);
   if (older !== undefined) return { problem: `${older.name} runs an older version` };
   // It answers by whichever card it likes, and the relay has its place on one of them.
@@ -163,12 +168,12 @@ function relayDuty(frontend: FrontendSpec, state: ClusterState): RelayDuty {
   };
 }
 
-/** Joining is enough: each member that is not a witness serves. */
+/** Every member is a backend, except witnesses and speakers. */
 function memberBackends(frontend: FrontendSpec, state: ClusterState): BackendDuty[] {
   const { members, drainedMembers } = frontend.backends;
   if (members === null) return [];
   return state.members
-    .filter((member) => member.joinsAs !== 'witness')
+    .filter((member) => member.joinsAs === 'voter')
     .map((member) => ({
       name: member.name,
       address: hostOf(member.address),

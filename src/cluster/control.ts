@@ -48,6 +48,7 @@ import { specToDocument } from './spec/document.ts';
 import { isoTime } from './spec/duration.ts';
 import { parseSpecDocument } from './spec/parse.ts';
 import { memberAddressProblem, vipProblem } from './spec/vip-address.ts';
+import { votes, withoutSpeakers } from './state/roles.ts';
 import { type ClusterState, type Member, memberById } from './state/state.ts';
 import { generateToken, storedToken, tokenUse } from './state/tokens.ts';
 import { areRelayed, withCountsOf } from './status/counts.ts';
@@ -123,7 +124,7 @@ export class Control implements Operations {
   async #counted(here: StatusDocument): Promise<StatusDocument> {
     const { clock, peer } = this.#ports;
     if (peer === null || !here.frontends.some(areRelayed)) return here;
-    const others = here.members.filter(({ id }) => id !== here.self.id);
+    const others = withoutSpeakers(here.members).filter(({ id }) => id !== here.self.id);
     const asked = others.map(async ({ id, reachable }) => {
       const answer = reachable === false ? null : peer(id).status({ linearizable: false });
       return [id, answer && (await within(clock, COUNTS_WITHIN_MS, answer))] as const;
@@ -255,7 +256,7 @@ export class Control implements Operations {
     await this.#requireKnowingLeader();
     const member = memberNamed(this.#state, asked);
     const status = this.#ports.node.raftStatus();
-    if (member.role === 'learner') return { ok: true, reason: `${asked} does not vote` };
+    if (!votes(member)) return { ok: true, reason: `${asked} does not vote` };
     if (!quorumWithout(status, member.id, false)) {
       return { ok: false, reason: `without ${asked} there would be no quorum` };
     }

@@ -57,7 +57,7 @@ export interface AdmitRequest {
   readonly name: string;
   /** `host:port` under which the peers will reach the joiner. */
   readonly address: string;
-  readonly role: 'voter' | 'witness';
+  readonly role: 'voter' | 'witness' | 'speaker';
   /** PEM certificate request, signed with the joiner's own key. */
   readonly csr: string;
   readonly version: string;

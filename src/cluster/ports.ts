@@ -75,7 +75,10 @@ export interface SignRequest {
   /** `host:port` of the node's gRPC listener. */
   readonly address: string;
   /** Set for a joiner, which the signing member then endorses. */
-  readonly admits?: { readonly publicKeyHash: string; readonly joinsAs: 'voter' | 'witness' };
+  readonly admits?: {
+    readonly publicKeyHash: string;
+    readonly joinsAs: 'voter' | 'witness' | 'speaker';
+  };
 }
 
 /** The cluster's CA as the leader uses it; an unusable request rejects with `bad-request`. */

@@ -19,7 +19,7 @@ import { namePattern, nameRule } from './names.ts';
 export interface AgentConfig {
   readonly node: { readonly id: string; readonly name: string };
   readonly cluster: { readonly id: string; readonly name: string };
-  readonly role: 'voter' | 'witness';
+  readonly role: 'voter' | 'witness' | 'speaker';
   /** `host:port` on which members and joiners are served. */
   readonly listen: string;
   /** `host:port` under which the peers reach this node. */
@@ -90,7 +90,7 @@ export const agentSchema = z.strictObject({
   kind: z.literal('Agent'),
   node: z.strictObject({ id, name }),
   cluster: z.strictObject({ id, name }),
-  role: z.enum(['voter', 'witness']).default('voter'),
+  role: z.enum(['voter', 'witness', 'speaker']).default('voter'),
   listen: endpoint(defaultGrpcPort).default(defaultListen),
   advertise: endpoint(defaultGrpcPort),
   http,

@@ -19,8 +19,8 @@ export const snapshotChunkBytes = 64 * 1024;
 export const maxIdChars = 64;
 export const maxReasonChars = 256;
 export const maxEntriesPerMessage = 65_536;
-/** In each list of a configuration. */
-export const maxConfigMembers = 64;
+/** In each list of a configuration; speakers are among the learners. */
+export const maxConfigMembers = 128;
 
 /** Documents (spec, status) and answers of the admin and join services. */
 export const maxAdminBytes = 4 * 1024 * 1024;

@@ -21,7 +21,7 @@ import type { PeerIdentity } from './tls/peer-identity.ts';
 const maxConnections = 24;
 
 /** Members, and nodes our CA signed that our state does not know yet. */
-const maxServers = 64;
+const maxServers = 192;
 
 const serverOptions = {
   'grpc.max_receive_message_length': maxMessageBytes,

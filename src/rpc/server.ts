@@ -34,7 +34,7 @@ import {
 } from './tls/peer-identity.ts';
 
 /** Addresses from which members came, beside those under which they are listed. */
-const maxSeenAddresses = 64;
+const maxSeenAddresses = 192;
 
 export interface RpcOptions {
   readonly listen: HostPort;
@@ -113,9 +113,9 @@ export class Rpc {
           nodeId: peer.nodeId,
           isMember: () =>
             this.#options.standingOf(peer.nodeId).kind === 'member' && this.#welcome(peer),
-          witness: () => {
+          keyless: () => {
             const standing = this.#options.standingOf(peer.nodeId);
-            return standing.kind === 'member' ? standing.witness : undefined;
+            return standing.kind === 'member' ? standing.keyless : undefined;
           },
           onCopy: (where) => this.#options.onCopy?.(peer.nodeId, where),
         }),

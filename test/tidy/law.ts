@@ -178,7 +178,13 @@ export const law: readonly Room[] = [
   },
   {
     room: 'http/page',
-    may: ['cluster/status/counts.ts', 'cluster/status/words.ts', 'node:fs', 'node:module'],
+    may: [
+      'cluster/state/roles.ts',
+      'cluster/status/counts.ts',
+      'cluster/status/words.ts',
+      'node:fs',
+      'node:module',
+    ],
     why: 'status in a browser: verdicts, words and counts are those of the command',
   },
   {

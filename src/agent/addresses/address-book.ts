@@ -11,6 +11,7 @@ import { inSubnet, isLoopback } from '../../base/ip.ts';
 import type { Logger } from '../../base/log.ts';
 import { hostOf } from '../../cluster/assign.ts';
 import type { PeerAddress } from '../../cluster/ports.ts';
+import { votes } from '../../cluster/state/roles.ts';
 import { memberById } from '../../cluster/state/state.ts';
 import type { ClusterView } from '../../cluster/view.ts';
 import {
@@ -104,7 +105,8 @@ export class AddressBook {
     if (state === this.#trackedState) return;
     this.#trackedState = state;
     const endpoints = [this.#deps.advertise, ...state.members.map((each) => this.endpointOf(each))];
-    const frontends = memberById(state, selfId)?.joinsAs === 'witness' ? [] : state.spec.frontends;
+    const role = memberById(state, selfId)?.joinsAs ?? 'voter';
+    const frontends = role === 'voter' ? state.spec.frontends : [];
     const backends = frontends.flatMap((frontend) => frontend.backends.static);
     const hosts = [...endpoints.map(hostOf), ...backends.map(({ address }) => address)];
     this.#names = new Set(hosts.filter(isHostName));
@@ -127,7 +129,7 @@ export class AddressBook {
     const dnsAlarms = [...this.#names].flatMap((name) => this.#dnsAlarm(name) ?? []);
     const { quorum, state } = this.#deps.view();
     // Peers can reach a member behind NAT at an address that none of its interfaces has.
-    const isReachable = quorum && state.members.filter(({ role }) => role !== 'learner').length > 1;
+    const isReachable = quorum && state.members.filter(votes).length > 1;
     if (this.#lostAddress === null || isReachable) return dnsAlarms;
     return [
       `this host advertises ${this.#lostAddress}, but none of its interfaces has that address; ` +

@@ -5,6 +5,7 @@ import type { Logger } from '../../base/log.ts';
 import type { ClusterNode } from '../../cluster/node/node.ts';
 import type { Operations } from '../../cluster/operations.ts';
 import type { CertificateSigner } from '../../cluster/ports.ts';
+import { withoutSpeakers } from '../../cluster/state/roles.ts';
 import type { AgentConfig } from '../../config/agent-config.ts';
 import { type Ca, certificateSigner } from '../../pki/ca.ts';
 import { endorsementOf } from '../../pki/endorsement.ts';
@@ -104,7 +105,7 @@ export class Credentials {
 
   #isClockConfirmed(): boolean {
     const { state, selfId } = this.#options.node.view();
-    const peers = state.members.filter(({ id }) => id !== selfId);
+    const peers = withoutSpeakers(state.members).filter(({ id }) => id !== selfId);
     const expiries = peers.map(({ certExpires }) => Date.parse(certExpires));
     return peersConfirmClock(expiries, this.#options.clock.wallNow());
   }

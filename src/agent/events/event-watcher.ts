@@ -4,6 +4,7 @@
  */
 import { atBeat, type Clock, type Millis, type Timer } from '../../base/clock.ts';
 import type { ClusterNode } from '../../cluster/node/node.ts';
+import { peersOf } from '../../cluster/state/roles.ts';
 import { memberById } from '../../cluster/state/state.ts';
 import type { GuardStatus } from '../../cluster/status/document.ts';
 import type { ClusterView } from '../../cluster/view.ts';
@@ -135,7 +136,7 @@ export class EventWatcher {
     if (changes.length > 0) this.#parts.onBackends();
   }
 
-  /** Every other member by its name; as leader by its answers, else by its connection. */
+  /** Every peer by its name; as leader by its answers, else by its connection. */
   #reached({ role, selfId, state }: ClusterView): ReadonlyMap<string, boolean> {
     const { node, peers } = this.#parts;
     const reached = new Set(
@@ -143,7 +144,7 @@ export class EventWatcher {
         ? node.raftStatus().peers.flatMap(({ id, recentlyActive }) => (recentlyActive ? [id] : []))
         : peers().flatMap(({ id, connected }) => (connected ? [id] : [])),
     );
-    const others = state.members.filter(({ id }) => id !== selfId);
+    const others = peersOf(state.members, selfId);
     return new Map(others.map(({ id, name }) => [name, reached.has(id)]));
   }
 }

@@ -11,6 +11,7 @@ import { type Clock, type Millis, sleep } from '../../base/clock.ts';
 import { OperatingError } from '../../base/errors.ts';
 import type { Logger } from '../../base/log.ts';
 import type { PeerAddress } from '../../cluster/ports.ts';
+import { withoutSpeakers } from '../../cluster/state/roles.ts';
 import { type ClusterState, type Member, memberById } from '../../cluster/state/state.ts';
 import type { HostMacs } from '../../linux/host/macs.ts';
 import { parseHostPort } from '../../rpc/address.ts';
@@ -84,7 +85,7 @@ async function findOther(
 ): Promise<string | null> {
   const duplicate = await findDuplicate(parts, self);
   if (duplicate !== null) return duplicate;
-  const others = state.members.filter(({ id }) => id !== self.id);
+  const others = withoutSpeakers(state.members).filter(({ id }) => id !== self.id);
   const answers = await Promise.all(others.map((peer) => askLeader(parts, peer, self)));
   // Heard since this host asks for the first time: it was not this host's own former life.
   const isAlive = answers.some((lastMs) => lastMs !== null && lastMs < elapsedMs);
@@ -135,7 +136,7 @@ async function copied(
 ): Promise<OperatingError> {
   const here = [...parts.addresses].filter((address) => !isLocalOnly(address)).join(', ');
   await Promise.all(
-    state.members.map(async (peer) => {
+    withoutSpeakers(state.members).map(async (peer) => {
       const connection = parts.connect(peer, here);
       await connection.status({ linearizable: false }).catch(() => undefined);
       connection.close();

@@ -7,6 +7,7 @@ import { atBeat, type Clock, type Millis, type Timer } from '../../base/clock.ts
 import { OperatingError } from '../../base/errors.ts';
 import type { ClusterNode } from '../../cluster/node/node.ts';
 import type { Operations } from '../../cluster/operations.ts';
+import { withoutSpeakers } from '../../cluster/state/roles.ts';
 import { memberById } from '../../cluster/state/state.ts';
 
 const EVERY_MS: Millis = 2_000;
@@ -48,7 +49,7 @@ export class DuplicateWatch {
     const { node, operationsOf, onDuplicate } = this.#parts;
     const { state, selfId, quorum } = node.view();
     const self = memberById(state, selfId);
-    const others = state.members.filter(({ id }) => id !== selfId);
+    const others = withoutSpeakers(state.members).filter(({ id }) => id !== selfId);
     const isHeard =
       !quorum &&
       self !== undefined &&

@@ -12,6 +12,7 @@ import type { Logger } from '../../base/log.ts';
 import type { ClusterNode } from '../../cluster/node/node.ts';
 import type { Operations } from '../../cluster/operations.ts';
 import { connectionRefused, type Reason } from '../../cluster/reasons.ts';
+import { isSpeaker } from '../../cluster/state/roles.ts';
 import { memberById } from '../../cluster/state/state.ts';
 import type { Observation } from '../../cluster/status/observations.ts';
 import type { ClusterView } from '../../cluster/view.ts';
@@ -99,7 +100,9 @@ export class Reachability {
     this.#timer = null;
     const { clock, node } = this.#parts;
     const { id } = this.#leader;
-    if (this.#stopped || id === null || id === node.view().selfId) return;
+    const { state, selfId } = node.view();
+    if (this.#stopped || id === null || id === selfId) return;
+    if (isSpeaker(memberById(state, selfId))) return;
     this.#timer = clock.after(delayMs, () => void this.#look());
   }
 

@@ -4,6 +4,7 @@
  */
 import { type Millis, sleep } from '../../base/clock.ts';
 import { errorCode } from '../../base/errors.ts';
+import { isSpeaker } from '../../cluster/state/roles.ts';
 import { inOneOrder } from '../../events/order.ts';
 import { Story, type Told } from '../../events/story.ts';
 import {
@@ -72,7 +73,8 @@ async function gather(
   try {
     return await withAgent(context, options, async (agent) => {
       const { members, self } = await agent.status({ linearizable: false });
-      const names = members.length === 0 ? [self.name] : members.map(({ name }) => name);
+      const queried = members.filter((member) => member.id === self.id || !isSpeaker(member));
+      const names = queried.length === 0 ? [self.name] : queried.map(({ name }) => name);
       const read: ReadEvents = ({ member, ...part }) =>
         agent.readEvents({ ...part, member: member === self.name ? null : member });
       return reader.read(read, names, sinceWallMs, warn);

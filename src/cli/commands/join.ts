@@ -57,7 +57,7 @@ export const registerJoin: Register = (program, context, done) => {
     )
     .option(
       '--role <role>',
-      'voter, or witness (never holds a VIP); default: the token’s role, or voter',
+      'voter, witness (no VIPs) or speaker (only Service VIPs); default: the token’s role, or voter',
     )
     .option('--replace <name>', 'replace a member whose disk is lost')
     .action(

@@ -6,6 +6,7 @@
  */
 import { type Millis, sleep } from '../../base/clock.ts';
 import { OperatingError } from '../../base/errors.ts';
+import { withoutSpeakers } from '../../cluster/state/roles.ts';
 import type { StatusDocument } from '../../cluster/status/document.ts';
 import {
   type Context,
@@ -117,7 +118,10 @@ function refuseWhileOthersAreMissing(status: StatusDocument, name: string): void
     const names = members.map((member) => member.name).join(', ');
     throw refusal(`there is no member ${name}`, `available: ${names}`);
   }
-  const others = members.filter((member) => member.name !== name);
+  if (members.some((member) => member.name === name && member.role === 'speaker')) {
+    throw refusal(`${name} is a speaker`, `use \`holdfast member drain ${name}\``);
+  }
+  const others = withoutSpeakers(members).filter((member) => member.name !== name);
   const missing = others.find(({ reachable }) => reachable === false);
   if (missing !== undefined) {
     throw refusal(

@@ -33,7 +33,7 @@ export const registerToken: Register = (program, context, done) => {
   const token = program.command('token').description('create, list and revoke tokens');
 
   withOutput(token.command('create').description('create a join token or a worker token'))
-    .option('--role <role>', 'admit only this role: voter or witness (default: either)')
+    .option('--role <role>', 'admit only this role: voter, witness or speaker (default: all)')
     .option('--local', 'create a worker token, valid only for `holdfast local`')
     .option('--ttl <duration>', `lifetime (default: ${usualTtl}; 10 years with --local)`)
     .option('--uses <n>', 'maximum number of joins (default: unlimited)')

@@ -11,6 +11,7 @@ import { placeVips } from '../../agent/vips/placement.ts';
 import type { Clock } from '../../base/clock.ts';
 import { describeError, errorCode } from '../../base/errors.ts';
 import { ipFamily } from '../../base/ip.ts';
+import { withoutSpeakers } from '../../cluster/state/roles.ts';
 import type { StatusDocument } from '../../cluster/status/document.ts';
 import type { AgentConfig } from '../../config/agent-config.ts';
 import { readAgentConfigIfThere } from '../../config/agent-file.ts';
@@ -231,7 +232,7 @@ interface Peer {
 }
 
 function peersOf(document: StatusDocument | null): readonly Peer[] {
-  const members = document?.members ?? [];
+  const members = withoutSpeakers(document?.members ?? []);
   return members.filter(({ name }) => name !== document?.self.name);
 }
 

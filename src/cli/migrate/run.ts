@@ -167,7 +167,7 @@ export function without(spec: Spec, vips: ReadonlySet<string>): Spec {
 }
 
 function membersOf({ members }: StatusDocument): ReadonlySet<string> {
-  const serving = members.filter(({ role }) => role !== 'witness');
+  const serving = members.filter(({ role }) => role !== 'witness' && role !== 'speaker');
   return new Set(serving.map(({ address }) => hostOf(address)));
 }
 

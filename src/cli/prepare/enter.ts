@@ -36,7 +36,7 @@ export interface EnterRequest {
   readonly token: string;
   readonly caHash: string;
   readonly name: string;
-  readonly role: 'voter' | 'witness';
+  readonly role: 'voter' | 'witness' | 'speaker';
   /** Null: the address from which this host reaches the peer. */
   readonly advertise: Endpoint | null;
   readonly interface: string | null;
@@ -160,7 +160,7 @@ function warnOfVips(
     const cure = unmanagedCure(unmanaged, filesNaming(address));
     say(`warning: the VIP ${address} is already configured on ${link} outside Holdfast: ${cure}`);
   }
-  if (request.role === 'witness') return;
+  if (request.role !== 'voter') return;
   for (const vip of admitted.vips) {
     const wanted = request.interface ?? vip.interface;
     const placement = placeVip(vip.address, links, wanted === null ? {} : { wanted });

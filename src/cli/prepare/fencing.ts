@@ -4,6 +4,7 @@
  */
 import type { Clock } from '../../base/clock.ts';
 import { OperatingError } from '../../base/errors.ts';
+import { withoutSpeakers } from '../../cluster/state/roles.ts';
 import type { ClusterState, Member } from '../../cluster/state/state.ts';
 import type { AgentConfig } from '../../config/agent-config.ts';
 import { defaultGrpcPort, parseEndpoint } from '../../config/endpoint.ts';
@@ -19,7 +20,7 @@ export async function refuseLiving(
   clock: Clock,
 ): Promise<void> {
   await Promise.all([
-    ...others.map((member) => refuseAnswering(member, state.clusterId, clock)),
+    ...withoutSpeakers(others).map((member) => refuseAnswering(member, state.clusterId, clock)),
     refuseHeld(state, config, clock),
   ]);
 }

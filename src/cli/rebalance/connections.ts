@@ -1,12 +1,13 @@
 /** How many connections one server has, whichever members carry them. */
 import { errorCode } from '../../base/errors.ts';
 import type { Operations } from '../../cluster/operations.ts';
+import { withoutSpeakers } from '../../cluster/state/roles.ts';
 import { Members } from './members.ts';
 
 /** At least so many: what a member cannot tell is not counted. */
 export async function connectionsTo(agent: Operations, server: string): Promise<number> {
   const { self, members, frontends } = await agent.status({ linearizable: false });
-  const names = members.map(({ name }) => name);
+  const names = withoutSpeakers(members).map(({ name }) => name);
   const asked = new Members(agent, self.name, () => undefined);
   let all = 0;
   for (const { name, backends } of frontends) {

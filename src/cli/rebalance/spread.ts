@@ -3,6 +3,7 @@
  * to all servers alike, so that each pass makes up for a part of the difference.
  */
 import { type Clock, type Millis, sleep } from '../../base/clock.ts';
+import { withoutSpeakers } from '../../cluster/state/roles.ts';
 import type { StatusDocument } from '../../cluster/status/document.ts';
 import type { Members, Surplus } from './members.ts';
 import { areEven, type Share, sharesOf } from './shares.ts';
@@ -48,7 +49,7 @@ export async function spread(parts: SpreadParts, plan: SpreadPlan): Promise<Spre
   for (let pass = 1; ; pass++) {
     const document = await status();
     const found = document.frontends.find(({ name }) => name === frontend);
-    const names = document.members.map(({ name }) => name);
+    const names = withoutSpeakers(document.members).map(({ name }) => name);
     const counts = await members.count(frontend, names);
     const servers = sharesOf(found ?? { backends: [] }, counts, plan.isWeighted);
     const isEven = areEven(servers);

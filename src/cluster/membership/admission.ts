@@ -9,6 +9,7 @@ import type { CertificateSigner, Crypto } from '../ports.ts';
 import { wouldLoseQuorum } from '../refusals.ts';
 import { memberConflict } from '../state/apply.ts';
 import { type AddMember, commandFormat } from '../state/command.ts';
+import { votes, withoutSpeakers } from '../state/roles.ts';
 import {
   type ClusterState,
   clusterFormatVersion,
@@ -111,7 +112,8 @@ async function answer(
     caCertificate,
     caKey: member.joinsAs === 'voter' && request.role === 'voter' ? caKey : null,
     vips: spec.vips,
-    members: state.members
+    // The joiner trusts these as voters until it has the state.
+    members: withoutSpeakers(state.members)
       .filter((each) => each.id !== member.id)
       .map(({ id, name, address, publicKeyHash }) => ({ id, name, address, publicKeyHash })),
     already: !outcome.changed,
@@ -142,7 +144,7 @@ function memberToReplace(
       facts: { name: replace },
     });
   }
-  if (replaced.role !== 'learner' && !quorumWithout(status, replaced.id, true)) {
+  if (votes(replaced) && !quorumWithout(status, replaced.id, true)) {
     throw wouldLoseQuorum(replace, 'start the voters that are down first');
   }
   return replaced;
@@ -158,13 +160,13 @@ function nobodyToReplace(state: ClusterState, name: string): OperatingError {
   });
 }
 
-/** A bound token admits only its role, and a witness token cannot displace a voter. */
+/** A bound token admits only its role, and only a voter token replaces another role. */
 function checkRole(state: ClusterState, { token, role, replace }: AdmitRequest): void {
   const bound = tokenRole(token);
-  const replacesVoter = replace !== null && memberByName(state, replace)?.joinsAs === 'voter';
-  if (bound === null || (bound === role && !(bound === 'witness' && replacesVoter))) return;
-  const action = bound === role ? `replace the voter ${replace}` : `admit a ${role}`;
-  const needed = bound === 'voter' ? 'witness' : 'voter';
+  const replaced = (replace === null ? undefined : memberByName(state, replace))?.joinsAs ?? role;
+  if (bound === null || (bound === role && (bound === 'voter' || replaced === role))) return;
+  const action = bound === role ? `replace the ${replaced} ${replace}` : `admit a ${role}`;
+  const needed = bound === role ? replaced : role;
   throw new OperatingError({
     code: 'token-wrong-role',
     message: `a ${bound} token cannot ${action}; nothing was changed`,

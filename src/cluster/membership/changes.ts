@@ -8,6 +8,7 @@ import type { NodeId } from '../../raft/types.ts';
 import type { ClusterNode } from '../node/node.ts';
 import type { MemberRemoveRequest, MemberSetRequest, PromotedMember } from '../operations.ts';
 import { notLeader, wouldLoseQuorum } from '../refusals.ts';
+import { isSpeaker, votes, withoutSpeakers } from '../state/roles.ts';
 import { type ClusterState, type Member, memberByName } from '../state/state.ts';
 import { addressProblem, refuseVipAsAddress } from './admission.ts';
 import { bestSuccessor, isCaughtUp, maxVoters, quorumWithout } from './promotion.ts';
@@ -37,7 +38,7 @@ export async function removeMember(
   const { state } = node.view();
   const member = memberNamed(state, request.name);
   const status = node.raftStatus();
-  if (member.role !== 'learner' && !request.force && !quorumWithout(status, member.id, true)) {
+  if (votes(member) && !request.force && !quorumWithout(status, member.id, true)) {
     const hint =
       'start the voters that are down first, or repeat it with --force if they never come back';
     throw wouldLoseQuorum(member.name, hint);
@@ -53,12 +54,19 @@ export async function removeMember(
 /** @throws OperatingError (as a rejection) not-caught-up, and a proposal's */
 export async function promoteMember(node: ClusterNode, name: string): Promise<PromotedMember> {
   const member = memberNamed(node.view().state, name);
+  if (isSpeaker(member)) {
+    throw new OperatingError({
+      code: 'not-a-learner',
+      message: `${name} is a speaker and cannot be promoted`,
+      hint: 'run `holdfast leave` and `holdfast reset --yes` there, then join with a voter token',
+    });
+  }
   const isLearner = member.role === 'learner';
   if (isLearner) {
     if (!isCaughtUp(node.raftStatus(), member.id)) throw notCaughtUp(member);
     await node.propose({ type: 'promote-members', ids: [member.id] });
   }
-  const voters = node.view().state.members.filter(({ role }) => role !== 'learner').length;
+  const voters = node.view().state.members.filter(votes).length;
   return { promoted: name, changed: isLearner, voters, warnings: voterWarnings(voters) };
 }
 
@@ -135,7 +143,7 @@ function notCaughtUp({ name, address }: Member): OperatingError {
 function isLastToHold(state: ClusterState, member: Member): boolean {
   const couldHold = ({ role, joinsAs, draining }: Member): boolean =>
     !draining && role !== 'witness' && (role === 'voter' || joinsAs === 'voter');
-  const others = state.members.filter(({ id }) => id !== member.id);
+  const others = withoutSpeakers(state.members).filter(({ id }) => id !== member.id);
   return couldHold(member) && others.length > 0 && !others.some(couldHold);
 }
 

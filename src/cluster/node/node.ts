@@ -20,6 +20,7 @@ import { defaultHoldDown } from '../membership/preferred-host.ts';
 import type { SavedSnapshot } from '../operations.ts';
 import { nodeStopped, noQuorum, notLeader, versionTooLow } from '../refusals.ts';
 import { type Command, commandFormat } from '../state/command.ts';
+import { isSpeaker } from '../state/roles.ts';
 import { clusterFormatVersion, memberById } from '../state/state.ts';
 import { StateMachine } from '../state/state-machine.ts';
 import { type Transition, Transitions } from '../status/transitions.ts';
@@ -140,6 +141,9 @@ export class ClusterNode {
 
   /** Takes a message that the codec has checked; to be called as soon as its bytes were read. */
   receive(message: Message): void {
+    // Raft trusts its peers: a speaker that posed as the leader could make itself a voter.
+    const isReply = message.type.endsWith('-reply');
+    if (!isReply && isSpeaker(memberById(this.#machine.state, message.from))) return;
     this.#run(() => {
       const now = this.#ports.clock.now();
       this.#raw.step(now, message);

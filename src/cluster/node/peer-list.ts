@@ -5,6 +5,7 @@
 import type { Clock, Millis } from '../../base/clock.ts';
 import type { NodeId } from '../../raft/types.ts';
 import type { PeerAddress, Transport } from '../ports.ts';
+import { peersOf } from '../state/roles.ts';
 import type { ClusterState, Member } from '../state/state.ts';
 
 /** Long enough for a few heartbeats, each of which carries the commit. */
@@ -28,7 +29,7 @@ export class PeerList {
     const now = this.#clock.now();
     let changed = state.members !== this.#members;
     if (changed) {
-      for (const member of this.#members) {
+      for (const member of peersOf(this.#members, this.#selfId)) {
         if (state.members.some((each) => each.id === member.id)) continue;
         this.#leaving.set(member.id, { peer: addressOf(member), until: now + removedPeerGraceMs });
       }
@@ -43,7 +44,7 @@ export class PeerList {
       this.#transport.setPeers([]);
       return;
     }
-    const current = state.members.filter((member) => member.id !== this.#selfId).map(addressOf);
+    const current = peersOf(state.members, this.#selfId).map(addressOf);
     const leaving = [...this.#leaving.values()].map(({ peer }) => peer);
     this.#transport.setPeers([
       ...current,

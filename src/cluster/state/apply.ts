@@ -8,6 +8,7 @@ import type { NodeId } from '../../raft/types.ts';
 import { sameSpec } from '../spec/diff.ts';
 import { withConfirmedCa, withRotatedCa } from './ca.ts';
 import type { AddMember, Command, CommandResult, RotateCa, SetMember } from './command.ts';
+import { isSpeaker, votes } from './roles.ts';
 import {
   isServiceVip,
   maxAllocations,
@@ -23,6 +24,7 @@ import {
   maxMembers,
   maxRemovedIds,
   maxRemovedMacs,
+  maxSpeakers,
   maxTokens,
   memberById,
   memberByName,
@@ -153,7 +155,7 @@ function addMember(state: ClusterState, command: AddMember, index: number): Appl
   const { type: _type, tokenId: _tokenId, nowWallMs: _nowWallMs, replaces: _, ...joiner } = command;
   const member: Member = {
     ...joiner,
-    role: 'learner',
+    role: joiner.joinsAs === 'speaker' ? 'speaker' : 'learner',
     // A place keeps what the operator had decided about it, except that it was to be emptied.
     priority: goes?.priority ?? 0,
     draining: false,
@@ -171,7 +173,8 @@ function addMember(state: ClusterState, command: AddMember, index: number): Appl
  */
 export function memberConflict(
   state: ClusterState,
-  joiner: Pick<AddMember, 'id' | 'name' | 'address' | 'publicKeyHash'>,
+  joiner: Pick<AddMember, 'id' | 'name' | 'address' | 'publicKeyHash'> &
+    Partial<Pick<AddMember, 'joinsAs'>>,
 ): Refusal | 'already' | null {
   const named = memberByName(state, joiner.name);
   if (named !== undefined) {
@@ -206,10 +209,13 @@ export function memberConflict(
       hint: 'join again to get a new id',
     };
   }
-  if (state.members.length >= maxMembers) {
+  const asSpeaker = joiner.joinsAs === 'speaker';
+  const [kind, limit] = asSpeaker ? ['speakers', maxSpeakers] : ['members', maxMembers];
+  const count = state.members.filter((member) => isSpeaker(member) === asSpeaker).length;
+  if (count >= limit) {
     return {
       code: 'too-many-members',
-      message: `the cluster has ${state.members.length} members, and ${maxMembers} is the limit`,
+      message: `the cluster has ${count} ${kind}, and ${limit} is the limit`,
       hint: 'remove one first with `holdfast member remove`',
     };
   }
@@ -251,7 +257,7 @@ function removeMember(state: ClusterState, id: NodeId, index: number): Applied {
 }
 
 function isLastVoter(state: ClusterState, member: Member): boolean {
-  return state.members.every((each) => each === member || each.role === 'learner');
+  return state.members.every((each) => each === member || !votes(each));
 }
 
 function lastVoter(member: Member): Refusal {

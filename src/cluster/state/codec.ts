@@ -29,11 +29,13 @@ const roles = {
   voter: pb.MemberRole.VOTER,
   learner: pb.MemberRole.LEARNER,
   witness: pb.MemberRole.WITNESS,
+  speaker: pb.MemberRole.SPEAKER,
 } as const satisfies Words<MemberRole>;
 
 const joinRoles = {
   voter: pb.MemberRole.VOTER,
   witness: pb.MemberRole.WITNESS,
+  speaker: pb.MemberRole.SPEAKER,
 } as const satisfies Words<Member['joinsAs']>;
 
 export function encodeCommand(command: Command): Uint8Array {

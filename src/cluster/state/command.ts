@@ -46,7 +46,7 @@ export interface AddMember {
   readonly id: NodeId;
   readonly name: string;
   readonly address: string;
-  readonly joinsAs: 'voter' | 'witness';
+  readonly joinsAs: 'voter' | 'witness' | 'speaker';
   readonly publicKeyHash: string;
   readonly version: string;
   readonly formatVersion: number;
@@ -102,6 +102,7 @@ export type CommandResult =
 export function commandFormat(command: Command): number {
   if (command.type === 'set-spec' && usesCredentials(command.spec)) return 7;
   if (addsDnsName(command)) return 7;
+  if (command.type === 'add-member' && command.joinsAs === 'speaker') return 7;
   if (command.type === 'set-allocations' || command.type === 'place-vips') return 7;
   if (command.type === 'set-spec' && command.spec.pools !== undefined) return 7;
   if (command.type === 'rotate-ca' || command.type === 'confirm-ca') return 7;
@@ -121,7 +122,7 @@ function addsDnsName(command: Command): boolean {
     const backends = command.spec.frontends.flatMap((frontend) => frontend.backends.static);
     return backends.some(({ address }) => isHostName(address));
   }
-  const isBackend = command.type === 'add-member' && command.joinsAs !== 'witness';
+  const isBackend = command.type === 'add-member' && command.joinsAs === 'voter';
   if (!isBackend && command.type !== 'set-member') return false;
   return isHostName(command.address?.replace(/:\d+$/, '') ?? '');
 }

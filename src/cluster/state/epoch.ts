@@ -8,6 +8,7 @@
 import { OperatingError } from '../../base/errors.ts';
 import { type Entry, emptyConfig, type NodeId, type Snapshot } from '../../raft/types.ts';
 import { encodeState } from './codec.ts';
+import { withoutSpeakers } from './roles.ts';
 import {
   type ClusterState,
   type Member,
@@ -36,7 +37,7 @@ export interface Survivor {
  * What the survivor `selfId` knows. The whole log counts, also what it does not know to be
  * committed: the lost majority may have confirmed it to somebody, and nobody is left to ask.
  *
- * @throws OperatingError `nothing-known`, `removed-member`, `witness`
+ * @throws OperatingError `nothing-known`, `removed-member`, `witness`, `speaker`
  */
 export function survivorOf(log: LogAtRest, selfId: NodeId): Survivor {
   const { snapshot, entries, commit } = log;
@@ -51,7 +52,7 @@ export function survivorOf(log: LogAtRest, selfId: NodeId): Survivor {
   const state = memberById(whole, selfId) === undefined ? certain : whole;
   const self = memberById(state, selfId);
   if (self === undefined) throw wasRemoved();
-  if (self.joinsAs === 'witness') throw witness(self);
+  if (self.joinsAs !== 'voter') throw notAVoter(self);
   const last = entries.at(-1) ?? snapshot.meta;
   return { state, self, at: { index: last.index + 1, term: Math.max(last.term, log.term) + 1 } };
 }
@@ -95,9 +96,14 @@ export function checkFenced(
   selfName: string,
   fenced: readonly string[],
 ): void {
-  const others = members.map(({ name }) => name).filter((name) => name !== selfName);
+  // Speakers need no fencing: without a leader their grants expire.
+  const others = withoutSpeakers(members)
+    .map(({ name }) => name)
+    .filter((name) => name !== selfName);
   const missing = others.filter((name) => !fenced.includes(name));
-  const strange = fenced.filter((name) => !others.includes(name));
+  const strange = fenced.filter(
+    (name) => name === selfName || !members.some((each) => each.name === name),
+  );
   if (missing.length === 0 && strange.length === 0) return;
   const problems = [
     ...(missing.length > 0 ? [`it leaves out ${missing.join(', ')}`] : []),
@@ -129,10 +135,10 @@ function wasRemoved(): OperatingError {
   });
 }
 
-function witness({ name }: Member): OperatingError {
+function notAVoter({ name, joinsAs }: Member): OperatingError {
   return new OperatingError({
-    code: 'witness',
-    message: `${name} is a witness: it has no CA key and cannot hold a VIP`,
+    code: joinsAs,
+    message: `${name} is a ${joinsAs}: it has no CA key and cannot hold the control-plane VIP`,
     hint: 'recover on a voter, or restore a snapshot on a new host',
   });
 }

@@ -14,6 +14,8 @@ export const formatVersion = 7;
 
 /** A cluster serves one control plane: more hosts than this are a mistake, not a need. */
 export const maxMembers = 16;
+/** In addition to {@link maxMembers}. */
+export const maxSpeakers = 100;
 /** Live, expired and revoked ones together; the dead are swept once they are a week past expiry. */
 export const maxTokens = 256;
 /** Ids are random 64-bit numbers, so the oldest may be forgotten without fear of reuse. */
@@ -21,7 +23,7 @@ export const maxRemovedIds = 1024;
 /** MACs of former members stay known, because switches and neighbours may answer with them. */
 export const maxRemovedMacs = 256;
 
-export type MemberRole = 'voter' | 'learner' | 'witness';
+export type MemberRole = 'voter' | 'learner' | 'witness' | 'speaker';
 
 export interface Member {
   readonly id: NodeId;
@@ -29,8 +31,8 @@ export interface Member {
   /** `host:port` of its gRPC listener. */
   readonly address: string;
   readonly role: MemberRole;
-  /** What a learner becomes when it is promoted. */
-  readonly joinsAs: 'voter' | 'witness';
+  /** What a learner becomes when it is promoted. A speaker has its role from the start. */
+  readonly joinsAs: 'voter' | 'witness' | 'speaker';
   /** Lower-case hex SHA-256 of its public key: who has this key is this member. */
   readonly publicKeyHash: string;
   /** Higher is preferred as leader. */

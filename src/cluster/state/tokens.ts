@@ -2,7 +2,7 @@
  * Tokens, in kubeadm's form `abcdef.0123456789abcdef`: a public id and a secret. Only a hash of the
  * whole is stored, so that whoever reads the log, a snapshot or a backup cannot join with it.
  *
- * A prefix limits the token: `voter-` and `witness-` to joining in that role, `local-` to listing
+ * A prefix limits the token: a role such as `voter-` to joining in that role, `local-` to listing
  * the API servers. The hash covers the prefix, and versions that predate a prefix reject the token.
  */
 import { defined } from '../../base/assert.ts';
@@ -16,10 +16,10 @@ export type TokenUse = 'join' | 'local';
 
 export type JoinRole = Member['joinsAs'];
 
-export const joinRoles: readonly JoinRole[] = ['voter', 'witness'];
+export const joinRoles: readonly JoinRole[] = ['voter', 'witness', 'speaker'];
 
 const localPrefix = 'local-';
-const tokenPattern = /^(?:local-|voter-|witness-)?[a-z0-9]{6}\.[a-z0-9]{16}$/;
+const tokenPattern = /^(?:local-|voter-|witness-|speaker-)?[a-z0-9]{6}\.[a-z0-9]{16}$/;
 const alphabet = 'abcdefghijklmnopqrstuvwxyz0123456789';
 const idLength = 6;
 const secretLength = 16;

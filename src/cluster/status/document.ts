@@ -39,7 +39,7 @@ export interface StatusDocument {
   readonly self: {
     readonly id: string;
     readonly name: string;
-    readonly role: 'leader' | 'follower' | 'candidate' | 'learner' | 'witness' | null;
+    readonly role: 'leader' | 'follower' | 'candidate' | 'learner' | 'witness' | 'speaker' | null;
     readonly version: string;
     readonly eligible: boolean | null;
     readonly reason: string;
@@ -67,7 +67,7 @@ export interface MemberStatus {
   readonly id: string;
   readonly name: string;
   readonly address: string;
-  readonly role: 'voter' | 'learner' | 'witness';
+  readonly role: 'voter' | 'learner' | 'witness' | 'speaker';
   readonly reachable: boolean | null;
   readonly lastContactMs: number | null;
   readonly matchIndex: number | null;

@@ -14,7 +14,7 @@ export function observedBy(address: string, facts: StatusFacts): VipStatus['obse
   const seen = local.vips.find((vip) => vip.address === address)?.observed ?? null;
   const own = seen === null ? null : beforeServers(seen, local);
   const others = view.state.members.filter(
-    ({ id, joinsAs }) => id !== view.leader && joinsAs !== 'witness',
+    ({ id, joinsAs }) => id !== view.leader && joinsAs === 'voter',
   );
   return Object.fromEntries(
     others.map(({ id, name }) => {

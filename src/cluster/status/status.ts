@@ -7,6 +7,7 @@ import type { PeerStatus } from '../../raft/rawnode.ts';
 import { eligibilityOf } from '../assign.ts';
 import { isoTime } from '../spec/duration.ts';
 import type { FrontendSpec } from '../spec/spec.ts';
+import { votes } from '../state/roles.ts';
 import { type ClusterState, type Member, memberById } from '../state/state.ts';
 import type { TimingView } from '../timing/choice.ts';
 import { timingName, timingOf } from '../timing/timing.ts';
@@ -83,7 +84,7 @@ function timingOffline({ spec }: ClusterState): StatusDocument['cluster']['timin
 function selfRole(view: ClusterView): StatusDocument['self']['role'] {
   if (view.removed) return null;
   const member = memberById(view.state, view.selfId);
-  if (member?.role === 'witness') return 'witness';
+  if (member?.role === 'witness' || member?.role === 'speaker') return member.role;
   if (member === undefined || member.role === 'learner') return 'learner';
   return view.role === 'pre-candidate' ? 'candidate' : view.role;
 }
@@ -117,7 +118,7 @@ function contactOf(peer: PeerStatus | undefined, facts: StatusFacts, id: string)
 
 /** How many more voters may fail; null where nobody can tell. */
 function countFailuresLeft(facts: StatusFacts, members: readonly MemberStatus[]): number | null {
-  const voters = members.filter((member) => member.role !== 'learner');
+  const voters = members.filter(votes);
   if (!facts.view.quorum || voters.some((voter) => voter.reachable === null)) return null;
   const up = voters.filter((voter) => voter.reachable === true).length;
   return Math.max(0, up - (Math.floor(voters.length / 2) + 1));

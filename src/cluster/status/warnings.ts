@@ -1,7 +1,9 @@
 /** The judgement in the status document: a verdict, and sentences that say what to do. */
 
+import { abridged } from '../../base/words.ts';
 import { isKubernetesApi } from '../spec/defaults.ts';
 import { isoTime } from '../spec/duration.ts';
+import { isSpeaker, votes, withoutSpeakers } from '../state/roles.ts';
 import { memberById } from '../state/state.ts';
 import type { ClusterView } from '../view.ts';
 import { dataPathFaults } from './counts.ts';
@@ -44,7 +46,7 @@ export function statusWarnings(
     return { verdict: 'unknown', waitingFor: null, warnings };
   }
   const faults = [
-    ...unreachableMembers(members),
+    ...unreachableMembers(withoutSpeakers(members)),
     ...backendFaults(facts),
     ...degradedBackends(facts),
     ...dataPathFaults(local, local.frontends),
@@ -55,13 +57,14 @@ export function statusWarnings(
   ];
   const advice = [
     ...missingGuards(facts, (name) => keepersOfTheAgent.has(name)),
+    ...speakerAdvice(members),
     ...voterAdvice(members, failuresLeft),
     ...certificateAdvice(members, facts.wallNowMs),
   ];
   const next = firstServerAdvice(facts);
   const waitingFor = next.length > 0 ? 'first-api-server' : null;
   if (!view.quorum) {
-    const way = recoveryAdvice(view, members);
+    const way = recoveryAdvice(view, withoutSpeakers(members));
     const warnings = [noQuorumSentence(members), ...faults, ...way, ...advice];
     return { verdict: 'down', waitingFor, warnings };
   }
@@ -82,7 +85,7 @@ function firstServerAdvice({ view, local }: StatusFacts): string[] {
 }
 
 function noQuorumSentence(members: readonly MemberStatus[]): string {
-  const voters = members.filter((member) => member.role !== 'learner');
+  const voters = members.filter(votes);
   const needed = Math.floor(voters.length / 2) + 1;
   const names = voters.map((voter) => voter.name).join(', ');
   return (
@@ -185,8 +188,18 @@ function unreachedVips(facts: StatusFacts): string[] {
     });
 }
 
+/** Not a fault: workers come and go, and their Service VIPs move. */
+function speakerAdvice(members: readonly MemberStatus[]): string[] {
+  const down = members.filter((member) => isSpeaker(member) && member.reachable === false);
+  if (down.length === 0) return [];
+  return [
+    `unreachable speakers: ${abridged(down.map(({ name }) => name))}; start their agents, or ` +
+      'use `holdfast member remove`',
+  ];
+}
+
 function voterAdvice(members: readonly MemberStatus[], failuresLeft: number | null): string[] {
-  const voters = members.filter((member) => member.role !== 'learner').length;
+  const voters = members.filter(votes).length;
   const learners = members.filter((member) => member.role === 'learner');
   if (learners.length > 0 && voters % 2 === 1) {
     const names = learners.map((member) => member.name).join(', ');

@@ -2,6 +2,8 @@
  * The status document as the page's body: who has the address and what to do first, then what that
  * rests on. Pure; the same for the first look and for each update.
  */
+
+import { withoutSpeakers } from '../../cluster/state/roles.ts';
 import type { StatusDocument } from '../../cluster/status/document.ts';
 import { verdictWord } from '../../cluster/status/words.ts';
 import { type Html, html } from './html.ts';
@@ -34,7 +36,7 @@ export function body(shown: Shown): Html {
 
 /** Seen when the agent does not answer any more. */
 function lost({ document, pageAt }: Shown): Html {
-  const others = byName(document.members)
+  const others = byName(withoutSpeakers(document.members))
     .filter(({ id }) => id !== document.self.id)
     .flatMap(({ name, address }) => {
       const at = pageAt(address);

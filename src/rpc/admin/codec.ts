@@ -393,10 +393,10 @@ export function toJoinRequest(request: AdmitRequest): JoinRequest {
 /** @throws OperatingError `bad-request` for a role that is none. */
 export function fromJoinRequest(wire: JoinRequest): AdmitRequest {
   const { role } = wire;
-  if (role !== 'voter' && role !== 'witness') {
+  if (role !== 'voter' && role !== 'witness' && role !== 'speaker') {
     throw new OperatingError({
       code: 'bad-request',
-      message: `a member joins as voter or witness, not as ${JSON.stringify(role.slice(0, 32))}`,
+      message: `the role is voter, witness or speaker, not ${JSON.stringify(role.slice(0, 32))}`,
     });
   }
   return { ...wire, role, replace: wire.replace ?? null };

@@ -12,7 +12,7 @@ import { OperatingError } from '../../base/errors.ts';
 import type { OfferedService } from '../member-servers.ts';
 import { toStatus } from '../operating-errors.ts';
 import { sameBytes } from '../raft/service.ts';
-import type { Witness } from '../tls/peer-identity.ts';
+import type { KeylessMember } from '../tls/peer-identity.ts';
 import { copyKey, forwardedKey } from '../unary.ts';
 import { rightsHint } from './client.ts';
 import {
@@ -34,8 +34,8 @@ export type Caller =
       readonly kind: 'member';
       readonly nodeId: string;
       readonly isMember: () => boolean;
-      /** Undefined unless the caller is a witness. */
-      readonly witness?: () => Witness | undefined;
+      /** Undefined unless the caller is a witness or a speaker. */
+      readonly keyless?: () => KeylessMember | undefined;
       /** Told where a copy of this member has asked something. */
       readonly onCopy?: (where: string) => void;
     };
@@ -101,28 +101,28 @@ async function answer<K extends OperationName>(
   refuseOperation(caller, name);
   const args = wire.readRequest(call.request);
   refuseSubject(caller, args);
-  const witness = caller.kind === 'member' ? caller.witness?.() : undefined;
-  if (witness?.restricted === true) refuseAdministration(witness, name, args);
+  const keyless = caller.kind === 'member' ? caller.keyless?.() : undefined;
+  if (keyless?.restricted === true) refuseAdministration(keyless, name, args);
   noteCopy(caller, call.metadata.get(copyKey)[0]);
   const mayForward = call.metadata.get(forwardedKey).length === 0;
   const result = await forwarder.perform(name, args, mayForward);
-  // A voter that joins through a witness fetches the CA key from another voter instead.
-  const withholdsKey = name === 'admit' && witness !== undefined;
+  // A voter that joins through such a member fetches the CA key from another voter instead.
+  const withholdsKey = name === 'admit' && keyless !== undefined;
   return wire.writeReply(withholdsKey ? Object.assign({}, result, { caKey: null }) : result);
 }
 
-/** Without this, a witness token would be enough to create a voter token. */
+/** Without this, a witness or speaker token would be enough to create a voter token. */
 function refuseAdministration(
-  witness: Witness,
+  keyless: KeylessMember,
   name: OperationName,
   [request]: OperationArgs<OperationName>,
 ): void {
   if (readOperations.has(name) || memberOperations.has(name)) return;
   const subject =
     typeof request === 'object' && request !== null && 'name' in request && request.name;
-  if ((name === 'removeMember' || name === 'setMember') && subject === witness.name) return;
+  if ((name === 'removeMember' || name === 'setMember') && subject === keyless.name) return;
   throw denied(
-    'a member that joined with a witness token cannot change the cluster',
+    'a speaker or a member that joined with a witness token cannot change the cluster',
     'run the command on a voter',
   );
 }

@@ -17,15 +17,16 @@ import {
   verifyNodeCertificate,
 } from '../../pki/inspect.ts';
 
-export interface Witness {
+/** A member that never has the CA key: a witness or a speaker. */
+export interface KeylessMember {
   readonly name: string;
-  /** Joined with a witness token, so it may not administer the cluster. */
+  /** A speaker, or joined with a witness token: it may not administer the cluster. */
   readonly restricted: boolean;
 }
 
 /** What the replicated state says of a node id. */
 export type Standing =
-  | { readonly kind: 'member'; readonly publicKeyHash: string; readonly witness?: Witness }
+  | { readonly kind: 'member'; readonly publicKeyHash: string; readonly keyless?: KeylessMember }
   | { readonly kind: 'removed' }
   /** While older versions can admit members, a valid CA signature replaces the endorsement. */
   | { readonly kind: 'unknown'; readonly needsEndorsement?: boolean };
@@ -115,7 +116,7 @@ export function isEndorsedByVoter(
   return isEndorsed(endorsement, clusterId, { id, publicKeyHash }, (signer) => {
     const standing = standingOf(signer.id);
     if (standing.kind === 'unknown') return 'unknown';
-    const isVoter = standing.kind === 'member' && standing.witness === undefined;
+    const isVoter = standing.kind === 'member' && standing.keyless === undefined;
     return isVoter && standing.publicKeyHash === signer.publicKeyHash ? 'trusted' : 'rejected';
   });
 }

@@ -691,7 +691,7 @@ test('status() of a follower, confirmed by the quorum, is still about that follo
   );
 });
 
-function addToken(lab: Lab, use: 'witness' | 'local'): Promise<CreatedToken> {
+function addToken(lab: Lab, use: 'witness' | 'speaker' | 'local'): Promise<CreatedToken> {
   const token = generateToken(crypto, use);
   return lab.askAny((each) =>
     each.createToken({ ttlMs: 120_000, uses: null, description: '', token }),
@@ -726,6 +726,47 @@ test('a witness token never yields the CA key', async () => {
     members.map(({ restricted }) => restricted),
     [undefined, undefined, true],
   );
+});
+
+test('a speaker gets no CA key, vote or admin rights, whatever its token', async () => {
+  const lab = await founded();
+  const bound = (await addToken(lab, 'speaker')).token;
+  const admit = (token: string, name: string, fields: Partial<AdmitRequest> = {}) =>
+    lab.askAny((each) =>
+      each.admit(
+        request(token, { role: 'speaker', name, address: `${name}:1`, csr: name, ...fields }),
+      ),
+    );
+  await admit((await lab.token()).token, 'w', { role: 'witness' });
+  for (const fields of [{ role: 'voter' }, { role: 'witness' }, { replace: 'w' }] as const) {
+    await assert.rejects(admit(bound, 's', fields), refusal('token-wrong-role'));
+  }
+
+  const node = lab.cluster.node('n1');
+  for (const [name, token] of Object.entries({ s1: bound, s2: (await lab.token()).token })) {
+    const { nodeId, caKey, members } = await admit(token, name);
+    assert.equal(caKey, null);
+    assert.equal(members.length, 2, 'other speakers are not its peers');
+    await assert.rejects(lab.control('n1').fetchCaKey({ nodeId, hash: signer.caHash }), {
+      code: 'permission-denied',
+    });
+    await assert.rejects(lab.control('n1').promoteMember(name), refusal('not-a-learner'));
+    const saved = decodeState(node.savedState().state);
+    assert.partialDeepStrictEqual(standing(saved, nodeId), { keyless: { restricted: true } });
+    const term = node.view().term + 1;
+    node.receive({
+      type: 'heartbeat',
+      from: nodeId,
+      to: 'n1',
+      term,
+      commit: 0,
+      round: 1,
+      promiseMs: 400,
+    });
+    assert.equal(node.view().role, 'leader', 'only its replies are processed');
+  }
+  const status = await lab.control('n1').status({ linearizable: false });
+  assert.equal(status.cluster.failuresLeft, 0);
 });
 
 test('a CA rotation revokes join tokens, tracks progress and survives a snapshot', async () => {

@@ -99,7 +99,7 @@ test('the longest endorsement survives renewal under a CA that the verifier lack
 test('removed members, witnesses and impostors cannot endorse', async () => {
   const witness = await admitted('w', a, 'witness');
   const { publicKeyHash } = witness;
-  const w: Standing = { kind: 'member', publicKeyHash, witness: { name: 'w', restricted: false } };
+  const w: Standing = { kind: 'member', publicKeyHash, keyless: { name: 'w', restricted: false } };
   const promoted = { ...witness, endorsement: witness.endorsement.replace(':0:', ':1:') };
 
   assert.equal(verdict(witness), 'accepted');

@@ -1,5 +1,6 @@
 /** The members, and how many of them the address needs. */
 import { count } from '../../../base/words.ts';
+import { votes } from '../../../cluster/state/roles.ts';
 import type { MemberStatus } from '../../../cluster/status/document.ts';
 import { type Html, html } from '../html.ts';
 import type { Shown } from '../shown.ts';
@@ -38,7 +39,7 @@ export function members({ document, pageAt }: Shown): Html | null {
 }
 
 function quorum(all: readonly MemberStatus[]): string {
-  const voters = all.filter(({ role }) => role !== 'learner');
+  const voters = all.filter(votes);
   const needed = `${Math.floor(voters.length / 2) + 1} needed for quorum`;
   if (voters.some(({ reachable }) => reachable === null)) {
     return `${count(voters.length, 'voter')}; ${needed}`;
