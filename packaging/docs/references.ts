@@ -4,7 +4,7 @@ import { join } from 'node:path';
 import { parse } from 'yaml';
 import { documentSchema } from '../../src/cluster/spec/schema.ts';
 import { agentSchema } from '../../src/config/agent-config.ts';
-import { METRICS, PREFIX } from '../../src/http/metrics.ts';
+import { LOOP_DELAY, METRICS, PREFIX } from '../../src/http/metrics.ts';
 import { describedProgram } from '../host-files.ts';
 import { commandReference } from './commands.ts';
 import { table } from './markdown.ts';
@@ -41,7 +41,7 @@ function page(name: string, body: string): GeneratedFile {
 }
 
 function metricReference(): string {
-  const rows = METRICS.map(({ name, labels, help }) => [
+  const rows = [...METRICS, LOOP_DELAY].map(({ name, labels, help }) => [
     PREFIX + name,
     name.endsWith('_total') ? 'counter' : 'gauge',
     labels.join(', '),

@@ -22,6 +22,12 @@ interface Metric {
 
 export const PREFIX = 'holdfast_';
 
+export const LOOP_DELAY = {
+  name: 'event_loop_delay_p99_seconds',
+  labels: [],
+  help: 'Event-loop lag since the last scrape, 99th percentile',
+} as const;
+
 /** Ticks of the event-loop probe; at 50 ms they cost 0.14 % of a core, at 10 ms 0.6 %. */
 const LOOP_PROBE_MS = 50;
 /** States in which a backend may be, so that each has a series from the beginning. */
@@ -293,8 +299,8 @@ export class MetricsPage {
   #registerLoopDelay(): void {
     const histogram = this.#loopDelay;
     new Gauge({
-      name: `${PREFIX}event_loop_delay_p99_seconds`,
-      help: 'Event-loop lag since the last scrape, 99th percentile',
+      name: PREFIX + LOOP_DELAY.name,
+      help: LOOP_DELAY.help,
       registers: [this.#registry],
       collect() {
         // The histogram holds the time from tick to tick, so an idle loop shows the probe's period.

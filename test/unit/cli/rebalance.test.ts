@@ -119,7 +119,7 @@ test('a member of an older version is named once, and the others do their part',
 test('where clients come back to the same server, it is refused with the reason', async () => {
   const refusals: readonly [change: Partial<FrontendSpec>, reason: RegExp][] = [
     [{ scheduler: 'source-hash' }, /source-hash each client reconnects to the same backend/],
-    [{ prefer: 'local' }, /prefer: local all clients come back/],
+    [{ prefer: 'local' }, /prefer: local all clients reconnect/],
   ];
   for (const [change, reason] of refusals) {
     const cluster = new Cluster({ n1: [50, 50, 0] });
@@ -133,7 +133,7 @@ test('where clients come back to the same server, it is refused with the reason'
   }
   const { agent } = new Cluster({});
   const unknown = await command(['rebalance', '--frontend', 'nobody'], { agent });
-  assert.match(unknown.err, /there is no frontend nobody; there is: kube-apiserver/);
+  assert.match(unknown.err, /there is no frontend nobody; available: kube-apiserver/);
   assert.equal((await command(['rebalance', '--rate', '0'], { agent })).code, 2);
 });
 

@@ -100,7 +100,7 @@ test('what cannot be read is refused in one line that names the cause', async ()
     [clean.replace(port, 'port:'), /line 9: .*port.*the key has no value/],
     [
       Buffer.from(clean.replace('type: tcp', 'caFile: /etc/schl\xfcssel'), 'latin1'),
-      /line 10: it holds a letter that is not UTF-8/,
+      /line 10: .* character that is not UTF-8/,
     ],
   ];
 

@@ -85,7 +85,7 @@ test('while nobody can write, the leader asks for the longest promises, and is g
   assert.equal(cluster.leader()?.id, 'n1');
   assert.equal(leader.view().term, term);
   assert.equal(leader.timing().name, 'auto (wan)');
-  assert.match(leader.timing().reason, /could elect nobody/);
+  assert.match(leader.timing().reason, /could not elect/);
 });
 
 test('who cannot write asks nobody for a vote', async () => {

@@ -146,7 +146,7 @@ describe('Duties', () => {
   it('says the whole duty again after a change of state', () => {
     const { did, balanced, duties, node, state: become, lease } = stage();
     duties.attach(node);
-    become({ ...state, specRevision: 9 });
+    become({ ...state, spec: { ...state.spec }, specRevision: 9 });
     lease({ deadline: 1_450 });
 
     assert.deepEqual(did, ['hold 3 to 1400', 'hold 3 to 1400', 'renew to 1450']);

@@ -380,7 +380,7 @@ function joiner(cluster: TestCluster, id: string) {
     type: 'add-member',
     id,
     name: id,
-    address: `${id}:7443`,
+    address: `10.0.0.${id.slice(1)}:7443`,
     joinsAs: 'voter',
     publicKeyHash: `key-${id}`,
     version: '1.0.0',
