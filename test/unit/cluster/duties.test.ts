@@ -4,6 +4,7 @@ import { describe, it } from 'node:test';
 import type { FrontendDuty, VipDuty } from '../../../src/cluster/assign.ts';
 import { Duties } from '../../../src/cluster/duties.ts';
 import type { ClusterNode } from '../../../src/cluster/node/node.ts';
+import { noServices } from '../../../src/cluster/state/services.ts';
 import { type ClusterState, emptyState, type Member } from '../../../src/cluster/state/state.ts';
 import type { ClusterView } from '../../../src/cluster/view.ts';
 import type { Eligibility, LeaseView } from '../../../src/raft/types.ts';
@@ -151,6 +152,14 @@ describe('Duties', () => {
 
     assert.deepEqual(did, ['hold 3 to 1400', 'hold 3 to 1400', 'renew to 1450']);
     assert.equal(balanced.length, 2);
+  });
+
+  it('neither inspects the host nor rebalances when only Service VIPs change', () => {
+    const { balanced, told, duties, node, state: become } = stage();
+    duties.attach(node);
+    become({ ...state, services: noServices });
+
+    assert.deepEqual([balanced.length, told.length], [1, 1]);
   });
 
   it('drops, and tells the leader, when the host cannot carry the VIP any more', () => {
