@@ -556,6 +556,7 @@ class Agent {
       fence,
       peers: () => this.#rpc.peers(),
       placed: () => this.#vips.placed(),
+      serviceVips: this.#member.serviceVips,
       observed: (address) => this.#reachability.seen(address),
       conflicts: () => this.#vips.conflicts(),
       isContested: () => this.#vips.alarms().length > 0,

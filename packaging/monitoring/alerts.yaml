@@ -97,7 +97,7 @@ groups:
       - alert: HoldfastQuorumAtRisk
         expr: |
           max by (job, cluster, member) (
-            holdfast_member_reachable{role!="learner"} == 0
+            holdfast_member_reachable{role!~"learner|speaker"} == 0
               and on (job, instance) holdfast_spare_voters == 0
           )
         for: 5m
@@ -115,7 +115,7 @@ groups:
         expr: |
           max by (job, cluster, member) (
             holdfast_member_reachable == 0 and on (job, instance) holdfast_spare_voters > 0
-              or holdfast_member_reachable{role="learner"} == 0
+              or holdfast_member_reachable{role=~"learner|speaker"} == 0
           )
         for: 10m
         labels:

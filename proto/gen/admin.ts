@@ -39,6 +39,8 @@ export interface Document {
 
 export interface StatusRequest {
   linearizable: boolean;
+  /** List every Service VIP instead of the first few. */
+  allServices: boolean;
 }
 
 export interface GetSpecRequest {
@@ -344,13 +346,16 @@ export const Document: MessageFns<Document> = {
 };
 
 function createBaseStatusRequest(): StatusRequest {
-  return { linearizable: false };
+  return { linearizable: false, allServices: false };
 }
 
 export const StatusRequest: MessageFns<StatusRequest> = {
   encode(message: StatusRequest, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
     if (message.linearizable !== false) {
       writer.uint32(8).bool(message.linearizable);
+    }
+    if (message.allServices !== false) {
+      writer.uint32(16).bool(message.allServices);
     }
     return writer;
   },
@@ -374,6 +379,14 @@ export const StatusRequest: MessageFns<StatusRequest> = {
             }
 
             message.linearizable = reader.bool();
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.allServices = reader.bool();
             continue;
           }
         }

@@ -18,6 +18,7 @@ import type { PeerView } from '../rpc/raft/transport.ts';
 import type { VipController } from '../vip/controller.ts';
 import type { Availability } from './availability/availability.ts';
 import type { PlacedVip } from './vips/placement.ts';
+import type { ServiceVips } from './vips/service-vips.ts';
 
 /** The line behind the fences: the address goes by itself when nobody refreshes it. */
 const ADDRESS_LIFETIME = 'lifetime';
@@ -28,6 +29,7 @@ export interface FactSources {
   readonly name: string;
   readonly node: ClusterNode;
   readonly vip: VipController;
+  readonly serviceVips?: Pick<ServiceVips, 'held' | 'problems'>;
   readonly lb: LbController;
   readonly fence: HostFence;
   readonly guards: () => readonly GuardStatus[];
@@ -51,7 +53,7 @@ export interface FactSources {
 export interface LocalSources
   extends Pick<
     FactSources,
-    'version' | 'name' | 'peers' | 'placed' | 'eligibility' | 'alarms' | 'observed'
+    'version' | 'name' | 'peers' | 'placed' | 'eligibility' | 'alarms' | 'observed' | 'serviceVips'
   > {
   readonly guards?: FactSources['guards'];
   readonly awaitsFirstServer?: FactSources['awaitsFirstServer'];
@@ -69,6 +71,10 @@ export function localFacts(from: LocalSources): LocalFacts {
     fences: [...from.fence.standing(), ADDRESS_LIFETIME],
     guards: from.guards?.() ?? [],
     vips: localVips(from),
+    serviceVips: {
+      held: from.serviceVips?.held() ?? [],
+      problems: from.serviceVips?.problems() ?? [],
+    },
     frontends: from.lb.view(),
     contacts: new Map(from.peers().map((peer) => [peer.id, contact(peer)])),
     awaitsFirstServer: from.awaitsFirstServer?.() ?? false,
@@ -137,6 +143,7 @@ export function httpFacts(from: FactSources): HttpFacts {
         status.vips.find((each) => each.address === address)?.observedBy[from.name] ?? null,
       unanswered: from.availability().shares(address),
     })),
+    ...(status.services && { services: status.services }),
     leaseRemainingMs: Math.max(0, view.lease.deadline - from.clock.now()),
     timing: timingFacts(from.node.timing()),
     fence: {

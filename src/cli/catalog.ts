@@ -10,6 +10,7 @@ export const catalog: Readonly<Record<string, () => Promise<Register>>> = {
   token: async () => (await import('./commands/token.ts')).registerToken,
   local: async () => (await import('./commands/local.ts')).registerLocal,
   status: async () => (await import('./commands/status.ts')).registerStatus,
+  service: async () => (await import('./commands/service.ts')).registerService,
   events: async () => (await import('./commands/events.ts')).registerEvents,
   doctor: async () => (await import('./commands/doctor.ts')).registerDoctor,
   'support-bundle': async () =>

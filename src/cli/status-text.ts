@@ -8,8 +8,14 @@ import type {
   StatusDocument,
   VipStatus,
 } from '../cluster/status/document.ts';
-import { failuresPhrase, noVipPhrase, verdictWord } from '../cluster/status/words.ts';
-import { shortTime, span, table } from './table.ts';
+import {
+  failuresPhrase,
+  listedMembers,
+  noVipPhrase,
+  verdictWord,
+} from '../cluster/status/words.ts';
+import { servicesText } from './services-text.ts';
+import { count, shortTime, span, table } from './table.ts';
 
 const maxColumns = 100;
 /** At most this many of the newest changes of holder are shown. */
@@ -23,10 +29,11 @@ export function statusText(document: StatusDocument, wallNowMs: number): string 
     `${headline(document, wallNowMs)}\n`,
     warningsText(document),
     `${viewLine(document)}\n`,
-    document.members.length === 0 ? '' : memberTable(document.members),
+    document.members.length === 0 ? '' : membersText(document.members),
     document.vips.length === 0 ? '' : vipTable(document.vips),
     unansweredText(document.vips),
     frontendsText(document.frontends),
+    document.services === undefined ? '' : servicesText(document.services),
     transitionsText(document),
   ];
   return sections.filter((section) => section !== '').join('\n');
@@ -82,6 +89,13 @@ function viewLine({ cluster, self, view }: StatusDocument): string {
     `view ${view.kind}, ${span(view.ageMs)} old`,
   ];
   return facts.filter((fact) => fact !== '').join(' · ');
+}
+
+function membersText(members: readonly MemberStatus[]): string {
+  const listed = listedMembers(members);
+  const omitted = members.length - listed.length;
+  const more = `… and ${count(omitted, 'more speaker')}: \`holdfast member list\`\n`;
+  return memberTable(listed) + (omitted === 0 ? '' : more);
 }
 
 /** The table of `member list`, which `status` shows too. */

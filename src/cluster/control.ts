@@ -36,6 +36,7 @@ import type {
   SavedSnapshot,
   SelfReport,
   SpecDocument,
+  StatusRequest,
   TokenInfo,
   Verdict,
 } from './operations.ts';
@@ -51,7 +52,7 @@ import { memberAddressProblem, vipProblem } from './spec/vip-address.ts';
 import { votes, withoutSpeakers } from './state/roles.ts';
 import { type ClusterState, type Member, memberById } from './state/state.ts';
 import { generateToken, storedToken, tokenUse } from './state/tokens.ts';
-import { areRelayed, withCountsOf } from './status/counts.ts';
+import { areRelayed, leaderServices, withCountsOf } from './status/counts.ts';
 import type { StatusDocument } from './status/document.ts';
 import type { LocalFacts } from './status/local-facts.ts';
 import type { ObservationReport, Observations } from './status/observations.ts';
@@ -93,17 +94,17 @@ export class Control implements Operations {
     this.#ports = ports;
   }
 
-  async status(options: { readonly linearizable: boolean }): Promise<StatusDocument> {
-    if (!options.linearizable) return this.#counted(this.#status('local'));
+  async status(options: StatusRequest): Promise<StatusDocument> {
+    if (!options.linearizable) return this.#counted(this.#status('local', options));
     const leader = await this.#leaderElsewhere();
     if (leader === null) {
       await this.#ports.node.confirmRead();
-      return this.#counted(this.#status('linearizable'));
+      return this.#counted(this.#status('linearizable', options));
     }
     // What the quorum vouches for comes from the leader, what is of this host from here.
     const theirs = await leader.status(options);
     const { view, verdict, waitingFor = null, warnings, cluster, members, vips } = theirs;
-    const here = await this.#counted(this.#status('local'));
+    const here = await this.#counted(this.#status('local', options));
     const seen = new Map(vips.map(({ address, observedBy }) => [address, observedBy]));
     return {
       ...here,
@@ -113,6 +114,7 @@ export class Control implements Operations {
       warnings,
       cluster,
       members,
+      ...leaderServices(here, theirs),
       vips: here.vips.map((vip) => ({
         ...vip,
         observedBy: seen.get(vip.address) ?? vip.observedBy,
@@ -132,12 +134,13 @@ export class Control implements Operations {
     return withCountsOf(here, new Map(await Promise.all(asked)));
   }
 
-  #status(kind: 'local' | 'linearizable'): StatusDocument {
+  #status(kind: 'local' | 'linearizable', { allServices = false }: StatusRequest): StatusDocument {
     const { node, clock, localFacts } = this.#ports;
     const view = node.view();
     const wallNowMs = clock.wallNow();
     return buildStatus({
       kind,
+      allServices,
       view,
       raft: node.raftStatus(),
       transitions: node.transitions(),

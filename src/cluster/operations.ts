@@ -216,8 +216,14 @@ export interface Carried {
   readonly ended: number;
 }
 
+export interface StatusRequest {
+  readonly linearizable: boolean;
+  /** List every Service VIP instead of the first few. */
+  readonly allServices?: boolean;
+}
+
 export interface Operations {
-  status(options: { readonly linearizable: boolean }): Promise<StatusDocument>;
+  status(options: StatusRequest): Promise<StatusDocument>;
   getSpec(options: { readonly local: boolean }): Promise<SpecDocument>;
   applySpec(request: ApplySpecRequest): Promise<ApplySpecResult>;
   createToken(request: CreateTokenRequest): Promise<CreatedToken>;

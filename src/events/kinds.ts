@@ -108,6 +108,18 @@ export const kinds: Readonly<Record<string, Kind>> = {
   'member.cut-off': own(({ member }) => `${member} cannot reach any other member`),
   'member.in-touch': own(({ member }) => `${member} can reach other members again`),
   'spec.changed': named(['revision'], ({ facts }) => `the spec is at revision ${facts.revision}`),
+  'services.allocated': own(({ facts }) => `allocated ${facts.vips}`),
+  'services.freed': own(({ facts }) => `freed ${facts.vips}`),
+  'services.assigned': own(({ facts: { vips, from, to } }) => {
+    return `${vips} ${from == null ? 'assigned' : `moved from ${from}`} to ${to}`;
+  }),
+  'services.unassigned': own(({ facts }) => `${facts.vips} no longer held by ${facts.from}`),
+  'services.pool-refused': own(({ member, facts }) => {
+    return `${member} cannot hold the VIPs of pool ${facts.pool}: ${facts.reason}`;
+  }),
+  'services.holder-failed': own(({ member, facts }) => {
+    return `${member} cannot hold Service VIPs: ${facts.reason}`;
+  }),
   'backend.up': noticed(['frontend', 'backend'], backendIs('up')),
   'backend.degraded': noticed(['frontend', 'backend'], backendIs('degraded')),
   'backend.down': noticed(['frontend', 'backend'], backendIs('down')),

@@ -21,6 +21,17 @@ export interface HttpFacts {
   /** No API server was ever healthy: none is missing yet. */
   readonly awaitsFirstServer: boolean;
   readonly vips: readonly VipFacts[];
+  /** Absent without pools. */
+  readonly services?: {
+    readonly count: number;
+    readonly states: Readonly<Record<string, number>>;
+    readonly heldHere: number;
+    readonly pools: readonly {
+      readonly name: string;
+      readonly size: number;
+      readonly allocated: number;
+    }[];
+  };
   /** Time until the lease ends by this node's clock; 0 without a lease. */
   readonly leaseRemainingMs: number;
   readonly timing: {

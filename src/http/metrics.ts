@@ -73,6 +73,24 @@ export const METRICS: readonly Metric[] = [
     'How many more voters can fail before quorum is lost; leader only',
     ({ spareVoters }) => spareVoters,
   ),
+  optional('services', 'Services that have an address', ({ services }) => services?.count ?? null),
+  {
+    name: 'service_vips',
+    help: 'Service VIPs in the cluster by state: held, no-endpoints or no-holder',
+    labels: ['state'],
+    samples: ({ services }) =>
+      Object.entries(services?.states ?? {}).map(([state, value]) => ({
+        labels: { state },
+        value,
+      })),
+  },
+  optional(
+    'service_vips_held',
+    'Service VIPs that this node holds',
+    ({ services }) => services?.heldHere ?? null,
+  ),
+  perPool('pool_addresses', 'Addresses that the pool can allocate automatically', 'size'),
+  perPool('pool_allocated_addresses', 'Addresses of the pool that Services use', 'allocated'),
   single(
     'certificate_expiry_timestamp_seconds',
     "Expiry of this node's certificate, as Unix time",
@@ -355,6 +373,12 @@ function optional(name: string, help: string, value: (facts: HttpFacts) => numbe
     return known === null ? [] : [{ labels: {}, value: known }];
   };
   return { name, help, labels: [], samples };
+}
+
+function perPool(name: string, help: string, field: 'size' | 'allocated'): Metric {
+  const samples = ({ services }: HttpFacts): Sample[] =>
+    services?.pools.map((pool) => ({ labels: { pool: pool.name }, value: pool[field] })) ?? [];
+  return { name, help, labels: ['pool'], samples };
 }
 
 function perFrontend(

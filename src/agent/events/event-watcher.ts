@@ -17,6 +17,7 @@ import { Contacts } from './contacts.ts';
 import { LostGuards } from './guards.ts';
 import { clusterChanges } from './members.ts';
 import type { Recorder } from './recorder.ts';
+import { serviceChanges } from './services.ts';
 
 const EVERY_MS: Millis = 1_000;
 /** So many looks in a row must miss a leader. */
@@ -46,6 +47,8 @@ export class EventWatcher {
   readonly #guards = new LostGuards();
   #looks = 0;
   #view: ClusterView;
+  /** The state up to which changes of Service VIPs have been summarized. */
+  #summarized: ClusterView['state'];
   /** Up to here the log tells of what a former process has seen happen. */
   readonly #knownIndex: number;
   /** Who led last, as far as this process knows, and in which term. */
@@ -58,6 +61,7 @@ export class EventWatcher {
   constructor(parts: EventWatcherDeps) {
     this.#parts = parts;
     this.#view = parts.node.view();
+    this.#summarized = this.#view.state;
     this.#knownIndex = parts.node.raftStatus().commit;
   }
 
@@ -93,10 +97,20 @@ export class EventWatcher {
     this.#view = view;
     recorder.sawTerm(view.term);
     this.#lookAtLeader(view);
-    if (before.appliedIndex < this.#knownIndex) return;
+    const isReplay = before.appliedIndex < this.#knownIndex;
+    if (before.role === 'leader' && view.role !== 'leader') this.#summarizeServices();
+    if (isReplay || view.role !== 'leader') this.#summarized = view.state;
+    if (isReplay) return;
     for (const { event, facts } of clusterChanges(before.state, view.state, view.selfId)) {
       recorder.note(event, facts);
     }
+  }
+
+  /** Only the leader records these: summaries of different intervals cannot be merged. */
+  #summarizeServices(): void {
+    const changes = serviceChanges(this.#summarized, this.#view.state);
+    this.#summarized = this.#view.state;
+    for (const { event, facts } of changes) this.#parts.recorder.note(event, facts);
   }
 
   #lookAtLeader({ leader, term, selfId, state }: ClusterView): void {
@@ -121,6 +135,7 @@ export class EventWatcher {
     const { clock, recorder, lb, awaitsFirstServer } = this.#parts;
     const now = clock.now();
     recorder.lookAtClock();
+    this.#summarizeServices();
     const view = this.#parts.node.view();
     this.#leaderless = view.quorum ? 0 : this.#leaderless + 1;
     if (this.#leaderless === LEADERLESS_LOOKS) recorder.note('leader.missing', {});

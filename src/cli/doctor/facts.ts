@@ -40,6 +40,8 @@ export interface DoctorFacts extends AgentFacts {
     /** How long it remembers an established connection that is silent. */
     readonly establishedSeconds: number;
   } | null;
+  /** The sysctls that `strictARP` sets; absent unless kube-proxy is in IPVS mode. */
+  readonly kubeIpvsArp?: { readonly ignore: number; readonly announce: number };
   readonly ipForward: boolean;
   readonly ip6Forward: boolean;
   readonly ports: readonly PortFacts[];

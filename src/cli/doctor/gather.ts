@@ -75,7 +75,7 @@ export async function gather(context: Context, paths: Paths): Promise<DoctorFact
   const document = 'value' in agent.status ? agent.status.value : null;
   const config = await readAgentConfigIfThere(paths.config).catch(() => null);
   const host = readHost(clock);
-  const placed = placements(document, config, host.links);
+  const placed = config?.role === 'speaker' ? [] : placements(document, config, host.links);
   const unit = readUnit();
   const rights = unit === null ? UNIT_RIGHTS : rightsOfUnit(unit.text);
   const [[guards, chains], answering, peers, disk] = await Promise.all([
@@ -113,6 +113,7 @@ export async function gather(context: Context, paths: Paths): Promise<DoctorFact
     kernelRelease: kernelRelease(),
     vips,
     conntrack: conntrack(),
+    ...kubeIpvsArp(host.links),
     ipForward: sysctl(['net', 'ipv4', 'ip_forward']) === 1,
     ip6Forward: sysctl(['net', 'ipv6', 'conf', 'all', 'forwarding']) === 1,
     ports: ports(document, config),
@@ -204,6 +205,12 @@ async function askFor(
     const answers = await packets.probe(link, { addresses: [address], waitMs: PROBE_MS });
     return answers.get(address) ?? [];
   });
+}
+
+function kubeIpvsArp(links: readonly Link[]): Pick<DoctorFacts, 'kubeIpvsArp'> {
+  if (!links.some(({ name }) => name === 'kube-ipvs0')) return {};
+  const read = (name: string): number => linkSysctl('ipv4', 'all', name);
+  return { kubeIpvsArp: { ignore: read('arp_ignore'), announce: read('arp_announce') } };
 }
 
 function sysctlsOf({ address, interface: link }: Placed): Readonly<Record<string, number>> {

@@ -6,6 +6,7 @@ import { type Check, fail, ok, warn } from './check.ts';
 import type { DoctorFacts, ForeignChain, VipFacts } from './facts.ts';
 import { credentialChecks } from './health-checks.ts';
 import { calmly, known } from './host-checks.ts';
+import { serviceChecks } from './services.ts';
 
 const DAY_MS = 86_400_000;
 /** Certificates renew themselves at two thirds; past this share of their life nobody did. */
@@ -38,6 +39,7 @@ export function nodeChecks(facts: DoctorFacts): readonly Check[] {
     ...dataPaths(facts),
     ...apiServerChecks(facts),
     ...credentialChecks(facts),
+    ...serviceChecks(facts),
     ...sysctls(facts),
     ...facts.ports.map((port) => portCheck(port, facts)),
     ...facts.peers.map(({ name, address, problem }) =>

@@ -65,6 +65,18 @@ export function* poolAddresses(pool: Pool, family: IpFamily): Generator<string> 
   }
 }
 
+/** How many addresses {@link poolAddresses} yields in both families, capped at a safe integer. */
+export function poolSize(pool: Pool): number {
+  let size = 0n;
+  for (const { family, first, last } of rangesOf(pool)) {
+    const block = family === 4 ? 256n : 1n << 64n;
+    const endingIn = (host: bigint): bigint =>
+      (last + block - host) / block - (first - 1n + block - host) / block;
+    size += last - first + 1n - endingIn(0n) - (family === 4 ? endingIn(255n) : 0n);
+  }
+  return Math.min(Number(size), Number.MAX_SAFE_INTEGER);
+}
+
 /** One line for each range that overlaps another: an address belongs to one pool. */
 export function poolOverlaps(pools: readonly Pool[]): string[] {
   const ranges = pools.flatMap((pool, at) =>

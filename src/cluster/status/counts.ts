@@ -62,6 +62,15 @@ export function countedAs(
   );
 }
 
+/** The leader's view of the Services, with the fields that describe this host. */
+export function leaderServices(
+  here: StatusDocument,
+  { services }: StatusDocument,
+): Pick<StatusDocument, 'services'> {
+  const { heldHere = 0, problems = [] } = here.services ?? {};
+  return services === undefined ? {} : { services: { ...services, heldHere, problems } };
+}
+
 function counted(
   frontend: FrontendStatus,
   countOf: (frontend: FrontendStatus, backend: BackendStatus) => Counts,

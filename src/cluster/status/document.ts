@@ -50,6 +50,8 @@ export interface StatusDocument {
   readonly members: readonly MemberStatus[];
   readonly vips: readonly VipStatus[];
   readonly frontends: readonly FrontendStatus[];
+  /** Absent without pools, and while the agent is not running. */
+  readonly services?: ServicesStatus;
   /** The newest changes of holder that this node saw, newest first; bounded. */
   readonly transitions: readonly TransitionStatus[];
 }
@@ -140,6 +142,41 @@ export interface FrontendStatus {
     /** Relayed by this host as the holder; absent if the frontend cannot use the relay. */
     readonly handshakes?: { readonly started: number; readonly completed: number };
   }[];
+}
+
+export interface ServicesStatus {
+  /** Services that have an address. */
+  readonly count: number;
+  readonly vipCount: number;
+  readonly states: Readonly<Record<ServiceVipStatus['state'], number>>;
+  readonly heldHere: number;
+  readonly pools: readonly {
+    readonly name: string;
+    readonly addresses: readonly string[];
+    /** Addresses that can be allocated automatically; capped at 2^53 - 1. */
+    readonly size: number;
+    readonly allocated: number;
+  }[];
+  /** The member with the most VIPs first. */
+  readonly holders: readonly { readonly name: string; readonly vips: number }[];
+  /** What this host cannot hold: an address, a pool, or `*` for all. Truncated like `vips`. */
+  readonly problems: readonly { readonly subject: string; readonly reason: string }[];
+  /** Those without a holder first; truncated unless all were requested. */
+  readonly vips: readonly ServiceVipStatus[];
+}
+
+export interface ServiceVipStatus {
+  readonly address: string;
+  readonly pool: string;
+  /** `namespace/name`; several if they share the address. */
+  readonly services: readonly string[];
+  /** Like `443/tcp`. */
+  readonly ports: readonly string[];
+  readonly policy: 'Cluster' | 'Local';
+  readonly state: 'held' | 'no-endpoints' | 'no-holder';
+  readonly holder: string | null;
+  /** Why it has no holder; empty otherwise. */
+  readonly reason: string;
 }
 
 export interface TransitionStatus {

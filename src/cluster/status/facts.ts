@@ -15,6 +15,8 @@ export interface StatusFacts {
   readonly local: LocalFacts;
   /** What members have told this node, as leader, of the VIPs. */
   readonly observed: readonly Observed[];
+  /** List every Service VIP. */
+  readonly allServices?: boolean;
   readonly wallNowMs: number;
   /** How old `view` is. */
   readonly ageMs: number;

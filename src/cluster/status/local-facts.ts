@@ -2,7 +2,7 @@
  * What only this host knows, in the cluster room's own words: the agent fills it in for `status`.
  */
 import type { Eligibility, NodeId } from '../../raft/types.ts';
-import type { GuardStatus, UnansweredStatus } from './document.ts';
+import type { GuardStatus, ServicesStatus, UnansweredStatus } from './document.ts';
 import type { Observation } from './observations.ts';
 
 export interface LocalVip {
@@ -62,6 +62,10 @@ export interface LocalFacts {
   readonly guards?: readonly GuardStatus[];
   readonly vips: readonly LocalVip[];
   readonly frontends: readonly LocalFrontend[];
+  readonly serviceVips?: {
+    readonly held: readonly string[];
+    readonly problems: ServicesStatus['problems'];
+  };
   /** Contacts with peers as the transport has them. */
   readonly contacts: ReadonlyMap<NodeId, PeerContact>;
   /** No API server was ever seen healthy since the cluster was founded: none is missing yet. */

@@ -22,6 +22,7 @@ import type {
 import type { StatusFacts } from './facts.ts';
 import type { LocalFacts } from './local-facts.ts';
 import { observedBy } from './observed-by.ts';
+import { servicesStatus } from './services.ts';
 import { statusWarnings } from './warnings.ts';
 
 export function buildStatus(facts: StatusFacts): StatusDocument {
@@ -32,7 +33,8 @@ export function buildStatus(facts: StatusFacts): StatusDocument {
   const { state } = view;
   const members = state.members.map((member) => memberStatus(member, facts));
   const failuresLeft = countFailuresLeft(facts, members);
-  const { warnings, verdict, waitingFor } = statusWarnings(facts, members, failuresLeft);
+  const services = servicesStatus(facts);
+  const { warnings, verdict, waitingFor } = statusWarnings(facts, members, failuresLeft, services);
   return {
     apiVersion: 'holdfast/v1',
     view: { kind: facts.kind, ageMs: Math.max(0, Math.round(facts.ageMs)) },
@@ -62,6 +64,7 @@ export function buildStatus(facts: StatusFacts): StatusDocument {
     members,
     vips: state.spec.vips.map((vip) => vipStatus(vip.address, vip.interface, facts)),
     frontends: state.spec.frontends.map((each) => frontendStatus(each, local)),
+    ...(services && { services }),
     transitions: transitionStatuses(facts),
   };
 }

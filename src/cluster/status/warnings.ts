@@ -7,10 +7,11 @@ import { isSpeaker, votes, withoutSpeakers } from '../state/roles.ts';
 import { memberById } from '../state/state.ts';
 import type { ClusterView } from '../view.ts';
 import { dataPathFaults } from './counts.ts';
-import type { MemberStatus, StatusDocument } from './document.ts';
+import type { MemberStatus, ServicesStatus, StatusDocument } from './document.ts';
 import type { StatusFacts } from './facts.ts';
 import type { LocalBackend } from './local-facts.ts';
 import { currentObservations } from './observed-by.ts';
+import { serviceAdvice, serviceFaults } from './services.ts';
 
 /** Certificates renew themselves at two thirds of their life; later than this they did not. */
 const certificateWarningMs = 30 * 24 * 3600 * 1000;
@@ -33,6 +34,7 @@ export function statusWarnings(
   facts: StatusFacts,
   members: readonly MemberStatus[],
   failuresLeft: number | null,
+  services?: ServicesStatus,
 ): Judgement {
   const { view, local } = facts;
   if (view.removed) {
@@ -52,11 +54,13 @@ export function statusWarnings(
     ...dataPathFaults(local, local.frontends),
     ...ownFaults(facts),
     ...unreachedVips(facts),
+    ...serviceFaults(services),
     ...local.alarms,
     ...missingGuards(facts, (name) => !keepersOfTheAgent.has(name)),
   ];
   const advice = [
     ...missingGuards(facts, (name) => keepersOfTheAgent.has(name)),
+    ...serviceAdvice(services),
     ...speakerAdvice(members),
     ...voterAdvice(members, failuresLeft),
     ...certificateAdvice(members, facts.wallNowMs),

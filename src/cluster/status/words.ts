@@ -1,6 +1,7 @@
 /** What the status document says in a word or two, the same in a terminal and on a page. */
-import { count } from '../../base/words.ts';
-import type { StatusDocument } from './document.ts';
+import { abridged, count } from '../../base/words.ts';
+import { isSpeaker, withoutSpeakers } from '../state/roles.ts';
+import type { MemberStatus, ServicesStatus, StatusDocument } from './document.ts';
 
 const verdictWords: Readonly<Record<StatusDocument['verdict'], string>> = {
   healthy: 'HEALTHY',
@@ -18,6 +19,39 @@ export function verdictWord({ verdict, waitingFor = null }: StatusDocument): str
 /** An agent that is down, or has just joined, knows no VIP: which is not the same as none. */
 export function noVipPhrase({ verdict }: StatusDocument): string {
   return verdict === 'unknown' ? 'the VIP state is not known on this host' : 'no VIP is configured';
+}
+
+/** The most holders, pools or speakers that a summary names. */
+const maxNamed = 5;
+
+/** One line each for the totals, the pools and the holders. */
+export function servicesSummary(services: ServicesStatus): readonly string[] {
+  const { held, 'no-holder': unheld, 'no-endpoints': idle } = services.states;
+  const states = [
+    `${held} held`,
+    ...(unheld > 0 ? [`${unheld} WITHOUT A HOLDER`] : []),
+    ...(idle > 0 ? [`${idle} without ready endpoints`] : []),
+  ];
+  const pools = services.pools
+    .toSorted((a, b) => b.allocated * a.size - a.allocated * b.size)
+    .map(
+      ({ name, allocated, size }) =>
+        `${name} (${allocated}${size < 1e6 ? ` of ${size}` : ''} used)`,
+    );
+  const holders = services.holders.map(({ name, vips }) => `${name} (${vips})`);
+  const totals = `${count(services.count, 'Service')} on ${count(services.vipCount, 'VIP')}`;
+  return [
+    `${totals}: ${states.join(', ')}`,
+    `pools: ${abridged(pools, maxNamed) || 'none'}`,
+    `holders: ${abridged(holders, maxNamed) || 'none'}`,
+  ];
+}
+
+/** The members to show in an overview: of the speakers only a few, the unreachable ones first. */
+export function listedMembers(members: readonly MemberStatus[]): readonly MemberStatus[] {
+  const rank = ({ reachable }: MemberStatus): number => Number(reachable !== false);
+  const speakers = members.filter(isSpeaker).sort((a, b) => rank(a) - rank(b));
+  return [...withoutSpeakers(members), ...speakers.slice(0, maxNamed)];
 }
 
 /** How many more failures the VIP survives; empty where another sentence says it better. */

@@ -12,6 +12,7 @@ import { answer } from './sections/answer.ts';
 import { changes } from './sections/changes.ts';
 import { frontends } from './sections/frontends.ts';
 import { members } from './sections/members.ts';
+import { services } from './sections/services.ts';
 import { byName } from './sections/words.ts';
 import type { Shown } from './shown.ts';
 
@@ -30,6 +31,7 @@ export function body(shown: Shown): Html {
       ${changes(shown)}
       ${addresses(shown)}
       ${frontends(shown)}
+      ${services(shown)}
       ${origin(document)}
     </main>`;
 }

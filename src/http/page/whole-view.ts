@@ -2,7 +2,7 @@
  * One view out of two: the leader hears all members and carries the clients, and this member alone
  * knows what is wrong with itself. Whoever opens the page wants both, on whatever member.
  */
-import { countedAs } from '../../cluster/status/counts.ts';
+import { countedAs, leaderServices } from '../../cluster/status/counts.ts';
 import type { StatusDocument, TransitionStatus } from '../../cluster/status/document.ts';
 
 const byGravity: readonly StatusDocument['verdict'][] = ['healthy', 'degraded', 'unknown', 'down'];
@@ -21,6 +21,7 @@ export function wholeView(here: StatusDocument, leader: StatusDocument | null): 
     cluster,
     members,
     vips,
+    ...leaderServices(here, leader),
     // Where members relay, this one has asked all of them.
     frontends: countedAs(frontends, here),
     verdict: graver(verdict, here.verdict),

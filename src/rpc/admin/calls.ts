@@ -58,6 +58,7 @@ function isLocalStatus(name: keyof Operations, args: readonly unknown[]): boolea
     name === 'status' &&
     typeof first === 'object' &&
     first !== null &&
+    !('allServices' in first) &&
     'linearizable' in first &&
     first.linearizable === false
   );

@@ -130,8 +130,10 @@ export const wireOperations: WireOperations = {
     path: AdminService.status.path,
     request: StatusRequest,
     reply: Document,
-    toRequest: ([options]) => options,
-    fromRequest: ({ linearizable }) => [{ linearizable }],
+    toRequest: ([options]) => ({ allServices: false, ...options }),
+    fromRequest: ({ linearizable, allServices }) => [
+      { linearizable, ...(allServices && { allServices }) },
+    ],
     toReply: (document) => ({ json: toJson(document) }),
     fromReply: ({ json }) => fromJson(json) as StatusDocument,
   }),

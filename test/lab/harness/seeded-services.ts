@@ -19,7 +19,11 @@ export interface Seed {
   readonly allocations: readonly Allocation[];
 }
 
-export async function formSeeded(lab: Lab, { timing, pools, allocations }: Seed): Promise<Cluster> {
+export async function formSeeded(
+  lab: Lab,
+  { timing, pools, allocations }: Seed,
+  joiners = lab.hosts.slice(1),
+): Promise<Cluster> {
   const first = lab.host('n1');
   const init = (await first.json(['init', '--vip', lab.vip, '--name', first.name])) as InitResult;
   const directory = join(first.dataDir, 'raft');
@@ -35,7 +39,7 @@ export async function formSeeded(lab: Lab, { timing, pools, allocations }: Seed)
   await createDataDir(directory, stored.identity, { ...stored.snapshot, data });
   await first.startAgent();
   const cluster = Cluster.of(lab, init, [first]);
-  await Promise.all(lab.hosts.slice(1).map((host) => cluster.join(host, first)));
+  await Promise.all(joiners.map((host) => cluster.join(host, first)));
   await cluster.settled();
   return cluster;
 }

@@ -1,9 +1,13 @@
 /** The status document: what it says, in which words, and what it admits not to know. */
 import assert from 'node:assert/strict';
 import { describe, it, test } from 'node:test';
+import { serviceChanges } from '../../../src/agent/events/services.ts';
+import { statusText } from '../../../src/cli/status-text.ts';
 import { defaultSpec } from '../../../src/cluster/spec/document.ts';
+import { poolAddresses, poolSize } from '../../../src/cluster/spec/pools.ts';
 import { bootstrapSnapshot } from '../../../src/cluster/state/bootstrap.ts';
 import { decodeState } from '../../../src/cluster/state/codec.ts';
+import { type Allocation, noServices } from '../../../src/cluster/state/services.ts';
 import { emptyState, type Member } from '../../../src/cluster/state/state.ts';
 import type { StatusFacts } from '../../../src/cluster/status/facts.ts';
 import type { LocalFacts } from '../../../src/cluster/status/local-facts.ts';
@@ -141,6 +145,80 @@ const facts: StatusFacts = {
 function withMembers(members: readonly Member[], more: Partial<StatusFacts> = {}): StatusFacts {
   return { ...facts, view: { ...view, state: { ...founded, members } }, ...more };
 }
+
+describe('1,000 Services on 100 speakers', () => {
+  const speakers = Array.from({ length: 100 }, (_, at) =>
+    member(`s${at}`, { role: 'speaker', joinsAs: 'speaker' }),
+  );
+  const addresses = Array.from({ length: 1_000 }, (_, at) => `fd00::${at + 1}`);
+  const last = 'fd00::1000';
+
+  /** All VIPs but the last are held. */
+  function withLast(
+    owner: string | null,
+    localMembers: string[] | null = null,
+    revoked = false,
+  ): StatusFacts {
+    const allocation = (address: string): Allocation => ({
+      address,
+      pool: 'main',
+      services: [{ key: `a/${address.slice(6)}`, uid: address, ports: [] }],
+      sharingKey: '',
+      localMembers: address === last ? localMembers : null,
+    });
+    const allocations = new Map(addresses.map((address) => [address, allocation(address)]));
+    const assignments = new Map(
+      addresses.map((address, at) => [
+        address,
+        { owner: `s${at % 100}`, revoked: false, index: 1 },
+      ]),
+    );
+    if (owner === null) assignments.delete(last);
+    else assignments.set(last, { owner, revoked, index: 2 });
+    const services = { ...noServices, allocations, assignments };
+    const state = { ...founded, members: [...founded.members, ...speakers], services };
+    return { ...facts, view: { ...view, state } };
+  }
+
+  it('is healthy when every VIP with a ready endpoint has a holder', () => {
+    assert.equal(buildStatus(withLast('s1')).verdict, 'healthy');
+    assert.equal(buildStatus(withLast(null, [])).verdict, 'healthy');
+  });
+
+  it('is degraded by one VIP without a holder, and names it on one screen', () => {
+    for (const [given, reason] of [
+      [withLast(null), 'no member can hold it'],
+      [withLast(null, ['s7']), 'on s7'],
+      [withLast(null, ['non-member']), '--role speaker'],
+      [withLast('s1', null, true), 'moving from s1'],
+      [withLast('gone'), 'a removed member'],
+      [withLast('n1'), 'has not claimed it'],
+    ] as const) {
+      const text = statusText(buildStatus(given), wallNowMs);
+      assert.match(text, new RegExp(`^DEGRADED.*\\n\\n! Service VIP ${last} .*${reason}`));
+      assert.ok(text.split('\n').length < 45, text);
+    }
+  });
+
+  it('records one event for each kind of change', () => {
+    const [before, after] = [withLast('s1').view.state, withLast('s2').view.state];
+    assert.deepEqual(serviceChanges(before, after), [
+      {
+        event: 'services.assigned',
+        facts: { count: 1, vips: `${last} (a/1000)`, from: 's1', to: 's2' },
+      },
+    ]);
+    assert.deepEqual(
+      serviceChanges(founded, after).map(({ event, facts }) => `${event} ${facts.count}`),
+      ['services.allocated 1000', 'services.assigned 1000'],
+    );
+  });
+
+  it('counts only the addresses that a pool allocates', () => {
+    const pool = { addresses: ['10.0.0.255-10.0.3.0', '10.1.0.1', 'fd00::/120', 'fd01::5'] };
+    assert.equal(poolSize(pool), [...poolAddresses(pool, 4), ...poolAddresses(pool, 6)].length);
+  });
+});
 
 test('buildStatus() of a founder that serves', () => {
   const status = buildStatus(facts);

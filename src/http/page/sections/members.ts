@@ -2,6 +2,7 @@
 import { count } from '../../../base/words.ts';
 import { votes } from '../../../cluster/state/roles.ts';
 import type { MemberStatus } from '../../../cluster/status/document.ts';
+import { listedMembers } from '../../../cluster/status/words.ts';
 import { type Html, html } from '../html.ts';
 import type { Shown } from '../shown.ts';
 import { byName, coarse, dot } from './words.ts';
@@ -9,7 +10,7 @@ import { byName, coarse, dot } from './words.ts';
 export function members({ document, pageAt }: Shown): Html | null {
   const { members: all, cluster, self } = document;
   if (all.length === 0) return null;
-  const rows = byName(all).map((member) => {
+  const rows = byName(listedMembers(all)).map((member) => {
     const notes = [
       member.name === cluster.leader ? 'leader' : '',
       member.role === 'voter' ? '' : member.role,
@@ -27,6 +28,9 @@ export function members({ document, pageAt }: Shown): Html | null {
         <td>${member.version}</td>
       </tr>`;
   });
+  const omitted = all.length - rows.length;
+  const more = html`
+    <p>… and ${count(omitted, 'more speaker')}: <code>holdfast member list</code></p>`;
   return html`
     <section class="members">
       <h2>Members</h2>
@@ -35,6 +39,7 @@ export function members({ document, pageAt }: Shown): Html | null {
         <thead><tr><th>member</th><th>contact</th><th>address</th><th>version</th></tr></thead>
         <tbody>${rows}</tbody>
       </table>
+      ${omitted === 0 ? null : more}
     </section>`;
 }
 
