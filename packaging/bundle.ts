@@ -45,6 +45,7 @@ const program = {
   main: 'src/main.ts',
   worker: 'src/proxy-process/main.ts',
   proxy: 'src/proxy-process/proxy-thread.ts',
+  controller: 'src/kubernetes/main.ts',
   local: 'src/local/main.ts',
   install: 'packaging/host/install.ts',
   uninstall: 'packaging/host/uninstall.ts',

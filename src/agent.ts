@@ -2,6 +2,7 @@
  * The daemon: the one place where real parts are plugged together. It starts them from leaf to root
  * and stops them from root to leaf; what each part does is said in its own room.
  */
+
 import { randomInt } from 'node:crypto';
 import { availableParallelism } from 'node:os';
 import { fileURLToPath } from 'node:url';
@@ -26,6 +27,7 @@ import { equip, Guards } from './agent/guards.ts';
 import { Copies } from './agent/identity/copies.ts';
 import { DuplicateWatch } from './agent/identity/duplicate-watch.ts';
 import { checkIdentity } from './agent/identity/identity.ts';
+import { Kubernetes } from './agent/kubernetes/kubernetes.ts';
 import { watchLoop } from './agent/loop-watch.ts';
 import { Monitors } from './agent/monitors.ts';
 import { OldElection } from './agent/old-election.ts';
@@ -190,6 +192,7 @@ class Agent {
   readonly #lb: LbController;
   readonly #rpc: Rpc;
   readonly #credentials: Credentials;
+  readonly #kubernetes: Kubernetes;
   readonly #reporter: SelfReporter;
   readonly #http: HttpServer;
   readonly #sources: FactSources;
@@ -243,6 +246,14 @@ class Agent {
     this.#unreachableMembers = this.#newUnreachableMembers();
     this.#oldElection = this.#newOldElection();
     this.#credentials = this.#newCredentials();
+    this.#kubernetes = new Kubernetes({
+      clock,
+      log,
+      folder: parts.paths.pki,
+      node: this.#node,
+      ipOf: this.#addresses.ipOf,
+      operationsOf: (id) => this.#rpc.operationsOf(id),
+    });
     this.#sources = this.#newSources(fence);
     this.#rpc = this.#newRpc();
     this.#lb.onChange(() => this.#rpc.notifyWorkers());
@@ -387,6 +398,7 @@ class Agent {
       this.#loopWatch = this.#watchLoop();
     });
     this.#credentials.start();
+    this.#kubernetes.start();
     this.#reporter.start();
     this.#reachability.start();
     this.#duplicateWatch.start();
@@ -431,6 +443,7 @@ class Agent {
     this.#duplicateWatch.stop();
     this.#oldElection.stop();
     this.#credentials.stop();
+    this.#kubernetes.stop();
     this.#member.stopLooking();
     await attempt(log, 'grants', () => this.#member.grants.leave());
     await attempt(log, 'node', () => this.#node.stop());
@@ -576,6 +589,7 @@ class Agent {
         ...this.#addresses.alarms(),
         ...this.#monitors.flapping.alarms(),
         ...this.#credentials.alarms(),
+        ...this.#kubernetes.alarms(),
         ...this.#certificateAlarms.list({
           members: this.#node.view().state.members,
           wallNowMs: clock.wallNow(),
@@ -663,6 +677,7 @@ class Agent {
       clock,
       crypto: systemCrypto(),
       signer: this.#credentials.signer,
+      kubernetes: this.#kubernetes,
       localFacts: () => localFacts(this.#sources),
       peer: (id) => this.#rpc.operationsOf(id),
       observations: new Observations(),

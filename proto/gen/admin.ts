@@ -59,6 +59,25 @@ export interface ApplySpecReply {
   changes: string[];
 }
 
+export interface ConnectKubernetesRequest {
+  token: string;
+  server: string;
+  serverName: string;
+  caCertificate: string;
+  loadBalancerClass: string;
+  isDefault: boolean;
+  addsBackends: boolean;
+}
+
+export interface KubernetesTokenRequest {
+  nodeId: string;
+  hash: string;
+}
+
+export interface KubernetesTokenReply {
+  token: string;
+}
+
 export interface CreateTokenRequest {
   ttlMs: number;
   /** Absent: any number of joins while it lives. */
@@ -569,6 +588,229 @@ export const ApplySpecReply: MessageFns<ApplySpecReply> = {
             }
 
             message.changes.push(reader.string());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseConnectKubernetesRequest(): ConnectKubernetesRequest {
+  return {
+    token: "",
+    server: "",
+    serverName: "",
+    caCertificate: "",
+    loadBalancerClass: "",
+    isDefault: false,
+    addsBackends: false,
+  };
+}
+
+export const ConnectKubernetesRequest: MessageFns<ConnectKubernetesRequest> = {
+  encode(message: ConnectKubernetesRequest, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.token !== "") {
+      writer.uint32(10).string(message.token);
+    }
+    if (message.server !== "") {
+      writer.uint32(18).string(message.server);
+    }
+    if (message.serverName !== "") {
+      writer.uint32(26).string(message.serverName);
+    }
+    if (message.caCertificate !== "") {
+      writer.uint32(34).string(message.caCertificate);
+    }
+    if (message.loadBalancerClass !== "") {
+      writer.uint32(42).string(message.loadBalancerClass);
+    }
+    if (message.isDefault !== false) {
+      writer.uint32(48).bool(message.isDefault);
+    }
+    if (message.addsBackends !== false) {
+      writer.uint32(56).bool(message.addsBackends);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): ConnectKubernetesRequest {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseConnectKubernetesRequest();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.token = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.server = reader.string();
+            continue;
+          }
+          case 3: {
+            if (tag !== 26) {
+              break;
+            }
+
+            message.serverName = reader.string();
+            continue;
+          }
+          case 4: {
+            if (tag !== 34) {
+              break;
+            }
+
+            message.caCertificate = reader.string();
+            continue;
+          }
+          case 5: {
+            if (tag !== 42) {
+              break;
+            }
+
+            message.loadBalancerClass = reader.string();
+            continue;
+          }
+          case 6: {
+            if (tag !== 48) {
+              break;
+            }
+
+            message.isDefault = reader.bool();
+            continue;
+          }
+          case 7: {
+            if (tag !== 56) {
+              break;
+            }
+
+            message.addsBackends = reader.bool();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseKubernetesTokenRequest(): KubernetesTokenRequest {
+  return { nodeId: "", hash: "" };
+}
+
+export const KubernetesTokenRequest: MessageFns<KubernetesTokenRequest> = {
+  encode(message: KubernetesTokenRequest, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.nodeId !== "") {
+      writer.uint32(10).string(message.nodeId);
+    }
+    if (message.hash !== "") {
+      writer.uint32(18).string(message.hash);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): KubernetesTokenRequest {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseKubernetesTokenRequest();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.nodeId = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.hash = reader.string();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseKubernetesTokenReply(): KubernetesTokenReply {
+  return { token: "" };
+}
+
+export const KubernetesTokenReply: MessageFns<KubernetesTokenReply> = {
+  encode(message: KubernetesTokenReply, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.token !== "") {
+      writer.uint32(10).string(message.token);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): KubernetesTokenReply {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseKubernetesTokenReply();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.token = reader.string();
             continue;
           }
         }
@@ -2785,6 +3027,34 @@ export const AdminService = {
     responseSerialize: (value: RebalanceReply): Buffer => Buffer.from(RebalanceReply.encode(value).finish()),
     responseDeserialize: (value: Buffer): RebalanceReply => RebalanceReply.decode(value),
   },
+  connectKubernetes: {
+    path: "/holdfast.admin.Admin/ConnectKubernetes" as const,
+    requestStream: false as const,
+    responseStream: false as const,
+    requestSerialize: (value: ConnectKubernetesRequest): Buffer =>
+      Buffer.from(ConnectKubernetesRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer): ConnectKubernetesRequest => ConnectKubernetesRequest.decode(value),
+    responseSerialize: (value: Empty): Buffer => Buffer.from(Empty.encode(value).finish()),
+    responseDeserialize: (value: Buffer): Empty => Empty.decode(value),
+  },
+  disconnectKubernetes: {
+    path: "/holdfast.admin.Admin/DisconnectKubernetes" as const,
+    requestStream: false as const,
+    responseStream: false as const,
+    requestSerialize: (value: Empty): Buffer => Buffer.from(Empty.encode(value).finish()),
+    requestDeserialize: (value: Buffer): Empty => Empty.decode(value),
+    responseSerialize: (value: Empty): Buffer => Buffer.from(Empty.encode(value).finish()),
+    responseDeserialize: (value: Buffer): Empty => Empty.decode(value),
+  },
+  kubernetesStatus: {
+    path: "/holdfast.admin.Admin/KubernetesStatus" as const,
+    requestStream: false as const,
+    responseStream: false as const,
+    requestSerialize: (value: Empty): Buffer => Buffer.from(Empty.encode(value).finish()),
+    requestDeserialize: (value: Buffer): Empty => Empty.decode(value),
+    responseSerialize: (value: Document): Buffer => Buffer.from(Document.encode(value).finish()),
+    responseDeserialize: (value: Buffer): Document => Document.decode(value),
+  },
   /** For members only. */
   admit: {
     path: "/holdfast.admin.Admin/Admit" as const,
@@ -2842,6 +3112,17 @@ export const AdminService = {
     responseSerialize: (value: Empty): Buffer => Buffer.from(Empty.encode(value).finish()),
     responseDeserialize: (value: Buffer): Empty => Empty.decode(value),
   },
+  fetchKubernetesToken: {
+    path: "/holdfast.admin.Admin/FetchKubernetesToken" as const,
+    requestStream: false as const,
+    responseStream: false as const,
+    requestSerialize: (value: KubernetesTokenRequest): Buffer =>
+      Buffer.from(KubernetesTokenRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer): KubernetesTokenRequest => KubernetesTokenRequest.decode(value),
+    responseSerialize: (value: KubernetesTokenReply): Buffer =>
+      Buffer.from(KubernetesTokenReply.encode(value).finish()),
+    responseDeserialize: (value: Buffer): KubernetesTokenReply => KubernetesTokenReply.decode(value),
+  },
 } as const;
 
 export interface AdminServer extends UntypedServiceImplementation {
@@ -2866,6 +3147,9 @@ export interface AdminServer extends UntypedServiceImplementation {
   readEvents: handleUnaryCall<EventsRequest, EventsPage>;
   /** What a member carries of a frontend, by server; it ends what is idle there beyond a fair share. */
   rebalance: handleUnaryCall<RebalanceRequest, RebalanceReply>;
+  connectKubernetes: handleUnaryCall<ConnectKubernetesRequest, Empty>;
+  disconnectKubernetes: handleUnaryCall<Empty, Empty>;
+  kubernetesStatus: handleUnaryCall<Empty, Document>;
   /** For members only. */
   admit: handleUnaryCall<JoinRequest, JoinReply>;
   report: handleUnaryCall<ReportRequest, Empty>;
@@ -2873,6 +3157,7 @@ export interface AdminServer extends UntypedServiceImplementation {
   signCertificate: handleUnaryCall<SignCertificateRequest, SignCertificateReply>;
   fetchCaKey: handleUnaryCall<MemberCaRequest, FetchCaKeyReply>;
   confirmCa: handleUnaryCall<MemberCaRequest, Empty>;
+  fetchKubernetesToken: handleUnaryCall<KubernetesTokenRequest, KubernetesTokenReply>;
 }
 
 export interface AdminClient extends Client {
@@ -3134,6 +3419,48 @@ export interface AdminClient extends Client {
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: RebalanceReply) => void,
   ): ClientUnaryCall;
+  connectKubernetes(
+    request: ConnectKubernetesRequest,
+    callback: (error: ServiceError | null, response: Empty) => void,
+  ): ClientUnaryCall;
+  connectKubernetes(
+    request: ConnectKubernetesRequest,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: Empty) => void,
+  ): ClientUnaryCall;
+  connectKubernetes(
+    request: ConnectKubernetesRequest,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: Empty) => void,
+  ): ClientUnaryCall;
+  disconnectKubernetes(
+    request: Empty,
+    callback: (error: ServiceError | null, response: Empty) => void,
+  ): ClientUnaryCall;
+  disconnectKubernetes(
+    request: Empty,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: Empty) => void,
+  ): ClientUnaryCall;
+  disconnectKubernetes(
+    request: Empty,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: Empty) => void,
+  ): ClientUnaryCall;
+  kubernetesStatus(request: Empty, callback: (error: ServiceError | null, response: Document) => void): ClientUnaryCall;
+  kubernetesStatus(
+    request: Empty,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: Document) => void,
+  ): ClientUnaryCall;
+  kubernetesStatus(
+    request: Empty,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: Document) => void,
+  ): ClientUnaryCall;
   /** For members only. */
   admit(request: JoinRequest, callback: (error: ServiceError | null, response: JoinReply) => void): ClientUnaryCall;
   admit(
@@ -3212,6 +3539,21 @@ export interface AdminClient extends Client {
     metadata: Metadata,
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: Empty) => void,
+  ): ClientUnaryCall;
+  fetchKubernetesToken(
+    request: KubernetesTokenRequest,
+    callback: (error: ServiceError | null, response: KubernetesTokenReply) => void,
+  ): ClientUnaryCall;
+  fetchKubernetesToken(
+    request: KubernetesTokenRequest,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: KubernetesTokenReply) => void,
+  ): ClientUnaryCall;
+  fetchKubernetesToken(
+    request: KubernetesTokenRequest,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: KubernetesTokenReply) => void,
   ): ClientUnaryCall;
 }
 

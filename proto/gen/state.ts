@@ -239,6 +239,7 @@ export interface Command {
     | { $case: "confirmCa"; value: ConfirmCa }
     | { $case: "setAllocations"; value: SetAllocations }
     | { $case: "placeVips"; value: PlaceVips }
+    | { $case: "setKubernetes"; value: SetKubernetes }
     | undefined;
 }
 
@@ -343,7 +344,11 @@ export interface ClusterState {
     | RotatedCa
     | undefined;
   /** Absent until Service VIPs are used. Since format 7. */
-  services: ServiceState | undefined;
+  services:
+    | ServiceState
+    | undefined;
+  /** Absent unless connected. Since format 7. */
+  kubernetes: KubernetesConnection | undefined;
 }
 
 export interface Member {
@@ -479,6 +484,31 @@ export interface HealthCheck {
   certFile: string;
   keyFile: string;
   tokenFile: string;
+}
+
+/** src/cluster/state/kubernetes.ts explains the fields. Since format 7. */
+export interface KubernetesConnection {
+  id: string;
+  tokenHash: string;
+  server: string;
+  serverName: string;
+  caCertificate: string;
+  loadBalancerClass: string;
+  isDefault: boolean;
+  addsBackends: boolean;
+  apiServers: DiscoveredServer[];
+  nonMemberNodes: string[];
+}
+
+export interface DiscoveredServer {
+  address: string;
+  port: number;
+  isExternal: boolean;
+}
+
+export interface SetKubernetes {
+  connection: KubernetesConnection | undefined;
+  expectedId: string;
 }
 
 /** Service VIPs; src/cluster/state/services.ts explains the fields. Since format 7. */
@@ -1066,6 +1096,9 @@ export const Command: MessageFns<Command> = {
       case "placeVips":
         PlaceVips.encode(message.kind.value, writer.uint32(114).fork()).join();
         break;
+      case "setKubernetes":
+        SetKubernetes.encode(message.kind.value, writer.uint32(122).fork()).join();
+        break;
     }
     return writer;
   },
@@ -1193,6 +1226,14 @@ export const Command: MessageFns<Command> = {
             }
 
             message.kind = { $case: "placeVips", value: PlaceVips.decode(reader, reader.uint32()) };
+            continue;
+          }
+          case 15: {
+            if (tag !== 122) {
+              break;
+            }
+
+            message.kind = { $case: "setKubernetes", value: SetKubernetes.decode(reader, reader.uint32()) };
             continue;
           }
         }
@@ -2060,6 +2101,7 @@ function createBaseClusterState(): ClusterState {
     removedMacs: [],
     ca: undefined,
     services: undefined,
+    kubernetes: undefined,
   };
 }
 
@@ -2097,6 +2139,9 @@ export const ClusterState: MessageFns<ClusterState> = {
     }
     if (message.services !== undefined) {
       ServiceState.encode(message.services, writer.uint32(90).fork()).join();
+    }
+    if (message.kubernetes !== undefined) {
+      KubernetesConnection.encode(message.kubernetes, writer.uint32(98).fork()).join();
     }
     return writer;
   },
@@ -2200,6 +2245,14 @@ export const ClusterState: MessageFns<ClusterState> = {
             }
 
             message.services = ServiceState.decode(reader, reader.uint32());
+            continue;
+          }
+          case 12: {
+            if (tag !== 98) {
+              break;
+            }
+
+            message.kubernetes = KubernetesConnection.decode(reader, reader.uint32());
             continue;
           }
         }
@@ -3478,6 +3531,287 @@ export const HealthCheck: MessageFns<HealthCheck> = {
             }
 
             message.tokenFile = reader.string();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseKubernetesConnection(): KubernetesConnection {
+  return {
+    id: "",
+    tokenHash: "",
+    server: "",
+    serverName: "",
+    caCertificate: "",
+    loadBalancerClass: "",
+    isDefault: false,
+    addsBackends: false,
+    apiServers: [],
+    nonMemberNodes: [],
+  };
+}
+
+export const KubernetesConnection: MessageFns<KubernetesConnection> = {
+  encode(message: KubernetesConnection, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.id !== "") {
+      writer.uint32(10).string(message.id);
+    }
+    if (message.tokenHash !== "") {
+      writer.uint32(18).string(message.tokenHash);
+    }
+    if (message.server !== "") {
+      writer.uint32(26).string(message.server);
+    }
+    if (message.serverName !== "") {
+      writer.uint32(34).string(message.serverName);
+    }
+    if (message.caCertificate !== "") {
+      writer.uint32(42).string(message.caCertificate);
+    }
+    if (message.loadBalancerClass !== "") {
+      writer.uint32(50).string(message.loadBalancerClass);
+    }
+    if (message.isDefault !== false) {
+      writer.uint32(56).bool(message.isDefault);
+    }
+    if (message.addsBackends !== false) {
+      writer.uint32(64).bool(message.addsBackends);
+    }
+    for (const v of message.apiServers) {
+      DiscoveredServer.encode(v!, writer.uint32(74).fork()).join();
+    }
+    for (const v of message.nonMemberNodes) {
+      writer.uint32(82).string(v!);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): KubernetesConnection {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseKubernetesConnection();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.id = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.tokenHash = reader.string();
+            continue;
+          }
+          case 3: {
+            if (tag !== 26) {
+              break;
+            }
+
+            message.server = reader.string();
+            continue;
+          }
+          case 4: {
+            if (tag !== 34) {
+              break;
+            }
+
+            message.serverName = reader.string();
+            continue;
+          }
+          case 5: {
+            if (tag !== 42) {
+              break;
+            }
+
+            message.caCertificate = reader.string();
+            continue;
+          }
+          case 6: {
+            if (tag !== 50) {
+              break;
+            }
+
+            message.loadBalancerClass = reader.string();
+            continue;
+          }
+          case 7: {
+            if (tag !== 56) {
+              break;
+            }
+
+            message.isDefault = reader.bool();
+            continue;
+          }
+          case 8: {
+            if (tag !== 64) {
+              break;
+            }
+
+            message.addsBackends = reader.bool();
+            continue;
+          }
+          case 9: {
+            if (tag !== 74) {
+              break;
+            }
+
+            message.apiServers.push(DiscoveredServer.decode(reader, reader.uint32()));
+            continue;
+          }
+          case 10: {
+            if (tag !== 82) {
+              break;
+            }
+
+            message.nonMemberNodes.push(reader.string());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseDiscoveredServer(): DiscoveredServer {
+  return { address: "", port: 0, isExternal: false };
+}
+
+export const DiscoveredServer: MessageFns<DiscoveredServer> = {
+  encode(message: DiscoveredServer, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.address !== "") {
+      writer.uint32(10).string(message.address);
+    }
+    if (message.port !== 0) {
+      writer.uint32(16).uint32(message.port);
+    }
+    if (message.isExternal !== false) {
+      writer.uint32(24).bool(message.isExternal);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): DiscoveredServer {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseDiscoveredServer();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.address = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.port = reader.uint32();
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.isExternal = reader.bool();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseSetKubernetes(): SetKubernetes {
+  return { connection: undefined, expectedId: "" };
+}
+
+export const SetKubernetes: MessageFns<SetKubernetes> = {
+  encode(message: SetKubernetes, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.connection !== undefined) {
+      KubernetesConnection.encode(message.connection, writer.uint32(10).fork()).join();
+    }
+    if (message.expectedId !== "") {
+      writer.uint32(18).string(message.expectedId);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): SetKubernetes {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseSetKubernetes();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.connection = KubernetesConnection.decode(reader, reader.uint32());
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.expectedId = reader.string();
             continue;
           }
         }

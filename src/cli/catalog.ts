@@ -21,6 +21,7 @@ export const catalog: Readonly<Record<string, () => Promise<Register>>> = {
   vip: async () => (await import('./commands/vip.ts')).registerVip,
   frontend: async () => (await import('./commands/frontend.ts')).registerFrontend,
   backend: async () => (await import('./commands/backend.ts')).registerBackend,
+  kubernetes: async () => (await import('./commands/kubernetes.ts')).registerKubernetes,
   pool: async () => (await import('./commands/pool.ts')).registerPool,
   member: async () => (await import('./commands/member.ts')).registerMember,
   maintain: async () => (await import('./commands/maintain.ts')).registerMaintain,

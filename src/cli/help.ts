@@ -65,6 +65,13 @@ const helpOf: Readonly<Record<string, Help>> = {
     task: change,
     examples: ['holdfast apply -f spec.yaml --dry-run', 'holdfast apply -f spec.yaml'],
   },
+  kubernetes: {
+    task: change,
+    examples: [
+      'holdfast kubernetes connect --kubeconfig /etc/kubernetes/admin.conf',
+      'holdfast kubernetes status',
+    ],
+  },
   pool: {
     task: change,
     examples: ['holdfast pool add default 10.0.0.200-10.0.0.220', 'holdfast pool list'],

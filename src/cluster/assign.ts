@@ -2,6 +2,7 @@
  * The one sentence that joins Raft to the VIP and to the balancer: what this host has to do, given
  * what it knows. Pure; its words are plain data that the agent hands to the two rooms.
  */
+
 import type { Millis } from '../base/clock.ts';
 import { hostOf } from '../base/ip.ts';
 import type { Eligibility } from '../raft/types.ts';
@@ -13,6 +14,7 @@ import type {
   StaticBackend,
   VipSpec,
 } from './spec/spec.ts';
+import { withDiscoveredBackends } from './state/kubernetes.ts';
 import { type ClusterState, type Member, memberById } from './state/state.ts';
 import type { ClusterView } from './view.ts';
 
@@ -129,7 +131,10 @@ function balance(view: ClusterView): Assignment['lb'] {
   return { frontends, reason: 'every member that may hold a VIP is ready to balance' };
 }
 
-export function frontendDuty(frontend: FrontendSpec, state: ClusterState): FrontendDuty {
+export function frontendDuty(spec: FrontendSpec, state: ClusterState): FrontendDuty {
+  const frontend = withDiscoveredBackends(spec, state.kubernetes, () =>
+    memberBackends(spec, state).map(({ address }) => address),
+  );
   const { vip: address, backends: _, http, ...rest } = frontend;
   return {
     ...rest,

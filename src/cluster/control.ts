@@ -3,12 +3,19 @@
  * the leader can say. What a follower cannot answer itself it asks of the leader, or refuses with
  * `not-leader`, which names whom to ask.
  */
+
 import { defined } from '../base/assert.ts';
 import { type Clock, within } from '../base/clock.ts';
 import { errorCode, OperatingError } from '../base/errors.ts';
 import { isHostName } from '../base/host-name.ts';
 import type { NodeId } from '../raft/types.ts';
 import { hostOf } from './assign.ts';
+import type {
+  ConnectKubernetesRequest,
+  KubernetesOperations,
+  KubernetesStatus,
+  KubernetesTokenRequest,
+} from './kubernetes.ts';
 import { addressProblem, admit, refuseVipAsAddress } from './membership/admission.ts';
 import { caKeyFor, caStatus, rotateCa } from './membership/ca-rotation.ts';
 import { memberNamed, promoteMember, removeMember, setMember } from './membership/changes.ts';
@@ -79,6 +86,8 @@ export interface ControlPorts extends ParseOptions {
   readonly rebalance: (request: Omit<RebalanceRequest, 'member'>) => Promise<readonly Carried[]>;
   /** Renews this node's own certificate; resolves with its new end in RFC 3339. */
   readonly renewCertificate: () => Promise<string>;
+  /** Absent in simulations. */
+  readonly kubernetes?: KubernetesOperations;
 }
 
 /** How often an apply without a revision of its own is tried again beside others. */
@@ -311,6 +320,30 @@ export class Control implements Operations {
     this.#requireLeader();
     if (hash !== this.#state.ca?.hash) return;
     await this.#ports.node.propose({ type: 'confirm-ca', id: nodeId, hash });
+  }
+
+  async connectKubernetes(request: ConnectKubernetesRequest): Promise<void> {
+    this.#requireLeader();
+    await this.#kubernetes.connectKubernetes(request);
+  }
+
+  async disconnectKubernetes(): Promise<void> {
+    this.#requireLeader();
+    await this.#kubernetes.disconnectKubernetes();
+  }
+
+  async kubernetesStatus(): Promise<KubernetesStatus> {
+    this.#requireLeader();
+    await this.#ports.node.confirmRead();
+    return this.#kubernetes.kubernetesStatus();
+  }
+
+  async fetchKubernetesToken(request: KubernetesTokenRequest): Promise<{ readonly token: string }> {
+    return this.#kubernetes.fetchKubernetesToken(request);
+  }
+
+  get #kubernetes(): KubernetesOperations {
+    return defined(this.#ports.kubernetes, 'the Kubernetes port');
   }
 
   async saveSnapshot(): Promise<SavedSnapshot> {

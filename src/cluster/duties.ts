@@ -102,5 +102,9 @@ export class Duties implements LeaseSink {
 
 /** Service VIPs change the state often, and no duty depends on them. */
 function affectsDuties(before: ClusterState, after: ClusterState): boolean {
-  return before.spec !== after.spec || before.members !== after.members;
+  return (
+    before.spec !== after.spec ||
+    before.members !== after.members ||
+    before.kubernetes?.apiServers !== after.kubernetes?.apiServers
+  );
 }

@@ -7,6 +7,7 @@
  * `facts.leader = { id, name, address } | null`.
  */
 
+import type { KubernetesOperations } from './kubernetes.ts';
 import type { StatusDocument } from './status/document.ts';
 import type { ObservationReport } from './status/observations.ts';
 
@@ -222,7 +223,7 @@ export interface StatusRequest {
   readonly allServices?: boolean;
 }
 
-export interface Operations {
+export interface Operations extends KubernetesOperations {
   status(options: StatusRequest): Promise<StatusDocument>;
   getSpec(options: { readonly local: boolean }): Promise<SpecDocument>;
   applySpec(request: ApplySpecRequest): Promise<ApplySpecResult>;
@@ -290,4 +291,7 @@ export const leaderOperations: ReadonlySet<keyof Operations> = new Set<keyof Ope
   'caStatus',
   'rotateCa',
   'confirmCa',
+  'connectKubernetes',
+  'disconnectKubernetes',
+  'kubernetesStatus',
 ]);

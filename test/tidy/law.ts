@@ -113,6 +113,22 @@ export const law: readonly Room[] = [
     ],
     why: 'a small program on hosts that are no members: whatever it imports costs them memory',
   },
+  {
+    room: 'kubernetes',
+    may: [
+      'base',
+      'type cluster',
+      'cluster/spec/pools.ts',
+      'cluster/state/services.ts',
+      'type @kubernetes/client-node',
+      '@kubernetes/client-node/dist/config.js',
+      'type node:http',
+      'node:https',
+      'node:fs/promises',
+      'node:util',
+    ],
+    why: 'a separate process that changes the cluster only through messages to the agent',
+  },
   { room: 'vip', may: ['base'], why: 'usable with any owner of leadership, testable without root' },
   {
     room: 'lb',
@@ -265,6 +281,11 @@ export const law: readonly Room[] = [
     may: ['linux'],
     why: 'reset must know that no agent runs, and leaves nothing in the kernel',
   },
+  {
+    room: 'cli/commands/kubernetes.ts',
+    may: ['kubernetes/account.ts', 'kubernetes/setup.ts'],
+    why: 'only the command sees the administrator kubeconfig',
+  },
   { room: 'cli/commands/agent.ts', may: ['agent.ts'], why: 'the command that runs the daemon' },
   {
     room: 'agent.ts',
@@ -289,7 +310,8 @@ export interface Banned {
 export const bannedInSources: readonly Banned[] = [
   {
     pattern: /\b(?:Date\.now|performance\.now|setTimeout|setInterval)\(/,
-    except: ['base/clock.ts', 'http/page/browser'],
+    // The Kubernetes client sets the idle timeout of its sockets.
+    except: ['base/clock.ts', 'http/page/browser', 'kubernetes/client.ts'],
     why: 'time is an argument: take a Clock',
   },
   { pattern: /\bMath\.random\b/, except: [], why: 'chance is an argument: take a Prng' },
@@ -301,7 +323,7 @@ export const bannedInSources: readonly Banned[] = [
   { pattern: /\bconsole\./, except: ['cli'], why: 'log by a Logger' },
   {
     pattern: /\bprocess\.exit\(/,
-    except: ['main.ts', 'proxy-process/main.ts'],
+    except: ['main.ts', 'proxy-process/main.ts', 'kubernetes/main.ts'],
     why: 'main.ts owns the exit code',
   },
   { pattern: /child_process/, except: ['linux'], why: 'programs are run by src/linux alone' },

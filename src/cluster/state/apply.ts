@@ -3,11 +3,13 @@
  * every member that applies the same log holds the same state, so nothing here reads a clock or
  * throws.
  */
+
 import { unreachable } from '../../base/assert.ts';
 import type { NodeId } from '../../raft/types.ts';
 import { sameSpec } from '../spec/diff.ts';
 import { withConfirmedCa, withRotatedCa } from './ca.ts';
 import type { AddMember, Command, CommandResult, RotateCa, SetMember } from './command.ts';
+import type { SetKubernetes } from './kubernetes.ts';
 import { isSpeaker, votes } from './roles.ts';
 import {
   isServiceVip,
@@ -66,6 +68,8 @@ export function apply(state: ClusterState, command: Command, index: number): App
       const services = withPlacement(state.services ?? noServices, command, index, memberIds);
       return done({ ...state, services }, index);
     }
+    case 'set-kubernetes':
+      return setKubernetes(state, command, index);
     case 'revoke-token':
       return revokeToken(state, command.id, index);
     case 'rotate-ca':
@@ -125,6 +129,22 @@ function setAllocations(state: ClusterState, command: SetAllocations, index: num
     });
   }
   return unlessVipsOverlap(state, { ...state, services }, index);
+}
+
+function setKubernetes(state: ClusterState, command: SetKubernetes, index: number): Applied {
+  const { kubernetes, ...rest } = state;
+  if (command.expectedId !== '' && command.expectedId !== kubernetes?.id) {
+    return refused(state, {
+      code: 'connection-changed',
+      message: 'the connection to Kubernetes changed in the meantime',
+    });
+  }
+  if (command.connection !== null) return done({ ...rest, kubernetes: command.connection }, index);
+  if (rest.services === undefined) return done(rest, index);
+  return done(
+    { ...rest, services: { ...rest.services, allocations: new Map(), excludedIds: [] } },
+    index,
+  );
 }
 
 /** An address under both the lease and a grant could have two holders. */

@@ -8,6 +8,7 @@ import { defined, unreachable } from '../../base/assert.ts';
 import { describeError, OperatingError } from '../../base/errors.ts';
 import { specFromProto, specToProto, type Words, wordOf } from '../spec/codec.ts';
 import { type Command, commandFormat } from './command.ts';
+import type { KubernetesConnection } from './kubernetes.ts';
 import {
   placeVipsFromProto,
   placeVipsToProto,
@@ -71,6 +72,7 @@ export function encodeState(state: ClusterState): Uint8Array {
     removedMacs: [...state.removedMacs],
     tokens: state.tokens.map(tokenToProto),
     services: state.services && servicesToProto(state.services),
+    kubernetes: state.kubernetes && connectionToProto(state.kubernetes),
     ca: state.ca && { ...state.ca, confirmedIds: [...state.ca.confirmedIds] },
   }).finish();
 }
@@ -95,6 +97,7 @@ export function decodeState(bytes: Uint8Array): ClusterState {
       removedMacs: state.removedMacs,
       tokens: state.tokens.map(tokenFromProto),
       ...(state.services && { services: servicesFromProto(state.services) }),
+      ...(state.kubernetes && { kubernetes: state.kubernetes }),
       ...(state.ca === undefined ? {} : { ca: state.ca }),
     };
   });
@@ -122,6 +125,11 @@ function refuseNewer(version: number, what: string): void {
     hint: 'install the version that the other members run',
     facts: { found: version, known: formatVersion },
   });
+}
+
+function connectionToProto(connection: KubernetesConnection): pb.KubernetesConnection {
+  const { apiServers, nonMemberNodes } = connection;
+  return { ...connection, apiServers: [...apiServers], nonMemberNodes: [...nonMemberNodes] };
 }
 
 function tokenToProto(token: JoinToken): pb.Token {
@@ -183,6 +191,10 @@ function kindOf(command: Command): Kind {
       return { $case: 'setAllocations', value: setAllocationsToProto(command) };
     case 'place-vips':
       return { $case: 'placeVips', value: placeVipsToProto(command) };
+    case 'set-kubernetes': {
+      const connection = command.connection ? connectionToProto(command.connection) : undefined;
+      return { $case: 'setKubernetes', value: { connection, expectedId: command.expectedId } };
+    }
     case 'revoke-token':
       return { $case: 'revokeToken', value: { id: command.id } };
     default:
@@ -232,6 +244,8 @@ function commandFrom(kind: Kind): Command {
       return setAllocationsFromProto(kind.value);
     case 'placeVips':
       return placeVipsFromProto(kind.value);
+    case 'setKubernetes':
+      return { type: 'set-kubernetes', ...kind.value, connection: kind.value.connection ?? null };
     case 'revokeToken':
       return { type: 'revoke-token', id: kind.value.id };
     default:

@@ -3,11 +3,13 @@
  * world (the wall clock, a random id) its proposer wrote into it, so that applying it is a pure
  * function on every member.
  */
+
 import { unreachable } from '../../base/assert.ts';
 import { isHostName } from '../../base/host-name.ts';
 import type { ConfChange, MemberChange, NodeId } from '../../raft/types.ts';
 import { usesCredentials } from '../spec/credentials.ts';
 import type { Spec } from '../spec/spec.ts';
+import type { SetKubernetes } from './kubernetes.ts';
 import type { PlaceVips, SetAllocations } from './services.ts';
 import type { JoinToken } from './state.ts';
 import { tokenRole } from './tokens.ts';
@@ -35,6 +37,7 @@ export type Command =
   | SetMember
   | SetAllocations
   | PlaceVips
+  | SetKubernetes
   | RotateCa
   | ConfirmCa
   | { readonly type: 'add-token'; readonly token: JoinToken; readonly nowWallMs: number }
@@ -105,6 +108,7 @@ export function commandFormat(command: Command): number {
   if (command.type === 'add-member' && command.joinsAs === 'speaker') return 7;
   if (command.type === 'set-allocations' || command.type === 'place-vips') return 7;
   if (command.type === 'set-spec' && command.spec.pools !== undefined) return 7;
+  if (command.type === 'set-kubernetes') return 7;
   if (command.type === 'rotate-ca' || command.type === 'confirm-ca') return 7;
   if (command.type === 'add-token' && tokenRole(command.token.id) !== null) return 7;
   if (command.type === 'add-member' && tokenRole(command.tokenId) !== null) return 7;
@@ -173,6 +177,7 @@ export function confChangeOf(command: Command): ConfChange | null {
     case 'noop':
     case 'set-allocations':
     case 'place-vips':
+    case 'set-kubernetes':
     case 'set-spec':
     case 'update-member':
     case 'set-member':

@@ -2,8 +2,10 @@
  * The replicated state: what every member knows once it has applied the same log. Immutable; a new
  * value takes the place of the old one, so that a view handed out stays true of its moment.
  */
+
 import type { NodeId } from '../../raft/types.ts';
 import type { Spec } from '../spec/spec.ts';
+import type { KubernetesConnection } from './kubernetes.ts';
 import type { ServiceState } from './services.ts';
 
 /**
@@ -88,6 +90,8 @@ export interface ClusterState {
   readonly ca?: RotatedCa;
   /** Absent until Service VIPs are used. */
   readonly services?: ServiceState;
+  /** Absent unless connected. */
+  readonly kubernetes?: KubernetesConnection;
 }
 
 /** What a joiner holds before the leader's first snapshot or append reaches it. */

@@ -64,6 +64,9 @@ export function statusWarnings(
     ...speakerAdvice(members),
     ...voterAdvice(members, failuresLeft),
     ...certificateAdvice(members, facts.wallNowMs),
+    ...(view.state.kubernetes?.nonMemberNodes ?? []).map(
+      (name) => `the control-plane node ${name} is not a member; run \`holdfast join\` on it`,
+    ),
   ];
   const next = firstServerAdvice(facts);
   const waitingFor = next.length > 0 ? 'first-api-server' : null;

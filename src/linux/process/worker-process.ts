@@ -19,6 +19,7 @@ export interface WorkerHostOptions {
   readonly entry: string;
   /** The map where its listeners are offered (bpf/steering.ts), which it gets with its start. */
   readonly listeners?: Fd | null;
+  readonly nodeFlags?: readonly string[];
 }
 
 /** Room for new objects that bin/holdfast gives the agent too: else garbage fills 30 MB first. */
@@ -33,9 +34,9 @@ export function createWorkerHost(options: WorkerHostOptions): WorkerHost {
       const inherited = Object.entries(process.env).filter(
         ([name]) => !NOT_INHERITED.includes(name),
       );
-      const { entry, listeners = null } = options;
+      const { entry, listeners = null, nodeFlags = [] } = options;
       const handed = listeners === null ? [] : [`${LISTENERS_FD}`];
-      const child = spawn(process.execPath, [...SMALL, entry, ...handed], {
+      const child = spawn(process.execPath, [...SMALL, ...nodeFlags, entry, ...handed], {
         stdio: ['ignore', 'inherit', 'inherit', 'ipc', ...(listeners === null ? [] : [listeners])],
         env: Object.fromEntries(inherited),
       });

@@ -2,12 +2,14 @@
  * Every operation of the admin service as bytes, in both directions: one table that the servers and
  * the clients share, so that neither can know an operation that the other does not.
  */
+
 import {
   AdminService,
   ApplySpecReply,
   ApplySpecRequest,
   CanStopRequest,
   type Certificate,
+  ConnectKubernetesRequest,
   CreateTokenReply,
   CreateTokenRequest,
   Document,
@@ -16,6 +18,8 @@ import {
   EventsRequest,
   FetchCaKeyReply,
   GetSpecRequest,
+  KubernetesTokenReply,
+  KubernetesTokenRequest,
   ListCertificatesReply,
   ListTokensReply,
   MemberCaRequest,
@@ -42,6 +46,7 @@ import {
 } from '../../../proto/gen/admin.ts';
 import { JoinReply, JoinRequest } from '../../../proto/gen/join.ts';
 import { OperatingError } from '../../base/errors.ts';
+import type { KubernetesStatus } from '../../cluster/kubernetes.ts';
 import type {
   AdmitRequest,
   AdmitResult,
@@ -258,6 +263,34 @@ export const wireOperations: WireOperations = {
     reply: WireCertificate,
     toReply: toCertificate,
     fromReply: fromCertificate,
+  }),
+  connectKubernetes: operation({
+    path: AdminService.connectKubernetes.path,
+    ...noAnswer,
+    request: ConnectKubernetesRequest,
+    toRequest: ([request]) => request,
+    fromRequest: (request) => [request],
+  }),
+  disconnectKubernetes: operation({
+    path: AdminService.disconnectKubernetes.path,
+    ...noArguments,
+    ...noAnswer,
+  }),
+  kubernetesStatus: operation({
+    path: AdminService.kubernetesStatus.path,
+    ...noArguments,
+    reply: Document,
+    toReply: (status) => ({ json: toJson(status) }),
+    fromReply: ({ json }) => fromJson(json) as KubernetesStatus,
+  }),
+  fetchKubernetesToken: operation({
+    path: AdminService.fetchKubernetesToken.path,
+    request: KubernetesTokenRequest,
+    reply: KubernetesTokenReply,
+    toRequest: ([request]) => request,
+    fromRequest: (request) => [request],
+    toReply: (result) => result,
+    fromReply: (reply) => reply,
   }),
   caStatus: operation({
     path: AdminService.caStatus.path,

@@ -46,6 +46,7 @@ const readOperations: ReadonlySet<OperationName> = new Set<OperationName>([
   'listTokens',
   'listCertificates',
   'caStatus',
+  'kubernetesStatus',
   'canStop',
   'readEvents',
 ]);
@@ -58,6 +59,7 @@ const memberOperations: ReadonlySet<OperationName> = new Set<OperationName>([
   'signCertificate',
   'fetchCaKey',
   'confirmCa',
+  'fetchKubernetesToken',
 ]);
 
 /** The service as bytes, so that a request that cannot be read gets an answer that says so. */

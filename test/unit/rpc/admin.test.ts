@@ -158,6 +158,23 @@ const samples: {
   caStatus: { args: [], result: { caHash: 'h', memberRemoved: false, members: [] } },
   rotateCa: { args: [{ certificate: 'p', hash: 'h', replaces: 'g' }], result: undefined },
   fetchCaKey: { args: [{ nodeId: 'b', hash: 'h' }], result: { key: 'k' } },
+  connectKubernetes: {
+    args: [
+      {
+        token: 't',
+        server: 'https://a',
+        serverName: 'n',
+        caCertificate: 'p',
+        loadBalancerClass: 'c',
+        isDefault: true,
+        addsBackends: true,
+      },
+    ],
+    result: undefined,
+  },
+  disconnectKubernetes: { args: [], result: undefined },
+  kubernetesStatus: { args: [], result: { connected: false } },
+  fetchKubernetesToken: { args: [{ nodeId: 'b', hash: 'h' }], result: { token: 't' } },
   confirmCa: { args: [{ nodeId: 'b', hash: 'h' }], result: undefined },
   signCertificate: { args: [{ nodeId: 'b', csr: 'c' }], result: { certificate: 'p' } },
 };
@@ -218,7 +235,15 @@ test(
     const a = await cluster.start({ id: 'a', operations: recording([]) });
     const client = await connectAdmin({ socketPath: a.socketPath, clock });
     t.after(() => client.close());
-    const memberOnly = ['admit', 'report', 'observe', 'signCertificate', 'fetchCaKey', 'confirmCa'];
+    const memberOnly = [
+      'admit',
+      'report',
+      'observe',
+      'signCertificate',
+      'fetchCaKey',
+      'confirmCa',
+      'fetchKubernetesToken',
+    ];
 
     for (const name of operationNames) {
       if (memberOnly.includes(name)) {

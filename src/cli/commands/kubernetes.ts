@@ -1,0 +1,169 @@
+/** `holdfast kubernetes connect|status|disconnect`: the controller for LoadBalancer Services. */
+import { sleep } from '../../base/clock.ts';
+import { OperatingError } from '../../base/errors.ts';
+import type { KubernetesStatus } from '../../cluster/kubernetes.ts';
+import { accountObjects } from '../../kubernetes/account.ts';
+import {
+  type Context,
+  type ExitCode,
+  type OutputOptions,
+  print,
+  type Register,
+  withAgent,
+  withOutput,
+} from '../context.ts';
+import { shortTime, table } from '../table.ts';
+import { UsageError } from '../usage.ts';
+import { durationValue } from '../values.ts';
+
+interface ConnectOptions extends OutputOptions {
+  readonly kubeconfig?: string;
+  readonly class: string;
+  readonly classOnly?: boolean;
+  readonly discovery: boolean;
+  readonly dryRun?: boolean;
+  readonly timeout: string;
+}
+
+interface DisconnectOptions extends OutputOptions {
+  readonly kubeconfig?: string;
+  readonly yes?: boolean;
+}
+
+const className = /^(?:[a-z0-9][a-z0-9.-]{0,252}\/)?[A-Za-z0-9](?:[\w.-]{0,61}[A-Za-z0-9])?$/;
+
+export const registerKubernetes: Register = (program, context, done) => {
+  const kubernetes = program
+    .command('kubernetes')
+    .description('assign VIPs to Services of type LoadBalancer');
+
+  withOutput(
+    kubernetes.command('connect').description('create a ServiceAccount and start the controller'),
+  )
+    .option('--kubeconfig <file>', 'administrator kubeconfig; used once, never stored')
+    .option('--class <name>', 'loadBalancerClass to serve', 'holdfast')
+    .option('--class-only', 'ignore Services that have no loadBalancerClass')
+    .option('--no-discovery', 'do not add API servers on other hosts as backends')
+    .option('--dry-run', 'only print the ServiceAccount and its RBAC objects')
+    .option('--timeout <duration>', 'how long to wait for the controller', '1m')
+    .action(done((options: ConnectOptions) => connect(context, options)));
+
+  withOutput(
+    kubernetes.command('status').description('show the controller and Services with problems'),
+  ).action(
+    done(async (options: OutputOptions) =>
+      show(
+        context,
+        options,
+        await withAgent(context, options, (agent) => agent.kubernetesStatus()),
+      ),
+    ),
+  );
+
+  withOutput(
+    kubernetes
+      .command('disconnect')
+      .description('stop the controller and release all Service VIPs'),
+  )
+    .option('--kubeconfig <file>', 'also delete the ServiceAccount and its RBAC objects')
+    .option('--yes', 'confirm the release of Service VIPs')
+    .action(done((options: DisconnectOptions) => disconnect(context, options)));
+};
+
+async function connect(context: Context, options: ConnectOptions): Promise<ExitCode> {
+  const { clock } = context;
+  if (options.dryRun) {
+    const { stringify } = await import('yaml');
+    const text = accountObjects.map((object) => stringify(object)).join('---\n');
+    print(context, options, { apiVersion: 'v1', kind: 'List', items: accountObjects }, text);
+    return 0;
+  }
+  const { kubeconfig } = options;
+  if (kubeconfig === undefined)
+    throw new UsageError('--kubeconfig is required, for example /etc/kubernetes/admin.conf');
+  if (!className.test(options.class))
+    throw new UsageError('--class must be a name like holdfast or example.com/internal');
+  const timeoutMs = durationValue('--timeout', options.timeout);
+  const { createAccount } = await import('../../kubernetes/setup.ts');
+  return withAgent(context, options, async (agent) => {
+    // Fails without a leader, before anything is created in Kubernetes.
+    await agent.kubernetesStatus();
+    await agent.connectKubernetes({
+      ...(await createAccount(kubeconfig)),
+      loadBalancerClass: options.class,
+      isDefault: options.classOnly !== true,
+      addsBackends: options.discovery,
+    });
+    const deadline = clock.now() + timeoutMs;
+    for (;;) {
+      const status = await agent.kubernetesStatus();
+      if (isRunning(status) || clock.now() >= deadline) return show(context, options, status);
+      await sleep(clock, 200);
+    }
+  });
+}
+
+async function disconnect(context: Context, options: DisconnectOptions): Promise<ExitCode> {
+  const { kubeconfig } = options;
+  const released = await withAgent(context, options, async (agent) => {
+    const status = await agent.kubernetesStatus();
+    const addresses = status.connected ? status.addresses : 0;
+    if (addresses > 0 && !options.yes) {
+      throw new OperatingError({
+        code: 'needs-confirmation',
+        message: `all Service VIPs (${addresses}) would become unreachable; nothing was changed`,
+        hint: 'repeat it with --yes to confirm',
+      });
+    }
+    await agent.disconnectKubernetes();
+    return addresses;
+  });
+  if (kubeconfig !== undefined) {
+    const { deleteAccount } = await import('../../kubernetes/setup.ts');
+    await deleteAccount(kubeconfig);
+  }
+  const accountDeleted = kubeconfig !== undefined;
+  const account = accountDeleted ? 'was deleted' : 'remains; repeat with --kubeconfig to delete it';
+  const text = `disconnected; Service VIPs released: ${released}\nthe ServiceAccount ${account}\n`;
+  print(context, options, { connected: false, released, accountDeleted }, text);
+  return 0;
+}
+
+function isRunning(status: KubernetesStatus): boolean {
+  return status.connected && status.controller.state === 'running';
+}
+
+function show(context: Context, options: OutputOptions, status: KubernetesStatus): ExitCode {
+  print(context, options, status, statusText(status));
+  return isRunning(status) ? 0 : 1;
+}
+
+function statusText(status: KubernetesStatus): string {
+  if (!status.connected)
+    return 'not connected; run `holdfast kubernetes connect --kubeconfig FILE`\n';
+  const { state, member, error, server, tokenExpires, services, problems, problemCount } =
+    status.controller;
+  const facts = Object.entries({
+    Controller: `${state} on ${member}`,
+    Error: error,
+    'API server': server,
+    Discovered: status.apiServers.map(({ address }) => address).join(', '),
+    'Not members': status.nonMemberNodes.join(', '),
+    Class: `${status.loadBalancerClass}${status.isDefault ? ', and Services without a class' : ''}`,
+    Token: tokenExpires && `valid until ${shortTime(tokenExpires)}, renewed automatically`,
+    Services: server && `${services}`,
+    VIPs: `${status.addresses}`,
+  });
+  const lines = facts
+    .filter(([, value]) => value)
+    .map(([name, value]) => `${`${name}:`.padEnd(13)}${value}\n`);
+  // Messages quote annotations, which must not control the terminal.
+  const rows = problems.map(({ service, reason, message }) => [
+    service,
+    reason,
+    message.replaceAll(/\p{C}/gu, '?'),
+  ]);
+  if (rows.length > 0) lines.push('\n', table(['service', 'reason', 'message'], rows));
+  if (problemCount > rows.length) lines.push(`and ${problemCount - rows.length} more\n`);
+  return lines.join('');
+}

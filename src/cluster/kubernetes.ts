@@ -1,0 +1,51 @@
+/** The operations behind `holdfast kubernetes`. */
+import type { Discovery, KubernetesSettings } from './state/kubernetes.ts';
+
+export interface ConnectKubernetesRequest extends KubernetesSettings {
+  readonly token: string;
+}
+
+export interface KubernetesTokenRequest {
+  readonly nodeId: string;
+  readonly hash: string;
+}
+
+export interface ServiceProblem {
+  /** `namespace/name`. */
+  readonly service: string;
+  /** The reason of the Event. */
+  readonly reason: string;
+  readonly message: string;
+}
+
+export interface ControllerReport {
+  readonly state: 'starting' | 'running' | 'failing';
+  readonly error: string | null;
+  /** URL of the API server in use. */
+  readonly server: string | null;
+  /** RFC 3339. */
+  readonly tokenExpires: string | null;
+  readonly services: number;
+  readonly problemCount: number;
+  /** The first few. */
+  readonly problems: readonly ServiceProblem[];
+}
+
+export interface ConnectedStatus extends Discovery {
+  readonly connected: true;
+  readonly loadBalancerClass: string;
+  readonly isDefault: boolean;
+  readonly addresses: number;
+  readonly controller: ControllerReport & { readonly member: string; readonly pid: number | null };
+}
+
+export type KubernetesStatus = { readonly connected: false } | ConnectedStatus;
+
+export interface KubernetesOperations {
+  connectKubernetes(request: ConnectKubernetesRequest): Promise<void>;
+  /** Also frees all Service VIPs. */
+  disconnectKubernetes(): Promise<void>;
+  kubernetesStatus(): Promise<KubernetesStatus>;
+  /** For voters only: the token with this hash. */
+  fetchKubernetesToken(request: KubernetesTokenRequest): Promise<{ readonly token: string }>;
+}

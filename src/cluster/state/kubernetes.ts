@@ -1,0 +1,69 @@
+/**
+ * Replicated state of the connection to Kubernetes. It reaches every member and every snapshot, so
+ * it holds only the hash of the token.
+ */
+import { ipFamily } from '../../base/ip.ts';
+import { isKubernetesApi } from '../spec/defaults.ts';
+import type { FrontendSpec, StaticBackend } from '../spec/spec.ts';
+
+export interface KubernetesSettings {
+  /** URL from the kubeconfig; used only if no API server can be reached directly. */
+  readonly server: string;
+  /** TLS server name for that URL; empty for its host. */
+  readonly serverName: string;
+  /** PEM; empty for the system's trust store. */
+  readonly caCertificate: string;
+  readonly loadBalancerClass: string;
+  /** Also serves Services that have no class. */
+  readonly isDefault: boolean;
+  /** Adds discovered API servers as backends. */
+  readonly addsBackends: boolean;
+}
+
+export interface DiscoveredServer {
+  readonly address: string;
+  readonly port: number;
+  /** Known to run on a host that is not a backend already by being a member. */
+  readonly isExternal: boolean;
+}
+
+export interface Discovery {
+  readonly apiServers: readonly DiscoveredServer[];
+  /** Names of the control-plane nodes that are not members. */
+  readonly nonMemberNodes: readonly string[];
+}
+
+export interface KubernetesConnection extends KubernetesSettings, Discovery {
+  /** Changes with each `holdfast kubernetes connect`. */
+  readonly id: string;
+  /** Hex SHA-256 of the newest token. */
+  readonly tokenHash: string;
+}
+
+export interface SetKubernetes {
+  readonly type: 'set-kubernetes';
+  /** Null disconnects and frees all Service VIPs. */
+  readonly connection: KubernetesConnection | null;
+  /** If not empty, the command applies only while this connection is the current one. */
+  readonly expectedId: string;
+}
+
+/** Adds the discovered API servers to a frontend that balances across the members' API servers. */
+export function withDiscoveredBackends(
+  frontend: FrontendSpec,
+  connection: KubernetesConnection | undefined,
+  memberHosts: () => readonly string[],
+): FrontendSpec {
+  if (connection?.addsBackends !== true || !isKubernetesApi(frontend)) return frontend;
+  // `relay` reaches only members, so any other backend would disable the frontend.
+  if (frontend.protocol !== 'tcp' || frontend.dataPath === 'relay') return frontend;
+  const { backends, vip } = frontend;
+  const known = new Set([vip, ...memberHosts(), ...backends.static.map(({ address }) => address)]);
+  const added = connection.apiServers
+    .filter(({ port, isExternal }) => isExternal && port === backends.members?.port)
+    .filter(({ address }) => !known.has(address) && ipFamily(address) === ipFamily(vip))
+    .map(({ address, port }): StaticBackend => {
+      return { address, port, weight: 1, draining: false, mode: 'masquerade' };
+    });
+  return { ...frontend, backends: { ...backends, static: [...backends.static, ...added] } };
+}

@@ -1,0 +1,74 @@
+/** The controller's ServiceAccount: its RBAC objects and its tokens. */
+import type { AuthenticationV1TokenRequest, V1PolicyRule } from '@kubernetes/client-node';
+import type { Api } from './client.ts';
+
+const name = 'holdfast';
+const namespace = 'kube-system';
+const rbac = 'rbac.authorization.k8s.io';
+/** A cluster that is off for longer has to be connected again. */
+const tokenSeconds = 90 * 24 * 3_600;
+
+export interface AccountObject {
+  readonly apiVersion: string;
+  readonly kind: string;
+  readonly metadata: { readonly name: string; readonly namespace?: string };
+  readonly [field: string]: unknown;
+}
+
+function grant(kind: 'Role' | 'ClusterRole', rules: readonly V1PolicyRule[]): AccountObject[] {
+  const apiVersion = `${rbac}/v1`;
+  const metadata = kind === 'Role' ? { name, namespace } : { name };
+  const roleRef = { apiGroup: rbac, kind, name };
+  const subjects = [{ kind: 'ServiceAccount', name, namespace }];
+  return [
+    { apiVersion, kind, metadata, rules },
+    { apiVersion, kind: `${kind}Binding`, metadata, roleRef, subjects },
+  ];
+}
+
+const serviceAccount: AccountObject = {
+  apiVersion: 'v1',
+  kind: 'ServiceAccount',
+  metadata: { name, namespace },
+  automountServiceAccountToken: false,
+};
+
+export const accountObjects: readonly AccountObject[] = [
+  serviceAccount,
+  ...grant('ClusterRole', [
+    { apiGroups: [''], resources: ['services', 'nodes'], verbs: ['list', 'watch'] },
+    { apiGroups: ['discovery.k8s.io'], resources: ['endpointslices'], verbs: ['list', 'watch'] },
+    { apiGroups: [''], resources: ['services/status'], verbs: ['patch'] },
+    { apiGroups: [''], resources: ['events'], verbs: ['create'] },
+  ]),
+  ...grant('Role', [
+    {
+      apiGroups: [''],
+      resources: ['serviceaccounts/token'],
+      resourceNames: [name],
+      verbs: ['create'],
+    },
+  ]),
+];
+
+export function collectionPath({ apiVersion, kind, metadata }: AccountObject): string {
+  const scope = metadata.namespace === undefined ? '' : `/namespaces/${metadata.namespace}`;
+  return `/${apiVersion === 'v1' ? 'api' : 'apis'}/${apiVersion}${scope}/${kind.toLowerCase()}s`;
+}
+
+export interface IssuedToken {
+  readonly token: string;
+  /** RFC 3339. */
+  readonly expires: string;
+  /** The API server may grant less than was requested. */
+  readonly lifetimeMs: number;
+}
+
+export async function requestToken(api: Api): Promise<IssuedToken> {
+  const path = `${collectionPath(serviceAccount)}/${name}/token`;
+  const body = { spec: { expirationSeconds: tokenSeconds } };
+  const { spec, status } = await api.call<AuthenticationV1TokenRequest>('POST', path, body);
+  if (!status?.token) throw new Error('the API server returned no token');
+  const lifetimeMs = (spec?.expirationSeconds ?? tokenSeconds) * 1_000;
+  return { token: status.token, expires: String(status.expirationTimestamp), lifetimeMs };
+}
