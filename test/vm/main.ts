@@ -22,8 +22,11 @@ const timeoutMs = 3_600_000;
 const kernels: readonly KernelSeries[] = ['5.10', '6.1'];
 
 const conformance = (name: string): string => `test/conformance/${name}.test.ts`;
-const short = ['fence-packets', 'fence-order', 'relay-load', 'relay-packets'].map(conformance);
-const guards = [...short, ...['fence-port', 'steering', 'unprivileged'].map(conformance)];
+const short = ['fence-packets', 'fence-order', 'relay-packets', 'responder'].map(conformance);
+const guards = [
+  ...short,
+  ...['fence-port', 'steering', 'unprivileged', 'relay-connections'].map(conformance),
+];
 
 const { values, positionals: named } = parseArgs({
   options: { short: { type: 'boolean' } },

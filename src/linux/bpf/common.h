@@ -2,13 +2,15 @@
  * Types and helpers shared by all eBPF programs. After a change, run `npm run bpf`.
  *
  * The agent loads programs without CAP_PERFMON, so the verifier applies stricter rules than it does
- * for root. Code that follows these three loads on every supported kernel:
+ * for root. Follow these, and check with `npm run vm-short`:
  *
  * 1. Store to the stack only in whole 64-bit words; build map keys from __u64. Many kernels from
  *    5.10 to 6.12 reject a narrower store to a slot that holds a spilled register. The build
  *    checks this rule.
  * 2. Call init_buffer() on stack memory before a helper writes to it.
  * 3. Read packets with helpers. Direct access needs pointer comparisons, which older kernels forbid.
+ * 4. Do not let clang merge accesses to different fields into one with a variable offset. The
+ *    verifier then reports "tried to add from different maps, paths or scalars". Add a barrier.
  */
 #pragma once
 
