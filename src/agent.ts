@@ -737,11 +737,8 @@ class Agent {
 
   /** What this host's health checks say of a backend. */
   #backendAt(server: Pick<BackendView, 'address' | 'port'>): BackendView | undefined {
-    const backends = this.#lb.view().flatMap((frontend) => frontend.backends);
-    return backends.find(
-      ({ address, port }) =>
-        address === this.#addresses.ipOf(server.address) && port === server.port,
-    );
+    const address = this.#addresses.ipOf(server.address);
+    return address === null ? undefined : this.#lb.backendAt(address, server.port);
   }
 }
 

@@ -15,6 +15,7 @@ export const extendedOnly: readonly string[] = [
   'conformance/forwarder-proxy-nft',
   // The same scenario repeated for every fault, crash point or data path, or sustained load.
   'conformance/store-faults-kill',
+  'lab/balancing/large-spec',
   'lab/balancing/lb-health',
   'lab/balancing/lb-places',
   'lab/balancing/stress',

@@ -44,7 +44,7 @@ export function awaitFirstServer(parts: FirstServerParts): () => boolean {
     }
   };
   const stopLooking = lb.onChange(() => {
-    const servers = lb.view().filter(isKubernetesApi);
+    const servers = lb.view(isKubernetesApi);
     const first = servers.flatMap(({ backends }) => backends).find(({ state }) => state === 'up');
     if (first !== undefined) end(first.name);
   });

@@ -1,7 +1,9 @@
 /** What it takes on this host that members may pass connections on to each other. */
 import type { FrontendDuty } from '../cluster/assign.ts';
+import { asksToRelay } from '../lb/data-path.ts';
 import type { DesiredFrontend } from '../lb/ports.ts';
 import type { Relayed } from '../linux/fence/host-fence.ts';
+import { FRONTENDS_MAX } from '../linux/relay/maps.ts';
 import type { PlacedVip } from './vips/placement.ts';
 
 /**
@@ -12,8 +14,13 @@ export function linked(
   frontends: readonly FrontendDuty[],
   placed: readonly Pick<PlacedVip, 'address' | 'interface' | 'problem'>[],
 ): readonly DesiredFrontend[] {
+  let relayed = 0;
   return frontends.map(({ relay, ...frontend }) => {
     if ('problem' in relay) return { ...frontend, relay };
+    // Counted before any local condition, so that all members relay the same frontends.
+    if (asksToRelay(frontend) && ++relayed > FRONTENDS_MAX) {
+      return { ...frontend, relay: { problem: `it is limited to ${FRONTENDS_MAX} frontends` } };
+    }
     const place = placed.find(({ address }) => address === frontend.address);
     if (place === undefined || place.interface === null || place.problem !== null) {
       const problem = place?.problem ?? 'this host has no interface for the VIP';

@@ -72,15 +72,17 @@ export interface Assignment {
 }
 
 export function assign(view: ClusterView, self: AssignSelf, now: Millis): Assignment {
+  return { vip: vipDuty(view, self, now), lb: balance(view) };
+}
+
+/** The part of {@link assign} whose cost does not depend on the frontends. */
+export function vipDuty(view: ClusterView, self: AssignSelf, now: Millis): VipDuty {
   const refusal = refuseHold(view, self, now);
   const { lease, term, state } = view;
   return {
-    vip: {
-      vips: state.spec.vips,
-      hold: refusal === null ? { epoch: term, deadline: lease.deadline } : null,
-      reason: refusal ?? `leader in term ${term} with a valid lease`,
-    },
-    lb: balance(view),
+    vips: state.spec.vips,
+    hold: refusal === null ? { epoch: term, deadline: lease.deadline } : null,
+    reason: refusal ?? `leader in term ${term} with a valid lease`,
   };
 }
 

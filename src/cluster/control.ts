@@ -5,7 +5,7 @@
  */
 
 import { defined } from '../base/assert.ts';
-import { type Clock, within } from '../base/clock.ts';
+import { type Clock, sleep, within } from '../base/clock.ts';
 import { errorCode, OperatingError } from '../base/errors.ts';
 import { isHostName } from '../base/host-name.ts';
 import type { NodeId } from '../raft/types.ts';
@@ -54,7 +54,7 @@ import type { ParseOptions } from './spec/contradictions.ts';
 import { diffSpecs, needsConfirmation } from './spec/diff.ts';
 import { specToDocument } from './spec/document.ts';
 import { isoTime } from './spec/duration.ts';
-import { parseSpecDocument } from './spec/parse.ts';
+import { needsSlices, parseSpecDocument, parseSpecInSlices } from './spec/parse.ts';
 import { memberAddressProblem, vipProblem } from './spec/vip-address.ts';
 import { votes, withoutSpeakers } from './state/roles.ts';
 import { type ClusterState, type Member, memberById } from './state/state.ts';
@@ -174,7 +174,12 @@ export class Control implements Operations {
   async applySpec(request: ApplySpecRequest): Promise<ApplySpecResult> {
     this.#requireLeader();
     const vipProblem = (address: string) => this.#vipProblem(address);
-    const parsed = parseSpecDocument(request.document, { ...this.#ports, vipProblem });
+    const options = { ...this.#ports, vipProblem };
+    const parsed = needsSlices(request.document)
+      ? await parseSpecInSlices(request.document, options, () => sleep(this.#ports.clock, 1))
+      : parseSpecDocument(request.document, options);
+    // Leadership may have moved between slices.
+    this.#requireLeader();
     for (let attempt = 1; ; attempt++) {
       const state = this.#state;
       checkSpecRevision(state, parsed);

@@ -11,6 +11,7 @@ import {
   eligibilityOf,
   type FrontendDuty,
   type VipDuty,
+  vipDuty,
 } from './assign.ts';
 import type { ClusterNode } from './node/node.ts';
 import type { LeaseSink } from './ports.ts';
@@ -94,7 +95,7 @@ export class Duties implements LeaseSink {
   }
 
   #act(view: ClusterView): void {
-    const { vip } = assign(view, this.#self, this.#parts.clock.now());
+    const vip = vipDuty(view, this.#self, this.#parts.clock.now());
     this.#held = vip.hold === null ? null : { term: vip.hold.epoch, state: view.state };
     this.#parts.vip.take(vip);
   }

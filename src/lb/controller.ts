@@ -21,7 +21,8 @@ import { hasVanished } from './health/health.ts';
 import { Resets } from './health/resets.ts';
 import { Departed } from './kernel/departed.ts';
 import { type KernelParts, KernelPaths } from './kernel/paths.ts';
-import { planOf, planOfAll, relayPlanOf } from './kernel/plans.ts';
+import { planOf, planOfAll, relayPlanOf, reportOf } from './kernel/plans.ts';
+import { isLarge, PacedSteps } from './pacing.ts';
 import type {
   AbsentHosts,
   BackendView,
@@ -73,6 +74,17 @@ export class LbController {
   /** The VIPs that were desired at some time. */
   readonly #known = new Set<string>();
   #desired: LbDesired = { frontends: [] };
+  #desiredText = JSON.stringify(this.#desired);
+  /** The steps of {@link #arrange}. Self-tests come first: the proxy waits for their results. */
+  readonly #steps = [
+    () => this.#try(),
+    () => this.#directWorkers(),
+    () => this.#forward(),
+    () => this.#changed(),
+  ];
+  readonly #pacedSteps: PacedSteps;
+  /** By endpoint; null after a change. */
+  #backendIndex: ReadonlyMap<string, readonly BackendView[]> | null = null;
   #endpoints: ReadonlySet<string> = new Set();
   /** This host's own addresses, as long as somebody prefers what is at home. */
   #home: HomeAddresses = new Set();
@@ -107,11 +119,15 @@ export class LbController {
 
   constructor(parts: LbControllerParts) {
     this.#clock = parts.clock;
+    // A self-test may finish between two steps.
+    const steps = this.#steps.map((step) => () => {
+      this.#resolvePaths();
+      step();
+    });
+    this.#pacedSteps = new PacedSteps(parts.clock, steps);
     this.#formerlyRelayed = parts.kernel.formerlyRelayed ?? new Set();
     this.#localAddresses = parts.localAddresses;
-    this.#departed = new Departed(parts.clock, () => {
-      if (this.#started) this.#forward();
-    });
+    this.#departed = new Departed(parts.clock, () => this.#membersChanged());
     this.#absence = 'the proxy worker is starting';
     this.#absentSinceWallMs = parts.clock.wallNow();
     const { clock, random, log } = parts;
@@ -165,7 +181,9 @@ export class LbController {
   set(desired: LbDesired): void {
     this.#isTold = true;
     // Both are plain data; whoever calls often costs nothing while nothing changes.
-    if (JSON.stringify(desired) === JSON.stringify(this.#desired)) return;
+    const text = JSON.stringify(desired);
+    if (text === this.#desiredText) return;
+    this.#desiredText = text;
     this.#desired = desired;
     this.#endpoints = new Set(
       desired.frontends.map(({ address, port }) => endpoint(address, port)),
@@ -197,14 +215,23 @@ export class LbController {
   }
 
   /** Every desired frontend as it is on this host now. */
-  view(): FrontendView[] {
-    return this.#desired.frontends.map((frontend) => this.#viewOf(frontend));
+  view(only: (frontend: DesiredFrontend) => boolean = () => true): FrontendView[] {
+    return this.#desired.frontends.filter(only).map((frontend) => this.#viewOf(frontend));
+  }
+
+  /** A server as the first frontend that uses it sees it. */
+  backendAt(address: string, port: number): BackendView | undefined {
+    this.#backendIndex ??= Map.groupBy(
+      this.view().flatMap(({ backends }) => backends),
+      (each) => endpoint(each.address, each.port),
+    );
+    return this.#backendIndex.get(endpoint(address, port))?.[0];
   }
 
   counters(): LbCounters {
-    const frontends = this.#desired.frontends.map(({ name }) => {
+    const frontends = this.#desired.frontends.map(({ name, backends }) => {
       const report = this.#reports.get(name);
-      const clients = (report?.clients ?? 0) + this.#forwarded(name);
+      const clients = (report?.clients ?? 0) + this.#forwarded(name, backends);
       return { name, clients, ...this.#tally.counters(name, report) };
     });
     return {
@@ -269,7 +296,12 @@ export class LbController {
   /** Nothing has been heard of these hosts for a moment, long before a probe can tell. */
   setAbsent(hosts: AbsentHosts): void {
     this.#absent = hosts;
-    if (this.#started) this.#forward();
+    this.#membersChanged();
+  }
+
+  #membersChanged(): void {
+    if (isLarge(this.#desired.frontends)) this.#arrange();
+    else if (this.#started) this.#forward();
   }
 
   /** Rules or routes of this host have changed: what is ours may be gone, or of no use. */
@@ -296,6 +328,7 @@ export class LbController {
    */
   async stop(graceMs: Millis): Promise<void> {
     this.#started = false;
+    this.#pacedSteps.cancel();
     this.#departed.stop();
     this.#resets.follow([]);
     await this.#link.stop(graceMs);
@@ -309,18 +342,27 @@ export class LbController {
    */
   #arrange(): void {
     if (!this.#started) return;
+    if (isLarge(this.#desired.frontends)) {
+      this.#pacedSteps.request();
+      return;
+    }
+    this.#resolvePaths();
+    for (const step of this.#steps) step();
+  }
+
+  #resolvePaths(): void {
     const { frontends } = this.#desired;
     this.#paths = new Map(
       frontends.map((frontend) => [frontend.name, resolveDataPath(frontend, this.#kernel)]),
     );
-    // First, because nobody is carried as long as the kernel may be about to.
-    this.#try();
+  }
+
+  #directWorkers(): void {
+    const { frontends } = this.#desired;
     const isAnyBalanced = frontends.some(({ name }) => this.#pathOf(name) !== 'none');
     // A worker that starts now asks by itself.
     if (!isAnyBalanced || !this.#link.start()) this.#assign();
     this.#steer();
-    this.#forward();
-    this.#changed();
   }
 
   #pathOf(name: string): ResolvedDataPath['dataPath'] {
@@ -390,11 +432,10 @@ export class LbController {
   async #declare(steering: Steering, redirects: readonly Redirect[]): Promise<void> {
     await steering.set(redirects);
     const before = this.#steered;
-    const steered = this.#desired.frontends.filter(({ address, port, protocol }) =>
-      redirects.some(
-        (each) => each.address === address && each.port === port && each.protocol === protocol,
-      ),
-    );
+    const keyOf = ({ address, port, protocol }: Omit<Redirect, 'toPort'>): string =>
+      `${address} ${port} ${protocol}`;
+    const keys = new Set(redirects.map(keyOf));
+    const steered = this.#desired.frontends.filter((each) => keys.has(keyOf(each)));
     this.#steered = new Set(steered.map(({ name }) => name));
     if (!sameMembers(before, this.#steered)) this.#arrange();
   }
@@ -403,14 +444,18 @@ export class LbController {
   #forward(): void {
     if (!this.#isTold) return;
     const plans = new Map<Forwarder['kind'], ForwardPlan[]>();
-    const add = (kind: Forwarder['kind'], plan: ForwardPlan): void =>
-      void plans.set(kind, [...(plans.get(kind) ?? []), plan]);
+    const add = (kind: Forwarder['kind'], plan: ForwardPlan): void => {
+      if (!plans.has(kind)) plans.set(kind, []);
+      plans.get(kind)?.push(plan);
+    };
+    const isAnyRelayed = this.#desired.frontends.some((each) => mayRelay(each, this.#kernel));
+    const home = isAnyRelayed ? this.#localAddresses() : this.#home;
     for (const frontend of this.#desired.frontends) {
       const { name } = frontend;
       const kind = this.#kindOf(frontend);
       const plan = planOf(frontend, this.#reports.get(name), this.#planBefore(frontend));
       // Whoever holds the VIP may pass connections on to this host, whatever path it takes itself.
-      const relayed = this.#relayed(frontend, plan, kind === 'relay');
+      const relayed = this.#relayed(frontend, plan, kind === 'relay', home);
       if (kind === null && relayed === null) {
         this.#plans.delete(name);
         continue;
@@ -430,7 +475,12 @@ export class LbController {
     return before ?? (mayRelay(frontend, this.#kernel) ? planOfAll(frontend) : undefined);
   }
 
-  #relayed(frontend: DesiredFrontend, plan: ForwardPlan, leads: boolean): ForwardPlan | null {
+  #relayed(
+    frontend: DesiredFrontend,
+    plan: ForwardPlan,
+    leads: boolean,
+    home: HomeAddresses,
+  ): ForwardPlan | null {
     const { name, prefer } = frontend;
     if (!mayRelay(frontend, this.#kernel)) return null;
     const reaches = (backend: DesiredBackend): boolean =>
@@ -439,7 +489,7 @@ export class LbController {
     const view = {
       leads,
       ownFirst: prefer === 'local',
-      home: this.#localAddresses(),
+      home,
       absent: this.#absent,
       reaches,
       isShut: this.#kernel.isShut(name),
@@ -465,8 +515,9 @@ export class LbController {
 
   #letGo(kind: Forwarder['kind'], plan: ForwardPlan): void {
     for (const backend of this.#reports.get(plan.name)?.backends ?? []) {
-      const key = JSON.stringify([plan.name, backend.name, backend.address, backend.port]);
       const isGone = hasVanished(backend, plan.protocol);
+      if (!isGone && this.#gone.size === 0) continue;
+      const key = `${plan.name} ${backend.name} ${backend.address} ${backend.port}`;
       if (!isGone) this.#gone.delete(key);
       if (!isGone || this.#gone.has(key)) continue;
       this.#gone.add(key);
@@ -538,8 +589,8 @@ export class LbController {
     const preference = this.#preferenceOf(frontend, report);
     const said = [reason, preference, trouble ?? this.#unserved(frontend, report)];
     const dataPathReason = said.filter((each) => each !== null).join('; ');
-    const backends = frontend.backends.map((each) => {
-      const view = this.#backendView(name, each, report);
+    const backends = frontend.backends.map((each, index) => {
+      const view = this.#backendView(name, each, index, report);
       return this.#loops(each) ? { ...view, reason: 'is a frontend itself: never used' } : view;
     });
     const dataPathTrouble = trouble === null ? {} : { dataPathTrouble: trouble };
@@ -583,12 +634,12 @@ export class LbController {
 
   #backendView(
     frontend: string,
-    { name, address, port, weight }: DesiredBackend,
+    backend: DesiredBackend,
+    index: number,
     report: FrontendReport | undefined,
   ): FrontendView['backends'][number] {
-    const seen = report?.backends.find(
-      (each) => each.name === name && each.address === address && each.port === port,
-    );
+    const { name, address, port, weight } = backend;
+    const seen = reportOf(report, backend, index);
     const forwarded = this.#kernel.connections(frontend, name);
     const connections = forwarded + (seen?.connections ?? 0);
     const totalConnections = this.#tally.connections(frontend, name, seen?.totalConnections ?? 0);
@@ -596,7 +647,7 @@ export class LbController {
     const counts = { connections, totalConnections, ...(handshakes !== null && { handshakes }) };
     if (seen !== undefined) {
       const { gone: _gone, judged: _judged, ...view } = seen;
-      return { ...view, weight, ...counts };
+      return Object.assign(view, { weight }, counts);
     }
     return {
       name,
@@ -611,13 +662,12 @@ export class LbController {
   }
 
   /** Connections that the kernel carries for a frontend. */
-  #forwarded(name: string): number {
-    const frontend = this.#desired.frontends.find((each) => each.name === name);
-    const backends = frontend?.backends ?? [];
+  #forwarded(name: string, backends: readonly DesiredBackend[]): number {
     return backends.reduce((sum, each) => sum + this.#kernel.connections(name, each.name), 0);
   }
 
   #changed(): void {
+    this.#backendIndex = null;
     for (const listener of this.#listeners) listener();
   }
 }

@@ -61,23 +61,23 @@ export function unsupportedDataPath({ dataPath, scheduler }: Asked): string | nu
 export function resolveDataPath(frontend: DesiredFrontend, host: HostPaths): ResolvedDataPath {
   const { dataPath } = frontend;
   if (dataPath === 'none') {
-    return { dataPath, reason: 'as asked: VIP only, no load balancing' };
+    return { dataPath, reason: 'as configured: VIP only, no load balancing' };
   }
   const refusal = unsupportedDataPath(frontend);
   if (refusal !== null) return { dataPath: 'none', reason: refusal };
   if (dataPath === 'auto') return automatic(frontend, host);
-  if (!isKernel(dataPath)) return { dataPath, reason: 'as asked' };
+  if (!isKernel(dataPath)) return { dataPath, reason: 'as configured' };
   if (dataPath === 'relay') return relayed(frontend, host);
   const problem = host.unavailable(dataPath) ?? outOfReach(frontend);
   return problem === null
-    ? { dataPath, reason: 'as asked' }
+    ? { dataPath, reason: 'as configured' }
     : { dataPath: 'none', reason: `dataPath ${dataPath} cannot be used here: ${problem}` };
 }
 
 /** Clients are served also where members cannot relay: it may take a version, or a new backend. */
 function relayed(frontend: DesiredFrontend, host: HostPaths): ResolvedDataPath {
   const problem = relayProblem(frontend, host);
-  if (problem === null) return { dataPath: 'relay', reason: 'as asked' };
+  if (problem === null) return { dataPath: 'relay', reason: 'as configured' };
   return unrelayed(withoutRelay(frontend, host), problem);
 }
 
@@ -143,8 +143,16 @@ export function kernelChoice(
   return { problem: `${why}${problems.join('; ')}` };
 }
 
+const reachProblems = new WeakMap<DesiredFrontend, string | null>();
+
+/** Cached, because it parses every backend's address and is needed after each health report. */
+function outOfReach(frontend: DesiredFrontend): string | null {
+  if (!reachProblems.has(frontend)) reachProblems.set(frontend, reachProblem(frontend));
+  return reachProblems.get(frontend) ?? null;
+}
+
 /** Packets are translated within their family, and never to the loopback of another host. */
-function outOfReach({ address, backends }: DesiredFrontend): string | null {
+function reachProblem({ address, backends }: DesiredFrontend): string | null {
   const family = ipFamily(address);
   for (const backend of backends) {
     const where = `backend ${endpoint(backend.address, backend.port)}`;

@@ -45,11 +45,13 @@ export class Tally {
 
   /** Connections ever sent to a backend: by the kernel and earlier workers, and `now` since. */
   connections(frontend: string, backend: string, now: number): number {
+    if (!this.#frontends.has(frontend)) return now;
     return (this.#backends.get(key(frontend, backend)) ?? 0) + now;
   }
 
   /** Forgets what is no longer desired. */
   keepOnly(frontends: readonly { name: string; backends: readonly { name: string }[] }[]): void {
+    if (this.#frontends.size === 0) return;
     const names = new Set(frontends.map(({ name }) => name));
     const keys = new Set(
       frontends.flatMap(({ name, backends }) => backends.map((backend) => key(name, backend.name))),
@@ -60,5 +62,5 @@ export class Tally {
 }
 
 function key(frontend: string, backend: string): string {
-  return JSON.stringify([frontend, backend]);
+  return `${frontend} ${backend}`;
 }

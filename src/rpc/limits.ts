@@ -22,7 +22,9 @@ export const maxEntriesPerMessage = 65_536;
 /** In each list of a configuration; speakers are among the learners. */
 export const maxConfigMembers = 128;
 
-/** Documents (spec, status) and answers of the admin and join services. */
+/** Fits the status of 16,384 backends. */
+export const maxAdminReplyBytes = 16 * 1024 * 1024;
+/** Requests to the admin service, and replies of the join service. */
 export const maxAdminBytes = 4 * 1024 * 1024;
 /** A joiner's whole question: token, names, request. */
 export const maxJoinBytes = 64 * 1024;

@@ -102,7 +102,8 @@ export class AddressBook {
   viewChanged({ state, quorum, selfId }: ClusterView): void {
     // Without a leader, the state may be an old one that is still being replayed.
     if (quorum) this.#dropObsoleteOverrides(state);
-    if (state === this.#trackedState) return;
+    const tracked = this.#trackedState;
+    if (state.spec === tracked?.spec && state.members === tracked.members) return;
     this.#trackedState = state;
     const endpoints = [this.#deps.advertise, ...state.members.map((each) => this.endpointOf(each))];
     const role = memberById(state, selfId)?.joinsAs ?? 'voter';

@@ -10,6 +10,9 @@ export interface NotedAt extends Noted {
 /** A backend is down until its first probes have ended: only after this time that is news. */
 const FIRST_PROBES_MS: Millis = 10_000;
 
+/** Further changes wait for the next look, because recording them blocks the event loop. */
+const EVENTS_MAX = 256;
+
 interface Known {
   /** Null while nothing can be said yet. */
   state: string | null;
@@ -31,13 +34,14 @@ export class Backends {
     this.#isUnsettled = false;
     for (const { name: frontend, backends } of frontends) {
       for (const { name: backend, state, reason, sinceWallMs } of backends) {
-        const key = JSON.stringify([frontend, backend]);
+        const key = `${frontend} ${backend}`;
         seen.add(key);
         const known = this.#known.get(key) ?? { state: null, since: now };
         this.#known.set(key, known);
         if (known.state === state) continue;
         const isFirst = known.state === null;
-        if (isFirst && state === 'down' && now - known.since < FIRST_PROBES_MS) {
+        const isEarly = isFirst && state === 'down' && now - known.since < FIRST_PROBES_MS;
+        if (isEarly || noted.length === EVENTS_MAX) {
           this.#isUnsettled = true;
           continue;
         }

@@ -8,24 +8,61 @@ import { specBody } from './document.ts';
 import { poolCovers } from './pools.ts';
 import type { PoolSpec, Spec } from './spec.ts';
 
+/** Bounds both the reply and the work. */
+export const maxDiffLines = 2_000;
+
 export function sameSpec(left: Spec, right: Spec): boolean {
-  return diffSpecs(left, right).length === 0;
+  return differences(left, right).next().done === true;
 }
 
 /**
  * One line per difference: `+ path: value`, `- path: value`, `~ path: old → new`; none if equal.
+ * After {@link maxDiffLines}, a last line says that there are more.
  */
 export function diffSpecs(before: Spec, after: Spec): string[] {
-  const old = flatten(before);
-  const now = flatten(after);
   const lines: string[] = [];
-  for (const [path, value] of old) {
-    const other = now.get(path);
-    if (other === undefined) lines.push(`- ${path}: ${value}`);
-    else if (other !== value) lines.push(`~ ${path}: ${value} → ${other}`);
+  for (const line of differences(before, after)) {
+    if (lines.length === maxDiffLines) return [...lines, '… further changes are not shown'];
+    lines.push(line);
   }
-  for (const [path, value] of now) if (!old.has(path)) lines.push(`+ ${path}: ${value}`);
   return lines;
+}
+
+function* differences(before: Spec, after: Spec): Generator<string> {
+  const [old, now] = [sectionsOf(before), sectionsOf(after)];
+  for (const [path, value, other] of unmatched(old, now)) {
+    yield other === undefined ? `- ${path}: ${value}` : `~ ${path}: ${value} → ${other}`;
+  }
+  for (const [path, value, other] of unmatched(now, old)) {
+    if (other === undefined) yield `+ ${path}: ${value}`;
+  }
+}
+
+/** Parts of a document by path. Each frontend is one, so that unchanged ones are not flattened. */
+type Sections = ReadonlyMap<string, unknown>;
+
+function sectionsOf(spec: Spec): Sections {
+  return new Map(
+    Object.entries(specBody(spec)).flatMap(([key, value]): [string, unknown][] =>
+      key === 'frontends' && Array.isArray(value)
+        ? value.map((item, index) => [`${key}[${itemName(item, index)}]`, item])
+        : [[key, value]],
+    ),
+  );
+}
+
+/** The values of `from` that are different or missing in `to`. */
+function* unmatched(
+  from: Sections,
+  to: Sections,
+): Generator<[path: string, value: string, other: string | undefined]> {
+  for (const [root, section] of from) {
+    if (JSON.stringify(section) === JSON.stringify(to.get(root))) continue;
+    const others = flatten(root, to.get(root) ?? {});
+    for (const [path, value] of flatten(root, section)) {
+      if (others.get(path) !== value) yield [path, value, others.get(path)];
+    }
+  }
 }
 
 /**
@@ -38,8 +75,9 @@ export function needsConfirmation(before: Spec, after: Spec): string[] {
     if (after.vips.some((each) => each.address === vip.address)) continue;
     reasons.push(`the VIP ${vip.address} would be removed`);
   }
+  const successors = new Map(after.frontends.map((each) => [each.name, each]));
   for (const frontend of before.frontends) {
-    const successor = after.frontends.find((each) => each.name === frontend.name);
+    const successor = successors.get(frontend.name);
     if (successor === undefined) {
       reasons.push(`the frontend ${frontend.name} would be removed`);
     } else if (hasBackends(frontend) && !hasBackends(successor)) {
@@ -65,18 +103,18 @@ function hasBackends(frontend: Spec['frontends'][number]): boolean {
 }
 
 /** Path → value as text, in the order of the document. */
-function flatten(spec: Spec): Map<string, string> {
+function flatten(root: string, section: unknown): Map<string, string> {
   const leaves = new Map<string, string>();
   const walk = (path: string, value: unknown): void => {
     if (Array.isArray(value)) {
       for (const [index, item] of value.entries()) walk(`${path}[${itemName(item, index)}]`, item);
     } else if (typeof value === 'object' && value !== null) {
       for (const [key, inner] of Object.entries(value)) {
-        walk(path === '' ? key : `${path}.${key}`, inner);
+        walk(`${path}.${key}`, inner);
       }
     } else leaves.set(path, String(value));
   };
-  walk('', specBody(spec));
+  walk(root, section);
   return leaves;
 }
 

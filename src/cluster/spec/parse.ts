@@ -47,7 +47,57 @@ export function parseSpecDocument(document: unknown, options: ParseOptions): Par
     const problems = parsed.error.issues.flatMap((issue) => explain(issue));
     throw invalid([...problems, ...contradictions(soundParts(document), options)]);
   }
-  const { metadata, spec } = parsed.data;
+  return checked(parsed.data, options);
+}
+
+/** Backends per slice; a frontend's own fields cost about as much as four. */
+const sliceCost = 512;
+
+function costOf(frontend: unknown): number {
+  const backends = fieldOf(fieldOf(frontend, 'backends'), 'static');
+  return 4 + (Array.isArray(backends) ? backends.length : 0);
+}
+
+/** Whether parsing this document in one turn could delay lease renewal. */
+export function needsSlices(document: unknown): boolean {
+  return lists(document).frontends.reduce<number>((sum, each) => sum + costOf(each), 0) > sliceCost;
+}
+
+/** Like {@link parseSpecDocument}, but pauses between slices and stops at the first bad part. */
+export async function parseSpecInSlices(
+  document: unknown,
+  options: ParseOptions,
+  pause: () => Promise<void>,
+): Promise<ParsedDocument> {
+  const excess = tooMany(document);
+  if (excess.length > 0) throw invalid(excess);
+  const spec = { ...Object(fieldOf(document, 'spec')), frontends: [] };
+  const rest = parsePart(documentSchema, { ...Object(document), spec }, []);
+  let cost = sliceCost;
+  for (const [index, frontend] of lists(document).frontends.entries()) {
+    if (cost >= sliceCost) {
+      await pause();
+      cost = 0;
+    }
+    cost += costOf(frontend);
+    rest.spec.frontends.push(parsePart(frontendSchema, frontend, ['spec', 'frontends', index]));
+  }
+  const parsed = checked(rest, options);
+  await pause();
+  return parsed;
+}
+
+function parsePart<T>(schema: z.ZodType<T>, value: unknown, at: readonly PropertyKey[]): T {
+  const parsed = schema.safeParse(value, { reportInput: true });
+  if (parsed.success) return parsed.data;
+  const { issues } = parsed.error;
+  throw invalid(issues.flatMap((issue) => explain({ ...issue, path: [...at, ...issue.path] })));
+}
+
+function checked(
+  { metadata, spec }: z.output<typeof documentSchema>,
+  options: ParseOptions,
+): ParsedDocument {
   const problems = contradictions(spec, options);
   if (problems.length > 0) throw invalid(problems);
   return {

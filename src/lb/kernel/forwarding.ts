@@ -2,11 +2,12 @@
  * One path in the kernel, kept in agreement with what is wanted of it: plans stand, connections to
  * backends that do not answer any more are ended, and those that are open are counted.
  */
-import { atBeat, type Clock, type Millis, type Timer } from '../../base/clock.ts';
+import { atBeat, type Clock, type Millis, sleep, type Timer } from '../../base/clock.ts';
 import { describeError } from '../../base/errors.ts';
 import type { Logger } from '../../base/log.ts';
 import type { Prng } from '../../base/prng.ts';
 import { sameMembers } from '../../base/sets.ts';
+import { isLarge, PAUSE_MS } from '../pacing.ts';
 import type { ForwardBackend, ForwardCount, Forwarder, ForwardPlan, IdleLimit } from '../ports.ts';
 import { Reconciler } from '../reconciler.ts';
 
@@ -32,6 +33,7 @@ export class Forwarding {
   readonly #parts: ForwardingParts;
   readonly #reconciler: Reconciler<ForwardPlan>;
   #plans: readonly ForwardPlan[] = [];
+  #isLarge = false;
   /** The frontends of the plans that were set last. */
   #standing: ReadonlySet<string> = new Set();
   #counts: ReadonlyMap<string, number> = new Map();
@@ -40,6 +42,9 @@ export class Forwarding {
   #counting: Timer | null = null;
   /** One count after the other, so that none is taken for newer than it is. */
   #counted: Promise<void> = Promise.resolve();
+  /** Large specs: the count that simultaneous calls of {@link sever} share, and their queue. */
+  #sharedCount: Promise<void> | null = null;
+  #severTurn: Promise<void> = Promise.resolve();
   #stopped = false;
 
   constructor(parts: ForwardingParts) {
@@ -72,6 +77,7 @@ export class Forwarding {
   /** Makes these, and only these, plans stand, sooner or later. */
   want(plans: readonly ForwardPlan[]): void {
     this.#plans = plans;
+    this.#isLarge = isLarge(plans.map((plan) => ({ backends: plan.servers ?? plan.backends })));
     this.#reconciler.want(plans);
     if (plans.length === 0 || this.#counting !== null) return;
     this.#counting = this.#parts.clock.after(0, () => void this.#keepCounting());
@@ -93,6 +99,7 @@ export class Forwarding {
   }
 
   connections(frontend: string, backend: string): number {
+    if (this.#counts.size === 0) return 0;
     return this.#counts.get(keyOf(frontend, backend)) ?? 0;
   }
 
@@ -111,9 +118,29 @@ export class Forwarding {
   /** Ends the connections to a backend, once no plan that still has it can make new ones. */
   async sever(frontend: ForwardPlan, backend: ForwardBackend): Promise<void> {
     await this.#reconciler.settled();
+    if (this.#isLarge && !(await this.#awaitSeverTurn(frontend.name, backend.name))) return;
     await this.#end({ frontend: frontend.name, backend: backend.name }, () =>
       this.#parts.forwarder.sever(frontend, backend),
     );
+  }
+
+  /**
+   * One server may fail in a thousand frontends, and each would scan the connection table. False
+   * if the backend has no connections, or has recovered while it waited.
+   */
+  async #awaitSeverTurn(frontend: string, backend: string): Promise<boolean> {
+    const pause = (): Promise<void> => sleep(this.#parts.clock, PAUSE_MS);
+    this.#sharedCount ??= pause().then(async () => {
+      await this.#reconciler.settled();
+      this.#sharedCount = null;
+      await this.recount();
+    });
+    await this.#sharedCount;
+    if (this.connections(frontend, backend) === 0) return false;
+    this.#severTurn = this.#severTurn.then(pause);
+    await this.#severTurn;
+    const plan = this.#plans.find(({ name }) => name === frontend);
+    return !this.#stopped && plan?.backends.some(({ name }) => name === backend) !== true;
   }
 
   /** Ends idle connections to a backend that goes on; rejects where the kernel refuses. */
@@ -214,5 +241,5 @@ export class Forwarding {
 }
 
 function keyOf(frontend: string, backend: string): string {
-  return JSON.stringify([frontend, backend]);
+  return `${frontend} ${backend}`;
 }

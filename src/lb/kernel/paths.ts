@@ -65,8 +65,9 @@ export class KernelPaths implements HostPaths {
       const common = { clock, random, log, onChange, onCount, onLed };
       const forwarding = new Forwarding({ ...common, forwarder });
       this.#forwardings.set(forwarder.kind, forwarding);
-      // Now, before anybody waits for this process.
-      this.unavailable(forwarder.kind);
+      // Checked before the lease depends on this thread. The relay's check allocates its maps, so
+      // it waits for a frontend that could use them.
+      if (forwarder.kind !== 'relay') this.unavailable(forwarder.kind);
     }
     const { trial, relayTrial, handshakes, connects } = parts;
     const common = { clock, log, connects, onChange };
@@ -157,7 +158,7 @@ export class KernelPaths implements HostPaths {
     const relayed = candidates.filter(({ way }) => way.kind === 'relay');
     this.#relayTrials?.consider(relayed);
     this.#handshakes?.consider(relayed);
-    this.#trials.consider(candidates.filter((each) => !relayed.includes(each)));
+    this.#trials.consider(candidates.filter(({ way }) => way.kind !== 'relay'));
   }
 
   #trialsOf(kind: Kind): Trials | null {

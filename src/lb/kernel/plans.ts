@@ -12,7 +12,20 @@ import type {
   RelayMember,
   RelayPlan,
 } from '../ports.ts';
-import type { FrontendReport } from '../worker/protocol.ts';
+import type { BackendReport, FrontendReport } from '../worker/protocol.ts';
+
+/** @param index the backend's position in the spec, which is usually its position in the report */
+export function reportOf(
+  report: FrontendReport | undefined,
+  { name, address, port }: DesiredBackend,
+  index: number,
+): BackendReport | undefined {
+  const matches = (each: BackendReport | undefined): boolean =>
+    each?.port === port && each.name === name && each.address === address;
+  return matches(report?.backends[index])
+    ? report?.backends[index]
+    : report?.backends.find(matches);
+}
 
 export function planOf(
   frontend: DesiredFrontend,
@@ -20,17 +33,17 @@ export function planOf(
   before: ForwardPlan | undefined,
 ): ForwardPlan {
   const { name, address, port, protocol, scheduler } = frontend;
-  const backends = frontend.backends.flatMap((desired): ForwardBackend[] => {
+  const backends = frontend.backends.flatMap((desired, index): ForwardBackend[] => {
     const sameEndpoint = (each: { readonly address: string; readonly port: number }): boolean =>
       each.address === desired.address && each.port === desired.port;
-    const seen = report?.backends.find((each) => each.name === desired.name && sameEndpoint(each));
-    const wasUsable = before?.backends.some(sameEndpoint) === true;
+    const seen = reportOf(report, desired, index);
+    const wasUsable = (): boolean => before?.backends.some(sameEndpoint) === true;
     const isServing =
       (seen?.state === 'up' || seen?.state === 'degraded') && seen.bypassed !== true;
-    const isUsable = seen?.judged === true ? isServing : wasUsable && seen?.state !== 'draining';
+    const isUsable = seen?.judged === true ? isServing : wasUsable() && seen?.state !== 'draining';
     if (!isUsable) return [];
-    const { draining: _, ...backend } = desired;
-    return [backend];
+    const { weight, mode } = desired;
+    return [{ name: desired.name, address: desired.address, port: desired.port, weight, mode }];
   });
   return { name, address, port, protocol, scheduler, backends, servers: serversOf(frontend) };
 }

@@ -8,9 +8,10 @@
  * three consecutive successes restore it, after a hold time that doubles with each loss. A failure
  * counts only if a direct connection to the same backend succeeds.
  */
-import type { Clock, Millis, Timer } from '../../base/clock.ts';
+import { type Clock, type Millis, sleep, type Timer } from '../../base/clock.ts';
 import type { Logger } from '../../base/log.ts';
 import { endpoint, type Trust } from '../data-path.ts';
+import { isLarge, PAUSE_MS } from '../pacing.ts';
 import type { Declined, Trial, Way } from '../ports.ts';
 
 export interface Target {
@@ -83,6 +84,10 @@ export class Trials {
   /** Frontends whose port this host's firewall keeps from somebody. */
   readonly #shut = new Set<string>();
   #candidates: readonly Candidate[] = [];
+  #byName: ReadonlyMap<string, Candidate> = new Map();
+  #isLarge = false;
+  /** Each answer costs a netlink dump, so large specs keep them until the next round or change. */
+  readonly #remote = new Map<string, boolean>();
   #timer: { readonly at: Millis; readonly timer: Timer } | null = null;
   #running = false;
   /** What is being tried may have been tried before the last change. */
@@ -102,10 +107,10 @@ export class Trials {
   /** Whether it will be known in a moment if the kernel can be trusted. */
   isDeciding(name: string): boolean {
     if (this.#records.has(name)) return false;
-    const candidate = this.#candidates.find((each) => each.name === name);
+    const candidate = this.#byName.get(name);
     if (candidate === undefined || candidate.backends.length === 0) return true;
     const isTried = !this.#running && this.#tried.get(name) === textOf(candidate);
-    return !isTried && this.#remoteOf(candidate).length > 0;
+    return !isTried && candidate.backends.some(({ address }) => this.#isRemote(address));
   }
 
   /** Whether the last connection to this backend was answered. */
@@ -132,19 +137,21 @@ export class Trials {
   /** These, and only these, are tried from now on. */
   consider(candidates: readonly Candidate[]): void {
     this.#candidates = candidates;
-    const names = new Set(candidates.map(({ name }) => name));
+    this.#byName = new Map(candidates.map((each) => [each.name, each]));
+    this.#isLarge = isLarge(candidates);
     for (const known of [this.#records, this.#tried]) {
-      for (const name of known.keys()) if (!names.has(name)) known.delete(name);
+      for (const name of known.keys()) if (!this.#byName.has(name)) known.delete(name);
     }
     const chosen = new Set(
       candidates.filter((each) => each.isChosen !== false).map(({ name }) => name),
     );
     for (const name of this.#shut) if (!chosen.has(name)) this.#shut.delete(name);
-    if (this.#isAnyNew()) this.#within(0);
+    if (!this.#running && this.#isAnyNew()) this.#within(0);
   }
 
   /** Rules or routes changed. */
   look(): void {
+    this.#remote.clear();
     this.#isStale = this.#running;
     this.#within(AFTER_CHANGE_MS);
   }
@@ -170,7 +177,15 @@ export class Trials {
     this.#timer = null;
     this.#running = true;
     const results = new Map<string, Promise<Result>>();
-    for (const candidate of this.#candidates) await this.#test(candidate, results);
+    this.#remote.clear();
+    const isPaced = this.#isLarge;
+    for (const candidate of this.#candidates) {
+      if (isPaced && !this.#byName.has(candidate.name)) continue;
+      // A test may finish without ever returning to the event loop.
+      if (isPaced) await sleep(this.#parts.clock, PAUSE_MS);
+      if (isPaced && this.#stopped) return;
+      await this.#test(candidate, results);
+    }
     this.#running = false;
     const pauseMs = this.#isStale ? Math.min(AFTER_CHANGE_MS, this.#pauseMs()) : this.#pauseMs();
     this.#isStale = false;
@@ -205,7 +220,13 @@ export class Trials {
   }
 
   #remoteOf({ backends }: Candidate): readonly Target[] {
-    return backends.filter(({ address }) => this.#parts.trial.isRemote(address));
+    return backends.filter(({ address }) => this.#isRemote(address));
+  }
+
+  #isRemote(address: string): boolean {
+    const isRemote = this.#remote.get(address) ?? this.#parts.trial.isRemote(address);
+    if (this.#isLarge) this.#remote.set(address, isRemote);
+    return isRemote;
   }
 
   /** What there is to find out, each under a name that is the same for those who share it. */
@@ -270,7 +291,7 @@ export class Trials {
   /** @param targets the backends that replied */
   #judge(name: string, tried: readonly Result[], targets: readonly Target[]): void {
     // It may have gone meanwhile.
-    if (!this.#candidates.some((candidate) => candidate.name === name)) return;
+    if (!this.#byName.has(name)) return;
     const conclusive = tried.filter((result) => result !== null);
     if (conclusive.length === 0) return;
     // A member may decline connections, as long as another one accepts them.

@@ -7,6 +7,8 @@ import type { Clock, Millis, Timer } from '../../base/clock.ts';
 import type { Logger } from '../../base/log.ts';
 import type { Prng } from '../../base/prng.ts';
 import { createProber } from '../health/probe.ts';
+import { ProbeQueue } from '../health/probe-queue.ts';
+import { isLarge } from '../pacing.ts';
 import type { DesiredFrontend } from '../ports.ts';
 import type { ListenerSockets } from '../tcp/sockets.ts';
 import { Frontend, type FrontendParts } from './frontend.ts';
@@ -31,6 +33,9 @@ export interface FrontendsParts {
 /** Several changes within this time make one report. */
 const CHANGE_REPORT_MS: Millis = 5;
 const COUNT_REPORT_MS: Millis = 500;
+/** The agent decodes a report in one turn, so further frontends wait for the next one. */
+const REPORT_BACKENDS_MAX = 1_024;
+const NEXT_REPORT_MS: Millis = 20;
 
 export class Frontends {
   readonly #parts: FrontendsParts;
@@ -38,6 +43,8 @@ export class Frontends {
   /** Frontends that serve their last clients by a way that they do not take any more. */
   readonly #leaving = new Map<Frontend, Promise<void>>();
   #leads = false;
+  #isLarge = false;
+  readonly #probeQueue: ProbeQueue;
   /** Frontends of which something is to be reported, and those of which more than counters is. */
   readonly #counted = new Set<string>();
   readonly #changed = new Set<string>();
@@ -47,11 +54,13 @@ export class Frontends {
 
   constructor(parts: FrontendsParts) {
     this.#parts = parts;
+    this.#probeQueue = new ProbeQueue(parts.clock);
   }
 
   /** Runs these frontends and no others; idempotent. */
   assign(assignments: readonly Assignment[], leads: boolean): void {
     this.#leads = leads;
+    this.#isLarge = isLarge(assignments.map(({ frontend }) => frontend));
     const names = new Set(assignments.map(({ frontend }) => frontend.name));
     for (const [name, running] of this.#frontends) {
       if (names.has(name)) continue;
@@ -151,7 +160,13 @@ export class Frontends {
       log,
       listeners: listenersOf(frontend),
       createProxy: (events) => createProxy(frontend, events),
-      createProber: (check) => createProber(check, { clock, readFile }),
+      createProber: (check) => {
+        const direct = createProber(check, { clock, readFile });
+        // The control plane's checks never wait behind those of other frontends.
+        if (name.startsWith('kube-apiserver') || frontend.port === 6443) return direct;
+        const queued = this.#probeQueue.wrap(check, direct);
+        return (...args) => (this.#isLarge ? queued : direct)(...args);
+      },
       onChange: () => {
         this.#changed.add(name);
         this.#reportAt(clock.now() + CHANGE_REPORT_MS);
@@ -178,16 +193,24 @@ export class Frontends {
   #report(): void {
     this.#due = null;
     this.#lastReportAt = this.#parts.clock.now();
+    const names: string[] = [];
+    const changed: string[] = [];
+    let backends = 0;
+    for (const name of new Set([...this.#changed, ...this.#counted])) {
+      if (backends >= REPORT_BACKENDS_MAX) {
+        this.#reportAt(this.#lastReportAt + NEXT_REPORT_MS);
+        break;
+      }
+      backends += this.#frontends.get(name)?.desired.backends.length ?? 0;
+      names.push(name);
+      if (this.#changed.delete(name)) changed.push(name);
+      this.#counted.delete(name);
+    }
     if (this.#leads) {
-      const verdicts = [...this.#changed].flatMap(
-        (name) => this.#frontends.get(name)?.verdicts() ?? [],
-      );
+      const verdicts = changed.flatMap((name) => this.#frontends.get(name)?.verdicts() ?? []);
       if (verdicts.length > 0) this.#parts.onVerdicts(verdicts);
     }
-    const names = new Set([...this.#changed, ...this.#counted]);
-    this.#changed.clear();
-    this.#counted.clear();
-    this.#parts.onReport([...names].flatMap((name) => this.#frontends.get(name)?.report() ?? []));
+    this.#parts.onReport(names.flatMap((name) => this.#frontends.get(name)?.report() ?? []));
   }
 }
 

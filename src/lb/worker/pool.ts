@@ -17,6 +17,7 @@
 import type { Clock, Millis, Timer } from '../../base/clock.ts';
 import type { Logger } from '../../base/log.ts';
 import type { Prng } from '../../base/prng.ts';
+import { isLarge, PacedSteps } from '../pacing.ts';
 import type { IdleLimit, WorkerHost } from '../ports.ts';
 import { mergedReport } from '../report.ts';
 import { Tally } from '../tally.ts';
@@ -76,12 +77,18 @@ export class WorkerPool {
   #idle: Timer | null = null;
   readonly #questions: Questions;
   #lastLoss: string | null = null;
+  #isLarge = false;
+  readonly #pacedReport: PacedSteps;
+  readonly #pacedBriefing: PacedSteps;
 
   constructor(parts: WorkerPoolParts) {
     this.#parts = parts;
     this.#questions = new Questions(parts.clock);
     this.#slots = Array.from({ length: parts.count }, () => this.#newSlot(parts.host));
     this.#resting = parts.resting === null ? null : this.#newSlot(parts.resting);
+    this.#pacedReport = new PacedSteps(parts.clock, [() => this.#tell()]);
+    const briefings = this.#all().map((slot) => () => this.#brief(slot));
+    this.#pacedBriefing = new PacedSteps(parts.clock, briefings);
   }
 
   /** Why no proxy process is running, or null. Health checks may continue without one. */
@@ -111,6 +118,7 @@ export class WorkerPool {
   /** Run these, and only these. */
   assign(assignments: readonly Assignment[]): void {
     this.#assignments = assignments;
+    this.#isLarge = isLarge(assignments.map(({ frontend }) => frontend));
     const names = new Set(assignments.map(({ frontend }) => frontend.name));
     const forgotten = [this.#verdicts, this.#ports, ...this.#all().map(({ reports }) => reports)];
     for (const map of forgotten) {
@@ -120,7 +128,8 @@ export class WorkerPool {
     for (const { frontend, preferredPort } of assignments) {
       if (!this.#ports.has(frontend.name)) this.#ports.set(frontend.name, preferredPort);
     }
-    for (const slot of this.#all()) this.#brief(slot);
+    if (this.#isLarge) this.#pacedBriefing.request();
+    else for (const slot of this.#all()) this.#brief(slot);
     if (!assignments.some(({ carries }) => carries)) {
       this.#idle ??= this.#parts.clock.after(IDLE_MS, () => this.#rest());
       return;
@@ -154,6 +163,8 @@ export class WorkerPool {
   /** Lets the workers drain for `graceMs` and resolves when all are gone; no others follow. */
   async stop(graceMs: Millis): Promise<void> {
     this.#idle?.cancel();
+    this.#pacedReport.cancel();
+    this.#pacedBriefing.cancel();
     await Promise.all(this.#all().map(({ link }) => link.stop(graceMs)));
   }
 
@@ -255,7 +266,8 @@ export class WorkerPool {
         if (slot !== this.#resting) this.#lastLoss = null;
         for (const report of message.frontends) slot.reports.set(report.name, report);
         if (slot === this.#leader) this.#followPorts(message.frontends);
-        this.#tell();
+        if (this.#isLarge) this.#pacedReport.request();
+        else this.#tell();
         return;
       case 'verdicts':
         if (slot === this.#leader) this.#passOn(slot, message.verdicts);
@@ -279,7 +291,8 @@ export class WorkerPool {
       changed = true;
     }
     if (!changed) return;
-    for (const slot of this.#all()) if (slot !== this.#leader) this.#brief(slot);
+    if (this.#isLarge) this.#pacedBriefing.request();
+    else for (const slot of this.#all()) if (slot !== this.#leader) this.#brief(slot);
   }
 
   #passOn(from: Slot, verdicts: readonly FrontendVerdicts[]): void {

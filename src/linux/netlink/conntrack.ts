@@ -78,12 +78,16 @@ export interface Connection {
   readonly ends: Uint8Array;
 }
 
+/** Even an empty listing can take the kernel 10 ms, and each VIP needs its own. */
+const LISTINGS_PER_TURN = 2;
+
 export class Conntrack {
   readonly #socket = new NetlinkSocket(NETLINK_NETFILTER);
   /** The other one answers nothing else until a list has ended. */
   readonly #ending = new NetlinkSocket(NETLINK_NETFILTER);
   /** One list after the other. */
   #queue: Promise<unknown> = Promise.resolve();
+  #listingsThisTurn = 0;
 
   /** Calls `onConnection` for each connection whose client wanted to go to `address`. */
   to(
@@ -147,6 +151,13 @@ export class Conntrack {
     protocol: Protocol,
     onConnection: (connection: Connection) => void,
   ): Promise<void> {
+    if (this.#listingsThisTurn >= LISTINGS_PER_TURN)
+      await new Promise((resolve) => setImmediate(resolve));
+    if (this.#listingsThisTurn++ === 0) {
+      setImmediate(() => {
+        this.#listingsThisTurn = 0;
+      });
+    }
     const wanted = PROTOCOL_NUMBERS[protocol];
     const payload = listRequest(address, wanted);
     const request = { type: IPCTNL_MSG_CT_GET, payload, what: 'list the connections of a VIP' };

@@ -8,10 +8,12 @@ import { OperatingError } from '../../base/errors.ts';
 import type { Logger } from '../../base/log.ts';
 import type { ForwardCount, Forwarder, ForwardPlan, RelayMember } from '../../lb/ports.ts';
 import type { Fd } from '../../lb/tcp/sockets.ts';
+import { linksWithProgram, removeProgram } from '../bpf/attachment.ts';
 import { interfaceIndex } from '../libc.ts';
 import { Conntrack, type Endpoint } from '../netlink/conntrack.ts';
 import { listAddresses, listLinks, NETLINK_ROUTE } from '../netlink/rtnetlink.ts';
 import { NetlinkSocket } from '../netlink/socket.ts';
+import { RELAY_FILTER } from '../netlink/traffic-control.ts';
 import { NftForwarder } from '../nftables/forwarder.ts';
 import type { SlotsOf } from '../nftables/forwarding-rules.ts';
 import { tableExists } from '../nftables/nft.ts';
@@ -73,6 +75,7 @@ export class RelayForwarder implements Forwarder {
 
   /** A frontend without a plan keeps its connections, unless its VIP has left the cluster. */
   async set(plans: readonly ForwardPlan[]): Promise<void> {
+    if (plans.length === 0 && this.#relay === null) return this.#removeLeftovers();
     const relay = this.#load();
     if ('problem' in relay) return;
     const here = new Set(listAddresses(this.#route).map(({ address }) => address));
@@ -102,6 +105,16 @@ export class RelayForwarder implements Forwarder {
     await this.#findOthers(relay, newly);
     this.#active = active;
     this.#declare(relay);
+  }
+
+  /** Removes a previous agent's program and rules without allocating maps. */
+  async #removeLeftovers(): Promise<void> {
+    if (typeof this.#parts.cells !== 'number') return;
+    for (const index of linksWithProgram(this.#route, RELAY_FILTER)) {
+      removeProgram(this.#route, index, RELAY_FILTER, ['ingress']);
+    }
+    this.#isFirst = false;
+    await this.#rules.set([]);
   }
 
   #setRules(): Promise<void> {

@@ -117,9 +117,15 @@ export class Relay {
       if (!this.#macs.has(mac)) updateMap(this.#maps.members, macKey(mac), u32(1));
     }
     const tables = new Set<string>();
+    const encoded = new Map<RelayEnd['orders'], { members: string; table: string }>();
     for (const frontend of frontends) {
       const numbers = frontend.members.map(({ address }) => this.#numberOf(address));
-      const table = encodeOrders(frontend.orders, numbers).toString('latin1');
+      const [known, members] = [encoded.get(frontend.orders), numbers.join()];
+      const table =
+        known?.members === members
+          ? known.table
+          : encodeOrders(frontend.orders, numbers).toString('latin1');
+      encoded.set(frontend.orders, { members, table });
       tables.add(table);
       if (tables.size > ORDER_TABLES_MAX) throw full(ORDER_TABLES_MAX, 'groups of members');
       this.#put(frontend, this.#entryOf(frontend, this.#firstSlotOf(table)));

@@ -3,7 +3,7 @@ import { Client, credentials, type ServiceError, status } from '@grpc/grpc-js';
 import type { Millis } from '../../base/clock.ts';
 import { OperatingError } from '../../base/errors.ts';
 import type { Operations } from '../../cluster/operations.ts';
-import { maxAdminBytes } from '../limits.ts';
+import { maxAdminReplyBytes } from '../limits.ts';
 import { callUnary } from '../unary.ts';
 import {
   type OperationArgs,
@@ -28,7 +28,7 @@ export function adminCalls(options: AdminOptions): AdminConnection {
     'grpc.enable_retries': 0,
     'grpc.use_local_subchannel_pool': 1,
     'grpc.service_config_disable_resolution': 1,
-    'grpc.max_receive_message_length': maxAdminBytes,
+    'grpc.max_receive_message_length': maxAdminReplyBytes,
     // The authority of a Unix socket would be its path, which HTTP/2 does not allow.
     'grpc.default_authority': 'localhost',
   });

@@ -9,7 +9,7 @@ import { OperatingError } from '../../base/errors.ts';
 import type { Operations } from '../../cluster/operations.ts';
 import type { PeerAddress } from '../../cluster/ports.ts';
 import type { TimeValidity } from '../../pki/inspect.ts';
-import { maxAdminBytes } from '../limits.ts';
+import { maxAdminReplyBytes } from '../limits.ts';
 import { channelOptions } from '../raft/dial.ts';
 import { TlsChannelCredentials } from '../tls/channel-credentials.ts';
 import { judgeMember } from '../tls/client.ts';
@@ -53,7 +53,7 @@ export function memberClient(options: MemberClientOptions): MemberConnection {
   });
   const client = new Client(`dns:${peer.address}`, credentials, {
     ...channelOptions,
-    'grpc.max_receive_message_length': maxAdminBytes,
+    'grpc.max_receive_message_length': maxAdminReplyBytes,
   });
   const ask = async <K extends OperationName>(
     name: K,

@@ -21,7 +21,8 @@ test('the first healthy API server ends the wait, across restarts of the agent',
   let view: View = [];
   const listeners = new Set<() => void>();
   const lb = {
-    view: () => view,
+    view: (only: (frontend: never) => boolean = () => true) =>
+      view.filter((each) => only(each as never)),
     onChange(listener: () => void) {
       listeners.add(listener);
       return () => listeners.delete(listener);

@@ -353,7 +353,7 @@ suite('failing steering', () => {
     assert.ok(world.controller.counters().steeringFailures >= 3);
     world.steeringError = null;
     await world.clock.advance(5_000);
-    assert.equal(world.controller.view()[0]?.dataPathReason, 'as asked');
+    assert.equal(world.controller.view()[0]?.dataPathReason, 'as configured');
     const lines = world.log.filter((line) => /steered/.test(line));
     assert.deepEqual(lines, ['lb.not-steered nft: Operation not permitted', 'lb.steered']);
   });
@@ -401,7 +401,7 @@ suite('the view', () => {
 
     assert.match(say({ serving: false }), /refused: no backend accepts TCP/);
     assert.match(say({ error: 'listen EMFILE', serving: false }), /cannot listen: listen EMFILE/);
-    assert.equal(say({}), 'as asked');
+    assert.equal(say({}), 'as configured');
   });
 
   test('shows a backend that the worker has not heard of yet as down', async () => {

@@ -41,13 +41,13 @@ suite('resolveDataPath()', () => {
     want: string;
     reason: RegExp;
   }[] = [
-    { ask: { dataPath: 'proxy' }, want: 'proxy', reason: /as asked/ },
+    { ask: { dataPath: 'proxy' }, want: 'proxy', reason: /as configured/ },
     { ask: { dataPath: 'none' }, want: 'none', reason: /VIP only/ },
-    { ask: { dataPath: 'http' }, want: 'http', reason: /as asked/ },
-    { ask: { dataPath: 'nftables' }, want: 'nftables', reason: /as asked/ },
-    { ask: { dataPath: 'nftables' }, on: BROKEN, want: 'nftables', reason: /as asked/ },
+    { ask: { dataPath: 'http' }, want: 'http', reason: /as configured/ },
+    { ask: { dataPath: 'nftables' }, want: 'nftables', reason: /as configured/ },
+    { ask: { dataPath: 'nftables' }, on: BROKEN, want: 'nftables', reason: /as configured/ },
     { ask: { dataPath: 'nftables' }, on: BLIND, want: 'none', reason: /no nftables here/ },
-    { ask: { dataPath: 'nftables', protocol: 'udp' }, want: 'nftables', reason: /as asked/ },
+    { ask: { dataPath: 'nftables', protocol: 'udp' }, want: 'nftables', reason: /as configured/ },
     {
       ask: { dataPath: 'nftables', scheduler: LEAST },
       want: 'none',
@@ -62,7 +62,7 @@ suite('resolveDataPath()', () => {
     { ask: { dataPath: 'auto', scheduler: LEAST }, want: 'ipvs', reason: /it worked/ },
     { ask: { dataPath: 'auto', scheduler: LEAST }, on: BLIND, want: 'proxy', reason: /no ipvs/ },
     { ask: { dataPath: 'auto', protocol: 'udp' }, want: 'nftables', reason: /it worked/ },
-    { ask: { dataPath: 'proxy', protocol: 'udp' }, want: 'proxy', reason: /as asked/ },
+    { ask: { dataPath: 'proxy', protocol: 'udp' }, want: 'proxy', reason: /as configured/ },
   ];
   for (const { ask, on = host(), want, reason } of table) {
     test(`resolves ${JSON.stringify(ask)} to ${want}: ${reason.source}`, () => {

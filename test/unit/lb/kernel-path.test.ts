@@ -202,7 +202,7 @@ suite('dataPath nftables', () => {
     assert.equal(world.chosen, 'n1 n2');
     assert.deepEqual(world.redirects, []);
     assert.equal(world.path, 'nftables');
-    assert.equal(world.reason, 'as asked');
+    assert.equal(world.reason, 'as configured');
   });
 
   test('says when nobody serves, and when the kernel refuses', async () => {
@@ -381,7 +381,7 @@ test('a path that was asked for is kept, with a word about what is in its way', 
   assert.equal(world.path, 'nftables');
   const [view] = world.controller.view();
   assert.equal(view?.dataPathTrouble, 'a firewall drops it; set dataPath: auto');
-  assert.match(world.reason, /^as asked; a firewall drops it/);
+  assert.match(world.reason, /^as configured; a firewall drops it/);
   world.fault = null;
   await world.clock.advance(60_000);
   assert.equal(world.controller.view()[0]?.dataPathTrouble, undefined);

@@ -138,7 +138,7 @@ suite('a worker process', () => {
       assert.equal(await ask(agent.port), 'a');
       const view = await agent.view(({ backends }) => backends[0]?.totalConnections === 1);
       assert.equal(view.dataPath, 'proxy');
-      assert.equal(view.dataPathReason, 'as asked');
+      assert.equal(view.dataPathReason, 'as configured');
     });
   });
 

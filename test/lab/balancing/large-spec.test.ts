@@ -1,0 +1,70 @@
+/** At the limits: `apply` succeeds, `status` answers, clients are served and the VIP stays. */
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { until } from '../harness/clock.ts';
+import { Cluster } from '../harness/cluster.ts';
+import { createLab } from '../harness/lab.ts';
+import { SpecDraft } from '../harness/spec.ts';
+
+const SERVE = `for (let port = 5000; port < 5256; port++) require('node:net')
+  .createServer((socket) => socket.on('error', () => undefined).end('served')).listen(port)`;
+const SIZES = [
+  [1_024, 3],
+  [1_024, 16],
+  [64, 256],
+] as const;
+
+test('the largest specs are applied and served without losing the VIP', async () => {
+  const lab = await createLab({ hosts: 2 });
+  try {
+    const [host, server] = lab.hosts;
+    assert.ok(host !== undefined && server !== undefined);
+    server.spawn([process.execPath, '-e', SERVE], { log: 'servers' });
+    const cluster = await Cluster.initialise(lab, host);
+    const before = await cluster.settled();
+    const draft = await SpecDraft.read({ lab, cluster });
+    const vipOf = (index: number): string =>
+      lab.vip.replace(/\d+$/, (last) => String(Number(last) + (index % 32)));
+    for (const [count, backends] of SIZES) {
+      const servers = Array.from({ length: backends }, (_, index) => ({
+        address: server.address,
+        port: 5_000 + index,
+      }));
+      await draft.change((spec) => {
+        spec.vips = Array.from({ length: 32 }, (_, index) => ({ address: vipOf(index) }));
+        spec.frontends = Array.from({ length: count }, (_, index) => ({
+          name: `f${index}`,
+          vip: vipOf(index),
+          port: 10_000 + index,
+          healthCheck: { type: 'tcp' },
+          backends: { static: servers },
+        }));
+      });
+      const last = `${9_999 + count}, '${vipOf(count - 1)}'`;
+      const ask = `require('node:net').connect(${last}).pipe(process.stdout)`;
+      let waiting: unknown;
+      await until(
+        async () => {
+          waiting = (await cluster.status(host)).frontends.find(
+            (each) =>
+              each.dataPath !== 'nftables' ||
+              each.dataPathTrouble !== undefined ||
+              each.backends.filter(({ state }) => state === 'up').length !== backends,
+          );
+          if (waiting !== undefined) return false;
+          return (await lab.client.exec([process.execPath, '-e', ask])).stdout === 'served';
+        },
+        {
+          everyMs: 2_000,
+          what: `${count} frontends with ${backends} backends`,
+          saw: () => waiting,
+        },
+      );
+    }
+    const { vips } = await cluster.status(host);
+    assert.ok(vips.every(({ heldHere }) => heldHere));
+    assert.equal(vips[0]?.since, before.vips[0]?.since);
+  } finally {
+    await lab.close();
+  }
+});

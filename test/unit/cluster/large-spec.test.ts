@@ -1,0 +1,36 @@
+/** A large spec is parsed in slices, and its diff is bounded. */
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { diffSpecs, maxDiffLines, sameSpec } from '../../../src/cluster/spec/diff.ts';
+import { parseSpecDocument, parseSpecInSlices } from '../../../src/cluster/spec/parse.ts';
+
+const options = { unsupportedDataPath: () => null };
+
+function documentOf(lastPort: number): unknown {
+  const frontends = Array.from({ length: 512 }, (_, index) => ({
+    name: `f${index}`,
+    vip: '192.0.2.10',
+    port: index === 511 ? lastPort : 10_000 + index,
+    backends: { members: { port: 80 } },
+  }));
+  const spec = { vips: [{ address: '192.0.2.10' }], frontends };
+  return { apiVersion: 'holdfast/v1', kind: 'Cluster', spec };
+}
+
+test('parsing in slices gives the same spec and the same paths in errors', async () => {
+  let pauses = 0;
+  const parse = (port: number) =>
+    parseSpecInSlices(documentOf(port), options, async () => void pauses++);
+  assert.deepEqual(await parse(1), parseSpecDocument(documentOf(1), options));
+  assert.equal(pauses, 5);
+  await assert.rejects(parse(0), /spec\.frontends\[511\]\.port: must/);
+  await assert.rejects(parse(10_000), /spec\.frontends\[511\]\.port: repeats/);
+});
+
+test('a diff is bounded, ignores order and finds a single change', () => {
+  const { spec } = parseSpecDocument(documentOf(1), options);
+  assert.equal(diffSpecs(spec, { ...spec, frontends: [] }).length, maxDiffLines + 1);
+  assert.ok(sameSpec(spec, { ...spec, frontends: spec.frontends.toReversed() }));
+  const next = parseSpecDocument(documentOf(2), options).spec;
+  assert.deepEqual(diffSpecs(spec, next), ['~ frontends[f511].port: 1 → 2']);
+});
