@@ -81,9 +81,11 @@ export function isElectionBarred({ config, id, peers }: RaftStatus, isOwn: boole
   return config.voters.filter((voter) => mute.has(voter)).length >= config.voters.length / 2;
 }
 
-/** Whether any follower of the leader with this `status` cannot write its log. */
+/** Whether any voting follower of the leader with this `status` cannot write its log. */
 export function hasFollowerDiskTrouble({ peers }: RaftStatus): boolean {
-  return peers.some(({ eligibility }) => eligibility !== null && isOfDisk(eligibility));
+  return peers.some(
+    ({ isLearner, eligibility }) => !isLearner && eligibility !== null && isOfDisk(eligibility),
+  );
 }
 
 /** For `status`. */
