@@ -13,6 +13,7 @@ const longest: Readonly<Record<string, number>> = {
   'lb/proxy': 13,
   'lb/worker': 10,
   'sim/sim': 9,
+  'sim/speakers': 6,
   'rpc/transport': 6,
   'rpc/admin': 5,
   'agent/loop-watch': 4,

@@ -94,6 +94,19 @@ groups:
             Run `holdfast status`, and read the API server's log on that host for the cause. If all
             backends fail the etcd check, etcd has lost its quorum; if one does, check its etcd member.
 
+      - alert: HoldfastServiceVipDown
+        expr: |
+          max by (job, cluster) (
+            holdfast_service_vips{state="no-holder"} > 0 and on (job, instance) holdfast_has_leader == 1
+          )
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: At least one Service VIP has no holder
+          runbook: >-
+            `holdfast service list` shows the affected Services and the reason for each.
+
       - alert: HoldfastQuorumAtRisk
         expr: |
           max by (job, cluster, member) (

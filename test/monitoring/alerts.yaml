@@ -80,6 +80,26 @@ tests:
           - labels: '{alertname="HoldfastMemberMissing", member="n2"}'
             value: 1
 
+  - name: the only speaker with an endpoint is down, which does not endanger the quorum
+    interval: 1m
+    input_series:
+      - series: holdfast_has_leader{job="holdfast", instance="n1"}
+        values: 1x20
+      - series: holdfast_spare_voters{job="holdfast", instance="n1"}
+        values: 0x20
+      - series: holdfast_member_reachable{job="holdfast", instance="n1", member="w1", role="speaker"}
+        values: 0x20
+      - series: holdfast_service_vips{job="holdfast", instance="n1", state="no-holder"}
+        values: 1x20
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 1m
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 6m
+        exp_samples:
+          - labels: '{alertname="HoldfastServiceVipDown"}'
+            value: 1
+
   - name: one of two hosts is off; the second was never to vote
     interval: 1m
     input_series:

@@ -85,7 +85,7 @@ export class SimServices {
       const allowed = able.filter(
         ({ id }) => allocation?.localMembers?.includes(id) ?? allocation !== undefined,
       );
-      const [holder] = this.#holders(address);
+      const [holder] = this.holders(address);
       const isRight =
         holder === undefined ? allowed.length === 0 : allowed.some(({ id }) => id === holder);
       if (!isRight) return `${address} is held by ${holder ?? 'no host'}`;
@@ -98,7 +98,7 @@ export class SimServices {
     return { address, pool: pool.name, services: [], sharingKey: '', localMembers };
   }
 
-  #holders(address: string): readonly string[] {
+  holders(address: string): readonly string[] {
     const answering = this.#hosts.filter((host) => {
       const held = this.#held.get(host.kernel.state);
       return held?.addresses.has(address) === true && host.localNow() < held.deadline;
@@ -108,7 +108,7 @@ export class SimServices {
 
   #check(changed: Iterable<string>): void {
     for (const address of changed) {
-      const holders = this.#holders(address);
+      const holders = this.holders(address);
       if (holders.length < 2) continue;
       this.#world.fail('grant-exclusive', `${holders.join(' and ')} both answer for ${address}`);
     }

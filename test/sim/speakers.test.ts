@@ -1,0 +1,149 @@
+/** Three voters, 100 speakers and 1,000 Service VIPs, through one scripted series of faults. */
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { defined } from '../../src/base/assert.ts';
+import { memberConflict } from '../../src/cluster/state/apply.ts';
+import { decodeState, encodeState } from '../../src/cluster/state/codec.ts';
+import { type Allocation, noServices } from '../../src/cluster/state/services.ts';
+import {
+  type ClusterState,
+  type Member,
+  maxMembers,
+  maxSpeakers,
+} from '../../src/cluster/state/state.ts';
+import type { NodeId, Snapshot } from '../../src/raft/types.ts';
+import { maxConfigMembers } from '../../src/rpc/limits.ts';
+import { firstSnapshot, NodeBrain } from './brain.ts';
+import { RaftChecker } from './checkers/raft.ts';
+import { VipChecker } from './checkers/vip.ts';
+import { newestLeader, SimHost } from './host.ts';
+import { VIP } from './kernel.ts';
+import { Lan } from './lan.ts';
+import { LogImage } from './log-image.ts';
+import { calmNet, SimNet } from './net.ts';
+import { FIRST_SERVICE_SEED, type Options, optionsOf } from './options.ts';
+import { pool, SimServices } from './services.ts';
+import { Trace } from './trace.ts';
+import { World } from './world.ts';
+
+const voters = ['n1', 'n2', 'n3'];
+/** Numbered so that no host's address is the VIP. */
+const speakers = Array.from({ length: maxSpeakers }, (_, at) => `n${100 + at}`);
+const vips = Array.from({ length: 1_000 }, (_, at) => `10.1.${at >> 7}.${(at & 127) + 1}`);
+
+function snapshotFor(options: Options): Snapshot {
+  const { meta, data } = firstSnapshot([...voters, ...speakers], options);
+  const state = decodeState(data);
+  const members = state.members.map(
+    (member): Member =>
+      voters.includes(member.id) ? member : { ...member, role: 'speaker', joinsAs: 'speaker' },
+  );
+  return {
+    meta: { ...meta, config: { ...meta.config, voters, learners: speakers } },
+    data: encodeState({ ...state, members, services: { ...noServices, excludedIds: voters } }),
+  };
+}
+
+function startCluster(world: World): {
+  hosts: Map<NodeId, SimHost>;
+  net: SimNet;
+  services: SimServices;
+} {
+  const random = optionsOf(world);
+  const options: Options = {
+    ...random,
+    timing: { heartbeatMs: 75, promiseMs: 600, jitterMs: 200 },
+    ranks: { ...random.ranks, priorities: [], witness: null },
+    net: calmNet,
+    disk: { syncMeanMs: 1, slowChance: 0 },
+    hesitateChance: 0,
+    compactAfterEntries: 200,
+    pinnedPeers: true,
+  };
+  const [net, lan, snapshot] = [
+    new SimNet(world, options.net),
+    new Lan(world, VIP),
+    snapshotFor(options),
+  ];
+  const all = [...voters, ...speakers].map((id): SimHost => {
+    const host: SimHost = new SimHost({
+      world,
+      options,
+      net,
+      lan,
+      number: Number(id.slice(1)),
+      log: new LogImage(snapshot),
+      boot: (around) => new NodeBrain(around, options, services.holderFor(host, around.clock)),
+      admitted: () => undefined,
+      answered: () => undefined,
+      trace: undefined,
+    });
+    return host;
+  });
+  const hosts = new Map(all.map((host) => [host.id, host]));
+  const services = new SimServices(world, all);
+  const checkers = {
+    raft: new RaftChecker(world, hosts, () => undefined),
+    vip: new VipChecker(world, all, [VIP]),
+  };
+  checkers.raft.foundedOn(snapshot.meta);
+  lan.inhabitedBy(all);
+  net.onDelivery((message) => hosts.get(message.to)?.deliver(message));
+  for (const host of all) host.watchedBy(checkers);
+  for (const host of all) host.start();
+  return { hosts, net, services };
+}
+
+test('100 speakers share 1,000 VIPs, never two on one, and do not affect the quorum', async () => {
+  const world = new World(FIRST_SERVICE_SEED, new Trace());
+  const { hosts, net, services } = startCluster(world);
+  const leader = (): SimHost => defined(newestLeader([...hosts.values()]), 'a leader');
+  const holdersAfter = async (ms: number): Promise<string[]> => {
+    await world.run(world.now + ms, () => undefined);
+    assert.equal(world.failure, null);
+    return vips.map((address) => services.holders(address).join());
+  };
+
+  await holdersAfter(2_000);
+  const put = vips.map(
+    (address): Allocation => ({
+      address,
+      pool: pool.name,
+      services: [],
+      sharingKey: '',
+      localMembers: null,
+    }),
+  );
+  leader().inProcess((brain) =>
+    brain.ask({ type: 'set-allocations', put, remove: [], excludedIds: null }),
+  );
+  const spread = await holdersAfter(300);
+  for (const id of speakers) assert.equal(spread.filter((holder) => holder === id).length, 10);
+
+  const [lost, left] = [speakers.slice(0, 60), speakers.slice(60)];
+  for (const id of lost.slice(0, 20)) hosts.get(id)?.powerCut();
+  for (const id of lost.slice(20, 40)) hosts.get(id)?.kill();
+  for (const id of lost.slice(40)) for (const voter of voters) net.cut(id, voter);
+  leader().powerCut();
+  const moved = await holdersAfter(4_000);
+  for (const id of left) assert.equal(moved.filter((holder) => holder === id).length, 25);
+  assert.ok(
+    spread.every((id, at) => lost.includes(id) || moved[at] === id),
+    'the others stay',
+  );
+  assert.deepEqual(leader().config()?.voters, voters);
+  assert.ok(leader().answers(VIP));
+
+  leader().powerCut();
+  assert.deepEqual(new Set(await holdersAfter(2_500)), new Set(['']), 'speakers are no quorum');
+});
+
+test('speakers have their own limit, and all members fit in a snapshot', () => {
+  const state: ClusterState = decodeState(snapshotFor(optionsOf(new World(1, new Trace()))).data);
+  const joiner = { id: 'new', name: 'new', address: 'new:7443', publicKeyHash: 'new' };
+  assert.equal(memberConflict(state, { ...joiner, joinsAs: 'voter' }), null);
+  assert.partialDeepStrictEqual(memberConflict(state, { ...joiner, joinsAs: 'speaker' }), {
+    code: 'too-many-members',
+  });
+  assert.ok(maxMembers + maxSpeakers <= maxConfigMembers);
+});
