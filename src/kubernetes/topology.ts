@@ -122,8 +122,11 @@ export class Topology {
     const backends = this.#members
       .filter(({ isBackend }) => isBackend)
       .map(({ address }) => address);
+    // A dead host that was removed as a member must not return as a backend.
+    const candidates = [...listed, ...kept.filter((server) => server.isExternal)];
     const isExternal = (address: string): boolean => {
       if (backends.includes(address)) return false;
+      if (!candidates.some((server) => server.address === address)) return false;
       const node = this.#nodeAt(address);
       if (node !== undefined) return this.#memberByNode.get(node.name)?.isBackend !== true;
       // If the API servers advertise another network, this may be a member's second address.

@@ -88,7 +88,7 @@ export class TokenStore {
 
   /** To be called when the view has changed. */
   update(): void {
-    if (this.#timer !== null || this.#isStopped || this.#nextStep() === null) return;
+    if (this.#nextStep() === null || this.#timer !== null || this.#isStopped) return;
     this.#timer = this.#deps.clock.after(this.#delayMs, () => void this.#run());
   }
 
