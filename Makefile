@@ -95,7 +95,7 @@ conformance: tools
 unit-file: tools
 	@npm run --silent unit-file
 
-lab: tools build
+lab: tools kubernetes build
 	@npm run --silent lab
 
 test-packages: root

@@ -268,6 +268,7 @@ test('the group may read; others are told that they may not', patience, async (t
     'listTokens',
     'listCertificates',
     'caStatus',
+    'kubernetesStatus',
     'canStop',
     'readEvents',
   ];
