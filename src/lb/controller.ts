@@ -85,7 +85,7 @@ export class LbController {
   readonly #pacedSteps: PacedSteps;
   /** By endpoint; null after a change. */
   #backendIndex: ReadonlyMap<string, readonly BackendView[]> | null = null;
-  #endpoints: ReadonlySet<string> = new Set();
+  #byPort: ReadonlyMap<number, readonly DesiredFrontend[]> = new Map();
   /** This host's own addresses, as long as somebody prefers what is at home. */
   #home: HomeAddresses = new Set();
   /** The path in force of each desired frontend. */
@@ -185,9 +185,7 @@ export class LbController {
     if (text === this.#desiredText) return;
     this.#desiredText = text;
     this.#desired = desired;
-    this.#endpoints = new Set(
-      desired.frontends.map(({ address, port }) => endpoint(address, port)),
-    );
+    this.#byPort = Map.groupBy(desired.frontends, ({ port }) => port);
     this.#forgetFormer(desired);
     const names = new Set(desired.frontends.map(({ name }) => name));
     for (const known of [this.#ports, this.#plans, this.#familiar]) {
@@ -415,7 +413,7 @@ export class LbController {
 
   /** A backend that is itself a frontend would send each connection round in circles. */
   #loops({ address, port }: DesiredBackend): boolean {
-    return this.#endpoints.has(endpoint(address, port));
+    return this.#byPort.get(port)?.some((each) => each.address === address) ?? false;
   }
 
   #steer(): void {

@@ -49,6 +49,10 @@ export class Tally {
     return (this.#backends.get(key(frontend, backend)) ?? 0) + now;
   }
 
+  has(frontend: string): boolean {
+    return this.#frontends.has(frontend);
+  }
+
   /** Forgets what is no longer desired. */
   keepOnly(frontends: readonly { name: string; backends: readonly { name: string }[] }[]): void {
     if (this.#frontends.size === 0) return;

@@ -63,7 +63,7 @@ export function buildStatus(facts: StatusFacts): StatusDocument {
     },
     members,
     vips: state.spec.vips.map((vip) => vipStatus(vip.address, vip.interface, facts)),
-    frontends: state.spec.frontends.map((each) => frontendStatus(each, local)),
+    frontends: frontendStatuses(state.spec.frontends, local),
     ...(services && { services }),
     transitions: transitionStatuses(facts),
   };
@@ -154,8 +154,23 @@ function vipSince(ownSinceWallMs: number | null, facts: StatusFacts): string | n
   return since === null ? null : isoTime(since);
 }
 
-function frontendStatus(spec: FrontendSpec, local: LocalFacts): FrontendStatus {
-  const here = local.frontends.find((each) => each.name === spec.name);
+function frontendStatuses(specs: readonly FrontendSpec[], local: LocalFacts): FrontendStatus[] {
+  const byName = new Map(local.frontends.map((each) => [each.name, each]));
+  // Formatting is the largest cost per backend, and many change state together.
+  const times = new Map<number, string>();
+  const format = (wallMs: number): string => {
+    const text = times.get(wallMs) ?? isoTime(wallMs);
+    times.set(wallMs, text);
+    return text;
+  };
+  return specs.map((spec) => frontendStatus(spec, byName.get(spec.name), format));
+}
+
+function frontendStatus(
+  spec: FrontendSpec,
+  here: LocalFacts['frontends'][number] | undefined,
+  format: typeof isoTime,
+): FrontendStatus {
   return {
     name: spec.name,
     address: spec.vip,
@@ -164,10 +179,9 @@ function frontendStatus(spec: FrontendSpec, local: LocalFacts): FrontendStatus {
     requestedDataPath: spec.dataPath,
     dataPathReason: here?.dataPathReason ?? 'not active on this host',
     ...(here?.dataPathTrouble !== undefined && { dataPathTrouble: here.dataPathTrouble }),
-    backends: (here?.backends ?? []).map(({ sinceWallMs, ...backend }) => ({
-      ...backend,
-      since: isoTime(sinceWallMs),
-    })),
+    backends: (here?.backends ?? []).map(({ sinceWallMs, ...backend }) =>
+      Object.assign(backend, { since: format(sinceWallMs) }),
+    ),
   };
 }
 

@@ -7,20 +7,24 @@ import type { HealthCheck } from '../ports.ts';
 import type { ProbeResult } from './health.ts';
 import type { Prober } from './probe.ts';
 
-const BATCH = 50;
+/** Per batch: connections, and checks that they answer. Handling a result has a cost too. */
+const PROBES_MAX = 50;
+const CHECKS_MAX = 320;
 const BATCH_EVERY_MS: Millis = 100;
 const CANCELLED: ProbeResult = { acceptsTcp: false, healthy: false, reason: 'cancelled' };
 
-interface Job {
-  readonly signals: AbortSignal[];
-  readonly result: PromiseWithResolvers<ProbeResult>;
+interface Check {
+  /** Equal for checks that can share a probe. */
+  readonly key: string | symbol;
+  readonly signal: AbortSignal;
   readonly run: () => Promise<ProbeResult>;
+  readonly resolve: (result: ProbeResult | Promise<ProbeResult>) => void;
 }
 
 export class ProbeQueue {
   readonly #clock: Clock;
   /** In order of arrival. */
-  readonly #jobs = new Map<string | symbol, Job>();
+  readonly #waiting = new Set<Check>();
   #timer: Timer | null = null;
 
   constructor(clock: Clock) {
@@ -32,15 +36,9 @@ export class ProbeQueue {
     const isShared = check.type === 'tcp';
     return (target, signal, way) => {
       const key = isShared ? `${target.address} ${target.port} ${check.timeoutMs}` : Symbol();
-      const job: Job = this.#jobs.get(key) ?? {
-        signals: [],
-        result: Promise.withResolvers(),
-        run: () => prober(target, isShared ? new AbortController().signal : signal, way),
-      };
-      job.signals.push(signal);
-      this.#jobs.set(key, job);
+      const run = () => prober(target, isShared ? new AbortController().signal : signal, way);
       this.#schedule();
-      return job.result.promise;
+      return new Promise((resolve) => this.#waiting.add({ key, signal, run, resolve }));
     };
   }
 
@@ -50,13 +48,20 @@ export class ProbeQueue {
 
   #runBatch(): void {
     this.#timer = null;
-    let started = 0;
-    for (const [key, { signals, result, run }] of this.#jobs) {
-      this.#jobs.delete(key);
-      const isWanted = signals.some(({ aborted }) => !aborted);
-      result.resolve(isWanted ? run() : CANCELLED);
-      if (isWanted && ++started === BATCH) break;
+    const probes = new Map<Check['key'], Promise<ProbeResult>>();
+    let checks = 0;
+    for (const check of this.#waiting) {
+      if (check.signal.aborted) check.resolve(CANCELLED);
+      else if (probes.size === PROBES_MAX && !probes.has(check.key)) continue;
+      else {
+        const result = probes.get(check.key) ?? check.run();
+        probes.set(check.key, result);
+        check.resolve(result);
+        checks++;
+      }
+      this.#waiting.delete(check);
+      if (checks === CHECKS_MAX) break;
     }
-    if (this.#jobs.size > 0) this.#schedule();
+    if (this.#waiting.size > 0) this.#schedule();
   }
 }

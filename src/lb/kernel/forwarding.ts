@@ -37,6 +37,8 @@ export class Forwarding {
   /** The frontends of the plans that were set last. */
   #standing: ReadonlySet<string> = new Set();
   #counts: ReadonlyMap<string, number> = new Map();
+  /** Frontends with open connections. */
+  #inUse: ReadonlySet<string> = new Set();
   /** What was last read of each backend's counter. */
   readonly #totals = new Map<string, number>();
   #counting: Timer | null = null;
@@ -99,7 +101,7 @@ export class Forwarding {
   }
 
   connections(frontend: string, backend: string): number {
-    if (this.#counts.size === 0) return 0;
+    if (!this.#inUse.has(frontend)) return 0;
     return this.#counts.get(keyOf(frontend, backend)) ?? 0;
   }
 
@@ -221,6 +223,9 @@ export class Forwarding {
       );
       const isNew = [...next].some(([key, value]) => this.#counts.get(key) !== value);
       this.#counts = next;
+      this.#inUse = new Set(
+        counts.filter((each) => each.connections > 0).map((each) => each.frontend),
+      );
       const isAnyLed = this.#lead(counts);
       if (isNew || isAnyLed) onCount();
     } catch (error) {

@@ -28,6 +28,7 @@ import {
 } from '../health/health.ts';
 import { connectReason, type Prober } from '../health/probe.ts';
 import { ProbeSchedule } from '../health/probe-schedule.ts';
+import { PAUSE_MS } from '../pacing.ts';
 import type { DesiredFrontend, HealthCheck, IdleLimit } from '../ports.ts';
 import { firstChoice } from '../preference.ts';
 import { NO_COUNTS, type ProxyCounts } from '../tcp/messages.ts';
@@ -44,6 +45,8 @@ export interface FrontendParts {
   readonly listeners: ListenerSockets;
   readonly createProxy: (events: ProxyEvents) => FrontendProxy;
   readonly createProber: (check: HealthCheck) => Prober;
+  /** Whether the spec is large: changes of health that arrive together are then judged once. */
+  readonly isLarge?: () => boolean;
   /** A state, a reason or the port changed. */
   readonly onChange: () => void;
   /** Only counters changed. */
@@ -81,6 +84,7 @@ export class Frontend {
   #reopen: Timer | null = null;
   /** Runs while the listener is open only for {@link LAST_COMERS_MS}. */
   #lastComers: Timer | null = null;
+  #deferredJudge: Timer | null = null;
   #closed = false;
 
   constructor(assignment: Assignment, leads: boolean, parts: FrontendParts) {
@@ -142,13 +146,18 @@ export class Frontend {
 
   /** What the worker that leads found; to one that takes over, where it has found nothing yet. */
   learn(verdicts: readonly BackendVerdict[]): void {
+    const since = new Map<Backend, number>();
     for (const verdict of verdicts) {
       const backend = this.#backends.get(verdict.name);
       if (backend === undefined || !sameEndpoint(backend, verdict)) continue;
       if (this.#leads && backend.health.verdict !== 'unknown') continue;
       this.#know(backend, verdict.health);
       backend.sinceWallMs = verdict.sinceWallMs;
+      since.set(backend, verdict.sinceWallMs);
     }
+    if (this.#deferredJudge === null) return;
+    this.#judge();
+    for (const [backend, wallMs] of since) backend.sinceWallMs = wallMs;
   }
 
   /** A client of another worker could not be connected. */
@@ -157,6 +166,7 @@ export class Frontend {
   }
 
   report(): FrontendReport {
+    if (this.#deferredJudge !== null) this.#judge();
     const backends = [...this.#backends.values()].map(viewOf);
     return {
       name: this.#desired.name,
@@ -190,6 +200,7 @@ export class Frontend {
   /** No new client, no more probes; resolves when the last client has gone. */
   drain(): Promise<void> {
     this.#closed = true;
+    this.#deferredJudge?.cancel();
     this.#gracePeriods.stop();
     this.#reopen?.cancel();
     this.#lastComers?.cancel();
@@ -240,6 +251,8 @@ export class Frontend {
 
   /** Draws every conclusion from the health of the backends as it is now. */
   #judge(): void {
+    this.#deferredJudge?.cancel();
+    this.#deferredJudge = null;
     const all = [...this.#backends.values()];
     if (this.#leads && !this.#closed) {
       const members = new Map(all.map((backend) => [backend, memberOf(backend)]));
@@ -363,7 +376,8 @@ export class Frontend {
     backend.health = health;
     // The backend may have left the spec while a connection to it was under way.
     if (this.#backends.get(backend.name) !== backend) return;
-    this.#judge();
+    if (isLost || this.#closed || this.#parts.isLarge?.() !== true) this.#judge();
+    else this.#deferredJudge ??= this.#parts.clock.after(PAUSE_MS, () => this.#judge());
     if (isLost) this.#proxy.sever(backend.name);
   }
 

@@ -158,6 +158,7 @@ export class Frontends {
       clock,
       random,
       log,
+      isLarge: () => this.#isLarge,
       listeners: listenersOf(frontend),
       createProxy: (events) => createProxy(frontend, events),
       createProber: (check) => {

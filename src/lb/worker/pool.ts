@@ -342,6 +342,7 @@ export class WorkerPool {
   }
 
   #withFormer(report: FrontendReport): FrontendReport {
+    if (!this.#tally.has(report.name)) return report;
     return {
       ...report,
       counters: this.#tally.counters(report.name, report),

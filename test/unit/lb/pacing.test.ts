@@ -19,7 +19,7 @@ test('a thousand requests during a run cause one more run', async () => {
 });
 
 for (const [type, servers, expected] of [
-  ['tcp', 3, 3],
+  ['tcp', 3, 9],
   ['tcp', 900, 500],
   ['https', 3, 500],
 ] as const) {
