@@ -77,7 +77,7 @@ async function waitForPath(host: Host, wanted: string, why: RegExp): Promise<voi
 }
 
 test('hosts without IPv6 balance in the kernel', async () => {
-  for (const host of lab.hosts) await waitForPath(host, 'nftables', /auto: a connection through/);
+  for (const host of lab.hosts) await waitForPath(host, 'nftables', /auto: self-test answered/);
   const holder = await cluster.leader();
   assert.ok(holder !== null);
   await assertReached(holder, places, [vip]);
@@ -182,7 +182,7 @@ for (const { host: name, what, begin, why, isShutOut = () => false } of hardship
       async () => {
         const status = await statusOf(lab.host(name));
         warnings = status.warnings;
-        const isTold = warnings.some((each) => each.startsWith(`${asked} by `) && why.test(each));
+        const isTold = warnings.some((each) => each.startsWith(`${asked} via `) && why.test(each));
         return isTold && status.verdict === 'degraded';
       },
       { what: `a warning: ${why}`, saw: () => warnings },

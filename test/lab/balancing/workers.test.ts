@@ -190,7 +190,7 @@ scenario('a token for workers is good for nothing else', async (scene) => {
     arg === cluster.init.token ? token : arg,
   );
   assert.match(await said(asMember), /cannot be used to join/);
-  assert.match(await said(joinArgs(scene, cluster.init.token)), /lets hosts join the cluster/);
+  assert.match(await said(joinArgs(scene, cluster.init.token)), /this is a join token/);
   assert.match(await said(joinArgs(scene, `${token.slice(0, -1)}!`)), /which looks like local-/);
   assert.match(await said(joinArgs(scene, 'local-aaaaaa.0123456789abcdef')), /does not know this/);
   await lab.host('n1').must(['token', 'revoke', id]);

@@ -226,7 +226,7 @@ test('beside a running cluster', async (t) => {
     const token = await created('--uses', '1');
     await joiner.must(join(token));
     const args = join(token).with(-1, foreign.name);
-    assertRefused(await foreign.cli(args), /used as often/);
+    assertRefused(await foreign.cli(args), /has no uses left/);
     const again = await joiner.cli(join(token));
     assert.equal(again.code, 0, failure(again));
     assert.match(again.stdout + again.stderr, /already a member of/);
