@@ -518,6 +518,7 @@ export interface ServiceState {
   revokedAt: Revocation[];
   excludedIds: string[];
   grantMs: number;
+  nodeIds: string[];
 }
 
 export interface Allocation {
@@ -559,6 +560,7 @@ export interface SetAllocations {
   put: Allocation[];
   remove: string[];
   excluded: MemberIds | undefined;
+  nodes: MemberIds | undefined;
 }
 
 export interface PlaceVips {
@@ -3828,7 +3830,7 @@ export const SetKubernetes: MessageFns<SetKubernetes> = {
 };
 
 function createBaseServiceState(): ServiceState {
-  return { allocations: [], assignments: [], revokedAt: [], excludedIds: [], grantMs: 0 };
+  return { allocations: [], assignments: [], revokedAt: [], excludedIds: [], grantMs: 0, nodeIds: [] };
 }
 
 export const ServiceState: MessageFns<ServiceState> = {
@@ -3847,6 +3849,9 @@ export const ServiceState: MessageFns<ServiceState> = {
     }
     if (message.grantMs !== 0) {
       writer.uint32(40).uint32(message.grantMs);
+    }
+    for (const v of message.nodeIds) {
+      writer.uint32(50).string(v!);
     }
     return writer;
   },
@@ -3902,6 +3907,14 @@ export const ServiceState: MessageFns<ServiceState> = {
             }
 
             message.grantMs = reader.uint32();
+            continue;
+          }
+          case 6: {
+            if (tag !== 50) {
+              break;
+            }
+
+            message.nodeIds.push(reader.string());
             continue;
           }
         }
@@ -4315,7 +4328,7 @@ export const Revocation: MessageFns<Revocation> = {
 };
 
 function createBaseSetAllocations(): SetAllocations {
-  return { put: [], remove: [], excluded: undefined };
+  return { put: [], remove: [], excluded: undefined, nodes: undefined };
 }
 
 export const SetAllocations: MessageFns<SetAllocations> = {
@@ -4328,6 +4341,9 @@ export const SetAllocations: MessageFns<SetAllocations> = {
     }
     if (message.excluded !== undefined) {
       MemberIds.encode(message.excluded, writer.uint32(26).fork()).join();
+    }
+    if (message.nodes !== undefined) {
+      MemberIds.encode(message.nodes, writer.uint32(34).fork()).join();
     }
     return writer;
   },
@@ -4367,6 +4383,14 @@ export const SetAllocations: MessageFns<SetAllocations> = {
             }
 
             message.excluded = MemberIds.decode(reader, reader.uint32());
+            continue;
+          }
+          case 4: {
+            if (tag !== 34) {
+              break;
+            }
+
+            message.nodes = MemberIds.decode(reader, reader.uint32());
             continue;
           }
         }

@@ -23,6 +23,7 @@ export interface ControllerConfig {
   /** Addresses of static backends. */
   readonly backends: readonly string[];
   readonly excludedIds: readonly string[];
+  readonly nodeIds: readonly string[];
 }
 
 export type Change =

@@ -46,7 +46,10 @@ export function reconcile(
   const changes: Change[] = [];
   const empty = { type: 'set-allocations', put: [], remove: [], excludedIds: null } as const;
   const excludedIds = topology.excludedIds();
-  if (!isDeepStrictEqual(excludedIds, config.excludedIds)) changes.push({ ...empty, excludedIds });
+  const nodeIds = topology.nodeIds();
+  if (!isDeepStrictEqual([excludedIds, nodeIds], [config.excludedIds, config.nodeIds])) {
+    changes.push({ ...empty, excludedIds, nodeIds });
+  }
   const freed = [...allocations.keys()].filter((address) => !plan.allocations.has(address));
   while (freed.length > 0) changes.push({ ...empty, remove: freed.splice(0, batchRemovals) });
   let put: Allocation[] = [];

@@ -108,6 +108,10 @@ export class Topology {
     return slices.some(({ readyNodes }) => readyNodes.length > 0) ? [nonMember] : [];
   }
 
+  nodeIds(): readonly string[] {
+    return this.#ids(this.#nodes.map(({ name }) => name));
+  }
+
   excludedIds(): readonly string[] {
     return this.#ids(this.#nodes.filter(({ isExcluded }) => isExcluded).map(({ name }) => name));
   }

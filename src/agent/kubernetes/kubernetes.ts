@@ -201,6 +201,7 @@ export class Kubernetes implements KubernetesOperations {
       vips: spec.vips.map(({ address }) => address),
       backends: [...backends].map(resolve),
       excludedIds: state.services?.excludedIds ?? [],
+      nodeIds: state.services?.nodeIds ?? [],
     };
   }
 

@@ -76,10 +76,12 @@ class Loads {
   readonly #counts = new Map<NodeId, number>();
 
   constructor(
-    { allocations, assignments, excludedIds }: ServiceState,
+    { allocations, assignments, excludedIds, nodeIds }: ServiceState,
     hosts: ReadonlyMap<NodeId, Host>,
   ) {
-    this.#hosts = hosts;
+    this.#hosts = new Map(
+      [...hosts].filter(([id]) => nodeIds.length === 0 || nodeIds.includes(id)),
+    );
     for (const id of excludedIds) this.#counts.set(id, allocations.size + 1);
     for (const { owner, revoked } of assignments.values()) if (!revoked) this.add(owner, 1);
   }

@@ -8,6 +8,7 @@ export function servicesToProto(services: ServiceState): pb.ServiceState {
     assignments: [...services.assignments].map(([address, rest]) => ({ address, ...rest })),
     revokedAt: [...services.revokedAt].map(([id, index]) => ({ id, index })),
     excludedIds: [...services.excludedIds],
+    nodeIds: [...services.nodeIds],
     grantMs: services.grantMs,
   };
 }
@@ -26,6 +27,7 @@ export function setAllocationsToProto(command: SetAllocations): pb.SetAllocation
     put: command.put.map(allocationToProto),
     remove: [...command.remove],
     excluded: idsToProto(command.excludedIds),
+    nodes: idsToProto(command.nodeIds ?? null),
   };
 }
 
@@ -35,6 +37,7 @@ export function setAllocationsFromProto(command: pb.SetAllocations): SetAllocati
     put: command.put.map(allocationFromProto),
     remove: command.remove,
     excludedIds: command.excluded?.ids ?? null,
+    ...(command.nodes && { nodeIds: command.nodes.ids }),
   };
 }
 

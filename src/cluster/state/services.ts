@@ -47,6 +47,8 @@ export interface ServiceState {
   readonly revokedAt: ReadonlyMap<NodeId, Index>;
   /** Members that hold a Service VIP only if no other member can. */
   readonly excludedIds: readonly NodeId[];
+  /** Members that are Kubernetes nodes; others run no kube-proxy. Empty while none is known. */
+  readonly nodeIds: readonly NodeId[];
   /** No outstanding grant has more time left than this (rule G6). */
   readonly grantMs: Millis;
 }
@@ -56,6 +58,7 @@ export const noServices: ServiceState = {
   assignments: new Map(),
   revokedAt: new Map(),
   excludedIds: [],
+  nodeIds: [],
   grantMs: minGrantMs,
 };
 
@@ -66,6 +69,8 @@ export interface SetAllocations {
   readonly remove: readonly string[];
   /** Null leaves the list unchanged. */
   readonly excludedIds: readonly NodeId[] | null;
+  /** Absent leaves the list unchanged. */
+  readonly nodeIds?: readonly NodeId[];
 }
 
 export interface Reassignment {
@@ -88,7 +93,12 @@ export function withAllocations(services: ServiceState, command: SetAllocations)
   const allocations = new Map(services.allocations);
   for (const address of command.remove) allocations.delete(address);
   for (const allocation of command.put) allocations.set(allocation.address, allocation);
-  return { ...services, allocations, excludedIds: command.excludedIds ?? services.excludedIds };
+  return {
+    ...services,
+    allocations,
+    excludedIds: command.excludedIds ?? services.excludedIds,
+    nodeIds: command.nodeIds ?? services.nodeIds,
+  };
 }
 
 /** Skips the steps that were decided on a state which has changed since. */

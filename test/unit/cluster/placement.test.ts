@@ -96,6 +96,12 @@ test('an excluded host holds only what no other can', () => {
   assert.deepEqual(loads(settled(local, hosts), hosts), [4, 0]);
 });
 
+test('a member that is not a Kubernetes node holds nothing, even if all nodes are excluded', () => {
+  const hosts = hostsOf(2);
+  const services = { ...settled(allocated(4), hosts), excludedIds: ['n0'], nodeIds: ['n0'] };
+  assert.deepEqual(loads(settled(services, hosts), hosts), [4, 0]);
+});
+
 test('a snapshot keeps allocations, assignments and revocations', () => {
   const services = settled(settled(allocated(4), hostsOf(1)), hostsOf(2));
   assert.equal(services.revokedAt.size, 1);

@@ -30,6 +30,7 @@ const config: ControllerConfig = {
   vips: [],
   backends: [],
   excludedIds: [],
+  nodeIds: [],
 };
 
 function page(names: readonly string[], next = ''): object {
