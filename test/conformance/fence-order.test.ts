@@ -93,8 +93,8 @@ function assertOrder(...expected: readonly string[]): void {
 test('both fences and steering are available, and the host is not degraded', async () => {
   fence.arm(VIPS);
 
-  assert.deepEqual(fence.standing(), ['ebpf', 'nft']);
   assert.deepEqual(fence.gaps(), []);
+  assert.deepEqual(fence.standing(), ['ebpf', 'nft']);
   assert.equal(run('nft list table netdev holdfast').includes('hook egress'), hasEgressHook);
   assert.equal(createSteering().gap(), null);
   const gaps = await probeGuards(UNIT_RIGHTS);

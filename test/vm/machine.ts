@@ -45,7 +45,7 @@ const kernelWords = ['console=ttyS0', 'quiet', 'panic=-1', 'random.trust_cpu=on'
 export interface Job {
   /** Default: 6.1. */
   readonly kernel?: KernelSeries;
-  /** Default: 2. On a busy host one is faster, because virtual CPUs spin waiting for each other. */
+  /** Default: 2. With one, the guest's clock counts instructions: host load causes no timeouts. */
   readonly cpus?: number;
   /** Lines of sh(1), run as root in the machine. */
   readonly script: string;
@@ -113,16 +113,8 @@ async function boot(job: Job, kernel: Kernel, directory: string): Promise<Ending
 function machineArguments(kernel: Kernel, directory: string, cpus: number): string[] {
   return [
     ...['--pdeathsig', 'KILL', 'qemu-system-x86_64'],
-    ...[
-      '-accel',
-      'tcg,thread=multi',
-      '-cpu',
-      'qemu64,+rdrand,+ssse3,+sse4.1,+sse4.2,+popcnt',
-      '-smp',
-      String(cpus),
-      '-m',
-      '2048',
-    ],
+    ...(cpus === 1 ? ['-accel', 'tcg', '-icount', 'shift=1'] : ['-accel', 'tcg,thread=multi']),
+    ...['-cpu', 'qemu64,+rdrand,+ssse3,+sse4.1,+sse4.2,+popcnt', '-smp', `${cpus}`, '-m', '2048'],
     ...['-nodefaults', '-no-user-config', '-display', 'none', '-no-reboot'],
     ...['-kernel', join(kernel.path, 'boot', `vmlinuz-${kernel.version}`)],
     ...['-initrd', initramfs(kernel, directory)],
