@@ -14,6 +14,7 @@ import { kubernetesVersion } from './binaries.ts';
 import { ApiClient, type Credentials, createReader, failures } from './client.ts';
 import { KubernetesCluster } from './cluster.ts';
 import type { KubernetesNode } from './node.ts';
+import { serviceScenarios } from './service-scenarios.ts';
 import { KubectlSessions } from './sessions.ts';
 
 type Backend = FrontendStatus['backends'][number];
@@ -213,7 +214,7 @@ scenario('an etcd outage on all servers evicts none and resets no connection', a
   assert.equal((await client.finish()).reconnects, 0);
 });
 
-// Last, because it leaves anonymous access disabled.
+// Anonymous access stays disabled from here on.
 scenario(
   'without anonymous access all stay up, and credentials restore readiness',
   async (holder) => {
@@ -239,3 +240,6 @@ scenario(
     await untilBackends(holder, 'up with 200', (it) => it.state === 'up' && /200/.test(it.reason));
   },
 );
+
+// Last, because they leave the API servers stopped.
+for (const [name, run] of Object.entries(serviceScenarios)) scenario(name, () => run(cluster));
