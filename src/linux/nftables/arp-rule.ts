@@ -17,8 +17,16 @@ import type { VipPlacement } from '../../vip/ports.ts';
 import { type Gap, gapOf } from '../fence/guard-gap.ts';
 import { acceptAnyWayBack } from '../host/reverse-path.ts';
 import { changeSetting, readSetting } from '../host/settings.ts';
+import { NetlinkSocket } from '../netlink/socket.ts';
 import { rawNow } from '../process/clock.ts';
-import { nftInterface, nftSync, removeTable, replaceTable, tableExists } from './nft.ts';
+import {
+  hasTable,
+  NETLINK_NETFILTER,
+  nftInterface,
+  nftSync,
+  removeTable,
+  replaceTable,
+} from './nft.ts';
 
 const ARP_ANNOUNCE = 'net/ipv4/conf/all/arp_announce';
 /** "Always use the best local address for this target" (ip-sysctl of the kernel). */
@@ -27,6 +35,8 @@ const BEST_LOCAL_ADDRESS = 2;
 const RETRY_MS: Millis = 10_000;
 
 export class WeakHostRule {
+  /** Kept open: closing a netfilter socket waits for any nftables commit in progress. */
+  readonly #netfilter = new NetlinkSocket(NETLINK_NETFILTER);
   /** The rules in force as this process set them; the kernel has them while the table exists. */
   #body: string | null = null;
   #refused: { readonly body: string; readonly gap: Gap; readonly retryAt: Millis } | null = null;
@@ -41,11 +51,11 @@ export class WeakHostRule {
     this.#announces = body === '' ? null : askInOwnName();
     acceptAnyWayBack(vips);
     if (this.#refused?.body === body && rawNow() < this.#refused.retryAt) return;
-    if (this.#body === body && tableExists('arp') === (body !== '')) return;
+    if (this.#body === body && hasTable(this.#netfilter, 'arp') === (body !== '')) return;
     this.#refused = null;
     this.#body = null;
     if (body !== '') this.#replace(body);
-    else if (tableExists('arp')) nftSync(removeTable('arp'));
+    else if (hasTable(this.#netfilter, 'arp')) nftSync(removeTable('arp'));
     if (this.#refused === null) this.#body = body;
   }
 

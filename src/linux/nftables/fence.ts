@@ -37,7 +37,6 @@ import {
   replaceTable,
   setIsEmpty,
   TABLE,
-  tableExists,
 } from './nft.ts';
 import { endKeepers, KEPT_TABLE, keepTable } from './table-owner.ts';
 
@@ -241,7 +240,7 @@ export class NftFence implements HostFence {
       this.#send(SHUT_PORT);
       return;
     }
-    const stands = tableExists('netdev');
+    const stands = hasTable(this.#netfilter, 'netdev');
     if (!stands && !this.#kept) return;
     for (let attempt = 0; attempt < SHUT_ATTEMPTS; attempt++) {
       this.#send(SHUT_PORT);
