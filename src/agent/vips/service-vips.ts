@@ -28,6 +28,10 @@ export interface ServiceProblem {
   readonly reason: string;
 }
 
+function needsEbpf(error: unknown): string {
+  return `Service VIPs need eBPF (see \`holdfast doctor\`): ${describeError(error)}`;
+}
+
 export class ServiceVips implements GrantHolder {
   readonly #deps: ServiceVipsDeps;
   #responder: Responder | null = null;
@@ -35,6 +39,7 @@ export class ServiceVips implements GrantHolder {
   #places: PoolPlaces | null = null;
   #assigned: readonly GrantedVip[] = [];
   #state: ClusterState = emptyState;
+  #sweepFailure: string | null = null;
   #failure: { readonly reason: string; readonly retryAt: Millis } | null = null;
 
   constructor(deps: ServiceVipsDeps) {
@@ -43,7 +48,15 @@ export class ServiceVips implements GrantHolder {
 
   /** Removes a previous agent's responder, whose grant may still be valid (rule G4). */
   start(): void {
-    this.#deps.responders?.sweep();
+    try {
+      this.#deps.responders?.sweep();
+    } catch (error) {
+      this.#sweepFailure = needsEbpf(error);
+    }
+  }
+
+  controlsKernel(): boolean {
+    return this.#sweepFailure === null;
   }
 
   assign(vips: readonly GrantedVip[], state: ClusterState): void {
@@ -82,6 +95,9 @@ export class ServiceVips implements GrantHolder {
 
   /** What this host cannot hold, and why. */
   problems(): readonly ServiceProblem[] {
+    if (this.#sweepFailure !== null && this.#state.spec.pools !== undefined) {
+      return [{ subject: allVips, reason: this.#sweepFailure }];
+    }
     if (this.#failure !== null) return [{ subject: allVips, reason: this.#failure.reason }];
     const pools = this.#places?.refusedPools ?? new Map<string, string>();
     const vips = this.#granted?.refused().filter(({ pool }) => !pools.has(pool)) ?? [];
@@ -138,8 +154,7 @@ export class ServiceVips implements GrantHolder {
     try {
       return this.#deps.responders?.create() ?? null;
     } catch (error) {
-      const reason = `Service VIPs need eBPF (see \`holdfast doctor\`): ${describeError(error)}`;
-      this.#fail(reason, Number.POSITIVE_INFINITY);
+      this.#fail(needsEbpf(error), Number.POSITIVE_INFINITY);
       return null;
     }
   }

@@ -34,6 +34,11 @@ export interface GrantHolder {
   extend(deadline: Millis): void;
   /** Addresses and pool names that this host cannot hold now. Called for each heartbeat. */
   refusals(): readonly string[];
+  /**
+   * False if a previous agent's VIPs could not be removed. The member then reports nothing, so
+   * that the leader waits for that agent's grant to expire.
+   */
+  controlsKernel?(): boolean;
 }
 
 export interface GrantsDeps extends GrantorDeps {
@@ -123,6 +128,7 @@ export class Grants {
 
   /** Reports without waiting for a heartbeat. Raft treats the repeated ack as a duplicate. */
   #report({ role, selfId, term }: ClusterView): void {
+    if (!this.#mayReport()) return;
     if (role === 'leader') {
       this.grantor.request(selfId, this.#request());
       this.#accept(this.grantor.latest(selfId));
@@ -130,13 +136,17 @@ export class Grants {
   }
 
   #withGrant(message: Message): Message {
-    if (message.type === 'heartbeat-reply') {
+    if (message.type === 'heartbeat-reply' && this.#mayReport()) {
       this.#lastAck = message;
       return { ...message, grantRequest: this.#request() };
     }
     if (message.type !== 'heartbeat') return message;
     const grant = this.grantor.latest(message.to);
     return grant === undefined ? message : { ...message, grant };
+  }
+
+  #mayReport(): boolean {
+    return this.#deps.holder.controlsKernel?.() !== false;
   }
 
   #request(): GrantRequest {

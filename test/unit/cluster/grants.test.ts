@@ -12,7 +12,10 @@ import type { Grant, GrantRequest } from '../../../src/raft/message.ts';
 import { pool } from '../../sim/services.ts';
 
 /** A follower's process, which has made its request at 0 on its clock. */
-function follower(seed: number): { request: GrantRequest; deadlineBy: (grant: Grant) => number } {
+function follower(
+  seed: number,
+  controlsKernel = true,
+): { request: GrantRequest; deadlineBy: (grant: Grant) => number } {
   const state = { ...emptyState, spec: { ...emptyState.spec, pools: [pool] } };
   const envelope = { from: 'a', to: 'b', term: 1, round: 1 };
   let request: GrantRequest | undefined;
@@ -30,6 +33,7 @@ function follower(seed: number): { request: GrantRequest; deadlineBy: (grant: Gr
         deadline = until;
       },
       refusals: () => [],
+      controlsKernel: () => controlsKernel,
     },
     send: (message) => {
       if (message.type === 'heartbeat-reply') request = message.grantRequest;
@@ -62,6 +66,10 @@ test('the slowest clock ends a grant before the fastest leader reassigns', () =>
   const onLeaderClock = (deadlineBy(grant) / (1 - clockDrift)) * (1 + clockDrift);
   assert.ok(!ledger.hasExpired('a', onLeaderClock));
   assert.ok(ledger.hasExpired('a', onLeaderClock + 1));
+});
+
+test('an agent that cannot remove the VIPs of its predecessor reports nothing', () => {
+  assert.throws(() => follower(1, false), /the request is missing/);
 });
 
 test('a restarted agent ignores a grant for the previous process', () => {
