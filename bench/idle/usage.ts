@@ -25,7 +25,7 @@ export function usageOf(daemons: readonly Child[]): Usage {
 }
 
 /** The scheduler's own count in ns, of each thread: the clock's ticks flatter who wakes often. */
-function cpuSecondsOf(pid: number): number {
+export function cpuSecondsOf(pid: number): number {
   const threads = readdirSync(`/proc/${pid}/task`);
   const counts = threads.map((id) => readFileSync(`/proc/${pid}/task/${id}/schedstat`, 'utf8'));
   return sum(counts.map((text) => Number(text.split(' ')[0]))) / 1e9;
