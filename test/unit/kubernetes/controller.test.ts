@@ -90,7 +90,7 @@ class Fixture {
 
   async run(seconds: number): Promise<void> {
     for (let i = 0; i < seconds; i++) {
-      this.clock.advance(1_000);
+      await this.clock.advance(1_000);
       await setImmediate();
     }
   }

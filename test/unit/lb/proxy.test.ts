@@ -343,7 +343,7 @@ async function askTimes(proxy: Balance, times: number): Promise<Record<string, n
 }
 
 suite('established connections', () => {
-  test('are reset when connections to their backend are refused `fall` times', async () => {
+  test('are kept when their backend closes its listener, as in a graceful shutdown', async () => {
     const a = listening('a');
     const b = new Backend('b');
     await withProxy([a.backend, b], async (proxy) => {
@@ -352,12 +352,15 @@ suite('established connections', () => {
       const client = await proxy.connect();
       const there = a.accepted();
       client.write('watch');
-      (await there).resume();
+      const server = (await there).resume();
       a.backend.refuse();
 
-      assert.equal(await errorOf(client), 'ECONNRESET');
       const report = await proxy.states('down', 'up');
       assert.equal(report.backends[0]?.reason, 'connect refused');
+      await sleep(20 * TCP_CHECK.intervalMs);
+      server.end('last event');
+      assert.equal(await readAll(client), 'last event');
+      client.end();
       await proxy.report(({ backends }) => backends[0]?.connections === 0);
     });
   });

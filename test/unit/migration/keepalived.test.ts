@@ -114,7 +114,7 @@ test('an instance of IPv6 speaks version 3, and others the version of the file',
 const wrong: readonly (readonly [text: string, line: number, why: RegExp])[] = [
   ['vrrp_instance x {\n interface eth0\n', 1, /not closed/],
   ['}\n', 1, /unmatched \}/],
-  [`{`, 1, /behind nothing/],
+  [`{`, 1, /no keyword before/],
   [instance('priority high'), 4, /priority of VI_1 must be a number from 1 to 255/],
   [instance('advert_int 1s'), 4, /advert_int/],
   [instance('virtual_ipaddress {\n  vip.example\n }'), 5, /an IP address/],
