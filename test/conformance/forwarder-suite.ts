@@ -615,6 +615,7 @@ function emptying(bench: Bench): void {
     await reset(10);
 
     assert.equal(await open[echoes.indexOf('there?')]?.ended(), 'reset');
+    await world.forwarder.clear();
   });
 }
 
