@@ -214,12 +214,12 @@ scenario('an etcd outage on all servers evicts none and resets no connection', a
   assert.equal((await client.finish()).reconnects, 0);
 });
 
-// Anonymous access stays disabled from here on.
 scenario(
   'without anonymous access all stay up, and credentials restore readiness',
   async (holder) => {
     const { system } = holder;
-    await cluster.kubectl('delete', 'clusterrolebinding', 'system:public-info-viewer');
+    const viewer = 'system:public-info-viewer';
+    await cluster.kubectl('delete', 'clusterrolebinding', viewer);
     await untilBackends(
       holder,
       'up with 403',
@@ -238,6 +238,10 @@ scenario(
     await holder.write('/root/spec.json', JSON.stringify(document));
     await system.sh('holdfast apply -f /root/spec.json --yes');
     await untilBackends(holder, 'up with 200', (it) => it.state === 'up' && /200/.test(it.reason));
+
+    // The kubelet's liveness probes are anonymous, so it would soon restart the API servers.
+    const grant = [`--clusterrole=${viewer}`, '--group=system:unauthenticated'];
+    await cluster.kubectl('create', 'clusterrolebinding', viewer, ...grant);
   },
 );
 
