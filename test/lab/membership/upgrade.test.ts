@@ -102,7 +102,7 @@ async function noWayBack(scene: Scene, older: string): Promise<void> {
   joiner.program = older;
   const outcome = await joiner.cli([...cluster.joinArgs(joiner, holder)]);
   assert.equal(outcome.code, 1, failure(outcome));
-  const tooOld = `the cluster is at format ${formatVersion}; this version knows ${olderFormat}`;
+  const tooOld = `the cluster uses format ${formatVersion}; this version supports ${olderFormat}`;
   assert.match(outcome.stderr, new RegExp(`^holdfast: ${tooOld}`, 'm'));
 }
 
