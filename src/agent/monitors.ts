@@ -11,7 +11,6 @@ import { isSpeaker } from '../cluster/state/roles.ts';
 import { memberById } from '../cluster/state/state.ts';
 import type { GuardStatus } from '../cluster/status/document.ts';
 import type { LbController } from '../lb/controller.ts';
-import type { FrontendView } from '../lb/ports.ts';
 import type { PeerView } from '../rpc/raft/transport.ts';
 import { Availability } from './availability/availability.ts';
 import { catchAndLog } from './catch-and-log.ts';
@@ -21,8 +20,6 @@ import { FlapDetector } from './flapping.ts';
 import { LeaderLiveness } from './leader-liveness.ts';
 import type { LocalVips } from './vips/local-vips.ts';
 import { connectOnce } from './vips/reachability.ts';
-
-const isRelayed = ({ dataPath }: FrontendView): boolean => dataPath === 'relay';
 
 export interface MonitorDeps {
   readonly clock: Clock;
@@ -63,7 +60,8 @@ export class Monitors {
       },
       connect: async (address: string, port: number, timeoutMs: Millis) => {
         const why = await connectOnce(clock, address, port, timeoutMs);
-        if (why !== null || !this.#isLedHere(address)) return why;
+        if (why !== null || vips.vip.holds(address)) return why;
+        // A member may balance its own clients, so a connection does not prove there is a holder.
         const reason = await parts.wrongOnLink(address);
         return reason === null ? null : { reason };
       },
@@ -91,13 +89,6 @@ export class Monitors {
   async stop(): Promise<void> {
     this.availability.stop();
     await this.#parts.recorder.close();
-  }
-
-  /** Where members relay, clients on this host need no holder, and do not notice if it is gone. */
-  #isLedHere(address: string): boolean {
-    const { vips, lb } = this.#parts;
-    const isHeld = vips.vip.view().some((vip) => vip.address === address && vip.heldHere);
-    return !isHeld && lb.view().some((each) => each.address === address && isRelayed(each));
   }
 
   async #remember(version: string): Promise<void> {

@@ -1,13 +1,14 @@
 /** For how long an address did not answer, as every member says it, and whose trouble it was. */
 import assert from 'node:assert/strict';
 import type { UnansweredStatus } from '../../../src/cluster/status/document.ts';
-import { statusOf } from '../harness/agent-view.ts';
+import { relaying, statusOf } from '../harness/agent-view.ts';
 import { lasting, until } from '../harness/clock.ts';
 import { metric, metricsOf } from '../harness/endpoints.ts';
 import type { Host } from '../harness/host.ts';
 import { scenarios } from '../harness/scene.ts';
 
-const scenario = scenarios({});
+// By then every member has seen its first API server, before which no outage is recorded.
+const scenario = scenarios({ prepare: relaying });
 
 async function unansweredOf(host: Host): Promise<UnansweredStatus> {
   const { vips } = await statusOf(host);
