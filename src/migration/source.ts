@@ -10,10 +10,23 @@ export interface Place {
   readonly line: number;
 }
 
-/** Something of the old tool that is not carried over as it is. */
+/** A finding: a directive of the old tool that is neither translated exactly nor harmless. */
 export interface Remark extends Place {
+  /** The directive's keyword or name. Never its value, which may be a secret. */
   readonly what: string;
   readonly why: string;
+  /** Affects traffic or access: `migrate run` refuses until the user accepts it. */
+  readonly blocking?: boolean;
+}
+
+/** A finding that affects traffic or access, or whose effect is unknown. */
+export function blocker({ file, line }: Place, what: string, why: string): Remark {
+  return { file, line, what, why, blocking: true };
+}
+
+/** A finding that clients do not notice. */
+export function note({ file, line }: Place, what: string, why: string): Remark {
+  return { file, line, what, why, blocking: false };
 }
 
 /** Longer files are somebody's mistake: the largest real ones have a few thousand lines. */
