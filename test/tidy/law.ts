@@ -49,7 +49,7 @@ export const law: readonly Room[] = [
   },
   {
     room: 'cluster',
-    may: ['base', 'raft', 'proto/gen/state.ts', 'zod', '@bufbuild/protobuf/wire'],
+    may: ['base', 'raft', 'type bgp', 'proto/gen/state.ts', 'zod', '@bufbuild/protobuf/wire'],
     why: 'runs unchanged in the simulator, so the world comes in through the ports it declares',
   },
   {
@@ -129,6 +129,12 @@ export const law: readonly Room[] = [
     ],
     why: 'a separate process that changes the cluster only through messages to the agent',
   },
+  { room: 'bgp', may: ['base'], why: 'pure codecs and state machines; sockets are injected' },
+  {
+    room: 'bgp/main.ts',
+    may: ['linux/process', 'linux/sockets'],
+    why: 'the composition root of the BGP process',
+  },
   { room: 'vip', may: ['base'], why: 'usable with any owner of leadership, testable without root' },
   {
     room: 'lb',
@@ -171,7 +177,9 @@ export const law: readonly Room[] = [
       'type vip',
       'type lb',
       'type migration',
+      'type bgp',
       'koffi',
+      'node:dgram',
       'node:fs',
       'node:fs/promises',
       'node:net',
@@ -323,7 +331,7 @@ export const bannedInSources: readonly Banned[] = [
   { pattern: /\bconsole\./, except: ['cli'], why: 'log by a Logger' },
   {
     pattern: /\bprocess\.exit\(/,
-    except: ['main.ts', 'proxy-process/main.ts', 'kubernetes/main.ts'],
+    except: ['main.ts', 'proxy-process/main.ts', 'kubernetes/main.ts', 'bgp/main.ts'],
     why: 'main.ts owns the exit code',
   },
   { pattern: /child_process/, except: ['linux'], why: 'programs are run by src/linux alone' },

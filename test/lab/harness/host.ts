@@ -30,6 +30,8 @@ export interface Fetched {
 
 export interface HostOptions {
   readonly ipv6: boolean;
+  /** The host is in a subnet of its own. */
+  readonly routed?: boolean;
   /** Put before the command that starts the agent. */
   readonly agentWrapper?: readonly string[];
   /** The agent sees a wall clock of its own: {@link Host.setWallClock}. */
@@ -53,6 +55,9 @@ export class Host {
   readonly mac: string;
   readonly address: string;
   readonly address6: string | null;
+  /** The router's addresses in this host's subnet; they exist in a routed lab only. */
+  readonly gateway: string;
+  readonly gateway6: string;
   #dataDir: string;
   #disk: Disk | null = null;
   /** The program that runs here. */
@@ -65,12 +70,15 @@ export class Host {
   #agent: Child | null = null;
 
   constructor(footprint: Footprint, name: string, number: number, options: HostOptions) {
-    const { ipv6, agentWrapper = [], ownClock = false } = options;
+    const { ipv6, routed = false, agentWrapper = [], ownClock = false } = options;
     this.name = name;
     this.namespace = `${footprint.prefix}${name}`;
     this.mac = `02:00:00:4d:00:0${number}`;
-    this.address = `10.77.0.${10 + number}`;
-    this.address6 = ipv6 ? `fd77::${10 + number}` : null;
+    this.address = routed ? `10.78.${number}.2` : `10.77.0.${10 + number}`;
+    const address6 = routed ? `fd78:${number}::2` : `fd77::${10 + number}`;
+    this.address6 = ipv6 ? address6 : null;
+    this.gateway = `10.78.${number}.1`;
+    this.gateway6 = `fd78:${number}::1`;
     this.directory = join(footprint.directory, name);
     this.#dataDir = join(this.directory, 'data');
     mkdirSync(this.directory, { recursive: true });

@@ -10,6 +10,7 @@ import type { DiskKind } from './disk.ts';
 import { Switch } from './faults.ts';
 import { Host } from './host.ts';
 import { inNamespace } from './namespace.ts';
+import { splitIntoSubnets, uplinkPort } from './router.ts';
 import { must } from './shell.ts';
 import {
   atExit,
@@ -26,6 +27,11 @@ export interface LabOptions {
   readonly hosts?: number;
   /** Gives everybody an IPv6 address and the lab a second VIP. */
   readonly ipv6?: boolean;
+  /**
+   * Puts each host and the client in a subnet of its own, behind one router. The observer and
+   * faults between pairs of hosts do not work there; `cut` and `unplug` do.
+   */
+  readonly routed?: boolean;
   /** Gives each host's data directory a disk of its own. */
   readonly disks?: DiskKind;
   /** The launcher of the Holdfast that the hosts run at first (default: the built one). */
@@ -82,6 +88,7 @@ export function secondPort(host: string): string {
 
 export async function createLab(options: LabOptions = {}): Promise<Lab> {
   const { hosts = 3, ipv6 = false, disks, bpf = true, ownClocks = false } = options;
+  const { routed = false } = options;
   const agentWrapper = bpf ? [] : [process.execPath, withoutBpf];
   requireRoot();
   sweepDeadLabs();
@@ -94,16 +101,16 @@ export async function createLab(options: LabOptions = {}): Promise<Lab> {
   try {
     mkdirSync(footprint.directory, { recursive: true, mode: 0o755 });
     const names = [...Array.from({ length: hosts }, (_, i) => `n${i + 1}`), 'client'];
-    const stations = names.map(
-      (name, i) => new Host(footprint, name, i + 1, { ipv6, agentWrapper, ownClock: ownClocks }),
-    );
+    const hostOptions = { ipv6, routed, agentWrapper, ownClock: ownClocks };
+    const stations = names.map((name, i) => new Host(footprint, name, i + 1, hostOptions));
     const switchNamespace = `${footprint.prefix}switch`;
     await wire(switchNamespace, stations, ipv6);
+    if (routed) await splitIntoSubnets(switchNamespace, stations);
     for (const station of stations) station.program = options.program ?? station.program;
     if (disks !== undefined) {
       await Promise.all(stations.slice(0, hosts).map((host) => host.useDisk(disks)));
     }
-    return assemble({ footprint, stations, switchNamespace, ipv6, forget });
+    return assemble({ footprint, stations, switchNamespace, ipv6, routed, forget });
   } catch (error) {
     tearDown(footprint);
     forget();
@@ -134,10 +141,11 @@ interface Parts {
   readonly stations: readonly Host[];
   readonly switchNamespace: string;
   readonly ipv6: boolean;
+  readonly routed: boolean;
   readonly forget: () => void;
 }
 
-function assemble({ footprint, stations, switchNamespace, ipv6, forget }: Parts): Lab {
+function assemble({ footprint, stations, switchNamespace, ipv6, routed, forget }: Parts): Lab {
   const hosts = stations.slice(0, -1);
   const client = stations.at(-1);
   if (client === undefined) throw new Error('a lab without a client');
@@ -151,7 +159,7 @@ function assemble({ footprint, stations, switchNamespace, ipv6, forget }: Parts)
     client,
     switch: new Switch(
       switchNamespace,
-      stations.map(({ name }) => name),
+      stations.flatMap(({ name }) => (routed ? [name, uplinkPort(name)] : [name])),
     ),
     switchNamespace,
     vips: ipv6 ? [vip4, vip6] : [vip4],

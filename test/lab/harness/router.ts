@@ -4,6 +4,7 @@
  */
 import { mkdirSync } from 'node:fs';
 import { join } from 'node:path';
+import type { Host } from './host.ts';
 import type { Lab } from './lab.ts';
 import { inNamespace } from './namespace.ts';
 import type { Pod } from './pods.ts';
@@ -107,12 +108,49 @@ export async function addRouter(
 /** The router becomes the host's way to everywhere, in each family in which it has an address. */
 export async function defaultRoute(
   host: { readonly namespace: string; readonly address6: string | null },
-  router: Router,
+  router: Pick<Router, 'address' | 'address6'>,
 ): Promise<void> {
   await batch(host.namespace, [
     `route replace default via ${router.address}`,
     ...(host.address6 === null ? [] : [`route replace default via ${router.address6}`]),
   ]);
+}
+
+/** The router of a routed lab. Its interfaces are named after the hosts. */
+export const coreNamespace = (switchNamespace: string): string => `${switchNamespace}core`;
+export const coreLoopback = '10.78.0.1';
+export const uplinkPort = (host: string): string => `${host}-uplink`;
+
+/** Gives each host its own bridge, so that the router keeps its carrier when a cable is pulled. */
+export async function splitIntoSubnets(
+  switchNamespace: string,
+  hosts: readonly Host[],
+): Promise<void> {
+  const namespace = coreNamespace(switchNamespace);
+  const hashByPort = [4, 6].map((family) => `net.ipv${family}.fib_multipath_hash_policy=1`);
+  await must(['ip', 'netns', 'add', namespace]);
+  await must(inNamespace(namespace, ['sysctl', '-qw', ...routerSettings, ...hashByPort]));
+  await batch(
+    switchNamespace,
+    hosts.flatMap(({ name }) => [
+      `link add br-${name} up type bridge stp_state 0 forward_delay 0 mcast_snooping 0`,
+      `link add ${uplinkPort(name)} type veth peer name ${name} netns ${namespace}`,
+      `link set ${uplinkPort(name)} master br-${name} up`,
+      `link set ${name} master br-${name}`,
+    ]),
+  );
+  await batch(namespace, [
+    'link set lo up',
+    `addr add ${coreLoopback}/32 dev lo`,
+    ...hosts.flatMap(({ name, gateway, gateway6 }) => [
+      `addr add ${gateway}/24 dev ${name}`,
+      `addr add ${gateway6}/64 dev ${name} nodad`,
+      `link set ${name} up`,
+    ]),
+  ]);
+  await Promise.all(
+    hosts.map((host) => defaultRoute(host, { address: host.gateway, address6: host.gateway6 })),
+  );
 }
 
 const withoutPrefix = (address: string): string => address.replace(/\/.*/, '');
