@@ -45,6 +45,8 @@ const FENCE_RETRY_MS: Millis = 1000;
 const TIDY_AFTER_MS: Millis = 100;
 /** Two refreshes may be missed before the kernel drops an address that is still leased. */
 const SPARE_LIFETIME_SECONDS = 2;
+/** Refreshing an address costs less than adding and announcing it. */
+const REFRESH_BATCH_SIZE = 4 * BATCH_SIZE;
 
 /** Reasons that come from here alone, in words for log and status. */
 const LEASE_OVER = 'the lease has expired';
@@ -125,6 +127,7 @@ export class VipController {
   #dropTimer: Timer | null = null;
   #tidyTimer: Timer | null = null;
   #batchTimer: Timer | null = null;
+  #refreshTimer: Timer | null = null;
 
   constructor(parts: VipControllerParts) {
     this.#parts = parts;
@@ -432,9 +435,8 @@ export class VipController {
   }
 
   #keep(vips: readonly VipPlacement[], links: readonly Link[]): void {
-    const { clock, table } = this.#parts;
-    if (vips.length > 0 && clock.now() >= this.#refreshAt) {
-      for (const error of table.put(vips, this.#lifetimeSeconds()).values()) throw error;
+    if (this.#parts.clock.now() >= this.#refreshAt && this.#refreshTimer === null) {
+      this.#refresh(vips);
     }
     for (const vip of vips) {
       const link = links.find(({ name }) => name === vip.interface);
@@ -444,10 +446,29 @@ export class VipController {
     }
   }
 
+  /** Extends the lifetimes of those that are still held, one batch per turn. */
+  #refresh(vips: readonly VipPlacement[]): void {
+    const { clock, table } = this.#parts;
+    const batch = vips
+      .slice(0, REFRESH_BATCH_SIZE)
+      .flatMap(({ address }) => this.#held.get(address)?.vip ?? []);
+    if (batch.length > 0) {
+      for (const error of table.put(batch, this.#lifetimeSeconds()).values()) throw error;
+    }
+    if (vips.length <= REFRESH_BATCH_SIZE) return;
+    this.#refreshTimer = clock.after(BATCH_PAUSE_MS, () => {
+      this.#refreshTimer = null;
+      if (this.#isSafe()) this.#refresh(vips.slice(REFRESH_BATCH_SIZE));
+      else this.#pass();
+    });
+  }
+
   /** Lets go of everything. Whatever fails, the rest is tried; then the first failure is thrown. */
   #letGo(reason: string): void {
     const { fence, table } = this.#parts;
     this.#batchTimer?.cancel();
+    this.#refreshTimer?.cancel();
+    this.#refreshTimer = null;
     this.#dropTimer?.cancel();
     this.#dropTimer = null;
     this.#nextPassAt = Number.NEGATIVE_INFINITY;

@@ -46,7 +46,7 @@ export function placeVip(
 function linksNear(address: string, links: readonly Link[]): readonly Link[] {
   const near = links.filter((link) => !link.loopback && isNear(address, link));
   const own = near.filter((link) =>
-    isNear(address, { addresses: link.addresses.filter((each) => each.address !== address) }),
+    indexOf(link).subnets.some((each) => each.address !== address && contains(each, address)),
   );
   return own.length > 0 ? own : near;
 }
@@ -68,8 +68,9 @@ export function otherPlaces(
     );
 }
 
-const reaches = (vip: string, link: Link): boolean =>
-  isNear(vip, link) || link.addresses.some(({ address }) => address === vip);
+/** Whether the address is in a subnet of the link, or configured on it. */
+export const reaches = (vip: string, link: Link): boolean =>
+  isNear(vip, link) || indexOf(link).all.has(vip);
 
 interface Choice {
   readonly family: IpFamily;
@@ -146,11 +147,30 @@ export function linkTrouble(name: string, links: readonly Link[]): string | null
 
 /** Whether the VIP is in a subnet of the link: /32 and /128, other VIPs among them, make none. */
 export function isNear(address: string, link: Pick<Link, 'addresses'>): boolean {
-  return link.addresses.some(
-    ({ address: network, prefixLength }) =>
-      prefixLength < (ipFamily(network) === 4 ? 32 : 128) &&
-      inSubnet(address, network, prefixLength),
-  );
+  return indexOf(link).subnets.some((subnet) => contains(subnet, address));
+}
+
+type Addresses = Link['addresses'];
+
+interface AddressIndex {
+  readonly all: ReadonlySet<string>;
+  readonly subnets: Addresses;
+}
+
+/** A holder's link lists every VIP, so scanning it once per VIP would be quadratic. */
+const indexes = new WeakMap<Addresses, AddressIndex>();
+
+function indexOf({ addresses }: Pick<Link, 'addresses'>): AddressIndex {
+  const index = indexes.get(addresses) ?? {
+    all: new Set(addresses.map(({ address }) => address)),
+    subnets: addresses.filter((it) => it.prefixLength < (it.address.includes(':') ? 128 : 32)),
+  };
+  indexes.set(addresses, index);
+  return index;
+}
+
+function contains(subnet: Addresses[number], address: string): boolean {
+  return inSubnet(address, subnet.address, subnet.prefixLength);
 }
 
 function outside(address: string, link: Link): string {

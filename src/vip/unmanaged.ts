@@ -15,17 +15,20 @@ export function unmanagedOf(
   links: readonly Link[],
   ours: readonly VipPlacement[],
 ): readonly UnmanagedVip[] {
-  return links.flatMap(({ name, addresses }) =>
-    vips.flatMap((address) => {
-      const here = addresses.filter((each) => each.address === address);
-      const own = ours.filter((vip) => vip.address === address && vip.interface === name).length;
+  const oursByAddress = Map.groupBy(ours, ({ address }) => address);
+  return links.flatMap(({ name, addresses }) => {
+    const byAddress = Map.groupBy(addresses, ({ address }) => address);
+    return vips.flatMap((address) => {
+      const here = byAddress.get(address);
+      if (here === undefined) return [];
+      const own = oursByAddress.get(address)?.filter((vip) => vip.interface === name).length ?? 0;
       // Ours has the longest prefix there is.
       const foreign = here.sort((a, b) => a.prefixLength - b.prefixLength);
       return foreign
         .slice(0, Math.max(0, here.length - own))
         .map(({ prefixLength }) => ({ address, interface: name, prefixLength }));
-    }),
-  );
+    });
+  });
 }
 
 /** What a person is to do about it; @param files that name the address */

@@ -64,6 +64,21 @@ function fenceSuite(suite: FenceSuite): void {
       assert.deepEqual(await answers(), []);
     });
 
+    test('fences 1,024 VIPs of both families', async () => {
+      const more = Array.from({ length: 511 }, (_, at) => [
+        { address: `10.79.${at >> 8}.${at & 255}`, interface: 'eth0' },
+        { address: `fd79::${at + 1}`, interface: 'eth0' },
+      ]);
+      fence.arm([...more.flat(), ...VIPS]);
+      assert.deepEqual(await answers(), []);
+      assert.deepEqual(await announce(), { taken: [false, false, false], arrived: [] });
+      assert.equal(await learnsHolder(), true);
+
+      fence.open(rawNow() + 60_000);
+      assert.deepEqual(await answers(), EVERY_ANSWER);
+      assert.deepEqual(await answersElsewhere(), []);
+    });
+
     test('shut() closes at once, and leaves other addresses of the host alone', async () => {
       fence.arm(VIPS);
       fence.open(rawNow() + 60_000);

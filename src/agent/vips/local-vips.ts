@@ -4,7 +4,6 @@
  */
 import { atBeat, type Clock, type Millis, type Timer } from '../../base/clock.ts';
 import { nowhere } from '../../base/interface-selector.ts';
-import { inSubnet } from '../../base/ip.ts';
 import type { Logger } from '../../base/log.ts';
 import type { VipDuty } from '../../cluster/assign.ts';
 import type { VipHolder } from '../../cluster/duties.ts';
@@ -15,6 +14,7 @@ import type { ClusterView } from '../../cluster/view.ts';
 import type { AgentConfig } from '../../config/agent-config.ts';
 import type { HostFence } from '../../linux/fence/host-fence.ts';
 import { VipController } from '../../vip/controller.ts';
+import { reaches } from '../../vip/placement.ts';
 import type {
   AddressTable,
   AnnounceLink,
@@ -202,10 +202,7 @@ export class LocalVips implements VipHolder {
     const own = links
       .filter(({ name }) => carriers.has(name))
       .flatMap((link) => link.addresses.filter(({ address }) => !address.startsWith('fe80:')));
-    const isBeside = (link: Link): boolean =>
-      link.addresses.some((each) =>
-        own.some(({ address }) => inSubnet(address, each.address, each.prefixLength)),
-      );
+    const isBeside = (link: Link): boolean => own.some(({ address }) => reaches(address, link));
     const speaking = links.filter((link) => carriers.has(link.name) || isBeside(link));
     return speaking.flatMap(({ mac }) => (mac === null ? [] : [mac])).sort();
   }

@@ -28,6 +28,7 @@ const CONFIRM_AFTER_MS: Millis = 200;
 /** The holder's kernel answers in less than a millisecond. */
 const ANSWER_MS: Millis = 100;
 const CONNECT_MS: Millis = 500;
+const CONNECTS_AT_ONCE = 32;
 
 export interface ReachabilityParts {
   readonly clock: Clock;
@@ -133,13 +134,16 @@ export class Reachability {
   async #observe(view: ClusterView): Promise<readonly Observation[]> {
     const vips = this.#parts.vips();
     const answers = await this.#ask(vips, view);
-    return Promise.all(
-      vips.map(async ({ address }) => {
-        const wrong = wrongWith(address, answers.get(address) ?? [], view);
-        const failure = wrong === null ? await this.#connect(address, view) : { reason: wrong };
-        return { address, reached: failure === null, reason: '', ...failure };
-      }),
-    );
+    const observe = async ({ address }: VipPlacement): Promise<Observation> => {
+      const wrong = wrongWith(address, answers.get(address) ?? [], view);
+      const failure = wrong === null ? await this.#connect(address, view) : { reason: wrong };
+      return { address, reached: failure === null, reason: '', ...failure };
+    };
+    const observations: Observation[] = [];
+    for (let at = 0; at < vips.length && !this.#stopped; at += CONNECTS_AT_ONCE) {
+      observations.push(...(await Promise.all(vips.slice(at, at + CONNECTS_AT_ONCE).map(observe))));
+    }
+    return observations;
   }
 
   /** Who answers for each VIP, or why nobody could be asked; one question for all of a link. */
@@ -152,10 +156,15 @@ export class Reachability {
     const ours = new Set(view.state.spec.vips.map(({ address }) => address));
     const groups = new Map<string, Asked>();
     for (const { address, interface: name } of vips) {
-      const source = ownAddress(name, ipFamily(address), links, ours);
-      const key = `${name} ${source ?? ipFamily(address)}`;
-      const group = groups.get(key) ?? { name, source, addresses: [] };
-      groups.set(key, { ...group, addresses: [...group.addresses, address] });
+      const family = ipFamily(address);
+      const key = `${name} ${family}`;
+      const group = groups.get(key) ?? {
+        name,
+        source: ownAddress(name, family, links, ours),
+        addresses: [],
+      };
+      group.addresses.push(address);
+      groups.set(key, group);
     }
     const answers = await Promise.all(
       [...groups.values()].map(async ({ name, source, addresses }) => {
@@ -208,7 +217,7 @@ export function connectOnce(
 interface Asked {
   readonly name: string;
   readonly source: string | undefined;
-  readonly addresses: readonly string[];
+  readonly addresses: string[];
 }
 
 /** An address of this host's own on the link, which is no VIP. */

@@ -40,8 +40,8 @@ import {
   updateMap,
 } from './syscall.ts';
 
-/** Capacity of the VIP map. */
-const VIPS_MAX = 256;
+/** Room for the largest spec twice: old VIPs stay fenced until they have been removed. */
+const VIPS_MAX = 2_048;
 /** Of all members, on all links that carry VIPs. */
 const MACS_MAX = 256;
 
@@ -74,6 +74,7 @@ export class EbpfFence implements HostFence {
         keyBytes: KEY_BYTES,
         valueBytes: 4,
         maxEntries: VIPS_MAX,
+        growsOnDemand: true,
         name: 'holdfast_vips',
       }),
       members: createMap({

@@ -68,11 +68,15 @@ const VERIFIER_FIGURES = /^(processed \d+ insns|verification time|stack depth|$)
 export type TcxHook = typeof TCX_INGRESS | typeof TCX_EGRESS;
 export const Tcx = { ingress: TCX_INGRESS, egress: TCX_EGRESS } as const;
 
+const BPF_F_NO_PREALLOC = 1;
+
 export interface MapShape {
   readonly type: (typeof MapType)[keyof typeof MapType];
   readonly keyBytes: number;
   readonly valueBytes: number;
   readonly maxEntries: number;
+  /** For hash maps that are usually almost empty. */
+  readonly growsOnDemand?: boolean;
   readonly name: string;
 }
 
@@ -85,6 +89,7 @@ export function createMap(shape: MapShape): number {
   attributes.writeUInt32LE(shape.keyBytes, 4);
   attributes.writeUInt32LE(shape.valueBytes, 8);
   attributes.writeUInt32LE(shape.maxEntries, 12);
+  if (shape.growsOnDemand === true) attributes.writeUInt32LE(BPF_F_NO_PREALLOC, 16);
   attributes.write(shape.name, 28, NAME_BYTES, 'latin1');
   return bpf(Command.mapCreate, attributes, 'create a BPF map');
 }

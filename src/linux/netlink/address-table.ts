@@ -103,10 +103,13 @@ function put(
 ): Map<VipPlacement, unknown> {
   // One list for all: with many VIPs it is what takes longest.
   const rows = listAddresses(socket);
+  const layouts = new Map<string, Layout>();
   const failures = new Map<VipPlacement, unknown>();
   for (const vip of vips) {
     try {
-      putOne(socket, rows, vip, lifetimeSeconds);
+      const layout = layouts.get(vip.interface) ?? layoutOf(vip.interface, rows);
+      layouts.set(vip.interface, layout);
+      putOne(socket, layout, vip, lifetimeSeconds);
     } catch (error) {
       failures.set(vip, error);
     }
@@ -114,54 +117,53 @@ function put(
   return failures;
 }
 
-function putOne(
-  socket: NetlinkSocket,
-  rows: readonly AddressRow[],
-  vip: VipPlacement,
-  lifetimeSeconds: number,
-): void {
-  const index = interfaceIndex(vip.interface);
+/** Where IPv4 VIPs belong among the addresses of one interface. */
+interface Layout {
+  readonly index: number;
+  readonly scope: number;
+  /**
+   * VIPs that have another scope, or that precede the host's own address because it came later
+   * (DHCP, a restarted network daemon). They are removed and added again.
+   */
+  readonly misplaced: ReadonlyMap<string, AddressRow>;
+}
+
+function layoutOf(name: string, all: readonly AddressRow[]): Layout {
+  const index = interfaceIndex(name);
   if (index === 0) {
     throw new OperatingError({
       code: 'interface-missing',
-      message: `interface ${vip.interface} does not exist`,
-      facts: { interface: vip.interface },
+      message: `interface ${name} does not exist`,
+      facts: { interface: name },
     });
   }
+  const rows = all.filter((row) => row.index === index && isIpv4(row.address));
+  const first = rows.findIndex((row) => !isOurs(row) && row.scope === SCOPE_GLOBAL);
+  const scope = first < 0 ? SCOPE_HOST : SCOPE_GLOBAL;
+  const misplaced = rows.filter((row, at) => isOurs(row) && (at < first || row.scope !== scope));
+  return { index, scope, misplaced: new Map(misplaced.map((row) => [row.address, row])) };
+}
+
+function putOne(
+  socket: NetlinkSocket,
+  { index, scope, misplaced }: Layout,
+  vip: VipPlacement,
+  lifetimeSeconds: number,
+): void {
   const bytes = defined(parseIp(vip.address), `address ${vip.address}`);
   const label = `${vip.interface}:${OUR_LABEL}`;
-  const scope = bytes.length === 4 ? placeAmong(socket, rows, vip.address, index) : SCOPE_GLOBAL;
+  const row = misplaced.get(vip.address);
+  if (row !== undefined) removeRow(socket, row);
   addAddress(socket, vip, {
     index,
     bytes,
     label: bytes.length === 4 && label.length <= LABEL_MAX_CHARS ? label : null,
     protocol: OUR_PROTOCOL,
     metric: OUR_METRIC,
-    scope,
+    scope: bytes.length === 4 ? scope : SCOPE_GLOBAL,
     flags: IFA_F_NODAD | IFA_F_NOPREFIXROUTE,
     validSeconds: lifetimeSeconds,
   });
-}
-
-/**
- * Which scope the IPv4 VIP is to have beside the other addresses of its interface. Where it stands
- * before them (they came later: DHCP, a restarted network daemon), or with another scope, it is
- * taken away first, for the moment until it is added again.
- */
-function placeAmong(
-  socket: NetlinkSocket,
-  all: readonly AddressRow[],
-  address: string,
-  index: number,
-): number {
-  const rows = all.filter((row) => row.index === index && isIpv4(row.address));
-  const first = rows.find((row) => !isOurs(row) && row.scope === SCOPE_GLOBAL);
-  const scope = first === undefined ? SCOPE_HOST : SCOPE_GLOBAL;
-  const present = rows.find((row) => row.address === address && isOurs(row));
-  if (present === undefined) return scope;
-  const comesFirst = first !== undefined && rows.indexOf(present) < rows.indexOf(first);
-  if (comesFirst || present.scope !== scope) removeAddresses(socket, [address]);
-  return scope;
 }
 
 const isIpv4 = (address: string): boolean => !address.includes(':');
@@ -170,18 +172,22 @@ const isIpv4 = (address: string): boolean => !address.includes(':');
 export function removeAddresses(socket: NetlinkSocket, addresses: readonly string[]): void {
   if (addresses.length === 0) return;
   const failures: unknown[] = [];
+  const unwanted = new Set(addresses);
   for (const row of listAddresses(socket)) {
-    if (!addresses.includes(row.address)) continue;
-    const bytes = defined(parseIp(row.address), `address ${row.address}`);
-    if (bytes.length === 4 && row.prefixLength < 32) keepNeighbours(row.index);
     try {
-      // Its lifetime or its interface may have ended since the list was made.
-      unless([Errno.EADDRNOTAVAIL, Errno.ENODEV], () => deleteAddress(socket, row, bytes));
+      if (unwanted.has(row.address)) removeRow(socket, row);
     } catch (error) {
       failures.push(error);
     }
   }
   if (failures.length > 0) throw failures[0];
+}
+
+function removeRow(socket: NetlinkSocket, row: AddressRow): void {
+  const bytes = defined(parseIp(row.address), `address ${row.address}`);
+  if (bytes.length === 4 && row.prefixLength < 32) keepNeighbours(row.index);
+  // The address may have expired, or its interface gone, since it was listed.
+  unless([Errno.EADDRNOTAVAIL, Errno.ENODEV], () => deleteAddress(socket, row, bytes));
 }
 
 /**

@@ -12,7 +12,6 @@
  */
 import type { Millis } from '../../base/clock.ts';
 import { OperatingError } from '../../base/errors.ts';
-import { ipFamily } from '../../base/ip.ts';
 import type { VipPlacement } from '../../vip/ports.ts';
 import { type Gap, gapOf } from '../fence/guard-gap.ts';
 import { acceptAnyWayBack } from '../host/reverse-path.ts';
@@ -24,6 +23,7 @@ import {
   NETLINK_NETFILTER,
   nftInterface,
   nftSync,
+  oneOf,
   removeTable,
   replaceTable,
 } from './nft.ts';
@@ -95,12 +95,12 @@ function askInOwnName(): Gap | null {
 }
 
 function arpRules(vips: readonly VipPlacement[]): string {
-  const rules = vips
-    .filter((vip) => ipFamily(vip.address) === 4)
-    .map((vip) => {
-      const elsewhere = `iifname != ${nftInterface(vip.interface)}`;
-      return `    ${elsewhere} arp operation request arp daddr ip ${vip.address} drop\n`;
-    });
+  const ipv4 = vips.filter(({ address }) => !address.includes(':'));
+  const rules = [...Map.groupBy(ipv4, (vip) => vip.interface)].map(([link, here]) => {
+    const elsewhere = `iifname != ${nftInterface(link)}`;
+    const addresses = oneOf(here.map(({ address }) => address));
+    return `    ${elsewhere} arp operation request arp daddr ip ${addresses} drop\n`;
+  });
   if (rules.length === 0) return '';
   return `  chain questions {
     type filter hook input priority 0; policy accept;

@@ -12,7 +12,7 @@
  * The timeout is relative: a pause between reading the clock and sending extends the lease.
  */
 
-import { assert } from '../../base/assert.ts';
+import { defined } from '../../base/assert.ts';
 import type { Millis } from '../../base/clock.ts';
 import { errorCode, OperatingError } from '../../base/errors.ts';
 import { ipFamily, parseIp } from '../../base/ip.ts';
@@ -34,6 +34,7 @@ import {
   NETLINK_NETFILTER,
   nftInterface,
   nftSync,
+  oneOf,
   replaceTable,
   setIsEmpty,
   TABLE,
@@ -87,7 +88,7 @@ export class NftFence implements HostFence {
   readonly #weakHost: WeakHostRule | null;
   readonly #datagram = Uint8Array.of(0);
   readonly #to = renewalAddress();
-  /** The rules in force as this process set them; null before the first time. */
+  /** The inputs of the installed rules; null before the first time. */
   #armed: string | null = null;
   /** Whether there is any VIP among what is armed. */
   #guards = false;
@@ -126,20 +127,28 @@ export class NftFence implements HostFence {
       });
     }
     const { vips: relayed, macs } = this.#relayed;
-    const body = fenceRules(places, relayed, DIRECTIONS);
+    const guards = places.length > 0;
     // A link that was made anew has lost its rules, though its name is the same.
-    const indexes = places.map((vip) => links.find((link) => link.name === vip.interface)?.index);
-    const armed = `${indexes.join(' ')}\n${body}`;
-    const changes = this.#armed !== armed || (body !== '' && !this.intact());
+    const indexOf = new Map(links.map(({ name, index }) => [name, index]));
+    const armed = JSON.stringify([
+      relayed.size > 0,
+      places.map((it) => [
+        it.address,
+        it.interface,
+        indexOf.get(it.interface),
+        relayed.has(it.address),
+      ]),
+    ]);
+    const changes = this.#armed !== armed || (guards && !this.intact());
     if (changes) {
-      if (body !== '') this.#install(places);
+      if (guards) this.#install(places);
       else removeNftFence();
       this.#kept =
-        body !== '' &&
+        guards &&
         !this.#beside &&
         keepTable('netdev', fenceRules(places, new Set(), DIRECTIONS, KEPT_PRIORITY));
       this.#armed = armed;
-      this.#guards = body !== '';
+      this.#guards = guards;
     } else if (this.#guards && !sameMembers(this.#members, macs)) {
       // New rules would be shut until the next renewal: whoever joins must not cost that.
       nftSync(membersAre(relayed, macs));
@@ -341,6 +350,15 @@ ${RENEWALS}${priority === PRIORITY ? '    drop\n' : ''}  }
 ${guards.join('')}`;
 }
 
+function notGratuitous(addresses: readonly string[]): string {
+  if (addresses.length === 1) return `arp saddr ip != ${oneOf(addresses)}`;
+  return `arp saddr ip . arp daddr ip != ${oneOf(addresses.map((it) => `${it} . ${it}`))}`;
+}
+
+function hexOf(address: string): string {
+  return `0x${Buffer.from(defined(parseIp(address), `address ${address}`)).toString('hex')}`;
+}
+
 function guardChain(
   hook: Direction,
   {
@@ -358,33 +376,35 @@ function guardChain(
 ): string {
   const [side, neighbour] = hook === 'ingress' ? ['daddr', '135'] : ['saddr', '136'];
   const fromMember = hook === 'ingress' ? `ether saddr @${MEMBERS} ` : '';
-  const relaying = vips
-    .filter(({ address }) => relayed.has(address))
-    .flatMap(({ address }) => {
-      const [ip, tooBig] =
-        ipFamily(address) === 4
-          ? ['ip', 'icmp type destination-unreachable']
-          : ['ip6', 'icmpv6 type packet-too-big'];
-      const accept = (what: string): string =>
-        `${fromMember}${ip} ${side} ${address} ${what} accept`;
-      // A router tells so whose answer was too big for it.
-      return [accept('meta l4proto tcp'), ...(hook === 'ingress' ? [accept(tooBig)] : [])];
-    });
-  const guarding = vips.flatMap(({ address }) => {
-    if (ipFamily(address) === 4) {
+  const families = Map.groupBy(
+    vips.map(({ address }) => address),
+    (it) => ipFamily(it),
+  );
+  const relaying = [...families].flatMap(([family, all]) => {
+    const addresses = all.filter((address) => relayed.has(address));
+    if (addresses.length === 0) return [];
+    const [ip, tooBig] =
+      family === 4
+        ? ['ip', 'icmp type destination-unreachable']
+        : ['ip6', 'icmpv6 type packet-too-big'];
+    const accept = (what: string): string =>
+      `${fromMember}${ip} ${side} ${oneOf(addresses)} ${what} accept`;
+    // Path MTU discovery must reach the member that sent the reply.
+    return [accept('meta l4proto tcp'), ...(hook === 'ingress' ? [accept(tooBig)] : [])];
+  });
+  const guarding = [...families].flatMap(([family, addresses]) => {
+    if (family === 4) {
       // A gratuitous ARP asks nothing, and this host is the holder's client as well.
-      const asks = hook === 'ingress' ? `arp saddr ip != ${address} ` : '';
+      const asks = hook === 'ingress' ? `${notGratuitous(addresses)} ` : '';
       return [
-        `ip ${side} ${address} ${UNLESS_LEASED}`,
-        `${asks}arp ${side} ip ${address} ${UNLESS_LEASED}`,
+        `ip ${side} ${oneOf(addresses)} ${UNLESS_LEASED}`,
+        `${asks}arp ${side} ip ${oneOf(addresses)} ${UNLESS_LEASED}`,
       ];
     }
-    const bytes = Buffer.from(parseIp(address) ?? []).toString('hex');
-    assert(bytes.length === 32, `${address} is no address`);
     return [
-      `ip6 ${side} ${address} ${UNLESS_LEASED}`,
+      `ip6 ${side} ${oneOf(addresses)} ${UNLESS_LEASED}`,
       // The target of a neighbour message, 48 bytes into the packet.
-      `icmpv6 type ${neighbour} @nh,384,128 0x${bytes} ${UNLESS_LEASED}`,
+      `icmpv6 type ${neighbour} @nh,384,128 ${oneOf(addresses.map(hexOf))} ${UNLESS_LEASED}`,
     ];
   });
   return `  chain ${hook}${place} {

@@ -219,3 +219,8 @@ function failure(error: Error | undefined, stderr: string): OperatingError {
     cause: error,
   });
 }
+
+/** A value, or an anonymous set: one lookup per packet for any number of values. */
+export function oneOf(values: readonly string[]): string {
+  return values.length === 1 ? values.join() : `{ ${values.join(', ')} }`;
+}

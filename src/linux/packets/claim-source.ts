@@ -5,25 +5,25 @@
 
 import { defined } from '../../base/assert.ts';
 import type { Clock, Millis } from '../../base/clock.ts';
-import { formatIp, ipFamily, parseIp } from '../../base/ip.ts';
+import { ipFamily, parseIp } from '../../base/ip.ts';
 import type { Claim, ClaimSource, VipPlacement } from '../../vip/ports.ts';
 import { Errno, interfaceIndex, unless } from '../libc.ts';
 import { ReadinessWatch } from '../sockets/readiness.ts';
 import {
+  ARP_SENDER,
+  claimedAddress,
   closePacketSocket,
   Ethertype,
   type FilterStep,
   FRAME_BYTES,
   listenOn,
+  NA_TARGET,
   openPacketSocket,
   received,
 } from './packet-socket.ts';
 
 /** Of a rival that does not stop, so many looks are enough: a conflict lasts longer. */
 const BUSY_EVERY_MS: Millis = 40;
-/** Offsets of the claimed address in a frame. */
-const ARP_SENDER = 28;
-const NA_TARGET = 62;
 /** A socket filter's size is limited. More addresses are matched as one range. */
 const MAX_COMPARISONS = 128;
 const ACCEPT: FilterStep = [0x06, 0, 0, FRAME_BYTES];
@@ -121,8 +121,7 @@ class ConflictListeners implements ClaimSource {
     let frames = 0;
     for (const frame of received(fd)) {
       frames += 1;
-      const [from, bytes] = family === 4 ? [ARP_SENDER, 4] : [NA_TARGET, 16];
-      const address = formatIp(frame.subarray(from, from + bytes));
+      const address = claimedAddress(family, frame);
       const mac = addresses.has(address) ? this.#rivalOf(address, frame) : null;
       if (mac !== null) claims.push({ address, mac });
     }

@@ -12,6 +12,7 @@ import { listLinks, NETLINK_ROUTE } from '../netlink/rtnetlink.ts';
 import { NetlinkSocket } from '../netlink/socket.ts';
 import {
   attachFilter,
+  claimedAddress,
   closePacketSocket,
   Ethertype,
   type FilterStep,
@@ -31,6 +32,8 @@ const LOOK_LATER_MS: Millis = 10;
 const SECOND_ANSWER_MS: Millis = 20;
 /** Kept for each link and family: as many VIPs are asked for at once without opening another. */
 const IDLE_LISTENERS_MAX = 32;
+/** Requests per turn of the event loop. Their replies must fit in the socket's buffer. */
+const REQUESTS_PER_TURN = 32;
 /** Answers that are reported; more strangers than this need no list. */
 const ANSWERS_MAX = 16;
 
@@ -103,59 +106,58 @@ interface Probing {
   readonly listeners: Listeners;
 }
 
-/** What is asked of one family, and the socket that hears the answers. */
-interface Ear {
-  readonly listener: number;
-  readonly ipv6: boolean;
-  readonly addresses: readonly string[];
-}
-
 async function probe(
   { clock, codec, listeners }: Probing,
   name: string,
   { addresses, waitMs, source, firstOnly, onAnswer, onLooked }: Question,
 ): Promise<ReadonlyMap<string, readonly string[]>> {
   const { index, mac, own } = ethernetLink(name);
-  const conflictListeners: Ear[] = [];
+  /** By whether they are for IPv6. */
+  const sockets = new Map<boolean, number>();
   const answers = new Map(addresses.map((address) => [address, new Set<string>()]));
-  const beganAt = clock.now();
+  const unanswered = new Set(addresses);
   const moreMs = firstOnly === true ? 0 : SECOND_ANSWER_MS;
-  let end = beganAt + waitMs;
-  const hear = (ear: Ear, frame: Uint8Array): void => {
-    for (const address of ear.addresses) {
-      const heard = answers.get(address);
-      const claimant = codec.claimant(address, frame, source);
-      if (heard === undefined || claimant === null || own.has(claimant)) continue;
-      if (heard.has(claimant) || heard.size >= ANSWERS_MAX) continue;
-      heard.add(claimant);
-      onAnswer?.(address, claimant);
-      // A client goes by the first answer; a second one is known soon, too.
-      const isAnswered = [...answers.values()].every(({ size }) => size > 0);
-      if (source !== undefined && isAnswered) end = Math.min(end, clock.now() + moreMs);
+  let end = Number.POSITIVE_INFINITY;
+  const receive = (address: string, frame: Uint8Array): void => {
+    const macs = answers.get(address);
+    if (macs === undefined || macs.size >= ANSWERS_MAX) return;
+    const claimant = codec.claimant(address, frame, source);
+    if (claimant === null || own.has(claimant) || macs.has(claimant)) return;
+    macs.add(claimant);
+    unanswered.delete(address);
+    onAnswer?.(address, claimant);
+    // A client goes by the first answer; a second one is known soon, too.
+    if (source !== undefined && unanswered.size === 0) end = Math.min(end, clock.now() + moreMs);
+  };
+  const readAfter = async (delayMs: Millis): Promise<void> => {
+    await sleep(clock, delayMs);
+    for (const [ipv6, fd] of sockets) {
+      for (const frame of received(fd)) receive(claimedAddress(ipv6 ? 6 : 4, frame), frame);
     }
   };
+  const request = (address: string): void => {
+    const ipv6 = address.includes(':');
+    const fd = sockets.get(ipv6) ?? listeners.take(index, ipv6);
+    sockets.set(ipv6, fd);
+    const message = sendFrame(fd, index, codec.question(address, mac, source));
+    if (message !== null) throw new OperatingError({ code: 'probe-failed', message });
+  };
   try {
-    for (const ipv6 of [false, true]) {
-      const asked = addresses.filter((address) => address.includes(':') === ipv6);
-      if (asked.length === 0) continue;
-      const listener = listeners.take(index, ipv6);
-      conflictListeners.push({ listener, ipv6, addresses: asked });
-      for (const address of asked) {
-        const sent = send(listener, name, codec.question(address, mac, source));
-        if (!sent.ok) throw new OperatingError({ code: 'probe-failed', message: sent.error ?? '' });
-      }
+    for (const [at, address] of addresses.entries()) {
+      if (at > 0 && at % REQUESTS_PER_TURN === 0) await readAfter(LOOK_EVERY_MS);
+      request(address);
     }
+    const sentAt = clock.now();
+    end = sentAt + waitMs;
     // Once at least: on a busy host the time may be over before anybody has listened.
-    for (let looks = 0; looks === 0 || clock.now() < end; looks++) {
-      const everyMs = clock.now() - beganAt < LOOK_OFTEN_MS ? LOOK_EVERY_MS : LOOK_LATER_MS;
-      await sleep(clock, Math.min(everyMs, end - clock.now()));
-      for (const ear of conflictListeners)
-        for (const frame of received(ear.listener)) hear(ear, frame);
-      if (looks === 0) onLooked?.();
+    for (let reads = 0; reads === 0 || clock.now() < end; reads++) {
+      const everyMs = clock.now() - sentAt < LOOK_OFTEN_MS ? LOOK_EVERY_MS : LOOK_LATER_MS;
+      await readAfter(Math.min(everyMs, end - clock.now()));
+      if (reads === 0) onLooked?.();
     }
     return new Map([...answers].map(([address, macs]) => [address, [...macs]]));
   } finally {
-    for (const { listener, ipv6 } of conflictListeners) listeners.giveBack(index, ipv6, listener);
+    for (const [ipv6, fd] of sockets) listeners.giveBack(index, ipv6, fd);
   }
 }
 

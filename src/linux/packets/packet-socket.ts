@@ -2,7 +2,9 @@
  * Packet sockets (packet(7)) that hear what a filter lets through on one interface: the kernel runs
  * the filter, so that frames nobody asked for wake nobody.
  */
+
 import { close } from 'node:fs';
+import { formatIp, type IpFamily } from '../../base/ip.ts';
 import {
   addressOf,
   bind,
@@ -27,7 +29,7 @@ const SO_ATTACH_FILTER = 26;
 /** ARP and neighbour messages are short; of a longer frame the rest is not looked at. */
 export const FRAME_BYTES = 256;
 /** Frames that are looked at in one go: a flooded link must not hold the event loop. */
-const FRAMES_PER_LOOK = 64;
+const FRAMES_PER_LOOK = 256;
 
 /** More than the buffer of a socket holds. */
 const WAITING_FRAMES_MAX = 4_096;
@@ -84,6 +86,16 @@ export function* received(fd: number): Generator<Uint8Array> {
     if (length < 0) return;
     if (from.readUInt8(10) !== PACKET_OUTGOING) yield buffer.subarray(0, length);
   }
+}
+
+/** Offsets of the claimed address in a frame. */
+export const ARP_SENDER = 28;
+export const NA_TARGET = 62;
+
+/** The sender of an ARP frame, or the target of a neighbour advertisement. */
+export function claimedAddress(family: IpFamily, frame: Uint8Array): string {
+  const [from, bytes] = family === 4 ? [ARP_SENDER, 4] : [NA_TARGET, 16];
+  return formatIp(frame.subarray(from, from + bytes));
 }
 
 /** Drops what waits in a socket that was made deaf. */

@@ -429,7 +429,7 @@ export const leases: readonly Mutant[] = [
       {
         file: 'src/vip/controller.ts',
         find: '    if (late !== null) {\n',
-        replace: '    if (late !== null && link === undefined) {\n',
+        replace: '    if (late !== null && links.length < 0) {\n',
       },
     ],
   },
