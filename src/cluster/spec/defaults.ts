@@ -1,7 +1,7 @@
 /** What holds where a spec says nothing of it, and how much it may say. */
 import type { HealthCheckSpec } from './spec.ts';
 
-export const maxVips = 32;
+export const maxVips = 1_024;
 export const maxFrontends = 1_024;
 /** Of one frontend. */
 export const maxStaticBackends = 256;

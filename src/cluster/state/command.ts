@@ -109,6 +109,8 @@ export function commandFormat(command: Command): number {
   if (command.type === 'set-allocations' || command.type === 'place-vips') return 7;
   if (command.type === 'set-spec' && command.spec.pools !== undefined) return 7;
   if (command.type === 'set-kubernetes') return 7;
+  // Older versions have fixed-size kernel tables and filters for VIPs.
+  if (command.type === 'set-spec' && command.spec.vips.length > 32) return 7;
   if (command.type === 'rotate-ca' || command.type === 'confirm-ca') return 7;
   if (command.type === 'add-token' && tokenRole(command.token.id) !== null) return 7;
   if (command.type === 'add-member' && tokenRole(command.tokenId) !== null) return 7;

@@ -6,29 +6,32 @@ import type { StatusFacts } from './facts.ts';
 import type { LocalFacts } from './local-facts.ts';
 import type { Observation, Observed } from './observations.ts';
 
-/** The others that may hold the VIP, each with what it sees of it: null where that is not known. */
-export function observedBy(address: string, facts: StatusFacts): VipStatus['observedBy'] {
+/** For each VIP, whether each of the other voters reaches it; null where that is unknown. */
+export function observersOf(facts: StatusFacts): (address: string) => VipStatus['observedBy'] {
   const { view, local } = facts;
-  if (view.leader === null || !view.quorum) return {};
-  const reports = currentObservations(facts).filter((each) => each.address === address);
-  const seen = local.vips.find((vip) => vip.address === address)?.observed ?? null;
-  const own = seen === null ? null : beforeServers(seen, local);
+  if (view.leader === null || !view.quorum) return () => ({});
+  const own = local.vips.flatMap(({ observed }) =>
+    observed == null ? [] : [{ ...beforeServers(observed, local), nodeId: view.selfId }],
+  );
+  const reports = Map.groupBy([...own, ...currentObservations(facts)], ({ address }) => address);
   const others = view.state.members.filter(
     ({ id, joinsAs }) => id !== view.leader && joinsAs === 'voter',
   );
-  return Object.fromEntries(
-    others.map(({ id, name }) => {
-      if (id === view.selfId) return [name, own?.reached ?? null];
-      return [name, reports.find(({ nodeId }) => nodeId === id)?.reached ?? null];
-    }),
-  );
+  return (address) =>
+    Object.fromEntries(
+      others.map(({ id, name }) => [
+        name,
+        reports.get(address)?.find(({ nodeId }) => nodeId === id)?.reached ?? null,
+      ]),
+    );
 }
 
 /** What is said about the present tenure, and nothing from before its claim. */
 export function currentObservations({ view, local, observed }: StatusFacts): readonly Observed[] {
   if (view.leader !== view.selfId) return [];
+  const vips = new Map(local.vips.map((vip) => [vip.address, vip]));
   const current = observed.filter(({ address, atWallMs }) => {
-    const here = local.vips.find((vip) => vip.address === address);
+    const here = vips.get(address);
     return here?.heldHere === true && (here.sinceWallMs ?? 0) <= atWallMs;
   });
   return current.map((each) => beforeServers(each, local));

@@ -21,7 +21,7 @@ import type {
 } from './document.ts';
 import type { StatusFacts } from './facts.ts';
 import type { LocalFacts } from './local-facts.ts';
-import { observedBy } from './observed-by.ts';
+import { observersOf } from './observed-by.ts';
 import { servicesStatus } from './services.ts';
 import { statusWarnings } from './warnings.ts';
 
@@ -62,7 +62,7 @@ export function buildStatus(facts: StatusFacts): StatusDocument {
       guards: local.guards ?? [],
     },
     members,
-    vips: state.spec.vips.map((vip) => vipStatus(vip.address, vip.interface, facts)),
+    vips: vipStatuses(facts),
     frontends: frontendStatuses(state.spec.frontends, local),
     ...(services && { services }),
     transitions: transitionStatuses(facts),
@@ -129,24 +129,28 @@ function countFailuresLeft(facts: StatusFacts, members: readonly MemberStatus[])
 
 const ANOTHERS = 'another tool holds it: `holdfast migrate run`';
 
-function vipStatus(address: string, specified: string | null, facts: StatusFacts): VipStatus {
+function vipStatuses(facts: StatusFacts): VipStatus[] {
   const { view, local } = facts;
-  const here = local.vips.find((vip) => vip.address === address);
-  const heldHere = here?.heldHere ?? false;
+  const byAddress = new Map(local.vips.map((vip) => [vip.address, vip]));
+  const observedBy = observersOf(facts);
   const leader = nameOf(view.state, view.leader);
   const isLeader = view.leader === view.selfId;
-  return {
-    address,
-    interface: here?.interface ?? specified,
-    interfaceFrom: here?.interfaceFrom ?? (specified === null ? null : 'spec'),
-    // As follower: whoever leads with a quorum behind it is the only one that may hold it.
-    holder: specified !== nowhere && (isLeader ? heldHere : view.quorum) ? leader : null,
-    heldHere,
-    since: vipSince(isLeader ? (here?.sinceWallMs ?? null) : null, facts),
-    reason: here?.reason ?? (specified === nowhere ? ANOTHERS : 'not configured on this host'),
-    observedBy: observedBy(address, facts),
-    unanswered: here?.unanswered ?? null,
-  };
+  return view.state.spec.vips.map(({ address, interface: specified }) => {
+    const here = byAddress.get(address);
+    const heldHere = here?.heldHere ?? false;
+    return {
+      address,
+      interface: here?.interface ?? specified,
+      interfaceFrom: here?.interfaceFrom ?? (specified === null ? null : 'spec'),
+      // As follower: whoever leads with a quorum behind it is the only one that may hold it.
+      holder: specified !== nowhere && (isLeader ? heldHere : view.quorum) ? leader : null,
+      heldHere,
+      since: vipSince(isLeader ? (here?.sinceWallMs ?? null) : null, facts),
+      reason: here?.reason ?? (specified === nowhere ? ANOTHERS : 'not configured on this host'),
+      observedBy: observedBy(address),
+      unanswered: here?.unanswered ?? null,
+    };
+  });
 }
 
 function vipSince(ownSinceWallMs: number | null, facts: StatusFacts): string | null {
@@ -185,9 +189,12 @@ function frontendStatus(
   };
 }
 
+/** All control-plane VIPs move together, so a transition is listed only for the first ones. */
+const vipsPerTransition = 32;
+
 function transitionStatuses(facts: StatusFacts): TransitionStatus[] {
   return facts.transitions.flatMap((transition) =>
-    facts.view.state.spec.vips.map((vip) => ({
+    facts.view.state.spec.vips.slice(0, vipsPerTransition).map((vip) => ({
       at: isoTime(transition.atWallMs),
       vip: vip.address,
       from: transition.from,
