@@ -135,6 +135,21 @@ export const law: readonly Room[] = [
     may: ['linux/process', 'linux/sockets'],
     why: 'the composition root of the BGP process',
   },
+  {
+    room: 'kubernetes/setup.ts',
+    may: ['config/yaml.ts'],
+    why: 'a kubeconfig is read within the same limits as every other YAML file',
+  },
+  {
+    room: 'migration/kubernetes',
+    may: ['cluster/spec', 'type config'],
+    why: 'translates YAML manifests into pools and BGP peers by the rules of the spec',
+  },
+  {
+    room: 'cli/migrate/kubernetes',
+    may: ['kubernetes', 'type @kubernetes/client-node', 'node:dns/promises'],
+    why: 'inspects the cluster with the client and the allocator that the controller uses',
+  },
   { room: 'vip', may: ['base'], why: 'usable with any owner of leadership, testable without root' },
   {
     room: 'lb',
