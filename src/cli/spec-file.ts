@@ -35,6 +35,7 @@ export async function readSpecFile(terminal: Terminal, path: string): Promise<Sp
   const parsed = parseYaml(text);
   const mistakes = parsed.ok ? strangeLetters(text) : parsed.mistakes;
   if (!parsed.ok || mistakes.length > 0) {
+    if (mistakes[0]?.isLimit) throw refusal(terminal, `${name} is too large`, 'not-yaml', mistakes);
     throw refusal(terminal, `${name} is not YAML`, 'not-yaml', causes(text, mistakes));
   }
   const { value: document } = parsed;
@@ -56,7 +57,7 @@ export async function readSpecFile(terminal: Terminal, path: string): Promise<Sp
 
 /** What a command that failed leaves behind `>`, or in a pipe. */
 function refuseEmpty(text: string, name: string): void {
-  if (/^(?!\s*(?:#|---|\.\.\.|$))/m.test(text)) return;
+  if (/^(?![^\S\n]*(?:#|---|\.\.\.|$))/m.test(text)) return;
   throw new OperatingError({
     code: 'spec-empty',
     message: `${name} ${text.trim() === '' ? 'is empty' : 'contains only comments'}`,
@@ -69,7 +70,7 @@ function refuseEmpty(text: string, name: string): void {
  * name of its own, each VIP and each static backend an address.
  */
 function refuseExcess(text: string, name: string): void {
-  const written = text.replace(/^\s*#.*$/gm, '');
+  const written = text.replace(/^[^\S\n]*#.*$/gm, '');
   const rows = [
     ['name', maxFrontends + 1, `at most ${maxFrontends} frontends`],
     ['address', maxVips + maxBackends, `at most ${maxBackends} static backends`],
@@ -132,7 +133,7 @@ function strangeLetters(text: string): Mistake[] {
 /** The one cause of what may look like many mistakes, else these in the order of their lines. */
 function causes(text: string, mistakes: readonly Mistake[]): readonly Mistake[] {
   for (const [index, line] of text.split('\n').entries()) {
-    const [left] = /\{\{.*?\}\}|\{%.*?%\}/.exec(line.replace(lineComment, '')) ?? [];
+    const [left] = /\{\{.{0,200}?\}\}|\{%.{0,200}?%\}/.exec(line.replace(lineComment, '')) ?? [];
     if (left === undefined) continue;
     return [{ line: index + 1, text: `it is an unrendered template (${left})` }];
   }

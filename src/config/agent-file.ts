@@ -1,11 +1,10 @@
 /** `agent.yaml` on disk: read and parsed, or written whole. */
 import { closeSync, fsyncSync, mkdirSync, openSync, renameSync, rmSync, writeSync } from 'node:fs';
-import { readFile } from 'node:fs/promises';
 import { dirname } from 'node:path';
-import { parseDocument, stringify } from 'yaml';
+import { stringify } from 'yaml';
 import { errorCode, OperatingError } from '../base/errors.ts';
 import { type AgentConfig, agentDocument, parseAgentConfig } from './agent-config.ts';
-import { decodeText } from './text.ts';
+import { type ParsedYaml, readYamlFile } from './yaml.ts';
 
 const header = `# This node's own configuration; \`holdfast init\` or \`holdfast join\` wrote it.
 # What the cluster should do is in the spec: \`holdfast get spec\`.
@@ -15,19 +14,17 @@ const header = `# This node's own configuration; \`holdfast init\` or \`holdfast
  * @throws OperatingError `config-missing`, `config-unreadable`, `config-invalid`
  */
 export async function readAgentConfig(path: string): Promise<AgentConfig> {
-  const text = await readText(path);
-  const document = parseDocument(text);
-  const [problem] = document.errors;
-  if (problem !== undefined) {
-    const [reason] = problem.message.split('\n');
-    throw new OperatingError({
-      code: 'config-invalid',
-      message: `${path} is not YAML: ${reason?.replace(/:$/, '')}`,
-      hint: 'correct it and start the agent again',
-      facts: { path },
-    });
-  }
-  return parseAgentConfig(document.toJS(), path);
+  const parsed = await readDocument(path);
+  if (parsed.ok) return parseAgentConfig(parsed.value, path);
+  const [mistake = { line: null, text: 'it is malformed' }] = parsed.mistakes;
+  const where = mistake.line === null ? '' : ` at line ${mistake.line}`;
+  const verdict = mistake.isLimit ? 'is too large' : 'is not YAML';
+  throw new OperatingError({
+    code: 'config-invalid',
+    message: `${path} ${verdict}: ${mistake.text}${where}`,
+    hint: 'correct it and start the agent again',
+    facts: { path },
+  });
 }
 
 /** The configuration, or null where this node has none yet. */
@@ -65,9 +62,9 @@ export function writeAgentConfig(path: string, config: AgentConfig): void {
   }
 }
 
-async function readText(path: string): Promise<string> {
+async function readDocument(path: string): Promise<ParsedYaml> {
   try {
-    return decodeText(await readFile(path));
+    return await readYamlFile(path);
   } catch (error) {
     const code = errorCode(error);
     const missing = code === 'ENOENT' || code === 'ENOTDIR';

@@ -1,6 +1,8 @@
 /** Creates and deletes the ServiceAccount with the operator's kubeconfig, which is never stored. */
+import { dirname } from 'node:path';
 import { bufferFromFileOrString, KubeConfig } from '@kubernetes/client-node/dist/config.js';
 import { describeError, errorCode, OperatingError } from '../base/errors.ts';
+import { mistakeText, readYamlFile } from '../config/yaml.ts';
 import { accountObjects, collectionPath, requestToken } from './account.ts';
 import { type Api, ApiError, Client, type Target } from './client.ts';
 
@@ -33,7 +35,7 @@ async function withKubeconfig<T>(
   verb: string,
   action: (api: Api, target: Target) => Promise<T>,
 ): Promise<T> {
-  const { config, target } = load(file);
+  const { config, target } = await loadKubeconfig(file);
   const client = new Client(config);
   try {
     return await action(client, target);
@@ -48,17 +50,28 @@ async function withKubeconfig<T>(
   }
 }
 
-function load(file: string): { readonly config: KubeConfig; readonly target: Target } {
+/** @throws OperatingError `bad-kubeconfig`, which quotes nothing from the file */
+export async function loadKubeconfig(
+  file: string,
+): Promise<{ readonly config: KubeConfig; readonly target: Target }> {
   const invalid = (why: string): OperatingError =>
     new OperatingError({
       code: 'bad-kubeconfig',
       message: `cannot use the kubeconfig ${file}: ${why}`,
       hint: 'pass an administrator kubeconfig, such as /etc/kubernetes/admin.conf',
     });
+  const parsed = await readYamlFile(file).catch((error: unknown) => {
+    throw invalid(describeError(error));
+  });
+  if (!parsed.ok) {
+    const { line = null, text = '', isLimit } = parsed.mistakes[0] ?? {};
+    throw invalid(mistakeText({ line, text: isLimit || line === null ? text : 'it is malformed' }));
+  }
   const config = new KubeConfig();
   let caCertificate: string;
   try {
-    config.loadFromFile(file);
+    config.loadFromString(JSON.stringify(parsed.value));
+    config.makePathsAbsolute(dirname(file));
     const { caFile, caData } = config.getCurrentCluster() ?? {};
     caCertificate = bufferFromFileOrString(caFile, caData)?.toString() ?? '';
   } catch (error) {

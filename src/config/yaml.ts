@@ -1,0 +1,317 @@
+/**
+ * The one YAML reader, with bounded time and memory. The library parses the syntax. Values are
+ * built here, because its conversion is quadratic in keys and aliases and exponential in merges.
+ */
+import { createReadStream } from 'node:fs';
+import {
+  Composer,
+  type CST,
+  isAlias,
+  isMap,
+  isNode,
+  isScalar,
+  isSeq,
+  Lexer,
+  LineCounter,
+  Parser,
+  type YAMLMap,
+  type YAMLSeq,
+} from 'yaml';
+import { decodeText } from './text.ts';
+
+/** A spec at all of its own limits stays within these. */
+const limits = {
+  bytes: 4 * 1024 * 1024,
+  tokens: 1_200_000,
+  documents: 5_000,
+  depth: 64,
+  keys: 5_000,
+  items: 20_000,
+  values: 500_000,
+  errors: 1_000,
+} as const;
+/** A long string counts as several values, so that aliases cannot multiply it freely. */
+const charsPerValue = 64;
+
+export interface Mistake {
+  /** Counts from 1; null if it concerns the whole text. */
+  readonly line: number | null;
+  readonly text: string;
+  /** A limit is exceeded. Unlike a syntax error, the text then quotes nothing from the file. */
+  readonly isLimit?: boolean;
+}
+
+export interface YamlDocument {
+  readonly value: unknown;
+  /** The line of a value by its keys or, if it is missing, of its nearest ancestor. */
+  readonly lineOf: (path: readonly (string | number)[]) => number | null;
+}
+
+interface Failure {
+  readonly ok: false;
+  readonly mistakes: readonly Mistake[];
+}
+
+export type ParsedYaml = ({ readonly ok: true } & YamlDocument) | Failure;
+export type ParsedYamlStream =
+  | { readonly ok: true; readonly documents: readonly (YamlDocument & { readonly line: number })[] }
+  | Failure;
+
+/** @throws the error of the file system */
+export async function readYamlFile(path: string): Promise<ParsedYaml> {
+  const bytes = Buffer.concat(await createReadStream(path, { end: limits.bytes }).toArray());
+  if (bytes.length <= limits.bytes) return parseYaml(decodeText(bytes));
+  return failure(exceeded(null, `${limits.bytes / 2 ** 20} MiB`).mistake);
+}
+
+/** Parses exactly one document. */
+export function parseYaml(text: string): ParsedYaml {
+  const parsed = parseYamlStream(text);
+  if (!parsed.ok) return parsed;
+  const [first, second] = parsed.documents;
+  if (first === undefined) return failure({ line: null, text: 'it is empty' });
+  if (second === undefined) return { ok: true, value: first.value, lineOf: first.lineOf };
+  return failure({
+    line: second.line,
+    text: 'a second document begins here, but only one is allowed',
+  });
+}
+
+/** Parses all documents, and skips the empty ones. */
+export function parseYamlStream(text: string): ParsedYamlStream {
+  try {
+    return new Reader().read(text);
+  } catch (error) {
+    if (error instanceof Abort) return failure(error.mistake);
+    throw error;
+  }
+}
+
+export function mistakeText({ line, text }: Mistake): string {
+  return line === null ? text : `line ${line}: ${text}`;
+}
+
+class Abort extends Error {
+  readonly mistake: Mistake;
+
+  constructor(mistake: Mistake) {
+    super(mistake.text);
+    this.mistake = mistake;
+  }
+}
+
+interface Anchored {
+  readonly value: unknown;
+  readonly size: number;
+  readonly height: number;
+}
+
+type ErrorSource = number | readonly [number, ...number[]] | { readonly offset: number };
+
+class Reader {
+  readonly #lines = new LineCounter();
+  readonly #mistakes: Mistake[] = [];
+  /** Where the entries of each mapping and list begin. */
+  readonly #offsets = new Map<unknown, Map<string, number>>();
+  readonly #anchors = new Map<string, Anchored>();
+  #values = 0;
+  #deepest = 0;
+
+  read(text: string): ParsedYamlStream {
+    const composer = new Composer({ merge: true, uniqueKeys: false, logLevel: 'error' });
+    // The default handler keeps an Error with a stack trace for each of any number of problems.
+    Object.assign(composer, {
+      onError: (at: ErrorSource, code: string, message: string, isWarning?: boolean): void => {
+        const offset = typeof at === 'number' ? at : 'offset' in at ? at.offset : at[0];
+        if (!isWarning) this.#report(offset, words(code, message));
+      },
+    });
+    const composed = [...composer.compose(this.#syntax(text))];
+    for (const { pos, code, message } of composed.flatMap(({ errors }) => errors))
+      this.#report(pos[0], words(code, message));
+    if (this.#mistakes.length > 0) return failure(...this.#mistakes);
+    const documents = composed.flatMap(({ contents, range }) => {
+      this.#anchors.clear();
+      const value = this.#value(contents, 0);
+      const start = offsetOf(contents);
+      const lineOf: YamlDocument['lineOf'] = (path) => this.#lineOf(value, start, path);
+      return value === null ? [] : [{ value, lineOf, line: this.#lineAt(range[0]) }];
+    });
+    return this.#mistakes.length > 0 ? failure(...this.#mistakes) : { ok: true, documents };
+  }
+
+  /** Checks the limits while the syntax tree grows. */
+  #syntax(text: string): CST.Token[] {
+    const parser = new Parser(this.#lines.addNewLine);
+    this.#lines.addNewLine(0);
+    const tokens: CST.Token[] = [];
+    let documents = 0;
+    const add = (token: CST.Token): void => {
+      if (token.type === 'error') this.#report(token.offset, words('', token.message));
+      else tokens.push(token);
+      if (token.type === 'document' && ++documents > limits.documents)
+        throw exceeded(this.#lineAt(token.offset), `${limits.documents} documents`);
+    };
+    let count = 0;
+    for (const lexeme of new Lexer().lex(text)) {
+      // Counting is much cheaper than parsing, so do it once the text turns out to be large.
+      if (++count === limits.tokens / 100) refuseTooManyTokens(text);
+      for (const token of parser.next(lexeme)) add(token);
+      const limit = limitExceededBy(parser.stack);
+      if (limit !== null) throw exceeded(this.#lineAt(parser.offset), limit);
+    }
+    for (const token of parser.end()) add(token);
+    return tokens;
+  }
+
+  #value(node: unknown, depth: number): unknown {
+    if (isAlias(node)) {
+      const target = this.#anchors.get(node.source);
+      if (target !== undefined) this.#count(node, target.size, depth + target.height);
+      else
+        this.#report(
+          offsetOf(node),
+          `the alias *${node.source} has no anchor (&) that ends before it`,
+        );
+      return target?.value ?? null;
+    }
+    if (!isNode(node)) {
+      if (node !== null) this.#report(0, 'the tags !!omap and !!pairs are not supported');
+      return null;
+    }
+    const [values, deepest] = [this.#values, this.#deepest];
+    this.#deepest = 0;
+    let value: unknown;
+    if (isMap(node)) value = this.#mapping(node, depth + 1);
+    else value = isSeq(node) ? this.#list(node, depth + 1) : (node.toJSON() ?? null);
+    this.#count(
+      node,
+      1 + (typeof value === 'string' ? Math.floor(value.length / charsPerValue) : 0),
+      depth,
+    );
+    if (node.anchor)
+      this.#anchors.set(node.anchor, {
+        value,
+        size: this.#values - values,
+        height: this.#deepest - depth,
+      });
+    this.#deepest = Math.max(deepest, this.#deepest);
+    return value;
+  }
+
+  #list({ items }: YAMLSeq, depth: number): unknown[] {
+    const list = items.map((item) => this.#value(item, depth));
+    this.#offsets.set(list, new Map(items.map((item, index) => [`${index}`, offsetOf(item)])));
+    return list;
+  }
+
+  #mapping({ items }: YAMLMap, depth: number): object {
+    const entries = new Map<string, unknown>();
+    const offsets = new Map<string, number>();
+    const merged: object[] = [];
+    for (const pair of items) {
+      const offset = offsetOf(pair.key);
+      // The library represents the key `<<` by a symbol.
+      if (isScalar(pair.key) && typeof pair.key.value === 'symbol') {
+        const sources = [this.#value(pair.value, depth - 1)].flat();
+        if (sources.every(isMapping)) merged.push(...sources);
+        else this.#report(offset, '<< needs a mapping or a list of mappings');
+        continue;
+      }
+      const name = this.#value(pair.key, depth) ?? '';
+      if (typeof name === 'object') this.#report(offset, 'a key cannot be a mapping or a list');
+      const key = typeof name === 'object' ? `${offset}` : String(name);
+      if (entries.has(key)) this.#report(offset, 'map keys must be unique');
+      entries.set(key, this.#value(pair.value, depth));
+      offsets.set(key, offset);
+    }
+    for (const source of merged) {
+      for (const [key, offset] of this.#offsets.get(source) ?? []) {
+        if (entries.has(key)) continue;
+        entries.set(key, Reflect.get(source, key));
+        offsets.set(key, offset);
+      }
+    }
+    const mapping = Object.fromEntries(entries);
+    this.#offsets.set(mapping, offsets);
+    return mapping;
+  }
+
+  #count(node: unknown, size: number, depth: number): void {
+    this.#values += size;
+    this.#deepest = Math.max(this.#deepest, depth);
+    if (depth > limits.depth) throw exceeded(this.#lineAt(offsetOf(node)), nestingLimit);
+    if (this.#values <= limits.values) return;
+    const text = `its aliases (*) expand to more than ${limits.values} values`;
+    const line = this.#lineAt(offsetOf(node));
+    throw isAlias(node)
+      ? new Abort({ line, text, isLimit: true })
+      : exceeded(line, `${limits.values} values`);
+  }
+
+  #report(offset: number, text: string): void {
+    this.#mistakes.push({ line: this.#lineAt(offset), text });
+    const [first] = this.#mistakes;
+    if (first !== undefined && this.#mistakes.length > limits.errors)
+      throw new Abort({
+        ...first,
+        text: `${first.text} (the first of over ${limits.errors} errors)`,
+      });
+  }
+
+  #lineOf(root: unknown, start: number, path: readonly (string | number)[]): number {
+    let [value, offset] = [root, start];
+    for (const key of path) {
+      const found = this.#offsets.get(value)?.get(`${key}`);
+      if (found === undefined) break;
+      [value, offset] = [Reflect.get(value as object, key), found];
+    }
+    return this.#lineAt(offset);
+  }
+
+  #lineAt(offset: number): number {
+    return this.#lines.linePos(offset).line;
+  }
+}
+
+const nestingLimit = `${limits.depth} levels of nesting`;
+
+function refuseTooManyTokens(text: string): void {
+  let count = 0;
+  for (const _ of new Lexer().lex(text))
+    if (++count > limits.tokens) throw exceeded(null, `${limits.tokens} YAML tokens`);
+}
+
+function limitExceededBy(stack: readonly CST.Token[]): string | null {
+  // The document and a scalar are on the stack as well.
+  if (stack.length > limits.depth + 2) return nestingLimit;
+  const top = stack.at(-1);
+  if (top === undefined || !('items' in top)) return null;
+  // The last item may be only a comment or a trailing comma.
+  const count = top.items.length - 1;
+  if (top.type === 'block-map' || (top.type === 'flow-collection' && top.start.source === '{'))
+    return count > limits.keys ? `${limits.keys} keys in one mapping` : null;
+  return count > limits.items ? `${limits.items} items in one list` : null;
+}
+
+function exceeded(line: number | null, limit: string): Abort {
+  return new Abort({ line, text: `it exceeds the limit of ${limit}`, isLimit: true });
+}
+
+function failure(...mistakes: readonly Mistake[]): Failure {
+  return { ok: false, mistakes };
+}
+
+function offsetOf(node: unknown): number {
+  return (isNode(node) ? node.range?.[0] : undefined) ?? 0;
+}
+
+function isMapping(value: unknown): value is object {
+  return typeof value === 'object' && value !== null && !Array.isArray(value);
+}
+
+function words(code: string, message: string): string {
+  if (code === 'TAB_AS_INDENT') return 'it is indented by a tab, but YAML requires spaces';
+  const [first = ''] = message.split('\n');
+  return first.charAt(0).toLowerCase() + first.slice(1).replace(/[:.]$/, '');
+}

@@ -1,0 +1,97 @@
+/** The YAML reader agrees with the library on ordinary input, and names the limit for the rest. */
+import assert from 'node:assert/strict';
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { test } from 'node:test';
+import fc from 'fast-check';
+import { parse, stringify } from 'yaml';
+import { readAgentConfig } from '../../../src/config/agent-file.ts';
+import { mistakeText, parseYaml } from '../../../src/config/yaml.ts';
+import { loadKubeconfig } from '../../../src/kubernetes/setup.ts';
+import { command } from '../cli/world.ts';
+
+const lines = (count: number, line: (at: number) => string): string =>
+  Array.from({ length: count }, (_, at) => `${line(at)}\n`).join('');
+const merge = (at: number): string => `m${at + 1}: &m${at + 1} {<<: [${`*m${at},`.repeat(8)}]}`;
+const merges = `m0: &m0 {k: v}\n${lines(12, merge)}`;
+
+const refused: readonly (readonly [name: string, text: string, message: RegExp])[] = [
+  ['nested merges', merges, /^line \d+: its aliases .* 500000 values/],
+  ['many keys', lines(100_000, (at) => `k${at}: 1`), /5000 keys in one mapping/],
+  ['many aliases', `- &a 1\n${'- *a\n'.repeat(50_000)}`, /20000 items in one list/],
+  ['nested brackets', '['.repeat(2_000_000), /64 levels/],
+  ['nested dashes', '- '.repeat(1_000_000), /64 levels/],
+  ['nesting by aliases', `- &a0 1\n${lines(99, (at) => `- &a${at + 1} [*a${at}]`)}`, /64 levels/],
+  ['a multiplied string', `- &a ${'x'.repeat(100_000)}\n${'- *a\n'.repeat(999)}`, /500000 values/],
+  ['many documents', '---\n'.repeat(100_000), /5000 documents/],
+  ['many tokens', `- [${'1,'.repeat(999)}]\n`.repeat(2_000), /1200000 YAML tokens/],
+  ['many errors', `[${','.repeat(5_000)}]`, /over 1000 errors/],
+  ['a mistyped alias', 'a: &one 1\nb: *oen\n', /^line 2: the alias \*oen has no anchor/],
+  ['a cycle', 'a: &a [*a]\n', /^line 1: the alias \*a/],
+  ['a merged scalar', 'a: 1\n<<: 2\n', /^line 2: << needs a mapping/],
+  ['a repeated key', 'a: 1\na: 2\n', /^line 2: map keys must be unique/],
+];
+
+for (const [name, text, message] of refused) {
+  test(`YAML with ${name} is refused`, () => {
+    const parsed = parseYaml(text);
+    assert.match(parsed.ok ? '' : parsed.mistakes.map(mistakeText).join(), message);
+  });
+}
+
+test('YAML values and merges equal those of the library', () => {
+  const mapping = fc.dictionary(
+    fc.constantFrom('a', 'b', '1', '__proto__'),
+    fc.jsonValue({ maxDepth: 2 }),
+  );
+  fc.assert(
+    fc.property(mapping, mapping, mapping, (x, y, own) => {
+      const anchors = `x: &x ${JSON.stringify(x)}\ny: &y ${JSON.stringify(y)}\n`;
+      const text = `${anchors}<<: [*x, *y]\n${stringify({ ...own, z: [x, x] })}`;
+      const parsed = parseYaml(text);
+      assert.deepEqual(parsed.ok && parsed.value, parse(text, { merge: true }));
+    }),
+    { seed: 1, numRuns: 100 },
+  );
+});
+
+test('broken YAML never throws', () => {
+  const unit = fc.constantFrom(
+    ...'[]{},?\n\t"|',
+    ': ',
+    '- ',
+    '&a ',
+    '*a ',
+    '<<',
+    'b',
+    '---\n',
+    '!!omap ',
+  );
+  fc.assert(
+    fc.property(fc.string({ unit, maxLength: 12 }), (text) => void parseYaml(text)),
+    { seed: 1, numRuns: 1_000 },
+  );
+});
+
+test('the YAML limits apply to every kind of file', async (t) => {
+  const directory = mkdtempSync(join(tmpdir(), 'holdfast-yaml-'));
+  t.after(() => rmSync(directory, { recursive: true }));
+  const file = join(directory, 'input.yaml');
+  const cases = [
+    [merges, /input\.yaml.*500000 values/],
+    ['#'.repeat(5_000_000), /input\.yaml.*4 MiB/],
+  ] as const;
+  for (const [text, message] of cases) {
+    writeFileSync(file, text);
+    await assert.rejects(readAgentConfig(file), message);
+    await assert.rejects(loadKubeconfig(file), message);
+    for (const args of [
+      ['diff', '-f'],
+      ['migrate', 'plan', '--kube-vip'],
+    ])
+      assert.match((await command([...args, file])).err, message);
+  }
+  writeFileSync(file, 'users: []\ntoken: *hunter2\n');
+  await assert.rejects(loadKubeconfig(file), /: line 2: it is malformed/);
+});
