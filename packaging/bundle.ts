@@ -46,6 +46,7 @@ const program = {
   worker: 'src/proxy-process/main.ts',
   proxy: 'src/proxy-process/proxy-thread.ts',
   controller: 'src/kubernetes/main.ts',
+  bgp: 'src/bgp/main.ts',
   local: 'src/local/main.ts',
   install: 'packaging/host/install.ts',
   uninstall: 'packaging/host/uninstall.ts',

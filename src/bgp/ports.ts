@@ -27,8 +27,8 @@ export interface BgpPeer {
   readonly sourceAddress?: string;
   /** Default: an IPv4 address of the session's interface, or a hash of its IPv6 address. */
   readonly routerId?: string;
-  /** The TCP MD5 key (RFC 2385), at most 80 bytes. */
-  readonly password?: string;
+  /** Holds the TCP MD5 key (RFC 2385). Only the BGP process reads it, before each connection. */
+  readonly passwordFile?: string;
   readonly bfd?: BfdSettings;
 }
 
@@ -65,8 +65,9 @@ export interface BgpSessionStatus {
   readonly state: 'established' | 'down';
   /** Wall-clock ms since 1970 of the last change of `state`. */
   readonly sinceWallMs: number;
-  /** Null while established, as is `detail`. */
+  /** Null while established. */
   readonly reason: BgpDownReason | null;
+  /** Why the session is down; while established, why BFD could not be started. */
   readonly detail: string | null;
   /** Families that both sides support and this host has a next hop for. Empty while down. */
   readonly families: readonly IpFamily[];

@@ -132,7 +132,7 @@ export const law: readonly Room[] = [
   { room: 'bgp', may: ['base'], why: 'pure codecs and state machines; sockets are injected' },
   {
     room: 'bgp/main.ts',
-    may: ['linux/process', 'linux/sockets'],
+    may: ['config/bgp-password.ts', 'linux/process', 'linux/sockets'],
     why: 'the composition root of the BGP process',
   },
   {

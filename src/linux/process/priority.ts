@@ -25,6 +25,7 @@ const PRIORITY = 10;
 const FILE_PRIORITY = 5;
 /** The highest priority of ordinary threads. */
 const FALLBACK_NICE = -20;
+const HELPER_NICE = -10;
 /** libuv names the threads of its pool so, on which files are written. */
 const FILE_THREAD = 'libuv-worker';
 
@@ -67,16 +68,21 @@ export function takeRealTimePriority(): Granted {
 export function takeHighestPriority(): Granted {
   const realTime = takeRealTimePriority();
   if (realTime.ok) return realTime;
-  const isReniced = [process.pid, ...fileThreads()].every(renice);
+  const isReniced = [process.pid, ...fileThreads()].every((id) => renice(id, FALLBACK_NICE));
   const level = isReniced ? `nice ${FALLBACK_NICE}` : 'normal priority';
   return { ...realTime, reason: `${realTime.reason}; running at ${level} instead` };
 }
 
-function renice(thread: number): boolean {
+/** For a helper that must be punctual, but must never delay the agent. False if it is denied. */
+export function takeRaisedPriority(): boolean {
+  return renice(process.pid, HELPER_NICE);
+}
+
+function renice(thread: number, nice: number): boolean {
   // The flag also keeps children from inheriting a negative nice level.
   if (setScheduler(thread, SCHED_OTHER | SCHED_RESET_ON_FORK, Int32Array.of(0)) !== 0) return false;
   try {
-    setPriority(thread, FALLBACK_NICE);
+    setPriority(thread, nice);
     return true;
   } catch {
     return false;

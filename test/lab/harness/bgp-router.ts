@@ -17,6 +17,13 @@ export const routerAsn = 64500;
 export const hostAsn = 64512;
 export const bgpPassword = 'change-me';
 
+/** Returns the path of the file. */
+export function writePassword(directory: string, password = bgpPassword): string {
+  const path = join(directory, 'bgp-password');
+  writeFileSync(path, `${password}\n`, { mode: 0o600 });
+  return path;
+}
+
 /** The session that the guide's routers expect from `host`. */
 export function peerOf(host: Host): BgpPeer {
   return {
@@ -26,7 +33,7 @@ export function peerOf(host: Host): BgpPeer {
     peerAsn: routerAsn,
     holdTimeSeconds: 9,
     multihop: false,
-    password: bgpPassword,
+    passwordFile: writePassword(host.directory),
     bfd: { intervalMs: 100, multiplier: 3 },
   };
 }

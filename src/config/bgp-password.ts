@@ -1,0 +1,26 @@
+/** Reads the TCP MD5 password of a BGP peer. Errors never contain the file's content. */
+import { readFileSync, statSync } from 'node:fs';
+import { errorCode, OperatingError } from '../base/errors.ts';
+import { decodeText } from './text.ts';
+
+/** TCP_MD5SIG_MAXKEYLEN */
+const maxPasswordBytes = 80;
+const maxFileBytes = 1_024;
+
+export function readBgpPassword(path: string): string {
+  const invalid = (problem: string): OperatingError =>
+    new OperatingError({ code: 'bgp-password', message: `the password file ${path} ${problem}` });
+  let password = '';
+  try {
+    const stats = statSync(path);
+    if (stats.isFile() && stats.size <= maxFileBytes)
+      password = decodeText(readFileSync(path)).trim();
+  } catch (error) {
+    const code = errorCode(error);
+    throw invalid(code === 'ENOENT' ? 'does not exist' : `cannot be read (${code})`);
+  }
+  if (!/^[^\n\ufffd]+$/.test(password) || Buffer.byteLength(password) > maxPasswordBytes) {
+    throw invalid(`must contain one line of 1 to ${maxPasswordBytes} bytes in UTF-8`);
+  }
+  return password;
+}

@@ -1,0 +1,121 @@
+/** UDP transport for single-hop (RFC 5881) and multihop (RFC 5883) BFD. */
+import { createSocket, type Socket } from 'node:dgram';
+import { canonicalIp } from '../../base/ip.ts';
+import { intBetween, type Prng } from '../../base/prng.ts';
+import type { BfdSocket } from '../../bgp/network.ts';
+import type { BgpPeer } from '../../bgp/ports.ts';
+import {
+  addressOf,
+  bind,
+  check,
+  closeFd,
+  Errno,
+  KernelError,
+  lastErrno,
+  sendTo,
+  setSocketOption,
+} from '../libc.ts';
+import { maxTtl, withRoutingSocket } from './routing-socket.ts';
+import { socketAddress } from './socket-address.ts';
+
+const singleHopPort = 3784;
+const multihopPort = 4784;
+const sourcePorts = [49152, 65535] as const;
+const maxBindAttempts = 100;
+const SOL_SOCKET = 1;
+const SO_ATTACH_FILTER = 26;
+/** linux/filter.h: offsets from here are relative to the IP header. */
+const SKF_NET_OFF = -0x100000;
+
+type OnPacket = (packet: Buffer) => void;
+
+interface Listener {
+  readonly socket: Socket;
+  /** By the peer's address. */
+  readonly receivers: Map<string | null, OnPacket>;
+}
+
+export class BfdSockets {
+  readonly #random: Prng;
+  /** By local address and port. */
+  readonly #listeners = new Map<string, Listener>();
+
+  constructor(random: Prng) {
+    this.#random = random;
+  }
+
+  open(peer: BgpPeer, localAddress: string, onPacket: OnPacket): BfdSocket {
+    const port = peer.multihop ? multihopPort : singleHopPort;
+    const key = `${localAddress} ${port}`;
+    const target = socketAddress(peer.address, port);
+    return withRoutingSocket(localAddress, 'udp', (fd): BfdSocket => {
+      this.#bindSourcePort(fd, localAddress);
+      const listener = this.#listeners.get(key) ?? listen(localAddress, port);
+      this.#listeners.set(key, listener);
+      listener.receivers.set(peer.address, onPacket);
+      return {
+        // A failed send is packet loss, which BFD detects.
+        send: (packet) => void sendTo(fd, packet, packet.length, 0, target, target.length),
+        close: () => {
+          closeFd(fd);
+          listener.receivers.delete(peer.address);
+          if (listener.receivers.size > 0) return;
+          listener.socket.close();
+          this.#listeners.delete(key);
+        },
+      };
+    });
+  }
+
+  #bindSourcePort(fd: number, address: string): void {
+    for (let attempt = 1; ; attempt++) {
+      const source = socketAddress(address, intBetween(this.#random, ...sourcePorts));
+      if (bind(fd, source, source.length) === 0) return;
+      const errno = lastErrno();
+      if (errno !== Errno.EADDRINUSE || attempt === maxBindAttempts) {
+        throw new KernelError(`bind to ${address}`, errno);
+      }
+    }
+  }
+}
+
+/** Without SO_REUSEADDR, which would take packets away from a routing daemon on this host. */
+function listen(address: string, port: number): Listener {
+  const isSix = address.includes(':');
+  return withRoutingSocket(address, 'udp', (fd) => {
+    if (port === singleHopPort) dropForwardedPackets(fd, isSix);
+    const local = socketAddress(address, port);
+    check(bind(fd, local, local.length), `listen on UDP port ${port}`);
+    const receivers: Listener['receivers'] = new Map();
+    const socket = createSocket(isSix ? 'udp6' : 'udp4');
+    socket.on('message', (packet, from) => receivers.get(canonicalIp(from.address))?.(packet));
+    // A failed receive is packet loss as well.
+    socket.on('error', () => undefined);
+    socket.bind({ fd });
+    return { socket, receivers };
+  });
+}
+
+/** A socket filter, because IP_MINTTL applies to TCP only and Node.js does not report the TTL. */
+function dropForwardedPackets(fd: number, isSix: boolean): void {
+  const program = isSix ? hopLimitFilter : ttlFilter;
+  // struct sock_fprog
+  const header = Buffer.alloc(16);
+  header.writeUInt16LE(program.length / 8, 0);
+  header.writeBigUInt64LE(addressOf(program), 8);
+  check(setSocketOption(fd, SOL_SOCKET, SO_ATTACH_FILTER, header, 16), 'attach the TTL filter');
+}
+
+const ttlFilter = acceptMaxTtlAt(8);
+const hopLimitFilter = acceptMaxTtlAt(7);
+
+function acceptMaxTtlAt(offset: number): Uint8Array {
+  const [loadByte, skipUnlessEqual, returnLength] = [0x30, 0x01000015, 0x06];
+  const instructions = [
+    [loadByte, SKF_NET_OFF + offset],
+    [skipUnlessEqual, maxTtl],
+    [returnLength, 0xffff],
+    [returnLength, 0],
+  ];
+  return new Uint8Array(Int32Array.from(instructions.flat()).buffer);
+}

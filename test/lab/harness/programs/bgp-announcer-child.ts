@@ -1,0 +1,19 @@
+/** The agent's side of the real BGP process, controlled by a test instead of a cluster. */
+import { BgpProcess } from '../../../../src/agent/bgp/bgp-process.ts';
+import { systemClock } from '../../../../src/base/clock.ts';
+import { silentLogger } from '../../../../src/base/log.ts';
+import type { BgpPeer, BgpRoute } from '../../../../src/bgp/ports.ts';
+import { rawNow } from '../../../../src/linux/process/clock.ts';
+import { serveStation, takePrecedence } from './station-child.ts';
+
+const clock = systemClock(rawNow);
+const bgp = new BgpProcess({ clock, log: silentLogger, onChange: () => undefined });
+
+takePrecedence();
+serveStation({
+  peers: (peers) => bgp.setPeers(peers as BgpPeer[]),
+  routes: (routes) => bgp.setRoutes('test', routes as BgpRoute[]),
+  renew: (forMs) => bgp.renew('test', clock.now() + (forMs as number)),
+  gracefulShutdown: (isOn) => bgp.setGracefulShutdown(isOn as boolean),
+  sessions: () => bgp.sessions(),
+});
