@@ -81,6 +81,7 @@ import { createIpvsForwarder } from './linux/ipvs/forwarder.ts';
 import { createAddressTable } from './linux/netlink/address-table.ts';
 import { watchRules } from './linux/netlink/kernel-events.ts';
 import { createNftForwarder } from './linux/nftables/forwarder.ts';
+import { createSourceFilter } from './linux/nftables/source-filter.ts';
 import { createClaimSource } from './linux/packets/claim-source.ts';
 import { createPacketLink } from './linux/packets/packet-link.ts';
 import { createTrial } from './linux/packets/trial.ts';
@@ -493,6 +494,7 @@ class Agent {
       forwarders: [relay, createNftForwarder(slotsOf, log), virtualServers],
       relayTrial: createRelayTrial({ clock, random, relay }),
       handshakes: relay,
+      sourceFilter: createSourceFilter(),
       // Before anybody has said what is relayed from now on.
       formerlyRelayed: this.#relayed.vips,
       trial: createTrial({ clock, log, random, virtualServers }),

@@ -29,6 +29,8 @@ cluster:
   spec.frontends[].dataPath: How traffic is [forwarded](../guides/load-balancing.md#choose-a-data-path).
   spec.frontends[].scheduler: How a backend is [chosen](../guides/load-balancing.md#schedulers) for a new connection.
   spec.frontends[].prefer: With `local`, the holder's own backend gets all new connections while it is eligible.
+  spec.frontends[].proxyProtocol: Sends the client's address to backends in a [PROXY protocol](../guides/load-balancing.md#proxy-protocol) header. Requires TCP and the `auto` or `proxy` data path.
+  spec.frontends[].allowedSources: Addresses and CIDRs of the [only clients to serve](../guides/load-balancing.md#restrict-clients). Without it, all are served.
   spec.frontends[].backends: The servers behind this frontend.
   spec.frontends[].backends.members: Makes every member except witnesses and speakers a backend.
   spec.frontends[].backends.members.port: Port of the server on each member.
@@ -39,8 +41,12 @@ cluster:
   spec.frontends[].backends.static[].weight: Relative share of connections, for schedulers that use weights.
   spec.frontends[].backends.static[].draining: Sends no new connections to this backend.
   spec.frontends[].backends.static[].mode: NAT (`masquerade`) or [direct server return](../guides/load-balancing.md#ipvs), which requires the `ipvs` data path and the frontend's port.
+  spec.frontends[].backends.static[].backup: Makes this a [backup server](../guides/load-balancing.md#backup-servers), used only while no other backend is available.
+  spec.frontends[].backends.allBackups: Balances across all healthy backup servers instead of using the first.
   spec.frontends[].healthCheck: How each member [probes the backends](../guides/health-checks.md).
   spec.frontends[].healthCheck.type: Probe type. `tcp` only connects, and `none` treats all backends as up. Defaults to `https`, or to `none` for UDP frontends, which cannot use `http` or `https`.
+  spec.frontends[].healthCheck.port: Port to probe instead of each backend's own.
+  spec.frontends[].healthCheck.proxyProtocol: Whether probes send the frontend's PROXY protocol header. By default they do, unless `port` is set.
   spec.frontends[].healthCheck.path: Request path for `http` and `https`. Defaults to the Kubernetes `/readyz` check.
   spec.frontends[].healthCheck.interval: Time between probes.
   spec.frontends[].healthCheck.timeout: Time after which a probe fails.

@@ -430,6 +430,11 @@ export interface Frontend {
     | undefined;
   /** New connections go to the backend on the holder's own host while it may be chosen. Since format 5. */
   prefersLocal: boolean;
+  /** PROXY protocol version sent to backends; 0 for none. Since format 7, as are the next two. */
+  proxyProtocol: number;
+  /** Empty allows all clients. */
+  allowedSources: string[];
+  allBackups: boolean;
 }
 
 /** What the data path http does beyond balancing. */
@@ -464,6 +469,8 @@ export interface StaticBackend {
   draining: boolean;
   /** Since format 5. */
   mode: ForwardMode;
+  /** Since format 7. */
+  backup: boolean;
 }
 
 export interface HealthCheck {
@@ -484,6 +491,9 @@ export interface HealthCheck {
   certFile: string;
   keyFile: string;
   tokenFile: string;
+  /** Since format 7. */
+  port?: number | undefined;
+  proxyProtocol?: boolean | undefined;
 }
 
 /** src/cluster/state/kubernetes.ts explains the fields. Since format 7. */
@@ -2907,6 +2917,9 @@ function createBaseFrontend(): Frontend {
     healthCheck: undefined,
     http: undefined,
     prefersLocal: false,
+    proxyProtocol: 0,
+    allowedSources: [],
+    allBackups: false,
   };
 }
 
@@ -2947,6 +2960,15 @@ export const Frontend: MessageFns<Frontend> = {
     }
     if (message.prefersLocal !== false) {
       writer.uint32(96).bool(message.prefersLocal);
+    }
+    if (message.proxyProtocol !== 0) {
+      writer.uint32(104).uint32(message.proxyProtocol);
+    }
+    for (const v of message.allowedSources) {
+      writer.uint32(114).string(v!);
+    }
+    if (message.allBackups !== false) {
+      writer.uint32(120).bool(message.allBackups);
     }
     return writer;
   },
@@ -3058,6 +3080,30 @@ export const Frontend: MessageFns<Frontend> = {
             }
 
             message.prefersLocal = reader.bool();
+            continue;
+          }
+          case 13: {
+            if (tag !== 104) {
+              break;
+            }
+
+            message.proxyProtocol = reader.uint32();
+            continue;
+          }
+          case 14: {
+            if (tag !== 114) {
+              break;
+            }
+
+            message.allowedSources.push(reader.string());
+            continue;
+          }
+          case 15: {
+            if (tag !== 120) {
+              break;
+            }
+
+            message.allBackups = reader.bool();
             continue;
           }
         }
@@ -3267,7 +3313,7 @@ export const TlsTrust: MessageFns<TlsTrust> = {
 };
 
 function createBaseStaticBackend(): StaticBackend {
-  return { address: "", port: 0, weight: 0, draining: false, mode: 0 };
+  return { address: "", port: 0, weight: 0, draining: false, mode: 0, backup: false };
 }
 
 export const StaticBackend: MessageFns<StaticBackend> = {
@@ -3286,6 +3332,9 @@ export const StaticBackend: MessageFns<StaticBackend> = {
     }
     if (message.mode !== 0) {
       writer.uint32(40).int32(message.mode);
+    }
+    if (message.backup !== false) {
+      writer.uint32(48).bool(message.backup);
     }
     return writer;
   },
@@ -3343,6 +3392,14 @@ export const StaticBackend: MessageFns<StaticBackend> = {
             message.mode = reader.int32() as any;
             continue;
           }
+          case 6: {
+            if (tag !== 48) {
+              break;
+            }
+
+            message.backup = reader.bool();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -3371,6 +3428,8 @@ function createBaseHealthCheck(): HealthCheck {
     certFile: "",
     keyFile: "",
     tokenFile: "",
+    port: undefined,
+    proxyProtocol: undefined,
   };
 }
 
@@ -3414,6 +3473,12 @@ export const HealthCheck: MessageFns<HealthCheck> = {
     }
     if (message.tokenFile !== "") {
       writer.uint32(106).string(message.tokenFile);
+    }
+    if (message.port !== undefined) {
+      writer.uint32(112).uint32(message.port);
+    }
+    if (message.proxyProtocol !== undefined) {
+      writer.uint32(120).bool(message.proxyProtocol);
     }
     return writer;
   },
@@ -3533,6 +3598,22 @@ export const HealthCheck: MessageFns<HealthCheck> = {
             }
 
             message.tokenFile = reader.string();
+            continue;
+          }
+          case 14: {
+            if (tag !== 112) {
+              break;
+            }
+
+            message.port = reader.uint32();
+            continue;
+          }
+          case 15: {
+            if (tag !== 120) {
+              break;
+            }
+
+            message.proxyProtocol = reader.bool();
             continue;
           }
         }

@@ -125,14 +125,16 @@ export function removeFrontend(name: string): SpecEdit {
 /** Adds a static backend, or gives the one that is there the new weight. */
 export function addBackend(
   frontendName: string | null,
-  backend: BackendAddress & Pick<StaticBackend, 'weight' | 'mode'>,
+  backend: BackendAddress & Pick<StaticBackend, 'weight' | 'mode' | 'backup'>,
 ): SpecEdit {
   return (spec) => {
     const frontend = frontendName === null ? onlyFrontend(spec) : frontendNamed(spec, frontendName);
     const known = frontend.backends.static.find((each) => isAt(each, backend));
-    const others = frontend.backends.static.filter((each) => each !== known);
     const added = { draining: false, ...known, ...backend };
-    return withStatic(spec, [frontend.name], () => [...others, added]);
+    // In place, because the order of backups matters.
+    return withStatic(spec, [frontend.name], (all) =>
+      known === undefined ? [...all, added] : all.with(all.indexOf(known), added),
+    );
   };
 }
 
@@ -174,7 +176,7 @@ export function drainBackend(options: {
       return {
         ...frontend,
         backends: {
-          members,
+          ...frontend.backends,
           drainedMembers: draining && isMember ? [...others, backend].sort() : others,
           static: frontend.backends.static.map((each) =>
             isNamed(each, backend) ? { ...each, draining } : each,

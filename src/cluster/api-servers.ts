@@ -71,8 +71,11 @@ export function apiServersOf(
   const ports = new Map<number, ServedPort>();
   for (const frontend of state.spec.frontends) {
     if (frontend.protocol !== 'tcp' || frontend.dataPath === 'http') continue;
+    // These servers expect a header that workers do not send.
+    if (frontend.proxyProtocol !== undefined) continue;
     const { address: vip, port, backends } = frontendDuty(frontend, state);
-    const servers = backends.map(({ address, port, draining }) => {
+    const servers = backends.map(({ address, port, ...backend }) => {
+      const draining = backend.draining || backend.backup === true;
       const server = { address, port, draining, ready: !isDown({ address, port }) };
       return isResetting?.(server) === true ? { ...server, resetting: true as const } : server;
     });

@@ -40,6 +40,7 @@ export interface BackendDuty {
   readonly port: number;
   readonly weight: number;
   readonly draining: boolean;
+  readonly backup?: boolean;
   readonly mode: StaticBackend['mode'];
 }
 
@@ -51,7 +52,7 @@ export type RelayDuty =
   | { readonly macs: readonly string[]; readonly awaited: readonly string[] }
   | { readonly problem: string };
 
-export interface FrontendDuty {
+export interface FrontendDuty extends Pick<FrontendSpec, 'proxyProtocol' | 'allowedSources'> {
   readonly name: string;
   readonly address: string;
   readonly port: number;
@@ -60,7 +61,8 @@ export interface FrontendDuty {
   readonly scheduler: FrontendSpec['scheduler'];
   readonly prefer: FrontendSpec['prefer'];
   readonly backends: readonly BackendDuty[];
-  readonly healthCheck: HealthCheckSpec;
+  readonly allBackups?: boolean;
+  readonly healthCheck: HealthCheckSpec & { readonly proxyHeader?: 'v1' | 'v2' };
   readonly relay: RelayDuty;
   readonly http: Pick<HttpSpec, 'tls' | 'backendTls'> | null;
 }
@@ -142,10 +144,18 @@ export function frontendDuty(spec: FrontendSpec, state: ClusterState): FrontendD
     ...rest,
     address,
     backends: [...memberBackends(frontend, state), ...staticBackends(frontend, state)],
-    healthCheck: effectiveHealthCheck(frontend.healthCheck),
+    ...(frontend.backends.allBackups === true && { allBackups: true }),
+    healthCheck: checkDuty(frontend),
     http: http && { tls: http.tls, backendTls: http.backendTls },
     relay: relayDuty(frontend, state),
   };
+}
+
+/** As in HAProxy, a separate check port gets the PROXY header only on request. */
+function checkDuty({ healthCheck, proxyProtocol }: FrontendSpec): FrontendDuty['healthCheck'] {
+  const check = effectiveHealthCheck(healthCheck);
+  const sendsHeader = check.proxyProtocol ?? check.port === undefined;
+  return sendsHeader && proxyProtocol ? { ...check, proxyHeader: proxyProtocol } : check;
 }
 
 /** The first format whose programs relay. */

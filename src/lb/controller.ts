@@ -441,6 +441,7 @@ export class LbController {
   /** Sets the plans of the kernel's paths, and ends what nobody answers any more. */
   #forward(): void {
     if (!this.#isTold) return;
+    this.#kernel.access.want(this.#desired.frontends);
     const plans = new Map<Forwarder['kind'], ForwardPlan[]>();
     const add = (kind: Forwarder['kind'], plan: ForwardPlan): void => {
       if (!plans.has(kind)) plans.set(kind, []);
@@ -611,7 +612,11 @@ export class LbController {
   }
 
   /** Why a kernel path fails clients or bypasses the firewall, or null. */
-  #kernelTrouble({ name, dataPath }: DesiredFrontend, kind: Forwarder['kind']): string | null {
+  #kernelTrouble(frontend: DesiredFrontend, kind: Forwarder['kind']): string | null {
+    const { name, dataPath, allowedSources } = frontend;
+    const unfiltered = allowedSources === undefined ? null : this.#kernel.access.error;
+    if (unfiltered !== null)
+      return `all clients are refused until allowedSources is installed: ${unfiltered}`;
     const error = this.#kernel.error(kind);
     if (error !== null) return `the VIP is not forwarded, retrying: ${error}`;
     const trouble = this.#kernel.trouble(name, kind);
@@ -672,8 +677,8 @@ export class LbController {
 
 const REFUSED = 'connections are refused: no backend accepts TCP';
 
-function isServing({ state }: BackendView): boolean {
-  return state === 'up' || state === 'degraded';
+function isServing({ state, standby }: BackendView): boolean {
+  return (state === 'up' || state === 'degraded') && standby !== true;
 }
 
 /** Members that cannot relay yet, because their first agent is about to start. */

@@ -83,6 +83,7 @@ function relayed(frontend: DesiredFrontend, host: HostPaths): ResolvedDataPath {
 
 /** The best path that has shown that it works here. */
 function automatic(frontend: DesiredFrontend, host: HostPaths): ResolvedDataPath {
+  if (frontend.proxyProtocol !== undefined) return withoutRelay(frontend, host);
   const problem = relayProblem(frontend, host);
   const relay = problem === null ? host.trust(frontend, 'relay') : null;
   if (relay?.works === true) return { dataPath: 'relay', reason: `auto: ${relay.reason}` };
@@ -113,6 +114,8 @@ function relayProblem(frontend: DesiredFrontend, host: HostPaths): string | null
   if (protocol !== 'tcp') return `${protocol} is not supported`;
   if (scheduler === 'least-connections') return 'least-connections is not supported';
   if (backends.length < 2) return 'there are fewer than two backends';
+  // Each member decides for its own backend, and would keep doing so with its agent stopped.
+  if (backends.some(({ backup }) => backup === true)) return 'backup servers are not supported';
   if (backends.length > MEMBERS_MAX) return `there are more than ${MEMBERS_MAX} backends`;
   return outOfReach(frontend) ?? host.unavailable('relay');
 }
@@ -152,7 +155,8 @@ function outOfReach(frontend: DesiredFrontend): string | null {
 }
 
 /** Packets are translated within their family, and never to the loopback of another host. */
-function reachProblem({ address, backends }: DesiredFrontend): string | null {
+function reachProblem({ address, backends, proxyProtocol }: DesiredFrontend): string | null {
+  if (proxyProtocol !== undefined) return 'only the proxy can send the PROXY protocol';
   const family = ipFamily(address);
   for (const backend of backends) {
     const where = `backend ${endpoint(backend.address, backend.port)}`;

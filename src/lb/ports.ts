@@ -8,7 +8,13 @@ export type Protocol = 'tcp' | 'udp';
 export type DataPath = 'auto' | 'relay' | 'nftables' | 'ipvs' | 'proxy' | 'http' | 'none';
 export type Scheduler = 'round-robin' | 'weighted' | 'least-connections' | 'source-hash';
 
+export type ProxyProtocol = 'v1' | 'v2';
+
 export interface HealthCheck {
+  /** Probed instead of each backend's own port. */
+  readonly port?: number;
+  /** Sent at the start of each connection. */
+  readonly proxyHeader?: ProxyProtocol;
   readonly type: 'tcp' | 'http' | 'https' | 'none';
   /** Path and query; for http and https only. */
   readonly path: string;
@@ -57,6 +63,8 @@ export interface DesiredBackend {
   readonly weight: number;
   /** Takes no new connection; those it has go on. */
   readonly draining: boolean;
+  /** Used only while no other backend is. */
+  readonly backup?: boolean;
   readonly mode: ForwardMode;
 }
 
@@ -82,6 +90,11 @@ export interface DesiredFrontend {
   readonly prefer: Preference;
   readonly backends: readonly DesiredBackend[];
   readonly healthCheck: HealthCheck;
+  readonly proxyProtocol?: ProxyProtocol;
+  /** Subnets of the only clients to serve. */
+  readonly allowedSources?: readonly string[];
+  /** Use all healthy backups instead of the first. */
+  readonly allBackups?: boolean;
   /** Whether members may pass connections on to each other; absent where nobody has asked. */
   readonly relay?: Relayable;
   /** For the data path `http`; null where nothing was said. */
@@ -108,6 +121,8 @@ export interface BackendView {
   readonly unauthorized?: boolean;
   /** It fails etcd and is not down yet: new connections go to the other backends. */
   readonly bypassed?: boolean;
+  /** A backup that gets no new connections now. */
+  readonly standby?: boolean;
   /** It stayed broken while others were healthy: its connections are being reset. */
   readonly resetting?: boolean;
   /** Open connections through this host's data path. */
@@ -165,6 +180,14 @@ export interface Steering {
   clear(): Promise<void>;
 }
 
+export interface AllowList extends Omit<Redirect, 'toPort'> {
+  /** At least one subnet, all of the VIP's family. */
+  readonly allowedSources: readonly string[];
+}
+
+/** Makes the kernel enforce exactly these lists; idempotent. */
+export type SourceFilter = (lists: readonly AllowList[]) => Promise<void>;
+
 /** A backend that may be chosen now; who may not is not in the plan. */
 export interface ForwardBackend {
   readonly name: string;
@@ -191,6 +214,8 @@ export interface ForwardPlan {
   readonly servers?: readonly Pick<ForwardBackend, 'name' | 'address' | 'port'>[];
   /** For the kind `relay`. */
   readonly relay?: RelayPlan;
+  /** Enforced by the {@link SourceFilter}, and by the relay, which runs before it. */
+  readonly allowedSources?: readonly string[];
 }
 
 /** Hosts of which nothing is heard, by their addresses. */

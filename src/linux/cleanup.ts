@@ -2,6 +2,7 @@
  * Removes every kernel object of ours, whoever made it and however that process ended. Nothing but
  * the marks in the kernel is needed: no state file, no configuration. Never while an agent runs.
  */
+
 import { existsSync, rmSync } from 'node:fs';
 import { fencedLinks, removeFence, removeNftFence, removeTables } from './fence/fence-removal.ts';
 import { restoreSettings } from './host/settings.ts';
@@ -13,6 +14,7 @@ import { NetlinkSocket } from './netlink/socket.ts';
 import { interfacesWithClsact, removeIdleClsact } from './netlink/traffic-control.ts';
 import { FORWARD_TABLE } from './nftables/forwarding-rules.ts';
 import { nftSync, removeTable, tableExists } from './nftables/nft.ts';
+import { ACCESS_TABLE } from './nftables/source-filter.ts';
 import { TRIAL_TABLE } from './packets/trial.ts';
 import { removeRelay } from './relay/relay.ts';
 import { RELAY_TABLE } from './relay/rules.ts';
@@ -86,7 +88,7 @@ function sweepRelay(): string[] {
   const socket = new NetlinkSocket(NETLINK_ROUTE);
   try {
     // The program keeps clients out who take this host for the holder: it goes last.
-    return [...removeForwarding([RELAY_TABLE]), ...removeRelay(socket)];
+    return [...removeForwarding([RELAY_TABLE, ACCESS_TABLE]), ...removeRelay(socket)];
   } finally {
     socket.close();
   }

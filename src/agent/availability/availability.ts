@@ -3,8 +3,10 @@
  * backend that went, a look that failed) to whoever asks then, and what comes of it to the record
  * of events.
  */
+
 import type { Clock } from '../../base/clock.ts';
 import type { ClusterNode } from '../../cluster/node/node.ts';
+import { isOpenToMembers } from '../../cluster/spec/frontend-options.ts';
 import { memberById } from '../../cluster/state/state.ts';
 import type { StatusDocument, UnansweredStatus } from '../../cluster/status/document.ts';
 import type { ObservationReport } from '../../cluster/status/observations.ts';
@@ -130,7 +132,7 @@ export class Availability {
     const { node, carried } = this.#parts;
     const { frontends } = node.view().state.spec;
     return carried().flatMap(({ address }) => {
-      const frontend = frontends.find((each) => each.vip === address && each.protocol === 'tcp');
+      const frontend = frontends.find((each) => each.vip === address && isOpenToMembers(each));
       return frontend === undefined ? [] : [{ address, port: frontend.port }];
     });
   }

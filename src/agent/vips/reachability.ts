@@ -4,6 +4,7 @@
  * the leader, for `status`: port security, ARP suppression, a wrong VLAN are visible only from
  * outside.
  */
+
 import { connect } from 'node:net';
 import { type Clock, type Millis, sleep, type Timer } from '../../base/clock.ts';
 import { describeError } from '../../base/errors.ts';
@@ -12,6 +13,7 @@ import type { Logger } from '../../base/log.ts';
 import type { ClusterNode } from '../../cluster/node/node.ts';
 import type { Operations } from '../../cluster/operations.ts';
 import { connectionRefused, type Reason } from '../../cluster/reasons.ts';
+import { isOpenToMembers } from '../../cluster/spec/frontend-options.ts';
 import { isSpeaker } from '../../cluster/state/roles.ts';
 import { memberById } from '../../cluster/state/state.ts';
 import type { Observation } from '../../cluster/status/observations.ts';
@@ -182,7 +184,7 @@ export class Reachability {
 
   async #connect(address: string, view: ClusterView): Promise<Reason | null> {
     const frontend = view.state.spec.frontends.find(
-      ({ vip, protocol }) => vip === address && protocol === 'tcp',
+      (each) => each.vip === address && isOpenToMembers(each),
     );
     if (frontend === undefined) return null;
     return this.#parts.connect(address, frontend.port, CONNECT_MS);

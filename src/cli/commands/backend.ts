@@ -14,6 +14,7 @@ interface BackendOptions extends EditOptions {
   readonly frontend?: string;
   readonly weight: string;
   readonly mode: string;
+  readonly backup?: boolean;
 }
 
 const maxWeight = 256;
@@ -29,13 +30,19 @@ export const registerBackend: Register = (program, context, done) => {
     .option('--frontend <name>', 'frontend name (default: the only one)')
     .option('--weight <n>', `relative weight, 1 to ${maxWeight}`, '1')
     .option('--mode <name>', `${modes.join(', ')}; only masquerade uses NAT`, modes[0])
+    .option('--backup', 'use it only while no other backend is available')
     .option('--dry-run', 'show what would change, and change nothing')
     .action(
       done(async (given: string, options: BackendOptions) => {
         const weight = countValue('--weight', options.weight, maxWeight);
         const mode = choiceValue('--mode', options.mode, modes);
         const { frontend = null } = options;
-        const added = { ...backendAt(given), weight, mode };
+        const added = {
+          ...backendAt(given),
+          weight,
+          mode,
+          ...(options.backup === true && { backup: true }),
+        };
         await editSpec(context, options, addBackend(frontend, added));
         return 0;
       }),

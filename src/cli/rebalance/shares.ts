@@ -20,7 +20,9 @@ export function sharesOf(
   connections: ReadonlyMap<string, number>,
   isWeighted: boolean,
 ): readonly Share[] {
-  const able = backends.filter(({ state, weight }) => state === 'up' && weight > 0);
+  const able = backends.filter(
+    ({ state, weight, standby }) => state === 'up' && weight > 0 && standby !== true,
+  );
   const weightOf = ({ weight }: { readonly weight: number }): number => (isWeighted ? weight : 1);
   const weights = able.reduce((sum, each) => sum + weightOf(each), 0);
   const countOf = (name: string): number => connections.get(name) ?? 0;

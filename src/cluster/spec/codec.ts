@@ -6,6 +6,7 @@
 import * as pb from '../../../proto/gen/state.ts';
 import { assert, defined } from '../../base/assert.ts';
 import { credentialsOf } from './credentials.ts';
+import { checkOptionsOf } from './frontend-options.ts';
 import type {
   FrontendSpec,
   HealthCheckSpec,
@@ -66,6 +67,8 @@ const forwardModes = {
   tunnel: pb.ForwardMode.TUNNEL,
 } as const satisfies Words<StaticBackend['mode']>;
 
+const proxyVersions = { v1: 1, v2: 2 } as const;
+
 const checkTypes = {
   tcp: pb.HealthCheckType.TCP,
   http: pb.HealthCheckType.HTTP,
@@ -98,11 +101,15 @@ export function specToProto(spec: Spec): pb.Spec {
       dataPath: dataPaths[frontend.dataPath],
       scheduler: schedulers[frontend.scheduler],
       prefersLocal: frontend.prefer === 'local',
+      proxyProtocol: frontend.proxyProtocol ? proxyVersions[frontend.proxyProtocol] : 0,
+      allowedSources: [...(frontend.allowedSources ?? [])],
+      allBackups: frontend.backends.allBackups === true,
       membersPort: frontend.backends.members?.port ?? 0,
       drainedMembers: [...frontend.backends.drainedMembers],
       staticBackends: frontend.backends.static.map((backend) => ({
         ...backend,
         mode: forwardModes[backend.mode],
+        backup: backend.backup === true,
       })),
       healthCheck: {
         ...frontend.healthCheck,
@@ -140,19 +147,27 @@ export function specFromProto(spec: pb.Spec): Spec {
       dataPath: wordOf(dataPaths, frontend.dataPath, 'data path'),
       scheduler: wordOf(schedulers, frontend.scheduler, 'scheduler'),
       prefer: frontend.prefersLocal ? 'local' : 'any',
+      ...(frontend.proxyProtocol !== 0 && {
+        proxyProtocol: wordOf(proxyVersions, frontend.proxyProtocol, 'PROXY protocol version'),
+      }),
+      ...(frontend.allowedSources.length > 0 && { allowedSources: frontend.allowedSources }),
       backends: {
         members: frontend.membersPort === 0 ? null : { port: frontend.membersPort },
         drainedMembers: frontend.drainedMembers,
-        static: frontend.staticBackends.map(({ address, port, weight, draining, mode }) => ({
-          address,
-          port,
-          weight,
-          draining,
-          mode:
-            mode === pb.ForwardMode.UNSPECIFIED
-              ? 'masquerade'
-              : wordOf(forwardModes, mode, 'forward mode'),
-        })),
+        static: frontend.staticBackends.map(
+          ({ address, port, weight, draining, mode, backup }) => ({
+            address,
+            port,
+            weight,
+            draining,
+            mode:
+              mode === pb.ForwardMode.UNSPECIFIED
+                ? 'masquerade'
+                : wordOf(forwardModes, mode, 'forward mode'),
+            ...(backup && { backup }),
+          }),
+        ),
+        ...(frontend.allBackups && { allBackups: true }),
       },
       healthCheck: checkFromProto(defined(frontend.healthCheck, 'health check')),
       http: frontend.http === undefined ? null : httpFromProto(frontend.http),
@@ -210,5 +225,6 @@ function checkFromProto(check: pb.HealthCheck): HealthCheckSpec {
     systemTrust,
     serverName: check.serverName || null,
     ...credentialsOf(check),
+    ...checkOptionsOf(check),
   };
 }

@@ -6,6 +6,7 @@
 import { timingProblems } from '../timing/timing.ts';
 import { credentialFields, credentialProblems } from './credentials.ts';
 import { defaultHealthCheck, isKubernetesApi } from './defaults.ts';
+import { optionProblems, tooManySources } from './frontend-options.ts';
 import { poolOverlaps } from './pools.ts';
 import type { Draft, FrontendDraft } from './schema.ts';
 import type { FrontendSpec, HealthCheckSpec } from './spec.ts';
@@ -45,6 +46,7 @@ export function contradictions(spec: SoundParts, options: ParseOptions): string[
   problems.push(
     ...repeated('spec.pools', 'name', spec.pools ?? [], (pool) => pool.name),
     ...poolOverlaps(spec.pools ?? []),
+    ...tooManySources(spec.frontends),
     ...repeated('spec.vips', 'address', spec.vips, (vip) => vip.address),
     ...repeated('spec.frontends', 'name', spec.frontends, (each) => each.name),
     ...repeated(
@@ -98,6 +100,7 @@ function frontendProblems(path: string, frontend: FrontendDraft, options: ParseO
     ...modeProblems(path, frontend),
     ...healthCheckProblems(path, frontend),
     ...httpProblems(path, frontend),
+    ...optionProblems(path, frontend, checkTypeOf(frontend)),
   ];
 }
 
@@ -135,7 +138,7 @@ function healthCheckProblems(frontendPath: string, frontend: FrontendDraft): str
   const type = checkTypeOf(frontend);
   const isWeb = type === 'http' || type === 'https';
   const problems: string[] = [];
-  if (protocol === 'udp' && isWeb) {
+  if (protocol === 'udp' && isWeb && check.port === undefined) {
     problems.push(`${path}.type: ${type} contradicts ${frontendPath}.protocol: udp`);
   }
   const forWeb = isWeb ? [] : (['path', 'expectStatus'] as const);

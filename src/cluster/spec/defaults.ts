@@ -5,6 +5,7 @@ export const maxVips = 1_024;
 export const maxFrontends = 1_024;
 /** Of one frontend. */
 export const maxStaticBackends = 256;
+export const maxAllowedSources = 1_024;
 
 /** Works unconfigured on kubeadm, k3s, RKE2 and Talos. */
 export const defaultHealthCheck: HealthCheckSpec = {

@@ -6,7 +6,7 @@
 
 import { specBody } from './document.ts';
 import { poolCovers } from './pools.ts';
-import type { PoolSpec, Spec } from './spec.ts';
+import type { PoolSpec, Spec, StaticBackend } from './spec.ts';
 
 /** Bounds both the reply and the work. */
 export const maxDiffLines = 2_000;
@@ -45,10 +45,19 @@ function sectionsOf(spec: Spec): Sections {
   return new Map(
     Object.entries(specBody(spec)).flatMap(([key, value]): [string, unknown][] =>
       key === 'frontends' && Array.isArray(value)
-        ? value.map((item, index) => [`${key}[${itemName(item, index)}]`, item])
+        ? value.map((item, index) => [
+            `${key}[${itemName(item, index)}]`,
+            { ...item, ...backupOrder(spec.frontends[index]?.backends.static ?? []) },
+          ])
         : [[key, value]],
     ),
   );
+}
+
+/** The only order in a frontend that matters. */
+function backupOrder(backends: readonly StaticBackend[]): { readonly backupOrder?: string } {
+  const backups = backends.filter(({ backup }) => backup === true);
+  return backups.length < 2 ? {} : { backupOrder: backups.map(itemName).join(', ') };
 }
 
 /** The values of `from` that are different or missing in `to`. */

@@ -8,6 +8,7 @@ import type { SpecDocument } from '../operations.ts';
 import { credentialsOf } from './credentials.ts';
 import { defaultHealthCheck } from './defaults.ts';
 import { formatDuration } from './duration.ts';
+import { checkOptionsOf } from './frontend-options.ts';
 import { apiVersion } from './schema.ts';
 import type {
   FrontendSpec,
@@ -63,9 +64,12 @@ function frontendBody(frontend: FrontendSpec): Readonly<Record<string, unknown>>
     dataPath: frontend.dataPath,
     scheduler: frontend.scheduler,
     ...(frontend.prefer === 'any' ? {} : { prefer: frontend.prefer }),
+    ...(frontend.proxyProtocol && { proxyProtocol: frontend.proxyProtocol }),
+    ...(frontend.allowedSources && { allowedSources: frontend.allowedSources }),
     backends: {
       ...(members === null ? {} : { members: { port: members.port } }),
       ...(drainedMembers.length === 0 ? {} : { drainedMembers }),
+      ...(frontend.backends.allBackups === true && { allBackups: true }),
       static: fixed.map(({ draining, mode, ...backend }) => ({
         ...backend,
         ...(draining ? { draining } : {}),
@@ -103,6 +107,7 @@ function trustBody({
 
 function healthCheckBody(check: HealthCheckSpec): Readonly<Record<string, unknown>> {
   const common = {
+    ...checkOptionsOf(check),
     interval: formatDuration(check.intervalMs),
     timeout: formatDuration(check.timeoutMs),
     rise: check.rise,

@@ -3,6 +3,7 @@
  * said at once, one line each, with the path of the offending key; what passes is complete,
  * canonical and free of contradictions, so nothing behind this file checks again.
  */
+
 import type { z } from 'zod';
 import { OperatingError } from '../../base/errors.ts';
 import {
@@ -14,6 +15,7 @@ import {
 } from './contradictions.ts';
 import { credentialsOf } from './credentials.ts';
 import { defaultHealthCheck, maxFrontends, maxVips } from './defaults.ts';
+import { checkOptionsOf } from './frontend-options.ts';
 import {
   addressSchema,
   type Draft,
@@ -24,7 +26,7 @@ import {
   vipSchema,
 } from './schema.ts';
 import { explain } from './schema-issues.ts';
-import type { HttpSpec, Spec, TlsTrustSpec } from './spec.ts';
+import type { FrontendSpec, HttpSpec, Spec, TlsTrustSpec } from './spec.ts';
 
 export interface ParsedDocument {
   /** `metadata.name`; null where the document names no cluster. */
@@ -166,9 +168,11 @@ function complete(draft: Draft): Spec {
     ...(draft.pools.length > 0 && {
       pools: draft.pools.map((pool) => ({ ...pool, interface: pool.interface ?? null })),
     }),
-    frontends: draft.frontends.map((frontend) => ({
+    frontends: draft.frontends.map(({ proxyProtocol, allowedSources, ...frontend }) => ({
       ...frontend,
-      backends: { ...frontend.backends, members: frontend.backends.members ?? null },
+      ...(proxyProtocol && { proxyProtocol }),
+      ...(allowedSources && { allowedSources: [...new Set(allowedSources)] }),
+      backends: backendsOf(frontend.backends),
       healthCheck: {
         type: checkTypeOf(frontend),
         path: frontend.healthCheck.path ?? defaultHealthCheck.path,
@@ -179,9 +183,24 @@ function complete(draft: Draft): Spec {
         expectStatus: frontend.healthCheck.expectStatus ?? defaultHealthCheck.expectStatus,
         ...trustOf(frontend.healthCheck),
         ...credentialsOf(frontend.healthCheck),
+        ...checkOptionsOf(frontend.healthCheck),
       },
       http: frontend.http === undefined ? null : httpOf(frontend.http),
     })),
+  };
+}
+
+function backendsOf({
+  allBackups,
+  ...backends
+}: FrontendDraft['backends']): FrontendSpec['backends'] {
+  return {
+    ...backends,
+    members: backends.members ?? null,
+    static: backends.static.map(({ backup, ...backend }) =>
+      backup ? { ...backend, backup } : backend,
+    ),
+    ...(allBackups && { allBackups }),
   };
 }
 

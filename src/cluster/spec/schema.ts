@@ -1,9 +1,17 @@
 /** The shape of the operator's document (`apply -f`): what each field may be by itself. */
+
 import * as z from 'zod';
 import { isHostName } from '../../base/host-name.ts';
 import { formatInterfaceSelector, parseInterfaceSelector } from '../../base/interface-selector.ts';
 import { addressWithin, canonicalIp } from '../../base/ip.ts';
-import { defaultHealthCheck, maxFrontends, maxStaticBackends, maxVips } from './defaults.ts';
+import { formatSubnet, parseSubnet } from '../../base/subnet.ts';
+import {
+  defaultHealthCheck,
+  maxAllowedSources,
+  maxFrontends,
+  maxStaticBackends,
+  maxVips,
+} from './defaults.ts';
 import { parseDuration } from './duration.ts';
 import { maxPoolNamespaces, maxPoolRanges, maxPools, rangeProblem } from './pools.ts';
 import { show } from './schema-issues.ts';
@@ -56,6 +64,7 @@ const staticBackendSchema = z.strictObject({
   port,
   weight: z.int().min(1).max(256).default(1),
   draining: z.boolean().default(false),
+  backup: z.boolean().default(false),
   mode: z.enum(['masquerade', 'direct', 'tunnel']).default('masquerade'),
 });
 
@@ -74,6 +83,8 @@ const trustFields = {
 
 const healthCheckSchema = z.strictObject({
   type: z.enum(['tcp', 'http', 'https', 'none']).optional(),
+  port: port.optional(),
+  proxyProtocol: z.boolean().optional(),
   path: z
     .string()
     .regex(/^\/[\x21-\x7e]{0,255}$/, {
@@ -97,6 +108,14 @@ const httpSchema = z.strictObject({
   terminateKubernetesApi: z.boolean().default(false),
 });
 
+const source = z.string().transform((text, context) => {
+  const subnet = parseSubnet(text);
+  if (subnet !== null) return formatSubnet(subnet);
+  const message = `must be an IP address or a CIDR like 10.0.0.0/24 (is ${show(text)})`;
+  context.addIssue({ code: 'custom', message });
+  return z.NEVER;
+});
+
 export const frontendSchema = z.strictObject({
   name,
   vip: addressSchema,
@@ -107,11 +126,14 @@ export const frontendSchema = z.strictObject({
     .enum(['round-robin', 'weighted', 'least-connections', 'source-hash'])
     .default('round-robin'),
   prefer: z.enum(['any', 'local']).default('any'),
+  proxyProtocol: z.enum(['v1', 'v2']).optional(),
+  allowedSources: z.array(source).min(1).max(maxAllowedSources).optional(),
   backends: z
     .strictObject({
       members: z.strictObject({ port }).optional(),
       drainedMembers: z.array(name).max(maxStaticBackends).default([]),
       static: z.array(staticBackendSchema).max(maxStaticBackends).default([]),
+      allBackups: z.boolean().default(false),
     })
     .prefault({}),
   healthCheck: healthCheckSchema.prefault({}),

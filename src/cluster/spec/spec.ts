@@ -20,6 +20,8 @@ export interface StaticBackend {
   readonly port: number;
   readonly weight: number;
   readonly draining: boolean;
+  /** Used only while no other backend is. Absent rather than false. */
+  readonly backup?: boolean;
   /** Translated, or left as they are: to the backend's MAC, or in packets of their own. */
   readonly mode: 'masquerade' | 'direct' | 'tunnel';
 }
@@ -33,6 +35,10 @@ export interface CredentialsSpec {
 
 export interface HealthCheckSpec extends CredentialsSpec {
   readonly type: 'tcp' | 'http' | 'https' | 'none';
+  /** Probed instead of each backend's own port. */
+  readonly port?: number;
+  /** Whether probes send the frontend's PROXY header. Absent: unless `port` is set. */
+  readonly proxyProtocol?: boolean;
   readonly path: string;
   readonly intervalMs: number;
   readonly timeoutMs: number;
@@ -73,12 +79,18 @@ export interface FrontendSpec {
   readonly scheduler: 'round-robin' | 'weighted' | 'least-connections' | 'source-hash';
   /** `local`: new connections go to the holder's own backend while it may be chosen. */
   readonly prefer: 'any' | 'local';
+  /** Sent to backends. */
+  readonly proxyProtocol?: 'v1' | 'v2';
+  /** CIDRs of the only clients to serve. Never empty. */
+  readonly allowedSources?: readonly string[];
   readonly backends: {
     /** Every member that is not a witness serves on this port; null for none. */
     readonly members: { readonly port: number } | null;
     /** Names of members that take no new connection. */
     readonly drainedMembers: readonly string[];
     readonly static: readonly StaticBackend[];
+    /** Use all healthy backups instead of the first. Absent rather than false. */
+    readonly allBackups?: boolean;
   };
   readonly healthCheck: HealthCheckSpec;
   /** For the data path `http` only; null where nothing is said. */

@@ -135,6 +135,8 @@ export interface FrontendStatus {
     readonly unauthorized?: boolean;
     /** It fails etcd and is not down yet: new connections go to the other backends. */
     readonly bypassed?: boolean;
+    /** A backup that gets no new connections now. */
+    readonly standby?: boolean;
     /** Its established connections are being reset. */
     readonly resetting?: boolean;
     readonly connections: number | null;

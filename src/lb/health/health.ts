@@ -205,6 +205,8 @@ export interface Standing {
   readonly preferred: boolean;
   /** Fails etcd: still in service, but new connections go to the others. */
   readonly bypassed?: boolean;
+  /** A backup that is not needed now. */
+  readonly standby?: boolean;
   /** Its established connections are to be reset. */
   readonly resetting?: boolean;
   readonly reason: string;

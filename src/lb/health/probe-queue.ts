@@ -34,8 +34,9 @@ export class ProbeQueue {
   wrap(check: HealthCheck, prober: Prober): Prober {
     // HTTP results refer to open connections, which belong to one frontend.
     const isShared = check.type === 'tcp';
+    const settings = `${check.timeoutMs} ${check.port} ${check.proxyHeader}`;
     return (target, signal, way) => {
-      const key = isShared ? `${target.address} ${target.port} ${check.timeoutMs}` : Symbol();
+      const key = isShared ? `${target.address} ${target.port} ${settings}` : Symbol();
       const run = () => prober(target, isShared ? new AbortController().signal : signal, way);
       this.#schedule();
       return new Promise((resolve) => this.#waiting.add({ key, signal, run, resolve }));

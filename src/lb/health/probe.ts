@@ -10,6 +10,7 @@
  * Certificates are verified only if the spec names a CA, because there is none before kubeadm has
  * run. Credentials require verification.
  */
+
 import * as http from 'node:http';
 import * as https from 'node:https';
 import { connect, type Socket } from 'node:net';
@@ -21,6 +22,7 @@ import type { HealthCheck } from '../ports.ts';
 import { afterReading } from './fair-timeout.ts';
 import type { LateAnswer, ProbeResult } from './health.ts';
 import { pathWithoutEtcd } from './kubernetes-checks.ts';
+import { sendHeader, withHeader } from './proxy-header.ts';
 import { type Finding, judgeBody, judgeStatus, MAX_PIECES, readBody } from './response.ts';
 import { type TrustOptions, type TrustParts, trustReader } from './tls-trust.ts';
 
@@ -55,13 +57,23 @@ const SESSIONS_MAX = 100;
 const PATIENCE_MS: Millis = 30_000;
 
 export function createProber(check: HealthCheck, parts: ProbeParts): Prober {
+  const { port } = check;
+  const prober = proberByType(check, parts);
+  if (port === undefined) return prober;
+  return async ({ address }, signal, way) => {
+    const result = await prober({ address, port }, signal, way);
+    return { ...result, reason: `${result.reason} (check port ${port})` };
+  };
+}
+
+function proberByType(check: HealthCheck, parts: ProbeParts): Prober {
   switch (check.type) {
     case 'none':
       return () => Promise.resolve({ acceptsTcp: true, healthy: true, reason: 'not checked' });
     case 'tcp':
       return (target, signal) => probeTcp(target, check, parts.clock, signal);
     case 'http':
-      return webProber(check, parts.clock, plainAgents());
+      return webProber(check, parts.clock, plainAgents(check));
     case 'https':
       return webProber(check, parts.clock, httpsAgents(check, parts));
     default:
@@ -158,7 +170,7 @@ function httpsAgents(check: HealthCheck, parts: ProbeParts): Agents {
       const options = await trust();
       if (known?.options !== options) {
         known?.byWay['any connection'].destroy();
-        known = { options, byWay: byWay((keepAlive) => httpsAgent(options, keepAlive)) };
+        known = { options, byWay: byWay(check, (keepAlive) => httpsAgent(options, keepAlive)) };
       }
       return { agent: known.byWay[way], token: options.token };
     },
@@ -173,8 +185,11 @@ function httpsAgents(check: HealthCheck, parts: ProbeParts): Agents {
 
 type ByWay = Readonly<Record<ProbeWay, http.Agent>>;
 
-function byWay(create: (keepAlive: boolean) => http.Agent): ByWay {
-  return { 'any connection': create(true), 'new connection': create(false) };
+function byWay(check: HealthCheck, create: (keepAlive: boolean) => http.Agent): ByWay {
+  return {
+    'any connection': withHeader(create(true), check),
+    'new connection': withHeader(create(false), check),
+  };
 }
 
 function httpsAgent({ token: _, ...options }: TrustOptions, keepAlive: boolean): https.Agent {
@@ -182,8 +197,8 @@ function httpsAgent({ token: _, ...options }: TrustOptions, keepAlive: boolean):
   return new https.Agent({ keepAlive, timeout: KEPT_IDLE_MS, maxCachedSessions, ...options });
 }
 
-function plainAgents(): Agents {
-  const agents = byWay((keepAlive) => new http.Agent({ keepAlive, timeout: KEPT_IDLE_MS }));
+function plainAgents(check: HealthCheck): Agents {
+  const agents = byWay(check, (keepAlive) => new http.Agent({ keepAlive, timeout: KEPT_IDLE_MS }));
   return { next: async (way) => ({ agent: agents[way] }), widen: () => false };
 }
 
@@ -208,7 +223,10 @@ function probeTcp(
       fail(`timed out after ${check.timeoutMs} ms`),
     );
     signal.addEventListener('abort', abort);
-    socket.once('connect', () => end({ acceptsTcp: true, healthy: true, reason: 'connects' }));
+    socket.once('connect', () => {
+      sendHeader(socket, check);
+      end({ acceptsTcp: true, healthy: true, reason: 'connects' });
+    });
     socket.on('error', (error) => fail(connectErrorReason(error), isRefusal(error)));
   });
 }
@@ -245,7 +263,7 @@ function probeHttp(
     });
     signal.addEventListener('abort', abort);
     request.on('socket', (socket: Socket) => {
-      acceptsTcp = request.reusedSocket;
+      acceptsTcp = request.reusedSocket || check.proxyHeader !== undefined;
       if (!acceptsTcp) {
         socket.once('connect', () => {
           acceptsTcp = true;

@@ -4,6 +4,7 @@
  * become plain connections, because `ws()` of http-proxy-3 takes WebSocket alone. Nothing is timed
  * out that has begun: a watch may be silent for an hour.
  */
+
 import * as http from 'node:http';
 import * as https from 'node:https';
 import type { Socket } from 'node:net';
@@ -13,6 +14,7 @@ import { createProxyServer, type ServerOptions } from 'http-proxy-3';
 import type { Clock, Millis, Timer } from '../../base/clock.ts';
 import { describeError, errorCode } from '../../base/errors.ts';
 import type { Logger } from '../../base/log.ts';
+import { type SourceCheck, sourceCheck } from '../allowed-sources.ts';
 import { trustReader } from '../health/tls-trust.ts';
 import type { HttpOptions, IdleLimit } from '../ports.ts';
 import type { ProxyCounters, ProxyPlan } from '../tcp/messages.ts';
@@ -62,6 +64,7 @@ export class HttpProxy implements FrontendProxy {
   #server: http.Server | null = null;
   #certificate: { readonly cert: string; readonly key: string } | null = null;
   #reread: Timer | null = null;
+  #allows: SourceCheck | null = null;
   readonly #counters: { -readonly [name in keyof ProxyCounters]: number } = {
     accepted: 0,
     unserved: 0,
@@ -102,6 +105,7 @@ export class HttpProxy implements FrontendProxy {
 
   plan(plan: ProxyPlan): void {
     this.#upstreams.plan(plan);
+    this.#allows = sourceCheck(plan.allowedSources);
   }
 
   /** @throws what keeps the certificate from being read. */
@@ -110,7 +114,10 @@ export class HttpProxy implements FrontendProxy {
     const server = this.#newServer();
     this.#server = server;
     server.maxConnections = this.#parts.maxClients;
-    server.on('connection', (socket: Socket) => this.#arrived(socket));
+    server.on('connection', (socket: Socket) => {
+      if (this.#allows?.(socket.remoteAddress ?? '') === false) socket.destroy();
+      else this.#arrived(socket);
+    });
     server.on('drop', () => {
       this.#counters.overLimit++;
       this.#tell();

@@ -2,6 +2,7 @@
  * One path in the kernel, kept in agreement with what is wanted of it: plans stand, connections to
  * backends that do not answer any more are ended, and those that are open are counted.
  */
+
 import { atBeat, type Clock, type Millis, sleep, type Timer } from '../../base/clock.ts';
 import { describeError } from '../../base/errors.ts';
 import type { Logger } from '../../base/log.ts';
@@ -10,12 +11,14 @@ import { sameMembers } from '../../base/sets.ts';
 import { isLarge, PAUSE_MS } from '../pacing.ts';
 import type { ForwardBackend, ForwardCount, Forwarder, ForwardPlan, IdleLimit } from '../ports.ts';
 import { Reconciler } from '../reconciler.ts';
+import type { Access } from './access.ts';
 
 export interface ForwardingParts {
   readonly clock: Clock;
   readonly random: Prng;
   readonly log: Logger;
   readonly forwarder: Forwarder;
+  readonly access: Pick<Access, 'guard'>;
   /** What stands has changed, or why it does not. */
   readonly onChange: () => void;
   readonly onCount: () => void;
@@ -178,7 +181,9 @@ export class Forwarding {
   }
 
   async #declare(plans: readonly ForwardPlan[]): Promise<void> {
-    await this.#parts.forwarder.set(plans);
+    const { access, forwarder } = this.#parts;
+    const isRestricted = plans.some(({ allowedSources }) => allowedSources !== undefined);
+    await forwarder.set(isRestricted ? await access.guard(plans) : plans);
     const before = this.#standing;
     // Where it does not lead, a relay only takes what others pass on.
     const leading = plans.filter(({ relay }) => relay?.leads !== false);

@@ -2,6 +2,7 @@
  * This host's kernel data paths: what they forward, and whether self-tests and live traffic show
  * that they work. The caller decides which frontend takes which path.
  */
+
 import type { Clock, Millis } from '../../base/clock.ts';
 import type { Logger } from '../../base/log.ts';
 import type { Prng } from '../../base/prng.ts';
@@ -13,8 +14,10 @@ import type {
   ForwardPlan,
   HandshakeSource,
   Handshakes,
+  SourceFilter,
   Trial,
 } from '../ports.ts';
+import { Access } from './access.ts';
 import { Forwarding, type ForwardingParts } from './forwarding.ts';
 import { HandshakeMonitor } from './handshakes.ts';
 import { type Candidate, type Target, Trials } from './trials.ts';
@@ -22,6 +25,8 @@ import { type Candidate, type Target, Trials } from './trials.ts';
 export interface KernelParts {
   readonly forwarders: readonly Forwarder[];
   readonly trial: Trial;
+  /** Without it, kernel paths refuse all clients of a frontend that has an allow-list. */
+  readonly sourceFilter?: SourceFilter;
   /** The relay's self-test and live counters; absent without a relay. */
   readonly relayTrial?: Trial<Declined>;
   readonly handshakes?: HandshakeSource;
@@ -51,6 +56,7 @@ const UNTRIED: Trust = { works: false, reason: 'the relay is not available on th
 const ASK_AGAIN_MS: Millis = 30_000;
 
 export class KernelPaths implements HostPaths {
+  readonly access: Access;
   readonly #parts: KernelPathsParts;
   readonly #forwardings = new Map<Kind, Forwarding>();
   readonly #trials: Trials;
@@ -61,9 +67,16 @@ export class KernelPaths implements HostPaths {
   constructor(parts: KernelPathsParts) {
     const { clock, random, log, onChange, onCount, onLed } = parts;
     this.#parts = parts;
+    this.access = new Access({
+      ...parts,
+      onChange: () => {
+        for (const forwarding of this.#forwardings.values()) forwarding.look();
+        onChange();
+      },
+    });
     for (const forwarder of parts.forwarders) {
       const common = { clock, random, log, onChange, onCount, onLed };
-      const forwarding = new Forwarding({ ...common, forwarder });
+      const forwarding = new Forwarding({ ...common, forwarder, access: this.access });
       this.#forwardings.set(forwarder.kind, forwarding);
       // Checked before the lease depends on this thread. The relay's check allocates its maps, so
       // it waits for a frontend that could use them.
@@ -225,6 +238,7 @@ export class KernelPaths implements HostPaths {
 
   /** Rules or routes of this host have changed, by whomever. */
   look(): void {
+    this.access.look();
     this.#trials.look();
     this.#relayTrials?.look();
     for (const forwarding of this.#forwardings.values()) forwarding.look();
@@ -236,5 +250,6 @@ export class KernelPaths implements HostPaths {
     this.#relayTrials?.stop();
     this.#handshakes?.stop();
     for (const forwarding of this.#forwardings.values()) await forwarding.stop();
+    await this.access.stop();
   }
 }

@@ -3,6 +3,7 @@
  * worker that has just taken the place of another) is what he was before: a verdict that is missing
  * moves no traffic.
  */
+import { enforcedSources } from '../allowed-sources.ts';
 import type {
   AbsentHosts,
   DesiredBackend,
@@ -32,7 +33,6 @@ export function planOf(
   report: FrontendReport | undefined,
   before: ForwardPlan | undefined,
 ): ForwardPlan {
-  const { name, address, port, protocol, scheduler } = frontend;
   const backends = frontend.backends.flatMap((desired, index): ForwardBackend[] => {
     const sameEndpoint = (each: { readonly address: string; readonly port: number }): boolean =>
       each.address === desired.address && each.port === desired.port;
@@ -41,20 +41,34 @@ export function planOf(
     const isServing =
       (seen?.state === 'up' || seen?.state === 'degraded') && seen.bypassed !== true;
     const isUsable = seen?.judged === true ? isServing : wasUsable() && seen?.state !== 'draining';
-    if (!isUsable) return [];
+    if (!isUsable || seen?.standby === true) return [];
     const { weight, mode } = desired;
     return [{ name: desired.name, address: desired.address, port: desired.port, weight, mode }];
   });
-  return { name, address, port, protocol, scheduler, backends, servers: serversOf(frontend) };
+  return planWith(frontend, backends);
 }
 
 /** The plan of a frontend that nobody has judged yet. */
 export function planOfAll(frontend: DesiredFrontend): ForwardPlan {
-  const { name, address, port, protocol, scheduler } = frontend;
   const backends = frontend.backends.flatMap(({ draining, ...backend }) =>
     draining ? [] : [backend],
   );
-  return { name, address, port, protocol, scheduler, backends, servers: serversOf(frontend) };
+  return planWith(frontend, backends);
+}
+
+function planWith(frontend: DesiredFrontend, backends: readonly ForwardBackend[]): ForwardPlan {
+  const { name, address, port, protocol, scheduler } = frontend;
+  const servers = serversOf(frontend);
+  return {
+    name,
+    address,
+    port,
+    protocol,
+    scheduler,
+    backends,
+    servers,
+    ...enforcedSources(frontend),
+  };
 }
 
 function serversOf({ backends }: DesiredFrontend): NonNullable<ForwardPlan['servers']> {

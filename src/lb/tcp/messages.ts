@@ -3,7 +3,7 @@
  * what passes is typed data between them: nothing here comes from outside.
  */
 import type { ConnectFailure } from '../health/health.ts';
-import type { IdleLimit, Scheduler } from '../ports.ts';
+import type { IdleLimit, ProxyProtocol, Scheduler } from '../ports.ts';
 import type { Candidate } from '../scheduler.ts';
 import type { Fd } from './sockets.ts';
 
@@ -17,6 +17,13 @@ export interface ProxyBackend extends Candidate {
 export interface ProxyPlan {
   readonly scheduler: Scheduler;
   readonly backends: readonly ProxyBackend[];
+  readonly allowedSources?: readonly string[];
+  /** The PROXY protocol header to send, with the VIP and port as its destination. */
+  readonly header?: {
+    readonly version: ProxyProtocol;
+    readonly address: string;
+    readonly port: number;
+  };
 }
 
 export type ToProxy =

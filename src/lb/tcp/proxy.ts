@@ -8,10 +8,13 @@
  * to tell, then whatever has waited too long. Its order makes timeouts fair after a pause: what
  * arrived meanwhile is seen before anybody is blamed for silence.
  */
+
 import { defined } from '../../base/assert.ts';
 import type { Clock, Millis } from '../../base/clock.ts';
+import { type SourceCheck, sourceCheck } from '../allowed-sources.ts';
 import type { ConnectFailure } from '../health/health.ts';
 import type { IdleLimit } from '../ports.ts';
+import { proxyHeader } from '../proxy-protocol.ts';
 import { createPicker, type Picker, pick, withCandidates } from '../scheduler.ts';
 import type { FromProxy, ProxyBackend, ProxyCounters, ProxyPlan } from './messages.ts';
 import { PipePool } from './pipe-pool.ts';
@@ -91,6 +94,8 @@ interface FrontendProxy {
   readonly id: number;
   listener: Fd | null;
   picker: Picker;
+  allows: SourceCheck | null;
+  header: ProxyPlan['header'];
   targets: ReadonlyMap<string, Target>;
   /** Connections by backend, also of those that are planned no more. */
   readonly loads: Map<string, { open: number; total: number }>;
@@ -170,6 +175,8 @@ export class TcpProxyEngine {
       targets.set(name, { ...backend, to, load });
     }
     proxy.targets = targets;
+    proxy.allows = sourceCheck(plan.allowedSources);
+    proxy.header = plan.header;
     const { scheduler, candidates } = proxy.picker;
     const same = scheduler === plan.scheduler;
     const picker = same ? proxy.picker : createPicker(plan.scheduler, candidates);
@@ -257,6 +264,8 @@ export class TcpProxyEngine {
       listener: null,
       picker: createPicker(scheduler, backends),
       targets: new Map(),
+      allows: null,
+      header: undefined,
       loads: new Map(),
       links: new Set(),
       counters: { accepted: 0, unserved: 0, overLimit: 0, connectFailures: 0 },
@@ -303,6 +312,10 @@ export class TcpProxyEngine {
       if (fd < 0) {
         this.#refuse(proxy, listener, -fd);
         return;
+      }
+      if (proxy.allows?.(this.#sockets.peerAddress(fd)) === false) {
+        this.#sockets.reset(fd);
+        continue;
       }
       this.#count(proxy);
       proxy.counters.accepted++;
@@ -442,8 +455,18 @@ export class TcpProxyEngine {
     load.open++;
     load.total++;
     this.#count(link.proxy);
+    if (this.#concluded(link, link.client, this.#sendHeader(link, upstream))) return;
     this.#hear(link, link.client, link.clientNews);
     this.#hear(link, upstream, readiness);
+  }
+
+  /** Sends the PROXY protocol header without waiting for data: some servers speak first. */
+  #sendHeader({ proxy: { header }, client }: Link, upstream: Side): Progress {
+    if (header === undefined) return 'open';
+    const port = this.#sockets.peerPort(client.fd);
+    const address = this.#sockets.peerAddress(client.fd);
+    upstream.waiting = proxyHeader(header.version, { address, port }, header);
+    return upstream.waiting === null ? 'failed' : flush(this.#means, client, upstream);
   }
 
   #hear(link: Link, from: Side, readiness: number): void {

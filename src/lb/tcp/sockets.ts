@@ -92,6 +92,8 @@ export interface StreamSockets {
   nameOf(errno: number): string;
   /** The address of the other side, without its port; empty where it is gone. */
   peerAddress(fd: Fd): string;
+  /** The port of the other side; 0 if it has disconnected. */
+  peerPort(fd: Fd): number;
   /**
    * How long ago the other side of a connection that has not been read from was heard last;
    * infinite where it has said its last or is gone.

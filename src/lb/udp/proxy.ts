@@ -7,9 +7,11 @@
  * Only the leading worker does this: the kernel spreads the flows of a port anew whenever a socket
  * joins or leaves it.
  */
+
 import * as dgram from 'node:dgram';
 import type { Clock, Millis, Timer } from '../../base/clock.ts';
 import { errorCode } from '../../base/errors.ts';
+import { type SourceCheck, sourceCheck } from '../allowed-sources.ts';
 import { createPicker, type Picker, pick, withCandidates } from '../scheduler.ts';
 import type { ProxyBackend, ProxyCounters, ProxyPlan } from '../tcp/messages.ts';
 import type { Fd } from '../tcp/sockets.ts';
@@ -59,13 +61,15 @@ export class UdpProxy implements FrontendProxy {
     connectFailures: 0,
   };
   #sweep: Timer | null = null;
+  #allows: SourceCheck | null = null;
 
   constructor(events: ProxyEvents, options: UdpProxyOptions) {
     this.#events = events;
     this.#options = options;
   }
 
-  plan({ scheduler, backends }: ProxyPlan): void {
+  plan({ scheduler, backends, allowedSources }: ProxyPlan): void {
+    this.#allows = sourceCheck(allowedSources);
     this.#targets = new Map(backends.map((backend) => [backend.name, backend]));
     const { candidates } = this.#picker;
     const same = this.#picker.scheduler === scheduler;
@@ -117,6 +121,7 @@ export class UdpProxy implements FrontendProxy {
   }
 
   #begin(listener: dgram.Socket, key: string, from: dgram.RemoteInfo): Flow | null {
+    if (this.#allows?.(from.address) === false) return null;
     this.#counters.accepted++;
     if (!this.#makeRoom()) return this.#refuse('overLimit');
     const choice = pick(this.#picker, {

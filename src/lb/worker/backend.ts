@@ -72,7 +72,7 @@ export function memberOf({ desired, health }: Backend): Member {
 
 export function viewOf(backend: Backend): BackendReport {
   const { failingChecks = [], tier } = backend.health;
-  const { bypassed, resetting } = backend.standing;
+  const { bypassed, resetting, standby } = backend.standing;
   return {
     name: backend.name,
     address: backend.address,
@@ -89,6 +89,7 @@ export function viewOf(backend: Backend): BackendReport {
     ...(failingChecks.length > 0 && { failingChecks }),
     ...(tier === 'unauthorized' && { unauthorized: true }),
     ...(bypassed === true && { bypassed }),
+    ...(standby === true && { standby }),
     ...(resetting === true && { resetting }),
   };
 }

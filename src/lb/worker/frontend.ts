@@ -7,11 +7,14 @@
  * In the worker that leads, health comes from probes and from everybody's clients; in the others,
  * it is what the leader says, and suspicions of their own until it has spoken.
  */
+
 import { defined } from '../../base/assert.ts';
 import type { Clock, Millis, Timer } from '../../base/clock.ts';
 import { describeError } from '../../base/errors.ts';
 import type { Logger } from '../../base/log.ts';
 import type { Prng } from '../../base/prng.ts';
+import { enforcedSources } from '../allowed-sources.ts';
+import { withStandby } from '../health/backups.ts';
 import { GracePeriods } from '../health/grace-periods.ts';
 import {
   afterConnect,
@@ -258,7 +261,8 @@ export class Frontend {
       const members = new Map(all.map((backend) => [backend, memberOf(backend)]));
       this.#gracePeriods.update(members, this.#desired.healthCheck.intervalMs);
     } else this.#gracePeriods.stop();
-    const judged = standings(all.map(memberOf));
+    const { address, port, proxyProtocol: version, allBackups = false } = this.#desired;
+    const judged = withStandby(all, standings(all.map(memberOf)), allBackups);
     for (const [index, backend] of all.entries()) {
       this.#stand(backend, defined(judged[index], 'the standing of a backend'));
     }
@@ -268,6 +272,8 @@ export class Frontend {
     const first = new Set(firstChoice(trusted, this.#favoured));
     this.#proxy.plan({
       scheduler: this.#desired.scheduler,
+      ...enforcedSources(this.#desired),
+      ...(version !== undefined && { header: { version, address, port } }),
       backends: usable.map((backend) => ({
         name: backend.name,
         address: backend.address,

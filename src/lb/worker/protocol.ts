@@ -212,6 +212,8 @@ function oneOf(...words: readonly string[]): Check {
 const isHealthCheck = isShape<DesiredFrontend['healthCheck']>({
   type: oneOf('tcp', 'http', 'https', 'none'),
   path: isText,
+  port: optional(isCount),
+  proxyHeader: optional(oneOf('v1', 'v2')),
   intervalMs: isCount,
   timeoutMs: isCount,
   rise: isCount,
@@ -242,6 +244,7 @@ const isDesiredBackend = isShape<DesiredFrontend['backends'][number]>({
   port: isCount,
   weight: isCount,
   draining: isFlag,
+  backup: optional(isFlag),
   mode: oneOf('masquerade', 'direct', 'tunnel'),
 });
 
@@ -255,6 +258,9 @@ const isDesiredFrontend = isShape<DesiredFrontend>({
   prefer: oneOf('any', 'local'),
   backends: (value) => isArrayOf(value, isDesiredBackend),
   healthCheck: isHealthCheck,
+  proxyProtocol: optional(oneOf('v1', 'v2')),
+  allowedSources: optional(isTexts),
+  allBackups: optional(isFlag),
   http: orNull(isHttpOptions),
   // Between members no worker carries anything.
   relay: (value) => value === undefined,
@@ -291,6 +297,7 @@ const isBackendReport = isShape<BackendReport>({
   refuses: optional(isFlag),
   unauthorized: optional(isFlag),
   bypassed: optional(isFlag),
+  standby: optional(isFlag),
   resetting: optional(isFlag),
 });
 

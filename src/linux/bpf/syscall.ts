@@ -36,7 +36,14 @@ const Command = {
   linkCreate: 28,
 } as const;
 
-export const MapType = { hash: 1, array: 2, perCpuArray: 6, recentlyUsed: 9, sockets: 18 } as const;
+export const MapType = {
+  hash: 1,
+  array: 2,
+  perCpuArray: 6,
+  recentlyUsed: 9,
+  prefixTrie: 11,
+  sockets: 18,
+} as const;
 
 interface ProgramKind {
   readonly type: number;

@@ -201,7 +201,9 @@ export class RelayForwarder implements Forwarder {
       (isActive ? FrontendFlag.active : 0) |
       (this.#mixed.has(key) ? FrontendFlag.mixed : 0);
     const server = own && { place: members.indexOf(own), port: own.port, former };
-    return { address, port, members, orders, own: server, flags };
+    // A retired plan's list is no longer updated.
+    const allowedSources = plan.isRetired === true ? undefined : plan.allowedSources;
+    return { address, port, members, orders, own: server, flags, allowedSources };
   }
 
   sever(

@@ -1,6 +1,8 @@
 /** The byte layout of the relay's map entries, as declared in maps.h. Pure. */
+
 import { assert, defined } from '../../base/assert.ts';
 import { formatIp, ipFamily, mappedIp, parseIp } from '../../base/ip.ts';
+import { parseSubnet } from '../../base/subnet.ts';
 import type { Endpoint } from '../netlink/conntrack.ts';
 import { AF_INET, AF_INET6 } from '../netlink/rtnetlink.ts';
 
@@ -13,6 +15,7 @@ export const SizeOf = {
   frontendKey: 24,
   frontend: 64,
   flowKey: 48,
+  sourceKey: 48,
   flow: 12,
   backendKey: 32,
   handshakeCounters: 16,
@@ -24,7 +27,13 @@ export const SizeOf = {
 } as const;
 
 /** enum frontend_flag */
-export const FrontendFlag = { sourceHash: 1, preferLocal: 2, active: 4, mixed: 8 } as const;
+export const FrontendFlag = {
+  sourceHash: 1,
+  preferLocal: 2,
+  active: 4,
+  mixed: 8,
+  restricted: 16,
+} as const;
 
 /** struct frontend. Members are given by number. */
 export interface FrontendEntry {
@@ -80,6 +89,16 @@ export function endpointKey({ address, port }: Endpoint): Buffer {
 
 export function flowKey(frontend: Endpoint, client: Endpoint): Buffer {
   return Buffer.concat([endpointKey(frontend), endpointKey(client)]);
+}
+
+/** struct source_key */
+export function sourceKey(frontend: Endpoint, subnet: string): Buffer {
+  const { network, prefixLength } = defined(parseSubnet(subnet), `subnet ${subnet}`);
+  const key = Buffer.alloc(SizeOf.sourceKey);
+  key.writeUInt32LE(8 * (SizeOf.sourceKey - 4 - network.length) + prefixLength);
+  key.set(endpointKey(frontend), 8);
+  key.set(encodeAddress(formatIp(network)), 8 + SizeOf.frontendKey);
+  return key;
 }
 
 export function backendKey(frontend: Endpoint, member: number): Buffer {

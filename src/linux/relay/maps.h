@@ -22,6 +22,8 @@ enum frontend_flag {
   FRONTEND_ACTIVE = 4,
   /* Connections on another data path may exist. */
   FRONTEND_MIXED = 8,
+  /* Only clients in `sources` are served. */
+  FRONTEND_RESTRICTED = 16,
 };
 
 struct frontend {
@@ -46,6 +48,14 @@ struct flow_key {
   struct ip_address client;
   __be16 client_port;
   __u16 padding[3];
+};
+
+/* The prefix covers everything after its length. */
+struct source_key {
+  __u32 prefix_length;
+  __u32 padding;
+  struct frontend_key frontend;
+  struct ip_address client;
 };
 
 enum flow_state {
@@ -102,6 +112,7 @@ extern struct bpf_map orders;    /* array: slot -> __u8[ORDER_LENGTH] member num
 extern struct bpf_map hops;      /* array: member number -> bpf_redir_neigh */
 extern struct bpf_map members;   /* hash: MAC address, padded to 8 bytes -> __u32 */
 extern struct bpf_map probes;    /* array of one probe */
+extern struct bpf_map sources;   /* LPM trie: source_key -> __u32 */
 
 /* Connections on another data path of the holder. */
 extern struct bpf_map bypassed; /* LRU: flow_key -> __u32 generation */
@@ -126,3 +137,4 @@ _Static_assert(sizeof(struct flow) == 12, "update layout.ts");
 _Static_assert(sizeof(struct handshake) == 32, "update layout.ts");
 _Static_assert(sizeof(struct client_key) == 48, "update layout.ts");
 _Static_assert(sizeof(struct probe) == 36, "update layout.ts");
+_Static_assert(sizeof(struct source_key) == 48, "update layout.ts");

@@ -20,7 +20,7 @@ function shape(
   return { type, keyBytes, valueBytes, maxEntries };
 }
 
-const { array, hash, perCpuArray, recentlyUsed } = MapType;
+const { array, hash, perCpuArray, prefixTrie, recentlyUsed } = MapType;
 
 export const MAP_SHAPES = {
   frontends: shape(hash, SizeOf.frontendKey, SizeOf.frontend, FRONTENDS_MAX),
@@ -28,6 +28,7 @@ export const MAP_SHAPES = {
   hops: shape(array, 4, SizeOf.nextHop, MEMBERS_MAX),
   members: shape(hash, MEMBER_KEY_BYTES, 4, 256),
   probes: shape(array, 4, SizeOf.probe, 1),
+  sources: { ...shape(prefixTrie, SizeOf.sourceKey, 4, 16_384), growsOnDemand: true },
   bypassed: shape(recentlyUsed, SizeOf.flowKey, 4, 16_384),
   recent: shape(recentlyUsed, SizeOf.flowKey, SizeOf.flow, 16_384),
   remapped: shape(recentlyUsed, SizeOf.flowKey, SizeOf.flow, 16_384),

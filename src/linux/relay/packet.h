@@ -61,6 +61,7 @@ struct packet {
       __u64 now_ns;
     } answer;
     struct backend_key backend;
+    struct source_key source;
     struct {
       union ip_header ip;
       struct tcphdr tcp;

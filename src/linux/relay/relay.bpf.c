@@ -182,6 +182,18 @@ static __always_inline bool bypasses_relay(struct __sk_buff *skb, struct packet 
   return state != BPF_TCP_CLOSE && state != BPF_TCP_LISTEN && state != BPF_TCP_TIME_WAIT;
 }
 
+/* Members filter too, but one whose agent is stopped may have an outdated list. */
+static __always_inline bool is_allowed(struct packet *packet, const struct frontend *frontend) {
+  struct source_key *key = &packet->arg.source;
+
+  if (!(frontend->flags & FRONTEND_RESTRICTED)) return true;
+  key->prefix_length = 8 * (sizeof(*key) - sizeof(key->prefix_length));
+  key->padding = 0;
+  key->frontend = packet->flow.frontend;
+  key->client = packet->flow.client;
+  return bpf_map_lookup_elem(&sources, key);
+}
+
 static __always_inline struct probe *find_probe(struct packet *packet) {
   packet->arg.index = 0;
   struct probe *probe = bpf_map_lookup_elem(&probes, &packet->arg.index);
@@ -270,6 +282,9 @@ SEC("tc") int relay(struct __sk_buff *skb) {
       return TC_ACT_SHOT;
     }
   }
-  if (origin == FROM_CLIENT) track_handshake(packet);
+  if (origin == FROM_CLIENT) {
+    if (!is_allowed(packet, frontend)) return TC_ACT_SHOT;
+    track_handshake(packet);
+  }
   return dispatch(skb, packet, frontend, origin);
 }

@@ -39,6 +39,7 @@ import {
   type ProbeCounts,
   SizeOf,
   SLOTS,
+  sourceKey,
 } from './layout.ts';
 import {
   createRelayMaps,
@@ -70,6 +71,7 @@ export interface RelayEnd extends Endpoint {
   } | null;
   /** A combination of {@link FrontendFlag}. */
   readonly flags: number;
+  readonly allowedSources?: readonly string[] | undefined;
 }
 
 export class Relay {
@@ -85,6 +87,8 @@ export class Relay {
   /** A copy of the kernel's map, by {@link idOf}. */
   readonly #frontends = new Map<string, FrontendEntry>();
   #nextGeneration = 0;
+  /** The keys in the kernel's trie, by frontend and subnet. */
+  readonly #sources = new Map<string, Buffer>();
   #macs: ReadonlySet<string> = new Set();
   /** Null before the first call of {@link set}. */
   #links: ReadonlySet<number> | null = null;
@@ -116,6 +120,7 @@ export class Relay {
     for (const mac of macs) {
       if (!this.#macs.has(mac)) updateMap(this.#maps.members, macKey(mac), u32(1));
     }
+    const sources = new Set(frontends.flatMap((frontend) => this.#addSources(frontend)));
     const tables = new Set<string>();
     const encoded = new Map<RelayEnd['orders'], { members: string; table: string }>();
     for (const frontend of frontends) {
@@ -147,6 +152,10 @@ export class Relay {
     for (const mac of this.#macs) {
       if (!macs.has(mac)) deleteFromMap(this.#maps.members, macKey(mac));
     }
+    for (const [id, key] of this.#sources) {
+      if (!sources.has(id)) deleteFromMap(this.#maps.sources, key);
+    }
+    keepOnly(this.#sources, sources);
     keepOnly(this.#frontends, ids);
     keepOnly(this.#numbers, new Set(backends.map(({ member }) => member)));
     keepOnly(this.#orderTables, tables);
@@ -190,6 +199,18 @@ export class Relay {
     return this.#attachment.runsFirst(index);
   }
 
+  /** Stores the subnets that are new, and returns the ids of all. */
+  #addSources(frontend: RelayEnd): readonly string[] {
+    return (frontend.allowedSources ?? []).map((subnet) => {
+      const id = `${frontend.address} ${frontend.port} ${subnet}`;
+      if (this.#sources.has(id)) return id;
+      const key = sourceKey(frontend, subnet);
+      updateMap(this.#maps.sources, key, u32(1));
+      this.#sources.set(id, key);
+      return id;
+    });
+  }
+
   #attachTo(links: ReadonlySet<number>): void {
     for (const index of links) this.#attachment.attach(index);
     // The first call also removes a previous agent's programs.
@@ -208,7 +229,7 @@ export class Relay {
     const numberOf = ({ address }: RelayMember): number => this.#numberOf(address);
     const entry = {
       firstSlot,
-      flags,
+      flags: frontend.allowedSources === undefined ? flags : flags | FrontendFlag.restricted,
       accepting: members.filter(({ fresh }) => fresh).map(numberOf),
       alive: members.filter(({ alive }) => alive).map(numberOf),
       generation: known?.generation ?? this.#nextGeneration++,

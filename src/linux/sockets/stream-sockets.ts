@@ -208,6 +208,10 @@ export function createStreamSockets(): StreamSockets {
       peerLength[0] = peer.length;
       return peerName(fd, peer, peerLength) < 0 ? '' : textOf(peer);
     },
+    peerPort(fd) {
+      peerLength[0] = peer.length;
+      return peerName(fd, peer, peerLength) < 0 ? 0 : ((peer[2] ?? 0) << 8) | (peer[3] ?? 0);
+    },
     silentMs(fd) {
       infoLength[0] = info.length;
       const isGone = getSocketOption(fd, IPPROTO_TCP, TCP_INFO, info, infoLength) < 0;

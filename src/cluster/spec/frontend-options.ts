@@ -1,0 +1,79 @@
+/** Validation of PROXY protocol, source allow-lists, backup servers and the check port. */
+import { ipFamily } from '../../base/ip.ts';
+import type { FrontendDraft } from './schema.ts';
+import type { FrontendSpec, HealthCheckSpec } from './spec.ts';
+
+const maxAllowedSourcesInTotal = 4_096;
+
+/** Older versions would silently ignore these fields. */
+export function usesFormat7Options(frontend: FrontendSpec): boolean {
+  const { proxyProtocol, allowedSources, healthCheck, backends } = frontend;
+  return (
+    [proxyProtocol, allowedSources, healthCheck.port].some((each) => each !== undefined) ||
+    backends.allBackups === true ||
+    backends.static.some(({ backup }) => backup === true)
+  );
+}
+
+/** The optional fields of a check, without those that are unset. */
+export function checkOptionsOf(check: {
+  readonly port?: number | undefined;
+  readonly proxyProtocol?: boolean | undefined;
+}): Pick<HealthCheckSpec, 'port' | 'proxyProtocol'> {
+  const { port, proxyProtocol } = check;
+  return {
+    ...(port !== undefined && { port }),
+    ...(proxyProtocol !== undefined && { proxyProtocol }),
+  };
+}
+
+export function optionProblems(
+  path: string,
+  frontend: FrontendDraft,
+  checkType: HealthCheckSpec['type'],
+): string[] {
+  const { dataPath, protocol, vip, allowedSources, healthCheck, backends } = frontend;
+  const sendsHeader = frontend.proxyProtocol !== undefined;
+  const backupIndex = backends.static.findIndex(({ backup }) => backup === true);
+  const backup = `backends.static[${backupIndex}].backup`;
+  const unchecked = `contradicts ${path}.healthCheck.type: none`;
+  const unsupported = `dataPath ${dataPath} does not support it`;
+  const rules: readonly (readonly [isViolated: boolean, problem: string])[] = [
+    [sendsHeader && protocol === 'udp', `proxyProtocol: contradicts ${path}.protocol: udp`],
+    [
+      sendsHeader && dataPath !== 'auto' && dataPath !== 'proxy',
+      `proxyProtocol: ${unsupported}; use auto or proxy`,
+    ],
+    [
+      !sendsHeader && healthCheck.proxyProtocol !== undefined,
+      `healthCheck.proxyProtocol: requires ${path}.proxyProtocol`,
+    ],
+    [
+      allowedSources !== undefined && dataPath === 'none',
+      `allowedSources: ${unsupported}; use auto, or the host firewall`,
+    ],
+    [
+      allowedSources?.every((source) => source.includes(':') !== vip.includes(':')) === true,
+      `allowedSources: has no IPv${ipFamily(vip)} entry, so no client could reach ${vip}`,
+    ],
+    [
+      backupIndex >= 0 && (dataPath === 'relay' || dataPath === 'none'),
+      `${backup}: ${unsupported}; use auto`,
+    ],
+    [backupIndex >= 0 && checkType === 'none', `${backup}: ${unchecked}, which detects no failure`],
+    [healthCheck.port !== undefined && checkType === 'none', `healthCheck.port: ${unchecked}`],
+  ];
+  return rules.flatMap(([isViolated, problem]) => (isViolated ? [`${path}.${problem}`] : []));
+}
+
+export function tooManySources(frontends: readonly (FrontendDraft | null)[]): string[] {
+  const total = frontends.reduce((sum, each) => sum + (each?.allowedSources?.length ?? 0), 0);
+  if (total <= maxAllowedSourcesInTotal) return [];
+  const limit = `at most ${maxAllowedSourcesInTotal} allowedSources in total`;
+  return [`spec.frontends: must have ${limit} (has ${total})`];
+}
+
+/** Whether any member can check a VIP by connecting to this frontend. */
+export function isOpenToMembers({ protocol, allowedSources }: FrontendSpec): boolean {
+  return protocol === 'tcp' && allowedSources === undefined;
+}

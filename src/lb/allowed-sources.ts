@@ -1,0 +1,29 @@
+/**
+ * A frontend's source allow-list. The proxies check it themselves, because eBPF steering still
+ * reaches them after `nft flush ruleset` has removed the kernel's filter. Pure.
+ */
+import { parseSubnet, subnetContains } from '../base/subnet.ts';
+import type { DesiredFrontend } from './ports.ts';
+
+/** The list as enforced: entries of the VIP's family, and the VIP, which the holder sends from. */
+export function enforcedSources({
+  address,
+  allowedSources,
+}: DesiredFrontend): Pick<DesiredFrontend, 'allowedSources'> {
+  if (allowedSources === undefined) return {};
+  const isSameFamily = (source: string): boolean => source.includes(':') === address.includes(':');
+  const vip = `${address}/${address.includes(':') ? 128 : 32}`;
+  return { allowedSources: [...allowedSources.filter(isSameFamily), vip] };
+}
+
+export type SourceCheck = (client: string) => boolean;
+
+/** Null if there is no list. An address that cannot be parsed is not allowed. */
+export function sourceCheck(allowedSources: readonly string[] | undefined): SourceCheck | null {
+  if (allowedSources === undefined) return null;
+  const subnets = allowedSources.flatMap((source) => parseSubnet(source) ?? []);
+  return (client) => {
+    const address = parseSubnet(client.replace(/%.*/, ''))?.network;
+    return address !== undefined && subnets.some((subnet) => subnetContains(subnet, address));
+  };
+}

@@ -1,0 +1,77 @@
+/** Keeps the source allow-lists in the kernel, and closes kernel data paths while they are not. */
+import type { Clock } from '../../base/clock.ts';
+import type { Logger } from '../../base/log.ts';
+import type { Prng } from '../../base/prng.ts';
+import { enforcedSources } from '../allowed-sources.ts';
+import type { AllowList, DesiredFrontend, ForwardPlan, SourceFilter } from '../ports.ts';
+import { Reconciler } from '../reconciler.ts';
+
+export interface AccessDeps {
+  readonly clock: Clock;
+  readonly random: Prng;
+  readonly log: Logger;
+  readonly sourceFilter?: SourceFilter;
+  /** {@link Access.error} changed. */
+  readonly onChange: () => void;
+}
+
+export class Access {
+  readonly #filter: SourceFilter;
+  readonly #reconciler: Reconciler<AllowList>;
+  #lists: readonly AllowList[] = [];
+
+  constructor({ sourceFilter = noFilter, ...deps }: AccessDeps) {
+    this.#filter = sourceFilter;
+    this.#reconciler = new Reconciler({
+      ...deps,
+      events: { failed: 'lb.not-filtered', again: 'lb.filtered' },
+      declare: () => sourceFilter(this.#lists),
+      // The relay keeps forwarding without an agent, so the filter stays too.
+      clear: async () => undefined,
+    });
+  }
+
+  /** Why the lists are not installed, or null. */
+  get error(): string | null {
+    return this.#reconciler.error;
+  }
+
+  want(frontends: readonly DesiredFrontend[]): void {
+    this.#lists = frontends.flatMap((frontend) => {
+      const { address, port, protocol } = frontend;
+      const { allowedSources } = enforcedSources(frontend);
+      return allowedSources === undefined ? [] : [{ address, port, protocol, allowedSources }];
+    });
+    this.#reconciler.want(this.#lists);
+  }
+
+  /** The filter may have been removed. */
+  look(): void {
+    if (this.#lists.length > 0) this.#reconciler.look();
+  }
+
+  /** Installs the filter before `plans`. If that fails, those that need it refuse all clients. */
+  async guard(plans: readonly ForwardPlan[]): Promise<readonly ForwardPlan[]> {
+    try {
+      await this.#filter(this.#lists);
+      return plans;
+    } catch {
+      // The reconciler retries and reports the error.
+      this.look();
+      return plans.map((plan) => (plan.allowedSources === undefined ? plan : closed(plan)));
+    }
+  }
+
+  stop(): Promise<void> {
+    return this.#reconciler.stop();
+  }
+}
+
+async function noFilter(lists: readonly AllowList[]): Promise<void> {
+  if (lists.length > 0) throw new Error('this host has no source filter');
+}
+
+function closed({ relay, ...plan }: ForwardPlan): ForwardPlan {
+  const members = relay?.members.map((member) => ({ ...member, fresh: false })) ?? [];
+  return { ...plan, backends: [], ...(relay && { relay: { ...relay, members } }) };
+}

@@ -1,0 +1,92 @@
+/**
+ * The source allow-lists as an nftables table. It runs before conntrack and every data path, and on
+ * every member, because members forward their own clients and receive relayed ones.
+ */
+import { ipFamily } from '../../base/ip.ts';
+import type { AllowList, SourceFilter } from '../../lb/ports.ts';
+import { NetlinkSocket } from '../netlink/socket.ts';
+import { chainOf, ENDPOINT } from './forwarding-rules.ts';
+import {
+  countRules,
+  NETLINK_NETFILTER,
+  nft,
+  removeTable,
+  replaceTable,
+  TABLE,
+  tableExists,
+} from './nft.ts';
+
+export const ACCESS_TABLE = `${TABLE}_access`;
+
+/**
+ * The relay's self-test comes from a member that need not be listed. It consists of a SYN and a RST
+ * without options or data, whose unused acknowledgment field is set. A forged one gets a SYN-ACK
+ * but no connection, because every segment with ACK or data is dropped.
+ */
+const PROBE = 'tcp flags & ack == 0 tcp ackseq != 0 tcp sport 20000-29999';
+
+const FRAME = `  chain unlisted {
+    ip length 40 ${PROBE} accept
+    ip6 length 20 ${PROBE} accept
+    counter drop
+  }
+${hook('prerouting')}${hook('output')}`;
+const FRAME_RULES = 7;
+
+function hook(name: string): string {
+  return `  chain ${name} {
+    type filter hook ${name} priority raw - 2; policy accept;
+    ip daddr . meta l4proto . th dport vmap @frontends4
+    ip6 daddr . meta l4proto . th dport vmap @frontends6
+  }
+`;
+}
+
+function scriptOf(lists: readonly AllowList[]): string {
+  if (lists.length === 0) return removeTable('inet', ACCESS_TABLE);
+  const maps = ([4, 6] as const).map(
+    (family) =>
+      `  map frontends${family} {
+    type ${ENDPOINT[family]} . inet_proto . inet_service : verdict
+  }\n`,
+  );
+  const table = `inet ${ACCESS_TABLE}`;
+  const frontends = lists.map((list) => {
+    const { address, protocol, port, allowedSources } = list;
+    const [family, chain] = [ipFamily(address), chainOf(list)];
+    const source = family === 4 ? 'ip saddr' : 'ip6 saddr';
+    return `add chain ${table} ${chain}
+add rule ${table} ${chain} ${source} != { ${allowedSources.join(', ')} } goto unlisted
+add element ${table} frontends${family} { ${address} . ${protocol} . ${port} : goto ${chain} }
+`;
+  });
+  return replaceTable('inet', maps.join('') + FRAME, ACCESS_TABLE) + frontends.join('');
+}
+
+/** Whether the table is complete: other programs may flush it as a whole or in part. */
+function hasRulesFor(lists: readonly AllowList[]): boolean {
+  const socket = new NetlinkSocket(NETLINK_NETFILTER);
+  try {
+    return countRules(socket, 'inet', ACCESS_TABLE) === FRAME_RULES + lists.length;
+  } finally {
+    socket.close();
+  }
+}
+
+export function createSourceFilter(): SourceFilter {
+  let installed = '';
+  let queue: Promise<unknown> = Promise.resolve();
+  const install = async (lists: readonly AllowList[]): Promise<void> => {
+    if (lists.length === 0 && !tableExists('inet', ACCESS_TABLE)) return;
+    const script = scriptOf(lists);
+    if (script === installed && hasRulesFor(lists)) return;
+    installed = '';
+    await nft(script);
+    installed = script;
+  };
+  return (lists) => {
+    const done = queue.then(() => install(lists));
+    queue = done.catch(() => undefined);
+    return done;
+  };
+}
