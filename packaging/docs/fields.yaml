@@ -15,12 +15,40 @@ cluster:
   spec.vips[].address: IPv4 or IPv6 address without a prefix length. It cannot be a broadcast, multicast, loopback or link-local address, or a member's own.
   spec.vips[].interface: An [interface selector](../guides/vips.md#interface-selection). Defaults to the interface whose subnet contains the VIP.
   spec.vips[].onConflict: Whether to keep or release the VIP when a [non-member claims it](../guides/vips.md#address-conflicts).
+  spec.vips[].announce: How the network learns the address. `arp` uses ARP or NDP, `bgp` the peers in `spec.bgp`, and `route` a kernel route for the host's routing daemon.
+  spec.vips[].ecmp: Every ready member announces the address, instead of one holder. Requires `bgp` or `route`.
+  spec.vips[].communities: BGP communities, standard (`65000:100`), large (`65000:1:2`) or well-known (`no-export`).
+  spec.vips[].localPreference: BGP local preference, sent to iBGP peers. Defaults to 100.
+  spec.vips[].med: BGP multi-exit discriminator.
   spec.pools: Addresses for Services of type LoadBalancer. Pools must not overlap.
   spec.pools[].name: Unique name of up to 63 letters, digits, dots, dashes and underscores.
   spec.pools[].addresses: CIDRs, ranges (`FIRST-LAST`) or single addresses, IPv4 or IPv6. IPv4 addresses ending in .0 or .255 are assigned only on request.
   spec.pools[].namespaces: Namespaces that may use the pool. Empty allows all.
   spec.pools[].interface: An [interface selector](../guides/vips.md#interface-selection). Defaults to the interface whose subnet contains the address.
   spec.pools[].autoAssign: If false, only Services that request the pool or one of its addresses use it.
+  spec.pools[].announce: How the network learns the address. `arp` uses ARP or NDP, `bgp` the peers in `spec.bgp`, and `route` a kernel route for the host's routing daemon.
+  spec.pools[].ecmp: Every ready member announces the address, instead of one holder. Requires `bgp` or `route`.
+  spec.pools[].communities: BGP communities, standard (`65000:100`), large (`65000:1:2`) or well-known (`no-export`).
+  spec.pools[].localPreference: BGP local preference, sent to iBGP peers. Defaults to 100.
+  spec.pools[].med: BGP multi-exit discriminator.
+  spec.bgp: Settings of the built-in BGP announcer.
+  spec.bgp.peers: The routers that members connect to. Witnesses connect to none.
+  spec.bgp.peers[].address: The router's IP address. `gateway` and `gateway6` stand for each host's IPv4 and IPv6 default gateway.
+  spec.bgp.peers[].port: The router's TCP port.
+  spec.bgp.peers[].peerAs: The router's AS number.
+  spec.bgp.peers[].localAs: The hosts' AS number. The session is iBGP if it equals `peerAs`.
+  spec.bgp.peers[].hosts: Names of the members that connect to this peer. Empty for all.
+  spec.bgp.peers[].multihop: Allows a peer that is not on a connected subnet.
+  spec.bgp.peers[].holdTime: Proposed hold time, from 3s to 1h.
+  spec.bgp.peers[].sourceAddress: Local address of the session. Requires exactly one name in `hosts`.
+  spec.bgp.peers[].routerId: BGP identifier. Defaults to an IPv4 address of the host. Requires exactly one name in `hosts`.
+  spec.bgp.peers[].passwordFile: File on each host that contains the TCP MD5 password. Only the path is replicated.
+  spec.bgp.peers[].bfd: Enables BFD. Write `{}` for the defaults.
+  spec.bgp.peers[].bfd.interval: Time between BFD packets.
+  spec.bgp.peers[].bfd.multiplier: Number of missed packets after which the session is down.
+  spec.routes: The kernel routes of VIPs and pools whose `announce` is `route`.
+  spec.routes.table: Routing table number. 254 is the main table.
+  spec.routes.protocol: Protocol number that marks the routes.
   spec.frontends: The [load-balanced](../guides/load-balancing.md) ports.
   spec.frontends[].name: Unique name of up to 63 letters, digits, dots, dashes and underscores.
   spec.frontends[].vip: One of the addresses in `spec.vips`.

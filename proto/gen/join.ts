@@ -60,7 +60,11 @@ export interface JoinReply {
 
 export interface JoinVip {
   address: string;
-  interface?: string | undefined;
+  interface?:
+    | string
+    | undefined;
+  /** Absent for ARP and NDP. */
+  announce?: string | undefined;
 }
 
 /** Whom the joiner may believe, and where they are. */
@@ -352,7 +356,7 @@ export const JoinReply: MessageFns<JoinReply> = {
 };
 
 function createBaseJoinVip(): JoinVip {
-  return { address: "", interface: undefined };
+  return { address: "", interface: undefined, announce: undefined };
 }
 
 export const JoinVip: MessageFns<JoinVip> = {
@@ -362,6 +366,9 @@ export const JoinVip: MessageFns<JoinVip> = {
     }
     if (message.interface !== undefined) {
       writer.uint32(18).string(message.interface);
+    }
+    if (message.announce !== undefined) {
+      writer.uint32(162).string(message.announce);
     }
     return writer;
   },
@@ -393,6 +400,14 @@ export const JoinVip: MessageFns<JoinVip> = {
             }
 
             message.interface = reader.string();
+            continue;
+          }
+          case 20: {
+            if (tag !== 162) {
+              break;
+            }
+
+            message.announce = reader.string();
             continue;
           }
         }

@@ -385,6 +385,8 @@ export interface Spec {
   frontends: Frontend[];
   /** Since format 7. */
   pools: Pool[];
+  bgpPeers: BgpPeer[];
+  routes: Routes | undefined;
 }
 
 export interface Pool {
@@ -394,6 +396,7 @@ export interface Pool {
   /** Empty: the interface of each address's subnet. */
   interface: string;
   autoAssign: boolean;
+  announcement: Announcement | undefined;
 }
 
 export interface Timing {
@@ -408,6 +411,8 @@ export interface Vip {
   interface: string;
   /** Since format 3. */
   onConflict: OnConflict;
+  /** Absent for ARP and NDP. Since format 7. */
+  announcement: Announcement | undefined;
 }
 
 export interface Frontend {
@@ -583,6 +588,39 @@ export interface Reassignment {
   address: string;
   owner?: string | undefined;
   after: number;
+}
+
+/** Routed VIPs; src/cluster/spec/routing.ts explains the fields. Since format 7. */
+export interface Announcement {
+  announce: string;
+  ecmp: boolean;
+  communities: string[];
+  localPreference?: number | undefined;
+  med?: number | undefined;
+}
+
+export interface BgpPeer {
+  address: string;
+  port: number;
+  peerAs: number;
+  localAs: number;
+  hosts: string[];
+  multihop: boolean;
+  holdTimeMs: number;
+  sourceAddress: string;
+  routerId: string;
+  passwordFile: string;
+  bfd: Bfd | undefined;
+}
+
+export interface Bfd {
+  intervalMs: number;
+  multiplier: number;
+}
+
+export interface Routes {
+  table: number;
+  protocol: number;
 }
 
 function createBaseRecord(): Record {
@@ -2586,7 +2624,7 @@ export const Token: MessageFns<Token> = {
 };
 
 function createBaseSpec(): Spec {
-  return { timing: undefined, vips: [], frontends: [], pools: [] };
+  return { timing: undefined, vips: [], frontends: [], pools: [], bgpPeers: [], routes: undefined };
 }
 
 export const Spec: MessageFns<Spec> = {
@@ -2607,6 +2645,12 @@ export const Spec: MessageFns<Spec> = {
     }
     for (const v of message.pools) {
       Pool.encode(v!, writer.uint32(42).fork()).join();
+    }
+    for (const v of message.bgpPeers) {
+      BgpPeer.encode(v!, writer.uint32(162).fork()).join();
+    }
+    if (message.routes !== undefined) {
+      Routes.encode(message.routes, writer.uint32(170).fork()).join();
     }
     return writer;
   },
@@ -2664,6 +2708,22 @@ export const Spec: MessageFns<Spec> = {
             message.pools.push(Pool.decode(reader, reader.uint32()));
             continue;
           }
+          case 20: {
+            if (tag !== 162) {
+              break;
+            }
+
+            message.bgpPeers.push(BgpPeer.decode(reader, reader.uint32()));
+            continue;
+          }
+          case 21: {
+            if (tag !== 170) {
+              break;
+            }
+
+            message.routes = Routes.decode(reader, reader.uint32());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -2678,7 +2738,7 @@ export const Spec: MessageFns<Spec> = {
 };
 
 function createBasePool(): Pool {
-  return { name: "", addresses: [], namespaces: [], interface: "", autoAssign: false };
+  return { name: "", addresses: [], namespaces: [], interface: "", autoAssign: false, announcement: undefined };
 }
 
 export const Pool: MessageFns<Pool> = {
@@ -2697,6 +2757,9 @@ export const Pool: MessageFns<Pool> = {
     }
     if (message.autoAssign !== false) {
       writer.uint32(40).bool(message.autoAssign);
+    }
+    if (message.announcement !== undefined) {
+      Announcement.encode(message.announcement, writer.uint32(162).fork()).join();
     }
     return writer;
   },
@@ -2752,6 +2815,14 @@ export const Pool: MessageFns<Pool> = {
             }
 
             message.autoAssign = reader.bool();
+            continue;
+          }
+          case 20: {
+            if (tag !== 162) {
+              break;
+            }
+
+            message.announcement = Announcement.decode(reader, reader.uint32());
             continue;
           }
         }
@@ -2836,7 +2907,7 @@ export const Timing: MessageFns<Timing> = {
 };
 
 function createBaseVip(): Vip {
-  return { address: "", interface: "", onConflict: 0 };
+  return { address: "", interface: "", onConflict: 0, announcement: undefined };
 }
 
 export const Vip: MessageFns<Vip> = {
@@ -2849,6 +2920,9 @@ export const Vip: MessageFns<Vip> = {
     }
     if (message.onConflict !== 0) {
       writer.uint32(24).int32(message.onConflict);
+    }
+    if (message.announcement !== undefined) {
+      Announcement.encode(message.announcement, writer.uint32(162).fork()).join();
     }
     return writer;
   },
@@ -2888,6 +2962,14 @@ export const Vip: MessageFns<Vip> = {
             }
 
             message.onConflict = reader.int32() as any;
+            continue;
+          }
+          case 20: {
+            if (tag !== 162) {
+              break;
+            }
+
+            message.announcement = Announcement.decode(reader, reader.uint32());
             continue;
           }
         }
@@ -4608,6 +4690,378 @@ export const Reassignment: MessageFns<Reassignment> = {
             }
 
             message.after = longToNumber(reader.uint64());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseAnnouncement(): Announcement {
+  return { announce: "", ecmp: false, communities: [], localPreference: undefined, med: undefined };
+}
+
+export const Announcement: MessageFns<Announcement> = {
+  encode(message: Announcement, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.announce !== "") {
+      writer.uint32(10).string(message.announce);
+    }
+    if (message.ecmp !== false) {
+      writer.uint32(16).bool(message.ecmp);
+    }
+    for (const v of message.communities) {
+      writer.uint32(26).string(v!);
+    }
+    if (message.localPreference !== undefined) {
+      writer.uint32(32).uint32(message.localPreference);
+    }
+    if (message.med !== undefined) {
+      writer.uint32(40).uint32(message.med);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): Announcement {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseAnnouncement();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.announce = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.ecmp = reader.bool();
+            continue;
+          }
+          case 3: {
+            if (tag !== 26) {
+              break;
+            }
+
+            message.communities.push(reader.string());
+            continue;
+          }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.localPreference = reader.uint32();
+            continue;
+          }
+          case 5: {
+            if (tag !== 40) {
+              break;
+            }
+
+            message.med = reader.uint32();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseBgpPeer(): BgpPeer {
+  return {
+    address: "",
+    port: 0,
+    peerAs: 0,
+    localAs: 0,
+    hosts: [],
+    multihop: false,
+    holdTimeMs: 0,
+    sourceAddress: "",
+    routerId: "",
+    passwordFile: "",
+    bfd: undefined,
+  };
+}
+
+export const BgpPeer: MessageFns<BgpPeer> = {
+  encode(message: BgpPeer, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.address !== "") {
+      writer.uint32(10).string(message.address);
+    }
+    if (message.port !== 0) {
+      writer.uint32(16).uint32(message.port);
+    }
+    if (message.peerAs !== 0) {
+      writer.uint32(24).uint32(message.peerAs);
+    }
+    if (message.localAs !== 0) {
+      writer.uint32(32).uint32(message.localAs);
+    }
+    for (const v of message.hosts) {
+      writer.uint32(42).string(v!);
+    }
+    if (message.multihop !== false) {
+      writer.uint32(48).bool(message.multihop);
+    }
+    if (message.holdTimeMs !== 0) {
+      writer.uint32(56).uint32(message.holdTimeMs);
+    }
+    if (message.sourceAddress !== "") {
+      writer.uint32(66).string(message.sourceAddress);
+    }
+    if (message.routerId !== "") {
+      writer.uint32(74).string(message.routerId);
+    }
+    if (message.passwordFile !== "") {
+      writer.uint32(82).string(message.passwordFile);
+    }
+    if (message.bfd !== undefined) {
+      Bfd.encode(message.bfd, writer.uint32(90).fork()).join();
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): BgpPeer {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseBgpPeer();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.address = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.port = reader.uint32();
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.peerAs = reader.uint32();
+            continue;
+          }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.localAs = reader.uint32();
+            continue;
+          }
+          case 5: {
+            if (tag !== 42) {
+              break;
+            }
+
+            message.hosts.push(reader.string());
+            continue;
+          }
+          case 6: {
+            if (tag !== 48) {
+              break;
+            }
+
+            message.multihop = reader.bool();
+            continue;
+          }
+          case 7: {
+            if (tag !== 56) {
+              break;
+            }
+
+            message.holdTimeMs = reader.uint32();
+            continue;
+          }
+          case 8: {
+            if (tag !== 66) {
+              break;
+            }
+
+            message.sourceAddress = reader.string();
+            continue;
+          }
+          case 9: {
+            if (tag !== 74) {
+              break;
+            }
+
+            message.routerId = reader.string();
+            continue;
+          }
+          case 10: {
+            if (tag !== 82) {
+              break;
+            }
+
+            message.passwordFile = reader.string();
+            continue;
+          }
+          case 11: {
+            if (tag !== 90) {
+              break;
+            }
+
+            message.bfd = Bfd.decode(reader, reader.uint32());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseBfd(): Bfd {
+  return { intervalMs: 0, multiplier: 0 };
+}
+
+export const Bfd: MessageFns<Bfd> = {
+  encode(message: Bfd, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.intervalMs !== 0) {
+      writer.uint32(8).uint32(message.intervalMs);
+    }
+    if (message.multiplier !== 0) {
+      writer.uint32(16).uint32(message.multiplier);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): Bfd {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseBfd();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.intervalMs = reader.uint32();
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.multiplier = reader.uint32();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseRoutes(): Routes {
+  return { table: 0, protocol: 0 };
+}
+
+export const Routes: MessageFns<Routes> = {
+  encode(message: Routes, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.table !== 0) {
+      writer.uint32(8).uint32(message.table);
+    }
+    if (message.protocol !== 0) {
+      writer.uint32(16).uint32(message.protocol);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): Routes {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseRoutes();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.table = reader.uint32();
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.protocol = reader.uint32();
             continue;
           }
         }

@@ -75,7 +75,11 @@ export interface AdmitResult {
   readonly caCertificate: string;
   /** PEM; only for nodes that sign, so not for witnesses. */
   readonly caKey: string | null;
-  readonly vips: readonly { readonly address: string; readonly interface: string | null }[];
+  readonly vips: readonly {
+    readonly address: string;
+    readonly interface: string | null;
+    readonly announce?: string;
+  }[];
   /** Whom the joiner may believe, and where they are, until the leader's first snapshot says so. */
   readonly members: readonly AdmittedPeer[];
   /** This key was admitted before under this name: nothing was added. */

@@ -7,6 +7,12 @@ import * as pb from '../../../proto/gen/state.ts';
 import { assert, defined } from '../../base/assert.ts';
 import { credentialsOf } from './credentials.ts';
 import { checkOptionsOf } from './frontend-options.ts';
+import {
+  announcementFromProto,
+  announcementToProto,
+  routingFromProto,
+  routingToProto,
+} from './routing-codec.ts';
 import type {
   FrontendSpec,
   HealthCheckSpec,
@@ -82,15 +88,18 @@ export function specToProto(spec: Spec): pb.Spec {
       typeof spec.timing === 'string'
         ? { $case: 'profile', value: profiles[spec.timing] }
         : { $case: 'values', value: { ...spec.timing } },
+    ...routingToProto(spec),
     pools: (spec.pools ?? []).map((pool) => ({
       ...pool,
       addresses: [...pool.addresses],
       namespaces: [...pool.namespaces],
       interface: pool.interface ?? '',
+      announcement: announcementToProto(pool),
     })),
     vips: spec.vips.map((vip) => ({
       address: vip.address,
       interface: vip.interface ?? '',
+      announcement: announcementToProto(vip),
       onConflict: conflictPolicies[vip.onConflict],
     })),
     frontends: spec.frontends.map((frontend) => ({
@@ -128,12 +137,18 @@ export function specToProto(spec: Spec): pb.Spec {
 export function specFromProto(spec: pb.Spec): Spec {
   return {
     timing: timingFromProto(defined(spec.timing, 'timing')),
+    ...routingFromProto(spec),
     ...(spec.pools.length > 0 && {
-      pools: spec.pools.map((pool) => ({ ...pool, interface: pool.interface || null })),
+      pools: spec.pools.map(({ announcement, ...pool }) => ({
+        ...pool,
+        ...announcementFromProto(announcement),
+        interface: pool.interface || null,
+      })),
     }),
     vips: spec.vips.map((vip) => ({
       address: vip.address,
       interface: vip.interface || null,
+      ...announcementFromProto(vip.announcement),
       onConflict:
         vip.onConflict === pb.OnConflict.UNSPECIFIED
           ? 'defend'

@@ -81,8 +81,11 @@ function* unmatched(
 export function needsConfirmation(before: Spec, after: Spec): string[] {
   const reasons: string[] = [];
   for (const vip of before.vips) {
-    if (after.vips.some((each) => each.address === vip.address)) continue;
-    reasons.push(`the VIP ${vip.address} would be removed`);
+    const next = after.vips.find((each) => each.address === vip.address);
+    if (next === undefined) reasons.push(`the VIP ${vip.address} would be removed`);
+    else if (next.announce !== vip.announce) {
+      reasons.push(`the VIP ${vip.address} would depend on announce: ${next.announce ?? 'arp'}`);
+    }
   }
   const successors = new Map(after.frontends.map((each) => [each.name, each]));
   for (const frontend of before.frontends) {
@@ -132,5 +135,7 @@ function itemName(item: unknown, index: number): string {
   if (typeof item !== 'object' || item === null) return String(index);
   if ('name' in item) return String(item.name);
   if (!('address' in item)) return String(index);
+  // Several BGP peers may have one address, each for other hosts.
+  if ('hosts' in item) return `${item.address} ${item.hosts}`.trim();
   return 'port' in item ? `${item.address}:${item.port}` : String(item.address);
 }

@@ -9,6 +9,8 @@ import { credentialsOf } from './credentials.ts';
 import { defaultHealthCheck } from './defaults.ts';
 import { formatDuration } from './duration.ts';
 import { checkOptionsOf } from './frontend-options.ts';
+import { announcementOf } from './routing.ts';
+import { routingBody } from './routing-document.ts';
 import { apiVersion } from './schema.ts';
 import type {
   FrontendSpec,
@@ -44,7 +46,9 @@ export function specBody(spec: Spec): Readonly<Record<string, unknown>> {
       address: vip.address,
       ...(vip.interface === null ? {} : { interface: vip.interface }),
       onConflict: vip.onConflict,
+      ...announcementOf(vip),
     })),
+    ...routingBody(spec),
     frontends: spec.frontends.map(frontendBody),
     ...(spec.pools && {
       pools: spec.pools.map(({ interface: link, ...pool }) =>

@@ -16,6 +16,7 @@ import {
 import { credentialsOf } from './credentials.ts';
 import { defaultHealthCheck, maxFrontends, maxVips } from './defaults.ts';
 import { checkOptionsOf } from './frontend-options.ts';
+import { completeAnnouncement, completeRouting, routingProblems } from './routing-document.ts';
 import {
   addressSchema,
   type Draft,
@@ -100,7 +101,7 @@ function checked(
   { metadata, spec }: z.output<typeof documentSchema>,
   options: ParseOptions,
 ): ParsedDocument {
-  const problems = contradictions(spec, options);
+  const problems = [...contradictions(spec, options), ...routingProblems(spec)];
   if (problems.length > 0) throw invalid(problems);
   return {
     clusterName: metadata.name ?? null,
@@ -164,10 +165,17 @@ function timingValues(timing: Exclude<Draft['timing'], string>) {
 function complete(draft: Draft): Spec {
   return {
     timing: typeof draft.timing === 'string' ? draft.timing : timingValues(draft.timing),
-    vips: draft.vips.map((vip) => ({ ...vip, interface: vip.interface ?? null })),
+    vips: draft.vips.map((vip) => ({
+      ...completeAnnouncement(vip),
+      interface: vip.interface ?? null,
+    })),
     ...(draft.pools.length > 0 && {
-      pools: draft.pools.map((pool) => ({ ...pool, interface: pool.interface ?? null })),
+      pools: draft.pools.map((pool) => ({
+        ...completeAnnouncement(pool),
+        interface: pool.interface ?? null,
+      })),
     }),
+    ...completeRouting(draft),
     frontends: draft.frontends.map(({ proxyProtocol, allowedSources, ...frontend }) => ({
       ...frontend,
       ...(proxyProtocol && { proxyProtocol }),

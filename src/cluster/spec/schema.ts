@@ -14,6 +14,7 @@ import {
 } from './defaults.ts';
 import { parseDuration } from './duration.ts';
 import { maxPoolNamespaces, maxPoolRanges, maxPools, rangeProblem } from './pools.ts';
+import { announcementFields, routingSchema } from './routing-document.ts';
 import { show } from './schema-issues.ts';
 
 export const apiVersion = 'holdfast/v1';
@@ -57,6 +58,7 @@ export const vipSchema = z.strictObject({
   address: addressSchema,
   interface: selector.optional(),
   onConflict: z.enum(['defend', 'yield']).default('defend'),
+  ...announcementFields,
 });
 
 const staticBackendSchema = z.strictObject({
@@ -155,6 +157,7 @@ const poolSchema = z.strictObject({
   namespaces: z.array(namespaceName).max(maxPoolNamespaces).default([]),
   interface: selector.optional(),
   autoAssign: z.boolean().default(true),
+  ...announcementFields,
 });
 
 export const timingSchema = z.union([
@@ -173,6 +176,7 @@ export const documentSchema = z.strictObject({
     vips: z.array(vipSchema).max(maxVips),
     frontends: z.array(frontendSchema).max(maxFrontends).default([]),
     pools: z.array(poolSchema).max(maxPools).default([]),
+    ...routingSchema.shape,
   }),
 });
 

@@ -3,11 +3,13 @@
  * after validation, with every default filled in; the document that people write is parsed
  * elsewhere.
  */
+
 import type { Timing } from '../../raft/types.ts';
+import type { Announcement, RoutingSpec } from './routing.ts';
 
 export type TimingProfile = 'auto' | 'lan' | 'balanced' | 'wan';
 
-export interface VipSpec {
+export interface VipSpec extends Announcement {
   readonly address: string;
   /** A selector (base/interface-selector.ts); null for "the interface of the VIP's subnet". */
   readonly interface: string | null;
@@ -98,7 +100,7 @@ export interface FrontendSpec {
 }
 
 /** Addresses for Services of type LoadBalancer. */
-export interface PoolSpec {
+export interface PoolSpec extends Announcement {
   readonly name: string;
   /** CIDRs, and ranges written as `FIRST-LAST`. */
   readonly addresses: readonly string[];
@@ -110,7 +112,7 @@ export interface PoolSpec {
   readonly autoAssign: boolean;
 }
 
-export interface Spec {
+export interface Spec extends RoutingSpec {
   readonly timing: TimingProfile | Timing;
   readonly vips: readonly VipSpec[];
   readonly frontends: readonly FrontendSpec[];

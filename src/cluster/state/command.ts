@@ -9,6 +9,7 @@ import { isHostName } from '../../base/host-name.ts';
 import type { ConfChange, MemberChange, NodeId } from '../../raft/types.ts';
 import { usesCredentials } from '../spec/credentials.ts';
 import { usesFormat7Options } from '../spec/frontend-options.ts';
+import { usesRouting } from '../spec/routing.ts';
 import type { Spec } from '../spec/spec.ts';
 import type { SetKubernetes } from './kubernetes.ts';
 import type { PlaceVips, SetAllocations } from './services.ts';
@@ -105,6 +106,7 @@ export type CommandResult =
 /** The lowest format version that understands `command`. */
 export function commandFormat(command: Command): number {
   if (command.type === 'set-spec' && usesCredentials(command.spec)) return 7;
+  if (command.type === 'set-spec' && usesRouting(command.spec)) return 7;
   if (addsDnsName(command)) return 7;
   if (command.type === 'set-spec' && command.spec.frontends.some(usesFormat7Options)) return 7;
   if (command.type === 'add-member' && command.joinsAs === 'speaker') return 7;

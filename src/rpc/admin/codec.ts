@@ -442,7 +442,8 @@ export function toJoinReply(result: AdmitResult): JoinReply {
     ...result,
     caKey: result.caKey ?? undefined,
     awaitsFirstServer: result.awaitsFirstServer,
-    vips: result.vips.map(({ address, interface: name }) => ({
+    vips: result.vips.map(({ address, interface: name, announce }) => ({
+      announce,
       address,
       interface: name ?? undefined,
     })),
@@ -455,6 +456,10 @@ export function fromJoinReply({ awaitsFirstServer, ...wire }: JoinReply): AdmitR
     ...wire,
     ...(awaitsFirstServer === undefined ? {} : { awaitsFirstServer }),
     caKey: wire.caKey ?? null,
-    vips: wire.vips.map(({ address, interface: name }) => ({ address, interface: name ?? null })),
+    vips: wire.vips.map(({ address, interface: name, announce }) => ({
+      address,
+      interface: name ?? null,
+      ...(announce && { announce }),
+    })),
   };
 }

@@ -1,0 +1,35 @@
+/** The routing fields of the spec ⇄ protobuf. */
+import type * as pb from '../../../proto/gen/state.ts';
+import { assert } from '../../base/assert.ts';
+import { type Announcement, announcementOf, type RoutingSpec } from './routing.ts';
+
+type RoutingProto = Pick<pb.Spec, 'bgpPeers' | 'routes'>;
+
+export function announcementToProto(spec: Announcement): pb.Announcement | undefined {
+  const { announce, ecmp = false, communities = [], localPreference, med } = spec;
+  return announce && { announce, ecmp, communities: [...communities], localPreference, med };
+}
+
+export function announcementFromProto(wire: pb.Announcement | undefined): Announcement {
+  if (wire === undefined) return {};
+  const { announce } = wire;
+  assert(announce === 'bgp' || announce === 'route', `announcement ${announce} is not known`);
+  return announcementOf({ ...wire, announce });
+}
+
+export function routingToProto({ bgp, routes }: RoutingSpec): RoutingProto {
+  const unset = { sourceAddress: '', routerId: '', passwordFile: '', bfd: undefined };
+  const bgpPeers = bgp?.peers.map((peer) => ({ ...unset, ...peer, hosts: [...peer.hosts] })) ?? [];
+  return { bgpPeers, routes };
+}
+
+export function routingFromProto({ bgpPeers, routes }: RoutingProto): RoutingSpec {
+  const peers = bgpPeers.map(({ sourceAddress, routerId, passwordFile, bfd, ...peer }) => ({
+    ...peer,
+    ...(sourceAddress && { sourceAddress }),
+    ...(routerId && { routerId }),
+    ...(passwordFile && { passwordFile }),
+    ...(bfd && { bfd }),
+  }));
+  return { ...(peers.length > 0 && { bgp: { peers } }), ...(routes && { routes }) };
+}

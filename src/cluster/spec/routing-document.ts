@@ -1,0 +1,176 @@
+/** The routing fields of the spec document: their schema, their contradictions and their text. */
+import * as z from 'zod';
+import { parseCommunity } from '../../base/community.ts';
+import { canonicalIp, inSubnet, ipFamily } from '../../base/ip.ts';
+import { formatDuration, parseDuration } from './duration.ts';
+import {
+  type AnnouncementDraft,
+  announcementOf,
+  type BgpPeerSpec,
+  defaultBfd,
+  defaultRoutes,
+  gatewayPeers,
+  maxUint32,
+  peerDefaults,
+  type RoutingSpec,
+} from './routing.ts';
+import { show } from './schema-issues.ts';
+
+const maxPeers = 256;
+const maxHostsPerPeer = 256;
+const maxCommunities = 32;
+const localTable = 255;
+
+function integer(min: number, max: number) {
+  const error = `${min} to ${max}`;
+  return z.int().min(min, { error }).max(max, { error });
+}
+
+function parsed<T>(expected: string, parse: (text: string) => T | null) {
+  return z.string().transform((text, context) => {
+    const value = parse(text);
+    if (value !== null) return value;
+    context.addIssue({ code: 'custom', message: `must be ${expected} (is ${show(text)})` });
+    return z.NEVER;
+  });
+}
+
+function duration(minMs: number, maxMs: number) {
+  return parsed(`a duration of ${formatDuration(minMs)} to ${formatDuration(maxMs)}`, (text) => {
+    const ms = parseDuration(text);
+    return ms !== null && ms >= minMs && ms <= maxMs ? ms : null;
+  });
+}
+
+const community = parsed('a community like 65000:100, 65000:1:2 or no-export', (text) =>
+  parseCommunity(text) === null ? null : text,
+);
+
+export const announcementFields = {
+  announce: z.enum(['arp', 'bgp', 'route']).default('arp'),
+  ecmp: z.boolean().default(false),
+  communities: z.array(community).max(maxCommunities).default([]),
+  localPreference: integer(0, maxUint32).optional(),
+  med: integer(0, maxUint32).optional(),
+};
+
+const peerSchema = z.strictObject({
+  address: parsed('gateway, gateway6 or an IP address that is not IPv6 link-local', (text) => {
+    if (gatewayPeers.has(text)) return text;
+    return inSubnet(text, 'fe80::', 10) ? null : canonicalIp(text);
+  }),
+  port: integer(1, 65535).default(peerDefaults.port),
+  peerAs: integer(1, maxUint32),
+  localAs: integer(1, maxUint32),
+  hosts: z
+    .array(parsed('a member name', (text) => (/^[\w.-]{1,63}$/.test(text) ? text : null)))
+    .max(maxHostsPerPeer)
+    .default([]),
+  multihop: z.boolean().default(false),
+  holdTime: duration(3_000, 3_600_000).default(peerDefaults.holdTimeMs),
+  sourceAddress: parsed('an IP address', canonicalIp).optional(),
+  routerId: parsed('a non-zero IPv4 address', (text) =>
+    ipFamily(text) === 4 && text !== '0.0.0.0' ? text : null,
+  ).optional(),
+  // Not echoed in errors, because it may be the password itself.
+  passwordFile: z
+    .string()
+    .regex(/^\/[^\0]{1,1024}$/, { error: 'must be the absolute path of a file on each host' })
+    .optional(),
+  bfd: z
+    .strictObject({
+      interval: duration(10, 60_000).default(defaultBfd.intervalMs),
+      multiplier: integer(2, 255).default(defaultBfd.multiplier),
+    })
+    .optional(),
+});
+
+export const routingSchema = z.object({
+  bgp: z.strictObject({ peers: z.array(peerSchema).max(maxPeers).default([]) }).optional(),
+  routes: z
+    .strictObject({
+      table: integer(1, maxUint32)
+        .refine((table) => table !== localTable, { error: 'must not be the local table' })
+        .default(defaultRoutes.table),
+      protocol: integer(3, 255).default(defaultRoutes.protocol),
+    })
+    .optional(),
+});
+
+type RoutingDraft = z.output<typeof routingSchema>;
+
+export function completeRouting({ bgp, routes }: RoutingDraft): RoutingSpec {
+  const peers = (bgp?.peers ?? []).map(
+    ({ holdTime, sourceAddress, routerId, passwordFile, bfd, ...peer }): BgpPeerSpec => ({
+      ...peer,
+      holdTimeMs: holdTime,
+      ...(sourceAddress && { sourceAddress }),
+      ...(routerId && { routerId }),
+      ...(passwordFile && { passwordFile }),
+      ...(bfd && { bfd: { intervalMs: bfd.interval, multiplier: bfd.multiplier } }),
+    }),
+  );
+  return { ...(peers.length > 0 && { bgp: { peers } }), ...(routes && { routes }) };
+}
+
+/** A VIP or pool without the announcement fields that have their default value. */
+export function completeAnnouncement<T extends AnnouncementDraft>(draft: T) {
+  const { announce, ecmp, communities, localPreference, med, ...rest } = draft;
+  return { ...rest, ...announcementOf({ announce, ecmp, communities, localPreference, med }) };
+}
+
+export function routingBody({ bgp, routes }: RoutingSpec): Readonly<Record<string, unknown>> {
+  const peers = bgp?.peers.map(({ holdTimeMs, bfd, ...peer }) => ({
+    ...peer,
+    holdTime: formatDuration(holdTimeMs),
+    ...(bfd && { bfd: { interval: formatDuration(bfd.intervalMs), multiplier: bfd.multiplier } }),
+  }));
+  return { ...(peers && { bgp: { peers } }), ...(routes && { routes }) };
+}
+
+export function routingProblems(
+  draft: RoutingDraft & Readonly<Record<'vips' | 'pools', readonly AnnouncementDraft[]>>,
+): string[] {
+  const peers = completeRouting(draft).bgp?.peers ?? [];
+  const announced = (['vips', 'pools'] as const).flatMap((list) =>
+    draft[list].flatMap((each, at) =>
+      announcementProblems(`spec.${list}[${at}]`, each, peers.length > 0),
+    ),
+  );
+  return [...announced, ...peerProblems(peers)];
+}
+
+function announcementProblems(path: string, draft: AnnouncementDraft, hasPeers: boolean): string[] {
+  const { announce, ecmp, ...attributes } = announcementOf(draft);
+  if (announce === 'bgp') {
+    return hasPeers ? [] : [`${path}.announce: bgp needs a peer in spec.bgp.peers (--bgp-peer)`];
+  }
+  return [
+    ...(ecmp && announce === undefined ? [`${path}.ecmp: needs announce: bgp or route`] : []),
+    ...Object.keys(attributes).map((key) => `${path}.${key}: needs announce: bgp`),
+  ];
+}
+
+function peerProblems(peers: readonly BgpPeerSpec[]): string[] {
+  const problems: string[] = [];
+  /** An empty set stands for all hosts. */
+  const hostsByAddress = new Map<string, Set<string>>();
+  for (const [at, { address, hosts, sourceAddress, routerId }] of peers.entries()) {
+    const path = `spec.bgp.peers[${at}]`;
+    const taken = hostsByAddress.get(address);
+    if (taken && (taken.size === 0 || hosts.length === 0 || hosts.some((it) => taken.has(it)))) {
+      problems.push(`${path}.address: an earlier peer already connects a host to ${address}`);
+    }
+    const all = taken ?? new Set<string>();
+    for (const host of hosts) all.add(host);
+    hostsByAddress.set(address, all);
+    const family = gatewayPeers.get(address) ?? ipFamily(address);
+    if (sourceAddress !== undefined && ipFamily(sourceAddress) !== family) {
+      problems.push(`${path}.sourceAddress: must be an IPv${family} address, like the peer`);
+    }
+    if ((sourceAddress ?? routerId) !== undefined && hosts.length !== 1) {
+      problems.push(`${path}.hosts: must name one host if sourceAddress or routerId is set`);
+    }
+  }
+  return problems;
+}

@@ -1,0 +1,106 @@
+/** The part of the spec that announces VIPs to routers: by BGP, or as routes for a local daemon. */
+
+/** Path attributes of a VIP or pool. Unused fields are absent. */
+export interface BgpAttributes {
+  /** Standard (`65000:100`), large (`65000:1:2`) or a well-known name. */
+  readonly communities?: readonly string[];
+  /** Sent to iBGP peers only. */
+  readonly localPreference?: number;
+  readonly med?: number;
+}
+
+/** How a VIP or pool is announced. All fields are absent for ARP and NDP. */
+export interface Announcement extends BgpAttributes {
+  readonly announce?: 'bgp' | 'route';
+  /** Every ready member announces, instead of one holder. */
+  readonly ecmp?: true;
+}
+
+export interface BfdSpec {
+  readonly intervalMs: number;
+  readonly multiplier: number;
+}
+
+export interface BgpPeerSpec {
+  /** An IP address, or one of {@link gatewayPeers}. */
+  readonly address: string;
+  readonly port: number;
+  readonly peerAs: number;
+  /** Equal to `peerAs` for iBGP. */
+  readonly localAs: number;
+  /** Names of the members that connect to this peer; empty for all. */
+  readonly hosts: readonly string[];
+  readonly multihop: boolean;
+  readonly holdTimeMs: number;
+  readonly sourceAddress?: string;
+  readonly routerId?: string;
+  /** A file on each host with the TCP MD5 password, which is never replicated. */
+  readonly passwordFile?: string;
+  readonly bfd?: BfdSpec;
+}
+
+/** Where `announce: route` puts its routes. */
+export interface RoutesSpec {
+  readonly table: number;
+  readonly protocol: number;
+}
+
+export interface RoutingSpec {
+  /** Absent rather than empty. */
+  readonly bgp?: { readonly peers: readonly BgpPeerSpec[] };
+  /** Absent for {@link defaultRoutes}. */
+  readonly routes?: RoutesSpec;
+}
+
+/** Peer addresses that stand for each host's default gateway, with their family. */
+export const gatewayPeers: ReadonlyMap<string, 4 | 6> = new Map([
+  ['gateway', 4],
+  ['gateway6', 6],
+]);
+
+export const maxUint32 = 0xffff_ffff;
+export const peerDefaults = { port: 179, hosts: [], multihop: false, holdTimeMs: 9_000 } as const;
+export const defaultBfd: BfdSpec = { intervalMs: 100, multiplier: 3 };
+/** The main table, and a protocol number that iproute2 has not assigned. */
+export const defaultRoutes: RoutesSpec = { table: 254, protocol: 72 };
+
+interface Announced extends RoutingSpec {
+  readonly vips: readonly Announcement[];
+  readonly pools?: readonly Announcement[];
+}
+
+export function announcements({ vips, pools = [] }: Announced): readonly Announcement[] {
+  return [...vips, ...pools].filter(({ announce }) => announce !== undefined);
+}
+
+export function usesRouting(spec: Announced): boolean {
+  return spec.bgp !== undefined || spec.routes !== undefined || announcements(spec).length > 0;
+}
+
+export function usesEcmp({ vips, pools = [] }: Announced): boolean {
+  return vips.some(({ ecmp }) => ecmp) || pools.some(({ ecmp }) => ecmp);
+}
+
+export function peersOf({ bgp }: RoutingSpec, host: string): readonly BgpPeerSpec[] {
+  return bgp?.peers.filter(({ hosts }) => hosts.length === 0 || hosts.includes(host)) ?? [];
+}
+
+export interface AnnouncementDraft {
+  readonly announce?: 'arp' | 'bgp' | 'route' | undefined;
+  readonly ecmp?: boolean | undefined;
+  readonly communities?: readonly string[] | undefined;
+  readonly localPreference?: number | undefined;
+  readonly med?: number | undefined;
+}
+
+/** The fields that differ from their defaults. */
+export function announcementOf(draft: AnnouncementDraft): Announcement {
+  const { announce = 'arp', ecmp, communities = [], localPreference, med } = draft;
+  return {
+    ...(announce !== 'arp' && { announce }),
+    ...(ecmp === true && { ecmp }),
+    ...(communities.length > 0 && { communities }),
+    ...(localPreference !== undefined && { localPreference }),
+    ...(med !== undefined && { med }),
+  };
+}
