@@ -47,6 +47,7 @@ const program = {
   proxy: 'src/proxy-process/proxy-thread.ts',
   controller: 'src/kubernetes/main.ts',
   bgp: 'src/bgp/main.ts',
+  issuer: 'src/pki/issuer-main.ts',
   local: 'src/local/main.ts',
   install: 'packaging/host/install.ts',
   uninstall: 'packaging/host/uninstall.ts',

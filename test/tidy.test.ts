@@ -78,6 +78,7 @@ test('every source file is reached from an entry point or a test', () => {
     'src/kubernetes/main.ts',
     'src/bgp/main.ts',
     'src/local/main.ts',
+    'src/pki/issuer-main.ts',
     ...entries,
   ];
   for (let path = queue.pop(); path !== undefined; path = queue.pop()) {

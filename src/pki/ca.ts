@@ -13,6 +13,7 @@ import { OperatingError } from '../base/errors.ts';
 import type { CertificateSigner } from '../cluster/ports.ts';
 import { type Endorser, endorse } from './endorsement.ts';
 import { caHashOf, isSignedBy, parseCertificates, publicKeyHash } from './inspect.ts';
+import { type Issuer, inlineIssuer } from './issuer.ts';
 import { checkCaTime } from './validity.ts';
 
 const minRsaBits = 2_048;
@@ -74,6 +75,7 @@ export function certificateSigner(
   source: Ca | (() => Ca),
   clock: Clock,
   member?: SigningMember,
+  issuer: Issuer = inlineIssuer,
 ): CertificateSigner {
   const current = typeof source === 'function' ? source : () => source;
   return {
@@ -107,8 +109,7 @@ export function certificateSigner(
           { id, publicKeyHash: admits.publicKeyHash },
           admits.joinsAs === 'voter',
         );
-      const { issueNodeCertificate } = await import('./issue.ts');
-      return issueNodeCertificate({
+      return issuer('issueNodeCertificate', {
         ca: { certificate: ca.certificate, key: ca.key },
         csr: request.csr,
         clusterId: request.clusterId,
@@ -118,10 +119,7 @@ export function certificateSigner(
         wallNowMs: clock.wallNow(),
       });
     },
-    async publicKeyHashOf(csr) {
-      const { requestKeyHash } = await import('./issue.ts');
-      return requestKeyHash(csr);
-    },
+    publicKeyHashOf: (csr) => issuer('requestKeyHash', csr),
   };
 }
 

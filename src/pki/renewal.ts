@@ -11,6 +11,7 @@ import type { Ca } from './ca.ts';
 import { endorsementOf } from './endorsement.ts';
 import { finishCaSwitch, type NodeKeys, switchCa, writePki } from './files.ts';
 import { inspectNodeCertificate, isSignedBy, type NodeCertificate, renewalDue } from './inspect.ts';
+import { type Issuer, inlineIssuer } from './issuer.ts';
 
 const checkEveryMs: Millis = 3_600_000;
 const retryMs: Millis = 60_000;
@@ -22,6 +23,7 @@ export interface RenewalParts {
   readonly folder: string;
   readonly keys: NodeKeys;
   readonly name: string;
+  readonly issuer?: Issuer;
   /** The CA on disk. The agent could not start with a certificate from another one. */
   readonly ca?: () => Ca;
   /** Whether the wall clock is right even though the certificate is dated in the future. */
@@ -63,12 +65,13 @@ export class Renewal {
    * @param newCa installed together with the certificate that it signs
    */
   async renew(newCa?: Ca): Promise<NodeCertificate> {
-    const { folder, name, keys, sign, onRenewed, log } = this.#parts;
+    const { folder, name, keys, sign, onRenewed, log, issuer = inlineIssuer } = this.#parts;
     const { key } = keys;
-    // The X.509 library is slow to load, and needed once in eight months.
-    const { createRequest } = await import('./issue.ts');
     const endorsement = endorsementOf(new X509Certificate(keys.certificate));
-    const certificate = await sign(await createRequest({ key, name, endorsement }), newCa);
+    const certificate = await sign(
+      await issuer('createRequest', { key, name, endorsement }),
+      newCa,
+    );
     const renewed = this.#validate(certificate, newCa ?? this.#parts.ca?.());
     if (newCa === undefined) writePki(folder, { certificate });
     else switchCa(folder, newCa, certificate);

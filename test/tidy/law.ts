@@ -69,6 +69,7 @@ export const law: readonly Room[] = [
       'type cluster',
       '@peculiar/x509',
       'reflect-metadata',
+      'node:worker_threads',
       'node:crypto',
       'node:fs',
       'node:fs/promises',
@@ -97,6 +98,7 @@ export const law: readonly Room[] = [
     ],
     why: 'the only importer of grpc: whatever comes off the wire is validated here',
   },
+  { room: 'rpc/bootstrap', may: ['zod'], why: 'validates JSON replies' },
   {
     room: 'local',
     may: [
@@ -251,7 +253,7 @@ export const law: readonly Room[] = [
   },
   {
     room: 'cli/prepare',
-    may: ['storage', 'linux', 'vip', 'node:tls'],
+    may: ['storage', 'linux', 'vip', 'node:tls', 'rpc/bootstrap'],
     why: 'init and join look at this host and its wire, and make the data directory',
   },
   {
@@ -309,6 +311,7 @@ export const law: readonly Room[] = [
     may: ['kubernetes/account.ts', 'kubernetes/setup.ts'],
     why: 'only the command sees the administrator kubeconfig',
   },
+  { room: 'cli/commands/bootstrap.ts', may: ['linux/process/exec.ts'], why: 'becomes the agent' },
   { room: 'cli/commands/agent.ts', may: ['agent.ts'], why: 'the command that runs the daemon' },
   {
     room: 'agent.ts',

@@ -10,6 +10,7 @@ import type { AgentConfig } from '../../config/agent-config.ts';
 import { type Ca, certificateSigner } from '../../pki/ca.ts';
 import { endorsementOf } from '../../pki/endorsement.ts';
 import type { NodeKeys, Pki } from '../../pki/files.ts';
+import { IssuerThread } from '../../pki/issuer.ts';
 import { Renewal } from '../../pki/renewal.ts';
 import { checkCaTime, clockBehind, peersConfirmClock } from '../../pki/validity.ts';
 import { CaFollower } from './ca-follower.ts';
@@ -34,6 +35,7 @@ export class Credentials {
   readonly signer: CertificateSigner;
   readonly #options: CredentialsOptions;
   readonly #follower: CaFollower;
+  readonly #issuer: IssuerThread;
   #ca: Ca;
 
   constructor(options: CredentialsOptions) {
@@ -41,15 +43,18 @@ export class Credentials {
     this.#options = options;
     this.#ca = pki.ca;
     const ca = (): Ca => this.#ca;
-    this.signer = certificateSigner(ca, clock, {
+    this.#issuer = new IssuerThread(clock);
+    const member = {
       checkClock: () => this.#checkClock(),
       endorser: {
         id: config.node.id,
         key: pki.key,
         endorsement: endorsementOf(new X509Certificate(pki.certificate)),
       },
-    });
+    };
+    this.signer = certificateSigner(ca, clock, member, this.#issuer.call);
     this.renewal = new Renewal({
+      issuer: this.#issuer.call,
       clock,
       log,
       folder,
@@ -78,6 +83,7 @@ export class Credentials {
   stop(): void {
     this.renewal.stop();
     this.#follower.stop();
+    this.#issuer.stop();
   }
 
   /** Warnings for `status`. */
@@ -93,7 +99,7 @@ export class Credentials {
     if (ca.key === null) return (await leader().signCertificate({ nodeId, csr })).certificate;
     checkCaTime(ca.authorities, clock.wallNow());
     const request = { csr, nodeId, name, clusterId: config.cluster.id, address: config.advertise };
-    return certificateSigner(ca, clock).sign(request);
+    return certificateSigner(ca, clock, undefined, this.#issuer.call).sign(request);
   }
 
   #checkClock(): void {
