@@ -11,6 +11,7 @@ import { AddressBook } from './agent/addresses/address-book.ts';
 import { resolveApiServers, resolveFrontends } from './agent/addresses/resolve.ts';
 import { CertificateAlarms } from './agent/certificate-alarms.ts';
 import { CLAIM_MS, ClusterMember } from './agent/cluster-member.ts';
+import { bootstrapService } from './agent/credentials/bootstrap.ts';
 import { Credentials } from './agent/credentials/credentials.ts';
 import { recorded } from './agent/events/recorded-log.ts';
 import type { Recorder } from './agent/events/recorder.ts';
@@ -720,6 +721,7 @@ class Agent {
           ),
           this.#addresses.ipOf,
         ),
+      bootstrap: bootstrapService(paths.pki, this.#node, () => this.#rpc.operations),
       local: { path: paths.socket, peerOf: localPeer, gid: readersGid() },
       tune: (socket) => void hurry(socket),
       deliver: (message) => {

@@ -7,6 +7,7 @@ import type { Register } from './context.ts';
 export const catalog: Readonly<Record<string, () => Promise<Register>>> = {
   init: async () => (await import('./commands/init.ts')).registerInit,
   join: async () => (await import('./commands/join.ts')).registerJoin,
+  bootstrap: async () => (await import('./commands/bootstrap.ts')).registerBootstrap,
   token: async () => (await import('./commands/token.ts')).registerToken,
   local: async () => (await import('./commands/local.ts')).registerLocal,
   status: async () => (await import('./commands/status.ts')).registerStatus,

@@ -27,6 +27,13 @@ const helpOf: Readonly<Record<string, Help>> = {
       'holdfast join 10.0.0.11:7443 --token-file token --ca-hash sha256:… --replace node3',
     ],
   },
+  bootstrap: {
+    task: begin,
+    examples: [
+      'holdfast bootstrap --peers node1,node2,node3 --secret-file secret --vip 10.0.0.100',
+      'holdfast bootstrap --peers 10.0.0.11 --secret-file secret --vip 10.0.0.100 --run',
+    ],
+  },
   token: {
     task: begin,
     examples: ['holdfast token create --print-join-command', 'holdfast token list'],

@@ -220,7 +220,7 @@ function readTextIfThere(path: string): string | null {
   }
 }
 
-function writeWhole(path: string, text: string): void {
+export function writeWhole(path: string, text: string): void {
   const draft = `${path}.${randomBytes(4).toString('hex')}.tmp`;
   try {
     const file = openSync(draft, 'wx', fileMode);

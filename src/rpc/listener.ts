@@ -28,6 +28,9 @@ const handshakeTimeoutMs: Millis = 4_000;
 /** Connections waiting for accept; the kernel cuts it to net.core.somaxconn. */
 const backlog = 512;
 
+/** The ALPN name of `bootstrap/protocol.ts`, which is loaded only when a client asks for it. */
+export const bootstrapProtocol = 'holdfast-bootstrap/1';
+
 export interface ListenerOptions {
   readonly host: string;
   readonly port: number;
@@ -40,6 +43,7 @@ export interface ListenerOptions {
   readonly onJoiner: (socket: TLSSocket) => void;
   /** Somebody wants to know where the API servers are. */
   readonly onAsker: (socket: TLSSocket) => void;
+  readonly onBootstrap?: (socket: TLSSocket) => void;
 }
 
 export interface Listener {
@@ -122,7 +126,7 @@ function tlsServer(options: ListenerOptions, pending: Pending): TlsServer {
       requestCert: true,
       // Judged below: joiners have none, and OpenSSL cannot know a member by its pinned key.
       rejectUnauthorized: false,
-      ALPNProtocols: [plainProtocol, 'h2', serversProtocol],
+      ALPNProtocols: [plainProtocol, 'h2', serversProtocol, bootstrapProtocol],
       handshakeTimeout: handshakeTimeoutMs,
     },
     (socket) => {
@@ -148,6 +152,10 @@ function tlsServer(options: ListenerOptions, pending: Pending): TlsServer {
 function admit(socket: TLSSocket, options: ListenerOptions): string | null {
   if (socket.alpnProtocol === serversProtocol) {
     options.onAsker(socket);
+    return null;
+  }
+  if (socket.alpnProtocol === bootstrapProtocol && options.onBootstrap !== undefined) {
+    options.onBootstrap(socket);
     return null;
   }
   const isPlain = socket.alpnProtocol === plainProtocol;

@@ -3,6 +3,7 @@
  * transport, and the way to the leader. Built first, started when the node can answer.
  */
 import type { Socket } from 'node:net';
+import type { TLSSocket } from 'node:tls';
 import type { Clock } from '../base/clock.ts';
 import type { Logger } from '../base/log.ts';
 import type { Prng } from '../base/prng.ts';
@@ -16,6 +17,7 @@ import { type HostPort, parseHostPort } from './address.ts';
 import { Forwarder } from './admin/leader-forwarder.ts';
 import { type LocalPeerOf, type LocalServer, openLocalServer } from './admin/local-server.ts';
 import { adminService } from './admin/service.ts';
+import type { BootstrapService } from './bootstrap/server.ts';
 import { JoinServer } from './join/server.ts';
 import { type Listener, openListener } from './listener.ts';
 import { MemberServers } from './member-servers.ts';
@@ -52,6 +54,7 @@ export interface RpcOptions {
   readonly forwarded: Operations;
   /** Where the API servers are, for whoever has a token for that; throws for all others. */
   readonly apiServers: (token: string) => ApiServers;
+  readonly bootstrap?: BootstrapService;
   readonly local: {
     readonly path: string;
     readonly peerOf: LocalPeerOf;
@@ -175,6 +178,7 @@ export class Rpc {
         socket.destroy();
       },
       onJoiner: (socket) => this.#joins.accept(socket),
+      onBootstrap: (socket) => void this.#serveBootstrap(socket).catch(() => socket.destroy()),
       onAsker: (socket) => this.#servers.accept(socket),
     });
     this.#listener.setMemberAddresses(this.#memberAddresses());
@@ -213,6 +217,13 @@ export class Rpc {
     this.#servers.close();
     this.#members.close();
     await this.#listener?.close();
+  }
+
+  async #serveBootstrap(socket: TLSSocket): Promise<void> {
+    const { bootstrap, clock } = this.#options;
+    const { serveBootstrap } = await import('./bootstrap/server.ts');
+    if (bootstrap === undefined) socket.destroy();
+    else await serveBootstrap(socket, bootstrap, clock, this.#refusals);
   }
 
   #setPeers(peers: readonly PeerAddress[]): void {

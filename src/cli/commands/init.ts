@@ -1,4 +1,5 @@
 /** `holdfast init`: makes this host the first of a new cluster, and prints how the others join. */
+import type { Command } from 'commander';
 import { OperatingError } from '../../base/errors.ts';
 import { defaultGrpcPort, defaultHttpPort, formatEndpoint } from '../../config/endpoint.ts';
 import { namePattern, nameRule } from '../../config/names.ts';
@@ -27,7 +28,7 @@ import {
   vipValue,
 } from '../values.ts';
 
-interface InitOptions extends OutputOptions {
+export interface InitOptions extends OutputOptions {
   readonly vip: string;
   readonly vipPort: string;
   readonly backendPort: string;
@@ -57,8 +58,9 @@ interface InitResult {
   readonly already: boolean;
 }
 
-export const registerInit: Register = (program, context, done) => {
-  withOutput(program.command('init').description('create a cluster on this host'))
+/** Adds the flags that `init` and `bootstrap` share. */
+export function withClusterOptions(command: Command): Command {
+  return command
     .requiredOption(
       '--vip <addresses>',
       'virtual IP address; repeatable or comma-separated',
@@ -70,11 +72,17 @@ export const registerInit: Register = (program, context, done) => {
     .option('--interface <name>', 'VIP interface on this host (default: chosen by subnet)')
     .option('--name <name>', 'node name (default: the host name)')
     .option('--cluster-name <name>', 'name of the cluster', 'holdfast')
-    .option('--advertise <host:port>', "address for peers (default: from the VIP's subnet)")
     .option(
       '--http-listen <host:port>',
       `address of the status page and metrics (127.0.0.1:${defaultHttpPort})`,
-    )
+    );
+}
+
+export const registerInit: Register = (program, context, done) => {
+  withClusterOptions(
+    withOutput(program.command('init').description('create a cluster on this host')),
+  )
+    .option('--advertise <host:port>', "address for peers (default: from the VIP's subnet)")
     .option('--token-file <file>', 'use this join token; - for standard input')
     .option('--ca-cert <file>', 'issue the cluster CA from this CA (PEM); needs --ca-key')
     .option('--ca-key <file>', 'key of --ca-cert (PEM); used once, never stored')
@@ -115,7 +123,7 @@ export const registerInit: Register = (program, context, done) => {
     );
 };
 
-async function requestOf(context: Context, options: InitOptions): Promise<FoundRequest> {
+export async function requestOf(context: Context, options: InitOptions): Promise<FoundRequest> {
   const { defaultNodeName } = await import('../prepare/host.ts');
   const { givenToken } = await import('../prepare/secrets.ts');
   const { tokenFile, caCert, caKey, httpListen } = options;

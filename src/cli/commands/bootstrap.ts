@@ -1,0 +1,140 @@
+/** `holdfast bootstrap`: the same command on every host creates or joins exactly one cluster. */
+import type { Command } from 'commander';
+import { describeError } from '../../base/errors.ts';
+import { maxMembers } from '../../cluster/state/state.ts';
+import type { AgentConfig } from '../../config/agent-config.ts';
+import { formatEndpoint } from '../../config/endpoint.ts';
+import {
+  type Context,
+  dataDirSuffix,
+  pathsOf,
+  print,
+  type Register,
+  withOutput,
+} from '../context.ts';
+import { readInput } from '../input.ts';
+import type { FoundRequest } from '../prepare/found.ts';
+import { UsageError } from '../usage.ts';
+import { durationValue, joined } from '../values.ts';
+import { type InitOptions, requestOf, withClusterOptions } from './init.ts';
+
+export interface BootstrapOptions extends InitOptions {
+  readonly peers: string;
+  readonly secretFile: string;
+  readonly timeout?: string;
+  readonly run?: boolean;
+}
+
+const maxSecretBytes = 4_096;
+
+/** Adds the flags that describe the cluster, except `--secret-file`. */
+export function withBootstrapOptions(command: Command): Command {
+  return withClusterOptions(
+    command.requiredOption(
+      '--peers <hosts>',
+      'HOST[:PORT] of every host, this one included',
+      joined,
+    ),
+  );
+}
+
+export const registerBootstrap: Register = (program, context, done) => {
+  const command = program.command('bootstrap').description('create or join a cluster unattended');
+  withBootstrapOptions(withOutput(command))
+    .requiredOption('--secret-file <file>', 'secret that all hosts share; - for standard input')
+    .option('--timeout <duration>', 'stop waiting after this time (default: never)')
+    .option('--run', 'then run the agent in this process, for containers')
+    .action(
+      done(async (options: BootstrapOptions) => {
+        const paths = pathsOf(options);
+        const { config, already } = await Promise.race([prepare(context, options), interrupted()]);
+        const { cluster, node } = config;
+        const result = {
+          clusterId: cluster.id,
+          clusterName: cluster.name,
+          nodeId: node.id,
+          nodeName: node.name,
+          dataDir: paths.dataDir,
+          already,
+        };
+        const start =
+          paths.given === null
+            ? 'systemctl enable --now holdfast'
+            : `holdfast agent${dataDirSuffix(paths)}`;
+        const next = already || options.run ? '' : `Now start it on this host:\n  ${start}\n`;
+        print(context, options, result, `${node.name} is a member of ${cluster.name}.\n${next}`);
+        if (options.run !== true) return 0;
+        const { execCommand } = await import('../../linux/process/exec.ts');
+        return execCommand([
+          'agent',
+          ...(paths.given === null ? [] : ['--data-dir', paths.dataDir]),
+        ]);
+      }),
+    );
+};
+
+/** Validates the flags of {@link withBootstrapOptions}, without reading files or the network. */
+export async function bootstrapRequest(
+  context: Context,
+  options: Omit<BootstrapOptions, 'secretFile'>,
+): Promise<FoundRequest> {
+  const environment = { ...context.environment, token: null };
+  const list = options.peers.toLowerCase().replaceAll(/\s+/g, ',');
+  const request = await requestOf({ ...context, environment }, { ...options, peers: list });
+  const { peers, vips } = request;
+  if (peers.length === 0 || peers.length > maxMembers) {
+    throw new UsageError(`--peers must list 1 to ${maxMembers} hosts`);
+  }
+  if (new Set(peers.map(formatEndpoint)).size < peers.length) {
+    throw new UsageError('--peers lists a host twice');
+  }
+  if (new Set(peers.map(({ port }) => port)).size > 1) {
+    throw new UsageError('--peers must use the same port for every host');
+  }
+  if (peers.some(({ host }) => vips.includes(host))) {
+    throw new UsageError('--peers must not list the VIP: use the fixed address of each host');
+  }
+  return request;
+}
+
+async function prepare(
+  context: Context,
+  options: BootstrapOptions,
+): Promise<{ readonly config: AgentConfig; readonly already: boolean }> {
+  const { terminal, clock } = context;
+  const paths = pathsOf(options);
+  const request = await bootstrapRequest(context, options);
+  const timeoutMs =
+    options.timeout === undefined ? Infinity : durationValue('--timeout', options.timeout);
+  const say = (line: string): void => terminal.err(`${line}\n`);
+  const { existingNode } = await import('../prepare/node-dir.ts');
+  const { deriveBootstrapKey, storeBootstrapKey } = await import('../../pki/bootstrap-key.ts');
+  const readKey = async (): Promise<string> =>
+    deriveBootstrapKey(await readInput(terminal, options.secretFile, maxSecretBytes));
+  const existing = await existingNode(paths);
+  if (existing === null) {
+    const key = await readKey();
+    const { Bootstrap } = await import('../prepare/bootstrap.ts');
+    const config = await new Bootstrap(request, key, timeoutMs, { paths, clock, say }).run();
+    await storeBootstrapKey(paths.pki, key);
+    return { config, already: false };
+  }
+  try {
+    // The key admits voters, so witnesses and speakers must not keep it.
+    if (existing.config.role === 'voter') await storeBootstrapKey(paths.pki, await readKey());
+  } catch (error) {
+    // A member must start even if the secret file is gone.
+    say(`warning: the bootstrap secret was not updated: ${describeError(error)}`);
+  }
+  return { config: existing.config, already: true };
+}
+
+/** PID 1 of a container ignores the signals for which it has no handler. */
+function interrupted(): Promise<never> {
+  return new Promise((_, reject) => {
+    if (process.pid !== 1) return;
+    for (const signal of ['SIGTERM', 'SIGINT']) {
+      process.once(signal, () => reject(new Error(`bootstrap was stopped by ${signal}`)));
+    }
+  });
+}

@@ -1,0 +1,32 @@
+/** The key derived from the bootstrap secret. A member stores it to admit hosts that have it. */
+import { scryptSync } from 'node:crypto';
+import { readFile } from 'node:fs/promises';
+import { join } from 'node:path';
+import { OperatingError } from '../base/errors.ts';
+import { writeWhole } from './files.ts';
+
+const fileName = 'bootstrap.key';
+const secretPattern = /^[\x20-\x7e\n]{32,}$/;
+
+/** A host that receives a probe can test guesses offline, hence scrypt and the minimum length. */
+export function deriveBootstrapKey(text: string): string {
+  const secret = text.trim();
+  if (!secretPattern.test(secret)) {
+    throw new OperatingError({
+      code: 'secret-invalid',
+      message: 'the bootstrap secret must be ASCII text of at least 32 characters',
+      hint: 'create one with `openssl rand -hex 32` and copy it to every host',
+    });
+  }
+  return scryptSync(secret, 'holdfast-bootstrap', 32).toString('hex');
+}
+
+/** Null if the file is missing, unreadable or damaged: an empty key must never be accepted. */
+export async function readBootstrapKey(folder: string): Promise<string | null> {
+  const key = await readFile(join(folder, fileName), 'utf8').catch(() => '');
+  return /^[0-9a-f]{64}$/.test(key) ? key : null;
+}
+
+export async function storeBootstrapKey(folder: string, key: string): Promise<void> {
+  if ((await readBootstrapKey(folder)) !== key) writeWhole(join(folder, fileName), key);
+}
