@@ -48,6 +48,7 @@ const program = {
   controller: 'src/kubernetes/main.ts',
   bgp: 'src/bgp/main.ts',
   issuer: 'src/pki/issuer-main.ts',
+  routes: 'src/route-process/main.ts',
   local: 'src/local/main.ts',
   install: 'packaging/host/install.ts',
   uninstall: 'packaging/host/uninstall.ts',

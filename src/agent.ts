@@ -33,6 +33,8 @@ import { watchLoop } from './agent/loop-watch.ts';
 import { Monitors } from './agent/monitors.ts';
 import { OldElection } from './agent/old-election.ts';
 import { linked, relayedIn } from './agent/relaying.ts';
+import { createRouting } from './agent/routing/create-routing.ts';
+import type { Routing } from './agent/routing/routing.ts';
 import { attempt, listenAt } from './agent/start-stop.ts';
 import { kernelAnswers, membersHeard, UnreachableMembers } from './agent/unreachable-members.ts';
 import type { LocalVips } from './agent/vips/local-vips.ts';
@@ -188,6 +190,7 @@ class Agent {
   readonly #parts: AgentParts;
   readonly #random: Prng;
   readonly #table: ReturnType<typeof createAddressTable>;
+  readonly #routing: Routing;
   readonly #member: ClusterMember;
   readonly #addresses: AddressBook;
   readonly #reachability: Reachability;
@@ -228,6 +231,14 @@ class Agent {
     this.#guards = guards;
     this.#admit(formerRelay());
     const link = createPacketLink(clock, probeCodec);
+    this.#routing = createRouting({
+      clock,
+      log,
+      table: this.#table,
+      view: () => this.#node.view(),
+      ipOf: (host) => this.#addresses.ipOf(host),
+      onChange: () => this.#member.routingChanged(),
+    });
     this.#member = this.#newMember(fence, link);
     this.#addresses = this.#newAddressBook();
     const threads = createThreadHost(workerEntry());
@@ -383,7 +394,7 @@ class Agent {
     // A VIP that comes or goes changes a route.
     const ruleLook = new QuietPeriod(this.#parts.clock, CLAIM_MS, () => this.#lb.hostChanged());
     this.#ruleWatch = watchRules(this.#parts.clock, () => ruleLook.act());
-    this.#vips.vip.onChange(({ address, held }) => {
+    this.#vips.onChange(({ address, held }) => {
       ruleLook.begin();
       if (held) this.#receiveSoon(address);
       else this.#releaseSoon(address);
@@ -420,14 +431,14 @@ class Agent {
   #releaseSoon(address: string): void {
     const { clock } = this.#parts;
     clock.after(RELEASE_AFTER_MS, () => {
-      if (!this.#vips.vip.holds(address)) this.#lb.releaseClients(address);
+      if (!this.#vips.holds(address)) this.#lb.releaseClients(address);
     });
   }
 
   /** What clients sent here while the VIP was elsewhere stands in the way of what they send now. */
   #receiveSoon(address: string): void {
     this.#parts.clock.after(RECEIVE_AFTER_MS, () => {
-      if (this.#vips.vip.holds(address)) this.#lb.receiveClients(address);
+      if (this.#vips.holds(address)) this.#lb.receiveClients(address);
     });
   }
 
@@ -447,12 +458,14 @@ class Agent {
     this.#credentials.stop();
     this.#kubernetes.stop();
     this.#member.stopLooking();
+    await attempt(log, 'routing', () => this.#routing.leave());
     await attempt(log, 'grants', () => this.#member.grants.leave());
     await attempt(log, 'node', () => this.#node.stop());
     this.#addresses.stop();
     await attempt(log, 'vip', () => this.#vips.retire());
     await sleep(this.#parts.clock, CLAIM_MS);
     await attempt(log, 'services', () => this.#member.serviceVips.stop());
+    await attempt(log, 'routes', () => this.#routing.stop());
     await attempt(log, 'lb', () => this.#lb.stop(DRAIN_MS));
     // Peers dial anew at once, and the successor has better things to do in its first moments.
     await attempt(log, 'rpc', () => this.#rpc.close());
@@ -533,7 +546,8 @@ class Agent {
       config,
       fence,
       link,
-      table: this.#table,
+      table: this.#routing.table,
+      routing: this.#routing,
       rng: this.#random,
       options: {
         selfId: config.node.id,
@@ -567,7 +581,7 @@ class Agent {
       version,
       name: this.#parts.config.node.name,
       node: this.#node,
-      vip: this.#vips.vip,
+      vip: this.#vips,
       lb: this.#lb,
       fence,
       peers: () => this.#rpc.peers(),
@@ -599,6 +613,7 @@ class Agent {
         }),
         ...this.#copies.list(),
         ...this.#vips.alarms(),
+        ...this.#routing.alarms(),
         ...this.#member.serviceVips.alarms(),
         ...diskAlarms(this.#node.diskTrouble()),
         ...this.#http.alarms(),
@@ -641,7 +656,8 @@ class Agent {
       log,
       link,
       node: this.#node,
-      vips: () => this.#vips.carried(),
+      vips: () => this.#vips.exclusive(),
+      onLink: () => this.#vips.onLink(),
       links: () => this.#table.links(),
       connect: (address, port, timeoutMs) => connectOnce(clock, address, port, timeoutMs),
       report: (report) => {

@@ -58,6 +58,7 @@ export class ClusterMember {
       marginMs: agentMarginMs,
       vip: this.vips,
       problem: (state) => this.vips.place(state),
+      impairment: () => this.vips.impairment(),
     });
     const update = (lease: LeaseView): void => {
       onLease?.(lease);
@@ -80,6 +81,7 @@ export class ClusterMember {
       rng: parts.rng,
       node: this.node,
       holder: parts.grantHolder ?? this.serviceVips,
+      onGrant: (deadline) => this.vips.extendGrant(deadline),
       send: (message) => parts.transport.send(message),
     });
     this.#hostLook = new QuietPeriod(clock, CLAIM_MS, () => {
@@ -109,6 +111,11 @@ export class ClusterMember {
       if (campaigns) afterTurn(() => this.vips.lookForRivals());
     });
     this.node.start();
+  }
+
+  /** A BGP session, the route process or the uplinks have changed. */
+  routingChanged(): void {
+    this.#hostLook.act();
   }
 
   /** Looks at its host no more: from here on only what is held can go. */

@@ -28,7 +28,7 @@ export interface FactSources {
   readonly version: string;
   readonly name: string;
   readonly node: ClusterNode;
-  readonly vip: VipController;
+  readonly vip: Pick<VipController, 'view' | 'counters'>;
   readonly serviceVips?: Pick<ServiceVips, 'held' | 'problems'>;
   readonly lb: LbController;
   readonly fence: HostFence;
@@ -113,6 +113,7 @@ export function httpFacts(from: FactSources): HttpFacts {
   const status = statusHere(from);
   const isLeader = view.role === 'leader';
   const vip = from.vip.counters();
+  const ecmp = new Set(view.state.spec.vips.flatMap((each) => (each.ecmp ? each.address : [])));
   const lb = from.lb.counters();
   const members: Record<string, number> = { voter: 0, learner: 0, witness: 0 };
   for (const { role } of view.state.members) members[role] = (members[role] ?? 0) + 1;
@@ -137,7 +138,8 @@ export function httpFacts(from: FactSources): HttpFacts {
     awaitsFirstServer: from.awaitsFirstServer(),
     vips: from.vip.view().map(({ address, heldHere, transitions }) => ({
       address,
-      heldHere,
+      // Only the leader reports an ECMP VIP, so that a sum above 1 always means split-brain.
+      heldHere: heldHere && (isLeader || !ecmp.has(address)),
       transitions,
       isReached:
         status.vips.find((each) => each.address === address)?.observedBy[from.name] ?? null,

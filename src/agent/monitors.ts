@@ -56,7 +56,7 @@ export class Monitors {
       carried: () => {
         // A hundred speakers must not all probe a VIP that is failing over.
         const { state, selfId } = parts.node.view();
-        return isSpeaker(memberById(state, selfId)) ? [] : vips.carried();
+        return isSpeaker(memberById(state, selfId)) ? [] : vips.exclusive();
       },
       connect: async (address: string, port: number, timeoutMs: Millis) => {
         const why = await connectOnce(clock, address, port, timeoutMs);

@@ -163,6 +163,10 @@ const RELAYS_FROM_FORMAT = 6;
 
 /** Everybody who may hold the VIP has to know how, or else connections end with a hand-over. */
 function relayDuty(frontend: FrontendSpec, state: ClusterState): RelayDuty {
+  // The relay forwards by MAC address, and members that use routers need not share a link.
+  if (state.spec.vips.some(({ address, announce }) => announce && address === frontend.vip)) {
+    return { problem: 'the VIP is routed' };
+  }
   const members = state.members.filter(({ joinsAs }) => joinsAs === 'voter');
   const own = new Set(members.map(({ address }) => hostOf(address)));
   const stranger = frontend.backends.static.find(({ address }) => !own.has(address));

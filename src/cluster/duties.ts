@@ -3,6 +3,7 @@
  * balancer's when the state changed. Renewals take a short way, because they come with each round
  * of heartbeats; everything else goes through `assign()`.
  */
+
 import type { Clock, Millis } from '../base/clock.ts';
 import type { LeaseView } from '../raft/types.ts';
 import {
@@ -13,6 +14,7 @@ import {
   type VipDuty,
   vipDuty,
 } from './assign.ts';
+import { impaired } from './membership/promotion.ts';
 import type { ClusterNode } from './node/node.ts';
 import type { LeaseSink } from './ports.ts';
 import type { ClusterState } from './state/state.ts';
@@ -33,6 +35,8 @@ export interface DutiesParts {
   readonly balance: (frontends: readonly FrontendDuty[]) => void;
   /** Why this host could not carry these VIPs now; null if it could. */
   readonly problem: (state: ClusterState) => string | null;
+  /** Why it could carry only some of them. It then leads only if no other member can do better. */
+  readonly impairment?: () => string | null;
 }
 
 export class Duties implements LeaseSink {
@@ -91,7 +95,9 @@ export class Duties implements LeaseSink {
 
   #lookAtHost(view: ClusterView): void {
     this.#self = { marginMs: this.#parts.marginMs, problem: this.#parts.problem(view.state) };
-    this.#node?.setEligibility(eligibilityOf(view, this.#self));
+    const eligibility = eligibilityOf(view, this.#self);
+    const reason = eligibility.eligible ? this.#parts.impairment?.() : null;
+    this.#node?.setEligibility(reason == null ? eligibility : impaired(reason));
   }
 
   #act(view: ClusterView): void {

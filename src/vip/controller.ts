@@ -534,6 +534,7 @@ export class VipController {
 
   /** Set anew with each renewal: to be woken by an old one costs an idle host more. */
   #scheduleDrop(): void {
+    this.#announcing.renew?.(this.#deadline);
     this.#dropTimer?.cancel();
     const { clock, marginMs } = this.#parts;
     this.#dropTimer = clock.after(this.#deadline - marginMs - clock.now(), () => {

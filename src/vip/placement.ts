@@ -16,7 +16,9 @@ export type Placement =
 
 export interface PlacementHints {
   /** The interface that the person asked for, as a selector (base/interface-selector.ts). */
-  readonly wanted?: string;
+  readonly wanted?: string | null;
+  /** Routers deliver the VIP, so it need not be in a subnet of this host. */
+  readonly isRouted?: boolean;
 }
 
 /** Finds the interface for a VIP: the one asked for, else the VIP's subnet's. */
@@ -28,14 +30,18 @@ export function placeVip(
   const family = ipFamily(address);
   if (family === null) return { refused: `${address} is not an IP address` };
   const near = linksNear(address, links);
-  if (hints.wanted !== undefined) {
+  if (hints.wanted != null) {
     const link = select(hints.wanted, { family, links, near });
     if ('refused' in link) return link;
     if (link.mac === null) return { refused: `interface ${link.name} has no MAC address` };
-    return { interface: link.name, warning: near.includes(link) ? null : outside(address, link) };
+    return {
+      interface: link.name,
+      warning: hints.isRouted || near.includes(link) ? null : outside(address, link),
+    };
   }
-  const chosen = best(near);
+  const chosen = best(near) ?? (hints.isRouted ? bestUplink(links) : undefined);
   if (chosen !== undefined) return { interface: chosen.name, warning: null };
+  if (hints.isRouted) return { refused: 'no Ethernet interface leads to a router' };
   return { refused: `no interface has a subnet with ${address} in it, and none was named` };
 }
 
@@ -53,17 +59,20 @@ function linksNear(address: string, links: readonly Link[]): readonly Link[] {
 
 /**
  * Where else than on its own link a host may speak for a VIP, by this or by somebody else's doing:
- * by a second card in the same subnet, and wherever the address has been set.
+ * by a second card in the same subnet, on every uplink, and wherever the address has been set.
  */
 export function otherPlaces(
   vips: readonly VipPlacement[],
   links: readonly Link[],
 ): readonly VipPlacement[] {
   return links
-    .filter((link) => link.mac !== null && !link.loopback)
+    .filter((link) => link.isUplink || (link.mac !== null && !link.loopback))
     .flatMap((link) =>
       vips
-        .filter(({ address, interface: own }) => own !== link.name && reaches(address, link))
+        .filter(
+          ({ address, interface: own }) =>
+            own !== link.name && (link.isUplink || reaches(address, link)),
+        )
         .map(({ address }) => ({ address, interface: link.name })),
     );
 }
@@ -116,6 +125,15 @@ function select(wanted: string, { family, links, near }: Choice): Link | { refus
 function best(links: readonly Link[]): Link | undefined {
   const ethernet = links.filter((link) => link.mac !== null);
   return ethernet.find((link) => link.up) ?? ethernet[0];
+}
+
+/** Only the agent marks uplinks. Commands go by the default route, or else by any address. */
+function bestUplink(links: readonly Link[]): Link | undefined {
+  return (
+    best(links.filter(({ isUplink }) => isUplink)) ??
+    best(links.filter(({ defaultRouteOf }) => defaultRouteOf.length > 0)) ??
+    best(links.filter((link) => link.addresses.some(({ address }) => !address.startsWith('fe80:'))))
+  );
 }
 
 /** The one that none of the others stands on. */

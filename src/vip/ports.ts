@@ -65,6 +65,8 @@ export interface Link {
   readonly carriers: readonly string[];
   /** The families whose default route leaves by it. */
   readonly defaultRouteOf: readonly IpFamily[];
+  /** Routed traffic can arrive on it. Set only while the cluster has routed VIPs. */
+  readonly isUplink?: boolean;
 }
 
 export interface DefaultRoute {
@@ -130,6 +132,8 @@ export interface VipAnnouncer {
   defend(address: string): void;
   /** The VIP is about to be released. Also called for VIPs that were never announced. */
   end(address: string): void;
+  /** Announcements that would outlive a hung agent must end at `deadline`. */
+  renew?(deadline: Millis): void;
 }
 
 /**

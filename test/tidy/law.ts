@@ -183,6 +183,11 @@ export const law: readonly Room[] = [
     why: 'the composition root of the proxy processes, so that lb never imports linux',
   },
   {
+    room: 'route-process',
+    may: ['base', 'linux/process', 'linux/netlink/routes.ts'],
+    why: 'a small process whose routes expire even if the agent hangs',
+  },
+  {
     room: 'lb/worker/thread.ts',
     may: ['base', 'node:worker_threads'],
     why: 'where a thread that only probes begins',
@@ -349,7 +354,13 @@ export const bannedInSources: readonly Banned[] = [
   { pattern: /\bconsole\./, except: ['cli'], why: 'log by a Logger' },
   {
     pattern: /\bprocess\.exit\(/,
-    except: ['main.ts', 'proxy-process/main.ts', 'kubernetes/main.ts', 'bgp/main.ts'],
+    except: [
+      'main.ts',
+      'proxy-process/main.ts',
+      'route-process/main.ts',
+      'kubernetes/main.ts',
+      'bgp/main.ts',
+    ],
     why: 'main.ts owns the exit code',
   },
   { pattern: /child_process/, except: ['linux'], why: 'programs are run by src/linux alone' },

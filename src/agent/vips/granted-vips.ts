@@ -54,6 +54,8 @@ interface Entry {
   vip: VipPlacement | null;
   /** Whether it has passed the probe. */
   isCleared: boolean;
+  /** A routed VIP is not probed: a router with proxy ARP would answer for it. */
+  isRouted: boolean;
   blockedUntil: Millis;
   /** The last claim by another host that was defended against. */
   rival: { readonly mac: string; readonly at: Millis } | null;
@@ -162,6 +164,7 @@ export class GrantedVips {
       isAssigned: false,
       vip: null,
       isCleared: false,
+      isRouted: false,
       blockedUntil: 0,
       rival: null,
     };
@@ -206,7 +209,8 @@ export class GrantedVips {
       this.#examine(entry);
     }
     this.#apply();
-    for (const { vip } of this.#probing) {
+    for (const { vip, isRouted } of this.#probing) {
+      if (isRouted) continue;
       const mac = this.#linksInUse.find(({ name }) => name === vip?.interface)?.mac;
       if (vip !== null && mac != null)
         link.send(vip.interface, probeCodec.question(vip.address, mac));
@@ -215,7 +219,7 @@ export class GrantedVips {
 
   #examine(entry: Entry): void {
     const { address, pool, services } = entry.allocation;
-    const { interface: name, problem } = this.#places.place(address, pool);
+    const { interface: name, problem, isRouted = false } = this.#places.place(address, pool);
     if (name === null || problem !== null) {
       entry.vip = null;
       if (!entry.isAssigned && this.#places.refusedPools.has(pool)) this.#forget(entry);
@@ -224,8 +228,9 @@ export class GrantedVips {
     }
     if (entry.vip?.interface !== name) {
       entry.vip = { address, interface: name };
-      entry.isCleared = false;
+      entry.isCleared &&= isRouted;
     }
+    entry.isRouted = isRouted;
     try {
       const ports = services.flatMap((service) => service.ports);
       this.#deps.responder.allow(address, ports);
@@ -246,7 +251,7 @@ export class GrantedVips {
     }
     // Without addresses, because the responder needs no fence on other links of the same subnet.
     this.#linksInUse = this.#places.links
-      .filter(({ name }) => names.has(name))
+      .filter(({ name, isUplink }) => isUplink || names.has(name))
       .map((link) => ({ ...link, addresses: [] }));
     const hold = { epoch: 0, deadline: this.#deadline };
     this.controller.set({ vips, awaited, hold, reason: 'assigned to this host' });
@@ -257,7 +262,8 @@ export class GrantedVips {
     const { ownMacs, memberMacs } = this.#places;
     for (const { address, mac } of responder.claims()) {
       const entry = this.#entries.get(address);
-      if (entry === undefined || ownMacs.has(mac) || memberMacs.has(mac)) continue;
+      if (entry === undefined || entry.isRouted || ownMacs.has(mac) || memberMacs.has(mac))
+        continue;
       if (!entry.isCleared) {
         this.#block(address, `a non-member host, ${mac}, answers for ${address}`);
       } else if (entry.rival === null || clock.now() - entry.rival.at >= DEFEND_EVERY_MS) {
@@ -285,17 +291,17 @@ export class GrantedVips {
   }
 }
 
-/** Keeps Service VIPs out of the control-plane VIP's events, and per-VIP lines out of the log. */
-function quiet(log: Logger): Logger {
+/** Keeps granted VIPs out of the lease holder's events, and per-VIP lines out of the log. */
+export function quiet(log: Logger, prefix = 'services.holder-'): Logger {
   const line: Logger['debug'] = (event, fields) => {
     const level = event.startsWith('vip.fence') ? 'warn' : 'debug';
-    log[level](event.replace('vip.', 'services.holder-'), fields);
+    log[level](event.replace('vip.', prefix), fields);
   };
   return {
     debug: line,
     info: line,
     warn: line,
     error: line,
-    child: (fields) => quiet(log.child(fields)),
+    child: (fields) => quiet(log.child(fields), prefix),
   };
 }

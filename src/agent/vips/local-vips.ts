@@ -2,10 +2,11 @@
  * The VIPs' place on this host: which interface carries each, who else claims one, and the
  * controller that holds them; joined to what the cluster says is this host's duty.
  */
+
 import { atBeat, type Clock, type Millis, type Timer } from '../../base/clock.ts';
 import { nowhere } from '../../base/interface-selector.ts';
 import type { Logger } from '../../base/log.ts';
-import type { VipDuty } from '../../cluster/assign.ts';
+import { eligibilityOf, type VipDuty } from '../../cluster/assign.ts';
 import type { VipHolder } from '../../cluster/duties.ts';
 import type { VipSpec } from '../../cluster/spec/spec.ts';
 import type { ClusterState } from '../../cluster/state/state.ts';
@@ -13,7 +14,7 @@ import { agentMarginMs } from '../../cluster/timing/timing.ts';
 import type { ClusterView } from '../../cluster/view.ts';
 import type { AgentConfig } from '../../config/agent-config.ts';
 import type { HostFence } from '../../linux/fence/host-fence.ts';
-import { VipController } from '../../vip/controller.ts';
+import { VipController, type VipCounters, type VipTransition } from '../../vip/controller.ts';
 import { reaches } from '../../vip/placement.ts';
 import type {
   AddressTable,
@@ -22,8 +23,11 @@ import type {
   ClaimSource,
   Link,
   VipPlacement,
+  VipView,
 } from '../../vip/ports.ts';
+import type { VipRouting } from '../routing/routing.ts';
 import { Claimants } from './claimants.ts';
+import { EcmpVips } from './ecmp-vips.ts';
 import { type PlacedVip, Places, placeVips } from './placement.ts';
 import { type UnmanagedParts, UnmanagedVips } from './unmanaged.ts';
 
@@ -35,6 +39,8 @@ export interface LocalVipsParts {
   readonly fence: HostFence;
   readonly link: AnnounceLink;
   readonly announcer?: AnnouncerFactory;
+  /** Without it, all VIPs are announced by ARP or NDP. */
+  readonly routing?: VipRouting;
   readonly source: ClaimSource;
   readonly view: () => ClusterView;
   /** Called when what this host may hold may have changed. */
@@ -53,6 +59,10 @@ const ASKING = { hold: null, reason: 'probing for address conflicts' };
 export class LocalVips implements VipHolder {
   readonly #parts: LocalVipsParts;
   readonly #vip: VipController;
+  readonly #ecmp: EcmpVips;
+  #ecmpAddresses: ReadonlySet<string> = new Set();
+  /** By address, why this host cannot announce a routed VIP. */
+  readonly #unannounced = new Map<string, string>();
   readonly #claimants: Claimants;
   readonly #places: Places;
   readonly #unmanaged: UnmanagedVips;
@@ -67,18 +77,17 @@ export class LocalVips implements VipHolder {
   #toldTrouble: string | null = null;
 
   constructor(parts: LocalVipsParts) {
-    const { clock, log, table, fence, link, announcer, source, view, onChange } = parts;
+    const { clock, log, table, fence, link, announcer, routing, source, view, onChange } = parts;
     this.#parts = parts;
     this.#places = new Places(clock);
     this.#unmanaged = new UnmanagedVips(parts.unmanaged ?? UNTOLD);
+    const common = { clock, link, log, marginMs: agentMarginMs };
+    this.#ecmp = new EcmpVips({ ...common, table, announcer: routing?.announcer('ecmp') });
     this.#vip = new VipController({
-      clock,
-      table,
+      ...common,
+      table: this.#ecmp.rest,
       fence,
-      link,
-      announcer,
-      log,
-      marginMs: agentMarginMs,
+      announcer: routing?.announcer('lease') ?? announcer,
     });
     this.#claimants = new Claimants({
       clock,
@@ -95,8 +104,26 @@ export class LocalVips implements VipHolder {
     });
   }
 
+  /** The controller of the VIPs that are held under the lease. */
   get vip(): VipController {
     return this.#vip;
+  }
+
+  holds(address: string): boolean {
+    return this.#vip.holds(address) || this.#ecmp.controller.holds(address);
+  }
+
+  view(): readonly VipView[] {
+    return [...this.#vip.view(), ...this.#ecmp.controller.view()];
+  }
+
+  counters(): Readonly<VipCounters> {
+    return this.#vip.counters();
+  }
+
+  onChange(listener: (transition: VipTransition) => void): void {
+    this.#vip.onChange(listener);
+    this.#ecmp.controller.onChange(listener);
   }
 
   /** Removes what a former process left (rule R11). */
@@ -130,11 +157,32 @@ export class LocalVips implements VipHolder {
 
   take(duty: VipDuty): void {
     if (this.#retired) return;
-    const vips = this.carried().filter(({ address }) => !this.#claimants.yielded(address));
+    const { vips = [], unannounced = [] } = Object.groupBy(
+      this.exclusive().filter(({ address }) => !this.#claimants.yielded(address)),
+      ({ address }) =>
+        duty.hold !== null && this.#unannounced.has(address) ? 'unannounced' : 'vips',
+    );
     // Who answers at once decides whether this host may claim (rule R7).
     this.#waits = duty.hold !== null && !this.#vip.holding() && this.#claimants.isUnheard;
     const { hold, reason } = this.#waits ? ASKING : duty;
-    this.#vip.set({ vips, awaited: this.#elsewhere(), hold, reason });
+    this.#vip.set({ vips, awaited: [...this.#elsewhere(), ...unannounced], hold, reason });
+    if (this.#ecmpAddresses.size > 0) this.#holdEcmp();
+  }
+
+  /** A VIP that changes its mode leaves one controller before the other claims it. */
+  #holdEcmp(): void {
+    const all = this.carried().filter(
+      ({ address }) => this.#ecmpAddresses.has(address) && !this.#vip.holds(address),
+    );
+    const vips = all.filter(({ address }) => !this.#unannounced.has(address));
+    const problem = vips.length === 0 ? (this.impairment() ?? 'no VIP is in ECMP mode') : null;
+    const { eligible, reason } = eligibilityOf(this.#parts.view(), { marginMs: 0, problem });
+    this.#ecmp.set(eligible ? vips : all, eligible ? null : reason);
+  }
+
+  /** This member's grant lasts until `deadline`. */
+  extendGrant(deadline: Millis): void {
+    this.#ecmp.extend(deadline);
   }
 
   /** Where the other tool has its address on this host, a fence would keep that one mute. */
@@ -152,20 +200,40 @@ export class LocalVips implements VipHolder {
   retire(): void {
     this.take({ vips: [], hold: null, reason: 'stopped' });
     this.#retired = true;
+    this.#ecmp.stop();
   }
 
   /** Finds the interfaces anew; why this host could not carry every VIP, or null. */
   place(state: ClusterState): string | null {
-    const { table, config, onChange } = this.#parts;
+    const { table, config, onChange, routing } = this.#parts;
+    routing?.update();
     const links = table.links();
     this.#lookForUnmanaged(state, links);
     this.#placed = this.#places.find(wantedIn(state), links, config, onChange);
     const awaited = state.spec.vips.filter((vip) => vip.interface === nowhere);
     const later = awaited.map((vip) => ({ ...vip, interface: null }));
     this.#awaited = carriedOf(placeVips(later, links, config));
-    this.#claimants.listen(this.carried(), links);
+    this.#claimants.listen(this.onLink(), links);
+    this.#placeRouted(wantedIn(state));
+    if (this.#placed.length > 0 && this.#unannounced.size === this.#placed.length)
+      return this.impairment();
     const misplaced = this.#placed.find(({ problem }) => problem !== null);
     return misplaced?.problem ?? this.#claimants.problem();
+  }
+
+  #placeRouted(vips: readonly VipSpec[]): void {
+    this.#unannounced.clear();
+    for (const vip of vips) {
+      const problem = this.#parts.routing?.problem(vip.address, vip) ?? null;
+      if (problem !== null) this.#unannounced.set(vip.address, problem);
+    }
+    this.#ecmpAddresses = new Set(vips.filter(({ ecmp }) => ecmp).map(({ address }) => address));
+    if (this.#parts.routing !== undefined && !this.#retired) this.#holdEcmp();
+  }
+
+  /** Why this host cannot announce some VIP, or null. It may still hold the others. */
+  impairment(): string | null {
+    return this.#unannounced.values().next().value ?? null;
   }
 
   #lookForUnmanaged(state: ClusterState, links: readonly Link[]): void {
@@ -183,11 +251,21 @@ export class LocalVips implements VipHolder {
     return carriedOf(this.#placed);
   }
 
+  /** Of those, the ones with a single holder. */
+  exclusive(): readonly VipPlacement[] {
+    return this.carried().filter(({ address }) => !this.#ecmpAddresses.has(address));
+  }
+
+  /** Of those, the ones that neighbours resolve by ARP or NDP. */
+  onLink(): readonly VipPlacement[] {
+    return carriedOf(this.#placed.filter(({ isRouted }) => !isRouted));
+  }
+
   /** Where each VIP is, and what keeps it from being held here. */
   placed(): readonly PlacedVip[] {
     return this.#placed.map((vip) => {
-      const yielded = this.#claimants.yielded(vip.address);
-      return yielded === null ? vip : { ...vip, problem: yielded };
+      const problem = this.#claimants.yielded(vip.address) ?? this.#unannounced.get(vip.address);
+      return problem === undefined ? vip : { ...vip, problem };
     });
   }
 

@@ -6,10 +6,10 @@
 import type { Clock, Millis, Timer } from '../../base/clock.ts';
 import type { VipSpec } from '../../cluster/spec/spec.ts';
 import type { AgentConfig } from '../../config/agent-config.ts';
-import { linkTrouble, placeVip } from '../../vip/placement.ts';
+import { isNear, linkTrouble, placeVip } from '../../vip/placement.ts';
 import type { Link } from '../../vip/ports.ts';
 
-export type InterfaceSource = 'config' | 'spec' | 'subnet';
+export type InterfaceSource = 'config' | 'spec' | 'subnet' | 'uplink';
 
 export interface PlacedVip {
   readonly address: string;
@@ -18,6 +18,8 @@ export interface PlacedVip {
   readonly from: InterfaceSource;
   /** Why it cannot be carried now; null if it could. */
   readonly problem: string | null;
+  /** Only routers deliver it, so ARP and NDP say nothing about its holder. */
+  readonly isRouted?: true;
 }
 
 type LocalChoice = Pick<AgentConfig, 'interface' | 'interfaces'>;
@@ -87,7 +89,7 @@ export function placeVips(
 ): readonly PlacedVip[] {
   return vips.map((vip) => {
     const { wanted, from } = choice(vip, local);
-    const placed = placeVip(vip.address, links, wanted === null ? {} : { wanted });
+    const placed = placeVip(vip.address, links, { wanted, isRouted: vip.announce !== undefined });
     const { address } = vip;
     if ('refused' in placed) {
       // A selector that has found nothing is no interface's name.
@@ -95,7 +97,10 @@ export function placeVips(
       return { address, interface: name, from, problem: placed.refused };
     }
     const problem = linkTrouble(placed.interface, links);
-    return { address, interface: placed.interface, from, problem };
+    const found = { address, interface: placed.interface, from, problem };
+    if (vip.announce === undefined) return found;
+    if (!vip.ecmp && links.some((link) => isNear(address, link))) return found;
+    return { ...found, from: wanted === null ? 'uplink' : from, isRouted: true };
   });
 }
 

@@ -1,10 +1,13 @@
 /** Where the addresses of each pool belong on this host, given its links and the spec. Pure. */
+
 import { defined } from '../../base/assert.ts';
 import { hostOf } from '../../cluster/assign.ts';
+import { announcementOf } from '../../cluster/spec/routing.ts';
 import type { PoolSpec } from '../../cluster/spec/spec.ts';
 import type { ClusterState } from '../../cluster/state/state.ts';
 import type { AgentConfig } from '../../config/agent-config.ts';
 import type { Link } from '../../vip/ports.ts';
+import type { VipRouting } from '../routing/routing.ts';
 import { type PlacedVip, placeVips } from './placement.ts';
 
 type LocalChoice = Pick<AgentConfig, 'interface' | 'interfaces'>;
@@ -21,6 +24,7 @@ export class PoolPlaces {
   readonly fingerprint: string;
   readonly #pools: ReadonlyMap<string, PoolSpec>;
   readonly #config: LocalChoice;
+  readonly #routing: Pick<VipRouting, 'problem'> | undefined;
   /** Fencing one of these would cut off the control plane. */
   readonly #reserved = new Map<string, string>();
 
@@ -28,7 +32,9 @@ export class PoolPlaces {
     { spec, members, removedMacs }: ClusterState,
     all: readonly Link[],
     config: LocalChoice,
+    routing?: Pick<VipRouting, 'problem'>,
   ) {
+    this.#routing = routing;
     this.#config = config;
     this.#pools = new Map(spec.pools?.map((pool) => [pool.name, pool]));
     this.ownMacs = new Set(all.map(({ mac }) => mac));
@@ -45,7 +51,9 @@ export class PoolPlaces {
     }
     const selected = new Set(placed.map((vip) => vip.interface));
     this.links = links
-      .filter(({ name, addresses }) => selected.has(name) || addresses.length > 0)
+      .filter(
+        ({ name, addresses, isUplink }) => isUplink || selected.has(name) || addresses.length > 0,
+      )
       .map((link) => (selected.has(link.name) ? link : { ...link, carriers: [] }));
     for (const { name, addresses } of this.links) {
       for (const { address } of addresses) this.#reserved.set(address, `configured on ${name}`);
@@ -53,10 +61,10 @@ export class PoolPlaces {
     for (const { name, address } of members)
       this.#reserved.set(hostOf(address), `the address of ${name}`);
     for (const { address } of spec.vips) this.#reserved.set(address, 'a control-plane VIP');
-    this.fingerprint = JSON.stringify([this.links, spec.pools, [...this.#reserved.keys()]]);
+    this.fingerprint = JSON.stringify([this.links, placed, spec.pools, [...this.#reserved.keys()]]);
   }
 
-  place(address: string, pool: string): Pick<PlacedVip, 'interface' | 'problem'> {
+  place(address: string, pool: string): Pick<PlacedVip, 'interface' | 'problem' | 'isRouted'> {
     const use = this.#reserved.get(address);
     if (use !== undefined) return { interface: null, problem: `${address} is ${use}` };
     return this.#place(address, pool, this.links);
@@ -64,12 +72,14 @@ export class PoolPlaces {
 
   #place(address: string, pool: string, links: readonly Link[]): PlacedVip {
     const wanted = this.#pools.get(pool)?.interface ?? null;
+    const announcement = announcementOf(this.#pools.get(pool) ?? {});
     const [placed] = placeVips(
-      [{ address, interface: wanted, onConflict: 'defend' }],
+      [{ address, interface: wanted, onConflict: 'defend', ...announcement }],
       links,
       this.#config,
     );
-    return defined(placed, 'a placement');
+    const problem = placed?.problem ?? this.#routing?.problem(address, announcement) ?? null;
+    return { ...defined(placed, 'a placement'), problem };
   }
 }
 

@@ -12,12 +12,13 @@ import { type IpFamily, ipFamily } from '../../base/ip.ts';
 import type { Logger } from '../../base/log.ts';
 import type { ClusterNode } from '../../cluster/node/node.ts';
 import type { Operations } from '../../cluster/operations.ts';
-import { connectionRefused, type Reason } from '../../cluster/reasons.ts';
+import { connectionRefused, hasCode, type Reason } from '../../cluster/reasons.ts';
 import { isOpenToMembers } from '../../cluster/spec/frontend-options.ts';
 import { isSpeaker } from '../../cluster/state/roles.ts';
 import { memberById } from '../../cluster/state/state.ts';
 import type { Observation } from '../../cluster/status/observations.ts';
 import type { ClusterView } from '../../cluster/view.ts';
+import { defaultGrpcPort, parseEndpoint } from '../../config/endpoint.ts';
 import type { AnnounceLink, Link, Question, VipPlacement } from '../../vip/ports.ts';
 
 /** A new holder has claimed by then. */
@@ -39,6 +40,8 @@ export interface ReachabilityParts {
   readonly link: AnnounceLink;
   /** The VIPs that have an interface here. */
   readonly vips: () => readonly VipPlacement[];
+  /** Those that ARP or NDP can find; the others are routed. Default: all. */
+  readonly onLink?: () => readonly VipPlacement[];
   readonly links: () => readonly Link[];
   /** Connects and closes; why it could not, or null. */
   readonly connect: Connect;
@@ -80,16 +83,36 @@ export class Reachability {
   /** What speaks against a VIP on its link at this moment; or null. */
   async wrongNow(address: string): Promise<string | null> {
     const view = this.#parts.node.view();
-    const vips = this.#parts.vips().filter((vip) => vip.address === address);
+    const isIt = (vip: VipPlacement): boolean => vip.address === address;
+    const vips = this.#onLink().filter(isIt);
+    if (vips.length === 0 && this.#parts.vips().some(isIt))
+      return this.#routeProblem(address, view);
     // It is asked again and again until this has ended.
     const answers = await this.#ask(vips, view, { firstOnly: true });
     return vips.length === 0 ? null : wrongWith(address, answers.get(address) ?? [], view);
   }
 
+  #onLink(): readonly VipPlacement[] {
+    return (this.#parts.onLink ?? this.#parts.vips)();
+  }
+
+  /**
+   * Whether the routers deliver the VIP. This host may balance a frontend's port by itself, so it
+   * tries the holder's gRPC port, which firewalls open to members. A reset is an answer too.
+   */
+  async #routeProblem(address: string, { state, leader }: ClusterView): Promise<string | null> {
+    const holder = parseEndpoint(memberById(state, leader ?? '')?.address ?? '', defaultGrpcPort);
+    const failure = await this.#parts.connect(address, holder?.port ?? defaultGrpcPort, CONNECT_MS);
+    if (failure === null || hasCode(failure, 'connection-refused')) return null;
+    return `${failure.reason}; check that the router accepts the route`;
+  }
+
   /** Another leader, or another VIP, is a claim that wants to be looked at. */
   #viewChanged({ term, leader, state }: ClusterView): void {
     const isLed = term === this.#leader.term && leader === this.#leader.id;
-    const vips = state.spec.vips.map(({ address }) => address).join();
+    const vips = state.spec.vips
+      .map(({ address, announce, ecmp }) => [address, announce, ecmp])
+      .join();
     if (isLed && vips === this.#vips) return;
     // What is under way is about a former leader, or about fewer VIPs.
     this.#leader = { term, id: leader };
@@ -135,9 +158,13 @@ export class Reachability {
 
   async #observe(view: ClusterView): Promise<readonly Observation[]> {
     const vips = this.#parts.vips();
-    const answers = await this.#ask(vips, view);
+    const onLink = this.#onLink();
+    const probed = new Set(onLink.map(({ address }) => address));
+    const answers = await this.#ask(onLink, view);
     const observe = async ({ address }: VipPlacement): Promise<Observation> => {
-      const wrong = wrongWith(address, answers.get(address) ?? [], view);
+      const wrong = probed.has(address)
+        ? wrongWith(address, answers.get(address) ?? [], view)
+        : await this.#routeProblem(address, view);
       const failure = wrong === null ? await this.#connect(address, view) : { reason: wrong };
       return { address, reached: failure === null, reason: '', ...failure };
     };

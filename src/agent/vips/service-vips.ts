@@ -2,6 +2,7 @@
  * This host's holder of Service VIPs, and the boundary that keeps its failures from the control
  * plane: any error closes the responder's fence, and the host refuses Service VIPs for a while.
  */
+
 import type { Clock, Millis } from '../../base/clock.ts';
 import { describeError } from '../../base/errors.ts';
 import type { GrantedVip, GrantHolder } from '../../cluster/grants/grants.ts';
@@ -10,6 +11,7 @@ import { type ClusterState, emptyState } from '../../cluster/state/state.ts';
 import type { AgentConfig } from '../../config/agent-config.ts';
 import { maxRefusals } from '../../raft/message.ts';
 import type { Responder, ResponderHost } from '../../vip/responder.ts';
+import type { VipRouting } from '../routing/routing.ts';
 import { GrantedVips, type GrantedVipsDeps } from './granted-vips.ts';
 import { PoolPlaces } from './pool-places.ts';
 
@@ -20,6 +22,7 @@ export interface ServiceVipsDeps extends Omit<GrantedVipsDeps, 'responder'> {
   readonly config: Pick<AgentConfig, 'interface' | 'interfaces'>;
   /** Without it, the host refuses all Service VIPs. */
   readonly responders?: ResponderHost;
+  readonly routing?: VipRouting;
 }
 
 export interface ServiceProblem {
@@ -140,8 +143,9 @@ export class ServiceVips implements GrantHolder {
           if (this.#granted === granted) this.#contain(callback);
         }),
     };
+    const announcer = this.#deps.routing?.announcer('grant');
     const granted = new GrantedVips(
-      { ...this.#deps, clock: contained, responder },
+      { ...this.#deps, clock: contained, responder, ...(announcer && { announcer }) },
       this.#findPlaces(),
     );
     this.#granted = granted;
@@ -160,8 +164,8 @@ export class ServiceVips implements GrantHolder {
   }
 
   #findPlaces(): PoolPlaces {
-    const { table, config, log } = this.#deps;
-    const places = new PoolPlaces(this.#state, table.links(), config);
+    const { table, config, log, routing } = this.#deps;
+    const places = new PoolPlaces(this.#state, table.links(), config, routing);
     for (const [pool, reason] of places.refusedPools) {
       if (!this.#places?.refusedPools.has(pool))
         log.warn('services.pool-refused', { pool, reason });

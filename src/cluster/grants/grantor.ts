@@ -1,10 +1,12 @@
 /** The leader's side of grants: issues them, and proposes the moves that placement asks for. */
+
 import type { Clock, Timer } from '../../base/clock.ts';
 import { describeError } from '../../base/errors.ts';
 import type { Logger } from '../../base/log.ts';
 import type { Grant, GrantRequest } from '../../raft/message.ts';
 import type { Millis, NodeId, Term } from '../../raft/types.ts';
 import type { ClusterNode } from '../node/node.ts';
+import { usesEcmp } from '../spec/routing.ts';
 import { minGrantMs, noServices, type PlaceVips } from '../state/services.ts';
 import { type ClusterState, memberById } from '../state/state.ts';
 import type { ClusterView } from '../view.ts';
@@ -44,6 +46,8 @@ export class Grantor {
     const revokedAt = view.state.services?.revokedAt.get(id) ?? 0;
     const releases = ledger.applied(id) < Math.min(revokedAt, request.applied);
     if (ledger.note(id, request, view.appliedIndex, view.atMs) || releases) this.#schedule(0);
+    // No revocation would take ECMP VIPs from a member that has stopped applying the log.
+    if (ledger.standing(id, view.atMs) === null && usesEcmp(view.state.spec)) return;
     // A member may have applied a revocation before the leader, and lost it again in a restart.
     if (this.#deps.node.hasAppliedCommitted()) ledger.issue(id, request, revokedAt, view.atMs);
   }

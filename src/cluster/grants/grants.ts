@@ -1,7 +1,8 @@
 /**
  * A member's side of grants: requests them on its heartbeat acks, and tells the holder which
- * Service VIPs to hold until when. Inactive while the cluster has no pool.
+ * Service VIPs to hold until when. Inactive while the cluster has no pool and no ECMP VIP.
  */
+
 import type { Prng } from '../../base/prng.ts';
 import {
   type Grant,
@@ -11,10 +12,12 @@ import {
   maxRefusals,
 } from '../../raft/message.ts';
 import type { Index, Millis, NodeId } from '../../raft/types.ts';
+import { usesEcmp } from '../spec/routing.ts';
 import type { Allocation } from '../state/services.ts';
 import type { ClusterState } from '../state/state.ts';
 import { leaseMs } from '../timing/timing.ts';
 import type { ClusterView } from '../view.ts';
+import { ecmpVipsOf } from './ecmp.ts';
 import { Grantor, type GrantorDeps } from './grantor.ts';
 import { allVips } from './placement.ts';
 
@@ -44,6 +47,7 @@ export interface GrantHolder {
 export interface GrantsDeps extends GrantorDeps {
   readonly rng: Prng;
   readonly holder: GrantHolder;
+  readonly onGrant?: (deadline: Millis) => void;
   readonly send: (message: Message) => void;
 }
 
@@ -117,7 +121,8 @@ export class Grants {
       if (wasActive || this.#isActive) {
         const before = this.#assigned.length;
         this.#assigned = removed ? [] : assignedTo(selfId, state);
-        this.#deps.holder.assign(this.#assigned, state);
+        const ecmp = removed ? [] : ecmpVipsOf(selfId, state).map((vip) => ({ ...vip, epoch: 0 }));
+        this.#deps.holder.assign([...this.#assigned, ...ecmp], state);
         if (this.#assigned.length < before) this.#onFewer?.();
       }
     }
@@ -168,11 +173,12 @@ export class Grants {
     if (deadline <= this.#deadline) return;
     this.#deadline = deadline;
     this.#deps.holder.extend(deadline);
+    this.#deps.onGrant?.(deadline);
   }
 }
 
 function usesGrants({ spec, services }: ClusterState): boolean {
-  if (spec.pools !== undefined) return true;
+  if (spec.pools !== undefined || usesEcmp(spec)) return true;
   return services !== undefined && services.allocations.size + services.assignments.size > 0;
 }
 

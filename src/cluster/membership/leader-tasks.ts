@@ -11,7 +11,7 @@ import type { Eligibility, NodeId, Term } from '../../raft/types.ts';
 import { isOfDisk, othersCanElect } from '../node/disk-trouble.ts';
 import type { ClusterState } from '../state/state.ts';
 import { type HoldDown, Preference } from './preferred-host.ts';
-import { bestSuccessor, learnersToPromote } from './promotion.ts';
+import { ableToLead, bestSuccessor, isImpaired, learnersToPromote } from './promotion.ts';
 
 /**
  * New voters must answer for the lease at once, while a process that has just begun is busy with
@@ -49,7 +49,10 @@ export class LeaderTasks {
   /** @param eligibility whether this node may hold the VIP. */
   look(status: RaftStatus, state: ClusterState, eligibility: Eligibility, now: Millis): void {
     if (this.#busy || status.role !== 'leader' || status.transferTarget !== null) return;
-    const { eligible } = eligibility;
+    const hasBetter =
+      isImpaired({ eligibility }) &&
+      status.peers.some((peer) => ableToLead(peer, status, state) && !isImpaired(peer));
+    const eligible = eligibility.eligible && !hasBetter;
     const successor = eligible
       ? this.#preference.successor(status, state, now)
       : // Who cannot write cannot vote for its successor either: the others must suffice.

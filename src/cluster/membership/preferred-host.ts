@@ -9,7 +9,7 @@ import type { Millis } from '../../base/clock.ts';
 import type { RaftStatus } from '../../raft/rawnode.ts';
 import type { NodeId, Term } from '../../raft/types.ts';
 import { type ClusterState, memberById } from '../state/state.ts';
-import { ableToLead, isLevel } from './promotion.ts';
+import { ableToLead, isImpaired, isLevel } from './promotion.ts';
 
 export interface HoldDown {
   readonly holdMs: Millis;
@@ -63,7 +63,7 @@ export class Preference {
     for (const peer of status.peers) {
       const priority = memberById(state, peer.id)?.priority ?? 0;
       const isAble = ableToLead(peer, status, state) && isLevel(peer, status);
-      if (!isAble || priority <= own) continue;
+      if (!isAble || isImpaired(peer) || priority <= own) continue;
       const since = before.get(peer.id) ?? now;
       able.set(peer.id, since);
       if (now - since < this.holdMs(peer.id)) continue;

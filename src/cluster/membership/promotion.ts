@@ -3,7 +3,7 @@
  * leader sees of its peers.
  */
 import type { PeerStatus, RaftStatus } from '../../raft/rawnode.ts';
-import type { NodeId } from '../../raft/types.ts';
+import type { Eligibility, NodeId } from '../../raft/types.ts';
 import { type ClusterState, type Member, memberById } from '../state/state.ts';
 
 /** More voters make every commit slower and no control plane safer. */
@@ -56,6 +56,15 @@ export function isLevel(peer: PeerStatus, status: RaftStatus): boolean {
   return peer.state === 'replicate' && peer.match + maxLagEntries >= status.lastIndex;
 }
 
+/** The eligibility of a member that can announce only some of the VIPs. */
+export function impaired(reason: string): Eligibility {
+  return { eligible: true, reason, code: 'impaired' };
+}
+
+export function isImpaired({ eligibility }: Pick<PeerStatus, 'eligibility'>): boolean {
+  return eligibility?.code === 'impaired';
+}
+
 /** Whether this peer could lead and hold the VIP now. */
 export function ableToLead(peer: PeerStatus, status: RaftStatus, state: ClusterState): boolean {
   const member = memberById(state, peer.id);
@@ -73,6 +82,7 @@ export function bestSuccessor(status: RaftStatus, state: ClusterState): NodeId |
   const able = status.peers.filter((peer) => ableToLead(peer, status, state));
   able.sort(
     (left, right) =>
+      Number(isImpaired(left)) - Number(isImpaired(right)) ||
       (memberById(state, right.id)?.priority ?? 0) - (memberById(state, left.id)?.priority ?? 0) ||
       right.match - left.match ||
       (left.lastEchoMs ?? Number.POSITIVE_INFINITY) -

@@ -6,6 +6,7 @@
 
 import { unreachable } from '../../base/assert.ts';
 import type { NodeId } from '../../raft/types.ts';
+import { revokeEcmp } from '../grants/ecmp.ts';
 import { sameSpec } from '../spec/diff.ts';
 import { withConfirmedCa, withRotatedCa } from './ca.ts';
 import type { AddMember, Command, CommandResult, RotateCa, SetMember } from './command.ts';
@@ -116,7 +117,11 @@ function setSpec(
     });
   }
   if (sameSpec(state.spec, command.spec)) return done(state, index, false);
-  return unlessVipsOverlap(state, { ...state, spec: command.spec, specRevision: index }, index);
+  return unlessVipsOverlap(
+    state,
+    { ...revokeEcmp(state, index), spec: command.spec, specRevision: index },
+    index,
+  );
 }
 
 function setAllocations(state: ClusterState, command: SetAllocations, index: number): Applied {

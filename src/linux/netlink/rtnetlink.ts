@@ -189,6 +189,16 @@ export function routeTo(
   destination: Uint8Array,
   index: number | null,
 ): RouteRow | null {
+  const route = lookUpRoute(socket, destination, index);
+  return route && decodeRoute(route, index);
+}
+
+/** As {@link routeTo}, but returns the kernel's message. */
+export function lookUpRoute(
+  socket: NetlinkSocket,
+  destination: Uint8Array,
+  index: number | null,
+): Buffer | null {
   const header = Buffer.alloc(RTMSG_BYTES);
   header.writeUInt8(destination.length === 4 ? AF_INET : AF_INET6, 0);
   header.writeUInt8(destination.length * 8, 1);
@@ -198,12 +208,12 @@ export function routeTo(
     attribute(RTA_DST, destination),
     ...(index === null ? [] : [attribute(RTA_OIF, u32(index))]),
   ]);
-  let row: RouteRow | null = null;
+  let route: Buffer | null = null;
   unless(NO_ROUTE, () => {
     const answer = socket.ask({ type: RTM_GETROUTE, payload, what: 'look up a route' });
-    if (answer !== null) row = decodeRoute(answer.payload, index);
+    route = answer?.payload ?? null;
   });
-  return row;
+  return route;
 }
 
 const NO_ROUTE = [Errno.ENETUNREACH, Errno.EHOSTUNREACH, Errno.EACCES, Errno.EINVAL, Errno.ENODEV];

@@ -37,23 +37,8 @@ export interface DeviceAddress {
 }
 
 export class TrialDevice {
-  readonly #fd: number;
+  readonly #fd = createTunDevice(TRIAL_DEVICE);
   readonly #buffer = Buffer.alloc(MAX_PACKET_BYTES);
-
-  /** Makes the device in this network namespace, without an address. */
-  constructor() {
-    this.#fd = openTun();
-    try {
-      const request = Buffer.alloc(40);
-      request.write(TRIAL_DEVICE, 'latin1');
-      request.writeUInt16LE(IFF_TUN | IFF_NO_PI, 16);
-      check(ioctl(this.#fd, TUNSETIFF, request), `create the device ${TRIAL_DEVICE}`);
-      start(interfaceIndex(TRIAL_DEVICE));
-    } catch (error) {
-      closeSync(this.#fd);
-      throw error;
-    }
-  }
 
   /** Each family by itself: a host may have switched off the other one. */
   addAddress(address: DeviceAddress): void {
@@ -86,6 +71,22 @@ export class TrialDevice {
   }
 }
 
+/** Creates a TUN device that is up and has no address. It lasts until the descriptor is closed. */
+export function createTunDevice(name: string): number {
+  const fd = openTun();
+  try {
+    const request = Buffer.alloc(40);
+    request.write(name, 'latin1');
+    request.writeUInt16LE(IFF_TUN | IFF_NO_PI, 16);
+    check(ioctl(fd, TUNSETIFF, request), `create the device ${name}`);
+    start(name);
+    return fd;
+  } catch (error) {
+    closeSync(fd);
+    throw error;
+  }
+}
+
 function openTun(): number {
   try {
     return openSync(PATH, OPEN_FLAGS);
@@ -99,15 +100,15 @@ function openTun(): number {
   }
 }
 
-function start(index: number): void {
+function start(name: string): void {
   const socket = new NetlinkSocket(NETLINK_ROUTE);
   try {
     // struct ifinfomsg: family, type, index, flags, change.
     const payload = Buffer.alloc(16);
-    payload.writeInt32LE(index, 4);
+    payload.writeInt32LE(interfaceIndex(name), 4);
     payload.writeUInt32LE(IFF_UP, 8);
     payload.writeUInt32LE(IFF_UP, 12);
-    socket.acknowledge({ type: RTM_NEWLINK, payload, what: `bring up ${TRIAL_DEVICE}` });
+    socket.acknowledge({ type: RTM_NEWLINK, payload, what: `bring up ${name}` });
   } finally {
     socket.close();
   }

@@ -1,0 +1,60 @@
+/**
+ * Finds the interfaces on which routed traffic can arrive: those with a default route, or a route
+ * to a BGP peer or a voter. Others must not be fenced, because pods reach the VIP through them.
+ */
+import type { AddressTable, Link } from '../../vip/ports.ts';
+
+/** Documentation addresses, which only a default route covers. */
+const ANYWHERE = ['192.0.2.1', '2001:db8::1'];
+
+export interface UplinksDeps {
+  readonly table: AddressTable;
+  /** The interface indexes of all next hops of the routes to these addresses. */
+  readonly interfacesTowards: (addresses: readonly string[]) => readonly number[];
+}
+
+export class Uplinks {
+  readonly #deps: UplinksDeps;
+  /** An uplink that loses its routes stays fenced: its router may still send to it. */
+  readonly #indexes = new Set<number>();
+  #addressed: readonly Link[] = [];
+
+  constructor(deps: UplinksDeps) {
+    this.#deps = deps;
+  }
+
+  /** The interfaces that have more than a link-local address, as of the last {@link links}. */
+  get addressed(): readonly Link[] {
+    return this.#addressed;
+  }
+
+  links(): Link[] {
+    const links = this.#deps.table.links();
+    this.#addressed = links.filter(({ addresses }) =>
+      addresses.some(({ address }) => !address.startsWith('fe80:')),
+    );
+    return links.map((link) =>
+      this.#indexes.has(link.index) && !link.loopback ? { ...link, isUplink: true } : link,
+    );
+  }
+
+  /** Returns whether there is a new uplink. */
+  find(destinations: readonly string[]): boolean {
+    const { table, interfacesTowards } = this.#deps;
+    const before = this.#indexes.size;
+    for (const index of interfacesTowards([...ANYWHERE, ...destinations])) this.#indexes.add(index);
+    // A lookup finds a backup default route only if it names the interface.
+    for (const { index, name } of this.#addressed) {
+      if (this.#indexes.has(index)) continue;
+      if (table.defaultRoute(4, name) ?? table.defaultRoute(6, name)) this.#indexes.add(index);
+    }
+    return this.#indexes.size > before;
+  }
+
+  /** Returns whether there was an uplink. */
+  clear(): boolean {
+    const hadAny = this.#indexes.size > 0;
+    this.#indexes.clear();
+    return hadAny;
+  }
+}

@@ -1,0 +1,88 @@
+/** Host routes for a routing daemon to export, and the interfaces of existing routes. */
+import { existsSync } from 'node:fs';
+import { defined } from '../../base/assert.ts';
+import { type IpFamily, parseIp } from '../../base/ip.ts';
+import { readSetting } from '../host/settings.ts';
+import { Errno, interfaceIndex, unless } from '../libc.ts';
+import { createTunDevice } from '../packets/trial-device.ts';
+import { attribute, u32 } from './message.ts';
+import { AF_INET, AF_INET6, decodeHops, lookUpRoute, NETLINK_ROUTE } from './rtnetlink.ts';
+import { NetlinkSocket, NLM_F_CREATE } from './socket.ts';
+
+const ROUTE_DEVICE = 'holdfast-vip';
+
+/** linux/rtnetlink.h */
+const RTM_NEWROUTE = 24;
+const RTM_DELROUTE = 25;
+const RTA_DST = 1;
+const RTA_OIF = 4;
+const RTA_PRIORITY = 6;
+const RTA_TABLE = 15;
+const RT_SCOPE_LINK = 253;
+const RTN_UNICAST = 1;
+/** Wins over a route to the same VIP that FRR (20) or BIRD (32) has learned from another host. */
+const METRIC = 1;
+
+interface RouteOptions {
+  readonly table: number;
+  readonly protocol: number;
+}
+
+/** The device and its routes last as long as this process. */
+export class RouteDevice {
+  readonly #socket = new NetlinkSocket(NETLINK_ROUTE);
+  readonly #options: RouteOptions;
+  readonly #index: number;
+
+  constructor(options: RouteOptions) {
+    createTunDevice(ROUTE_DEVICE);
+    this.#options = options;
+    this.#index = interfaceIndex(ROUTE_DEVICE);
+  }
+
+  families(): readonly IpFamily[] {
+    const disabled = `net/ipv6/conf/${ROUTE_DEVICE}/disable_ipv6`;
+    return existsSync(`/proc/sys/${disabled}`) && readSetting(disabled) === '0' ? [4, 6] : [4];
+  }
+
+  add(address: string): void {
+    const request = { type: RTM_NEWROUTE, flags: NLM_F_CREATE, what: `add a route to ${address}` };
+    const payload = this.#route(address);
+    unless([Errno.EEXIST], () => this.#socket.acknowledge({ ...request, payload }));
+  }
+
+  remove(address: string): void {
+    const request = { type: RTM_DELROUTE, what: `delete the route to ${address}` };
+    const payload = this.#route(address);
+    unless([Errno.ESRCH], () => this.#socket.acknowledge({ ...request, payload }));
+  }
+
+  #route(address: string): Buffer {
+    const { table, protocol } = this.#options;
+    const bytes = defined(parseIp(address), `address ${address}`);
+    const family = bytes.length === 4 ? AF_INET : AF_INET6;
+    return Buffer.concat([
+      // struct rtmsg
+      Uint8Array.of(family, bytes.length * 8, 0, 0, 0, protocol, RT_SCOPE_LINK, RTN_UNICAST),
+      u32(0),
+      attribute(RTA_DST, bytes),
+      attribute(RTA_OIF, u32(this.#index)),
+      attribute(RTA_PRIORITY, u32(METRIC)),
+      attribute(RTA_TABLE, u32(table)),
+    ]);
+  }
+}
+
+/** The interface indexes of all next hops of the routes to these addresses. */
+export function interfacesTowards(addresses: readonly string[]): readonly number[] {
+  const socket = new NetlinkSocket(NETLINK_ROUTE);
+  try {
+    return addresses.flatMap((address) => {
+      const bytes = parseIp(address);
+      const route = bytes && lookUpRoute(socket, bytes, null);
+      return route === null ? [] : decodeHops(route).map(({ index }) => index);
+    });
+  } finally {
+    socket.close();
+  }
+}
