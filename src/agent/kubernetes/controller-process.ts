@@ -1,6 +1,5 @@
 /** Supervises the controller process for one term and one connection, and sends it the state. */
-import { fileURLToPath } from 'node:url';
-import type { Clock, Millis, Timer } from '../../base/clock.ts';
+import type { Clock } from '../../base/clock.ts';
 import { describeError } from '../../base/errors.ts';
 import type { Logger } from '../../base/log.ts';
 import type { ControllerReport } from '../../cluster/kubernetes.ts';
@@ -13,14 +12,7 @@ import {
   type ToController,
 } from '../../kubernetes/protocol.ts';
 import type { WorkerProcess } from '../../lb/ports.ts';
-import { createWorkerHost } from '../../linux/process/worker-process.ts';
-
-/** A new leader claims and announces the control-plane VIP first. */
-const firstDelayMs: Millis = 300;
-const maxDelayMs: Millis = 30_000;
-/** The controller reports every second. */
-const hungAfterMs: Millis = 60_000;
-const nodeFlags = ['--max-old-space-size=160', '--optimize-for-size'];
+import { Supervisor } from '../supervisor.ts';
 
 export interface ControllerProcessDeps {
   readonly clock: Clock;
@@ -34,16 +26,22 @@ export interface ControllerProcessDeps {
 export class ControllerProcess {
   readonly #deps: ControllerProcessDeps;
   #report = startingReport;
-  #child: WorkerProcess | null = null;
-  /** Starts the process, or kills it if it hangs. */
-  #timer: Timer;
-  #delayMs = firstDelayMs;
+  readonly #supervisor: Supervisor;
   #sentAllocations: ReadonlyMap<string, Allocation> = new Map();
   #sentConfig = '';
 
   constructor(deps: ControllerProcessDeps) {
     this.#deps = deps;
-    this.#timer = deps.clock.after(firstDelayMs, () => this.#spawn());
+    this.#supervisor = new Supervisor({
+      clock: deps.clock,
+      entry: { source: 'kubernetes/main.ts', bundled: 'controller.js' },
+      onMessage: (child, message) => void this.#receive(child, message as FromController),
+      onFailure: (reason) => {
+        this.#sentAllocations = new Map();
+        this.#sentConfig = '';
+        this.#setReport({ ...startingReport, state: 'failing', error: `its process ${reason}` });
+      },
+    });
   }
 
   get report(): ControllerReport {
@@ -51,12 +49,12 @@ export class ControllerProcess {
   }
 
   get pid(): number | null {
-    return this.#child?.pid ?? null;
+    return this.#supervisor.child?.pid ?? null;
   }
 
   /** Sends what has changed since the last call. */
   sync(): void {
-    const config = this.#child && this.#deps.config();
+    const config = this.#supervisor.child && this.#deps.config();
     if (config === null) return;
     const [sent, allocations] = [this.#sentAllocations, this.#deps.allocations()];
     if (sent !== allocations) {
@@ -71,44 +69,14 @@ export class ControllerProcess {
   }
 
   stop(): void {
-    this.#timer.cancel();
-    this.#child?.kill();
-    this.#child = null;
+    this.#supervisor.stop();
   }
 
   #send(message: ToController): void {
-    this.#child?.send(message);
-  }
-
-  #spawn(): void {
-    const { clock } = this.#deps;
-    const path = import.meta.url.endsWith('.ts') ? '../../kubernetes/main.ts' : './controller.js';
-    let child: WorkerProcess;
-    try {
-      child = createWorkerHost({
-        entry: fileURLToPath(new URL(path, import.meta.url)),
-        nodeFlags,
-      }).spawn();
-    } catch (error) {
-      this.#restart(`could not be started: ${describeError(error)}`);
-      return;
-    }
-    const startedAt = clock.now();
-    this.#child = child;
-    this.#sentAllocations = new Map();
-    this.#sentConfig = '';
-    this.#setTimer(hungAfterMs, () => child.kill());
-    child.onMessage((message) => void this.#receive(child, message as FromController));
-    child.onExit((reason) => {
-      if (child !== this.#child) return;
-      if (clock.now() - startedAt > maxDelayMs) this.#delayMs = firstDelayMs;
-      this.#restart(reason);
-    });
+    this.#supervisor.child?.send(message);
   }
 
   async #receive(child: WorkerProcess, message: FromController): Promise<void> {
-    if (child !== this.#child) return;
-    this.#setTimer(hungAfterMs, () => child.kill());
     if (message.kind === 'report') {
       if (message.report.state !== 'starting' || this.#report.error === null)
         this.#setReport(message.report);
@@ -116,21 +84,9 @@ export class ControllerProcess {
       return;
     }
     const error = await this.#deps.commit(message.change).then(() => null, describeError);
-    if (child !== this.#child) return;
+    if (child !== this.#supervisor.child) return;
     this.sync();
     this.#send({ kind: 'done', error });
-  }
-
-  #restart(reason: string): void {
-    this.#child = null;
-    this.#setReport({ ...startingReport, state: 'failing', error: `its process ${reason}` });
-    this.#setTimer(this.#delayMs, () => this.#spawn());
-    this.#delayMs = Math.min(2 * this.#delayMs, maxDelayMs);
-  }
-
-  #setTimer(delayMs: Millis, action: () => void): void {
-    this.#timer.cancel();
-    this.#timer = this.#deps.clock.after(delayMs, action);
   }
 
   #setReport(report: ControllerReport): void {
