@@ -20,11 +20,15 @@ cluster:
   spec.vips[].communities: BGP communities, standard (`65000:100`), large (`65000:1:2`) or well-known (`no-export`).
   spec.vips[].localPreference: BGP local preference, sent to iBGP peers. Defaults to 100.
   spec.vips[].med: BGP multi-exit discriminator.
+  spec.vips[].dhcp: The address is [leased by DHCP](../guides/dhcp.md), and is held only while the lease lasts. IPv4 only.
+  spec.vips[].dhcp.clientId: Identifies the lease on the DHCP server. A MAC address, or 2 to 64 letters, digits, dots, colons and dashes.
   spec.pools: Addresses for Services of type LoadBalancer. Pools must not overlap.
   spec.pools[].name: Unique name of up to 63 letters, digits, dots, dashes and underscores.
   spec.pools[].addresses: CIDRs, ranges (`FIRST-LAST`) or single addresses, IPv4 or IPv6. IPv4 addresses ending in .0 or .255 are assigned only on request.
   spec.pools[].namespaces: Namespaces that may use the pool. Empty allows all.
   spec.pools[].interface: An [interface selector](../guides/vips.md#interface-selection). Defaults to the interface whose subnet contains the address.
+  spec.pools[].dhcp: Lease each address [by DHCP](../guides/dhcp.md), in place of `addresses`.
+  spec.pools[].upnp: Allow annotated Services to have their ports [forwarded by the gateway](../guides/upnp.md).
   spec.pools[].autoAssign: If false, only Services that request the pool or one of its addresses use it.
   spec.pools[].announce: How the network learns the address. `arp` uses ARP or NDP, `bgp` the peers in `spec.bgp`, and `route` a kernel route for the host's routing daemon.
   spec.pools[].ecmp: Every ready member announces the address, instead of one holder. Requires `bgp` or `route`.

@@ -240,6 +240,7 @@ export interface Command {
     | { $case: "setAllocations"; value: SetAllocations }
     | { $case: "placeVips"; value: PlaceVips }
     | { $case: "setKubernetes"; value: SetKubernetes }
+    | { $case: "setLan"; value: SetLan }
     | undefined;
 }
 
@@ -348,7 +349,11 @@ export interface ClusterState {
     | ServiceState
     | undefined;
   /** Absent unless connected. Since format 7. */
-  kubernetes: KubernetesConnection | undefined;
+  kubernetes:
+    | KubernetesConnection
+    | undefined;
+  /** Absent without DHCP leases and port mappings. Since format 7. */
+  lan: LanState | undefined;
 }
 
 export interface Member {
@@ -396,6 +401,8 @@ export interface Pool {
   /** Empty: the interface of each address's subnet. */
   interface: string;
   autoAssign: boolean;
+  dhcp: boolean;
+  upnp: boolean;
   announcement: Announcement | undefined;
 }
 
@@ -411,6 +418,8 @@ export interface Vip {
   interface: string;
   /** Since format 3. */
   onConflict: OnConflict;
+  /** Empty unless the address is leased by DHCP. Since format 7. */
+  dhcpClientId: string;
   /** Absent for ARP and NDP. Since format 7. */
   announcement: Announcement | undefined;
 }
@@ -621,6 +630,45 @@ export interface Bfd {
 export interface Routes {
   table: number;
   protocol: number;
+}
+
+/** src/cluster/state/lan.ts explains the fields. Since format 7. */
+export interface LanState {
+  leases: DhcpLease[];
+  mappings: PortMapping[];
+}
+
+export interface SetLan {
+  leases: DhcpLease[];
+  mappings: PortMapping[];
+  removedLeases: string[];
+  removedMappings: string[];
+}
+
+export interface DhcpLease {
+  clientId: string;
+  pool: string;
+  service: string;
+  interface: string;
+  address: string;
+  isFixed: boolean;
+  isBound: boolean;
+  server: string;
+  durationMs: number;
+  expiresWallMs: number;
+  problem: string;
+}
+
+export interface PortMapping {
+  service: string;
+  pool: string;
+  address: string;
+  protocol: string;
+  port: number;
+  gateway: string;
+  isMapped: boolean;
+  externalAddress: string;
+  problem: string;
 }
 
 function createBaseRecord(): Record {
@@ -1149,6 +1197,9 @@ export const Command: MessageFns<Command> = {
       case "setKubernetes":
         SetKubernetes.encode(message.kind.value, writer.uint32(122).fork()).join();
         break;
+      case "setLan":
+        SetLan.encode(message.kind.value, writer.uint32(242).fork()).join();
+        break;
     }
     return writer;
   },
@@ -1284,6 +1335,14 @@ export const Command: MessageFns<Command> = {
             }
 
             message.kind = { $case: "setKubernetes", value: SetKubernetes.decode(reader, reader.uint32()) };
+            continue;
+          }
+          case 30: {
+            if (tag !== 242) {
+              break;
+            }
+
+            message.kind = { $case: "setLan", value: SetLan.decode(reader, reader.uint32()) };
             continue;
           }
         }
@@ -2152,6 +2211,7 @@ function createBaseClusterState(): ClusterState {
     ca: undefined,
     services: undefined,
     kubernetes: undefined,
+    lan: undefined,
   };
 }
 
@@ -2192,6 +2252,9 @@ export const ClusterState: MessageFns<ClusterState> = {
     }
     if (message.kubernetes !== undefined) {
       KubernetesConnection.encode(message.kubernetes, writer.uint32(98).fork()).join();
+    }
+    if (message.lan !== undefined) {
+      LanState.encode(message.lan, writer.uint32(242).fork()).join();
     }
     return writer;
   },
@@ -2303,6 +2366,14 @@ export const ClusterState: MessageFns<ClusterState> = {
             }
 
             message.kubernetes = KubernetesConnection.decode(reader, reader.uint32());
+            continue;
+          }
+          case 30: {
+            if (tag !== 242) {
+              break;
+            }
+
+            message.lan = LanState.decode(reader, reader.uint32());
             continue;
           }
         }
@@ -2738,7 +2809,16 @@ export const Spec: MessageFns<Spec> = {
 };
 
 function createBasePool(): Pool {
-  return { name: "", addresses: [], namespaces: [], interface: "", autoAssign: false, announcement: undefined };
+  return {
+    name: "",
+    addresses: [],
+    namespaces: [],
+    interface: "",
+    autoAssign: false,
+    dhcp: false,
+    upnp: false,
+    announcement: undefined,
+  };
 }
 
 export const Pool: MessageFns<Pool> = {
@@ -2757,6 +2837,12 @@ export const Pool: MessageFns<Pool> = {
     }
     if (message.autoAssign !== false) {
       writer.uint32(40).bool(message.autoAssign);
+    }
+    if (message.dhcp !== false) {
+      writer.uint32(240).bool(message.dhcp);
+    }
+    if (message.upnp !== false) {
+      writer.uint32(248).bool(message.upnp);
     }
     if (message.announcement !== undefined) {
       Announcement.encode(message.announcement, writer.uint32(162).fork()).join();
@@ -2815,6 +2901,22 @@ export const Pool: MessageFns<Pool> = {
             }
 
             message.autoAssign = reader.bool();
+            continue;
+          }
+          case 30: {
+            if (tag !== 240) {
+              break;
+            }
+
+            message.dhcp = reader.bool();
+            continue;
+          }
+          case 31: {
+            if (tag !== 248) {
+              break;
+            }
+
+            message.upnp = reader.bool();
             continue;
           }
           case 20: {
@@ -2907,7 +3009,7 @@ export const Timing: MessageFns<Timing> = {
 };
 
 function createBaseVip(): Vip {
-  return { address: "", interface: "", onConflict: 0, announcement: undefined };
+  return { address: "", interface: "", onConflict: 0, dhcpClientId: "", announcement: undefined };
 }
 
 export const Vip: MessageFns<Vip> = {
@@ -2920,6 +3022,9 @@ export const Vip: MessageFns<Vip> = {
     }
     if (message.onConflict !== 0) {
       writer.uint32(24).int32(message.onConflict);
+    }
+    if (message.dhcpClientId !== "") {
+      writer.uint32(242).string(message.dhcpClientId);
     }
     if (message.announcement !== undefined) {
       Announcement.encode(message.announcement, writer.uint32(162).fork()).join();
@@ -2962,6 +3067,14 @@ export const Vip: MessageFns<Vip> = {
             }
 
             message.onConflict = reader.int32() as any;
+            continue;
+          }
+          case 30: {
+            if (tag !== 242) {
+              break;
+            }
+
+            message.dhcpClientId = reader.string();
             continue;
           }
           case 20: {
@@ -5062,6 +5175,454 @@ export const Routes: MessageFns<Routes> = {
             }
 
             message.protocol = reader.uint32();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseLanState(): LanState {
+  return { leases: [], mappings: [] };
+}
+
+export const LanState: MessageFns<LanState> = {
+  encode(message: LanState, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    for (const v of message.leases) {
+      DhcpLease.encode(v!, writer.uint32(10).fork()).join();
+    }
+    for (const v of message.mappings) {
+      PortMapping.encode(v!, writer.uint32(18).fork()).join();
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): LanState {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseLanState();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.leases.push(DhcpLease.decode(reader, reader.uint32()));
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.mappings.push(PortMapping.decode(reader, reader.uint32()));
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseSetLan(): SetLan {
+  return { leases: [], mappings: [], removedLeases: [], removedMappings: [] };
+}
+
+export const SetLan: MessageFns<SetLan> = {
+  encode(message: SetLan, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    for (const v of message.leases) {
+      DhcpLease.encode(v!, writer.uint32(10).fork()).join();
+    }
+    for (const v of message.mappings) {
+      PortMapping.encode(v!, writer.uint32(18).fork()).join();
+    }
+    for (const v of message.removedLeases) {
+      writer.uint32(26).string(v!);
+    }
+    for (const v of message.removedMappings) {
+      writer.uint32(34).string(v!);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): SetLan {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseSetLan();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.leases.push(DhcpLease.decode(reader, reader.uint32()));
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.mappings.push(PortMapping.decode(reader, reader.uint32()));
+            continue;
+          }
+          case 3: {
+            if (tag !== 26) {
+              break;
+            }
+
+            message.removedLeases.push(reader.string());
+            continue;
+          }
+          case 4: {
+            if (tag !== 34) {
+              break;
+            }
+
+            message.removedMappings.push(reader.string());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseDhcpLease(): DhcpLease {
+  return {
+    clientId: "",
+    pool: "",
+    service: "",
+    interface: "",
+    address: "",
+    isFixed: false,
+    isBound: false,
+    server: "",
+    durationMs: 0,
+    expiresWallMs: 0,
+    problem: "",
+  };
+}
+
+export const DhcpLease: MessageFns<DhcpLease> = {
+  encode(message: DhcpLease, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.clientId !== "") {
+      writer.uint32(10).string(message.clientId);
+    }
+    if (message.pool !== "") {
+      writer.uint32(18).string(message.pool);
+    }
+    if (message.service !== "") {
+      writer.uint32(26).string(message.service);
+    }
+    if (message.interface !== "") {
+      writer.uint32(34).string(message.interface);
+    }
+    if (message.address !== "") {
+      writer.uint32(42).string(message.address);
+    }
+    if (message.isFixed !== false) {
+      writer.uint32(48).bool(message.isFixed);
+    }
+    if (message.isBound !== false) {
+      writer.uint32(56).bool(message.isBound);
+    }
+    if (message.server !== "") {
+      writer.uint32(66).string(message.server);
+    }
+    if (message.durationMs !== 0) {
+      writer.uint32(72).uint64(message.durationMs);
+    }
+    if (message.expiresWallMs !== 0) {
+      writer.uint32(80).int64(message.expiresWallMs);
+    }
+    if (message.problem !== "") {
+      writer.uint32(90).string(message.problem);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): DhcpLease {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseDhcpLease();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.clientId = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.pool = reader.string();
+            continue;
+          }
+          case 3: {
+            if (tag !== 26) {
+              break;
+            }
+
+            message.service = reader.string();
+            continue;
+          }
+          case 4: {
+            if (tag !== 34) {
+              break;
+            }
+
+            message.interface = reader.string();
+            continue;
+          }
+          case 5: {
+            if (tag !== 42) {
+              break;
+            }
+
+            message.address = reader.string();
+            continue;
+          }
+          case 6: {
+            if (tag !== 48) {
+              break;
+            }
+
+            message.isFixed = reader.bool();
+            continue;
+          }
+          case 7: {
+            if (tag !== 56) {
+              break;
+            }
+
+            message.isBound = reader.bool();
+            continue;
+          }
+          case 8: {
+            if (tag !== 66) {
+              break;
+            }
+
+            message.server = reader.string();
+            continue;
+          }
+          case 9: {
+            if (tag !== 72) {
+              break;
+            }
+
+            message.durationMs = longToNumber(reader.uint64());
+            continue;
+          }
+          case 10: {
+            if (tag !== 80) {
+              break;
+            }
+
+            message.expiresWallMs = longToNumber(reader.int64());
+            continue;
+          }
+          case 11: {
+            if (tag !== 90) {
+              break;
+            }
+
+            message.problem = reader.string();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBasePortMapping(): PortMapping {
+  return {
+    service: "",
+    pool: "",
+    address: "",
+    protocol: "",
+    port: 0,
+    gateway: "",
+    isMapped: false,
+    externalAddress: "",
+    problem: "",
+  };
+}
+
+export const PortMapping: MessageFns<PortMapping> = {
+  encode(message: PortMapping, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.service !== "") {
+      writer.uint32(10).string(message.service);
+    }
+    if (message.pool !== "") {
+      writer.uint32(18).string(message.pool);
+    }
+    if (message.address !== "") {
+      writer.uint32(26).string(message.address);
+    }
+    if (message.protocol !== "") {
+      writer.uint32(34).string(message.protocol);
+    }
+    if (message.port !== 0) {
+      writer.uint32(40).uint32(message.port);
+    }
+    if (message.gateway !== "") {
+      writer.uint32(50).string(message.gateway);
+    }
+    if (message.isMapped !== false) {
+      writer.uint32(56).bool(message.isMapped);
+    }
+    if (message.externalAddress !== "") {
+      writer.uint32(66).string(message.externalAddress);
+    }
+    if (message.problem !== "") {
+      writer.uint32(74).string(message.problem);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): PortMapping {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBasePortMapping();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.service = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.pool = reader.string();
+            continue;
+          }
+          case 3: {
+            if (tag !== 26) {
+              break;
+            }
+
+            message.address = reader.string();
+            continue;
+          }
+          case 4: {
+            if (tag !== 34) {
+              break;
+            }
+
+            message.protocol = reader.string();
+            continue;
+          }
+          case 5: {
+            if (tag !== 40) {
+              break;
+            }
+
+            message.port = reader.uint32();
+            continue;
+          }
+          case 6: {
+            if (tag !== 50) {
+              break;
+            }
+
+            message.gateway = reader.string();
+            continue;
+          }
+          case 7: {
+            if (tag !== 56) {
+              break;
+            }
+
+            message.isMapped = reader.bool();
+            continue;
+          }
+          case 8: {
+            if (tag !== 66) {
+              break;
+            }
+
+            message.externalAddress = reader.string();
+            continue;
+          }
+          case 9: {
+            if (tag !== 74) {
+              break;
+            }
+
+            message.problem = reader.string();
             continue;
           }
         }

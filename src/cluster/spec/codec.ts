@@ -94,6 +94,8 @@ export function specToProto(spec: Spec): pb.Spec {
       addresses: [...pool.addresses],
       namespaces: [...pool.namespaces],
       interface: pool.interface ?? '',
+      dhcp: pool.dhcp === true,
+      upnp: pool.upnp === true,
       announcement: announcementToProto(pool),
     })),
     vips: spec.vips.map((vip) => ({
@@ -101,6 +103,7 @@ export function specToProto(spec: Spec): pb.Spec {
       interface: vip.interface ?? '',
       announcement: announcementToProto(vip),
       onConflict: conflictPolicies[vip.onConflict],
+      dhcpClientId: vip.dhcp?.clientId ?? '',
     })),
     frontends: spec.frontends.map((frontend) => ({
       name: frontend.name,
@@ -139,10 +142,12 @@ export function specFromProto(spec: pb.Spec): Spec {
     timing: timingFromProto(defined(spec.timing, 'timing')),
     ...routingFromProto(spec),
     ...(spec.pools.length > 0 && {
-      pools: spec.pools.map(({ announcement, ...pool }) => ({
+      pools: spec.pools.map(({ dhcp, upnp, announcement, ...pool }) => ({
         ...pool,
         ...announcementFromProto(announcement),
         interface: pool.interface || null,
+        ...(dhcp && { dhcp }),
+        ...(upnp && { upnp }),
       })),
     }),
     vips: spec.vips.map((vip) => ({
@@ -153,6 +158,7 @@ export function specFromProto(spec: pb.Spec): Spec {
         vip.onConflict === pb.OnConflict.UNSPECIFIED
           ? 'defend'
           : wordOf(conflictPolicies, vip.onConflict, 'conflict policy'),
+      ...(vip.dhcpClientId !== '' && { dhcp: { clientId: vip.dhcpClientId } }),
     })),
     frontends: spec.frontends.map((frontend) => ({
       name: frontend.name,

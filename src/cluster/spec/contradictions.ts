@@ -6,6 +6,7 @@
 import { timingProblems } from '../timing/timing.ts';
 import { credentialFields, credentialProblems } from './credentials.ts';
 import { defaultHealthCheck, isKubernetesApi } from './defaults.ts';
+import { dhcpProblems } from './dhcp.ts';
 import { optionProblems, tooManySources } from './frontend-options.ts';
 import { poolOverlaps } from './pools.ts';
 import type { Draft, FrontendDraft } from './schema.ts';
@@ -46,6 +47,7 @@ export function contradictions(spec: SoundParts, options: ParseOptions): string[
   problems.push(
     ...repeated('spec.pools', 'name', spec.pools ?? [], (pool) => pool.name),
     ...poolOverlaps(spec.pools ?? []),
+    ...dhcpProblems(spec),
     ...tooManySources(spec.frontends),
     ...repeated('spec.vips', 'address', spec.vips, (vip) => vip.address),
     ...repeated('spec.frontends', 'name', spec.frontends, (each) => each.name),

@@ -87,6 +87,11 @@ export function needsConfirmation(before: Spec, after: Spec): string[] {
       reasons.push(`the VIP ${vip.address} would depend on announce: ${next.announce ?? 'arp'}`);
     }
   }
+  const leased = new Map(after.vips.map(({ address, dhcp }) => [address, dhcp?.clientId]));
+  for (const { address, dhcp } of before.vips) {
+    if (![undefined, dhcp?.clientId].includes(leased.get(address)))
+      reasons.push(`the VIP ${address} would be down until a DHCP server leases it`);
+  }
   const successors = new Map(after.frontends.map((each) => [each.name, each]));
   for (const frontend of before.frontends) {
     const successor = successors.get(frontend.name);
@@ -104,7 +109,7 @@ export function needsConfirmation(before: Spec, after: Spec): string[] {
 }
 
 function servesAllOf(next: PoolSpec, pool: PoolSpec): boolean {
-  if (next.name !== pool.name || !poolCovers(next, pool)) return false;
+  if (next.name !== pool.name || next.dhcp !== pool.dhcp || !poolCovers(next, pool)) return false;
   if (next.namespaces.length === 0) return true;
   return pool.namespaces.length > 0 && pool.namespaces.every((it) => next.namespaces.includes(it));
 }

@@ -170,9 +170,11 @@ function complete(draft: Draft): Spec {
       interface: vip.interface ?? null,
     })),
     ...(draft.pools.length > 0 && {
-      pools: draft.pools.map((pool) => ({
+      pools: draft.pools.map(({ dhcp, upnp, ...pool }) => ({
         ...completeAnnouncement(pool),
         interface: pool.interface ?? null,
+        ...(dhcp && { dhcp }),
+        ...(upnp && { upnp }),
       })),
     }),
     ...completeRouting(draft),

@@ -12,6 +12,7 @@ import {
   maxStaticBackends,
   maxVips,
 } from './defaults.ts';
+import { clientIdPattern, clientIdRule } from './dhcp.ts';
 import { parseDuration } from './duration.ts';
 import { maxPoolNamespaces, maxPoolRanges, maxPools, rangeProblem } from './pools.ts';
 import { announcementFields, routingSchema } from './routing-document.ts';
@@ -54,10 +55,15 @@ const selector = z.string().transform((text, context) => {
   return z.NEVER;
 });
 
+const clientId = z.string().regex(clientIdPattern, {
+  error: (issue) => `must be ${clientIdRule} (is ${show(issue.input)})`,
+});
+
 export const vipSchema = z.strictObject({
   address: addressSchema,
   interface: selector.optional(),
   onConflict: z.enum(['defend', 'yield']).default('defend'),
+  dhcp: z.strictObject({ clientId }).exactOptional(),
   ...announcementFields,
 });
 
@@ -153,10 +159,12 @@ const namespaceName = z.string().regex(/^[a-z0-9][a-z0-9-]{0,62}$/, {
 
 const poolSchema = z.strictObject({
   name,
-  addresses: z.array(range).min(1).max(maxPoolRanges),
+  addresses: z.array(range).max(maxPoolRanges).default([]),
   namespaces: z.array(namespaceName).max(maxPoolNamespaces).default([]),
   interface: selector.optional(),
   autoAssign: z.boolean().default(true),
+  dhcp: z.boolean().default(false),
+  upnp: z.boolean().default(false),
   ...announcementFields,
 });
 

@@ -15,6 +15,8 @@ export interface VipSpec extends Announcement {
   readonly interface: string | null;
   /** When a stranger claims it: announce it again and serve on, or leave it alone for a while. */
   readonly onConflict: 'defend' | 'yield';
+  /** The address is leased from a DHCP server, and is held only while that lease lasts. */
+  readonly dhcp?: { readonly clientId: string };
 }
 
 export interface StaticBackend {
@@ -110,6 +112,10 @@ export interface PoolSpec extends Announcement {
   readonly interface: string | null;
   /** False: only for Services that request the pool or one of its addresses. */
   readonly autoAssign: boolean;
+  /** Each address is leased from a DHCP server, and `addresses` is empty. */
+  readonly dhcp?: true;
+  /** Services may have their ports forwarded by the UPnP gateway. */
+  readonly upnp?: true;
 }
 
 export interface Spec extends RoutingSpec {

@@ -11,6 +11,7 @@ import { sameSpec } from '../spec/diff.ts';
 import { withConfirmedCa, withRotatedCa } from './ca.ts';
 import type { AddMember, Command, CommandResult, RotateCa, SetMember } from './command.ts';
 import type { SetKubernetes } from './kubernetes.ts';
+import { noLan, withLanChanges, withoutUnleasedAllocations } from './lan.ts';
 import { isSpeaker, votes } from './roles.ts';
 import {
   isServiceVip,
@@ -71,6 +72,12 @@ export function apply(state: ClusterState, command: Command, index: number): App
     }
     case 'set-kubernetes':
       return setKubernetes(state, command, index);
+    case 'set-lan': {
+      const { lan: before = noLan, ...rest } = state;
+      const lan = withLanChanges(before, command);
+      const isEmpty = lan.leases.length + lan.mappings.length === 0;
+      return done(withoutUnleasedAllocations(isEmpty ? rest : { ...rest, lan }), index);
+    }
     case 'revoke-token':
       return revokeToken(state, command.id, index);
     case 'rotate-ca':
@@ -133,7 +140,7 @@ function setAllocations(state: ClusterState, command: SetAllocations, index: num
       hint: 'delete Services, or let them share addresses',
     });
   }
-  return unlessVipsOverlap(state, { ...state, services }, index);
+  return unlessVipsOverlap(state, withoutUnleasedAllocations({ ...state, services }), index);
 }
 
 function setKubernetes(state: ClusterState, command: SetKubernetes, index: number): Applied {

@@ -9,6 +9,7 @@ import { describeError, OperatingError } from '../../base/errors.ts';
 import { specFromProto, specToProto, type Words, wordOf } from '../spec/codec.ts';
 import { type Command, commandFormat } from './command.ts';
 import type { KubernetesConnection } from './kubernetes.ts';
+import type { LanState } from './lan.ts';
 import {
   placeVipsFromProto,
   placeVipsToProto,
@@ -73,6 +74,7 @@ export function encodeState(state: ClusterState): Uint8Array {
     tokens: state.tokens.map(tokenToProto),
     services: state.services && servicesToProto(state.services),
     kubernetes: state.kubernetes && connectionToProto(state.kubernetes),
+    lan: state.lan && lanToProto(state.lan),
     ca: state.ca && { ...state.ca, confirmedIds: [...state.ca.confirmedIds] },
   }).finish();
 }
@@ -98,6 +100,7 @@ export function decodeState(bytes: Uint8Array): ClusterState {
       tokens: state.tokens.map(tokenFromProto),
       ...(state.services && { services: servicesFromProto(state.services) }),
       ...(state.kubernetes && { kubernetes: state.kubernetes }),
+      ...(state.lan && { lan: state.lan }),
       ...(state.ca === undefined ? {} : { ca: state.ca }),
     };
   });
@@ -130,6 +133,10 @@ function refuseNewer(version: number, what: string): void {
 function connectionToProto(connection: KubernetesConnection): pb.KubernetesConnection {
   const { apiServers, nonMemberNodes } = connection;
   return { ...connection, apiServers: [...apiServers], nonMemberNodes: [...nonMemberNodes] };
+}
+
+function lanToProto({ leases, mappings }: LanState): pb.LanState {
+  return { leases: [...leases], mappings: [...mappings] };
 }
 
 function tokenToProto(token: JoinToken): pb.Token {
@@ -195,6 +202,11 @@ function kindOf(command: Command): Kind {
       const connection = command.connection ? connectionToProto(command.connection) : undefined;
       return { $case: 'setKubernetes', value: { connection, expectedId: command.expectedId } };
     }
+    case 'set-lan': {
+      const removedLeases = [...command.removedLeases];
+      const removedMappings = [...command.removedMappings];
+      return { $case: 'setLan', value: { ...lanToProto(command), removedLeases, removedMappings } };
+    }
     case 'revoke-token':
       return { $case: 'revokeToken', value: { id: command.id } };
     default:
@@ -246,6 +258,8 @@ function commandFrom(kind: Kind): Command {
       return placeVipsFromProto(kind.value);
     case 'setKubernetes':
       return { type: 'set-kubernetes', ...kind.value, connection: kind.value.connection ?? null };
+    case 'setLan':
+      return { type: 'set-lan', ...kind.value };
     case 'revokeToken':
       return { type: 'revoke-token', id: kind.value.id };
     default:

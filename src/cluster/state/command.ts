@@ -12,6 +12,7 @@ import { usesFormat7Options } from '../spec/frontend-options.ts';
 import { usesRouting } from '../spec/routing.ts';
 import type { Spec } from '../spec/spec.ts';
 import type { SetKubernetes } from './kubernetes.ts';
+import type { SetLan } from './lan.ts';
 import type { PlaceVips, SetAllocations } from './services.ts';
 import type { JoinToken } from './state.ts';
 import { tokenRole } from './tokens.ts';
@@ -40,6 +41,7 @@ export type Command =
   | SetAllocations
   | PlaceVips
   | SetKubernetes
+  | SetLan
   | RotateCa
   | ConfirmCa
   | { readonly type: 'add-token'; readonly token: JoinToken; readonly nowWallMs: number }
@@ -112,7 +114,8 @@ export function commandFormat(command: Command): number {
   if (command.type === 'add-member' && command.joinsAs === 'speaker') return 7;
   if (command.type === 'set-allocations' || command.type === 'place-vips') return 7;
   if (command.type === 'set-spec' && command.spec.pools !== undefined) return 7;
-  if (command.type === 'set-kubernetes') return 7;
+  if (command.type === 'set-kubernetes' || command.type === 'set-lan') return 7;
+  if (command.type === 'set-spec' && command.spec.vips.some(({ dhcp }) => dhcp)) return 7;
   // Older versions have fixed-size kernel tables and filters for VIPs.
   if (command.type === 'set-spec' && command.spec.vips.length > 32) return 7;
   if (command.type === 'rotate-ca' || command.type === 'confirm-ca') return 7;
@@ -184,6 +187,7 @@ export function confChangeOf(command: Command): ConfChange | null {
     case 'set-allocations':
     case 'place-vips':
     case 'set-kubernetes':
+    case 'set-lan':
     case 'set-spec':
     case 'update-member':
     case 'set-member':

@@ -6,6 +6,7 @@
 import type { NodeId } from '../../raft/types.ts';
 import type { Spec } from '../spec/spec.ts';
 import type { KubernetesConnection } from './kubernetes.ts';
+import type { LanState } from './lan.ts';
 import type { ServiceState } from './services.ts';
 
 /**
@@ -92,6 +93,8 @@ export interface ClusterState {
   readonly services?: ServiceState;
   /** Absent unless connected. */
   readonly kubernetes?: KubernetesConnection;
+  /** Absent without DHCP leases and port mappings. */
+  readonly lan?: LanState;
 }
 
 /** What a joiner holds before the leader's first snapshot or append reaches it. */

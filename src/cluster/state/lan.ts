@@ -1,0 +1,125 @@
+/**
+ * Replicated state of what the cluster has obtained from the local network: DHCP leases and UPnP
+ * port mappings. Only the leader's LAN client process writes it.
+ */
+import type { Spec } from '../spec/spec.ts';
+import type { ServiceState } from './services.ts';
+
+/** For Services; each VIP may have a lease in addition. */
+export const maxDhcpLeases = 512;
+export const maxPortMappings = 256;
+
+export interface DhcpRequest {
+  readonly clientId: string;
+  /** Empty for a VIP. */
+  readonly pool: string;
+  /** `namespace/name` of the Service that first needed it; empty for a VIP. */
+  readonly service: string;
+  /** A selector; empty for the default. */
+  readonly interface: string;
+  /** The address to ask for; empty for any. */
+  readonly address: string;
+  /** No other address is acceptable. */
+  readonly isFixed: boolean;
+}
+
+export interface DhcpLease extends DhcpRequest {
+  /** Only then may `address` be used. */
+  readonly isBound: boolean;
+  readonly server: string;
+  readonly durationMs: number;
+  readonly expiresWallMs: number;
+  /** Why the last attempt to obtain or renew it failed; empty if it succeeded. */
+  readonly problem: string;
+}
+
+export interface MappingRequest {
+  readonly service: string;
+  readonly pool: string;
+  readonly address: string;
+  /** `tcp` or `udp`. */
+  readonly protocol: string;
+  readonly port: number;
+}
+
+export interface PortMapping extends MappingRequest {
+  /** Committed before the gateway is asked, so that any later leader can remove the mapping. */
+  readonly gateway: string;
+  readonly isMapped: boolean;
+  /** Empty if the gateway does not report it. */
+  readonly externalAddress: string;
+  readonly problem: string;
+}
+
+export interface LanRequests {
+  readonly leases: readonly DhcpRequest[];
+  readonly mappings: readonly MappingRequest[];
+}
+
+export interface LanState {
+  readonly leases: readonly DhcpLease[];
+  readonly mappings: readonly PortMapping[];
+}
+
+export const noLan: LanState = { leases: [], mappings: [] };
+
+/** Adds or replaces the given records, and removes others by key. */
+export interface SetLan extends LanState {
+  readonly type: 'set-lan';
+  readonly removedLeases: readonly string[];
+  readonly removedMappings: readonly string[];
+}
+
+interface State {
+  readonly spec: Spec;
+  readonly services?: ServiceState;
+  readonly lan?: LanState;
+}
+
+export function leaseKey({ clientId }: DhcpRequest): string {
+  return clientId;
+}
+
+export function mappingKey({ address, port, protocol }: MappingRequest): string {
+  return `${address}:${port}/${protocol}`;
+}
+
+export function withLanChanges(lan: LanState, command: SetLan): LanState {
+  return {
+    leases: updated(lan.leases, command.leases, command.removedLeases, leaseKey),
+    mappings: updated(lan.mappings, command.mappings, command.removedMappings, mappingKey),
+  };
+}
+
+function updated<T>(
+  records: readonly T[],
+  put: readonly T[],
+  removed: readonly string[],
+  keyOf: (record: T) => string,
+): T[] {
+  const byKey = new Map([...records, ...put].map((record) => [keyOf(record), record]));
+  for (const key of removed) byKey.delete(key);
+  return [...byKey.values()];
+}
+
+/** Frees Service VIPs that have lost their lease. It must not depend on Kubernetes being up. */
+export function withoutUnleasedAllocations<T extends State>(state: T): T {
+  const { spec, services, lan = noLan } = state;
+  const pools = new Set(spec.pools?.filter(({ dhcp }) => dhcp).map(({ name }) => name));
+  if (services === undefined || pools.size === 0) return state;
+  const leased = new Set(lan.leases.filter(({ isBound }) => isBound).map(({ address }) => address));
+  const kept = [...services.allocations].filter(
+    ([address, { pool }]) => !pools.has(pool) || leased.has(address),
+  );
+  if (kept.length === services.allocations.size) return state;
+  return { ...state, services: { ...services, allocations: new Map(kept) } };
+}
+
+/** The VIPs of the spec that no member may hold, because they need a DHCP lease and have none. */
+export function unleasedVips({ spec, lan = noLan }: State): string[] {
+  const isLeased = (address: string, clientId: string): boolean =>
+    lan.leases.some((it) => it.isBound && it.address === address && it.clientId === clientId);
+  return spec.vips
+    .filter(({ address, dhcp }) => dhcp !== undefined && !isLeased(address, dhcp.clientId))
+    .map(({ address }) => address);
+}
