@@ -107,6 +107,19 @@ groups:
           runbook: >-
             `holdfast service list` shows the affected Services and the reason for each.
 
+      - alert: HoldfastBgpSessionDown
+        expr: holdfast_bgp_session_up == 0 or holdfast_bfd_session_up == 0
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: The BGP or BFD session of {{ $labels.instance }} with {{ $labels.peer }} is down
+          description: >-
+            Reason: {{ with printf "holdfast_bgp_session_down_reason{job=%q,instance=%q,peer=%q}"
+            $labels.job $labels.instance $labels.peer | query }}{{ . | first | label "reason" }}{{ else }}bfd-down{{ end }}
+          runbook: >-
+            `holdfast bgp status` shows the reason and the remedy.
+
       - alert: HoldfastQuorumAtRisk
         expr: |
           max by (job, cluster, member) (

@@ -24,6 +24,7 @@ export const catalog: Readonly<Record<string, () => Promise<Register>>> = {
   backend: async () => (await import('./commands/backend.ts')).registerBackend,
   kubernetes: async () => (await import('./commands/kubernetes.ts')).registerKubernetes,
   pool: async () => (await import('./commands/pool.ts')).registerPool,
+  bgp: async () => (await import('./commands/bgp.ts')).registerBgp,
   member: async () => (await import('./commands/member.ts')).registerMember,
   maintain: async () => (await import('./commands/maintain.ts')).registerMaintain,
   rebalance: async () => (await import('./commands/rebalance.ts')).registerRebalance,

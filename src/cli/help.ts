@@ -79,6 +79,7 @@ const helpOf: Readonly<Record<string, Help>> = {
       'holdfast kubernetes status',
     ],
   },
+  bgp: { task: change, examples: ['holdfast bgp status', 'holdfast bgp status -o json'] },
   pool: {
     task: change,
     examples: ['holdfast pool add default 10.0.0.200-10.0.0.220', 'holdfast pool list'],

@@ -14,6 +14,7 @@ import {
   noVipPhrase,
   verdictWord,
 } from '../cluster/status/words.ts';
+import { bgpSummary } from './bgp-text.ts';
 import { servicesText } from './services-text.ts';
 import { count, shortTime, span, table } from './table.ts';
 
@@ -34,6 +35,7 @@ export function statusText(document: StatusDocument, wallNowMs: number): string 
     unansweredText(document.vips),
     frontendsText(document.frontends),
     document.services === undefined ? '' : servicesText(document.services),
+    document.bgp === undefined ? '' : bgpSummary(document.bgp),
     transitionsText(document),
   ];
   return sections.filter((section) => section !== '').join('\n');

@@ -59,6 +59,7 @@ import { memberAddressProblem, vipProblem } from './spec/vip-address.ts';
 import { votes, withoutSpeakers } from './state/roles.ts';
 import { type ClusterState, type Member, memberById } from './state/state.ts';
 import { generateToken, storedToken, tokenUse } from './state/tokens.ts';
+import { withBgpSessionsOf } from './status/bgp.ts';
 import { areRelayed, leaderServices, withCountsOf } from './status/counts.ts';
 import type { StatusDocument } from './status/document.ts';
 import type { LocalFacts } from './status/local-facts.ts';
@@ -131,16 +132,18 @@ export class Control implements Operations {
     };
   }
 
-  /** Where members relay, each knows a part; whoever asks for another member has that part. */
+  /** Adds what only the other members know: their relayed connections and their BGP sessions. */
   async #counted(here: StatusDocument): Promise<StatusDocument> {
     const { clock, peer } = this.#ports;
-    if (peer === null || !here.frontends.some(areRelayed)) return here;
-    const others = withoutSpeakers(here.members).filter(({ id }) => id !== here.self.id);
+    if (peer === null || !(here.bgp || here.frontends.some(areRelayed))) return here;
+    const members = here.bgp ? here.members : withoutSpeakers(here.members);
+    const others = members.filter(({ id }) => id !== here.self.id);
     const asked = others.map(async ({ id, reachable }) => {
       const answer = reachable === false ? null : peer(id).status({ linearizable: false });
       return [id, answer && (await within(clock, COUNTS_WITHIN_MS, answer))] as const;
     });
-    return withCountsOf(here, new Map(await Promise.all(asked)));
+    const replies = new Map(await Promise.all(asked));
+    return withBgpSessionsOf(withCountsOf(here, replies), replies);
   }
 
   #status(kind: 'local' | 'linearizable', { allServices = false }: StatusRequest): StatusDocument {

@@ -120,6 +120,17 @@ export const kinds: Readonly<Record<string, Kind>> = {
   'services.holder-failed': own(({ member, facts }) => {
     return `${member} cannot hold Service VIPs: ${facts.reason}`;
   }),
+  'bgp.session-up': own(({ member, facts }) => {
+    return `${member} established its BGP session with ${facts.peer}`;
+  }),
+  'bgp.session-down': own(({ member, facts }) => {
+    return `the BGP session of ${member} with ${facts.peer} is down: ${facts.detail}`;
+  }),
+  'bgp.bfd-up': own(({ member, facts }) => `BFD between ${member} and ${facts.peer} is up`),
+  'bgp.bfd-down': own(({ member, facts }) => `BFD between ${member} and ${facts.peer} is down`),
+  'bgp.agent-stalled': own(({ member, facts }) => {
+    return `the agent of ${member} stalled for ${facts.forMs} ms, so its BGP routes were withdrawn`;
+  }),
   'backend.up': noticed(['frontend', 'backend'], backendIs('up')),
   'backend.degraded': noticed(['frontend', 'backend'], backendIs('degraded')),
   'backend.down': noticed(['frontend', 'backend'], backendIs('down')),

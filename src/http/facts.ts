@@ -3,6 +3,7 @@
  * somebody asks. Totals only grow while the process lives; what this node does not know is null and
  * is left out of the metrics.
  */
+import type { BgpSession } from '../cluster/status/document.ts';
 
 export interface HttpFacts {
   /** This program's version. */
@@ -32,6 +33,7 @@ export interface HttpFacts {
       readonly allocated: number;
     }[];
   };
+  readonly bgpSessions?: readonly BgpSession[];
   /** Time until the lease ends by this node's clock; 0 without a lease. */
   readonly leaseRemainingMs: number;
   readonly timing: {

@@ -5,6 +5,7 @@
  */
 import { monitorEventLoopDelay } from 'node:perf_hooks';
 import { Counter, collectDefaultMetrics, Gauge, Registry } from 'prom-client';
+import type { BgpSession } from '../cluster/status/document.ts';
 import type { BackendFacts, FrontendFacts, HttpFacts } from './facts.ts';
 
 interface Sample {
@@ -91,6 +92,33 @@ export const METRICS: readonly Metric[] = [
   ),
   perPool('pool_addresses', 'Addresses that the pool can allocate automatically', 'size'),
   perPool('pool_allocated_addresses', 'Addresses of the pool that Services use', 'allocated'),
+  perBgpPeer(
+    'bgp_session_up',
+    'Whether the BGP session is established',
+    ({ state }) => state === 'established',
+  ),
+  {
+    name: 'bgp_session_down_reason',
+    help: 'Why the BGP session is down; absent while it is established',
+    labels: ['peer', 'reason'],
+    samples: ({ bgpSessions = [] }) =>
+      bgpSessions.flatMap(({ peer, reason }) =>
+        reason === null ? [] : [{ labels: { peer, reason }, value: 1 }],
+      ),
+  },
+  perBgpPeer(
+    'bgp_session_drops_total',
+    'Established BGP sessions that were lost',
+    ({ drops }) => drops,
+  ),
+  perBgpPeer(
+    'bgp_announced_prefixes',
+    'Prefixes announced to the peer',
+    ({ prefixes }) => prefixes,
+  ),
+  perBgpPeer('bfd_session_up', 'Whether the BFD session is up; absent without BFD', ({ bfd }) =>
+    bfd === 'off' ? null : bfd === 'up',
+  ),
   single(
     'certificate_expiry_timestamp_seconds',
     "Expiry of this node's certificate, as Unix time",
@@ -379,6 +407,19 @@ function perPool(name: string, help: string, field: 'size' | 'allocated'): Metri
   const samples = ({ services }: HttpFacts): Sample[] =>
     services?.pools.map((pool) => ({ labels: { pool: pool.name }, value: pool[field] })) ?? [];
   return { name, help, labels: ['pool'], samples };
+}
+
+function perBgpPeer(
+  name: string,
+  help: string,
+  read: (session: BgpSession) => number | boolean | null,
+): Metric {
+  const samples = ({ bgpSessions = [] }: HttpFacts): Sample[] =>
+    bgpSessions.flatMap((session) => {
+      const value = read(session);
+      return value === null ? [] : [{ labels: { peer: session.peer }, value: Number(value) }];
+    });
+  return { name, help, labels: ['peer'], samples };
 }
 
 function perFrontend(

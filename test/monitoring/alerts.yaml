@@ -160,3 +160,22 @@ tests:
         exp_samples:
           - labels: '{alertname="HoldfastCertificateEnds", instance="n2"}'
             value: 1
+
+  - name: one router restarts, and another rejects the AS number
+    interval: 1m
+    input_series:
+      - series: holdfast_bgp_session_up{job="holdfast", instance="n1", peer="10.0.0.1"}
+        values: 1 1 0 0 1
+      - series: holdfast_bgp_session_up{job="holdfast", instance="n1", peer="10.0.0.2"}
+        values: 0x4
+      - series: holdfast_bgp_session_down_reason{job="holdfast", instance="n1", peer="10.0.0.2", reason="as-mismatch"}
+        values: 1x4
+    alert_rule_test:
+      - alertname: "HoldfastBgpSessionDown"
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: holdfast, instance: n1, peer: 10.0.0.2 }
+            exp_annotations:
+              summary: The BGP or BFD session of n1 with 10.0.0.2 is down
+              description: "Reason: as-mismatch"
+              runbook: "`holdfast bgp status` shows the reason and the remedy."

@@ -2,6 +2,7 @@
 import { ipFamily } from '../../base/ip.ts';
 import type { FrontendStatus } from '../../cluster/status/document.ts';
 import { apiServerChecks } from './api-server.ts';
+import { bgpChecks } from './bgp.ts';
 import { type Check, fail, ok, warn } from './check.ts';
 import type { DoctorFacts, ForeignChain, VipFacts } from './facts.ts';
 import { credentialChecks } from './health-checks.ts';
@@ -39,6 +40,7 @@ export function nodeChecks(facts: DoctorFacts): readonly Check[] {
     ...dataPaths(facts),
     ...apiServerChecks(facts),
     ...credentialChecks(facts),
+    ...bgpChecks(facts),
     ...serviceChecks(facts),
     ...sysctls(facts),
     ...facts.ports.map((port) => portCheck(port, facts)),

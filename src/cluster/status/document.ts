@@ -2,6 +2,7 @@
  * The document that `status -o json` prints. Scripts depend on it: fields are added, never renamed;
  * what this node cannot know is null, never false. Times are RFC 3339 in UTC.
  */
+import type { BgpSessionStatus } from '../../bgp/ports.ts';
 
 export interface StatusDocument {
   readonly apiVersion: 'holdfast/v1';
@@ -52,6 +53,8 @@ export interface StatusDocument {
   readonly frontends: readonly FrontendStatus[];
   /** Absent without pools, and while the agent is not running. */
   readonly services?: ServicesStatus;
+  /** Absent without BGP peers, and while the agent is not running. */
+  readonly bgp?: BgpStatus;
   /** The newest changes of holder that this node saw, newest first; bounded. */
   readonly transitions: readonly TransitionStatus[];
 }
@@ -179,6 +182,19 @@ export interface ServiceVipStatus {
   readonly holder: string | null;
   /** Why it has no holder; empty otherwise. */
   readonly reason: string;
+}
+
+export interface BgpStatus {
+  readonly sessions: readonly BgpSession[];
+  /** Members that did not reply, so their sessions are missing. */
+  readonly unknownMembers: readonly string[];
+}
+
+export interface BgpSession extends Omit<BgpSessionStatus, 'localAsn' | 'peerAsn' | 'sinceWallMs'> {
+  readonly member: string;
+  readonly localAs: number;
+  readonly peerAs: number;
+  readonly since: string;
 }
 
 export interface TransitionStatus {

@@ -1,6 +1,7 @@
 /**
  * What only this host knows, in the cluster room's own words: the agent fills it in for `status`.
  */
+import type { BgpSessionStatus } from '../../bgp/ports.ts';
 import type { Eligibility, NodeId } from '../../raft/types.ts';
 import type { GuardStatus, ServicesStatus, UnansweredStatus } from './document.ts';
 import type { Observation } from './observations.ts';
@@ -66,6 +67,7 @@ export interface LocalFacts {
     readonly held: readonly string[];
     readonly problems: ServicesStatus['problems'];
   };
+  readonly bgpSessions?: readonly BgpSessionStatus[];
   /** Contacts with peers as the transport has them. */
   readonly contacts: ReadonlyMap<NodeId, PeerContact>;
   /** No API server was ever seen healthy since the cluster was founded: none is missing yet. */

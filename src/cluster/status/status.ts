@@ -12,6 +12,7 @@ import { type ClusterState, type Member, memberById } from '../state/state.ts';
 import type { TimingView } from '../timing/choice.ts';
 import { timingName, timingOf } from '../timing/timing.ts';
 import type { ClusterView } from '../view.ts';
+import { bgpStatus } from './bgp.ts';
 import type {
   FrontendStatus,
   MemberStatus,
@@ -34,6 +35,7 @@ export function buildStatus(facts: StatusFacts): StatusDocument {
   const members = state.members.map((member) => memberStatus(member, facts));
   const failuresLeft = countFailuresLeft(facts, members);
   const services = servicesStatus(facts);
+  const bgp = bgpStatus(facts);
   const { warnings, verdict, waitingFor } = statusWarnings(facts, members, failuresLeft, services);
   return {
     apiVersion: 'holdfast/v1',
@@ -65,6 +67,7 @@ export function buildStatus(facts: StatusFacts): StatusDocument {
     vips: vipStatuses(facts),
     frontends: frontendStatuses(state.spec.frontends, local),
     ...(services && { services }),
+    ...(bgp && { bgp }),
     transitions: transitionStatuses(facts),
   };
 }

@@ -6,6 +6,7 @@ import { isoTime } from '../spec/duration.ts';
 import { isSpeaker, votes, withoutSpeakers } from '../state/roles.ts';
 import { memberById } from '../state/state.ts';
 import type { ClusterView } from '../view.ts';
+import { bgpFaults, bgpStatus } from './bgp.ts';
 import { dataPathFaults } from './counts.ts';
 import type { MemberStatus, ServicesStatus, StatusDocument } from './document.ts';
 import type { StatusFacts } from './facts.ts';
@@ -54,6 +55,7 @@ export function statusWarnings(
     ...dataPathFaults(local, local.frontends),
     ...ownFaults(facts),
     ...unreachedVips(facts),
+    ...bgpFaults(bgpStatus(facts)?.sessions),
     ...serviceFaults(services),
     ...local.alarms,
     ...missingGuards(facts, (name) => !keepersOfTheAgent.has(name)),

@@ -46,7 +46,10 @@ class Fixture {
           this.bfdState = decodeBfd(packet)?.state;
           this.clock.after(1, () => this.toRouterBfd(packet));
         };
-        return { send, close: () => undefined };
+        const close = (): void => {
+          this.toHostBfd = () => undefined;
+        };
+        return { send, close };
       },
     },
   });

@@ -1,4 +1,5 @@
 /** The HTTP port as its users see it: probes, scrapers, people, and whoever sends nonsense. */
+
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { readFileSync } from 'node:fs';
@@ -11,6 +12,7 @@ import { silentLogger } from '../../../src/base/log.ts';
 import type { HttpFacts } from '../../../src/http/facts.ts';
 import { healthText, reportOf } from '../../../src/http/health.ts';
 import { HttpServer, type HttpServerParts } from '../../../src/http/server.ts';
+import { downSession } from '../bgp/sample-session.ts';
 import { healthy } from '../cli/documents.ts';
 
 const unanswered = [{ window: 'week', cause: 'moved', ms: 312 }];
@@ -33,6 +35,7 @@ const FACTS: HttpFacts = {
     { name: 'n2', role: 'learner', isReachable: false },
   ],
   spareVoters: 1,
+  bgpSessions: [downSession],
   services: {
     count: 3,
     states: { held: 2, 'no-holder': 1 },

@@ -1,0 +1,100 @@
+/** BGP sessions in the status document, and the remedy for each way that one fails. Pure. */
+import { abridged } from '../../base/words.ts';
+import type { BgpDownReason } from '../../bgp/ports.ts';
+import { isoTime } from '../spec/duration.ts';
+import type { BgpSession, BgpStatus, StatusDocument } from './document.ts';
+import type { StatusFacts } from './facts.ts';
+
+const checkRouterLog = "check the router's log";
+const checkPath = 'check the link, and the CPU load at both ends';
+const remedies: Readonly<Record<BgpDownReason, string>> = {
+  connecting: 'wait a few seconds',
+  'no-reply': 'check the peer address, firewalls, and that both ends have the same MD5 password',
+  refused: 'check that the router runs BGP and has this host as a neighbor',
+  unreachable: 'check the peer address, the link and the route to it',
+  'as-mismatch': "make localAs and peerAs match the router's configuration",
+  'hold-timer-expired': checkPath,
+  'bfd-down': checkPath,
+  'closed-by-peer': checkRouterLog,
+  'protocol-error': checkRouterLog,
+  'local-error': 'fix this on the member, which retries automatically',
+};
+
+export interface BgpProblem {
+  readonly message: string;
+  readonly remedy: string;
+}
+
+/** This member's sessions. */
+export function bgpStatus({ view, local }: StatusFacts): BgpStatus | undefined {
+  if (view.state.spec.bgp === undefined) return undefined;
+  const sessions = (local.bgpSessions ?? []).map(({ sinceWallMs, localAsn, peerAsn, ...rest }) => ({
+    member: local.name,
+    ...rest,
+    localAs: localAsn,
+    peerAs: peerAsn,
+    since: isoTime(sinceWallMs),
+  }));
+  return { sessions, unknownMembers: [] };
+}
+
+export function bgpProblem({ peer, reason, detail, bfd, families }: BgpSession): BgpProblem | null {
+  if (reason !== null) {
+    // A newer member may report a reason that is unknown here.
+    const remedy = remedies[reason] ?? checkRouterLog;
+    return { message: `the BGP session with ${peer} is down: ${detail}`, remedy };
+  }
+  if (families.length === 0) {
+    const remedy = 'activate IPv4 or IPv6 unicast for this neighbor on the router';
+    return { message: `the BGP session with ${peer} has no usable address family`, remedy };
+  }
+  if (bfd !== 'down') return null;
+  if (detail !== null) {
+    const remedy = 'if a routing daemon on the member runs BFD, use `announce: route`';
+    return { message: `BFD with ${peer} cannot start: ${detail}`, remedy };
+  }
+  return {
+    message: `BFD with ${peer} is down, so the router detects failures slowly`,
+    remedy: 'enable BFD on the router and allow UDP port 3784, or set multihop and allow 4784',
+  };
+}
+
+/** One warning per distinct problem, however many members have it. */
+export function bgpFaults(sessions: readonly BgpSession[] = []): string[] {
+  const faults = sessions.flatMap((session) => {
+    const problem = bgpProblem(session);
+    return problem
+      ? [{ member: session.member, text: `${problem.message}; ${problem.remedy}` }]
+      : [];
+  });
+  return [...Map.groupBy(faults, ({ text }) => text)].map(
+    ([text, affected]) => `on ${abridged(affected.map(({ member }) => member))}, ${text}`,
+  );
+}
+
+/**
+ * Adds the other members' sessions and their faults.
+ *
+ * @param others by member id; null for a member that did not reply.
+ */
+export function withBgpSessionsOf(
+  here: StatusDocument,
+  others: ReadonlyMap<string, StatusDocument | null>,
+): StatusDocument {
+  if (here.bgp === undefined) return here;
+  const sessions = here.members.flatMap(
+    ({ id }) => (id === here.self.id ? here : others.get(id))?.bgp?.sessions ?? [],
+  );
+  const unknownMembers = here.members
+    .filter(({ id }) => others.get(id) === null)
+    .map(({ name }) => name);
+  const [own, faults] = [bgpFaults(here.bgp.sessions), bgpFaults(sessions)];
+  const rest = here.warnings.filter((warning) => !own.includes(warning));
+  const isServed = here.verdict === 'healthy' || here.verdict === 'degraded';
+  return {
+    ...here,
+    verdict: isServed && faults.length > 0 ? 'degraded' : here.verdict,
+    warnings: isServed ? [...faults, ...rest] : [...rest, ...faults],
+    bgp: { sessions, unknownMembers },
+  };
+}
