@@ -37,6 +37,7 @@ import { createRouting } from './agent/routing/create-routing.ts';
 import type { Routing } from './agent/routing/routing.ts';
 import { attempt, listenAt } from './agent/start-stop.ts';
 import { kernelAnswers, membersHeard, UnreachableMembers } from './agent/unreachable-members.ts';
+import { handOverClients } from './agent/vips/client-handover.ts';
 import type { LocalVips } from './agent/vips/local-vips.ts';
 import { QuietPeriod } from './agent/vips/quiet-period.ts';
 import { connectOnce, Reachability } from './agent/vips/reachability.ts';
@@ -394,11 +395,14 @@ class Agent {
     // A VIP that comes or goes changes a route.
     const ruleLook = new QuietPeriod(this.#parts.clock, CLAIM_MS, () => this.#lb.hostChanged());
     this.#ruleWatch = watchRules(this.#parts.clock, () => ruleLook.act());
-    this.#vips.onChange(({ address, held }) => {
-      ruleLook.begin();
-      if (held) this.#receiveSoon(address);
-      else this.#releaseSoon(address);
-      notifier.status(statusLine(this.#sources));
+    this.#vips.onChange(() => ruleLook.begin());
+    handOverClients({
+      clock: this.#parts.clock,
+      vip: this.#vips,
+      lb: this.#lb,
+      receiveAfterMs: RECEIVE_AFTER_MS,
+      releaseAfterMs: RELEASE_AFTER_MS,
+      afterBatch: () => notifier.status(statusLine(this.#sources)),
     });
     this.#node.onView(() => notifier.status(statusLine(this.#sources)));
     this.#node.onView(({ role }) => {
@@ -425,21 +429,6 @@ class Agent {
     const priority = takeHighestPriority();
     this.#guards.noteRealTime(priority);
     if (!priority.ok) this.#parts.log.warn('agent.no-real-time', { why: priority.reason });
-  }
-
-  /** Its clients are let go after the moments in which the successor counts on this node. */
-  #releaseSoon(address: string): void {
-    const { clock } = this.#parts;
-    clock.after(RELEASE_AFTER_MS, () => {
-      if (!this.#vips.holds(address)) this.#lb.releaseClients(address);
-    });
-  }
-
-  /** What clients sent here while the VIP was elsewhere stands in the way of what they send now. */
-  #receiveSoon(address: string): void {
-    this.#parts.clock.after(RECEIVE_AFTER_MS, () => {
-      if (this.#vips.holds(address)) this.#lb.receiveClients(address);
-    });
   }
 
   /** Root to leaf: the VIP moves first, and the log closes last. */

@@ -28,7 +28,7 @@ export interface FactSources {
   readonly version: string;
   readonly name: string;
   readonly node: ClusterNode;
-  readonly vip: Pick<VipController, 'view' | 'counters'>;
+  readonly vip: Pick<VipController, 'view' | 'counters' | 'holds'>;
   readonly serviceVips?: Pick<ServiceVips, 'held' | 'problems'>;
   readonly lb: LbController;
   readonly fence: HostFence;
@@ -112,6 +112,7 @@ export function httpFacts(from: FactSources): HttpFacts {
   const raft = from.node.raftStatus();
   const status = statusHere(from);
   const isLeader = view.role === 'leader';
+  const observers = new Map(status.vips.map(({ address, observedBy }) => [address, observedBy]));
   const vip = from.vip.counters();
   const ecmp = new Set(view.state.spec.vips.flatMap((each) => (each.ecmp ? each.address : [])));
   const lb = from.lb.counters();
@@ -141,8 +142,7 @@ export function httpFacts(from: FactSources): HttpFacts {
       // Only the leader reports an ECMP VIP, so that a sum above 1 always means split-brain.
       heldHere: heldHere && (isLeader || !ecmp.has(address)),
       transitions,
-      isReached:
-        status.vips.find((each) => each.address === address)?.observedBy[from.name] ?? null,
+      isReached: observers.get(address)?.[from.name] ?? null,
       unanswered: from.availability().shares(address),
     })),
     ...(status.services && { services: status.services }),
@@ -215,11 +215,14 @@ export function readyz({ node }: FactSources): HealthReport {
   ]);
 }
 
+const maxNamedVips = 32;
+
 /** For `systemctl status`. */
 export function statusLine({ node, vip }: Pick<FactSources, 'node' | 'vip'>): string {
   const { role, leader, state } = node.view();
-  const held = vip.view().filter(({ heldHere }) => heldHere);
-  if (held.length > 0) return `holds ${held.map(({ address }) => address).join(', ')}`;
+  const held = state.spec.vips.map(({ address }) => address).filter((it) => vip.holds(it));
+  if (held.length > maxNamedVips) return `holds ${held.length} VIPs`;
+  if (held.length > 0) return `holds ${held.join(', ')}`;
   const name = leader === null ? null : (memberById(state, leader)?.name ?? leader);
   return name === null ? `${role}, no leader is known` : `${role}, ${name} is the leader`;
 }

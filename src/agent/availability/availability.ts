@@ -41,10 +41,14 @@ export interface AvailabilityParts {
   readonly statusOf: (id: string) => Promise<Pick<StatusDocument, 'self' | 'vips'>>;
 }
 
+/** Outages are timed by frequent connections, so only for the first VIPs. All move together. */
+const MAX_TARGETS = 32;
+
 export class Availability {
   readonly #parts: AvailabilityParts;
   readonly #outageProber: OutageProber;
   readonly #figure: Figure;
+  #cached: { frontends: unknown; vips: unknown; targets: readonly Target[] } | null = null;
 
   constructor(parts: AvailabilityParts) {
     const { clock, catchAndLog, node, liveness, awaitsFirstServer, vip } = parts;
@@ -125,16 +129,29 @@ export class Availability {
   }
 
   shares(address: string): readonly CauseShare[] {
+    const targets = this.#targets();
+    const isMany = this.#parts.carried().length > MAX_TARGETS;
+    if (isMany && !targets.some((target) => target.address === address)) return [];
     return this.#figure.shares(address, this.#parts.clock.wallNow(), this.#outageProber.present());
   }
 
   #targets(): readonly Target[] {
     const { node, carried } = this.#parts;
     const { frontends } = node.view().state.spec;
-    return carried().flatMap(({ address }) => {
-      const frontend = frontends.find((each) => each.vip === address && isOpenToMembers(each));
-      return frontend === undefined ? [] : [{ address, port: frontend.port }];
-    });
+    const vips = carried();
+    if (vips.length === 0) return [];
+    if (this.#cached?.frontends === frontends && this.#cached.vips === vips) {
+      return this.#cached.targets;
+    }
+    const byVip = Map.groupBy(frontends.filter(isOpenToMembers), ({ vip }) => vip);
+    const targets = vips
+      .flatMap(({ address }) => {
+        const port = byVip.get(address)?.[0]?.port;
+        return port === undefined ? [] : [{ address, port }];
+      })
+      .slice(0, MAX_TARGETS);
+    this.#cached = { frontends, vips, targets };
+    return targets;
   }
 
   async #othersReach(address: string): Promise<boolean | null> {

@@ -67,6 +67,8 @@ export class LocalVips implements VipHolder {
   readonly #places: Places;
   readonly #unmanaged: UnmanagedVips;
   #placed: readonly PlacedVip[] = [];
+  #carried: readonly VipPlacement[] = [];
+  #exclusive: readonly VipPlacement[] = [];
   /** The places of VIPs that another tool has until now. */
   #awaited: readonly VipPlacement[] = [];
   #retired = false;
@@ -210,6 +212,7 @@ export class LocalVips implements VipHolder {
     const links = table.links();
     this.#lookForUnmanaged(state, links);
     this.#placed = this.#places.find(wantedIn(state), links, config, onChange);
+    this.#carried = carriedOf(this.#placed);
     const awaited = state.spec.vips.filter((vip) => vip.interface === nowhere);
     const later = awaited.map((vip) => ({ ...vip, interface: null }));
     this.#awaited = carriedOf(placeVips(later, links, config));
@@ -228,6 +231,7 @@ export class LocalVips implements VipHolder {
       if (problem !== null) this.#unannounced.set(vip.address, problem);
     }
     this.#ecmpAddresses = new Set(vips.filter(({ ecmp }) => ecmp).map(({ address }) => address));
+    this.#exclusive = this.#carried.filter(({ address }) => !this.#ecmpAddresses.has(address));
     if (this.#parts.routing !== undefined && !this.#retired) this.#holdEcmp();
   }
 
@@ -248,12 +252,12 @@ export class LocalVips implements VipHolder {
 
   /** The VIPs that have an interface here. */
   carried(): readonly VipPlacement[] {
-    return carriedOf(this.#placed);
+    return this.#carried;
   }
 
   /** Of those, the ones with a single holder. */
   exclusive(): readonly VipPlacement[] {
-    return this.carried().filter(({ address }) => !this.#ecmpAddresses.has(address));
+    return this.#exclusive;
   }
 
   /** Of those, the ones that neighbours resolve by ARP or NDP. */

@@ -52,7 +52,7 @@ export type Connect = (address: string, port: number, timeoutMs: Millis) => Prom
 
 export class Reachability {
   readonly #parts: ReachabilityParts;
-  #seen: readonly Observation[] = [];
+  #seen: ReadonlyMap<string, Observation> = new Map();
   #leader: { readonly term: number; readonly id: string | null } = { term: 0, id: null };
   /** The addresses that the spec has. */
   #vips = '';
@@ -77,7 +77,7 @@ export class Reachability {
 
   /** What was last seen of a VIP of the present leader; null where nothing was. */
   seen(address: string): Observation | null {
-    return this.#seen.find((each) => each.address === address) ?? null;
+    return this.#seen.get(address) ?? null;
   }
 
   /** What speaks against a VIP on its link at this moment; or null. */
@@ -117,7 +117,7 @@ export class Reachability {
     // What is under way is about a former leader, or about fewer VIPs.
     this.#leader = { term, id: leader };
     this.#vips = vips;
-    if (!isLed) this.#seen = [];
+    if (!isLed) this.#seen = new Map();
     this.#lookAfter(FIRST_AFTER_MS);
   }
 
@@ -144,7 +144,7 @@ export class Reachability {
     }
     // What was seen of a former leader's VIP says nothing about the present one's.
     if (this.#stopped || leader !== this.#leader) return;
-    this.#seen = observations;
+    this.#seen = new Map(observations.map((each) => [each.address, each]));
     this.#lookAfter(observations.every(({ reached }) => reached) ? EVERY_MS : AGAIN_MS);
     if (observations.length === 0) return;
     const { selfId: nodeId } = node.view();

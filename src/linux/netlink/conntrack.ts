@@ -3,7 +3,7 @@
  * translated from where to where, and its end. Lists are read in pages with turns of the event loop
  * between them, because the table may be long and the agent holds a lease.
  */
-import { formatIp, parseIp } from '../../base/ip.ts';
+import { formatIp, ipFamily, parseIp } from '../../base/ip.ts';
 import type { Protocol } from '../../lb/ports.ts';
 import { Errno, unless } from '../libc.ts';
 import { NETLINK_NETFILTER } from '../nftables/nft.ts';
@@ -78,8 +78,19 @@ export interface Connection {
   readonly ends: Uint8Array;
 }
 
-/** Even an empty listing can take the kernel 10 ms, and each VIP needs its own. */
+/** Even an empty listing can take the kernel 10 ms. */
 const LISTINGS_PER_TURN = 2;
+/** Up to this many addresses get a filtered dump each; more share one dump of the whole table. */
+const MAX_FILTERED = 8;
+
+/** Returns whether the connection is to be deleted. */
+type Visitor = (connection: Connection) => boolean;
+
+/** A dump that has not started. Requests for other addresses can still join it. */
+interface Listing {
+  readonly visitors: Map<string, Visitor>;
+  readonly done: Promise<void>;
+}
 
 export class Conntrack {
   readonly #socket = new NetlinkSocket(NETLINK_NETFILTER);
@@ -88,6 +99,8 @@ export class Conntrack {
   /** One list after the other. */
   #queue: Promise<unknown> = Promise.resolve();
   #listingsThisTurn = 0;
+  /** By family and protocol. */
+  readonly #waiting = new Map<string, Listing>();
 
   /** Calls `onConnection` for each connection whose client wanted to go to `address`. */
   to(
@@ -95,26 +108,28 @@ export class Conntrack {
     protocol: Protocol,
     onConnection: (connection: Connection) => void,
   ): Promise<void> {
-    return this.#inTurn(() => this.#list(address, protocol, onConnection));
+    return this.#visit(address, protocol, (connection) => {
+      onConnection(connection);
+      return false;
+    });
   }
 
   /**
    * Ends the connections to `address` that fit, and tells which those were. Leave closed ones to be
    * forgotten: after a busy minute there are thousands of those.
    */
-  end(
+  async end(
     address: string,
     protocol: Protocol,
     fits: (connection: Connection) => boolean,
   ): Promise<readonly Connection[]> {
-    return this.#inTurn(async () => {
-      const found: Connection[] = [];
-      await this.#list(address, protocol, (connection) => {
-        if (fits(connection)) found.push(connection);
-      });
-      await this.#drop(found);
-      return found;
+    const found: Connection[] = [];
+    await this.#visit(address, protocol, (connection) => {
+      if (!fits(connection)) return false;
+      found.push(connection);
+      return true;
     });
+    return found;
   }
 
   /** Ends these, and not what has come in their place since they were listed. */
@@ -146,26 +161,51 @@ export class Conntrack {
     });
   }
 
-  async #list(
-    address: string,
-    protocol: Protocol,
-    onConnection: (connection: Connection) => void,
-  ): Promise<void> {
-    if (this.#listingsThisTurn >= LISTINGS_PER_TURN)
+  #visit(address: string, protocol: Protocol, visitor: Visitor): Promise<void> {
+    const key = `${ipFamily(address)} ${protocol}`;
+    const waiting = this.#waiting.get(key);
+    if (waiting !== undefined && !waiting.visitors.has(address)) {
+      waiting.visitors.set(address, visitor);
+      return waiting.done;
+    }
+    const visitors = new Map([[address, visitor]]);
+    const done = this.#inTurn(async () => {
+      await this.#pace();
+      if (this.#waiting.get(key)?.visitors === visitors) this.#waiting.delete(key);
+      await this.#list(visitors, protocol);
+    });
+    this.#waiting.set(key, { visitors, done });
+    return done;
+  }
+
+  async #pace(): Promise<void> {
+    if (this.#listingsThisTurn >= LISTINGS_PER_TURN) {
       await new Promise((resolve) => setImmediate(resolve));
-    if (this.#listingsThisTurn++ === 0) {
-      setImmediate(() => {
-        this.#listingsThisTurn = 0;
+    }
+    if (this.#listingsThisTurn++ > 0) return;
+    setImmediate(() => {
+      this.#listingsThisTurn = 0;
+    });
+  }
+
+  async #list(visitors: ReadonlyMap<string, Visitor>, protocol: Protocol): Promise<void> {
+    const wanted = PROTOCOL_NUMBERS[protocol];
+    const addresses = [...visitors.keys()];
+    const unwanted: Connection[] = [];
+    const groups = addresses.length > MAX_FILTERED ? [addresses] : addresses.map((it) => [it]);
+    for (const [at, group] of groups.entries()) {
+      if (at > 0) await this.#pace();
+      const listed = new Set(group);
+      const payload = listRequest(group, wanted);
+      const request = { type: IPCTNL_MSG_CT_GET, payload, what: 'list the connections of a VIP' };
+      await this.#socket.dumpInTurns(request, (message) => {
+        const connection = decodeConnection(message.payload, wanted);
+        // Kernels before 5.8 ignore the filter.
+        if (connection === null || !listed.has(connection.to.address)) return;
+        if (visitors.get(connection.to.address)?.(connection) === true) unwanted.push(connection);
       });
     }
-    const wanted = PROTOCOL_NUMBERS[protocol];
-    const payload = listRequest(address, wanted);
-    const request = { type: IPCTNL_MSG_CT_GET, payload, what: 'list the connections of a VIP' };
-    await this.#socket.dumpInTurns(request, (message) => {
-      const connection = decodeConnection(message.payload, wanted);
-      // Kernels before 5.8 list everything.
-      if (connection?.to.address === address) onConnection(connection);
-    });
+    await this.#drop(unwanted);
   }
 
   #inTurn<T>(action: () => Promise<T>): Promise<T> {
@@ -175,12 +215,13 @@ export class Conntrack {
   }
 }
 
-function listRequest(address: string, protocol: number): Buffer {
+/** The kernel can filter for one address only. */
+function listRequest([address = '', ...others]: readonly string[], protocol: number): Buffer {
   const bytes = parseIp(address) ?? new Uint8Array(4);
   const isV4 = bytes.length === 4;
   const flags = Buffer.alloc(4);
   // With an IPv6 address, kernels up to 6.18 at least list everything but what was asked for.
-  flags.writeUInt32LE(isV4 ? FILTER_IP_DST | FILTER_PROTO_NUM : FILTER_PROTO_NUM);
+  flags.writeUInt32LE(FILTER_PROTO_NUM | (isV4 && others.length === 0 ? FILTER_IP_DST : 0));
   return Buffer.concat([
     header(isV4 ? AF_INET : AF_INET6),
     nested(

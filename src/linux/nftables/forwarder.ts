@@ -77,6 +77,8 @@ export class NftForwarder implements Forwarder {
   #queue: Promise<unknown> = Promise.resolve();
   /** What was last listed; null where that may be outdated. */
   #listed: Listed | null = null;
+  /** Kept for one tick, in which a whole batch of VIPs is handled. */
+  #localAddresses = new Set<string>();
 
   constructor(slots: SlotsOf, log: Logger, table = forwardTable) {
     this.#slots = slots;
@@ -143,8 +145,9 @@ export class NftForwarder implements Forwarder {
 
   async receive(address: string): Promise<number> {
     let unmanaged = 0;
-    if (!this.#isHere(address)) return unmanaged;
-    for (const [protocol, ports] of this.#portsOf(address)) {
+    const protocols = this.#portsOf(address);
+    if (protocols.size === 0 || !this.#isHere(address)) return unmanaged;
+    for (const [protocol, ports] of protocols) {
       const plans = this.#plans.filter((plan) => plan.protocol === protocol);
       const backends = plans.flatMap((plan) => (plan.address === address ? plan.backends : []));
       const isUnmanaged = ({ to, answers, isAnswered }: Connection): boolean => {
@@ -194,16 +197,17 @@ export class NftForwarder implements Forwarder {
   /** Open connections of each frontend to each backend, by {@link keyOf}. */
   async #open(plans: readonly ForwardPlan[]): Promise<ReadonlyMap<string, number>> {
     const open = new Map<string, number>();
-    for (const address of new Set(plans.map((plan) => plan.address))) {
-      for (const protocol of this.#portsOf(address).keys()) {
-        await this.#conntrack.to(address, protocol, (connection) => {
-          if (connection.state !== 'open') return;
-          const { to, answers } = connection;
+    const targets = new Map(plans.map((plan) => [`${plan.address} ${plan.protocol}`, plan]));
+    // Requested together, so that they can share a dump.
+    await Promise.all(
+      [...targets.values()].map(({ address, protocol }) =>
+        this.#conntrack.to(address, protocol, ({ to, answers, state }) => {
+          if (state !== 'open') return;
           const key = keyOf({ address, protocol, port: to.port }, answers);
           open.set(key, (open.get(key) ?? 0) + 1);
-        });
-      }
-    }
+        }),
+      ),
+    );
     return open;
   }
 
@@ -272,7 +276,10 @@ export class NftForwarder implements Forwarder {
   }
 
   #isHere(address: string): boolean {
-    return listAddresses(this.#route).some((row) => row.address === address);
+    if (this.#localAddresses.has(address)) return true;
+    this.#localAddresses = new Set(listAddresses(this.#route).map((row) => row.address));
+    process.nextTick(() => this.#localAddresses.clear());
+    return this.#localAddresses.has(address);
   }
 
   #portsOf(address: string): ReadonlyMap<Protocol, ReadonlySet<number>> {
