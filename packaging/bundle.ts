@@ -49,6 +49,7 @@ const program = {
   bgp: 'src/bgp/main.ts',
   issuer: 'src/pki/issuer-main.ts',
   routes: 'src/route-process/main.ts',
+  lan: 'src/lan/main.ts',
   local: 'src/local/main.ts',
   install: 'packaging/host/install.ts',
   uninstall: 'packaging/host/uninstall.ts',

@@ -29,6 +29,7 @@ import { Copies } from './agent/identity/copies.ts';
 import { DuplicateWatch } from './agent/identity/duplicate-watch.ts';
 import { checkIdentity } from './agent/identity/identity.ts';
 import { Kubernetes } from './agent/kubernetes/kubernetes.ts';
+import { Lan } from './agent/lan/lan.ts';
 import { watchLoop } from './agent/loop-watch.ts';
 import { Monitors } from './agent/monitors.ts';
 import { OldElection } from './agent/old-election.ts';
@@ -199,6 +200,7 @@ class Agent {
   readonly #rpc: Rpc;
   readonly #credentials: Credentials;
   readonly #kubernetes: Kubernetes;
+  readonly #lan: Lan;
   readonly #reporter: SelfReporter;
   readonly #http: HttpServer;
   readonly #sources: FactSources;
@@ -260,7 +262,9 @@ class Agent {
     this.#unreachableMembers = this.#newUnreachableMembers();
     this.#oldElection = this.#newOldElection();
     this.#credentials = this.#newCredentials();
+    this.#lan = new Lan({ clock, log, config, node: this.#node, ipOf: this.#addresses.ipOf });
     this.#kubernetes = new Kubernetes({
+      lan: this.#lan,
       clock,
       log,
       folder: parts.paths.pki,
@@ -416,6 +420,7 @@ class Agent {
     });
     this.#credentials.start();
     this.#kubernetes.start();
+    this.#lan.start();
     this.#reporter.start();
     this.#reachability.start();
     this.#duplicateWatch.start();
@@ -446,6 +451,7 @@ class Agent {
     this.#oldElection.stop();
     this.#credentials.stop();
     this.#kubernetes.stop();
+    this.#lan.stop();
     this.#member.stopLooking();
     await attempt(log, 'routing', () => this.#routing.leave());
     await attempt(log, 'grants', () => this.#member.grants.leave());
@@ -596,6 +602,7 @@ class Agent {
         ...this.#monitors.flapping.alarms(),
         ...this.#credentials.alarms(),
         ...this.#kubernetes.alarms(),
+        ...this.#lan.alarms(),
         ...this.#certificateAlarms.list({
           members: this.#node.view().state.members,
           wallNowMs: clock.wallNow(),

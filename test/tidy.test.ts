@@ -78,6 +78,7 @@ test('every source file is reached from an entry point or a test', () => {
     'src/kubernetes/main.ts',
     'src/route-process/main.ts',
     'src/bgp/main.ts',
+    'src/lan/main.ts',
     'src/local/main.ts',
     'src/pki/issuer-main.ts',
     ...entries,

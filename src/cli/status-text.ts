@@ -2,6 +2,7 @@
  * Renders the status document for a terminal: the verdict on one short line, each warning once
  * below it, then the details. Pure.
  */
+
 import type {
   FrontendStatus,
   MemberStatus,
@@ -15,6 +16,7 @@ import {
   verdictWord,
 } from '../cluster/status/words.ts';
 import { bgpSummary } from './bgp-text.ts';
+import { lanSections } from './lan-text.ts';
 import { servicesText } from './services-text.ts';
 import { count, shortTime, span, table } from './table.ts';
 
@@ -36,6 +38,7 @@ export function statusText(document: StatusDocument, wallNowMs: number): string 
     frontendsText(document.frontends),
     document.services === undefined ? '' : servicesText(document.services),
     document.bgp === undefined ? '' : bgpSummary(document.bgp),
+    ...lanSections(document),
     transitionsText(document),
   ];
   return sections.filter((section) => section !== '').join('\n');

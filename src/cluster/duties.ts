@@ -17,6 +17,7 @@ import {
 import { impaired } from './membership/promotion.ts';
 import type { ClusterNode } from './node/node.ts';
 import type { LeaseSink } from './ports.ts';
+import { unleasedVips } from './state/lan.ts';
 import type { ClusterState } from './state/state.ts';
 import type { ClusterView } from './view.ts';
 
@@ -112,6 +113,7 @@ function affectsDuties(before: ClusterState, after: ClusterState): boolean {
   return (
     before.spec !== after.spec ||
     before.members !== after.members ||
+    (before.lan !== after.lan && unleasedVips(before).join() !== unleasedVips(after).join()) ||
     before.kubernetes?.apiServers !== after.kubernetes?.apiServers
   );
 }

@@ -131,6 +131,19 @@ export const kinds: Readonly<Record<string, Kind>> = {
   'bgp.agent-stalled': own(({ member, facts }) => {
     return `the agent of ${member} stalled for ${facts.forMs} ms, so its BGP routes were withdrawn`;
   }),
+  'dhcp.leased': own(({ facts }) => `${facts.server} leased ${facts.ip} to ${facts.client}`),
+  'dhcp.failed': own(({ facts }) => `DHCP failed for ${facts.client}: ${facts.reason}`),
+  'dhcp.lost': own(({ facts }) => `withdrew ${facts.ip} of ${facts.client}: ${facts.reason}`),
+  'dhcp.released': own(({ facts }) => `released the DHCP lease of ${facts.ip} (${facts.client})`),
+  'upnp.mapped': own(
+    ({ facts }) => `${facts.gateway} forwards to ${facts.target} (${facts.service})`,
+  ),
+  'upnp.failed': own(
+    ({ facts }) => `UPnP failed for ${facts.target} (${facts.service}): ${facts.reason}`,
+  ),
+  'upnp.unmapped': own(
+    ({ facts }) => `removed the port mapping to ${facts.target} (${facts.service})`,
+  ),
   'backend.up': noticed(['frontend', 'backend'], backendIs('up')),
   'backend.degraded': noticed(['frontend', 'backend'], backendIs('degraded')),
   'backend.down': noticed(['frontend', 'backend'], backendIs('down')),

@@ -7,7 +7,10 @@
 import { type IpFamily, ipFamily } from '../base/ip.ts';
 import { poolAddresses, poolContains } from '../cluster/spec/pools.ts';
 import type { PoolSpec } from '../cluster/spec/spec.ts';
+import type { DhcpRequest } from '../cluster/state/lan.ts';
 import { type Allocation, maxAllocations, type ServicePort } from '../cluster/state/services.ts';
+import { DhcpPools, type DhcpProblem } from './dhcp-pools.ts';
+import type { LanView } from './protocol.ts';
 import { maxPortsPerAddress, type Service } from './service.ts';
 import { nonMember } from './topology.ts';
 
@@ -18,6 +21,7 @@ export interface AllocatorInput {
   readonly pools: readonly PoolSpec[];
   /** Addresses that are never handed out. */
   readonly reserved: ReadonlySet<string>;
+  readonly lan?: LanView | undefined;
   readonly membersWithEndpoint: (service: Service, address: string) => readonly string[];
 }
 
@@ -28,6 +32,8 @@ export interface Problem {
     | 'AddressConflict'
     | 'NoPool'
     | 'PoolExhausted'
+    | DhcpProblem['reason']
+    | 'UpnpFailed'
     | 'NoLocalEndpoint';
   readonly message: string;
 }
@@ -42,6 +48,8 @@ export interface Plan {
   readonly allocations: ReadonlyMap<string, Allocation>;
   /** One for each Service that Holdfast manages. */
   readonly outcomes: readonly Outcome[];
+  /** The DHCP leases that are in use or awaited. */
+  readonly leases: readonly DhcpRequest[];
 }
 
 interface Claim {
@@ -61,12 +69,16 @@ class Allocator {
   readonly #users = new Map<string, readonly Service[]>();
   /** In the status of a Service of another load balancer. */
   readonly #foreign = new Set<string>();
-  /** In the status of any Service, so kube-proxy still forwards them. */
+  readonly #dhcp: DhcpPools;
+  /** kube-proxy or a UPnP gateway still forwards them. */
   readonly #published = new Set<string>();
   readonly #cursors = new Map<string, { rest: Iterator<string>; address: string | undefined }>();
 
   constructor(input: AllocatorInput) {
     this.#input = input;
+    const { clusterId = '', leases = [], mappings = [] } = input.lan ?? {};
+    this.#dhcp = new DhcpPools(clusterId, leases, (address) => this.#users.has(address));
+    for (const { address } of mappings) this.#published.add(address);
     for (const service of input.services.toSorted(byAge)) {
       for (const address of service.ingress) this.#published.add(address);
       if (service.isManaged)
@@ -84,7 +96,11 @@ class Allocator {
     const allocations = new Map<string, Allocation>();
     for (const [address, users] of this.#users)
       allocations.set(address, this.#allocation(address, users));
-    return { allocations, outcomes: claims.map((claim) => outcomeOf(claim, allocations)) };
+    return {
+      allocations,
+      outcomes: claims.map((claim) => outcomeOf(claim, allocations)),
+      leases: this.#dhcp.requests(this.#input.pools),
+    };
   }
 
   /** If an edit makes Services unable to share an address, the edited one loses it. */
@@ -139,6 +155,7 @@ class Allocator {
     const { invalid, ingress, wroteIngress, requested, pool } = service;
     if (invalid !== null) return { reason: 'InvalidRequest', message: invalid };
     if (held.size > 0 || wroteIngress || requested.length > 0 || pool !== '') return null;
+    if (service.wantsDhcp) return null;
     // Clients know the address that another load balancer assigned, so it is not replaced unasked.
     const [address] = ingress;
     if (address === undefined || ingress.some((each) => this.#users.has(each))) return null;
@@ -151,18 +168,28 @@ class Allocator {
     if (requested !== undefined) {
       return requested === current ? requested : (this.#refusal(service, requested) ?? requested);
     }
+    const needsDhcp = family === 4 && service.wantsDhcp === true;
     if (
       current !== undefined &&
+      (!needsDhcp || this.#poolOf(current)?.dhcp) &&
       (service.pool === '' || service.pool === this.#poolOf(current)?.name)
     )
       return current;
     const pools = this.#input.pools
-      .filter((pool) => (service.pool === '' ? pool.autoAssign : pool.name === service.pool))
-      .filter((pool) => mayUse(service, pool) && !poolAddresses(pool, family).next().done)
+      .filter((pool) =>
+        service.pool === '' ? pool.autoAssign || needsDhcp : pool.name === service.pool,
+      )
+      .filter((pool) => mayUse(service, pool))
+      .filter((pool) =>
+        pool.dhcp ? family === 4 : !needsDhcp && !poolAddresses(pool, family).next().done,
+      )
       .sort((a, b) => Number(a.namespaces.length === 0) - Number(b.namespaces.length === 0));
     for (const pool of pools) {
       const address = this.#shareable(service, pool, family) ?? this.#firstFree(pool, family);
       if (address !== undefined) return address;
+      if (!pool.dhcp) continue;
+      const leased = this.#dhcp.addressFor(service, pool);
+      return typeof leased === 'string' ? (this.#refusal(service, leased) ?? leased) : leased;
     }
     if (pools.length > 0) {
       const names = pools.map(({ name }) => name).join(', ');
@@ -170,7 +197,8 @@ class Allocator {
       return { reason: 'PoolExhausted', message };
     }
     const which = service.pool === '' ? 'no pool' : `no pool named "${service.pool}"`;
-    const message = `${which} has IPv${family} addresses for the namespace ${service.namespace}`;
+    const kind = needsDhcp ? 'DHCP' : `IPv${family}`;
+    const message = `${which} has ${kind} addresses for the namespace ${service.namespace}`;
     return { reason: 'NoPool', message: `${message}; see \`holdfast pool list\`` };
   }
 
@@ -178,7 +206,7 @@ class Allocator {
     if (service.sharingKey === '') return undefined;
     for (const [address, [user]] of this.#users) {
       if (user?.sharingKey !== service.sharingKey || ipFamily(address) !== family) continue;
-      if (poolContains(pool, address) && this.#sharingProblem(service, address) === null)
+      if (this.#contains(pool, address) && this.#sharingProblem(service, address) === null)
         return address;
     }
     return undefined;
@@ -254,7 +282,11 @@ class Allocator {
   }
 
   #poolOf(address: string): PoolSpec | undefined {
-    return this.#input.pools.find((pool) => poolContains(pool, address));
+    return this.#input.pools.find((pool) => this.#contains(pool, address));
+  }
+
+  #contains(pool: PoolSpec, address: string): boolean {
+    return pool.dhcp ? this.#dhcp.contains(pool, address) : poolContains(pool, address);
   }
 
   #allocation(address: string, users: readonly Service[]): Allocation {

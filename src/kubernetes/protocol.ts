@@ -1,8 +1,11 @@
 /** Messages between the leader's agent and its controller process. */
+
 import type { ControllerReport } from '../cluster/kubernetes.ts';
 import type { PoolSpec } from '../cluster/spec/spec.ts';
 import type { Discovery, KubernetesConnection } from '../cluster/state/kubernetes.ts';
+import type { LanRequests, PortMapping } from '../cluster/state/lan.ts';
 import type { Allocation, SetAllocations } from '../cluster/state/services.ts';
+import type { KnownLease } from './dhcp-pools.ts';
 
 export interface MemberHost {
   readonly id: string;
@@ -10,6 +13,14 @@ export interface MemberHost {
   readonly address: string;
   /** Its API server is a backend without discovery. */
   readonly isBackend: boolean;
+}
+
+export interface LanView {
+  readonly clusterId: string;
+  readonly leases: readonly KnownLease[];
+  readonly mappings: readonly PortMapping[];
+  /** What the controller last requested. */
+  readonly requests: LanRequests | null;
 }
 
 export interface ControllerConfig {
@@ -24,10 +35,13 @@ export interface ControllerConfig {
   readonly backends: readonly string[];
   readonly excludedIds: readonly string[];
   readonly nodeIds: readonly string[];
+  /** Absent unless DHCP or UPnP is used. */
+  readonly lan?: LanView | undefined;
 }
 
 export type Change =
   | SetAllocations
+  | { readonly type: 'lan-requests'; readonly requests: LanRequests }
   | { readonly type: 'discovery'; readonly discovery: Discovery }
   | { readonly type: 'token'; readonly token: string };
 

@@ -82,7 +82,8 @@ export class Publisher {
     const { reason, message } = problem;
     if (progress.warning?.message === message && now < progress.warning.at + repeatWarningMs)
       return null;
-    return this.#event(service, 'Warning', reason, message).then(() => {
+    const type = reason === 'DhcpPending' ? 'Normal' : 'Warning';
+    return this.#event(service, type, reason, message).then(() => {
       progress.warning = { message, at: now };
     });
   }

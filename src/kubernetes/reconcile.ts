@@ -1,7 +1,9 @@
 /** Compares Kubernetes with the replicated state and lists the changes to commit. Pure. */
+
 import { isDeepStrictEqual } from 'node:util';
 import type { Allocation } from '../cluster/state/services.ts';
 import { allocate, type Outcome } from './allocator.ts';
+import { planMappings } from './port-mappings.ts';
 import type { Change, ControllerConfig } from './protocol.ts';
 import type { Service } from './service.ts';
 import { type KubeNode, type Slice, Topology } from './topology.ts';
@@ -34,6 +36,7 @@ export function reconcile(
     services,
     allocations,
     pools: config.pools,
+    lan: config.lan,
     reserved: new Set([
       ...config.vips,
       ...config.backends,
@@ -65,5 +68,9 @@ export function reconcile(
   }
   if (!isDeepStrictEqual(discovery, { apiServers, nonMemberNodes }))
     changes.push({ type: 'discovery', discovery });
-  return { changes, outcomes: plan.outcomes };
+  const { mappings, outcomes } = planMappings(plan, config.pools, config.lan?.mappings ?? []);
+  const requests = { leases: plan.leases, mappings };
+  if (config.lan !== undefined && !isDeepStrictEqual(requests, config.lan.requests))
+    changes.push({ type: 'lan-requests', requests });
+  return { changes, outcomes };
 }

@@ -10,6 +10,9 @@ const metalLb = (name: string): string[] => [`metallb.io/${name}`, `metallb.univ
 const addressAnnotations = ['holdfast/addresses', kubeVipAddresses, ...metalLb('loadBalancerIPs')];
 const poolAnnotations = ['holdfast/pool', ...metalLb('address-pool')];
 const sharingAnnotations = ['holdfast/sharing-key', ...metalLb('allow-shared-ip')];
+const upnpAnnotations = ['holdfast/upnp', 'kube-vip.io/forwardUPNP'];
+/** As in kube-vip, requesting this address requests one from DHCP. */
+const dhcpAddress = '0.0.0.0';
 
 const maxAnnotationChars = 253;
 export const maxPortsPerAddress = 1_024;
@@ -24,6 +27,11 @@ export interface Service extends ServiceUse {
   readonly families: readonly IpFamily[];
   readonly needsAllFamilies: boolean;
   readonly requested: readonly string[];
+  /** Its IPv4 address must come from a DHCP pool. */
+  readonly wantsDhcp?: boolean;
+  /** The MAC under which kube-vip leased its address. */
+  readonly dhcpMac?: string;
+  readonly wantsUpnp?: boolean;
   /** Empty for any. */
   readonly pool: string;
   readonly sharingKey: string;
@@ -55,10 +63,15 @@ export function summarizeService(
   const families = (spec.ipFamilies ?? ['IPv4']).map((family) => (family === 'IPv6' ? 6 : 4));
   const requested = parseAddresses(read(addressAnnotations) || spec.loadBalancerIP, families);
   if (typeof requested === 'string') errors.push(requested);
+  const addresses = typeof requested === 'string' ? [] : requested;
+  const wantsDhcp = addresses.includes(dhcpAddress);
+  const dhcpMac = read(['kube-vip.io/hwaddr']).toLowerCase();
+  const wantsUpnp = read(upnpAnnotations).toLowerCase() === 'true';
   const pool = read(poolAnnotations);
   // kube-vip has no sharing key: its Services share an address by requesting the same one.
   const sharingKey =
-    read(sharingAnnotations) || (annotations[kubeVipAddresses] ? `kube-vip/${namespace}` : '');
+    read(sharingAnnotations) ||
+    (annotations[kubeVipAddresses] && !wantsDhcp ? `kube-vip/${namespace}` : '');
   const { ports = [], loadBalancerClass } = spec;
   if (ports.length > maxPortsPerAddress)
     errors.push(`an address has at most ${maxPortsPerAddress} ports`);
@@ -79,7 +92,10 @@ export function summarizeService(
       .map(({ protocol = 'TCP', port }) => ({ protocol: protocol.toLowerCase(), port })),
     families,
     needsAllFamilies: spec.ipFamilyPolicy !== 'PreferDualStack',
-    requested: typeof requested === 'string' ? [] : requested,
+    requested: addresses.filter((address) => address !== dhcpAddress),
+    wantsDhcp,
+    ...(/^([0-9a-f]{2}:){5}[0-9a-f]{2}$/.test(dhcpMac) && { dhcpMac }),
+    wantsUpnp,
     pool,
     sharingKey,
     localPods: spec.externalTrafficPolicy === 'Local' ? pods : null,

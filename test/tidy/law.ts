@@ -121,6 +121,7 @@ export const law: readonly Room[] = [
       'base',
       'type cluster',
       'cluster/spec/pools.ts',
+      'cluster/state/lan.ts',
       'cluster/state/services.ts',
       'type @kubernetes/client-node',
       '@kubernetes/client-node/dist/config.js',
@@ -151,6 +152,30 @@ export const law: readonly Room[] = [
     room: 'cli/migrate/kubernetes',
     may: ['kubernetes', 'type @kubernetes/client-node', 'node:dns/promises'],
     why: 'inspects the cluster with the client and the allocator that the controller uses',
+  },
+  {
+    room: 'lan',
+    may: [
+      'base',
+      'type cluster',
+      'cluster/spec/pools.ts',
+      'cluster/spec/vip-address.ts',
+      'cluster/state/lan.ts',
+      'type vip',
+      'vip/placement.ts',
+      '@rgrove/parse-xml',
+      'node:crypto',
+      'node:dgram',
+      'node:events',
+      'node:http',
+      'node:util',
+    ],
+    why: 'parses what DHCP servers and gateways send, outside the process that holds the VIP',
+  },
+  {
+    room: 'lan/main.ts',
+    may: ['linux', 'node:fs/promises'],
+    why: 'the composition root of that process',
   },
   { room: 'vip', may: ['base'], why: 'usable with any owner of leadership, testable without root' },
   {
@@ -197,6 +222,7 @@ export const law: readonly Room[] = [
     may: [
       'base',
       'type vip',
+      'type lan',
       'type lb',
       'type migration',
       'type bgp',
@@ -258,7 +284,7 @@ export const law: readonly Room[] = [
   },
   {
     room: 'cli/prepare',
-    may: ['storage', 'linux', 'vip', 'node:tls', 'rpc/bootstrap'],
+    may: ['lan', 'storage', 'linux', 'vip', 'node:tls', 'rpc/bootstrap'],
     why: 'init and join look at this host and its wire, and make the data directory',
   },
   {
@@ -357,6 +383,7 @@ export const bannedInSources: readonly Banned[] = [
     except: [
       'main.ts',
       'proxy-process/main.ts',
+      'lan/main.ts',
       'route-process/main.ts',
       'kubernetes/main.ts',
       'bgp/main.ts',

@@ -1,4 +1,5 @@
 /** The agent's side of the Kubernetes connection: its operations, and the leader's controller. */
+
 import { randomUUID } from 'node:crypto';
 import type { Timer } from '../../base/clock.ts';
 import { OperatingError } from '../../base/errors.ts';
@@ -16,6 +17,7 @@ import type { KubernetesConnection } from '../../cluster/state/kubernetes.ts';
 import { noServices } from '../../cluster/state/services.ts';
 import { memberById } from '../../cluster/state/state.ts';
 import { type Change, type ControllerConfig, startingReport } from '../../kubernetes/protocol.ts';
+import type { Lan } from '../lan/lan.ts';
 import { ControllerProcess } from './controller-process.ts';
 import { hashToken, TokenStore, type TokenStoreDeps } from './token-store.ts';
 
@@ -24,6 +26,7 @@ const noToken = 'the leader has no token; start the other voters, or connect aga
 
 export interface KubernetesDeps extends TokenStoreDeps {
   readonly node: Pick<ClusterNode, 'view' | 'onView' | 'propose'>;
+  readonly lan?: Pick<Lan, 'view' | 'request'>;
   /** Resolves a member's DNS name from the cache. */
   readonly ipOf: (host: string) => string | null;
 }
@@ -202,6 +205,7 @@ export class Kubernetes implements KubernetesOperations {
       backends: [...backends].map(resolve),
       excludedIds: state.services?.excludedIds ?? [],
       nodeIds: state.services?.nodeIds ?? [],
+      lan: this.#deps.lan?.view(),
     };
   }
 
@@ -211,6 +215,7 @@ export class Kubernetes implements KubernetesOperations {
     if (kubernetes === undefined || tenure !== this.#tenure())
       throw new Error('the controller was replaced');
     if (change.type === 'set-allocations') await node.propose(change);
+    else if (change.type === 'lan-requests') this.#deps.lan?.request(change.requests);
     else if (change.type === 'discovery')
       await this.#propose({ ...kubernetes, ...change.discovery }, kubernetes.id);
     else {

@@ -9,6 +9,7 @@ import type { Logger } from '../../base/log.ts';
 import { eligibilityOf, type VipDuty } from '../../cluster/assign.ts';
 import type { VipHolder } from '../../cluster/duties.ts';
 import type { VipSpec } from '../../cluster/spec/spec.ts';
+import { unleasedVips } from '../../cluster/state/lan.ts';
 import type { ClusterState } from '../../cluster/state/state.ts';
 import { agentMarginMs } from '../../cluster/timing/timing.ts';
 import type { ClusterView } from '../../cluster/view.ts';
@@ -319,7 +320,8 @@ function carriedOf(placed: readonly PlacedVip[]): readonly VipPlacement[] {
   );
 }
 
-/** Without those that another tool has: whatever this host's own file says of interfaces. */
-function wantedIn({ spec }: ClusterState): readonly VipSpec[] {
-  return spec.vips.filter((vip) => vip.interface !== nowhere);
+/** Omits the VIPs that another tool holds or that lack their DHCP lease. */
+function wantedIn(state: ClusterState): readonly VipSpec[] {
+  const unleased = new Set(unleasedVips(state));
+  return state.spec.vips.filter((vip) => vip.interface !== nowhere && !unleased.has(vip.address));
 }

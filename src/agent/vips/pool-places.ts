@@ -6,6 +6,7 @@ import { announcementOf } from '../../cluster/spec/routing.ts';
 import type { PoolSpec } from '../../cluster/spec/spec.ts';
 import type { ClusterState } from '../../cluster/state/state.ts';
 import type { AgentConfig } from '../../config/agent-config.ts';
+import { findLink } from '../../lan/links.ts';
 import type { Link } from '../../vip/ports.ts';
 import type { VipRouting } from '../routing/routing.ts';
 import { type PlacedVip, placeVips } from './placement.ts';
@@ -50,6 +51,9 @@ export class PoolPlaces {
       if (problem != null) this.refusedPools.set(name, problem);
     }
     const selected = new Set(placed.map((vip) => vip.interface));
+    for (const { dhcp, interface: wanted } of this.#pools.values()) {
+      if (dhcp) selected.add(findLink(links, config.interface ?? wanted ?? '', '')?.name ?? null);
+    }
     this.links = links
       .filter(
         ({ name, addresses, isUplink }) => isUplink || selected.has(name) || addresses.length > 0,

@@ -2,9 +2,11 @@
  * The document that `status -o json` prints. Scripts depend on it: fields are added, never renamed;
  * what this node cannot know is null, never false. Times are RFC 3339 in UTC.
  */
-import type { BgpSessionStatus } from '../../bgp/ports.ts';
 
-export interface StatusDocument {
+import type { BgpSessionStatus } from '../../bgp/ports.ts';
+import type { LanStatus } from './lan.ts';
+
+export interface StatusDocument extends LanStatus {
   readonly apiVersion: 'holdfast/v1';
   readonly view: {
     /** `local`: this node's view. `linearizable`: confirmed by the quorum. `offline`: no agent. */
@@ -160,6 +162,8 @@ export interface ServicesStatus {
     readonly addresses: readonly string[];
     /** Addresses that can be allocated automatically; capped at 2^53 - 1. */
     readonly size: number;
+    /** A DHCP pool, whose `size` is the limit of leases. */
+    readonly dhcp?: true;
     readonly allocated: number;
   }[];
   /** The member with the most VIPs first. */

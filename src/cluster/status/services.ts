@@ -1,6 +1,8 @@
 /** Services, pools and holders for the status document. Pure, and linear in the number of VIPs. */
+
 import { abridged, count } from '../../base/words.ts';
 import { poolSize } from '../spec/pools.ts';
+import { maxDhcpLeases } from '../state/lan.ts';
 import { type Allocation, noServices } from '../state/services.ts';
 import type { ServicesStatus, ServiceVipStatus } from './document.ts';
 import type { StatusFacts } from './facts.ts';
@@ -30,7 +32,8 @@ export function servicesStatus(facts: Facts): ServicesStatus | undefined {
     pools: (spec.pools ?? []).map((pool) => ({
       name: pool.name,
       addresses: pool.addresses,
-      size: poolSize(pool),
+      size: pool.dhcp ? maxDhcpLeases : poolSize(pool),
+      ...(pool.dhcp && { dhcp: pool.dhcp }),
       allocated: allocated.get(pool.name) ?? 0,
     })),
     holders: [...tally(served.map(({ holding }) => holding.holder ?? ''))]

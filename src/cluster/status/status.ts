@@ -2,11 +2,13 @@
  * Facts → the status document. Pure. It judges with what this node knows, and says null where it
  * does not know.
  */
+
 import { nowhere } from '../../base/interface-selector.ts';
 import type { PeerStatus } from '../../raft/rawnode.ts';
 import { eligibilityOf } from '../assign.ts';
 import { isoTime } from '../spec/duration.ts';
 import type { FrontendSpec } from '../spec/spec.ts';
+import { unleasedVips } from '../state/lan.ts';
 import { votes } from '../state/roles.ts';
 import { type ClusterState, type Member, memberById } from '../state/state.ts';
 import type { TimingView } from '../timing/choice.ts';
@@ -21,6 +23,7 @@ import type {
   VipStatus,
 } from './document.ts';
 import type { StatusFacts } from './facts.ts';
+import { lanStatus } from './lan.ts';
 import type { LocalFacts } from './local-facts.ts';
 import { observersOf } from './observed-by.ts';
 import { servicesStatus } from './services.ts';
@@ -64,12 +67,19 @@ export function buildStatus(facts: StatusFacts): StatusDocument {
       guards: local.guards ?? [],
     },
     members,
-    vips: vipStatuses(facts),
+    vips: markUnleased(state, vipStatuses(facts)),
     frontends: frontendStatuses(state.spec.frontends, local),
     ...(services && { services }),
+    ...lanStatus(state),
     ...(bgp && { bgp }),
     transitions: transitionStatuses(facts),
   };
+}
+
+function markUnleased(state: ClusterState, vips: readonly VipStatus[]): VipStatus[] {
+  const unleased = new Set(unleasedVips(state));
+  const down = { holder: null, since: null, reason: 'no DHCP lease' };
+  return vips.map((vip) => (unleased.has(vip.address) ? { ...vip, ...down } : vip));
 }
 
 function nameOf(state: ClusterState, id: string | null): string | null {

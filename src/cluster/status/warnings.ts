@@ -3,6 +3,7 @@
 import { abridged } from '../../base/words.ts';
 import { isKubernetesApi } from '../spec/defaults.ts';
 import { isoTime } from '../spec/duration.ts';
+import { unleasedVips } from '../state/lan.ts';
 import { isSpeaker, votes, withoutSpeakers } from '../state/roles.ts';
 import { memberById } from '../state/state.ts';
 import type { ClusterView } from '../view.ts';
@@ -10,6 +11,7 @@ import { bgpFaults, bgpStatus } from './bgp.ts';
 import { dataPathFaults } from './counts.ts';
 import type { MemberStatus, ServicesStatus, StatusDocument } from './document.ts';
 import type { StatusFacts } from './facts.ts';
+import { lanFaults } from './lan.ts';
 import type { LocalBackend } from './local-facts.ts';
 import { currentObservations } from './observed-by.ts';
 import { serviceAdvice, serviceFaults } from './services.ts';
@@ -49,6 +51,7 @@ export function statusWarnings(
     return { verdict: 'unknown', waitingFor: null, warnings };
   }
   const faults = [
+    ...lanFaults(view.state),
     ...unreachableMembers(withoutSpeakers(members)),
     ...backendFaults(facts),
     ...degradedBackends(facts),
@@ -77,7 +80,8 @@ export function statusWarnings(
     const warnings = [noQuorumSentence(members), ...faults, ...way, ...advice];
     return { verdict: 'down', waitingFor, warnings };
   }
-  const verdict = faults.length > 0 ? 'degraded' : 'healthy';
+  const verdict =
+    unleasedVips(view.state).length > 0 ? 'down' : faults.length > 0 ? 'degraded' : 'healthy';
   return { verdict, waitingFor, warnings: [...faults, ...next, ...advice] };
 }
 

@@ -35,8 +35,8 @@ export function servicesSummary(services: ServicesStatus): readonly string[] {
   const pools = services.pools
     .toSorted((a, b) => b.allocated * a.size - a.allocated * b.size)
     .map(
-      ({ name, allocated, size }) =>
-        `${name} (${allocated}${size < 1e6 ? ` of ${size}` : ''} used)`,
+      ({ name, allocated, size, dhcp }) =>
+        `${name} (${allocated}${size < 1e6 && !dhcp ? ` of ${size}` : ''} used)`,
     );
   const holders = services.holders.map(({ name, vips }) => `${name} (${vips})`);
   const totals = `${count(services.count, 'Service')} on ${count(services.vipCount, 'VIP')}`;

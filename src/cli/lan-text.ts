@@ -1,0 +1,37 @@
+/** Renders DHCP leases and UPnP port mappings for a terminal. Pure. */
+import type { LanStatus } from '../cluster/status/lan.ts';
+import { shortTime, table } from './table.ts';
+
+const maxRows = 10;
+
+export function lanSections({ dhcpLeases = [], portMappings = [] }: LanStatus): string[] {
+  return [
+    section(
+      ['dhcp lease', 'state', 'server', 'expires', 'client id'],
+      dhcpLeases.map(({ address, state, server, expires, clientId }) => [
+        address ?? '',
+        state,
+        server ?? '',
+        shortTime(expires ?? ''),
+        clientId,
+      ]),
+    ),
+    section(
+      ['upnp port', 'state', 'external address', 'gateway', 'service'],
+      portMappings.map(({ port, state, externalAddress, gateway, service }) => [
+        port,
+        state,
+        externalAddress ?? '',
+        gateway ?? '',
+        service,
+      ]),
+    ),
+  ];
+}
+
+function section(header: readonly string[], rows: readonly (readonly string[])[]): string {
+  if (rows.length === 0) return '';
+  const omitted = rows.length - maxRows;
+  const more = omitted > 0 ? `… and ${omitted} more: \`holdfast status -o json\`\n` : '';
+  return table(header, rows.slice(0, maxRows)) + more;
+}

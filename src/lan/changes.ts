@@ -1,0 +1,26 @@
+/** The next command that brings the replicated state closer to the LAN client's records. Pure. */
+import { isDeepStrictEqual } from 'node:util';
+import { type LanState, leaseKey, mappingKey, type SetLan } from '../cluster/state/lan.ts';
+
+export function nextChange(committed: LanState, actual: LanState): SetLan | null {
+  const [leases, removedLeases] = difference(committed.leases, actual.leases, leaseKey);
+  const [mappings, removedMappings] = difference(committed.mappings, actual.mappings, mappingKey);
+  const lists = { leases, removedLeases, mappings, removedMappings };
+  return Object.values(lists).some(({ length }) => length > 0)
+    ? { type: 'set-lan', ...lists }
+    : null;
+}
+
+/** The agent handles each command in one turn of the thread that renews the Raft lease. */
+const maxRecords = 64;
+
+function difference<T>(
+  before: readonly T[],
+  after: readonly T[],
+  keyOf: (record: T) => string,
+): [put: T[], removed: string[]] {
+  const old = new Map(before.map((record) => [keyOf(record), record]));
+  const put = after.filter((record) => !isDeepStrictEqual(record, old.get(keyOf(record))));
+  for (const record of after) old.delete(keyOf(record));
+  return [put.slice(0, maxRecords), [...old.keys()].slice(0, maxRecords)];
+}

@@ -1,0 +1,126 @@
+/** The exchanges of one DHCP client on one interface. Keeps no lease. */
+import { randomInt } from 'node:crypto';
+import { type Clock, type Millis, sleep } from '../../base/clock.ts';
+import { subnetProblem, vipProblem } from '../../cluster/spec/vip-address.ts';
+import { isNear } from '../../vip/placement.ts';
+import type { Link } from '../../vip/ports.ts';
+import { ipv4Subnets } from '../links.ts';
+import { decodeReply, encodeRequest, type Reply, type Request } from './frames.ts';
+
+/** The wait after each transmission. A server may ping an address for 3 s before it offers it. */
+const waitsMs: readonly Millis[] = [2_000, 4_000, 4_000];
+const pollMs: Millis = 25;
+const minLeaseSeconds = 10;
+
+export interface DhcpSocket {
+  send(frame: Uint8Array): void;
+  /** A bounded number of the frames that have arrived for the client port. */
+  receive(): Iterable<Buffer>;
+  close(): void;
+}
+
+export interface DhcpPorts {
+  readonly clock: Clock;
+  readonly open: (link: Link) => DhcpSocket;
+}
+
+type Binding = Pick<Reply, 'address' | 'server'>;
+
+export class DhcpClient {
+  readonly #ports: DhcpPorts;
+  readonly #link: Link;
+  readonly #clientId: string;
+  readonly #xid = randomInt(2 ** 32);
+
+  constructor(ports: DhcpPorts, link: Link, clientId: string) {
+    this.#ports = ports;
+    this.#link = link;
+    this.#clientId = clientId;
+  }
+
+  /**
+   * Resolves with the first usable offer.
+   *
+   * @param refusal why an address is unusable, or null
+   */
+  discover(address: string, refusal: (address: string) => string | null): Promise<Reply> {
+    return this.#exchange(this.#message('discover', { address, server: '' }), (reply) => {
+      if (reply.type !== 'offer') return 'sent no offer';
+      const problem = offerProblem(reply, this.#link) ?? refusal(reply.address);
+      return problem && `offers ${reply.address}, which ${problem}`;
+    });
+  }
+
+  /** Resolves with an ACK or a NAK. */
+  accept(offer: Binding): Promise<Reply> {
+    return this.#exchange(this.#message('request', offer), (reply) => answerProblem(reply, offer));
+  }
+
+  /**
+   * Resolves with an ACK or a NAK. Uses the request of the INIT-REBOOT state: the reply to that of
+   * RENEWING would go to the member that holds the address.
+   */
+  renew(lease: Binding): Promise<Reply> {
+    const request = this.#message('request', { address: lease.address, server: '' });
+    return this.#exchange(request, (reply) => answerProblem(reply, lease));
+  }
+
+  release(lease: Binding): void {
+    const socket = this.#ports.open(this.#link);
+    try {
+      socket.send(encodeRequest(this.#message('release', lease), this.#link.mac ?? ''));
+    } finally {
+      socket.close();
+    }
+  }
+
+  #message(type: Request['type'], { address, server }: Binding): Request {
+    return { type, address, server, xid: this.#xid, clientId: this.#clientId };
+  }
+
+  async #exchange(request: Request, problemOf: (reply: Reply) => string | null): Promise<Reply> {
+    const { clock, open } = this.#ports;
+    const socket = open(this.#link);
+    let failure = `no DHCP server replied on ${this.#link.name} (down, or out of addresses)`;
+    let elapsedMs = 0;
+    try {
+      for (const waitMs of waitsMs) {
+        socket.send(encodeRequest(request, this.#link.mac ?? '', elapsedMs / 1_000));
+        for (const end = clock.now() + waitMs; clock.now() < end; ) {
+          await sleep(clock, pollMs);
+          for (const frame of socket.receive()) {
+            const reply = decodeReply(frame, request);
+            if (reply === null) continue;
+            const problem = problemOf(reply);
+            if (problem === null) return reply;
+            failure = `the DHCP server ${reply.server} ${problem}`;
+          }
+        }
+        elapsedMs += waitMs;
+      }
+    } finally {
+      socket.close();
+    }
+    throw new Error(failure);
+  }
+}
+
+export function nakText({ server, message }: Reply): string {
+  return `the DHCP server ${server} sent a NAK${message && ` (${message})`}`;
+}
+
+function offerProblem({ address, server }: Reply, link: Link): string | null {
+  if (address === server) return 'is its own address';
+  if ((vipProblem(address) ?? subnetProblem(address, [link])) !== null)
+    return 'is not a host address';
+  const isOffLink = ipv4Subnets(link).length > 0 && !isNear(address, link);
+  return isOffLink ? `is in no subnet of ${link.name}` : null;
+}
+
+/** A failover partner may extend a lease, but only the server that granted it may end it. */
+function answerProblem(reply: Reply, { address, server }: Binding): string | null {
+  if (reply.type === 'nak')
+    return reply.server === server ? null : `sent a NAK for a lease from ${server}`;
+  if (reply.type !== 'ack' || reply.address !== address) return `did not acknowledge ${address}`;
+  return reply.leaseSeconds < minLeaseSeconds ? `leases for under ${minLeaseSeconds} s` : null;
+}

@@ -1,0 +1,150 @@
+/**
+ * DHCP messages (RFC 2131, RFC 2132) as Ethernet frames. Pure.
+ * Every request is a broadcast and asks for a broadcast reply: the leader keeps leases for
+ * addresses that other members hold, and no server can direct it to another destination.
+ */
+import { createHash } from 'node:crypto';
+import { formatIp, parseIp } from '../../base/ip.ts';
+import { serverText } from '../server-text.ts';
+
+const requestTypes = { discover: 1, request: 3, release: 7 } as const;
+const replyTypes: Readonly<Record<number, Reply['type']>> = { 2: 'offer', 5: 'ack', 6: 'nak' };
+const Option = {
+  pad: 0,
+  requestedAddress: 50,
+  leaseTime: 51,
+  messageType: 53,
+  server: 54,
+  parameters: 55,
+  message: 56,
+  renewalTime: 58,
+  clientId: 61,
+  end: 255,
+} as const;
+/** Offsets in a BOOTP message. */
+const Field = { xid: 4, secs: 8, flags: 10, ciaddr: 12, yiaddr: 16, chaddr: 28, cookie: 236 };
+const optionsOffset = 240;
+const magicCookie = 0x63825363;
+const broadcastFlag = 0x8000;
+/** Relay agents may drop shorter messages (RFC 1542, 2.1). */
+const minMessageBytes = 300;
+const [ethernetBytes, ipBytes, udpBytes] = [14, 20, 8];
+
+export interface Request {
+  readonly type: keyof typeof requestTypes;
+  readonly xid: number;
+  readonly clientId: string;
+  /** Empty for none. */
+  readonly address: string;
+  /** Empty for any. */
+  readonly server: string;
+}
+
+export interface Reply {
+  readonly type: 'offer' | 'ack' | 'nak';
+  readonly address: string;
+  readonly server: string;
+  /** 0 if absent. */
+  readonly leaseSeconds: number;
+  /** T1; 0 if absent. */
+  readonly renewalSeconds: number;
+  readonly message: string;
+}
+
+/** Each client has its own MAC, because many servers ignore the client identifier. */
+function identityOf(clientId: string): { readonly mac: Buffer; readonly option: Buffer } {
+  if (/^([0-9a-f]{2}:){5}[0-9a-f]{2}$/i.test(clientId)) {
+    const mac = macBytes(clientId);
+    return { mac, option: Buffer.of(1, ...mac) };
+  }
+  const hash = createHash('sha256').update(clientId).digest();
+  return { mac: Buffer.of(2, ...hash.subarray(0, 5)), option: Buffer.from(`\0${clientId}`) };
+}
+
+function macBytes(mac: string): Buffer {
+  return Buffer.from(mac.replaceAll(':', ''), 'hex');
+}
+
+export function encodeRequest(request: Request, sourceMac: string, seconds = 0): Buffer {
+  const identity = identityOf(request.clientId);
+  const address = parseIp(request.address);
+  const isRelease = request.type === 'release';
+  const option = (code: number, value: Uint8Array | null): number[] =>
+    value === null ? [] : [code, value.length, ...value];
+  const options = [
+    ...option(Option.messageType, Buffer.of(requestTypes[request.type])),
+    ...option(Option.clientId, identity.option),
+    ...option(Option.server, parseIp(request.server)),
+    ...option(Option.requestedAddress, isRelease ? null : address),
+    ...option(
+      Option.parameters,
+      isRelease ? null : Buffer.of(Option.leaseTime, Option.renewalTime),
+    ),
+    Option.end,
+  ];
+  const message = Buffer.alloc(Math.max(minMessageBytes, optionsOffset + options.length));
+  // BOOTREQUEST, Ethernet, the length of a MAC.
+  message.set([1, 1, 6]);
+  message.writeUInt32BE(request.xid, Field.xid);
+  message.writeUInt16BE(seconds, Field.secs);
+  if (isRelease) message.set(address ?? [], Field.ciaddr);
+  else message.writeUInt16BE(broadcastFlag, Field.flags);
+  message.set(identity.mac, Field.chaddr);
+  message.writeUInt32BE(magicCookie, Field.cookie);
+  message.set(options, optionsOffset);
+  return broadcastFrame(message, sourceMac);
+}
+
+/** From 0.0.0.0:68 to 255.255.255.255:67, without the optional UDP checksum. */
+function broadcastFrame(message: Buffer, sourceMac: string): Buffer {
+  const udp = Buffer.of(0, 68, 0, 67, 0, 0, 0, 0);
+  udp.writeUInt16BE(udpBytes + message.length, 4);
+  const ip = Buffer.of(0x45, 0, 0, 0, 0, 0, 0, 0, 64, 17, 0, 0, 0, 0, 0, 0, 255, 255, 255, 255);
+  ip.writeUInt16BE(ipBytes + udpBytes + message.length, 2);
+  let sum = 0;
+  for (let at = 0; at < ipBytes; at += 2) sum += ip.readUInt16BE(at);
+  ip.writeUInt16BE(0xffff - (sum % 0xffff), 10);
+  const ethernet = [Buffer.alloc(6, 0xff), macBytes(sourceMac), Buffer.of(8, 0)];
+  return Buffer.concat([...ethernet, ip, udp, message]);
+}
+
+/** Null unless the UDP frame is a well-formed reply to `request`. */
+export function decodeReply(frame: Buffer, request: Request): Reply | null {
+  const ipHeaderBytes = 4 * ((frame[ethernetBytes] ?? 0) & 15);
+  const message = frame.subarray(ethernetBytes + ipHeaderBytes + udpBytes);
+  const isOurs =
+    message.length > optionsOffset &&
+    message[0] === 2 &&
+    message.readUInt32BE(Field.xid) === request.xid &&
+    message.readUInt32BE(Field.cookie) === magicCookie &&
+    identityOf(request.clientId).mac.equals(message.subarray(Field.chaddr, Field.chaddr + 6));
+  if (!isOurs) return null;
+  const options = readOptions(message.subarray(optionsOffset));
+  const type = replyTypes[options.get(Option.messageType)?.[0] ?? 0];
+  const server = options.get(Option.server);
+  if (type === undefined || server?.length !== 4) return null;
+  const seconds = (code: number): number => {
+    const value = options.get(code);
+    return value?.length === 4 ? value.readUInt32BE() : 0;
+  };
+  return {
+    type,
+    address: formatIp(message.subarray(Field.yiaddr, Field.yiaddr + 4)),
+    server: formatIp(server),
+    leaseSeconds: seconds(Option.leaseTime),
+    renewalSeconds: seconds(Option.renewalTime),
+    message: serverText(options.get(Option.message)?.toString('latin1') ?? ''),
+  };
+}
+
+function readOptions(bytes: Buffer): ReadonlyMap<number, Buffer> {
+  const options = new Map<number, Buffer>();
+  for (let at = 0; ; ) {
+    const code = bytes[at++] ?? Option.end;
+    if (code === Option.end) return options;
+    if (code === Option.pad) continue;
+    const length = bytes[at++] ?? 0;
+    if (!options.has(code)) options.set(code, bytes.subarray(at, at + length));
+    at += length;
+  }
+}

@@ -1,0 +1,171 @@
+/** Obtains, renews, expires and releases the cluster's DHCP leases. */
+import type { Clock, Millis } from '../../base/clock.ts';
+import { describeError } from '../../base/errors.ts';
+import { poolContains } from '../../cluster/spec/pools.ts';
+import { type DhcpLease, type DhcpRequest, leaseKey } from '../../cluster/state/lan.ts';
+import type { LanConfig } from '../protocol.ts';
+import { type DhcpClient, nakText } from './client.ts';
+import type { Reply } from './frames.ts';
+
+const maxExchanges = 16;
+/** Also bounds the rate of Raft entries that a server can cause. */
+const minIntervalMs: Millis = 2_000;
+const maxRetryMs: Millis = 30_000;
+const maxRenewalMs: Millis = 24 * 3_600_000;
+/** A new leader's wall clock may be ahead, so it asks the server before it expires a lease. */
+const takeoverMs: Millis = 5_000;
+
+export interface LeasesDeps {
+  readonly clock: Clock;
+  readonly config: () => LanConfig;
+  readonly connect: (request: DhcpRequest) => Pick<DhcpClient, keyof DhcpClient>;
+  readonly onChange: () => void;
+}
+
+interface Entry {
+  lease: DhcpLease;
+  expiresAt: Millis;
+  dueAt: Millis;
+  failures: number;
+}
+
+export class Leases {
+  readonly #deps: LeasesDeps;
+  readonly #entries = new Map<string, Entry>();
+  readonly #busy = new Set<Entry>();
+  /** Released once their removal is committed, so that no later leader takes them for valid. */
+  readonly #releasing = new Map<string, DhcpLease>();
+
+  /** Renews every inherited lease at once; from then on only the monotonic clock counts. */
+  constructor(deps: LeasesDeps) {
+    this.#deps = deps;
+    for (const lease of deps.config().committed.leases) this.#add(lease);
+  }
+
+  /** What the replicated state should contain. */
+  records(): DhcpLease[] {
+    return [...this.#entries.values()].map(({ lease }) => lease);
+  }
+
+  get isIdle(): boolean {
+    return this.#entries.size + this.#releasing.size === 0;
+  }
+
+  /** Starts whatever is due. */
+  step(): void {
+    this.#release();
+    this.#followRequests();
+    const now = this.#deps.clock.now();
+    const entries = [...this.#entries.values()];
+    for (const entry of entries) {
+      if (entry.lease.isBound && now >= entry.expiresAt)
+        entry.lease = { ...entry.lease, isBound: false, problem: 'the lease expired' };
+    }
+    const rank = ({ lease }: Entry): number => (lease.pool === '' ? 0 : lease.isBound ? 1 : 2);
+    const due = entries
+      .filter((entry) => now >= entry.dueAt && !this.#busy.has(entry))
+      .sort((a, b) => rank(a) - rank(b) || a.dueAt - b.dueAt);
+    for (const entry of due.slice(0, maxExchanges - this.#busy.size)) void this.#attempt(entry);
+  }
+
+  #add(lease: DhcpLease): void {
+    const { clock } = this.#deps;
+    const leftMs = Math.min(lease.durationMs, lease.expiresWallMs - clock.wallNow());
+    const expiresAt = clock.now() + Math.max(takeoverMs, leftMs);
+    this.#entries.set(lease.clientId, { lease, expiresAt, dueAt: clock.now(), failures: 0 });
+  }
+
+  #followRequests(): void {
+    const { wanted, inUse } = this.#deps.config();
+    const requests = new Map(wanted.leases.map((request) => [request.clientId, request]));
+    for (const [clientId, entry] of this.#entries) {
+      const { lease } = entry;
+      const request = requests.get(clientId);
+      if (request?.pool === lease.pool && (!request.isFixed || request.address === lease.address)) {
+        entry.lease = { ...lease, interface: request.interface };
+      } else if (!this.#busy.has(entry) && !(lease.isBound && inUse.includes(lease.address))) {
+        this.#entries.delete(clientId);
+        if (lease.isBound) this.#releasing.set(clientId, lease);
+      }
+    }
+    const unbound = { isBound: false, server: '', durationMs: 0, expiresWallMs: 0, problem: '' };
+    for (const [clientId, request] of requests) {
+      if (!this.#entries.has(clientId) && !this.#releasing.has(clientId))
+        this.#add({ ...request, ...unbound });
+    }
+  }
+
+  #release(): void {
+    const committed = new Set(this.#deps.config().committed.leases.map(leaseKey));
+    const removed = [...this.#releasing.values()].filter((it) => !committed.has(it.clientId));
+    for (const lease of removed.slice(0, maxExchanges)) {
+      this.#releasing.delete(lease.clientId);
+      try {
+        this.#deps.connect(lease).release(lease);
+      } catch {
+        // As with a release that is lost on the wire, the server lets the lease expire.
+      }
+    }
+  }
+
+  async #attempt(entry: Entry): Promise<void> {
+    const { clock, onChange } = this.#deps;
+    this.#busy.add(entry);
+    try {
+      await this.#request(entry);
+      entry.failures = 0;
+    } catch (error) {
+      entry.lease = { ...entry.lease, problem: describeError(error) };
+      entry.dueAt = clock.now() + Math.min(maxRetryMs, minIntervalMs * 2 ** entry.failures++);
+    }
+    this.#busy.delete(entry);
+    onChange();
+  }
+
+  async #request(entry: Entry): Promise<void> {
+    const { clock, connect } = this.#deps;
+    const { lease } = entry;
+    const client = connect(lease);
+    const refusal = (address: string): string | null => this.#refusal(lease, address);
+    const offer = lease.isBound ? null : await client.discover(lease.address, refusal);
+    const sentAt = clock.now();
+    const reply = await (offer === null ? client.renew(lease) : client.accept(offer));
+    if (reply.type === 'nak') {
+      entry.lease = { ...entry.lease, isBound: false };
+      throw new Error(nakText(reply));
+    }
+    // Another exchange may have been given the same address in the meantime.
+    const problem = entry.lease.isBound ? null : refusal(reply.address);
+    if (problem !== null) throw new Error(`the assigned address ${reply.address} ${problem}`);
+    this.#bind(entry, reply, sentAt);
+  }
+
+  #bind(entry: Entry, ack: Reply, sentAt: Millis): void {
+    const { clock } = this.#deps;
+    const durationMs = ack.leaseSeconds * 1_000;
+    const renewalMs = Math.min(ack.renewalSeconds * 1_000 || durationMs, durationMs / 2);
+    entry.expiresAt = sentAt + durationMs;
+    entry.dueAt = sentAt + Math.min(maxRenewalMs, Math.max(minIntervalMs, renewalMs));
+    entry.lease = {
+      ...entry.lease,
+      address: ack.address,
+      server: ack.server,
+      isBound: true,
+      durationMs,
+      expiresWallMs: Math.floor(clock.wallNow() + entry.expiresAt - clock.now()),
+      problem: '',
+    };
+  }
+
+  #refusal(lease: DhcpLease, address: string): string | null {
+    const { reserved, pools } = this.#deps.config();
+    if (lease.isFixed && address !== lease.address)
+      return `is not ${lease.address}; reserve that for the client ID ${lease.clientId}`;
+    if (lease.pool === '') return null;
+    const isTaken =
+      reserved.includes(address) ||
+      pools.some((pool) => poolContains(pool, address)) ||
+      this.records().some((other) => other.isBound && other.address === address);
+    return isTaken ? 'this cluster already uses; exclude it from the DHCP range' : null;
+  }
+}

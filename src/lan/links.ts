@@ -1,0 +1,41 @@
+/** Chooses the interface on which to reach a DHCP server or a gateway. Pure. */
+import { ipFamily } from '../base/ip.ts';
+import { isNear, placeVip } from '../vip/placement.ts';
+import type { Link } from '../vip/ports.ts';
+
+export function ipv4Subnets({ addresses }: Link): Link['addresses'] {
+  return addresses.filter((it) => ipFamily(it.address) === 4 && it.prefixLength < 32);
+}
+
+/**
+ * The selected interface; else that of `address`, that of the default route, or the only one.
+ * Both arguments may be empty.
+ */
+export function findLink(
+  links: readonly Link[],
+  selector: string,
+  address: string,
+): Link | undefined {
+  if (selector !== '') {
+    const placed = placeVip(address || '0.0.0.0', links, { wanted: selector });
+    return links.find(({ name }) => 'interface' in placed && name === placed.interface);
+  }
+  const usable = links.filter(
+    (link) => link.up && !link.loopback && link.mac !== null && ipv4Subnets(link).length > 0,
+  );
+  return (
+    usable.find((link) => isNear(address, link)) ??
+    usable.find(({ defaultRouteOf }) => defaultRouteOf.includes(4)) ??
+    (usable.length === 1 ? usable[0] : undefined)
+  );
+}
+
+export function requireLink(links: readonly Link[], selector: string, address: string): Link {
+  const link = findLink(links, selector, address);
+  if (link !== undefined) return link;
+  throw new Error(
+    selector === ''
+      ? 'there is no IPv4 default route, so the interface must be named'
+      : `no Ethernet interface matches ${selector}`,
+  );
+}

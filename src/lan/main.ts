@@ -1,0 +1,72 @@
+/** Entry point of the LAN client, the child of the leader's agent that speaks DHCP and UPnP. */
+import { writeFile } from 'node:fs/promises';
+import { type Millis, sleep, systemClock, within } from '../base/clock.ts';
+import { createAddressTable } from '../linux/netlink/address-table.ts';
+import { openDhcpSocket } from '../linux/packets/dhcp-socket.ts';
+import type { Link } from '../vip/ports.ts';
+import { nextChange } from './changes.ts';
+import { DhcpClient } from './dhcp/client.ts';
+import { Leases } from './dhcp/leases.ts';
+import { requireLink } from './links.ts';
+import type { FromLanClient, LanConfig, ToLanClient } from './protocol.ts';
+import { findGateway } from './upnp/discovery.ts';
+import { Mappings } from './upnp/mappings.ts';
+
+/** Bounds the rate of Raft entries and of requests. */
+const pauseMs: Millis = 50;
+const tickMs: Millis = 1_000;
+
+function send(message: FromLanClient): void {
+  process.send?.(message);
+}
+
+async function main(): Promise<never> {
+  const clock = systemClock();
+  const table = createAddressTable(clock);
+  let config: LanConfig;
+  let changed = Promise.withResolvers<void>();
+  let done = Promise.withResolvers<void>();
+  process.on('message', (message: ToLanClient) => {
+    if (message.kind === 'config') config = message.config;
+    (message.kind === 'config' ? changed : done).resolve();
+  });
+  send({ kind: 'heartbeat', isIdle: false });
+  await changed.promise;
+
+  const linkOf = (address: string, selector: string): Link =>
+    requireLink(table.links(), config.interfaces[address] ?? config.interface ?? selector, address);
+  const deps = { clock, config: () => config, onChange: () => changed.resolve() };
+  const leases = new Leases({
+    ...deps,
+    connect: ({ address, interface: selector, clientId }) =>
+      new DhcpClient({ clock, open: openDhcpSocket }, linkOf(address, selector), clientId),
+  });
+  const mappings = new Mappings({
+    ...deps,
+    linkOf: ({ address, pool }) =>
+      linkOf(address, config.pools.find(({ name }) => name === pool)?.interface ?? ''),
+    findGateway: (link) =>
+      findGateway(clock, link, table.defaultRoute(4, link.name)?.gateway ?? null),
+  });
+
+  for (;;) {
+    changed = Promise.withResolvers();
+    leases.step();
+    mappings.step();
+    const actual = { leases: leases.records(), mappings: mappings.records() };
+    const change = nextChange(deps.config().committed, actual);
+    if (change === null) send({ kind: 'heartbeat', isIdle: leases.isIdle });
+    else {
+      done = Promise.withResolvers();
+      send({ kind: 'change', change });
+      await done.promise;
+    }
+    await sleep(clock, pauseMs);
+    await within(clock, tickMs, changed.promise);
+  }
+}
+
+process.on('disconnect', () => process.exit(0));
+// The agent's protection from the OOM killer is inherited, and is not meant for this process.
+writeFile('/proc/self/oom_score_adj', '0').catch(() => undefined);
+await main();

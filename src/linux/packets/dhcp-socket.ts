@@ -1,0 +1,52 @@
+/** A packet socket for DHCP. It leaves UDP port 68 to the host's own client. */
+import type { DhcpSocket } from '../../lan/dhcp/client.ts';
+import type { Link } from '../../vip/ports.ts';
+import { receive } from '../libc.ts';
+import {
+  closePacketSocket,
+  Ethertype,
+  type FilterStep,
+  listenOn,
+  openPacketSocket,
+  sendFrame,
+} from './packet-socket.ts';
+
+const MAX_FRAME_BYTES = 1_514;
+const FRAMES_PER_READ = 128;
+
+const TO_CLIENT_PORT: readonly FilterStep[] = [
+  [0x30, 0, 0, 23], // ldb: IP protocol
+  [0x15, 0, 6, 17], // jeq UDP
+  [0x28, 0, 0, 20], // ldh: flags and fragment offset
+  [0x45, 4, 0, 0x3fff], // jset: a fragment
+  [0xb1, 0, 0, 14], // ldxb: IP header length
+  [0x48, 0, 0, 16], // ldh: destination port
+  [0x15, 0, 1, 68],
+  [0x06, 0, 0, MAX_FRAME_BYTES],
+  [0x06, 0, 0, 0],
+];
+
+export function openDhcpSocket({ index }: Link): DhcpSocket {
+  const fd = openPacketSocket();
+  try {
+    listenOn(fd, index, Ethertype.ipv4, TO_CLIENT_PORT);
+  } catch (error) {
+    closePacketSocket(fd);
+    throw error;
+  }
+  const buffer = Buffer.alloc(MAX_FRAME_BYTES);
+  return {
+    send(frame) {
+      const failure = sendFrame(fd, index, frame);
+      if (failure !== null) throw new Error(failure);
+    },
+    *receive() {
+      for (let frames = 0; frames < FRAMES_PER_READ; frames++) {
+        const length = receive(fd, buffer, buffer.length, 0);
+        if (length < 0) return;
+        yield buffer.subarray(0, length);
+      }
+    },
+    close: () => closePacketSocket(fd),
+  };
+}

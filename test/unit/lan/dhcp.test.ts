@@ -1,0 +1,169 @@
+/** DHCP leases against an in-memory server, in virtual time. */
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import fc from 'fast-check';
+import { type DhcpRequest, noLan } from '../../../src/cluster/state/lan.ts';
+import { DhcpClient, type DhcpSocket } from '../../../src/lan/dhcp/client.ts';
+import { decodeReply, encodeRequest } from '../../../src/lan/dhcp/frames.ts';
+import { Leases } from '../../../src/lan/dhcp/leases.ts';
+import { ManualClock } from '../lb/manual-clock.ts';
+import { emptyConfig, link } from './fixtures.ts';
+
+const [discover, offer, request, ack, nak, release] = [1, 2, 3, 5, 6, 7];
+const [bootp, options] = [42, 282];
+const web: DhcpRequest = {
+  clientId: 'web',
+  pool: 'lan',
+  service: 'default/web',
+  interface: '',
+  address: '',
+  isFixed: false,
+};
+
+function replyTo(frame: Uint8Array, address: string, tail: Iterable<number>): Buffer {
+  const reply = Buffer.of(...frame.subarray(0, options), ...tail);
+  reply[bootp] = 2;
+  reply.set(address.split('.').map(Number), bootp + 16);
+  return reply;
+}
+
+class Fixture {
+  readonly clock = new ManualClock();
+  readonly sent: number[] = [];
+  readonly server = { isUp: true, host: 1, address: '10.0.0.50', answer: ack, seconds: 60 };
+  readonly config = { ...emptyConfig, reserved: ['10.0.0.2'] };
+  canCommit = true;
+  leases = this.start();
+
+  constructor(...leases: DhcpRequest[]) {
+    this.config.wanted = { leases, mappings: [] };
+  }
+
+  get bound(): string[] {
+    return this.leases.records().flatMap(({ isBound, address }) => (isBound ? [address] : []));
+  }
+
+  start(): Leases {
+    const { clock } = this;
+    return new Leases({
+      clock,
+      config: () => this.config,
+      connect: ({ clientId }) =>
+        new DhcpClient({ clock, open: () => this.#open() }, link, clientId),
+      onChange: () => undefined,
+    });
+  }
+
+  async run(seconds: number): Promise<void> {
+    for (let second = 0; second < seconds; second++) {
+      this.leases.step();
+      await this.clock.advance(1_000);
+      if (this.canCommit) this.config.committed = { ...noLan, leases: this.leases.records() };
+    }
+  }
+
+  #open(): DhcpSocket {
+    const replies: Buffer[] = [];
+    const send = (frame: Uint8Array): void => {
+      const { isUp, host, address, answer, seconds } = this.server;
+      this.sent.push(frame[options + 2] ?? 0);
+      const type = this.sent.at(-1) === discover ? offer : answer;
+      const tail = [53, 1, type, 54, 4, 10, 0, 0, host, 51, 4, 0, 0, 0, seconds];
+      if (isUp) replies.push(replyTo(frame, address, tail));
+    };
+    return { send, receive: () => replies.splice(0), close: () => undefined };
+  }
+}
+
+test('a lease is renewed at half its time, and ends on time without a server', async () => {
+  const fixture = new Fixture(web);
+  await fixture.run(32);
+  assert.deepEqual(fixture.sent, [discover, request, request]);
+  fixture.server.isUp = false;
+  await fixture.run(59);
+  assert.deepEqual(fixture.bound, ['10.0.0.50']);
+  await fixture.run(1);
+  assert.deepEqual(fixture.bound, []);
+});
+
+test('a new leader asks the server before it trusts its wall clock', async () => {
+  for (const isUp of [true, false]) {
+    const fixture = new Fixture(web);
+    await fixture.run(1);
+    await fixture.clock.advance(3_600_000);
+    fixture.server.isUp = isUp;
+    fixture.leases = fixture.start();
+    await fixture.run(6);
+    assert.equal(fixture.bound.length, isUp ? 1 : 0);
+    assert.equal(fixture.sent.lastIndexOf(discover), 0);
+  }
+});
+
+test('only the server that granted a lease can end it', async () => {
+  for (const host of [1, 9]) {
+    const fixture = new Fixture(web);
+    await fixture.run(1);
+    Object.assign(fixture.server, { host, answer: nak });
+    await fixture.run(32);
+    assert.equal(fixture.bound.length, host === 1 ? 0 : 1);
+  }
+});
+
+test('a release waits until the address is unused and the removal is committed', async () => {
+  const fixture = new Fixture(web);
+  await fixture.run(1);
+  Object.assign(fixture.config, { wanted: noLan, inUse: fixture.bound });
+  await fixture.run(3);
+  fixture.config.inUse = [];
+  fixture.canCommit = false;
+  await fixture.run(3);
+  assert.deepEqual(fixture.sent, [discover, request]);
+  fixture.canCommit = true;
+  await fixture.run(3);
+  assert.deepEqual(fixture.sent, [discover, request, release]);
+  assert.ok(fixture.leases.isIdle);
+});
+
+test('unusable offers are refused with the reason', async () => {
+  for (const [server, problem] of [
+    [{ address: '10.0.0.1' }, /its own address/],
+    [{ address: '10.0.0.2' }, /already uses/],
+    [{ address: '10.0.0.255' }, /not a host address/],
+    [{ address: '192.0.2.1' }, /no subnet of eth0/],
+    [{ seconds: 1 }, /under 10 s/],
+  ] as const) {
+    const fixture = new Fixture(web);
+    Object.assign(fixture.server, server);
+    await fixture.run(11);
+    assert.deepEqual(fixture.bound, []);
+    assert.match(fixture.leases.records()[0]?.problem ?? '', problem);
+  }
+});
+
+test('two clients never bind one address, and a VIP binds only its own', async () => {
+  const vip = { ...web, clientId: 'vip', pool: '', address: '10.0.0.9', isFixed: true };
+  const fixture = new Fixture(vip, web, { ...web, clientId: 'other' });
+  await fixture.run(11);
+  assert.deepEqual(
+    fixture.leases.records().map(({ isBound }) => isBound),
+    [false, true, false],
+  );
+});
+
+test('any reply decodes to nothing or to short, printable text', () => {
+  const sent = { type: 'request', xid: 7, clientId: 'web', address: '', server: '' } as const;
+  const frame = encodeRequest(sent, '02:00:00:00:00:01');
+  const property = fc.property(
+    fc.uint8Array({ size: 'max', maxLength: 400 }),
+    fc.nat(700),
+    (bytes, length) => {
+      const reply = replyTo(frame, '0.0.0.0', [53, 1, nak, 54, 4, 10, 0, 0, 1, 56, ...bytes]);
+      assert.equal(decodeReply(reply, sent)?.type, 'nak');
+      assert.match(decodeReply(reply.subarray(0, length), sent)?.message ?? '', /^[ -~]{0,80}$/);
+      assert.equal(decodeReply(reply, { ...sent, xid: 8 }), null);
+      assert.equal(decodeReply(reply, { ...sent, clientId: 'other' }), null);
+      assert.equal(decodeReply(Buffer.from(bytes), sent), null);
+    },
+  );
+  fc.assert(property, { seed: 1, numRuns: 300 });
+});
