@@ -581,6 +581,7 @@ class Agent {
       fence,
       peers: () => this.#rpc.peers(),
       placed: () => this.#vips.placed(),
+      bgpSessions: () => this.#routing.sessions(),
       serviceVips: this.#member.serviceVips,
       observed: (address) => this.#reachability.seen(address),
       conflicts: () => this.#vips.conflicts(),

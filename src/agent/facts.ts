@@ -2,6 +2,7 @@
  * What the agent tells of itself, to `status` and to the HTTP port: the rooms' views, translated.
  */
 import type { Clock, Millis } from '../base/clock.ts';
+import type { BgpSessionStatus } from '../bgp/ports.ts';
 import type { ClusterNode } from '../cluster/node/node.ts';
 import { memberById } from '../cluster/state/state.ts';
 import type { GuardStatus, MemberStatus, StatusDocument } from '../cluster/status/document.ts';
@@ -30,6 +31,7 @@ export interface FactSources {
   readonly node: ClusterNode;
   readonly vip: Pick<VipController, 'view' | 'counters' | 'holds'>;
   readonly serviceVips?: Pick<ServiceVips, 'held' | 'problems'>;
+  readonly bgpSessions?: () => readonly BgpSessionStatus[];
   readonly lb: LbController;
   readonly fence: HostFence;
   readonly guards: () => readonly GuardStatus[];
@@ -55,6 +57,7 @@ export interface LocalSources
     FactSources,
     'version' | 'name' | 'peers' | 'placed' | 'eligibility' | 'alarms' | 'observed' | 'serviceVips'
   > {
+  readonly bgpSessions?: FactSources['bgpSessions'];
   readonly guards?: FactSources['guards'];
   readonly awaitsFirstServer?: FactSources['awaitsFirstServer'];
   readonly availability?: FactSources['availability'];
@@ -75,6 +78,7 @@ export function localFacts(from: LocalSources): LocalFacts {
       held: from.serviceVips?.held() ?? [],
       problems: from.serviceVips?.problems() ?? [],
     },
+    bgpSessions: from.bgpSessions?.() ?? [],
     frontends: from.lb.view(),
     contacts: new Map(from.peers().map((peer) => [peer.id, contact(peer)])),
     awaitsFirstServer: from.awaitsFirstServer?.() ?? false,
@@ -146,6 +150,7 @@ export function httpFacts(from: FactSources): HttpFacts {
       unanswered: from.availability().shares(address),
     })),
     ...(status.services && { services: status.services }),
+    ...(status.bgp && { bgpSessions: status.bgp.sessions }),
     leaseRemainingMs: Math.max(0, view.lease.deadline - from.clock.now()),
     timing: timingFacts(from.node.timing()),
     fence: {
