@@ -7,7 +7,7 @@ node := node_modules/.bin/node
 
 .PHONY: help docs ok test test-packages test-vm sim mutants conformance unit-file lab soak campaign demo pictures build install uninstall \
   bench bench-failover bench-idle bench-stability bench-proposals bench-lb bench-relay bench-ipvs bench-storage cleanup setup \
-  packages tools root kubernetes test-all test-kubernetes demo-kubernetes bench-kubernetes bench-services
+  packages image tools root kubernetes test-all test-kubernetes demo-kubernetes bench-kubernetes bench-services
 
 help:
 	@echo 'make demo              kill the leader of three hosts and show what a client sees (root)'
@@ -27,6 +27,7 @@ help:
 	@echo 'make docs              regenerate the reference pages and JSON Schemas'
 	@echo 'make build             bundle into dist/, run as bin/holdfast'
 	@echo 'make packages          .deb, .rpm and .tar.gz for amd64 and arm64, into packages/ (root, to install the tools)'
+	@echo 'make image             an OCI image for amd64 and arm64, into images/ (root, to install the tools)'
 	@echo 'make install           install the program, Node.js and the units into /usr (root; DESTDIR=)'
 	@echo 'make uninstall         remove them; refuses while the host is a member (root; DESTDIR=)'
 	@echo 'make bench             a short run of the benchmarks, as one table of ratios (root)'
@@ -77,6 +78,10 @@ test-kubernetes: kubernetes build
 packages: build
 	@packaging/setup.sh packaging
 	@$(node) packaging/packages/main.ts
+
+image: build
+	@packaging/setup.sh packaging
+	@$(node) packaging/image/main.ts
 
 install: build
 	@$(node) packaging/install.ts

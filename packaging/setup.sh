@@ -133,7 +133,7 @@ for_packaging='rpmbuild=rpm dpkg-deb=dpkg xz=xz-utils
 x86_64-linux-gnu-strip=binutils-x86-64-linux-gnu aarch64-linux-gnu-strip=binutils-aarch64-linux-gnu'
 
 for_hosts='debootstrap=debootstrap ansible-playbook=ansible-core ssh=openssh-client zsh=zsh fish=fish
-groff=groff-base qemu-aarch64-static=qemu-user-static'
+groff=groff-base qemu-aarch64-static=qemu-user-static skopeo=skopeo umoci=umoci'
 # Its own services, and what Ansible asks for.
 on_hosts=systemd-sysv,dbus,nftables,iproute2,openssh-server,python3-apt
 

@@ -1,0 +1,78 @@
+/** The container image: a layer of Debian's libraries, nft and BusyBox, and one of the program. */
+import { execFile } from 'node:child_process';
+import { existsSync } from 'node:fs';
+import { cp, mkdir, mkdtempDisposable, rm, symlink, writeFile } from 'node:fs/promises';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { promisify } from 'node:util';
+import { defaultImage, supervisor } from '../../src/cli/manifest/image.ts';
+import { root } from '../bundle.ts';
+import type { Architecture } from '../modules.ts';
+import { strips } from '../packages/pack.ts';
+import { assemble } from '../program.ts';
+import { release } from '../release.ts';
+import { type Platform, writeOciArchive } from './oci.ts';
+
+export interface ImageOptions {
+  readonly architectures: readonly Architecture[];
+  /** The output directory. */
+  readonly target: string;
+  /** For tests: no compression, and Debian's packages from an earlier build. */
+  readonly quick: boolean;
+}
+
+/** Debian and OCI use the same names. */
+const platformNames = { x64: 'amd64', arm64: 'arm64' } as const;
+/** What the launcher, the agent and the probes run, and a few for a debugging shell. */
+const applets = 'cat chmod env grep ip kill ls ps readlink rm setsid sh sleep tar'.split(' ');
+
+const config = {
+  Entrypoint: ['holdfast'],
+  Env: ['PATH=/usr/sbin:/usr/bin:/sbin:/bin'],
+  Labels: {
+    'org.opencontainers.image.title': 'Holdfast',
+    'org.opencontainers.image.version': release.version,
+  },
+};
+
+/** Returns the path of the archive. */
+export async function buildOciImage(options: ImageOptions): Promise<string> {
+  const { architectures, target, quick } = options;
+  await using scratch = await mkdtempDisposable(join(tmpdir(), 'holdfast-image-'));
+  const platforms: Platform[] = [];
+  for (const architecture of architectures) {
+    const name = platformNames[architecture];
+    const program = join(scratch.path, name);
+    await writeProgramLayer(program, architecture);
+    platforms.push({ architecture: name, layers: [await baseLayer(name, quick), program] });
+  }
+  await mkdir(target, { recursive: true });
+  const path = join(target, `holdfast-${release.version}.oci.tar`);
+  const image = { name: defaultImage, config, platforms, gzipLevel: quick ? 0 : 6 };
+  await writeOciArchive(image, join(scratch.path, 'layout'), path);
+  return path;
+}
+
+async function baseLayer(architecture: string, reuse: boolean): Promise<string> {
+  const cache = join(root, '.cache/image');
+  const layer = join(cache, architecture);
+  if (reuse && existsSync(layer)) return layer;
+  await mkdir(cache, { recursive: true });
+  await promisify(execFile)(join(import.meta.dirname, 'base.sh'), [architecture, layer]);
+  return layer;
+}
+
+async function writeProgramLayer(layer: string, architecture: Architecture): Promise<void> {
+  const home = join(layer, 'usr/lib/holdfast');
+  await assemble(home, { architecture, strip: strips[architecture] });
+  for (const name of ['install', 'uninstall', 'usr']) {
+    await rm(join(home, name), { recursive: true });
+  }
+  for (const name of ['bin', 'etc', 'tmp', 'usr/bin']) await mkdir(join(layer, name));
+  for (const name of applets) await symlink('busybox', join(layer, 'bin', name));
+  await symlink('../lib/holdfast/bin/holdfast', join(layer, 'usr/bin/holdfast'));
+  await cp(join(import.meta.dirname, supervisor), join(layer, 'usr/bin', supervisor));
+  await writeFile(join(layer, 'etc/passwd'), 'root:x:0:0:root:/:/bin/sh\n');
+  await writeFile(join(layer, 'etc/group'), 'root:x:0:\n');
+  await writeFile(join(layer, 'etc/nsswitch.conf'), 'hosts: files dns\n');
+}

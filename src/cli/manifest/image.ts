@@ -1,0 +1,8 @@
+/** Names that the container image and the manifests share. */
+import { version } from '../../config/version.ts';
+
+/** Without `localhost/`, a node that lacks the image would pull it from a public registry. */
+export const defaultImage: string = `localhost/holdfast:${version}`;
+
+/** The script that runs the agent and cleans up after it. */
+export const supervisor = 'holdfast-supervise';
