@@ -133,7 +133,7 @@ export interface AgentOptions {
  */
 export async function runAgent(config: AgentConfig, options: AgentOptions): Promise<number> {
   const { paths, environment } = options;
-  const notifier = createNotifier(environment.notifySocket ?? undefined);
+  const notifier = createNotifier(environment.notifySocket ?? undefined, environment.watchdogFile);
   const delays = new TimerDelays();
   const clock = delays.watch(systemClock(rawNow));
   const lines = createLogger(config.log).child({ node: config.node.name });

@@ -7,9 +7,12 @@ export const extendedOnly: readonly string[] = [
   'packages/ansible',
   'packages/contents',
   'packages/elsewhere',
+  'packages/image',
   'packages/readme',
   'packages/recipes',
   'packages/upgrade',
+  // A second kubeadm cluster, for the static pod and the DaemonSet.
+  'kubernetes/manifests',
   // The forwarder suite again; `make test` runs it on relay, nftables and the proxy.
   'conformance/forwarder-http',
   'conformance/forwarder-proxy-nft',

@@ -38,6 +38,7 @@ export const catalog: Readonly<Record<string, () => Promise<Register>>> = {
   cleanup: async () => (await import('./commands/cleanup.ts')).registerCleanup,
   agent: async () => (await import('./commands/agent.ts')).registerAgent,
   unit: async () => (await import('./commands/unit.ts')).registerUnit,
+  manifest: async () => (await import('./commands/manifest.ts')).registerManifest,
   completion: async () => (await import('./commands/completion.ts')).registerCompletion,
   version: async () => (await import('./commands/version.ts')).registerVersion,
 };

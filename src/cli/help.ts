@@ -127,6 +127,13 @@ const helpOf: Readonly<Record<string, Help>> = {
     task: others,
     examples: ['holdfast unit', 'holdfast unit > /etc/systemd/system/holdfast.service'],
   },
+  manifest: {
+    task: begin,
+    examples: [
+      'holdfast manifest pod --peers n1,n2,n3 --vip 10.0.0.100 --secret-file /etc/holdfast/secret',
+      'holdfast manifest daemonset --peers n1,n2,n3 --vip 10.0.0.100 --secret-name holdfast',
+    ],
+  },
   completion: {
     task: others,
     examples: [

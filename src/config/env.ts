@@ -10,6 +10,8 @@ export interface Environment {
   readonly notifySocket: string | null;
   /** How often systemd wants a sign of life; null where it wants none for this process. */
   readonly watchdogMs: number | null;
+  /** In a pod: the file through which the liveness probe watches the agent. */
+  readonly watchdogFile?: string;
   /** Standard error goes to the journal (`systemd.exec(5)`). */
   readonly journal: boolean;
   /** The terminal asked for plain text (no-color.org). */
@@ -23,10 +25,12 @@ export function readEnvironment(
   variables: Variables = process.env,
   pid: number = process.pid,
 ): Environment {
+  const watchdogFile = given(variables.HOLDFAST_WATCHDOG_FILE);
   return {
     token: given(variables.HOLDFAST_TOKEN),
     notifySocket: given(variables.NOTIFY_SOCKET),
     watchdogMs: watchdog(variables, pid),
+    ...(watchdogFile !== null && { watchdogFile }),
     journal: given(variables.JOURNAL_STREAM) !== null,
     plain: given(variables.NO_COLOR) !== null || variables.TERM === 'dumb',
   };

@@ -84,6 +84,23 @@ export class KubernetesNode {
     await this.system.must(['tee', path], { input });
   }
 
+  /**
+   * Stops mounting the node's /usr into every container, so that real images run unchanged. The
+   * control plane gets it from kubeadm patches instead, which are written to `patches`.
+   */
+  async shareProgramsOnlyThrough(patches: string): Promise<void> {
+    const volumes = [{ name: 'programs', hostPath: { path: '/usr' } }];
+    const volumeMounts = [{ name: 'programs', mountPath: '/usr', readOnly: true }];
+    for (const name of ['etcd', 'kube-apiserver', 'kube-controller-manager', 'kube-scheduler']) {
+      const spec = { containers: [{ name, volumeMounts }], volumes };
+      await this.write(`${patches}/${name}.json`, JSON.stringify({ spec }));
+    }
+    await this.#script([
+      'sed -i /base_runtime_spec/d /etc/containerd/config.toml',
+      'systemctl restart containerd',
+    ]);
+  }
+
   /** Stops a program with SIGSTOP until the result is disposed. */
   async hang(program: Program): Promise<HungProcess> {
     const pid = (await this.system.must(['pidof', '-s', program])).trim();

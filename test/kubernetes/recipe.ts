@@ -11,9 +11,9 @@ import { type KubernetesNode, podNetwork } from './node.ts';
 
 const configFile = '/root/kubeadm.yaml';
 /** A node cannot read the kernel's build configuration. */
-const preflight = '--ignore-preflight-errors SystemVerification';
+export const preflight = '--ignore-preflight-errors SystemVerification';
 
-function kubeadmConfig(controlPlaneEndpoint: string): string {
+export function kubeadmConfig(controlPlaneEndpoint: string): string {
   const documents = [
     {
       apiVersion: 'kubeadm.k8s.io/v1beta4',

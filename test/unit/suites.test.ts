@@ -1,11 +1,12 @@
 /** The split between `make test` and `make test-all`. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { extendedOnly, suite } from '../suites.ts';
+import { extendedOnly, type Suite, suite } from '../suites.ts';
 
 test('make test omits exactly the listed files, and make test-all runs each of them', () => {
-  const { concurrent } = suite('default');
-  const omitted = suite('all').concurrent.filter((file) => !concurrent.includes(file));
+  const filesOf = ({ concurrent, exclusive }: Suite): string[] => [...concurrent, ...exclusive];
+  const usual = filesOf(suite('default'));
+  const omitted = filesOf(suite('all')).filter((file) => !usual.includes(file));
   assert.deepEqual(omitted.sort(), extendedOnly.map((name) => `test/${name}.test.ts`).sort());
 });
 

@@ -52,6 +52,8 @@ export interface DoctorFacts extends AgentFacts {
   /** The unit as systemd would read it, drop-ins appended; null where it is not installed. */
   readonly unit: { readonly path: string; readonly text: string } | null;
   readonly hasSystemd: boolean;
+  /** In the pod of `holdfast manifest`, where the kubelet replaces systemd. */
+  readonly inPod?: boolean;
   readonly foreign: ForeignFacts;
   /** Absent where none was found on this host. */
   readonly apiServer?: ApiServerFacts | null;

@@ -122,6 +122,7 @@ export async function gather(context: Context, paths: Paths): Promise<DoctorFact
     disk,
     certificates: await found(async () => certificates(paths)),
     unit,
+    inPod: context.environment.watchdogFile !== undefined,
     hasSystemd: existsSync('/run/systemd/system'),
     foreign: {
       chains,

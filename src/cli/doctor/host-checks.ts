@@ -12,6 +12,8 @@ const FSYNC_FAIL_MS = 500;
 const LOCK_WANTED_BYTES = 256 * MIB;
 /** The oldest tested kernel. */
 const KERNEL_MINIMUM = [5, 10] as const;
+/** eBPF memory is charged to the cgroup instead of RLIMIT_MEMLOCK. */
+const KERNEL_BPF_MEMCG = [5, 11] as const;
 /** The nftables egress hook. */
 const KERNEL_WANTED = [5, 16] as const;
 /** TCX. */
@@ -32,7 +34,7 @@ export function hostChecks(facts: DoctorFacts): readonly Check[] {
   ];
 }
 
-const WATCHED = 'systemd restarts an agent that hangs';
+const WATCHED = 'an agent that hangs is restarted';
 /** What each guard does where nothing is wrong with it. */
 const GUARDS_WELL: Readonly<Record<string, string>> = {
   'fence-nft': 'the nftables fence works',
@@ -63,12 +65,14 @@ function guardChecks(facts: DoctorFacts): readonly Check[] {
     ...(guards.from === 'agent'
       ? []
       : [unitLine('fence-watchdog', unit, /^WatchdogSec=/m, WATCHED)]),
-    unitLine(
-      'fence-exec-stop-post',
-      unit,
-      /^ExecStopPost=.*cleanup/m,
-      'systemd cleans up after it',
-    ),
+    facts.inPod === true
+      ? ok('fence-exec-stop-post', 'the container cleans up after it')
+      : unitLine(
+          'fence-exec-stop-post',
+          unit,
+          /^ExecStopPost=.*cleanup/m,
+          'systemd cleans up after it',
+        ),
   ];
 }
 
@@ -94,7 +98,7 @@ function capabilities({ missingCapabilities, isRoot }: DoctorFacts): Check {
 }
 
 /** The limit that counts is the agent's; that of the shell is a poor second. */
-function memoryLock({ lockableBytes, unit }: DoctorFacts): Check {
+function memoryLock({ lockableBytes, unit, inPod, kernelRelease }: DoctorFacts): Check {
   const name = 'memory-lock';
   if (unit !== null && /^LimitMEMLOCK=infinity$/m.test(unit.text)) {
     return ok(name, 'the unit lets the agent lock its memory');
@@ -103,7 +107,11 @@ function memoryLock({ lockableBytes, unit }: DoctorFacts): Check {
   const { value } = lockableBytes;
   if (value === null) return ok(name, 'memory may be locked without limit');
   if (value >= LOCK_WANTED_BYTES) return ok(name, `${mib(value)} may be locked`);
-  return warn(name, `only ${mib(value)} may be locked`, 'set LimitMEMLOCK=infinity in the unit');
+  if (inPod === true && isSince(KERNEL_BPF_MEMCG, kernelRelease)) {
+    return ok(name, 'eBPF maps do not count as locked memory on this kernel');
+  }
+  const where = inPod === true ? "the container runtime's unit" : 'the unit';
+  return warn(name, `only ${mib(value)} may be locked`, `set LimitMEMLOCK=infinity in ${where}`);
 }
 
 function kernel({ kernelRelease }: DoctorFacts): Check {

@@ -286,8 +286,9 @@ function certificates(facts: DoctorFacts): readonly Check[] {
   });
 }
 
-function unit({ unit: found, hasSystemd }: DoctorFacts): Check {
+function unit({ unit: found, hasSystemd, inPod }: DoctorFacts): Check {
   const name = 'unit';
+  if (inPod === true) return ok(name, 'the kubelet runs the agent');
   if (found === null) {
     const message = hasSystemd ? 'holdfast.service is not installed' : 'systemd is not running';
     const hint = '`holdfast unit > /etc/systemd/system/holdfast.service`';

@@ -4,6 +4,7 @@
  * it back, unless somebody has set it meanwhile.
  */
 import {
+  existsSync,
   readdirSync,
   readFileSync,
   readlinkSync,
@@ -14,6 +15,8 @@ import {
 import { describeError, OperatingError } from '../../base/errors.ts';
 
 const SYSCTL = '/proc/sys';
+/** A container's own /proc/sys is read-only, so the manifests mount the host's net/ here. */
+const MOUNTED_SYSCTL = '/host/proc/sys';
 /** Where administrators keep what they want (sysctl.d(5)). */
 const WANTED_IN = [
   '/etc/sysctl.d',
@@ -44,6 +47,11 @@ export function rememberSettingsIn(path: string): void {
   file = path;
 }
 
+/** The file through which this process writes the network sysctl `name`. */
+export function writablePath(name: string): string {
+  return `${existsSync(`${MOUNTED_SYSCTL}/net`) ? MOUNTED_SYSCTL : SYSCTL}/${name}`;
+}
+
 /** @throws OperatingError `sysctl-missing`. @param name with slashes, below /proc/sys */
 export function readSetting(name: string): string {
   try {
@@ -67,7 +75,7 @@ export function changeSetting(name: string, value: string, along: readonly strin
   // Written down first: whoever ends in between has changed nothing that is not known.
   remember([name, ...along], (each) => (each === name ? value : readSetting(each)));
   try {
-    writeFileSync(`${SYSCTL}/${name}`, value);
+    writeFileSync(writablePath(name), value);
   } catch (cause) {
     throw new OperatingError({
       code: 'sysctl-refused',
@@ -85,7 +93,7 @@ export function changeSetting(name: string, value: string, along: readonly strin
  */
 export function changeSettingAtOnce(name: string, value: string): void {
   const was = readSetting(name);
-  writeFileSync(`${SYSCTL}/${name}`, value);
+  writeFileSync(writablePath(name), value);
   setImmediate(() =>
     remember(
       [name],
@@ -116,7 +124,7 @@ export function restoreSettings(path: string): Restored {
   for (const [name, { was }] of ours) {
     if (settingOf(name) === was) continue;
     try {
-      writeFileSync(`${SYSCTL}/${name}`, was);
+      writeFileSync(writablePath(name), was);
       restored.push(`${dotted(name)}=${was}`);
     } catch {
       failed.push(`${dotted(name)}=${was}`);

@@ -4,7 +4,7 @@
  */
 import { accessSync, constants, readFileSync } from 'node:fs';
 import { describeError, OperatingError } from '../../base/errors.ts';
-import { changeSetting } from '../host/settings.ts';
+import { changeSetting, writablePath } from '../host/settings.ts';
 
 interface Setting {
   readonly name: string;
@@ -16,7 +16,7 @@ const settings: readonly Setting[] = [
   { name: 'net.ipv4.vs.expire_nodest_conn', why: 'connections to a dead backend end' },
 ];
 
-const pathOf = ({ name }: Setting): string => `/proc/sys/${name.replaceAll('.', '/')}`;
+const pathOf = ({ name }: Setting): string => writablePath(name.replaceAll('.', '/'));
 
 const isOn = (setting: Setting): boolean => readFileSync(pathOf(setting), 'utf8').trim() !== '0';
 

@@ -2,6 +2,7 @@
  * Telling systemd how the agent is (sd_notify(3)): a datagram to a Unix socket, which Node itself
  * cannot send. Without a socket to tell it to, nothing happens.
  */
+import { writeFile } from 'node:fs';
 import { closeFd, sendTo, socket } from '../libc.ts';
 
 const AF_UNIX = 1;
@@ -21,8 +22,11 @@ export interface SystemdNotifier {
   watchdog(): void;
 }
 
-/** @param path the value of NOTIFY_SOCKET, or undefined outside systemd. */
-export function createNotifier(path: string | undefined): SystemdNotifier {
+/**
+ * @param path the value of NOTIFY_SOCKET, or undefined outside systemd
+ * @param watchdogFile created at each keep-alive, for the liveness probe of a pod
+ */
+export function createNotifier(path: string | undefined, watchdogFile?: string): SystemdNotifier {
   const address = path === undefined ? null : unixAddress(path);
   const notify = (state: string): void => {
     if (address === null) return;
@@ -37,7 +41,11 @@ export function createNotifier(path: string | undefined): SystemdNotifier {
     ready: () => notify('READY=1'),
     stopping: () => notify('STOPPING=1'),
     status: (text) => notify(`STATUS=${text.replaceAll('\n', ' ')}`),
-    watchdog: () => notify('WATCHDOG=1'),
+    watchdog: () => {
+      notify('WATCHDOG=1');
+      // The probe reports a failure to write.
+      if (watchdogFile !== undefined) writeFile(watchdogFile, '', () => undefined);
+    },
   };
 }
 

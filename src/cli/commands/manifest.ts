@@ -1,0 +1,94 @@
+/** `holdfast manifest pod|daemonset`: Kubernetes manifests that run the agent from its image. */
+import { isAbsolute, resolve } from 'node:path';
+import { Command, Option } from 'commander';
+import { defaultHttpPort } from '../../config/endpoint.ts';
+import { pathsFor } from '../../config/paths.ts';
+import { type Context, print, type Register } from '../context.ts';
+import { defaultImage } from '../manifest/image.ts';
+import { daemonSet, type SecretSource, staticPod, type Workload } from '../manifest/resources.ts';
+import { UsageError } from '../usage.ts';
+import { endpointValue, matchingValue } from '../values.ts';
+import { type BootstrapOptions, bootstrapRequest, withBootstrapOptions } from './bootstrap.ts';
+
+interface ManifestOptions extends Omit<BootstrapOptions, 'secretFile'> {
+  readonly image?: string;
+  readonly secretFile?: string;
+  readonly secretName?: string;
+}
+
+const imagePattern = /^[a-z0-9[][\w.:/@[\]-]{0,511}$/i;
+const secretNamePattern = /^[a-z0-9](?:[a-z0-9.-]{0,251}[a-z0-9])?$/;
+
+export const registerManifest: Register = (program, context, done) => {
+  const manifest = program
+    .command('manifest')
+    .description('print a manifest that runs Holdfast as a pod');
+  const add = (name: string, build: (workload: Workload) => object): Command =>
+    withBootstrapOptions(manifest.command(name))
+      .option('--image <name>', 'container image (default: localhost/holdfast:VERSION)')
+      .option('--data-dir <dir>', 'host directory (default: /var/lib/holdfast and /etc/holdfast)')
+      .addOption(new Option('-o, --output <format>', 'output format').choices(['yaml', 'json']))
+      .action(
+        done(async (options: ManifestOptions, command: Command) => {
+          if (build === daemonSet && options.name !== undefined) {
+            throw new UsageError('--name would give every node the same name: leave it out');
+          }
+          const resource = build(await workloadOf(context, command));
+          const { stringify } = await import('yaml');
+          // Kubernetes reads YAML 1.1, in which `on` and `no` are booleans.
+          const format = { version: '1.1', aliasDuplicateObjects: false } as const;
+          print(context, options, resource, stringify(resource, format));
+          return 0;
+        }),
+      );
+  const secretFile = ['--secret-file <file>', 'path of the bootstrap secret on each host'] as const;
+  add('pod', staticPod)
+    .description('print a static pod')
+    .requiredOption(...secretFile);
+  add('daemonset', daemonSet)
+    .description('print a DaemonSet for the control-plane nodes')
+    .option(...secretFile)
+    .option('--secret-name <name>', 'use the key `secret` of this Secret in kube-system instead');
+};
+
+async function workloadOf(context: Context, command: Command): Promise<Workload> {
+  const options = command.opts<ManifestOptions>();
+  const { image = defaultImage, httpListen = '127.0.0.1', dataDir } = options;
+  // Reports mistakes now instead of in a crashing pod. This machine's host name is irrelevant.
+  await bootstrapRequest(context, { name: 'node', ...options });
+  return {
+    image: matchingValue('--image', image, imagePattern, 'an image name'),
+    bootstrapFlags: bootstrapFlagsOf(command),
+    secret: secretOf(options),
+    hostPaths: pathsFor(dataDir === undefined ? null : hostPathValue('--data-dir', dataDir)),
+    http: endpointValue('--http-listen', httpListen, defaultHttpPort),
+  };
+}
+
+/** The flags on the command line that belong to `holdfast bootstrap`. */
+function bootstrapFlagsOf(command: Command): readonly string[] {
+  return withBootstrapOptions(new Command()).options.flatMap((option) => {
+    const key = option.attributeName();
+    if (command.getOptionValueSource(key) !== 'cli') return [];
+    const flag = `--${option.name()}`;
+    if (option.isBoolean()) return [flag];
+    return [command.getOptionValue(key) as string | string[]]
+      .flat()
+      .map((value) => `${flag}=${value}`);
+  });
+}
+
+function secretOf({ secretFile, secretName }: ManifestOptions): SecretSource {
+  if (secretFile !== undefined && secretName === undefined) {
+    return { file: hostPathValue('--secret-file', secretFile) };
+  }
+  if (secretName !== undefined && secretFile === undefined) {
+    return { name: matchingValue('--secret-name', secretName, secretNamePattern, 'a Secret name') };
+  }
+  throw new UsageError('give either --secret-file or --secret-name');
+}
+
+function hostPathValue(flag: string, text: string): string {
+  if (isAbsolute(text) && resolve(text) !== '/') return resolve(text);
+  throw new UsageError(`${flag} must be an absolute path on the hosts, other than /`);
+}

@@ -1,0 +1,154 @@
+/** The static pod and the DaemonSet. They give the agent what its systemd unit gives it. Pure. */
+import { dirname } from 'node:path';
+import type { Endpoint } from '../../config/endpoint.ts';
+import { type Paths, pathsFor } from '../../config/paths.ts';
+import { supervisor } from './image.ts';
+
+/** A file on each host, or the key `secret` of a Kubernetes Secret. */
+export type SecretSource = { readonly file: string } | { readonly name: string };
+
+export interface Workload {
+  readonly image: string;
+  /** The flags of `holdfast bootstrap`, without paths. */
+  readonly bootstrapFlags: readonly string[];
+  readonly secret: SecretSource;
+  readonly hostPaths: Paths;
+  readonly http: Endpoint;
+}
+
+interface Mount {
+  readonly name: string;
+  readonly mountPath: string;
+  readonly readOnly?: true;
+  readonly source: object;
+}
+
+const labels = { 'app.kubernetes.io/name': 'holdfast' };
+const metadata = { name: 'holdfast', namespace: 'kube-system', labels };
+const secretPath = '/run/bootstrap/secret';
+/**
+ * The agent creates this file every 5 s and the liveness probe removes it. A probe of /livez would
+ * kill a healthy agent once agent.yaml moved the HTTP port or required authentication.
+ */
+const watchdogFile = '/dev/shm/holdfast-alive';
+
+export function staticPod(workload: Workload): object {
+  return { apiVersion: 'v1', kind: 'Pod', metadata, spec: podSpec(workload, {}) };
+}
+
+export function daemonSet(workload: Workload): object {
+  const controlPlane = { key: 'node-role.kubernetes.io/control-plane', operator: 'Exists' };
+  const { host, port } = workload.http;
+  const isWildcard = host === '0.0.0.0' || host === '::';
+  // A rolling update proceeds only when the restarted member is part of a quorum again.
+  const httpGet = { ...(!isWildcard && { host }), port, path: '/readyz' };
+  const spec = {
+    ...podSpec(workload, { readinessProbe: { httpGet, periodSeconds: 5, timeoutSeconds: 5 } }),
+    affinity: {
+      nodeAffinity: {
+        requiredDuringSchedulingIgnoredDuringExecution: {
+          nodeSelectorTerms: [{ matchExpressions: [controlPlane] }],
+        },
+      },
+    },
+    tolerations: [{ operator: 'Exists' }],
+  };
+  return {
+    apiVersion: 'apps/v1',
+    kind: 'DaemonSet',
+    metadata,
+    spec: {
+      selector: { matchLabels: labels },
+      minReadySeconds: 10,
+      updateStrategy: { rollingUpdate: { maxUnavailable: 1, maxSurge: 0 } },
+      template: { metadata: { labels }, spec },
+    },
+  };
+}
+
+function podSpec(workload: Workload, containerFields: object): object {
+  const mounts = mountsOf(workload);
+  const volumeMounts = mounts.map(({ source: _source, ...mount }) => mount);
+  return {
+    hostNetwork: true,
+    priorityClassName: 'system-node-critical',
+    // The value of that class. The kubelet does not look it up for a static pod.
+    priority: 2_000_001_000,
+    automountServiceAccountToken: false,
+    enableServiceLinks: false,
+    terminationGracePeriodSeconds: 15,
+    containers: [{ ...container(workload), ...containerFields, volumeMounts }],
+    volumes: mounts.map(({ name, source }) => ({ name, ...source })),
+  };
+}
+
+function container({ image, bootstrapFlags }: Workload): object {
+  return {
+    name: 'holdfast',
+    image,
+    imagePullPolicy: 'IfNotPresent',
+    command: [supervisor],
+    args: ['bootstrap', '--run', `--secret-file=${secretPath}`, ...bootstrapFlags],
+    env: [
+      { name: 'HOLDFAST_WATCHDOG_FILE', value: watchdogFile },
+      { name: 'WATCHDOG_USEC', value: '10000000' },
+      { name: 'RES_OPTIONS', value: 'timeout:2 attempts:1' },
+    ],
+    // No limits: CPU throttling would cost the lease.
+    resources: { requests: { cpu: '250m', memory: '128Mi' } },
+    securityContext: {
+      capabilities: {
+        drop: ['ALL'],
+        add: ['NET_ADMIN', 'NET_RAW', 'BPF', 'NET_BIND_SERVICE', 'SYS_NICE'],
+      },
+      allowPrivilegeEscalation: false,
+      readOnlyRootFilesystem: true,
+      seccompProfile: { type: 'RuntimeDefault' },
+    },
+    // Bootstrap may wait a day for its peers.
+    startupProbe: {
+      exec: { command: ['ls', watchdogFile] },
+      periodSeconds: 5,
+      timeoutSeconds: 10,
+      failureThreshold: 17_280,
+    },
+    livenessProbe: {
+      exec: { command: ['rm', watchdogFile] },
+      periodSeconds: 10,
+      timeoutSeconds: 10,
+    },
+    terminationMessagePolicy: 'FallbackToLogsOnError',
+  };
+}
+
+/** The container always uses the default paths, so commands in it need no `--data-dir`. */
+function mountsOf({ hostPaths, secret }: Workload): readonly Mount[] {
+  const directory = (name: string, select: (paths: Paths) => string): Mount => ({
+    name,
+    mountPath: select(pathsFor(null)),
+    source: hostPath(select(hostPaths), 'DirectoryOrCreate'),
+  });
+  return [
+    directory('data', ({ dataDir }) => dataDir),
+    directory('config', ({ config }) => dirname(config)),
+    directory('socket', ({ socket }) => dirname(socket)),
+    { name: 'secret', readOnly: true, ...secretMount(secret) },
+    {
+      name: 'sysctls',
+      mountPath: '/host/proc/sys/net',
+      source: hostPath('/proc/sys/net', 'Directory'),
+    },
+    { name: 'tun', mountPath: '/dev/net/tun', source: hostPath('/dev/net/tun', 'CharDevice') },
+    { name: 'tmp', mountPath: '/tmp', source: { emptyDir: {} } },
+  ];
+}
+
+function secretMount(secret: SecretSource): Omit<Mount, 'name'> {
+  if ('file' in secret) return { mountPath: secretPath, source: hostPath(secret.file, 'File') };
+  const source = { secret: { secretName: secret.name, defaultMode: 0o400 } };
+  return { mountPath: dirname(secretPath), source };
+}
+
+function hostPath(path: string, type: string): object {
+  return { hostPath: { path, type } };
+}
