@@ -11,6 +11,7 @@ import type {
   PoolSpec,
   Spec,
   StaticBackend,
+  VipSpec,
 } from '../cluster/spec/spec.ts';
 
 export type SpecEdit = (spec: Spec) => Spec;
@@ -35,7 +36,11 @@ export interface BackendAddress {
   readonly port: number;
 }
 
-export function addVip(address: string, interfaceName: string | null): SpecEdit {
+export function addVip(
+  address: string,
+  interfaceName: string | null,
+  settings: Partial<VipSpec> = {},
+): SpecEdit {
   return (spec) => {
     const known = spec.vips.find((vip) => vip.address === address);
     if (known !== undefined && (interfaceName ?? known.interface) !== known.interface) {
@@ -44,8 +49,13 @@ export function addVip(address: string, interfaceName: string | null): SpecEdit 
         hint: 'change it with `holdfast get spec` and `holdfast apply`',
       });
     }
-    if (known !== undefined) return spec;
-    const vip = { address, interface: interfaceName, onConflict: 'defend' as const };
+    if (known !== undefined) {
+      if (isDeepStrictEqual(known, { ...known, ...settings })) return spec;
+      throw refusal('vip-exists', `the VIP ${address} already exists, with other settings`, {
+        hint: 'change it with `holdfast get spec` and `holdfast apply`',
+      });
+    }
+    const vip = { address, interface: interfaceName, onConflict: 'defend' as const, ...settings };
     return { ...spec, vips: [...spec.vips, vip] };
   };
 }

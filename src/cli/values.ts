@@ -20,7 +20,7 @@ export function countValue(flag: string, text: string, most: number): number {
 }
 
 export function integerValue(flag: string, text: string, least: number, most: number): number {
-  const value = /^-?\d{1,9}$/.test(text) ? Number(text) : Number.NaN;
+  const value = /^-?\d{1,10}$/.test(text) ? Number(text) : Number.NaN;
   if (value >= least && value <= most) return value;
   throw new UsageError(`${flag} must be a number from ${least} to ${most}, got ${quoted(text)}`);
 }

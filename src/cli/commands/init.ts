@@ -1,4 +1,5 @@
 /** `holdfast init`: makes this host the first of a new cluster, and prints how the others join. */
+
 import type { Command } from 'commander';
 import { OperatingError } from '../../base/errors.ts';
 import { defaultGrpcPort, defaultHttpPort, formatEndpoint } from '../../config/endpoint.ts';
@@ -15,6 +16,7 @@ import {
 } from '../context.ts';
 import type { FoundRequest } from '../prepare/found.ts';
 import type { ExistingNode } from '../prepare/node-dir.ts';
+import { type RoutingOptions, routingRequest, withRoutingFlags } from '../routing-flags.ts';
 import { shortTime } from '../table.ts';
 import { UsageError } from '../usage.ts';
 import {
@@ -28,7 +30,7 @@ import {
   vipValue,
 } from '../values.ts';
 
-export interface InitOptions extends OutputOptions {
+export interface InitOptions extends OutputOptions, RoutingOptions {
   readonly vip: string;
   readonly vipPort: string;
   readonly backendPort: string;
@@ -60,7 +62,7 @@ interface InitResult {
 
 /** Adds the flags that `init` and `bootstrap` share. */
 export function withClusterOptions(command: Command): Command {
-  return command
+  command
     .requiredOption(
       '--vip <addresses>',
       'virtual IP address; repeatable or comma-separated',
@@ -76,6 +78,7 @@ export function withClusterOptions(command: Command): Command {
       '--http-listen <host:port>',
       `address of the status page and metrics (127.0.0.1:${defaultHttpPort})`,
     );
+  return withRoutingFlags(command);
 }
 
 export const registerInit: Register = (program, context, done) => {
@@ -161,6 +164,7 @@ export async function requestOf(context: Context, options: InitOptions): Promise
         : formatEndpoint(endpointValue('--http-listen', httpListen, defaultHttpPort)),
     token: await givenToken(context, tokenFile === undefined ? {} : { tokenFile }),
     ca: caCert === undefined || caKey === undefined ? null : { certificate: caCert, key: caKey },
+    routing: routingRequest(options),
     isBeside: options.beside === true,
     peers: (options.peers ?? '')
       .split(',')

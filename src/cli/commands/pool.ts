@@ -1,14 +1,22 @@
 /** `holdfast pool add|list|remove`: the addresses for Services of type LoadBalancer. */
+
 import { rangeProblem } from '../../cluster/spec/pools.ts';
 import type { PoolSpec } from '../../cluster/spec/spec.ts';
 import { type OutputOptions, print, type Register, withAgent, withOutput } from '../context.ts';
+import {
+  announcementText,
+  type RoutingOptions,
+  routingRequest,
+  withPeers,
+  withRoutingFlags,
+} from '../routing-flags.ts';
 import { type EditOptions, editSpec } from '../spec-change.ts';
 import { addPool, removePool } from '../spec-edit.ts';
 import { table } from '../table.ts';
 import { UsageError } from '../usage.ts';
 import { interfaceValue, joined, namesValue } from '../values.ts';
 
-interface AddOptions extends EditOptions {
+interface AddOptions extends EditOptions, RoutingOptions {
   readonly namespace?: string;
   readonly interface?: string;
   readonly autoAssign: boolean;
@@ -19,19 +27,21 @@ export const registerPool: Register = (program, context, done) => {
     .command('pool')
     .description('manage address pools for Services: add, remove, list');
 
-  withOutput(pool.command('add').description('add an address pool'))
+  const add = withOutput(pool.command('add').description('add an address pool'))
     .argument('<name>')
     .argument('<addresses...>', 'CIDRs, ranges (FIRST-LAST) or single addresses')
     .option('--namespace <name>', 'only for this namespace; repeatable (default: all)', joined)
     .option('--interface <name>', 'VIP interface (default: chosen by subnet)')
     .option('--no-auto-assign', 'only for Services that request the pool or an address in it')
-    .option('--dry-run', 'show what would change, and change nothing')
-    .action(
-      done(async (name: string, addresses: string[], options: AddOptions) => {
-        await editSpec(context, options, addPool(poolFrom(name, addresses, options)));
-        return 0;
-      }),
-    );
+    .option('--dry-run', 'show what would change, and change nothing');
+  withRoutingFlags(add).action(
+    done(async (name: string, addresses: string[], options: AddOptions) => {
+      const { announcement, peers } = routingRequest(options);
+      const edit = addPool({ ...poolFrom(name, addresses, options), ...announcement });
+      await editSpec(context, options, (spec) => withPeers(edit(spec), peers));
+      return 0;
+    }),
+  );
 
   withOutput(pool.command('remove').description('remove an address pool'))
     .argument('<name>')
@@ -73,13 +83,14 @@ function poolFrom(name: string, given: readonly string[], options: AddOptions): 
 
 function poolTable(pools: readonly PoolSpec[]): string {
   return table(
-    ['pool', 'addresses', 'namespaces', 'interface', 'auto-assign'],
+    ['pool', 'addresses', 'namespaces', 'interface', 'auto-assign', 'announce'],
     pools.map((pool) => [
       pool.name,
       pool.addresses.join(', '),
       pool.namespaces.join(', ') || 'all',
       pool.interface ?? '',
       pool.autoAssign ? 'yes' : 'no',
+      announcementText(pool),
     ]),
   );
 }

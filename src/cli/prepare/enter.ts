@@ -163,7 +163,10 @@ function warnOfVips(
   if (request.role !== 'voter') return;
   for (const vip of admitted.vips) {
     const wanted = request.interface ?? vip.interface;
-    const placement = placeVip(vip.address, links, wanted === null ? {} : { wanted });
+    const placement = placeVip(vip.address, links, {
+      wanted,
+      isRouted: vip.announce !== undefined,
+    });
     if ('refused' in placement) {
       say(`warning: this host cannot hold ${vip.address}: ${placement.refused}; see --interface`);
     } else if (placement.warning !== null) say(`warning: ${placement.warning}`);

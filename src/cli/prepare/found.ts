@@ -2,11 +2,15 @@
  * What `init` does: looks whether this host may found a cluster, then writes the first node of one.
  * Everything that can be refused is refused before anything is written.
  */
+
 import { readFile } from 'node:fs/promises';
 import type { Clock } from '../../base/clock.ts';
 import { describeError, OperatingError } from '../../base/errors.ts';
-import { defaultSpec } from '../../cluster/spec/document.ts';
+import { defaultSpec, specToDocument } from '../../cluster/spec/document.ts';
 import { isoTime } from '../../cluster/spec/duration.ts';
+import { parseSpecDocument } from '../../cluster/spec/parse.ts';
+import { usesRouting } from '../../cluster/spec/routing.ts';
+import type { Spec } from '../../cluster/spec/spec.ts';
 import { subnetProblem } from '../../cluster/spec/vip-address.ts';
 import { bootstrapSnapshot, type Founder } from '../../cluster/state/bootstrap.ts';
 import { generateToken, storedToken } from '../../cluster/state/tokens.ts';
@@ -27,9 +31,10 @@ import { writePki } from '../../pki/files.ts';
 import { parseCertificates } from '../../pki/inspect.ts';
 import { createCa, createKey, createRequest, type KeyedCertificate } from '../../pki/issue.ts';
 import { createDataDir } from '../../storage/data-dir.ts';
-import { placeVip } from '../../vip/placement.ts';
+import { isNear, placeVip } from '../../vip/placement.ts';
 import type { Link, VipPlacement } from '../../vip/ports.ts';
 import { type UnmanagedVip, unmanagedCure, unmanagedOf } from '../../vip/unmanaged.ts';
+import { type RoutingRequest, withPeers } from '../routing-flags.ts';
 import { freeListenHost, hostLinks, ownAddress, readyLink, vipUse } from './host.ts';
 import { beginNode, finishNode, type Origin } from './node-dir.ts';
 import { findRival } from './rivals.ts';
@@ -53,6 +58,7 @@ export interface FoundRequest {
   readonly peers: readonly Endpoint[];
   /** Another tool has the VIPs: the cluster begins without them. */
   readonly isBeside: boolean;
+  readonly routing?: RoutingRequest;
 }
 
 export interface World {
@@ -74,7 +80,9 @@ const tokenLifeMs = 24 * 3_600_000;
 /** @throws OperatingError for everything that stands in the way, before anything is written */
 export async function foundCluster(request: FoundRequest, world: World): Promise<Founded> {
   const { clock } = world;
-  const reach = await inspectHost(request, world);
+  const spec = withRouting(specOf(request), request);
+  const routed = request.routing?.announcement.announce === undefined ? [] : request.vips;
+  const reach = await inspectHost(request, world, routed);
   const ca = await chosenCa(request, clock);
   const crypto = systemCrypto();
   const config: AgentConfig = {
@@ -104,7 +112,7 @@ export async function foundCluster(request: FoundRequest, world: World): Promise
   const snapshot = bootstrapSnapshot({
     clusterId: cluster.id,
     clusterName: cluster.name,
-    spec: specOf(request),
+    spec,
     founder,
     tokens: [stored],
   });
@@ -119,10 +127,13 @@ export async function inspectHost(
   request: Pick<FoundRequest, 'vips' | 'interface' | 'advertise' | 'peers'> &
     Partial<Pick<FoundRequest, 'isBeside'>>,
   world: World,
+  routed: readonly string[] = [],
 ): Promise<Pick<AgentConfig, 'listen' | 'advertise'>> {
   const links = hostLinks(world.clock);
   const { isBeside = false } = request;
-  const placements = request.vips.map((vip) => placed(vip, request, links, world.say));
+  const placements = request.vips.map((vip) =>
+    placed(vip, { ...request, isRouted: routed.includes(vip) }, links, world.say),
+  );
   const advertise = request.advertise ?? ownEndpoint(placements, links);
   const listenHost = await freeListenHost(advertise.port);
   if (isBeside) {
@@ -130,8 +141,12 @@ export async function inspectHost(
     const carriers = new Set(placements.map((vip) => vip.interface));
     for (const link of links.filter(({ name }) => carriers.has(name))) readyLink(link);
   } else {
-    world.say('checking that the VIP is unused …');
-    await Promise.all(placements.map((vip) => refuseTaken(vip, links, world)));
+    // A router with proxy ARP would answer for a routed VIP.
+    const onLink = placements.filter(
+      ({ address }) => !routed.includes(address) || links.some((link) => isNear(address, link)),
+    );
+    if (onLink.length > 0) world.say('checking that the VIP is unused …');
+    await Promise.all(onLink.map((vip) => refuseTaken(vip, links, world)));
   }
   await refuseRivals(request.peers, world);
   return {
@@ -177,6 +192,7 @@ export function originOf(request: FoundRequest): Origin {
     'VIP port': String(request.vipPort),
     'backend port': String(request.backendPort),
     frontends: request.frontends.map(({ port, check }) => `${port}:${check}`).join(',') || 'none',
+    ...(request.routing?.announcement.announce && { routing: JSON.stringify(request.routing) }),
     ...(request.isBeside ? { beside: 'another tool' } : {}),
     ...(request.interface === null ? {} : { interface: request.interface }),
     ...(request.advertise === null ? {} : { advertise: formatEndpoint(request.advertise) }),
@@ -195,9 +211,21 @@ function specOf(request: FoundRequest) {
   });
 }
 
+function withRouting(plain: Spec, { routing, clusterName }: FoundRequest): Spec {
+  if (routing === undefined) return plain;
+  const vips = plain.vips.map((vip) => ({ ...vip, ...routing.announcement }));
+  const spec = withPeers({ ...plain, vips }, routing.peers);
+  if (!usesRouting(spec) && Object.keys(routing.announcement).length === 0) return plain;
+  const document = specToDocument({ clusterName, revision: 0, spec });
+  return parseSpecDocument(document, { unsupportedDataPath: () => null }).spec;
+}
+
 function placed(
   address: string,
-  request: Pick<FoundRequest, 'interface'> & Partial<Pick<FoundRequest, 'isBeside'>>,
+  request: Pick<FoundRequest, 'interface'> & {
+    readonly isBeside?: boolean;
+    readonly isRouted: boolean;
+  },
   links: readonly Link[],
   say: World['say'],
 ): VipPlacement {
@@ -212,7 +240,7 @@ function placed(
     });
   }
   const wanted = request.interface;
-  const placement = placeVip(address, links, wanted === null ? {} : { wanted });
+  const placement = placeVip(address, links, { wanted, isRouted: request.isRouted });
   if ('refused' in placement) {
     const names = links.filter((link) => !link.loopback).map(({ name }) => name);
     throw new OperatingError({

@@ -139,7 +139,8 @@ async function emptyGround(
   const others = state.members.filter(({ name }) => name !== request.name);
   await refuseLiving(state, others, local, clock);
   const vips = state.spec.vips.map(({ address }) => address);
-  const reach = await inspectHost({ ...request, vips, peers: [] }, world);
+  const routed = state.spec.vips.flatMap(({ address, announce }) => (announce ? address : []));
+  const reach = await inspectHost({ ...request, vips, peers: [] }, world, routed);
   const ca = await chosenCa({ ...request, clusterName: state.clusterName }, clock);
   const config: AgentConfig = {
     node: { id: '', name: request.name },

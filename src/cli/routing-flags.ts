@@ -1,0 +1,116 @@
+/** The flags that choose how a VIP or pool is announced, and that add BGP peers. */
+import { isDeepStrictEqual } from 'node:util';
+import type { Command } from 'commander';
+import {
+  type Announcement,
+  announcementOf,
+  type BgpPeerSpec,
+  defaultBfd,
+  gatewayPeers,
+  maxUint32,
+  peerDefaults,
+} from '../cluster/spec/routing.ts';
+import type { Spec } from '../cluster/spec/spec.ts';
+import { UsageError } from './usage.ts';
+import { addressValue, choiceValue, integerValue, joined } from './values.ts';
+
+export interface PeerOptions {
+  readonly bgpAs?: string;
+  readonly bgpPeerAs?: string;
+  readonly bgpPasswordFile?: string;
+  readonly bgpMultihop?: boolean;
+  readonly bfd?: boolean;
+}
+
+export interface RoutingOptions extends PeerOptions {
+  readonly announce?: string;
+  readonly ecmp?: boolean;
+  readonly community?: string;
+  readonly localPreference?: string;
+  readonly med?: string;
+  readonly bgpPeer?: string;
+}
+
+export interface RoutingRequest {
+  readonly announcement: Announcement;
+  readonly peers: readonly BgpPeerSpec[];
+}
+
+export function withPeerFlags(command: Command): Command {
+  return command
+    .option('--bgp-as <number>', "the hosts' AS number")
+    .option('--bgp-peer-as <number>', "the router's AS number")
+    .option('--bgp-password-file <file>', 'file on each host with the TCP MD5 password')
+    .option('--bgp-multihop', 'the router is not on a connected subnet')
+    .option('--bfd', 'detect failures with BFD');
+}
+
+export function withRoutingFlags(command: Command): Command {
+  command
+    .option('--announce <method>', 'arp, bgp or route (default: arp; bgp with --bgp-peer)')
+    .option('--ecmp', 'announce from every ready member')
+    .option('--community <community>', 'BGP community; repeatable', joined)
+    .option('--local-preference <number>', 'BGP local preference, for iBGP')
+    .option('--med <number>', 'BGP multi-exit discriminator')
+    .option('--bgp-peer <address>', 'router address, gateway or gateway6; repeatable', joined);
+  return withPeerFlags(command);
+}
+
+/** The spec's validation checks the combination. */
+export function routingRequest(options: RoutingOptions): RoutingRequest {
+  const peers = peersFrom(items(options.bgpPeer), options);
+  const { announce = peers.length > 0 ? 'bgp' : 'arp', ecmp, localPreference, med } = options;
+  const metric = (flag: string, text?: string): number | undefined =>
+    text === undefined ? undefined : integerValue(flag, text, 0, maxUint32);
+  const announcement = announcementOf({
+    announce: choiceValue('--announce', announce, ['arp', 'bgp', 'route'] as const),
+    ecmp,
+    communities: items(options.community),
+    localPreference: metric('--local-preference', localPreference),
+    med: metric('--med', med),
+  });
+  return { announcement, peers };
+}
+
+export function peersFrom(addresses: readonly string[], options: PeerOptions): BgpPeerSpec[] {
+  const { bgpAs, bgpPeerAs, bgpPasswordFile, bgpMultihop, bfd } = options;
+  if (addresses.length === 0) {
+    if ((bgpAs ?? bgpPeerAs ?? bgpPasswordFile ?? bgpMultihop ?? bfd) === undefined) return [];
+    throw new UsageError('--bfd and the --bgp-* flags describe a peer: add --bgp-peer');
+  }
+  if (bgpAs === undefined || bgpPeerAs === undefined) {
+    throw new UsageError('a BGP peer needs --bgp-as and --bgp-peer-as');
+  }
+  // Not echoed, because it may be the password itself.
+  if (bgpPasswordFile?.startsWith('/') === false) {
+    throw new UsageError('--bgp-password-file must be the absolute path of a file on each host');
+  }
+  return addresses.map((text) => ({
+    address: peerAddressValue(text),
+    ...peerDefaults,
+    peerAs: integerValue('--bgp-peer-as', bgpPeerAs, 1, maxUint32),
+    localAs: integerValue('--bgp-as', bgpAs, 1, maxUint32),
+    multihop: bgpMultihop === true,
+    ...(bgpPasswordFile && { passwordFile: bgpPasswordFile }),
+    ...(bfd && { bfd: defaultBfd }),
+  }));
+}
+
+export function peerAddressValue(text: string): string {
+  return gatewayPeers.has(text) ? text : addressValue('a BGP peer other than `gateway`', text);
+}
+
+/** Adds the peers that the spec does not have yet. */
+export function withPeers(spec: Spec, peers: readonly BgpPeerSpec[]): Spec {
+  const known = spec.bgp?.peers ?? [];
+  const added = peers.filter((peer) => !known.some((each) => isDeepStrictEqual(each, peer)));
+  return added.length === 0 ? spec : { ...spec, bgp: { peers: [...known, ...added] } };
+}
+
+export function announcementText({ announce, ecmp }: Announcement): string {
+  return `${announce ?? 'arp'}${ecmp ? ', ECMP' : ''}`;
+}
+
+function items(list: string | undefined): readonly string[] {
+  return list?.split(',').map((text) => text.trim()) ?? [];
+}
