@@ -39,8 +39,8 @@ export function peerOf(host: Host): BgpPeer {
 }
 
 /** The guide's code block whose first line is a comment that names `file`. */
-export function guideBlock(file: string): string {
-  const guide = readFileSync(new URL('../../../docs/guides/bgp.md', import.meta.url), 'utf8');
+export function guideBlock(file: string, page = 'bgp.md'): string {
+  const guide = readFileSync(new URL(`../../../docs/guides/${page}`, import.meta.url), 'utf8');
   const block = guide.split(/^```.*\n/m).find((text) => text.slice(2).startsWith(`${file}\n`));
   return defined(block, `${file} in the guide`);
 }
@@ -60,11 +60,11 @@ export class BgpRouter {
   readonly #directory: string;
   readonly #daemons: Child[] = [];
 
-  private constructor(lab: Lab, kind: RouterKind) {
+  private constructor(lab: Lab, kind: RouterKind, host?: Host) {
     this.kind = kind;
-    this.namespace = coreNamespace(lab.switchNamespace);
+    this.namespace = host?.namespace ?? coreNamespace(lab.switchNamespace);
     this.#lab = lab;
-    this.#directory = join(lab.directory, kind);
+    this.#directory = join(lab.directory, host === undefined ? kind : `${kind}-${host.name}`);
     mkdirSync(this.#directory, { recursive: true });
   }
 
@@ -77,6 +77,14 @@ export class BgpRouter {
     const router = new BgpRouter(lab, kind);
     await router.start(edit);
     return router;
+  }
+
+  /** Runs the daemon on a host, where it exports the routes of `announce: route`. */
+  static onHost(lab: Lab, kind: RouterKind, host: Host): Promise<void> {
+    const config = guideBlock(`/etc/${kind}/${kind}.conf`, 'routed-vips.md')
+      .replaceAll('10.78.1.1', host.gateway)
+      .replaceAll('10.78.1.2', host.address);
+    return new BgpRouter(lab, kind, host).start(() => config);
   }
 
   async start(edit = (config: string): string => config): Promise<void> {
