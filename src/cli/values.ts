@@ -1,6 +1,8 @@
 /** Values of flags and arguments: text in, value out, or a usage error that says what was wrong. */
+
 import { formatInterfaceSelector, parseInterfaceSelector } from '../base/interface-selector.ts';
 import { addressWithin, canonicalIp } from '../base/ip.ts';
+import { clientIdPattern, clientIdRule } from '../cluster/spec/dhcp.ts';
 import { parseDuration } from '../cluster/spec/duration.ts';
 import { vipProblem } from '../cluster/spec/vip-address.ts';
 import { type Endpoint, parseEndpoint } from '../config/endpoint.ts';
@@ -40,6 +42,13 @@ export function vipValue(flag: string, text: string): string {
   const problem = vipProblem(address);
   if (problem === null) return address;
   throw new UsageError(`${flag} cannot be ${address}, which ${problem}`);
+}
+
+/** Whether a VIP is given as `dhcp` or `dhcp:CLIENT-ID`. */
+export function isDhcpVip(text: string): boolean {
+  if (!text.startsWith('dhcp:')) return text === 'dhcp';
+  matchingValue('the DHCP client ID', text.slice('dhcp:'.length), clientIdPattern, clientIdRule);
+  return true;
 }
 
 /** Commander's way of collecting a flag that may be given several times. */

@@ -23,6 +23,7 @@ import {
   choiceValue,
   endpointValue,
   interfaceValue,
+  isDhcpVip,
   joined,
   listed,
   matchingValue,
@@ -65,7 +66,7 @@ export function withClusterOptions(command: Command): Command {
   command
     .requiredOption(
       '--vip <addresses>',
-      'virtual IP address; repeatable or comma-separated',
+      'virtual IP address or dhcp[:CLIENT-ID]; repeatable or comma-separated',
       joined,
     )
     .option('--vip-port <port>', 'the port on the VIP', '6443')
@@ -133,7 +134,10 @@ export async function requestOf(context: Context, options: InitOptions): Promise
   if ((caCert === undefined) !== (caKey === undefined)) {
     throw new UsageError('--ca-cert and --ca-key must be used together');
   }
-  const vips = options.vip.split(',').map((text) => vipValue('--vip', text.trim()));
+  const vips = options.vip
+    .split(',')
+    .map((text) => text.trim())
+    .map((text) => (isDhcpVip(text) ? text : vipValue('--vip', text)));
   if (new Set(vips).size !== vips.length) throw new UsageError('--vip names an address twice');
   const advertise =
     options.advertise === undefined

@@ -20,6 +20,7 @@ interface AddOptions extends EditOptions, RoutingOptions {
   readonly namespace?: string;
   readonly interface?: string;
   readonly autoAssign: boolean;
+  readonly upnp?: true;
 }
 
 export const registerPool: Register = (program, context, done) => {
@@ -29,10 +30,11 @@ export const registerPool: Register = (program, context, done) => {
 
   const add = withOutput(pool.command('add').description('add an address pool'))
     .argument('<name>')
-    .argument('<addresses...>', 'CIDRs, ranges (FIRST-LAST) or single addresses')
+    .argument('<addresses...>', 'CIDRs, ranges (FIRST-LAST), single addresses, or just dhcp')
     .option('--namespace <name>', 'only for this namespace; repeatable (default: all)', joined)
     .option('--interface <name>', 'VIP interface (default: chosen by subnet)')
     .option('--no-auto-assign', 'only for Services that request the pool or an address in it')
+    .option('--upnp', 'let annotated Services open their ports on the UPnP gateway')
     .option('--dry-run', 'show what would change, and change nothing');
   withRoutingFlags(add).action(
     done(async (name: string, addresses: string[], options: AddOptions) => {
@@ -66,7 +68,8 @@ export const registerPool: Register = (program, context, done) => {
 };
 
 function poolFrom(name: string, given: readonly string[], options: AddOptions): PoolSpec {
-  const addresses = given.flatMap((list) => list.split(',')).map((text) => text.trim());
+  const dhcp = given.join() === 'dhcp';
+  const addresses = dhcp ? [] : given.flatMap((list) => list.split(',')).map((text) => text.trim());
   for (const text of addresses) {
     const problem = rangeProblem(text);
     if (problem !== null) throw new UsageError(`${JSON.stringify(text.slice(0, 100))} ${problem}`);
@@ -78,18 +81,21 @@ function poolFrom(name: string, given: readonly string[], options: AddOptions): 
     namespaces: namespace === undefined ? [] : namesValue('--namespace', namespace),
     interface: link === undefined ? null : interfaceValue('--interface', link),
     autoAssign,
+    ...(dhcp && { dhcp }),
+    ...(options.upnp && { upnp: true }),
   };
 }
 
 function poolTable(pools: readonly PoolSpec[]): string {
   return table(
-    ['pool', 'addresses', 'namespaces', 'interface', 'auto-assign', 'announce'],
+    ['pool', 'addresses', 'namespaces', 'interface', 'auto-assign', 'upnp', 'announce'],
     pools.map((pool) => [
       pool.name,
-      pool.addresses.join(', '),
+      pool.dhcp ? 'dhcp' : pool.addresses.join(', '),
       pool.namespaces.join(', ') || 'all',
       pool.interface ?? '',
       pool.autoAssign ? 'yes' : 'no',
+      pool.upnp ? 'yes' : 'no',
       announcementText(pool),
     ]),
   );

@@ -1,6 +1,7 @@
 /** `holdfast vip add|remove|list`: the addresses that the cluster keeps. */
 
-import { type OutputOptions, print, type Register, withOutput } from '../context.ts';
+import type { VipSpec } from '../../cluster/spec/spec.ts';
+import { type Context, type OutputOptions, print, type Register, withOutput } from '../context.ts';
 import {
   type RoutingOptions,
   routingRequest,
@@ -10,7 +11,7 @@ import {
 import { type EditOptions, editSpec } from '../spec-change.ts';
 import { addVip, removeVip } from '../spec-edit.ts';
 import { vipTable } from '../status-text.ts';
-import { addressValue, interfaceValue, vipValue } from '../values.ts';
+import { addressValue, interfaceValue, isDhcpVip, vipValue } from '../values.ts';
 import { readLists } from './status.ts';
 
 interface AddOptions extends EditOptions, RoutingOptions {
@@ -21,16 +22,16 @@ export const registerVip: Register = (program, context, done) => {
   const vip = program.command('vip').description('manage virtual IPs (VIPs): add, remove, list');
 
   const add = withOutput(vip.command('add').description('add a VIP'))
-    .argument('<address>')
+    .argument('<address>', 'an IP address, or dhcp[:CLIENT-ID]')
     .option('--interface <name>', 'VIP interface (default: chosen by subnet)')
     .option('--dry-run', 'show what would change, and change nothing');
   withRoutingFlags(add).action(
     done(async (given: string, options: AddOptions) => {
-      const address = vipValue('the VIP', given);
       const link =
         options.interface === undefined ? null : interfaceValue('--interface', options.interface);
       const { announcement, peers } = routingRequest(options);
-      const edit = addVip(address, link, announcement);
+      const { address, ...origin } = await obtainVip(context, given, link);
+      const edit = addVip(address, link, { ...announcement, ...origin });
       await editSpec(context, options, (spec) => withPeers(edit(spec), peers));
       return 0;
     }),
@@ -55,3 +56,15 @@ export const registerVip: Register = (program, context, done) => {
     }),
   );
 };
+
+async function obtainVip(
+  { clock, terminal }: Context,
+  given: string,
+  link: string | null,
+): Promise<Pick<VipSpec, 'address' | 'dhcp'>> {
+  if (!isDhcpVip(given)) return { address: vipValue('the VIP', given) };
+  const { requestOffer } = await import('../prepare/dhcp.ts');
+  const say = (line: string): void => terminal.err(`${line}\n`);
+  const { address, dhcp } = await requestOffer(given, link, { clock, say });
+  return { address, dhcp };
+}

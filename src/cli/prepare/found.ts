@@ -35,6 +35,8 @@ import { isNear, placeVip } from '../../vip/placement.ts';
 import type { Link, VipPlacement } from '../../vip/ports.ts';
 import { type UnmanagedVip, unmanagedCure, unmanagedOf } from '../../vip/unmanaged.ts';
 import { type RoutingRequest, withPeers } from '../routing-flags.ts';
+import { isDhcpVip } from '../values.ts';
+import { requestOffer, type VipOffer } from './dhcp.ts';
 import { freeListenHost, hostLinks, ownAddress, readyLink, vipUse } from './host.ts';
 import { beginNode, finishNode, type Origin } from './node-dir.ts';
 import { findRival } from './rivals.ts';
@@ -42,6 +44,7 @@ import { findRival } from './rivals.ts';
 export interface FoundRequest {
   readonly clusterName: string;
   readonly name: string;
+  /** Addresses, or `dhcp[:CLIENT-ID]`. */
   readonly vips: readonly string[];
   readonly vipPort: number;
   readonly backendPort: number;
@@ -80,9 +83,11 @@ const tokenLifeMs = 24 * 3_600_000;
 /** @throws OperatingError for everything that stands in the way, before anything is written */
 export async function foundCluster(request: FoundRequest, world: World): Promise<Founded> {
   const { clock } = world;
-  const spec = withRouting(specOf(request), request);
-  const routed = request.routing?.announcement.announce === undefined ? [] : request.vips;
-  const reach = await inspectHost(request, world, routed);
+  const vips = await obtainVips(request, world);
+  const addresses = vips.map(({ address }) => address);
+  const spec = withRouting(specOf(request, vips), request);
+  const routed = request.routing?.announcement.announce === undefined ? [] : addresses;
+  const reach = await inspectHost({ ...request, vips: addresses }, world, routed);
   const ca = await chosenCa(request, clock);
   const crypto = systemCrypto();
   const config: AgentConfig = {
@@ -105,6 +110,7 @@ export async function foundCluster(request: FoundRequest, world: World): Promise
     description: 'made by init',
   });
 
+  for (const vip of vips) await vip.accept?.();
   await beginNode(world.paths, originOf(request));
   const founder = await writeKeys(config, { ca, key: createKey() }, world);
   writeAgentConfig(world.paths.config, config);
@@ -199,12 +205,30 @@ export function originOf(request: FoundRequest): Origin {
   };
 }
 
-function specOf(request: FoundRequest) {
+type ObtainedVip = Pick<VipOffer, 'address'> & Partial<VipOffer>;
+
+async function obtainVips(request: FoundRequest, world: World): Promise<ObtainedVip[]> {
+  const vips: ObtainedVip[] = [];
+  for (const text of request.vips) {
+    vips.push(
+      isDhcpVip(text) ? await requestOffer(text, request.interface, world) : { address: text },
+    );
+  }
+  const twice = vips.find((vip, at) => vips.findIndex((it) => it.address === vip.address) !== at);
+  if (twice === undefined) return vips;
+  throw new OperatingError({
+    code: 'vip-in-use',
+    message: `two VIPs would have the address ${twice.address}`,
+    hint: 'remove one of them from --vip',
+  });
+}
+
+function specOf(request: FoundRequest, vips: readonly ObtainedVip[]) {
   // Status and joiners have nothing to say about an address that is not ours yet.
   if (request.isBeside) return defaultSpec({ ...request, vips: [] });
   return defaultSpec({
     // Interfaces differ from host to host, so the spec leaves them to each host's subnets.
-    vips: request.vips.map((address) => ({ address, interface: null })),
+    vips: vips.map(({ accept: _accept, ...vip }) => ({ ...vip, interface: null })),
     vipPort: request.vipPort,
     backendPort: request.backendPort,
     frontends: request.frontends,

@@ -7,10 +7,12 @@ export const clientIdRule = 'a MAC address, or 2 to 64 letters, digits, dots, co
 interface DhcpParts {
   readonly vips: readonly ({
     readonly address: string;
+    readonly announce?: string | undefined;
     readonly dhcp?: { readonly clientId: string } | undefined;
   } | null)[];
   readonly pools?: readonly {
     readonly addresses: readonly string[];
+    readonly announce?: string | undefined;
     readonly dhcp?: boolean | undefined;
   }[];
 }
@@ -24,9 +26,11 @@ export function dhcpProblems({ vips, pools = [] }: DhcpParts): string[] {
     const clientId = vip.dhcp.clientId.toLowerCase();
     if (ipFamily(vip.address) !== 4) problems.push(`${path}: needs an IPv4 address`);
     if (clientIds.has(clientId)) problems.push(`${path}.clientId: another VIP has the same one`);
+    if ((vip.announce ?? 'arp') !== 'arp') problems.push(`${path}: needs announce: arp`);
     clientIds.add(clientId);
   }
-  for (const [index, { addresses, dhcp }] of pools.entries()) {
+  for (const [index, { addresses, dhcp, announce = 'arp' }] of pools.entries()) {
+    if (dhcp && announce !== 'arp') problems.push(`spec.pools[${index}].dhcp: needs announce: arp`);
     const path = `spec.pools[${index}].addresses`;
     if (dhcp && addresses.length > 0) problems.push(`${path}: must be empty with dhcp: true`);
     if (!dhcp && addresses.length === 0)

@@ -76,7 +76,7 @@ export function apply(state: ClusterState, command: Command, index: number): App
       const { lan: before = noLan, ...rest } = state;
       const lan = withLanChanges(before, command);
       const isEmpty = lan.leases.length + lan.mappings.length === 0;
-      return done(withoutUnleasedAllocations(isEmpty ? rest : { ...rest, lan }), index);
+      return done(withoutUnleasedAllocations(isEmpty ? rest : { ...rest, lan }, before), index);
     }
     case 'revoke-token':
       return revokeToken(state, command.id, index);

@@ -103,9 +103,14 @@ function updated<T>(
 }
 
 /** Frees Service VIPs that have lost their lease. It must not depend on Kubernetes being up. */
-export function withoutUnleasedAllocations<T extends State>(state: T): T {
+export function withoutUnleasedAllocations<T extends State>(state: T, before = noLan): T {
   const { spec, services, lan = noLan } = state;
-  const pools = new Set(spec.pools?.filter(({ dhcp }) => dhcp).map(({ name }) => name));
+  // The allocations of a removed pool remain until the controller runs.
+  const pools = new Set(before.leases.map(({ pool }) => pool));
+  for (const { name, dhcp } of spec.pools ?? []) {
+    if (dhcp) pools.add(name);
+    else pools.delete(name);
+  }
   if (services === undefined || pools.size === 0) return state;
   const leased = new Set(lan.leases.filter(({ isBound }) => isBound).map(({ address }) => address));
   const kept = [...services.allocations].filter(
@@ -117,9 +122,10 @@ export function withoutUnleasedAllocations<T extends State>(state: T): T {
 
 /** The VIPs of the spec that no member may hold, because they need a DHCP lease and have none. */
 export function unleasedVips({ spec, lan = noLan }: State): string[] {
-  const isLeased = (address: string, clientId: string): boolean =>
-    lan.leases.some((it) => it.isBound && it.address === address && it.clientId === clientId);
+  const clientIds = new Map(
+    lan.leases.filter((it) => it.isBound).map((it) => [it.address, it.clientId]),
+  );
   return spec.vips
-    .filter(({ address, dhcp }) => dhcp !== undefined && !isLeased(address, dhcp.clientId))
+    .filter(({ address, dhcp }) => dhcp !== undefined && dhcp.clientId !== clientIds.get(address))
     .map(({ address }) => address);
 }

@@ -87,6 +87,7 @@ test('the spec round-trips, needs format 7, and names contradictions', () => {
     /must be empty/,
   );
   assert.throws(() => parse({ vips: [{ ...vip, address: 'fd00::1' }] }), /IPv4/);
+  assert.throws(() => parse({ vips: [{ ...vip, announce: 'route' }] }), /announce: arp/);
   assert.throws(() => parse({ vips: [vip, { ...vip, address: '10.0.0.8' }] }), /the same one/);
 });
 
@@ -102,6 +103,7 @@ test('an address is usable only while the state has its lease', () => {
   const bound = apply(apply(start, decodeCommand(encodeCommand(bind)), 1).state, use, 2).state;
   assert.deepEqual([unleasedVips(bound), bound.services?.allocations.size], [[], 1]);
   assert.deepEqual(decodeState(encodeState(bound)), bound);
+  assert.equal(apply({ ...bound, spec: parse({}) }, lose, 3).state.services?.allocations.size, 0);
   const lost = apply(bound, lose, 3).state;
   assert.deepEqual([unleasedVips(lost), lost.services?.allocations.size], [[vip.address], 0]);
   assert.equal(apply(lost, use, 4).state.services?.allocations.size, 0);
