@@ -97,6 +97,7 @@ function localVips({ vip, placed, observed, availability }: LocalSources): reado
       heldHere: view?.heldHere ?? false,
       sinceWallMs: view?.sinceWallMs ?? null,
       reason: view?.reason ?? problem ?? 'not checked yet',
+      ...(problem !== null && { problem }),
       observed: observed(address),
       unanswered: availability?.().of(address) ?? null,
     };

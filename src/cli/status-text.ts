@@ -66,7 +66,7 @@ function vipsPhrase(document: StatusDocument): string {
     const state = view.kind === 'offline' ? 'not known to be served' : 'NOT served';
     return `${subject(unserved)} ${state}`;
   }
-  const holders = [...new Set(vips.map(({ holder }) => holder))].join(', ');
+  const holders = [...new Set(vips.map(holderText))].join(', ');
   return `${subject(vips)} served by ${holders}${holders === self.name ? ' (this host)' : ''}`;
 }
 
@@ -133,12 +133,16 @@ export function vipTable(vips: readonly VipStatus[]): string {
     vips.map((vip) => [
       vip.address,
       vip.interface === null ? '' : `${vip.interface}${from(vip)}`,
-      vip.holder ?? '',
+      holderText(vip),
       vip.since === null ? '' : shortTime(vip.since),
       reachedBy(vip),
       vip.reason,
     ]),
   );
+}
+
+function holderText({ holder, ecmp }: VipStatus): string {
+  return holder !== null && ecmp ? 'all ready members' : (holder ?? '');
 }
 
 /** Members that reach the VIP, and in capitals those that do not. */

@@ -1,4 +1,5 @@
 /** `holdfast bgp`: the peers, and the sessions of all members. */
+import { registerBgpPeers } from '../bgp-peers.ts';
 import { bgpText } from '../bgp-text.ts';
 import { type OutputOptions, print, type Register, withAgent, withOutput } from '../context.ts';
 
@@ -17,4 +18,5 @@ export const registerBgp: Register = (program, context, done) => {
       return 0;
     }),
   );
+  registerBgpPeers(command, context, done);
 };

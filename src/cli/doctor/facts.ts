@@ -73,6 +73,8 @@ export interface GuardFacts {
 }
 
 export interface VipFacts {
+  /** ARP and NDP play no part in reaching it. */
+  readonly isRouted?: true;
   readonly address: string;
   readonly interface: string | null;
   /** Why it could not be carried here; null if it could. */

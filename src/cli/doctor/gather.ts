@@ -2,6 +2,7 @@
  * Finds out, for `doctor`, whatever can be found out: the slow questions (a link, the peers, the
  * disk) are asked together, and each waits for its answer as long as there may be one.
  */
+
 import { existsSync, readdirSync, readFileSync, statfsSync } from 'node:fs';
 import { open, rm } from 'node:fs/promises';
 import { connect } from 'node:net';
@@ -11,6 +12,7 @@ import { placeVips } from '../../agent/vips/placement.ts';
 import type { Clock } from '../../base/clock.ts';
 import { describeError, errorCode } from '../../base/errors.ts';
 import { ipFamily } from '../../base/ip.ts';
+import { announcementOf } from '../../cluster/spec/routing.ts';
 import { withoutSpeakers } from '../../cluster/state/roles.ts';
 import type { StatusDocument } from '../../cluster/status/document.ts';
 import type { AgentConfig } from '../../config/agent-config.ts';
@@ -175,7 +177,7 @@ function readHost(clock: Clock): Host {
   }
 }
 
-type Placed = Pick<VipFacts, 'address' | 'interface' | 'problem'>;
+type Placed = Pick<VipFacts, 'address' | 'interface' | 'problem' | 'isRouted'>;
 
 /** As the agent would place them; before there is a spec, there are none. */
 function placements(
@@ -184,11 +186,14 @@ function placements(
   links: readonly Link[],
 ): readonly Placed[] {
   const local = config ?? { interface: null, interfaces: {} };
-  const vips = (document?.vips ?? []).map(({ address, interface: link, interfaceFrom }) => ({
-    address,
-    interface: interfaceFrom === 'subnet' ? null : link,
-    onConflict: 'defend' as const,
-  }));
+  const vips = (document?.vips ?? []).map(
+    ({ address, interface: link, interfaceFrom, ...vip }) => ({
+      ...announcementOf(vip),
+      address,
+      interface: interfaceFrom === 'subnet' ? null : link,
+      onConflict: 'defend' as const,
+    }),
+  );
   return placeVips(vips, links, local);
 }
 

@@ -87,7 +87,7 @@ function vipChecks(vip: VipFacts, facts: DoctorFacts): readonly Check[] {
     problem === null
       ? ok('vip-interface', `${address} belongs on ${link}`)
       : fail('vip-interface', `${address}: ${problem}`, hint);
-  return [place, duplicate(vip, facts), ...arpChecks(vip, facts)];
+  return [place, ...(vip.isRouted ? [] : [duplicate(vip, facts)]), ...arpChecks(vip, facts)];
 }
 
 /** Who else answers: the holder may, and nobody beside it. */

@@ -92,6 +92,10 @@ export function needsConfirmation(before: Spec, after: Spec): string[] {
     if (![undefined, dhcp?.clientId].includes(leased.get(address)))
       reasons.push(`the VIP ${address} would be down until a DHCP server leases it`);
   }
+  for (const address of new Set(before.bgp?.peers.map((peer) => peer.address))) {
+    if (after.bgp?.peers.some((peer) => peer.address === address)) continue;
+    reasons.push(`the BGP peer ${address} would lose its routes`);
+  }
   const successors = new Map(after.frontends.map((each) => [each.name, each]));
   for (const frontend of before.frontends) {
     const successor = successors.get(frontend.name);

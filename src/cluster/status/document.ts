@@ -4,6 +4,7 @@
  */
 
 import type { BgpSessionStatus } from '../../bgp/ports.ts';
+import type { Announcement } from '../spec/routing.ts';
 import type { LanStatus } from './lan.ts';
 
 export interface StatusDocument extends LanStatus {
@@ -86,11 +87,12 @@ export interface MemberStatus {
   readonly draining: boolean;
 }
 
-export interface VipStatus {
+export interface VipStatus extends Announcement {
   readonly address: string;
   readonly interface: string | null;
-  /** Which source decided the interface: `config`, `spec` or `subnet`. */
+  /** Which source decided the interface: `config`, `spec`, `subnet` or `uplink`. */
   readonly interfaceFrom: string | null;
+  /** In ECMP mode the leader, which is one of the holders. */
   readonly holder: string | null;
   readonly heldHere: boolean;
   readonly since: string | null;
@@ -183,6 +185,7 @@ export interface ServiceVipStatus {
   readonly ports: readonly string[];
   readonly policy: 'Cluster' | 'Local';
   readonly state: 'held' | 'no-endpoints' | 'no-holder';
+  /** A member's name, or `(ECMP)` if every ready member holds it. */
   readonly holder: string | null;
   /** Why it has no holder; empty otherwise. */
   readonly reason: string;

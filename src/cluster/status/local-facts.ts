@@ -15,6 +15,8 @@ export interface LocalVip {
   /** Wall-clock ms of the last change; null while there was none. */
   readonly sinceWallMs: number | null;
   readonly reason: string;
+  /** Why this host could not hold it now. */
+  readonly problem?: string;
   /** What this host sees of it where another one holds it; null where it has not looked. */
   readonly observed: Observation | null;
   readonly unanswered?: UnansweredStatus | null;

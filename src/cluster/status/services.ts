@@ -52,7 +52,13 @@ export function servicesStatus(facts: Facts): ServicesStatus | undefined {
 }
 
 function holdings({ view, local }: Facts): (vip: Allocation) => Holding {
-  const { members, services = noServices } = view.state;
+  const { spec, members, services = noServices } = view.state;
+  const ecmpPools = new Set(spec.pools?.filter(({ ecmp }) => ecmp).map(({ name }) => name));
+  const heldBy = (name: string, { pool }: Allocation): Holding => ({
+    state: 'held',
+    holder: ecmpPools.has(pool) ? '(ECMP)' : name,
+    reason: '',
+  });
   const names = new Map(members.map(({ id, name }) => [id, name]));
   const held = new Set(local.serviceVips?.held);
   const problems = new Map(local.serviceVips?.problems.map((it) => [it.subject, it.reason]));
@@ -70,7 +76,7 @@ function holdings({ view, local }: Facts): (vip: Allocation) => Holding {
     if (vip.localMembers?.length === 0) {
       return { state: 'no-endpoints', holder: null, reason: 'no ready endpoint' };
     }
-    if (held.has(vip.address)) return { state: 'held', holder: local.name, reason: '' };
+    if (held.has(vip.address)) return heldBy(local.name, vip);
     if (!view.quorum) return unheld('no quorum');
     const assignment = services.assignments.get(vip.address);
     if (assignment === undefined) return unheld(whyUnassigned(vip));
@@ -78,7 +84,7 @@ function holdings({ view, local }: Facts): (vip: Allocation) => Holding {
     if (holder === undefined) return unheld('moving from a removed member');
     if (assignment.revoked) return unheld(`moving from ${holder}`);
     if (assignment.owner === view.selfId) return unheld(`${holder} has not claimed it yet`);
-    return { state: 'held', holder, reason: '' };
+    return heldBy(holder, vip);
   };
 }
 

@@ -7,6 +7,7 @@ import { nowhere } from '../../base/interface-selector.ts';
 import type { PeerStatus } from '../../raft/rawnode.ts';
 import { eligibilityOf } from '../assign.ts';
 import { isoTime } from '../spec/duration.ts';
+import { announcementOf } from '../spec/routing.ts';
 import type { FrontendSpec } from '../spec/spec.ts';
 import { unleasedVips } from '../state/lan.ts';
 import { votes } from '../state/roles.ts';
@@ -148,11 +149,12 @@ function vipStatuses(facts: StatusFacts): VipStatus[] {
   const observedBy = observersOf(facts);
   const leader = nameOf(view.state, view.leader);
   const isLeader = view.leader === view.selfId;
-  return view.state.spec.vips.map(({ address, interface: specified }) => {
+  return view.state.spec.vips.map(({ address, interface: specified, ...vip }) => {
     const here = byAddress.get(address);
     const heldHere = here?.heldHere ?? false;
     return {
       address,
+      ...announcementOf(vip),
       interface: here?.interface ?? specified,
       interfaceFrom: here?.interfaceFrom ?? (specified === null ? null : 'spec'),
       // As follower: whoever leads with a quorum behind it is the only one that may hold it.
@@ -264,7 +266,10 @@ export function offlineStatus(facts: OfflineFacts): StatusDocument {
       fences: [],
     },
     members: (state?.members ?? []).map(offlineMember),
-    vips: (state?.spec.vips ?? []).map((vip) => offlineVip(vip.address, vip.interface, facts)),
+    vips: (state?.spec.vips ?? []).map((vip) => ({
+      ...offlineVip(vip.address, vip.interface, facts),
+      ...announcementOf(vip),
+    })),
     frontends: (state?.spec.frontends ?? []).map((each) => ({
       name: each.name,
       address: each.vip,

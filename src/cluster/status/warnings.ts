@@ -1,6 +1,7 @@
 /** The judgement in the status document: a verdict, and sentences that say what to do. */
 
 import { abridged } from '../../base/words.ts';
+import { hasCode } from '../reasons.ts';
 import { isKubernetesApi } from '../spec/defaults.ts';
 import { isoTime } from '../spec/duration.ts';
 import { unleasedVips } from '../state/lan.ts';
@@ -174,10 +175,23 @@ function backendFaults(facts: StatusFacts): string[] {
 /** A leader that serves nothing is worth a sentence. */
 function ownFaults(facts: StatusFacts): string[] {
   const { view, local } = facts;
-  if (view.leader !== view.selfId) return [];
+  if (view.leader !== view.selfId) return routingFaults(facts);
   return local.vips
     .filter((vip) => !vip.heldHere)
     .map((vip) => `this node is the leader but does not hold ${vip.address}: ${vip.reason}`);
+}
+
+/** A leader's lease does not show that a routed VIP is announced, so followers check. */
+function routingFaults({ view, local }: StatusFacts): string[] {
+  const routed = new Set(view.state.spec.vips.flatMap((vip) => (vip.announce ? vip.address : [])));
+  const self = memberById(view.state, view.selfId);
+  if (self?.role !== 'voter' || self.draining) return [];
+  return local.vips.flatMap(({ address, observed, problem }) => {
+    if (!routed.has(address)) return [];
+    if (problem != null) return `this host cannot announce ${address}: ${problem}`;
+    if (observed === null || observed.reached || hasCode(observed, 'connection-refused')) return [];
+    return `${local.name} cannot reach ${address}: ${observed.reason}`;
+  });
 }
 
 /** Every way in which this host guards less than it could. */

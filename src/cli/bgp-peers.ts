@@ -1,0 +1,86 @@
+/** `holdfast bgp peer add|remove|list`: the routers in the spec. */
+import { OperatingError } from '../base/errors.ts';
+import type { BgpPeerSpec } from '../cluster/spec/routing.ts';
+import { type OutputOptions, print, type Register, withAgent, withOutput } from './context.ts';
+import {
+  type PeerOptions,
+  peerAddressValue,
+  peersFrom,
+  withPeerFlags,
+  withPeers,
+} from './routing-flags.ts';
+import { type EditOptions, editSpec } from './spec-change.ts';
+import type { SpecEdit } from './spec-edit.ts';
+import { table } from './table.ts';
+import { joined, namesValue } from './values.ts';
+
+interface AddOptions extends EditOptions, PeerOptions {
+  readonly host?: string;
+}
+
+export const registerBgpPeers: Register = (bgp, context, done) => {
+  const peer = bgp.command('peer').description('manage BGP peers: add, remove, list');
+
+  withPeerFlags(withOutput(peer.command('add').description('add BGP peers')))
+    .argument('<addresses...>', "router addresses; gateway or gateway6 for each host's own")
+    .option('--host <name>', 'only for this member; repeatable (default: all)', joined)
+    .option('--dry-run', 'show what would change, and change nothing')
+    .action(
+      done(async (addresses: string[], options: AddOptions) => {
+        const hosts = options.host === undefined ? [] : namesValue('--host', options.host);
+        const peers = peersFrom(addresses, options).map((each) => ({ ...each, hosts }));
+        await editSpec(context, options, (spec) => withPeers(spec, peers));
+        return 0;
+      }),
+    );
+
+  withOutput(peer.command('remove').description('remove a BGP peer from all hosts'))
+    .argument('<address>')
+    .option('--yes', 'confirm: the router loses its routes to the VIPs')
+    .option('--dry-run', 'show what would change, and change nothing')
+    .action(
+      done(async (address: string, options: EditOptions) => {
+        await editSpec(context, options, removePeer(peerAddressValue(address)));
+        return 0;
+      }),
+    );
+
+  withOutput(peer.command('list').description('list the configured BGP peers')).action(
+    done(async (options: OutputOptions) => {
+      const { parseSpecDocument } = await import('../cluster/spec/parse.ts');
+      const document = await withAgent(context, options, (agent) => agent.getSpec({ local: true }));
+      const { spec } = parseSpecDocument(document, { unsupportedDataPath: () => null });
+      const peers = spec.bgp?.peers ?? [];
+      print(context, options, { peers }, peerTable(peers));
+      return 0;
+    }),
+  );
+};
+
+function removePeer(address: string): SpecEdit {
+  return ({ bgp, ...spec }) => {
+    const known = bgp?.peers ?? [];
+    const peers = known.filter((peer) => peer.address !== address);
+    if (peers.length < known.length)
+      return { ...spec, ...(peers.length > 0 && { bgp: { peers } }) };
+    throw new OperatingError({
+      code: 'peer-unknown',
+      message: `there is no BGP peer ${address}`,
+      hint: 'see `holdfast bgp peer list`',
+    });
+  };
+}
+
+function peerTable(peers: readonly BgpPeerSpec[]): string {
+  return table(
+    ['peer', 'peer as', 'local as', 'hosts', 'bfd', 'password file'],
+    peers.map(({ address, peerAs, localAs, hosts, bfd, passwordFile }) => [
+      address,
+      String(peerAs),
+      String(localAs),
+      hosts.join(', ') || 'all',
+      bfd === undefined ? 'off' : `${bfd.multiplier} × ${bfd.intervalMs}ms`,
+      passwordFile ?? '',
+    ]),
+  );
+}
