@@ -23,10 +23,12 @@ export interface MigrationRecord {
   } | null;
   /** Frontends that only HAProxy can serve. */
   readonly left: readonly string[];
+  readonly leftWithNginx?: readonly string[] | undefined;
   /** The old tool's own, by what it is. */
   readonly files: {
     readonly keepalived: string | null;
     readonly haproxy: string | null;
+    readonly nginx?: string | null | undefined;
     readonly kubeVip: string | null;
   };
 }
@@ -45,12 +47,14 @@ const recordSchema = z.object({
       password: z.string().nullable(),
       source: z.string().nullable(),
       peers: z.array(z.string()),
+      group: z.string().optional(),
       addresses: z.array(z.string()),
     }),
   ),
   lease: z.object({ namespace: z.string(), name: z.string(), kubeconfig: z.string() }).nullable(),
   left: z.array(z.string()),
-  files: z.object({ keepalived: path, haproxy: path, kubeVip: path }),
+  leftWithNginx: z.array(z.string()).optional(),
+  files: z.object({ keepalived: path, haproxy: path, nginx: path.optional(), kubeVip: path }),
 });
 
 /** Null where no migration is under way. @throws OperatingError `migration-unreadable` */

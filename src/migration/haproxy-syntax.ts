@@ -11,8 +11,19 @@ export interface Line extends Place {
 export interface Section extends Place {
   readonly kind: string;
   readonly name: string;
+  /** The name of the `defaults` section that it inherits from. */
+  readonly from?: string;
   readonly lines: readonly Line[];
 }
+
+/** A `frontend`, `backend` or `listen` section. */
+export interface ProxySection extends Section {
+  /** The lines of its defaults, then its own. */
+  readonly all: readonly Line[];
+}
+
+/** Every proxy copies its defaults. */
+const maxDefaultLines = 1_000;
 
 const kinds = new Set(
   'global defaults frontend backend listen resolvers userlist peers program cache ring mailers'
@@ -32,7 +43,12 @@ export function readSections(
     const [first] = words;
     if (first === undefined) continue;
     if (kinds.has(first)) {
-      sections.push({ ...place, kind: first, name: words[1] ?? '', lines: [] });
+      const at = words.indexOf('from');
+      const [, name = '', address] = at < 0 ? words : words.slice(0, at);
+      // Old versions take a bind address after the name.
+      const lines = address?.includes(':') ? [{ ...place, words: ['bind', address] }] : [];
+      const parent = at < 0 ? {} : { from: words[at + 1] ?? '' };
+      sections.push({ ...place, kind: first, name, lines, ...parent });
     } else if (first.startsWith('.')) {
       throw refused(
         place,
@@ -47,6 +63,31 @@ export function readSections(
     }
   }
   return sections;
+}
+
+export function proxiesOf(sections: readonly Section[]): readonly ProxySection[] {
+  const proxies: ProxySection[] = [];
+  const named = new Map<string, readonly Line[]>();
+  let latest: readonly Line[] = [];
+  for (const section of sections) {
+    const { kind, from, lines } = section;
+    const parent = from === undefined ? null : named.get(from);
+    if (parent === undefined) throw refused(section, 'its defaults section is not in this file');
+    if (kind === 'defaults') {
+      latest = [...(parent ?? []), ...lines];
+      if (latest.length > maxDefaultLines) {
+        throw refused(section, `the defaults have more than ${maxDefaultLines} lines`);
+      }
+      named.set(section.name, latest);
+    } else if (['frontend', 'backend', 'listen'].includes(kind)) {
+      proxies.push({ ...section, all: [...(parent ?? latest), ...lines] });
+    }
+  }
+  return proxies;
+}
+
+export function startingWith(lines: readonly Line[], ...start: readonly string[]): readonly Line[] {
+  return lines.filter(({ words }) => start.every((word, at) => words[at] === word));
 }
 
 /** `\` takes the next letter as it is; only double quotes look for variables. */

@@ -1,44 +1,26 @@
 /**
- * What a haproxy.cfg balances: each place where it listens, with the servers behind it. Whatever
- * Holdfast has no counterpart for is a remark, and keeps its place in the old file.
+ * Reads the frontends of a haproxy.cfg. A frontend is migrated whole or not at all: one directive
+ * that Holdfast cannot reproduce leaves it with HAProxy.
  */
-import { canonicalIp, type IpFamily, ipFamily } from '../base/ip.ts';
-import { type Line, readSections, type Section } from './haproxy-syntax.ts';
-import { type Place, type Remark, wholeNumber } from './source.ts';
+import {
+  Findings,
+  type Listener,
+  listenerAt,
+  type OldBalancer,
+  type OldFrontend,
+  type Unmigrated,
+} from './balancer.ts';
+import { allowedSources } from './haproxy-access.ts';
+import { backendOf } from './haproxy-backend.ts';
+import { bindOptions, optionsOf, reviewGlobal, reviewProxy } from './haproxy-directives.ts';
+import { type ProxySection, proxiesOf, readSections, startingWith } from './haproxy-syntax.ts';
+import { note, type Place, placeOf, type Remark } from './source.ts';
 
-export interface OldServer extends Place {
-  readonly name: string;
-  readonly address: string;
-  readonly port: number;
-  readonly weight: number;
-  readonly disabled: boolean;
-}
+export type { OldCheck, OldFrontend, OldServer } from './balancer.ts';
+export type Haproxy = OldBalancer;
 
-export interface OldCheck {
-  readonly type: 'tcp' | 'http' | 'https' | 'none';
-  readonly path: string | null;
-  readonly status: number | null;
-  readonly intervalMs: number;
-  readonly rise: number;
-  readonly fall: number;
-}
-
-export interface OldFrontend extends Place {
-  readonly name: string;
-  /** Null: every address of the host, of these families. */
-  readonly address: string | null;
-  readonly families: readonly IpFamily[];
-  readonly port: number;
-  readonly scheduler: 'round-robin' | 'weighted' | 'least-connections' | 'source-hash';
-  readonly servers: readonly OldServer[];
-  readonly check: OldCheck;
-}
-
-export interface Haproxy {
-  readonly frontends: readonly OldFrontend[];
-  /** Frontends that only HAProxy can serve: it must stay for them. */
-  readonly left: readonly string[];
-  readonly remarks: readonly Remark[];
+interface Bind extends Place {
+  readonly listener: Listener | null;
 }
 
 export function parseHaproxy(
@@ -47,208 +29,116 @@ export function parseHaproxy(
   variables: Readonly<Record<string, string>> = {},
 ): Haproxy {
   const sections = readSections(text, file, variables);
-  const remarks: Remark[] = [];
+  const proxies = proxiesOf(sections);
+  const backends = new Map(
+    proxies.filter(({ kind }) => kind !== 'frontend').map((each) => [each.name, each]),
+  );
   const frontends: OldFrontend[] = [];
-  let defaults: Section | null = null;
-  const backends = new Map<string, Lines>();
-  const doors: Lines[] = [];
-  for (const section of sections) {
-    if (section.kind === 'defaults') defaults = section;
-    const lines = new Lines(section, defaults);
-    if (section.kind === 'backend') backends.set(section.name, lines);
-    if (section.kind === 'frontend' || section.kind === 'listen') doors.push(lines);
-  }
+  const unmigrated: Unmigrated[] = [];
   const left: string[] = [];
-  for (const door of doors) {
-    const found = frontendsOf(door, backends, remarks);
-    frontends.push(...found.filter((each) => each !== null));
-    if (found.includes(null)) left.push(`${door.section.kind} ${door.section.name}`.trim());
+  const remarks: Remark[] = [];
+  // Other kinds of section take effect only where a proxy refers to them.
+  for (const section of sections) {
+    if (section.kind === 'global') remarks.push(...reviewGlobal(section.lines));
+    if (section.kind !== 'program' && section.kind !== 'log-forward') continue;
+    const label = `${section.kind} ${section.name}`;
+    left.push(label);
+    remarks.push(note(section, label, 'not migrated: it is not a load balancer'));
   }
-  return { frontends, left, remarks };
+  for (const proxy of proxies.filter(({ kind }) => kind !== 'backend')) {
+    const label = `${proxy.kind} ${proxy.name}`.trim();
+    const findings = new Findings(label);
+    const binds = bindsOf(proxy, findings);
+    if (isDisabled(proxy) || binds.length === 0) {
+      remarks.push(note(proxy, label, 'ignored: it is disabled or has no bind line'));
+      continue;
+    }
+    const found = frontendsOf(proxy, binds, backends, findings);
+    if (findings.obstacles.length === 0) {
+      frontends.push(...found);
+      remarks.push(...findings.remarks);
+      continue;
+    }
+    left.push(label);
+    remarks.push(...findings.obstacles);
+    if (isStatusPage(proxy)) continue;
+    unmigrated.push({ ...placeOf(proxy), label, listeners: binds.map((each) => each.listener) });
+  }
+  if (proxies.length === 0) remarks.push(note({ file, line: 1 }, 'HAProxy', 'has no frontend'));
+  return { frontends, left, unmigrated, remarks };
 }
 
-/** The lines of a section, with those that its defaults add. */
-class Lines {
-  readonly section: Section;
-  readonly #defaults: Section | null;
-
-  constructor(section: Section, defaults: Section | null) {
-    this.section = section;
-    this.#defaults = defaults;
-  }
-
-  all(...start: readonly string[]): readonly Line[] {
-    return this.section.lines.filter(({ words }) => begins(words, start));
-  }
-
-  /** The last of its own, else of the defaults. */
-  last(...start: readonly string[]): Line | undefined {
-    const inherited = this.#defaults?.lines.filter(({ words }) => begins(words, start));
-    return this.all(...start).at(-1) ?? inherited?.at(-1);
-  }
-
-  value(key: string): string | undefined {
-    return this.last(key)?.words[1];
-  }
+function isDisabled({ all }: ProxySection): boolean {
+  const last = all.findLast(({ words }) => words[0] === 'disabled' || words[0] === 'enabled');
+  return last?.words[0] === 'disabled';
 }
 
-const begins = (words: readonly string[], start: readonly string[]): boolean =>
-  start.every((word, at) => words[at] === word);
+/** It only reports on HAProxy itself. */
+function isStatusPage({ all }: ProxySection): boolean {
+  const has = (pattern: RegExp): boolean => all.some(({ words }) => pattern.test(words.join(' ')));
+  return (
+    has(/^(?:stats|monitor-uri|http-request use-service prometheus)/) &&
+    !has(/^(?:server|default_backend|use_backend|dispatch)/)
+  );
+}
 
-/** One for each place where it listens; null for one that stays with HAProxy. */
+function bindsOf(proxy: ProxySection, findings: Findings): readonly Bind[] {
+  return startingWith(proxy.lines, 'bind').flatMap((line) => {
+    const options = new Map(optionsOf(line, 2, bindOptions, findings));
+    return (line.words[1] ?? '').split(',').map((text) => {
+      const plain = text.replace(/^ipv6@\*?(?=:\d+$)/, '::').replace(/^ipv[46]@/, '');
+      // Linux sockets are dual-stack by default.
+      const listener = listenerAt(plain, !options.has('v6only'));
+      if (listener === null) findings.reject(line, 'it binds a name, port range or Unix socket');
+      return { ...placeOf(line), listener };
+    });
+  });
+}
+
 function frontendsOf(
-  door: Lines,
-  backends: ReadonlyMap<string, Lines>,
-  remarks: Remark[],
-): readonly (OldFrontend | null)[] {
-  const { section } = door;
-  const leave = (place: Place, why: string): readonly null[] => {
-    const { file, line } = place;
-    remarks.push({ file, line, what: `${section.kind} ${section.name}`, why });
-    return [null];
-  };
-  if (door.value('mode') !== 'tcp') {
-    return leave(
-      section,
-      'it uses HTTP mode: only TCP frontends are migrated, so leave it to HAProxy',
-    );
-  }
-  const chosen = door.all('use_backend')[0];
-  if (chosen !== undefined) return leave(chosen, 'it selects a backend by rules');
-  const name = door.value('default_backend');
-  const pool = section.kind === 'listen' && name === undefined ? door : backends.get(name ?? '');
-  if (pool === undefined) return leave(section, 'its backend is not defined in this file');
-  const servers = serversOf(pool, remarks);
-  if (servers.length === 0)
-    return leave(pool.section, 'no server of its backend can be taken over');
-  const rules = ['tcp-request', 'tcp-response', 'stick-table', 'stick', 'acl'];
-  for (const line of rules.flatMap((word) => [...door.all(word), ...pool.all(word)])) {
-    remarks.push({
-      ...placeOf(line),
-      what: line.words[0] ?? '',
-      why: 'these rules are not supported',
+  proxy: ProxySection,
+  binds: readonly Bind[],
+  backends: ReadonlyMap<string, ProxySection>,
+  findings: Findings,
+): readonly OldFrontend[] {
+  if (!isTcp(proxy, findings)) return [];
+  const target = targetOf(proxy, backends, findings);
+  if (target === null || !isTcp(target, findings)) return [];
+  const parts = [...new Set([proxy, target])].map(({ all }) => all);
+  reviewProxy([...new Set(parts.flat())], findings);
+  const allowed = allowedSources(parts, findings);
+  const backend = backendOf(target, findings);
+  return binds.flatMap(({ listener, ...place }): OldFrontend[] => {
+    if (listener === null) return [];
+    const servers = backend.servers.map(({ options: _, port, ...server }) => {
+      return { ...server, port: port ?? listener.port };
     });
-  }
-  const common = { scheduler: schedulerOf(pool, servers), servers, check: checkOf(pool) };
-  return door.all('bind').flatMap((line): readonly (OldFrontend | null)[] => {
-    if (line.words.includes('ssl') || line.words.includes('accept-proxy')) {
-      return leave(line, 'it terminates TLS or accepts the PROXY protocol: leave it to HAProxy');
-    }
-    return (line.words[1] ?? '').split(',').flatMap((text): readonly (OldFrontend | null)[] => {
-      const place = listenedAt(text, line.words);
-      if (place === null) return leave(line, 'it binds to a Unix socket or a port range');
-      return [{ ...placeOf(line), name: section.name, ...place, ...common }];
-    });
+    const access = allowed === null ? {} : { allowedSources: allowed };
+    const names = { name: proxy.name, label: findings.label };
+    return [{ ...place, ...names, ...listener, ...backend, ...access, servers }];
   });
 }
 
-const placeOf = ({ file, line }: Place): Place => ({ file, line });
+function isTcp(proxy: ProxySection, findings: Findings): boolean {
+  const mode = startingWith(proxy.all, 'mode').at(-1)?.words[1] ?? 'tcp';
+  if (mode !== 'tcp') findings.reject(proxy, `it uses mode ${mode}, and only tcp is translated`);
+  return mode === 'tcp';
+}
 
-type Listened = Pick<OldFrontend, 'address' | 'families' | 'port'>;
-
-function listenedAt(text: string, options: readonly string[]): Listened | null {
-  const { host, port } = split(text.replace(/^(?:ipv4|ipv6)@/, ''));
-  if (port === null) return null;
-  if (host === '::') {
-    const families: readonly IpFamily[] = options.includes('v4v6') ? [4, 6] : [6];
-    return { address: null, families, port };
+function targetOf(
+  proxy: ProxySection,
+  backends: ReadonlyMap<string, ProxySection>,
+  findings: Findings,
+): ProxySection | null {
+  const [rule] = startingWith(proxy.lines, 'use_backend');
+  if (rule !== undefined && rule.words.length > 2) {
+    findings.reject(rule, 'it selects a backend by rules');
+    return null;
   }
-  if (['', '*', '0.0.0.0'].includes(host)) return { address: null, families: [4], port };
-  const address = canonicalIp(host);
-  const family = address === null ? null : ipFamily(address);
-  return family === null ? null : { address, families: [family], port };
-}
-
-/** HAProxy takes what stands behind the last colon for the port, with and without brackets. */
-function split(text: string): { readonly host: string; readonly port: number | null } {
-  const at = text.lastIndexOf(':');
-  const host = text.slice(0, Math.max(0, at)).replace(/^\[(.*)\]$/, '$1');
-  return { host, port: wholeNumber(text.slice(at + 1), 1, 65_535) };
-}
-
-function serversOf(pool: Lines, remarks: Remark[]): readonly OldServer[] {
-  for (const line of pool.all('server-template')) {
-    const why = 'servers discovered through DNS: list their addresses instead';
-    remarks.push({ ...placeOf(line), what: `server-template ${line.words[1] ?? ''}`, why });
-  }
-  return pool.all('server').flatMap((line) => {
-    const [, name = '', at = '', ...options] = line.words;
-    const leave = (why: string): [] => {
-      remarks.push({ ...placeOf(line), what: `server ${name}`, why });
-      return [];
-    };
-    const { host, port } = split(at);
-    const address = canonicalIp(host);
-    if (port === null) return leave('it has no port of its own');
-    if (address === null) return leave('it uses a DNS name: write its address instead');
-    if (options.includes('backup')) {
-      return leave('backup servers are not supported: if added manually, it always gets traffic');
-    }
-    if (options.some((word) => /^(?:ssl|send-proxy)/.test(word))) {
-      return leave('it expects TLS or the PROXY protocol from the load balancer');
-    }
-    const weight = numberAfter(options, 'weight', 0, 256) ?? inherited(pool, 'weight', 256) ?? 1;
-    const disabled = options.includes('disabled') || weight === 0;
-    return [{ ...placeOf(line), name, address, port, weight: Math.max(1, weight), disabled }];
-  });
-}
-
-function numberAfter(
-  words: readonly string[],
-  key: string,
-  least: number,
-  most: number,
-): number | null {
-  const at = words.indexOf(key);
-  return at < 0 ? null : wholeNumber(words[at + 1], least, most);
-}
-
-function inherited(pool: Lines, key: string, most: number): number | null {
-  return numberAfter(pool.last('default-server')?.words ?? [], key, 0, most);
-}
-
-function schedulerOf(pool: Lines, servers: readonly OldServer[]): OldFrontend['scheduler'] {
-  const balance = pool.value('balance');
-  if (balance === 'leastconn') return 'least-connections';
-  if (balance === 'source') return 'source-hash';
-  const isEven = new Set(servers.map(({ weight }) => weight)).size < 2;
-  return isEven ? 'round-robin' : 'weighted';
-}
-
-/** Of all servers of a pool: the first that is checked speaks for the others. */
-function checkOf(pool: Lines): OldCheck {
-  const words = pool.all('server').find((line) => line.words.includes('check'))?.words ?? [];
-  const isChecked = words.length > 0 || pool.last('default-server')?.words.includes('check');
-  const number = (key: string, otherwise: number): number =>
-    numberAfter(words, key, 1, 100) ?? inherited(pool, key, 100) ?? otherwise;
-  const defaults = pool.last('default-server')?.words ?? [];
-  const inter = words.includes('inter') ? words : defaults;
-  const at = inter.indexOf('inter');
-  const times = {
-    intervalMs: (at < 0 ? null : milliseconds(inter[at + 1])) ?? 2_000,
-    rise: number('rise', 2),
-    fall: number('fall', 3),
-  };
-  if (isChecked !== true) return { type: 'none', path: null, status: null, ...times };
-  const asked = pool.last('option', 'httpchk');
-  const sent = pool.last('http-check', 'send')?.words ?? [];
-  if (asked === undefined) return { type: 'tcp', path: null, status: null, ...times };
-  const uri = sent.includes('uri') ? sent[sent.indexOf('uri') + 1] : undefined;
-  const path = uri ?? asked.words.slice(2).find((word) => word.startsWith('/')) ?? '/';
-  const isTls =
-    words.includes('check-ssl') ||
-    defaults.includes('check-ssl') ||
-    pool.last('http-check', 'connect')?.words.includes('ssl') === true;
-  const expected = pool.last('http-check', 'expect')?.words ?? [];
-  const status = numberAfter(expected, 'status', 100, 599);
-  return { type: isTls ? 'https' : 'http', path, status, ...times };
-}
-
-const units: Readonly<Record<string, number>> = { '': 1, us: 1e-3, ms: 1, s: 1e3, m: 6e4, h: 36e5 };
-
-/** HAProxy counts in milliseconds where no unit stands; within what a check can have. */
-function milliseconds(text: string | undefined): number | null {
-  const [, count, unit = ''] = /^(\d{1,9})(us|ms|s|m|h)?$/.exec(text ?? '') ?? [];
-  if (count === undefined) return null;
-  return Math.min(3_600_000, Math.max(10, Math.round(Number(count) * (units[unit] ?? 1))));
+  const line = rule ?? startingWith(proxy.all, 'default_backend').at(-1);
+  if (line === undefined && proxy.kind === 'listen') return proxy;
+  const target = backends.get(line?.words[1] ?? '');
+  if (target !== undefined && !isDisabled(target)) return target;
+  findings.reject(line ?? proxy, 'it has no enabled backend in this file');
+  return null;
 }

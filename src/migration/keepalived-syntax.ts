@@ -3,7 +3,7 @@
  * quotes, definitions (`$NAME=value`) and included files are dealt with here; what a word means is
  * not known.
  */
-import { linesOf, type Place, type Remark, refused } from './source.ts';
+import { blocker, linesOf, note, type Place, type Remark, refused } from './source.ts';
 
 export interface Statement extends Place {
   /** Never empty. */
@@ -61,6 +61,22 @@ export function readStatements(text: string, file: string, include: Include): Sy
   return { statements: root.block, remarks: reading.remarks };
 }
 
+type Parent = Pick<Statement, 'block'>;
+
+/** The statements of a block that start with one of `keys`. */
+export function all({ block }: Parent, ...keys: readonly string[]): readonly Statement[] {
+  return block.filter(({ words }) => keys.includes(words[0] ?? ''));
+}
+
+/** The last one, which overrides the others. */
+export function find(parent: Parent, ...keys: readonly string[]): Statement | undefined {
+  return all(parent, ...keys).at(-1);
+}
+
+export function valueIn(parent: Parent, ...keys: readonly string[]): string | undefined {
+  return find(parent, ...keys)?.words[1];
+}
+
 function readFile(reading: Reading, { file, text }: IncludedFile, depth: number): void {
   reading.files++;
   if (depth > maxDepth || reading.files > maxFiles) {
@@ -82,14 +98,19 @@ function readLine(reading: Reading, line: string, place: Place, depth: number): 
   const words = wordsOf(expanded(reading, line, place), place);
   const [first = ''] = words;
   if (first.startsWith('@')) {
-    const why = 'a line conditional on the configuration id: resolve it manually';
-    reading.remarks.push({ ...place, what: first, why });
+    const why = 'this conditional line is skipped: resolve it in a copy of the file';
+    reading.remarks.push(blocker(place, first, why));
     return;
   }
-  if (first === 'include' || /^include[rmwb]+$/.test(first)) {
+  if (first === 'include' || /^include[rmwba]+$/.test(first)) {
     const pattern = words[1];
     if (pattern === undefined) throw refused(place, 'include names no file');
-    for (const found of reading.include(pattern, place.file)) readFile(reading, found, depth + 1);
+    const files = reading.include(pattern, place.file);
+    if (files.length === 0) {
+      const report = pattern.includes('*') && !pattern.includes('$') ? note : blocker;
+      reading.remarks.push(report(place, 'include', 'matches no file'));
+    }
+    for (const found of files) readFile(reading, found, depth + 1);
     return;
   }
   addWords(reading, words, place);

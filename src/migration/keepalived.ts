@@ -1,10 +1,17 @@
-/**
- * What a keepalived.conf asks for, as far as an address that moves is concerned: its VRRP
- * instances, and the scripts that they follow.
- */
+/** Reads the VRRP instances and virtual servers of a keepalived.conf. */
 import { canonicalIp, ipFamily } from '../base/ip.ts';
-import { type Include, readStatements, type Statement } from './keepalived-syntax.ts';
-import { type Place, type Remark, refused, wholeNumber } from './source.ts';
+import type { OldFrontend } from './balancer.ts';
+import { reviewFile } from './keepalived-directives.ts';
+import { virtualServerOf } from './keepalived-lvs.ts';
+import {
+  all,
+  find,
+  type Include,
+  readStatements,
+  type Statement,
+  valueIn,
+} from './keepalived-syntax.ts';
+import { blocker, note, type Place, type Remark, refused, wholeNumber } from './source.ts';
 
 export interface OldAddress {
   readonly address: string;
@@ -22,18 +29,24 @@ export interface VrrpInstance extends Place {
   readonly advertMs: number;
   /** Of simple authentication; a secret. */
   readonly password: string | null;
-  /** Authenticated in a way that this program does not speak. */
+  /** Holdfast cannot send advertisements that this instance accepts. */
   readonly isSealed: boolean;
   readonly source: string | null;
   /** Empty: by multicast. */
   readonly peers: readonly string[];
+  /** Absent for the standard multicast group. */
+  readonly group?: string;
   /** Those that are named in its messages. */
   readonly addresses: readonly OldAddress[];
   readonly excluded: readonly OldAddress[];
+  /** Tracked scripts and processes. */
   readonly scripts: readonly string[];
 }
 
 export interface Keepalived {
+  readonly file?: string;
+  /** Null for a virtual server that cannot be translated. */
+  readonly virtualServers?: readonly (OldFrontend | null)[];
   readonly instances: readonly VrrpInstance[];
   readonly remarks: readonly Remark[];
 }
@@ -42,18 +55,29 @@ const maxInstances = 255;
 
 export function parseKeepalived(text: string, file: string, include: Include): Keepalived {
   const { statements, remarks } = readStatements(text, file, include);
-  const globals = statements.filter(({ words }) => words[0] === 'global_defs');
-  const version = globals.some((each) => valueIn(each, 'vrrp_version') === '3') ? 3 : 2;
-  const found = statements.filter(({ words }) => words[0] === 'vrrp_instance');
+  const root = { block: statements };
+  const globals = { block: all(root, 'global_defs').flatMap(({ block }) => block) };
+  const found = all(root, 'vrrp_instance');
   if (found.length > maxInstances) {
     throw refused(found[maxInstances] as Place, `it has more than ${maxInstances} instances`);
   }
-  const instances = found.map((each) => instanceOf(each, version));
-  const more = [...statements.flatMap(remarkOf), ...found.flatMap(({ block }) => remarksIn(block))];
-  return { instances, remarks: [...remarks, ...more] };
+  const more = [...reviewFile(statements)];
+  const instances = found.map((each) => instanceOf(each, globals, more));
+  for (const each of instances.slice(1)) {
+    more.push(note(each, `vrrp_instance ${each.name}`, 'one host holds the VIPs of all instances'));
+  }
+  const services = all(root, 'virtual_server').map(virtualServerOf);
+  return {
+    file,
+    instances,
+    virtualServers: services.map(({ frontend }) => frontend),
+    remarks: [...remarks, ...more, ...services.flatMap((each) => each.remarks)],
+  };
 }
 
-function instanceOf(statement: Statement, common: 2 | 3): VrrpInstance {
+type Globals = Pick<Statement, 'block'>;
+
+function instanceOf(statement: Statement, globals: Globals, remarks: Remark[]): VrrpInstance {
   const { file, line, words } = statement;
   const name = words[1];
   if (name === undefined) throw refused(statement, 'a vrrp_instance has no name');
@@ -68,25 +92,72 @@ function instanceOf(statement: Statement, common: 2 | 3): VrrpInstance {
   };
   const addresses = addressesIn(statement, 'virtual_ipaddress');
   const isIpv6 = addresses.some(({ address }) => ipFamily(address) === 6);
-  const own = valueIn(statement, 'version');
-  const auth = find(statement, 'authentication');
-  const kind = auth === undefined ? undefined : valueIn(auth, 'auth_type')?.toUpperCase();
+  const wanted = valueIn(statement, 'version') ?? valueIn(globals, 'vrrp_version');
+  const version = isIpv6 || wanted === '3' ? 3 : 2;
+  const group =
+    find(statement, 'mcast_dst_ip') ?? find(globals, `vrrp_mcast_group${isIpv6 ? 6 : 4}`);
+  const source = find(statement, 'unicast_src_ip', 'mcast_src_ip');
+  const entries = (...keys: readonly string[]): readonly Statement[] =>
+    all(statement, ...keys).flatMap(({ block }) => block);
+  const priority = number('priority', 1, 255, 100);
+  if (priority === 255) {
+    const why = 'the address owner never yields: run the migration on this host first';
+    remarks.push(note(find(statement, 'priority') ?? statement, 'priority 255', why));
+  }
   return {
     file,
     line,
     name,
     interface: link,
     addresses,
-    version: isIpv6 || own === '3' || (own === undefined && common === 3) ? 3 : 2,
+    version,
     routerId: number('virtual_router_id', 1, 255, null),
-    priority: number('priority', 1, 255, 100),
+    priority,
     advertMs: advertMsOf(statement, name),
-    password: auth === undefined || kind === 'AH' ? null : (valueIn(auth, 'auth_pass') ?? null),
-    isSealed: kind === 'AH',
-    source: valueIn(statement, 'unicast_src_ip') ?? valueIn(statement, 'mcast_src_ip') ?? null,
-    peers: (find(statement, 'unicast_peer')?.block ?? []).map((peer) => addressOf(peer)),
+    ...authenticationOf(statement, globals, version, remarks),
+    source: source === undefined ? null : addressOf(source, 1),
+    peers: entries('unicast_peer').map((peer) => addressOf(peer)),
+    ...(group !== undefined && { group: addressOf(group, 1) }),
     excluded: addressesIn(statement, 'virtual_ipaddress_excluded'),
-    scripts: (find(statement, 'track_script')?.block ?? []).map(({ words: [first = ''] }) => first),
+    scripts: entries('track_script', 'track_process').map(({ words: [first = ''] }) => first),
+  };
+}
+
+/** The statement, unless its value turns it off. */
+function enabled(statement: Statement | undefined): Statement | undefined {
+  return /^(?:off|false|no|never)$/.test(statement?.words[1] ?? '') ? undefined : statement;
+}
+
+function authenticationOf(
+  instance: Statement,
+  globals: Globals,
+  version: 2 | 3,
+  remarks: Remark[],
+): Pick<VrrpInstance, 'password' | 'isSealed'> {
+  const strict = enabled(find(instance, 'strict_mode') ?? find(globals, 'vrrp_strict'));
+  if (strict !== undefined && (version === 2 || find(instance, 'accept') === undefined)) {
+    const why = 'keepalived may drop packets that are addressed to the VIP; Holdfast accepts them';
+    remarks.push(blocker(strict, strict.words[0] ?? '', why));
+  }
+  // In these cases keepalived ignores the block, and drops advertisements that carry a password.
+  const auth = strict || version === 3 ? undefined : find(instance, 'authentication');
+  const password = auth && valueIn(auth, 'auth_pass');
+  const type = auth && password ? find(auth, 'auth_type') : undefined;
+  const checksum =
+    enabled(find(instance, 'old_unicast_checksum')) ??
+    enabled(find(instance, 'v3_checksum_as_v2') ?? find(globals, 'v3_checksum_as_v2'));
+  const unsupported = [
+    type?.words[1] === 'AH' ? type : undefined,
+    find(instance, 'auth_hmac'),
+    version === 3 ? checksum : undefined,
+  ].filter((each) => each !== undefined);
+  for (const each of unsupported) {
+    const why = 'Holdfast cannot join this election: first stop keepalived on the backup hosts';
+    remarks.push(blocker(each, each.words[0] ?? '', why));
+  }
+  return {
+    password: type?.words[1] === 'PASS' ? (password ?? null) : null,
+    isSealed: unsupported.length > 0,
   };
 }
 
@@ -114,48 +185,9 @@ function addressesIn(statement: Statement, key: string): readonly OldAddress[] {
   );
 }
 
-function addressOf(entry: Statement): string {
-  const [text = ''] = (entry.words[0] ?? '').split('/');
+function addressOf(entry: Statement, at = 0): string {
+  const [text = ''] = (entry.words[at] ?? '').split('/');
   const address = canonicalIp(text);
   if (address === null) throw refused(entry, 'expected an IP address');
   return address;
-}
-
-/** What has no counterpart, or needs none, by the word that begins it. */
-const known: Readonly<Record<string, string>> = {
-  virtual_server: "keepalived's own load balancing: write a frontend for it",
-  virtual_server_group: "keepalived's own load balancing: write a frontend for it",
-  vrrp_sync_group: 'no longer needed: all VIPs of a cluster move together',
-  vrrp_script: 'no longer needed: the lease and health checks detect a failed host',
-  static_ipaddress: 'static configuration: move it to the network configuration of the host',
-  static_routes: 'static configuration: move it to the network configuration of the host',
-  virtual_routes: 'routes that move with the VIP: configure them permanently on the hosts',
-  virtual_rules: 'rules that move with the VIP: configure them permanently on the hosts',
-  use_vmac: 'the VIP uses the MAC of its holder, which is announced on each failover',
-  notify: 'no script runs on failover: use `holdfast events --follow`',
-  notify_master: 'no script runs on failover: use `holdfast events --follow`',
-  notify_backup: 'no script runs on failover: use `holdfast events --follow`',
-  notify_fault: 'no script runs on failover: use `holdfast events --follow`',
-  smtp_alert: 'no mail is sent: see the alerts for Prometheus',
-};
-
-function remarkOf({ words: [first = '', second = ''], file, line }: Statement): Remark[] {
-  const why = Object.hasOwn(known, first) ? known[first] : undefined;
-  if (why === undefined) return [];
-  // What follows others' words may be a secret; a name is none.
-  const isNamed = first.startsWith('v') && second !== '';
-  return [{ file, line, what: isNamed ? `${first} ${second}` : first, why }];
-}
-
-function remarksIn(block: readonly Statement[]): readonly Remark[] {
-  return block.flatMap(remarkOf);
-}
-
-function find({ block }: Statement, key: string): Statement | undefined {
-  // The last one counts, as for keepalived.
-  return block.findLast(({ words }) => words[0] === key);
-}
-
-function valueIn(statement: Statement, key: string): string | undefined {
-  return find(statement, key)?.words[1];
 }

@@ -1,90 +1,178 @@
-/** From what the old tools do to the spec that does the same, and what is left over. Pure. */
-import { ipFamily } from '../base/ip.ts';
+/** Builds the spec that does what the old tools do, and the findings about the rest. Pure. */
 import { defaultHealthCheck, maxFrontends, maxVips } from '../cluster/spec/defaults.ts';
-import type { FrontendSpec, HealthCheckSpec, Spec } from '../cluster/spec/spec.ts';
-import type { Haproxy, OldCheck, OldFrontend } from './haproxy.ts';
+import type { FrontendSpec, Spec } from '../cluster/spec/spec.ts';
+import { listensOn, type OldBalancer, type OldFrontend } from './balancer.ts';
+import { frontendSpecOf } from './frontend-spec.ts';
 import type { Keepalived } from './keepalived.ts';
 import type { KubeVip } from './kube-vip.ts';
-import type { Remark } from './source.ts';
+import { blocker, note, type Remark, refused } from './source.ts';
 
 export interface OldTools {
   readonly keepalived: Keepalived | null;
-  readonly haproxy: Haproxy | null;
+  readonly haproxy: OldBalancer | null;
+  readonly nginx?: OldBalancer | null;
   readonly kubeVip: KubeVip | null;
 }
+
+/** The load balancers that are separate services: their display names by program. */
+export const balancerNames = { haproxy: 'HAProxy', nginx: 'nginx' } as const;
+export type BalancerProgram = keyof typeof balancerNames;
+
+type VipPort = Pick<FrontendSpec, 'vip' | 'port'>;
 
 export interface Plan {
   readonly spec: Spec;
   readonly remarks: readonly Remark[];
+  /** What each old load balancer must keep running for. */
+  readonly left?: Readonly<Record<BalancerProgram, readonly string[]>>;
+  /** Ports of the VIPs that an old load balancer keeps. */
+  readonly otherPorts?: readonly VipPort[];
+  /** No file defines the frontends, so `migrate run` adds only those whose port responds. */
+  readonly isAssumed?: boolean;
+}
+
+interface Draft {
+  readonly vips: readonly string[];
+  readonly remarks: Remark[];
+  readonly otherPorts: VipPort[];
+  readonly names: Set<string>;
 }
 
 const apiServerPort = 6443;
 
-export function planOf({ keepalived, haproxy, kubeVip }: OldTools): Plan {
-  const remarks = [keepalived, haproxy, kubeVip].flatMap((tool) => tool?.remarks ?? []);
-  const instances = keepalived?.instances ?? [];
-  const named = instances.flatMap(({ addresses, excluded }) => [...addresses, ...excluded]);
-  const all = [
-    ...named.map(({ address }) => address),
+export function planOf({ keepalived, haproxy, nginx = null, kubeVip }: OldTools): Plan {
+  const remarks = [keepalived, haproxy, nginx, kubeVip].flatMap((tool) => tool?.remarks ?? []);
+  const vips = [
+    ...(keepalived === null ? [] : addressesOf(keepalived)),
     ...(kubeVip === null ? [] : [kubeVip.address]),
   ];
-  const vips = [...new Set(all)];
-  for (const { file, line, name, isSealed } of instances) {
-    if (!isSealed) continue;
-    const why = 'its VRRP uses AH authentication, so begin on the host that holds the VIP';
-    remarks.push({ file, line, what: `vrrp_instance ${name}`, why });
+  const draft: Draft = { vips, remarks, otherPorts: [], names: new Set() };
+  const left = {
+    haproxy: leftWith('haproxy', haproxy, draft),
+    nginx: leftWith('nginx', nginx, draft),
+  };
+  const virtualServers = keepalived?.virtualServers ?? [];
+  const builtIn = [
+    ...virtualServers.filter((each) => each !== null),
+    ...(kubeVip?.frontends ?? []),
+  ];
+  for (const old of builtIn.filter((each) => !vips.some((vip) => listensOn(each, vip)))) {
+    remarks.push(blocker(old, old.label ?? old.name, 'ends with the old tool: it is not on a VIP'));
   }
-  const doors = [...(haproxy?.frontends ?? []), ...(kubeVip?.frontends ?? [])];
-  const names = new Set<string>();
-  const frontends = doors.flatMap((door) => {
-    const at = vips.filter((vip) => isFor(door, vip));
-    if (at.length === 0) {
-      const { file, line, name: what } = door;
-      remarks.push({ file, line, what, why: 'it does not listen on the VIP' });
-    }
-    return at.map((vip) => frontendOf(door, vip, names));
-  });
-  if (frontends.length === 0) {
-    // Nobody balances: whoever has the address leads to the API server beside it.
+  const separate = [haproxy, nginx].flatMap((tool) => tool?.frontends ?? []);
+  const frontends = frontendsOf([...builtIn, ...separate], draft);
+  const hasBalancer = haproxy !== null || nginx !== null || virtualServers.length > 0;
+  const isAssumed = keepalived !== null && !hasBalancer;
+  if (frontends.length === 0 && !hasBalancer) {
     const port = kubeVip?.port ?? apiServerPort;
-    frontends.push(...vips.map((vip) => apiServerAt(vip, port, names)));
+    frontends.push(...vips.map((vip) => apiServerAt(vip, port, draft.names)));
   }
+  if (keepalived !== null) remarks.push(...unbalanced(keepalived, frontends, isAssumed));
   const spec: Spec = {
     timing: 'auto',
-    vips: vips.slice(0, maxVips).map((address) => {
-      return { address, interface: null, onConflict: 'defend' };
-    }),
-    frontends: frontends.slice(0, maxFrontends),
+    vips: vips.map((address) => ({ address, interface: null, onConflict: 'defend' })),
+    frontends,
   };
-  return { spec, remarks };
+  return { spec, remarks: ordered(remarks), left, otherPorts: draft.otherPorts, isAssumed };
 }
 
-/** Whoever listens at every address listens at the VIP as well. */
-function isFor({ address, families }: OldFrontend, vip: string): boolean {
-  return address === vip || (address === null && families.some((each) => each === ipFamily(vip)));
+function addressesOf({ instances, remarks, file = 'keepalived.conf' }: Keepalived): string[] {
+  const vips = new Set<string>();
+  for (const instance of instances) {
+    for (const { address } of [...instance.addresses, ...instance.excluded]) vips.add(address);
+    if (vips.size > maxVips) throw refused(instance, `it exceeds the limit of ${maxVips} VIPs`);
+  }
+  if (vips.size > 0) return [...vips];
+  const include = remarks.find(({ what }) => what === 'include');
+  throw refused(
+    include ?? instances[0] ?? { file, line: 1 },
+    `no vrrp_instance names an address${include ? ', and this include matches no file' : ''}`,
+    'nothing was changed; pass the file that keepalived uses with --keepalived',
+  );
 }
 
-function frontendOf(door: OldFrontend, vip: string, names: Set<string>): FrontendSpec {
-  // A server that is the frontend itself would be a loop; HAProxy would have had one.
-  const servers = door.servers.filter(({ address, port }) => address !== vip || port !== door.port);
-  return {
-    name: nameFor(door.name, names),
-    vip,
-    port: door.port,
-    protocol: 'tcp',
-    dataPath: 'auto',
-    scheduler: door.scheduler,
-    prefer: 'any',
-    http: null,
-    backends: {
-      members: null,
-      drainedMembers: [],
-      static: servers.map(({ address, port, weight, disabled: draining }) => {
-        return { address, port, weight, draining, mode: 'masquerade' };
-      }),
-    },
-    healthCheck: checkOf(door.check),
-  };
+/** Reports and returns what stays with a load balancer. */
+function leftWith(
+  program: BalancerProgram,
+  balancer: OldBalancer | null,
+  { vips, remarks, otherPorts }: Draft,
+): readonly string[] {
+  const tool = balancerNames[program];
+  const left = new Set(balancer?.left);
+  for (const old of balancer?.frontends ?? []) {
+    if (!vips.some((vip) => listensOn(old, vip))) {
+      left.add(old.label ?? old.name);
+      remarks.push(note(old, old.name, `this address is not a VIP: ${tool} stays for it`));
+    } else if (old.address === null) {
+      const why = `Holdfast serves port ${old.port} on the VIP only, not on the host's addresses`;
+      remarks.push(note(old, old.name, why));
+    }
+  }
+  for (const old of balancer?.unmigrated ?? []) {
+    const ports = old.listeners
+      .filter((each) => each !== null)
+      .flatMap((at) =>
+        vips.filter((vip) => listensOn(at, vip)).map((vip) => ({ vip, port: at.port })),
+      );
+    otherPorts.push(...ports);
+    if (ports.length === 0 && !old.listeners.includes(null)) continue;
+    const why = `stays with ${tool}, which must run on every member: its failure moves no VIP`;
+    remarks.push(blocker(old, old.label, why));
+  }
+  return [...left];
+}
+
+/** One frontend for each VIP and port. As for sockets, a specific address precedes a wildcard. */
+function frontendsOf(all: readonly OldFrontend[], draft: Draft): FrontendSpec[] {
+  const { vips, remarks, otherPorts, names } = draft;
+  const kept = new Set(otherPorts.map(({ vip, port }) => `${vip} tcp ${port}`));
+  const chosen = new Map<string, { readonly old: OldFrontend; readonly vip: string }>();
+  for (const old of all) {
+    for (const vip of vips.filter((each) => listensOn(old, each))) {
+      const key = `${vip} ${old.protocol ?? 'tcp'} ${old.port}`;
+      const other = chosen.get(key)?.old;
+      const wins = other === undefined || (other.address === null && old.address !== null);
+      if (wins) chosen.set(key, { old, vip });
+      if (kept.has(key) || (other !== undefined && other.label !== old.label)) {
+        const winner = wins ? old : other;
+        const why = `gets all traffic for port ${old.port} of ${vip}, which is bound twice`;
+        remarks.push(blocker(winner, winner.label ?? winner.name, why));
+      }
+    }
+    if (chosen.size > maxFrontends) {
+      throw refused(old, `it exceeds the limit of ${maxFrontends} frontends`);
+    }
+  }
+  return [...chosen.values()].map(({ old, vip }) =>
+    frontendSpecOf(old, { name: nameFor(old.name, names), vip }, remarks),
+  );
+}
+
+/** Findings about VIPs whose service no file describes. */
+function unbalanced(
+  { instances }: Keepalived,
+  frontends: readonly FrontendSpec[],
+  isAssumed: boolean,
+): readonly Remark[] {
+  const served = new Set(frontends.map(({ vip }) => vip));
+  const assumed =
+    `no load balancer's file was read (--haproxy, --nginx), so port ${apiServerPort} is a guess; ` +
+    'other ports get no health check';
+  return instances.flatMap((instance) => {
+    const what = `vrrp_instance ${instance.name}`;
+    if (isAssumed) return [blocker(instance, what, assumed)];
+    const bare = instance.addresses.find(({ address }) => !served.has(address));
+    if (bare === undefined || instance.scripts.length === 0) return [];
+    const why = `${bare.address} has no frontend, so no health check replaces its tracking`;
+    return [blocker(instance, what, why)];
+  });
+}
+
+/** By file and line, without the repetitions that inherited directives cause. */
+function ordered(remarks: readonly Remark[]): readonly Remark[] {
+  const distinct = new Map(remarks.map((each) => [JSON.stringify(each), each]));
+  const byFile = Map.groupBy(distinct.values(), ({ file }) => file);
+  return [...byFile.values()].flatMap((list) => list.toSorted((a, b) => a.line - b.line));
 }
 
 function apiServerAt(vip: string, port: number, names: Set<string>): FrontendSpec {
@@ -99,19 +187,6 @@ function apiServerAt(vip: string, port: number, names: Set<string>): FrontendSpe
     http: null,
     backends: { members: { port }, drainedMembers: [], static: [] },
     healthCheck: defaultHealthCheck,
-  };
-}
-
-function checkOf(check: OldCheck): HealthCheckSpec {
-  const { type, intervalMs, rise, fall } = check;
-  return {
-    ...defaultHealthCheck,
-    type,
-    intervalMs,
-    rise,
-    fall,
-    path: check.path ?? defaultHealthCheck.path,
-    expectStatus: check.status ?? defaultHealthCheck.expectStatus,
   };
 }
 
@@ -138,8 +213,12 @@ export function withMembers(spec: Spec, members: ReadonlySet<string>): Spec {
       first !== undefined &&
       servers.length === members.size &&
       servers.every(
-        ({ address, port, weight, draining }) =>
-          members.has(address) && port === first.port && weight === first.weight && !draining,
+        ({ address, port, weight, draining, backup }) =>
+          members.has(address) &&
+          port === first.port &&
+          weight === first.weight &&
+          !draining &&
+          !backup,
       );
     if (!isOurs) return frontend;
     const backends = { members: { port: first.port }, drainedMembers: [], static: [] };

@@ -53,3 +53,14 @@ export function wholeNumber(text: string | undefined, least: number, most: numbe
   const value = Number(text);
   return value >= least && value <= most ? value : null;
 }
+
+export function placeOf({ file, line }: Place): Place {
+  return { file, line };
+}
+
+/** A test for the words of a whitespace-separated list, in which `*` matches any text. */
+export function keywords(list: string): (word: string) => boolean {
+  const alternatives = list.replaceAll('.', '\\.').replaceAll('*', '.*').split(/\s+/);
+  const pattern = new RegExp(`^(?:${alternatives.join('|')})$`);
+  return (word) => word.length <= 100 && pattern.test(word);
+}

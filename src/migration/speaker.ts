@@ -11,7 +11,7 @@ import { encodeAdvertisement, vrrpGroup } from './vrrp.ts';
 export type Election = Pick<
   VrrpInstance,
   'interface' | 'version' | 'routerId' | 'advertMs' | 'password' | 'source' | 'peers'
-> & { readonly addresses: readonly string[] };
+> & { readonly addresses: readonly string[]; readonly group?: string | undefined };
 
 /** Sends packets of the protocol from this host. */
 export interface ElectionSocket {
@@ -43,6 +43,7 @@ export function electionsOf(instances: readonly VrrpInstance[]): readonly Electi
       password,
       source,
       peers,
+      ...(rest.group !== undefined && { group: rest.group }),
       addresses: rest.addresses.map(({ address }) => address),
     }));
 }
@@ -91,10 +92,12 @@ export class Speaker {
     this.#problem = null;
     for (const [election, socket] of this.#sockets) {
       const family = ipFamily(election.addresses[0] ?? '') ?? 4;
-      const targets = election.peers.length > 0 ? election.peers : [vrrpGroup[family]];
+      const { peers, group = vrrpGroup[family] } = election;
+      const targets = peers.length > 0 ? peers : [group];
       for (const to of targets) {
         const message = encodeAdvertisement({ ...election, priority: highest }, socket.source, to);
-        this.#problem ??= socket.send(to, message);
+        const problem = socket.send(to, message);
+        this.#problem ??= problem;
       }
     }
     this.#timer = this.#clock.after(this.#everyMs, () => this.#round());

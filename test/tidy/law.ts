@@ -289,7 +289,7 @@ export const law: readonly Room[] = [
   },
   {
     room: 'cli/migrate',
-    may: ['linux', 'vip', 'node:https'],
+    may: ['linux', 'vip', 'agent/vips/placement.ts', 'node:tls', 'node:https'],
     why: 'a migration looks at this host’s links, speaks to the old tool and stops it',
   },
   {

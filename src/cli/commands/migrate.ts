@@ -17,10 +17,16 @@ import {
 } from '../context.ts';
 import type { OldToolOptions } from '../migrate/old-tools.ts';
 import type { MigrationWorld } from '../migrate/world.ts';
-import { listed, single } from '../values.ts';
+import { joined, listed, portValue, single } from '../values.ts';
 
 type PlanOptions = OutputOptions & OldToolOptions;
-type RunOptions = PlanOptions & { readonly stop?: string; readonly kubeconfig: string };
+type RunOptions = PlanOptions & {
+  readonly stop?: string;
+  readonly start?: string;
+  readonly accept?: string;
+  readonly ignorePort?: string;
+  readonly kubeconfig: string;
+};
 type RollbackOptions = OutputOptions & { readonly start?: string };
 type FinishOptions = OutputOptions & { readonly disable?: string };
 
@@ -35,6 +41,9 @@ export const registerMigrate: Register = (program, context, done) => {
 
   withOldTools(withOutput(migrate.command('run').description('take over the VIP on this host')))
     .option('--stop <command>', 'command that stops the old tool (default: detected)')
+    .option('--start <command>', 'command that undoes --stop, for an automatic rollback')
+    .option('--accept <findings>', 'blocking findings to accept: FILE:LINE,… or all', joined)
+    .option('--ignore-port <ports>', 'ports that may change or have no healthy backend', joined)
     .option(
       '--kubeconfig <file>',
       "kubeconfig that can update kube-vip's Lease",
@@ -57,6 +66,7 @@ function withOldTools(command: Command): Command {
   return command
     .option('--keepalived <file>', 'path to keepalived.conf', single('--keepalived'))
     .option('--haproxy <file>', 'path to haproxy.cfg', single('--haproxy'))
+    .option('--nginx <file>', 'path to nginx.conf', single('--nginx'))
     .option(
       '--kube-vip <file>',
       'path to the kube-vip manifest or legacy config.yaml',
@@ -67,30 +77,43 @@ function withOldTools(command: Command): Command {
 
 async function plan(context: Context, options: PlanOptions): Promise<ExitCode> {
   const { readOldTools } = await import('../migrate/old-tools.ts');
-  const { planOf } = await import('../../migration/plan.ts');
+  const { validPlan } = await import('../migrate/review.ts');
   const { specBody } = await import('../../cluster/spec/document.ts');
-  const { commented, remarksText, stepsOf, stepsText } = await import('../migrate/plan-text.ts');
+  const { acceptText, commented, remarksText, stepsOf, stepsText } = await import(
+    '../migrate/plan-text.ts'
+  );
   const { formatYaml } = await import('../yaml.ts');
   const { apiVersion } = await import('../../cluster/spec/schema.ts');
-  const found = planOf(await readOldTools(context.terminal, options));
+  const found = validPlan(await readOldTools(context.terminal, options));
   const document = { apiVersion, kind: 'Cluster', spec: specBody(found.spec) };
-  const { remarks } = found;
-  const notes = commented(`${remarksText(found)}\n${stepsText(found)}`);
+  const { remarks, left } = found;
+  const notes = commented(`${remarksText(found)}${acceptText(found)}\n${stepsText(found)}`);
   const text = `${formatYaml(document)}\n${notes}`;
-  print(context, options, { document, remarks, steps: stepsOf(found) }, text);
+  print(context, options, { document, remarks, left, steps: stepsOf(found) }, text);
   return 0;
 }
 
 async function run(context: Context, options: RunOptions): Promise<ExitCode> {
   const { readOldTools } = await import('../migrate/old-tools.ts');
-  const { planOf } = await import('../../migration/plan.ts');
+  const { requireAccepted, validPlan } = await import('../migrate/review.ts');
+  const { remarksText } = await import('../migrate/plan-text.ts');
   const { takeOver } = await import('../migrate/run.ts');
   const tools = await readOldTools(context.terminal, options);
-  const { stopCommand } = await import('../migrate/services.ts');
+  const planned = validPlan(tools);
+  const accepted = options.accept?.split(',').map((each) => each.trim()) ?? [];
+  const ignoredPorts = (options.ignorePort?.split(',') ?? []).map((each) =>
+    portValue('--ignore-port', each.trim()),
+  );
+  if (planned.remarks.length > 0) context.terminal.err(remarksText(planned));
+  requireAccepted(planned.remarks, accepted);
+  const { startCommand, stopCommand } = await import('../migrate/services.ts');
   const stop = options.stop ?? stopCommand(tools.files);
+  // The default start command undoes only the default stop command.
+  const start =
+    options.start ?? (options.stop === undefined ? startCommand(tools.files) : undefined);
   const { kubeconfig } = options;
   const taken = await inWorld(context, options, (world) =>
-    takeOver(world, { tools, plan: planOf(tools), stop, kubeconfig }),
+    takeOver(world, { tools, plan: planned, stop, start, accepted, ignoredPorts, kubeconfig }),
   );
   const vips = taken.vips.join(', ');
   const text = taken.already
@@ -114,13 +137,18 @@ async function rollback(context: Context, options: RollbackOptions): Promise<Exi
 }
 
 async function finish(context: Context, options: FinishOptions): Promise<ExitCode> {
-  const record = await recordOf(options);
-  const { finish: conclude } = await import('../migrate/finish.ts');
+  const stored = await recordOf(options);
+  const { leftText } = await import('../migrate/plan-text.ts');
+  const { finish: conclude, withBalancersInUse } = await import('../migrate/finish.ts');
   const { disableCommand } = await import('../migrate/services.ts');
-  const disable = options.disable ?? disableCommand(record.files);
-  const finished = await inWorld(context, options, (world) => conclude(world, record, disable));
+  const finished = await inWorld(context, options, async (world) => {
+    const record = await withBalancersInUse(world, stored);
+    const disable = options.disable ?? disableCommand(record.files);
+    const left = { haproxy: record.left, nginx: record.leftWithNginx ?? [] };
+    return { ...(await conclude(world, record, disable)), left };
+  });
   const lines = finished.kept.map(({ from, to }) => `${from} is kept as ${to}\n`);
-  if (record.left.length > 0) lines.push(`HAProxy stays, for ${record.left.join(', ')}\n`);
+  lines.push(leftText(finished.left));
   print(context, options, finished, `${lines.join('')}the migration of this host is complete\n`);
   return 0;
 }

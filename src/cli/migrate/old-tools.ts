@@ -3,13 +3,14 @@
  * those that stand where their packages put them.
  */
 import { existsSync, globSync, readFileSync, statSync } from 'node:fs';
-import { dirname, isAbsolute, join } from 'node:path';
+import { dirname, isAbsolute, join, resolve } from 'node:path';
 import { OperatingError } from '../../base/errors.ts';
 import { decodeText } from '../../config/text.ts';
 import { parseHaproxy } from '../../migration/haproxy.ts';
 import { parseKeepalived } from '../../migration/keepalived.ts';
 import type { IncludedFile } from '../../migration/keepalived-syntax.ts';
 import { type KubeVip, parseKubeVip } from '../../migration/kube-vip.ts';
+import { parseNginx } from '../../migration/nginx.ts';
 import type { OldTools } from '../../migration/plan.ts';
 import { nameOf, readInput } from '../input.ts';
 import type { Terminal } from '../terminal.ts';
@@ -18,6 +19,7 @@ import { UsageError } from '../usage.ts';
 export interface OldToolOptions {
   readonly keepalived?: string;
   readonly haproxy?: string;
+  readonly nginx?: string;
   readonly kubeVip?: string;
   readonly set: readonly string[];
 }
@@ -27,6 +29,7 @@ export interface FoundTools extends OldTools {
   readonly files: {
     readonly keepalived: string | null;
     readonly haproxy: string | null;
+    readonly nginx?: string | null;
     readonly kubeVip: string | null;
   };
 }
@@ -34,11 +37,12 @@ export interface FoundTools extends OldTools {
 const usualPlaces = {
   keepalived: ['/etc/keepalived/keepalived.conf'],
   haproxy: ['/etc/haproxy/haproxy.cfg'],
+  nginx: ['/etc/nginx/nginx.conf'],
   kubeVip: ['/etc/kubernetes/manifests/kube-vip.yaml', '/etc/kubernetes/manifests/kube-vip.yml'],
 } as const;
 
 const maxFileBytes = 4 * 1024 * 1024;
-const maxIncluded = 256;
+const maxIncluded = 1_024;
 
 export async function readOldTools(
   terminal: Terminal,
@@ -61,8 +65,15 @@ export async function readOldTools(
   const text = (path: string): Promise<string> => readInput(terminal, path, maxFileBytes);
   const variables = variablesOf(options.set);
   const { keepalived, haproxy, kubeVip } = files;
+  const nginx = keepalived === null ? (options.nginx ?? null) : place('nginx');
   return {
-    files,
+    files: {
+      keepalived: absolute(keepalived),
+      haproxy: absolute(haproxy),
+      nginx: absolute(nginx),
+      kubeVip: absolute(kubeVip),
+    },
+    nginx: nginx === null ? null : parseNginx(await text(nginx), nameOf(nginx), included),
     keepalived:
       keepalived === null
         ? null
@@ -71,6 +82,11 @@ export async function readOldTools(
       haproxy === null ? null : parseHaproxy(await text(haproxy), nameOf(haproxy), variables),
     kubeVip: kubeVip === null ? null : await kubeVipIn(await text(kubeVip), nameOf(kubeVip)),
   };
+}
+
+/** `rollback` and `finish` may run in another directory. */
+function absolute(path: string | null): string | null {
+  return path === null || path === '-' ? path : resolve(path);
 }
 
 function nothingFound(haproxy: string | null): OperatingError {
@@ -98,9 +114,16 @@ function variablesOf(given: readonly string[]): Readonly<Record<string, string>>
 function included(pattern: string, from: string): readonly IncludedFile[] {
   const path = isAbsolute(pattern) ? pattern : join(dirname(from), pattern);
   const files = globSync(path).sort();
-  return files.slice(0, maxIncluded).flatMap((file) => {
-    const about = statSync(file);
-    if (!about.isFile()) return [];
+  if (files.length > maxIncluded) {
+    throw new OperatingError({
+      code: 'file-unreadable',
+      message: `${path} matches more than ${maxIncluded} files`,
+      hint: `check the include in ${from}`,
+    });
+  }
+  return files.flatMap((file) => {
+    const about = statSync(file, { throwIfNoEntry: false });
+    if (!about?.isFile()) return [];
     if (about.size <= maxFileBytes) return [{ file, text: decodeText(readFileSync(file)) }];
     throw new OperatingError({
       code: 'file-unreadable',

@@ -1,6 +1,7 @@
 /** A migration's plan as a person reads it and `holdfast apply` takes it: a spec with comments. */
-import type { Plan } from '../../migration/plan.ts';
+import { type BalancerProgram, balancerNames, type Plan } from '../../migration/plan.ts';
 import { table } from '../table.ts';
+import { acceptFlag } from './review.ts';
 
 export interface PlannedStep {
   readonly where: string;
@@ -53,10 +54,31 @@ export function stepsOf({ spec }: Plan): readonly PlannedStep[] {
   ];
 }
 
-export function remarksText({ remarks }: Plan): string {
+export function remarksText({ remarks, left }: Omit<Plan, 'spec'>): string {
   if (remarks.length === 0) return 'All settings can be migrated.\n';
-  const rows = remarks.map(({ file, line, what, why }) => [`${file}:${line}`, what, why]);
-  return `Not migrated:\n${table(['where', 'what', 'reason'], rows)}`;
+  const rows = remarks.map(({ file, line, what, why, blocking }) =>
+    [blocking ? 'BLOCKING' : 'note', `${file}:${line}`, what.slice(0, 80), why].map(printable),
+  );
+  return `Findings:\n${table(['level', 'where', 'what', 'reason'], rows)}${leftText(left)}`;
+}
+
+export function acceptText({ remarks }: Plan): string {
+  const flag = acceptFlag(remarks);
+  if (flag === null) return '';
+  return `To migrate despite the blocking findings, add ${printable(flag)} to \`migrate run\`.\n`;
+}
+
+export function leftText(left: Plan['left']): string {
+  const line = (program: BalancerProgram): string => {
+    const labels = printable(left?.[program].join(', ') ?? '');
+    return labels === '' ? '' : `${balancerNames[program]} stays, for ${labels}\n`;
+  };
+  return line('haproxy') + line('nginx');
+}
+
+/** Words from the old files must not control the terminal or end a YAML comment. */
+function printable(text: string): string {
+  return text.replace(/[\p{C}\p{Zl}\p{Zp}]/gu, '?');
 }
 
 export function stepsText(plan: Plan): string {

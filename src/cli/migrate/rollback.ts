@@ -3,11 +3,12 @@
  * address stands on the loopback interface, so that this host answers all the time, and no other.
  */
 import { type Millis, sleep } from '../../base/clock.ts';
+import type { Spec } from '../../cluster/spec/spec.ts';
 import { type MigrationRecord, removeMigration } from '../../config/migration-file.ts';
 import { StandIn } from '../../linux/host/stand-in.ts';
 import { applyEditBy } from '../spec-change.ts';
 import { openContest } from './contest.ts';
-import { without } from './run.ts';
+import { joined, only, without } from './spec-edits.ts';
 import {
   hasTaken,
   leadHere,
@@ -15,6 +16,7 @@ import {
   type MigrationWorld,
   refusal,
   serve,
+  waitForHolder,
   waitUntil,
 } from './world.ts';
 
@@ -62,12 +64,16 @@ async function returnHere(
   await leadHere(world);
   const contest = await openContest(world, record);
   const standIn = new StandIn(vips, STANDS_FOR_SECONDS);
+  const removed: Spec[] = [];
   try {
     // Those of the other hosts stay out until the one of this host has risen.
     await contest.begin();
     say('releasing the VIP …');
     await keepingUp(world, standIn, async () => {
-      await applyEditBy(agent, { yes: true }, (spec) => without(spec, new Set(vips)));
+      await applyEditBy(agent, { yes: true }, (spec) => {
+        removed[0] = only(spec, new Set(vips));
+        return without(spec, new Set(vips));
+      });
     });
     say('starting the old tool …');
     await serve(start);
@@ -76,11 +82,21 @@ async function returnHere(
       withinMs: RISES_WITHIN_MS,
       otherwise: () =>
         refusal(
-          'the old tool did not take the VIP, which stays on lo for one minute',
-          'see its log, or run `holdfast migrate run` again',
+          'the old tool did not take the VIP',
+          'see its log, then run `holdfast migrate rollback`',
         ),
     });
     standIn.close();
+  } catch (error) {
+    const [former] = removed;
+    if (former === undefined) throw error;
+    say('the old tool has not taken over, so Holdfast keeps the VIP …');
+    await applyEditBy(agent, { yes: true }, (spec) => joined(spec, former, null));
+    await waitForHolder(world, vips);
+    standIn.close();
+    await contest.begin();
+    await contest.leave();
+    throw error;
   } finally {
     if (record.lease === null) await contest.handBack();
   }

@@ -2,22 +2,34 @@
  * `migrate run`: Holdfast balances first, while the old tool still has the address. Then it takes
  * the address: in place, where this host has it, so that no other host ever answers; else by
  * winning the old tool's own election, so that it is let go there first. The old tool stops last.
+ * After each step the ports of the VIP must respond as before, or all steps are undone.
  */
 import { type Millis, sleep } from '../../base/clock.ts';
-import { describeError, type OperatingError } from '../../base/errors.ts';
+import { describeError, errorCode, OperatingError } from '../../base/errors.ts';
 import { nowhere } from '../../base/interface-selector.ts';
 import { hostOf } from '../../cluster/assign.ts';
 import type { Spec } from '../../cluster/spec/spec.ts';
 import type { StatusDocument } from '../../cluster/status/document.ts';
-import { type MigrationRecord, writeMigration } from '../../config/migration-file.ts';
+import {
+  type MigrationRecord,
+  removeMigration,
+  writeMigration,
+} from '../../config/migration-file.ts';
 import { createAddressTable } from '../../linux/netlink/address-table.ts';
-import { type Plan, withMembers } from '../../migration/plan.ts';
+import { type BalancerProgram, type Plan, withMembers } from '../../migration/plan.ts';
 import { electionsOf } from '../../migration/speaker.ts';
-import { placeVip } from '../../vip/placement.ts';
-import { hostLinks, vipAnswers } from '../prepare/host.ts';
+import type { VipPlacement } from '../../vip/ports.ts';
+import { vipAnswers } from '../prepare/host.ts';
 import { applyEditBy, prepareEdit } from '../spec-change.ts';
+import { table } from '../table.ts';
 import { type Contest, openContest } from './contest.ts';
+import { inspectInterfaces } from './interfaces.ts';
 import type { FoundTools } from './old-tools.ts';
+import { remarksText } from './plan-text.ts';
+import { isClosed, type PortState, portTargets, recordPorts, verifyPorts } from './port-check.ts';
+import { requireAccepted } from './review.ts';
+import { giveBack } from './rollback.ts';
+import { joined, without } from './spec-edits.ts';
 import {
   hasTaken,
   leadHere,
@@ -26,27 +38,36 @@ import {
   refusal,
   refuseUnlessWell,
   serve,
+  waitForHolder,
   waitUntil,
 } from './world.ts';
 
-/** A server that has just been asked for the first time. */
-const SERVED_WITHIN_MS: Millis = 60_000;
+export { without };
+
+/** For the first health check. Clients already use the new frontends meanwhile. */
+const SERVED_WITHIN_MS: Millis = 20_000;
 /**
  * A keepalived that hears of a better one lets go at once; kube-vip when its time to renew has run
  * out, which are ten seconds unless somebody chose more.
  */
 const LET_GO_WITHIN_MS: Millis = 30_000;
-const HELD_WITHIN_MS: Millis = 10_000;
 /** What a kubelet takes to end a pod. */
 const ENDS_WITHIN_MS: Millis = 15_000;
 /** The agent looks each second whether it is to speak. */
 const AGENT_SPEAKS_WITHIN_MS: Millis = 2_000;
+const PROBES_AT_ONCE = 64;
 
 export interface TakeOver {
   readonly tools: FoundTools;
   readonly plan: Plan;
   /** Stops the old tool on this host. */
   readonly stop: string;
+  /** Starts it again; without this, the last step cannot be undone automatically. */
+  readonly start?: string | undefined;
+  /** The blocking findings that the user has accepted. */
+  readonly accepted?: readonly string[];
+  /** Ports that may change or lack a healthy backend. */
+  readonly ignoredPorts?: readonly number[];
   /** By which the lease of kube-vip may be changed. */
   readonly kubeconfig: string;
 }
@@ -55,43 +76,165 @@ export interface Taken {
   readonly vips: readonly string[];
   /** Whether another host had run this before. */
   readonly already: boolean;
+  /** The ports that respond as before. */
+  readonly ports: readonly Pick<PortState, 'address' | 'port' | 'responses'>[];
+}
+
+/** What a failed run has to undo. */
+interface Progress {
+  readonly record: MigrationRecord;
+  readonly contest: Contest;
+  readonly already: boolean;
+  step: 'balancing' | 'electing' | 'stopping' | 'stopped';
 }
 
 export async function takeOver(world: MigrationWorld, move: TakeOver): Promise<Taken> {
   const { say, paths, clock } = world;
   const vips = move.plan.spec.vips.map(({ address }) => address);
-  const status = await look(world);
-  refuseUnlessWell(status);
+  const { already, placements } = await preflight(world, move, vips);
+  const before = await baseline(world, move);
   const record = recordOf(move, vips);
-  writeMigration(paths, record);
-  const already = hasTaken(status, vips);
   const contest = await openContest(world, record);
+  const progress: Progress = { record, contest, already, step: 'balancing' };
+  writeMigration(paths, record);
   try {
-    if (!already) await take(world, move.plan, contest);
-    else await contest.begin();
+    if (already) await contest.begin();
+    else {
+      const claim = await startBalancing(world, move, before);
+      say('taking over the VIP …');
+      progress.step = 'electing';
+      await contest.begin();
+      await letGoElsewhere(world, placements, contest);
+      await claim();
+      await waitForHolder(world, vips);
+      // Otherwise the check after the stop suffices, and the old tool is stopped without delay.
+      if (move.start === undefined) await verifyPorts(clock, before);
+    }
     say('stopping the old tool on this host …');
+    progress.step = 'stopping';
     await serve(move.stop);
+    progress.step = 'stopped';
     await clearAway(world, vips);
-    writeMigration(paths, { ...record, phase: 'taken' });
     await sleep(clock, AGENT_SPEAKS_WITHIN_MS);
-  } finally {
-    await contest.leave().catch((error: unknown) => say(`warning: ${describeError(error)}`));
+    await verifyPorts(clock, before);
+    writeMigration(paths, { ...record, phase: 'taken' });
+  } catch (error) {
+    say('rolling back …');
+    const outcome = await undo(world, move, progress).catch(
+      (failure: unknown) => `the rollback failed: ${describeError(failure)}`,
+    );
+    throw withOutcome(error, outcome);
   }
-  return { vips, already };
+  await leave(world, contest);
+  if (before.length > 0) say('all checked ports respond as before');
+  const ports = before.map(({ address, port, responses }) => ({ address, port, responses }));
+  return { vips, already, ports };
 }
 
-function recordOf({ tools, kubeconfig }: TakeOver, vips: readonly string[]): MigrationRecord {
-  const { keepalived, haproxy, kubeVip, files } = tools;
-  const left = haproxy?.left ?? [];
+async function preflight(
+  world: MigrationWorld,
+  { plan, tools, accepted = [] }: TakeOver,
+  vips: readonly string[],
+): Promise<{ readonly already: boolean; readonly placements: readonly VipPlacement[] }> {
+  const status = await look(world);
+  refuseUnlessWell(status);
+  const already = hasTaken(status, vips);
+  const held = vips.find((vip) => hasTaken(status, [vip]));
+  if (held !== undefined && !already) {
+    throw refusal(
+      `Holdfast already holds ${held}, but not all VIPs of this host`,
+      'give all hosts the same VIPs, or run `holdfast migrate rollback` and begin on this host',
+    );
+  }
+  const instances = tools.keepalived?.instances ?? [];
+  const { placements, remarks } = await inspectInterfaces(world, plan.spec, instances);
+  if (remarks.length > 0) world.say(remarksText({ remarks }));
+  requireAccepted(remarks, accepted);
+  // The frontends of an interrupted run would respond in place of the old tool.
+  if (!already && status.vips.some(({ address }) => vips.includes(address))) {
+    await applyEditBy(world.agent, { yes: true }, (spec) => without(spec, new Set(vips)));
+  }
+  return { already, placements };
+}
+
+async function baseline(
+  { clock, say }: MigrationWorld,
+  { plan, ignoredPorts = [] }: TakeOver,
+): Promise<readonly PortState[]> {
+  const targets = portTargets(clock, plan).filter(({ port }) => !ignoredPorts.includes(port));
+  if (targets.length === 0) return [];
+  say('checking the ports of the VIP …');
+  const states = await recordPorts(clock, targets);
+  const rows = states.map((each) => [each.address, `${each.port}`, each.responses.join(', ')]);
+  say(table(['vip', 'port', 'response'], rows).trimEnd());
+  return states;
+}
+
+/** Returns the resulting state, in words. */
+async function undo(
+  world: MigrationWorld,
+  { start }: TakeOver,
+  { record, contest, already, step }: Progress,
+): Promise<string> {
+  const { vips } = record;
+  const rolledBack = 'the migration was rolled back';
+  // The contest's timer would keep this process alive if the agent were unreachable.
+  const status = await look(world).catch(async (error: unknown) => {
+    await contest.handBack();
+    throw error;
+  });
+  if (!hasTaken(status, vips)) {
+    if (step !== 'balancing') await contest.handBack();
+    await applyEditBy(world.agent, { yes: true }, (spec) => without(spec, new Set(vips)));
+    removeMigration(world.paths);
+    return rolledBack;
+  }
+  await leave(world, contest);
+  if (step === 'stopped' && start === undefined) {
+    return 'Holdfast keeps the VIP until you run `holdfast migrate rollback --start COMMAND`';
+  }
+  const restart = (step === 'stopping' || step === 'stopped' ? start : undefined) ?? 'true';
+  if (already) {
+    await serve(restart);
+    return 'the old tool runs on this host, and Holdfast keeps the VIP';
+  }
+  await giveBack(world, record, restart);
+  return rolledBack;
+}
+
+function withOutcome(error: unknown, outcome: string): OperatingError {
+  const known = error instanceof OperatingError ? error : null;
+  return new OperatingError({
+    code: errorCode(error) ?? 'migration-refused',
+    message: `${known?.message ?? describeError(error)}; ${outcome}`,
+    hint: known?.hint ?? 'see `holdfast status`',
+    facts: known?.facts ?? {},
+    cause: error,
+  });
+}
+
+async function leave({ say }: MigrationWorld, contest: Contest): Promise<void> {
+  await contest.leave().catch((error: unknown) => say(`warning: ${describeError(error)}`));
+}
+
+function recordOf({ tools, plan, kubeconfig }: TakeOver, vips: readonly string[]): MigrationRecord {
+  const { keepalived, kubeVip, files } = tools;
+  const leftWith = (program: BalancerProgram): readonly string[] =>
+    plan.left?.[program] ?? tools[program]?.left ?? [];
+  const replaced = (program: BalancerProgram): string | null => {
+    const isReplaced = leftWith(program).length === 0 && tools[program]?.frontends.length !== 0;
+    return isReplaced ? (files[program] ?? null) : null;
+  };
   const lease = kubeVip?.lease ?? null;
   return {
     version: 1,
     phase: 'begun',
     vips,
-    left,
+    left: leftWith('haproxy'),
+    leftWithNginx: leftWith('nginx'),
     elections: electionsOf(keepalived?.instances ?? []),
     lease: lease === null ? null : { ...lease, kubeconfig },
-    files: { ...files, haproxy: left.length === 0 ? files.haproxy : null },
+    files: { ...files, haproxy: replaced('haproxy'), nginx: replaced('nginx') },
   };
 }
 
@@ -114,56 +257,31 @@ async function clearAway(world: MigrationWorld, vips: readonly string[]): Promis
   }
 }
 
-async function take(world: MigrationWorld, plan: Plan, contest: Contest): Promise<void> {
-  const { say, agent } = world;
-  const vips = new Set(plan.spec.vips.map(({ address }) => address));
-  const wanted = withMembers(plan.spec, membersOf(await look(world)));
-  const change = (link: string | null) =>
-    prepareEdit(agent, { yes: true }, (spec) => joined(spec, wanted, link));
+/** Returns the prepared change that claims the VIPs. */
+async function startBalancing(
+  world: MigrationWorld,
+  { plan, ignoredPorts = [] }: TakeOver,
+  before: readonly PortState[],
+): Promise<() => Promise<unknown>> {
+  const { say, agent, clock } = world;
+  const open = new Set(
+    before.filter((each) => !isClosed(each)).map((each) => `${each.address} ${each.port}`),
+  );
+  const frontends = plan.spec.frontends.filter(({ vip, port }) => {
+    if (!plan.isAssumed || open.has(`${vip} ${port}`)) return true;
+    say(`port ${port} of ${vip} has not responded, so it gets no frontend`);
+    return false;
+  });
+  const wanted = withMembers({ ...plan.spec, frontends }, membersOf(await look(world)));
   say('starting load balancing alongside the old tool …');
-  await (await change(nowhere))();
-  try {
-    await served(world, wanted);
-    await leadHere(world);
-    const claim = await change(null);
-    say('taking over the VIP …');
-    await contest.begin();
-    await letGoElsewhere(world, [...vips], contest);
-    await claim();
-    // Another member will do as well: this one may be busy, and have handed it over.
-    await waitUntil(world.clock, async () => isHeld(await look(world), vips), {
-      withinMs: HELD_WITHIN_MS,
-      otherwise: () => refusal('no member could hold the VIP', 'see `holdfast status`'),
-    });
-  } catch (error) {
-    say('rolling back …');
-    await applyEditBy(agent, { yes: true }, (spec) => without(spec, vips));
-    throw error;
-  }
-}
-
-/** The spec with what was planned in the place of what it had of these VIPs. */
-function joined(spec: Spec, planned: Spec, link: string | null): Spec {
-  const others = without(spec, new Set(planned.vips.map(({ address }) => address)));
-  const names = new Set(others.frontends.map(({ name }) => name));
-  return {
-    ...spec,
-    vips: [...others.vips, ...planned.vips.map((vip) => ({ ...vip, interface: link }))],
-    frontends: [
-      ...others.frontends,
-      ...planned.frontends.map((frontend) =>
-        names.has(frontend.name) ? { ...frontend, name: `old-${frontend.name}` } : frontend,
-      ),
-    ],
-  };
-}
-
-export function without(spec: Spec, vips: ReadonlySet<string>): Spec {
-  return {
-    ...spec,
-    vips: spec.vips.filter(({ address }) => !vips.has(address)),
-    frontends: spec.frontends.filter(({ vip }) => !vips.has(vip)),
-  };
+  await applyEditBy(agent, { yes: true }, (spec) => joined(spec, wanted, nowhere));
+  await served(
+    world,
+    frontends.filter(({ port }) => !ignoredPorts.includes(port)),
+  );
+  await verifyPorts(clock, before);
+  await leadHere(world);
+  return prepareEdit(agent, { yes: true }, (spec) => joined(spec, wanted, null));
 }
 
 function membersOf({ members }: StatusDocument): ReadonlySet<string> {
@@ -172,48 +290,40 @@ function membersOf({ members }: StatusDocument): ReadonlySet<string> {
 }
 
 /** Each frontend has somebody who serves, as this host sees it. */
-async function served(world: MigrationWorld, wanted: Spec): Promise<void> {
-  const ports = new Set(wanted.frontends.map(({ vip, port }) => `${vip} ${port}`));
+async function served(world: MigrationWorld, wanted: Spec['frontends']): Promise<void> {
+  const ports = new Set(wanted.map(({ vip, port }) => `${vip} ${port}`));
   let missing = '';
   const isServed = async (): Promise<boolean> => {
     const all = (await look(world)).frontends;
     const ours = all.filter(({ address, port }) => ports.has(`${address} ${port}`));
     const bad = ours.find(({ backends }) => !backends.some(({ state }) => state === 'up'));
     missing = bad === undefined ? 'a frontend' : `${bad.name} (${bad.backends[0]?.reason ?? ''})`;
-    return ours.length === ports.size && bad === undefined;
+    return ours.length === wanted.length && bad === undefined;
   };
   await waitUntil(world.clock, isServed, {
     withinMs: SERVED_WITHIN_MS,
     otherwise: () =>
       refusal(
         `no backend of ${missing} is healthy`,
-        'fix the backends, or their health check in the old configuration',
+        'fix the backends or their health check, or pass --ignore-port',
       ),
   });
 }
 
-const isHeld = ({ vips }: StatusDocument, wanted: ReadonlySet<string>): boolean =>
-  vips.filter(({ address, holder }) => holder !== null && wanted.has(address)).length ===
-  wanted.size;
-
 /** Nobody but this host answers any more: what it has itself, it takes over in place. */
 async function letGoElsewhere(
   world: MigrationWorld,
-  vips: readonly string[],
+  vips: readonly VipPlacement[],
   contest: Contest,
 ): Promise<void> {
   const { clock } = world;
-  const links = hostLinks(clock);
   let mac = '';
   const isSilent = async (): Promise<boolean> => {
-    for (const address of vips) {
-      const place = placeVip(address, links);
-      if ('refused' in place)
-        throw refusal(place.refused, 'see docs/guides/vips.md for --interface');
-      const answer = await vipAnswers({ address, interface: place.interface }, clock);
-      if (answer === null) continue;
-      mac = answer;
-      return false;
+    // In parallel: clients have no VIP from the release until the last probe ends.
+    for (let at = 0; at < vips.length; at += PROBES_AT_ONCE) {
+      const probes = vips.slice(at, at + PROBES_AT_ONCE).map((vip) => vipAnswers(vip, clock));
+      mac = (await Promise.all(probes)).find((answer) => answer !== null) ?? '';
+      if (mac !== '') return false;
     }
     return true;
   };

@@ -29,8 +29,10 @@ export function startCommand(files: OldFiles): string {
 }
 
 /** Null: nothing but its file starts it. */
-export function disableCommand({ keepalived, haproxy }: OldFiles): string | null {
-  const services = [keepalived && 'keepalived', haproxy && 'haproxy'].filter(Boolean);
+export function disableCommand({ keepalived, haproxy, nginx }: OldFiles): string | null {
+  const services = [keepalived && 'keepalived', haproxy && 'haproxy', nginx && 'nginx'].filter(
+    Boolean,
+  );
   return services.length === 0 ? null : `systemctl disable --now ${services.join(' ')}`;
 }
 

@@ -50,6 +50,19 @@ export function hasTaken({ vips }: StatusDocument, addresses: readonly string[])
   );
 }
 
+/** Any member will do: this one may be busy, and have handed the VIPs over. */
+export async function waitForHolder(world: MigrationWorld, vips: readonly string[]): Promise<void> {
+  const isHeld = async (): Promise<boolean> => {
+    const held = (await look(world)).vips.filter(({ holder }) => holder !== null);
+    const addresses = new Set(held.map(({ address }) => address));
+    return vips.every((vip) => addresses.has(vip));
+  };
+  await waitUntil(world.clock, isHeld, {
+    withinMs: 10_000,
+    otherwise: () => refusal('no member could hold the VIP', 'see `holdfast status`'),
+  });
+}
+
 /** This host is to lead: what it does with the address must not depend on another one. */
 export async function leadHere(world: MigrationWorld): Promise<void> {
   const { self, cluster } = await look(world);

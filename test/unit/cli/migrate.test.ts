@@ -4,6 +4,7 @@ import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { after, test } from 'node:test';
+import { requireAccepted } from '../../../src/cli/migrate/review.ts';
 import { parseYaml } from '../../../src/cli/yaml.ts';
 import { parseSpecDocument } from '../../../src/cluster/spec/parse.ts';
 import {
@@ -12,6 +13,7 @@ import {
   removeMigration,
   writeMigration,
 } from '../../../src/config/migration-file.ts';
+import { blocker } from '../../../src/migration/source.ts';
 import { command } from './world.ts';
 
 const folder = mkdtempSync(join(tmpdir(), 'holdfast-migrate-'));
@@ -63,9 +65,19 @@ test('plan as JSON has the document, what is left, and the steps', async () => {
   const { out } = await command(['migrate', 'plan', '--keepalived', keepalived, '-o', 'json']);
   const { document, remarks, steps } = JSON.parse(out);
   assert.equal(document.spec.vips[0].address, '10.0.0.100');
-  assert.equal(remarks[0].line, 11);
+  assert.partialDeepStrictEqual(remarks, [{ line: 11, what: 'notify', blocking: true }]);
   assert.equal(steps[2].command, 'holdfast migrate run');
   assert.ok(!out.includes('hunter2'));
+});
+
+test('run prints the findings, and stops at a blocking one until it is accepted', async () => {
+  const args = ['migrate', 'run', '--keepalived', keepalived, '--haproxy', haproxy];
+  const { code, err } = await command([...args, '--accept', 'one.conf:1', '--data-dir', folder]);
+  assert.equal(code, 1);
+  assert.match(err, /^BLOCKING .*one\.conf:11 +notify /m);
+  assert.match(err, /nothing was changed.*--accept one\.conf:11$/m);
+  const remarks = [blocker({ file: '/etc/a.conf', line: 3 }, 'notify', 'no scripts')];
+  for (const id of ['all', 'a.conf:3', '/etc/a.conf:3']) requireAccepted(remarks, [id]);
 });
 
 const refused: readonly (readonly [args: readonly string[], code: number, why: RegExp])[] = [

@@ -58,7 +58,14 @@ test('frontends, their servers, weights and checks', () => {
   assert.deepEqual(brief, [
     ['apiserver', null, '4', 8443, 'weighted', three],
     ['apiserver', null, '4,6', 8443, 'weighted', three],
-    ['registry', '10.0.0.100', '4', 5000, 'least-connections', ['fd00::21 5000 1 false']],
+    [
+      'registry',
+      '10.0.0.100',
+      '4',
+      5000,
+      'least-connections',
+      ['fd00::21', 'registry.example', '10.0.0.23'].map((host) => `${host} 5000 1 false`),
+    ],
   ]);
   assert.deepEqual(frontends[0]?.check, {
     type: 'https',
@@ -80,8 +87,8 @@ test('frontends, their servers, weights and checks', () => {
   assert.deepEqual(
     remarks.map(({ what, line }) => [what, line]),
     [
-      ['server r2', 34],
-      ['server r3', 35],
+      ['health check', 34],
+      ['health check', 35],
       ['listen stats', 37],
     ],
   );

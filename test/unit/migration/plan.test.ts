@@ -64,7 +64,7 @@ test('each VIP gets the frontends that listen at it', () => {
   );
   assert.deepEqual(
     remarks.map(({ what }) => what),
-    ['elsewhere'],
+    ['api', 'elsewhere'],
   );
 });
 

@@ -1,0 +1,70 @@
+/** Classifies how a TCP port responds. A proxy accepts connections even if its backends fail. */
+import { connect, type Socket } from 'node:net';
+import { connect as startTls } from 'node:tls';
+import { type Clock, type Millis, within } from '../../base/clock.ts';
+import { errorCode } from '../../base/errors.ts';
+
+/** `closed` covers refused, dropped, and ended without data. `open`: connected, and no data. */
+export type PortResponse = 'closed' | 'open' | 'data' | 'TLS' | `HTTP ${string}xx`;
+
+export interface PortTarget {
+  readonly address: string;
+  readonly port: number;
+  /** The local address; null lets the kernel choose. */
+  readonly source: string | null;
+  /** False: only connect, because the port does not belong to a load balancer. */
+  readonly sendsData: boolean;
+}
+
+const TIMEOUT_MS: Millis = 2_000;
+
+export async function probePort(clock: Clock, target: PortTarget): Promise<PortResponse> {
+  if (!target.sendsData) return (await exchange(clock, target, async () => 'open')) ?? 'closed';
+  const first = await exchange(clock, target, handshake);
+  if (first === null || first === 'TLS') return first ?? 'closed';
+  const second = await exchange(clock, target, (socket) => request(socket, target));
+  return second === null || second === 'closed' ? first : second;
+}
+
+/** Null if the connection fails. */
+async function exchange(
+  clock: Clock,
+  { address, port, source }: PortTarget,
+  talk: (socket: Socket) => Promise<PortResponse>,
+): Promise<PortResponse | null> {
+  const socket = connect({ host: address, port, ...(source !== null && { localAddress: source }) });
+  try {
+    const connected = new Promise<boolean>((resolve) => {
+      socket.on('connect', () => resolve(true)).on('error', () => resolve(false));
+    });
+    if (!(await within(clock, TIMEOUT_MS, connected))) return null;
+    return (await within(clock, TIMEOUT_MS, talk(socket))) ?? 'open';
+  } finally {
+    socket.destroy();
+  }
+}
+
+/** Sends nothing after the handshake, so the certificate does not matter. */
+function handshake(socket: Socket): Promise<PortResponse> {
+  return new Promise((resolve) => {
+    startTls({ socket, rejectUnauthorized: false }, () => resolve('TLS'))
+      .on('error', (error) => {
+        const code = errorCode(error) ?? '';
+        if (!code.startsWith('ERR_SSL')) resolve('closed');
+        else resolve(/ALERT|UNRECOGNIZED_NAME/.test(code) ? 'TLS' : 'data');
+      })
+      .on('close', () => resolve('closed'));
+  });
+}
+
+function request(socket: Socket, { address }: PortTarget): Promise<PortResponse> {
+  const host = address.includes(':') ? `[${address}]` : address;
+  socket.write(`HEAD / HTTP/1.0\r\nHost: ${host}\r\nUser-Agent: holdfast-migrate\r\n\r\n`);
+  return new Promise((resolve) => {
+    socket.on('close', () => resolve('closed'));
+    socket.on('data', (chunk: Buffer) => {
+      const [, digit] = /^HTTP\/\d\.\d (\d)/.exec(chunk.toString('latin1', 0, 16)) ?? [];
+      resolve(digit === undefined ? 'data' : `HTTP ${digit}xx`);
+    });
+  });
+}

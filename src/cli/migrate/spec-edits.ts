@@ -1,0 +1,38 @@
+/** Adds the migrated VIPs to a spec, and removes them. */
+import type { Spec } from '../../cluster/spec/spec.ts';
+
+/** The spec with what was planned in the place of what it had of these VIPs. */
+export function joined(spec: Spec, planned: Spec, link: string | null): Spec {
+  const others = without(spec, new Set(planned.vips.map(({ address }) => address)));
+  const names = new Set(others.frontends.map(({ name }) => name));
+  return {
+    ...spec,
+    vips: [
+      ...others.vips,
+      ...planned.vips.map((vip) => ({ ...vip, interface: link ?? vip.interface })),
+    ],
+    frontends: [
+      ...others.frontends,
+      ...planned.frontends.map((frontend) =>
+        names.has(frontend.name) ? { ...frontend, name: `old-${frontend.name}` } : frontend,
+      ),
+    ],
+  };
+}
+
+export function without(spec: Spec, vips: ReadonlySet<string>): Spec {
+  return {
+    ...spec,
+    vips: spec.vips.filter(({ address }) => !vips.has(address)),
+    frontends: spec.frontends.filter(({ vip }) => !vips.has(vip)),
+  };
+}
+
+/** The part of `spec` that {@link without} removes. */
+export function only(spec: Spec, vips: ReadonlySet<string>): Spec {
+  return {
+    ...spec,
+    vips: spec.vips.filter(({ address }) => vips.has(address)),
+    frontends: spec.frontends.filter(({ vip }) => vips.has(vip)),
+  };
+}

@@ -1,0 +1,58 @@
+/** The listening and established TCP sockets of this network namespace, read from /proc. */
+import { readdirSync, readFileSync, readlinkSync } from 'node:fs';
+import { errorCode } from '../../base/errors.ts';
+import { formatIp } from '../../base/ip.ts';
+
+export interface TcpSocket {
+  /** The local address; null for a wildcard. */
+  readonly address: string | null;
+  readonly port: number;
+  readonly isListening: boolean;
+  readonly inode: string;
+}
+
+const TCP_ESTABLISHED = '01';
+const TCP_LISTEN = '0A';
+
+export function tcpSockets(): readonly TcpSocket[] {
+  const tables = ['tcp', 'tcp6'].map((name) => optional(() => read(`/proc/net/${name}`)) ?? '');
+  return tables
+    .flatMap((table) => table.split('\n'))
+    .flatMap((row) => {
+      const [, local = '', , state, , , , , , inode = ''] = row.trim().split(/\s+/);
+      if (state !== TCP_LISTEN && state !== TCP_ESTABLISHED) return [];
+      const [hex = '', port = ''] = local.replace(/^0{16}FFFF0000/, '').split(':');
+      // 32-bit words in host order, which is little-endian on all supported CPUs.
+      const address = /^0+$/.test(hex) ? null : formatIp(Buffer.from(hex, 'hex').swap32());
+      const isListening = state === TCP_LISTEN;
+      return [{ address, port: Number.parseInt(port, 16), isListening, inode }];
+    });
+}
+
+/** The socket inodes of all processes with this name. */
+export function socketInodesOf(program: string): ReadonlySet<string> {
+  const inodes = new Set<string>();
+  for (const pid of readdirSync('/proc').filter((name) => /^\d+$/.test(name))) {
+    if (optional(() => read(`/proc/${pid}/comm`))?.trim() !== program) continue;
+    for (const fd of optional(() => readdirSync(`/proc/${pid}/fd`)) ?? []) {
+      const target = optional(() => readlinkSync(`/proc/${pid}/fd/${fd}`)) ?? '';
+      const [, inode] = /^socket:\[(\d+)\]$/.exec(target) ?? [];
+      if (inode !== undefined) inodes.add(inode);
+    }
+  }
+  return inodes;
+}
+
+function read(path: string): string {
+  return readFileSync(path, 'latin1');
+}
+
+/** Null if the process or file is gone, or hidden from this user. */
+function optional<T>(access: () => T): T | null {
+  try {
+    return access();
+  } catch (error) {
+    if (['ENOENT', 'ESRCH', 'EACCES'].includes(errorCode(error) ?? '')) return null;
+    throw error;
+  }
+}

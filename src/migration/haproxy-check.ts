@@ -1,0 +1,156 @@
+/** Translates the health check of an HAProxy backend and of each of its servers. */
+import {
+  checkDuration,
+  type Findings,
+  isCheckPath,
+  noCheck,
+  type OldCheck,
+  portNumber,
+} from './balancer.ts';
+import { isCheckOption, type OptionSyntax, optionsOf } from './haproxy-directives.ts';
+import { type Line, type ProxySection, startingWith } from './haproxy-syntax.ts';
+import { keywords, type Place, wholeNumber } from './source.ts';
+
+export type Options = ReadonlyMap<string, string>;
+
+/** The part of a check that the backend defines. */
+export interface Probe {
+  /** Null for a TCP check. */
+  readonly http: { readonly path: string; readonly status: number | null } | null;
+  /** The options of an explicit `connect` rule. */
+  readonly connect: Options | null;
+  readonly timeoutMs: number | null;
+}
+
+const connectOptions: OptionSyntax = {
+  isFlag: keywords('default ssl send-proxy linger'),
+  takesValue: keywords('port alpn comment'),
+};
+const sendOptions: OptionSyntax = {
+  isFlag: () => false,
+  takesValue: keywords('meth uri ver comment'),
+};
+const kubernetesPath = /^\/(?:healthz|readyz|livez)$/;
+const noHandshake = 'becomes a TCP check, without a TLS handshake';
+
+export function probeOf(backend: ProxySection, findings: Findings): Probe {
+  const option = startingWith(backend.all, 'option').findLast(({ words }) =>
+    isCheckOption(words[1] ?? ''),
+  );
+  const timeoutMs = milliseconds(startingWith(backend.all, 'timeout', 'check').at(-1)?.words[2]);
+  const plain = { http: null, connect: null, timeoutMs };
+  if (option === undefined) return plain;
+  const kind = option.words[1];
+  if (kind !== 'httpchk' && kind !== 'tcp-check') {
+    if (kind === 'ssl-hello-chk') findings.note(option, `option ${kind}`, noHandshake);
+    else findings.reject(option, `option ${kind} is not supported`);
+    return plain;
+  }
+  const rules = rulesOf(backend, kind === 'httpchk' ? 'http-check' : kind, findings);
+  const connect = rules.get('connect');
+  return {
+    http: kind === 'httpchk' ? requestOf(option, rules, findings) : null,
+    connect: connect ? new Map(optionsOf(connect, 2, connectOptions, findings)) : null,
+    timeoutMs,
+  };
+}
+
+/** At most one rule for each action. A backend's own rules replace those of its defaults. */
+function rulesOf(
+  backend: ProxySection,
+  keyword: string,
+  findings: Findings,
+): ReadonlyMap<string, Line> {
+  const own = startingWith(backend.lines, keyword);
+  const supported = keyword === 'http-check' ? ['connect', 'send', 'expect'] : ['connect'];
+  const rules = new Map<string, Line>();
+  for (const rule of own.length > 0 ? own : startingWith(backend.all, keyword)) {
+    const action = rule.words[1] ?? '';
+    if (rules.has(action)) findings.reject(rule, 'the health check has several steps');
+    else if (supported.includes(action)) rules.set(action, rule);
+    else if (action !== 'comment') findings.reject(rule, `${keyword} ${action} is not supported`);
+  }
+  return rules;
+}
+
+function requestOf(
+  option: Line,
+  rules: ReadonlyMap<string, Line>,
+  findings: Findings,
+): Probe['http'] {
+  const given = option.words.slice(2);
+  const [verb, uri, ...version] = given.length === 1 ? ['OPTIONS', ...given] : given;
+  const send = rules.get('send');
+  const sent = new Map(send ? optionsOf(withoutHeaders(send), 2, sendOptions, findings) : []);
+  const place = send ?? option;
+  const method = (sent.get('meth') ?? verb ?? 'OPTIONS').toUpperCase();
+  const path = sent.get('uri') ?? uri ?? '/';
+  if (!isCheckPath(path) || !['GET', 'HEAD', 'OPTIONS'].includes(method)) {
+    findings.reject(place, 'the method or URI of the health check is not supported');
+  }
+  if (send?.words.includes('hdr') || !/^(?:HTTP\/1\.[01])?$/.test(version.join(' '))) {
+    findings.block(place, 'health check', 'is sent without these headers');
+  }
+  if (method !== 'GET') findings.note(place, 'health check', `uses GET instead of ${method}`);
+  const expect = rules.get('expect');
+  const expected = expect?.words.slice(2).join(' ') ?? '';
+  const status = wholeNumber(/^r?status (\d+)$/.exec(expected)?.[1], 100, 599);
+  // Kubernetes sends the body "ok" with status 200, and no other 2xx or 3xx status.
+  const isExact = kubernetesPath.test(path) && ['', 'string ok'].includes(expected);
+  if (status === null && !isExact) {
+    if (expect) findings.reject(expect, 'a health check can expect only one status code');
+    else findings.note(place, 'health check', 'expects status 200 instead of any 2xx or 3xx');
+  }
+  return { path, status };
+}
+
+/** Removes each `hdr NAME VALUE`. */
+function withoutHeaders(line: Line): Line {
+  const isHeader = (at: number): boolean => [0, 1, 2].some((n) => line.words[at - n] === 'hdr');
+  return { ...line, words: line.words.filter((_, at) => !isHeader(at)) };
+}
+
+interface CheckedServer extends Place {
+  readonly port: number | null;
+  readonly options: Options;
+}
+
+export function checkOf(server: CheckedServer, probe: Probe, findings: Findings): OldCheck {
+  const { options } = server;
+  if (!options.has('check')) return noCheck;
+  const { http, connect, timeoutMs } = probe;
+  const valid = (name: string, value: number | null): number => {
+    if (value === null) findings.reject(server, `the value of ${name} is not supported`);
+    return value ?? 1;
+  };
+  const inherits = connect === null || connect.has('default');
+  const isTls = connect?.has('ssl') || (inherits && options.has('check-ssl'));
+  if (isTls && http === null) findings.note(server, 'check-ssl', noHandshake);
+  const portText = connect?.get('port') ?? options.get('port');
+  const port = portText === undefined ? null : valid('port', portNumber(portText));
+  const sendsProxy = options.has('send-proxy') || options.has('send-proxy-v2');
+  const byServer = options.has('check-send-proxy') || (sendsProxy && !options.has('port'));
+  const proxyProtocol = connect?.has('send-proxy') || (inherits && byServer);
+  if (proxyProtocol && !sendsProxy) {
+    findings.reject(server, 'only the health check uses the PROXY protocol');
+  }
+  const webType = isTls ? 'https' : 'http';
+  return {
+    type: http === null ? 'tcp' : webType,
+    path: http?.path ?? null,
+    status: http?.status ?? null,
+    intervalMs: valid('inter', milliseconds(options.get('inter') ?? '2s')),
+    rise: valid('rise', wholeNumber(options.get('rise') ?? '2', 1, 100)),
+    fall: valid('fall', wholeNumber(options.get('fall') ?? '3', 1, 100)),
+    ...(timeoutMs !== null && { timeoutMs }),
+    ...(port !== null && port !== server.port && { port }),
+    ...(sendsProxy && { proxyProtocol }),
+  };
+}
+
+const units: Readonly<Record<string, number>> = { us: 1e-3, ms: 1, s: 1e3, m: 6e4, h: 36e5 };
+
+function milliseconds(text: string | undefined): number | null {
+  const [, count, unit = 'ms'] = /^(\d{1,9})(us|ms|s|m|h)?$/.exec(text ?? '') ?? [];
+  return count === undefined ? null : checkDuration(Number(count) * (units[unit] ?? 1));
+}
