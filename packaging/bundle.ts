@@ -50,6 +50,7 @@ const program = {
   issuer: 'src/pki/issuer-main.ts',
   routes: 'src/route-process/main.ts',
   lan: 'src/lan/main.ts',
+  hooks: 'src/agent/hooks/main.ts',
   local: 'src/local/main.ts',
   install: 'packaging/host/install.ts',
   uninstall: 'packaging/host/uninstall.ts',

@@ -38,6 +38,10 @@ export async function writeHostFiles(target: string): Promise<void> {
     ['packaging/example.yaml', 'usr/share/doc/holdfast/examples/cluster.yaml'],
     ['packaging/monitoring/alerts.yaml', 'usr/share/doc/holdfast/examples/alerts.yaml'],
     ['packaging/monitoring/dashboard.json', 'usr/share/doc/holdfast/examples/dashboard.json'],
+    [
+      'packaging/hooks/hetzner-floating-ip.sh',
+      'usr/share/doc/holdfast/examples/hetzner-floating-ip.sh',
+    ],
     ['packaging/copyright', 'usr/share/doc/holdfast/copyright'],
     ['docs/reference/cluster.schema.json', 'usr/share/doc/holdfast/cluster.schema.json'],
     ['docs/reference/agent.schema.json', 'usr/share/doc/holdfast/agent.schema.json'],

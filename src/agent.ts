@@ -25,6 +25,8 @@ import {
 } from './agent/facts.ts';
 import { awaitFirstServer } from './agent/first-server.ts';
 import { equip, Guards } from './agent/guards.ts';
+import type { Hooks } from './agent/hooks/hooks.ts';
+import { loadHooks } from './agent/hooks/load.ts';
 import { Copies } from './agent/identity/copies.ts';
 import { DuplicateWatch } from './agent/identity/duplicate-watch.ts';
 import { checkIdentity } from './agent/identity/identity.ts';
@@ -213,6 +215,7 @@ class Agent {
   #frontends: readonly FrontendDuty[] = [];
   readonly #oldElection: OldElection;
   readonly #monitors: Monitors;
+  #hooks: Hooks | null = null;
   #loopWatch: { close(): void } | null = null;
   #ruleWatch: { close(): void } | null = null;
   /** Whether it has asked for real-time priority. */
@@ -368,6 +371,7 @@ class Agent {
       this.#table.ours();
     });
     try {
+      this.#hooks = await loadHooks(this.#parts, this.#member);
       await this.#rpc.start();
       await this.#http.start();
       this.#begin();
@@ -467,6 +471,7 @@ class Agent {
     // Last, because it takes the kernel long: shut, the fence stands in nobody's way.
     await attempt(log, 'fence', () => this.#vips.stop());
     await attempt(log, 'http', () => this.#http.stop());
+    await attempt(log, 'hooks', () => this.#hooks?.stop());
     await attempt(log, 'monitors', () => this.#monitors.stop());
     this.#table.close();
     log.info('agent.stopped');
@@ -609,6 +614,7 @@ class Agent {
           wallNowMs: clock.wallNow(),
         }),
         ...this.#copies.list(),
+        ...(this.#hooks?.failures() ?? []),
         ...this.#vips.alarms(),
         ...this.#routing.alarms(),
         ...this.#member.serviceVips.alarms(),
@@ -696,6 +702,7 @@ class Agent {
       kubernetes: this.#kubernetes,
       localFacts: () => localFacts(this.#sources),
       peer: (id) => this.#rpc.operationsOf(id),
+      hookFailures: () => this.#hooks?.failures(),
       observations: new Observations(),
       renewCertificate: async () =>
         new Date((await this.#credentials.renewal.renew()).notAfterMs).toISOString(),

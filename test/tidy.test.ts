@@ -80,6 +80,7 @@ test('every source file is reached from an entry point or a test', () => {
     'src/bgp/main.ts',
     'src/lan/main.ts',
     'src/local/main.ts',
+    'src/agent/hooks/main.ts',
     'src/pki/issuer-main.ts',
     ...entries,
   ];

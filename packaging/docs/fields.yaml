@@ -122,6 +122,15 @@ agent:
   interface: An [interface selector](../guides/vips.md#interface-selection) for all VIPs on this host. Overrides the spec. Not allowed on a witness.
   interfaces: Interface selectors by VIP address. Overrides `interface`. Not allowed on a witness.
   preemptDelaySeconds: How long a [higher-priority member](../guides/operations.md#prefer-a-host) must be eligible before this one hands over to it.
+  hooks: Programs to [run when this host acquires or releases a VIP](../guides/hooks.md).
+  hooks.acquire: Runs after this host has acquired a VIP.
+  hooks.acquire.command: Absolute path of the program, then its arguments. No shell is used.
+  hooks.acquire.timeoutSeconds: Time after which an attempt is killed.
+  hooks.acquire.retries: How often a failed hook is retried. By default, until it succeeds.
+  hooks.release: Runs after this host has released a VIP.
+  hooks.release.command: Absolute path of the program, then its arguments. No shell is used.
+  hooks.release.timeoutSeconds: Time after which an attempt is killed.
+  hooks.release.retries: How often a failed hook is retried. By default, twice.
   log: Logging settings.
   log.level: Minimum severity that is logged.
   log.format: Format of log lines.

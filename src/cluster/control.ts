@@ -62,6 +62,7 @@ import { generateToken, storedToken, tokenUse } from './state/tokens.ts';
 import { withBgpSessionsOf } from './status/bgp.ts';
 import { areRelayed, leaderServices, withCountsOf } from './status/counts.ts';
 import type { StatusDocument } from './status/document.ts';
+import { withHookFailuresOf } from './status/hooks.ts';
 import type { LocalFacts } from './status/local-facts.ts';
 import type { ObservationReport, Observations } from './status/observations.ts';
 import { buildStatus } from './status/status.ts';
@@ -72,6 +73,8 @@ export interface ControlPorts extends ParseOptions {
   readonly crypto: Crypto;
   readonly signer: CertificateSigner;
   readonly localFacts: () => LocalFacts;
+  /** Returns undefined on a host without hooks. */
+  readonly hookFailures?: () => readonly string[] | undefined;
   /**
    * The operations of another member, over the network; null to ask nobody. Two followers that each
    * take the other for the leader would else ask each other until the caller gives up.
@@ -132,25 +135,26 @@ export class Control implements Operations {
     };
   }
 
-  /** Adds what only the other members know: their relayed connections and their BGP sessions. */
+  /** Adds what only the other members know: relayed connections, BGP sessions, failed hooks. */
   async #counted(here: StatusDocument): Promise<StatusDocument> {
     const { clock, peer } = this.#ports;
-    if (peer === null || !(here.bgp || here.frontends.some(areRelayed))) return here;
-    const members = here.bgp ? here.members : withoutSpeakers(here.members);
+    const needsAll = here.bgp !== undefined || here.hooks !== undefined;
+    if (peer === null || !(needsAll || here.frontends.some(areRelayed))) return here;
+    const members = needsAll ? here.members : withoutSpeakers(here.members);
     const others = members.filter(({ id }) => id !== here.self.id);
     const asked = others.map(async ({ id, reachable }) => {
       const answer = reachable === false ? null : peer(id).status({ linearizable: false });
       return [id, answer && (await within(clock, COUNTS_WITHIN_MS, answer))] as const;
     });
     const replies = new Map(await Promise.all(asked));
-    return withBgpSessionsOf(withCountsOf(here, replies), replies);
+    return withBgpSessionsOf(withHookFailuresOf(withCountsOf(here, replies), replies), replies);
   }
 
   #status(kind: 'local' | 'linearizable', { allServices = false }: StatusRequest): StatusDocument {
     const { node, clock, localFacts } = this.#ports;
     const view = node.view();
     const wallNowMs = clock.wallNow();
-    return buildStatus({
+    const status = buildStatus({
       kind,
       allServices,
       view,
@@ -162,6 +166,8 @@ export class Control implements Operations {
       observed: this.#ports.observations.list(view.term, wallNowMs),
       ageMs: node.viewAgeMs(),
     });
+    const failures = this.#ports.hookFailures?.();
+    return failures === undefined ? status : { ...status, hooks: { failures } };
   }
 
   async getSpec(options: { readonly local: boolean }): Promise<SpecDocument> {

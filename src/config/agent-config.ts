@@ -14,6 +14,7 @@ import {
   formatEndpoint,
   parseEndpoint,
 } from './endpoint.ts';
+import { type HooksConfig, hooksSchema } from './hooks-config.ts';
 import { namePattern, nameRule } from './names.ts';
 
 export interface AgentConfig {
@@ -46,6 +47,7 @@ export interface AgentConfig {
    * How long a preferred host must be able to lead before this node, leading, hands over to it, s.
    */
   readonly preemptDelaySeconds: number;
+  readonly hooks?: HooksConfig | undefined;
   readonly log: {
     readonly level: 'debug' | 'info' | 'warn' | 'error';
     readonly format: 'text' | 'json';
@@ -101,6 +103,7 @@ export const agentSchema = z.strictObject({
     .min(1, { error: 'must be at least 1' })
     .max(3600, { error: 'must be at most 3600' })
     .default(defaultPreemptDelaySeconds),
+  hooks: hooksSchema.optional(),
   log: z
     .strictObject({
       level: z.enum(['debug', 'info', 'warn', 'error']).default('info'),
@@ -199,6 +202,7 @@ function explain(issue: z.core.$ZodIssue): string[] {
 }
 
 function kindWord(expected: string): string {
+  if (expected === 'array') return 'a list';
   return expected === 'object' || expected === 'record' ? 'a mapping' : `a ${expected}`;
 }
 

@@ -94,6 +94,12 @@ export const kinds: Readonly<Record<string, Kind>> = {
   }),
   'vip.fence-missing': own(({ member, facts }) => `${member} lost its fence: ${facts.reason}`),
   'vip.fence-failed': own(({ member, facts }) => `${member} has no fence: ${facts.reason}`),
+  'hook.failed': own(({ member, facts }) => {
+    return `the ${facts.hook} hook for ${facts.vip} failed on ${member}: ${facts.why}`;
+  }),
+  'hook.recovered': own(({ member, facts }) => {
+    return `the ${facts.hook} hook for ${facts.vip} succeeded on ${member} after a retry`;
+  }),
   'guard.lost': own(({ member, facts }) => `${member} lost ${facts.guard}: ${facts.reason}`),
   'guard.back': own(({ member, facts }) => `${member} restored ${facts.guard}`),
   'node.disk-trouble': own(({ member, facts }) => `${member} cannot write its log: ${facts.why}`),

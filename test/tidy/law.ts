@@ -234,6 +234,7 @@ export const law: readonly Room[] = [
       'node:util',
       'node:os',
       'node:child_process',
+      'node:events',
       'node:module',
     ],
     why: 'one auditable privileged layer: all contact with the kernel',

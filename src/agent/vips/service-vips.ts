@@ -10,6 +10,7 @@ import { allVips } from '../../cluster/grants/placement.ts';
 import { type ClusterState, emptyState } from '../../cluster/state/state.ts';
 import type { AgentConfig } from '../../config/agent-config.ts';
 import { maxRefusals } from '../../raft/message.ts';
+import type { VipTransition } from '../../vip/controller.ts';
 import type { Responder, ResponderHost } from '../../vip/responder.ts';
 import type { VipRouting } from '../routing/routing.ts';
 import { GrantedVips, type GrantedVipsDeps } from './granted-vips.ts';
@@ -37,6 +38,7 @@ function needsEbpf(error: unknown): string {
 
 export class ServiceVips implements GrantHolder {
   readonly #deps: ServiceVipsDeps;
+  readonly #listeners: ((transition: VipTransition) => void)[] = [];
   #responder: Responder | null = null;
   #granted: GrantedVips | null = null;
   #places: PoolPlaces | null = null;
@@ -96,6 +98,11 @@ export class ServiceVips implements GrantHolder {
     return this.#granted?.held() ?? [];
   }
 
+  /** Calls back for each claim and withdrawal. A claim has the epoch of its assignment. */
+  onChange(listener: (transition: VipTransition) => void): void {
+    this.#listeners.push(listener);
+  }
+
   /** What this host cannot hold, and why. */
   problems(): readonly ServiceProblem[] {
     if (this.#sweepFailure !== null && this.#state.spec.pools !== undefined) {
@@ -148,6 +155,10 @@ export class ServiceVips implements GrantHolder {
       { ...this.#deps, clock: contained, responder, ...(announcer && { announcer }) },
       this.#findPlaces(),
     );
+    granted.controller.onChange((transition) => {
+      const epoch = this.#state.services?.assignments.get(transition.address)?.index ?? null;
+      for (const listener of this.#listeners) listener({ ...transition, epoch });
+    });
     this.#granted = granted;
     this.#failure = null;
     granted.assign(this.#assigned, this.#state);

@@ -1,6 +1,7 @@
 /** What a support bundle is made of. Who answers for several parts is asked once. */
 import { agentDocument } from '../../config/agent-config.ts';
 import { readAgentConfig } from '../../config/agent-file.ts';
+import { withoutArguments } from '../../config/hooks-config.ts';
 import { readStatus } from '../commands/status.ts';
 import { type Context, type OutputOptions, pathsOf, withAgent } from '../context.ts';
 import { doctorText, documentOf } from '../doctor/check.ts';
@@ -32,9 +33,12 @@ export function supportParts(context: Context, options: OutputOptions): readonly
     part('spec.yaml', "this node's copy of the cluster spec", async () =>
       formatYaml(await readSpec(context, options)),
     ),
-    part('agent.yaml', "this node's own configuration", async () =>
-      formatYaml(agentDocument(await readAgentConfig(paths.config))),
-    ),
+    part('agent.yaml', "this node's own configuration", async () => {
+      const { hooks, ...config } = await readAgentConfig(paths.config);
+      return formatYaml(
+        agentDocument(hooks ? { ...config, hooks: withoutArguments(hooks) } : config),
+      );
+    }),
     part('files.txt', "names and sizes of the node's files", () => readFiles(paths)),
     part('unit.txt', 'the systemd unit and its state', readUnit),
     part('journal.txt', 'the last lines of its log', readJournal),

@@ -56,6 +56,8 @@ export interface StatusDocument extends LanStatus {
   readonly frontends: readonly FrontendStatus[];
   /** Absent without pools, and while the agent is not running. */
   readonly services?: ServicesStatus;
+  /** This host's hooks; absent if it has none. */
+  readonly hooks?: { readonly failures: readonly string[] };
   /** Absent without BGP peers, and while the agent is not running. */
   readonly bgp?: BgpStatus;
   /** The newest changes of holder that this node saw, newest first; bounded. */
