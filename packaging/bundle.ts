@@ -45,6 +45,7 @@ const program = {
   main: 'src/main.ts',
   worker: 'src/proxy-process/main.ts',
   proxy: 'src/proxy-process/proxy-thread.ts',
+  nftables: 'src/agent/forwarding/helper-main.ts',
   controller: 'src/kubernetes/main.ts',
   bgp: 'src/bgp/main.ts',
   issuer: 'src/pki/issuer-main.ts',

@@ -24,6 +24,7 @@ import {
   statusLine,
 } from './agent/facts.ts';
 import { awaitFirstServer } from './agent/first-server.ts';
+import { createTableForwarder } from './agent/forwarding/create.ts';
 import { equip, Guards } from './agent/guards.ts';
 import type { Hooks } from './agent/hooks/hooks.ts';
 import { loadHooks } from './agent/hooks/load.ts';
@@ -87,7 +88,6 @@ import { noteUnmanaged } from './linux/host/unmanaged-vips.ts';
 import { createIpvsForwarder } from './linux/ipvs/forwarder.ts';
 import { createAddressTable } from './linux/netlink/address-table.ts';
 import { watchRules } from './linux/netlink/kernel-events.ts';
-import { createNftForwarder } from './linux/nftables/forwarder.ts';
 import { createSourceFilter } from './linux/nftables/source-filter.ts';
 import { createClaimSource } from './linux/packets/claim-source.ts';
 import { createPacketLink } from './linux/packets/packet-link.ts';
@@ -500,12 +500,13 @@ class Agent {
     const relay = new RelayForwarder({
       log,
       slots: slotsOf,
+      rules: createTableForwarder('relay', clock, log),
       orders: ordersOf,
       cells: 'problem' in gate ? gate : gate.cells,
       carries: (vip) => this.#vips.carried().some(({ address }) => address === vip),
     });
     return {
-      forwarders: [relay, createNftForwarder(slotsOf, log), virtualServers],
+      forwarders: [relay, createTableForwarder('forward', clock, log), virtualServers],
       relayTrial: createRelayTrial({ clock, random, relay }),
       handshakes: relay,
       sourceFilter: createSourceFilter(),

@@ -76,6 +76,7 @@ test('every source file is reached from an entry point or a test', () => {
     'src/proxy-process/proxy-thread.ts',
     'src/http/page/browser/follow.ts',
     'src/kubernetes/main.ts',
+    'src/agent/forwarding/helper-main.ts',
     'src/route-process/main.ts',
     'src/bgp/main.ts',
     'src/lan/main.ts',

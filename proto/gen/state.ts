@@ -387,7 +387,8 @@ export interface Token {
 export interface Spec {
   timing: { $case: "profile"; value: TimingProfile } | { $case: "values"; value: Timing } | undefined;
   vips: Vip[];
-  frontends: Frontend[];
+  /** Each is a Frontend message, which is the same on the wire. They are decoded one by one. */
+  frontends: Uint8Array[];
   /** Since format 7. */
   pools: Pool[];
   bgpPeers: BgpPeer[];
@@ -2712,7 +2713,7 @@ export const Spec: MessageFns<Spec> = {
       Vip.encode(v!, writer.uint32(26).fork()).join();
     }
     for (const v of message.frontends) {
-      Frontend.encode(v!, writer.uint32(34).fork()).join();
+      writer.uint32(34).bytes(v!);
     }
     for (const v of message.pools) {
       Pool.encode(v!, writer.uint32(42).fork()).join();
@@ -2768,7 +2769,7 @@ export const Spec: MessageFns<Spec> = {
               break;
             }
 
-            message.frontends.push(Frontend.decode(reader, reader.uint32()));
+            message.frontends.push(reader.bytes());
             continue;
           }
           case 5: {

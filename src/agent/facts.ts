@@ -8,7 +8,7 @@ import { memberById } from '../cluster/state/state.ts';
 import type { GuardStatus, MemberStatus, StatusDocument } from '../cluster/status/document.ts';
 import type { LocalFacts, LocalVip, PeerContact } from '../cluster/status/local-facts.ts';
 import type { Observation } from '../cluster/status/observations.ts';
-import { buildStatus } from '../cluster/status/status.ts';
+import { statusWithoutFrontends } from '../cluster/status/status.ts';
 import type { TimingView } from '../cluster/timing/choice.ts';
 import type { HttpFacts, MemberFacts } from '../http/facts.ts';
 import { type HealthReport, reportOf } from '../http/health.ts';
@@ -115,7 +115,8 @@ function contact({ connected, lastHeardMs }: PeerView): PeerContact {
 export function httpFacts(from: FactSources): HttpFacts {
   const view = from.node.view();
   const raft = from.node.raftStatus();
-  const status = statusHere(from);
+  const local = localFacts(from);
+  const status = statusHere(from, local);
   const isLeader = view.role === 'leader';
   const observers = new Map(status.vips.map(({ address, observedBy }) => [address, observedBy]));
   const vip = from.vip.counters();
@@ -123,7 +124,7 @@ export function httpFacts(from: FactSources): HttpFacts {
   const lb = from.lb.counters();
   const members: Record<string, number> = { voter: 0, learner: 0, witness: 0 };
   for (const { role } of view.state.members) members[role] = (members[role] ?? 0) + 1;
-  const backends = new Map(from.lb.view().map((frontend) => [frontend.name, frontend.backends]));
+  const backends = new Map(local.frontends.map((frontend) => [frontend.name, frontend.backends]));
   return {
     version: from.version,
     node: from.name,
@@ -176,15 +177,15 @@ export function httpFacts(from: FactSources): HttpFacts {
 }
 
 /** What `status` says here, so that both judge alike. */
-function statusHere(from: FactSources): StatusDocument {
+function statusHere(from: FactSources, local: LocalFacts): StatusDocument {
   const { node, clock } = from;
-  return buildStatus({
+  return statusWithoutFrontends({
     kind: 'local',
     view: node.view(),
     raft: node.raftStatus(),
     transitions: [],
     timing: node.timing(),
-    local: localFacts(from),
+    local,
     observed: [],
     wallNowMs: clock.wallNow(),
     ageMs: 0,

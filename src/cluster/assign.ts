@@ -5,6 +5,7 @@
 
 import type { Millis } from '../base/clock.ts';
 import { hostOf } from '../base/ip.ts';
+import { atOnce, mapping, type Work } from '../base/slices.ts';
 import type { Eligibility } from '../raft/types.ts';
 import { effectiveHealthCheck } from './spec/defaults.ts';
 import type {
@@ -74,7 +75,7 @@ export interface Assignment {
 }
 
 export function assign(view: ClusterView, self: AssignSelf, now: Millis): Assignment {
-  return { vip: vipDuty(view, self, now), lb: balance(view) };
+  return { vip: vipDuty(view, self, now), lb: atOnce(lbDuty(view)) };
 }
 
 /** The part of {@link assign} whose cost does not depend on the frontends. */
@@ -125,13 +126,15 @@ function whoLeads(view: ClusterView): string {
   return `${memberById(view.state, view.leader)?.name ?? view.leader} is the leader`;
 }
 
-function balance(view: ClusterView): Assignment['lb'] {
+export function* lbDuty(view: ClusterView): Work<Assignment['lb']> {
   const { state } = view;
   const self = memberById(state, view.selfId);
   if (self === undefined) return { frontends: [], reason: 'this node is not a member' };
   if (self.joinsAs !== 'voter')
     return { frontends: [], reason: `a ${self.joinsAs} does no load balancing` };
-  const frontends = state.spec.frontends.map((frontend) => frontendDuty(frontend, state));
+  const frontends = yield* mapping(state.spec.frontends, (frontend) =>
+    frontendDuty(frontend, state),
+  );
   return { frontends, reason: 'every member that may hold a VIP is ready to balance' };
 }
 

@@ -5,9 +5,10 @@
  */
 
 import { defined } from '../base/assert.ts';
-import { type Clock, sleep, within } from '../base/clock.ts';
+import { type Clock, within } from '../base/clock.ts';
 import { errorCode, OperatingError } from '../base/errors.ts';
 import { isHostName } from '../base/host-name.ts';
+import { inSlices } from '../base/slices.ts';
 import type { NodeId } from '../raft/types.ts';
 import { hostOf } from './assign.ts';
 import type {
@@ -50,11 +51,12 @@ import type {
 import type { CertificateSigner, Crypto } from './ports.ts';
 import { notLeader } from './refusals.ts';
 import { checkSpecRevision, checkTokenRequest, checkUntranslated } from './requests.ts';
+import { frontendCache } from './spec/codec.ts';
 import type { ParseOptions } from './spec/contradictions.ts';
-import { diffSpecs, needsConfirmation } from './spec/diff.ts';
-import { specToDocument } from './spec/document.ts';
+import { diffingSpecs, needsConfirmation } from './spec/diff.ts';
+import { buildingDocument } from './spec/document.ts';
 import { isoTime } from './spec/duration.ts';
-import { needsSlices, parseSpecDocument, parseSpecInSlices } from './spec/parse.ts';
+import { needsSlices, parseSpecDocument, parsingSpec } from './spec/parse.ts';
 import { memberAddressProblem, vipProblem } from './spec/vip-address.ts';
 import { votes, withoutSpeakers } from './state/roles.ts';
 import { type ClusterState, type Member, memberById } from './state/state.ts';
@@ -65,7 +67,7 @@ import type { StatusDocument } from './status/document.ts';
 import { withHookFailuresOf } from './status/hooks.ts';
 import type { LocalFacts } from './status/local-facts.ts';
 import type { ObservationReport, Observations } from './status/observations.ts';
-import { buildStatus } from './status/status.ts';
+import { buildingStatus } from './status/status.ts';
 
 export interface ControlPorts extends ParseOptions {
   readonly node: ClusterNode;
@@ -108,16 +110,16 @@ export class Control implements Operations {
   }
 
   async status(options: StatusRequest): Promise<StatusDocument> {
-    if (!options.linearizable) return this.#counted(this.#status('local', options));
+    if (!options.linearizable) return this.#counted(await this.#status('local', options));
     const leader = await this.#leaderElsewhere();
     if (leader === null) {
       await this.#ports.node.confirmRead();
-      return this.#counted(this.#status('linearizable', options));
+      return this.#counted(await this.#status('linearizable', options));
     }
     // What the quorum vouches for comes from the leader, what is of this host from here.
     const theirs = await leader.status(options);
     const { view, verdict, waitingFor = null, warnings, cluster, members, vips } = theirs;
-    const here = await this.#counted(this.#status('local', options));
+    const here = await this.#counted(await this.#status('local', options));
     const seen = new Map(vips.map(({ address, observedBy }) => [address, observedBy]));
     return {
       ...here,
@@ -150,11 +152,14 @@ export class Control implements Operations {
     return withBgpSessionsOf(withHookFailuresOf(withCountsOf(here, replies), replies), replies);
   }
 
-  #status(kind: 'local' | 'linearizable', { allServices = false }: StatusRequest): StatusDocument {
+  async #status(
+    kind: 'local' | 'linearizable',
+    { allServices = false }: StatusRequest,
+  ): Promise<StatusDocument> {
     const { node, clock, localFacts } = this.#ports;
     const view = node.view();
     const wallNowMs = clock.wallNow();
-    const status = buildStatus({
+    const work = buildingStatus({
       kind,
       allServices,
       view,
@@ -166,6 +171,7 @@ export class Control implements Operations {
       observed: this.#ports.observations.list(view.term, wallNowMs),
       ageMs: node.viewAgeMs(),
     });
+    const status = await inSlices(clock, work);
     const failures = this.#ports.hookFailures?.();
     return failures === undefined ? status : { ...status, hooks: { failures } };
   }
@@ -177,7 +183,7 @@ export class Control implements Operations {
       await this.#ports.node.confirmRead();
     }
     const { clusterName, spec, specRevision: revision } = this.#knownState();
-    return specToDocument({ clusterName, revision, spec });
+    return inSlices(this.#ports.clock, buildingDocument({ clusterName, revision, spec }));
   }
 
   async applySpec(request: ApplySpecRequest): Promise<ApplySpecResult> {
@@ -185,7 +191,7 @@ export class Control implements Operations {
     const vipProblem = (address: string) => this.#vipProblem(address);
     const options = { ...this.#ports, vipProblem };
     const parsed = needsSlices(request.document)
-      ? await parseSpecInSlices(request.document, options, () => sleep(this.#ports.clock, 1))
+      ? await inSlices(this.#ports.clock, parsingSpec(request.document, options))
       : parseSpecDocument(request.document, options);
     // Leadership may have moved between slices.
     this.#requireLeader();
@@ -193,10 +199,11 @@ export class Control implements Operations {
       const state = this.#state;
       checkSpecRevision(state, parsed);
       checkUntranslated(state, parsed.spec);
-      const changes = diffSpecs(state.spec, parsed.spec);
+      const changes = await inSlices(this.#ports.clock, diffingSpecs(state.spec, parsed.spec));
       const unchanged = { revision: state.specRevision, changed: changes.length > 0, changes };
       if (changes.length === 0 || request.dryRun) return unchanged;
       if (!request.yes) refuseUnconfirmed(needsConfirmation(state.spec, parsed.spec));
+      await inSlices(this.#ports.clock, frontendCache.prepare(parsed.spec.frontends));
       try {
         // What was compared and confirmed is what is replaced, whoever else writes.
         const { index } = await this.#ports.node.propose({

@@ -4,13 +4,14 @@
  * of heartbeats; everything else goes through `assign()`.
  */
 
-import type { Clock, Millis } from '../base/clock.ts';
+import type { Clock, Millis, Timer } from '../base/clock.ts';
+import { atOnce, runSlice } from '../base/slices.ts';
 import type { LeaseView } from '../raft/types.ts';
 import {
   type AssignSelf,
-  assign,
   eligibilityOf,
   type FrontendDuty,
+  lbDuty,
   type VipDuty,
   vipDuty,
 } from './assign.ts';
@@ -44,6 +45,7 @@ export class Duties implements LeaseSink {
   readonly #parts: DutiesParts;
   #node: ClusterNode | null = null;
   #self: AssignSelf;
+  #balancing: Timer | null = null;
   #state: ClusterState | null = null;
   /** The term in which the VIP was last said to be held, and by which state; null for not held. */
   #held: { readonly term: number; readonly state: ClusterState } | null = null;
@@ -87,11 +89,23 @@ export class Duties implements LeaseSink {
     if (this.#node === null) return;
     const view = this.#node.view();
     if (this.#state === null || affectsDuties(this.#state, view.state)) {
+      const isFirst = this.#state === null;
       this.#state = view.state;
       this.#lookAtHost(view);
-      this.#parts.balance(assign(view, this.#self, view.atMs).lb.frontends);
+      // The load balancer must not start without its frontends, and no lease exists yet.
+      if (isFirst) this.#parts.balance(atOnce(lbDuty(view)).frontends);
+      else this.#balance(lbDuty(view));
     }
     this.#act(view);
+  }
+
+  /** A large spec takes several turns, and a newer state replaces it meanwhile. */
+  #balance(work: ReturnType<typeof lbDuty>): void {
+    const { clock, balance } = this.#parts;
+    this.#balancing?.cancel();
+    const step = runSlice(clock, work);
+    if (step.done === true) balance(step.value.frontends);
+    else this.#balancing = clock.after(0, () => this.#balance(work));
   }
 
   #lookAtHost(view: ClusterView): void {

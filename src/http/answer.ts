@@ -5,7 +5,7 @@ export interface Answer {
   readonly status: number;
   readonly type: string;
   /** The whole of it, or who goes on writing. */
-  readonly body: string | ((response: ServerResponse) => void);
+  readonly body: string | Buffer | ((response: ServerResponse) => void);
   readonly headers?: Readonly<Record<string, string>>;
 }
 

@@ -7,19 +7,7 @@ import { monitorEventLoopDelay } from 'node:perf_hooks';
 import { Counter, collectDefaultMetrics, Gauge, Registry } from 'prom-client';
 import type { BgpSession } from '../cluster/status/document.ts';
 import type { BackendFacts, FrontendFacts, HttpFacts } from './facts.ts';
-
-interface Sample {
-  readonly labels: Readonly<Record<string, string>>;
-  readonly value: number;
-}
-
-interface Metric {
-  /** Without the common prefix; counters end in `_total`. */
-  readonly name: string;
-  readonly help: string;
-  readonly labels: readonly string[];
-  readonly samples: (facts: HttpFacts) => readonly Sample[];
-}
+import { isPerFrontend, type Metric, renderPerFrontend, type Sample } from './frontend-series.ts';
 
 export const PREFIX = 'holdfast_';
 
@@ -319,7 +307,9 @@ export class MetricsPage {
   readonly #loopDelay = monitorEventLoopDelay({ resolution: LOOP_PROBE_MS });
 
   constructor() {
-    const updates = METRICS.map((metric) => register(metric, this.#registry));
+    const updates = METRICS.filter((metric) => !isPerFrontend(metric)).map((metric) =>
+      register(metric, this.#registry),
+    );
     this.#update = (facts) => {
       for (const update of updates) update(facts);
     };
@@ -332,9 +322,18 @@ export class MetricsPage {
     return this.#registry.contentType;
   }
 
-  render(facts: HttpFacts): Promise<string> {
+  async render(facts: HttpFacts): Promise<Buffer> {
     this.#update(facts);
-    return this.#registry.metrics();
+    const chunks: Buffer[] = [];
+    const own = new Map(METRICS.map((metric) => [PREFIX + metric.name, metric]));
+    const registered = this.#registry.getMetricsAsArray().map(({ name }) => name);
+    for (const name of new Set([...own.keys(), ...registered])) {
+      const metric = own.get(name);
+      if (metric && isPerFrontend(metric))
+        chunks.push(...(await renderPerFrontend(PREFIX, metric, facts)));
+      else chunks.push(Buffer.from(`${await this.#registry.getSingleMetricAsString(name)}\n`));
+    }
+    return Buffer.concat(chunks);
   }
 
   /** Ends what measures in the background. */

@@ -52,7 +52,7 @@ export class HttpServer {
   /** All of them, those too that have not begun to speak. */
   readonly #sockets = new Set<Socket>();
   /** The scrape under way, shared by all who ask meanwhile. */
-  #scrape: Promise<string> | null = null;
+  #scrape: Promise<Buffer> | null = null;
 
   constructor(parts: HttpServerParts) {
     this.#parts = parts;
@@ -124,13 +124,13 @@ export class HttpServer {
     const { status, type, body, headers } = answer;
     response.writeHead(status, {
       'content-type': type,
-      ...(typeof body === 'string' && { 'content-length': Buffer.byteLength(body) }),
+      ...(typeof body !== 'function' && { 'content-length': Buffer.byteLength(body) }),
       'cache-control': 'no-store',
       'x-content-type-options': 'nosniff',
       ...headers,
     });
     if (request.method === 'HEAD') response.end();
-    else if (typeof body === 'string') response.end(body);
+    else if (typeof body !== 'function') response.end(body);
     else body(response);
   }
 

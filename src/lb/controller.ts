@@ -3,26 +3,29 @@
  * redirects for the kernel, and says what became of it. It carries no traffic itself, and no state
  * that matters: a worker that dies is told everything again, and finds its port free.
  */
+
 import type { Clock, Millis } from '../base/clock.ts';
 import type { Logger } from '../base/log.ts';
 import type { Prng } from '../base/prng.ts';
+import { sameData } from '../base/same-data.ts';
 import { sameMembers } from '../base/sets.ts';
+import { atOnce, mapping, type Work } from '../base/slices.ts';
 import {
   asksToRelay,
   endpoint,
   isKernel,
   isUserspace,
-  kernelChoice,
   mayRelay,
   type ResolvedDataPath,
   resolveDataPath,
 } from './data-path.ts';
 import { hasVanished } from './health/health.ts';
 import { Resets } from './health/resets.ts';
-import { Departed } from './kernel/departed.ts';
+import { candidateOf, pathsToTest } from './kernel/candidates.ts';
 import { type KernelParts, KernelPaths } from './kernel/paths.ts';
-import { planOf, planOfAll, relayPlanOf, reportOf } from './kernel/plans.ts';
-import { isLarge, PacedSteps } from './pacing.ts';
+import { planOf, planOfAll } from './kernel/plans.ts';
+import { awaitedIn, RelayPlanner } from './kernel/relay-planner.ts';
+import { isLarge, PacedJob } from './pacing.ts';
 import type {
   AbsentHosts,
   BackendView,
@@ -36,12 +39,12 @@ import type {
   LbDesired,
   Redirect,
   Steering,
-  Way,
   WorkerHost,
 } from './ports.ts';
-import { favouredBy, type HomeAddresses, preferenceInWords, preferring } from './preference.ts';
+import { favouredBy, type HomeAddresses, preferring } from './preference.ts';
 import { Reconciler } from './reconciler.ts';
 import { Tally } from './tally.ts';
+import { frontendView } from './view.ts';
 import { WorkerPool } from './worker/pool.ts';
 import type { FrontendReport } from './worker/protocol.ts';
 
@@ -74,17 +77,11 @@ export class LbController {
   /** The VIPs that were desired at some time. */
   readonly #known = new Set<string>();
   #desired: LbDesired = { frontends: [] };
-  #desiredText = JSON.stringify(this.#desired);
-  /** The steps of {@link #arrange}. Self-tests come first: the proxy waits for their results. */
-  readonly #steps = [
-    () => this.#try(),
-    () => this.#directWorkers(),
-    () => this.#forward(),
-    () => this.#changed(),
-  ];
-  readonly #pacedSteps: PacedSteps;
-  /** By endpoint; null after a change. */
-  #backendIndex: ReadonlyMap<string, readonly BackendView[]> | null = null;
+  readonly #pacedJob: PacedJob;
+  /** The first frontend that uses each endpoint; null until needed. */
+  #firstUsers: Map<string, DesiredFrontend> | null = null;
+  /** Of those frontends, since the last change. */
+  readonly #views = new Map<DesiredFrontend, FrontendView>();
   #byPort: ReadonlyMap<number, readonly DesiredFrontend[]> = new Map();
   /** This host's own addresses, as long as somebody prefers what is at home. */
   #home: HomeAddresses = new Set();
@@ -108,26 +105,17 @@ export class LbController {
   /** Why there are no reports, and since when. */
   #absence: string;
   #absentSinceWallMs: number;
-  /** Of each frontend, the hosts that were there from the first, and those reached since. */
-  readonly #familiar = new Map<string, Set<string>>();
-  readonly #departed: Departed;
+  readonly #relay: RelayPlanner;
   readonly #resets: Resets;
-  #absent: AbsentHosts = { missed: new Set(), dead: new Set() };
   #started = false;
   /** Before, what a former agent's kernel paths do is not wrong. */
   #isTold = false;
 
   constructor(parts: LbControllerParts) {
     this.#clock = parts.clock;
-    // A self-test may finish between two steps.
-    const steps = this.#steps.map((step) => () => {
-      this.#resolvePaths();
-      step();
-    });
-    this.#pacedSteps = new PacedSteps(parts.clock, steps);
+    this.#pacedJob = new PacedJob(parts.clock, () => this.#reconcile());
     this.#formerlyRelayed = parts.kernel.formerlyRelayed ?? new Set();
     this.#localAddresses = parts.localAddresses;
-    this.#departed = new Departed(parts.clock, () => this.#membersChanged());
     this.#absence = 'the proxy worker is starting';
     this.#absentSinceWallMs = parts.clock.wallNow();
     const { clock, random, log } = parts;
@@ -157,6 +145,7 @@ export class LbController {
       onCount: () => this.#changed(),
       onLed: (frontend, backend, led) => this.#tally.led(frontend, backend, led),
     });
+    this.#relay = new RelayPlanner(clock, this.#kernel, () => this.#membersChanged());
     this.#link = new WorkerPool({
       clock,
       random,
@@ -164,7 +153,7 @@ export class LbController {
       host: parts.workers,
       resting: parts.healthCheckWorker,
       count: parts.workerCount,
-      onStart: () => this.#assign(true),
+      onStart: () => atOnce(this.#assign(true)),
       onReport: (frontends) => this.#reported(frontends),
       onLoss: (reason) => this.#lost(reason),
     });
@@ -180,18 +169,23 @@ export class LbController {
   /** What is desired from now on; idempotent. Before {@link start} it is only remembered. */
   set(desired: LbDesired): void {
     this.#isTold = true;
-    // Both are plain data; whoever calls often costs nothing while nothing changes.
-    const text = JSON.stringify(desired);
-    if (text === this.#desiredText) return;
-    this.#desiredText = text;
-    this.#desired = desired;
+    if (sameData(desired, this.#desired)) return;
+    // Unchanged frontends keep their identity, and with it what is cached about them.
+    const before = new Map(this.#desired.frontends.map((each) => [each.name, each]));
+    const frontends = desired.frontends.map((each) => {
+      const known = before.get(each.name);
+      return known !== undefined && sameData(known, each) ? known : each;
+    });
+    this.#desired = { frontends };
+    this.#firstUsers = null;
+    this.#pacedJob.cancel();
     this.#byPort = Map.groupBy(desired.frontends, ({ port }) => port);
     this.#forgetFormer(desired);
     const names = new Set(desired.frontends.map(({ name }) => name));
-    for (const known of [this.#ports, this.#plans, this.#familiar]) {
+    for (const known of [this.#ports, this.#plans]) {
       for (const name of known.keys()) if (!names.has(name)) known.delete(name);
     }
-    this.#departed.keepOnly(names);
+    this.#relay.keepOnly(names);
     this.#tally.keepOnly(desired.frontends);
     if (!this.#started) {
       this.#changed();
@@ -217,13 +211,21 @@ export class LbController {
     return this.#desired.frontends.filter(only).map((frontend) => this.#viewOf(frontend));
   }
 
+  /** Like {@link view}, but describes each frontend only when it is reached. */
+  *views(): Generator<FrontendView> {
+    for (const frontend of this.#desired.frontends) yield this.#viewOf(frontend);
+  }
+
   /** A server as the first frontend that uses it sees it. */
   backendAt(address: string, port: number): BackendView | undefined {
-    this.#backendIndex ??= Map.groupBy(
-      this.view().flatMap(({ backends }) => backends),
-      (each) => endpoint(each.address, each.port),
+    this.#firstUsers ??= firstUsers(
+      this.#desired.frontends.filter(({ name }) => this.#pathOf(name) !== 'none'),
     );
-    return this.#backendIndex.get(endpoint(address, port))?.[0];
+    const frontend = this.#firstUsers.get(endpoint(address, port));
+    if (frontend === undefined) return undefined;
+    const view = this.#views.get(frontend) ?? this.#viewOf(frontend);
+    this.#views.set(frontend, view);
+    return view.backends.find((each) => each.port === port && each.address === address);
   }
 
   counters(): LbCounters {
@@ -293,13 +295,13 @@ export class LbController {
 
   /** Nothing has been heard of these hosts for a moment, long before a probe can tell. */
   setAbsent(hosts: AbsentHosts): void {
-    this.#absent = hosts;
+    this.#relay.absent = hosts;
     this.#membersChanged();
   }
 
   #membersChanged(): void {
     if (isLarge(this.#desired.frontends)) this.#arrange();
-    else if (this.#started) this.#forward();
+    else if (this.#started) atOnce(this.#forward());
   }
 
   /** Rules or routes of this host have changed: what is ours may be gone, or of no use. */
@@ -326,8 +328,8 @@ export class LbController {
    */
   async stop(graceMs: Millis): Promise<void> {
     this.#started = false;
-    this.#pacedSteps.cancel();
-    this.#departed.stop();
+    this.#pacedJob.cancel();
+    this.#relay.stop();
     this.#resets.follow([]);
     await this.#link.stop(graceMs);
     await this.#steering.stop();
@@ -340,26 +342,31 @@ export class LbController {
    */
   #arrange(): void {
     if (!this.#started) return;
-    if (isLarge(this.#desired.frontends)) {
-      this.#pacedSteps.request();
-      return;
-    }
-    this.#resolvePaths();
-    for (const step of this.#steps) step();
+    if (isLarge(this.#desired.frontends)) this.#pacedJob.request();
+    else atOnce(this.#reconcile());
   }
 
-  #resolvePaths(): void {
-    const { frontends } = this.#desired;
-    this.#paths = new Map(
-      frontends.map((frontend) => [frontend.name, resolveDataPath(frontend, this.#kernel)]),
+  /** Self-tests come first, because the proxy waits for their results. */
+  *#reconcile(): Work {
+    const paths = yield* mapping(
+      this.#desired.frontends,
+      (each) => [each.name, resolveDataPath(each, this.#kernel)] as const,
     );
+    this.#paths = new Map(paths);
+    this.#firstUsers = null;
+    yield* this.#try();
+    yield* this.#directWorkers();
+    yield* this.#forward();
+    yield;
+    this.#changed();
   }
 
-  #directWorkers(): void {
+  *#directWorkers(): Work {
     const { frontends } = this.#desired;
     const isAnyBalanced = frontends.some(({ name }) => this.#pathOf(name) !== 'none');
     // A worker that starts now asks by itself.
-    if (!isAnyBalanced || !this.#link.start()) this.#assign();
+    if (!isAnyBalanced || !this.#link.start()) yield* this.#assign();
+    yield;
     this.#steer();
   }
 
@@ -371,8 +378,11 @@ export class LbController {
   #isCarried(frontend: DesiredFrontend): boolean {
     const { name } = frontend;
     const path = this.#pathOf(name);
-    if (isUserspace(path)) return !this.#isDeciding(frontend);
-    return isKernel(path) && this.#steered.has(name) && this.#kernel.standing(name) === null;
+    // A self-test may have passed since an earlier slice resolved the path.
+    const usesProxy =
+      isUserspace(path) && isUserspace(resolveDataPath(frontend, this.#kernel).dataPath);
+    if (usesProxy) return !this.#isDeciding(frontend);
+    return path !== 'none' && this.#steered.has(name) && this.#kernel.standing(name) === null;
   }
 
   /** Whether the kernel may be about to take it: to start a worker would take longer. */
@@ -390,24 +400,24 @@ export class LbController {
   }
 
   /** @param anew the worker knows nothing yet */
-  #assign(anew = false): void {
+  *#assign(anew = false): Work {
     const balanced = this.#desired.frontends.filter(({ name }) => this.#pathOf(name) !== 'none');
-    // The port is only where a new worker begins: that it has one now is no news to it.
-    const carried = balanced
-      .map((each) => [each.name, this.#isCarried(each), ...favouredBy(each, this.#home)].join(' '))
-      .join();
-    const { desired, carried: before } = this.#assigned;
-    if (!anew && desired === this.#desired && carried === before) return;
-    this.#assigned = { desired: this.#desired, carried };
-    const assignments = balanced.map((frontend) => ({
-      frontend: {
-        ...withoutMembers(frontend),
-        backends: frontend.backends.filter((each) => !this.#loops(each)),
-      },
+    const assignments = yield* mapping(balanced, (frontend) => ({
+      frontend: withoutMembers(
+        frontend,
+        frontend.backends.filter((each) => !this.#loops(each)),
+      ),
       carries: this.#isCarried(frontend),
       preferredPort: this.#ports.get(frontend.name) ?? 0,
       favoured: favouredBy(frontend, this.#home),
     }));
+    // A new port alone is no reason to tell the worker, which chose it.
+    const carried = assignments
+      .map((each) => `${each.frontend.name} ${each.carries} ${each.favoured}`)
+      .join();
+    const { desired, carried: before } = this.#assigned;
+    if (!anew && desired === this.#desired && carried === before) return;
+    this.#assigned = { desired: this.#desired, carried };
     this.#link.assign(assignments);
   }
 
@@ -439,7 +449,7 @@ export class LbController {
   }
 
   /** Sets the plans of the kernel's paths, and ends what nobody answers any more. */
-  #forward(): void {
+  *#forward(): Work {
     if (!this.#isTold) return;
     this.#kernel.access.want(this.#desired.frontends);
     const plans = new Map<Forwarder['kind'], ForwardPlan[]>();
@@ -447,14 +457,17 @@ export class LbController {
       if (!plans.has(kind)) plans.set(kind, []);
       plans.get(kind)?.push(plan);
     };
+    const active: [Forwarder['kind'], ForwardPlan][] = [];
     const isAnyRelayed = this.#desired.frontends.some((each) => mayRelay(each, this.#kernel));
     const home = isAnyRelayed ? this.#localAddresses() : this.#home;
     for (const frontend of this.#desired.frontends) {
       const { name } = frontend;
+      yield;
+      const report = this.#reports.get(name);
       const kind = this.#kindOf(frontend);
-      const plan = planOf(frontend, this.#reports.get(name), this.#planBefore(frontend));
+      const plan = planOf(frontend, report, this.#planBefore(frontend));
       // Whoever holds the VIP may pass connections on to this host, whatever path it takes itself.
-      const relayed = this.#relayed(frontend, plan, kind === 'relay', home);
+      const relayed = this.#relay.plan(frontend, { plan, report, leads: kind === 'relay', home });
       if (kind === null && relayed === null) {
         this.#plans.delete(name);
         continue;
@@ -463,53 +476,16 @@ export class LbController {
       if (relayed !== null) add('relay', relayed);
       if (kind === null) continue;
       if (kind !== 'relay') add(kind, preferring(plan, favouredBy(frontend, this.#home)));
-      this.#letGo(kind, plan);
+      active.push([kind, plan]);
     }
     this.#kernel.want(plans);
+    yield* mapping(active, ([kind, plan]) => this.#letGo(kind, plan));
   }
 
   /** Members know themselves whether they serve: until the first verdicts, nobody is left out. */
   #planBefore(frontend: DesiredFrontend): ForwardPlan | undefined {
     const before = this.#plans.get(frontend.name);
     return before ?? (mayRelay(frontend, this.#kernel) ? planOfAll(frontend) : undefined);
-  }
-
-  #relayed(
-    frontend: DesiredFrontend,
-    plan: ForwardPlan,
-    leads: boolean,
-    home: HomeAddresses,
-  ): ForwardPlan | null {
-    const { name, prefer } = frontend;
-    if (!mayRelay(frontend, this.#kernel)) return null;
-    const reaches = (backend: DesiredBackend): boolean =>
-      this.#kernel.reaches(name, 'relay', backend);
-    const familiar = this.#familiarOf(frontend);
-    const view = {
-      leads,
-      ownFirst: prefer === 'local',
-      home,
-      absent: this.#absent,
-      reaches,
-      isShut: this.#kernel.isShut(name),
-      isFamiliar: (host: string) => familiar.has(host),
-    };
-    const relayed = relayPlanOf(frontend, { plan, report: this.#reports.get(name), ...view });
-    return relayed && this.#departed.joinTo(relayed);
-  }
-
-  #familiarOf(frontend: DesiredFrontend): ReadonlySet<string> {
-    const { name, backends } = frontend;
-    const before = this.#familiar.get(name);
-    const awaited = awaitedIn(frontend);
-    const isThere = (backend: DesiredBackend): boolean =>
-      !awaited.includes(backend.address) &&
-      (before === undefined ||
-        before.has(backend.address) ||
-        this.#kernel.reaches(name, 'relay', backend));
-    const familiar = new Set(backends.filter(isThere).map(({ address }) => address));
-    this.#familiar.set(name, familiar);
-    return familiar;
   }
 
   #letGo(kind: Forwarder['kind'], plan: ForwardPlan): void {
@@ -525,35 +501,23 @@ export class LbController {
   }
 
   /** Has the kernel's paths tried for those that would take them, and for those that have to. */
-  #try(): void {
-    const candidates = this.#desired.frontends.flatMap((frontend) => {
-      const { name, address: vip, port } = frontend;
+  *#try(): Work {
+    const candidates = yield* mapping(this.#desired.frontends, (frontend) => {
+      const { name } = frontend;
       const awaited = awaitedIn(frontend);
       // Another host may have the address of one that was reached.
       for (const each of frontend.backends) {
         if (awaited.includes(each.address)) this.#kernel.forget(name, each);
       }
       const { backends } = planOf(frontend, this.#reports.get(name), this.#plans.get(name));
-      return this.#toTry(frontend).map((kind) => {
-        const place = kind === 'relay' ? placeOf(frontend) : null;
-        const way = place === null ? { kind, port } : { kind, port, vip, ...place };
-        const tried =
-          kind === 'relay' ? backends.filter((each) => !awaited.includes(each.address)) : backends;
-        return { name, vip, way, backends: tried, isChosen: frontend.dataPath === 'auto' };
-      });
+      return this.#toTry(frontend).map((kind) => candidateOf(frontend, kind, backends));
     });
-    this.#kernel.consider(candidates);
+    this.#kernel.consider(candidates.flat());
   }
 
   /** The paths in the kernel that this frontend may take, or has to. */
   #toTry(frontend: DesiredFrontend): readonly Forwarder['kind'][] {
-    const path = this.#pathOf(frontend.name);
-    if (frontend.dataPath !== 'auto') return isKernel(path) ? [path] : [];
-    const canRelay = mayRelay(frontend, this.#kernel);
-    if (canRelay && this.#kernel.trust(frontend, 'relay').works) return ['relay'];
-    const choice = kernelChoice(frontend, this.#kernel);
-    const rest = path === 'none' || 'problem' in choice ? [] : [choice.kind];
-    return canRelay ? ['relay', ...rest] : rest;
+    return pathsToTest(frontend, this.#pathOf(frontend.name), this.#kernel);
   }
 
   #reported(frontends: readonly FrontendReport[]): void {
@@ -577,91 +541,21 @@ export class LbController {
   }
 
   #viewOf(frontend: DesiredFrontend): FrontendView {
-    const { name, address, port } = frontend;
-    const { dataPath, reason } = this.#paths.get(name) ?? resolveDataPath(frontend, this.#kernel);
-    const base = { name, address, port, dataPath };
-    if (dataPath === 'none') return { ...base, dataPathReason: reason, backends: [] };
-    const report = this.#reports.get(name);
-    const trouble = isKernel(dataPath)
-      ? this.#kernelTrouble(frontend, dataPath)
-      : this.#userTrouble(report);
-    const preference = this.#preferenceOf(frontend, report);
-    const said = [reason, preference, trouble ?? this.#unserved(frontend, report)];
-    const dataPathReason = said.filter((each) => each !== null).join('; ');
-    const backends = frontend.backends.map((each, index) => {
-      const view = this.#backendView(name, each, index, report);
-      return this.#loops(each) ? { ...view, reason: 'is a frontend itself: never used' } : view;
-    });
-    const dataPathTrouble = trouble === null ? {} : { dataPathTrouble: trouble };
-    return { ...base, dataPathReason, ...dataPathTrouble, backends };
-  }
-
-  #preferenceOf(frontend: DesiredFrontend, report: FrontendReport | undefined): string | null {
-    const serving = report?.backends.filter(isServing).map(({ name }) => name);
-    return preferenceInWords(frontend, favouredBy(frontend, this.#home), serving ?? null);
-  }
-
-  /** Why the proxy cannot serve clients. Without a report, the backends show the reason. */
-  #userTrouble(report: FrontendReport | undefined): string | null {
-    if (report === undefined) return null;
-    const { failure } = this.#link;
-    if (failure !== null) return `the proxy worker ${failure}; retrying`;
-    if (report.error !== null) return `cannot listen: ${report.error}`;
-    const steering = this.#steering.error;
-    return steering === null ? null : `the VIP is not steered to the proxy, retrying: ${steering}`;
-  }
-
-  /** Why a kernel path fails clients or bypasses the firewall, or null. */
-  #kernelTrouble(frontend: DesiredFrontend, kind: Forwarder['kind']): string | null {
-    const { name, dataPath, allowedSources } = frontend;
-    const unfiltered = allowedSources === undefined ? null : this.#kernel.access.error;
-    if (unfiltered !== null)
-      return `all clients are refused until allowedSources is installed: ${unfiltered}`;
-    const error = this.#kernel.error(kind);
-    if (error !== null) return `the VIP is not forwarded, retrying: ${error}`;
-    const trouble = this.#kernel.trouble(name, kind);
-    return trouble === null || dataPath === 'auto' ? trouble : `${trouble}; set dataPath: auto`;
-  }
-
-  /** That nobody is there to serve clients, which the backends tell as well. */
-  #unserved(frontend: DesiredFrontend, report: FrontendReport | undefined): string | null {
     const { name } = frontend;
-    const path = this.#pathOf(name);
-    if (isKernel(path) && this.#plans.get(name)?.backends.length === 0) return REFUSED;
-    // In the kernel, connections go on, and so do new ones, by the last verdicts.
-    if (report === undefined) return this.#absence;
-    if (isKernel(path) || report.serving) return null;
-    const isAnybodyThere = report.backends.some(isServing);
-    return isAnybodyThere && report.port === 0 ? this.#absence : REFUSED;
-  }
-
-  #backendView(
-    frontend: string,
-    backend: DesiredBackend,
-    index: number,
-    report: FrontendReport | undefined,
-  ): FrontendView['backends'][number] {
-    const { name, address, port, weight } = backend;
-    const seen = reportOf(report, backend, index);
-    const forwarded = this.#kernel.connections(frontend, name);
-    const connections = forwarded + (seen?.connections ?? 0);
-    const totalConnections = this.#tally.connections(frontend, name, seen?.totalConnections ?? 0);
-    const handshakes = this.#kernel.handshakes(frontend, address);
-    const counts = { connections, totalConnections, ...(handshakes !== null && { handshakes }) };
-    if (seen !== undefined) {
-      const { gone: _gone, judged: _judged, ...view } = seen;
-      return Object.assign(view, { weight }, counts);
-    }
-    return {
-      name,
-      address,
-      port,
-      weight,
-      state: 'down',
-      sinceWallMs: this.#absentSinceWallMs,
-      reason: report === undefined ? this.#absence : 'no probe has completed yet',
-      ...counts,
-    };
+    return frontendView({
+      frontend,
+      path: this.#paths.get(name) ?? resolveDataPath(frontend, this.#kernel),
+      report: this.#reports.get(name),
+      plan: this.#plans.get(name),
+      favoured: favouredBy(frontend, this.#home),
+      kernel: this.#kernel,
+      tally: this.#tally,
+      absence: this.#absence,
+      absentSinceWallMs: this.#absentSinceWallMs,
+      workerFailure: this.#link.failure,
+      steeringError: this.#steering.error,
+      loops: (backend) => this.#loops(backend),
+    });
   }
 
   /** Connections that the kernel carries for a frontend. */
@@ -670,27 +564,23 @@ export class LbController {
   }
 
   #changed(): void {
-    this.#backendIndex = null;
+    this.#views.clear();
     for (const listener of this.#listeners) listener();
   }
 }
 
-const REFUSED = 'connections are refused: no backend accepts TCP';
-
-function isServing({ state, standby }: BackendView): boolean {
-  return (state === 'up' || state === 'degraded') && standby !== true;
-}
-
-/** Members that cannot relay yet, because their first agent is about to start. */
-function awaitedIn({ relay }: DesiredFrontend): readonly string[] {
-  return relay === undefined || 'problem' in relay ? [] : relay.awaited;
-}
-
-function placeOf({ relay }: DesiredFrontend): Pick<Way, 'link' | 'macs'> | null {
-  return relay === undefined || 'problem' in relay ? null : { link: relay.link, macs: relay.macs };
+function firstUsers(frontends: readonly DesiredFrontend[]): Map<string, DesiredFrontend> {
+  const users = new Map<string, DesiredFrontend>();
+  for (const frontend of frontends.toReversed()) {
+    for (const { address, port } of frontend.backends) users.set(endpoint(address, port), frontend);
+  }
+  return users;
 }
 
 /** What a worker is told: how members relay is not its business. */
-function withoutMembers({ relay: _relay, ...frontend }: DesiredFrontend): DesiredFrontend {
-  return frontend;
+function withoutMembers(
+  { relay: _relay, ...frontend }: DesiredFrontend,
+  backends: readonly DesiredBackend[],
+): DesiredFrontend {
+  return { ...frontend, backends };
 }

@@ -2,7 +2,9 @@
  * Keeps the work for a large spec from occupying the event loop, which also renews the lease. For
  * a small spec, nothing is deferred.
  */
+
 import type { Clock, Millis, Timer } from '../base/clock.ts';
+import { runSlice, type Work } from '../base/slices.ts';
 
 const SMALL_BACKENDS_MAX = 256;
 /** Between two pieces of work: timers and I/O run, and so do processes of lower priority. */
@@ -14,37 +16,38 @@ export function isLarge(frontends: readonly { readonly backends: readonly unknow
   return total > SMALL_BACKENDS_MAX;
 }
 
-/** Runs steps in separate turns. All requests that arrive during a run cause one more run. */
-export class PacedSteps {
+/** Runs a job in slices. All requests that arrive during a run cause one more run. */
+export class PacedJob {
   readonly #clock: Clock;
-  readonly #steps: readonly (() => void)[];
+  readonly #start: () => Work;
   #timer: Timer | null = null;
   #isRequested = false;
 
-  constructor(clock: Clock, steps: readonly (() => void)[]) {
+  constructor(clock: Clock, start: () => Work) {
     this.#clock = clock;
-    this.#steps = steps;
+    this.#start = start;
   }
 
   request(): void {
     this.#isRequested = true;
-    if (this.#timer === null) this.#schedule(0, PAUSE_MS);
+    if (this.#timer === null) this.#schedule(null, PAUSE_MS);
   }
 
+  /** Also abandons the current run. */
   cancel(): void {
     this.#timer?.cancel();
     this.#timer = null;
   }
 
-  #schedule(index: number, delayMs: Millis): void {
+  #schedule(running: Work | null, delayMs: Millis): void {
     this.#timer = this.#clock.after(delayMs, () => {
-      if (index === 0 && !this.#isRequested) return this.cancel();
-      if (index === 0) this.#isRequested = false;
-      const timer = this.#timer;
-      this.#steps[index]?.();
+      if (running === null && !this.#isRequested) return this.cancel();
+      if (running === null) this.#isRequested = false;
+      const [timer, work] = [this.#timer, running ?? this.#start()];
+      const { done } = runSlice(this.#clock, work);
       if (this.#timer !== timer) return;
-      if (index + 1 < this.#steps.length) this.#schedule(index + 1, PAUSE_MS);
-      else this.#schedule(0, BETWEEN_RUNS_MS);
+      if (done === true) this.#schedule(null, BETWEEN_RUNS_MS);
+      else this.#schedule(work, PAUSE_MS);
     });
   }
 }

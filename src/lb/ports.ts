@@ -123,6 +123,8 @@ export interface BackendView {
   readonly bypassed?: boolean;
   /** A backup that gets no new connections now. */
   readonly standby?: boolean;
+  /** Its host refuses connections to the port. */
+  readonly refuses?: boolean;
   /** It stayed broken while others were healthy: its connections are being reset. */
   readonly resetting?: boolean;
   /** Open connections through this host's data path. */

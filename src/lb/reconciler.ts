@@ -2,11 +2,13 @@
  * Keeps something standing in the kernel: declares it when the wish changes, again after a failure,
  * and now and then in any case, because other programs flush rules that are not theirs.
  */
+
 import { type BackoffOptions, backoff } from '../base/backoff.ts';
 import { atBeat, type Clock, type Millis, type Timer } from '../base/clock.ts';
 import { describeError } from '../base/errors.ts';
 import type { Logger } from '../base/log.ts';
 import type { Prng } from '../base/prng.ts';
+import { sameData } from '../base/same-data.ts';
 
 export interface ReconcilerParts<T> {
   readonly clock: Clock;
@@ -33,8 +35,6 @@ export class Reconciler<T> {
    * something.
    */
   #wanted: readonly T[] | null = null;
-  /** As text, which is how two wishes are compared. */
-  #wantedText = '';
   #running: Promise<void> | null = null;
   #timer: Timer | null = null;
   #delays: Generator<Millis, never>;
@@ -59,10 +59,8 @@ export class Reconciler<T> {
 
   /** Makes these, and only these, stand, sooner or later; whether that is a new wish. */
   want(wish: readonly T[]): boolean {
-    const text = JSON.stringify(wish);
-    if (this.#wanted !== null && text === this.#wantedText) return false;
+    if (sameData(wish, this.#wanted)) return false;
     this.#wanted = wish;
-    this.#wantedText = text;
     this.#go();
     return true;
   }

@@ -9,13 +9,17 @@ import type { BackendReport, FrontendReport } from './worker/protocol.ts';
 export function mergedReport(reports: readonly FrontendReport[]): FrontendReport | null {
   const [first, ...others] = reports;
   if (first === undefined || others.length === 0) return first ?? null;
+  const used = others.filter(({ backends }) =>
+    backends.some((each) => each.connections + each.totalConnections > 0),
+  );
   return {
     ...first,
     serving: reports.some(({ serving, port }) => serving && port === first.port),
     error: reports.find(({ error }) => error !== null)?.error ?? null,
     clients: reports.reduce((sum, { clients }) => sum + clients, 0),
     counters: reports.map(({ counters }) => counters).reduce(addCounters),
-    backends: first.backends.map((backend) => withOthers(backend, others)),
+    backends:
+      used.length === 0 ? first.backends : first.backends.map((each) => withOthers(each, used)),
   };
 }
 

@@ -11,15 +11,14 @@ const ZERO: ProxyCounters = { accepted: 0, unserved: 0, overLimit: 0, connectFai
 export class Tally {
   /** What the kernel and workers that are gone had counted, by frontend, and by its backends. */
   readonly #frontends = new Map<string, ProxyCounters>();
-  readonly #backends = new Map<string, number>();
+  readonly #backends = new Map<string, Map<string, number>>();
 
   /** Adds the last report of a worker that is gone. */
   fold(reports: Iterable<FrontendReport>): void {
     for (const report of reports) {
       this.#frontends.set(report.name, this.counters(report.name, report));
       for (const { name, totalConnections } of report.backends) {
-        const total = this.connections(report.name, name, totalConnections);
-        this.#backends.set(key(report.name, name), total);
+        if (totalConnections > 0) this.#add(report.name, name, totalConnections);
       }
     }
   }
@@ -28,7 +27,12 @@ export class Tally {
   led(frontend: string, backend: string, connections: number): void {
     const before = this.#frontends.get(frontend) ?? ZERO;
     this.#frontends.set(frontend, { ...before, accepted: before.accepted + connections });
-    this.#backends.set(key(frontend, backend), this.connections(frontend, backend, connections));
+    this.#add(frontend, backend, connections);
+  }
+
+  #add(frontend: string, backend: string, connections: number): void {
+    const totals = this.#backends.get(frontend) ?? new Map<string, number>();
+    this.#backends.set(frontend, totals.set(backend, (totals.get(backend) ?? 0) + connections));
   }
 
   /** The counters of a frontend: by the kernel, earlier workers and the present one's report. */
@@ -45,8 +49,7 @@ export class Tally {
 
   /** Connections ever sent to a backend: by the kernel and earlier workers, and `now` since. */
   connections(frontend: string, backend: string, now: number): number {
-    if (!this.#frontends.has(frontend)) return now;
-    return (this.#backends.get(key(frontend, backend)) ?? 0) + now;
+    return (this.#backends.get(frontend)?.get(backend) ?? 0) + now;
   }
 
   has(frontend: string): boolean {
@@ -56,15 +59,12 @@ export class Tally {
   /** Forgets what is no longer desired. */
   keepOnly(frontends: readonly { name: string; backends: readonly { name: string }[] }[]): void {
     if (this.#frontends.size === 0) return;
-    const names = new Set(frontends.map(({ name }) => name));
-    const keys = new Set(
-      frontends.flatMap(({ name, backends }) => backends.map((backend) => key(name, backend.name))),
-    );
-    for (const name of this.#frontends.keys()) if (!names.has(name)) this.#frontends.delete(name);
-    for (const each of this.#backends.keys()) if (!keys.has(each)) this.#backends.delete(each);
+    const kept = new Map(frontends.map(({ name, backends }) => [name, backends]));
+    for (const name of this.#frontends.keys()) if (!kept.has(name)) this.#frontends.delete(name);
+    for (const [frontend, totals] of this.#backends) {
+      const names = new Set(kept.get(frontend)?.map(({ name }) => name));
+      for (const name of totals.keys()) if (!names.has(name)) totals.delete(name);
+      if (totals.size === 0) this.#backends.delete(frontend);
+    }
   }
-}
-
-function key(frontend: string, backend: string): string {
-  return `${frontend} ${backend}`;
 }

@@ -20,7 +20,9 @@ function makeTable(): Uint32Array {
 /** The checksum of `bytes`, continuing from `previous` (0 for the first part). */
 export function crc32c(bytes: Uint8Array, previous = 0): number {
   let crc = ~previous;
-  for (const byte of bytes) crc = (table[(crc ^ byte) & 0xff] ?? 0) ^ (crc >>> 8);
+  // An iterator would be several times slower, and a large spec is half a megabyte.
+  let at = 0;
+  while (at < bytes.length) crc = (table[(crc ^ (bytes[at++] ?? 0)) & 0xff] ?? 0) ^ (crc >>> 8);
   return ~crc >>> 0;
 }
 

@@ -2,7 +2,7 @@
 import { isHostName } from '../../base/host-name.ts';
 import { inSubnet, ipFamily, isLoopback } from '../../base/ip.ts';
 import type { ApiServers } from '../../cluster/api-servers.ts';
-import { type FrontendDuty, hostOf } from '../../cluster/assign.ts';
+import { type BackendDuty, type FrontendDuty, hostOf } from '../../cluster/assign.ts';
 import type { Member } from '../../cluster/state/state.ts';
 
 /** The IP address of a host, which may be one already; null while a name has none. */
@@ -28,15 +28,24 @@ function isUnroutable(ip: string): boolean {
 export function resolveFrontends(
   frontends: readonly FrontendDuty[],
   members: readonly Pick<Member, 'address'>[],
-  ipOf: IpOf,
+  lookUp: IpOf,
 ): readonly FrontendDuty[] {
+  const known = new Map<string, string | null>();
+  const ipOf: IpOf = (host) => {
+    if (!known.has(host)) known.set(host, lookUp(host));
+    return known.get(host) ?? null;
+  };
   const memberIps = new Set(members.map(({ address }) => ipOf(hostOf(address))));
+  const isFinal = ({ address, mode }: BackendDuty): boolean =>
+    mode === 'masquerade' && ipOf(address) === address;
   return frontends.map(({ backends, relay, ...frontend }) => ({
     ...frontend,
     // Any other mode needs the VIP on the backend, which would make a member a second holder.
-    backends: resolveEach(backends, ipOf).map((backend) =>
-      memberIps.has(backend.address) ? { ...backend, mode: 'masquerade' } : backend,
-    ),
+    backends: backends.every(isFinal)
+      ? backends
+      : resolveEach(backends, ipOf).map((backend) =>
+          memberIps.has(backend.address) ? { ...backend, mode: 'masquerade' } : backend,
+        ),
     relay:
       'problem' in relay
         ? relay

@@ -20,7 +20,7 @@ interface Known {
 }
 
 export class Backends {
-  readonly #known = new Map<string, Known>();
+  readonly #known = new Map<string, Map<string, Known>>();
   #isUnsettled = false;
 
   /** Whether some are to be looked at again although nothing has changed. */
@@ -28,31 +28,40 @@ export class Backends {
     return this.#isUnsettled;
   }
 
-  look(frontends: readonly LocalFrontend[], now: Millis): readonly NotedAt[] {
+  look(frontends: Iterable<LocalFrontend>, now: Millis): readonly NotedAt[] {
     const noted: NotedAt[] = [];
-    const seen = new Set<string>();
+    const removed = new Set(this.#known.keys());
     this.#isUnsettled = false;
-    for (const { name: frontend, backends } of frontends) {
-      for (const { name: backend, state, reason, sinceWallMs } of backends) {
-        const key = `${frontend} ${backend}`;
-        seen.add(key);
-        const known = this.#known.get(key) ?? { state: null, since: now };
-        this.#known.set(key, known);
-        if (known.state === state) continue;
-        const isFirst = known.state === null;
-        const isEarly = isFirst && state === 'down' && now - known.since < FIRST_PROBES_MS;
-        if (isEarly || noted.length === EVENTS_MAX) {
-          this.#isUnsettled = true;
-          continue;
-        }
-        known.state = state;
-        // Who is up from the beginning is as one expects.
-        if (isFirst && state === 'up') continue;
-        const facts = { frontend, backend, reason };
-        noted.push({ event: `backend.${state}`, facts, atWallMs: sinceWallMs });
-      }
+    for (const frontend of frontends) {
+      removed.delete(frontend.name);
+      this.#compare(frontend, now, noted);
     }
-    for (const key of this.#known.keys()) if (!seen.has(key)) this.#known.delete(key);
+    for (const name of removed) this.#known.delete(name);
     return noted;
+  }
+
+  #compare({ name: frontend, backends }: LocalFrontend, now: Millis, noted: NotedAt[]): void {
+    const all = this.#known.get(frontend) ?? new Map<string, Known>();
+    this.#known.set(frontend, all);
+    for (const { name: backend, state, reason, sinceWallMs } of backends) {
+      const known = all.get(backend) ?? { state: null, since: now };
+      if (known.state === state) continue;
+      all.set(backend, known);
+      const isFirst = known.state === null;
+      const isEarly = isFirst && state === 'down' && now - known.since < FIRST_PROBES_MS;
+      if (isEarly || noted.length === EVENTS_MAX) {
+        this.#isUnsettled = true;
+        continue;
+      }
+      known.state = state;
+      // A backend that is up from the start is no news.
+      if (isFirst && state === 'up') continue;
+      const facts = { frontend, backend, reason };
+      noted.push({ event: `backend.${state}`, facts, atWallMs: sinceWallMs });
+    }
+    if (all.size > backends.length) {
+      const names = new Set(backends.map(({ name }) => name));
+      this.#known.set(frontend, new Map([...all].filter(([name]) => names.has(name))));
+    }
   }
 }

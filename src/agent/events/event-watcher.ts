@@ -32,7 +32,7 @@ export interface EventWatcherDeps {
   readonly node: Pick<ClusterNode, 'view' | 'onView' | 'raftStatus'>;
   readonly liveness: Pick<LeaderLiveness, 'farewellBefore'>;
   readonly peers: () => readonly PeerView[];
-  readonly lb: Pick<LbController, 'view' | 'onChange'>;
+  readonly lb: Pick<LbController, 'views' | 'onChange'>;
   readonly guards: () => readonly GuardStatus[];
   /** Until then nobody misses a backend. */
   readonly awaitsFirstServer: () => boolean;
@@ -146,7 +146,7 @@ export class EventWatcher {
     for (const { event, facts } of noted) recorder.note(event, facts);
     if (awaitsFirstServer() || !(this.#isBalancerNews || this.#backends.isUnsettled)) return;
     this.#isBalancerNews = false;
-    const changes = this.#backends.look(lb.view(), now);
+    const changes = this.#backends.look(lb.views(), now);
     for (const each of changes) recorder.note(each.event, each.facts, each.atWallMs);
     if (changes.length > 0) this.#parts.onBackends();
   }

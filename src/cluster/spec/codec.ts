@@ -6,6 +6,7 @@
 import * as pb from '../../../proto/gen/state.ts';
 import { assert, defined } from '../../base/assert.ts';
 import { credentialsOf } from './credentials.ts';
+import { FrontendCache } from './frontend-cache.ts';
 import { checkOptionsOf } from './frontend-options.ts';
 import {
   announcementFromProto,
@@ -82,6 +83,11 @@ const checkTypes = {
   none: pb.HealthCheckType.NONE,
 } as const satisfies Words<HealthCheckSpec['type']>;
 
+export const frontendCache = new FrontendCache({
+  encode: (frontend) => pb.Frontend.encode(frontendToProto(frontend)).finish(),
+  decode: (bytes) => frontendFromProto(pb.Frontend.decode(bytes)),
+});
+
 export function specToProto(spec: Spec): pb.Spec {
   return {
     timing:
@@ -105,35 +111,39 @@ export function specToProto(spec: Spec): pb.Spec {
       onConflict: conflictPolicies[vip.onConflict],
       dhcpClientId: vip.dhcp?.clientId ?? '',
     })),
-    frontends: spec.frontends.map((frontend) => ({
-      name: frontend.name,
-      vip: frontend.vip,
-      port: frontend.port,
-      protocol: protocols[frontend.protocol],
-      dataPath: dataPaths[frontend.dataPath],
-      scheduler: schedulers[frontend.scheduler],
-      prefersLocal: frontend.prefer === 'local',
-      proxyProtocol: frontend.proxyProtocol ? proxyVersions[frontend.proxyProtocol] : 0,
-      allowedSources: [...(frontend.allowedSources ?? [])],
-      allBackups: frontend.backends.allBackups === true,
-      membersPort: frontend.backends.members?.port ?? 0,
-      drainedMembers: [...frontend.backends.drainedMembers],
-      staticBackends: frontend.backends.static.map((backend) => ({
-        ...backend,
-        mode: forwardModes[backend.mode],
-        backup: backend.backup === true,
-      })),
-      healthCheck: {
-        ...frontend.healthCheck,
-        type: checkTypes[frontend.healthCheck.type],
-        caFile: frontend.healthCheck.caFile ?? '',
-        certFile: frontend.healthCheck.certFile ?? '',
-        keyFile: frontend.healthCheck.keyFile ?? '',
-        tokenFile: frontend.healthCheck.tokenFile ?? '',
-        serverName: frontend.healthCheck.serverName ?? '',
-      },
-      http: frontend.http === null ? undefined : httpToProto(frontend.http),
+    frontends: frontendCache.encode(spec.frontends),
+  };
+}
+
+function frontendToProto(frontend: FrontendSpec): pb.Frontend {
+  return {
+    name: frontend.name,
+    vip: frontend.vip,
+    port: frontend.port,
+    protocol: protocols[frontend.protocol],
+    dataPath: dataPaths[frontend.dataPath],
+    scheduler: schedulers[frontend.scheduler],
+    prefersLocal: frontend.prefer === 'local',
+    proxyProtocol: frontend.proxyProtocol ? proxyVersions[frontend.proxyProtocol] : 0,
+    allowedSources: [...(frontend.allowedSources ?? [])],
+    allBackups: frontend.backends.allBackups === true,
+    membersPort: frontend.backends.members?.port ?? 0,
+    drainedMembers: [...frontend.backends.drainedMembers],
+    staticBackends: frontend.backends.static.map((backend) => ({
+      ...backend,
+      mode: forwardModes[backend.mode],
+      backup: backend.backup === true,
     })),
+    healthCheck: {
+      ...frontend.healthCheck,
+      type: checkTypes[frontend.healthCheck.type],
+      caFile: frontend.healthCheck.caFile ?? '',
+      certFile: frontend.healthCheck.certFile ?? '',
+      keyFile: frontend.healthCheck.keyFile ?? '',
+      tokenFile: frontend.healthCheck.tokenFile ?? '',
+      serverName: frontend.healthCheck.serverName ?? '',
+    },
+    http: frontend.http === null ? undefined : httpToProto(frontend.http),
   };
 }
 
@@ -160,39 +170,41 @@ export function specFromProto(spec: pb.Spec): Spec {
           : wordOf(conflictPolicies, vip.onConflict, 'conflict policy'),
       ...(vip.dhcpClientId !== '' && { dhcp: { clientId: vip.dhcpClientId } }),
     })),
-    frontends: spec.frontends.map((frontend) => ({
-      name: frontend.name,
-      vip: frontend.vip,
-      port: frontend.port,
-      protocol: wordOf(protocols, frontend.protocol, 'protocol'),
-      dataPath: wordOf(dataPaths, frontend.dataPath, 'data path'),
-      scheduler: wordOf(schedulers, frontend.scheduler, 'scheduler'),
-      prefer: frontend.prefersLocal ? 'local' : 'any',
-      ...(frontend.proxyProtocol !== 0 && {
-        proxyProtocol: wordOf(proxyVersions, frontend.proxyProtocol, 'PROXY protocol version'),
-      }),
-      ...(frontend.allowedSources.length > 0 && { allowedSources: frontend.allowedSources }),
-      backends: {
-        members: frontend.membersPort === 0 ? null : { port: frontend.membersPort },
-        drainedMembers: frontend.drainedMembers,
-        static: frontend.staticBackends.map(
-          ({ address, port, weight, draining, mode, backup }) => ({
-            address,
-            port,
-            weight,
-            draining,
-            mode:
-              mode === pb.ForwardMode.UNSPECIFIED
-                ? 'masquerade'
-                : wordOf(forwardModes, mode, 'forward mode'),
-            ...(backup && { backup }),
-          }),
-        ),
-        ...(frontend.allBackups && { allBackups: true }),
-      },
-      healthCheck: checkFromProto(defined(frontend.healthCheck, 'health check')),
-      http: frontend.http === undefined ? null : httpFromProto(frontend.http),
-    })),
+    frontends: frontendCache.decode(spec.frontends),
+  };
+}
+
+function frontendFromProto(frontend: pb.Frontend): FrontendSpec {
+  return {
+    name: frontend.name,
+    vip: frontend.vip,
+    port: frontend.port,
+    protocol: wordOf(protocols, frontend.protocol, 'protocol'),
+    dataPath: wordOf(dataPaths, frontend.dataPath, 'data path'),
+    scheduler: wordOf(schedulers, frontend.scheduler, 'scheduler'),
+    prefer: frontend.prefersLocal ? 'local' : 'any',
+    ...(frontend.proxyProtocol !== 0 && {
+      proxyProtocol: wordOf(proxyVersions, frontend.proxyProtocol, 'PROXY protocol version'),
+    }),
+    ...(frontend.allowedSources.length > 0 && { allowedSources: frontend.allowedSources }),
+    backends: {
+      members: frontend.membersPort === 0 ? null : { port: frontend.membersPort },
+      drainedMembers: frontend.drainedMembers,
+      static: frontend.staticBackends.map(({ address, port, weight, draining, mode, backup }) => ({
+        address,
+        port,
+        weight,
+        draining,
+        mode:
+          mode === pb.ForwardMode.UNSPECIFIED
+            ? 'masquerade'
+            : wordOf(forwardModes, mode, 'forward mode'),
+        ...(backup && { backup }),
+      })),
+      ...(frontend.allBackups && { allBackups: true }),
+    },
+    healthCheck: checkFromProto(defined(frontend.healthCheck, 'health check')),
+    http: frontend.http === undefined ? null : httpFromProto(frontend.http),
   };
 }
 

@@ -3,6 +3,7 @@
  * at a document of which some parts cannot be read, so that all mistakes are told at once.
  */
 
+import type { Work } from '../../base/slices.ts';
 import { timingProblems } from '../timing/timing.ts';
 import { credentialFields, credentialProblems } from './credentials.ts';
 import { defaultHealthCheck, isKubernetesApi } from './defaults.ts';
@@ -32,7 +33,7 @@ export interface SoundParts {
 }
 
 /** What the fields say against each other, each problem naming both. */
-export function contradictions(spec: SoundParts, options: ParseOptions): string[] {
+export function* contradictions(spec: SoundParts, options: ParseOptions): Work<string[]> {
   const problems: string[] = [];
   if (typeof spec.timing !== 'string') {
     const { heartbeat: heartbeatMs, promise: promiseMs, jitter: jitterMs } = spec.timing;
@@ -67,6 +68,7 @@ export function contradictions(spec: SoundParts, options: ParseOptions): string[
       problems.push(`${path}.vip: must be one of spec.vips (is ${vip})`);
     }
     if (frontend !== null) problems.push(...frontendProblems(path, frontend, options));
+    yield;
   }
   return problems;
 }

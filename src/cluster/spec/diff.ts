@@ -4,15 +4,20 @@
  * does not read as changing all the others.
  */
 
-import { specBody } from './document.ts';
+import { sameData } from '../../base/same-data.ts';
+import { atOnce, type Work } from '../../base/slices.ts';
+import { frontendBody, specBody } from './document.ts';
 import { poolCovers } from './pools.ts';
-import type { PoolSpec, Spec, StaticBackend } from './spec.ts';
+import type { FrontendSpec, PoolSpec, Spec, StaticBackend } from './spec.ts';
 
 /** Bounds both the reply and the work. */
 export const maxDiffLines = 2_000;
 
 export function sameSpec(left: Spec, right: Spec): boolean {
-  return differences(left, right).next().done === true;
+  for (const section of changedSections(left, right)) {
+    if (section !== null && linesOf(section).flat().length > 0) return false;
+  }
+  return true;
 }
 
 /**
@@ -20,38 +25,63 @@ export function sameSpec(left: Spec, right: Spec): boolean {
  * After {@link maxDiffLines}, a last line says that there are more.
  */
 export function diffSpecs(before: Spec, after: Spec): string[] {
-  const lines: string[] = [];
-  for (const line of differences(before, after)) {
-    if (lines.length === maxDiffLines) return [...lines, '… further changes are not shown'];
-    lines.push(line);
-  }
-  return lines;
+  return atOnce(diffingSpecs(before, after));
 }
 
-function* differences(before: Spec, after: Spec): Generator<string> {
-  const [old, now] = [sectionsOf(before), sectionsOf(after)];
-  for (const [path, value, other] of unmatched(old, now)) {
-    yield other === undefined ? `- ${path}: ${value}` : `~ ${path}: ${value} → ${other}`;
+export function* diffingSpecs(before: Spec, after: Spec): Work<string[]> {
+  let [changed, added]: [string[], string[]] = [[], []];
+  for (const section of changedSections(before, after)) {
+    yield;
+    if (changed.length > maxDiffLines) break;
+    if (section === null || (section.old === undefined && added.length > maxDiffLines)) continue;
+    const [moreChanged, moreAdded] = linesOf(section);
+    changed = changed.concat(moreChanged);
+    if (added.length <= maxDiffLines) added = added.concat(moreAdded);
   }
-  for (const [path, value, other] of unmatched(now, old)) {
-    if (other === undefined) yield `+ ${path}: ${value}`;
+  const lines = [...changed, ...added];
+  if (lines.length <= maxDiffLines) return lines;
+  return [...lines.slice(0, maxDiffLines), '… further changes are not shown'];
+}
+
+/** A part of both documents; undefined where it is missing. */
+interface Section {
+  readonly root: string;
+  readonly old: unknown;
+  readonly now: unknown;
+}
+
+/** Each frontend is a section. Null stands for one that is certainly unchanged. */
+function* changedSections(before: Spec, after: Spec): Generator<Section | null> {
+  const old = specBody({ ...before, frontends: [] });
+  const now = specBody({ ...after, frontends: [] });
+  for (const root of Object.keys({ ...old, ...now })) {
+    if (root === 'frontends') yield* frontendSections(before, after);
+    else if (!sameData(old[root], now[root])) yield { root, old: old[root], now: now[root] };
   }
 }
 
-/** Parts of a document by path. Each frontend is one, so that unchanged ones are not flattened. */
-type Sections = ReadonlyMap<string, unknown>;
+function* frontendSections(before: Spec, after: Spec): Generator<Section | null> {
+  const byName = ({ frontends }: Spec) => new Map(frontends.map((each) => [each.name, each]));
+  const [olds, nows] = [byName(before), byName(after)];
+  for (const name of new Set([...olds.keys(), ...nows.keys()])) {
+    const [old, now] = [olds.get(name), nows.get(name)];
+    if (sameData(old, now)) yield null;
+    else
+      yield {
+        root: `frontends[${name}]`,
+        old: old && bodyOf(old, now),
+        now: now && bodyOf(now, old),
+      };
+  }
+}
 
-function sectionsOf(spec: Spec): Sections {
-  return new Map(
-    Object.entries(specBody(spec)).flatMap(([key, value]): [string, unknown][] =>
-      key === 'frontends' && Array.isArray(value)
-        ? value.map((item, index) => [
-            `${key}[${itemName(item, index)}]`,
-            { ...item, ...backupOrder(spec.frontends[index]?.backends.static ?? []) },
-          ])
-        : [[key, value]],
-    ),
-  );
+/** Leaves out the backends that are the same in `other`. */
+function bodyOf(frontend: FrontendSpec, other: FrontendSpec | undefined): unknown {
+  const { backends } = frontend;
+  const others = new Map(other?.backends.static.map((each) => [itemName(each, 0), each]));
+  const own = backends.static.filter((each) => !sameData(each, others.get(itemName(each, 0))));
+  const body = frontendBody({ ...frontend, backends: { ...backends, static: own } });
+  return { ...body, ...backupOrder(backends.static) };
 }
 
 /** The only order in a frontend that matters. */
@@ -60,18 +90,16 @@ function backupOrder(backends: readonly StaticBackend[]): { readonly backupOrder
   return backups.length < 2 ? {} : { backupOrder: backups.map(itemName).join(', ') };
 }
 
-/** The values of `from` that are different or missing in `to`. */
-function* unmatched(
-  from: Sections,
-  to: Sections,
-): Generator<[path: string, value: string, other: string | undefined]> {
-  for (const [root, section] of from) {
-    if (JSON.stringify(section) === JSON.stringify(to.get(root))) continue;
-    const others = flatten(root, to.get(root) ?? {});
-    for (const [path, value] of flatten(root, section)) {
-      if (others.get(path) !== value) yield [path, value, others.get(path)];
-    }
-  }
+function linesOf(section: Section): [removedOrChanged: string[], added: string[]] {
+  const old = flatten(section.root, section.old ?? {});
+  const now = flatten(section.root, section.now ?? {});
+  const changed = [...old].filter(([path, value]) => now.get(path) !== value);
+  return [
+    changed.map(([path, value]) =>
+      now.has(path) ? `~ ${path}: ${value} → ${now.get(path)}` : `- ${path}: ${value}`,
+    ),
+    [...now].filter(([path]) => !old.has(path)).map(([path, value]) => `+ ${path}: ${value}`),
+  ];
 }
 
 /**

@@ -4,6 +4,7 @@
  * from.
  */
 
+import { atOnce, mapping, type Work } from '../../base/slices.ts';
 import type { SpecDocument } from '../operations.ts';
 import { credentialsOf } from './credentials.ts';
 import { defaultHealthCheck } from './defaults.ts';
@@ -23,11 +24,16 @@ import type {
 
 /** The whole document, with the revision it was read at. */
 export function specToDocument(versioned: VersionedSpec): SpecDocument {
+  return atOnce(buildingDocument(versioned));
+}
+
+export function* buildingDocument(versioned: VersionedSpec): Work<SpecDocument> {
+  const frontends = yield* mapping(versioned.spec.frontends, frontendBody);
   return {
     apiVersion,
     kind: 'Cluster',
     metadata: { name: versioned.clusterName, revision: versioned.revision },
-    spec: specBody(versioned.spec),
+    spec: { ...specBody({ ...versioned.spec, frontends: [] }), frontends },
   };
 }
 
@@ -59,7 +65,7 @@ export function specBody(spec: Spec): Readonly<Record<string, unknown>> {
   };
 }
 
-function frontendBody(frontend: FrontendSpec): Readonly<Record<string, unknown>> {
+export function frontendBody(frontend: FrontendSpec): Readonly<Record<string, unknown>> {
   const { members, drainedMembers, static: fixed } = frontend.backends;
   return {
     name: frontend.name,

@@ -6,6 +6,7 @@
 
 import type { z } from 'zod';
 import { OperatingError } from '../../base/errors.ts';
+import { atOnce, mapping, type Work } from '../../base/slices.ts';
 import {
   checkTypeOf,
   contradictions,
@@ -48,17 +49,18 @@ export function parseSpecDocument(document: unknown, options: ParseOptions): Par
   const parsed = documentSchema.safeParse(document, { reportInput: true });
   if (!parsed.success) {
     const problems = parsed.error.issues.flatMap((issue) => explain(issue));
-    throw invalid([...problems, ...contradictions(soundParts(document), options)]);
+    throw invalid([...problems, ...atOnce(contradictions(soundParts(document), options))]);
   }
-  return checked(parsed.data, options);
+  return atOnce(checked(parsed.data, options));
 }
 
-/** Backends per slice; a frontend's own fields cost about as much as four. */
+/** In backends; a frontend's own fields cost about as much as four. */
 const sliceCost = 512;
 
 function costOf(frontend: unknown): number {
   const backends = fieldOf(fieldOf(frontend, 'backends'), 'static');
-  return 4 + (Array.isArray(backends) ? backends.length : 0);
+  const lengthOf = (list: unknown): number => (Array.isArray(list) ? list.length : 0);
+  return 4 + lengthOf(backends) + lengthOf(fieldOf(frontend, 'allowedSources'));
 }
 
 /** Whether parsing this document in one turn could delay lease renewal. */
@@ -66,28 +68,17 @@ export function needsSlices(document: unknown): boolean {
   return lists(document).frontends.reduce<number>((sum, each) => sum + costOf(each), 0) > sliceCost;
 }
 
-/** Like {@link parseSpecDocument}, but pauses between slices and stops at the first bad part. */
-export async function parseSpecInSlices(
-  document: unknown,
-  options: ParseOptions,
-  pause: () => Promise<void>,
-): Promise<ParsedDocument> {
+/** Like {@link parseSpecDocument}, but can be interrupted, and stops at the first bad part. */
+export function* parsingSpec(document: unknown, options: ParseOptions): Work<ParsedDocument> {
   const excess = tooMany(document);
   if (excess.length > 0) throw invalid(excess);
   const spec = { ...Object(fieldOf(document, 'spec')), frontends: [] };
   const rest = parsePart(documentSchema, { ...Object(document), spec }, []);
-  let cost = sliceCost;
   for (const [index, frontend] of lists(document).frontends.entries()) {
-    if (cost >= sliceCost) {
-      await pause();
-      cost = 0;
-    }
-    cost += costOf(frontend);
+    yield;
     rest.spec.frontends.push(parsePart(frontendSchema, frontend, ['spec', 'frontends', index]));
   }
-  const parsed = checked(rest, options);
-  await pause();
-  return parsed;
+  return yield* checked(rest, options);
 }
 
 function parsePart<T>(schema: z.ZodType<T>, value: unknown, at: readonly PropertyKey[]): T {
@@ -97,16 +88,16 @@ function parsePart<T>(schema: z.ZodType<T>, value: unknown, at: readonly Propert
   throw invalid(issues.flatMap((issue) => explain({ ...issue, path: [...at, ...issue.path] })));
 }
 
-function checked(
+function* checked(
   { metadata, spec }: z.output<typeof documentSchema>,
   options: ParseOptions,
-): ParsedDocument {
-  const problems = [...contradictions(spec, options), ...routingProblems(spec)];
+): Work<ParsedDocument> {
+  const problems = [...(yield* contradictions(spec, options)), ...routingProblems(spec)];
   if (problems.length > 0) throw invalid(problems);
   return {
     clusterName: metadata.name ?? null,
     revision: metadata.revision ?? null,
-    spec: complete(spec),
+    spec: yield* complete(spec),
   };
 }
 
@@ -162,7 +153,7 @@ function timingValues(timing: Exclude<Draft['timing'], string>) {
   return { heartbeatMs: timing.heartbeat, promiseMs: timing.promise, jitterMs: timing.jitter };
 }
 
-function complete(draft: Draft): Spec {
+function* complete(draft: Draft): Work<Spec> {
   return {
     timing: typeof draft.timing === 'string' ? draft.timing : timingValues(draft.timing),
     vips: draft.vips.map((vip) => ({
@@ -178,25 +169,28 @@ function complete(draft: Draft): Spec {
       })),
     }),
     ...completeRouting(draft),
-    frontends: draft.frontends.map(({ proxyProtocol, allowedSources, ...frontend }) => ({
-      ...frontend,
-      ...(proxyProtocol && { proxyProtocol }),
-      ...(allowedSources && { allowedSources: [...new Set(allowedSources)] }),
-      backends: backendsOf(frontend.backends),
-      healthCheck: {
-        type: checkTypeOf(frontend),
-        path: frontend.healthCheck.path ?? defaultHealthCheck.path,
-        intervalMs: frontend.healthCheck.interval,
-        timeoutMs: frontend.healthCheck.timeout,
-        rise: frontend.healthCheck.rise,
-        fall: frontend.healthCheck.fall,
-        expectStatus: frontend.healthCheck.expectStatus ?? defaultHealthCheck.expectStatus,
-        ...trustOf(frontend.healthCheck),
-        ...credentialsOf(frontend.healthCheck),
-        ...checkOptionsOf(frontend.healthCheck),
-      },
-      http: frontend.http === undefined ? null : httpOf(frontend.http),
-    })),
+    frontends: yield* mapping(
+      draft.frontends,
+      ({ proxyProtocol, allowedSources, ...frontend }) => ({
+        ...frontend,
+        ...(proxyProtocol && { proxyProtocol }),
+        ...(allowedSources && { allowedSources: [...new Set(allowedSources)] }),
+        backends: backendsOf(frontend.backends),
+        healthCheck: {
+          type: checkTypeOf(frontend),
+          path: frontend.healthCheck.path ?? defaultHealthCheck.path,
+          intervalMs: frontend.healthCheck.interval,
+          timeoutMs: frontend.healthCheck.timeout,
+          rise: frontend.healthCheck.rise,
+          fall: frontend.healthCheck.fall,
+          expectStatus: frontend.healthCheck.expectStatus ?? defaultHealthCheck.expectStatus,
+          ...trustOf(frontend.healthCheck),
+          ...credentialsOf(frontend.healthCheck),
+          ...checkOptionsOf(frontend.healthCheck),
+        },
+        http: frontend.http === undefined ? null : httpOf(frontend.http),
+      }),
+    ),
   };
 }
 

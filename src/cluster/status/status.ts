@@ -4,6 +4,7 @@
  */
 
 import { nowhere } from '../../base/interface-selector.ts';
+import { atOnce, mapping, type Work } from '../../base/slices.ts';
 import type { PeerStatus } from '../../raft/rawnode.ts';
 import { eligibilityOf } from '../assign.ts';
 import { isoTime } from '../spec/duration.ts';
@@ -31,6 +32,19 @@ import { servicesStatus } from './services.ts';
 import { statusWarnings } from './warnings.ts';
 
 export function buildStatus(facts: StatusFacts): StatusDocument {
+  return atOnce(buildingStatus(facts));
+}
+
+export function* buildingStatus(facts: StatusFacts): Work<StatusDocument> {
+  const rest = statusWithoutFrontends(facts);
+  return {
+    ...rest,
+    frontends: yield* frontendStatuses(facts.view.state.spec.frontends, facts.local),
+  };
+}
+
+/** The verdict and the warnings still cover the frontends. */
+export function statusWithoutFrontends(facts: StatusFacts): StatusDocument {
   const { view, local } = facts;
   const { eligibility } = local;
   const problem = eligibility.eligible ? null : eligibility.reason;
@@ -69,7 +83,7 @@ export function buildStatus(facts: StatusFacts): StatusDocument {
     },
     members,
     vips: markUnleased(state, vipStatuses(facts)),
-    frontends: frontendStatuses(state.spec.frontends, local),
+    frontends: [],
     ...(services && { services }),
     ...lanStatus(state),
     ...(bgp && { bgp }),
@@ -173,7 +187,10 @@ function vipSince(ownSinceWallMs: number | null, facts: StatusFacts): string | n
   return since === null ? null : isoTime(since);
 }
 
-function frontendStatuses(specs: readonly FrontendSpec[], local: LocalFacts): FrontendStatus[] {
+function frontendStatuses(
+  specs: readonly FrontendSpec[],
+  local: LocalFacts,
+): Work<FrontendStatus[]> {
   const byName = new Map(local.frontends.map((each) => [each.name, each]));
   // Formatting is the largest cost per backend, and many change state together.
   const times = new Map<number, string>();
@@ -182,7 +199,7 @@ function frontendStatuses(specs: readonly FrontendSpec[], local: LocalFacts): Fr
     times.set(wallMs, text);
     return text;
   };
-  return specs.map((spec) => frontendStatus(spec, byName.get(spec.name), format));
+  return mapping(specs, (spec) => frontendStatus(spec, byName.get(spec.name), format));
 }
 
 function frontendStatus(

@@ -11,7 +11,8 @@ interface Totals {
   readonly atMs: Millis;
   /** Who counted. */
   readonly by: string | null;
-  readonly of: ReadonlyMap<string, number>;
+  /** By frontend. Only the few that are shown are ever searched. */
+  readonly of: ReadonlyMap<string, { readonly names: string[]; readonly totals: number[] }>;
 }
 
 /** Connections a second to a backend of a frontend; null while that is not known yet. */
@@ -36,8 +37,8 @@ export class Rates {
     const base = this.#base ?? now;
     const seconds = (nowMs - base.atMs) / 1_000;
     return (frontend, backend) => {
-      const before = base.of.get(key(frontend, backend));
-      const total = now.of.get(key(frontend, backend));
+      const before = totalOf(base, frontend, backend);
+      const total = totalOf(now, frontend, backend);
       if (seconds < 1 || before === undefined || total === undefined) return null;
       // Counted anew from 0 where the agent was.
       return total < before ? null : (total - before) / seconds;
@@ -46,12 +47,14 @@ export class Rates {
 }
 
 function totalsOf({ cluster, frontends }: StatusDocument, atMs: Millis): Totals {
-  const all = frontends.flatMap(({ name, backends }) =>
-    backends.map((each): [string, number] => [key(name, each.name), each.totalConnections ?? 0]),
-  );
+  const all = frontends.map(({ name, backends }) => {
+    const totals = backends.map((each) => each.totalConnections ?? 0);
+    return [name, { names: backends.map((each) => each.name), totals }] as const;
+  });
   return { atMs, by: cluster.leader, of: new Map(all) };
 }
 
-function key(frontend: string, backend: string): string {
-  return JSON.stringify([frontend, backend]);
+function totalOf({ of }: Totals, frontend: string, backend: string): number | undefined {
+  const found = of.get(frontend);
+  return found?.totals[found.names.indexOf(backend)];
 }

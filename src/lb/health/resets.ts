@@ -39,8 +39,9 @@ export class Resets {
     const stale = new Set(this.#jobs.keys());
     for (const { name: frontend, backends } of reports) {
       for (const { name: backend, reason, resetting } of backends) {
+        if (resetting !== true) continue;
         const key = `${frontend} ${backend}`;
-        if (resetting !== true || stale.delete(key)) continue;
+        if (stale.delete(key)) continue;
         const job = { frontend, backend, reason, timer: null };
         this.#jobs.set(key, job);
         void this.#run(key, job);

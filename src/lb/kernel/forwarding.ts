@@ -8,6 +8,7 @@ import { describeError } from '../../base/errors.ts';
 import type { Logger } from '../../base/log.ts';
 import type { Prng } from '../../base/prng.ts';
 import { sameMembers } from '../../base/sets.ts';
+import { inSlices, type Work } from '../../base/slices.ts';
 import { isLarge, PAUSE_MS } from '../pacing.ts';
 import type { ForwardBackend, ForwardCount, Forwarder, ForwardPlan, IdleLimit } from '../ports.ts';
 import { Reconciler } from '../reconciler.ts';
@@ -39,10 +40,9 @@ export class Forwarding {
   #isLarge = false;
   /** The frontends of the plans that were set last. */
   #standing: ReadonlySet<string> = new Set();
-  #counts: ReadonlyMap<string, number> = new Map();
-  /** Frontends with open connections. */
-  #inUse: ReadonlySet<string> = new Set();
-  /** What was last read of each backend's counter. */
+  /** The last reading, by frontend and backend. */
+  #counts: ReadonlyMap<string, ReadonlyMap<string, ForwardCount>> = new Map();
+  /** The last total of each backend, also of those that have left: their counters may stay. */
   readonly #totals = new Map<string, number>();
   #counting: Timer | null = null;
   /** One count after the other, so that none is taken for newer than it is. */
@@ -104,8 +104,7 @@ export class Forwarding {
   }
 
   connections(frontend: string, backend: string): number {
-    if (!this.#inUse.has(frontend)) return 0;
-    return this.#counts.get(keyOf(frontend, backend)) ?? 0;
+    return this.#counts.get(frontend)?.get(backend)?.connections ?? 0;
   }
 
   /**
@@ -203,36 +202,31 @@ export class Forwarding {
     }
   }
 
-  /** Whether anybody was led anywhere since the last look. */
-  #lead(counts: readonly ForwardCount[]): boolean {
-    let isAny = false;
-    for (const { frontend, backend, total } of counts) {
+  /** Stores a reading; returns whether it differs from the last. */
+  *#record(counts: readonly ForwardCount[]): Work<boolean> {
+    const next = new Map<string, Map<string, ForwardCount>>();
+    let isChanged = false;
+    for (const count of counts) {
+      const { frontend, backend, connections, total } = count;
+      if (!next.has(frontend)) yield;
+      next.set(frontend, (next.get(frontend) ?? new Map()).set(backend, count));
       const key = keyOf(frontend, backend);
       const before = this.#totals.get(key) ?? 0;
       this.#totals.set(key, total);
-      // A counter that was made anew begins at 0.
+      // A recreated counter starts at 0.
       const led = total < before ? total : total - before;
-      if (led === 0) continue;
-      this.#parts.onLed(frontend, backend, led);
-      isAny = true;
+      if (led > 0) this.#parts.onLed(frontend, backend, led);
+      isChanged ||= led > 0 || connections !== this.connections(frontend, backend);
     }
-    return isAny;
+    this.#counts = next;
+    return isChanged;
   }
 
   async #count(mayLagMs: Millis): Promise<void> {
-    const { forwarder, log, onCount } = this.#parts;
+    const { clock, forwarder, log, onCount } = this.#parts;
     try {
       const counts = await forwarder.counts(mayLagMs);
-      const next = new Map(
-        counts.map(({ frontend, backend, connections }) => [keyOf(frontend, backend), connections]),
-      );
-      const isNew = [...next].some(([key, value]) => this.#counts.get(key) !== value);
-      this.#counts = next;
-      this.#inUse = new Set(
-        counts.filter((each) => each.connections > 0).map((each) => each.frontend),
-      );
-      const isAnyLed = this.#lead(counts);
-      if (isNew || isAnyLed) onCount();
+      if (await inSlices(clock, this.#record(counts))) onCount();
     } catch (error) {
       log.debug('lb.not-counted', { reason: describeError(error) });
     }

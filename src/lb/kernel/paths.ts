@@ -198,10 +198,9 @@ export class KernelPaths implements HostPaths {
   }
 
   connections(frontend: string, backend: string): number {
-    return [...this.#forwardings.values()].reduce(
-      (sum, each) => sum + each.connections(frontend, backend),
-      0,
-    );
+    let sum = 0;
+    for (const each of this.#forwardings.values()) sum += each.connections(frontend, backend);
+    return sum;
   }
 
   /** Brings {@link connections} up to date. */

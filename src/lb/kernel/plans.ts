@@ -3,6 +3,7 @@
  * worker that has just taken the place of another) is what he was before: a verdict that is missing
  * moves no traffic.
  */
+import { sameData } from '../../base/same-data.ts';
 import { enforcedSources } from '../allowed-sources.ts';
 import type {
   AbsentHosts,
@@ -28,7 +29,25 @@ export function reportOf(
     : report?.backends.find(matches);
 }
 
+type Inputs = readonly [FrontendReport['backends'] | undefined, ForwardPlan | undefined];
+
+const lastPlans = new WeakMap<DesiredFrontend, readonly [...Inputs, ForwardPlan]>();
+
+/** Returns the same object while the plan is unchanged, so that later comparisons are free. */
 export function planOf(
+  frontend: DesiredFrontend,
+  report: FrontendReport | undefined,
+  before: ForwardPlan | undefined,
+): ForwardPlan {
+  const [lastHealth, lastBefore, last] = lastPlans.get(frontend) ?? [];
+  const isCurrent = lastHealth === report?.backends && (before === lastBefore || before === last);
+  const next = (isCurrent && last) || computePlan(frontend, report, before);
+  const plan = before !== undefined && sameData(next, before) ? before : next;
+  lastPlans.set(frontend, [report?.backends, before, plan]);
+  return plan;
+}
+
+function computePlan(
   frontend: DesiredFrontend,
   report: FrontendReport | undefined,
   before: ForwardPlan | undefined,

@@ -8,8 +8,10 @@
  * three consecutive successes restore it, after a hold time that doubles with each loss. A failure
  * counts only if a direct connection to the same backend succeeds.
  */
+
 import { type Clock, type Millis, sleep, type Timer } from '../../base/clock.ts';
 import type { Logger } from '../../base/log.ts';
+import { sameData } from '../../base/same-data.ts';
 import { endpoint, type Trust } from '../data-path.ts';
 import { isLarge, PAUSE_MS } from '../pacing.ts';
 import type { Declined, Trial, Way } from '../ports.ts';
@@ -77,8 +79,8 @@ type Question = readonly [string, () => Promise<Result>, (Target | 'firewall')?]
 export class Trials {
   readonly #parts: TrialsParts;
   readonly #records = new Map<string, Record>();
-  /** The backends of each candidate in the last round, as text. */
-  readonly #tried = new Map<string, string>();
+  /** Each candidate as it was last tested. */
+  readonly #tried = new Map<string, Candidate>();
   /** Who was reached the last time, by frontend and endpoint. */
   readonly #reached = new Set<string>();
   /** Frontends whose port this host's firewall keeps from somebody. */
@@ -109,7 +111,7 @@ export class Trials {
     if (this.#records.has(name)) return false;
     const candidate = this.#byName.get(name);
     if (candidate === undefined || candidate.backends.length === 0) return true;
-    const isTried = !this.#running && this.#tried.get(name) === textOf(candidate);
+    const isTried = !this.#running && isSameTest(candidate, this.#tried.get(name));
     return !isTried && candidate.backends.some(({ address }) => this.#isRemote(address));
   }
 
@@ -197,7 +199,7 @@ export class Trials {
   /** @param results of this round, shared between frontends */
   async #test(candidate: Candidate, results: Map<string, Promise<Result>>): Promise<void> {
     const { name, way, isChosen } = candidate;
-    this.#tried.set(name, textOf(candidate));
+    this.#tried.set(name, candidate);
     const remote = this.#remoteOf(candidate);
     const reached = (): string => remote.map((each) => this.reaches(name, each)).join();
     const reachedBefore = reached();
@@ -275,7 +277,7 @@ export class Trials {
   #isAnyNew(): boolean {
     return this.#candidates.some(
       (candidate) =>
-        candidate.backends.length > 0 && this.#tried.get(candidate.name) !== textOf(candidate),
+        candidate.backends.length > 0 && !isSameTest(candidate, this.#tried.get(candidate.name)),
     );
   }
 
@@ -361,10 +363,22 @@ async function objection(asked: Promise<string | null> | undefined): Promise<Res
   return fault == null ? null : { fault };
 }
 
-function textOf(candidate: Candidate): string {
-  const backends = candidate.backends.map(({ address, port }) => endpoint(address, port));
-  const { way, vip, isChosen } = candidate;
-  return [wayOf(way), vip, way.port, isChosen, ...backends].join(' ');
+function isSameTest(one: Candidate, other: Candidate | undefined): boolean {
+  const settings = ({ way, vip, isChosen }: Candidate) => [
+    way.kind,
+    way.port,
+    way.link,
+    vip,
+    isChosen,
+  ];
+  return (
+    one.backends.length === other?.backends.length &&
+    sameData(settings(one), settings(other)) &&
+    one.backends.every(
+      ({ address, port }, at) =>
+        other.backends[at]?.address === address && other.backends[at].port === port,
+    )
+  );
 }
 
 /** What is the same for those who share a trial: virtual servers take packets in by their port. */

@@ -34,8 +34,8 @@ export interface FrontendsParts {
 const CHANGE_REPORT_MS: Millis = 5;
 const COUNT_REPORT_MS: Millis = 500;
 /** The agent decodes a report in one turn, so further frontends wait for the next one. */
-const REPORT_BACKENDS_MAX = 1_024;
-const NEXT_REPORT_MS: Millis = 20;
+const REPORT_BACKENDS_MAX = 256;
+const NEXT_REPORT_MS: Millis = 10;
 
 export class Frontends {
   readonly #parts: FrontendsParts;

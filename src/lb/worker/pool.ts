@@ -14,10 +14,12 @@
  * Where the kernel carries everything, there is nothing to share, and one worker that rests on
  * cheaper ground leads alone: it only probes.
  */
+
 import type { Clock, Millis, Timer } from '../../base/clock.ts';
 import type { Logger } from '../../base/log.ts';
 import type { Prng } from '../../base/prng.ts';
-import { isLarge, PacedSteps } from '../pacing.ts';
+import { atOnce, type Work } from '../../base/slices.ts';
+import { isLarge, PacedJob } from '../pacing.ts';
 import type { IdleLimit, WorkerHost } from '../ports.ts';
 import { mergedReport } from '../report.ts';
 import { Tally } from '../tally.ts';
@@ -78,17 +80,17 @@ export class WorkerPool {
   readonly #questions: Questions;
   #lastLoss: string | null = null;
   #isLarge = false;
-  readonly #pacedReport: PacedSteps;
-  readonly #pacedBriefing: PacedSteps;
+  readonly #unbriefed = new Set<Slot>();
+  readonly #pacedReport: PacedJob;
+  readonly #pacedBriefing: PacedJob;
 
   constructor(parts: WorkerPoolParts) {
     this.#parts = parts;
     this.#questions = new Questions(parts.clock);
     this.#slots = Array.from({ length: parts.count }, () => this.#newSlot(parts.host));
     this.#resting = parts.resting === null ? null : this.#newSlot(parts.resting);
-    this.#pacedReport = new PacedSteps(parts.clock, [() => this.#tell()]);
-    const briefings = this.#all().map((slot) => () => this.#brief(slot));
-    this.#pacedBriefing = new PacedSteps(parts.clock, briefings);
+    this.#pacedReport = new PacedJob(parts.clock, () => this.#merge());
+    this.#pacedBriefing = new PacedJob(parts.clock, () => this.#briefWaiting());
   }
 
   /** Why no proxy process is running, or null. Health checks may continue without one. */
@@ -119,6 +121,7 @@ export class WorkerPool {
   assign(assignments: readonly Assignment[]): void {
     this.#assignments = assignments;
     this.#isLarge = isLarge(assignments.map(({ frontend }) => frontend));
+    if (!this.#isLarge) this.#pacedReport.cancel();
     const names = new Set(assignments.map(({ frontend }) => frontend.name));
     const forgotten = [this.#verdicts, this.#ports, ...this.#all().map(({ reports }) => reports)];
     for (const map of forgotten) {
@@ -128,8 +131,7 @@ export class WorkerPool {
     for (const { frontend, preferredPort } of assignments) {
       if (!this.#ports.has(frontend.name)) this.#ports.set(frontend.name, preferredPort);
     }
-    if (this.#isLarge) this.#pacedBriefing.request();
-    else for (const slot of this.#all()) this.#brief(slot);
+    for (const slot of this.#all()) this.#brief(slot);
     if (!assignments.some(({ carries }) => carries)) {
       this.#idle ??= this.#parts.clock.after(IDLE_MS, () => this.#rest());
       return;
@@ -243,6 +245,20 @@ export class WorkerPool {
    * known of its backends.
    */
   #brief(slot: Slot): void {
+    this.#unbriefed.add(slot);
+    if (this.#isLarge) this.#pacedBriefing.request();
+    else atOnce(this.#briefWaiting());
+  }
+
+  *#briefWaiting(): Work {
+    for (const slot of [...this.#unbriefed]) {
+      this.#unbriefed.delete(slot);
+      yield* this.#briefing(slot);
+      yield;
+    }
+  }
+
+  *#briefing(slot: Slot): Work {
     if (!slot.alive) return;
     const isHeir = slot === this.#heir;
     const leads = isHeir || slot === this.#leader;
@@ -253,9 +269,13 @@ export class WorkerPool {
     }));
     const assignments = leads ? all : all.filter(({ preferredPort }) => preferredPort > 0);
     slot.link.send({ kind: 'assign', leads, assignments });
-    const verdicts = [...this.#verdicts.values()];
-    const begins = isHeir || !leads;
-    if (begins && verdicts.length > 0) slot.link.send({ kind: 'verdicts', verdicts });
+    if ((leads && !isHeir) || this.#verdicts.size === 0) return;
+    if (!this.#isLarge)
+      return slot.link.send({ kind: 'verdicts', verdicts: [...this.#verdicts.values()] });
+    for (const each of this.#verdicts.values()) {
+      slot.link.send({ kind: 'verdicts', verdicts: [each] });
+      yield;
+    }
   }
 
   #heard(slot: Slot, message: FromWorker): void {
@@ -266,8 +286,7 @@ export class WorkerPool {
         if (slot !== this.#resting) this.#lastLoss = null;
         for (const report of message.frontends) slot.reports.set(report.name, report);
         if (slot === this.#leader) this.#followPorts(message.frontends);
-        if (this.#isLarge) this.#pacedReport.request();
-        else this.#tell();
+        this.#tell();
         return;
       case 'verdicts':
         if (slot === this.#leader) this.#passOn(slot, message.verdicts);
@@ -291,8 +310,7 @@ export class WorkerPool {
       changed = true;
     }
     if (!changed) return;
-    if (this.#isLarge) this.#pacedBriefing.request();
-    else for (const slot of this.#all()) if (slot !== this.#leader) this.#brief(slot);
+    for (const slot of this.#all()) if (slot !== this.#leader) this.#brief(slot);
   }
 
   #passOn(from: Slot, verdicts: readonly FrontendVerdicts[]): void {
@@ -311,6 +329,7 @@ export class WorkerPool {
     if (heir === null) {
       // What the owner was told last holds all that is counted: it begins anew as we do.
       this.#leader = null;
+      this.#pacedReport.cancel();
       this.#forgetCounts();
       this.#parts.onLoss(reason);
       return;
@@ -330,6 +349,11 @@ export class WorkerPool {
   }
 
   #tell(): void {
+    if (this.#isLarge) this.#pacedReport.request();
+    else atOnce(this.#merge());
+  }
+
+  *#merge(): Work {
     const first = this.#leader === null ? [] : [this.#leader];
     const slots = [...first, ...this.#all().filter((slot) => slot !== this.#leader)];
     const merged: FrontendReport[] = [];
@@ -337,6 +361,7 @@ export class WorkerPool {
       const reports = slots.flatMap(({ reports: all }) => all.get(frontend.name) ?? []);
       const report = mergedReport(reports);
       if (report !== null) merged.push(this.#withFormer(report));
+      yield;
     }
     this.#parts.onReport(merged);
   }

@@ -106,8 +106,6 @@ export interface BackendReport extends BackendView {
   readonly judged: boolean;
   /** It does not answer any more: its established connections are to be ended. */
   readonly gone: boolean;
-  /** Its host answers for it that nobody listens. */
-  readonly refuses?: boolean;
 }
 
 export function parseToWorker(message: unknown): ToWorker | { readonly invalid: string } {

@@ -39,6 +39,8 @@ export interface RelayParts {
   /** The fence's map with the deadline; or why there is none. */
   readonly cells: Fd | { readonly problem: string };
   readonly slots: SlotsOf;
+  /** Maintains the relay's table; by default in this process. */
+  readonly rules?: Forwarder;
   readonly orders: OrdersOf;
   /** Whether this host has a VIP's link, and may hold it. */
   readonly carries: (vip: string) => boolean;
@@ -47,7 +49,7 @@ export interface RelayParts {
 export class RelayForwarder implements Forwarder {
   readonly kind = 'relay';
   readonly #parts: RelayParts;
-  readonly #rules: NftForwarder;
+  readonly #rules: Forwarder;
   readonly #route = new NetlinkSocket(NETLINK_ROUTE);
   readonly #conntrack = new Conntrack();
   #relay: Relay | { readonly problem: string } | null = null;
@@ -65,7 +67,7 @@ export class RelayForwarder implements Forwarder {
 
   constructor(parts: RelayParts) {
     this.#parts = parts;
-    this.#rules = new NftForwarder(parts.slots, parts.log, relayTable);
+    this.#rules = parts.rules ?? new NftForwarder(parts.slots, parts.log, relayTable);
   }
 
   unavailable(): string | null {

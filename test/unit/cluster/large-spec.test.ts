@@ -1,8 +1,11 @@
 /** A large spec is parsed in slices, and its diff is bounded. */
+
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { atOnce } from '../../../src/base/slices.ts';
+import { specFromProto, specToProto } from '../../../src/cluster/spec/codec.ts';
 import { diffSpecs, maxDiffLines, sameSpec } from '../../../src/cluster/spec/diff.ts';
-import { parseSpecDocument, parseSpecInSlices } from '../../../src/cluster/spec/parse.ts';
+import { parseSpecDocument, parsingSpec } from '../../../src/cluster/spec/parse.ts';
 
 const options = { unsupportedDataPath: () => null };
 
@@ -18,11 +21,10 @@ function documentOf(lastPort: number): unknown {
 }
 
 test('parsing in slices gives the same spec and the same paths in errors', async () => {
-  let pauses = 0;
-  const parse = (port: number) =>
-    parseSpecInSlices(documentOf(port), options, async () => void pauses++);
+  const parse = async (port: number) => atOnce(parsingSpec(documentOf(port), options));
   assert.deepEqual(await parse(1), parseSpecDocument(documentOf(1), options));
-  assert.equal(pauses, 5);
+  // Each frontend is parsed, checked and completed in a step of its own.
+  assert.equal([...parsingSpec(documentOf(1), options)].length, 3 * 512);
   await assert.rejects(parse(0), /spec\.frontends\[511\]\.port: must/);
   await assert.rejects(parse(10_000), /spec\.frontends\[511\]\.port: repeats/);
 });
@@ -33,4 +35,16 @@ test('a diff is bounded, ignores order and finds a single change', () => {
   assert.ok(sameSpec(spec, { ...spec, frontends: spec.frontends.toReversed() }));
   const next = parseSpecDocument(documentOf(2), options).spec;
   assert.deepEqual(diffSpecs(spec, next), ['~ frontends[f511].port: 1 → 2']);
+});
+
+test('only the frontends that changed are decoded again', () => {
+  const decoded = (port: number) =>
+    specFromProto(specToProto(parseSpecDocument(documentOf(port), options).spec)).frontends;
+  const before = new Set(decoded(1));
+  assert.deepEqual(
+    decoded(2)
+      .filter((each) => !before.has(each))
+      .map(({ port }) => port),
+    [2],
+  );
 });

@@ -2,14 +2,21 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { ProbeQueue } from '../../../src/lb/health/probe-queue.ts';
-import { PacedSteps } from '../../../src/lb/pacing.ts';
+import { PacedJob } from '../../../src/lb/pacing.ts';
 import { ManualClock } from './manual-clock.ts';
 import { frontendOf } from './world.ts';
 
 test('a thousand requests during a run cause one more run', async () => {
   const clock = new ManualClock();
   const ran: string[] = [];
-  const steps = new PacedSteps(clock, [() => ran.push('a'), () => ran.push('b')]);
+  let workedMs = 0;
+  const busyClock = { now: () => workedMs, wallNow: () => 0, after: clock.after.bind(clock) };
+  const steps = new PacedJob(busyClock, function* () {
+    ran.push('a');
+    workedMs += 100;
+    yield;
+    ran.push('b');
+  });
   steps.request();
   await clock.advance(5);
   assert.deepEqual(ran, ['a']);

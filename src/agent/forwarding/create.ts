@@ -1,0 +1,26 @@
+/** Wires up the forwarder of one nftables table. */
+import { fileURLToPath } from 'node:url';
+import type { Clock } from '../../base/clock.ts';
+import type { Logger } from '../../base/log.ts';
+import { slotsOf } from '../../lb/kernel/slots.ts';
+import type { Forwarder } from '../../lb/ports.ts';
+import { enableForwarding } from '../../linux/host/forwarding-sysctls.ts';
+import { NftForwarder } from '../../linux/nftables/forwarder.ts';
+import { familyOf } from '../../linux/nftables/forwarding-rules.ts';
+import { createWorkerHost } from '../../linux/process/worker-process.ts';
+import { relayTable } from '../../linux/relay/rules.ts';
+import { OffloadedForwarder } from './offloaded.ts';
+import type { TableName } from './protocol.ts';
+
+export function createTableForwarder(table: TableName, clock: Clock, log: Logger): Forwarder {
+  const path = import.meta.url.endsWith('.ts') ? './helper-main.ts' : './nftables.js';
+  return new OffloadedForwarder({
+    clock,
+    table,
+    local: new NftForwarder(slotsOf, log, table === 'relay' ? relayTable : undefined),
+    helpers: createWorkerHost({ entry: fileURLToPath(new URL(path, import.meta.url)) }),
+    prepareHost: (plans) => {
+      for (const family of new Set(plans.map(familyOf))) enableForwarding(family, log);
+    },
+  });
+}

@@ -1,0 +1,65 @@
+/** Entry point of the process that maintains a large nftables table for the agent. */
+import { defined } from '../../base/assert.ts';
+import { describeError } from '../../base/errors.ts';
+import { silentLogger } from '../../base/log.ts';
+import { sameData } from '../../base/same-data.ts';
+import { slotsOf } from '../../lb/kernel/slots.ts';
+import type { ForwardCount, Forwarder, ForwardPlan } from '../../lb/ports.ts';
+import { NftForwarder } from '../../linux/nftables/forwarder.ts';
+import { endWithParent } from '../../linux/process/worker-process.ts';
+import { relayTable } from '../../linux/relay/rules.ts';
+import { type Call, planKey, type Reply, type ToHelper } from './protocol.ts';
+
+let forwarder: Forwarder | null = null;
+let received = new Map<string, ForwardPlan>();
+let plans: readonly ForwardPlan[] = [];
+let used: ReadonlySet<string> = new Set();
+
+/** Leaves out the counts that are zero and were zero last time. */
+function withoutUnused(counts: readonly ForwardCount[]): readonly ForwardCount[] {
+  const keyOf = ({ frontend, backend }: ForwardCount): string => `${frontend} ${backend}`;
+  const before = used;
+  used = new Set(counts.filter((each) => each.connections + each.total > 0).map(keyOf));
+  return counts.filter((each) => used.has(keyOf(each)) || before.has(keyOf(each)));
+}
+
+async function perform(target: Forwarder, call: Call): Promise<unknown> {
+  switch (call.method) {
+    case 'set': {
+      received = new Map(call.keys.map((key) => [key, defined(received.get(key), `plan ${key}`)]));
+      // The forwarder skips its work when it gets the same array again.
+      if (!sameData(plans, [...received.values()])) plans = [...received.values()];
+      return target.set(plans);
+    }
+    case 'sever':
+      return target.sever(...call.args);
+    case 'endIdle':
+      return target.endIdle(...call.args);
+    case 'release':
+      return target.release(call.address, new Set(call.relayed));
+    case 'receive':
+      return target.receive(call.address);
+    case 'counts':
+      return withoutUnused(await target.counts(call.mayLagMs));
+  }
+}
+
+function reply(message: Reply): void {
+  process.send?.(message);
+}
+
+endWithParent();
+// systemd signals the whole group, and the agent still needs this process while it stops.
+process.on('SIGTERM', () => undefined).on('SIGINT', () => undefined);
+process.on('message', (message: ToHelper) => {
+  if ('plan' in message) {
+    received.set(planKey(message.plan), message.plan);
+    return;
+  }
+  const { id, table, call } = message;
+  forwarder ??= new NftForwarder(slotsOf, silentLogger, table === 'relay' ? relayTable : undefined);
+  perform(forwarder, call).then(
+    (result) => reply({ id, result }),
+    (error: unknown) => reply({ id, error: describeError(error) }),
+  );
+});

@@ -1,0 +1,144 @@
+/**
+ * An nftables forwarder that moves to a helper process once its table is large. Building rules and
+ * slot tables, starting nft and reading counters then cost the lease's thread nothing. No state has
+ * to move: a new forwarder replaces the table in one transaction, and connections continue.
+ */
+import type { Clock, Millis } from '../../base/clock.ts';
+import { sameData } from '../../base/same-data.ts';
+import { inSlices, mapping } from '../../base/slices.ts';
+import type {
+  ForwardCount,
+  Forwarder,
+  ForwardPlan,
+  WorkerHost,
+  WorkerProcess,
+} from '../../lb/ports.ts';
+import { type Call, planKey, type Reply, type TableName, type ToHelper } from './protocol.ts';
+
+export interface OffloadedDeps {
+  readonly clock: Clock;
+  readonly table: TableName;
+  /** For the same table, in this process. */
+  readonly local: Forwarder;
+  readonly helpers: WorkerHost;
+  /** Sets the sysctls for these plans. Only the agent records their previous values. */
+  readonly prepareHost: (plans: readonly ForwardPlan[]) => void;
+}
+
+const LOCAL_COST_MAX = 256;
+const HUNG_AFTER_MS: Millis = 60_000;
+
+/** In units of one round-robin backend. */
+function costOf({ scheduler, backends, servers = backends }: ForwardPlan): number {
+  if (scheduler === 'source-hash') return 64 + 8 * servers.length;
+  const slots =
+    scheduler === 'weighted' ? backends.reduce((sum, { weight }) => sum + weight, 0) : 0;
+  return Math.max(1, servers.length) + slots / 64;
+}
+
+export class OffloadedForwarder implements Forwarder {
+  readonly kind = 'nftables';
+  readonly #deps: OffloadedDeps;
+  #helper: Helper | null = null;
+
+  constructor(deps: OffloadedDeps) {
+    this.#deps = deps;
+  }
+
+  unavailable(): string | null {
+    return this.#deps.local.unavailable();
+  }
+
+  /** Calls must not overlap. Replaces a helper that has died; the rules outlive it. */
+  async set(plans: readonly ForwardPlan[]): Promise<void> {
+    const isLarge = plans.reduce((sum, plan) => sum + costOf(plan), 0) > LOCAL_COST_MAX;
+    if (!isLarge && this.#helper === null) return this.#deps.local.set(plans);
+    this.#deps.prepareHost(plans);
+    this.#helper = this.#running ?? new Helper(this.#deps);
+    await this.#helper.set(plans);
+  }
+
+  sever(...args: Parameters<Forwarder['sever']>): Promise<number> {
+    return this.#running?.call({ method: 'sever', args }) ?? this.#deps.local.sever(...args);
+  }
+
+  endIdle(...args: Parameters<Forwarder['endIdle']>): Promise<number> {
+    return this.#running?.call({ method: 'endIdle', args }) ?? this.#deps.local.endIdle(...args);
+  }
+
+  release(address: string, relayed: ReadonlySet<number> = new Set()): Promise<number> {
+    const call = { method: 'release', address, relayed: [...relayed] } as const;
+    return this.#running?.call(call) ?? this.#deps.local.release(address, relayed);
+  }
+
+  receive(address: string): Promise<number> {
+    return this.#helper?.call({ method: 'receive', address }) ?? this.#deps.local.receive(address);
+  }
+
+  /** The helper leaves out backends whose counts are zero. */
+  counts(mayLagMs: Millis = 0): Promise<readonly ForwardCount[]> {
+    return this.#helper?.call({ method: 'counts', mayLagMs }) ?? this.#deps.local.counts(mayLagMs);
+  }
+
+  clear(): Promise<void> {
+    this.#helper?.kill();
+    this.#helper = null;
+    return this.#deps.local.clear();
+  }
+
+  get #running(): Helper | null {
+    return this.#helper?.failure === null ? this.#helper : null;
+  }
+}
+
+class Helper {
+  /** Why the process has ended, or null. */
+  failure: string | null = null;
+  readonly #deps: OffloadedDeps;
+  readonly #process: WorkerProcess;
+  readonly #waiting = new Map<number, (reply: Reply) => void>();
+  #sent: ReadonlyMap<string, ForwardPlan> = new Map();
+  #lastId = 0;
+
+  constructor(deps: OffloadedDeps) {
+    this.#deps = deps;
+    this.#process = deps.helpers.spawn();
+    this.#process.onMessage((message) => {
+      const reply = message as Reply;
+      this.#waiting.get(reply.id)?.(reply);
+    });
+    this.#process.onExit((reason) => {
+      this.failure = `the nftables helper process ${reason}`;
+      for (const [id, settle] of this.#waiting) settle({ id, error: this.failure });
+    });
+  }
+
+  async set(plans: readonly ForwardPlan[]): Promise<void> {
+    const sending = mapping(plans, (plan) => {
+      const key = planKey(plan);
+      if (!sameData(this.#sent.get(key), plan)) this.#process.send({ plan } satisfies ToHelper);
+      return [key, plan] as const;
+    });
+    this.#sent = new Map(await inSlices(this.#deps.clock, sending));
+    await this.call({ method: 'set', keys: [...this.#sent.keys()] });
+  }
+
+  async call<T>(call: Call): Promise<T> {
+    if (this.failure !== null) throw new Error(this.failure);
+    const { clock, table } = this.#deps;
+    const id = ++this.#lastId;
+    const timer = clock.after(HUNG_AFTER_MS, () => this.kill());
+    const { result, error } = await new Promise<Reply>((resolve) => {
+      this.#waiting.set(id, resolve);
+      this.#process.send({ id, table, call } satisfies ToHelper);
+    });
+    timer.cancel();
+    this.#waiting.delete(id);
+    if (error !== undefined) throw new Error(error);
+    return result as T;
+  }
+
+  kill(): void {
+    this.#process.kill();
+  }
+}

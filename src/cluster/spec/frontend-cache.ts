@@ -1,0 +1,58 @@
+/**
+ * Remembers the encodings of frontends. Raft encodes and decodes a spec within one turn of the
+ * event loop; with this, that costs only as much as the frontends that are new.
+ */
+import { mapping, type Work } from '../../base/slices.ts';
+import { maxFrontends } from './defaults.ts';
+import type { FrontendSpec } from './spec.ts';
+
+export interface FrontendCodec {
+  readonly encode: (frontend: FrontendSpec) => Uint8Array;
+  readonly decode: (bytes: Uint8Array) => FrontendSpec;
+}
+
+export class FrontendCache {
+  readonly #codec: FrontendCodec;
+  /** Bytes are kept as latin1 strings, which can be map keys. */
+  readonly #encoded = new WeakMap<FrontendSpec, string>();
+  /** Those of the last spec, and those prepared since. */
+  #decoded = new Map<string, FrontendSpec>();
+
+  constructor(codec: FrontendCodec) {
+    this.#codec = codec;
+  }
+
+  encode(frontends: readonly FrontendSpec[]): Uint8Array[] {
+    return frontends.map((frontend) => Buffer.from(this.#encode(frontend), 'latin1'));
+  }
+
+  decode(messages: readonly Uint8Array[]): FrontendSpec[] {
+    const entries = messages.map(textOf).map((text) => [text, this.#decode(text)] as const);
+    this.#decoded = new Map(entries);
+    return entries.map(([, frontend]) => frontend);
+  }
+
+  /** Does the work ahead of a proposal. */
+  *prepare(frontends: readonly FrontendSpec[]): Work {
+    // Failed proposals leave entries behind.
+    if (this.#decoded.size > 2 * maxFrontends) this.#decoded.clear();
+    yield* mapping(frontends, (frontend) => this.#decode(this.#encode(frontend)));
+  }
+
+  #encode(frontend: FrontendSpec): string {
+    const text = this.#encoded.get(frontend) ?? textOf(this.#codec.encode(frontend));
+    this.#encoded.set(frontend, text);
+    return text;
+  }
+
+  #decode(text: string): FrontendSpec {
+    const frontend = this.#decoded.get(text) ?? this.#codec.decode(Buffer.from(text, 'latin1'));
+    this.#decoded.set(text, frontend);
+    this.#encoded.set(frontend, text);
+    return frontend;
+  }
+}
+
+function textOf(bytes: Uint8Array): string {
+  return Buffer.from(bytes).toString('latin1');
+}

@@ -1,0 +1,50 @@
+/**
+ * Renders the metrics that have series per frontend. There can be over 100,000 of those, and
+ * prom-client would keep them all and render them in one turn of the event loop.
+ */
+import type { HttpFacts } from './facts.ts';
+
+export interface Sample {
+  readonly labels: Readonly<Record<string, string>>;
+  readonly value: number;
+}
+
+export interface Metric {
+  /** Without the common prefix; counters end in `_total`. */
+  readonly name: string;
+  readonly help: string;
+  readonly labels: readonly string[];
+  readonly samples: (facts: HttpFacts) => readonly Sample[];
+}
+
+const SAMPLES_PER_TURN = 1_024;
+
+export function isPerFrontend({ labels }: Metric): boolean {
+  return labels.includes('frontend');
+}
+
+export async function renderPerFrontend(
+  prefix: string,
+  metric: Metric,
+  facts: HttpFacts,
+): Promise<Buffer[]> {
+  const name = prefix + metric.name;
+  const type = name.endsWith('_total') ? 'counter' : 'gauge';
+  const chunks: Buffer[] = [];
+  let lines = [`# HELP ${name} ${metric.help}\n# TYPE ${name} ${type}\n`];
+  let cost = 0;
+  for (const frontend of facts.frontends) {
+    const samples = metric.samples({ ...facts, frontends: [frontend] });
+    for (const { labels, value } of samples) {
+      // Label values have no control characters, so JSON escapes them as Prometheus does.
+      const pairs = metric.labels.map((label) => `${label}=${JSON.stringify(labels[label])}`);
+      lines.push(`${name}{${pairs.join()}} ${value}\n`);
+    }
+    cost += 2 + samples.length;
+    if (cost < SAMPLES_PER_TURN) continue;
+    chunks.push(Buffer.from(lines.join('')));
+    [lines, cost] = [[], 0];
+    await new Promise((resolve) => setImmediate(resolve));
+  }
+  return [...chunks, Buffer.from(lines.join(''))];
+}

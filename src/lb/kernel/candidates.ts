@@ -1,0 +1,33 @@
+/** Decides which kernel data paths to self-test for a frontend. Pure. */
+import { type HostPaths, isKernel, kernelChoice, mayRelay } from '../data-path.ts';
+import type { DataPath, DesiredFrontend, Forwarder } from '../ports.ts';
+import type { Candidate, Target } from './trials.ts';
+
+/** The kernel paths that `auto` might select, or the configured one. */
+export function pathsToTest(
+  frontend: DesiredFrontend,
+  active: DataPath,
+  host: HostPaths,
+): readonly Forwarder['kind'][] {
+  if (frontend.dataPath !== 'auto') return isKernel(active) ? [active] : [];
+  const canRelay = mayRelay(frontend, host);
+  if (canRelay && host.trust(frontend, 'relay').works) return ['relay'];
+  const choice = kernelChoice(frontend, host);
+  const rest = active === 'none' || 'problem' in choice ? [] : [choice.kind];
+  return canRelay ? ['relay', ...rest] : rest;
+}
+
+export function candidateOf(
+  frontend: DesiredFrontend,
+  kind: Forwarder['kind'],
+  backends: readonly Target[],
+): Candidate {
+  const { name, address: vip, port, relay } = frontend;
+  const isChosen = frontend.dataPath === 'auto';
+  if (kind !== 'relay' || relay === undefined || 'problem' in relay) {
+    return { name, vip, isChosen, backends, way: { kind, port } };
+  }
+  const { link, macs, awaited } = relay;
+  const ready = backends.filter(({ address }) => !awaited.includes(address));
+  return { name, vip, isChosen, backends: ready, way: { kind, port, vip, link, macs } };
+}

@@ -1,0 +1,68 @@
+/** Decides which members the relay offers a frontend's connections to. */
+import type { Clock } from '../../base/clock.ts';
+import { mayRelay } from '../data-path.ts';
+import type { AbsentHosts, DesiredBackend, DesiredFrontend, ForwardPlan } from '../ports.ts';
+import { Departed } from './departed.ts';
+import type { KernelPaths } from './paths.ts';
+import { type RelayView, relayPlanOf } from './plans.ts';
+
+export class RelayPlanner {
+  absent: AbsentHosts = { missed: new Set(), dead: new Set() };
+  readonly #kernel: KernelPaths;
+  readonly #departed: Departed;
+  /** Per frontend, the hosts that were there from the start, and those reached since. */
+  readonly #familiar = new Map<string, ReadonlySet<string>>();
+
+  /** @param onExpiry a removed member is no longer to be tried */
+  constructor(clock: Clock, kernel: KernelPaths, onExpiry: () => void) {
+    this.#kernel = kernel;
+    this.#departed = new Departed(clock, onExpiry);
+  }
+
+  /** Null if the frontend cannot use the relay. */
+  plan(
+    frontend: DesiredFrontend,
+    view: Pick<RelayView, 'plan' | 'report' | 'leads' | 'home'>,
+  ): ForwardPlan | null {
+    const { name, prefer } = frontend;
+    if (!mayRelay(frontend, this.#kernel)) return null;
+    const familiar = this.#familiarOf(frontend);
+    const relayed = relayPlanOf(frontend, {
+      ...view,
+      ownFirst: prefer === 'local',
+      absent: this.absent,
+      reaches: (backend) => this.#kernel.reaches(name, 'relay', backend),
+      isShut: this.#kernel.isShut(name),
+      isFamiliar: (host) => familiar.has(host),
+    });
+    return relayed && this.#departed.joinTo(relayed);
+  }
+
+  keepOnly(names: ReadonlySet<string>): void {
+    for (const name of this.#familiar.keys()) if (!names.has(name)) this.#familiar.delete(name);
+    this.#departed.keepOnly(names);
+  }
+
+  stop(): void {
+    this.#departed.stop();
+  }
+
+  #familiarOf(frontend: DesiredFrontend): ReadonlySet<string> {
+    const { name, backends } = frontend;
+    const before = this.#familiar.get(name);
+    const awaited = awaitedIn(frontend);
+    const isThere = (backend: DesiredBackend): boolean =>
+      !awaited.includes(backend.address) &&
+      (before === undefined ||
+        before.has(backend.address) ||
+        this.#kernel.reaches(name, 'relay', backend));
+    const familiar = new Set(backends.filter(isThere).map(({ address }) => address));
+    this.#familiar.set(name, familiar);
+    return familiar;
+  }
+}
+
+/** Members that cannot relay yet, because their first agent is about to start. */
+export function awaitedIn({ relay }: DesiredFrontend): readonly string[] {
+  return relay === undefined || 'problem' in relay ? [] : relay.awaited;
+}

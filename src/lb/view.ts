@@ -1,0 +1,123 @@
+/** Describes a frontend for status, metrics and events. Changes nothing. */
+import { isKernel, type ResolvedDataPath } from './data-path.ts';
+import type { KernelPaths } from './kernel/paths.ts';
+import { reportOf } from './kernel/plans.ts';
+import type {
+  BackendView,
+  DesiredBackend,
+  DesiredFrontend,
+  Forwarder,
+  ForwardPlan,
+  FrontendView,
+} from './ports.ts';
+import { preferenceInWords } from './preference.ts';
+import type { Tally } from './tally.ts';
+import type { FrontendReport } from './worker/protocol.ts';
+
+export interface FrontendState {
+  readonly frontend: DesiredFrontend;
+  readonly path: ResolvedDataPath;
+  readonly report: FrontendReport | undefined;
+  readonly plan: ForwardPlan | undefined;
+  readonly favoured: readonly string[];
+  readonly kernel: KernelPaths;
+  readonly tally: Tally;
+  /** Why there is no report, and since when. */
+  readonly absence: string;
+  readonly absentSinceWallMs: number;
+  readonly workerFailure: string | null;
+  readonly steeringError: string | null;
+  readonly loops: (backend: DesiredBackend) => boolean;
+}
+
+const REFUSED = 'connections are refused: no backend accepts TCP';
+
+export function frontendView(state: FrontendState): FrontendView {
+  const { frontend, report, favoured } = state;
+  const { name, address, port } = frontend;
+  const { dataPath, reason } = state.path;
+  if (dataPath === 'none')
+    return { name, address, port, dataPath, dataPathReason: reason, backends: [] };
+  const trouble = isKernel(dataPath) ? kernelTrouble(state, dataPath) : proxyTrouble(state);
+  const serving = report?.backends.filter(isServing).map((each) => each.name);
+  const preference = preferenceInWords(frontend, favoured, serving ?? null);
+  const reasons = [reason, preference, trouble ?? whyUnserved(state)];
+  return {
+    name,
+    address,
+    port,
+    dataPath,
+    dataPathReason: reasons.filter((each) => each !== null).join('; '),
+    backends: frontend.backends.map((each, index) => backendView(state, each, index)),
+    ...(trouble !== null && { dataPathTrouble: trouble }),
+  };
+}
+
+/** Why the proxy cannot serve clients. Without a report, the backends show the reason. */
+function proxyTrouble({ report, workerFailure, steeringError }: FrontendState): string | null {
+  if (report === undefined) return null;
+  if (workerFailure !== null) return `the proxy worker ${workerFailure}; retrying`;
+  if (report.error !== null) return `cannot listen: ${report.error}`;
+  if (steeringError === null) return null;
+  return `the VIP is not steered to the proxy, retrying: ${steeringError}`;
+}
+
+/** Why a kernel path fails clients or bypasses the firewall, or null. */
+function kernelTrouble(
+  { frontend, kernel }: FrontendState,
+  kind: Forwarder['kind'],
+): string | null {
+  const { name, dataPath, allowedSources } = frontend;
+  if (allowedSources !== undefined && kernel.access.error !== null) {
+    return `all clients are refused until allowedSources is installed: ${kernel.access.error}`;
+  }
+  const error = kernel.error(kind);
+  if (error !== null) return `the VIP is not forwarded, retrying: ${error}`;
+  const trouble = kernel.trouble(name, kind);
+  return trouble === null || dataPath === 'auto' ? trouble : `${trouble}; set dataPath: auto`;
+}
+
+function whyUnserved({ path: { dataPath }, plan, report, absence }: FrontendState): string | null {
+  if (isKernel(dataPath) && plan?.backends.length === 0) return REFUSED;
+  // Without a worker, a kernel path continues with the last health results.
+  if (report === undefined) return absence;
+  if (isKernel(dataPath) || report.serving) return null;
+  return report.backends.some(isServing) && report.port === 0 ? absence : REFUSED;
+}
+
+function isServing({ state, standby }: BackendView): boolean {
+  return (state === 'up' || state === 'degraded') && standby !== true;
+}
+
+/** Names each field, because a rest pattern is many times slower. */
+function backendView(
+  state: FrontendState,
+  backend: DesiredBackend,
+  index: number,
+): FrontendView['backends'][number] {
+  const { frontend, report, kernel, tally } = state;
+  const { name, address, port, weight } = backend;
+  const seen = reportOf(report, backend, index);
+  const unseen = report === undefined ? state.absence : 'no probe has completed yet';
+  const handshakes = kernel.handshakes(frontend.name, address);
+  const view: Mutable<FrontendView['backends'][number]> = {
+    name,
+    address,
+    port,
+    weight,
+    state: seen?.state ?? 'down',
+    sinceWallMs: seen?.sinceWallMs ?? state.absentSinceWallMs,
+    reason: state.loops(backend) ? 'is a frontend itself: never used' : (seen?.reason ?? unseen),
+    connections: kernel.connections(frontend.name, name) + (seen?.connections ?? 0),
+    totalConnections: tally.connections(frontend.name, name, seen?.totalConnections ?? 0),
+  };
+  if (handshakes !== null) view.handshakes = handshakes;
+  if (seen === undefined) return view;
+  if (seen.failingChecks !== undefined) view.failingChecks = seen.failingChecks;
+  for (const flag of FLAGS) if (seen[flag] !== undefined) view[flag] = seen[flag];
+  return view;
+}
+
+const FLAGS = ['refuses', 'unauthorized', 'bypassed', 'standby', 'resetting'] as const;
+
+type Mutable<T> = { -readonly [Key in keyof T]: T[Key] };
