@@ -11,11 +11,13 @@ import { minGrantMs, noServices, type PlaceVips } from '../state/services.ts';
 import { type ClusterState, memberById } from '../state/state.ts';
 import type { ClusterView } from '../view.ts';
 import { GrantLedger } from './ledger.ts';
-import { allVips, type Host, place } from './placement.ts';
+import { allVips, type Host, maxPlannedMoves, place } from './placement.ts';
 
 /** A grant outlasts an election, so that losing the leader interrupts no other member's VIPs. */
 const promisesPerGrant = 3;
 const retryMs: Millis = 250;
+/** Lets the new holders claim a full batch. Otherwise later batches queue up there while down. */
+const batchPauseMs: Millis = 60;
 
 export interface GrantorDeps {
   readonly clock: Clock;
@@ -129,7 +131,7 @@ export class Grantor {
 
   async #propose(command: PlaceVips, ledger: GrantLedger): Promise<void> {
     const { node, log } = this.#deps;
-    let delayMs = 0;
+    let delayMs = command.assign.length >= maxPlannedMoves ? batchPauseMs : 0;
     this.#isProposing = true;
     try {
       await node.propose(command);

@@ -6,7 +6,7 @@ import type { Allocation, Assignment, Reassignment, ServiceState } from '../stat
 export const allVips = '*';
 
 /** VIPs are down between the two entries of a move, so those that still work move in batches. */
-const maxPlannedMoves = 24;
+export const maxPlannedMoves = 24;
 
 /** A live member. */
 export interface Host {
