@@ -7,8 +7,10 @@
  *
  * It knows no sockets, files or wall clocks: the agent plugs in real ones, the simulator its own.
  */
+
 import { assert } from '../../base/assert.ts';
 import type { Millis, Timer } from '../../base/clock.ts';
+import { sleep } from '../../base/clock.ts';
 import { describeError } from '../../base/errors.ts';
 import { idleLease } from '../../raft/leaseview.ts';
 import type { Message } from '../../raft/message.ts';
@@ -86,6 +88,7 @@ export class ClusterNode {
     const { state } = this.#machine;
     const { clock } = ports;
     this.#timing = new TimingChoice(state.spec.timing, options.timing);
+    this.#timing.makeRoomFor(state.spec.vips.length, clock.now());
     this.#timingWatch = new TimingWatch(this.#timing);
     this.#raw = new RawNode(
       {
@@ -168,6 +171,13 @@ export class ClusterNode {
     if (commandFormat(command) > version) throw versionTooLow(command, version);
     const leads = this.#lease.role === 'leader';
     if (leads && this.#disk.trouble !== null) throw diskNotWell(this.#disk.trouble);
+    const vips = leads && command.type === 'set-spec' ? command.spec.vips.length : 0;
+    if (this.#timing.makeRoomFor(vips, this.#ports.clock.now())) {
+      this.#retimed(true);
+      // The longer lease must be acknowledged before the spec takes effect.
+      await sleep(this.#ports.clock, this.#timing.timing.promiseMs);
+      return this.propose(command, timeoutMs);
+    }
     const proposed = this.#proposals.add(command, timeoutMs);
     this.#run(() => undefined);
     return proposed;
@@ -437,7 +447,7 @@ export class ClusterNode {
   /** Makes Raft and the transport follow the new state. */
   #stateChanged(): void {
     const { state } = this.#machine;
-    this.#timing.setSpec(state.spec.timing);
+    this.#timing.setSpec(state.spec.timing, state.spec.vips.length);
     this.#raw.setTiming(this.#timing.timing);
     const self = memberById(state, this.#selfId);
     this.#raw.setPriority(self?.priority ?? 0);

@@ -16,7 +16,14 @@ import type { Millis } from '../../base/clock.ts';
 import { calmRoundMs } from '../../raft/config.ts';
 import type { Timing } from '../../raft/types.ts';
 import type { TimingProfile } from '../spec/spec.ts';
-import { agentMarginMs, autoSteps, leaseMs, timingName, timingOf } from './timing.ts';
+import {
+  agentMarginMs,
+  autoSteps,
+  fastestStepFor,
+  leaseMs,
+  timingName,
+  timingOf,
+} from './timing.ts';
 
 export interface TimingLimits {
   /** A timing is kept for so long at least before a shorter one is tried. */
@@ -80,6 +87,7 @@ export class TimingChoice {
   #settledAt: Millis | null = null;
   #lookAt: Millis = Number.NEGATIVE_INFINITY;
   #patience = 1;
+  #vips = 0;
   #hasDiskTrouble = false;
   /** Since when a leader asks for shorter promises than are in force here. */
   #shorterSince: Millis | null = null;
@@ -93,8 +101,18 @@ export class TimingChoice {
     return this.#isAuto ? autoSteps[this.#step] : timingOf(this.#spec);
   }
 
-  setSpec(spec: TimingProfile | Timing): void {
+  setSpec(spec: TimingProfile | Timing, vips = 0): void {
     this.#spec = spec;
+    this.#vips = vips;
+  }
+
+  /** Slows down as far as this many control-plane VIPs need. Returns whether the timing changed. */
+  makeRoomFor(vips: number, now: Millis): boolean {
+    const step = fastestStepFor(vips);
+    const isEnough = ladder.indexOf(this.#step) >= ladder.indexOf(step);
+    if (!this.#isAuto || isEnough || this.#hasDiskTrouble) return false;
+    this.#settledAt = now;
+    return this.#go(step, `the spec has ${vips} VIPs`);
   }
 
   /** Whether any follower cannot write its log. */
@@ -183,6 +201,7 @@ export class TimingChoice {
 
   /** Of few delays the percentile is the longest: good enough not to shorten on, and no more. */
   #look(now: Millis): boolean {
+    if (this.makeRoomFor(this.#vips, now)) return true;
     const delayMs = this.#delay();
     const measured = `quorum round trips take ${inMs(delayMs)} (99.9 %)`;
     const isPercentile = this.#count * (1 - percentile) >= 1;
@@ -190,6 +209,10 @@ export class TimingChoice {
       return this.#lengthen(now, measured);
     }
     const shorter = ladder[ladder.indexOf(this.#step) - 1];
+    if (shorter !== undefined && this.#step === fastestStepFor(this.#vips)) {
+      this.#reason = `the spec has ${this.#vips} VIPs`;
+      return false;
+    }
     this.#reason = measured;
     if (shorter === undefined || delayMs * headroom > delayBorne(autoSteps[shorter])) return false;
     const settledMs = now - (this.#settledAt ?? now);

@@ -1,6 +1,7 @@
 /** What `timing: auto` chooses: slow to shorten, quick to lengthen, and able to say why. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { parseSpecDocument } from '../../../src/cluster/spec/parse.ts';
 import { delayBorne, TimingChoice } from '../../../src/cluster/timing/choice.ts';
 import { timingOf } from '../../../src/cluster/timing/timing.ts';
 import { TimingWatch } from '../../../src/cluster/timing/watch.ts';
@@ -37,6 +38,35 @@ test('the profiles bear delays in their order', () => {
     borne.map((profile) => delayBorne(timingOf(profile))),
     [108, 232, 378],
   );
+});
+
+test('auto slows down ahead of many VIPs, and speeds up only when they are gone', () => {
+  const { choice, live, now } = leader();
+  assert.equal(choice.makeRoomFor(32, now()), false);
+  assert.equal(choice.makeRoomFor(1_024, now()), true);
+
+  for (const [vips, step] of [
+    [1_024, 'slow'],
+    [256, 'wan'],
+    [32, 'lan'],
+  ] as const) {
+    choice.setSpec('auto', vips);
+    live(120_000);
+    assert.equal(choice.view().name, `auto (${step})`);
+  }
+});
+
+test('a fixed timing that is too fast for the number of VIPs is refused', () => {
+  const vips = Array.from({ length: 33 }, (_, at) => ({ address: `10.0.0.${100 + at}` }));
+  const parse = (timing: string): unknown =>
+    parseSpecDocument(
+      { apiVersion: 'holdfast/v1', kind: 'Cluster', spec: { timing, vips, frontends: [] } },
+      { unsupportedDataPath: () => null },
+    );
+
+  assert.throws(() => parse('lan'), /33 VIPs need a promise of at least 600ms \(is 230ms\)/);
+  assert.ok(parse('wan'));
+  assert.ok(parse('auto'));
 });
 
 test('auto begins as balanced and settles at lan within half a minute of calm', () => {
