@@ -48,7 +48,7 @@ debian_packages() {
   # shellcheck disable=SC2086 # a list of names
   apt-get install -y -qq --no-install-recommends $missing >/dev/null
   # Tests and benches start these themselves; as services the machine gets none from us.
-  for service in keepalived etcd haproxy nginx frr bird prometheus; do
+  for service in miniupnpd keepalived etcd haproxy nginx frr bird prometheus; do
     case $missing in
       *$service*)
         if [ -d /run/systemd/system ]; then systemctl disable --now "$service" || true; fi
@@ -117,7 +117,7 @@ debian_host() {
 for_unit_tests='openssl=openssl'
 for_the_lab='ip=iproute2 ping=iputils-ping nft=nftables arping=iputils-arping keepalived=keepalived
 tcpdump=tcpdump systemd-analyze=systemd strace=strace mkfs.ext4=e2fsprogs iptables-restore=iptables faketime=faketime
-vtysh=frr bird=bird2 prometheus=prometheus dnsmasq=dnsmasq-base haproxy=haproxy'
+vtysh=frr bird=bird2 prometheus=prometheus dnsmasq=dnsmasq-base miniupnpd=miniupnpd-nftables haproxy=haproxy'
 
 for_bpf='clang-14=clang-14'
 [ -e /usr/include/bpf/bpf_helpers.h ] || for_bpf="$for_bpf libbpf=libbpf-dev"
