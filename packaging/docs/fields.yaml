@@ -20,6 +20,7 @@ cluster:
   spec.vips[].communities: BGP communities, standard (`65000:100`), large (`65000:1:2`) or well-known (`no-export`).
   spec.vips[].localPreference: BGP local preference, sent to iBGP peers. Defaults to 100.
   spec.vips[].med: BGP multi-exit discriminator.
+  spec.vips[].dnsName: The [DNS name](../guides/dns-vip.md) of this address. `status` warns if it resolves to another.
   spec.vips[].dhcp: The address is [leased by DHCP](../guides/dhcp.md), and is held only while the lease lasts. IPv4 only.
   spec.vips[].dhcp.clientId: Identifies the lease on the DHCP server. A MAC address, or 2 to 64 letters, digits, dots, colons and dashes.
   spec.pools: Addresses for Services of type LoadBalancer. Pools must not overlap.

@@ -421,6 +421,8 @@ export interface Vip {
   onConflict: OnConflict;
   /** Empty unless the address is leased by DHCP. Since format 7. */
   dhcpClientId: string;
+  /** Empty unless the address was resolved from this name. Since format 7. */
+  dnsName: string;
   /** Absent for ARP and NDP. Since format 7. */
   announcement: Announcement | undefined;
 }
@@ -3010,7 +3012,7 @@ export const Timing: MessageFns<Timing> = {
 };
 
 function createBaseVip(): Vip {
-  return { address: "", interface: "", onConflict: 0, dhcpClientId: "", announcement: undefined };
+  return { address: "", interface: "", onConflict: 0, dhcpClientId: "", dnsName: "", announcement: undefined };
 }
 
 export const Vip: MessageFns<Vip> = {
@@ -3026,6 +3028,9 @@ export const Vip: MessageFns<Vip> = {
     }
     if (message.dhcpClientId !== "") {
       writer.uint32(242).string(message.dhcpClientId);
+    }
+    if (message.dnsName !== "") {
+      writer.uint32(322).string(message.dnsName);
     }
     if (message.announcement !== undefined) {
       Announcement.encode(message.announcement, writer.uint32(162).fork()).join();
@@ -3076,6 +3081,14 @@ export const Vip: MessageFns<Vip> = {
             }
 
             message.dhcpClientId = reader.string();
+            continue;
+          }
+          case 40: {
+            if (tag !== 322) {
+              break;
+            }
+
+            message.dnsName = reader.string();
             continue;
           }
           case 20: {

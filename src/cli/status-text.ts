@@ -131,7 +131,7 @@ export function vipTable(vips: readonly VipStatus[]): string {
   return table(
     ['vip', 'interface', 'holder', 'since', 'reached by', 'reason'],
     vips.map((vip) => [
-      vip.address,
+      vip.dnsName === undefined ? vip.address : `${vip.address} (${vip.dnsName})`,
       vip.interface === null ? '' : `${vip.interface}${from(vip)}`,
       holderText(vip),
       vip.since === null ? '' : shortTime(vip.since),

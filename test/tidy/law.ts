@@ -344,6 +344,7 @@ export const law: readonly Room[] = [
     why: 'only the command sees the administrator kubeconfig',
   },
   { room: 'cli/commands/bootstrap.ts', may: ['linux/process/exec.ts'], why: 'becomes the agent' },
+  { room: 'cli/vip-name.ts', may: ['node:dns/promises'], why: 'resolves the name of a new VIP' },
   { room: 'cli/commands/agent.ts', may: ['agent.ts'], why: 'the command that runs the daemon' },
   {
     room: 'agent.ts',

@@ -24,6 +24,7 @@ import type { Paths } from '../../config/paths.ts';
 import type { Link, LinkAddress } from '../../vip/ports.ts';
 import { DnsCache, systemLookup } from './dns-cache.ts';
 import { type IpOf, pickAddress, resolveEach, resolveEndpoint } from './resolve.ts';
+import { vipNameAlarms } from './vip-names.ts';
 
 export interface AddressBookDeps {
   readonly clock: Clock;
@@ -111,7 +112,8 @@ export class AddressBook {
     const backends = frontends.flatMap((frontend) => frontend.backends.static);
     const hosts = [...endpoints.map(hostOf), ...backends.map(({ address }) => address)];
     this.#names = new Set(hosts.filter(isHostName));
-    this.#dns.track(this.#names);
+    const vips = role === 'voter' ? state.spec.vips : [];
+    this.#dns.track(new Set([...this.#names, ...vips.flatMap(({ dnsName }) => dnsName ?? [])]));
   }
 
   /** Call at startup and whenever this host's addresses may have changed. */
@@ -129,6 +131,7 @@ export class AddressBook {
   alarms(): readonly string[] {
     const dnsAlarms = [...this.#names].flatMap((name) => this.#dnsAlarm(name) ?? []);
     const { quorum, state } = this.#deps.view();
+    dnsAlarms.push(...vipNameAlarms(state.spec.vips, this.#dns));
     // Peers can reach a member behind NAT at an address that none of its interfaces has.
     const isReachable = quorum && state.members.filter(votes).length > 1;
     if (this.#lostAddress === null || isReachable) return dnsAlarms;

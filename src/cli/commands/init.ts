@@ -30,6 +30,7 @@ import {
   portValue,
   vipValue,
 } from '../values.ts';
+import { vipNameOf } from '../vip-name.ts';
 
 export interface InitOptions extends OutputOptions, RoutingOptions {
   readonly vip: string;
@@ -66,7 +67,7 @@ export function withClusterOptions(command: Command): Command {
   command
     .requiredOption(
       '--vip <addresses>',
-      'virtual IP address or dhcp[:CLIENT-ID]; repeatable or comma-separated',
+      'IP address, DNS name or dhcp[:CLIENT-ID]; repeatable or comma-separated',
       joined,
     )
     .option('--vip-port <port>', 'the port on the VIP', '6443')
@@ -137,7 +138,7 @@ export async function requestOf(context: Context, options: InitOptions): Promise
   const vips = options.vip
     .split(',')
     .map((text) => text.trim())
-    .map((text) => (isDhcpVip(text) ? text : vipValue('--vip', text)));
+    .map((text) => (isDhcpVip(text) ? text : (vipNameOf(text) ?? vipValue('--vip', text))));
   if (new Set(vips).size !== vips.length) throw new UsageError('--vip names an address twice');
   const advertise =
     options.advertise === undefined

@@ -12,6 +12,7 @@ import { type EditOptions, editSpec } from '../spec-change.ts';
 import { addVip, removeVip } from '../spec-edit.ts';
 import { vipTable } from '../status-text.ts';
 import { addressValue, interfaceValue, isDhcpVip, vipValue } from '../values.ts';
+import { resolveVipName, vipNameOf } from '../vip-name.ts';
 import { readLists } from './status.ts';
 
 interface AddOptions extends EditOptions, RoutingOptions {
@@ -22,7 +23,7 @@ export const registerVip: Register = (program, context, done) => {
   const vip = program.command('vip').description('manage virtual IPs (VIPs): add, remove, list');
 
   const add = withOutput(vip.command('add').description('add a VIP'))
-    .argument('<address>', 'an IP address, or dhcp[:CLIENT-ID]')
+    .argument('<address>', 'an IP address, a DNS name, or dhcp[:CLIENT-ID]')
     .option('--interface <name>', 'VIP interface (default: chosen by subnet)')
     .option('--dry-run', 'show what would change, and change nothing');
   withRoutingFlags(add).action(
@@ -30,9 +31,16 @@ export const registerVip: Register = (program, context, done) => {
       const link =
         options.interface === undefined ? null : interfaceValue('--interface', options.interface);
       const { announcement, peers } = routingRequest(options);
-      const { address, ...origin } = await obtainVip(context, given, link);
-      const edit = addVip(address, link, { ...announcement, ...origin });
-      await editSpec(context, options, (spec) => withPeers(edit(spec), peers));
+      const vips = await obtainVips(context, given, link);
+      const edits = vips.map(({ address, ...origin }) =>
+        addVip(address, link, { ...announcement, ...origin }),
+      );
+      await editSpec(context, options, (spec) =>
+        withPeers(
+          edits.reduce((edited, edit) => edit(edited), spec),
+          peers,
+        ),
+      );
       return 0;
     }),
   );
@@ -57,14 +65,17 @@ export const registerVip: Register = (program, context, done) => {
   );
 };
 
-async function obtainVip(
+async function obtainVips(
   { clock, terminal }: Context,
   given: string,
   link: string | null,
-): Promise<Pick<VipSpec, 'address' | 'dhcp'>> {
-  if (!isDhcpVip(given)) return { address: vipValue('the VIP', given) };
+): Promise<Pick<VipSpec, 'address' | 'dhcp' | 'dnsName'>[]> {
+  const dnsName = vipNameOf(given);
+  if (dnsName !== null)
+    return (await resolveVipName(dnsName)).map((address) => ({ address, dnsName }));
+  if (!isDhcpVip(given)) return [{ address: vipValue('the VIP', given) }];
   const { requestOffer } = await import('../prepare/dhcp.ts');
   const say = (line: string): void => terminal.err(`${line}\n`);
   const { address, dhcp } = await requestOffer(given, link, { clock, say });
-  return { address, dhcp };
+  return [{ address, dhcp }];
 }

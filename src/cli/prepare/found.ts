@@ -36,6 +36,7 @@ import type { Link, VipPlacement } from '../../vip/ports.ts';
 import { type UnmanagedVip, unmanagedCure, unmanagedOf } from '../../vip/unmanaged.ts';
 import { type RoutingRequest, withPeers } from '../routing-flags.ts';
 import { isDhcpVip } from '../values.ts';
+import { resolveVipName, vipNameOf } from '../vip-name.ts';
 import { requestOffer, type VipOffer } from './dhcp.ts';
 import { freeListenHost, hostLinks, ownAddress, readyLink, vipUse } from './host.ts';
 import { beginNode, finishNode, type Origin } from './node-dir.ts';
@@ -44,7 +45,7 @@ import { findRival } from './rivals.ts';
 export interface FoundRequest {
   readonly clusterName: string;
   readonly name: string;
-  /** Addresses, or `dhcp[:CLIENT-ID]`. */
+  /** Addresses, DNS names, or `dhcp[:CLIENT-ID]`. */
   readonly vips: readonly string[];
   readonly vipPort: number;
   readonly backendPort: number;
@@ -205,14 +206,18 @@ export function originOf(request: FoundRequest): Origin {
   };
 }
 
-type ObtainedVip = Pick<VipOffer, 'address'> & Partial<VipOffer>;
+type ObtainedVip = Pick<VipOffer, 'address'> & Partial<VipOffer> & { readonly dnsName?: string };
 
 async function obtainVips(request: FoundRequest, world: World): Promise<ObtainedVip[]> {
   const vips: ObtainedVip[] = [];
   for (const text of request.vips) {
-    vips.push(
-      isDhcpVip(text) ? await requestOffer(text, request.interface, world) : { address: text },
-    );
+    if (isDhcpVip(text)) vips.push(await requestOffer(text, request.interface, world));
+    else if (vipNameOf(text) === null) vips.push({ address: text });
+    else {
+      const addresses = await resolveVipName(text);
+      world.say(`${text} resolves to ${addresses.join(' and ')}`);
+      vips.push(...addresses.map((address) => ({ address, dnsName: text })));
+    }
   }
   const twice = vips.find((vip, at) => vips.findIndex((it) => it.address === vip.address) !== at);
   if (twice === undefined) return vips;

@@ -109,6 +109,7 @@ export function specToProto(spec: Spec): pb.Spec {
       interface: vip.interface ?? '',
       announcement: announcementToProto(vip),
       onConflict: conflictPolicies[vip.onConflict],
+      dnsName: vip.dnsName ?? '',
       dhcpClientId: vip.dhcp?.clientId ?? '',
     })),
     frontends: frontendCache.encode(spec.frontends),
@@ -168,6 +169,7 @@ export function specFromProto(spec: pb.Spec): Spec {
         vip.onConflict === pb.OnConflict.UNSPECIFIED
           ? 'defend'
           : wordOf(conflictPolicies, vip.onConflict, 'conflict policy'),
+      ...(vip.dnsName !== '' && { dnsName: vip.dnsName }),
       ...(vip.dhcpClientId !== '' && { dhcp: { clientId: vip.dhcpClientId } }),
     })),
     frontends: frontendCache.decode(spec.frontends),

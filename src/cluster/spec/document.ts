@@ -52,6 +52,7 @@ export function specBody(spec: Spec): Readonly<Record<string, unknown>> {
       address: vip.address,
       ...(vip.interface === null ? {} : { interface: vip.interface }),
       onConflict: vip.onConflict,
+      ...(vip.dnsName && { dnsName: vip.dnsName }),
       ...(vip.dhcp && { dhcp: vip.dhcp }),
       ...announcementOf(vip),
     })),

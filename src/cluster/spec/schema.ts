@@ -64,6 +64,7 @@ export const vipSchema = z.strictObject({
   interface: selector.optional(),
   onConflict: z.enum(['defend', 'yield']).default('defend'),
   dhcp: z.strictObject({ clientId }).exactOptional(),
+  dnsName: z.string().refine(isHostName, { error: 'must be a DNS name' }).exactOptional(),
   ...announcementFields,
 });
 

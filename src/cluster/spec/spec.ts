@@ -17,6 +17,8 @@ export interface VipSpec extends Announcement {
   readonly onConflict: 'defend' | 'yield';
   /** The address is leased from a DHCP server, and is held only while that lease lasts. */
   readonly dhcp?: { readonly clientId: string };
+  /** The name that `address` was resolved from. A different answer is only reported. */
+  readonly dnsName?: string;
 }
 
 export interface StaticBackend {

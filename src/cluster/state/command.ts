@@ -116,6 +116,7 @@ export function commandFormat(command: Command): number {
   if (command.type === 'set-spec' && command.spec.pools !== undefined) return 7;
   if (command.type === 'set-kubernetes' || command.type === 'set-lan') return 7;
   if (command.type === 'set-spec' && command.spec.vips.some(({ dhcp }) => dhcp)) return 7;
+  if (command.type === 'set-spec' && command.spec.vips.some(({ dnsName }) => dnsName)) return 7;
   // Older versions have fixed-size kernel tables and filters for VIPs.
   if (command.type === 'set-spec' && command.spec.vips.length > 32) return 7;
   if (command.type === 'rotate-ca' || command.type === 'confirm-ca') return 7;

@@ -91,6 +91,8 @@ export interface MemberStatus {
 
 export interface VipStatus extends Announcement {
   readonly address: string;
+  /** Absent unless the spec has one. */
+  readonly dnsName?: string;
   readonly interface: string | null;
   /** Which source decided the interface: `config`, `spec`, `subnet` or `uplink`. */
   readonly interfaceFrom: string | null;

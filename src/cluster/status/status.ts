@@ -168,6 +168,7 @@ function vipStatuses(facts: StatusFacts): VipStatus[] {
     const heldHere = here?.heldHere ?? false;
     return {
       address,
+      ...(vip.dnsName && { dnsName: vip.dnsName }),
       ...announcementOf(vip),
       interface: here?.interface ?? specified,
       interfaceFrom: here?.interfaceFrom ?? (specified === null ? null : 'spec'),

@@ -91,7 +91,8 @@ function firstServerAdvice({ view, local }: StatusFacts): string[] {
   const frontend = view.state.spec.frontends.find(isKubernetesApi);
   if (local.awaitsFirstServer !== true || frontend === undefined) return [];
   const { vip, port } = frontend;
-  const endpoint = `${vip.includes(':') ? `[${vip}]` : vip}:${port}`;
+  const name = view.state.spec.vips.find(({ address }) => address === vip)?.dnsName;
+  const endpoint = `${name ?? (vip.includes(':') ? `[${vip}]` : vip)}:${port}`;
   return [
     'waiting for the first API server: ' +
       `\`kubeadm init --control-plane-endpoint ${endpoint} --upload-certs\``,

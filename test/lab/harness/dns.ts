@@ -16,7 +16,7 @@ exec "$@"
 export class DnsServer {
   readonly #host: Host;
   readonly #zoneFile: string;
-  readonly #records = new Map<string, string>();
+  readonly #records = new Map<string, readonly string[]>();
   readonly #child: Child;
 
   private constructor(host: Host) {
@@ -45,9 +45,9 @@ export class DnsServer {
     host.agentWrapper = ['sh', '-ec', bindFiles, 'sh', host.directory, ...host.agentWrapper];
   }
 
-  set(name: string, address: string): void {
-    this.#records.set(name, address);
-    const lines = [...this.#records].map(([each, ip]) => `${ip} ${each}\n`);
+  set(name: string, ...addresses: readonly string[]): void {
+    this.#records.set(name, addresses);
+    const lines = [...this.#records].flatMap(([each, ips]) => ips.map((ip) => `${ip} ${each}\n`));
     writeFileSync(this.#zoneFile, lines.join(''));
     this.#child.signal('SIGHUP');
   }
