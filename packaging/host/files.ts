@@ -3,9 +3,9 @@
  * They come along in `usr/`; a package of the host's own kind has put them there itself.
  */
 import { existsSync } from 'node:fs';
-import { copyFile, mkdir, readdir, rename, rm } from 'node:fs/promises';
-import { dirname, join, relative } from 'node:path';
-import { destination } from './places.ts';
+import { copyFile, mkdir, readdir, readFile, rename, rm, writeFile } from 'node:fs/promises';
+import { basename, dirname, join, relative } from 'node:path';
+import { destination, prefix, units } from './places.ts';
 
 /** Nobody else's. */
 const documents = 'usr/share/doc/holdfast';
@@ -21,21 +21,32 @@ async function carried(home: string): Promise<readonly string[]> {
     .sort();
 }
 
+const isUnit = (path: string): boolean => path.endsWith('.service');
+
+function targetOf(path: string): string {
+  if (isUnit(path)) return join(units, basename(path));
+  return join(destination, prefix, relative('usr', path));
+}
+
 export async function placeFiles(home: string): Promise<void> {
   for (const path of await carried(home)) {
-    const target = join(destination, path);
+    const target = targetOf(path);
     await mkdir(dirname(target), { recursive: true });
-    await copyFile(join(home, path), `${target}.new`);
+    if (isUnit(path)) {
+      const text = await readFile(join(home, path), 'utf8');
+      const command = join(prefix, 'bin/holdfast');
+      await writeFile(`${target}.new`, text.replaceAll('/usr/bin/holdfast', command));
+    } else {
+      await copyFile(join(home, path), `${target}.new`);
+    }
     await rename(`${target}.new`, target);
   }
 }
 
 /** Returns what was there. */
 export async function removeFiles(home: string): Promise<readonly string[]> {
-  const found = (await carried(home))
-    .map((path) => join(destination, path))
-    .filter((path) => existsSync(path));
+  const found = (await carried(home)).map(targetOf).filter((path) => existsSync(path));
   for (const path of found) await rm(path);
-  await rm(join(destination, documents), { recursive: true, force: true });
+  await rm(targetOf(documents), { recursive: true, force: true });
   return found;
 }

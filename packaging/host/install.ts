@@ -2,15 +2,13 @@
  * Installs the program that this file belongs to: from an unpacked archive, or from where a package
  * of the host's own kind has put it. The latter is replaced file by file by an upgrade, so nobody
  * runs it there.
- *
- *   install             says what to restart
- *   install --restart   restarts a running agent, once the address has been handed over
  */
-import { copyFile, link, mkdir, readdir, rm } from 'node:fs/promises';
-import { join, relative } from 'node:path';
+import { access, constants, copyFile, link, mkdir, readdir, rm } from 'node:fs/promises';
+import { dirname, join, relative } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { placeFiles } from './files.ts';
-import { destination, library, unit } from './places.ts';
+import { options } from './options.ts';
+import { command, destination, isThere, library, unit, units } from './places.ts';
 import { restartAgent } from './restart.ts';
 import { advice, fresh, removeFormer, settle } from './settle.ts';
 
@@ -34,16 +32,30 @@ async function copyTree(from: string, to: string): Promise<void> {
   }
 }
 
+async function requireWritable(path: string, hint: string): Promise<void> {
+  if (!isThere(path)) return requireWritable(dirname(path), hint);
+  await access(path, constants.W_OK).catch(({ code }: NodeJS.ErrnoException) => {
+    const why = code === 'EROFS' ? 'is read-only' : `is not writable (${code})`;
+    console.error(`install: ${path} ${why}, so nothing was installed: ${hint}`);
+    process.exit(1);
+  });
+}
+
 if (process.getuid?.() !== 0 && destination === '/') {
   console.error('install: this needs root: run it with sudo');
   process.exit(1);
 }
+await requireWritable(library, 'choose another directory, for example `--prefix /opt`');
+await requireWritable(units, 'run Holdfast as a static pod instead (`holdfast manifest pod`)');
 process.umask(0o022);
 await copyTree(home, fresh);
 await placeFiles(fresh);
 const version = await settle();
 if (!isPackaged) console.log(`installed ${version} and ${unit}`);
-const restarts = process.argv.includes('--restart');
-if (restarts && !restartAgent()) process.exitCode = 1;
+const isOnPath = (process.env.PATH ?? '').split(':').includes(dirname(command));
+if (options.prefix !== null && destination === '/' && !isOnPath) {
+  console.log(`add ${dirname(command)} to PATH, or run ${command}`);
+}
+if (options.restart && !restartAgent()) process.exitCode = 1;
 const isUsed = await removeFormer(version);
-if (!restarts && destination === '/' && isUsed) console.log(advice);
+if (!options.restart && destination === '/' && isUsed) console.log(advice);

@@ -4,14 +4,20 @@
  */
 import { existsSync, lstatSync, readdirSync, readlinkSync, realpathSync } from 'node:fs';
 import { join } from 'node:path';
+import { options } from './options.ts';
+import { defaultPrefix, installedPrefix, localUnits } from './prefix.ts';
 
 export const destination = process.env.DESTDIR || '/';
-export const library = join(destination, 'usr/lib/holdfast');
+export const prefix = options.prefix ?? installedPrefix(destination, import.meta.filename);
+export const library = join(destination, prefix, 'lib/holdfast');
 export const versions = join(library, 'versions');
 /** Whoever starts Holdfast goes by this link, and then stays in the directory that it led to. */
 export const current = join(library, 'current');
-export const command = join(destination, 'usr/bin/holdfast');
-export const units = join(destination, 'usr/lib/systemd/system');
+export const command = join(destination, prefix, 'bin/holdfast');
+export const units = join(
+  destination,
+  prefix === defaultPrefix ? 'usr/lib/systemd/system' : localUnits,
+);
 export const unit = join(units, 'holdfast.service');
 
 /** Before there were versions, one stood in these. */

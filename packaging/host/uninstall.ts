@@ -2,13 +2,12 @@
  * Takes Holdfast off a host, which is then what it was before: the unit, what is left in the
  * kernel, the host's own settings, the files. Where there is a node, nothing is done, so that no
  * data is lost. `DESTDIR` is that of the installation: there, only files are removed.
- *
- *   uninstall --keep-data   goes on where there is a node, and leaves its data (for packages)
  */
 import { spawnSync } from 'node:child_process';
 import { rmdirSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { removeFiles } from './files.ts';
+import { options } from './options.ts';
 import { command, current, destination, installed, isThere, library, units } from './places.ts';
 import { hasSystemd } from './restart.ts';
 
@@ -18,7 +17,7 @@ const worker = join(destination, 'etc/holdfast/local.json');
 const data = ['var/lib/holdfast/raft', 'var/lib/holdfast/pki', 'etc/holdfast/agent.yaml'].map(
   (path) => join(destination, path),
 );
-const keepsData = process.argv.includes('--keep-data');
+const keepsData = options.keepData;
 const isHost = destination === '/';
 
 function fail(message: string): never {

@@ -1,5 +1,5 @@
 /** Hosts of the lab that run a fresh Debian 12 with its own systemd, and packages to put there. */
-import { existsSync } from 'node:fs';
+import { existsSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { root } from '../../packaging/bundle.ts';
 import { deb, rpm, tarball } from '../../packaging/packages/formats.ts';
@@ -18,6 +18,8 @@ export const packages = join(root, '.cache/hosts/packages');
 
 /** Packs what is built now. Tests of one run share it, so the run begins with this. */
 export async function makePackages(target = packages): Promise<void> {
+  // Packages of an earlier version would also match the tests' wildcards.
+  rmSync(target, { recursive: true, force: true });
   await pack({ architecture, formats: [deb, rpm, tarball], target, quick: true });
 }
 

@@ -5,6 +5,8 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { test } from 'node:test';
 import { root } from '../../packaging/bundle.ts';
+import type { Booted } from '../lab/harness/booted.ts';
+import { until } from '../lab/harness/clock.ts';
 import { Cluster } from '../lab/harness/cluster.ts';
 import { createLab } from '../lab/harness/lab.ts';
 import { must } from '../lab/harness/shell.ts';
@@ -33,6 +35,44 @@ test('the archive does it on hosts without apt', async () => {
   await third?.sh('systemctl disable --now holdfast && holdfast reset --yes');
   await third?.sh('/usr/lib/holdfast/current/uninstall');
   assert.equal(await third?.sh('find / -xdev -path /proc -prune -o -name "*holdfast*" -print'), '');
+});
+
+test('--prefix installs, upgrades and uninstalls with a read-only /usr', async () => {
+  await using lab = await createLab({ hosts: 1 });
+  const [host] = (await bootAll(lab)) as [Booted];
+  const leftovers = 'find /usr /opt /etc /var -name "*holdfast*"';
+  await host.sh('mount --bind /usr /usr && mount -o remount,bind,ro /usr');
+  await host.sh(`tar -xzf ${packages}/holdfast-*.tar.gz -C /root --strip-components=1`);
+  for (const [args, code, message] of [
+    [[], 1, /^install: \/usr\/lib is read-only.*--prefix \/opt/],
+    [['--prefix', 'opt'], 2, /not an absolute path/],
+    [['--prefix', '/opt/my tools'], 2, /has characters other than/],
+    [['--prefix', '/home/admin'], 2, /hidden by the service's sandbox/],
+    [['--prefix', '/var/'], 2, /data directory/],
+    [['--prefx', '/opt'], 2, /Unknown option '--prefx'/],
+  ] as const) {
+    const outcome = await host.exec(['/root/install', ...args]);
+    assert.match(outcome.stderr, message);
+    assert.equal(outcome.code, code);
+  }
+  assert.equal(await host.sh(leftovers), '');
+
+  const holdfast = '/opt/vip/bin/holdfast';
+  assert.match(await host.sh('/root/install --prefix /opt/vip/'), /add \/opt\/vip\/bin to PATH/);
+  await host.sh(`${holdfast} init --vip ${lab.vip} && systemctl enable --now holdfast`);
+  await host.sh(`${holdfast} unit | cmp - /etc/systemd/system/holdfast.service`);
+  await host.sh(`${holdfast} unit --local | cmp - /etc/systemd/system/holdfast-local.service`);
+
+  // An upgrade finds the prefix by itself.
+  assert.match(await host.sh('/root/install'), /^installed \/opt\/vip\/lib\/holdfast\//);
+  await host.sh('systemctl daemon-reload && systemctl restart holdfast');
+  await until(async () => (await lab.client.exec(['ping', '-c1', '-W1', lab.vip])).code === 0, {
+    what: 'the VIP to answer',
+  });
+
+  await host.sh(`systemctl disable --now holdfast && ${holdfast} reset --yes`);
+  await host.sh('/opt/vip/lib/holdfast/current/uninstall');
+  assert.equal(await host.sh(leftovers), '');
 });
 
 /** A repository of what stands here, committed or not. */

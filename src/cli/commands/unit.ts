@@ -6,8 +6,8 @@ import type { Register } from '../context.ts';
 
 /** Where a package puts the command. */
 const usual = '/usr/bin/holdfast';
-/** A package's versions come and go here; the usual command leads to the present one. */
-const packaged = '/usr/lib/holdfast/';
+/** Upgrades replace these directories; PREFIX/bin/holdfast always links to the current one. */
+const versioned = /\/lib\/holdfast\/(?:package|versions\/[^/]+)$/;
 /** The unit's sandbox hides them (ProtectHome). */
 const hidden = /^\/(?:home|root|run\/user)\//;
 
@@ -29,7 +29,7 @@ export const registerUnit: Register = (program, { terminal }, done) => {
         }
         const name = options.local === true ? 'holdfast-local.service' : 'holdfast.service';
         const unit = readFileSync(join(home, 'systemd', name), 'utf8');
-        const program = home.startsWith(packaged) ? usual : join(home, 'bin/holdfast');
+        const program = join(home.replace(versioned, ''), 'bin/holdfast');
         terminal.out(unit.replaceAll(usual, program));
         return 0;
       }),
