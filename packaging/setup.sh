@@ -116,7 +116,7 @@ debian_host() {
 
 for_unit_tests='openssl=openssl'
 for_the_lab='ip=iproute2 ping=iputils-ping nft=nftables arping=iputils-arping keepalived=keepalived
-tcpdump=tcpdump systemd-analyze=systemd strace=strace mkfs.ext4=e2fsprogs iptables-restore=iptables faketime=faketime
+curl=curl jq=jq tcpdump=tcpdump systemd-analyze=systemd strace=strace mkfs.ext4=e2fsprogs iptables-restore=iptables faketime=faketime
 vtysh=frr bird=bird2 prometheus=prometheus dnsmasq=dnsmasq-base miniupnpd=miniupnpd-nftables haproxy=haproxy'
 
 for_bpf='clang-14=clang-14'
