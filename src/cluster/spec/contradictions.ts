@@ -81,8 +81,8 @@ function tooFastForVips({ timing, vips }: SoundParts): string[] {
   const neededMs = autoSteps[step].promiseMs;
   if (promiseMs >= neededMs) return [];
   return [
-    `spec.timing: ${vips.length} VIPs need a promise of at least ${neededMs}ms (is ${promiseMs}ms); ` +
-      'apply `timing: auto` first, then add them',
+    `spec.timing: ${vips.length} VIPs need a promise of at least ${neededMs}ms ` +
+      `(is ${promiseMs}ms); apply \`timing: auto\` first, then add them`,
   ];
 }
 
