@@ -7,7 +7,7 @@ node := node_modules/.bin/node
 
 .PHONY: help docs ok test test-packages test-vm sim mutants conformance unit-file lab soak campaign demo pictures build install uninstall \
   bench bench-failover bench-idle bench-stability bench-proposals bench-lb bench-relay bench-ipvs bench-storage cleanup setup \
-  packages image tools root kubernetes test-all test-kubernetes demo-kubernetes bench-kubernetes bench-services
+  packages image tools root kubernetes test-all test-kubernetes demo-kubernetes bench-kubernetes bench-services bench-bgp
 
 help:
 	@echo 'make demo              kill the leader of three hosts and show what a client sees (root)'
@@ -39,6 +39,7 @@ help:
 	@echo 'make bench-relay       connections lost in faults, compared with keepalived and HAProxy; STREAMS=1000 RATE=500 (root)'
 	@echo 'make bench-kubernetes  faults on a kubeadm cluster, compared with keepalived and HAProxy (root)'
 	@echo 'make bench-services    allocation, failover and idle cost of Service VIPs; SERVICES=100,1000 (root)'
+	@echo 'make bench-bgp         failover and announcement time behind FRR and BIRD; RUNS=5 (root)'
 	@echo 'make bench-ipvs        IPVS compared with HAProxy, in QEMU; ROUNDS=10 (root)'
 	@echo 'make bench-storage     disk usage after many writes; WRITES=1000000'
 	@echo 'make cleanup           remove what an interrupted lab left behind (root)'
@@ -168,6 +169,9 @@ bench-kubernetes: kubernetes build
 
 bench-services: kubernetes build
 	@$(node) bench/services.ts
+
+bench-bgp: tools build
+	@RUNS=$(or $(RUNS),5) $(node) bench/bgp.ts
 
 bench-ipvs: root
 	@packaging/setup.sh balancers

@@ -27,7 +27,8 @@ export const extendedOnly: readonly string[] = [
 ];
 
 /** Slow files start first, so that none of them runs alone at the end. */
-const slowestFirst = `relay migration ansible campaign membership-recover lb-health forwarder-proxy
+const slowestFirst = `frr bird
+  relay migration ansible campaign membership-recover lb-health forwarder-proxy
   failover forwarder-nftables recipes forwarder-proxy-nft restart workers readme elsewhere
   forwarder-http lb-places lb-user upgrade power contents witness`.split(/\s+/);
 
