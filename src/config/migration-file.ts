@@ -9,6 +9,16 @@ import { errorCode, OperatingError } from '../base/errors.ts';
 import type { Election } from '../migration/speaker.ts';
 import { migrationNote, type Paths } from './paths.ts';
 
+export interface KubernetesRecord {
+  readonly kubeconfig: string;
+  /** API paths of the old tool's DaemonSets and Deployments. */
+  readonly workloads: readonly string[];
+  readonly pools: readonly string[];
+  readonly isRouted: boolean;
+  /** Holdfast was connected to Kubernetes before the migration. */
+  readonly wasConnected: boolean;
+}
+
 export interface MigrationRecord {
   readonly version: 1;
   /** Whether the old tool was stopped here. */
@@ -20,7 +30,11 @@ export interface MigrationRecord {
     readonly namespace: string;
     readonly name: string;
     readonly kubeconfig: string;
+    /** Of this host's kube-vip. */
+    readonly identity?: string | undefined;
   } | null;
+  /** For kube-vip and MetalLB. */
+  readonly kubernetes?: KubernetesRecord | undefined;
   /** Frontends that only HAProxy can serve. */
   readonly left: readonly string[];
   readonly leftWithNginx?: readonly string[] | undefined;
@@ -51,7 +65,23 @@ const recordSchema = z.object({
       addresses: z.array(z.string()),
     }),
   ),
-  lease: z.object({ namespace: z.string(), name: z.string(), kubeconfig: z.string() }).nullable(),
+  lease: z
+    .object({
+      namespace: z.string(),
+      name: z.string(),
+      kubeconfig: z.string(),
+      identity: z.string().optional(),
+    })
+    .nullable(),
+  kubernetes: z
+    .object({
+      kubeconfig: z.string(),
+      workloads: z.array(z.string()),
+      pools: z.array(z.string()),
+      isRouted: z.boolean(),
+      wasConnected: z.boolean(),
+    })
+    .optional(),
   left: z.array(z.string()),
   leftWithNginx: z.array(z.string()).optional(),
   files: z.object({ keepalived: path, haproxy: path, nginx: path.optional(), kubeVip: path }),

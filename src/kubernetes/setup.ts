@@ -51,26 +51,35 @@ async function withKubeconfig<T>(
 }
 
 /** @throws OperatingError `bad-kubeconfig`, which quotes nothing from the file */
+export async function readKubeconfig(file: string): Promise<unknown> {
+  const parsed = await readYamlFile(file).catch((error: unknown) => {
+    throw unusable(file, describeError(error));
+  });
+  if (parsed.ok) return parsed.value;
+  const { line = null, text = '', isLimit } = parsed.mistakes[0] ?? {};
+  throw unusable(
+    file,
+    mistakeText({ line, text: isLimit || line === null ? text : 'it is malformed' }),
+  );
+}
+
+function unusable(file: string, why: string): OperatingError {
+  return new OperatingError({
+    code: 'bad-kubeconfig',
+    message: `cannot use the kubeconfig ${file}: ${why}`,
+    hint: 'pass an administrator kubeconfig with --kubeconfig, such as /etc/kubernetes/admin.conf',
+  });
+}
+
 export async function loadKubeconfig(
   file: string,
 ): Promise<{ readonly config: KubeConfig; readonly target: Target }> {
-  const invalid = (why: string): OperatingError =>
-    new OperatingError({
-      code: 'bad-kubeconfig',
-      message: `cannot use the kubeconfig ${file}: ${why}`,
-      hint: 'pass an administrator kubeconfig, such as /etc/kubernetes/admin.conf',
-    });
-  const parsed = await readYamlFile(file).catch((error: unknown) => {
-    throw invalid(describeError(error));
-  });
-  if (!parsed.ok) {
-    const { line = null, text = '', isLimit } = parsed.mistakes[0] ?? {};
-    throw invalid(mistakeText({ line, text: isLimit || line === null ? text : 'it is malformed' }));
-  }
+  const invalid = (why: string): OperatingError => unusable(file, why);
+  const document = await readKubeconfig(file);
   const config = new KubeConfig();
   let caCertificate: string;
   try {
-    config.loadFromString(JSON.stringify(parsed.value));
+    config.loadFromString(JSON.stringify(document));
     config.makePathsAbsolute(dirname(file));
     const { caFile, caData } = config.getCurrentCluster() ?? {};
     caCertificate = bufferFromFileOrString(caFile, caData)?.toString() ?? '';

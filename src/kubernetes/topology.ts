@@ -95,6 +95,10 @@ export class Topology {
     }
   }
 
+  nodeOf(memberName: string): string | undefined {
+    return [...this.#memberByNode].find(([, { name }]) => name === memberName)?.[0];
+  }
+
   /** Like kube-proxy, falls back to terminating endpoints while none is ready. */
   membersWithEndpoint(service: string, address: string): readonly string[] {
     const type = `IPv${ipFamily(address)}`;

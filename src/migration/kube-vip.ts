@@ -1,119 +1,243 @@
-/**
- * What a kube-vip holds: from the manifest of its pod or DaemonSet, whose environment says it all,
- * or from the `config.yaml` of the old one that had Raft. Takes what YAML made of the text.
- */
+/** Translates kube-vip's Pod, DaemonSet, Helm values or legacy `config.yaml`. Pure. */
 import { canonicalIp } from '../base/ip.ts';
-import type { OldFrontend, OldServer } from './haproxy.ts';
-import { type Place, type Remark, refused, wholeNumber } from './source.ts';
+import type { Announcement } from '../cluster/spec/routing.ts';
+import type { VipSpec } from '../cluster/spec/spec.ts';
+import type { OldFrontend } from './haproxy.ts';
+import { type LegacyConfig, readLegacyConfig } from './kubernetes/kube-vip-legacy.ts';
+import { type PoolDefaults, poolsOf } from './kubernetes/kube-vip-pools.ts';
+import { type Mode, modeOf } from './kubernetes/kube-vip-routing.ts';
+import {
+  defaultClass,
+  dutiesOf,
+  kubeVipContainer,
+  Settings,
+} from './kubernetes/kube-vip-settings.ts';
+import {
+  containersOf,
+  Field,
+  integerOf,
+  kindOf,
+  namespaceOf,
+  objectName,
+  objectsOf,
+  podSpecOf,
+  type Setting,
+} from './kubernetes/manifest.ts';
+import type { KubernetesTool, OldServices } from './kubernetes/services.ts';
+import { blocker, note, type Remark, refused } from './source.ts';
 
-export interface KubeVip {
-  readonly address: string;
-  readonly interface: string | null;
-  readonly port: number;
-  /** By which its pods elect who holds the address; null for the old one, which had Raft. */
-  readonly lease: { readonly namespace: string; readonly name: string } | null;
-  readonly frontends: readonly OldFrontend[];
-  readonly remarks: readonly Remark[];
+export interface LeaseName {
+  readonly namespace: string;
+  readonly name: string;
 }
 
-type Fields = Readonly<Record<string, unknown>>;
+export interface KubeVip extends KubernetesTool {
+  /** The first VIP; empty if it serves only Services. */
+  readonly address: string;
+  readonly vips: readonly VipSpec[];
+  /** Set instead of `vips` if the VIP is a DNS name, which the caller resolves. */
+  readonly named?: {
+    readonly name: Setting;
+    readonly dnsMode: string;
+    readonly vip: Omit<VipSpec, 'address'>;
+  };
+  readonly interface: string | null;
+  /** Of the API servers. */
+  readonly port: number;
+  /** The VIP's ports that lead to the API servers. */
+  readonly apiPorts: readonly number[];
+  /** Elects the holder of the VIP; null if there is no such election. */
+  readonly lease: LeaseName | null;
+  readonly frontends: readonly OldFrontend[];
+  readonly services: (OldServices & { readonly defaults: PoolDefaults }) | null;
+  /** Absent for the legacy `config.yaml`. */
+  readonly installation?: Installation;
+}
+
+export interface Installation {
+  /** The Pod, the DaemonSet, or the Helm values. */
+  readonly object: Field;
+  readonly settings: Settings;
+  readonly isStaticPod: boolean;
+  readonly duties: readonly string[];
+}
 
 export function parseKubeVip(document: unknown, file: string): KubeVip {
-  const place = { file, line: 1 };
-  const fields = fieldsOf(document);
-  if (fields.localPeer !== undefined || fields.vip !== undefined) return oldOne(fields, place);
-  const container = containersOf(fields).find((each) => environmentOf(each).size > 0);
-  if (container === undefined) {
-    throw refused(place, 'it is neither a manifest of kube-vip nor its config.yaml');
-  }
-  return fromEnvironment(environmentOf(container), place);
+  return readKubeVip([new Field(document, file)], file);
 }
 
-function fromEnvironment(variables: ReadonlyMap<string, string>, place: Place): KubeVip {
-  const text = variables.get('address') || variables.get('vip_address');
-  const address = canonicalIp((text ?? '').split('/')[0] ?? '');
-  if (address === null) {
-    throw refused(place, 'the variable address of kube-vip holds no IP address');
-  }
-  const isOn = (name: string): boolean => /^(?:true|1|t)$/i.test(variables.get(name) ?? '');
-  const left: readonly (readonly [name: string, why: string])[] = [
-    ['svc_enable', 'addresses of services: leave them to kube-vip, or give them to MetalLB'],
-    ['bgp_enable', 'addresses by BGP: a VIP is announced on its own network only'],
-    ['vip_ddns', 'an address from DHCP: a VIP has a fixed one'],
-    ['enable_node_labeling', 'labels of nodes: ask `holdfast status` who holds the address'],
-  ];
+/** `liveConfigMap` takes precedence over a `kubevip` ConfigMap among the documents. */
+export function readKubeVip(
+  documents: readonly Field[],
+  file: string,
+  liveConfigMap?: Field,
+): KubeVip {
+  const objects = objectsOf(documents);
+  const legacy = objects.find((each) => each.at('localPeer').isSet || each.at('vip').isSet);
+  if (legacy !== undefined) return ofLegacy(readLegacyConfig(legacy));
+  const installation = installationIn(objects, file);
+  const { object, settings, isStaticPod } = installation;
+  const remarks = containersOf(object)
+    .filter(({ value }) => value !== kubeVipContainer(object)?.value)
+    .map((each) => blocker(each, `container ${each.at('name').text}`, 'it stops with kube-vip'));
+  const mode = modeOf(settings, remarks);
+  const named = settings.get('vip_interface').text;
+  const link = (mode.announce === undefined && named) || null;
+  const isElected = mode.announce === undefined || settings.isOn('vip_leaderelection');
+  // Each host has its own static pod manifest, which may name another interface.
+  const vip = {
+    interface: isStaticPod ? null : link,
+    onConflict: 'defend',
+    ...announced(mode, isElected),
+  } as const;
+  const addresses = addressesOf(settings, vip, remarks);
+  const port = integerOf(settings.get('port'), 65_535, 6443);
+  const lbPort = settings.isOn('lb_enable')
+    ? integerOf(settings.get('lb_port'), 65_535, 6443)
+    : port;
+  const configMap =
+    liveConfigMap ??
+    objects.find((each) => kindOf(each) === 'ConfigMap' && objectName(each) === 'kubevip');
   return {
-    address,
-    interface: variables.get('vip_interface') || null,
-    port: wholeNumber(variables.get('port'), 1, 65_535) ?? 6443,
-    lease: {
-      namespace: variables.get('cp_namespace') || 'kube-system',
-      name: variables.get('vip_leasename') || 'plndr-cp-lock',
-    },
+    ...addresses,
+    address: addresses.vips[0]?.address ?? '',
+    interface: link,
+    port,
+    apiPorts: [...new Set([port, lbPort])],
+    lease: settings.isOn('cp_enable') && isElected ? leaseOf(settings, object) : null,
     frontends: [],
-    remarks: left.filter(([name]) => isOn(name)).map(([what, why]) => ({ ...place, what, why })),
+    routing: mode.routing,
+    services: settings.isOn('svc_enable') ? servicesOf(settings, mode, configMap, remarks) : null,
+    installation,
+    remarks: [...remarks, ...settings.leftOver()],
   };
 }
 
-/** kube-vip up to 0.3: a file for each host, and balancers in it. */
-function oldOne(fields: Fields, place: Place): KubeVip {
-  const address = canonicalIp(String(fields.address || fields.vip));
-  if (address === null) throw refused(place, 'vip holds no IP address');
-  const remarks: Remark[] = [];
-  const frontends = listOf(fields.loadBalancers).flatMap((each, index): OldFrontend[] => {
-    const balancer = fieldsOf(each);
-    const name = typeof balancer.name === 'string' ? balancer.name : `balancer-${index + 1}`;
-    const port = wholeNumber(String(balancer.port), 1, 65_535);
-    const servers = listOf(balancer.backends).flatMap((one) => oldServer(fieldsOf(one), place));
-    if (String(balancer.type).toLowerCase() !== 'tcp' || port === null || servers.length === 0) {
-      const why = 'only balancers of TCP with servers that have addresses are taken over';
-      remarks.push({ ...place, what: name, why });
-      return [];
-    }
-    const check = { type: 'tcp', path: null, status: null } as const;
-    const times = { intervalMs: 1_000, rise: 2, fall: 2 };
+/** The namespace comes from `namespace/name`, then the service account, then `cp_namespace`. */
+export function leaseOf(settings: Settings, object: Field): LeaseName {
+  const setting = settings.get('vip_leasename');
+  const [first = '', second] = (setting.text || 'plndr-cp-lock').split('/');
+  // A static pod has no service account.
+  const hasAccount =
+    kindOf(object) !== 'Pod' &&
+    podSpecOf(object).at('automountServiceAccountToken').value !== false;
+  const namespace = (hasAccount && namespaceOf(object)) || configuredNamespace(settings);
+  const lease =
+    second === undefined ? { namespace, name: first } : { namespace: first, name: second };
+  if (Object.values(lease).every((part) => /^[a-z0-9][a-z0-9.-]{0,252}$/.test(part))) return lease;
+  throw refused(setting, 'the name or namespace of the Lease is not valid');
+}
+
+export function configuredNamespace(settings: Settings): string {
+  return settings.lookUp('cp_namespace').text || 'kube-system';
+}
+
+function ofLegacy(config: LegacyConfig): KubeVip {
+  const vips = [{ address: config.address, interface: null, onConflict: 'defend' } as const];
+  return {
+    ...config,
+    vips,
+    port: 6443,
+    apiPorts: [6443],
+    lease: null,
+    services: null,
+    routing: {},
+  };
+}
+
+function installationIn(objects: readonly Field[], file: string): Installation {
+  const [first, second] = objects.flatMap((object): Installation[] => {
+    const settings = settingsIn(object);
+    if (settings === null) return [];
     return [
-      {
-        ...place,
-        name,
-        address,
-        families: [],
-        port,
-        servers,
-        scheduler: 'round-robin',
-        check: { ...check, ...times },
-      },
+      { object, settings, isStaticPod: kindOf(object) === 'Pod', duties: dutiesOf(settings) },
     ];
   });
-  const link = typeof fields.interface === 'string' ? fields.interface : null;
-  return { address, interface: link, port: 6443, lease: null, frontends, remarks };
+  if (first === undefined) {
+    throw refused(
+      { file, line: 1 },
+      'it is neither a manifest of kube-vip, nor its Helm values, nor its config.yaml',
+      'give its static pod manifest, or the output of `kubectl get daemonset -A -o yaml`',
+    );
+  }
+  if (second === undefined) return first;
+  throw refused(
+    second.object,
+    'a second kube-vip begins here',
+    'migrate one at a time, each from its own file',
+  );
 }
 
-function oldServer(fields: Fields, place: Place): OldServer[] {
-  const address = canonicalIp(String(fields.address));
-  const port = wholeNumber(String(fields.port), 1, 65_535);
-  if (address === null || port === null) return [];
-  return [{ ...place, name: address, address, port, weight: 1, disabled: false }];
+function settingsIn(object: Field): Settings | null {
+  const container = kubeVipContainer(object);
+  if (container !== undefined) return Settings.ofContainer(container);
+  // Helm values stand alone, under the name of a subchart, or in a Flux HelmRelease.
+  const values = [object, object.at('kube-vip'), object.at('spec', 'values')].find(
+    (each) =>
+      each.at('config', 'address').isSet ||
+      each.at('env').entries.some(({ key }) => /^(?:vip|cp|svc|lb|bgp)_/.test(key)),
+  );
+  return values === undefined ? null : Settings.ofHelmValues(values);
 }
 
-/** Of a Pod, or of what makes pods. */
-function containersOf(document: Fields): readonly Fields[] {
-  const spec = fieldsOf(document.spec);
-  const inner = fieldsOf(fieldsOf(spec.template).spec);
-  return [...listOf(spec.containers), ...listOf(inner.containers)].map(fieldsOf);
+function addressesOf(
+  settings: Settings,
+  vip: Omit<VipSpec, 'address'>,
+  remarks: Remark[],
+): Pick<KubeVip, 'vips' | 'named'> {
+  const [current, former] = [settings.get('address'), settings.get('vip_address')];
+  const name = current.text === '' && former.text !== '' ? former : current;
+  if (!settings.isOn('cp_enable')) {
+    if (!settings.isOn('svc_enable'))
+      throw refused(
+        settings.get('cp_enable'),
+        'cp_enable and svc_enable are off, so kube-vip holds no address',
+      );
+    if (name.text !== '')
+      remarks.push(
+        note(name, name.key, 'unused: without cp_enable, kube-vip holds no control-plane VIP'),
+      );
+    return { vips: [] };
+  }
+  if (/^(?=.*[a-z])[a-z0-9][a-z0-9.-]{0,253}$/i.test(name.text))
+    return { vips: [], named: { name, vip, dnsMode: settings.get('dns_mode').text || 'first' } };
+  const addresses = name.text.split(',').map((text) => {
+    const address = canonicalIp(text.trim().split('/')[0] ?? '');
+    if (address === null)
+      throw refused(name, `the variable ${name.key} of kube-vip holds no IP address or DNS name`);
+    return address;
+  });
+  return { vips: [...new Set(addresses)].map((address) => ({ address, ...vip })) };
 }
 
-function environmentOf(container: Fields): ReadonlyMap<string, string> {
-  const named = listOf(container.env)
-    .map(fieldsOf)
-    .filter(({ name }) => typeof name === 'string');
-  return new Map(named.map(({ name, value }) => [String(name), String(value ?? '')]));
+function servicesOf(
+  settings: Settings,
+  mode: Mode,
+  configMap: Field | undefined,
+  remarks: Remark[],
+): KubeVip['services'] {
+  const link = settings.get('vip_servicesinterface').text || settings.get('vip_interface').text;
+  const defaults: PoolDefaults = {
+    interface: (mode.announce === undefined && link) || null,
+    ...announced(mode, settings.isOn('svc_election') || settings.isOn('vip_leaderelection')),
+    ...(settings.isOn('enable_upnp') && { upnp: true }),
+  };
+  const { file, line } = settings.get('svc_enable');
+  const legacy = 'lb_class_legacy_handling';
+  const isStrict = settings.get(legacy).text !== '' && !settings.isOn(legacy);
+  const why = 'Services move when the last kube-vip pod stops; new ones need an address in a pool';
+  remarks.push(note({ file, line }, 'svc_enable', why));
+  return {
+    file,
+    line,
+    defaults,
+    pools: configMap === undefined ? [] : poolsOf(configMap, defaults, remarks),
+    loadBalancerClass: settings.get('lb_class_name').text || defaultClass,
+    isDefault: !settings.isOn('lb_class_only') && !isStrict,
+  };
 }
 
-function fieldsOf(value: unknown): Fields {
-  return typeof value === 'object' && value !== null ? (value as Fields) : {};
-}
-
-function listOf(value: unknown): readonly unknown[] {
-  return Array.isArray(value) ? value.slice(0, 1_024) : [];
+/** Without an election, every kube-vip pod announces the route. */
+function announced({ announce }: Mode, isElected: boolean): Announcement {
+  return announce === undefined ? {} : { announce, ...(!isElected && { ecmp: true }) };
 }

@@ -13,17 +13,24 @@ export interface ApiAccess {
 type Fields = Readonly<Record<string, unknown>>;
 
 /** @throws OperatingError `kubeconfig-unusable`, which quotes nothing of it */
-export function parseKubeconfig(document: unknown, file: string): ApiAccess {
+export function parseKubeconfig(
+  document: unknown,
+  file: string,
+  readFile?: (path: string) => string,
+): ApiAccess {
   const config = fieldsOf(document);
   const current = config['current-context'];
   const context = fieldsOf(fieldsOf(named(config.contexts, current)).context);
   const cluster = fieldsOf(fieldsOf(named(config.clusters, context.cluster)).cluster);
   const user = fieldsOf(fieldsOf(named(config.users, context.user)).user);
   const server = typeof cluster.server === 'string' ? URL.parse(cluster.server) : null;
+  const pem = (fields: Fields, key: string): string | undefined =>
+    decoded(fields[`${key}-data`]) ??
+    (typeof fields[key] === 'string' ? readFile?.(fields[key]) : undefined);
   const access = {
-    ca: decoded(cluster['certificate-authority-data']),
-    certificate: decoded(user['client-certificate-data']),
-    key: decoded(user['client-key-data']),
+    ca: pem(cluster, 'certificate-authority'),
+    certificate: pem(user, 'client-certificate'),
+    key: pem(user, 'client-key'),
     token: typeof user.token === 'string' ? user.token : undefined,
   };
   const isKnown = access.token !== undefined || access.key !== undefined;

@@ -29,6 +29,16 @@ const CONFLICT = 409;
 const MISSING = 404;
 const ATTEMPTS = 5;
 
+export function leasePath({
+  namespace,
+  name,
+}: {
+  readonly namespace: string;
+  readonly name: string;
+}): string {
+  return `/apis/coordination.k8s.io/v1/namespaces/${encodeURIComponent(namespace)}/leases/${name}`;
+}
+
 export class LeaseHolder {
   readonly #clock: Clock;
   readonly #ask: AskLease;
@@ -87,7 +97,6 @@ export class LeaseHolder {
   async #write(holderIdentity: string, leaseDurationSeconds: number): Promise<void> {
     for (let attempt = 1; ; attempt++) {
       const { status, body } = await this.#ask('GET');
-      if (status === MISSING) return;
       if (status !== 200) throw refusedBy(status);
       const lease = body as LeaseObject;
       const now = new Date(this.#clock.wallNow()).toISOString().replace('Z', '000Z');
@@ -108,6 +117,14 @@ export class LeaseHolder {
 }
 
 function refusedBy(status: number): OperatingError {
+  if (status === MISSING) {
+    const hint = 'compare vip_leasename with `kubectl get lease -A`';
+    return new OperatingError({
+      code: 'lease-refused',
+      message: "kube-vip's Lease does not exist",
+      hint,
+    });
+  }
   return new OperatingError({
     code: 'lease-refused',
     message: `the Kubernetes API refuses the lease of kube-vip (status ${status})`,

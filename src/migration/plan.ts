@@ -1,10 +1,12 @@
 /** Builds the spec that does what the old tools do, and the findings about the rest. Pure. */
+
 import { defaultHealthCheck, maxFrontends, maxVips } from '../cluster/spec/defaults.ts';
 import type { FrontendSpec, Spec } from '../cluster/spec/spec.ts';
 import { listensOn, type OldBalancer, type OldFrontend } from './balancer.ts';
 import { frontendSpecOf } from './frontend-spec.ts';
 import type { Keepalived } from './keepalived.ts';
 import type { KubeVip } from './kube-vip.ts';
+import type { KubernetesTool } from './kubernetes/services.ts';
 import { blocker, note, type Remark, refused } from './source.ts';
 
 export interface OldTools {
@@ -12,6 +14,7 @@ export interface OldTools {
   readonly haproxy: OldBalancer | null;
   readonly nginx?: OldBalancer | null;
   readonly kubeVip: KubeVip | null;
+  readonly metalLb?: KubernetesTool | null;
 }
 
 /** The load balancers that are separate services: their display names by program. */
@@ -40,11 +43,13 @@ interface Draft {
 
 const apiServerPort = 6443;
 
-export function planOf({ keepalived, haproxy, nginx = null, kubeVip }: OldTools): Plan {
-  const remarks = [keepalived, haproxy, nginx, kubeVip].flatMap((tool) => tool?.remarks ?? []);
+export function planOf({ keepalived, haproxy, nginx = null, kubeVip, metalLb }: OldTools): Plan {
+  const remarks = [keepalived, haproxy, nginx, kubeVip, metalLb].flatMap(
+    (tool) => tool?.remarks ?? [],
+  );
   const vips = [
     ...(keepalived === null ? [] : addressesOf(keepalived)),
-    ...(kubeVip === null ? [] : [kubeVip.address]),
+    ...(kubeVip?.vips ?? []).map(({ address }) => address),
   ];
   const draft: Draft = { vips, remarks, otherPorts: [], names: new Set() };
   const left = {
@@ -64,14 +69,19 @@ export function planOf({ keepalived, haproxy, nginx = null, kubeVip }: OldTools)
   const hasBalancer = haproxy !== null || nginx !== null || virtualServers.length > 0;
   const isAssumed = keepalived !== null && !hasBalancer;
   if (frontends.length === 0 && !hasBalancer) {
-    const port = kubeVip?.port ?? apiServerPort;
-    frontends.push(...vips.map((vip) => apiServerAt(vip, port, draft.names)));
+    const backendPort = kubeVip?.port ?? apiServerPort;
+    for (const port of kubeVip?.apiPorts ?? [apiServerPort])
+      frontends.push(...vips.map((vip) => apiServerAt(vip, port, backendPort, draft.names)));
   }
   if (keepalived !== null) remarks.push(...unbalanced(keepalived, frontends, isAssumed));
+  const { services, routing } = kubeVip ?? metalLb ?? {};
   const spec: Spec = {
     timing: 'auto',
-    vips: vips.map((address) => ({ address, interface: null, onConflict: 'defend' })),
+    vips:
+      kubeVip?.vips ?? vips.map((address) => ({ address, interface: null, onConflict: 'defend' })),
     frontends,
+    ...(services?.pools.length ? { pools: services.pools } : {}),
+    ...routing,
   };
   return { spec, remarks: ordered(remarks), left, otherPorts: draft.otherPorts, isAssumed };
 }
@@ -175,7 +185,12 @@ function ordered(remarks: readonly Remark[]): readonly Remark[] {
   return [...byFile.values()].flatMap((list) => list.toSorted((a, b) => a.line - b.line));
 }
 
-function apiServerAt(vip: string, port: number, names: Set<string>): FrontendSpec {
+function apiServerAt(
+  vip: string,
+  port: number,
+  backendPort: number,
+  names: Set<string>,
+): FrontendSpec {
   return {
     name: nameFor('kube-apiserver', names),
     vip,
@@ -185,7 +200,7 @@ function apiServerAt(vip: string, port: number, names: Set<string>): FrontendSpe
     scheduler: 'round-robin',
     prefer: 'any',
     http: null,
-    backends: { members: { port }, drainedMembers: [], static: [] },
+    backends: { members: { port: backendPort }, drainedMembers: [], static: [] },
     healthCheck: defaultHealthCheck,
   };
 }

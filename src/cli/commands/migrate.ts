@@ -33,11 +33,13 @@ type FinishOptions = OutputOptions & { readonly disable?: string };
 export const registerMigrate: Register = (program, context, done) => {
   const migrate = program
     .command('migrate')
-    .description('migrate from keepalived and HAProxy, or from kube-vip');
+    .description('migrate from keepalived and HAProxy, or from kube-vip or MetalLB');
 
   withOldTools(
     withOutput(migrate.command('plan').description('print the equivalent Holdfast spec')),
-  ).action(done((options: PlanOptions) => plan(context, options)));
+  )
+    .option('--kubeconfig <file>', 'also read pools and Services from the cluster')
+    .action(done((options: PlanOptions) => plan(context, options)));
 
   withOldTools(withOutput(migrate.command('run').description('take over the VIP on this host')))
     .option('--stop <command>', 'command that stops the old tool (default: detected)')
@@ -46,7 +48,7 @@ export const registerMigrate: Register = (program, context, done) => {
     .option('--ignore-port <ports>', 'ports that may change or have no healthy backend', joined)
     .option(
       '--kubeconfig <file>',
-      "kubeconfig that can update kube-vip's Lease",
+      'administrator kubeconfig, for kube-vip and MetalLB',
       '/etc/kubernetes/admin.conf',
     )
     .action(done((options: RunOptions) => run(context, options)));
@@ -69,9 +71,10 @@ function withOldTools(command: Command): Command {
     .option('--nginx <file>', 'path to nginx.conf', single('--nginx'))
     .option(
       '--kube-vip <file>',
-      'path to the kube-vip manifest or legacy config.yaml',
+      'path to the kube-vip manifest, Helm values or legacy config.yaml',
       single('--kube-vip'),
     )
+    .option('--metallb <file>', "path to MetalLB's resources as YAML", single('--metallb'))
     .option('--set <name=value>', 'a variable that haproxy.cfg uses; repeatable', listed, []);
 }
 
@@ -96,7 +99,7 @@ async function plan(context: Context, options: PlanOptions): Promise<ExitCode> {
 async function run(context: Context, options: RunOptions): Promise<ExitCode> {
   const { readOldTools } = await import('../migrate/old-tools.ts');
   const { requireAccepted, validPlan } = await import('../migrate/review.ts');
-  const { remarksText } = await import('../migrate/plan-text.ts');
+  const { remarksText, servicesText } = await import('../migrate/plan-text.ts');
   const { takeOver } = await import('../migrate/run.ts');
   const tools = await readOldTools(context.terminal, options);
   const planned = validPlan(tools);
@@ -119,7 +122,7 @@ async function run(context: Context, options: RunOptions): Promise<ExitCode> {
   const text = taken.already
     ? `the old tool has stopped on this host; Holdfast has ${vips}\n`
     : `Holdfast holds ${vips}; now run the same on each other host\n`;
-  print(context, options, taken, text);
+  print(context, options, taken, (vips && text) + servicesText(taken.services));
   return 0;
 }
 

@@ -1,4 +1,4 @@
-/** Asks the Kubernetes API for one object, or changes it: all that a lease needs. */
+/** Requests to the Kubernetes API, each on a new connection because the VIP may have moved. */
 import { request } from 'node:https';
 import type { Clock, Millis } from '../../base/clock.ts';
 import { OperatingError } from '../../base/errors.ts';
@@ -9,11 +9,15 @@ export interface ApiAnswer {
   readonly body: unknown;
 }
 
-export type AskApi = (method: 'GET' | 'PUT', path: string, body?: unknown) => Promise<ApiAnswer>;
+export type AskApi = (
+  method: 'GET' | 'PUT' | 'PATCH' | 'DELETE',
+  path: string,
+  body?: unknown,
+) => Promise<ApiAnswer>;
 
 const withinMs: Millis = 3_000;
-/** A lease has a few hundred bytes. */
-const maxBytes = 1024 * 1024;
+/** For one page of a list. */
+const maxBytes = 32 * 1024 * 1024;
 
 /** @returns a function that rejects with OperatingError `api-unreachable` */
 export function apiClient(clock: Clock, access: ApiAccess): AskApi {
@@ -27,7 +31,7 @@ export function apiClient(clock: Clock, access: ApiAccess): AskApi {
         reject(new OperatingError({ code: 'api-unreachable', message }));
       };
       const headers = {
-        'content-type': 'application/json',
+        'content-type': method === 'PATCH' ? 'application/merge-patch+json' : 'application/json',
         ...(token === undefined ? {} : { authorization: `Bearer ${token}` }),
       };
       const base = server.pathname.replace(/\/$/, '');

@@ -4,11 +4,9 @@
  */
 import type { MigrationRecord } from '../../config/migration-file.ts';
 import { openElectionSocket } from '../../linux/sockets/election-socket.ts';
-import { parseKubeconfig } from '../../migration/kubeconfig.ts';
-import { LeaseHolder } from '../../migration/lease.ts';
+import { LeaseHolder, leasePath } from '../../migration/lease.ts';
 import { hastyMs, Speaker } from '../../migration/speaker.ts';
-import { readInput } from '../input.ts';
-import { apiClient } from './api-client.ts';
+import { ClusterApi } from './kubernetes/api.ts';
 import { look, type MigrationWorld } from './world.ts';
 
 export interface Contest {
@@ -28,11 +26,8 @@ export async function openContest(
 ): Promise<Contest> {
   const { clock } = world;
   if (lease === null) return byVrrp(new Speaker(clock, elections, openElectionSocket));
-  const { parseYaml } = await import('../yaml.ts');
-  const parsed = parseYaml(await readInput(noTerminal, lease.kubeconfig));
-  const ask = apiClient(clock, parseKubeconfig(parsed.ok ? parsed.value : null, lease.kubeconfig));
-  const path = `/apis/coordination.k8s.io/v1/namespaces/${lease.namespace}/leases/${lease.name}`;
-  // Both call a host by its own name, unless they were told others.
+  const { ask } = await ClusterApi.open(clock, lease.kubeconfig);
+  const path = leasePath(lease);
   const node = (await look(world)).self.name;
   const holder = new LeaseHolder(
     clock,
@@ -43,7 +38,7 @@ export async function openContest(
     begin: () => holder.hold(),
     leave: () => holder.leave(),
     // kube-vip calls itself after its node, and goes on where its own name stands.
-    handBack: () => holder.handTo(node),
+    handBack: () => holder.handTo(lease.identity ?? node.toLowerCase()),
     get problem() {
       return holder.problem;
     },
@@ -61,10 +56,3 @@ function byVrrp(speaker: Speaker): Contest {
     },
   };
 }
-
-const noTerminal = {
-  out: () => undefined,
-  err: () => undefined,
-  isScreen: false,
-  readInput: async () => '',
-};

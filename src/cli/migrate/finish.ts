@@ -2,10 +2,12 @@
  * `migrate finish`: there is no way back from here. The old tool's files leave their places, so
  * that nobody starts it again by mistake, and are kept under other names.
  */
+
 import { existsSync, renameSync } from 'node:fs';
 import { type MigrationRecord, removeMigration } from '../../config/migration-file.ts';
 import { socketInodesOf, tcpSockets } from '../../linux/host/tcp-sockets.ts';
 import type { BalancerProgram } from '../../migration/plan.ts';
+import { finishInKubernetes } from './kubernetes/conclude.ts';
 import { keptAs } from './services.ts';
 import { hasTaken, look, type MigrationWorld, refusal, serve } from './world.ts';
 
@@ -65,6 +67,7 @@ export async function finish(
       'run `holdfast migrate run` first',
     );
   }
+  await finishInKubernetes(world, record);
   if (disable !== null) {
     say('disabling the old tool …');
     await serve(disable);

@@ -1,9 +1,11 @@
 /** Where the agent will place the VIPs on this host, compared with where keepalived has them. */
+
 import { type PlacedVip, placeVips } from '../../agent/vips/placement.ts';
 import { ipFamily } from '../../base/ip.ts';
 import type { Spec } from '../../cluster/spec/spec.ts';
 import { readAgentConfigIfThere } from '../../config/agent-file.ts';
 import type { VrrpInstance } from '../../migration/keepalived.ts';
+import type { KubeVip } from '../../migration/kube-vip.ts';
 import { blocker, type Remark } from '../../migration/source.ts';
 import { isNear } from '../../vip/placement.ts';
 import type { Link, VipPlacement } from '../../vip/ports.ts';
@@ -37,6 +39,19 @@ function usable({ address, interface: name, problem }: PlacedVip): VipPlacement 
     `this host cannot hold ${address}: ${problem}`,
     'set `interfaces` in agent.yaml on each member; see docs/guides/vips.md',
   );
+}
+
+export function kubeVipFindings(
+  kubeVip: KubeVip | null,
+  placements: readonly VipPlacement[],
+): readonly Remark[] {
+  const from = kubeVip?.interface && kubeVip.installation?.settings.get('vip_interface');
+  if (!from) return [];
+  return placements
+    .filter((each) => each.interface !== from.text)
+    .map(({ address, interface: to }) =>
+      blocker(from, address, `moves from ${from.text} to ${to}: set interfaces in agent.yaml`),
+    );
 }
 
 export function interfaceFindings(

@@ -9,22 +9,26 @@ import { decodeText } from '../../config/text.ts';
 import { parseHaproxy } from '../../migration/haproxy.ts';
 import { parseKeepalived } from '../../migration/keepalived.ts';
 import type { IncludedFile } from '../../migration/keepalived-syntax.ts';
-import { type KubeVip, parseKubeVip } from '../../migration/kube-vip.ts';
 import { parseNginx } from '../../migration/nginx.ts';
 import type { OldTools } from '../../migration/plan.ts';
 import { nameOf, readInput } from '../input.ts';
 import type { Terminal } from '../terminal.ts';
 import { UsageError } from '../usage.ts';
+import type { Inventory } from './kubernetes/inspect.ts';
+import { isDeployedFrom } from './services.ts';
 
 export interface OldToolOptions {
   readonly keepalived?: string;
   readonly haproxy?: string;
   readonly nginx?: string;
   readonly kubeVip?: string;
+  readonly metallb?: string;
+  readonly kubeconfig?: string;
   readonly set: readonly string[];
 }
 
 export interface FoundTools extends OldTools {
+  readonly inventory?: Inventory | undefined;
   /** Where each was found. */
   readonly files: {
     readonly keepalived: string | null;
@@ -48,6 +52,7 @@ export async function readOldTools(
   terminal: Terminal,
   options: OldToolOptions,
 ): Promise<FoundTools> {
+  if (options.metallb !== undefined) return metalLbIn(terminal, options.metallb, options);
   const isNamed = [options.keepalived, options.haproxy, options.kubeVip].some((each) => each);
   const place = (tool: keyof typeof usualPlaces): string | null => {
     const usual = isNamed ? undefined : usualPlaces[tool].find((path) => existsSync(path));
@@ -66,12 +71,24 @@ export async function readOldTools(
   const variables = variablesOf(options.set);
   const { keepalived, haproxy, kubeVip } = files;
   const nginx = keepalived === null ? (options.nginx ?? null) : place('nginx');
+  const { tool = null, inventory } =
+    kubeVip === null
+      ? {}
+      : await (await import('./kubernetes/inspect.ts')).inspectKubeVip(
+          await text(kubeVip),
+          nameOf(kubeVip),
+          options.kubeconfig,
+        );
+  // Helm values and exports only describe a DaemonSet, so there is no file to move.
+  const isCopy =
+    tool?.installation?.isStaticPod === false && !isDeployedFrom(absolute(kubeVip) ?? '');
   return {
+    inventory,
     files: {
       keepalived: absolute(keepalived),
       haproxy: absolute(haproxy),
       nginx: absolute(nginx),
-      kubeVip: absolute(kubeVip),
+      kubeVip: isCopy ? null : absolute(kubeVip),
     },
     nginx: nginx === null ? null : parseNginx(await text(nginx), nameOf(nginx), included),
     keepalived:
@@ -80,7 +97,7 @@ export async function readOldTools(
         : parseKeepalived(await text(keepalived), nameOf(keepalived), included),
     haproxy:
       haproxy === null ? null : parseHaproxy(await text(haproxy), nameOf(haproxy), variables),
-    kubeVip: kubeVip === null ? null : await kubeVipIn(await text(kubeVip), nameOf(kubeVip)),
+    kubeVip: tool,
   };
 }
 
@@ -95,7 +112,7 @@ function nothingFound(haproxy: string | null): OperatingError {
   return new OperatingError({
     code: 'no-old-tool',
     message: `found ${what} in the default locations`,
-    hint: 'name the file with --keepalived or --kube-vip',
+    hint: 'name the file with --keepalived or --kube-vip, or use --metallb',
   });
 }
 
@@ -133,14 +150,19 @@ function included(pattern: string, from: string): readonly IncludedFile[] {
   });
 }
 
-async function kubeVipIn(text: string, file: string): Promise<KubeVip> {
-  const { parseYaml } = await import('../yaml.ts');
-  const parsed = parseYaml(text);
-  if (parsed.ok) return parseKubeVip(parsed.value, file);
-  const [mistake] = parsed.mistakes;
-  throw new OperatingError({
-    code: 'not-yaml',
-    message: `${file}, line ${mistake?.line ?? 1}: ${mistake?.text ?? 'it is not YAML'}`,
-    hint: 'give the manifest of kube-vip, or its config.yaml',
-  });
+async function metalLbIn(
+  terminal: Terminal,
+  path: string,
+  options: OldToolOptions,
+): Promise<FoundTools> {
+  if (options.keepalived ?? options.haproxy ?? options.nginx ?? options.kubeVip)
+    throw new UsageError('--metallb cannot be combined with another tool: migrate one at a time');
+  const { inspectMetalLb } = await import('./kubernetes/inspect.ts');
+  const { tool, inventory } = await inspectMetalLb(
+    await readInput(terminal, path),
+    nameOf(path),
+    options.kubeconfig,
+  );
+  const none = { keepalived: null, haproxy: null, kubeVip: null };
+  return { ...none, files: none, metalLb: tool, inventory };
 }

@@ -1,6 +1,8 @@
 /** A migration's plan as a person reads it and `holdfast apply` takes it: a spec with comments. */
+import { count } from '../../base/words.ts';
 import { type BalancerProgram, balancerNames, type Plan } from '../../migration/plan.ts';
 import { table } from '../table.ts';
+import type { ServicesTaken } from './kubernetes/takeover.ts';
 import { acceptFlag } from './review.ts';
 
 export interface PlannedStep {
@@ -11,13 +13,50 @@ export interface PlannedStep {
   readonly gap: string;
 }
 
+const serviceSteps: readonly PlannedStep[] = [
+  {
+    where: 'the first host',
+    command: 'holdfast init --vip ADDRESS --beside',
+    gap: 'none',
+    what: 'unless you have a cluster; any unused address of the subnet; join the other hosts',
+  },
+  {
+    where: 'a voter; each host with a static pod',
+    command: 'holdfast migrate run',
+    gap: 'seconds',
+    what: 'the old tool stops, and Holdfast serves the Services',
+  },
+  {
+    where: 'the same, if needed',
+    command: 'holdfast migrate rollback',
+    gap: 'seconds',
+    what: 'the old tool serves the Services again',
+  },
+  {
+    where: 'the same',
+    command: 'holdfast migrate finish',
+    gap: 'none',
+    what: 'deletes the old DaemonSet; rollback is no longer possible',
+  },
+];
+
+export function servicesText(services: ServicesTaken | undefined): string {
+  if (services === undefined) return '';
+  const nodes = services.waitingFor.join(', ');
+  if (nodes !== '') return `kube-vip keeps the Services until it has stopped on ${nodes}\n`;
+  return `Holdfast serves ${count(services.count, 'Service')} with unchanged addresses\n`;
+}
+
 export function stepsOf({ spec }: Plan): readonly PlannedStep[] {
   const vips = spec.vips.map(({ address }) => address).join(',');
   const none = 'none';
+  if (vips === '') return serviceSteps;
+  const announce = spec.vips[0]?.announce;
+  const gap = announce === undefined ? 'under 0.3 s' : 'until routes converge';
   return [
     {
       where: 'the first host',
-      command: `holdfast init --vip ${vips} --beside`,
+      command: `holdfast init --vip ${vips} --beside${announce ? ' --announce route' : ''}`,
       gap: none,
       what: 'creates a cluster while the old tool keeps the VIP; start the agent',
     },
@@ -31,7 +70,7 @@ export function stepsOf({ spec }: Plan): readonly PlannedStep[] {
       where: 'the current VIP holder',
       command: 'holdfast migrate run',
       what: 'Holdfast takes over load balancing, then the VIP; the old tool stops',
-      gap: 'under 0.3 s',
+      gap,
     },
     {
       where: 'each other host',
@@ -43,7 +82,7 @@ export function stepsOf({ spec }: Plan): readonly PlannedStep[] {
       where: 'each host, if needed',
       command: 'holdfast migrate rollback',
       what: 'the old tool holds the VIP again',
-      gap: 'under 0.3 s',
+      gap,
     },
     {
       where: 'each host',

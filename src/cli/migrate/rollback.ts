@@ -2,12 +2,15 @@
  * `migrate rollback`: the old tool gets the address back on this host. Between the two owners the
  * address stands on the loopback interface, so that this host answers all the time, and no other.
  */
+
 import { type Millis, sleep } from '../../base/clock.ts';
 import type { Spec } from '../../cluster/spec/spec.ts';
 import { type MigrationRecord, removeMigration } from '../../config/migration-file.ts';
 import { StandIn } from '../../linux/host/stand-in.ts';
 import { applyEditBy } from '../spec-change.ts';
 import { openContest } from './contest.ts';
+import { returnToKubernetes } from './kubernetes/conclude.ts';
+import { returnRouted } from './kubernetes/routed-rollback.ts';
 import { joined, only, without } from './spec-edits.ts';
 import {
   hasTaken,
@@ -39,9 +42,10 @@ export async function giveBack(
   start: string,
 ): Promise<GivenBack> {
   const { vips } = record;
-  const moved = hasTaken(await look(world), vips);
-  if (moved) await returnHere(world, record, start);
-  else {
+  const moved = vips.length > 0 && hasTaken(await look(world), vips);
+  await returnToKubernetes(world, record, async () => {
+    if (moved)
+      return (record.kubernetes?.isRouted ? returnRouted : returnHere)(world, record, start);
     // What an interrupted `run` has left: balancing for an address that never came.
     const isOurs = (await look(world)).vips.some(({ address }) => vips.includes(address));
     if (isOurs) {
@@ -49,7 +53,7 @@ export async function giveBack(
     }
     world.say('starting the old tool …');
     await serve(start);
-  }
+  });
   removeMigration(world.paths);
   return { vips, moved };
 }

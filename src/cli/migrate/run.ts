@@ -4,6 +4,7 @@
  * winning the old tool's own election, so that it is let go there first. The old tool stops last.
  * After each step the ports of the VIP must respond as before, or all steps are undone.
  */
+
 import { type Millis, sleep } from '../../base/clock.ts';
 import { describeError, errorCode, OperatingError } from '../../base/errors.ts';
 import { nowhere } from '../../base/interface-selector.ts';
@@ -12,6 +13,7 @@ import type { Spec } from '../../cluster/spec/spec.ts';
 import type { StatusDocument } from '../../cluster/status/document.ts';
 import {
   type MigrationRecord,
+  readMigration,
   removeMigration,
   writeMigration,
 } from '../../config/migration-file.ts';
@@ -23,7 +25,9 @@ import { vipAnswers } from '../prepare/host.ts';
 import { applyEditBy, prepareEdit } from '../spec-change.ts';
 import { table } from '../table.ts';
 import { type Contest, openContest } from './contest.ts';
-import { inspectInterfaces } from './interfaces.ts';
+import { inspectInterfaces, kubeVipFindings } from './interfaces.ts';
+import { returnToKubernetes } from './kubernetes/conclude.ts';
+import { KubernetesTakeover, type ServicesTaken } from './kubernetes/takeover.ts';
 import type { FoundTools } from './old-tools.ts';
 import { remarksText } from './plan-text.ts';
 import { isClosed, type PortState, portTargets, recordPorts, verifyPorts } from './port-check.ts';
@@ -73,6 +77,7 @@ export interface TakeOver {
 }
 
 export interface Taken {
+  readonly services?: ServicesTaken | undefined;
   readonly vips: readonly string[];
   /** Whether another host had run this before. */
   readonly already: boolean;
@@ -82,6 +87,7 @@ export interface Taken {
 
 /** What a failed run has to undo. */
 interface Progress {
+  readonly cluster: KubernetesTakeover | null;
   readonly record: MigrationRecord;
   readonly contest: Contest;
   readonly already: boolean;
@@ -92,10 +98,14 @@ export async function takeOver(world: MigrationWorld, move: TakeOver): Promise<T
   const { say, paths, clock } = world;
   const vips = move.plan.spec.vips.map(({ address }) => address);
   const { already, placements } = await preflight(world, move, vips);
+  const cluster = await KubernetesTakeover.open(world, move);
   const before = await baseline(world, move);
-  const record = recordOf(move, vips);
+  const record = { ...recordOf(move, vips), ...cluster?.record };
   const contest = await openContest(world, record);
-  const progress: Progress = { record, contest, already, step: 'balancing' };
+  const progress: Progress = { record, contest, cluster, already, step: 'balancing' };
+  // A routed VIP gets its session only when the old tool has stopped.
+  const isRouted = record.kubernetes?.isRouted === true;
+  let services: ServicesTaken | undefined;
   writeMigration(paths, record);
   try {
     if (already) await contest.begin();
@@ -104,19 +114,22 @@ export async function takeOver(world: MigrationWorld, move: TakeOver): Promise<T
       say('taking over the VIP …');
       progress.step = 'electing';
       await contest.begin();
-      await letGoElsewhere(world, placements, contest);
+      if (!isRouted) await letGoElsewhere(world, placements, contest);
       await claim();
-      await waitForHolder(world, vips);
+      if (!isRouted) await waitForHolder(world, vips);
       // Otherwise the check after the stop suffices, and the old tool is stopped without delay.
-      if (move.start === undefined) await verifyPorts(clock, before);
+      if (move.start === undefined && !isRouted) await verifyPorts(clock, before);
     }
+    await cluster?.beforeStop();
     say('stopping the old tool on this host …');
     progress.step = 'stopping';
     await serve(move.stop);
     progress.step = 'stopped';
-    await clearAway(world, vips);
+    services = await cluster?.afterStop();
+    await (isRouted ? waitForRoutes : clearAway)(world, vips);
     await sleep(clock, AGENT_SPEAKS_WITHIN_MS);
     await verifyPorts(clock, before);
+    await cluster?.verify();
     writeMigration(paths, { ...record, phase: 'taken' });
   } catch (error) {
     say('rolling back …');
@@ -128,7 +141,7 @@ export async function takeOver(world: MigrationWorld, move: TakeOver): Promise<T
   await leave(world, contest);
   if (before.length > 0) say('all checked ports respond as before');
   const ports = before.map(({ address, port, responses }) => ({ address, port, responses }));
-  return { vips, already, ports };
+  return { vips, already, ports, services };
 }
 
 async function preflight(
@@ -138,6 +151,13 @@ async function preflight(
 ): Promise<{ readonly already: boolean; readonly placements: readonly VipPlacement[] }> {
   const status = await look(world);
   refuseUnlessWell(status);
+  const earlier = readMigration(world.paths);
+  if (earlier !== null && (earlier.vips.length === 0) !== (vips.length === 0)) {
+    throw refusal(
+      'another migration is in progress on this host',
+      'finish it or roll it back first',
+    );
+  }
   const already = hasTaken(status, vips);
   const held = vips.find((vip) => hasTaken(status, [vip]));
   if (held !== undefined && !already) {
@@ -147,7 +167,8 @@ async function preflight(
     );
   }
   const instances = tools.keepalived?.instances ?? [];
-  const { placements, remarks } = await inspectInterfaces(world, plan.spec, instances);
+  const { placements, remarks: moved } = await inspectInterfaces(world, plan.spec, instances);
+  const remarks = [...moved, ...kubeVipFindings(tools.kubeVip, placements)];
   if (remarks.length > 0) world.say(remarksText({ remarks }));
   requireAccepted(remarks, accepted);
   // The frontends of an interrupted run would respond in place of the old tool.
@@ -174,7 +195,7 @@ async function baseline(
 async function undo(
   world: MigrationWorld,
   { start }: TakeOver,
-  { record, contest, already, step }: Progress,
+  { record, contest, cluster, already, step }: Progress,
 ): Promise<string> {
   const { vips } = record;
   const rolledBack = 'the migration was rolled back';
@@ -194,8 +215,9 @@ async function undo(
     return 'Holdfast keeps the VIP until you run `holdfast migrate rollback --start COMMAND`';
   }
   const restart = (step === 'stopping' || step === 'stopped' ? start : undefined) ?? 'true';
-  if (already) {
-    await serve(restart);
+  if (already && (vips.length > 0 || !cluster?.changesCluster)) {
+    const run = (): Promise<void> => serve(restart);
+    await (cluster?.changesCluster ? returnToKubernetes(world, record, run) : run());
     return 'the old tool runs on this host, and Holdfast keeps the VIP';
   }
   await giveBack(world, record, restart);
@@ -217,15 +239,14 @@ async function leave({ say }: MigrationWorld, contest: Contest): Promise<void> {
   await contest.leave().catch((error: unknown) => say(`warning: ${describeError(error)}`));
 }
 
-function recordOf({ tools, plan, kubeconfig }: TakeOver, vips: readonly string[]): MigrationRecord {
-  const { keepalived, kubeVip, files } = tools;
+function recordOf({ tools, plan }: TakeOver, vips: readonly string[]): MigrationRecord {
+  const { keepalived, files } = tools;
   const leftWith = (program: BalancerProgram): readonly string[] =>
     plan.left?.[program] ?? tools[program]?.left ?? [];
   const replaced = (program: BalancerProgram): string | null => {
     const isReplaced = leftWith(program).length === 0 && tools[program]?.frontends.length !== 0;
     return isReplaced ? (files[program] ?? null) : null;
   };
-  const lease = kubeVip?.lease ?? null;
   return {
     version: 1,
     phase: 'begun',
@@ -233,9 +254,13 @@ function recordOf({ tools, plan, kubeconfig }: TakeOver, vips: readonly string[]
     left: leftWith('haproxy'),
     leftWithNginx: leftWith('nginx'),
     elections: electionsOf(keepalived?.instances ?? []),
-    lease: lease === null ? null : { ...lease, kubeconfig },
+    lease: null,
     files: { ...files, haproxy: replaced('haproxy'), nginx: replaced('nginx') },
   };
+}
+
+function waitForRoutes(world: MigrationWorld, vips: readonly string[]): Promise<void> {
+  return waitForHolder(world, vips, 60_000);
 }
 
 /** A kube-vip that was ended may leave the address, which has no end of its own. */

@@ -16,14 +16,16 @@ export function keptAs(file: string): string {
 }
 
 export function stopCommand(files: OldFiles): string {
-  if (files.kubeVip === null) return 'systemctl stop keepalived';
+  if (files.kubeVip === null)
+    return files.keepalived === null ? 'true' : 'systemctl stop keepalived';
   const manifest = manifestIn(files.kubeVip, '--stop');
   // The kubelet ends a pod whose manifest has gone. Gone already is stopped already.
   return `[ ! -e ${quoted(manifest)} ] || mv ${quoted(manifest)} ${quoted(keptAs(manifest))}`;
 }
 
 export function startCommand(files: OldFiles): string {
-  if (files.kubeVip === null) return 'systemctl start keepalived';
+  if (files.kubeVip === null)
+    return files.keepalived === null ? 'true' : 'systemctl start keepalived';
   const manifest = manifestIn(files.kubeVip, '--start');
   return `[ -e ${quoted(manifest)} ] || mv ${quoted(keptAs(manifest))} ${quoted(manifest)}`;
 }
@@ -36,8 +38,13 @@ export function disableCommand({ keepalived, haproxy, nginx }: OldFiles): string
   return services.length === 0 ? null : `systemctl disable --now ${services.join(' ')}`;
 }
 
+/** Whether a kubelet or k3s runs what the file describes. */
+export function isDeployedFrom(file: string): boolean {
+  return basename(dirname(file)) === 'manifests';
+}
+
 function manifestIn(file: string, flag: string): string {
-  if (/\/manifests\/[^/]+$/.test(file)) return file;
+  if (isDeployedFrom(file)) return file;
   throw new OperatingError({
     code: 'old-tool-unknown',
     message: `${file} is not a static pod manifest, so Holdfast cannot tell how kube-vip is run`,

@@ -1,15 +1,17 @@
 /** Adds the migrated VIPs to a spec, and removes them. */
+
 import type { Spec } from '../../cluster/spec/spec.ts';
+import { parked, withRouting } from './kubernetes/pool-edits.ts';
 
 /** The spec with what was planned in the place of what it had of these VIPs. */
 export function joined(spec: Spec, planned: Spec, link: string | null): Spec {
   const others = without(spec, new Set(planned.vips.map(({ address }) => address)));
   const names = new Set(others.frontends.map(({ name }) => name));
   return {
-    ...spec,
+    ...(link === null ? withRouting(spec, planned) : spec),
     vips: [
       ...others.vips,
-      ...planned.vips.map((vip) => ({ ...vip, interface: link ?? vip.interface })),
+      ...planned.vips.map((vip) => (link === null ? vip : { ...parked(vip), interface: link })),
     ],
     frontends: [
       ...others.frontends,

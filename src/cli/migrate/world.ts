@@ -51,14 +51,18 @@ export function hasTaken({ vips }: StatusDocument, addresses: readonly string[])
 }
 
 /** Any member will do: this one may be busy, and have handed the VIPs over. */
-export async function waitForHolder(world: MigrationWorld, vips: readonly string[]): Promise<void> {
+export async function waitForHolder(
+  world: MigrationWorld,
+  vips: readonly string[],
+  withinMs: Millis = 10_000,
+): Promise<void> {
   const isHeld = async (): Promise<boolean> => {
     const held = (await look(world)).vips.filter(({ holder }) => holder !== null);
     const addresses = new Set(held.map(({ address }) => address));
     return vips.every((vip) => addresses.has(vip));
   };
   await waitUntil(world.clock, isHeld, {
-    withinMs: 10_000,
+    withinMs,
     otherwise: () => refusal('no member could hold the VIP', 'see `holdfast status`'),
   });
 }

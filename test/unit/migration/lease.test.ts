@@ -136,6 +136,12 @@ test('an API that refuses is a problem to tell, and asked again', async () => {
   assert.equal(api.lease.spec.holderIdentity, 'us');
 });
 
+test('a missing Lease is not success', async () => {
+  const api = new Api();
+  api.problem = 404;
+  await assert.rejects(new LeaseHolder(new FakeClock(), api.ask, 'us').leave(), /does not exist/);
+});
+
 test('a kubeconfig is followed from its current context, and never quoted', () => {
   const base64 = (text: string): string => Buffer.from(text).toString('base64');
   const config = {

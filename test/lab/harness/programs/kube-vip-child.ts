@@ -14,6 +14,8 @@ export interface KubeVipConfig {
   readonly server: string;
   readonly ca: string;
   readonly token: string;
+  /** Of the Lease; `kube-system` by default. */
+  readonly namespace?: string;
 }
 
 interface Lease {
@@ -24,9 +26,10 @@ interface Lease {
 const renewDeadlineMs = 2_000;
 const retryMs = 300;
 const leaseSeconds = 3;
-const path = '/apis/coordination.k8s.io/v1/namespaces/kube-system/leases/plndr-cp-lock';
 
-const { node, vip, server, ca, token } = JSON.parse(process.argv[2] ?? '') as KubeVipConfig;
+const config = JSON.parse(process.argv[2] ?? '') as KubeVipConfig;
+const { node, vip, server, ca, token, namespace = 'kube-system' } = config;
+const path = `/apis/coordination.k8s.io/v1/namespaces/${namespace}/leases/plndr-cp-lock`;
 const access = { server: new URL(server), ca, token, certificate: undefined, key: undefined };
 const ask = apiClient(systemClock(), access);
 const address = (verb: 'add' | 'del'): void => {
@@ -54,7 +57,7 @@ async function acquireOrRenew(): Promise<boolean> {
   const isValid = holder !== '' && monotonicMs() - seenAt < leaseDurationSeconds * 1_000;
   if (holder !== node && isValid) return false;
   const spec = { ...lease.spec, holderIdentity: node, leaseDurationSeconds: leaseSeconds };
-  const renewTime = new Date().toISOString();
+  const renewTime = new Date().toISOString().replace('Z', '000Z');
   return (await ask('PUT', path, { ...lease, spec: { ...spec, renewTime } })).status === 200;
 }
 

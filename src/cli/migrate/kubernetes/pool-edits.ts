@@ -1,0 +1,49 @@
+/** Adds the migrated pools and routing settings to a spec, and removes them. Pure. */
+import { nowhere } from '../../../base/interface-selector.ts';
+import {
+  type Announcement,
+  announcements,
+  type RoutingSpec,
+} from '../../../cluster/spec/routing.ts';
+import type { PoolSpec, Spec } from '../../../cluster/spec/spec.ts';
+
+/** A VIP or pool that is in the spec, but that no member announces. */
+export function parked<T extends Announcement>(subject: T): Omit<T, keyof Announcement> {
+  const { announce, ecmp, communities, localPreference, med, ...rest } = subject;
+  return { ...rest, interface: nowhere };
+}
+
+export function withPools(spec: Spec, pools: readonly PoolSpec[]): Spec {
+  const others =
+    withoutPools(
+      spec,
+      pools.map(({ name }) => name),
+    ).pools ?? [];
+  return pools.length === 0 ? spec : { ...spec, pools: [...others, ...pools] };
+}
+
+export function withoutPools({ pools = [], ...spec }: Spec, names: readonly string[]): Spec {
+  const others = pools.filter(({ name }) => !names.includes(name));
+  return { ...spec, ...(others.length > 0 && { pools: others }) };
+}
+
+/** Peers that the spec already has stay as they are. */
+export function withRouting(spec: Spec, { bgp, routes }: RoutingSpec): Spec {
+  const known = spec.bgp?.peers ?? [];
+  const added = bgp?.peers.filter((peer) => !known.some(({ address }) => address === peer.address));
+  return {
+    ...spec,
+    ...(added && { bgp: { peers: [...known, ...added] } }),
+    ...(routes && { routes }),
+  };
+}
+
+/** A router accepts one session per host, so an idle one would lock the old tool out. */
+export function withoutIdleRouting({ bgp, routes, ...spec }: Spec): Spec {
+  const used = new Set(announcements(spec).map(({ announce }) => announce));
+  return {
+    ...spec,
+    ...(bgp && used.has('bgp') && { bgp }),
+    ...(routes && used.has('route') && { routes }),
+  };
+}

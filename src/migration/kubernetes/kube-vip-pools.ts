@@ -1,0 +1,97 @@
+/** Pools from the `kubevip` ConfigMap, and for addresses that Services use outside of them. */
+import { maxPoolRanges, maxPools, poolContains } from '../../cluster/spec/pools.ts';
+import type { PoolSpec } from '../../cluster/spec/spec.ts';
+import { blocker, note, type Remark, refused } from '../source.ts';
+import { type Field, unsupported } from './manifest.ts';
+import { overlap, rangeOf } from './services.ts';
+
+/** What all pools of one kube-vip share. */
+export type PoolDefaults = Omit<PoolSpec, 'name' | 'addresses' | 'namespaces' | 'autoAssign'>;
+
+export const staticPoolPrefix = 'kube-vip.static-';
+const dhcpCidr = '0.0.0.0/32';
+const maxRanges = 1_024;
+
+export function poolsOf(configMap: Field, defaults: PoolDefaults, remarks: Remark[]): PoolSpec[] {
+  const data = configMap.at('data');
+  const pools: PoolSpec[] = [];
+  const entries = data.entries.filter(({ text }) => text !== '');
+  if (entries.flatMap(({ text }) => text.split(',')).length > maxRanges)
+    throw refused(data, `the ConfigMap has more than ${maxRanges} ranges`);
+  // The global pool comes first, so that it keeps the addresses that it shares with others.
+  const rank = ({ key }: Field): number => Number(!key.endsWith('-global'));
+  for (const entry of entries.sort((a, b) => rank(a) - rank(b))) {
+    const [, form, scope] = /^(cidr|range)-(.+)$/.exec(entry.key) ?? [];
+    if (scope === undefined) remarks.push(...optionFindings(entry, data));
+    else if (form === 'range' && data.at(`cidr-${scope}`).isSet)
+      remarks.push(note(entry, entry.key, `unused, because cidr-${scope} takes precedence`));
+    else {
+      const link = data.at(`interface-${scope}`).text || data.at('interface-global').text;
+      const pool: PoolSpec = {
+        ...defaults,
+        ...(link && defaults.announce === undefined && { interface: link }),
+        name: `kube-vip-${scope}`.slice(0, 63),
+        namespaces: scope === 'global' ? [] : [scope],
+        autoAssign: true,
+        addresses: [],
+      };
+      if (entry.text === dhcpCidr) pools.push({ ...pool, dhcp: true });
+      else addPool(pools, pool, entry, remarks);
+    }
+    if (pools.length > maxPools) throw refused(entry, `a spec has at most ${maxPools} pools`);
+  }
+  return pools;
+}
+
+/** kube-vip lets ranges overlap, but in the spec an address belongs to one pool. */
+function addPool(pools: PoolSpec[], pool: PoolSpec, entry: Field, remarks: Remark[]): void {
+  const ranges = entry.text.split(',').map((text) => rangeOf(entry, text));
+  const twin = pools.find(
+    (each) => each.addresses.join() === ranges.join() && each.interface === pool.interface,
+  );
+  if (twin !== undefined) {
+    const namespaces = twin.namespaces.length === 0 ? [] : [...twin.namespaces, ...pool.namespaces];
+    pools[pools.indexOf(twin)] = { ...twin, namespaces };
+    return;
+  }
+  const taken = pools.flatMap((each) => each.addresses);
+  const addresses: string[] = [];
+  for (const range of ranges) {
+    const other = [...taken, ...addresses].find((each) => overlap(each, range));
+    if (other === undefined) addresses.push(range);
+    else remarks.push(blocker(entry, entry.key, `${range} overlaps ${other} and is left out`));
+  }
+  if (addresses.length > 0) pools.push({ ...pool, addresses });
+}
+
+function optionFindings(entry: Field, data: Field): Remark[] {
+  const { key, text } = entry;
+  const [, scope] = /^interface-(.+)$/.exec(key) ?? [];
+  const hasPool =
+    scope === 'global' || data.at(`cidr-${scope}`).isSet || data.at(`range-${scope}`).isSet;
+  if (hasPool || text === 'false' || text === 'asc') return [];
+  if (key === 'search-order') return [note(entry, key, 'new Services get the lowest free address')];
+  if (key.startsWith('allow-share-'))
+    return [note(entry, key, 'new Services share an address only on request')];
+  if (key === 'skip-end-ips-in-cidr')
+    return [blocker(entry, key, 'only addresses that end in .0 or .255 are skipped')];
+  return [blocker(entry, key, unsupported)];
+}
+
+/** kube-vip announces any address that a Service requests; Holdfast only those in a pool. */
+export function staticPools(
+  used: readonly string[],
+  pools: readonly PoolSpec[],
+  defaults: PoolDefaults,
+): PoolSpec[] {
+  const outside = [...new Set(used)]
+    .filter((address) => !pools.some((pool) => poolContains(pool, address)))
+    .sort();
+  return Array.from({ length: Math.ceil(outside.length / maxPoolRanges) }, (_, index) => ({
+    ...defaults,
+    name: `${staticPoolPrefix}${index + 1}`,
+    addresses: outside.slice(index * maxPoolRanges, (index + 1) * maxPoolRanges),
+    namespaces: [],
+    autoAssign: false,
+  }));
+}

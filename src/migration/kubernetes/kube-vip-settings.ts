@@ -1,0 +1,227 @@
+/** The settings of kube-vip by variable name, from a container's flags and environment or Helm. */
+import { blocker, note, type Place, type Remark, refused } from '../source.ts';
+import { containersOf, type Field, type Setting, unsupported } from './manifest.ts';
+
+const switches = new Map(
+  Object.entries({
+    arp: 'vip_arp',
+    bgp: 'bgp_enable',
+    table: 'vip_routingtable',
+    controlplane: 'cp_enable',
+    services: 'svc_enable',
+    leaderElection: 'vip_leaderelection',
+    servicesElection: 'svc_election',
+    enableLoadBalancer: 'lb_enable',
+    lbClassOnly: 'lb_class_only',
+    multihop: 'bgp_multihop',
+    ddns: 'vip_ddns',
+  }),
+);
+const flags = new Map(
+  Object.entries({
+    address: 'address',
+    vip: 'vip_address',
+    port: 'port',
+    lbPort: 'lb_port',
+    interface: 'vip_interface',
+    serviceInterface: 'vip_servicesinterface',
+    namespace: 'cp_namespace',
+    nodeName: 'vip_nodename',
+    leaseName: 'vip_leasename',
+    leaseDuration: 'vip_leaseduration',
+    leaseRenewDuration: 'vip_renewdeadline',
+    leaseRetry: 'vip_retryperiod',
+    lbClassName: 'lb_class_name',
+    localAS: 'bgp_as',
+    peerAS: 'bgp_peeras',
+    peerAddress: 'bgp_peeraddress',
+    peerPass: 'bgp_peerpass',
+    bgppeers: 'bgp_peers',
+    bgpRouterID: 'bgp_routerid',
+    tableID: 'vip_routingtableid',
+    routingProtocol: 'vip_routingprotocol',
+    log: 'vip_loglevel',
+    prometheusHTTPServer: 'prometheus_server',
+  }),
+);
+
+/** They concern kube-vip's own election, logging and API access, or what Holdfast always does. */
+const harmless = new Set(
+  `vip_arp vip_arpRate vip_leaderelection vip_leasename vip_leaseduration vip_renewdeadline
+  vip_retryperiod vip_leaseannotations vip_loglevel vip_nodename vip_singlenode vip_startleader
+  vip_cleanroutingtable vip_interfaceloglobal vip_preserve_on_leadership_loss cp_namespace cp_detect
+  svc_election svc_leasename kubernetes_addr k8s_config_file dns_mode dhcp_mode enable_endpoints
+  enable_endpointslices enable_service_security iptables_backend backend_health_check_interval
+  bgp_keepalive_interval egress_podcidr egress_servicecidr egress_withnftables egress_clean
+  EGRESS_CLEAN KUBERNETES_SERVICE_HOST KUBERNETES_SERVICE_PORT TZ`.split(/\s+/),
+);
+
+/** Settings that have no effect while their switch is off. */
+const dependents: readonly (readonly [names: RegExp, on: string])[] = [
+  [/^(?:mp)?bgp_|^zebra_/, 'bgp_enable'],
+  [/^vip_routing/, 'vip_routingtable'],
+  [/^svc_|^lb_class_|^vip_servicesinterface$|^enable_upnp$/, 'svc_enable'],
+  [/^lb_(?:port|fwdmethod)$/, 'lb_enable'],
+];
+
+const hostPrefix = 'a VIP is a host address (/32 or /128) and adds no subnet route';
+const routerId = 'each member derives its own router ID';
+const source = 'sessions use the source address of the route to the peer';
+const explained = new Map<string, readonly [typeof note, string]>([
+  ['prometheus_server', [note, 'Holdfast has its own metrics; see docs/guides/monitoring.md']],
+  ['health_check_port', [note, 'Holdfast has its own health endpoints']],
+  ['enable_node_labeling', [note, 'nodes are not labeled; `holdfast status` shows the holder']],
+  ['lb_fwdmethod', [note, 'Holdfast chooses the data path']],
+  ['vip_cidr', [note, hostPrefix]],
+  ['vip_subnet', [note, hostPrefix]],
+  ['bgp_routerid', [note, routerId]],
+  ['bgp_routerinterface', [note, routerId]],
+  ['bgp_sourceip', [blocker, source]],
+  ['bgp_sourceif', [blocker, source]],
+  ['vip_ddns', [blocker, 'the DHCP lease is not renewed; reserve the address on the server']],
+  ['svc_namespace', [blocker, 'Holdfast serves the Services of all namespaces']],
+  ['config_file', [blocker, 'that file is not read; give its settings as variables']],
+  ['envFrom', [blocker, 'these variables are not read; list them under env in a copy']],
+]);
+
+const chartDefaults = {
+  vip_arp: 'true',
+  lb_enable: 'true',
+  cp_enable: 'false',
+  svc_enable: 'true',
+};
+
+interface Variable extends Setting {
+  /** Comes from `valueFrom`, so its value is unknown. */
+  readonly isIndirect?: boolean;
+}
+
+export class Settings {
+  readonly #place: Place;
+  readonly #variables = new Map<string, Variable>();
+  readonly #unused = new Set<string>();
+
+  private constructor(place: Place) {
+    this.#place = place;
+  }
+
+  /** The environment overrides flags, as in kube-vip. */
+  static ofContainer(container: Field): Settings {
+    const settings = new Settings(container.place);
+    const words = [...container.at('command').items, ...container.at('args').items];
+    // Only the `start` command of early versions held the VIP without being asked to.
+    const isManager = words.some(({ text }) => text === 'manager' || text === 'service');
+    settings.#set(container, 'cp_enable', `${!isManager}`);
+    for (const [index, word] of words.entries()) {
+      const [, flag, value] = /^--?([\w-]+)(?:=(.*))?$/s.exec(word.text) ?? [];
+      if (flag === undefined) continue;
+      const name = flags.get(flag);
+      if (name !== undefined) settings.#set(word, name, value ?? words[index + 1]?.text ?? '');
+      else settings.#set(word, switches.get(flag) ?? `--${flag}`, value ?? 'true');
+    }
+    for (const each of container.at('env').items) {
+      const [name, { text }] = [each.at('name').text, each.at('value')];
+      const isIndirect = each.at('valueFrom').isSet;
+      if (text !== '' || isIndirect) settings.#set(each, name, text, isIndirect);
+    }
+    settings.#setIndirect(container.at('envFrom'));
+    return settings;
+  }
+
+  /** The chart's other values shape the pod, not what kube-vip does. */
+  static ofHelmValues(values: Field): Settings {
+    const settings = new Settings(values.place);
+    for (const [name, text] of Object.entries(chartDefaults)) settings.#set(values, name, text);
+    for (const each of values.at('config').entries) settings.#set(each, each.key, each.text);
+    for (const each of values.at('extraArgs').entries) {
+      const { key, text } = each;
+      settings.#set(each, flags.get(key) ?? switches.get(key) ?? `--${key}`, text);
+    }
+    for (const each of values.at('env').entries) settings.#set(each, each.key, each.text);
+    for (const each of [...values.at('envValueFrom').entries, values.at('envFrom')])
+      settings.#setIndirect(each);
+    return settings;
+  }
+
+  /** Marks the setting as translated. Its text is empty if it is missing or indirect. */
+  lookUp(key: string): Variable {
+    this.#unused.delete(key);
+    return this.#variables.get(key) ?? { ...this.#place, key, text: '' };
+  }
+
+  /** Like {@link lookUp}, for a setting whose value must be known. */
+  get(key: string): Setting {
+    const variable = this.lookUp(key);
+    if (!variable.isIndirect) return variable;
+    throw refused(
+      variable,
+      `${key} comes from valueFrom, which is not read`,
+      'write its value into a copy of the file',
+    );
+  }
+
+  isOn(key: string): boolean {
+    const setting = this.get(key);
+    if (!isTrue(setting.text) && !isFalse(setting.text))
+      throw refused(setting, `${key} must be true or false`);
+    return isTrue(setting.text);
+  }
+
+  /** A finding for each setting that is neither translated nor harmless. */
+  leftOver(): Remark[] {
+    return [...this.#unused].flatMap((key) => {
+      const variable = this.lookUp(key);
+      if (harmless.has(key) || (!variable.isIndirect && isFalse(variable.text))) return [];
+      if (dependents.some(([names, on]) => names.test(key) && !this.isOn(on))) return [];
+      const [report, why] = explained.get(key) ?? [blocker, unsupported];
+      if (why !== hostPrefix) return [report(variable, key, why)];
+      if (/^\/?(?:32|128|32,128)$/.test(variable.text)) return [];
+      // Routers would receive another prefix.
+      const isRouted = this.isOn('bgp_enable') || this.isOn('vip_routingtable');
+      return [(isRouted ? blocker : note)(variable, key, why)];
+    });
+  }
+
+  #set({ file, line }: Place, key: string, text: string, isIndirect = false): void {
+    this.#variables.set(key, { file, line, key, text, isIndirect });
+    this.#unused.add(key);
+  }
+
+  #setIndirect(field: Field): void {
+    if (field.isSet) this.#set(field, field.key, '', true);
+  }
+}
+
+export function isTrue(text: string): boolean {
+  return /^(?:true|t|1)$/i.test(text);
+}
+
+function isFalse(text: string): boolean {
+  return /^(?:false|f|0|)$/i.test(text);
+}
+
+/** By its image or, since mirrors rename images, by its variables. */
+export function kubeVipContainer(object: Field): Field | undefined {
+  return containersOf(object).find(
+    (container) =>
+      /(?:^|\/)kube-vip(?:-iptables)?(?:[:@]|$)/.test(container.at('image').text) ||
+      container
+        .at('env')
+        .items.some((each) =>
+          /^(?:vip_(?:arp|interface|address)|(?:cp|svc)_enable)$/.test(each.at('name').text),
+        ),
+  );
+}
+
+/** What an installation serves, to tell it from other installations in the same cluster. */
+export function dutiesOf(settings: Settings): readonly string[] {
+  const text = (key: string): string => settings.lookUp(key).text;
+  return [
+    ...(isTrue(text('cp_enable')) ? [`the VIP ${text('address') || text('vip_address')}`] : []),
+    ...(isTrue(text('svc_enable'))
+      ? [`the Services of class ${text('lb_class_name') || defaultClass}`]
+      : []),
+  ];
+}
+
+export const defaultClass = 'kube-vip.io/kube-vip-class';

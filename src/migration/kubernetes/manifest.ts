@@ -1,0 +1,143 @@
+/** Navigates Kubernetes manifests, keeping the file and line of each value. */
+import type { YamlDocument } from '../../config/yaml.ts';
+import { blocker, type Place, type Remark, refused } from '../source.ts';
+
+export const unsupported = 'Holdfast has no equivalent';
+
+export class Field implements Place {
+  readonly value: unknown;
+  readonly file: string;
+  readonly #lineOf: YamlDocument['lineOf'];
+  readonly #path: readonly (string | number)[];
+
+  constructor(
+    value: unknown,
+    file: string,
+    lineOf: YamlDocument['lineOf'] = () => 1,
+    path: readonly (string | number)[] = [],
+  ) {
+    this.value = value;
+    this.file = file;
+    this.#lineOf = lineOf;
+    this.#path = path;
+  }
+
+  get line(): number {
+    return this.#lineOf(this.#path) ?? 1;
+  }
+
+  get place(): Place {
+    return { file: this.file, line: this.line };
+  }
+
+  get key(): string {
+    return this.#path.findLast((key) => typeof key === 'string') ?? '';
+  }
+
+  /** Empty unless it is a scalar. */
+  get text(): string {
+    return typeof this.value === 'object' ? '' : String(this.value ?? '');
+  }
+
+  /** Neither missing, empty, false nor zero. */
+  get isSet(): boolean {
+    const { value } = this;
+    return typeof value === 'object' ? Object.keys(value ?? {}).length > 0 : Boolean(value);
+  }
+
+  get items(): readonly Field[] {
+    if (Array.isArray(this.value)) return this.value.map((_, index) => this.at(index));
+    if (this.isSet) throw refused(this, `${this.key} must be a list`);
+    return [];
+  }
+
+  get texts(): readonly string[] {
+    return this.items.map(({ text }) => text);
+  }
+
+  get entries(): readonly Field[] {
+    return typeof this.value === 'object'
+      ? Object.keys(this.value ?? {}).map((key) => this.at(key))
+      : [];
+  }
+
+  at(...keys: readonly (string | number)[]): Field {
+    let { value } = this;
+    for (const key of keys) {
+      value =
+        typeof value === 'object' && value !== null && Object.hasOwn(value, key)
+          ? Reflect.get(value, key)
+          : undefined;
+    }
+    return new Field(value, this.file, this.#lineOf, [...this.#path, ...keys]);
+  }
+
+  /** A finding for each entry that is set and not among the `known` ones. */
+  others(known: readonly string[]): Remark[] {
+    return this.entries
+      .filter(({ key, isSet }) => isSet && !known.includes(key))
+      .map((entry) => blocker(entry, entry.key, unsupported));
+  }
+}
+
+/** What a field, an environment variable and a flag have in common. */
+export type Setting = Place & Pick<Field, 'key' | 'text'>;
+
+export function integerOf(setting: Setting, max: number, fallback?: number): number {
+  const { key, text } = setting;
+  if (text === '' && fallback !== undefined) return fallback;
+  if (/^\d{1,10}$/.test(text) && Number(text) <= max) return Number(text);
+  throw refused(setting, `${key} must be a whole number up to ${max}`);
+}
+
+/** Unpacks the lists that `kubectl get -o yaml` prints. */
+export function objectsOf(documents: readonly Field[]): readonly Field[] {
+  return documents.flatMap((each) =>
+    kindOf(each).endsWith('List') ? objectsOf(each.at('items').items) : [each],
+  );
+}
+
+export function kindOf(object: Field): string {
+  return object.at('kind').text;
+}
+
+export function objectName(object: Field): string {
+  return object.at('metadata', 'name').text;
+}
+
+export function namespaceOf(object: Field): string {
+  return object.at('metadata', 'namespace').text;
+}
+
+/** Of a Pod, or of an object with a pod template. */
+export function podSpecOf(object: Field): Field {
+  const template = object.at('spec', 'template', 'spec');
+  return template.isSet ? template : object.at('spec');
+}
+
+export function containersOf(object: Field): readonly Field[] {
+  return podSpecOf(object).at('containers').items;
+}
+
+/** Whether a label selector matches an object. */
+export function selects(selector: Field, object: Field): boolean {
+  const labels = object.at('metadata', 'labels');
+  const isMet = (rule: Field): boolean => {
+    const label = labels.at(rule.at('key').text);
+    const exists = label.value !== undefined;
+    const isIn = exists && rule.at('values').texts.includes(label.text);
+    const results = new Map([
+      ['In', isIn],
+      ['NotIn', !isIn],
+      ['Exists', exists],
+      ['DoesNotExist', !exists],
+    ]);
+    const result = results.get(rule.at('operator').text);
+    if (result === undefined) throw refused(rule, 'the selector has an unknown operator');
+    return result;
+  };
+  return (
+    selector.at('matchLabels').entries.every(({ key, value }) => labels.at(key).value === value) &&
+    selector.at('matchExpressions').items.every(isMet)
+  );
+}

@@ -1,0 +1,99 @@
+/** Translates MetalLB's BGPPeer and BFDProfile, with MetalLB's defaults. */
+import { canonicalIp } from '../../base/ip.ts';
+import {
+  type BfdSpec,
+  type BgpPeerSpec,
+  maxUint32,
+  peerDefaults,
+} from '../../cluster/spec/routing.ts';
+import { blocker, note, type Remark, refused } from '../source.ts';
+import { type Field, integerOf, objectName, selects } from './manifest.ts';
+import { passwordFileFor } from './services.ts';
+
+export type OfKind = (kind: string) => readonly Field[];
+
+const known = `myASN peerASN peerAddress peerPort sourceAddress routerID holdTime keepaliveTime
+  connectTime nodeSelectors password passwordSecret bfdProfile ebgpMultiHop disableMP`.split(/\s+/);
+const hostLabel = 'kubernetes.io/hostname';
+
+export function peersOf(ofKind: OfKind, remarks: Remark[]): BgpPeerSpec[] {
+  return ofKind('BGPPeer').flatMap((peer): BgpPeerSpec[] => {
+    const spec = peer.at('spec');
+    remarks.push(...spec.others(known));
+    const address = canonicalIp(spec.at('peerAddress').text);
+    if (address === null || !spec.at('peerASN').isSet)
+      throw refused(
+        peer,
+        'a BGPPeer needs peerAddress and peerASN, because Holdfast detects neither',
+      );
+    const hosts = hostsOf(spec.at('nodeSelectors'), ofKind('Node'), remarks);
+    if (hosts === null) return [];
+    const perHost = (key: string): string => {
+      const field = spec.at(key);
+      if (hosts.length === 1 || !field.isSet) return field.text;
+      remarks.push(blocker(field, key, 'it can be set only for a peer of one host'));
+      return '';
+    };
+    const [sourceAddress, routerId] = [perHost('sourceAddress'), perHost('routerID')];
+    const password = [spec.at('password'), spec.at('passwordSecret')].find(({ isSet }) => isSet);
+    return [
+      {
+        address,
+        hosts,
+        port: integerOf(spec.at('peerPort'), 65_535, peerDefaults.port),
+        peerAs: integerOf(spec.at('peerASN'), maxUint32),
+        localAs: integerOf(spec.at('myASN'), maxUint32),
+        multihop: spec.at('ebgpMultiHop').isSet,
+        holdTimeMs: durationMs(spec.at('holdTime')) || 90_000,
+        ...(sourceAddress && { sourceAddress }),
+        ...(routerId && { routerId }),
+        ...(password && { passwordFile: passwordFileFor(address, password, remarks) }),
+        ...(spec.at('bfdProfile').isSet && { bfd: bfdOf(spec.at('bfdProfile'), ofKind, remarks) }),
+      },
+    ];
+  });
+}
+
+/** Empty for all hosts, null for none. */
+function hostsOf(selectors: Field, nodes: readonly Field[], remarks: Remark[]): string[] | null {
+  if (!selectors.isSet || selectors.items.some(({ isSet }) => !isSet)) return [];
+  const hosts = selectors.items.flatMap((selector) => {
+    if (nodes.length > 0) return nodes.filter((node) => selects(selector, node)).map(objectName);
+    const [rule, second] = [
+      ...selector.at('matchLabels').entries,
+      ...selector.at('matchExpressions').items,
+    ];
+    if (rule !== undefined && second === undefined) {
+      if (rule.key === hostLabel) return [rule.text];
+      if (rule.at('key').text === hostLabel && rule.at('operator').text === 'In')
+        return rule.at('values').texts;
+    }
+    throw refused(selector, 'this selector needs the labels of the nodes', 'add --kubeconfig');
+  });
+  const why =
+    hosts.length === 0
+      ? 'left out: it matches no node'
+      : 'now a fixed list of hosts, which must be member names';
+  remarks.push(note(selectors, selectors.key, why));
+  return hosts.length === 0 ? null : [...new Set(hosts)];
+}
+
+function bfdOf(name: Field, ofKind: OfKind, remarks: Remark[]): BfdSpec {
+  const spec = ofKind('BFDProfile')
+    .find((each) => objectName(each) === name.text)
+    ?.at('spec');
+  if (spec === undefined) throw refused(name, 'this BFDProfile is not in the file');
+  const intervals = ['receiveInterval', 'transmitInterval'];
+  remarks.push(...spec.others([...intervals, 'detectMultiplier', 'echoInterval']));
+  return {
+    intervalMs: Math.max(...intervals.map((key) => integerOf(spec.at(key), 60_000, 300))),
+    multiplier: integerOf(spec.at('detectMultiplier'), 255, 3),
+  };
+}
+
+/** A duration as Go prints it; 0 if it is missing. */
+function durationMs(field: Field): number {
+  const match = /^(?:(\d{1,9})h)?(?:(\d{1,9})m)?(?:(\d{1,9})s)?$/.exec(field.text);
+  if (match === null) throw refused(field, `${field.key} must be a duration like 90s or 1m30s`);
+  return 1_000 * match.slice(1).reduce((seconds, part) => seconds * 60 + Number(part ?? 0), 0);
+}

@@ -1,0 +1,218 @@
+/** Each form and setting of kube-vip is translated, or reported with its line. */
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import fc from 'fast-check';
+import { OperatingError } from '../../../src/base/errors.ts';
+import { adoptionOf } from '../../../src/cli/migrate/kubernetes/adoption.ts';
+import { documentsIn, resolved } from '../../../src/cli/migrate/kubernetes/inspect.ts';
+import { identityOf } from '../../../src/cli/migrate/kubernetes/lease-lookup.ts';
+import { belongsTo } from '../../../src/cli/migrate/kubernetes/workloads.ts';
+import { validPlan } from '../../../src/cli/migrate/review.ts';
+import { type Installation, type KubeVip, readKubeVip } from '../../../src/migration/kube-vip.ts';
+import { Field } from '../../../src/migration/kubernetes/manifest.ts';
+import type { Plan } from '../../../src/migration/plan.ts';
+
+type Variables = Readonly<Record<string, string>>;
+const vip = '192.0.2.9';
+const [on, off] = ['true', 'false'];
+
+/** `address` is on line 2, `cp_enable` on line 3, and further variables follow. */
+function manifest(variables: Variables = {}, kind = 'Pod', args = ''): string {
+  const env = Object.entries({ address: vip, cp_enable: on, ...variables }).map(
+    ([name, value]) => `\n  ${JSON.stringify({ name, value })}`,
+  );
+  const pod = `{containers: [{image: kube-vip, args: [manager, ${args}], env: [${env}]}]}`;
+  const spec = kind === 'Pod' ? pod : `{template: {spec: ${pod}}}`;
+  return `{kind: ${kind}, metadata: {name: kv, namespace: lb}, spec: ${spec}}\n`;
+}
+
+const read = (text: string): KubeVip => readKubeVip(documentsIn(text, 'kv.yaml'), 'kv.yaml');
+const planOf = (kubeVip: KubeVip): Plan => validPlan({ keepalived: null, haproxy: null, kubeVip });
+const plan = (text: string): Plan => planOf(read(text));
+const blocking = ({ remarks }: Pick<Plan, 'remarks'>): string[] =>
+  remarks.filter((each) => each.blocking).map(({ line, what }) => `${line} ${what}`);
+const installed = (text: string): Installation => read(text).installation as Installation;
+
+const forms = {
+  'several documents': `---\nkind: ServiceAccount\n---\n${manifest({}, 'DaemonSet')}---\n`,
+  'a List': `kind: List\nitems:\n- ${manifest({}, 'DaemonSet')}`,
+  'Helm values': `config: {address: ${vip}}\nenv: {cp_enable: true, svc_enable: "false"}\n`,
+  flags: manifest({ address: '', cp_enable: '' }, 'Pod', `--controlplane, --address, ${vip}`),
+  'generated defaults': manifest({ vip_cidr: '32', vip_ddns: off, bgp_as: '65000', lb_port: '1' }),
+};
+for (const [name, text] of Object.entries(forms)) {
+  test(`kube-vip is read from ${name}`, () => assert.deepEqual(plan(text), plan(manifest())));
+}
+
+test('an empty, ambiguous or indirect kube-vip file is refused', () => {
+  for (const text of ['', '# only\n---\n']) assert.throws(() => read(text), /kv.yaml is empty/);
+  assert.throws(() => read(`${manifest()}---\n${manifest()}`), /line 5: a second kube-vip/);
+  assert.throws(
+    () => read(manifest().replace(`"value":"${vip}"`, 'valueFrom: {a: b}')),
+    /line 2: address comes from valueFrom/,
+  );
+});
+
+test('lb_port adds a frontend for the API servers', () => {
+  const { frontends } = plan(manifest({ lb_enable: on, lb_port: '8443' })).spec;
+  assert.deepEqual(
+    frontends.map(({ port, backends }) => `${port}>${backends.members?.port}`),
+    ['6443>6443', '8443>6443'],
+  );
+});
+
+test('two addresses are two VIPs', () => {
+  const { frontends } = plan(manifest({ address: `${vip},2001:db8::9` })).spec;
+  assert.deepEqual(
+    frontends.map((each) => each.vip),
+    [vip, '2001:db8::9'],
+  );
+});
+
+test('a DNS name is resolved, or refused with its line', async () => {
+  const tool = read(manifest({ address: 'api.example.test' }));
+  const [first] = planOf(await resolved(tool, async () => [vip])).spec.vips;
+  assert.deepEqual([first?.address, first?.dnsName], [vip, 'api.example.test']);
+  await assert.rejects(
+    resolved(tool, () => Promise.reject(new Error('no answer'))),
+    /line 2: .*no answer/,
+  );
+  await assert.rejects(
+    resolved(tool, async () => [vip, '2001:db8::9']),
+    /has 2 addresses/,
+  );
+});
+
+test('unknown and unsupported settings block', () => {
+  const text = manifest(
+    { vip_wireguard: on, novelty: 'x', prometheus_server: ':2112' },
+    'Pod',
+    '--zebra',
+  );
+  assert.deepEqual(blocking(plan(text)), ['1 --zebra', '4 vip_wireguard', '5 novelty']);
+});
+
+test('the routing-table mode keeps its table and protocol', () => {
+  const { vips, routes } = plan(manifest({ vip_routingtable: on, vip_leaderelection: on })).spec;
+  assert.deepEqual(
+    [vips[0]?.announce, vips[0]?.ecmp, routes],
+    ['route', undefined, { table: 198, protocol: 248 }],
+  );
+});
+
+test('BGP peers are translated without their passwords', () => {
+  const peers = '192.0.2.1:65001:hunter2:true,[2001:db8::1]:4200000000:::1790::true;100;200;4';
+  const found = plan(manifest({ bgp_enable: on, bgp_peers: peers, bgp_as: '64512' }));
+  const common = { localAs: 64_512, holdTimeMs: 30_000, hosts: [] };
+  assert.deepEqual(found.spec.bgp?.peers, [
+    {
+      ...common,
+      address: '192.0.2.1',
+      port: 179,
+      peerAs: 65_001,
+      multihop: true,
+      passwordFile: '/etc/holdfast/bgp-192.0.2.1.password',
+    },
+    {
+      ...common,
+      address: '2001:db8::1',
+      port: 1790,
+      peerAs: 4_200_000_000,
+      multihop: false,
+      bfd: { intervalMs: 200, multiplier: 4 },
+    },
+  ]);
+  assert.equal(found.spec.vips[0]?.ecmp, true);
+  assert.deepEqual(blocking(found), ['4 bgp_enable', '5 bgp_peers']);
+  assert.doesNotMatch(JSON.stringify(found), /hunter2/);
+});
+
+const servicesOnly = `${manifest({ cp_enable: off, svc_enable: on, enable_upnp: on })}---
+kind: ConfigMap
+metadata: {name: kubevip}
+data:
+  range-shop: 192.0.2.10-192.0.2.19,192.0.2.217-192.0.2.218
+  cidr-global: 192.0.2.220/29
+  interface-shop: eth1
+  cidr-home: 0.0.0.0/32
+`;
+
+test('a kube-vip for Services has pools, and no VIP or frontend', () => {
+  const found = plan(servicesOnly);
+  assert.deepEqual(
+    [found.spec.vips, found.spec.frontends, blocking(found)],
+    [[], [], ['10 range-shop']],
+  );
+  const common = { autoAssign: true, upnp: true, interface: null };
+  assert.deepEqual(found.spec.pools, [
+    { ...common, name: 'kube-vip-global', addresses: ['192.0.2.216/29'], namespaces: [] },
+    {
+      ...common,
+      name: 'kube-vip-shop',
+      addresses: ['192.0.2.10-192.0.2.19'],
+      namespaces: ['shop'],
+      interface: 'eth1',
+    },
+    { ...common, name: 'kube-vip-home', addresses: [], namespaces: ['home'], dhcp: true },
+  ]);
+});
+
+test('each Service keeps its address, or is reported', () => {
+  const service = (name: string, ip: string, annotations = {}): Field => {
+    const metadata = { name, uid: name, namespace: 'web', annotations };
+    return new Field(
+      { metadata, spec: { type: 'LoadBalancer' }, status: { loadBalancer: { ingress: [{ ip }] } } },
+      name,
+    );
+  };
+  const many = Array.from({ length: 1_000 }, (_, at) =>
+    service(`s${at}`, `10.9.${at >> 7}.${at % 128}`),
+  );
+  const odd = [
+    service('on-vip', vip),
+    service('of-shop', '192.0.2.10'),
+    service('out', '192.0.2.217', { 'kube-vip.io/egress': on }),
+  ];
+  const { services } = read(servicesOnly);
+  assert.ok(services);
+  const adoption = adoptionOf(services, [...many, ...odd], new Set([vip]));
+  assert.equal(adoption.kept.length, 1_001);
+  assert.deepEqual(blocking(adoption), [
+    '1 Service web/on-vip',
+    '1 Service web/of-shop',
+    '1 kube-vip.io/egress',
+  ]);
+});
+
+test('the namespace and identity of the Lease follow kube-vip', () => {
+  const lease = (variables: Variables, kind: string): unknown =>
+    read(manifest({ cp_namespace: 'cp', ...variables }, kind)).lease;
+  assert.deepEqual(lease({ vip_leasename: 'a/b' }, 'DaemonSet'), { namespace: 'a', name: 'b' });
+  assert.deepEqual(lease({}, 'DaemonSet'), { namespace: 'lb', name: 'plndr-cp-lock' });
+  assert.deepEqual(lease({}, 'Pod'), { namespace: 'cp', name: 'plndr-cp-lock' });
+  assert.equal(identityOf(installed(manifest({ vip_nodename: 'CP-1' })), 'other'), 'cp-1');
+});
+
+test('only the installation that the file describes is stopped', () => {
+  const matches = (variables: Variables): boolean =>
+    belongsTo(installed(forms['Helm values']), installed(manifest(variables, 'DaemonSet')).object);
+  assert.equal(matches({}), true);
+  assert.equal(matches({ cp_enable: off, svc_enable: on }), false);
+  assert.throws(() => matches({ svc_enable: on }), /and the Services of class/);
+});
+
+test('any variables give a valid plan or a refusal', () => {
+  const names = 'address port lb_enable lb_port bgp_enable bgp_peers svc_enable vip_routingtable';
+  const values = fc.oneof(fc.constantFrom(on, off, vip, `${vip}:1`, '0', '[::'), fc.string());
+  const property = fc.property(
+    fc.dictionary(fc.constantFrom(...names.split(' ')), values, { maxKeys: 3 }),
+    (variables) => {
+      try {
+        plan(manifest(variables));
+      } catch (error) {
+        if (!(error instanceof OperatingError)) throw error;
+      }
+    },
+  );
+  fc.assert(property, { seed: 1, numRuns: 200 });
+});
