@@ -20,7 +20,11 @@ import {
   peerCredentials,
   socketDescriptor,
 } from '../../src/linux/process/peer-cred.ts';
-import { takeNormalPriority, takeRealTimePriority } from '../../src/linux/process/priority.ts';
+import {
+  takeNormalPriority,
+  takeRealTimePriority,
+  withInheritedPriority,
+} from '../../src/linux/process/priority.ts';
 import { createNotifier } from '../../src/linux/process/systemd.ts';
 import { createWorkerHost } from '../../src/linux/process/worker-process.ts';
 import { hurry } from '../../src/linux/sockets/tcp-options.ts';
@@ -133,6 +137,18 @@ test('a worker talks, runs at ordinary priority, and its end is told once', asyn
   assert.deepEqual(ends, ['was terminated by SIGKILL']);
   assert.deepEqual(takeNormalPriority(), { ok: true });
   assert.equal(policy('self'), 0);
+});
+
+test('only a child that the lease thread waits for inherits its priority', () => {
+  const child = (): string => execFileSync('sh', ['-c', 'chrt -p $$'], { encoding: 'utf8' });
+  assert.deepEqual(takeRealTimePriority(), { ok: true });
+  try {
+    assert.match(withInheritedPriority(child), /SCHED_RR/);
+    assert.match(child(), /SCHED_OTHER/);
+  } finally {
+    takeNormalPriority();
+  }
+  assert.match(withInheritedPriority(child), /SCHED_OTHER/);
 });
 
 test('a worker that cannot be started tells that as its end', async () => {

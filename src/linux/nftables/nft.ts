@@ -9,6 +9,7 @@ import { errorCode, OperatingError } from '../../base/errors.ts';
 import { check, closeFd, createMemoryFile, Errno, unless } from '../libc.ts';
 import { attribute, cString, decodeAttributes, fromCString } from '../netlink/message.ts';
 import { NetlinkSocket } from '../netlink/socket.ts';
+import { withInheritedPriority } from '../process/priority.ts';
 
 /** All tables of ours, in whatever family, bear this name. */
 export const TABLE = 'holdfast';
@@ -44,7 +45,9 @@ const MFD_CLOEXEC = 1;
 /** Runs `script` and blocks until it is active. */
 export function nftSync(script: string): void {
   const { error, status, stderr } = withScript(script, (stdio) =>
-    spawnSync('nft', ['-f', '-'], { stdio, timeout: TIMEOUT_MS, encoding: 'utf8' }),
+    withInheritedPriority(() =>
+      spawnSync('nft', ['-f', '-'], { stdio, timeout: TIMEOUT_MS, encoding: 'utf8' }),
+    ),
   );
   if (error !== undefined) throw failure(error, '');
   if (status !== 0) throw failure(undefined, stderr);

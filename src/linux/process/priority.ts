@@ -36,6 +36,9 @@ const MCL_FUTURE = 2;
 /** With one of these V8 collects its garbage in the main thread; the launcher gives the first. */
 const OWN_GARBAGE = ['--single-threaded-gc', '--single-threaded'] as const;
 
+/** What this thread was granted. */
+let own: { readonly policy: number; readonly priority: number } | null = null;
+
 export interface Denied {
   readonly ok: false;
   readonly reason: string;
@@ -57,6 +60,7 @@ export function takeRealTimePriority(): Granted {
   }
   const main = raise(process.pid, PRIORITY);
   if (!main.ok) return main;
+  own = { policy: SCHED_RR, priority: PRIORITY };
   for (const thread of fileThreads()) {
     const result = raise(thread, FILE_PRIORITY);
     if (!result.ok) return result;
@@ -69,6 +73,7 @@ export function takeHighestPriority(): Granted {
   const realTime = takeRealTimePriority();
   if (realTime.ok) return realTime;
   const isReniced = [process.pid, ...fileThreads()].every((id) => renice(id, FALLBACK_NICE));
+  own = isReniced ? { policy: SCHED_OTHER, priority: 0 } : null;
   const level = isReniced ? `nice ${FALLBACK_NICE}` : 'normal priority';
   return { ...realTime, reason: `${realTime.reason}; running at ${level} instead` };
 }
@@ -76,6 +81,22 @@ export function takeHighestPriority(): Granted {
 /** For a helper that must be punctual, but must never delay the agent. False if it is denied. */
 export function takeRaisedPriority(): boolean {
   return renice(process.pid, HELPER_NICE);
+}
+
+/**
+ * Lets the processes that `start` spawns inherit this thread's priority. A real-time thread that
+ * blocks on an ordinary child would wait for everything else on a busy host.
+ */
+export function withInheritedPriority<T>(start: () => T): T {
+  if (own === null) return start();
+  const { policy, priority } = own;
+  // Fails without CAP_SYS_NICE, and the child then runs at normal priority.
+  setScheduler(0, policy, Int32Array.of(priority));
+  try {
+    return start();
+  } finally {
+    setScheduler(0, policy | SCHED_RESET_ON_FORK, Int32Array.of(priority));
+  }
 }
 
 function renice(thread: number, nice: number): boolean {
@@ -147,6 +168,7 @@ export function lockMemory(): Granted {
 
 /** Puts every thread of this process back to ordinary priority, whatever it inherited. */
 export function takeNormalPriority(): Granted {
+  own = null;
   for (const thread of readdirSync('/proc/self/task')) {
     const result = setScheduler(Number(thread), SCHED_OTHER, Int32Array.of(0));
     // A thread may end before its turn comes.
