@@ -731,12 +731,12 @@ class Agent {
       standingOf: (id) => standing(this.#node.view().state, id),
       operations: new Control(ports),
       forwarded: new Control({ ...ports, peer: null }),
-      apiServers: (token) =>
+      apiServers: (token, onlyPorts) =>
         resolveApiServers(
           tellApiServers(
             this.#node.view(),
             ports.crypto,
-            { token, nowWallMs: clock.wallNow() },
+            { token, onlyPorts, nowWallMs: clock.wallNow() },
             (server) => isAvoided(this.#backendAt(server)),
             (server) => this.#backendAt(server)?.resetting === true,
           ),

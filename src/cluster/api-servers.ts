@@ -45,7 +45,11 @@ export interface ApiServers {
 export function tellApiServers(
   { state, selfId }: Pick<ClusterView, 'state' | 'selfId'>,
   crypto: Crypto,
-  request: { readonly token: string; readonly nowWallMs: number },
+  request: {
+    readonly token: string;
+    readonly nowWallMs: number;
+    readonly onlyPorts?: readonly number[] | undefined;
+  },
   isDown: (server: Place) => boolean,
   isResetting?: (server: Place) => boolean,
 ): ApiServers {
@@ -57,7 +61,10 @@ export function tellApiServers(
     });
   }
   authenticateToken(crypto, state, request.token, request.nowWallMs, 'local');
-  return apiServersOf(state, isDown, isResetting);
+  const frontends = state.spec.frontends.filter(
+    ({ port }) => request.onlyPorts?.includes(port) ?? true,
+  );
+  return apiServersOf({ ...state, spec: { ...state.spec, frontends } }, isDown, isResetting);
 }
 
 /**

@@ -45,7 +45,16 @@ export async function runLocal(paths: LocalPaths, notifySocket: string | null): 
     log: (level, event, fields = {}) => log(clock, level, event, fields),
     ask: async (members, { signal, onUpdate, onEnd }) => {
       const watch: Watch = { signal, onEnd, onUpdate: (servers) => onUpdate(pin(servers)) };
-      return pin(await askApiServers({ ...settings, members, caHash, clock, watch }));
+      return pin(
+        await askApiServers({
+          ...settings,
+          members,
+          caHash,
+          clock,
+          watch,
+          onlyPorts: settings.ports,
+        }),
+      );
     },
     store: (servers) => writeWhole(paths.servers, servers),
     catchVips,

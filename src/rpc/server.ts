@@ -53,7 +53,7 @@ export interface RpcOptions {
   /** The same for what another member forwarded; see {@link Forwarder}. */
   readonly forwarded: Operations;
   /** Where the API servers are, for whoever has a token for that; throws for all others. */
-  readonly apiServers: (token: string) => ApiServers;
+  readonly apiServers: (token: string, ports?: readonly number[]) => ApiServers;
   readonly bootstrap?: BootstrapService;
   readonly local: {
     readonly path: string;

@@ -11,7 +11,7 @@ import { caHashOf } from '../../pki/inspect.ts';
 import { parseHostPort } from '../address.ts';
 import { issuerIn, judgeByCaHash } from '../join/judge.ts';
 import { beginTls, chainOf } from '../tls/client.ts';
-import { maxAnswerBytes, parseAnswer, serversProtocol } from './protocol.ts';
+import { maxAnswerBytes, maxQuestionPorts, parseAnswer, serversProtocol } from './protocol.ts';
 
 /** A member that is there answers in milliseconds; one that is gone must not keep the others. */
 const answerTimeoutMs: Millis = 4_000;
@@ -24,6 +24,8 @@ export interface AskOptions {
   readonly caHash: string;
   readonly clock: Clock;
   readonly watch?: Watch;
+  /** Lets the member leave out all other ports. */
+  readonly onlyPorts?: readonly number[];
 }
 
 /** Keeps the connection open after the first answer, if the member supports that. */
@@ -56,7 +58,8 @@ export async function askApiServers(options: AskOptions): Promise<ApiServers> {
 }
 
 function askMember(address: string, options: AskOptions): Promise<ApiServers> {
-  const { clock, caHash, token, watch } = options;
+  const { clock, caHash, token, watch, onlyPorts } = options;
+  const ports = onlyPorts && onlyPorts.length <= maxQuestionPorts ? onlyPorts : undefined;
   const at = parseHostPort(address);
   if (at === null) return Promise.reject(unreachable(address, 'not a valid host:port'));
   return new Promise((resolve, reject) => {
@@ -75,6 +78,7 @@ function askMember(address: string, options: AskOptions): Promise<ApiServers> {
         address,
         end,
         token,
+        ports,
         watch,
         judge: (chain) => {
           const issuer = issuerIn(chain);
@@ -96,10 +100,14 @@ interface Conversation {
   readonly token: string;
   readonly judge: (chain: ReturnType<typeof chainOf>) => OperatingError | null;
   readonly watch: Watch | undefined;
+  readonly ports: readonly number[] | undefined;
   readonly end: (outcome: ApiServers | OperatingError, staysOpen?: boolean) => void;
 }
 
-function converse(socket: Socket, { address, token, judge, end, watch }: Conversation): void {
+function converse(
+  socket: Socket,
+  { address, token, ports, judge, end, watch }: Conversation,
+): void {
   // Only what the member shows counts, and nothing of it is in the system's store.
   const context = createSecureContext({ ca: [], minVersion: 'TLSv1.3' });
   const secure = beginTls(socket, context, [serversProtocol]);
@@ -111,7 +119,7 @@ function converse(socket: Socket, { address, token, judge, end, watch }: Convers
     const refusal = judge(chainOf(secure));
     if (refusal !== null) end(refusal);
     else if (secure.alpnProtocol !== serversProtocol) end(older(address));
-    else secure.write(`${JSON.stringify({ token, ...(watch && { watch: true }) })}\n`);
+    else secure.write(`${JSON.stringify({ token, ports, ...(watch && { watch: true }) })}\n`);
   });
   let isWatching = false;
   const onLine = (line: string): void => {

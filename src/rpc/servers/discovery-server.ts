@@ -22,7 +22,7 @@ const maxAddresses = 1_024;
 
 export interface DiscoveryServerOptions {
   /** @throws OperatingError for a token that is not good for this */
-  readonly tell: (token: string) => ApiServers;
+  readonly tell: (token: string, ports?: readonly number[]) => ApiServers;
   readonly clock: Clock;
   readonly refusals: Refusals;
 }
@@ -35,9 +35,9 @@ export class DiscoveryServer {
 
   constructor(options: DiscoveryServerOptions) {
     this.#options = options;
-    this.#watchers = new Watchers(options.clock, (token) => {
+    this.#watchers = new Watchers(options.clock, ({ token, ports }) => {
       try {
-        return lineOf({ servers: options.tell(token), watching: true });
+        return lineOf({ servers: options.tell(token, ports), watching: true });
       } catch {
         // The worker reconnects, and is given the reason then.
         return null;
@@ -79,7 +79,7 @@ export class DiscoveryServer {
       }
       timer.cancel();
       this.#sockets.delete(socket);
-      this.#watchers.add(socket, question.token, lineOf({ ...answer, watching: true }));
+      this.#watchers.add(socket, question, lineOf({ ...answer, watching: true }));
     });
   }
 
@@ -93,7 +93,7 @@ export class DiscoveryServer {
     try {
       if (!this.#failures.available(from, clock.now())) throw tooManyAttempts();
       if (question === null) throw badQuestion();
-      return { servers: tell(question.token) };
+      return { servers: tell(question.token, question.ports) };
     } catch (error) {
       if (!(error instanceof OperatingError)) {
         return { refusal: { code: 'internal', message: describeError(error) } };

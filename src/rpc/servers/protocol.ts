@@ -8,7 +8,8 @@ import type { ApiServer, ApiServers, ServedPort } from '../../cluster/api-server
 /** The name by which both sides agree on it. */
 export const serversProtocol = 'holdfast-servers/1';
 
-/** A question is a token. */
+/** So many fit in a question. */
+export const maxQuestionPorts = 100;
 export const maxQuestionBytes = 1_024;
 /** An answer names every server of every frontend. */
 export const maxAnswerBytes = 4 * 1024 * 1024;
@@ -17,6 +18,8 @@ export interface Question {
   readonly token: string;
   /** Ignored by members of state format 6 and older. */
   readonly watch?: true;
+  /** Limits the answer to these frontend ports. Older members ignore it too. */
+  readonly ports?: readonly number[];
 }
 
 /** A refusal, with the fields of an OperatingError. */
@@ -43,8 +46,10 @@ export function parseLine(text: string): Fields | null {
 
 /** The question in a line; null where it is none. */
 export function parseQuestion(line: string): Question | null {
-  const { token, watch } = parseLine(line) ?? {};
-  return typeof token === 'string' ? { token, ...(watch === true && { watch }) } : null;
+  const { token, watch, ports } = parseLine(line) ?? {};
+  if (typeof token !== 'string') return null;
+  const hasPorts = Array.isArray(ports) && ports.every(Number.isInteger);
+  return { token, ...(watch === true && { watch }), ...(hasPorts && { ports }) };
 }
 
 /** The answer in a line; null where it is none that this version understands. */

@@ -1,6 +1,8 @@
 /** Workers that keep their connection open, and get a new answer whenever it changes. */
+
 import type { Socket } from 'node:net';
 import type { Clock, Millis, Timer } from '../../base/clock.ts';
+import type { Question } from './protocol.ts';
 
 /** Further workers only poll. */
 const maxWatchers = 1_024;
@@ -12,21 +14,21 @@ const batchEveryMs: Millis = 10;
 
 interface Watcher {
   readonly socket: Socket;
-  readonly token: string;
+  readonly question: Question;
   sent: string;
 }
 
 export class Watchers {
   readonly #clock: Clock;
-  readonly #lineFor: (token: string) => string | null;
+  readonly #lineFor: (question: Question) => string | null;
   readonly #all = new Set<Watcher>();
   readonly #pending = new Set<Watcher>();
-  /** The current answer for each token. */
+  /** The current answer for each question. */
   readonly #lines = new Map<string, string | null>();
   #timer: Timer | null = null;
 
   /** @param lineFor the current answer; null if the token is no longer accepted */
-  constructor(clock: Clock, lineFor: (token: string) => string | null) {
+  constructor(clock: Clock, lineFor: (question: Question) => string | null) {
     this.#clock = clock;
     this.#lineFor = lineFor;
   }
@@ -35,8 +37,8 @@ export class Watchers {
     return this.#all.size >= maxWatchers;
   }
 
-  add(socket: Socket, token: string, first: string): void {
-    const watcher = { socket, token, sent: first };
+  add(socket: Socket, question: Question, first: string): void {
+    const watcher = { socket, question, sent: first };
     const expiry = this.#clock.after(lifetimeMs, () => socket.destroy());
     this.#all.add(watcher);
     // A watcher sends nothing after its question.
@@ -71,10 +73,11 @@ export class Watchers {
   }
 
   #update(watcher: Watcher): void {
-    const { socket, token } = watcher;
+    const { socket, question } = watcher;
     this.#pending.delete(watcher);
-    const line = this.#lines.get(token) ?? this.#lineFor(token);
-    this.#lines.set(token, line);
+    const key = JSON.stringify(question);
+    const line = this.#lines.get(key) ?? this.#lineFor(question);
+    this.#lines.set(key, line);
     if (line === watcher.sent) return;
     if (line === null || socket.writableNeedDrain) {
       socket.destroy();

@@ -31,7 +31,9 @@ function refusing(code: string): () => ApiServers {
   };
 }
 
-async function clusterOf(...answers: readonly ((token: string) => ApiServers)[]) {
+async function clusterOf(
+  ...answers: readonly ((token: string, ports?: readonly number[]) => ApiServers)[]
+) {
   const cluster = await TestCluster.create();
   const members: string[] = [];
   for (const [at, apiServers] of answers.entries()) {
@@ -53,6 +55,14 @@ test('the first member that answers is believed, and gets the token', patience, 
 
   assert.deepEqual(told, servers);
   assert.deepEqual(heard, [token]);
+});
+
+test('a worker names the ports that it needs', patience, async (t) => {
+  const answer = t.mock.fn(() => servers);
+  const { cluster, members, caHash } = await clusterOf(answer);
+  t.after(() => cluster.close());
+  await askApiServers({ members, token, caHash, clock, onlyPorts: [6443] });
+  assert.deepEqual(answer.mock.calls[0]?.arguments, [token, [6443]]);
 });
 
 test('a watching worker gets each change, until its token is revoked', patience, async (t) => {
