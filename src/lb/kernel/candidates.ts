@@ -29,5 +29,13 @@ export function candidateOf(
   }
   const { link, macs, awaited } = relay;
   const ready = backends.filter(({ address }) => !awaited.includes(address));
-  return { name, vip, isChosen, backends: ready, way: { kind, port, vip, link, macs } };
+  const isSourceHash = frontend.scheduler === 'source-hash';
+  return {
+    name,
+    vip,
+    isChosen,
+    isSourceHash,
+    backends: ready,
+    way: { kind, port, vip, link, macs },
+  };
 }

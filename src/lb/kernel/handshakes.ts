@@ -152,7 +152,9 @@ export class HandshakeMonitor {
     if (verdict !== null && isAnswered(verdict.stall, details, now - verdict.at))
       this.#lift(watched);
     const healthyForMs = new Map([...watched.healthySince].map(([key, at]) => [key, now - at]));
-    const stalls = findStalls(details, healthyForMs).toSorted((a, b) => a.lastAgoMs - b.lastAgoMs);
+    const stalls = findStalls(details, healthyForMs, watched.candidate.isSourceHash).toSorted(
+      (a, b) => a.lastAgoMs - b.lastAgoMs,
+    );
     const suspects = new Map<string, Millis>();
     for (const backend of watched.candidate.backends) {
       const stall = stalls.find(({ member }) => member === backend.address);
@@ -170,15 +172,17 @@ export class HandshakeMonitor {
     const { log, fallbackHelps, onChange } = this.#parts;
     const { candidate, verdict } = watched;
     if (this.#watched.get(candidate.name) !== watched || verdict?.fallsBack === true) return;
-    const fallsBack = candidate.isChosen === true && fallbackHelps(stall);
+    const isConfirmed = stall.isUnconfirmed !== true;
+    const fallsBack = isConfirmed && candidate.isChosen === true && fallbackHelps(stall);
     const until = at + (fallsBack ? watched.holdMs : WARN_FOR_MS);
     if (verdict !== null && !fallsBack) {
       watched.verdict = { ...verdict, until: Math.max(until, verdict.until) };
       return;
     }
     if (fallsBack) watched.holdMs = Math.min(MAX_HOLD_MS, 2 * watched.holdMs);
+    const symptom = isConfirmed ? 'replies from other backends but not' : 'no reply';
     const reason =
-      `client ${stall.client} gets replies from other backends but not from ${backend.name} ` +
+      `client ${stall.client} gets ${symptom} from ${backend.name} ` +
       `(on ${backend.name}, check \`ip route get ${stall.client}\`, rp_filter and the firewall)`;
     watched.verdict = { reason, fallsBack, stall, at, until };
     log.warn('lb.handshakes-failing', { frontend: candidate.name, reason, fallsBack });

@@ -4,6 +4,8 @@
  * The ratio of completed to started handshakes proves nothing, because anyone can send SYNs. The
  * evidence here is per client: it retransmits SYNs to one backend in vain while it receives replies
  * from another. A spoofed source receives no replies, and a port scanner receives them from all.
+ *
+ * With `source-hash` a client reaches one backend only, so there is nothing to compare with.
  */
 import type { Millis } from '../../base/clock.ts';
 import type { HandshakeDetails } from '../ports.ts';
@@ -14,6 +16,8 @@ export interface Stall {
   readonly member: string;
   /** Age of the newest unanswered SYN. */
   readonly lastAgoMs: Millis;
+  /** No other backend has replied to this client, so its address may be spoofed. */
+  readonly isUnconfirmed?: true;
 }
 
 /** Fewer consecutive failures may be packet loss. */
@@ -28,11 +32,12 @@ const MAX_AGE_MS: Millis = 600_000;
 export function findStalls(
   { unanswered, answered }: HandshakeDetails,
   healthyForMs: ReadonlyMap<string, Millis>,
+  isSourceHash = false,
 ): readonly Stall[] {
   const answers = Map.groupBy(answered, ({ client }) => client);
   const failed = unanswered.filter(({ client, member, firstAgoMs, lastAgoMs }) => {
-    const replies = answers.get(client);
-    if (replies === undefined || firstAgoMs - lastAgoMs < MIN_RETRANSMISSION_MS) return false;
+    const replies = answers.get(client) ?? [];
+    if (firstAgoMs - lastAgoMs < MIN_RETRANSMISSION_MS) return false;
     const repliedAgoMs = replies.find((each) => each.member === member)?.agoMs ?? MAX_AGE_MS;
     return firstAgoMs < Math.min(MAX_AGE_MS, repliedAgoMs, healthyForMs.get(member) ?? 0);
   });
@@ -43,9 +48,10 @@ export function findStalls(
     for (const [member, all] of byMember) {
       const lost = all.filter(({ lastAgoMs }) => lastAgoMs >= ROUND_TRIP_MS);
       const beganAgoMs = Math.max(...lost.map(({ firstAgoMs }) => firstAgoMs));
-      if (lost.length < MIN_CONNECTIONS || !working.some(({ agoMs }) => agoMs < beganAgoMs))
-        continue;
-      stalls.push({ client, member, lastAgoMs: Math.min(...lost.map((each) => each.lastAgoMs)) });
+      if (lost.length < MIN_CONNECTIONS) continue;
+      const stall = { client, member, lastAgoMs: Math.min(...lost.map((each) => each.lastAgoMs)) };
+      if (working.some(({ agoMs }) => agoMs < beganAgoMs)) stalls.push(stall);
+      else if (isSourceHash) stalls.push({ ...stall, isUnconfirmed: true });
     }
   }
   return stalls;

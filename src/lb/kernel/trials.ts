@@ -31,6 +31,7 @@ export interface Candidate {
   readonly backends: readonly Target[];
   /** Selected by `auto`, not named in the spec. */
   readonly isChosen?: boolean;
+  readonly isSourceHash?: boolean;
 }
 
 export interface TrialsParts {

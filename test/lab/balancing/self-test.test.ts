@@ -200,6 +200,30 @@ scenario('a follower has no route to the client', async (scene) => {
   }
 });
 
+scenario('with source-hash, the client’s only backend has no route to it', async (scene) => {
+  const { lab } = scene;
+  const holder = await begin(scene);
+  const followers = lab.hosts.filter((host) => host !== holder);
+  const schedule = (scheduler: string, drainedMembers: readonly string[]): Promise<void> =>
+    changeSpec(scene, (spec) => {
+      const backends = { members: { port: apiServerPort }, drainedMembers };
+      spec.frontends = spec.frontends.map((each) => ({ ...Object(each), scheduler, backends }));
+    });
+  await schedule('source-hash', [holder.name]);
+  for (const host of followers) await on(host, 'ip route del default');
+  const target = { address: lab.vip, port: apiServerPort };
+  const far = await Traffic.start(router.client, { ...target, everyMs: 100, giveUpMs: 4_000 });
+  try {
+    await waitForVerdict(scene, /^degraded .*via relay .*client 10.79.1.2 gets no reply from n\d/);
+    for (const host of followers) await defaultRoute(host, router);
+    await waitForVerdict(scene, /^healthy/);
+  } finally {
+    for (const host of followers) await defaultRoute(host, router);
+    await far.stop();
+    await schedule('round-robin', []);
+  }
+});
+
 scenario('the holder has a smaller MTU than the other hosts', async (scene) => {
   const { lab } = scene;
   const holder = await begin(scene);
