@@ -17,6 +17,7 @@ import { recorded } from './agent/events/recorded-log.ts';
 import type { Recorder } from './agent/events/recorder.ts';
 import {
   type FactSources,
+  frontendFacts,
   httpFacts,
   livez,
   localFacts,
@@ -302,7 +303,7 @@ class Agent {
     this.#http = new HttpServer({
       ...listenAt(config.http.listen, defaultHttpPort),
       log,
-      facts: () => httpFacts(this.#sources),
+      facts: async () => httpFacts(this.#sources, await frontendFacts(this.#sources)),
       livez: () => livez(this.#sources),
       readyz: () => readyz(this.#sources),
       page: {
@@ -701,7 +702,8 @@ class Agent {
       crypto: systemCrypto(),
       signer: this.#credentials.signer,
       kubernetes: this.#kubernetes,
-      localFacts: () => localFacts(this.#sources),
+      frontendFacts: () => frontendFacts(this.#sources),
+      localFacts: (frontends) => localFacts(this.#sources, frontends),
       peer: (id) => this.#rpc.operationsOf(id),
       hookFailures: () => this.#hooks?.failures(),
       observations: new Observations(),

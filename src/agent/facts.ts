@@ -1,7 +1,9 @@
 /**
  * What the agent tells of itself, to `status` and to the HTTP port: the rooms' views, translated.
  */
+
 import type { Clock, Millis } from '../base/clock.ts';
+import { inSlices, mapping } from '../base/slices.ts';
 import type { BgpSessionStatus } from '../bgp/ports.ts';
 import type { ClusterNode } from '../cluster/node/node.ts';
 import { memberById } from '../cluster/state/state.ts';
@@ -66,7 +68,18 @@ export interface LocalSources
   readonly fence: Pick<HostFence, 'standing'>;
 }
 
-export function localFacts(from: LocalSources): LocalFacts {
+/** The frontends' views, collected without blocking the event loop. */
+export function frontendFacts({ clock, lb }: FactSources): Promise<LocalFacts['frontends']> {
+  return inSlices(
+    clock,
+    mapping(lb.views(), (view) => view),
+  );
+}
+
+export function localFacts(
+  from: LocalSources,
+  frontends: LocalFacts['frontends'] = from.lb.view(),
+): LocalFacts {
   return {
     name: from.name,
     version: from.version,
@@ -79,7 +92,7 @@ export function localFacts(from: LocalSources): LocalFacts {
       problems: from.serviceVips?.problems() ?? [],
     },
     bgpSessions: from.bgpSessions?.() ?? [],
-    frontends: from.lb.view(),
+    frontends,
     contacts: new Map(from.peers().map((peer) => [peer.id, contact(peer)])),
     awaitsFirstServer: from.awaitsFirstServer?.() ?? false,
     alarms: from.alarms(),
@@ -112,10 +125,10 @@ function contact({ connected, lastHeardMs }: PeerView): PeerContact {
   };
 }
 
-export function httpFacts(from: FactSources): HttpFacts {
+export function httpFacts(from: FactSources, frontends?: LocalFacts['frontends']): HttpFacts {
   const view = from.node.view();
   const raft = from.node.raftStatus();
-  const local = localFacts(from);
+  const local = localFacts(from, frontends);
   const status = statusHere(from, local);
   const isLeader = view.role === 'leader';
   const observers = new Map(status.vips.map(({ address, observedBy }) => [address, observedBy]));

@@ -74,7 +74,9 @@ export interface ControlPorts extends ParseOptions {
   readonly clock: Clock;
   readonly crypto: Crypto;
   readonly signer: CertificateSigner;
-  readonly localFacts: () => LocalFacts;
+  /** The slow part of the local facts. It is collected first, so that the rest is current. */
+  readonly frontendFacts?: () => Promise<LocalFacts['frontends']>;
+  readonly localFacts: (frontends?: LocalFacts['frontends']) => LocalFacts;
   /** Returns undefined on a host without hooks. */
   readonly hookFailures?: () => readonly string[] | undefined;
   /**
@@ -156,7 +158,8 @@ export class Control implements Operations {
     kind: 'local' | 'linearizable',
     { allServices = false }: StatusRequest,
   ): Promise<StatusDocument> {
-    const { node, clock, localFacts } = this.#ports;
+    const { node, clock, localFacts, frontendFacts } = this.#ports;
+    const frontends = frontendFacts && (await frontendFacts());
     const view = node.view();
     const wallNowMs = clock.wallNow();
     const work = buildingStatus({
@@ -166,7 +169,7 @@ export class Control implements Operations {
       raft: node.raftStatus(),
       transitions: node.transitions(),
       timing: node.timing(),
-      local: localFacts(),
+      local: localFacts(frontends),
       wallNowMs,
       observed: this.#ports.observations.list(view.term, wallNowMs),
       ageMs: node.viewAgeMs(),

@@ -27,7 +27,7 @@ export interface HttpServerParts {
   /** 0: any. */
   readonly port: number;
   readonly log: Logger;
-  readonly facts: () => HttpFacts;
+  readonly facts: () => HttpFacts | Promise<HttpFacts>;
   readonly livez: () => HealthReport;
   readonly readyz: () => HealthReport;
   readonly page: PageSource;
@@ -167,9 +167,11 @@ export class HttpServer {
   async #metricsAnswer(): Promise<Answer> {
     this.#metrics ??= import('./metrics.ts').then((module) => new module.MetricsPage());
     const metrics = await this.#metrics;
-    this.#scrape ??= metrics.render(this.#parts.facts()).finally(() => {
-      this.#scrape = null;
-    });
+    this.#scrape ??= Promise.resolve(this.#parts.facts())
+      .then((facts) => metrics.render(facts))
+      .finally(() => {
+        this.#scrape = null;
+      });
     return { status: 200, type: metrics.contentType, body: await this.#scrape };
   }
 

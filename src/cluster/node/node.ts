@@ -27,6 +27,7 @@ import { clusterFormatVersion, memberById } from '../state/state.ts';
 import { StateMachine } from '../state/state-machine.ts';
 import { type Transition, Transitions } from '../status/transitions.ts';
 import { TimingChoice, type TimingView } from '../timing/choice.ts';
+import { floorOf } from '../timing/floor.ts';
 import { clockDrift, leaseMs } from '../timing/timing.ts';
 import { TimingWatch } from '../timing/watch.ts';
 import { type ClusterView, sameView, viewOf } from '../view.ts';
@@ -88,7 +89,7 @@ export class ClusterNode {
     const { state } = this.#machine;
     const { clock } = ports;
     this.#timing = new TimingChoice(state.spec.timing, options.timing);
-    this.#timing.makeRoomFor(state.spec.vips.length, clock.now());
+    this.#timing.makeRoomFor(floorOf(state.spec, state.members), clock.now());
     this.#timingWatch = new TimingWatch(this.#timing);
     this.#raw = new RawNode(
       {
@@ -171,8 +172,9 @@ export class ClusterNode {
     if (commandFormat(command) > version) throw versionTooLow(command, version);
     const leads = this.#lease.role === 'leader';
     if (leads && this.#disk.trouble !== null) throw diskNotWell(this.#disk.trouble);
-    const vips = leads && command.type === 'set-spec' ? command.spec.vips.length : 0;
-    if (this.#timing.makeRoomFor(vips, this.#ports.clock.now())) {
+    const floor =
+      leads && command.type === 'set-spec' && floorOf(command.spec, this.#machine.state.members);
+    if (floor && this.#timing.makeRoomFor(floor, this.#ports.clock.now())) {
       this.#retimed(true);
       // The longer lease must be acknowledged before the spec takes effect.
       await sleep(this.#ports.clock, this.#timing.timing.promiseMs);
@@ -447,7 +449,7 @@ export class ClusterNode {
   /** Makes Raft and the transport follow the new state. */
   #stateChanged(): void {
     const { state } = this.#machine;
-    this.#timing.setSpec(state.spec.timing, state.spec.vips.length);
+    this.#timing.setSpec(state.spec.timing, floorOf(state.spec, state.members));
     this.#raw.setTiming(this.#timing.timing);
     const self = memberById(state, this.#selfId);
     this.#raw.setPriority(self?.priority ?? 0);

@@ -12,18 +12,13 @@
  *
  * The steps beyond `wan` slow every failover down by seconds, so only an expired lease leads there.
  */
+
 import type { Millis } from '../../base/clock.ts';
 import { calmRoundMs } from '../../raft/config.ts';
 import type { Timing } from '../../raft/types.ts';
 import type { TimingProfile } from '../spec/spec.ts';
-import {
-  agentMarginMs,
-  autoSteps,
-  fastestStepFor,
-  leaseMs,
-  timingName,
-  timingOf,
-} from './timing.ts';
+import { floorForSize, type TimingFloor } from './floor.ts';
+import { agentMarginMs, autoSteps, leaseMs, timingName, timingOf } from './timing.ts';
 
 export interface TimingLimits {
   /** A timing is kept for so long at least before a shorter one is tried. */
@@ -87,7 +82,7 @@ export class TimingChoice {
   #settledAt: Millis | null = null;
   #lookAt: Millis = Number.NEGATIVE_INFINITY;
   #patience = 1;
-  #vips = 0;
+  #floor = floorForSize(0);
   #hasDiskTrouble = false;
   /** Since when a leader asks for shorter promises than are in force here. */
   #shorterSince: Millis | null = null;
@@ -101,18 +96,17 @@ export class TimingChoice {
     return this.#isAuto ? autoSteps[this.#step] : timingOf(this.#spec);
   }
 
-  setSpec(spec: TimingProfile | Timing, vips = 0): void {
+  setSpec(spec: TimingProfile | Timing, floor = floorForSize(0)): void {
     this.#spec = spec;
-    this.#vips = vips;
+    this.#floor = floor;
   }
 
-  /** Slows down as far as this many control-plane VIPs need. Returns whether the timing changed. */
-  makeRoomFor(vips: number, now: Millis): boolean {
-    const step = fastestStepFor(vips);
+  /** Slows down as far as the size of a spec needs. Returns whether the timing changed. */
+  makeRoomFor({ step, reason }: TimingFloor, now: Millis): boolean {
     const isEnough = ladder.indexOf(this.#step) >= ladder.indexOf(step);
     if (!this.#isAuto || isEnough || this.#hasDiskTrouble) return false;
     this.#settledAt = now;
-    return this.#go(step, `the spec has ${vips} VIPs`);
+    return this.#go(step, reason);
   }
 
   /** Whether any follower cannot write its log. */
@@ -201,7 +195,7 @@ export class TimingChoice {
 
   /** Of few delays the percentile is the longest: good enough not to shorten on, and no more. */
   #look(now: Millis): boolean {
-    if (this.makeRoomFor(this.#vips, now)) return true;
+    if (this.makeRoomFor(this.#floor, now)) return true;
     const delayMs = this.#delay();
     const measured = `quorum round trips take ${inMs(delayMs)} (99.9 %)`;
     const isPercentile = this.#count * (1 - percentile) >= 1;
@@ -209,8 +203,8 @@ export class TimingChoice {
       return this.#lengthen(now, measured);
     }
     const shorter = ladder[ladder.indexOf(this.#step) - 1];
-    if (shorter !== undefined && this.#step === fastestStepFor(this.#vips)) {
-      this.#reason = `the spec has ${this.#vips} VIPs`;
+    if (shorter !== undefined && this.#step === this.#floor.step) {
+      this.#reason = this.#floor.reason;
       return false;
     }
     this.#reason = measured;

@@ -7,10 +7,13 @@
  * do on purpose. What the kernel has of ours is read each time and nothing is stored: services of
  * marks that this process did not give are a former agent's, and end with their connections.
  */
+
 import { defined } from '../../base/assert.ts';
+import { systemClock } from '../../base/clock.ts';
 import { OperatingError } from '../../base/errors.ts';
 import { ipFamily } from '../../base/ip.ts';
 import { type Logger, silentLogger } from '../../base/log.ts';
+import { inSlices, mapping, type Work } from '../../base/slices.ts';
 import type {
   ForwardBackend,
   ForwardCount,
@@ -70,6 +73,7 @@ export function createIpvsForwarder(log: Logger = silentLogger): Forwarder & Pla
 class IpvsForwarder implements Forwarder, PlanHost {
   readonly kind = 'ipvs';
   readonly #log: Logger;
+  readonly #clock = systemClock();
   #servers: VirtualServers | null = null;
   /** All that stand, the guest among them. */
   #plans: readonly ForwardPlan[] = [];
@@ -191,7 +195,7 @@ class IpvsForwarder implements Forwarder, PlanHost {
   counts(): Promise<readonly ForwardCount[]> {
     return this.#inTurn(async () => {
       const servers = this.#open();
-      const counts = this.#ownPlans().flatMap((plan) => {
+      const counting = mapping(this.#ownPlans(), (plan) => {
         const mark = this.#marks.get(keyOf(plan));
         if (mark === undefined) return [];
         const rows = servers.destinations({ family: familyOf(plan.address), mark });
@@ -202,8 +206,9 @@ class IpvsForwarder implements Forwarder, PlanHost {
           return { frontend: plan.name, backend: backend.name, connections, total };
         });
       });
-      this.#retire(servers);
-      return counts;
+      const counts = await inSlices(this.#clock, counting);
+      await inSlices(this.#clock, this.#retire(servers));
+      return counts.flat();
     });
   }
 
@@ -260,12 +265,12 @@ class IpvsForwarder implements Forwarder, PlanHost {
       servers.keepIdleTcp(IDLE_TCP_SECONDS);
     }
     this.#plans = plans;
-    this.#offer(servers);
+    await inSlices(this.#clock, this.#offer(servers));
     await this.#lead(servers);
-    this.#retire(servers);
+    await inSlices(this.#clock, this.#retire(servers));
   }
 
-  #offer(servers: VirtualServers): void {
+  *#offer(servers: VirtualServers): Work {
     const standing = new Map(servers.services().map((item) => [sameService(item), item]));
     const taken = new Set([...standing.values(), ...this.#entries()].map(({ mark }) => mark));
     for (const plan of this.#plans) {
@@ -279,6 +284,7 @@ class IpvsForwarder implements Forwarder, PlanHost {
       }
       const key = { family: familyOf(plan.address), mark };
       offer(servers, plan, key, standing.get(sameService(key)));
+      yield;
     }
   }
 
@@ -306,9 +312,10 @@ class IpvsForwarder implements Forwarder, PlanHost {
   }
 
   /** What no plan wants takes no new connection, and goes when its last one has ended. */
-  #retire(servers: VirtualServers): void {
+  *#retire(servers: VirtualServers): Work {
     const wanted = new Map(this.#entries().map((entry) => [sameService(entry), entry.plan]));
     for (const service of servers.services()) {
+      yield;
       const plan = wanted.get(sameService(service));
       const backends = new Set(plan?.backends.map(destOf));
       let left = 0;

@@ -143,28 +143,56 @@ export function countRules(socket: NetlinkSocket, family: NftFamily, name: strin
   return socket.dump({ type: NFT_MSG_GETRULE, payload, what: `list the rules of ${name}` }).length;
 }
 
+function counterQuery(family: NftFamily, table: string): Buffer {
+  const type = Buffer.alloc(4);
+  type.writeUInt32BE(NFT_OBJECT_COUNTER);
+  return Buffer.concat([
+    Uint8Array.of(NftFamily[family], 0, 0, 0),
+    attribute(NFTA_OBJ_TABLE, cString(table)),
+    attribute(NFTA_OBJ_TYPE, type),
+  ]);
+}
+
+function decodeCounter(payload: Buffer): readonly [name: string, packets: number] | null {
+  const attributes = decodeAttributes(payload.subarray(4));
+  const [name, data] = [attributes.get(NFTA_OBJ_NAME), attributes.get(NFTA_OBJ_DATA)];
+  if (name === undefined || data === undefined) return null;
+  const packets = decodeAttributes(data).get(NFTA_COUNTER_PACKETS);
+  if (packets === undefined || packets.length < 8) return null;
+  return [fromCString(name), Number(packets.readBigUInt64BE(0))];
+}
+
+/** The packets of one counter; 0 if it is missing. A dump would walk the counters of all tables. */
+export function readCounter(
+  socket: NetlinkSocket,
+  family: NftFamily,
+  table: string,
+  name: string,
+): number {
+  const payload = Buffer.concat([
+    counterQuery(family, table),
+    attribute(NFTA_OBJ_NAME, cString(name)),
+  ]);
+  let packets = 0;
+  unless([Errno.ENOENT], () => {
+    const reply = socket.ask({ type: NFT_MSG_GETOBJ, payload, what: `read the counter ${name}` });
+    if (reply) packets = decodeCounter(reply.payload)?.[1] ?? 0;
+  });
+  return packets;
+}
+
 /** What the named counters of a table have counted: packets by name. */
 export async function readCounters(
   socket: NetlinkSocket,
   family: NftFamily,
   table: string,
 ): Promise<ReadonlyMap<string, number>> {
-  const type = Buffer.alloc(4);
-  type.writeUInt32BE(NFT_OBJECT_COUNTER);
-  const payload = Buffer.concat([
-    Uint8Array.of(NftFamily[family], 0, 0, 0),
-    attribute(NFTA_OBJ_TABLE, cString(table)),
-    attribute(NFTA_OBJ_TYPE, type),
-  ]);
+  const payload = counterQuery(family, table);
   const counters = new Map<string, number>();
   const what = `read the counters of ${table}`;
   await socket.dumpInTurns({ type: NFT_MSG_GETOBJ, payload, what }, (message) => {
-    const attributes = decodeAttributes(message.payload.subarray(4));
-    const [name, data] = [attributes.get(NFTA_OBJ_NAME), attributes.get(NFTA_OBJ_DATA)];
-    if (name === undefined || data === undefined) return;
-    const packets = decodeAttributes(data).get(NFTA_COUNTER_PACKETS);
-    if (packets === undefined || packets.length < 8) return;
-    counters.set(fromCString(name), Number(packets.readBigUInt64BE(0)));
+    const counter = decodeCounter(message.payload);
+    if (counter !== null) counters.set(...counter);
   });
   return counters;
 }

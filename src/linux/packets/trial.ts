@@ -26,7 +26,7 @@ import {
   NETLINK_NETFILTER,
   nft,
   nftSync,
-  readCounters,
+  readCounter,
   removeTable,
   TABLE,
   tableExists,
@@ -129,8 +129,8 @@ class TunTrial implements Trial {
       const device = this.#deviceFor(family);
       if (!hasTable(this.#netfilter, 'inet', TRIAL_TABLE)) await nft(trialRules(this.#targets));
       const syn = this.#synTo(family, port, STRANGERS_PORT);
-      const before = await this.#letIn();
-      const answer = await this.#probe(device, syn, async () => (await this.#letIn()) > before);
+      const before = this.#letIn();
+      const answer = await this.#probe(device, syn, async () => this.#letIn() > before);
       return answer === true ? null : closed(port, 'a test client was blocked');
     });
   }
@@ -158,9 +158,8 @@ class TunTrial implements Trial {
   }
 
   /** How many strangers' packets the host's filters have let in. */
-  async #letIn(): Promise<number> {
-    const counters = await readCounters(this.#netfilter, 'inet', TRIAL_TABLE);
-    return counters.get(LET_IN) ?? 0;
+  #letIn(): number {
+    return readCounter(this.#netfilter, 'inet', TRIAL_TABLE, LET_IN);
   }
 
   close(): void {

@@ -1,8 +1,10 @@
 /** What `timing: auto` chooses: slow to shorten, quick to lengthen, and able to say why. */
+
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { parseSpecDocument } from '../../../src/cluster/spec/parse.ts';
 import { delayBorne, TimingChoice } from '../../../src/cluster/timing/choice.ts';
+import { floorForSize } from '../../../src/cluster/timing/floor.ts';
 import { timingOf } from '../../../src/cluster/timing/timing.ts';
 import { TimingWatch } from '../../../src/cluster/timing/watch.ts';
 import { calmRoundMs } from '../../../src/raft/config.ts';
@@ -40,17 +42,19 @@ test('the profiles bear delays in their order', () => {
   );
 });
 
-test('auto slows down ahead of many VIPs, and speeds up only when they are gone', () => {
+test('auto slows down ahead of a large spec, and speeds up only when it is gone', () => {
   const { choice, live, now } = leader();
-  assert.equal(choice.makeRoomFor(32, now()), false);
-  assert.equal(choice.makeRoomFor(1_024, now()), true);
+  assert.equal(choice.makeRoomFor(floorForSize(32), now()), false);
+  assert.equal(choice.makeRoomFor(floorForSize(1_024), now()), true);
 
-  for (const [vips, step] of [
-    [1_024, 'slow'],
-    [256, 'wan'],
-    [32, 'lan'],
+  for (const [vips, backends, step] of [
+    [1_024, 16_384, 'slow'],
+    [256, 0, 'wan'],
+    [1, 16_384, 'wan'],
+    [1, 2_048, 'balanced'],
+    [32, 256, 'lan'],
   ] as const) {
-    choice.setSpec('auto', vips);
+    choice.setSpec('auto', floorForSize(vips, backends));
     live(120_000);
     assert.equal(choice.view().name, `auto (${step})`);
   }
