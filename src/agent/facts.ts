@@ -6,6 +6,7 @@ import type { Clock, Millis } from '../base/clock.ts';
 import { inSlices, mapping } from '../base/slices.ts';
 import type { BgpSessionStatus } from '../bgp/ports.ts';
 import type { ClusterNode } from '../cluster/node/node.ts';
+import { unleasedVips } from '../cluster/state/lan.ts';
 import { memberById } from '../cluster/state/state.ts';
 import type { GuardStatus, MemberStatus, StatusDocument } from '../cluster/status/document.ts';
 import type { LocalFacts, LocalVip, PeerContact } from '../cluster/status/local-facts.ts';
@@ -133,6 +134,12 @@ export function httpFacts(from: FactSources, frontends?: LocalFacts['frontends']
   const isLeader = view.role === 'leader';
   const observers = new Map(status.vips.map(({ address, observedBy }) => [address, observedBy]));
   const vip = from.vip.counters();
+  // A VIP without its DHCP lease must keep its series, or no alert fires.
+  const unleased = unleasedVips(view.state).map((address) => ({
+    address,
+    heldHere: false,
+    transitions: 0,
+  }));
   const ecmp = new Set(view.state.spec.vips.flatMap((each) => (each.ecmp ? each.address : [])));
   const lb = from.lb.counters();
   const members: Record<string, number> = { voter: 0, learner: 0, witness: 0 };
@@ -156,7 +163,7 @@ export function httpFacts(from: FactSources, frontends?: LocalFacts['frontends']
     guards: from.guards().map(({ name, problem }) => ({ name, isUp: problem === null })),
     certificateEndsWallMs: from.certificateEnds(),
     awaitsFirstServer: from.awaitsFirstServer(),
-    vips: from.vip.view().map(({ address, heldHere, transitions }) => ({
+    vips: [...from.vip.view(), ...unleased].map(({ address, heldHere, transitions }) => ({
       address,
       // Only the leader reports an ECMP VIP, so that a sum above 1 always means split-brain.
       heldHere: heldHere && (isLeader || !ecmp.has(address)),

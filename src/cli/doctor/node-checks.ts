@@ -1,4 +1,5 @@
 /** Facts of this node's place in the cluster and on the network → checks. Pure. */
+
 import { ipFamily } from '../../base/ip.ts';
 import type { FrontendStatus } from '../../cluster/status/document.ts';
 import { apiServerChecks } from './api-server.ts';
@@ -7,6 +8,7 @@ import { type Check, fail, ok, warn } from './check.ts';
 import type { DoctorFacts, ForeignChain, VipFacts } from './facts.ts';
 import { credentialChecks } from './health-checks.ts';
 import { calmly, known } from './host-checks.ts';
+import { lanChecks } from './lan.ts';
 import { serviceChecks } from './services.ts';
 
 const DAY_MS = 86_400_000;
@@ -42,6 +44,7 @@ export function nodeChecks(facts: DoctorFacts): readonly Check[] {
     ...credentialChecks(facts),
     ...bgpChecks(facts),
     ...serviceChecks(facts),
+    ...lanChecks(known(facts.status) ?? {}),
     ...sysctls(facts),
     ...facts.ports.map((port) => portCheck(port, facts)),
     ...facts.peers.map(({ name, address, problem }) =>

@@ -5,6 +5,7 @@ import { type DhcpLease, noLan, unleasedVips } from '../state/lan.ts';
 import type { ClusterState } from '../state/state.ts';
 
 const maxWarnings = 3;
+const infiniteLeaseMs = 0xffff_ffff * 1_000;
 
 export interface LanStatus {
   /** Absent rather than empty. Those with a problem come first. */
@@ -16,6 +17,7 @@ export interface LanStatus {
     readonly clientId: string;
     readonly state: 'bound' | 'renewing' | 'unbound';
     readonly server: string | null;
+    /** Null while unbound, and for an infinite lease. */
     readonly expires: string | null;
     readonly reason: string;
   }[];
@@ -41,7 +43,8 @@ export function lanStatus({ lan: { leases, mappings } = noLan }: ClusterState): 
         clientId: lease.clientId,
         state: !lease.isBound ? 'unbound' : lease.problem === '' ? 'bound' : 'renewing',
         server: lease.server || null,
-        expires: lease.isBound ? isoTime(lease.expiresWallMs) : null,
+        expires:
+          lease.isBound && lease.durationMs < infiniteLeaseMs ? isoTime(lease.expiresWallMs) : null,
         reason: lease.problem,
       })),
     }),

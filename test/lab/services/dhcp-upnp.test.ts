@@ -1,8 +1,10 @@
 /** DHCP and UPnP against dnsmasq, miniupnpd and an API server, in the unit’s sandbox. */
+
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { test } from 'node:test';
 import type { CoreV1EventList, V1Service } from '@kubernetes/client-node';
+import { defaultHttpListen } from '../../../src/config/endpoint.ts';
 import { askStatus } from '../harness/agent-view.ts';
 import { asUnit } from '../harness/as-unit.ts';
 import { until } from '../harness/clock.ts';
@@ -159,6 +161,9 @@ test('DHCP and UPnP', async (t) => {
     await router.startDhcp('10.77.0.140', '10.77.0.159');
     await expectStatus(/^down; the VIP \S+ is down .* (sent a NAK|reserve that)/);
     await expectHolders([vip, web], /^$/);
+    const { body } = await (await leader()).fetch(`http://${defaultHttpListen}/metrics`);
+    assert.match(body, /^holdfast_vip_held\{.*\} 0$/m);
+    assert.match((await (await leader()).cli(['doctor'])).stdout, /FAIL +dhcp-lease/);
     await eventually(async () => assert.notEqual(await addressOf('web'), web));
     web = await addressOf('web');
     await router.startDhcp('10.77.0.140', '10.77.0.159', reservation);
