@@ -61,7 +61,7 @@ export class Hooks {
   note(kind: VipKind, transition: Omit<VipTransition, 'reason'>): void {
     const { address, held } = transition;
     const epoch = held ? transition.epoch : this.#epochs.get(address);
-    if (epoch == null) return;
+    if (epoch == null || (held && epoch === this.#epochs.get(address))) return;
     if (held) this.#epochs.set(address, epoch);
     else this.#epochs.delete(address);
     this.#forget(address);

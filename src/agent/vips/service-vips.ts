@@ -98,7 +98,7 @@ export class ServiceVips implements GrantHolder {
     return this.#granted?.held() ?? [];
   }
 
-  /** Calls back for each claim and withdrawal. A claim has the epoch of its assignment. */
+  /** Subscribes to claims and withdrawals. Call before the first grant. */
   onChange(listener: (transition: VipTransition) => void): void {
     this.#listeners.push(listener);
   }
@@ -155,10 +155,7 @@ export class ServiceVips implements GrantHolder {
       { ...this.#deps, clock: contained, responder, ...(announcer && { announcer }) },
       this.#findPlaces(),
     );
-    granted.controller.onChange((transition) => {
-      const epoch = this.#state.services?.assignments.get(transition.address)?.index ?? null;
-      for (const listener of this.#listeners) listener({ ...transition, epoch });
-    });
+    for (const listener of this.#listeners) granted.controller.onChange(listener);
     this.#granted = granted;
     this.#failure = null;
     granted.assign(this.#assigned, this.#state);
