@@ -34,10 +34,8 @@ export const registerManifest: Register = (program, context, done) => {
             throw new UsageError('--name would give every node the same name: leave it out');
           }
           const resource = build(await workloadOf(context, command));
-          const { stringify } = await import('yaml');
-          // Kubernetes reads YAML 1.1, in which `on` and `no` are booleans.
-          const format = { version: '1.1', aliasDuplicateObjects: false } as const;
-          print(context, options, resource, stringify(resource, format));
+          const { formatKubernetesYaml } = await import('../yaml.ts');
+          print(context, options, resource, formatKubernetesYaml(resource));
           return 0;
         }),
       );
