@@ -550,6 +550,7 @@ class Agent {
       link,
       table: this.#routing.table,
       routing: this.#routing,
+      isBalancing: () => this.#lb.isReady(),
       rng: this.#random,
       options: {
         selfId: config.node.id,

@@ -211,6 +211,16 @@ export class LbController {
     return this.#desired.frontends.filter(only).map((frontend) => this.#viewOf(frontend));
   }
 
+  /** Whether the data path of every frontend is installed. */
+  isReady(): boolean {
+    return this.#desired.frontends.every(({ name }) => {
+      if (this.#paths.get(name)?.dataPath === 'none') return true;
+      const report = this.#reports.get(name);
+      if (report === undefined) return false;
+      return this.#kernel.standing(name) !== null || (this.#steered.has(name) && report.serving);
+    });
+  }
+
   /** Like {@link view}, but describes each frontend only when it is reached. */
   *views(): Generator<FrontendView> {
     for (const frontend of this.#desired.frontends) yield this.#viewOf(frontend);

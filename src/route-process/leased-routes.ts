@@ -5,6 +5,8 @@ export interface RouteTable {
   /** Both are idempotent. */
   add(address: string): void;
   remove(address: string): void;
+  /** The agent has failed to release these VIPs in time. */
+  expire(addresses: readonly string[]): void;
 }
 
 /** Routes that another process has deleted are restored this often. */
@@ -40,6 +42,10 @@ export class LeasedRoutes {
     if (repairs) this.#repairAt = now + REPAIR_MS;
     if (repairs || groups.join() !== this.#installedGroups) {
       const wanted = new Set(groups.flatMap((group) => this.#addresses.get(group) ?? []));
+      const expired = [...this.#addresses.values()]
+        .flat()
+        .filter((address) => this.#installed.has(address) && !wanted.has(address));
+      if (expired.length > 0) this.#table.expire(expired);
       for (const address of this.#installed) if (!wanted.has(address)) this.#table.remove(address);
       for (const address of wanted) {
         if (repairs || !this.#installed.has(address)) this.#table.add(address);

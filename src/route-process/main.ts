@@ -8,7 +8,6 @@ import { describeError } from '../base/errors.ts';
 import { RouteDevice } from '../linux/netlink/routes.ts';
 import { rawNow } from '../linux/process/clock.ts';
 import { createKillTimer } from '../linux/process/kill-timer.ts';
-import { endWithParent } from '../linux/process/worker-process.ts';
 import { LeasedRoutes } from './leased-routes.ts';
 import type { FromRouteProcess, ToRouteProcess } from './protocol.ts';
 
@@ -39,8 +38,10 @@ function reconcileSoon(): void {
   });
 }
 
-endWithParent();
-process.on('disconnect', () => process.exit(0));
+process.on('disconnect', () => {
+  routes?.reconcile(Number.POSITIVE_INFINITY);
+  process.exit(0);
+});
 // The agent hands its VIPs over before it ends this process.
 for (const signal of ['SIGTERM', 'SIGINT']) process.on(signal, () => undefined);
 process.on('uncaughtException', (error) =>

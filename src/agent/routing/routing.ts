@@ -15,7 +15,7 @@ import {
   peersOf,
   usesRouting,
 } from '../../cluster/spec/routing.ts';
-import type { VipSpec } from '../../cluster/spec/spec.ts';
+import type { Spec, VipSpec } from '../../cluster/spec/spec.ts';
 import { memberById } from '../../cluster/state/state.ts';
 import type { ClusterView } from '../../cluster/view.ts';
 import { isNear } from '../../vip/placement.ts';
@@ -50,6 +50,7 @@ export class Routing {
   /** Kept while the default route is missing, so that the session reports why it is down. */
   readonly #gateways = new Map<string, string>();
   #alarms: string[] = [];
+  #spec: Spec | null = null;
   #vips: ReadonlyMap<string, VipSpec> = new Map();
   /** Null while routing is unused. */
   #timer: Timer | null = null;
@@ -65,8 +66,10 @@ export class Routing {
   update(): void {
     const { spec } = this.#deps.view().state;
     if (this.#isLeaving || (this.#timer === null && !usesRouting(spec))) return;
-    this.#vips = new Map(spec.vips.map((vip) => [vip.address, vip]));
     this.#poll();
+    if (spec === this.#spec) return;
+    this.#spec = spec;
+    this.#vips = new Map(spec.vips.map((vip) => [vip.address, vip]));
     for (const announcer of this.#announcers.values()) announcer.refresh();
   }
 

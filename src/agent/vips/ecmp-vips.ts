@@ -7,8 +7,9 @@ import { VipController, type VipControllerParts } from '../../vip/controller.ts'
 import type { AddressTable, Fence, VipPlacement } from '../../vip/ports.ts';
 import { quiet } from './granted-vips.ts';
 
-/** The load balancer of a new agent starts, and checks its backends, before it attracts clients. */
-const START_DELAY_MS: Millis = 2_000;
+/** One frontend that cannot start must not keep the VIPs down. */
+const MAX_START_MS: Millis = 30_000;
+const STARTING = 'waiting for the load balancer and a grant';
 
 const noFence: Fence = {
   kind: 'none',
@@ -24,14 +25,20 @@ export class EcmpVips {
   /** The address table without these VIPs, which the lease's controller would remove. */
   readonly rest: AddressTable;
   readonly #clock: VipControllerParts['clock'];
-  #readyAt: Millis | null = null;
+  readonly #isBalancing: () => boolean;
+  readonly #readyAt: Millis;
+  #vips: readonly VipPlacement[] = [];
+  #refusal: string | null = null;
+  /** 0 until the first grant after the load balancer has started. */
   #deadline: Millis = 0;
   #isUsed = false;
 
-  constructor(deps: Omit<VipControllerParts, 'fence'>) {
+  constructor(deps: Omit<VipControllerParts, 'fence'>, isBalancing = (): boolean => true) {
     const { table } = deps;
     const own = new Set<string>();
     this.#clock = deps.clock;
+    this.#isBalancing = isBalancing;
+    this.#readyAt = deps.clock.now() + MAX_START_MS;
     this.rest = {
       links: () => table.links(),
       put: (vips, lifetime) => table.put(vips, lifetime),
@@ -61,23 +68,29 @@ export class EcmpVips {
 
   /** @param refusal why this host holds none of them, or null */
   set(vips: readonly VipPlacement[], refusal: string | null): void {
-    this.#readyAt ??= this.#clock.now() + START_DELAY_MS;
     if (!this.#isUsed) {
       if (vips.length === 0) return;
       this.controller.start();
       this.#isUsed = true;
     }
-    const hold = refusal === null ? { epoch: 0, deadline: this.#deadline } : null;
-    this.controller.set({ vips, hold, reason: refusal ?? 'every ready member holds it (ECMP)' });
+    this.#vips = vips;
+    this.#refusal = refusal;
+    const reason = refusal ?? (this.#deadline === 0 ? STARTING : null);
+    const hold = reason === null ? { epoch: 0, deadline: this.#deadline } : null;
+    this.controller.set({ vips, hold, reason: reason ?? 'every ready member holds it (ECMP)' });
   }
 
   extend(deadline: Millis): void {
-    if (!this.#isUsed || this.#clock.now() < (this.#readyAt ?? 0)) return;
+    if (!this.#isUsed) return;
+    const isFirst = this.#deadline === 0;
+    if (isFirst && this.#clock.now() < this.#readyAt && !this.#isBalancing()) return;
     this.#deadline = deadline;
-    this.controller.renew(deadline);
+    if (isFirst) this.set(this.#vips, this.#refusal);
+    else this.controller.renew(deadline);
   }
 
   stop(): void {
     if (this.#isUsed) this.controller.stop();
+    this.#isUsed = false;
   }
 }

@@ -42,6 +42,8 @@ export interface LocalVipsParts {
   readonly announcer?: AnnouncerFactory;
   /** Without it, all VIPs are announced by ARP or NDP. */
   readonly routing?: VipRouting;
+  /** Whether the load balancer has started, so that ECMP VIPs may attract clients. */
+  readonly isBalancing?: () => boolean;
   readonly source: ClaimSource;
   readonly view: () => ClusterView;
   /** Called when what this host may hold may have changed. */
@@ -85,7 +87,10 @@ export class LocalVips implements VipHolder {
     this.#places = new Places(clock);
     this.#unmanaged = new UnmanagedVips(parts.unmanaged ?? UNTOLD);
     const common = { clock, link, log, marginMs: agentMarginMs };
-    this.#ecmp = new EcmpVips({ ...common, table, announcer: routing?.announcer('ecmp') });
+    this.#ecmp = new EcmpVips(
+      { ...common, table, announcer: routing?.announcer('ecmp') },
+      parts.isBalancing,
+    );
     this.#vip = new VipController({
       ...common,
       table: this.#ecmp.rest,

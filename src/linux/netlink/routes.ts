@@ -1,10 +1,12 @@
 /** Host routes for a routing daemon to export, and the interfaces of existing routes. */
+
 import { existsSync } from 'node:fs';
 import { defined } from '../../base/assert.ts';
 import { type IpFamily, parseIp } from '../../base/ip.ts';
 import { readSetting } from '../host/settings.ts';
 import { Errno, interfaceIndex, unless } from '../libc.ts';
 import { createTunDevice } from '../packets/trial-device.ts';
+import { listOurs, removeAddresses } from './address-table.ts';
 import { attribute, u32 } from './message.ts';
 import { AF_INET, AF_INET6, decodeHops, lookUpRoute, NETLINK_ROUTE } from './rtnetlink.ts';
 import { NetlinkSocket, NLM_F_CREATE } from './socket.ts';
@@ -55,6 +57,15 @@ export class RouteDevice {
     const request = { type: RTM_DELROUTE, what: `delete the route to ${address}` };
     const payload = this.#route(address);
     unless([Errno.ESRCH], () => this.#socket.acknowledge({ ...request, payload }));
+  }
+
+  /** Removes the addresses of control-plane VIPs, which FRR exports as connected routes. */
+  expire(addresses: readonly string[]): void {
+    const ours = new Set(listOurs(this.#socket).map(({ address }) => address));
+    removeAddresses(
+      this.#socket,
+      addresses.filter((address) => ours.has(address)),
+    );
   }
 
   #route(address: string): Buffer {
