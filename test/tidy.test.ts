@@ -93,6 +93,15 @@ test('every source file is reached from an entry point or a test', () => {
   none(sources.filter(({ path }) => !reached.has(path)).map(({ path }) => `${path} is dead`));
 });
 
+test('packages are not imported dynamically', () => {
+  const rule = {
+    pattern: /\bimport\('(?!\.|node:)/,
+    except: [],
+    why: 'bundled CommonJS then has no named exports: import a file that imports the package',
+  };
+  none(sources.flatMap((file) => hits(file.path, file.text, [rule])));
+});
+
 test('banned tokens stay in their one place', () => {
   const inSources = sources.flatMap((file) => hits(file.path, file.code, bannedInSources));
   const anywhere = everything.flatMap((file) => hits(file.path, file.code, bannedEverywhere));

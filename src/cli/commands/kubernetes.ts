@@ -73,8 +73,8 @@ export const registerKubernetes: Register = (program, context, done) => {
 async function connect(context: Context, options: ConnectOptions): Promise<ExitCode> {
   const { clock } = context;
   if (options.dryRun) {
-    const { stringify } = await import('yaml');
-    const text = accountObjects.map((object) => stringify(object)).join('---\n');
+    const { formatKubernetesYaml } = await import('../yaml.ts');
+    const text = accountObjects.map(formatKubernetesYaml).join('---\n');
     print(context, options, { apiVersion: 'v1', kind: 'List', items: accountObjects }, text);
     return 0;
   }
