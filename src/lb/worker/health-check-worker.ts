@@ -1,19 +1,23 @@
 /**
  * The worker that only probes, while the kernel carries everything. The few probes of a control
  * plane run in the agent's own loop, because a thread takes 15 MB. Whatever could keep that loop
- * from the lease moves to a thread, and stays there.
+ * from the lease moves to a thread, and stays there. A large spec moves on to a process: a busy
+ * thread holds locks on the address space that the lease's thread needs too.
  */
+
 import { InvariantViolation } from '../../base/assert.ts';
 import { describeError } from '../../base/errors.ts';
+import { isLarge } from '../pacing.ts';
 import type { DesiredFrontend, WorkerHost, WorkerProcess } from '../ports.ts';
 import { NO_COUNTS } from '../tcp/messages.ts';
 import { Frontends, type FrontendsParts } from './frontends.ts';
 import { handleMessage } from './handle-message.ts';
-import type { ToWorker } from './protocol.ts';
+import type { FromWorker, FrontendVerdicts, ToWorker } from './protocol.ts';
 import type { FrontendProxy, ProxyEvents } from './proxy.ts';
 
 export interface HealthCheckWorkerDeps extends Pick<FrontendsParts, 'clock' | 'random' | 'log'> {
   readonly threads: WorkerHost;
+  readonly processes?: WorkerHost;
 }
 
 /** At once, and in a second: two frontends of five members. Each may be a TLS handshake. */
@@ -37,13 +41,17 @@ export function isLight(frontends: readonly DesiredFrontend[]): boolean {
 class HealthCheckWorker implements WorkerProcess {
   readonly pid = process.pid;
   readonly #threads: WorkerHost;
+  /** Until one is in use. */
+  #processes: WorkerHost | undefined;
+  readonly #verdicts = new Map<string, FrontendVerdicts>();
   readonly #frontends: Frontends;
   readonly #listeners: ((message: unknown) => void)[] = [];
   readonly #exit = Promise.withResolvers<string>();
-  #thread: WorkerProcess | null = null;
+  #worker: WorkerProcess | null = null;
   #isOver = false;
 
-  constructor({ threads, ...parts }: HealthCheckWorkerDeps) {
+  constructor({ threads, processes, ...parts }: HealthCheckWorkerDeps) {
+    this.#processes = processes;
     this.#threads = threads;
     this.#frontends = new Frontends({
       ...parts,
@@ -72,15 +80,19 @@ class HealthCheckWorker implements WorkerProcess {
   }
 
   kill(): void {
-    if (this.#thread === null) this.#end('was terminated');
-    else this.#thread.kill();
+    if (this.#worker === null) this.#end('was terminated');
+    else this.#worker.kill();
   }
 
   #hear(message: ToWorker): void {
     if (this.#isOver) return;
     const assigned = message.kind === 'assign' ? message.assignments : [];
-    if (this.#thread !== null) this.#thread.send(message);
-    else if (!isLight(assigned.map(({ frontend }) => frontend))) this.#moveOut(message);
+    const frontends = assigned.map(({ frontend }) => frontend);
+    if (this.#processes !== undefined && isLarge(frontends)) {
+      this.#moveTo(this.#processes, message);
+      this.#processes = undefined;
+    } else if (this.#worker !== null) this.#worker.send(message);
+    else if (!isLight(frontends)) this.#moveTo(this.#threads, message);
     else {
       handleMessage(message, this.#frontends, {
         answer: (answer) => this.#say(answer),
@@ -89,16 +101,27 @@ class HealthCheckWorker implements WorkerProcess {
     }
   }
 
-  /** The thread begins with what was found here: no backend is unknown for a moment. */
-  #moveOut(assign: ToWorker): void {
-    const verdicts = this.#frontends.verdicts();
+  /** The new worker starts with the results so far, so that no backend is briefly unknown. */
+  #moveTo(host: WorkerHost, assign: ToWorker): void {
+    const verdicts = [...this.#frontends.verdicts(), ...this.#verdicts.values()];
     this.#frontends.close();
-    const thread = this.#threads.spawn();
-    this.#thread = thread;
-    thread.onMessage((message) => this.#say(message));
-    thread.onExit((reason) => this.#end(reason));
-    thread.send(assign);
-    thread.send({ kind: 'verdicts', verdicts } satisfies ToWorker);
+    const former = this.#worker;
+    const worker = host.spawn();
+    this.#worker = worker;
+    former?.kill();
+    worker.onMessage((raw) => {
+      if (this.#worker !== worker) return;
+      const message = raw as FromWorker;
+      if (this.#processes !== undefined && message.kind === 'verdicts') {
+        for (const each of message.verdicts) this.#verdicts.set(each.frontend, each);
+      }
+      this.#say(message);
+    });
+    worker.onExit((reason) => {
+      if (this.#worker === worker) this.#end(reason);
+    });
+    worker.send(assign);
+    worker.send({ kind: 'verdicts', verdicts } satisfies ToWorker);
   }
 
   #say(message: unknown): void {

@@ -66,6 +66,7 @@ export async function detour(
     const [way] = asked.hops;
     // Nobody is there, or nobody can be answered by any path.
     if (way === undefined) continue;
+    await new Promise((resolve) => setImmediate(resolve));
     for (const backend of backends.map((address) => parseIp(address))) {
       if (backend === null || backend.length !== source.length) continue;
       const trouble = troubleBetween(socket, { client, backend, hops: asked.hops, way });

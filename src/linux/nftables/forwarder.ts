@@ -68,6 +68,8 @@ export class NftForwarder implements Forwarder {
   readonly #netfilter = new NetlinkSocket(NETLINK_NETFILTER);
   readonly #route = new NetlinkSocket(NETLINK_ROUTE);
   readonly #conntrack = new Conntrack();
+  /** Reused, because closing one waits for the nftables transaction in progress. */
+  readonly #idleSockets: NetlinkSocket[] = [];
   #plans: readonly ForwardPlan[] = [];
   /** The rules as this process set them. */
   #rules: ForwardRules = NO_RULES;
@@ -213,11 +215,14 @@ export class NftForwarder implements Forwarder {
 
   /** By a socket of their own, because it answers nothing else until the list has ended. */
   async #counters(): Promise<ReadonlyMap<string, number>> {
-    const socket = new NetlinkSocket(NETLINK_NETFILTER);
+    const socket = this.#idleSockets.pop() ?? new NetlinkSocket(NETLINK_NETFILTER);
     try {
-      return await readCounters(socket, 'inet', this.#table.name);
-    } finally {
+      const counters = await readCounters(socket, 'inet', this.#table.name);
+      this.#idleSockets.push(socket);
+      return counters;
+    } catch (error) {
       socket.close();
+      throw error;
     }
   }
 

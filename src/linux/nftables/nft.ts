@@ -3,13 +3,13 @@
  * and not netlink, because a ruleset as text is what a person will compare with `nft list ruleset`.
  */
 import { type StdioOptions, spawn, spawnSync } from 'node:child_process';
-import { writeSync } from 'node:fs';
+import { readlinkSync, writeSync } from 'node:fs';
 import { assert } from '../../base/assert.ts';
 import { errorCode, OperatingError } from '../../base/errors.ts';
 import { check, closeFd, createMemoryFile, Errno, unless } from '../libc.ts';
 import { attribute, cString, decodeAttributes, fromCString } from '../netlink/message.ts';
 import { NetlinkSocket } from '../netlink/socket.ts';
-import { withInheritedPriority } from '../process/priority.ts';
+import { spawnPromptly, withInheritedPriority } from '../process/priority.ts';
 
 /** All tables of ours, in whatever family, bear this name. */
 export const TABLE = 'holdfast';
@@ -57,7 +57,9 @@ export function nftSync(script: string): void {
 export function nft(script: string): Promise<void> {
   return new Promise((resolve, reject) => {
     const signal = AbortSignal.timeout(TIMEOUT_MS);
-    const child = withScript(script, (stdio) => spawn('nft', ['-f', '-'], { stdio, signal }));
+    const child = withScript(script, (stdio) =>
+      spawnPromptly(() => spawn('nft', ['-f', '-'], { stdio, signal })),
+    );
     let stderr = '';
     child.stderr?.setEncoding('utf8').on('data', (text: string) => {
       stderr += text;
@@ -101,14 +103,25 @@ export function nftInterface(name: string): string {
   return `"${name}"`;
 }
 
+let queries: { readonly namespace: string; readonly socket: NetlinkSocket } | undefined;
+
+/**
+ * For synchronous queries. It stays open, because closing a netfilter socket waits for the nftables
+ * transaction in progress, which can take seconds.
+ */
+export function querySocket(): NetlinkSocket {
+  const namespace = readlinkSync('/proc/thread-self/ns/net');
+  if (queries?.namespace !== namespace) {
+    const socket = new NetlinkSocket(NETLINK_NETFILTER);
+    queries?.socket.close();
+    queries = { namespace, socket };
+  }
+  return queries.socket;
+}
+
 /** Whether a table of ours is there; asks the kernel, without the binary. */
 export function tableExists(family: NftFamily, name = TABLE): boolean {
-  const socket = new NetlinkSocket(NETLINK_NETFILTER);
-  try {
-    return hasTable(socket, family, name);
-  } finally {
-    socket.close();
-  }
+  return hasTable(querySocket(), family, name);
 }
 
 /** As {@link tableExists}, by a netfilter socket of the caller's: for those who ask often. */
@@ -202,27 +215,23 @@ export async function readCounters(
  * without the binary.
  */
 export function setIsEmpty(family: NftFamily, set: string, table = TABLE): boolean {
-  const socket = new NetlinkSocket(NETLINK_NETFILTER);
-  try {
-    const payload = Buffer.concat([
-      Uint8Array.of(NftFamily[family], 0, 0, 0),
-      attribute(NFTA_LIST_TABLE, cString(table)),
-      attribute(NFTA_LIST_SET, cString(set)),
-    ]);
-    const what = `read the nft set ${set}`;
-    let empty = true;
-    // Somebody may have flushed the whole ruleset: what is not there holds nothing.
-    unless([Errno.ENOENT], () => {
-      const messages = socket.dump({ type: NFT_MSG_GETSETELEM, payload, what });
-      empty = messages.every((message) => {
-        const attributes = decodeAttributes(message.payload.subarray(4));
-        return (attributes.get(NFTA_LIST_ELEMENTS)?.length ?? 0) === 0;
-      });
+  const socket = querySocket();
+  const payload = Buffer.concat([
+    Uint8Array.of(NftFamily[family], 0, 0, 0),
+    attribute(NFTA_LIST_TABLE, cString(table)),
+    attribute(NFTA_LIST_SET, cString(set)),
+  ]);
+  const what = `read the nft set ${set}`;
+  let empty = true;
+  // Somebody may have flushed the whole ruleset: what is not there holds nothing.
+  unless([Errno.ENOENT], () => {
+    const messages = socket.dump({ type: NFT_MSG_GETSETELEM, payload, what });
+    empty = messages.every((message) => {
+      const attributes = decodeAttributes(message.payload.subarray(4));
+      return (attributes.get(NFTA_LIST_ELEMENTS)?.length ?? 0) === 0;
     });
-    return empty;
-  } finally {
-    socket.close();
-  }
+  });
+  return empty;
 }
 
 function failure(error: Error | undefined, stderr: string): OperatingError {

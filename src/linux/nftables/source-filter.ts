@@ -4,12 +4,11 @@
  */
 import { ipFamily } from '../../base/ip.ts';
 import type { AllowList, SourceFilter } from '../../lb/ports.ts';
-import { NetlinkSocket } from '../netlink/socket.ts';
 import { chainOf, ENDPOINT } from './forwarding-rules.ts';
 import {
   countRules,
-  NETLINK_NETFILTER,
   nft,
+  querySocket,
   removeTable,
   replaceTable,
   TABLE,
@@ -65,12 +64,7 @@ add element ${table} frontends${family} { ${address} . ${protocol} . ${port} : g
 
 /** Whether the table is complete: other programs may flush it as a whole or in part. */
 function hasRulesFor(lists: readonly AllowList[]): boolean {
-  const socket = new NetlinkSocket(NETLINK_NETFILTER);
-  try {
-    return countRules(socket, 'inet', ACCESS_TABLE) === FRAME_RULES + lists.length;
-  } finally {
-    socket.close();
-  }
+  return countRules(querySocket(), 'inet', ACCESS_TABLE) === FRAME_RULES + lists.length;
 }
 
 export function createSourceFilter(): SourceFilter {

@@ -103,10 +103,12 @@ class TunTrial implements Trial {
   detour(vip: string, backends: readonly Endpoint[]): Promise<string | null> {
     return this.#inTurn(async () => {
       enableForwarding(ipFamily(vip) ?? 4, this.#parts.log ?? silentLogger);
-      const addresses = backends.map(({ address }) => address);
+      const addresses = [...new Set(backends.map(({ address }) => address))];
       const way = await detour(this.#ways, vip, addresses);
       if (way !== null) return way;
       for (const backend of backends) {
+        // Each backend costs several netlink requests.
+        await new Promise((resolve) => setImmediate(resolve));
         const links = linksBetween(this.#ways, vip, backend.address);
         const chain = links && (await this.#firewall.chainInBetween(backend, links));
         if (chain !== null) return `${SILENCE}: see chain ${chain}`;

@@ -99,6 +99,29 @@ export function withInheritedPriority<T>(start: () => T): T {
   }
 }
 
+/**
+ * Starts a child that runs at normal priority. `spawn` blocks until the child has called exec, so
+ * up to then the child has this thread's priority.
+ */
+export function spawnPromptly<T extends { readonly pid?: number | undefined }>(start: () => T): T {
+  const child = withInheritedPriority(start);
+  if (own === null || child.pid === undefined) return child;
+  // The main thread first, so that it creates no more privileged ones.
+  demote(child.pid);
+  const tasks = `/proc/${child.pid}/task`;
+  for (const thread of existsSync(tasks) ? readdirSync(tasks) : []) demote(Number(thread));
+  return child;
+}
+
+function demote(thread: number): void {
+  setScheduler(thread, SCHED_OTHER, Int32Array.of(0));
+  try {
+    setPriority(thread, 0);
+  } catch {
+    // It has ended, or the agent itself was started with a higher nice level.
+  }
+}
+
 function renice(thread: number, nice: number): boolean {
   // The flag also keeps children from inheriting a negative nice level.
   if (setScheduler(thread, SCHED_OTHER | SCHED_RESET_ON_FORK, Int32Array.of(0)) !== 0) return false;

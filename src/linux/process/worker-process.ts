@@ -2,10 +2,12 @@
  * Worker processes: the same Node with an entry of its own and a message channel. They never
  * outlive the agent: the kernel ends them when its main thread ends, however that happened.
  */
+
 import { type ChildProcess, type Serializable, spawn } from 'node:child_process';
 import type { WorkerHost, WorkerProcess } from '../../lb/ports.ts';
 import type { Fd } from '../../lb/tcp/sockets.ts';
 import { check, processControl } from '../libc.ts';
+import { spawnPromptly } from './priority.ts';
 
 /** linux/prctl.h */
 const PR_SET_PDEATHSIG = 1;
@@ -36,10 +38,18 @@ export function createWorkerHost(options: WorkerHostOptions): WorkerHost {
       );
       const { entry, listeners = null, nodeFlags = [] } = options;
       const handed = listeners === null ? [] : [`${LISTENERS_FD}`];
-      const child = spawn(process.execPath, [...SMALL, ...nodeFlags, entry, ...handed], {
-        stdio: ['ignore', 'inherit', 'inherit', 'ipc', ...(listeners === null ? [] : [listeners])],
-        env: Object.fromEntries(inherited),
-      });
+      const child = spawnPromptly(() =>
+        spawn(process.execPath, [...SMALL, ...nodeFlags, entry, ...handed], {
+          stdio: [
+            'ignore',
+            'inherit',
+            'inherit',
+            'ipc',
+            ...(listeners === null ? [] : [listeners]),
+          ],
+          env: Object.fromEntries(inherited),
+        }),
+      );
       return workerProcess(child);
     },
   };
