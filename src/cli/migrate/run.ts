@@ -27,7 +27,7 @@ import { table } from '../table.ts';
 import { type Contest, openContest } from './contest.ts';
 import { inspectInterfaces, kubeVipFindings } from './interfaces.ts';
 import { returnToKubernetes } from './kubernetes/conclude.ts';
-import { KubernetesTakeover, type ServicesTaken } from './kubernetes/takeover.ts';
+import { KubernetesTakeover, type ServicesTaken, withOwnPeers } from './kubernetes/takeover.ts';
 import type { FoundTools } from './old-tools.ts';
 import { remarksText } from './plan-text.ts';
 import { isClosed, type PortState, portTargets, recordPorts, verifyPorts } from './port-check.ts';
@@ -94,7 +94,8 @@ interface Progress {
   step: 'balancing' | 'electing' | 'stopping' | 'stopped';
 }
 
-export async function takeOver(world: MigrationWorld, move: TakeOver): Promise<Taken> {
+export async function takeOver(world: MigrationWorld, given: TakeOver): Promise<Taken> {
+  const move = await withOwnPeers(world, given);
   const { say, paths, clock } = world;
   const vips = move.plan.spec.vips.map(({ address }) => address);
   const { already, placements } = await preflight(world, move, vips);

@@ -6,7 +6,7 @@ import type { SpecEdit } from '../../spec-edit.ts';
 import { type MigrationWorld, refusal } from '../world.ts';
 import { ClusterApi } from './api.ts';
 import { parked, withoutIdleRouting, withoutPools, withPools } from './pool-edits.ts';
-import { currentSpec, servesPools } from './service-takeover.ts';
+import { currentSpec, servesPools, waitForSilence } from './service-takeover.ts';
 import { deleteWorkloads, setSuspended } from './workloads.ts';
 
 /** Returns the Services to the old tool. If `restart` fails, Holdfast serves them again. */
@@ -35,6 +35,14 @@ export async function returnToKubernetes(
     say('Holdfast keeps the Services …');
     await setSuspended(world, api, workloads, true).catch((cause: unknown) =>
       say(`warning: ${describeError(cause)}`),
+    );
+    const { services } = await agent.status({ linearizable: false, allServices: true });
+    const vips = services?.vips.filter(({ pool }) => names.includes(pool)) ?? [];
+    await waitForSilence(
+      world,
+      vips.map(({ address }) => address),
+      pools,
+      60_000,
     );
     await edit((spec) => withPools(spec, pools));
     throw error;

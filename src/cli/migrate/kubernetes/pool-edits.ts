@@ -3,6 +3,7 @@ import { nowhere } from '../../../base/interface-selector.ts';
 import {
   type Announcement,
   announcements,
+  type BgpPeerSpec,
   type RoutingSpec,
 } from '../../../cluster/spec/routing.ts';
 import type { PoolSpec, Spec } from '../../../cluster/spec/spec.ts';
@@ -30,12 +31,17 @@ export function withoutPools({ pools = [], ...spec }: Spec, names: readonly stri
 /** Peers that the spec already has stay as they are. */
 export function withRouting(spec: Spec, { bgp, routes }: RoutingSpec): Spec {
   const known = spec.bgp?.peers ?? [];
-  const added = bgp?.peers.filter((peer) => !known.some(({ address }) => address === peer.address));
+  const added = bgp?.peers.filter((peer) => !known.some((each) => isSameSession(each, peer)));
   return {
     ...spec,
     ...(added && { bgp: { peers: [...known, ...added] } }),
     ...(routes && { routes }),
   };
+}
+
+function isSameSession(a: BgpPeerSpec, b: BgpPeerSpec): boolean {
+  const isForAll = a.hosts.length === 0 || b.hosts.length === 0;
+  return a.address === b.address && (isForAll || a.hosts.some((host) => b.hosts.includes(host)));
 }
 
 /** A router accepts one session per host, so an idle one would lock the old tool out. */

@@ -24,7 +24,6 @@ import type { KeptService } from './adoption.ts';
 import { parked, withPools, withRouting } from './pool-edits.ts';
 
 const withinMs: Millis = 60_000;
-const silentWithinMs: Millis = 5_000;
 const probesAtOnce = 64;
 
 export interface ServiceMove {
@@ -133,10 +132,12 @@ function addressesOf({ services }: ServiceMove): string[] {
   return [...new Set(services.flatMap(({ ingress }) => ingress))];
 }
 
-async function waitForSilence(
+/** Waits until no other host answers ARP or NDP for the addresses. */
+export async function waitForSilence(
   { clock }: MigrationWorld,
   addresses: readonly string[],
   pools: readonly PoolSpec[],
+  silentWithinMs: Millis = 5_000,
 ): Promise<void> {
   const links = hostLinks(clock);
   const vips = addresses.flatMap((address): VipPlacement[] => {

@@ -5,7 +5,7 @@ import type { Millis } from '../../../base/clock.ts';
 import { describeError } from '../../../base/errors.ts';
 import { abridged } from '../../../base/words.ts';
 import { hostOf } from '../../../cluster/assign.ts';
-import { usesRouting } from '../../../cluster/spec/routing.ts';
+import { type RoutingSpec, usesRouting } from '../../../cluster/spec/routing.ts';
 import type { MigrationRecord } from '../../../config/migration-file.ts';
 import type { MemberHost } from '../../../kubernetes/protocol.ts';
 import {
@@ -18,12 +18,14 @@ import {
 import type { Installation } from '../../../migration/kube-vip.ts';
 import { type Field, namespaceOf, objectName } from '../../../migration/kubernetes/manifest.ts';
 import type { Plan } from '../../../migration/plan.ts';
+import { applyEditBy } from '../../spec-change.ts';
 import type { FoundTools } from '../old-tools.ts';
 import { hasTaken, look, type MigrationWorld, refusal, waitUntil } from '../world.ts';
 import type { KeptService } from './adoption.ts';
 import { ClusterApi } from './api.ts';
 import type { Inventory } from './inspect.ts';
 import { identityOf, writableLease } from './lease-lookup.ts';
+import { withRouting } from './pool-edits.ts';
 import {
   adoptServices,
   announceServices,
@@ -54,6 +56,7 @@ interface Request {
 interface Situation extends Inventory {
   readonly api: ClusterApi;
   readonly installation: Installation | undefined;
+  readonly routing: RoutingSpec;
   /** This host's Node. */
   readonly node: string | undefined;
   /** Null if there are no pools. */
@@ -124,7 +127,9 @@ export class KubernetesTakeover {
 
   /** Removing a manifest does not end a DaemonSet, so this does, and waits for its pods. */
   async afterStop(): Promise<ServicesTaken | undefined> {
-    const { api, workloads, move, isServed } = this.#situation;
+    const { api, workloads, move, isServed, installation, routing } = this.#situation;
+    if (installation?.isStaticPod && routing.bgp)
+      await applyEditBy(this.#world.agent, { yes: true }, (spec) => withRouting(spec, routing));
     await setSuspended(this.#world, api, workloads.map(pathOf), true);
     const waitingFor = await this.#waitForPods();
     if (move === null) return undefined;
@@ -196,6 +201,18 @@ export class KubernetesTakeover {
   }
 }
 
+/** A static pod's BGP peers are those of its host, so each host's run adds its own. */
+export async function withOwnPeers<T extends Request>(
+  world: MigrationWorld,
+  request: T,
+): Promise<T> {
+  const { plan, tools } = request;
+  if (plan.spec.bgp === undefined || !tools.kubeVip?.installation?.isStaticPod) return request;
+  const hosts = [(await look(world)).self.name];
+  const bgp = { peers: plan.spec.bgp.peers.map((peer) => ({ ...peer, hosts })) };
+  return { ...request, plan: { ...plan, spec: { ...plan.spec, bgp } } };
+}
+
 async function situationOf(
   world: MigrationWorld,
   { tools, plan, kubeconfig }: Request,
@@ -235,7 +252,7 @@ async function situationOf(
     await checkServices(world, move);
     await requireLocalEndpoints(api, services, members, nodes);
   }
-  return { ...inventory, api, installation, move, isServed, node };
+  return { ...inventory, api, installation, move, isServed, node, routing: plan.spec };
 }
 
 /** The old tool runs on every node, but only members can hold a Service's address. */
