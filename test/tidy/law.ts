@@ -150,7 +150,7 @@ export const law: readonly Room[] = [
   },
   {
     room: 'cli/migrate/kubernetes',
-    may: ['kubernetes', 'type @kubernetes/client-node', 'node:dns/promises'],
+    may: ['kubernetes', 'type @kubernetes/client-node'],
     why: 'inspects the cluster with the client and the allocator that the controller uses',
   },
   {
