@@ -118,6 +118,9 @@ for_unit_tests='openssl=openssl'
 for_the_lab='ip=iproute2 ping=iputils-ping nft=nftables arping=iputils-arping keepalived=keepalived
 curl=curl jq=jq tcpdump=tcpdump systemd-analyze=systemd strace=strace mkfs.ext4=e2fsprogs iptables-restore=iptables faketime=faketime
 vtysh=frr bird=bird2 prometheus=prometheus dnsmasq=dnsmasq-base miniupnpd=miniupnpd-nftables haproxy=haproxy'
+for_the_lab="$for_the_lab nginx=nginx-light"
+[ -e /usr/lib/nginx/modules/ngx_stream_module.so ] ||
+  for_the_lab="$for_the_lab ngx_stream_module=libnginx-mod-stream"
 
 for_bpf='clang-14=clang-14'
 [ -e /usr/include/bpf/bpf_helpers.h ] || for_bpf="$for_bpf libbpf=libbpf-dev"
@@ -146,8 +149,6 @@ ipvsadm=ipvsadm'
 for_the_proposals_bench='etcd=etcd-server etcdctl=etcd-client'
 
 for_the_balancing_bench='haproxy=haproxy nginx=nginx-light wrk=wrk curl=curl'
-# nginx needs a module that no program stands for.
-stream_module=/usr/lib/nginx/modules/ngx_stream_module.so
 
 case ${1:-} in
   '')
@@ -189,8 +190,6 @@ case ${1:-} in
     node_packages
     ;;
   balancers)
-    [ -e "$stream_module" ] ||
-      for_the_balancing_bench="$for_the_balancing_bench ngx_stream_module=libnginx-mod-stream"
     debian_packages "$for_unit_tests $for_the_lab $for_the_balancing_bench"
     node_packages
     ;;

@@ -9,7 +9,7 @@ const isHarmlessGlobal = keywords(`log log-* chroot user group uid gid daemon pi
   maxconn maxpipes maxssl* maxcomp* maxzlibmem tune.* ssl-* ca-base crt-base issuers-chain-path
   spread-checks max-spread-checks quiet debug zero-warning hard-stop-after grace close-spread-time
   server-state-* unix-bind localpeer external-check insecure-* h1-* httpclient.* noepoll nopoll
-  nosplice noreuseport set-dumpable strict-limits expose-* profiling.* setcap`);
+  nosplice noreuseport set-dumpable strict-limits expose-* profiling.* setcap default-path`);
 
 /** Options that select the kind of health check. The last one counts. */
 export const isCheckOption = keywords('httpchk smtpchk ssl-hello-chk *-check');

@@ -44,7 +44,7 @@ const rules: readonly Rule[] = [
   [
     keywords('notify* *_notify_fifo* startup_script shutdown_script quorum_up quorum_down'),
     blocker,
-    'Holdfast runs no scripts: use `holdfast events --follow`',
+    'the script no longer runs: see `hooks` in agent.yaml',
   ],
   [keywords('use_vmac* use_ipvlan'), blocker, "the VIP uses its holder's own interface and MAC"],
   [keywords('no_accept'), blocker, 'Holdfast accepts packets that are addressed to the VIP'],

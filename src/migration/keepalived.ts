@@ -52,6 +52,8 @@ export interface Keepalived {
 }
 
 const maxInstances = 255;
+/** Addresses per advertisement: its count is one byte, and it must fit an MTU of 1,500. */
+const maxAdvertised = { 4: 255, 6: 90 } as const;
 
 export function parseKeepalived(text: string, file: string, include: Include): Keepalived {
   const { statements, remarks } = readStatements(text, file, include);
@@ -146,7 +148,10 @@ function authenticationOf(
   const checksum =
     enabled(find(instance, 'old_unicast_checksum')) ??
     enabled(find(instance, 'v3_checksum_as_v2') ?? find(globals, 'v3_checksum_as_v2'));
+  const addresses = addressesIn(instance, 'virtual_ipaddress');
+  const fits = addresses.length <= maxAdvertised[ipFamily(addresses[0]?.address ?? '') ?? 4];
   const unsupported = [
+    fits ? undefined : find(instance, 'virtual_ipaddress'),
     type?.words[1] === 'AH' ? type : undefined,
     find(instance, 'auth_hmac'),
     version === 3 ? checksum : undefined,

@@ -22,6 +22,12 @@ const kindsWith = (peer: Host): readonly Kind[] => [
   { address: '10.77.0.102', lines: 'version 3\n advert_int 0.5' },
   { address: '10.77.0.103', lines: `unicast_peer {\n ${peer.address}\n }` },
   { address: 'fd77::104', lines: '' },
+  {
+    address: '10.77.0.105',
+    lines: 'strict_mode\n authentication {\n auth_type PASS\n auth_pass 42\n }',
+  },
+  { address: '10.77.0.106', lines: 'authentication {\n auth_pass 42\n }' },
+  { address: '10.77.0.107', lines: 'mcast_dst_ip 224.0.0.78' },
 ];
 
 function configuration(kinds: readonly Kind[]): string {
@@ -36,7 +42,7 @@ function configuration(kinds: readonly Kind[]): string {
 }
 `,
   );
-  return instances.join('');
+  return `global_defs {\n vrrp_mcast_group4 224.0.0.77\n}\n${instances.join('')}`;
 }
 
 async function addressesOf(host: Host): Promise<readonly string[]> {
@@ -44,7 +50,7 @@ async function addressesOf(host: Host): Promise<readonly string[]> {
   return [...stdout.matchAll(/inet6? ([^/ ]+)/g)].map(([, address = '']) => address);
 }
 
-test('keepalived gives way by multicast and unicast, with a password, and for IPv6', async () => {
+test('keepalived gives way in every kind of election', async () => {
   await using lab = await createLab({ hosts: 2, ipv6: true });
   const [old, rival] = lab.hosts as [Host, Host];
   const kinds = kindsWith(rival);

@@ -22,6 +22,7 @@ test('keepalived: too many VIPs are refused, not truncated', () => {
   const addresses = Array.from({ length: maxVips + 1 }, (_, index) => `2001:db8::1:${index}`);
   const keepalived = instance('', addresses.join('\n'));
   assert.throws(() => planned({ keepalived }), /limit of \d+ VIPs/);
+  assert.equal(electionOf(keepalived), undefined, 'they fit no advertisement');
 });
 
 test('keepalived: without a load balancer file, the API server frontend needs acceptance', () => {
