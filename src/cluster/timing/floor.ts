@@ -8,8 +8,13 @@ export interface TimingFloor {
   readonly reason: string;
 }
 
-/** Garbage collection, and decoding one log entry or JSON document, cannot be cut into slices. */
+/**
+ * Garbage collection and decoding one log entry are not sliced. Nor is an nftables transaction, for
+ * which a kernel without preemption keeps its CPU, in time quadratic in the backends.
+ */
 function stepForBackends(backends: number): TimingFloor['step'] {
+  if (backends > 8_192) return 'slowest';
+  if (backends > 4_096) return 'slow';
   if (backends > 2_048) return 'wan';
   return backends > 256 ? 'balanced' : 'lan';
 }

@@ -9,9 +9,9 @@ import { SpecDraft } from '../harness/spec.ts';
 const SERVE = `for (let port = 5000; port < 5256; port++) require('node:net')
   .createServer((socket) => socket.on('error', () => undefined).end('served')).listen(port)`;
 const SIZES = [
-  [1_024, 3],
-  [1_024, 16],
-  [64, 256],
+  [32, 1_024, 3],
+  [32, 1_024, 16],
+  [32, 64, 256],
 ] as const;
 
 test('the largest specs are applied and served without losing the VIP', async () => {
@@ -23,15 +23,21 @@ test('the largest specs are applied and served without losing the VIP', async ()
     const cluster = await Cluster.initialise(lab, host);
     const before = await cluster.settled();
     const draft = await SpecDraft.read({ lab, cluster });
-    const vipOf = (index: number): string =>
-      lab.vip.replace(/\d+$/, (last) => String(Number(last) + (index % 32)));
-    for (const [count, backends] of SIZES) {
+    await lab.client.exec(['ip', 'route', 'add', '10.80.0.0/16', 'dev', 'eth0']);
+    for (const [vipCount, count, backends] of SIZES) {
+      const vipOf = (index: number): string => {
+        const at = index % vipCount;
+        return at === 0 ? lab.vip : `10.80.${at >> 7}.${1 + (at % 128)}`;
+      };
       const servers = Array.from({ length: backends }, (_, index) => ({
         address: server.address,
         port: 5_000 + index,
       }));
       await draft.change((spec) => {
-        spec.vips = Array.from({ length: 32 }, (_, index) => ({ address: vipOf(index) }));
+        spec.vips = Array.from({ length: vipCount }, (_, index) => ({
+          address: vipOf(index),
+          interface: 'eth0',
+        }));
         spec.frontends = Array.from({ length: count }, (_, index) => ({
           name: `f${index}`,
           vip: vipOf(index),
@@ -61,6 +67,18 @@ test('the largest specs are applied and served without losing the VIP', async ()
         },
       );
     }
+    const helpers = ['pgrep', '-P', String(host.agent.pid), '-f', 'nftables.js'];
+    const helper = Number((await host.exec(helpers)).stdout);
+    assert.ok(helper > 0, 'a helper process maintains the table');
+    process.kill(helper, 'SIGKILL');
+    await draft.change((spec) => {
+      spec.frontends = [{ ...Object(spec.frontends[0]), port: 9_000 }];
+    });
+    const askMoved = ['bash', '-c', `timeout 2 cat < /dev/tcp/${lab.vip}/9000`];
+    await until(async () => (await lab.client.exec(askMoved)).stdout === 'served', {
+      everyMs: 500,
+      what: 'a new helper to apply a change',
+    });
     const { vips } = await cluster.status(host);
     assert.ok(vips.every(({ heldHere }) => heldHere));
     assert.equal(vips[0]?.since, before.vips[0]?.since);

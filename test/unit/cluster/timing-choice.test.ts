@@ -48,9 +48,10 @@ test('auto slows down ahead of a large spec, and speeds up only when it is gone'
   assert.equal(choice.makeRoomFor(floorForSize(1_024), now()), true);
 
   for (const [vips, backends, step] of [
-    [1_024, 16_384, 'slow'],
+    [1_024, 16_384, 'slowest'],
+    [1_024, 4_096, 'slow'],
     [256, 0, 'wan'],
-    [1, 16_384, 'wan'],
+    [1, 4_096, 'wan'],
     [1, 2_048, 'balanced'],
     [32, 256, 'lan'],
   ] as const) {
