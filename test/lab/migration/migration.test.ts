@@ -179,7 +179,8 @@ test('a host wins the election of a keepalived elsewhere', async (context) => {
       await move.run(third);
     });
     await move.step('rollback', async () => {
-      for (const host of [third, second, first]) await move.rollback(host);
+      // By descending priority: when one keepalived preempts another, both answer for a moment.
+      for (const host of lab.hosts) await move.rollback(host);
     });
   });
 });
