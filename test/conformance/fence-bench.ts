@@ -87,6 +87,8 @@ export function fenceBench(): FenceBench {
       return { taken, arrived: answered(await later(wire, here), addressesOfVips) };
     },
     async answersElsewhere() {
+      // reachesElsewhere() leaves an ARP request from the VIP in the socket.
+      elsewhere.take();
       elsewhere.send(questions(stranger).get('arp') ?? new Uint8Array(0));
       return answered(await later(elsewhere, { ...stranger, vip: '10.78.0.1' }), [V4.address]);
     },
