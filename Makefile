@@ -111,7 +111,7 @@ test-packages: root
 	@npm run --silent pack-quickly
 	@npm run --silent packages
 
-test-vm: root
+test-vm: kubernetes
 	@packaging/setup.sh vm
 	@npm run --silent bundle
 	@npm run --silent vm

@@ -53,7 +53,10 @@ export class Booted {
     const { root, shared, runsContainers = false } = system;
     const scratch = join(directory, 'booted');
     mkdirSync(scratch, { recursive: true });
-    const unshare = 'unshare --mount --pid --cgroup --ipc --uts --fork --kill-child'.split(' ');
+    // The parent stays outside the cgroups. On cgroup v2, systemd cannot enable controllers while
+    // its root cgroup has a process, and it cannot move one from another PID namespace.
+    const fork = 'unshare --pid --fork --kill-child'.split(' ');
+    const unshare = 'unshare --mount --cgroup --ipc --uts'.split(' ');
     const boot = ['sh', bootScript, scratch, shared, name, root, String(runsContainers)];
     // Enter the cgroups first: they become the root of the new cgroup namespace.
     const enter = createCgroups(namespace, runsContainers).flatMap((group) => [
@@ -62,9 +65,8 @@ export class Booted {
       'echo 0 >"$0/cgroup.procs" && exec "$@"',
       group,
     ]);
-    const child = new Child([...enter, ...inNamespace(namespace, [...unshare, ...boot])], {
-      logFile: join(directory, 'systemd.log'),
-    });
+    const argv = [...fork, ...enter, ...inNamespace(namespace, [...unshare, ...boot])];
+    const child = new Child(argv, { logFile: join(directory, 'systemd.log') });
     this.#child = child;
     this.#host.adopt(child);
     await until(() => this.#isRunning(child), {
@@ -77,7 +79,8 @@ export class Booted {
   async #isRunning({ pid, alive }: Child): Promise<boolean> {
     if (!alive) throw new Error('it ended');
     const first = readFileSync(`/proc/${pid}/task/${pid}/children`, 'utf8').trim();
-    if (first === '') return false;
+    // Until then, `systemctl` could reach this machine's systemd.
+    if (first === '' || readFileSync(`/proc/${first}/comm`, 'utf8') !== 'systemd\n') return false;
     this.#pid = Number(first);
     const { stdout } = await this.exec(['systemctl', 'is-system-running']);
     return stdout.trim() === 'running';
