@@ -7,6 +7,7 @@ import { randomBytes } from 'node:crypto';
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { after, before, test } from 'node:test';
+import { stringify } from 'yaml';
 import { buildOciImage } from '../../packaging/image/build.ts';
 import type { Check } from '../../src/cli/doctor/check.ts';
 import { defaultImage } from '../../src/cli/manifest/image.ts';
@@ -26,6 +27,12 @@ const manifestFile = '/etc/kubernetes/manifests/holdfast.yaml';
 const fromImage = `ctr -n k8s.io run --rm ${defaultImage} cli holdfast`;
 const kubectl = 'kubectl --kubeconfig /etc/kubernetes/admin.conf -n kube-system';
 const staticPod = 'holdfast-n1';
+const initConfiguration = {
+  apiVersion: 'kubeadm.k8s.io/v1beta4',
+  kind: 'InitConfiguration',
+  patches: { directory: '/root/patches' },
+  skipPhases: ['addon/kube-proxy'],
+};
 
 let lab: Lab;
 let node: KubernetesNode;
@@ -41,7 +48,7 @@ before(async () => {
   const target = join(lab.directory, 'images');
   const archive = await buildOciImage({ architectures: [architecture], target, quick: true });
   node = await KubernetesNode.boot(lab, lab.hosts[0] as Host, target, await buildImage(target));
-  await node.shareProgramsOnlyThrough('/root/patches');
+  await node.shareProgramsOnlyThrough(initConfiguration.patches.directory);
   await sh(`ctr -n k8s.io images import ${archive}`);
   await node.write(secretFile, secret);
   observer = await Observer.start(lab, lab.vips, 20);
@@ -102,9 +109,9 @@ async function untilRestarts(count: number): Promise<void> {
 step('kubeadm init succeeds through the VIP of the static pod', async () => {
   const flags = `--peers ${node.host.address} --vip ${lab.vip} --secret-file ${secretFile}`;
   await node.write(manifestFile, await sh(`${fromImage} manifest pod ${flags}`));
-  await node.write('/root/kubeadm.yaml', kubeadmConfig(`${lab.vip}:6443`));
-  const options = `--patches /root/patches --skip-phases addon/kube-proxy ${preflight}`;
-  const init = `kubeadm init --config /root/kubeadm.yaml ${options}`;
+  const documents = [kubeadmConfig(`${lab.vip}:6443`), stringify(initConfiguration)];
+  await node.write('/root/kubeadm.yaml', documents.join('---\n'));
+  const init = `kubeadm init --config /root/kubeadm.yaml ${preflight}`;
   await node.system.must(init.split(' '), { timeoutMs: 5 * patienceMs });
 
   assert.ok((await sh(`${kubectl} config view`)).includes(`server: https://${lab.vip}:6443`));
@@ -152,7 +159,8 @@ step('hosts with the full peer list join the cluster of the pod', async () => {
   const file = join(lab.directory, 'secret');
   writeFileSync(file, secret, { mode: 0o600 });
   for (const host of lab.hosts.slice(1)) {
-    await host.must(['bootstrap', '--peers', allPeers(), '--vip', lab.vip, '--secret-file', file]);
+    const flags = ['--peers', allPeers(), '--vip', lab.vip, '--secret-file', file];
+    await host.must(['bootstrap', '--name', host.name, ...flags]);
     await host.startAgent();
   }
   await untilStatus(staticPod, 'three voters', hasThreeVoters);
@@ -169,11 +177,13 @@ step('the DaemonSet replaces the static pod, and rejoins a wiped node with a Sec
   await sh(`ln /var/log/pods/*holdfast*/holdfast/2.log /root/last.log && rm ${manifestFile}`);
   await untilSucceeds('! pgrep holdfast');
   assert.match(await sh('cat /root/last.log'), /agent\.stopped/);
-  await sh(`${kubectl} create secret generic holdfast --from-file=secret=${secretFile}`);
+  // A member whose agent is stopped cannot reach its own API server through the VIP.
+  const direct = `${kubectl} --server https://${node.host.address}:6443`;
+  await sh(`${direct} create secret generic holdfast --from-file=secret=${secretFile}`);
   await sh('rm -r /var/lib/holdfast /etc/holdfast');
 
   const flags = `--peers ${allPeers()} --vip ${lab.vip} --secret-name holdfast --data-dir /srv/vip`;
-  await sh(`${fromImage} manifest daemonset ${flags} | ${kubectl} apply --warnings-as-errors -f -`);
+  await sh(`${fromImage} manifest daemonset ${flags} | ${direct} apply --warnings-as-errors -f -`);
   await untilSucceeds(`${kubectl} rollout status --timeout 30s daemonset/holdfast`);
   const { cluster } = await untilStatus('daemonset/holdfast', 'three voters', hasThreeVoters);
   assert.equal(cluster.id, former.cluster.id);
