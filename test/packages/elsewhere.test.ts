@@ -40,7 +40,11 @@ test('the archive does it on hosts without apt', async () => {
 test('--prefix installs, upgrades and uninstalls with a read-only /usr', async () => {
   await using lab = await createLab({ hosts: 1 });
   const [host] = (await bootAll(lab)) as [Booted];
-  const leftovers = 'find /usr /opt /etc /var -name "*holdfast*"';
+  // The host sees the packages under their path in the checkout, which can be below /opt or /var.
+  const leftovers = async (): Promise<readonly string[]> =>
+    (await host.sh('find /usr /opt /etc /var -name "*holdfast*"'))
+      .split('\n')
+      .filter((path) => !packages.startsWith(path) && !path.startsWith(packages));
   await host.sh('mount --bind /usr /usr && mount -o remount,bind,ro /usr');
   await host.sh(`tar -xzf ${packages}/holdfast-*.tar.gz -C /root --strip-components=1`);
   for (const [args, code, message] of [
@@ -55,7 +59,7 @@ test('--prefix installs, upgrades and uninstalls with a read-only /usr', async (
     assert.match(outcome.stderr, message);
     assert.equal(outcome.code, code);
   }
-  assert.equal(await host.sh(leftovers), '');
+  assert.deepEqual(await leftovers(), []);
 
   const holdfast = '/opt/vip/bin/holdfast';
   assert.match(await host.sh('/root/install --prefix /opt/vip/'), /add \/opt\/vip\/bin to PATH/);
@@ -72,7 +76,7 @@ test('--prefix installs, upgrades and uninstalls with a read-only /usr', async (
 
   await host.sh(`systemctl disable --now holdfast && ${holdfast} reset --yes`);
   await host.sh('/opt/vip/lib/holdfast/current/uninstall');
-  assert.equal(await host.sh(leftovers), '');
+  assert.deepEqual(await leftovers(), []);
 });
 
 /** A repository of what stands here, committed or not. */

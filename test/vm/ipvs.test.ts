@@ -201,7 +201,7 @@ for (const net of nets) {
       await forwarder.set([scene.plan(net, remote(net))]);
       const found = sweep().join('\n');
       assert.match(found, /holdfast_ipvs/);
-      assert.match(found, new RegExp(`IPv${net.family} virtual server`));
+      assert.match(found, new RegExp(`IPv${net.family} IPVS service`));
       assert.doesNotMatch(listed(), /FWM/);
       assert.doesNotMatch(run('nft list tables'), /holdfast/);
     });
