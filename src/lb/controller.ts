@@ -44,7 +44,7 @@ import type {
 import { favouredBy, type HomeAddresses, preferring } from './preference.ts';
 import { Reconciler } from './reconciler.ts';
 import { Tally } from './tally.ts';
-import { frontendView } from './view.ts';
+import { frontendView, isServing } from './view.ts';
 import { WorkerPool } from './worker/pool.ts';
 import type { FrontendReport } from './worker/protocol.ts';
 
@@ -216,9 +216,19 @@ export class LbController {
     return this.#desired.frontends.every(({ name }) => {
       if (this.#paths.get(name)?.dataPath === 'none') return true;
       const report = this.#reports.get(name);
-      if (report === undefined) return false;
-      return this.#kernel.standing(name) !== null || (this.#steered.has(name) && report.serving);
+      if (report === undefined || this.#isPending(name)) return false;
+      return this.#kernel.standing(name) !== null || this.#isProxied(name);
     });
+  }
+
+  #isProxied(name: string): boolean {
+    return this.#steered.has(name) && this.#reports.get(name)?.serving === true;
+  }
+
+  /** A backend could serve, but no data path takes clients to one yet. */
+  #isPending(name: string): boolean {
+    if (this.#kernel.serves(name) || this.#isProxied(name)) return false;
+    return this.#reports.get(name)?.backends.some(isServing) === true;
   }
 
   /** Like {@link view}, but describes each frontend only when it is reached. */
@@ -405,8 +415,7 @@ export class LbController {
     const path = this.#pathOf(name);
     if (isKernel(path)) return path;
     if (!isUserspace(path)) return null;
-    const isTakenOver = this.#steered.has(name) && this.#reports.get(name)?.serving === true;
-    return isTakenOver ? null : this.#kernel.standing(name);
+    return this.#isProxied(name) ? null : this.#kernel.standing(name);
   }
 
   /** @param anew the worker knows nothing yet */
@@ -557,6 +566,7 @@ export class LbController {
       path: this.#paths.get(name) ?? resolveDataPath(frontend, this.#kernel),
       report: this.#reports.get(name),
       plan: this.#plans.get(name),
+      isPending: this.#isPending(name),
       favoured: favouredBy(frontend, this.#home),
       kernel: this.#kernel,
       tally: this.#tally,

@@ -142,6 +142,8 @@ export interface FrontendView {
   readonly dataPathReason: string;
   /** What keeps clients out, or lets in who should not be; absent where all is well. */
   readonly dataPathTrouble?: string;
+  /** True while a backend is up, but this host has no data path to it yet. */
+  readonly dataPathPending?: boolean;
   /** `handshakes` is absent if the frontend cannot use the relay. */
   readonly backends: readonly (BackendView & { readonly handshakes?: Handshakes })[];
 }

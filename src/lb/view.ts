@@ -19,6 +19,7 @@ export interface FrontendState {
   readonly path: ResolvedDataPath;
   readonly report: FrontendReport | undefined;
   readonly plan: ForwardPlan | undefined;
+  readonly isPending: boolean;
   readonly favoured: readonly string[];
   readonly kernel: KernelPaths;
   readonly tally: Tally;
@@ -31,6 +32,7 @@ export interface FrontendState {
 }
 
 const REFUSED = 'connections are refused: no backend accepts TCP';
+const PENDING = 'connections are refused until the data path is installed';
 
 export function frontendView(state: FrontendState): FrontendView {
   const { frontend, report, favoured } = state;
@@ -50,6 +52,7 @@ export function frontendView(state: FrontendState): FrontendView {
     dataPathReason: reasons.filter((each) => each !== null).join('; '),
     backends: frontend.backends.map((each, index) => backendView(state, each, index)),
     ...(trouble !== null && { dataPathTrouble: trouble }),
+    ...(trouble === null && state.isPending && { dataPathPending: true }),
   };
 }
 
@@ -77,15 +80,18 @@ function kernelTrouble(
   return trouble === null || dataPath === 'auto' ? trouble : `${trouble}; set dataPath: auto`;
 }
 
-function whyUnserved({ path: { dataPath }, plan, report, absence }: FrontendState): string | null {
+function whyUnserved(state: FrontendState): string | null {
+  const { plan, report, absence } = state;
+  const { dataPath } = state.path;
+  if (state.isPending) return PENDING;
   if (isKernel(dataPath) && plan?.backends.length === 0) return REFUSED;
   // Without a worker, a kernel path continues with the last health results.
   if (report === undefined) return absence;
-  if (isKernel(dataPath) || report.serving) return null;
-  return report.backends.some(isServing) && report.port === 0 ? absence : REFUSED;
+  // A kernel path serves until the proxy has taken over.
+  return isKernel(dataPath) || report.backends.some(isServing) ? null : REFUSED;
 }
 
-function isServing({ state, standby }: BackendView): boolean {
+export function isServing({ state, standby }: BackendView): boolean {
   return (state === 'up' || state === 'degraded') && standby !== true;
 }
 

@@ -2,6 +2,7 @@
  * Connections that members relay: each counts those that it gives to a server itself, so all of
  * them together know how many a server has. Nobody is asked but for a person who looks. Pure.
  */
+import { abridged } from '../../base/words.ts';
 import { hostOf } from '../assign.ts';
 import type { FrontendStatus, StatusDocument } from './document.ts';
 
@@ -45,11 +46,21 @@ export function withCountsOf(
 /** Warnings for a host's data paths, which may fail clients while every backend is healthy. */
 export function dataPathFaults(
   host: { readonly name: string },
-  frontends: readonly Pick<FrontendStatus, 'name' | 'dataPath' | 'dataPathTrouble'>[],
+  frontends: readonly Pick<
+    FrontendStatus,
+    'name' | 'dataPath' | 'dataPathTrouble' | 'dataPathPending'
+  >[],
 ): string[] {
-  return frontends.flatMap(({ name, dataPath, dataPathTrouble: trouble }) =>
+  const faults = frontends.flatMap(({ name, dataPath, dataPathTrouble: trouble }) =>
     trouble === undefined ? [] : [`${name} via ${dataPath} on ${host.name}: ${trouble}`],
   );
+  const pending = frontends.flatMap(({ name, dataPathPending }) => (dataPathPending ? name : []));
+  if (pending.length === 0) return faults;
+  return [
+    ...faults,
+    `${host.name} is still installing the data path of ${abridged(pending)}, and refuses their ` +
+      'clients until then',
+  ];
 }
 
 /** The frontends of one view with the counts of another where members relay. */

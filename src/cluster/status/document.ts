@@ -132,6 +132,8 @@ export interface FrontendStatus {
   readonly requestedDataPath?: string;
   /** What is wrong with the path itself, on this host; absent where nothing is. */
   readonly dataPathTrouble?: string;
+  /** True while a backend is up, but this host has no data path to it yet. */
+  readonly dataPathPending?: boolean;
   readonly backends: readonly {
     readonly name: string;
     readonly address: string;

@@ -45,6 +45,8 @@ export interface LocalFrontend {
   readonly dataPathReason: string;
   /** What is wrong with the path itself; absent where nothing is. */
   readonly dataPathTrouble?: string;
+  /** True while a backend is up, but this host has no data path to it yet. */
+  readonly dataPathPending?: boolean;
   readonly backends: readonly LocalBackend[];
 }
 

@@ -40,6 +40,8 @@ export class Forwarding {
   #isLarge = false;
   /** The frontends of the plans that were set last. */
   #standing: ReadonlySet<string> = new Set();
+  /** Those of them whose plan has a backend. */
+  #serving: ReadonlySet<string> = new Set();
   /** The last reading, by frontend and backend. */
   #counts: ReadonlyMap<string, ReadonlyMap<string, ForwardCount>> = new Map();
   /** The last total of each backend, also of those that have left: their counters may stay. */
@@ -91,6 +93,11 @@ export class Forwarding {
   /** Whether a plan of this frontend is in force. */
   stands(frontend: string): boolean {
     return this.#standing.has(frontend);
+  }
+
+  /** Whether the kernel forwards new connections of this frontend to a backend. */
+  serves(frontend: string): boolean {
+    return this.#serving.has(frontend);
   }
 
   /** Rules of ours may have been removed. */
@@ -183,13 +190,15 @@ export class Forwarding {
     const { access, forwarder } = this.#parts;
     const isRestricted = plans.some(({ allowedSources }) => allowedSources !== undefined);
     await forwarder.set(isRestricted ? await access.guard(plans) : plans);
-    const before = this.#standing;
+    const [before, servedBefore] = [this.#standing, this.#serving];
     // Where it does not lead, a relay only takes what others pass on.
     const leading = plans.filter(({ relay }) => relay?.leads !== false);
     this.#standing = new Set(leading.map(({ name }) => name));
+    this.#serving = new Set(leading.flatMap((plan) => (plan.backends.length > 0 ? plan.name : [])));
     const fresh = leading.filter(({ name }) => !before.has(name));
     for (const address of new Set(fresh.map((plan) => plan.address))) void this.receive(address);
     if (!sameMembers(before, this.#standing)) this.#parts.onChange();
+    else if (!sameMembers(servedBefore, this.#serving)) this.#parts.onCount();
   }
 
   async #end(what: Readonly<Record<string, string>>, end: () => Promise<number>): Promise<void> {

@@ -42,7 +42,7 @@ export interface KernelPathsParts extends KernelParts {
   readonly log: Logger;
   /** What stands, what is trusted, or what became of either has changed. */
   readonly onChange: () => void;
-  /** Only a count has changed. */
+  /** Only something that is reported has changed, such as a count. */
   readonly onCount: () => void;
   readonly onLed: ForwardingParts['onLed'];
 }
@@ -187,6 +187,11 @@ export class KernelPaths implements HostPaths {
   standing(frontend: string): Kind | null {
     const found = [...this.#forwardings].find(([, forwarding]) => forwarding.stands(frontend));
     return found?.[0] ?? null;
+  }
+
+  /** Whether a kernel path forwards new connections of this frontend to a backend. */
+  serves(frontend: string): boolean {
+    return [...this.#forwardings.values()].some((forwarding) => forwarding.serves(frontend));
   }
 
   error(kind: Kind): string | null {

@@ -49,16 +49,21 @@ test('the largest specs are applied and served without losing the VIP', async ()
       const last = `${9_999 + count}, '${vipOf(count - 1)}'`;
       const ask = `require('node:net').connect(${last}).pipe(process.stdout)`;
       let waiting: unknown;
+      let refusedWhileHealthy = 0;
       await until(
         async () => {
-          waiting = (await cluster.status(host)).frontends.find(
+          const { verdict, frontends } = await cluster.status(host);
+          const isServed =
+            (await lab.client.exec([process.execPath, '-e', ask])).stdout === 'served';
+          const isApplied = frontends.every((each) => each.backends.length === backends);
+          if (isApplied && verdict === 'healthy' && !isServed) refusedWhileHealthy++;
+          waiting = frontends.find(
             (each) =>
               each.dataPath !== 'nftables' ||
               each.dataPathTrouble !== undefined ||
               each.backends.filter(({ state }) => state === 'up').length !== backends,
           );
-          if (waiting !== undefined) return false;
-          return (await lab.client.exec([process.execPath, '-e', ask])).stdout === 'served';
+          return waiting === undefined && isServed;
         },
         {
           everyMs: 2_000,
@@ -66,6 +71,7 @@ test('the largest specs are applied and served without losing the VIP', async ()
           saw: () => waiting,
         },
       );
+      assert.equal(refusedWhileHealthy, 0);
     }
     const helpers = ['pgrep', '-P', String(host.agent.pid), '-f', 'nftables.js'];
     const helper = Number((await host.exec(helpers)).stdout);

@@ -369,6 +369,20 @@ const judgements: readonly {
     want: /^kube-apiserver via proxy on \S+: it is dropped$/,
   },
   {
+    name: 'frontends wait for their data path, though every backend is up',
+    facts: {
+      ...facts,
+      local: {
+        ...local,
+        frontends: ['a', 'b', 'c', 'd', 'e'].flatMap((name) =>
+          local.frontends.map((each) => ({ ...each, name, dataPathPending: true })),
+        ),
+      },
+    },
+    verdict: 'degraded',
+    want: /^\S+ is still installing the data path of a, b, c and 2 more, and refuses their clients/,
+  },
+  {
     name: 'the certificate ends soon',
     facts: withMembers([member('n1', { certExpires: '2026-01-09T00:00:00.000Z' })]),
     verdict: 'healthy',

@@ -394,13 +394,16 @@ suite('the view', () => {
   test('says why clients are not served', async () => {
     const world = new World();
     await world.begin(API);
-    const say = (more: Partial<FrontendReport>): string => {
+    const say = (more: Parameters<typeof report>[2]): string => {
       world.worker.say({ kind: 'report', frontends: [report(API, 0, more)] });
       return world.controller.view()[0]?.dataPathReason ?? '';
     };
 
-    assert.match(say({ serving: false }), /refused: no backend accepts TCP/);
+    assert.match(say({ serving: false, state: 'down' }), /refused: no backend accepts TCP/);
+    assert.match(say({ serving: false }), /refused until the data path is installed/);
     assert.match(say({ error: 'listen EMFILE', serving: false }), /cannot listen: listen EMFILE/);
+    say({});
+    await world.clock.advance(1);
     assert.equal(say({}), 'as configured');
   });
 

@@ -87,7 +87,7 @@ class World {
   readonly virtualServers = new FakeForwarder('ipvs');
   readonly inbox: ToWorker[] = [];
   redirects: readonly Redirect[] = [];
-  fault: string | null = null;
+  fault: string | Promise<string> | null = null;
   /** By which connections were tried. */
   readonly ways = new Set<string>();
   home: ReadonlySet<string> = new Set();
@@ -385,6 +385,46 @@ test('a path that was asked for is kept, with a word about what is in its way', 
   world.fault = null;
   await world.clock.advance(60_000);
   assert.equal(world.controller.view()[0]?.dataPathTrouble, undefined);
+});
+
+suite('a frontend with a healthy backend is pending', () => {
+  const isPending = ({ controller }: World): boolean =>
+    controller.view()[0]?.dataPathPending === true;
+
+  test('until the kernel has a rule for that backend', async () => {
+    const world = new World();
+    await world.begin(ASKED);
+    await world.report(ASKED, 'down', 'down', 'down');
+    assert.deepEqual([world.chosen, isPending(world)], ['', false]);
+
+    const commit = Promise.withResolvers<void>();
+    world.forwarder.set = () => commit.promise;
+    await world.report(ASKED);
+    assert.equal(isPending(world), true);
+    assert.equal(world.controller.isReady(), false);
+    assert.match(world.reason, /connections are refused until the data path is installed/);
+
+    commit.resolve();
+    await world.clock.advance(1);
+    assert.equal(isPending(world), false);
+    assert.equal(world.controller.isReady(), true);
+  });
+
+  test('during the first self-test, and then until the proxy listens', async () => {
+    const world = new World();
+    const selfTest = Promise.withResolvers<string>();
+    world.fault = selfTest.promise;
+    await world.begin(AUTO);
+    await world.report(AUTO);
+    assert.deepEqual([world.assigned()?.carries, isPending(world)], [false, true]);
+
+    selfTest.resolve('a firewall drops it');
+    await world.clock.advance(10);
+    assert.deepEqual([world.assigned()?.carries, isPending(world)], [true, true]);
+
+    await world.report(AUTO);
+    assert.deepEqual([world.redirects.length, isPending(world)], [1, false]);
+  });
 });
 
 suite('dataPath auto', () => {
