@@ -1,7 +1,8 @@
 /**
  * Whether this cluster still waits for its first API server. `init` and `join` leave a mark on the
  * disk, and the first healthy one takes it away for good: without a mark, silence is an outage. A
- * host that was off meanwhile hears of it from the leader.
+ * host that was off meanwhile hears of it from the leader. A spec without a frontend for API
+ * servers waits for nothing, because no health check would ever end that wait.
  */
 import { existsSync, rmSync } from 'node:fs';
 import type { Clock, Millis } from '../base/clock.ts';
@@ -28,7 +29,7 @@ export interface FirstServerParts {
 
 /** @returns whether it waits, as it is when that is asked */
 export function awaitFirstServer(parts: FirstServerParts): () => boolean {
-  const { mark, log, lb } = parts;
+  const { mark, log, lb, node } = parts;
   let waits = existsSync(mark);
   if (!waits) return () => false;
   const end = (seen: string): void => {
@@ -49,7 +50,7 @@ export function awaitFirstServer(parts: FirstServerParts): () => boolean {
     if (first !== undefined) end(first.name);
   });
   const stopAsking = askLeaders(parts, () => end('by the leader'));
-  return () => waits;
+  return () => waits && node.view().state.spec.frontends.some(isKubernetesApi);
 }
 
 /** Asks each leader once whether it waits too; returns how to stop that. */

@@ -13,7 +13,7 @@ import { dataPathFaults } from './counts.ts';
 import type { MemberStatus, ServicesStatus, StatusDocument } from './document.ts';
 import type { StatusFacts } from './facts.ts';
 import { lanFaults } from './lan.ts';
-import type { LocalBackend } from './local-facts.ts';
+import type { LocalBackend, LocalFacts, LocalFrontend } from './local-facts.ts';
 import { currentObservations } from './observed-by.ts';
 import { serviceAdvice, serviceFaults } from './services.ts';
 
@@ -131,10 +131,15 @@ function unreachableMembers(members: readonly MemberStatus[]): string[] {
     );
 }
 
+/** Whether no backend of this frontend is expected to be ready yet. */
+function isAwaited(frontend: LocalFrontend, { awaitsFirstServer }: LocalFacts): boolean {
+  return awaitsFirstServer === true && isKubernetesApi(frontend);
+}
+
 /** They are in service, but their clients may see errors. */
 function degradedBackends({ local }: StatusFacts): string[] {
-  if (local.awaitsFirstServer === true) return [];
-  return local.frontends.flatMap(({ name, backends }) =>
+  const expected = local.frontends.filter((frontend) => !isAwaited(frontend, local));
+  return expected.flatMap(({ name, backends }) =>
     backends
       .filter(({ state }) => state === 'degraded')
       .map(
@@ -158,8 +163,7 @@ function backendFaults(facts: StatusFacts): string[] {
       const none = `${frontend.name} has no backend: add one with \`holdfast backend add\``;
       return frontend.backends.length === 0 ? [none] : [];
     }
-    // None has ever been there, or the first one is about to come.
-    if (facts.local.awaitsFirstServer === true) return [];
+    if (isAwaited(frontend, facts.local)) return [];
     if (down.length === frontend.backends.length) {
       return [
         `no backend of ${frontend.name} answers: ${down[0]?.reason ?? ''}; start one of them`,

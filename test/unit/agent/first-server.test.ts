@@ -33,7 +33,11 @@ test('the first healthy API server ends the wait, across restarts of the agent',
     for (const listener of listeners) listener();
   };
 
-  const alone = { view: () => ({ leader: 'n1', selfId: 'n1' }), onView: () => () => undefined };
+  const spec = { frontends: [{ name: 'ingress', port: 443 }] };
+  const alone = {
+    view: () => ({ leader: 'n1', selfId: 'n1', state: { spec } }),
+    onView: () => () => undefined,
+  };
   const start = () =>
     awaitFirstServer({
       mark,
@@ -44,6 +48,8 @@ test('the first healthy API server ends the wait, across restarts of the agent',
       statusOf: () => Promise.reject(new Error('there is nobody to ask')),
     });
   const waits = start();
+  assert.equal(waits(), false, 'no frontend is for API servers');
+  spec.frontends.push({ name: 'kube-apiserver', port: 8443 });
   see('kube-apiserver', 8443, 'down');
   see('kube-apiserver', 8443, 'degraded');
   see('ssh', 22, 'up');

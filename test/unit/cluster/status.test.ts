@@ -570,3 +570,20 @@ test('before the first API server nothing is wrong, and status says what comes n
   assert.match(after.warnings[0] ?? '', /^no backend of kube-apiserver answers/);
   assert.deepEqual(after.vips[0]?.observedBy, { n2: false });
 });
+
+test('the wait for the first API server does not hide the faults of other frontends', () => {
+  for (const state of ['down', 'degraded'] as const) {
+    const frontends = local.frontends.map((frontend) => ({
+      ...frontend,
+      name: 'ingress',
+      port: 443,
+      backends: frontend.backends.map((backend) => ({ ...backend, state })),
+    }));
+    const status = buildStatus({
+      ...facts,
+      local: { ...local, frontends, awaitsFirstServer: true },
+    });
+    assert.equal(status.verdict, 'degraded');
+    assert.match(status.warnings[0] ?? '', /of ingress/);
+  }
+});
