@@ -1,5 +1,5 @@
 /**
- * What an idle control plane of three costs its hosts: processor and memory of each agent over 30 s
+ * What an idle control plane of three costs its hosts: CPU and memory of each agent over 30 s
  * (SECONDS=…), how long it takes to start, and beside it Debian's keepalived with HAProxy doing the
  * same job on the same hosts: one address, three servers, a check of each every second.
  */
@@ -109,7 +109,7 @@ const lines = [...measured, ...(isBrief ? [] : await idle(await floor()))]
     ...[`${pssMb.toFixed(0)} MB`, `${rssMb.toFixed(0)} MB`, `${processes}`],
   ]);
 console.log(`An idle control plane of three over ${seconds} s, on Node ${process.versions.node}\n`);
-console.log(table([['host', 'what', 'processor', 'memory', 'resident', 'processes'], ...lines]));
+console.log(table([['host', 'what', 'CPU', 'PSS', 'RSS', 'processes'], ...lines]));
 console.log(`\nan agent is ready after ${spread(startsMs)}`);
 console.log(`three voters are settled ${formedMs.toFixed(0)} ms after the last join`);
 console.log(`holdfast status answers in ${spread(answersMs)}`);
@@ -122,6 +122,6 @@ const shares = (figure: keyof Usage): readonly number[] =>
   );
 const beside = { who: '', peer: peers, better: 'less' } as const;
 noteHeadlines([
-  { what: 'processor of an idle host', ...beside, shares: shares('cpuSeconds') },
+  { what: 'CPU of an idle host', ...beside, shares: shares('cpuSeconds') },
   { what: 'memory of an idle host', ...beside, shares: shares('pssMb') },
 ]);
