@@ -23,7 +23,7 @@ let localVip: string;
 
 /** The holder's own pod must reply, and must see the client's address. */
 async function untilLocalServed({ lab }: KubernetesCluster, holder: string): Promise<void> {
-  await pods.observer.waitForHolder(localVip, (name) => name === holder);
+  await pods.observer.waitForTenure(localVip, holder);
   await pods.untilReply(localVip, new RegExp(`^${holder} ${lab.client.address}$`));
   await pods.assertNeverTwoHolders();
 }

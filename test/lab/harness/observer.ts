@@ -109,6 +109,20 @@ export class Observer {
     );
   }
 
+  /**
+   * Resolves once `host` has held the VIP for longer than the silence that ends a tenure. If a test
+   * moves the VIP back sooner, the former holder's two tenures count as one, which overlaps.
+   */
+  async waitForTenure(vip: string, host: string): Promise<void> {
+    await until(
+      async () => {
+        const last = (await this.report(vip)).tenures.at(-1);
+        return last?.host === host && last.to - last.from > this.#silenceMs;
+      },
+      { everyMs: 100, what: `${host} to keep ${vip}`, saw: () => this.holder(vip) ?? 'nobody' },
+    );
+  }
+
   /** The holder, once nobody else was seen for a while; forgets what came before. */
   waitForQuiet(vip: string): Promise<string> {
     return until(
