@@ -50,6 +50,8 @@ export { without };
 
 /** For the first health check. Clients already use the new frontends meanwhile. */
 const SERVED_WITHIN_MS: Millis = 20_000;
+/** Twice as long as the self-tests of the largest spec take. */
+const INSTALLED_WITHIN_MS: Millis = 180_000;
 /**
  * A keepalived that hears of a better one lets go at once; kube-vip when its time to renew has run
  * out, which are ten seconds unless somebody chose more.
@@ -305,6 +307,7 @@ async function startBalancing(
     world,
     frontends.filter(({ port }) => !ignoredPorts.includes(port)),
   );
+  await dataPathsInstalled(world);
   await verifyPorts(clock, before);
   await leadHere(world);
   return prepareEdit(agent, { yes: true }, (spec) => joined(spec, wanted, null));
@@ -333,6 +336,19 @@ async function served(world: MigrationWorld, wanted: Spec['frontends']): Promise
         `no backend of ${missing} is healthy`,
         'fix the backends or their health check, or pass --ignore-port',
       ),
+  });
+}
+
+/** Until then the old tool answers the port check in place of Holdfast. */
+function dataPathsInstalled(world: MigrationWorld): Promise<void> {
+  let pending: string | undefined;
+  const isInstalled = async (): Promise<boolean> => {
+    pending = (await look(world)).frontends.find((each) => each.dataPathPending)?.name;
+    return pending === undefined;
+  };
+  return waitUntil(world.clock, isInstalled, {
+    withinMs: INSTALLED_WITHIN_MS,
+    otherwise: () => refusal(`${pending} has no data path yet`, 'see `holdfast doctor`'),
   });
 }
 
