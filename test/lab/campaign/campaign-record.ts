@@ -52,7 +52,7 @@ export function isDone(records: readonly RunRecord[], run: Partial<RunRecord>): 
 
 const intro = `# Fault campaign
 
-\`make campaign RUNS=30\` injects each fault below 30 times into real agents in network namespaces,
+\`make campaign RUNS=N\` injects each fault at least N times into real agents in network namespaces,
 checks for split-brain, and generates this page. An observer in the switch probes for each VIP by
 ARP and NDP every 5 ms. It also sends packets for the VIP directly to each host's MAC address: an
 echo request every 10 ms and a TCP segment every 20 ms. Any reply counts its sender as a holder at
