@@ -19,12 +19,13 @@ import { changeSpec } from '../harness/spec.ts';
 const scenario = scenarios({
   program: await buildRelease(releases[0]),
   async prepare({ lab, cluster }) {
+    // First, so that n3 does not lead: the old release refuses a drain right after its election.
+    await lab.host('n1').must(['member', 'drain', 'n3']);
     for (const host of lab.hosts.slice(0, 2)) {
       host.program = launcher;
       await restart(host, []);
       await cluster.settled();
     }
-    await lab.host('n1').must(['member', 'drain', 'n3']);
   },
 });
 
