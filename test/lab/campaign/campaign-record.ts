@@ -64,8 +64,8 @@ to that host's last reply for either VIP. Wall-clock jumps affect only the agent
 preloaded library; the [test VM](design/testing.md#the-test-vm) changes a whole machine's clock.
 
 Several clusters run at once and saturate the CPUs. The guarantee must hold under that load too, but
-downtime is longer than on dedicated hosts, and a run can time out. \`timing: auto\` also backs off to
-[longer leases](design/lease.md#starved-hosts), which delays fencing. See the
+downtime is longer than on dedicated hosts, and a run can time out. \`timing: auto\` also backs
+off to [longer leases](design/lease.md#starved-hosts), which delays fencing. See the
 [benchmarks](reference/benchmarks.md#failover) for failover times on an idle machine.
 `;
 
