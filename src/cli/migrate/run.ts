@@ -348,7 +348,7 @@ function dataPathsInstalled(world: MigrationWorld): Promise<void> {
   };
   return waitUntil(world.clock, isInstalled, {
     withinMs: INSTALLED_WITHIN_MS,
-    otherwise: () => refusal(`${pending} has no data path yet`, 'see `holdfast doctor`'),
+    otherwise: () => refusal(`${pending} has no data path yet`, 'see `journalctl -u holdfast`'),
   });
 }
 
