@@ -1,6 +1,6 @@
 /**
  * A node of the Kubernetes lab on cgroup v2, which the test VM has even if this machine does not.
- * The kubelet runs a static pod without a control plane: emulation is too slow for a cluster.
+ * The kubelet runs a static pod without a control plane. kubeadm.ts builds a whole cluster, slowly.
  */
 import assert from 'node:assert/strict';
 import { join } from 'node:path';

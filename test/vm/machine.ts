@@ -42,11 +42,18 @@ const bootModules = ['virtio_pci', '9p', '9pnet_virtio', 'overlay'];
  */
 const kernelWords = ['console=ttyS0', 'quiet', 'panic=-1', 'random.trust_cpu=on'];
 
+/** The guest takes its time stamp counter, which is the host's, for one of 16 GHz. */
+const slowClockWords = ['tsc_early_khz=16000000', 'tsc=reliable', 'clocksource=tsc'];
+
 export interface Job {
   /** Default: 6.1. */
   readonly kernel?: KernelSeries;
   /** Default: 2. With one, the guest's clock counts instructions: host load causes no timeouts. */
   readonly cpus?: number;
+  /** Default: 2,048. */
+  readonly memoryMb?: number;
+  /** Slows the guest's clock down, so that programs with fixed timeouts see a fast CPU. */
+  readonly hasSlowClock?: boolean;
   /** Lines of sh(1), run as root in the machine. */
   readonly script: string;
   /** The machine is switched off after so long, whatever it does. */
@@ -80,7 +87,7 @@ async function boot(job: Job, kernel: Kernel, directory: string): Promise<Ending
   const script = join(directory, 'job.sh');
   writeFileSync(script, jobScript(kernel, job.script, nonce));
   const console = join(directory, 'console.log');
-  const machine = spawn('setpriv', machineArguments(kernel, directory, job.cpus ?? 2), {
+  const machine = spawn('setpriv', machineArguments(kernel, directory, job), {
     stdio: ['ignore', 'pipe', 'inherit'],
   });
   const forget = endWith(machine, directory);
@@ -110,15 +117,18 @@ async function boot(job: Job, kernel: Kernel, directory: string): Promise<Ending
   return { status, trouble: `${why}; the kernel's last words:\n${said}` };
 }
 
-function machineArguments(kernel: Kernel, directory: string, cpus: number): string[] {
+function machineArguments(kernel: Kernel, directory: string, job: Job): string[] {
+  const { cpus = 2, memoryMb = 2_048, hasSlowClock = false } = job;
+  const words = [...kernelWords, ...(hasSlowClock ? slowClockWords : [])];
   return [
     ...['--pdeathsig', 'KILL', 'qemu-system-x86_64'],
     ...(cpus === 1 ? ['-accel', 'tcg', '-icount', 'shift=1'] : ['-accel', 'tcg,thread=multi']),
-    ...['-cpu', 'qemu64,+rdrand,+ssse3,+sse4.1,+sse4.2,+popcnt', '-smp', `${cpus}`, '-m', '2048'],
+    ...['-cpu', 'qemu64,+rdrand,+ssse3,+sse4.1,+sse4.2,+popcnt', '-smp', `${cpus}`],
+    ...['-m', `${memoryMb}`],
     ...['-nodefaults', '-no-user-config', '-display', 'none', '-no-reboot'],
     ...['-kernel', join(kernel.path, 'boot', `vmlinuz-${kernel.version}`)],
     ...['-initrd', initramfs(kernel, directory)],
-    ...['-append', [...kernelWords, `holdfast.vm=${join(directory, 'job.sh')}`].join(' ')],
+    ...['-append', [...words, `holdfast.vm=${join(directory, 'job.sh')}`].join(' ')],
     ...['-serial', `file:${join(directory, 'console.log')}`, '-serial', 'stdio'],
     '-fsdev',
     'local,id=host,path=/,security_model=none,readonly=on,multidevs=remap',
