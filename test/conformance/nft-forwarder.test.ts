@@ -9,10 +9,13 @@ import { readFileSync } from 'node:fs';
 import { connect, createServer } from 'node:net';
 import { after, suite, test } from 'node:test';
 import { setTimeout as pause } from 'node:timers/promises';
+import { systemClock } from '../../src/base/clock.ts';
+import { silentLogger } from '../../src/base/log.ts';
 import { slotsOf } from '../../src/lb/kernel/slots.ts';
 import type { ForwardPlan } from '../../src/lb/ports.ts';
 import { sweep } from '../../src/linux/cleanup.ts';
-import { createNftForwarder } from '../../src/linux/nftables/forwarder.ts';
+import { watchRules } from '../../src/linux/netlink/kernel-events.ts';
+import { createNftForwarder, NftForwarder } from '../../src/linux/nftables/forwarder.ts';
 import { until } from '../lab/harness/clock.ts';
 import { enterFreshNamespace, run } from './netns.ts';
 
@@ -305,4 +308,70 @@ test(`of ${FRONTENDS} frontends of ${BACKENDS} a change costs less than all, and
   t.diagnostic(said);
   assert.ok(changeMs < firstMs, said);
   assert.ok(10 * lookMs < firstMs, said);
+});
+
+suite('a large table', () => {
+  const plansOf = (from: number, to: number): readonly ForwardPlan[] =>
+    Array.from({ length: to - from }, (_, index) => plan(from + index));
+  const served = (): number => run(`nft list map ${TABLE} frontends4`).split('goto').length - 1;
+  /** Without the backends that have left, which stay masqueraded. */
+  const content = (): string =>
+    listing()
+      .replace(/set backends4 \{[^}]*\}/, '')
+      .split(/[\n,{}]/)
+      .map((line) => line.trim())
+      .filter(Boolean)
+      .sort()
+      .join('\n');
+
+  /** How many frontends were served after each transaction. */
+  async function progress(target: NftForwarder, plans: readonly ForwardPlan[]): Promise<number[]> {
+    const counts: number[] = [];
+    target.onProgress = () => void counts.push(served());
+    await target.set(plans);
+    return counts;
+  }
+
+  test('is built, taken over and shrunk in several transactions, without a gap', async () => {
+    run('nft flush ruleset');
+    const built = await progress(new NftForwarder(slotsOf, silentLogger), plansOf(100, 300));
+    assert.ok(built.length > 2 && built.at(-1) === 200, `${built}`);
+    const expected = content();
+
+    run('nft flush ruleset');
+    await new NftForwarder(slotsOf, silentLogger).set(plansOf(0, 200));
+    run(`nft add chain ${TABLE} foreign`);
+    const successor = new NftForwarder(slotsOf, silentLogger);
+    const takenOver = await progress(successor, plansOf(100, 300));
+    assert.ok(takenOver.length > 2 && takenOver.every((count) => count === 200), `${takenOver}`);
+    assert.equal(content(), expected);
+
+    const shrunk = await progress(successor, plansOf(100, 101));
+    assert.ok(shrunk.length > 2 && shrunk.every((count) => count === 1), `${shrunk}`);
+    assert.equal(listing().match(/chain to4_/g)?.length, 1);
+    assert.equal(listing().match(/counter to4_/g)?.length, BACKENDS);
+  });
+
+  test('wakes no watcher while it loads, and hides no flush from them', async (t) => {
+    run('nft flush ruleset');
+    const target = new NftForwarder(slotsOf, silentLogger);
+    await target.set([plan(0)]);
+    let changes = 0;
+    const watch = watchRules(systemClock(), () => changes++);
+    t.after(() => watch.close());
+    await target.set(plansOf(0, 300));
+    assert.equal(changes, 0);
+
+    run('nft flush ruleset');
+    await until(() => changes > 0, { what: 'the flush to be noticed' });
+  });
+
+  test('replaces one with incompatible hooks', async () => {
+    run('nft flush ruleset');
+    run(`nft add table ${TABLE}`);
+    run(`nft add chain ${TABLE} arriving { type filter hook input priority 0; }`);
+    await new NftForwarder(slotsOf, silentLogger).set(plansOf(0, 200));
+    assert.equal(served(), 200);
+    assert.match(run(`nft list chain ${TABLE} arriving`), /type nat hook prerouting/);
+  });
 });

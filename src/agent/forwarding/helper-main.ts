@@ -8,9 +8,9 @@ import type { ForwardCount, Forwarder, ForwardPlan } from '../../lb/ports.ts';
 import { NftForwarder } from '../../linux/nftables/forwarder.ts';
 import { endWithParent } from '../../linux/process/worker-process.ts';
 import { relayTable } from '../../linux/relay/rules.ts';
-import { type Call, planKey, type Reply, type ToHelper } from './protocol.ts';
+import { type Call, PROGRESS, planKey, type Reply, type ToHelper } from './protocol.ts';
 
-let forwarder: Forwarder | null = null;
+let forwarder: NftForwarder | null = null;
 let received = new Map<string, ForwardPlan>();
 let plans: readonly ForwardPlan[] = [];
 let used: ReadonlySet<string> = new Set();
@@ -58,6 +58,7 @@ process.on('message', (message: ToHelper) => {
   }
   const { id, table, call } = message;
   forwarder ??= new NftForwarder(slotsOf, silentLogger, table === 'relay' ? relayTable : undefined);
+  forwarder.onProgress = () => void process.send?.(PROGRESS);
   perform(forwarder, call).then(
     (result) => reply({ id, result }),
     (error: unknown) => reply({ id, error: describeError(error) }),

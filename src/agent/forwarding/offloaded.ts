@@ -1,9 +1,9 @@
 /**
  * An nftables forwarder that moves to a helper process once its table is large. Building rules and
  * slot tables, starting nft and reading counters then cost the lease's thread nothing. No state has
- * to move: a new forwarder replaces the table in one transaction, and connections continue.
+ * to move: a new forwarder takes the table over, and connections continue.
  */
-import type { Clock, Millis } from '../../base/clock.ts';
+import type { Clock, Millis, Timer } from '../../base/clock.ts';
 import { sameData } from '../../base/same-data.ts';
 import { inSlices, mapping } from '../../base/slices.ts';
 import type {
@@ -13,7 +13,14 @@ import type {
   WorkerHost,
   WorkerProcess,
 } from '../../lb/ports.ts';
-import { type Call, planKey, type Reply, type TableName, type ToHelper } from './protocol.ts';
+import {
+  type Call,
+  PROGRESS,
+  planKey,
+  type Reply,
+  type TableName,
+  type ToHelper,
+} from './protocol.ts';
 
 export interface OffloadedDeps {
   readonly clock: Clock;
@@ -99,13 +106,14 @@ class Helper {
   readonly #waiting = new Map<number, (reply: Reply) => void>();
   #sent: ReadonlyMap<string, ForwardPlan> = new Map();
   #lastId = 0;
+  #transactions = 0;
 
   constructor(deps: OffloadedDeps) {
     this.#deps = deps;
     this.#process = deps.helpers.spawn();
     this.#process.onMessage((message) => {
-      const reply = message as Reply;
-      this.#waiting.get(reply.id)?.(reply);
+      if (message === PROGRESS) this.#transactions++;
+      else this.#waiting.get((message as Reply).id)?.(message as Reply);
     });
     this.#process.onExit((reason) => {
       this.failure = `the nftables helper process ${reason}`;
@@ -127,7 +135,12 @@ class Helper {
     if (this.failure !== null) throw new Error(this.failure);
     const { clock, table } = this.#deps;
     const id = ++this.#lastId;
-    const timer = clock.after(HUNG_AFTER_MS, () => this.kill());
+    const watch = (before: number): Timer =>
+      clock.after(HUNG_AFTER_MS, () => {
+        if (this.#transactions === before) this.kill();
+        else timer = watch(this.#transactions);
+      });
+    let timer = watch(this.#transactions);
     const { result, error } = await new Promise<Reply>((resolve) => {
       this.#waiting.set(id, resolve);
       this.#process.send({ id, table, call } satisfies ToHelper);

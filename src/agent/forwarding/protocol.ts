@@ -22,6 +22,9 @@ export interface Reply {
   readonly error?: string;
 }
 
+/** The helper has completed a transaction, so it does not hang. */
+export const PROGRESS = 'progress';
+
 export function planKey({ address, protocol, port }: ForwardPlan): string {
   return `${address} ${protocol} ${port}`;
 }

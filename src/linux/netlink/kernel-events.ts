@@ -5,6 +5,7 @@
 import type { Clock, Millis } from '../../base/clock.ts';
 import { bind, check, closeFd, Errno, KernelError, lastErrno, receive, socket } from '../libc.ts';
 import { NETLINK_NETFILTER, TABLE } from '../nftables/nft.ts';
+import { attachFilter, type FilterStep } from '../packets/packet-socket.ts';
 import { ReadinessWatch } from '../sockets/readiness.ts';
 import { cString, decodeMessages } from './message.ts';
 import { isRefreshed, RTM_NEWADDR } from './rtnetlink.ts';
@@ -30,6 +31,9 @@ const NFT_TABLE_NAME_AT = 4 + 4;
 /** The same, and their NEW…. */
 const NFT_CHANGES: readonly number[] = [0, 2, 3, 5, 6, 8];
 const NFT_MSG_DELTABLE = 2;
+/** NFT_MSG_NEWCHAIN, NEWRULE, NEWSET, NEWSETELEM and NEWOBJ. */
+const NFT_ADDITIONS: readonly number[] = [3, 6, 9, 12, 18];
+const NLMSG_HEADER_BYTES = 16;
 const OUR_TABLE = cString(TABLE);
 /** All our tables' names begin so. */
 const OURS = Buffer.from(TABLE, 'latin1');
@@ -46,7 +50,7 @@ export function watchKernel(clock: Clock, onChange: () => void): { close(): void
   const sources = [
     { fd: listen(NETLINK_ROUTE, ROUTE_GROUPS), matters: isMoreThanRefresh },
     // A host's firewall may change its rules all the time: only what we have lost is news.
-    { fd: listen(NETLINK_NETFILTER, NFT_GROUPS), matters: removesOurs },
+    { fd: listenToNftables(), matters: removesOurs },
   ];
   return watch(clock, sources, onChange);
 }
@@ -81,9 +85,34 @@ function watch(clock: Clock, sources: readonly Source[], onChange: () => void): 
 export function watchRules(clock: Clock, onChange: () => void): { close(): void } {
   const sources = [
     { fd: listen(NETLINK_ROUTE, WAY_GROUPS), matters: () => true },
-    { fd: listen(NETLINK_NETFILTER, NFT_GROUPS), matters: concernsOthers },
+    { fd: listenToNftables(), matters: concernsOthers },
   ];
   return watch(clock, sources, onChange);
+}
+
+/**
+ * Loading a large forwarding table would overflow the socket with each transaction, and an overflow
+ * counts as a change. So the kernel drops datagrams that begin with an addition to such a table.
+ */
+function listenToNftables(): number {
+  const fd = listen(NETLINK_NETFILTER, NFT_GROUPS);
+  // Classic BPF: BPF_LD|BPF_B|BPF_ABS, BPF_LD|BPF_W|BPF_ABS, BPF_JMP|BPF_JEQ|BPF_K, BPF_RET|BPF_K.
+  const [loadByte, loadWord, ifEqual, accept] = [0x30, 0x20, 0x15, 0x06];
+  const [typeAt, nameAt] = [4, NLMSG_HEADER_BYTES + NFT_TABLE_NAME_AT];
+  const last = NFT_ADDITIONS.length - 1;
+  attachFilter(fd, [
+    [loadByte, 0, 0, typeAt],
+    ...NFT_ADDITIONS.map((type, at): FilterStep => [ifEqual, last - at, at === last ? 7 : 0, type]),
+    [loadWord, 0, 0, nameAt],
+    [ifEqual, 0, 5, OURS.readUInt32BE(0)],
+    [loadWord, 0, 0, nameAt + 4],
+    [ifEqual, 0, 3, OURS.readUInt32BE(4)],
+    [loadByte, 0, 0, nameAt + OURS.length],
+    [ifEqual, 0, 1, '_'.charCodeAt(0)],
+    [accept, 0, 0, 0],
+    [accept, 0, 0, RECEIVE_BYTES],
+  ]);
+  return fd;
 }
 
 function listen(protocol: number, groups: number): number {

@@ -1,10 +1,11 @@
 /**
  * Forwarding by nftables: connections to a VIP are translated to their backends before the socket
- * look-up, by rules in a table of our own (forwarding-rules.ts). Each change is one transaction
- * about what is different; a connection that is established never meets a rule again.
+ * look-up, by rules in a table of our own (forwarding-rules.ts). A change touches only what is
+ * different, and an established connection never meets a rule again.
  */
 import { spawnSync } from 'node:child_process';
 import type { Millis } from '../../base/clock.ts';
+import { errorCode } from '../../base/errors.ts';
 import { ipFamily } from '../../base/ip.ts';
 import { type Logger, silentLogger } from '../../base/log.ts';
 import type {
@@ -23,24 +24,24 @@ import { NetlinkSocket } from '../netlink/socket.ts';
 import { nudge } from '../packets/nudge.ts';
 import { rawNow } from '../process/clock.ts';
 import {
-  changes,
   counterOf,
   type ForwardRules,
   type ForwardTable,
   forwardTable,
   NO_RULES,
   type SlotsOf,
-  wholeTable,
 } from './forwarding-rules.ts';
 import {
   countRules,
   hasTable,
+  listChains,
   NETLINK_NETFILTER,
   nft,
   readCounters,
   removeTable,
   rulesetNumber,
 } from './nft.ts';
+import { changes, isSmall, recreation, replacement } from './transactions.ts';
 
 /**
  * Why this host cannot translate, or null; undefined until somebody asks. All tables get the same
@@ -62,6 +63,8 @@ interface Listed {
 
 export class NftForwarder implements Forwarder {
   readonly kind = 'nftables';
+  /** Called after each transaction: a large change takes many. */
+  onProgress = (): void => undefined;
   readonly #slots: SlotsOf;
   readonly #log: Logger;
   readonly #table: ForwardTable;
@@ -245,18 +248,35 @@ export class NftForwarder implements Forwarder {
     // Without a table there is nothing to do, and no need for the binary either.
     const isEmpty = plans.length === 0 && !hasTable(this.#netfilter, 'inet', this.#table.name);
     const rules = this.#table.rulesOf(plans, this.#rules, this.#slots);
-    const script = isEmpty
-      ? ''
-      : stands
-        ? changes(this.#rules, rules, this.#table)
-        : wholeTable(rules, this.#table);
+    const scripts = stands ? changes(this.#rules, rules, this.#table) : null;
     this.#plans = plans;
-    if (script === '') return;
+    if (isEmpty || scripts?.length === 0) return;
     this.#forget();
     this.#listed = null;
-    await nft(script);
+    await (scripts === null ? this.#replace(rules) : this.#run(scripts));
     this.#rules = rules;
     this.#see();
+  }
+
+  async #replace(rules: ForwardRules): Promise<void> {
+    const anew = recreation(rules, this.#table);
+    const chains = listChains(this.#netfilter, 'inet', this.#table.name);
+    if (chains.size === 0 || (anew.length === 1 && isSmall(chains))) return this.#run(anew);
+    const counters = new Set((await this.#counters()).keys());
+    try {
+      await this.#run(replacement({ chains, counters }, rules, this.#table));
+    } catch (error) {
+      if (errorCode(error) !== 'nft-failed') throw error;
+      // The table is of another version, or another program has changed it.
+      await this.#run(anew);
+    }
+  }
+
+  async #run(scripts: readonly string[]): Promise<void> {
+    for (const script of scripts) {
+      await nft(script);
+      this.onProgress();
+    }
   }
 
   /** Others may flush what is not theirs, as a whole or in part. */
@@ -326,7 +346,7 @@ function keyOf(
 
 /** A dry run asks the kernel for everything that the rules are made of, and leaves nothing. */
 function whyNot(): string | null {
-  const script = wholeTable(NO_RULES);
+  const script = recreation(NO_RULES, forwardTable).join('');
   const { error, status, stderr } = spawnSync('nft', ['-c', script], { encoding: 'utf8' });
   if (error !== undefined) return 'the program nft is not installed';
   const [reason = ''] = stderr.trim().split('\n');

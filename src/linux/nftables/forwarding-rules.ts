@@ -1,6 +1,5 @@
 /**
- * Forwarding as a ruleset of our own table: what stands for a set of plans, and the transaction
- * that leads from one to the next. Pure.
+ * The content of a forwarding table for a set of plans; transactions.ts installs it. Pure.
  *
  * A verdict map leads VIP:port to the chain of its frontend, so that a packet costs one look-up
  * however many frontends there are, and a change of one frontend changes one chain. Translation
@@ -163,29 +162,7 @@ function target({ address, port }: ForwardBackend): string {
   return `${address} . ${port}`;
 }
 
-/** A script that makes the table from nothing, whatever was in it. */
-export function wholeTable(
-  { chains, counters, sets }: ForwardRules,
-  table: ForwardTable = forwardTable,
-): string {
-  const bodies = [...chains].map(
-    ([name, { rules }]) => `  chain ${name} {\n    ${rules.join('\n    ')}\n  }\n`,
-  );
-  const name = `inet ${table.name}`;
-  const counting = [...counters.values()].flatMap((names) => [...names]).map(declareCounter);
-  const fill = [...sets].map(([set, elements]) => changeElements(name, 'add', set, [...elements]));
-  return `add table ${name}
-delete table ${name}
-table ${name} {
-${declareSets(4)}${declareSets(6)}${counting.join('')}${table.frame}${bodies.join('')}}
-${fill.join('')}`;
-}
-
-function declareCounter(name: string): string {
-  return `  counter ${name} { packets 0 bytes 0 }\n`;
-}
-
-function declareSets(family: 4 | 6): string {
+export function declareSets(family: 4 | 6): string {
   const address = ENDPOINT[family];
   const endpoint = `${address} . inet_proto . inet_service`;
   return `  map frontends${family} {
@@ -258,56 +235,4 @@ function sending(family: 4 | 6): string {
   const original = `ct original ${ip} daddr @vips${family}`;
   const translated = `${ip} daddr . meta l4proto . th dport @backends${family}`;
   return `${original} ${translated} masquerade`;
-}
-
-/** A script that leads from what stands to what is wanted; empty where they are the same. */
-export function changes(
-  before: ForwardRules,
-  after: ForwardRules,
-  { name: tableName }: Pick<ForwardTable, 'name'> = forwardTable,
-): string {
-  const table = `inet ${tableName}`;
-  const script: string[] = [];
-  const counters = (rules: ForwardRules): ReadonlySet<string> =>
-    new Set([...rules.counters.values()].flatMap((names) => [...names]));
-  // First whoever is to be led to, then the ways that lead there; and the other way round.
-  for (const name of missing(counters(after), counters(before))) {
-    script.push(`add counter ${table} ${name}\n`);
-  }
-  for (const [name, { meaning, turn, rules }] of after.chains) {
-    const stands = before.chains.get(name);
-    if (stands === undefined) script.push(`add chain ${table} ${name}\n`);
-    else if (stands.meaning === meaning && stands.turn === turn) continue;
-    else script.push(`flush chain ${table} ${name}\n`);
-    for (const rule of rules) script.push(`add rule ${table} ${name} ${rule}\n`);
-  }
-  for (const set of new Set([...before.sets.keys(), ...after.sets.keys()])) {
-    const stand = before.sets.get(set) ?? new Set();
-    const wanted = after.sets.get(set) ?? new Set();
-    const gone = missing(stand, wanted).map((element) => element.replace(/ : .*/, ''));
-    script.push(changeElements(table, 'delete', set, gone));
-    script.push(changeElements(table, 'add', set, missing(wanted, stand)));
-  }
-  for (const name of before.chains.keys()) {
-    if (after.chains.has(name)) continue;
-    script.push(`flush chain ${table} ${name}\n`, `delete chain ${table} ${name}\n`);
-  }
-  for (const name of missing(counters(before), counters(after))) {
-    script.push(`delete counter ${table} ${name}\n`);
-  }
-  return script.join('');
-}
-
-function missing(from: ReadonlySet<string>, where: ReadonlySet<string>): string[] {
-  return [...from].filter((element) => !where.has(element));
-}
-
-function changeElements(
-  table: string,
-  what: 'add' | 'delete',
-  set: string,
-  elements: readonly string[],
-): string {
-  if (elements.length === 0) return '';
-  return `${what} element ${table} ${set} { ${elements.join(', ')} }\n`;
 }

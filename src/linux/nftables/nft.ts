@@ -20,11 +20,14 @@ const TIMEOUT_MS = 10_000;
 export const NETLINK_NETFILTER = 12;
 /** linux/netfilter/nfnetlink.h, nf_tables.h */
 const NFT_MSG_GETTABLE = (10 << 8) | 1;
+const NFT_MSG_GETCHAIN = (10 << 8) | 4;
 const NFT_MSG_GETSETELEM = (10 << 8) | 13;
 const NFT_MSG_GETRULE = (10 << 8) | 7;
 const NFT_MSG_GETGEN = (10 << 8) | 16;
 const NFT_MSG_GETOBJ = (10 << 8) | 19;
 const NFTA_GEN_ID = 1;
+const NFTA_CHAIN_TABLE = 1;
+const NFTA_CHAIN_NAME = 3;
 const NFTA_RULE_TABLE = 1;
 const NFTA_TABLE_NAME = 1;
 const NFTA_OBJ_TABLE = 1;
@@ -154,6 +157,18 @@ export function countRules(socket: NetlinkSocket, family: NftFamily, name: strin
     attribute(NFTA_RULE_TABLE, cString(name)),
   ]);
   return socket.dump({ type: NFT_MSG_GETRULE, payload, what: `list the rules of ${name}` }).length;
+}
+
+/** The names of a table's chains; none if it is missing. */
+export function listChains(socket: NetlinkSocket, family: NftFamily, table: string): Set<string> {
+  const payload = Uint8Array.of(NftFamily[family], 0, 0, 0);
+  const messages = socket.dump({ type: NFT_MSG_GETCHAIN, payload, what: 'list the nft chains' });
+  const names = messages.flatMap((message) => {
+    const attributes = decodeAttributes(message.payload.subarray(4));
+    const [owner, name] = [attributes.get(NFTA_CHAIN_TABLE), attributes.get(NFTA_CHAIN_NAME)];
+    return owner && name && fromCString(owner) === table ? [fromCString(name)] : [];
+  });
+  return new Set(names);
 }
 
 function counterQuery(family: NftFamily, table: string): Buffer {

@@ -1,0 +1,180 @@
+/**
+ * The transactions that bring a forwarding table to its wanted state. Pure.
+ *
+ * A kernel without preemption keeps its CPU for a whole transaction, in time quadratic in its size,
+ * and the lease's thread may be waiting for that CPU. A large change is therefore split. Its steps
+ * are ordered so that the table works after each: targets come before what leads to them, and
+ * leave after it.
+ */
+import { declareSets, type ForwardRules, type ForwardTable } from './forwarding-rules.ts';
+import { removeTable } from './nft.ts';
+
+/** Commands that must be in one transaction. */
+type Step = string;
+
+/** The names of what the kernel has in a table. */
+export interface Installed {
+  readonly chains: ReadonlySet<string>;
+  readonly counters: ReadonlySet<string>;
+}
+
+const NOTHING_INSTALLED: Installed = { chains: new Set(), counters: new Set() };
+
+/** About 400 backends. Only a single step can be larger. */
+export const TRANSACTION_BYTES = 64 * 1_024;
+const ELEMENTS_PER_STEP = 512;
+/** What flushing a chain counts as: the kernel visits every slot of its maps. */
+const FLUSH_BYTES = 2_048;
+
+/** From the rules that this process has installed to others; none if they are the same. */
+export function changes(
+  before: ForwardRules,
+  after: ForwardRules,
+  { name }: ForwardTable,
+): string[] {
+  const table = `inet ${name}`;
+  const elements = (verb: 'add' | 'delete', set: string): readonly string[] => {
+    const [present, wanted] = [before.sets.get(set) ?? [], after.sets.get(set) ?? []];
+    if (verb === 'add') return missing(wanted, new Set(present));
+    return missing(present, new Set(wanted)).map((element) => element.replace(/ : .*/, ''));
+  };
+  const sets = [...new Set([...before.sets.keys(), ...after.sets.keys()])];
+  const masquerade = (verb: 'add' | 'delete'): Step[] =>
+    sets.filter(isForMasquerade).flatMap((set) => inParts(table, verb, set, elements(verb, set)));
+  const lookups = sets
+    .filter((set) => !isForMasquerade(set))
+    .flatMap((set) => [
+      changeElements(table, 'delete', set, elements('delete', set)),
+      changeElements(table, 'add', set, elements('add', set)),
+    ]);
+  const changed = [...after.chains].flatMap(([chain, { meaning, turn }]) => {
+    const present = before.chains.get(chain);
+    return present?.meaning === meaning && present.turn === turn ? [] : [chain];
+  });
+  const installed = { chains: new Set(before.chains.keys()), counters: countersOf(before) };
+  return pack([
+    ...masquerade('add'),
+    ...additions(table, installed, after, changed),
+    lookups.join(''),
+    ...removals(table, installed, after),
+    ...masquerade('delete'),
+  ]);
+}
+
+/**
+ * From a table of unknown content, or from none. Frontends that it serves are served throughout.
+ * The first transaction fails if the table has incompatible sets or hooks.
+ */
+export function replacement(installed: Installed, after: ForwardRules, of: ForwardTable): string[] {
+  const table = `inet ${of.name}`;
+  const frame = `${declareSets(4)}${declareSets(6)}${of.frame}`;
+  const fixedChains = [...frame.matchAll(/^ {2}chain (\w+) \{/gm)].map(([, chain = '']) => chain);
+  const flushes = fixedChains
+    .filter((chain) => installed.chains.has(chain))
+    .map((chain) => `flush chain ${table} ${chain}\n`);
+  const lookups = [...frame.matchAll(/^ {2}(set|map) (\w+) \{/gm)]
+    .filter(([, , set = '']) => !set.startsWith('backends'))
+    .map(([, kind, set = '']) => {
+      const elements = [...(after.sets.get(set) ?? [])];
+      const flush = installed.chains.size > 0 ? `flush ${kind} ${table} ${set}\n` : '';
+      return flush + changeElements(table, 'add', set, elements);
+    });
+  const others = { ...installed, chains: new Set(missing(installed.chains, new Set(fixedChains))) };
+  return pack([
+    `${flushes.join('')}table ${table} {\n${frame}}\n`,
+    ...[...after.sets]
+      .filter(([set]) => isForMasquerade(set))
+      .flatMap(([set, elements]) => inParts(table, 'add', set, [...elements])),
+    ...additions(table, others, after, [...after.chains.keys()]),
+    lookups.join(''),
+    ...removals(table, others, after),
+  ]);
+}
+
+/** Deletes the table and builds it again, which leaves a gap unless one transaction is enough. */
+export function recreation(after: ForwardRules, of: ForwardTable): string[] {
+  const [first = '', ...rest] = replacement(NOTHING_INSTALLED, after, of);
+  return [removeTable('inet', of.name) + first, ...rest];
+}
+
+/** Whether one transaction may delete a table with these chains. */
+export function isSmall(chains: Installed['chains']): boolean {
+  return chains.size * FLUSH_BYTES <= TRANSACTION_BYTES;
+}
+
+function additions(
+  table: string,
+  installed: Installed,
+  after: ForwardRules,
+  chains: readonly string[],
+): Step[] {
+  const counters = missing(countersOf(after), installed.counters);
+  return [
+    ...counters.map((counter) => `add counter ${table} ${counter}\n`),
+    ...chains.map((chain) => {
+      const rules = after.chains.get(chain)?.rules ?? [];
+      const begin = `${installed.chains.has(chain) ? 'flush' : 'add'} chain ${table} ${chain}\n`;
+      return begin + rules.map((rule) => `add rule ${table} ${chain} ${rule}\n`).join('');
+    }),
+  ];
+}
+
+function removals(table: string, installed: Installed, after: ForwardRules): Step[] {
+  const chains = missing(installed.chains, after.chains);
+  const counters = missing(installed.counters, countersOf(after));
+  return [
+    ...chains.map((chain) => `flush chain ${table} ${chain}\n`),
+    ...chains.map((chain) => `delete chain ${table} ${chain}\n`),
+    ...counters.map((counter) => `delete counter ${table} ${counter}\n`),
+  ];
+}
+
+function pack(steps: readonly Step[]): string[] {
+  const scripts: string[] = [];
+  let [script, bytes] = ['', 0];
+  for (const step of steps) {
+    const size = Math.max(step.length, step.startsWith('flush chain') ? FLUSH_BYTES : 0);
+    if (script !== '' && bytes + size > TRANSACTION_BYTES) {
+      scripts.push(script);
+      [script, bytes] = ['', 0];
+    }
+    script += step;
+    bytes += size;
+  }
+  return script === '' ? scripts : [...scripts, script];
+}
+
+/** Extra elements in these sets do no harm, and missing ones break connections. */
+function isForMasquerade(set: string): boolean {
+  return set.startsWith('backends') || set.startsWith('vips');
+}
+
+function countersOf({ counters }: ForwardRules): ReadonlySet<string> {
+  return new Set([...counters.values()].flatMap((names) => [...names]));
+}
+
+function missing(from: Iterable<string>, where: { has(name: string): boolean }): string[] {
+  return [...from].filter((name) => !where.has(name));
+}
+
+function inParts(
+  table: string,
+  verb: 'add' | 'delete',
+  set: string,
+  elements: readonly string[],
+): Step[] {
+  return Array.from({ length: Math.ceil(elements.length / ELEMENTS_PER_STEP) }, (_, part) => {
+    const start = part * ELEMENTS_PER_STEP;
+    return changeElements(table, verb, set, elements.slice(start, start + ELEMENTS_PER_STEP));
+  });
+}
+
+function changeElements(
+  table: string,
+  verb: 'add' | 'delete',
+  set: string,
+  elements: readonly string[],
+): string {
+  if (elements.length === 0) return '';
+  return `${verb} element ${table} ${set} { ${elements.join(', ')} }\n`;
+}
