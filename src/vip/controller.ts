@@ -326,7 +326,7 @@ export class VipController {
   }
 
   #reconcile(links: readonly Link[]): void {
-    const { clock, table, passEveryMs = PASS_EVERY_MS } = this.#parts;
+    const { clock, table, fence, passEveryMs = PASS_EVERY_MS } = this.#parts;
     const now = clock.now();
     const steps = plan({
       vips: this.#desired.vips,
@@ -339,12 +339,14 @@ export class VipController {
       const addresses = group.map(({ address }) => address);
       this.#withdraw(addresses, reason);
     }
-    this.#claimInBatches(vipsOf(steps, 'claim', 'restore'), links);
+    this.#claimInBatches(fenced(vipsOf(steps, 'claim', 'restore'), fence, links), links);
     this.#keep(vipsOf(steps, 'keep'), links);
     for (const step of steps) {
       if (step.kind === 'wait') this.#explain(step.vip.address, step.reason);
     }
-    if (leaving.length > 0) this.#guard.arm(this.#toGuard(), links);
+    // Fencing addresses that are gone does no harm, so after many it can wait for another turn.
+    if (leaving.length > BATCH_SIZE) this.#tidySoon();
+    else if (leaving.length > 0) this.#guard.arm(this.#toGuard(), links);
     if (now >= this.#refreshAt) this.#refreshAt = now + passEveryMs;
     const complete = this.#held.size === this.#desired.vips.length;
     this.#nextPassAt = now + (complete ? passEveryMs : RETRY_EVERY_MS);
@@ -553,6 +555,18 @@ export class VipController {
     this.#reports.changed(transition.address, transition.held, transition.reason);
     for (const listener of this.#listeners) listener(transition);
   }
+}
+
+/** Leaves out new VIPs until the whole fence covers them. One that is here already cannot wait. */
+function fenced(
+  vips: readonly VipPlacement[],
+  fence: Fence,
+  links: readonly Link[],
+): readonly VipPlacement[] {
+  const lags = ({ address }: VipPlacement): boolean => fence.lags?.(address) === true;
+  if (!vips.some(lags)) return vips;
+  const here = new Set(links.flatMap(({ addresses }) => addresses.map(({ address }) => address)));
+  return vips.filter((vip) => !lags(vip) || here.has(vip.address));
 }
 
 /** Somebody else has set all of them on this host, as another tool that gives way here. */

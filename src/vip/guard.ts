@@ -9,7 +9,8 @@ export class Guard {
   readonly #fence: Fence;
   readonly #log: Logger;
   /** What the fence was last armed for; null where that failed. */
-  #armedFor: string | null = null;
+  #armedFor: { readonly vips: readonly VipPlacement[]; readonly links: readonly Link[] } | null =
+    null;
   /** The last trouble, to log it once. */
   #trouble: string | null = null;
 
@@ -29,7 +30,7 @@ export class Guard {
     this.#armedFor = null;
     try {
       this.#fence.arm(present, otherPlaces(present, links));
-      this.#armedFor = keyOf(present, links);
+      this.#armedFor = { vips: present, links };
       this.#trouble = null;
     } catch (error) {
       if (error instanceof InvariantViolation) throw error;
@@ -42,12 +43,15 @@ export class Guard {
 
   /** Whether it was armed for just these VIPs on just these links, and stands. */
   isReady(vips: readonly VipPlacement[], links: readonly Link[]): boolean {
-    return this.#armedFor === keyOf(presentOf(vips, links), links) && this.#fence.intact();
+    if (this.#armedFor === null) return false;
+    const armedFor = keyOf(this.#armedFor.vips, this.#armedFor.links);
+    return armedFor === keyOf(presentOf(vips, links), links) && this.#fence.intact();
   }
 }
 
 function presentOf(vips: readonly VipPlacement[], links: readonly Link[]): VipPlacement[] {
-  return vips.filter((vip) => links.some((link) => link.name === vip.interface));
+  const names = new Set(links.map(({ name }) => name));
+  return vips.filter((vip) => names.has(vip.interface));
 }
 
 /** A link that was made anew under the same name has another index, and no fence. */

@@ -46,7 +46,7 @@ export function plan(situation: Situation): Step[] {
 export function memberOf(vips: readonly VipPlacement[]): (vip: VipPlacement) => boolean {
   const byLink = new Map<string, Set<string>>();
   for (const { address, interface: link } of vips) {
-    byLink.set(link, (byLink.get(link) ?? new Set<string>()).add(address));
+    if (byLink.get(link)?.add(address) === undefined) byLink.set(link, new Set([address]));
   }
   return (vip) => byLink.get(vip.interface)?.has(vip.address) === true;
 }
@@ -87,9 +87,11 @@ export function samePlacements(
 /** The VIPs of the steps of these kinds. */
 export function vipsOf(
   steps: readonly Step[],
-  ...kinds: readonly ('claim' | 'restore' | 'keep')[]
+  ...kinds: readonly Exclude<Step['kind'], 'withdraw'>[]
 ): readonly VipPlacement[] {
-  return steps.flatMap((step) =>
-    step.kind !== 'withdraw' && kinds.some((kind) => kind === step.kind) ? [step.vip] : [],
-  );
+  const vips: VipPlacement[] = [];
+  for (const step of steps) {
+    if (step.kind !== 'withdraw' && kinds.includes(step.kind)) vips.push(step.vip);
+  }
+  return vips;
 }

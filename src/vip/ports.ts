@@ -106,6 +106,8 @@ export interface Fence {
    * their own links; `elsewhere` names others by which this host could speak for them as well.
    */
   arm(vips: readonly VipPlacement[], elsewhere?: readonly VipPlacement[]): void;
+  /** Whether a part of the fence is still being armed for this VIP, which must wait for it. */
+  lags?(address: string): boolean;
   /** Lets frames pass until `deadline` on the agent's clock. About 2 microseconds. */
   open(deadline: Millis): void;
   /** Nothing passes any more. */

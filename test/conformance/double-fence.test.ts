@@ -9,7 +9,8 @@ import { attachTcxFirst, detachTcxById, programId, Tcx } from '../../src/linux/b
 import { createFence } from '../../src/linux/fence/create-fence.ts';
 import { interfaceIndex } from '../../src/linux/libc.ts';
 import { rawNow } from '../../src/linux/process/clock.ts';
-import { EVERY_ANSWER, fenceBench, VIPS } from './fence-bench.ts';
+import { until } from '../lab/harness/clock.ts';
+import { EVERY_ANSWER, fenceBench, V4, V6, VIPS } from './fence-bench.ts';
 import { loadForeignProgram } from './foreign-program.ts';
 import { run } from './netns.ts';
 
@@ -35,6 +36,39 @@ test('both kinds stand, and either alone keeps shut what the other lets pass', a
   run('nft flush set netdev holdfast lease');
 
   assert.deepEqual(await answers(), []);
+});
+
+test('a new VIP is added in the background, without closing the nftables fence', async () => {
+  const updated = (): Promise<boolean> =>
+    until(() => !VIPS.some(({ address }) => fence.lags?.(address)), { what: 'the update' });
+  fence.open(rawNow() + 60_000);
+  const table = run('nft -a list table netdev holdfast').split('\n')[0];
+  for (const [kept, added] of [
+    [V4, V6],
+    [V6, V4],
+  ] as const) {
+    fence.arm([kept]);
+    await updated();
+    assert.ok(!run('nft list chain netdev holdfast ingress0').includes(added.address));
+
+    fence.arm(VIPS);
+    assert.equal(fence.lags?.(added.address), true);
+    assert.equal(fence.lags?.(kept.address), false);
+    await updated();
+    assert.deepEqual(await answers(), EVERY_ANSWER);
+  }
+  assert.equal(run('nft -a list table netdev holdfast').split('\n')[0], table);
+  assert.equal(fence.trouble(), null);
+
+  run('nft flush set netdev holdfast lease');
+  assert.deepEqual(await answers(), []);
+});
+
+test('an update in the background does not bring a removed fence back', async () => {
+  fence.arm([V4]);
+  fence.disarm();
+  await until(() => fence.lags?.(V6.address) === false, { what: 'the update to end' });
+  assert.equal(run('nft list tables'), '');
 });
 
 test('a flush of all rules is borne, and arm() puts ours back', async () => {

@@ -137,7 +137,7 @@ export class EbpfFence implements HostFence {
   }
 
   admit(relayed: Relayed): void {
-    const { macs } = this.#relayed;
+    const { macs, vips } = this.#relayed;
     this.#relayed = relayed;
     for (const mac of relayed.macs) {
       if (!macs.has(mac)) updateMap(this.#maps.members, macKey(mac), u32(1));
@@ -145,12 +145,18 @@ export class EbpfFence implements HostFence {
     for (const mac of macs) {
       if (!relayed.macs.has(mac)) deleteFromMap(this.#maps.members, macKey(mac));
     }
-    for (const address of this.#guardedVips) this.#note(address);
+    for (const address of this.#guardedVips) {
+      if (vips.has(address) !== relayed.vips.has(address)) this.#note(address);
+    }
   }
 
   #note(address: string): void {
     const kind = this.#relayed.vips.has(address) ? Vip.relayed : Vip.held;
     updateMap(this.#maps.vips, key(address), u32(kind));
+  }
+
+  lags(address: string): boolean {
+    return this.#weakHost.lags(address);
   }
 
   open(deadline: Millis): void {

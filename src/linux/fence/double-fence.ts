@@ -43,6 +43,10 @@ export class DoubleFence implements HostFence {
   constructor(ebpf: EbpfFence, nft: NftFence) {
     this.#ebpf = ebpf;
     this.#nft = nft;
+    nft.onFailure = (error) =>
+      this.#withNft(() => {
+        throw error;
+      });
   }
 
   arm(vips: readonly VipPlacement[], elsewhere: readonly VipPlacement[] = []): void {
@@ -64,6 +68,10 @@ export class DoubleFence implements HostFence {
     this.#ebpf.admit(relayed);
     this.#nft.admit(relayed);
     if (this.#lines > 0 && this.#nftTrouble === null) this.#withNft(() => this.#armNft());
+  }
+
+  lags(address: string): boolean {
+    return this.#ebpf.lags(address) || this.#nft.lags(address);
   }
 
   open(deadline: Millis): void {

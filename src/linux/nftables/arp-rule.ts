@@ -18,6 +18,7 @@ import { acceptAnyWayBack } from '../host/reverse-path.ts';
 import { changeSetting, readSetting } from '../host/settings.ts';
 import { NetlinkSocket } from '../netlink/socket.ts';
 import { rawNow } from '../process/clock.ts';
+import { BackgroundUpdates, type Update } from './background-updates.ts';
 import {
   hasTable,
   NETLINK_NETFILTER,
@@ -26,6 +27,7 @@ import {
   oneOf,
   removeTable,
   replaceTable,
+  TABLE,
 } from './nft.ts';
 
 const ARP_ANNOUNCE = 'net/ipv4/conf/all/arp_announce';
@@ -37,6 +39,7 @@ const RETRY_MS: Millis = 10_000;
 export class WeakHostRule {
   /** Kept open: closing a netfilter socket waits for any nftables commit in progress. */
   readonly #netfilter = new NetlinkSocket(NETLINK_NETFILTER);
+  readonly #updates = new BackgroundUpdates();
   /** The rules in force as this process set them; the kernel has them while the table exists. */
   #body: string | null = null;
   #refused: { readonly body: string; readonly gap: Gap; readonly retryAt: Millis } | null = null;
@@ -51,12 +54,35 @@ export class WeakHostRule {
     this.#announces = body === '' ? null : askInOwnName();
     acceptAnyWayBack(vips);
     if (this.#refused?.body === body && rawNow() < this.#refused.retryAt) return;
-    if (this.#body === body && hasTable(this.#netfilter, 'arp') === (body !== '')) return;
+    const isInstalled = hasTable(this.#netfilter, 'arp');
+    if (this.#body === body && isInstalled === (body !== '')) return;
+    if (isInstalled && this.#body && body !== '') {
+      this.#body = body;
+      this.#updates.request(this.#updateTo(body, vips));
+      return;
+    }
     this.#refused = null;
     this.#body = null;
     if (body !== '') this.#replace(body);
-    else if (hasTable(this.#netfilter, 'arp')) nftSync(removeTable('arp'));
+    else if (isInstalled) nftSync(removeTable('arp'));
     if (this.#refused === null) this.#body = body;
+    this.#updates.reset(this.#body ? this.#updateTo(body, vips) : null);
+  }
+
+  /** Whether the rule for this VIP is still being installed. */
+  lags(address: string): boolean {
+    return this.#updates.lags(address);
+  }
+
+  #updateTo(body: string, vips: readonly VipPlacement[]): Update {
+    return {
+      script: `flush chain arp ${TABLE} questions\ntable arp ${TABLE} {\n${body}}\n`,
+      addresses: new Set(vips.map(({ address }) => address)),
+      // The next call replaces the table, and reports a refusal.
+      onFailure: () => {
+        this.#body = null;
+      },
+    };
   }
 
   gaps(): readonly Gap[] {

@@ -9,6 +9,9 @@
  * The egress hook needs Linux 5.16. Without it, this fence covers only ingress and is used only in
  * addition to the eBPF fence, because it cannot stop a late gratuitous ARP.
  *
+ * Beside the eBPF fence, a change of VIPs or members is applied in the background and keeps the
+ * lease's element. The first installation, a repair and a change of interfaces block.
+ *
  * The timeout is relative: a pause between reading the clock and sending extends the lease.
  */
 
@@ -29,6 +32,7 @@ import { NetlinkSocket } from '../netlink/socket.ts';
 import { DIRECTIONS } from '../netlink/traffic-control.ts';
 import { rawNow } from '../process/clock.ts';
 import { WeakHostRule } from './arp-rule.ts';
+import { BackgroundUpdates, type Update } from './background-updates.ts';
 import {
   hasTable,
   NETLINK_NETFILTER,
@@ -82,6 +86,9 @@ const RENEWALS = STEPS_MS.map((stepMs, step) => {
 
 export class NftFence implements HostFence {
   readonly kind = 'nft';
+  /** Called if an update in the background is refused although the table exists. */
+  onFailure = (_error: unknown): void => undefined;
+  readonly #updates = new BackgroundUpdates();
   readonly #socket = check(socket(AF_INET, SOCKET_TYPE, 0), 'open a datagram socket');
   readonly #route = new NetlinkSocket(NETLINK_ROUTE);
   readonly #netfilter = new NetlinkSocket(NETLINK_NETFILTER);
@@ -90,6 +97,8 @@ export class NftFence implements HostFence {
   readonly #to = renewalAddress();
   /** The inputs of the installed rules; null before the first time. */
   #armed: string | null = null;
+  /** The names and indexes of the interfaces that have chains. */
+  #links = '';
   /** Whether there is any VIP among what is armed. */
   #guards = false;
   /** Whether a former agent's fences have been looked for. */
@@ -114,7 +123,7 @@ export class NftFence implements HostFence {
     this.#relayed = relayed;
   }
 
-  /** Returns whether it had to set its rules. */
+  /** Returns whether it had to replace its table, which closes the fence. */
   arm(vips: readonly VipPlacement[], elsewhere: readonly VipPlacement[] = []): boolean {
     const links = listLinks(this.#route);
     const places = [...vips, ...elsewhere];
@@ -139,10 +148,19 @@ export class NftFence implements HostFence {
         relayed.has(it.address),
       ]),
     ]);
-    const changes = this.#armed !== armed || (guards && !this.intact());
-    if (changes) {
+    const chains = JSON.stringify(linksOf(places).map((name) => [name, indexOf.get(name)]));
+    const isIntact = !guards || this.intact();
+    const mayUpdate = this.#beside && this.#guards && this.#links === chains && isIntact;
+    const isNew = this.#armed !== armed;
+    const changes = !mayUpdate && (isNew || !isIntact);
+    if (mayUpdate) {
+      if (isNew || !sameMembers(this.#members, macs)) this.#updates.request(this.#updateTo(places));
+      this.#armed = armed;
+    } else if (changes) {
       if (guards) this.#install(places);
       else removeNftFence();
+      this.#updates.reset(guards && this.#beside ? this.#updateTo(places) : null);
+      this.#links = chains;
       this.#kept =
         guards &&
         !this.#beside &&
@@ -157,6 +175,27 @@ export class NftFence implements HostFence {
     this.#weakHost?.set(vips);
     if (!this.#swept) this.#takeOver();
     return changes;
+  }
+
+  lags(address: string): boolean {
+    return this.#updates.lags(address) || this.#weakHost?.lags(address) === true;
+  }
+
+  #updateTo(places: readonly VipPlacement[]): Update {
+    const { vips, macs } = this.#relayed;
+    const hooks: readonly Direction[] = this.#ingressOnly ? ['ingress'] : DIRECTIONS;
+    const flushes = linksOf(places).flatMap((_, place) =>
+      hooks.map((hook) => `flush chain netdev ${TABLE} ${hook}${place}\n`),
+    );
+    const body = membersSet(vips) + guardChains(places, vips, hooks, PRIORITY);
+    return {
+      script: `${flushes.join('')}table netdev ${TABLE} {\n${body}}\n${membersAre(vips, macs)}`,
+      addresses: new Set(places.map(({ address }) => address)),
+      onFailure: (error) => {
+        // A missing table is repaired like any other.
+        if (this.intact()) this.onFailure(error);
+      },
+    };
   }
 
   /** Whether the installed rules omit egress, because the kernel or nft lacks that hook. */
@@ -267,6 +306,7 @@ export class NftFence implements HostFence {
 
   disarm(): void {
     removeNftFence();
+    this.#updates.reset(null);
     this.#kept = false;
     this.#armed = null;
     this.#guards = false;
@@ -328,14 +368,7 @@ function fenceRules(
   priority = PRIORITY,
 ): string {
   if (vips.length === 0) return '';
-  const links = [...new Set(vips.map((vip) => vip.interface))];
-  const guards = links.map((link, place) => {
-    const here = vips.filter((vip) => vip.interface === link);
-    const chain = { link, place, priority, relayed };
-    return hooks.map((hook) => guardChain(hook, chain, here)).join('');
-  });
-  const members = `  set ${MEMBERS} {\n    type ether_addr\n  }\n`;
-  return `${relayed.size > 0 ? members : ''}  set ${SET} {
+  return `${membersSet(relayed)}  set ${SET} {
     typeof ${KEY}
     size 4
     flags dynamic,timeout
@@ -347,7 +380,28 @@ ${RENEWALS}${priority === PRIORITY ? '    drop\n' : ''}  }
     type filter hook ingress device "lo" priority ${priority}; policy accept;
     ip daddr ${RENEWAL_ADDRESS} meta priority ${RENEWAL_PRIORITY.text} goto renew
   }
-${guards.join('')}`;
+${guardChains(vips, relayed, hooks, priority)}`;
+}
+
+function membersSet(relayed: ReadonlySet<string>): string {
+  return relayed.size > 0 ? `  set ${MEMBERS} {\n    type ether_addr\n  }\n` : '';
+}
+
+function linksOf(vips: readonly VipPlacement[]): readonly string[] {
+  return [...new Set(vips.map((vip) => vip.interface))];
+}
+
+function guardChains(
+  vips: readonly VipPlacement[],
+  relayed: ReadonlySet<string>,
+  hooks: readonly Direction[],
+  priority: number,
+): string {
+  const chains = linksOf(vips).flatMap((link, place) => {
+    const here = vips.filter((vip) => vip.interface === link);
+    return hooks.map((hook) => guardChain(hook, { link, place, priority, relayed }, here));
+  });
+  return chains.join('');
 }
 
 function notGratuitous(addresses: readonly string[]): string {

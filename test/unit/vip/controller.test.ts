@@ -546,3 +546,17 @@ test('all VIPs are put before the fence opens, and announced before anything els
   assert.deepEqual(told.slice(0, 3), ['add 10.0.0.100', 'add fd00::100', 'open until']);
   assert.deepEqual([...new Set(told.slice(3))], ['send eth0']);
 });
+
+test('a new VIP waits until the whole fence covers it, and the others stay', () => {
+  const all = holding();
+  const lagging = new Set([B.address]);
+  Object.assign(all.kernel, { lags: (address: string) => lagging.has(address) });
+
+  all.controller.set(leading(400, [A, B]));
+  renewFor(1_000, all);
+  assert.deepEqual(all.transitions, []);
+
+  lagging.clear();
+  renewFor(200, all);
+  assert.deepEqual(all.transitions, ['fd00::100 held in 7: leader']);
+});

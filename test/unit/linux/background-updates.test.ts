@@ -1,0 +1,62 @@
+/** Updates of a table run one at a time, and the newest state always comes last. */
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { setImmediate } from 'node:timers/promises';
+import { BackgroundUpdates, type Update } from '../../../src/linux/nftables/background-updates.ts';
+
+function stage() {
+  const started: string[] = [];
+  const failed: string[] = [];
+  let running = Promise.withResolvers<void>();
+  const updates = new BackgroundUpdates((script) => {
+    started.push(script);
+    running = Promise.withResolvers<void>();
+    return running.promise;
+  });
+  const covering = (script: string): Update => ({
+    script,
+    addresses: new Set(script),
+    onFailure: () => failed.push(script),
+  });
+  const finish = (error?: Error): Promise<void> => {
+    if (error === undefined) running.resolve();
+    else running.reject(error);
+    return setImmediate();
+  };
+  const lagging = (): string => [...'abc'].filter((each) => updates.lags(each)).join('');
+  updates.reset(covering('a'));
+  return { updates, started, failed, covering, finish, lagging };
+}
+
+test('a new address lags until its update has ended, and only the newest one waits', async () => {
+  const { updates, started, covering, finish, lagging } = stage();
+  for (const script of ['ab', 'a', 'abc']) updates.request(covering(script));
+  assert.equal(lagging(), 'bc');
+  await finish();
+  assert.equal(lagging(), 'c');
+  await finish();
+  assert.equal(lagging(), '');
+  assert.deepEqual(started, ['ab', 'abc']);
+});
+
+test('a table that was replaced meanwhile is written again', async () => {
+  const { updates, started, covering, finish, lagging } = stage();
+  updates.request(covering('ab'));
+  updates.reset(covering('ac'));
+  assert.equal(lagging(), 'bc');
+  await finish();
+  await finish();
+  assert.deepEqual(started, ['ab', 'ac']);
+});
+
+test('only the failure of the newest update is reported', async () => {
+  const { updates, failed, covering, finish } = stage();
+  updates.request(covering('ab'));
+  updates.request(covering('abc'));
+  await finish(new Error('refused'));
+  await finish(new Error('refused'));
+  updates.request(covering('ac'));
+  updates.reset(null);
+  await finish(new Error('no such table'));
+  assert.deepEqual(failed, ['abc']);
+});
