@@ -8,7 +8,8 @@ import { availableParallelism } from 'node:os';
 import { fileURLToPath } from 'node:url';
 import { localPeer, readersGid, refuseWithoutRights, standing } from './agent/access.ts';
 import { AddressBook } from './agent/addresses/address-book.ts';
-import { resolveApiServers, resolveFrontends } from './agent/addresses/resolve.ts';
+import { resolveApiServers } from './agent/addresses/resolve.ts';
+import { BalancedFrontends } from './agent/balanced-frontends.ts';
 import { CertificateAlarms } from './agent/certificate-alarms.ts';
 import { CLAIM_MS, ClusterMember } from './agent/cluster-member.ts';
 import { bootstrapService } from './agent/credentials/bootstrap.ts';
@@ -37,7 +38,7 @@ import { Lan } from './agent/lan/lan.ts';
 import { watchLoop } from './agent/loop-watch.ts';
 import { Monitors } from './agent/monitors.ts';
 import { OldElection } from './agent/old-election.ts';
-import { linked, relayedIn } from './agent/relaying.ts';
+import { relayedIn } from './agent/relaying.ts';
 import { createRouting } from './agent/routing/create-routing.ts';
 import type { Routing } from './agent/routing/routing.ts';
 import { attempt, listenAt } from './agent/start-stop.ts';
@@ -58,6 +59,7 @@ import type { FrontendDuty } from './cluster/assign.ts';
 import { Control, type ControlPorts } from './cluster/control.ts';
 import { defaultHoldDown } from './cluster/membership/preferred-host.ts';
 import { SelfReporter } from './cluster/membership/self-report.ts';
+import { decodingAhead } from './cluster/node/decode-ahead.ts';
 import { diskAlarms } from './cluster/node/disk-trouble.ts';
 import type { ClusterNode } from './cluster/node/node.ts';
 import { memberAddressProblem, subnetProblem } from './cluster/spec/vip-address.ts';
@@ -80,6 +82,7 @@ import { slotsOf } from './lb/kernel/slots.ts';
 import type { BackendView } from './lb/ports.ts';
 import { rebalance } from './lb/rebalance.ts';
 import { createHealthCheckHost } from './lb/worker/health-check-worker.ts';
+import { sendingInParts } from './lb/worker/parts.ts';
 import { workerCount } from './lb/worker/pool.ts';
 import { createThreadHost } from './lb/worker/thread.ts';
 import type { HostFence, Relayed } from './linux/fence/host-fence.ts';
@@ -213,7 +216,7 @@ class Agent {
   readonly #duplicateWatch: DuplicateWatch;
   readonly #unreachableMembers: UnreachableMembers;
   #relayed: Relayed = { vips: new Set(), macs: new Set() };
-  #frontends: readonly FrontendDuty[] = [];
+  readonly #frontends: BalancedFrontends;
   readonly #oldElection: OldElection;
   readonly #monitors: Monitors;
   #hooks: Hooks | null = null;
@@ -253,13 +256,13 @@ class Agent {
       clock,
       random: this.#random,
       log,
-      workers: createWorkerHost({ entry: workerEntry(), listeners }),
+      workers: sendingInParts(clock, createWorkerHost({ entry: workerEntry(), listeners })),
       healthCheckWorker: createHealthCheckHost({
         clock,
         log,
         random: this.#random,
         threads,
-        processes: createWorkerHost({ entry: workerEntry() }),
+        processes: sendingInParts(clock, createWorkerHost({ entry: workerEntry() })),
       }),
       workerCount: workerCount(availableParallelism()),
       steering,
@@ -268,6 +271,13 @@ class Agent {
         const all = this.#table.links().flatMap(({ addresses }) => addresses);
         return new Set(all.map(({ address }) => address));
       },
+    });
+    this.#frontends = new BalancedFrontends({
+      clock,
+      lb: this.#lb,
+      members: () => this.#node.view().state.members,
+      ipOf: this.#addresses.ipOf,
+      placed: () => this.#vips.placed(),
     });
     this.#unreachableMembers = this.#newUnreachableMembers();
     this.#oldElection = this.#newOldElection();
@@ -336,7 +346,7 @@ class Agent {
       view: () => this.#node.view(),
       links: () => this.#table.links(),
       onPeers: (peers) => this.#rpc.transport.setPeers(peers),
-      onResolved: () => this.#lookAtLinks(),
+      onResolved: () => this.#frontends.look(),
     });
   }
 
@@ -464,6 +474,7 @@ class Agent {
     this.#kubernetes.stop();
     this.#lan.stop();
     this.#member.stopLooking();
+    this.#frontends.stop();
     await attempt(log, 'routing', () => this.#routing.leave());
     await attempt(log, 'grants', () => this.#member.grants.leave());
     await attempt(log, 'node', () => this.#node.stop());
@@ -527,16 +538,8 @@ class Agent {
 
   /** The fence first: what members pass on is not to wait for the balancer. */
   #balance(frontends: readonly FrontendDuty[]): void {
-    this.#frontends = frontends;
     this.#admit(relayedIn(frontends, this.#relayed));
-    this.#lookAtLinks();
-  }
-
-  /** A VIP's interface may come, go or change at any time. */
-  #lookAtLinks(): void {
-    const { members } = this.#node.view().state;
-    const frontends = resolveFrontends(this.#frontends, members, this.#addresses.ipOf);
-    this.#lb.set({ frontends: linked(frontends, this.#vips.placed()) });
+    this.#frontends.set(frontends, this.#starting === null);
   }
 
   #admit(relayed: Relayed): void {
@@ -577,7 +580,7 @@ class Agent {
       onHostChange: () => {
         this.#addresses.hostChanged();
         this.#reporter.look();
-        this.#lookAtLinks();
+        this.#frontends.look();
       },
       onFatal: (error) => this.#fail(error),
     });
@@ -754,10 +757,10 @@ class Agent {
       bootstrap: bootstrapService(paths.pki, this.#node, () => this.#rpc.operations),
       local: { path: paths.socket, peerOf: localPeer, gid: readersGid() },
       tune: (socket) => void hurry(socket),
-      deliver: (message) => {
+      deliver: decodingAhead(clock, (message) => {
         this.#monitors.liveness.note(message);
         this.#node.receive(message);
-      },
+      }),
       onUnreachable: (id) => {
         this.#monitors.liveness.lost(id);
         this.#node.reportUnreachable(id);

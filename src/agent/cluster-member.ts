@@ -9,6 +9,7 @@ import { ClusterNode } from '../cluster/node/node.ts';
 import type { NodeOptions, NodePorts } from '../cluster/node/parts.ts';
 import { agentMarginMs } from '../cluster/timing/timing.ts';
 import type { LeaseView } from '../raft/types.ts';
+import { BATCH_SIZE } from '../vip/announcing.ts';
 import { LocalVips, type LocalVipsParts } from './vips/local-vips.ts';
 import { QuietPeriod } from './vips/quiet-period.ts';
 import { ServiceVips, type ServiceVipsDeps } from './vips/service-vips.ts';
@@ -102,7 +103,11 @@ export class ClusterMember {
     const { table, afterTurn } = this.#parts;
     this.#duties.attach(this.node);
     this.node.onView(() => this.grants.update());
-    table.watch(() => this.#hostLook.act());
+    table.watch(() => {
+      // Placing many VIPs takes a turn of its own: their controller has just used this one.
+      if (this.vips.carried().length > BATCH_SIZE) this.#hostLook.actLater();
+      else this.#hostLook.act();
+    });
     this.vips.vip.onChange(() => this.#hostLook.begin());
     this.node.onView(({ role }) => {
       // What asks for votes leaves in this turn, and must not wait for the links. Later, a node

@@ -15,13 +15,14 @@ export function linked(
   placed: readonly Pick<PlacedVip, 'address' | 'interface' | 'problem'>[],
 ): readonly DesiredFrontend[] {
   let relayed = 0;
+  const places = new Map(placed.map((place) => [place.address, place]));
   return frontends.map(({ relay, ...frontend }) => {
     if ('problem' in relay) return { ...frontend, relay };
     // Counted before any local condition, so that all members relay the same frontends.
     if (asksToRelay(frontend) && ++relayed > FRONTENDS_MAX) {
       return { ...frontend, relay: { problem: `it is limited to ${FRONTENDS_MAX} frontends` } };
     }
-    const place = placed.find(({ address }) => address === frontend.address);
+    const place = places.get(frontend.address);
     if (place === undefined || place.interface === null || place.problem !== null) {
       const problem = place?.problem ?? 'this host has no interface for the VIP';
       return { ...frontend, relay: { problem } };

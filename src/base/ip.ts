@@ -15,12 +15,15 @@ export function parseIp(text: string): Uint8Array | null {
 export function mappedIp(text: string): Uint8Array | null {
   const bytes = parseIp(text);
   if (bytes === null || bytes.length === 16) return bytes;
-  return Uint8Array.of(0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0xff, 0xff, ...bytes);
+  const mapped = new Uint8Array(16).fill(0xff, 10, 12);
+  mapped.set(bytes, 12);
+  return mapped;
 }
 
 /** The canonical text of 4 or 16 bytes in network order. */
 export function formatIp(bytes: Uint8Array): string {
-  return bytes.length === 4 ? bytes.join('.') : formatIpv6(bytes);
+  if (bytes.length !== 4) return formatIpv6(bytes);
+  return `${bytes[0]}.${bytes[1]}.${bytes[2]}.${bytes[3]}`;
 }
 
 /** The canonical text of the address that `text` writes, or null where it is none. */
@@ -60,9 +63,10 @@ export function isLoopback(host: string): boolean {
  * Whether `address` lies in the subnet of `network` with the first `prefixLength` bits in common.
  */
 export function inSubnet(address: string, network: string, prefixLength: number): boolean {
+  if (address.includes(':') !== network.includes(':')) return false;
   const left = parseIp(address);
   const right = parseIp(network);
-  if (left === null || right === null || left.length !== right.length) return false;
+  if (left === null || right === null) return false;
   for (let bit = 0; bit < prefixLength; bit += 8) {
     const mask = 0xff & (0xff << Math.max(0, bit + 8 - prefixLength));
     const difference = (left[bit / 8] ?? 0) ^ (right[bit / 8] ?? 0);
@@ -71,16 +75,28 @@ export function inSubnet(address: string, network: string, prefixLength: number)
   return true;
 }
 
+const [DOT, ZERO] = ['.'.charCodeAt(0), '0'.charCodeAt(0)];
+
+/** Without splitting, because a large spec parses thousands of addresses in one turn. */
 function parseIpv4(text: string): Uint8Array | null {
-  const parts = text.split('.');
-  if (parts.length !== 4) return null;
   const bytes = new Uint8Array(4);
-  for (const [index, part] of parts.entries()) {
+  let [index, value, digits] = [0, 0, 0];
+  for (let at = 0; at <= text.length; at++) {
+    const code = at < text.length ? text.charCodeAt(at) : DOT;
+    if (code === DOT) {
+      if (digits === 0 || index === 4) return null;
+      bytes[index++] = value;
+      value = 0;
+      digits = 0;
+      continue;
+    }
     // A leading zero is refused: some programs read it as octal, so it means two addresses.
-    if (!/^(0|[1-9]\d{0,2})$/.test(part) || Number(part) > 255) return null;
-    bytes[index] = Number(part);
+    if (code < ZERO || code > ZERO + 9 || (digits > 0 && value === 0)) return null;
+    value = 10 * value + code - ZERO;
+    digits++;
+    if (value > 255) return null;
   }
-  return bytes;
+  return index === 4 ? bytes : null;
 }
 
 function parseIpv6(text: string): Uint8Array | null {

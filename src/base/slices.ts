@@ -2,7 +2,7 @@
  * Work whose cost grows with the configuration, written as a generator that yields wherever it may
  * be interrupted. The event loop, which renews the lease, runs between its slices.
  */
-import { type Clock, type Millis, sleep } from './clock.ts';
+import { type Clock, type Millis, sleep, type Timer } from './clock.ts';
 
 export type Work<T = void> = Generator<void, T, void>;
 
@@ -17,7 +17,7 @@ export function atOnce<T>(work: Work<T>): T {
 }
 
 /** Runs `work` until it ends or its slice of time is used up. */
-export function runSlice<T>(clock: Clock, work: Work<T>): IteratorResult<void, T> {
+export function runSlice<T>(clock: Pick<Clock, 'now'>, work: Work<T>): IteratorResult<void, T> {
   const deadline = clock.now() + SLICE_MS;
   for (;;) {
     const step = work.next();
@@ -32,6 +32,16 @@ export async function inSlices<T>(clock: Clock, work: Work<T>): Promise<T> {
     if (step.done === true) return step.value;
     await sleep(clock, 0);
   }
+}
+
+/** Like {@link inSlices}, but can be cancelled. Work that fits in one slice ends in this call. */
+export function startSlices(clock: Pick<Clock, 'now' | 'after'>, work: Work): Timer {
+  let timer: Timer | null = null;
+  const step = (): void => {
+    if (runSlice(clock, work).done !== true) timer = clock.after(0, step);
+  };
+  step();
+  return { cancel: () => timer?.cancel() };
 }
 
 /** `Array.map` that may be interrupted after each item. */

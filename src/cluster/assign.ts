@@ -5,6 +5,7 @@
 
 import type { Millis } from '../base/clock.ts';
 import { hostOf } from '../base/ip.ts';
+import { sameData } from '../base/same-data.ts';
 import { atOnce, mapping, type Work } from '../base/slices.ts';
 import type { Eligibility } from '../raft/types.ts';
 import { effectiveHealthCheck } from './spec/defaults.ts';
@@ -146,7 +147,7 @@ export function frontendDuty(spec: FrontendSpec, state: ClusterState): FrontendD
   return {
     ...rest,
     address,
-    backends: [...memberBackends(frontend, state), ...staticBackends(frontend, state)],
+    backends: backendDuties(frontend, state),
     ...(frontend.backends.allBackups === true && { allBackups: true }),
     healthCheck: checkDuty(frontend),
     http: http && { tls: http.tls, backendTls: http.backendTls },
@@ -190,6 +191,17 @@ function relayDuty(frontend: FrontendSpec, state: ClusterState): RelayDuty {
     macs: members.flatMap(({ macs }) => macs),
     awaited: awaited.map(({ address }) => hostOf(address)),
   };
+}
+
+const knownBackends = new WeakMap<FrontendSpec['backends'], readonly BackendDuty[]>();
+
+/** Returns the same array as long as it is equal, so that later comparisons can skip it. */
+function backendDuties(frontend: FrontendSpec, state: ClusterState): readonly BackendDuty[] {
+  const backends = [...memberBackends(frontend, state), ...staticBackends(frontend, state)];
+  const known = knownBackends.get(frontend.backends);
+  if (known !== undefined && sameData(known, backends)) return known;
+  knownBackends.set(frontend.backends, backends);
+  return backends;
 }
 
 /** Every member is a backend, except witnesses and speakers. */

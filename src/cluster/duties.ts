@@ -5,7 +5,7 @@
  */
 
 import type { Clock, Millis, Timer } from '../base/clock.ts';
-import { atOnce, runSlice } from '../base/slices.ts';
+import { atOnce, startSlices, type Work } from '../base/slices.ts';
 import type { LeaseView } from '../raft/types.ts';
 import {
   type AssignSelf,
@@ -93,19 +93,19 @@ export class Duties implements LeaseSink {
       this.#state = view.state;
       this.#lookAtHost(view);
       // The load balancer must not start without its frontends, and no lease exists yet.
-      if (isFirst) this.#parts.balance(atOnce(lbDuty(view)).frontends);
-      else this.#balance(lbDuty(view));
+      if (isFirst) atOnce(this.#balance(view));
+      else {
+        // A large spec takes several turns, and a newer state replaces it meanwhile.
+        this.#balancing?.cancel();
+        this.#balancing = startSlices(this.#parts.clock, this.#balance(view));
+      }
     }
     this.#act(view);
   }
 
-  /** A large spec takes several turns, and a newer state replaces it meanwhile. */
-  #balance(work: ReturnType<typeof lbDuty>): void {
-    const { clock, balance } = this.#parts;
-    this.#balancing?.cancel();
-    const step = runSlice(clock, work);
-    if (step.done === true) balance(step.value.frontends);
-    else this.#balancing = clock.after(0, () => this.#balance(work));
+  *#balance(view: ClusterView): Work {
+    const { frontends } = yield* lbDuty(view);
+    this.#parts.balance(frontends);
   }
 
   #lookAtHost(view: ClusterView): void {

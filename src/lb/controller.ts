@@ -83,6 +83,7 @@ export class LbController {
   /** Of those frontends, since the last change. */
   readonly #views = new Map<DesiredFrontend, FrontendView>();
   #byPort: ReadonlyMap<number, readonly DesiredFrontend[]> = new Map();
+  #byAddress: ReadonlyMap<string, readonly DesiredFrontend[]> = new Map();
   /** This host's own addresses, as long as somebody prefers what is at home. */
   #home: HomeAddresses = new Set();
   /** The path in force of each desired frontend. */
@@ -169,17 +170,20 @@ export class LbController {
   /** What is desired from now on; idempotent. Before {@link start} it is only remembered. */
   set(desired: LbDesired): void {
     this.#isTold = true;
-    if (sameData(desired, this.#desired)) return;
     // Unchanged frontends keep their identity, and with it what is cached about them.
     const before = new Map(this.#desired.frontends.map((each) => [each.name, each]));
     const frontends = desired.frontends.map((each) => {
       const known = before.get(each.name);
       return known !== undefined && sameData(known, each) ? known : each;
     });
+    const current = this.#desired.frontends;
+    if (frontends.length === current.length && frontends.every((it, at) => it === current[at]))
+      return;
     this.#desired = { frontends };
     this.#firstUsers = null;
     this.#pacedJob.cancel();
-    this.#byPort = Map.groupBy(desired.frontends, ({ port }) => port);
+    this.#byPort = Map.groupBy(frontends, ({ port }) => port);
+    this.#byAddress = Map.groupBy(frontends, ({ address }) => address);
     this.#forgetFormer(desired);
     const names = new Set(desired.frontends.map(({ name }) => name));
     for (const known of [this.#ports, this.#plans]) {
@@ -287,9 +291,7 @@ export class LbController {
     address: string,
     isRelayed = (frontend: DesiredFrontend): boolean => mayRelay(frontend, this.#kernel),
   ): ReadonlySet<number> {
-    const relayed = this.#desired.frontends.filter(
-      (frontend) => frontend.address === address && isRelayed(frontend),
-    );
+    const relayed = this.#byAddress.get(address)?.filter(isRelayed) ?? [];
     return new Set(relayed.map(({ port }) => port));
   }
 

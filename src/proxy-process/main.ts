@@ -16,6 +16,7 @@ import { prng } from '../base/prng.ts';
 import { lazyProxyThread } from '../lb/tcp/lazy-thread.ts';
 import { Balancer } from '../lb/worker/balancer.ts';
 import { handleMessage } from '../lb/worker/handle-message.ts';
+import { joiningParts } from '../lb/worker/parts.ts';
 import {
   type FromWorker,
   type FrontendReport,
@@ -80,14 +81,15 @@ function main(): void {
     // At once: an orphan that still flushes to a dead peer would keep the port from its successor.
     process.exit(0);
   };
-  channel.onMessage((raw) => {
+  const hear = (raw: unknown): void => {
     const message = parseToWorker(raw);
     if ('invalid' in message) {
       log.warn('lb.bad-message', { reason: message.invalid });
       return;
     }
     handleMessage(message, balancer, { answer: outbox.send, leave });
-  });
+  };
+  channel.onMessage(joiningParts(hear));
   process.on('disconnect', leave);
 }
 

@@ -48,6 +48,7 @@ export class AddressBook {
   #peers: readonly PeerAddress[] = [];
   #names: ReadonlySet<string> = new Set();
   #trackedState: ClusterView['state'] | null = null;
+  #vips: { readonly of: unknown; readonly addresses: readonly string[] } | null = null;
   #localAddresses: readonly LinkAddress[] = [];
   /** The advertised IP address, while no interface has it. */
   #lostAddress: string | null = null;
@@ -73,7 +74,7 @@ export class AddressBook {
 
   readonly ipOf: IpOf = (host) => {
     if (!isHostName(host)) return host;
-    const vips = this.#deps.view().state.spec.vips.map(({ address }) => address);
+    const vips = this.#vipAddresses();
     const ip = pickAddress(this.#dns.addresses(host), vips);
     if (ip === null || !isLoopback(ip) || host !== hostOf(this.#deps.advertise)) return ip;
     // Debian's /etc/hosts maps a host's own name to 127.0.1.1, which is not what its peers see.
@@ -144,6 +145,12 @@ export class AddressBook {
 
   stop(): void {
     this.#dns.track(new Set());
+  }
+
+  #vipAddresses(): readonly string[] {
+    const { vips } = this.#deps.view().state.spec;
+    if (this.#vips?.of !== vips) this.#vips = { of: vips, addresses: vips.map((it) => it.address) };
+    return this.#vips.addresses;
   }
 
   #dnsAlarm(name: string): string | null {

@@ -25,11 +25,10 @@ function isUnroutable(ip: string): boolean {
 }
 
 /** Backends keep their names; one without an address is left out. */
-export function resolveFrontends(
-  frontends: readonly FrontendDuty[],
+export function frontendResolver(
   members: readonly Pick<Member, 'address'>[],
   lookUp: IpOf,
-): readonly FrontendDuty[] {
+): (frontend: FrontendDuty) => FrontendDuty {
   const known = new Map<string, string | null>();
   const ipOf: IpOf = (host) => {
     if (!known.has(host)) known.set(host, lookUp(host));
@@ -38,7 +37,7 @@ export function resolveFrontends(
   const memberIps = new Set(members.map(({ address }) => ipOf(hostOf(address))));
   const isFinal = ({ address, mode }: BackendDuty): boolean =>
     mode === 'masquerade' && ipOf(address) === address;
-  return frontends.map(({ backends, relay, ...frontend }) => ({
+  return ({ backends, relay, ...frontend }) => ({
     ...frontend,
     // Any other mode needs the VIP on the backend, which would make a member a second holder.
     backends: backends.every(isFinal)
@@ -50,7 +49,7 @@ export function resolveFrontends(
       'problem' in relay
         ? relay
         : { ...relay, awaited: relay.awaited.flatMap((host) => ipOf(host) ?? []) },
-  }));
+  });
 }
 
 /** Workers get IP addresses, so that `holdfast local` serves clients without DNS. */

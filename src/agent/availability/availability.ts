@@ -4,7 +4,7 @@
  * of events.
  */
 
-import type { Clock } from '../../base/clock.ts';
+import type { Clock, Millis } from '../../base/clock.ts';
 import type { ClusterNode } from '../../cluster/node/node.ts';
 import { isOpenToMembers } from '../../cluster/spec/frontend-options.ts';
 import { memberById } from '../../cluster/state/state.ts';
@@ -43,6 +43,7 @@ export interface AvailabilityParts {
 
 /** Outages are timed by frequent connections, so only for the first VIPs. All move together. */
 const MAX_TARGETS = 32;
+const SAME_CHANGE_MS: Millis = 5;
 
 export class Availability {
   readonly #parts: AvailabilityParts;
@@ -72,15 +73,20 @@ export class Availability {
   }
 
   start(): void {
-    const { catchAndLog, liveness, vip } = this.#parts;
+    const { catchAndLog, clock, liveness, vip } = this.#parts;
     this.#outageProber.start();
     liveness.listen({
       onRelease: catchAndLog(() => this.#outageProber.released(HANDED_OVER)),
       onSilence: catchAndLog(() => this.#outageProber.suspectSilence()),
       onReturn: catchAndLog(() => this.#outageProber.askSoon()),
     });
+    let last: { readonly held: boolean; readonly at: Millis } | null = null;
     vip.onChange(
       catchAndLog(({ held, reason }) => {
+        // Each call concerns all targets, and a thousand VIPs may change together.
+        const at = clock.now();
+        if (last?.held === held && at - last.at < SAME_CHANGE_MS) return;
+        last = { held, at };
         if (held) this.#outageProber.askSoon();
         else this.#outageProber.released(reason);
       }),

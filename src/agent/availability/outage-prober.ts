@@ -101,6 +101,8 @@ export class OutageProber {
   /** While the VIPs are handed over, nothing is asked. */
   #quietUntil: Millis = Number.NEGATIVE_INFINITY;
   #stopWatching: () => void = () => undefined;
+  /** Read from the kernel once for each round of questions. */
+  #links: { readonly trouble: string | null } | null = null;
   #isStopped = false;
 
   constructor(parts: OutageProberDeps) {
@@ -144,6 +146,7 @@ export class OutageProber {
   suspect(note: (suspicion: SuspectedOutage) => void = () => undefined): void {
     if (this.#isStopped) return;
     if (this.#watches.size === 0) this.#beganAt = this.#parts.clock.now();
+    const awaitedAt = this.#parts.awaitsFirstServer() ? this.#parts.clock.now() : null;
     for (const target of this.#parts.targets()) {
       const known = this.#watches.get(target.address);
       const fresh = {
@@ -151,7 +154,7 @@ export class OutageProber {
         target,
         reign: this.#reign,
         linkTrouble: null,
-        awaitedAt: this.#parts.awaitsFirstServer() ? this.#parts.clock.now() : null,
+        awaitedAt,
       };
       const watch = known ?? fresh;
       this.#watches.set(target.address, watch);
@@ -212,12 +215,14 @@ export class OutageProber {
     });
     const now = clock.now();
     const lateMs = now - this.#dueAt;
+    this.#links = null;
     const present = new Set(targets().map(({ address }) => address));
     const { role, lease } = node.view();
     const mayClaim = role !== 'follower' && lease.deadline === 0;
     const isBusy = mayClaim && now - this.#beganAt < CAMPAIGN_MS;
+    const isAwaited = this.#parts.awaitsFirstServer();
     for (const [address, watch] of this.#watches) {
-      this.#trackFirstServer(watch, now);
+      this.#trackFirstServer(watch, now, isAwaited);
       if (lateMs > LATE_MS) watch.suspicion.absent(lateMs);
       if (!present.has(address)) this.#watches.delete(address);
       else if (!isBusy) this.#ask(watch).catch(failed);
@@ -228,8 +233,8 @@ export class OutageProber {
   }
 
   /** The wait for the first API server is no outage, even if a probe sees its end late. */
-  #trackFirstServer(watch: Watch, now: Millis): void {
-    if (this.#parts.awaitsFirstServer()) watch.awaitedAt = now;
+  #trackFirstServer(watch: Watch, now: Millis, isAwaited: boolean): void {
+    if (isAwaited) watch.awaitedAt = now;
     if (watch.awaitedAt === null || now - watch.awaitedAt < FIRST_SERVER_GRACE_MS) return;
     watch.awaitedAt = null;
     watch.suspicion = new SuspectedOutage();
@@ -243,7 +248,8 @@ export class OutageProber {
     const why = await connect(address, port, ANSWER_MS);
     if (this.#watches.get(address) !== watch) return;
     if (why !== null) {
-      watch.linkTrouble ??= this.#parts.linkTrouble();
+      this.#links ??= { trouble: this.#parts.linkTrouble() };
+      watch.linkTrouble ??= this.#links.trouble;
       watch.suspicion.failed(why.reason, why.code);
       return;
     }

@@ -1,5 +1,6 @@
 /** Which backends came up, went down or were drained, from what the balancer says of them. */
 import type { Millis } from '../../base/clock.ts';
+import { atOnce, type Work } from '../../base/slices.ts';
 import type { LocalFrontend } from '../../cluster/status/local-facts.ts';
 import type { Noted } from './members.ts';
 
@@ -10,7 +11,7 @@ export interface NotedAt extends Noted {
 /** A backend is down until its first probes have ended: only after this time that is news. */
 const FIRST_PROBES_MS: Millis = 10_000;
 
-/** Further changes wait for the next look, because recording them blocks the event loop. */
+/** Further changes wait for the next look, so that one outage does not flood the event log. */
 const EVENTS_MAX = 256;
 
 interface Known {
@@ -29,12 +30,17 @@ export class Backends {
   }
 
   look(frontends: Iterable<LocalFrontend>, now: Millis): readonly NotedAt[] {
+    return atOnce(this.looking(frontends, now));
+  }
+
+  *looking(frontends: Iterable<LocalFrontend>, now: Millis): Work<readonly NotedAt[]> {
     const noted: NotedAt[] = [];
     const removed = new Set(this.#known.keys());
     this.#isUnsettled = false;
     for (const frontend of frontends) {
       removed.delete(frontend.name);
       this.#compare(frontend, now, noted);
+      yield;
     }
     for (const name of removed) this.#known.delete(name);
     return noted;

@@ -3,6 +3,7 @@
  * and members are seen as they happen, the rest once a second, where something has changed.
  */
 import { atBeat, type Clock, type Millis, type Timer } from '../../base/clock.ts';
+import { mapping, startSlices, type Work } from '../../base/slices.ts';
 import type { ClusterNode } from '../../cluster/node/node.ts';
 import { peersOf } from '../../cluster/state/roles.ts';
 import { memberById } from '../../cluster/state/state.ts';
@@ -55,6 +56,8 @@ export class EventWatcher {
   #reign: { readonly leader: string; readonly term: number } | null = null;
   #leaderless = 0;
   #isBalancerNews = true;
+  #isComparing = false;
+  #comparison: Timer | null = null;
   #timer: Timer | null = null;
   #stops: readonly (() => void)[] = [];
 
@@ -79,6 +82,7 @@ export class EventWatcher {
 
   stop(): void {
     this.#timer?.cancel();
+    this.#comparison?.cancel();
     for (const stop of this.#stops) stop();
   }
 
@@ -132,7 +136,7 @@ export class EventWatcher {
   }
 
   #look(): void {
-    const { clock, recorder, lb, awaitsFirstServer } = this.#parts;
+    const { clock, catchAndLog, recorder, awaitsFirstServer } = this.#parts;
     const now = clock.now();
     recorder.lookAtClock();
     this.#summarizeServices();
@@ -145,10 +149,22 @@ export class EventWatcher {
     }
     for (const { event, facts } of noted) recorder.note(event, facts);
     if (awaitsFirstServer() || !(this.#isBalancerNews || this.#backends.isUnsettled)) return;
+    if (this.#isComparing) return;
+    const after: Clock['after'] = (delayMs, step) => clock.after(delayMs, catchAndLog(step));
+    this.#comparison = startSlices({ now: () => clock.now(), after }, this.#compareBackends(now));
+  }
+
+  *#compareBackends(now: Millis): Work {
+    const { recorder, lb, onBackends } = this.#parts;
     this.#isBalancerNews = false;
-    const changes = this.#backends.look(lb.views(), now);
-    for (const each of changes) recorder.note(each.event, each.facts, each.atWallMs);
-    if (changes.length > 0) this.#parts.onBackends();
+    this.#isComparing = true;
+    try {
+      const changes = yield* this.#backends.looking(lb.views(), now);
+      yield* mapping(changes, (each) => recorder.note(each.event, each.facts, each.atWallMs));
+      if (changes.length > 0) onBackends();
+    } finally {
+      this.#isComparing = false;
+    }
   }
 
   /** Every peer by its name; as leader by its answers, else by its connection. */

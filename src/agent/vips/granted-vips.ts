@@ -128,12 +128,10 @@ export class GrantedVips {
   setPlaces(places: PoolPlaces): void {
     const hasChanged = places.fingerprint !== this.#places.fingerprint;
     this.#places = places;
-    if (hasChanged) {
-      for (const entry of this.#entries.values()) this.#queue.add(entry);
-      this.#apply();
-      this.#schedule(0);
-    }
-    this.controller.look();
+    if (!hasChanged) return;
+    for (const entry of this.#entries.values()) this.#queue.add(entry);
+    this.#apply();
+    this.#schedule(0);
   }
 
   held(): readonly string[] {

@@ -35,6 +35,13 @@ export class QuietPeriod {
     });
   }
 
+  /** Acts after a period of its own, unless an action is waiting already. */
+  actLater(): void {
+    if (this.#timer !== null) return;
+    this.begin();
+    this.act();
+  }
+
   close(): void {
     this.#timer?.cancel();
   }

@@ -19,6 +19,7 @@ import { memberById } from '../../cluster/state/state.ts';
 import type { Observation } from '../../cluster/status/observations.ts';
 import type { ClusterView } from '../../cluster/view.ts';
 import { defaultGrpcPort, parseEndpoint } from '../../config/endpoint.ts';
+import { BATCH_PAUSE_MS } from '../../vip/announcing.ts';
 import type { AnnounceLink, Link, Question, VipPlacement } from '../../vip/ports.ts';
 
 /** A new holder has claimed by then. */
@@ -170,6 +171,8 @@ export class Reachability {
     };
     const observations: Observation[] = [];
     for (let at = 0; at < vips.length && !this.#stopped; at += CONNECTS_AT_ONCE) {
+      // A connection may be refused without a turn of the event loop.
+      if (at > 0) await sleep(this.#parts.clock, BATCH_PAUSE_MS);
       observations.push(...(await Promise.all(vips.slice(at, at + CONNECTS_AT_ONCE).map(observe))));
     }
     return observations;

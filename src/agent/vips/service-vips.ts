@@ -73,7 +73,8 @@ export class ServiceVips implements GrantHolder {
       return;
     }
     this.#contain(() => this.#granted?.assign(vips, state));
-    if (state.spec !== before.spec || state.members !== before.members) this.hostChanged();
+    if (state.spec === before.spec && state.members === before.members) return;
+    this.#contain(() => this.#granted?.setPlaces(this.#findPlaces()));
   }
 
   extend(deadline: Millis): void {
@@ -81,7 +82,10 @@ export class ServiceVips implements GrantHolder {
   }
 
   hostChanged(): void {
-    this.#contain(() => this.#granted?.setPlaces(this.#findPlaces()));
+    this.#contain(() => {
+      this.#granted?.setPlaces(this.#findPlaces());
+      this.#granted?.controller.look();
+    });
   }
 
   refusals(): readonly string[] {

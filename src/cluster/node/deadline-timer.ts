@@ -13,6 +13,8 @@ const earlyMs: Millis = 5;
 export interface DeadlineEvents {
   /** The loop stood still: look at what may have run out, and do nothing else yet. */
   readonly late: () => void;
+  /** Whether what is due needs nothing that lies unread, and must not be delayed further. */
+  readonly isUrgent?: () => boolean;
   /** The deadline, or an earlier one, has come; {@link DeadlineTimer.arm} again. */
   readonly due: () => void;
 }
@@ -57,6 +59,10 @@ export class DeadlineTimer {
       return;
     }
     this.#events.late();
+    if (this.#events.isUrgent?.() === true) {
+      this.#events.due();
+      return;
+    }
     this.#yielding = true;
     this.#yieldToIo(() => {
       this.#yielding = false;

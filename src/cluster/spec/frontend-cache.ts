@@ -6,6 +6,8 @@ import { mapping, type Work } from '../../base/slices.ts';
 import { maxFrontends } from './defaults.ts';
 import type { FrontendSpec } from './spec.ts';
 
+const PREPARED_MAX = 4 * maxFrontends;
+
 export interface FrontendCodec {
   readonly encode: (frontend: FrontendSpec) => Uint8Array;
   readonly decode: (bytes: Uint8Array) => FrontendSpec;
@@ -15,8 +17,10 @@ export class FrontendCache {
   readonly #codec: FrontendCodec;
   /** Bytes are kept as latin1 strings, which can be map keys. */
   readonly #encoded = new WeakMap<FrontendSpec, string>();
-  /** Those of the last spec, and those prepared since. */
+  /** Those of the last spec. */
   #decoded = new Map<string, FrontendSpec>();
+  /** Those of specs that have not been applied yet. */
+  readonly #prepared = new Map<string, FrontendSpec>();
 
   constructor(codec: FrontendCodec) {
     this.#codec = codec;
@@ -29,14 +33,27 @@ export class FrontendCache {
   decode(messages: readonly Uint8Array[]): FrontendSpec[] {
     const entries = messages.map(textOf).map((text) => [text, this.#decode(text)] as const);
     this.#decoded = new Map(entries);
+    for (const [text] of entries) this.#prepared.delete(text);
     return entries.map(([, frontend]) => frontend);
   }
 
   /** Does the work ahead of a proposal. */
   *prepare(frontends: readonly FrontendSpec[]): Work {
-    // Failed proposals leave entries behind.
-    if (this.#decoded.size > 2 * maxFrontends) this.#decoded.clear();
-    yield* mapping(frontends, (frontend) => this.#decode(this.#encode(frontend)));
+    yield* mapping(frontends, (frontend) => this.#prepare(this.#encode(frontend)));
+  }
+
+  /** Does the work ahead of a log entry or a snapshot from the leader. */
+  *prepareEncoded(messages: readonly Uint8Array[]): Work {
+    yield* mapping(messages, (message) => this.#prepare(textOf(message)));
+  }
+
+  #prepare(text: string): void {
+    // Entries that are never committed stay behind. The oldest go first.
+    for (const oldest of this.#prepared.keys()) {
+      if (this.#prepared.size < PREPARED_MAX) break;
+      this.#prepared.delete(oldest);
+    }
+    this.#prepared.set(text, this.#decode(text));
   }
 
   #encode(frontend: FrontendSpec): string {
@@ -46,8 +63,9 @@ export class FrontendCache {
   }
 
   #decode(text: string): FrontendSpec {
-    const frontend = this.#decoded.get(text) ?? this.#codec.decode(Buffer.from(text, 'latin1'));
-    this.#decoded.set(text, frontend);
+    const known = this.#decoded.get(text) ?? this.#prepared.get(text);
+    if (known !== undefined) return known;
+    const frontend = this.#codec.decode(Buffer.from(text, 'latin1'));
     this.#encoded.set(frontend, text);
     return frontend;
   }

@@ -65,7 +65,10 @@ function costOf(frontend: unknown): number {
 
 /** Whether parsing this document in one turn could delay lease renewal. */
 export function needsSlices(document: unknown): boolean {
-  return lists(document).frontends.reduce<number>((sum, each) => sum + costOf(each), 0) > sliceCost;
+  const { vips, frontends } = lists(document);
+  // Checking a VIP reads the host's interfaces.
+  const cost = 8 * vips.length;
+  return frontends.reduce<number>((sum, each) => sum + costOf(each), cost) > sliceCost;
 }
 
 /** Like {@link parseSpecDocument}, but can be interrupted, and stops at the first bad part. */

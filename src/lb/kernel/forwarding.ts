@@ -32,6 +32,7 @@ const COUNT_EVERY_MS: Millis = 2_000;
 const COUNT_SHARE = 100;
 /** So late may it be noticed that somebody has left: to find out may take the kernel 10 ms. */
 const ENDS_LATE_MS: Millis = 10_000;
+const RECEIVE_BATCH = 32;
 
 export class Forwarding {
   readonly #parts: ForwardingParts;
@@ -52,6 +53,9 @@ export class Forwarding {
   /** Large specs: the count that simultaneous calls of {@link sever} share, and their queue. */
   #sharedCount: Promise<void> | null = null;
   #severTurn: Promise<void> = Promise.resolve();
+  /** VIPs that wait for the update in progress. */
+  readonly #arrived = new Set<string>();
+  #receiving: Promise<void> = Promise.resolve();
   #stopped = false;
 
   constructor(parts: ForwardingParts) {
@@ -175,8 +179,23 @@ export class Forwarding {
 
   /** A VIP has come, or a way from it: its clients begin anew. */
   async receive(address: string): Promise<void> {
+    const isFirst = this.#arrived.size === 0;
+    this.#arrived.add(address);
+    if (isFirst) this.#receiving = this.#receiveAll();
+    await this.#receiving;
+  }
+
+  /** In batches: a thousand VIPs may have waited for the same update. */
+  async #receiveAll(): Promise<void> {
+    const { clock, forwarder } = this.#parts;
     await this.#reconciler.settled();
-    await this.#end({ vip: address }, () => this.#parts.forwarder.receive(address));
+    const addresses = [...this.#arrived];
+    this.#arrived.clear();
+    for (let start = 0; start < addresses.length && !this.#stopped; start += RECEIVE_BATCH) {
+      if (start > 0) await sleep(clock, PAUSE_MS);
+      const batch = addresses.slice(start, start + RECEIVE_BATCH);
+      await Promise.all(batch.map((vip) => this.#end({ vip }, () => forwarder.receive(vip))));
+    }
   }
 
   /** Removes everything; rejects when that failed. */

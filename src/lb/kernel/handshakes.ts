@@ -7,9 +7,11 @@
  * blamed on the data path. Only real clients can show that the fault is fixed, and each attempt may
  * fail some of them, so `auto` retries the relay rarely.
  */
+
 import { atBeat, type Clock, type Millis, type Timer } from '../../base/clock.ts';
 import { describeError } from '../../base/errors.ts';
 import type { Logger } from '../../base/log.ts';
+import { inSlices, mapping } from '../../base/slices.ts';
 import type { HandshakeDetails, HandshakeSource, Handshakes } from '../ports.ts';
 import { findStalls, type Stall } from './stalls.ts';
 import type { Candidate, Target } from './trials.ts';
@@ -110,10 +112,11 @@ export class HandshakeMonitor {
     const now = clock.now();
     const all = [...this.#watched.values()];
     try {
-      for (const watched of all) {
+      const counting = mapping(all, (watched) => {
         if (watched.verdict !== null && watched.verdict.until <= now) this.#lift(watched);
         this.#count(watched);
-      }
+      });
+      await inSlices(clock, counting);
       // One frontend per poll: under a flood, the details are thousands of entries.
       const [due] = all
         .filter((each) => (each.verdict ? !each.verdict.fallsBack : now < each.inspectUntil))

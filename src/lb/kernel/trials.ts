@@ -52,6 +52,8 @@ const EVERY_WITHOUT_TRUST_MS: Millis = 10_000;
 const NEXT_IN_ROW_MS: Millis = 500;
 /** Changes of rules come by the dozen. */
 const AFTER_CHANGE_MS: Millis = 300;
+/** For a large spec. A probe may be answered without a turn of the event loop. */
+const PROBES_PER_TURN = 16;
 const FAILURES = 2;
 const SUCCESSES = 3;
 const FIRST_HOLD_MS: Millis = 10_000;
@@ -208,7 +210,11 @@ export class Trials {
     // settles it, and each further probe may take a second.
     const testsAll = way.kind === 'relay' && isChosen !== true;
     const outcomes = new Map<Target | string, Result>();
+    let asked = 0;
     for (const [key, ask, about] of this.#questions(candidate, remote)) {
+      const isPaused = this.#isLarge && !results.has(key) && ++asked % PROBES_PER_TURN === 0;
+      if (isPaused) await sleep(this.#parts.clock, 0);
+      if (isPaused && this.#stopped) return;
       const result = results.get(key) ?? ask();
       results.set(key, result);
       const outcome = await result;

@@ -37,6 +37,7 @@ const HEADER_BYTES = 12;
 const REFUSALS_OF_RP_FILTER: readonly number[] = [18, Errno.EINVAL];
 /** Of a table that is meant for some sources only; one with more routes is a router's. */
 const ROUTES_MAX = 64;
+const BACKENDS_PER_TURN = 16;
 
 /** Somebody whom no route knows but the default one: addresses for documentation. */
 const STRANGER = { 4: '192.0.2.1', 6: '2001:db8::1' } as const;
@@ -66,8 +67,8 @@ export async function detour(
     const [way] = asked.hops;
     // Nobody is there, or nobody can be answered by any path.
     if (way === undefined) continue;
-    await new Promise((resolve) => setImmediate(resolve));
-    for (const backend of backends.map((address) => parseIp(address))) {
+    for (const [index, backend] of backends.map((address) => parseIp(address)).entries()) {
+      if (index % BACKENDS_PER_TURN === 0) await new Promise((resolve) => setImmediate(resolve));
       if (backend === null || backend.length !== source.length) continue;
       const trouble = troubleBetween(socket, { client, backend, hops: asked.hops, way });
       if (trouble !== null) return trouble;
@@ -76,18 +77,17 @@ export async function detour(
   return null;
 }
 
-/** By which links clients' packets come for `vip` and leave for `backend`; null without a route. */
-export function linksBetween(
-  socket: NetlinkSocket,
-  vip: string,
-  backend: string,
-): { readonly from: string; readonly to: string } | null {
-  const [source, target] = [parseIp(vip), parseIp(backend)];
-  if (source === null || target === null) return null;
+/** The link on which clients' packets for `vip` arrive; null without a route. */
+export function arrivalLink(socket: NetlinkSocket, vip: string): string | null {
   const here = listAddresses(socket).find(({ address }) => address === vip);
-  const from = here?.index ?? routeTo(socket, source, null)?.index;
-  const to = routeTo(socket, target, null)?.index;
-  return from === undefined || to === undefined ? null : { from: nameOf(from), to: nameOf(to) };
+  return here === undefined ? linkTo(socket, vip) : nameOf(here.index);
+}
+
+/** The link by which packets for `address` leave; null without a route. */
+export function linkTo(socket: NetlinkSocket, address: string): string | null {
+  const bytes = parseIp(address);
+  const index = bytes === null ? undefined : routeTo(socket, bytes, null)?.index;
+  return index === undefined ? null : nameOf(index);
 }
 
 interface Journey {

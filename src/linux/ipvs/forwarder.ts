@@ -29,7 +29,7 @@ import { endIdle } from '../netlink/idle-connections.ts';
 import { nft, nftSync, removeTable, tableExists } from '../nftables/nft.ts';
 import type { IpvsDest, IpvsDestKey, IpvsDestRow, IpvsService } from './codec.ts';
 import { resetRules } from './reset-rules.ts';
-import { IPVS_TABLE, ipvsRules } from './rules.ts';
+import { IPVS_TABLE, ipvsRules, type MarkedPlan } from './rules.ts';
 import { settingMissing, turnOnSettings } from './settings.ts';
 import { nextMark, VirtualServers } from './virtual-servers.ts';
 
@@ -288,26 +288,33 @@ class IpvsForwarder implements Forwarder, PlanHost {
     }
   }
 
-  async #lead(servers: VirtualServers): Promise<void> {
+  /** The plans as the rules need them, and the commands that fill the table's sets. */
+  *#marking(): Work<readonly [readonly MarkedPlan[], string]> {
     const before = this.#targets;
-    this.#targets = new Map(
-      this.#plans.map((plan) => {
-        const present = plan.backends.map((each) => [destOf(each), each] as const);
-        return [keyOf(plan), new Map([...(before.get(keyOf(plan)) ?? []), ...present])];
-      }),
-    );
-    const marked = this.#plans.map((plan) => ({
-      plan,
-      mark: plan.backends.length === 0 ? null : (this.#marks.get(keyOf(plan)) ?? null),
-      targets: [...(this.#targets.get(keyOf(plan))?.values() ?? [])],
-    }));
+    const known = new Map<string, Map<string, ForwardBackend>>();
+    const marked = yield* mapping(this.#plans, (plan) => {
+      const present = plan.backends.map((each) => [destOf(each), each] as const);
+      const targets = new Map([...(before.get(keyOf(plan)) ?? []), ...present]);
+      known.set(keyOf(plan), targets);
+      const mark = plan.backends.length === 0 ? null : (this.#marks.get(keyOf(plan)) ?? null);
+      return { plan, mark, targets: [...targets.values()] };
+    });
+    this.#targets = known;
+    const content = ipvsRules(marked, true);
+    yield;
+    return [marked, content];
+  }
+
+  async #lead(servers: VirtualServers): Promise<void> {
+    const [marked, content] = await inSlices(this.#clock, this.#marking());
     // Without any chain of NAT the kernel translates no packet, of established connections either.
     const isNeeded = this.#plans.length > 0 || servers.services().length > 0;
     const stands = tableExists('inet', IPVS_TABLE);
-    const wanted = isNeeded ? JSON.stringify(marked) : '';
+    const wanted = isNeeded ? content : '';
     if (wanted === this.#rules && stands === isNeeded) return;
     this.#rules = null;
-    await nft(isNeeded ? ipvsRules(marked, stands) : removeTable('inet', IPVS_TABLE));
+    if (!isNeeded) await nft(removeTable('inet', IPVS_TABLE));
+    else await nft(stands ? content : ipvsRules(marked, false));
     this.#rules = wanted;
   }
 

@@ -73,15 +73,20 @@ export function fromCString(bytes: Buffer): string {
 /** The attributes by type, without the nested and byte-order flags; the last of a type counts. */
 export function decodeAttributes(bytes: Buffer): ReadonlyMap<number, Buffer> {
   const result = new Map<number, Buffer>();
-  let offset = 0;
-  while (offset + 4 <= bytes.length) {
-    const length = bytes.readUInt16LE(offset);
-    if (length < 4 || offset + length > bytes.length) break;
-    result.set(
-      bytes.readUInt16LE(offset + 2) & 0x3fff,
-      bytes.subarray(offset + 4, offset + length),
-    );
-    offset += align(length);
-  }
+  visitAttributes(bytes, 0, (type, start, end) => result.set(type, bytes.subarray(start, end)));
   return result;
+}
+
+/** Calls `visit` with the type and the value's bounds of each attribute from `offset` on. */
+export function visitAttributes(
+  bytes: Buffer,
+  offset: number,
+  visit: (type: number, start: number, end: number) => void,
+): void {
+  for (let at = offset; at + 4 <= bytes.length; ) {
+    const length = bytes.readUInt16LE(at);
+    if (length < 4 || at + length > bytes.length) return;
+    visit(bytes.readUInt16LE(at + 2) & 0x3fff, at + 4, at + length);
+    at += align(length);
+  }
 }

@@ -6,7 +6,14 @@
 import { formatIp, type IpFamily } from '../../base/ip.ts';
 import type { VipPlacement } from '../../vip/ports.ts';
 import { Errno, unless } from '../libc.ts';
-import { attribute, cString, decodeAttributes, fromCString, u32 } from './message.ts';
+import {
+  attribute,
+  cString,
+  decodeAttributes,
+  fromCString,
+  u32,
+  visitAttributes,
+} from './message.ts';
 import { type NetlinkSocket, NLM_F_CREATE, NLM_F_REPLACE } from './socket.ts';
 
 export const NETLINK_ROUTE = 0;
@@ -256,24 +263,33 @@ function gatewayOf(attributes: ReadonlyMap<number, Buffer>): string | null {
 export function listAddresses(socket: NetlinkSocket): AddressRow[] {
   const rows: AddressRow[] = [];
   const request = { type: RTM_GETADDR, payload: Buffer.alloc(8), what: 'list addresses' };
-  for (const { payload: bytes } of socket.dump(request)) {
-    if (bytes.length < 8) continue;
-    const attributes = decodeAttributes(bytes.subarray(8));
-    // IPv4 on a point-to-point link: IFA_ADDRESS is the other end, IFA_LOCAL is ours.
-    const local = attributes.get(IFA_LOCAL) ?? attributes.get(IFA_ADDRESS);
-    if (local === undefined || (local.length !== 4 && local.length !== 16)) continue;
-    const label = attributes.get(IFA_LABEL);
-    rows.push({
-      index: bytes.readUInt32LE(4),
-      address: formatIp(local),
-      prefixLength: bytes.readUInt8(1),
-      scope: bytes.readUInt8(3),
-      label: label === undefined ? '' : fromCString(label),
-      protocol: attributes.get(IFA_PROTO)?.[0] ?? 0,
-      metric: attributes.get(IFA_RT_PRIORITY)?.readUInt32LE(0) ?? 0,
-    });
+  for (const { payload } of socket.dump(request)) {
+    const row = decodeAddress(payload);
+    if (row !== null) rows.push(row);
   }
   return rows;
+}
+
+/** Reads the attributes in place, because a holder lists a thousand VIPs several times a second. */
+function decodeAddress(bytes: Buffer): AddressRow | null {
+  let [address, label, protocol, metric] = ['', '', 0, 0];
+  visitAttributes(bytes, 8, (type, start, end) => {
+    // IPv4 on a point-to-point link: IFA_ADDRESS is the other end, IFA_LOCAL is ours.
+    const isOwn = type === IFA_LOCAL || (type === IFA_ADDRESS && address === '');
+    if (isOwn && end - start === 4) {
+      address = `${bytes[start]}.${bytes[start + 1]}.${bytes[start + 2]}.${bytes[start + 3]}`;
+    } else if (isOwn && end - start === 16) address = formatIp(bytes.subarray(start, end));
+    else if (type === IFA_LABEL) label = fromCString(bytes.subarray(start, end));
+    else if (type === IFA_PROTO) protocol = bytes.readUInt8(start);
+    else if (type === IFA_RT_PRIORITY) metric = bytes.readUInt32LE(start);
+  });
+  if (address === '') return null;
+  const [index, prefixLength, scope] = [
+    bytes.readUInt32LE(4),
+    bytes.readUInt8(1),
+    bytes.readUInt8(3),
+  ];
+  return { index, address, prefixLength, scope, label, protocol, metric };
 }
 
 /**

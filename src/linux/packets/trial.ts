@@ -14,7 +14,7 @@ import { type Logger, silentLogger } from '../../base/log.ts';
 import type { Prng } from '../../base/prng.ts';
 import type { ForwardPlan, Trial, Way } from '../../lb/ports.ts';
 import { bridgeInTheWay } from '../host/bridge-filter.ts';
-import { detour, linksBetween } from '../host/client-routes.ts';
+import { arrivalLink, detour, linkTo } from '../host/client-routes.ts';
 import { enableForwarding } from '../host/forwarding-sysctls.ts';
 import { mtuMismatch } from '../host/mtu.ts';
 import type { PlanHost } from '../ipvs/forwarder.ts';
@@ -106,11 +106,13 @@ class TunTrial implements Trial {
       const addresses = [...new Set(backends.map(({ address }) => address))];
       const way = await detour(this.#ways, vip, addresses);
       if (way !== null) return way;
+      const from = arrivalLink(this.#ways, vip);
+      if (from === null) return null;
       for (const backend of backends) {
         // Each backend costs several netlink requests.
         await new Promise((resolve) => setImmediate(resolve));
-        const links = linksBetween(this.#ways, vip, backend.address);
-        const chain = links && (await this.#firewall.chainInBetween(backend, links));
+        const to = linkTo(this.#ways, backend.address);
+        const chain = to && (await this.#firewall.chainInBetween(backend, { from, to }));
         if (chain !== null) return `${SILENCE}: see chain ${chain}`;
       }
       return null;

@@ -3,14 +3,15 @@
  * failover. The eBPF program forwards packets between members. The nftables rules deliver them to
  * the local backend, and balance local clients. Both keep working without an agent.
  */
-import type { Millis } from '../../base/clock.ts';
+import { type Millis, systemClock } from '../../base/clock.ts';
 import { OperatingError } from '../../base/errors.ts';
 import type { Logger } from '../../base/log.ts';
+import { inSlices, mapping, type Work } from '../../base/slices.ts';
 import type { ForwardCount, Forwarder, ForwardPlan, RelayMember } from '../../lb/ports.ts';
 import type { Fd } from '../../lb/tcp/sockets.ts';
 import { linksWithProgram, removeProgram } from '../bpf/attachment.ts';
 import { interfaceIndex } from '../libc.ts';
-import { Conntrack, type Endpoint } from '../netlink/conntrack.ts';
+import { type Connection, Conntrack, type Endpoint } from '../netlink/conntrack.ts';
 import { listAddresses, listLinks, NETLINK_ROUTE } from '../netlink/rtnetlink.ts';
 import { NetlinkSocket } from '../netlink/socket.ts';
 import { RELAY_FILTER } from '../netlink/traffic-control.ts';
@@ -52,6 +53,7 @@ export class RelayForwarder implements Forwarder {
   readonly #rules: Forwarder;
   readonly #route = new NetlinkSocket(NETLINK_ROUTE);
   readonly #conntrack = new Conntrack();
+  readonly #clock = systemClock();
   #relay: Relay | { readonly problem: string } | null = null;
   /** The latest plan of each frontend, including frontends that moved to another data path. */
   #plans: ReadonlyMap<string, HostedPlan> = new Map();
@@ -93,20 +95,20 @@ export class RelayForwarder implements Forwarder {
     // The program needs rules that deliver its packets, and a previous agent's rules will do. That
     // agent's program is replaced early because it cannot see this agent's lease.
     if (takesOver) await this.#adoptRemapped(relay);
-    if (hasRules) this.#declare(relay);
+    if (hasRules) await this.#declare(relay);
     // The previous program may have accepted more connections during the first listing.
     if (takesOver) await this.#adoptRemapped(relay);
     this.#isFirst = false;
     await this.#setRules();
     if (!hasRules) {
-      this.#declare(relay);
+      await this.#declare(relay);
       await this.#setRules();
     }
     const active = new Set([...wanted].filter(([, { relay }]) => relay.leads).map(([key]) => key));
-    const newly = [...active].filter((key) => !this.#active.has(key));
+    const newly = new Set([...active].filter((key) => !this.#active.has(key)));
     await this.#findOthers(relay, newly);
     this.#active = active;
-    this.#declare(relay);
+    await this.#declare(relay);
   }
 
   /** Removes a previous agent's program and rules without allocating maps. */
@@ -130,40 +132,50 @@ export class RelayForwarder implements Forwarder {
 
   /** Recovers from conntrack what the previous program kept in its map `remapped`. */
   async #adoptRemapped(relay: Relay): Promise<void> {
-    for (const vip of new Set([...this.#plans.values()].map(({ address }) => address))) {
-      await this.#conntrack.to(vip, 'tcp', ({ client, to, answers, returnsTo, state }) => {
-        if (state !== 'open' || returnsTo.port === client.port) return;
-        const { own, former } = this.#plans.get(keyOf(to))?.relay ?? {};
-        if (answers.address === own?.address || answers.address === former) relay.adopt(to, client);
-      });
-    }
+    await this.#visitConnections(this.#plans, ({ client, to, answers, returnsTo, state }) => {
+      if (state !== 'open' || returnsTo.port === client.port) return;
+      const { own, former } = this.#plans.get(keyOf(to))?.relay ?? {};
+      if (answers.address === own?.address || answers.address === former) relay.adopt(to, client);
+    });
   }
 
   /** Finds connections on other data paths. The program records those that open meanwhile. */
-  async #findOthers(relay: Relay, newly: readonly string[]): Promise<void> {
-    for (const key of newly) {
-      const plan = this.#plans.get(key);
-      if (plan === undefined) continue;
+  async #findOthers(relay: Relay, newly: ReadonlySet<string>): Promise<void> {
+    const plans = new Map([...this.#plans].filter(([key]) => newly.has(key)));
+    await this.#visitConnections(plans, ({ client, to, answers, returnsTo, state }) => {
+      const plan = plans.get(keyOf(to));
+      if (state !== 'open' || plan === undefined) return;
       const { own } = plan.relay;
-      await this.#conntrack.to(plan.address, 'tcp', ({ client, to, answers, returnsTo, state }) => {
-        if (state !== 'open' || to.port !== plan.port) return;
-        if (answers.address !== own?.address || answers.port !== own.port) {
-          relay.leave(plan, client);
-          this.#mixed.add(key);
-        } else if (returnsTo.port !== client.port) {
-          // The local backend's other connections are found by their sockets.
-          relay.adopt(plan, client);
-        }
-      });
-    }
+      if (answers.address !== own?.address || answers.port !== own.port) {
+        relay.leave(plan, client);
+        this.#mixed.add(keyOf(plan));
+      } else if (returnsTo.port !== client.port) {
+        // The local backend's other connections are found by their sockets.
+        relay.adopt(plan, client);
+      }
+    });
   }
 
-  #declare(relay: Relay): void {
+  /** Each listing costs the kernel a walk of its whole table, so all VIPs share one. */
+  async #visitConnections(
+    plans: ReadonlyMap<string, HostedPlan>,
+    visit: (connection: Connection) => void,
+  ): Promise<void> {
+    const vips = new Set([...plans.values()].map(({ address }) => address));
+    await Promise.all([...vips].map((vip) => this.#conntrack.to(vip, 'tcp', visit)));
+  }
+
+  #declare(relay: Relay): Promise<void> {
+    return inSlices(this.#clock, this.#declaring(relay));
+  }
+
+  *#declaring(relay: Relay): Work {
     const plans = [...this.#plans.values()];
     const macs = plans.flatMap((plan) => plan.relay.macs);
-    const links = plans.map((plan) => interfaceIndex(plan.relay.link)).filter((index) => index > 0);
+    const names = new Set(plans.map((plan) => plan.relay.link));
+    const links = [...names].map((name) => interfaceIndex(name)).filter((index) => index > 0);
     const orders = new Map<string, Orders>();
-    const ends = [...this.#plans].map(([key, plan]) => {
+    const ends = yield* mapping(this.#plans, ([key, plan]) => {
       const members = orderedMembers(plan);
       const text = JSON.stringify(members);
       const known = orders.get(text) ?? this.#orders.get(text);
@@ -171,7 +183,7 @@ export class RelayForwarder implements Forwarder {
       return this.#endOf(plan, this.#active.has(key), orders.get(text) ?? []);
     });
     this.#orders = orders;
-    relay.set(ends, new Set(macs), new Set(links));
+    yield* relay.setting(ends, new Set(macs), new Set(links));
     this.#declared = new Set(this.#plans.keys());
   }
 

@@ -3,8 +3,10 @@
  * It stays attached when the agent exits, so that the local backend keeps its connections. The next
  * agent replaces it.
  */
+
 import { defined } from '../../base/assert.ts';
 import { OperatingError } from '../../base/errors.ts';
+import { atOnce, mapping, type Work } from '../../base/slices.ts';
 import type { Fd } from '../../lb/tcp/sockets.ts';
 import { Attachment, linksWithProgram, removeProgram } from '../bpf/attachment.ts';
 import { macKey } from '../bpf/fence-program.ts';
@@ -117,10 +119,19 @@ export class Relay {
    * @param links the indexes of the VIPs' interfaces
    */
   set(frontends: readonly RelayEnd[], macs: ReadonlySet<string>, links: ReadonlySet<number>): void {
+    atOnce(this.setting(frontends, macs, links));
+  }
+
+  /** Like {@link set}, but can be interrupted. Calls must not overlap. */
+  *setting(
+    frontends: readonly RelayEnd[],
+    macs: ReadonlySet<string>,
+    links: ReadonlySet<number>,
+  ): Work {
     for (const mac of macs) {
       if (!this.#macs.has(mac)) updateMap(this.#maps.members, macKey(mac), u32(1));
     }
-    const sources = new Set(frontends.flatMap((frontend) => this.#addSources(frontend)));
+    const sources = new Set((yield* mapping(frontends, (each) => this.#addSources(each))).flat());
     const tables = new Set<string>();
     const encoded = new Map<RelayEnd['orders'], { members: string; table: string }>();
     for (const frontend of frontends) {
@@ -134,6 +145,7 @@ export class Relay {
       tables.add(table);
       if (tables.size > ORDER_TABLES_MAX) throw full(ORDER_TABLES_MAX, 'groups of members');
       this.#put(frontend, this.#entryOf(frontend, this.#firstSlotOf(table)));
+      yield;
     }
     const backends = frontends.flatMap((frontend) =>
       frontend.members.map(({ address }) => ({
@@ -143,6 +155,7 @@ export class Relay {
       })),
     );
     this.handshakes.set(backends);
+    yield;
     this.#attachTo(links);
 
     const ids = new Set(frontends.map(idOf));

@@ -10,6 +10,7 @@ class Scene {
   now = 0;
   timers: { readonly at: Millis; readonly callback: () => void; cancelled: boolean }[] = [];
   yielded: (() => void) | null = null;
+  isUrgent = false;
   readonly timer: DeadlineTimer;
 
   constructor() {
@@ -32,6 +33,7 @@ class Scene {
     this.timer = new DeadlineTimer(clock, yieldToIo, {
       late: () => void this.story.push('late'),
       due: () => void this.story.push('due'),
+      isUrgent: () => this.isUrgent,
     });
   }
 
@@ -89,4 +91,14 @@ test('a closed timer is silent, also where it was waiting for the sockets', () =
 
   assert.deepEqual(scene.story, ['late']);
   assert.deepEqual(scene.live(), []);
+});
+
+test('a late timer that is urgent looks first, and acts without waiting for the sockets', () => {
+  const scene = new Scene();
+  scene.isUrgent = true;
+  scene.timer.arm(100);
+
+  scene.fireAt(150);
+  assert.deepEqual(scene.story, ['late', 'due']);
+  assert.equal(scene.yielded, null);
 });
