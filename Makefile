@@ -7,7 +7,7 @@ node := node_modules/.bin/node
 
 .PHONY: help docs ok test test-packages test-vm sim mutants conformance unit-file lab soak campaign demo pictures build install uninstall \
   bench bench-failover bench-idle bench-stability bench-proposals bench-lb bench-relay bench-ipvs bench-storage cleanup setup \
-  packages image tools root kubernetes test-all test-kubernetes demo-kubernetes bench-kubernetes bench-services bench-bgp
+  packages image tools root kubernetes test-all test-kubernetes test-kubernetes-vm demo-kubernetes bench-kubernetes bench-services bench-bgp bench-large-spec
 
 help:
 	@echo 'make demo              kill the leader of three hosts and show what a client sees (root)'
@@ -15,6 +15,7 @@ help:
 	@echo 'make test              what CI runs: the fast suites, one Kubernetes cluster, the fence in a VM (root)'
 	@echo 'make test-all          also all mutants, 1,000 seeds, the package matrix and repeated suites (root)'
 	@echo 'make test-kubernetes   the kubeadm recipe and fault scenarios on a real cluster (root)'
+	@echo 'make test-kubernetes-vm that cluster on cgroup v2, in QEMU; takes 10 GB and half an hour (root)'
 	@echo 'make ok                the fast gate: types, lint, unit tests and documentation checks'
 	@echo 'make sim SEEDS=500     the deterministic simulator; SEED=17 replays one seed'
 	@echo 'make mutants           inject each known bug and report what catches it'
@@ -39,6 +40,7 @@ help:
 	@echo 'make bench-relay       connections lost in faults, compared with keepalived and HAProxy; STREAMS=1000 RATE=500 (root)'
 	@echo 'make bench-kubernetes  faults on a kubeadm cluster, compared with keepalived and HAProxy (root)'
 	@echo 'make bench-services    allocation, failover and idle cost of Service VIPs; SERVICES=100,1000 (root)'
+	@echo 'make bench-large-spec  how long the largest specs delay the lease thread; MEMBERS=3 (root)'
 	@echo 'make bench-bgp         failover and announcement time behind FRR and BIRD; RUNS=5 (root)'
 	@echo 'make bench-ipvs        IPVS compared with HAProxy, in QEMU; ROUNDS=10 (root)'
 	@echo 'make bench-storage     disk usage after many writes; WRITES=1000000'
@@ -75,6 +77,10 @@ test-all: tools
 
 test-kubernetes: kubernetes build
 	@$(node) --test --test-reporter=spec --test-concurrency=1 'test/kubernetes/*.test.ts'
+
+test-kubernetes-vm: kubernetes build
+	@packaging/setup.sh vm
+	@$(node) test/vm/kubeadm.ts
 
 packages: build
 	@packaging/setup.sh packaging
@@ -169,6 +175,9 @@ bench-kubernetes: kubernetes build
 
 bench-services: kubernetes build
 	@$(node) bench/services.ts
+
+bench-large-spec: tools build
+	@$(node) bench/large-spec/main.ts
 
 bench-bgp: tools build
 	@RUNS=$(or $(RUNS),5) $(node) bench/bgp.ts

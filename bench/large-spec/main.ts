@@ -1,93 +1,126 @@
 /**
- * The longest event-loop turn of an agent under a large spec, in CPU time, per operation.
+ * How long the largest specs keep the agents' lease threads from running, with `timing: lan`. The
+ * exit status is 1 if a VIP was released that nobody had asked to move.
  *
- *   node bench/large-spec/main.ts [FRONTENDS [BACKENDS [DATA_PATH [SCHEDULER]]]]
+ *   node bench/large-spec/main.ts [SPEC…]   names from specs.ts; default: all
+ *   MEMBERS=3                               each needs a CPU, or they delay each other
  */
 import assert from 'node:assert/strict';
+import { defined } from '../../src/base/assert.ts';
+import type { Allocation } from '../../src/cluster/state/services.ts';
 import { defaultHttpPort } from '../../src/config/endpoint.ts';
 import { lasting, until } from '../../test/lab/harness/clock.ts';
-import { Cluster } from '../../test/lab/harness/cluster.ts';
+import type { Host } from '../../test/lab/harness/host.ts';
 import { createLab } from '../../test/lab/harness/lab.ts';
+import { formSeeded } from '../../test/lab/harness/seeded-services.ts';
 import { SpecDraft } from '../../test/lab/harness/spec.ts';
+import {
+  FIRST_PORT,
+  fill,
+  type LargeSpec,
+  SERVER_NETWORK,
+  SERVER_PORT,
+  specs,
+  vipOf,
+} from './specs.ts';
 
-const [count = '1024', size = '16', dataPath = 'nftables', scheduler = 'round-robin'] =
-  process.argv.slice(2);
-const SERVE = `for (let port = 5000; port < 5256; port++) require('node:net')
-  .createServer((socket) => socket.on('error', () => undefined).end('served')).listen(port)`;
+const SERVE = `for (let at = 0; at < 16; at++) require('node:net')
+  .createServer((socket) => socket.on('error', () => undefined).end('served'))
+  .listen(${SERVER_PORT} + at)`;
 /** For work that an operation leaves behind. */
 const SETTLE_MS = 1_500;
 
+const members = Number(process.env.MEMBERS ?? 3);
 const meter = new URL('turn-meter.mjs', import.meta.url);
 process.env.NODE_OPTIONS = `${process.env.NODE_OPTIONS ?? ''} --import=${meter}`;
 
-await using lab = await createLab({ hosts: 2 });
-const [host, server] = [lab.host('n1'), lab.host('n2')];
-const servers = server.spawn([process.execPath, '-e', SERVE], { log: 'servers' });
-const cluster = await Cluster.initialise(lab, host, [], 'auto');
-await cluster.join(server);
-await cluster.settled();
-const draft = await SpecDraft.read({ lab, cluster });
-
-async function measure(what: string, operation: () => Promise<unknown>): Promise<void> {
-  const offsets = lab.hosts.map(({ agent }) => agent.log().length);
-  await operation();
-  await lasting(SETTLE_MS);
-  const [leader, follower] = lab.hosts.map(({ agent }, index) => {
-    const lines = agent
-      .log()
-      .slice(offsets[index])
-      .matchAll(/^turn-cpu-ms (\d+)/gm);
-    return Math.max(0, ...[...lines].map(([, ms]) => Number(ms))) || 'under 10';
-  });
-  console.log(`${what.padEnd(20)} leader ${leader} ms, follower ${follower} ms`);
+function allocationsOf({ services = 0 }: LargeSpec): readonly Allocation[] {
+  return Array.from({ length: services }, (_, at) => ({
+    address: `10.78.${at >> 7}.${(at & 127) + 1}`,
+    pool: 'main',
+    services: [{ key: `shop/web-${at}`, uid: `${at}`, ports: [{ protocol: 'tcp', port: 80 }] }],
+    sharingKey: '',
+    localMembers: null,
+  }));
 }
 
-function apply(lastWeight: number): Promise<void> {
-  return draft.change((spec) => {
-    spec.frontends = Array.from({ length: Number(count) }, (_, index) => {
-      const weight = index === Number(count) - 1 ? lastWeight : 1;
-      const backends = Array.from({ length: Number(size) }, (_, at) => ({
-        address: server.address,
-        port: 5_000 + at,
-        weight,
-      }));
-      const common = { vip: lab.vip, dataPath, scheduler, healthCheck: { type: 'tcp' } };
-      return { ...common, name: `f${index}`, port: 10_000 + index, backends: { static: backends } };
-    });
-  });
+function longest(log: string, pattern: RegExp): string {
+  const ms = Math.max(0, ...[...log.matchAll(pattern)].map(([, value]) => Number(value)));
+  return (ms === 0 ? '<10' : `${ms}`).padStart(4);
 }
 
-function lastFrontendReplies(reply: string): Promise<unknown> {
-  const ask = `timeout 2 cat < /dev/tcp/${lab.vip}/${9_999 + Number(count)}`;
-  const replies = async (): Promise<boolean> =>
-    (await lab.client.exec(['bash', '-c', ask])).stdout === reply;
-  return until(replies, {
-    what: 'the last frontend',
-    everyMs: 500,
-    saw: () => host.agent.log().slice(-2_000),
-  });
-}
-
-async function get(path: string): Promise<void> {
-  const url = `http://127.0.0.1:${defaultHttpPort}${path}`;
-  assert.equal((await host.exec(['curl', '-fsS', '-o', '/dev/null', url])).code, 0);
-}
-
-try {
-  await measure('apply', () => apply(1));
-  await measure('backends come up', () => lastFrontendReplies('served'));
-  await measure('apply one change', () => apply(2));
-  await measure('status', () => host.cli(['status']));
-  await measure('get spec', () => host.json(['get', 'spec']));
-  await measure('metrics', () => get('/metrics'));
-  await measure('status page', () => get('/'));
-  await measure('all backends fail', () => servers.stop().then(() => lasting(10_000)));
-} finally {
-  console.log(
-    host.agent
-      .log()
-      .match(/^.* (node\.timing|vip\.\w+|lb\.not-forwarded) .*$/gm)
-      ?.join('\n'),
+async function run(name: string, size: LargeSpec): Promise<void> {
+  await using lab = await createLab({ hosts: members + 1 });
+  const [hosts, server] = [lab.hosts.slice(0, -1), defined(lab.hosts.at(-1), 'a server')];
+  const route = (host: Host | typeof lab.client, words: string): Promise<unknown> =>
+    host.exec(['ip', 'route', 'add', ...words.split(' ')]);
+  await route(server, `local ${SERVER_NETWORK} dev lo`);
+  await route(lab.client, '10.80.0.0/16 dev eth0');
+  for (const host of hosts) await route(host, `${SERVER_NETWORK} via ${server.address}`);
+  const servers = (size.backends === undefined ? hosts : [server]).map((host) =>
+    host.spawn([process.execPath, '-e', SERVE], { log: `servers-${host.name}` }),
   );
-  await host.stopAgent();
+  const allocations = allocationsOf(size);
+  const pool = { name: 'main', addresses: ['10.78.0.0/16'], interface: 'eth0' };
+  const pools = allocations.length > 0 ? [{ ...pool, namespaces: [], autoAssign: true }] : [];
+  const cluster = await formSeeded(lab, { timing: 'lan', pools, allocations }, hosts.slice(1));
+  const draft = await SpecDraft.read({ lab, cluster });
+  const host = defined(await cluster.leader(), 'a leader');
+  const other = hosts.find((each) => each !== host);
+
+  async function measure(what: string, act: () => Promise<unknown>, moves = 0): Promise<void> {
+    const offsets = hosts.map(({ agent }) => agent.log().length);
+    const began = performance.now();
+    await act();
+    const seconds = ((performance.now() - began) / 1_000).toFixed(1).padStart(5);
+    await lasting(SETTLE_MS);
+    const log = hosts.map(({ agent }, at) => agent.log().slice(offsets[at])).join('');
+    const lost = log.split(`vip.withdrawn`).filter((rest) => rest.includes(`=${lab.vip} term`));
+    const isLost = lost.length > moves;
+    if (isLost) process.exitCode = 1;
+    const [cpu, wall] = [longest(log, /^turn cpu=(\d+)/gm), longest(log, /^turn .*wall=(\d+)/gm)];
+    const turn = `longest turn in ms: CPU ${cpu}, wall ${wall}`;
+    const columns = [name.padEnd(12), what.padEnd(18), `${seconds} s`, turn];
+    console.log([...columns, ...(isLost ? ['VIP LOST'] : [])].join('  '));
+  }
+
+  const last = size.frontends - 1;
+  const ask = `timeout 2 cat < /dev/tcp/${vipOf(lab, size, last)}/${FIRST_PORT + last}`;
+  const served = (): Promise<unknown> =>
+    until(async () => (await lab.client.exec(['bash', '-c', ask])).stdout === 'served', {
+      what: 'the last frontend',
+      everyMs: 500,
+      saw: () => host.agent.log().slice(-2_000),
+    });
+  const apply = (what: LargeSpec, lastWeight = 1): Promise<void> =>
+    draft.change((spec) => fill(spec, lab, what, lastWeight));
+  const get = async (path: string): Promise<void> => {
+    const url = `http://127.0.0.1:${defaultHttpPort}${path}`;
+    assert.equal((await host.exec(['curl', '-fsS', '-o', '/dev/null', url])).code, 0);
+  };
+
+  // As after `init`, a data path has been set up once.
+  await apply({ ...size, frontends: 1, vips: 1 });
+  await lasting(3 * SETTLE_MS);
+  await measure('apply', () => apply(size).then(served));
+  await measure('apply one change', () => apply(size, 2));
+  await measure('status, get spec', () =>
+    host.cli(['status']).then(() => host.cli(['get', 'spec'])),
+  );
+  await measure('metrics, page', () => get('/metrics').then(() => get('/')));
+  if (members > 2 && other !== undefined) {
+    await measure('transfer', () => host.must(['transfer', other.name]).then(served), 1);
+    await measure('drain', () => other.must(['member', 'drain', host.name]).then(served));
+  }
+  await measure('all backends fail', async () => {
+    await Promise.all(servers.map((each) => each.stop()));
+    await lasting(10_000);
+  });
+  await measure('remove all', async () => {
+    await apply({ ...size, frontends: 1, vips: 1 });
+    await lasting(5_000);
+  });
 }
+
+const names = process.argv.length > 2 ? process.argv.slice(2) : Object.keys(specs);
+for (const name of names) await run(name, defined(specs[name], `a spec named ${name}`));
