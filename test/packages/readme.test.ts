@@ -34,6 +34,9 @@ before(async () => {
   hosts = await bootAll(lab);
   await ApiServer.startAll(lab.hosts);
   observer = await Observer.start(lab);
+  await until(async () => (await host('n3').sh('ip -o address show tentative')) === '', {
+    what: 'duplicate address detection to end',
+  });
   pristine = await host('n3').sh(looks);
 });
 after(() => lab?.close());
@@ -110,7 +113,7 @@ test('a removed package leaves the data, a purged one nothing', async () => {
 
   const purged = await host('n3').sh('apt-get purge -y holdfast 2>&1');
   assert.match(purged, /removed \/var\/lib\/holdfast with its data/);
-  assert.equal(await host('n3').sh(looks), pristine);
+  assert.deepEqual((await host('n3').sh(looks)).split('\n'), pristine.split('\n'));
   const { members } = await statusOn(host('n1'));
   assert.equal(members.length, 2);
 });
