@@ -347,12 +347,17 @@ function shares(bench: Bench, { schedulers, many = MANY, relays }: ForwarderSubj
       const { world } = bench;
       const clients = Math.floor(many / 5);
       const scheduler = 'source-hash';
+      // IPVS hashes over a backend that has left until its last connection expires, and then
+      // rebuilds its table. So the one of earlier tests goes now, and these stay until the end.
+      const open = await bench.openAll();
+      await world.forwarder.sever(bench.plan(world.remote), world.local);
       await bench.set(world.remote, { scheduler });
       const first = await steadyCrowd(world, clients);
       await bench.set(world.remote.slice(1), { scheduler });
       const fewer = await steadyCrowd(world, clients);
       await bench.set(world.remote, { scheduler });
       const back = await steadyCrowd(world, clients);
+      for (const each of open) each.close();
 
       const moved = first.filter((name, index) => name !== fewer[index]).length / clients;
       const gone = bench.remote(0).name;
