@@ -366,6 +366,21 @@ suite('a large table', () => {
     await until(() => changes > 0, { what: 'the flush to be noticed' });
   });
 
+  test('reports a flush between two transactions, and repairs it the next time', async () => {
+    run('nft flush ruleset');
+    const target = new NftForwarder(slotsOf, silentLogger);
+    const plans = plansOf(0, 200);
+    target.onProgress = () => {
+      target.onProgress = () => undefined;
+      run(`nft flush table ${TABLE}`);
+    };
+    await assert.rejects(target.set(plans), /another process flushed/);
+
+    await target.set(plans);
+    assert.match(run(`nft list chain ${TABLE} arriving`), /jump choose/);
+    assert.equal(listing().match(/dnat ip to numgen/g)?.length, 200);
+  });
+
   test('replaces one with incompatible hooks', async () => {
     run('nft flush ruleset');
     run(`nft add table ${TABLE}`);

@@ -10,6 +10,7 @@
 
 import { assert } from '../../base/assert.ts';
 import type { Millis, Timer } from '../../base/clock.ts';
+import { sleep } from '../../base/clock.ts';
 import { describeError } from '../../base/errors.ts';
 import { idleLease } from '../../raft/leaseview.ts';
 import type { Message } from '../../raft/message.ts';
@@ -26,6 +27,7 @@ import { clusterFormatVersion, memberById } from '../state/state.ts';
 import { StateMachine } from '../state/state-machine.ts';
 import { type Transition, Transitions } from '../status/transitions.ts';
 import { TimingChoice, type TimingView } from '../timing/choice.ts';
+import { floorOf } from '../timing/floor.ts';
 import { clockDrift, leaseMs } from '../timing/timing.ts';
 import { TimingWatch } from '../timing/watch.ts';
 import { type ClusterView, sameView, viewOf } from '../view.ts';
@@ -87,6 +89,7 @@ export class ClusterNode {
     const { state } = this.#machine;
     const { clock } = ports;
     this.#timing = new TimingChoice(state.spec.timing, options.timing);
+    this.#timing.makeRoomFor(floorOf(state.spec, state.members), clock.now());
     this.#timingWatch = new TimingWatch(this.#timing);
     this.#raw = new RawNode(
       {
@@ -126,8 +129,6 @@ export class ClusterNode {
     });
     this.#timer = new DeadlineTimer(clock, ports.yieldToIo, {
       late: () => this.#onLate(),
-      // A leader with a valid lease cannot be due to step down, only to renew it.
-      isUrgent: () => this.#lease.role === 'leader' && clock.now() < this.#lease.deadline,
       due: () => this.#run(() => this.#raw.tick(clock.now())),
     });
     this.#startedAt = clock.now();
@@ -171,6 +172,14 @@ export class ClusterNode {
     if (commandFormat(command) > version) throw versionTooLow(command, version);
     const leads = this.#lease.role === 'leader';
     if (leads && this.#disk.trouble !== null) throw diskNotWell(this.#disk.trouble);
+    const floor =
+      leads && command.type === 'set-spec' && floorOf(command.spec, this.#machine.state.members);
+    if (floor && this.#timing.makeRoomFor(floor, this.#ports.clock.now())) {
+      this.#retimed(true);
+      // The longer lease must be acknowledged before the spec takes effect.
+      await sleep(this.#ports.clock, this.#timing.timing.promiseMs);
+      return this.propose(command, timeoutMs);
+    }
     const proposed = this.#proposals.add(command, timeoutMs);
     this.#run(() => undefined);
     return proposed;
@@ -440,7 +449,7 @@ export class ClusterNode {
   /** Makes Raft and the transport follow the new state. */
   #stateChanged(): void {
     const { state } = this.#machine;
-    this.#timing.setSpec(state.spec.timing);
+    this.#timing.setSpec(state.spec.timing, floorOf(state.spec, state.members));
     this.#raw.setTiming(this.#timing.timing);
     const self = memberById(state, this.#selfId);
     this.#raw.setPriority(self?.priority ?? 0);

@@ -97,7 +97,7 @@ export function watchRules(clock: Clock, onChange: () => void): { close(): void 
 function listenToNftables(): number {
   const fd = listen(NETLINK_NETFILTER, NFT_GROUPS);
   // Classic BPF: BPF_LD|BPF_B|BPF_ABS, BPF_LD|BPF_W|BPF_ABS, BPF_JMP|BPF_JEQ|BPF_K, BPF_RET|BPF_K.
-  const [loadByte, loadWord, ifEqual, accept] = [0x30, 0x20, 0x15, 0x06];
+  const [loadByte, loadWord, ifEqual, keepBytes] = [0x30, 0x20, 0x15, 0x06];
   const [typeAt, nameAt] = [4, NLMSG_HEADER_BYTES + NFT_TABLE_NAME_AT];
   const last = NFT_ADDITIONS.length - 1;
   attachFilter(fd, [
@@ -109,8 +109,8 @@ function listenToNftables(): number {
     [ifEqual, 0, 3, OURS.readUInt32BE(4)],
     [loadByte, 0, 0, nameAt + OURS.length],
     [ifEqual, 0, 1, '_'.charCodeAt(0)],
-    [accept, 0, 0, 0],
-    [accept, 0, 0, RECEIVE_BYTES],
+    [keepBytes, 0, 0, 0],
+    [keepBytes, 0, 0, RECEIVE_BYTES],
   ]);
   return fd;
 }

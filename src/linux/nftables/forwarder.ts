@@ -5,7 +5,7 @@
  */
 import { spawnSync } from 'node:child_process';
 import type { Millis } from '../../base/clock.ts';
-import { errorCode } from '../../base/errors.ts';
+import { errorCode, OperatingError } from '../../base/errors.ts';
 import { ipFamily } from '../../base/ip.ts';
 import { type Logger, silentLogger } from '../../base/log.ts';
 import type {
@@ -292,7 +292,15 @@ export class NftForwarder implements Forwarder {
 
   #see(): void {
     const ruleset = rulesetNumber(this.#netfilter);
-    this.#seen = { rules: countRules(this.#netfilter, 'inet', this.#table.name), ruleset };
+    const rules = countRules(this.#netfilter, 'inet', this.#table.name);
+    // The fixed chains have rules too, unless the table was flushed between two transactions.
+    if (rules <= [...this.#rules.chains.values()].flatMap((chain) => chain.rules).length) {
+      throw new OperatingError({
+        code: 'nft-flushed',
+        message: `another process flushed the nft table ${this.#table.name} during an update`,
+      });
+    }
+    this.#seen = { rules, ruleset };
   }
 
   /** Rotations go on all the same. */

@@ -21,7 +21,7 @@ export interface Installed {
 const NOTHING_INSTALLED: Installed = { chains: new Set(), counters: new Set() };
 
 /** About 400 backends. Only a single step can be larger. */
-export const TRANSACTION_BYTES = 64 * 1_024;
+const TRANSACTION_BYTES = 64 * 1_024;
 const ELEMENTS_PER_STEP = 512;
 /** What flushing a chain counts as: the kernel visits every slot of its maps. */
 const FLUSH_BYTES = 2_048;

@@ -4,6 +4,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { parseSpecDocument } from '../../../src/cluster/spec/parse.ts';
 import { delayBorne, TimingChoice } from '../../../src/cluster/timing/choice.ts';
+import { floorForSize } from '../../../src/cluster/timing/floor.ts';
 import { timingOf } from '../../../src/cluster/timing/timing.ts';
 import { TimingWatch } from '../../../src/cluster/timing/watch.ts';
 import { calmRoundMs } from '../../../src/raft/config.ts';
@@ -41,7 +42,26 @@ test('the profiles bear delays in their order', () => {
   );
 });
 
-test('the number of VIPs does not restrict the timing', () => {
+test('auto slows down ahead of a large spec, and speeds up only when it is gone', () => {
+  const { choice, live, now } = leader();
+  assert.equal(choice.makeRoomFor(floorForSize(32), now()), false);
+  assert.equal(choice.makeRoomFor(floorForSize(1_024), now()), true);
+
+  for (const [vips, backends, step] of [
+    [1_024, 16_384, 'slowest'],
+    [1_024, 4_096, 'slow'],
+    [256, 0, 'wan'],
+    [1, 4_096, 'wan'],
+    [1, 2_048, 'balanced'],
+    [32, 256, 'lan'],
+  ] as const) {
+    choice.setSpec('auto', floorForSize(vips, backends));
+    live(120_000);
+    assert.equal(choice.view().name, `auto (${step})`);
+  }
+});
+
+test('a fixed timing that is too fast for the number of VIPs is refused', () => {
   const vips = Array.from({ length: 33 }, (_, at) => ({ address: `10.0.0.${100 + at}` }));
   const parse = (timing: string): unknown =>
     parseSpecDocument(
@@ -49,7 +69,9 @@ test('the number of VIPs does not restrict the timing', () => {
       { unsupportedDataPath: () => null },
     );
 
-  for (const timing of ['lan', 'wan', 'auto']) assert.ok(parse(timing));
+  assert.throws(() => parse('lan'), /33 VIPs need a promise of at least 600ms \(is 230ms\)/);
+  assert.ok(parse('wan'));
+  assert.ok(parse('auto'));
 });
 
 test('auto begins as balanced and settles at lan within half a minute of calm', () => {
