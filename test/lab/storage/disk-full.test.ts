@@ -111,6 +111,8 @@ scenario(
       everyMs: 200,
       what: 'a majority to say that its disk is full',
     });
+    // Followers report a full disk while a small entry still fits, so wait for the leader's own.
+    await diskOf(scene, holder, 'full');
     const refused = await holder.cli(['token', 'create']);
     assert.equal(refused.code, 1);
     assert.match(refused.stderr, /there is no space left.*`df`|the quorum did not answer/);
