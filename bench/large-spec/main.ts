@@ -1,6 +1,6 @@
 /**
- * How long the largest specs keep the agents' lease threads from running, with `timing: lan`. The
- * exit status is 1 if a VIP was released that nobody had asked to move.
+ * How long the largest specs keep the agents' lease threads from running, with the fastest timing
+ * that each allows. The exit status is 1 if a VIP was released that nobody had asked to move.
  *
  *   node bench/large-spec/main.ts [SPEC…]   names from specs.ts; default: all
  *   MEMBERS=3                               each needs a CPU, or they delay each other
@@ -8,6 +8,7 @@
 import assert from 'node:assert/strict';
 import { defined } from '../../src/base/assert.ts';
 import type { Allocation } from '../../src/cluster/state/services.ts';
+import { fastestStepFor } from '../../src/cluster/timing/timing.ts';
 import { defaultHttpPort } from '../../src/config/endpoint.ts';
 import { lasting, until } from '../../test/lab/harness/clock.ts';
 import type { Host } from '../../test/lab/harness/host.ts';
@@ -63,7 +64,8 @@ async function run(name: string, size: LargeSpec): Promise<void> {
   const allocations = allocationsOf(size);
   const pool = { name: 'main', addresses: ['10.78.0.0/16'], interface: 'eth0' };
   const pools = allocations.length > 0 ? [{ ...pool, namespaces: [], autoAssign: true }] : [];
-  const cluster = await formSeeded(lab, { timing: 'lan', pools, allocations }, hosts.slice(1));
+  const timing = fastestStepFor(size.vips ?? 1) === 'lan' ? 'lan' : 'auto';
+  const cluster = await formSeeded(lab, { timing, pools, allocations }, hosts.slice(1));
   const draft = await SpecDraft.read({ lab, cluster });
   const host = defined(await cluster.leader(), 'a leader');
   const other = hosts.find((each) => each !== host);

@@ -27,7 +27,7 @@ import { clusterFormatVersion, memberById } from '../state/state.ts';
 import { StateMachine } from '../state/state-machine.ts';
 import { type Transition, Transitions } from '../status/transitions.ts';
 import { TimingChoice, type TimingView } from '../timing/choice.ts';
-import { floorOf } from '../timing/floor.ts';
+import { floorForSize } from '../timing/floor.ts';
 import { clockDrift, leaseMs } from '../timing/timing.ts';
 import { TimingWatch } from '../timing/watch.ts';
 import { type ClusterView, sameView, viewOf } from '../view.ts';
@@ -89,7 +89,7 @@ export class ClusterNode {
     const { state } = this.#machine;
     const { clock } = ports;
     this.#timing = new TimingChoice(state.spec.timing, options.timing);
-    this.#timing.makeRoomFor(floorOf(state.spec, state.members), clock.now());
+    this.#timing.makeRoomFor(floorForSize(state.spec.vips.length), clock.now());
     this.#timingWatch = new TimingWatch(this.#timing);
     this.#raw = new RawNode(
       {
@@ -129,6 +129,8 @@ export class ClusterNode {
     });
     this.#timer = new DeadlineTimer(clock, ports.yieldToIo, {
       late: () => this.#onLate(),
+      // A leader with a valid lease cannot be due to step down, only to renew it.
+      isUrgent: () => this.#lease.role === 'leader' && clock.now() < this.#lease.deadline,
       due: () => this.#run(() => this.#raw.tick(clock.now())),
     });
     this.#startedAt = clock.now();
@@ -172,8 +174,7 @@ export class ClusterNode {
     if (commandFormat(command) > version) throw versionTooLow(command, version);
     const leads = this.#lease.role === 'leader';
     if (leads && this.#disk.trouble !== null) throw diskNotWell(this.#disk.trouble);
-    const floor =
-      leads && command.type === 'set-spec' && floorOf(command.spec, this.#machine.state.members);
+    const floor = leads && command.type === 'set-spec' && floorForSize(command.spec.vips.length);
     if (floor && this.#timing.makeRoomFor(floor, this.#ports.clock.now())) {
       this.#retimed(true);
       // The longer lease must be acknowledged before the spec takes effect.
@@ -449,7 +450,7 @@ export class ClusterNode {
   /** Makes Raft and the transport follow the new state. */
   #stateChanged(): void {
     const { state } = this.#machine;
-    this.#timing.setSpec(state.spec.timing, floorOf(state.spec, state.members));
+    this.#timing.setSpec(state.spec.timing, floorForSize(state.spec.vips.length));
     this.#raw.setTiming(this.#timing.timing);
     const self = memberById(state, this.#selfId);
     this.#raw.setPriority(self?.priority ?? 0);

@@ -42,6 +42,7 @@ export function* contradictions(spec: SoundParts, options: ParseOptions): Work<s
     }
   }
   for (const [index, vip] of spec.vips.entries()) {
+    if (index > 0) yield;
     const problem = vip === null ? null : (options.vipProblem?.(vip.address) ?? null);
     if (problem !== null) problems.push(`spec.vips[${index}].address: ${vip?.address} ${problem}`);
   }

@@ -47,15 +47,12 @@ test('auto slows down ahead of a large spec, and speeds up only when it is gone'
   assert.equal(choice.makeRoomFor(floorForSize(32), now()), false);
   assert.equal(choice.makeRoomFor(floorForSize(1_024), now()), true);
 
-  for (const [vips, backends, step] of [
-    [1_024, 16_384, 'slowest'],
-    [1_024, 4_096, 'slow'],
-    [256, 0, 'wan'],
-    [1, 4_096, 'wan'],
-    [1, 2_048, 'balanced'],
-    [32, 256, 'lan'],
+  for (const [vips, step] of [
+    [1_024, 'slow'],
+    [256, 'wan'],
+    [32, 'lan'],
   ] as const) {
-    choice.setSpec('auto', floorForSize(vips, backends));
+    choice.setSpec('auto', floorForSize(vips));
     live(120_000);
     assert.equal(choice.view().name, `auto (${step})`);
   }
