@@ -206,6 +206,19 @@ test('in the kernel: a VIP that came before the own address does not take it alo
   run('ip addr flush dev eth1');
 });
 
+test('in the kernel: a listing shows an address that was replaced in the same position', () => {
+  const addresses = (): unknown => real.links().find(({ name }) => name === 'eth1')?.addresses;
+  for (const [address, prefixLength] of [
+    ['10.89.0.1', 24],
+    ['10.89.0.2', 24],
+    ['10.89.0.2', 25],
+  ] as const) {
+    run(`ip addr add ${address}/${prefixLength} dev eth1`);
+    assert.deepEqual(addresses(), [{ address, prefixLength }]);
+    run(`ip addr del ${address}/${prefixLength} dev eth1`);
+  }
+});
+
 test('in the kernel: addresses of others are not ours', () => {
   run('ip addr add 10.88.0.1/32 dev eth0 label eth0:foo');
 
@@ -227,7 +240,10 @@ test('in the kernel: watch() tells of changes by others, also after a storm', as
   await told(() => run('ip addr add 10.88.0.2/32 dev eth0'));
   // More than the socket's queue holds: the kernel drops events, and says so.
   await told(() => {
-    for (let i = 0; i < 3000; i++) real.put([V4], 60);
+    for (let i = 0; i < 1500; i++) {
+      real.put([V4], 60);
+      real.remove([V4.address]);
+    }
   });
   await pause(200);
   await told(() => run('ip addr del 10.88.0.2/32 dev eth0'));

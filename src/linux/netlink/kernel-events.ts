@@ -7,8 +7,8 @@ import { bind, check, closeFd, Errno, KernelError, lastErrno, receive, socket } 
 import { NETLINK_NETFILTER, TABLE } from '../nftables/nft.ts';
 import { attachFilter, type FilterStep } from '../packets/packet-socket.ts';
 import { ReadinessWatch } from '../sockets/readiness.ts';
-import { cString, decodeMessages } from './message.ts';
-import { isRefreshed, RTM_NEWADDR } from './rtnetlink.ts';
+import { cString, decodeMessages, Header } from './message.ts';
+import { IFA_CACHEINFO, IFADDRMSG_BYTES, RTM_NEWADDR } from './rtnetlink.ts';
 
 const AF_NETLINK = 16;
 const NETLINK_ROUTE = 0;
@@ -40,6 +40,15 @@ const OURS = Buffer.from(TABLE, 'latin1');
 /** The kernel gathers what one transaction did in datagrams of this size at most. */
 const RECEIVE_BYTES = 32 * 1024;
 
+/** Classic BPF: BPF_LD|BPF_B|BPF_ABS, BPF_LD|BPF_W|BPF_ABS, BPF_JMP|BPF_JEQ, BPF_RET. */
+const [loadByte, loadWord, ifEqual, keepBytes] = [0x30, 0x20, 0x15, 0x06];
+/** BPF_LD|BPF_IMM, BPF_LDX|BPF_IMM, BPF_LD|BPF_W|BPF_IND, BPF_MISC|BPF_TAX. */
+const [setA, setX, loadWordAtX, copyToX] = [0x00, 0x01, 0x40, 0x07];
+/** BPF_ST, BPF_LDX|BPF_MEM, BPF_JMP|BPF_JEQ|BPF_X. */
+const [store, restoreToX, ifEqualToX] = [0x02, 0x61, 0x1d];
+/** SKF_AD_OFF + SKF_AD_NLATTR: loads the offset of attribute X, searching from A; 0 if absent. */
+const FIND_ATTRIBUTE = 0xffff_f000 + 12;
+
 /** While much changes, `onChange` is called so often at most. */
 const BUSY_EVERY_MS: Millis = 20;
 /** Events taken at one look; more wait for the next one. */
@@ -48,7 +57,7 @@ const EVENTS_PER_LOOK = 256;
 /** Calls `onChange` from the event loop, once for all events that are there by then. */
 export function watchKernel(clock: Clock, onChange: () => void): { close(): void } {
   const sources = [
-    { fd: listen(NETLINK_ROUTE, ROUTE_GROUPS), matters: isMoreThanRefresh },
+    { fd: listenToLinks(), matters: () => true },
     // A host's firewall may change its rules all the time: only what we have lost is news.
     { fd: listenToNftables(), matters: removesOurs },
   ];
@@ -91,17 +100,42 @@ export function watchRules(clock: Clock, onChange: () => void): { close(): void 
 }
 
 /**
+ * An address that only lives longer is no news: ours are refreshed each second, others by DHCP. The
+ * kernel drops those events, because a thousand would overflow the socket and count as a change.
+ */
+function listenToLinks(): number {
+  const fd = listen(NETLINK_ROUTE, ROUTE_GROUPS);
+  // In the attribute with struct ifa_cacheinfo.
+  const [createdAt, updatedAt] = [12, 16];
+  attachFilter(fd, [
+    [loadByte, 0, 0, Header.type],
+    [ifEqual, 0, 11, RTM_NEWADDR],
+    [setA, 0, 0, NLMSG_HEADER_BYTES + IFADDRMSG_BYTES],
+    [setX, 0, 0, IFA_CACHEINFO],
+    [loadWord, 0, 0, FIND_ATTRIBUTE],
+    [ifEqual, 7, 0, 0],
+    [copyToX, 0, 0, 0],
+    [loadWordAtX, 0, 0, createdAt],
+    [store, 0, 0, 0],
+    [loadWordAtX, 0, 0, updatedAt],
+    [restoreToX, 0, 0, 0],
+    [ifEqualToX, 1, 0, 0],
+    [keepBytes, 0, 0, 0],
+    [keepBytes, 0, 0, RECEIVE_BYTES],
+  ]);
+  return fd;
+}
+
+/**
  * Loading a large forwarding table would overflow the socket with each transaction, and an overflow
  * counts as a change. So the kernel drops datagrams that begin with an addition to such a table.
  */
 function listenToNftables(): number {
   const fd = listen(NETLINK_NETFILTER, NFT_GROUPS);
-  // Classic BPF: BPF_LD|BPF_B|BPF_ABS, BPF_LD|BPF_W|BPF_ABS, BPF_JMP|BPF_JEQ|BPF_K, BPF_RET|BPF_K.
-  const [loadByte, loadWord, ifEqual, keepBytes] = [0x30, 0x20, 0x15, 0x06];
-  const [typeAt, nameAt] = [4, NLMSG_HEADER_BYTES + NFT_TABLE_NAME_AT];
+  const nameAt = NLMSG_HEADER_BYTES + NFT_TABLE_NAME_AT;
   const last = NFT_ADDITIONS.length - 1;
   attachFilter(fd, [
-    [loadByte, 0, 0, typeAt],
+    [loadByte, 0, 0, Header.type],
     ...NFT_ADDITIONS.map((type, at): FilterStep => [ifEqual, last - at, at === last ? 7 : 0, type]),
     [loadWord, 0, 0, nameAt],
     [ifEqual, 0, 5, OURS.readUInt32BE(0)],
@@ -147,13 +181,6 @@ function drain(fd: number, buffer: Buffer, isNews: Source['matters']): News {
     matters = true;
   }
   return { found: true, matters: true };
-}
-
-/** An address that only lives longer is no news: ours is refreshed each second, others by DHCP. */
-function isMoreThanRefresh(datagram: Buffer): boolean {
-  return [...decodeMessages(datagram)].some(
-    ({ type, payload }) => type !== RTM_NEWADDR || !isRefreshed(payload),
-  );
 }
 
 /** Whether something of our tables was removed, by whomever. */

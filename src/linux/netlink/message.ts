@@ -11,8 +11,19 @@ export interface NetlinkMessage {
 }
 
 export const HEADER_BYTES = 16;
+/** Offsets in struct nlmsghdr. */
+export const Header = { type: 4, flags: 6, sequence: 8 } as const;
 
 const align = (length: number): number => (length + 3) & ~3;
+
+/** Buffer's own methods allocate on each call, unless TurboFan has compiled the caller. */
+export function u16At(bytes: Uint8Array, at: number): number {
+  return (bytes[at] ?? 0) | ((bytes[at + 1] ?? 0) << 8);
+}
+
+export function u32At(bytes: Uint8Array, at: number): number {
+  return u16At(bytes, at) + 0x1_0000 * u16At(bytes, at + 2);
+}
 
 export interface NetlinkHeader {
   readonly type: number;
@@ -23,27 +34,41 @@ export interface NetlinkHeader {
 export function encodeMessage(header: NetlinkHeader, payload: Uint8Array): Buffer {
   const message = Buffer.alloc(HEADER_BYTES + payload.length);
   message.writeUInt32LE(message.length, 0);
-  message.writeUInt16LE(header.type, 4);
-  message.writeUInt16LE(header.flags, 6);
-  message.writeUInt32LE(header.sequence, 8);
+  message.writeUInt16LE(header.type, Header.type);
+  message.writeUInt16LE(header.flags, Header.flags);
+  message.writeUInt32LE(header.sequence, Header.sequence);
   message.set(payload, HEADER_BYTES);
   return message;
 }
 
-/** The messages that one datagram holds. Payloads are views into `datagram`. */
-export function* decodeMessages(datagram: Buffer): Generator<NetlinkMessage> {
-  let offset = 0;
-  while (offset + HEADER_BYTES <= datagram.length) {
-    const length = datagram.readUInt32LE(offset);
-    if (length < HEADER_BYTES || offset + length > datagram.length) return;
-    yield {
-      type: datagram.readUInt16LE(offset + 4),
-      flags: datagram.readUInt16LE(offset + 6),
-      sequence: datagram.readUInt32LE(offset + 8),
-      payload: datagram.subarray(offset + HEADER_BYTES, offset + length),
-    };
-    offset += align(length);
+/** Takes the bounds of a message, header included. */
+export type MessageVisitor = (datagram: Buffer, start: number, end: number) => void;
+
+/** Calls `visit` for each complete message of a datagram. */
+export function visitMessages(datagram: Buffer, visit: MessageVisitor): void {
+  for (let at = 0; at + HEADER_BYTES <= datagram.length; ) {
+    const length = u32At(datagram, at);
+    if (length < HEADER_BYTES || at + length > datagram.length) return;
+    visit(datagram, at, at + length);
+    at += align(length);
   }
+}
+
+/** The payload is a view into `datagram`. */
+export function decodeMessage(datagram: Buffer, start: number, end: number): NetlinkMessage {
+  return {
+    type: u16At(datagram, start + Header.type),
+    flags: u16At(datagram, start + Header.flags),
+    sequence: u32At(datagram, start + Header.sequence),
+    payload: datagram.subarray(start + HEADER_BYTES, end),
+  };
+}
+
+/** The messages that one datagram holds. */
+export function decodeMessages(datagram: Buffer): NetlinkMessage[] {
+  const messages: NetlinkMessage[] = [];
+  visitMessages(datagram, (_, start, end) => messages.push(decodeMessage(datagram, start, end)));
+  return messages;
 }
 
 export function attribute(type: number, value: Uint8Array): Buffer {
@@ -82,11 +107,12 @@ export function visitAttributes(
   bytes: Buffer,
   offset: number,
   visit: (type: number, start: number, end: number) => void,
+  limit = bytes.length,
 ): void {
-  for (let at = offset; at + 4 <= bytes.length; ) {
-    const length = bytes.readUInt16LE(at);
-    if (length < 4 || at + length > bytes.length) return;
-    visit(bytes.readUInt16LE(at + 2) & 0x3fff, at + 4, at + length);
+  for (let at = offset; at + 4 <= limit; ) {
+    const length = u16At(bytes, at);
+    if (length < 4 || at + length > limit) return;
+    visit(u16At(bytes, at + 2) & 0x3fff, at + 4, at + length);
     at += align(length);
   }
 }

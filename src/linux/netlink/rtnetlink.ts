@@ -11,6 +11,7 @@ import {
   cString,
   decodeAttributes,
   fromCString,
+  HEADER_BYTES,
   u32,
   visitAttributes,
 } from './message.ts';
@@ -33,6 +34,7 @@ const NEXTHOP_BYTES = 8;
 export const RTM_NEWADDR = 20;
 const RTM_DELADDR = 21;
 const RTM_GETADDR = 22;
+export const IFADDRMSG_BYTES = 8;
 /** linux/if_link.h, linux/if_addr.h */
 const IFLA_ADDRESS = 1;
 const IFLA_IFNAME = 3;
@@ -52,7 +54,7 @@ const RTEXT_FILTER_SKIP_STATS = 1 << 3;
 const IFA_ADDRESS = 1;
 const IFA_LOCAL = 2;
 const IFA_LABEL = 3;
-const IFA_CACHEINFO = 6;
+export const IFA_CACHEINFO = 6;
 const IFA_FLAGS = 8;
 const IFA_RT_PRIORITY = 9;
 const IFA_PROTO = 11;
@@ -260,20 +262,40 @@ function gatewayOf(attributes: ReadonlyMap<number, Buffer>): string | null {
   return gateway === undefined ? null : formatIp(gateway);
 }
 
-export function listAddresses(socket: NetlinkSocket): AddressRow[] {
-  const rows: AddressRow[] = [];
-  const request = { type: RTM_GETADDR, payload: Buffer.alloc(8), what: 'list addresses' };
-  for (const { payload } of socket.dump(request)) {
-    const row = decodeAddress(payload);
-    if (row !== null) rows.push(row);
-  }
-  return rows;
+interface ListedAddress {
+  /** The message's payload without its lifetimes. */
+  readonly bytes: Buffer;
+  readonly row: AddressRow | null;
 }
 
-/** Reads the attributes in place, because a holder lists a thousand VIPs several times a second. */
+/** A holder lists up to a thousand VIPs several times a second. Only changes are decoded. */
+let lastListed: readonly ListedAddress[] = [];
+
+export function listAddresses(socket: NetlinkSocket): AddressRow[] {
+  const request = { type: RTM_GETADDR, payload: Buffer.alloc(8), what: 'list addresses' };
+  lastListed = socket.dumpAs(request, (page, start, end, position) => {
+    const payload = start + HEADER_BYTES;
+    const clearLifetimes = (type: number, from: number, to: number): void => {
+      if (type === IFA_CACHEINFO) for (let at = from; at < to; at++) page[at] = 0;
+    };
+    visitAttributes(page, payload + IFADDRMSG_BYTES, clearLifetimes, end);
+    const last = lastListed[position];
+    if (last !== undefined && isAt(last.bytes, page, payload, end)) return last;
+    const bytes = Buffer.from(page.subarray(payload, end));
+    return { bytes, row: decodeAddress(bytes) };
+  });
+  return lastListed.map(({ row }) => row).filter((row) => row !== null);
+}
+
+function isAt(bytes: Buffer, page: Buffer, start: number, end: number): boolean {
+  if (bytes.length !== end - start) return false;
+  for (let at = 0; at < bytes.length; at++) if (bytes[at] !== page[start + at]) return false;
+  return true;
+}
+
 function decodeAddress(bytes: Buffer): AddressRow | null {
   let [address, label, protocol, metric] = ['', '', 0, 0];
-  visitAttributes(bytes, 8, (type, start, end) => {
+  visitAttributes(bytes, IFADDRMSG_BYTES, (type, start, end) => {
     // IPv4 on a point-to-point link: IFA_ADDRESS is the other end, IFA_LOCAL is ours.
     const isOwn = type === IFA_LOCAL || (type === IFA_ADDRESS && address === '');
     if (isOwn && end - start === 4) {
@@ -290,15 +312,6 @@ function decodeAddress(bytes: Buffer): AddressRow | null {
     bytes.readUInt8(3),
   ];
   return { index, address, prefixLength, scope, label, protocol, metric };
-}
-
-/**
- * Whether an address as RTM_NEWADDR tells it was there before: struct ifa_cacheinfo says when it
- * was made, and when it was last given a lifetime.
- */
-export function isRefreshed(bytes: Buffer): boolean {
-  const times = decodeAttributes(bytes.subarray(8)).get(IFA_CACHEINFO);
-  return times !== undefined && times.readUInt32LE(8) !== times.readUInt32LE(12);
 }
 
 /** Adds the address, or brings marks and lifetime of the same one up to date. */

@@ -17,7 +17,17 @@ import {
   setSocketOption,
   socket,
 } from '../libc.ts';
-import { decodeMessages, encodeMessage, type NetlinkMessage } from './message.ts';
+import {
+  decodeMessage,
+  encodeMessage,
+  HEADER_BYTES,
+  Header,
+  type MessageVisitor,
+  type NetlinkMessage,
+  u16At,
+  u32At,
+  visitMessages,
+} from './message.ts';
 
 const AF_NETLINK = 16;
 const SOCK_RAW_CLOEXEC = 3 | 0x80000;
@@ -79,25 +89,34 @@ export class NetlinkSocket {
   ask(request: NetlinkRequest): NetlinkMessage | null {
     let answer: NetlinkMessage | null = null;
     const flags = NLM_F_REQUEST | NLM_F_ACK | (request.flags ?? 0);
-    this.#exchange(request, flags, (message) => {
-      answer = { ...message, payload: Buffer.from(message.payload) };
+    this.#exchange(request, flags, (page, start, end) => {
+      answer = copyOf(page, start, end);
     });
     return answer;
   }
 
   /** Every object that the kernel lists for `request`. */
   dump(request: NetlinkRequest): NetlinkMessage[] {
-    let messages: NetlinkMessage[] = [];
+    return this.dumpAs(request, (page, start, end) => copyOf(page, start, end));
+  }
+
+  /** As {@link dump}, without a copy. `convert` must not keep `page`, which is overwritten. */
+  dumpAs<T>(
+    request: NetlinkRequest,
+    convert: (page: Buffer, start: number, end: number, position: number) => T,
+  ): T[] {
+    let results: T[] = [];
     for (let attempt = 0; attempt < DUMP_ATTEMPTS; attempt++) {
-      messages = [];
+      results = [];
       let torn = false;
-      this.#exchange(request, NLM_F_REQUEST | NLM_F_DUMP | (request.flags ?? 0), (message) => {
-        if ((message.flags & NLM_F_DUMP_INTR) !== 0) torn = true;
-        messages.push({ ...message, payload: Buffer.from(message.payload) });
+      const flags = NLM_F_REQUEST | NLM_F_DUMP | (request.flags ?? 0);
+      this.#exchange(request, flags, (page, start, end) => {
+        if ((u16At(page, start + Header.flags) & NLM_F_DUMP_INTR) !== 0) torn = true;
+        results.push(convert(page, start, end, results.length));
       });
       if (!torn) break;
     }
-    return messages;
+    return results;
   }
 
   /**
@@ -109,7 +128,8 @@ export class NetlinkSocket {
     onMessage: (message: NetlinkMessage) => void,
   ): Promise<void> {
     this.#send(request, NLM_F_REQUEST | NLM_F_DUMP | (request.flags ?? 0));
-    while (!this.#readPage(request.what, onMessage)) {
+    const visit: MessageVisitor = (page, start, end) => onMessage(decodeMessage(page, start, end));
+    while (!this.#readPage(request.what, visit)) {
       await new Promise((resolve) => setImmediate(resolve));
     }
   }
@@ -124,13 +144,9 @@ export class NetlinkSocket {
     closeFd(this.#fd);
   }
 
-  #exchange(
-    request: NetlinkRequest,
-    flags: number,
-    onMessage: (message: NetlinkMessage) => void,
-  ): void {
+  #exchange(request: NetlinkRequest, flags: number, visit: MessageVisitor): void {
     this.#send(request, flags);
-    while (!this.#readPage(request.what, onMessage));
+    while (!this.#readPage(request.what, visit));
   }
 
   #send({ type, payload, what }: NetlinkRequest, flags: number): void {
@@ -140,17 +156,17 @@ export class NetlinkSocket {
   }
 
   /** Takes what one datagram holds; whether it was the last of the answer. */
-  #readPage(what: string, onMessage: (message: NetlinkMessage) => void): boolean {
-    for (const message of decodeMessages(this.#receive(what))) {
-      if (message.sequence !== this.#sequence) continue;
-      if (message.type === NLMSG_ERROR || message.type === NLMSG_DONE) {
-        const errno = message.payload.length >= 4 ? -message.payload.readInt32LE(0) : 0;
-        if (errno > 0) throw new KernelError(what, errno);
-        return true;
-      }
-      onMessage(message);
-    }
-    return false;
+  #readPage(what: string, visit: MessageVisitor): boolean {
+    let isLast = false;
+    visitMessages(this.#receive(what), (page, start, end) => {
+      if (isLast || u32At(page, start + Header.sequence) !== this.#sequence) return;
+      const type = u16At(page, start + Header.type);
+      isLast = type === NLMSG_ERROR || type === NLMSG_DONE;
+      if (!isLast) return visit(page, start, end);
+      const errno = end - start >= HEADER_BYTES + 4 ? -page.readInt32LE(start + HEADER_BYTES) : 0;
+      if (errno > 0) throw new KernelError(what, errno);
+    });
+    return isLast;
   }
 
   #receive(what: string): Buffer {
@@ -169,4 +185,8 @@ export class NetlinkSocket {
       });
     }
   }
+}
+
+function copyOf(page: Buffer, start: number, end: number): NetlinkMessage {
+  return decodeMessage(Buffer.from(page.subarray(start, end)), 0, end - start);
 }
