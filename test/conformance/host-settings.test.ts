@@ -62,6 +62,13 @@ test('all that forwarding changes is put back, also what the kernel changed by i
   assert.deepEqual(restoreSettings(file), { restored: [], failed: [] });
 });
 
+test('a ledger that replaces a longer one is readable', () => {
+  writeFileSync(file, JSON.stringify({ of: 'an earlier boot'.repeat(100), settings: {} }));
+  changeSetting(announce, '2');
+
+  assert.deepEqual(restoreSettings(file).restored, ['net.ipv4.conf.all.arp_announce=1']);
+});
+
 test('what somebody has set since stays, and is what a later change goes back to', () => {
   changeSetting(announce, '2');
   set(announce, '0');

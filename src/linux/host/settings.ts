@@ -4,12 +4,13 @@
  * it back, unless somebody has set it meanwhile.
  */
 import {
+  appendFileSync,
   existsSync,
   readdirSync,
   readFileSync,
   readlinkSync,
-  renameSync,
   rmSync,
+  statSync,
   writeFileSync,
 } from 'node:fs';
 import { describeError, OperatingError } from '../../base/errors.ts';
@@ -162,11 +163,19 @@ function noteNow(names: readonly string[]): void {
   write(file, settings);
 }
 
+/**
+ * Overwrites in place, padded with spaces: ext4 waits for the disk when a file is replaced or
+ * truncated, and this runs on the lease's thread. The ledger need not survive a reboot.
+ */
 function write(path: string, settings: Ledger['settings']): void {
   const ledger: Ledger = { of: presentKernel(), settings };
+  const text = Buffer.from(`${JSON.stringify(ledger, null, 2)}\n`);
   try {
-    writeFileSync(`${path}.new`, `${JSON.stringify(ledger, null, 2)}\n`, { mode: 0o600 });
-    renameSync(`${path}.new`, path);
+    // The file grows first, so that a full disk leaves the earlier ledger intact.
+    const size = statSync(path, { throwIfNoEntry: false })?.size ?? 0;
+    appendFileSync(path, ' '.repeat(Math.max(0, text.length - size)), { mode: 0o600 });
+    const padding = Buffer.alloc(Math.max(0, size - text.length), ' ');
+    writeFileSync(path, Buffer.concat([text, padding]), { flag: 'r+' });
   } catch {
     // The disk is full: clients that are served now are worth more than the way back.
   }
