@@ -100,6 +100,7 @@ import { rawNow } from './linux/process/clock.ts';
 import { lockNamespace } from './linux/process/netns-lock.ts';
 import { takeHighestPriority } from './linux/process/priority.ts';
 import { createNotifier, type SystemdNotifier } from './linux/process/systemd.ts';
+import { shareTurnsWith } from './linux/process/turns.ts';
 import { createWorkerHost } from './linux/process/worker-process.ts';
 import { formerRelay } from './linux/relay/former.ts';
 import { RelayForwarder } from './linux/relay/forwarder.ts';
@@ -142,6 +143,7 @@ export async function runAgent(config: AgentConfig, options: AgentOptions): Prom
   const notifier = createNotifier(environment.notifySocket ?? undefined, environment.watchdogFile);
   const delays = new TimerDelays();
   const clock = delays.watch(systemClock(rawNow));
+  shareTurnsWith(clock);
   const lines = createLogger(config.log).child({ node: config.node.name });
   const { log, recorder } = recorded(lines, clock, paths.events);
   // A broken invariant ends the process at once; the fence and the unit do the rest.

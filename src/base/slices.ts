@@ -2,11 +2,14 @@
  * Work whose cost grows with the configuration, written as a generator that yields wherever it may
  * be interrupted. The event loop, which renews the lease, runs between its slices.
  */
-import { type Clock, type Millis, sleep, type Timer } from './clock.ts';
+import type { Clock, Millis, Timer } from './clock.ts';
 
 export type Work<T = void> = Generator<void, T, void>;
 
+type SliceClock = Pick<Clock, 'now' | 'after'>;
+
 const SLICE_MS: Millis = 5;
+const REST_MS: Millis = 5;
 
 /** Runs `work` to its end without a pause. */
 export function atOnce<T>(work: Work<T>): T {
@@ -17,31 +20,109 @@ export function atOnce<T>(work: Work<T>): T {
 }
 
 /** Runs `work` until it ends or its slice of time is used up. */
-export function runSlice<T>(clock: Pick<Clock, 'now'>, work: Work<T>): IteratorResult<void, T> {
+export function runSlice<T>(clock: SliceClock, work: Work<T>): IteratorResult<void, T> {
   const deadline = clock.now() + SLICE_MS;
   for (;;) {
     const step = work.next();
-    if (step.done === true || clock.now() >= deadline) return step;
+    if (step.done === true) return step;
+    if (clock.now() < deadline) continue;
+    queueOf(clock).beginRest();
+    return step;
   }
 }
 
 /** Work that fits in one slice runs without a timer. */
-export async function inSlices<T>(clock: Clock, work: Work<T>): Promise<T> {
-  for (;;) {
-    const step = runSlice(clock, work);
-    if (step.done === true) return step.value;
-    await sleep(clock, 0);
-  }
+export function inSlices<T>(clock: SliceClock, work: Work<T>): Promise<T> {
+  return new Promise((resolve, reject) => {
+    function* settling(): Work {
+      try {
+        resolve(yield* work);
+      } catch (error) {
+        reject(error);
+      }
+    }
+    startSlices(clock, settling());
+  });
 }
 
 /** Like {@link inSlices}, but can be cancelled. Work that fits in one slice ends in this call. */
-export function startSlices(clock: Pick<Clock, 'now' | 'after'>, work: Work): Timer {
+export function startSlices(clock: SliceClock, work: Work): Timer {
   let timer: Timer | null = null;
   const step = (): void => {
-    if (runSlice(clock, work).done !== true) timer = clock.after(0, step);
+    if (runSlice(clock, work).done !== true) timer = queueSlice(clock, step);
   };
   step();
   return { cancel: () => timer?.cancel() };
+}
+
+/** Calls `step` when it is its turn among all interrupted work on this clock. */
+export function queueSlice(clock: SliceClock, step: () => void): Timer {
+  return queueOf(clock).add(step);
+}
+
+const queues = new WeakMap<SliceClock, SliceQueue>();
+
+function queueOf(clock: SliceClock): SliceQueue {
+  const queue = queues.get(clock) ?? new SliceQueue(clock);
+  queues.set(clock, queue);
+  return queue;
+}
+
+/**
+ * Runs one slice at a time, each after a rest. However many jobs wait, they add one slice to a turn
+ * of the event loop, and leave half of the CPU to what this real-time thread would starve.
+ */
+class SliceQueue {
+  readonly #clock: SliceClock;
+  readonly #waiting = new Set<{ readonly step: () => void }>();
+  #timer: Timer | null = null;
+  #isRunning = false;
+  #restedAt: Millis = Number.NEGATIVE_INFINITY;
+
+  constructor(clock: SliceClock) {
+    this.#clock = clock;
+  }
+
+  add(step: () => void): Timer {
+    const entry = { step };
+    this.#waiting.add(entry);
+    this.#schedule();
+    return {
+      cancel: () => {
+        if (this.#waiting.delete(entry)) this.#schedule();
+      },
+    };
+  }
+
+  beginRest(): void {
+    this.#restedAt = this.#clock.now() + REST_MS;
+  }
+
+  #schedule(): void {
+    if (this.#isRunning) return;
+    if (this.#waiting.size > 0) {
+      const restMs = Math.max(0, this.#restedAt - this.#clock.now());
+      this.#timer ??= this.#clock.after(restMs, () => this.#runNext());
+    } else {
+      this.#timer?.cancel();
+      this.#timer = null;
+    }
+  }
+
+  #runNext(): void {
+    const [next] = this.#waiting;
+    this.#timer = null;
+    if (next === undefined) return;
+    this.#waiting.delete(next);
+    this.#isRunning = true;
+    try {
+      next.step();
+    } finally {
+      this.#isRunning = false;
+      this.beginRest();
+      this.#schedule();
+    }
+  }
 }
 
 /** `Array.map` that may be interrupted after each item. */

@@ -184,7 +184,6 @@ export class LbController {
     this.#pacedJob.cancel();
     this.#byPort = Map.groupBy(frontends, ({ port }) => port);
     this.#byAddress = Map.groupBy(frontends, ({ address }) => address);
-    this.#forgetFormer(desired);
     const names = new Set(desired.frontends.map(({ name }) => name));
     for (const known of [this.#ports, this.#plans]) {
       for (const name of known.keys()) if (!names.has(name)) known.delete(name);
@@ -192,6 +191,7 @@ export class LbController {
     this.#relay.keepOnly(names);
     this.#tally.keepOnly(desired.frontends);
     if (!this.#started) {
+      atOnce(this.#forgetFormer());
       this.#changed();
       return;
     }
@@ -200,13 +200,14 @@ export class LbController {
   }
 
   /** What the kernel tracks of a VIP that is new here is of a process that was killed with it. */
-  #forgetFormer({ frontends }: LbDesired): void {
-    for (const { address } of frontends) {
+  *#forgetFormer(): Work {
+    for (const { address } of this.#desired.frontends) {
       if (this.#known.has(address)) continue;
       this.#known.add(address);
       // Whether members relay may not be known yet; those of this host's server go on all the same.
       const mayGoOn = this.#formerlyRelayed.has(address) ? asksToRelay : undefined;
       this.#kernel.release(address, this.#relayedPorts(address, mayGoOn));
+      yield;
     }
   }
 
@@ -370,6 +371,7 @@ export class LbController {
 
   /** Self-tests come first, because the proxy waits for their results. */
   *#reconcile(): Work {
+    yield* this.#forgetFormer();
     const paths = yield* mapping(
       this.#desired.frontends,
       (each) => [each.name, resolveDataPath(each, this.#kernel)] as const,

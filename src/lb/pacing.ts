@@ -4,7 +4,7 @@
  */
 
 import type { Clock, Millis, Timer } from '../base/clock.ts';
-import { runSlice, type Work } from '../base/slices.ts';
+import { queueSlice, runSlice, type Work } from '../base/slices.ts';
 
 const SMALL_BACKENDS_MAX = 256;
 /** Between two pieces of work: timers and I/O run, and so do processes of lower priority. */
@@ -30,7 +30,7 @@ export class PacedJob {
 
   request(): void {
     this.#isRequested = true;
-    if (this.#timer === null) this.#schedule(null, PAUSE_MS);
+    if (this.#timer === null) this.#runAfter(PAUSE_MS);
   }
 
   /** Also abandons the current run. */
@@ -39,15 +39,19 @@ export class PacedJob {
     this.#timer = null;
   }
 
-  #schedule(running: Work | null, delayMs: Millis): void {
+  #runAfter(delayMs: Millis): void {
     this.#timer = this.#clock.after(delayMs, () => {
-      if (running === null && !this.#isRequested) return this.cancel();
-      if (running === null) this.#isRequested = false;
-      const [timer, work] = [this.#timer, running ?? this.#start()];
-      const { done } = runSlice(this.#clock, work);
-      if (this.#timer !== timer) return;
-      if (done === true) this.#schedule(null, BETWEEN_RUNS_MS);
-      else this.#schedule(work, PAUSE_MS);
+      if (!this.#isRequested) return this.cancel();
+      this.#isRequested = false;
+      this.#step(this.#start());
     });
+  }
+
+  #step(work: Work): void {
+    const timer = this.#timer;
+    const { done } = runSlice(this.#clock, work);
+    if (this.#timer !== timer) return;
+    if (done === true) this.#runAfter(BETWEEN_RUNS_MS);
+    else this.#timer = queueSlice(this.#clock, () => this.#step(work));
   }
 }

@@ -21,6 +21,8 @@ import {
   socketDescriptor,
 } from '../../src/linux/process/peer-cred.ts';
 import {
+  NOT_FOUND_STATUS,
+  spawnPromptly,
   takeNormalPriority,
   takeRealTimePriority,
   withInheritedPriority,
@@ -108,6 +110,21 @@ test('the threads that write files are raised with the main thread, and nothing 
     ['main 10', ...Array.from({ length: 4 }, () => 'libuv-worker 5')],
   );
   assert.ok(threads.length > raised.length);
+});
+
+test('a program that a real-time thread starts never runs at that priority', async (t) => {
+  assert.deepEqual(takeRealTimePriority(), { ok: true });
+  t.after(() => takeNormalPriority());
+  const outcome = async (program: string, ...args: string[]): Promise<readonly unknown[]> => {
+    const child = spawnPromptly(program, args, { stdio: ['ignore', 'pipe', 'ignore'] });
+    const [output, [status]] = await Promise.all([child.stdout?.toArray(), once(child, 'close')]);
+    return [output?.join(''), status];
+  };
+
+  // Field 41 is the scheduling policy.
+  assert.deepEqual(await outcome('cut', '-d', ' ', '-f41', '/proc/self/stat'), ['0\n', 0]);
+  assert.deepEqual(await outcome('echo', '$HOME; "a b"'), ['$HOME; "a b"\n', 0]);
+  assert.deepEqual(await outcome('holdfast-no-such-program'), ['', NOT_FOUND_STATUS]);
 });
 
 test('a worker talks, runs at ordinary priority, and its end is told once', async () => {

@@ -136,7 +136,7 @@ export class EventWatcher {
   }
 
   #look(): void {
-    const { clock, catchAndLog, recorder, awaitsFirstServer } = this.#parts;
+    const { clock, recorder, awaitsFirstServer } = this.#parts;
     const now = clock.now();
     recorder.lookAtClock();
     this.#summarizeServices();
@@ -150,18 +150,21 @@ export class EventWatcher {
     for (const { event, facts } of noted) recorder.note(event, facts);
     if (awaitsFirstServer() || !(this.#isBalancerNews || this.#backends.isUnsettled)) return;
     if (this.#isComparing) return;
-    const after: Clock['after'] = (delayMs, step) => clock.after(delayMs, catchAndLog(step));
-    this.#comparison = startSlices({ now: () => clock.now(), after }, this.#compareBackends(now));
+    this.#comparison = startSlices(clock, this.#compareBackends(now));
   }
 
   *#compareBackends(now: Millis): Work {
-    const { recorder, lb, onBackends } = this.#parts;
+    const { recorder, lb, onBackends, catchAndLog } = this.#parts;
     this.#isBalancerNews = false;
     this.#isComparing = true;
     try {
       const changes = yield* this.#backends.looking(lb.views(), now);
       yield* mapping(changes, (each) => recorder.note(each.event, each.facts, each.atWallMs));
       if (changes.length > 0) onBackends();
+    } catch (error) {
+      catchAndLog(() => {
+        throw error;
+      })();
     } finally {
       this.#isComparing = false;
     }

@@ -9,7 +9,6 @@
  */
 
 import { defined } from '../../base/assert.ts';
-import { systemClock } from '../../base/clock.ts';
 import { OperatingError } from '../../base/errors.ts';
 import { ipFamily } from '../../base/ip.ts';
 import { type Logger, silentLogger } from '../../base/log.ts';
@@ -27,6 +26,7 @@ import { Errno, interfaceIndex, unless } from '../libc.ts';
 import { Conntrack } from '../netlink/conntrack.ts';
 import { endIdle } from '../netlink/idle-connections.ts';
 import { nft, nftSync, removeTable, tableExists } from '../nftables/nft.ts';
+import { turnClock } from '../process/turns.ts';
 import type { IpvsDest, IpvsDestKey, IpvsDestRow, IpvsService } from './codec.ts';
 import { resetRules } from './reset-rules.ts';
 import { IPVS_TABLE, ipvsRules, type MarkedPlan } from './rules.ts';
@@ -73,7 +73,7 @@ export function createIpvsForwarder(log: Logger = silentLogger): Forwarder & Pla
 class IpvsForwarder implements Forwarder, PlanHost {
   readonly kind = 'ipvs';
   readonly #log: Logger;
-  readonly #clock = systemClock();
+  readonly #clock = turnClock();
   #servers: VirtualServers | null = null;
   /** All that stand, the guest among them. */
   #plans: readonly ForwardPlan[] = [];

@@ -7,6 +7,7 @@ import { formatIp, ipFamily, parseIp } from '../../base/ip.ts';
 import type { Protocol } from '../../lb/ports.ts';
 import { Errno, unless } from '../libc.ts';
 import { NETLINK_NETFILTER } from '../nftables/nft.ts';
+import { inOwnTurn } from '../process/turns.ts';
 import { attribute, decodeAttributes } from './message.ts';
 import { NetlinkSocket } from './socket.ts';
 
@@ -78,8 +79,6 @@ export interface Connection {
   readonly ends: Uint8Array;
 }
 
-/** Even an empty listing can take the kernel 10 ms. */
-const LISTINGS_PER_TURN = 2;
 /** Up to this many addresses get a filtered dump each; more share one dump of the whole table. */
 const MAX_FILTERED = 8;
 
@@ -98,7 +97,6 @@ export class Conntrack {
   readonly #ending = new NetlinkSocket(NETLINK_NETFILTER);
   /** One list after the other. */
   #queue: Promise<unknown> = Promise.resolve();
-  #listingsThisTurn = 0;
   /** By family and protocol. */
   readonly #waiting = new Map<string, Listing>();
 
@@ -169,23 +167,15 @@ export class Conntrack {
       return waiting.done;
     }
     const visitors = new Map([[address, visitor]]);
-    const done = this.#inTurn(async () => {
-      await this.#pace();
-      if (this.#waiting.get(key)?.visitors === visitors) this.#waiting.delete(key);
-      await this.#list(visitors, protocol);
-    });
+    // Even an empty listing can take the kernel 10 ms.
+    const done = this.#inTurn(() =>
+      inOwnTurn(() => {
+        if (this.#waiting.get(key)?.visitors === visitors) this.#waiting.delete(key);
+        return this.#list(visitors, protocol);
+      }),
+    );
     this.#waiting.set(key, { visitors, done });
     return done;
-  }
-
-  async #pace(): Promise<void> {
-    if (this.#listingsThisTurn >= LISTINGS_PER_TURN) {
-      await new Promise((resolve) => setImmediate(resolve));
-    }
-    if (this.#listingsThisTurn++ > 0) return;
-    setImmediate(() => {
-      this.#listingsThisTurn = 0;
-    });
   }
 
   async #list(visitors: ReadonlyMap<string, Visitor>, protocol: Protocol): Promise<void> {
@@ -193,17 +183,19 @@ export class Conntrack {
     const addresses = [...visitors.keys()];
     const unwanted: Connection[] = [];
     const groups = addresses.length > MAX_FILTERED ? [addresses] : addresses.map((it) => [it]);
-    for (const [at, group] of groups.entries()) {
-      if (at > 0) await this.#pace();
+    const list = (group: readonly string[]): Promise<void> => {
       const listed = new Set(group);
       const payload = listRequest(group, wanted);
       const request = { type: IPCTNL_MSG_CT_GET, payload, what: 'list the connections of a VIP' };
-      await this.#socket.dumpInTurns(request, (message) => {
+      return this.#socket.dumpInTurns(request, (message) => {
         const connection = decodeConnection(message.payload, wanted);
         // Kernels before 5.8 ignore the filter.
         if (connection === null || !listed.has(connection.to.address)) return;
         if (visitors.get(connection.to.address)?.(connection) === true) unwanted.push(connection);
       });
+    };
+    for (const [at, group] of groups.entries()) {
+      await (at === 0 ? list(group) : inOwnTurn(() => list(group)));
     }
     await this.#drop(unwanted);
   }

@@ -2,14 +2,20 @@
  * The nft(8) binary: a script on its standard input is one transaction, all or nothing. The binary
  * and not netlink, because a ruleset as text is what a person will compare with `nft list ruleset`.
  */
-import { type StdioOptions, spawn, spawnSync } from 'node:child_process';
+import { spawnSync } from 'node:child_process';
 import { readlinkSync, writeSync } from 'node:fs';
 import { assert } from '../../base/assert.ts';
 import { errorCode, OperatingError } from '../../base/errors.ts';
 import { check, closeFd, createMemoryFile, Errno, unless } from '../libc.ts';
 import { attribute, cString, decodeAttributes, fromCString } from '../netlink/message.ts';
 import { NetlinkSocket } from '../netlink/socket.ts';
-import { spawnPromptly, withInheritedPriority } from '../process/priority.ts';
+import {
+  NOT_FOUND_STATUS,
+  type Stdio,
+  spawnPromptly,
+  withInheritedPriority,
+} from '../process/priority.ts';
+import { inOwnTurn } from '../process/turns.ts';
 
 /** All tables of ours, in whatever family, bear this name. */
 export const TABLE = 'holdfast';
@@ -58,10 +64,14 @@ export function nftSync(script: string): void {
 
 /** Runs `script`; resolves when it is active. */
 export function nft(script: string): Promise<void> {
+  return inOwnTurn(() => run(script));
+}
+
+function run(script: string): Promise<void> {
   return new Promise((resolve, reject) => {
     const signal = AbortSignal.timeout(TIMEOUT_MS);
     const child = withScript(script, (stdio) =>
-      spawnPromptly(() => spawn('nft', ['-f', '-'], { stdio, signal })),
+      spawnPromptly('nft', ['-f', '-'], { stdio, signal }),
     );
     let stderr = '';
     child.stderr?.setEncoding('utf8').on('data', (text: string) => {
@@ -71,7 +81,10 @@ export function nft(script: string): Promise<void> {
     child.on('error', (cause) => {
       error = cause;
     });
-    child.once('close', (status) => (status === 0 ? resolve() : reject(failure(error, stderr))));
+    child.once('close', (status) => {
+      if (status === 0) resolve();
+      else reject(status === NOT_FOUND_STATUS ? missing(error) : failure(error, stderr));
+    });
   });
 }
 
@@ -79,7 +92,7 @@ export function nft(script: string): Promise<void> {
  * Provides `script` as standard input in a memory file. Node's pipes are sockets, which nftables
  * 0.9.8 (Debian 11) cannot read because it opens /dev/stdin.
  */
-function withScript<T>(script: string, start: (stdio: StdioOptions) => T): T {
+function withScript<T>(script: string, start: (stdio: Stdio) => T): T {
   const file = check(createMemoryFile('nft-script', MFD_CLOEXEC), 'create a file for nft');
   try {
     // A positioned write leaves the file offset at 0.
@@ -249,15 +262,17 @@ export function setIsEmpty(family: NftFamily, set: string, table = TABLE): boole
   return empty;
 }
 
+function missing(cause: Error | undefined): OperatingError {
+  return new OperatingError({
+    code: 'nft-missing',
+    message: 'the program nft is not installed',
+    hint: 'install the package nftables',
+    cause,
+  });
+}
+
 function failure(error: Error | undefined, stderr: string): OperatingError {
-  if (errorCode(error) === 'ENOENT') {
-    return new OperatingError({
-      code: 'nft-missing',
-      message: 'the program nft is not installed',
-      hint: 'install the package nftables',
-      cause: error,
-    });
-  }
+  if (errorCode(error) === 'ENOENT') return missing(error);
   if (errorCode(error) === 'ETIMEDOUT' || errorCode(error) === 'ABORT_ERR') {
     return new OperatingError({
       code: 'nft-slow',

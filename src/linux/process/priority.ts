@@ -10,8 +10,11 @@
  * a real-time thread takes their processor. On a busy host that held every ordinary program still
  * until the kernel's throttle ended it, for 0.95 s out of each second.
  */
+import { type ChildProcess, type SpawnOptions, type StdioOptions, spawn } from 'node:child_process';
 import { existsSync, readdirSync, readFileSync } from 'node:fs';
+import { Socket } from 'node:net';
 import { setPriority } from 'node:os';
+import { assert } from '../../base/assert.ts';
 import { Errno, KernelError, lastErrno, lockAllMemory, setScheduler } from '../libc.ts';
 import { rightsIn } from './capabilities.ts';
 
@@ -35,6 +38,9 @@ const MCL_FUTURE = 2;
 
 /** With one of these V8 collects its garbage in the main thread; the launcher gives the first. */
 const OWN_GARBAGE = ['--single-threaded-gc', '--single-threaded'] as const;
+
+/** What a POSIX shell exits with if it cannot find a command. */
+export const NOT_FOUND_STATUS = 127;
 
 /** What this thread was granted. */
 let own: { readonly policy: number; readonly priority: number } | null = null;
@@ -99,24 +105,40 @@ export function withInheritedPriority<T>(start: () => T): T {
   }
 }
 
+export type Stdio = Extract<StdioOptions, readonly unknown[]>;
+
 /**
  * Starts a child that runs at normal priority. `spawn` blocks until the child has called exec, so
- * up to then the child has this thread's priority.
+ * up to then the child has this thread's priority. A shell then waits until it has been demoted:
+ * a program that ran on would keep this thread off its CPU for a whole time slice of 100 ms.
+ *
+ * The child may report a missing `program` by the shell's {@link NOT_FOUND_STATUS}.
  */
-export function spawnPromptly<T extends { readonly pid?: number | undefined }>(start: () => T): T {
-  const child = withInheritedPriority(start);
-  if (own === null || child.pid === undefined) return child;
-  // The main thread first, so that it creates no more privileged ones.
+export function spawnPromptly(
+  program: string,
+  args: readonly string[],
+  options: SpawnOptions & { readonly stdio: Stdio },
+): ChildProcess {
+  if (own === null) return spawn(program, args, options);
+  const fd = options.stdio.length;
+  const script = `read -r _ <&${fd} && exec "$@" ${fd}<&-`;
+  const stdio: Stdio = [...options.stdio, 'pipe'];
+  const child = withInheritedPriority(() =>
+    spawn('/bin/sh', ['-c', script, 'sh', program, ...args], { ...options, stdio }),
+  );
+  if (child.pid === undefined) return child;
   demote(child.pid);
-  const tasks = `/proc/${child.pid}/task`;
-  for (const thread of existsSync(tasks) ? readdirSync(tasks) : []) demote(Number(thread));
+  const gate = child.stdio[fd];
+  assert(gate instanceof Socket, 'a pipe to a child is a socket');
+  // If the shell has ended, the caller hears of that from the child.
+  gate.on('error', () => undefined).write('\n', () => gate.destroy());
   return child;
 }
 
-function demote(thread: number): void {
-  setScheduler(thread, SCHED_OTHER, Int32Array.of(0));
+function demote(pid: number): void {
+  setScheduler(pid, SCHED_OTHER, Int32Array.of(0));
   try {
-    setPriority(thread, 0);
+    setPriority(pid, 0);
   } catch {
     // It has ended, or the agent itself was started with a higher nice level.
   }

@@ -3,7 +3,7 @@
  * outlive the agent: the kernel ends them when its main thread ends, however that happened.
  */
 
-import { type ChildProcess, type Serializable, spawn } from 'node:child_process';
+import type { ChildProcess, Serializable } from 'node:child_process';
 import type { WorkerHost, WorkerProcess } from '../../lb/ports.ts';
 import type { Fd } from '../../lb/tcp/sockets.ts';
 import { check, processControl } from '../libc.ts';
@@ -38,18 +38,10 @@ export function createWorkerHost(options: WorkerHostOptions): WorkerHost {
       );
       const { entry, listeners = null, nodeFlags = [] } = options;
       const handed = listeners === null ? [] : [`${LISTENERS_FD}`];
-      const child = spawnPromptly(() =>
-        spawn(process.execPath, [...SMALL, ...nodeFlags, entry, ...handed], {
-          stdio: [
-            'ignore',
-            'inherit',
-            'inherit',
-            'ipc',
-            ...(listeners === null ? [] : [listeners]),
-          ],
-          env: Object.fromEntries(inherited),
-        }),
-      );
+      const child = spawnPromptly(process.execPath, [...SMALL, ...nodeFlags, entry, ...handed], {
+        stdio: ['ignore', 'inherit', 'inherit', 'ipc', ...(listeners === null ? [] : [listeners])],
+        env: Object.fromEntries(inherited),
+      });
       return workerProcess(child);
     },
   };
