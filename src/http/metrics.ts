@@ -7,7 +7,7 @@ import { monitorEventLoopDelay } from 'node:perf_hooks';
 import { Counter, collectDefaultMetrics, Gauge, Registry } from 'prom-client';
 import type { BgpSession } from '../cluster/status/document.ts';
 import type { BackendFacts, FrontendFacts, HttpFacts } from './facts.ts';
-import { isPerFrontend, type Metric, renderPerFrontend, type Sample } from './frontend-series.ts';
+import { isLong, type Metric, renderLong, type Sample } from './long-series.ts';
 
 export const PREFIX = 'holdfast_';
 
@@ -307,7 +307,7 @@ export class MetricsPage {
   readonly #loopDelay = monitorEventLoopDelay({ resolution: LOOP_PROBE_MS });
 
   constructor() {
-    const updates = METRICS.filter((metric) => !isPerFrontend(metric)).map((metric) =>
+    const updates = METRICS.filter((metric) => !isLong(metric)).map((metric) =>
       register(metric, this.#registry),
     );
     this.#update = (facts) => {
@@ -329,8 +329,7 @@ export class MetricsPage {
     const registered = this.#registry.getMetricsAsArray().map(({ name }) => name);
     for (const name of new Set([...own.keys(), ...registered])) {
       const metric = own.get(name);
-      if (metric && isPerFrontend(metric))
-        chunks.push(...(await renderPerFrontend(PREFIX, metric, facts)));
+      if (metric && isLong(metric)) chunks.push(...(await renderLong(PREFIX, metric, facts)));
       else chunks.push(Buffer.from(`${await this.#registry.getSingleMetricAsString(name)}\n`));
     }
     return Buffer.concat(chunks);

@@ -12,6 +12,7 @@ import {
 } from 'node:http';
 import type { Socket } from 'node:net';
 import { InvariantViolation } from '../base/assert.ts';
+import { sleep } from '../base/clock.ts';
 import { describeError, errorCode, OperatingError } from '../base/errors.ts';
 import { isLoopback } from '../base/ip.ts';
 import type { Logger } from '../base/log.ts';
@@ -53,6 +54,9 @@ export class HttpServer {
   readonly #sockets = new Set<Socket>();
   /** The scrape under way, shared by all who ask meanwhile. */
   #scrape: Promise<Buffer> | null = null;
+
+  /** Lets heartbeats pass between two steps of a request. */
+  readonly #pause = <T>(value: T): Promise<T> => sleep(this.#parts.page.clock, 0).then(() => value);
 
   constructor(parts: HttpServerParts) {
     this.#parts = parts;
@@ -165,9 +169,13 @@ export class HttpServer {
   }
 
   async #metricsAnswer(): Promise<Answer> {
-    this.#metrics ??= import('./metrics.ts').then((module) => new module.MetricsPage());
+    this.#metrics ??= import('./metrics.ts')
+      .then(this.#pause)
+      .then(({ MetricsPage }) => new MetricsPage())
+      .then(this.#pause);
     const metrics = await this.#metrics;
     this.#scrape ??= Promise.resolve(this.#parts.facts())
+      .then(this.#pause)
       .then((facts) => metrics.render(facts))
       .finally(() => {
         this.#scrape = null;
@@ -178,9 +186,9 @@ export class HttpServer {
   async #pageAnswer(path: string): Promise<Answer> {
     const { page, log } = this.#parts;
     const pageAt = (address: string): string | null => this.#pageAt(address);
-    this.#page ??= import('./page/page.ts').then(
-      ({ StatusPage }) => new StatusPage({ ...page, log, pageAt }),
-    );
+    this.#page ??= import('./page/page.ts')
+      .then(this.#pause)
+      .then(({ StatusPage }) => new StatusPage({ ...page, log, pageAt }));
     return (await this.#page).answer(path);
   }
 

@@ -87,6 +87,19 @@ suite('what it says', () => {
     assert.match(said, /reason zz 10/);
     assert.match(said, /and 77 more backends/);
   });
+
+  test('of many VIPs those without a holder, and how many others there are', () => {
+    const [vip] = healthy.vips;
+    assert.ok(vip !== undefined);
+    const many = Array.from({ length: 100 }, (_, at) => ({ ...vip, address: `10.9.0.${at}` }));
+    const said = words({
+      ...healthy,
+      vips: [...many, { ...vip, address: '10.9.1.1', holder: null }],
+    });
+
+    assert.match(said, /reason 10\.9\.1\.1 none/);
+    assert.match(said, /and 69 more VIPs/);
+  });
 });
 
 suite('what others wrote', () => {

@@ -1,19 +1,24 @@
 /** Each address: who has it, since when, and who reaches it. */
+import type { StatusDocument } from '../../../cluster/status/document.ts';
 import { type Html, html } from '../html.ts';
 import type { Shown } from '../shown.ts';
 import { age, dot } from './words.ts';
+import { worstFirst } from './worst-first.ts';
+
+/** There may be a thousand; `status -o json` has them all. */
+const maxVips = 32;
 
 export function addresses({ document, wallNowMs }: Shown): Html | null {
   // Of a single one, the first sentence says all.
   if (document.vips.length < 2) return null;
-  const rows = document.vips.map((vip) => {
+  const { shown, rest } = worstFirst(document.vips, maxVips, isWell);
+  const rows = shown.map((vip) => {
     const { address, holder, since, interface: link, observedBy, reason } = vip;
     const unreached = Object.entries(observedBy).filter(([, reached]) => reached === false);
     const reached = Object.entries(observedBy).filter(([, each]) => each === true);
-    const isWell = holder !== null && unreached.length === 0;
     return html`
       <tr>
-        <th scope="row">${dot(isWell)}${address}</th>
+        <th scope="row">${dot(isWell(vip))}${address}</th>
         <td>${holder ?? 'none'}${holder !== null && link !== null ? ` on ${link}` : null}</td>
         <td>${holder === null || since === null ? null : `for ${age(since, wallNowMs)}`}</td>
         <td>
@@ -32,5 +37,10 @@ export function addresses({ document, wallNowMs }: Shown): Html | null {
         </thead>
         <tbody>${rows}</tbody>
       </table>
+      ${rest === 0 ? null : html`<p>and ${rest} more VIPs</p>`}
     </section>`;
+}
+
+function isWell({ holder, observedBy }: StatusDocument['vips'][number]): boolean {
+  return holder !== null && !Object.values(observedBy).includes(false);
 }

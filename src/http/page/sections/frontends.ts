@@ -4,6 +4,7 @@ import { type Html, html } from '../html.ts';
 import type { RateOf } from '../rates.ts';
 import type { Shown } from '../shown.ts';
 import { age, byName, dot } from './words.ts';
+import { worstFirst } from './worst-first.ts';
 
 type Backend = FrontendStatus['backends'][number];
 
@@ -58,17 +59,6 @@ function backendRow(backend: Backend, rate: number | null, wallNowMs: number): H
 
 function isUp({ state }: Backend): boolean {
   return state === 'up';
-}
-
-/** All where there is room; else those that are not well before the others. */
-function worstFirst<T>(
-  all: readonly T[],
-  room: number,
-  isWell: (each: T) => boolean,
-): { readonly shown: readonly T[]; readonly rest: number } {
-  if (all.length <= room) return { shown: all, rest: 0 };
-  const worst = [...all.filter((each) => !isWell(each)), ...all.filter(isWell)];
-  return { shown: worst.slice(0, room), rest: all.length - room };
 }
 
 function perSecond(rate: number): string {

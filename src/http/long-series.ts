@@ -1,5 +1,5 @@
 /**
- * Renders the metrics that have series per frontend. There can be over 100,000 of those, and
+ * Renders the metrics that have series per frontend or VIP. There can be over 100,000 of those, and
  * prom-client would keep them all and render them in one turn of the event loop.
  */
 import type { HttpFacts } from './facts.ts';
@@ -19,11 +19,17 @@ export interface Metric {
 
 const SAMPLES_PER_TURN = 1_024;
 
-export function isPerFrontend({ labels }: Metric): boolean {
-  return labels.includes('frontend');
+export function isLong({ labels }: Metric): boolean {
+  return labels.includes('frontend') || labels.includes('vip');
 }
 
-export async function renderPerFrontend(
+/** The facts with one frontend or VIP at a time. */
+function* partsOf({ labels }: Metric, facts: HttpFacts): Generator<HttpFacts> {
+  if (labels.includes('vip')) for (const vip of facts.vips) yield { ...facts, vips: [vip] };
+  else for (const frontend of facts.frontends) yield { ...facts, frontends: [frontend] };
+}
+
+export async function renderLong(
   prefix: string,
   metric: Metric,
   facts: HttpFacts,
@@ -33,8 +39,8 @@ export async function renderPerFrontend(
   const chunks: Buffer[] = [];
   let lines = [`# HELP ${name} ${metric.help}\n# TYPE ${name} ${type}\n`];
   let cost = 0;
-  for (const frontend of facts.frontends) {
-    const samples = metric.samples({ ...facts, frontends: [frontend] });
+  for (const part of partsOf(metric, facts)) {
+    const samples = metric.samples(part);
     for (const { labels, value } of samples) {
       // Label values have no control characters, so JSON escapes them as Prometheus does.
       const pairs = metric.labels.map((label) => `${label}=${JSON.stringify(labels[label])}`);
