@@ -280,6 +280,7 @@ class Agent {
       members: () => this.#node.view().state.members,
       ipOf: this.#addresses.ipOf,
       placed: () => this.#vips.placed(),
+      isPlacing: () => this.#vips.isPlacing(),
     });
     this.#unreachableMembers = this.#newUnreachableMembers();
     this.#oldElection = this.#newOldElection();

@@ -18,6 +18,8 @@ export interface BalancedFrontendsDeps {
   readonly members: () => readonly Member[];
   readonly ipOf: IpOf;
   readonly placed: () => readonly PlacedVip[];
+  /** Whether new VIPs are still missing from `placed`. The owner calls `look` afterwards. */
+  readonly isPlacing?: () => boolean;
 }
 
 export class BalancedFrontends {
@@ -42,7 +44,7 @@ export class BalancedFrontends {
   /** A name, an interface or a VIP's state may have changed. */
   look(): void {
     this.#isOutdated = true;
-    if (this.#isRunning) return;
+    if (this.#isRunning || this.#deps.isPlacing?.() === true) return;
     if (isLarge(this.#frontends)) this.#run = startSlices(this.#deps.clock, this.#update());
     else atOnce(this.#update());
   }

@@ -19,7 +19,7 @@ export const CLAIM_MS: Millis = 60;
 
 export interface ClusterMemberParts
   extends Omit<NodePorts, 'sink'>,
-    Omit<LocalVipsParts, 'view' | 'onChange'>,
+    Omit<LocalVipsParts, 'view' | 'onChange' | 'placeLater'>,
     Pick<ServiceVipsDeps, 'responders'>,
     Pick<DutiesParts, 'balance'> {
   readonly options: NodeOptions;
@@ -52,6 +52,7 @@ export class ClusterMember {
       ...parts,
       view: () => this.node.view(),
       onChange: () => guarded(() => this.#duties.hostChanged()),
+      placeLater: () => this.#hostLook.actLater(),
     });
     this.#duties = new Duties({
       clock,

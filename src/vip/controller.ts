@@ -510,23 +510,28 @@ export class VipController {
   #withdraw(addresses: readonly string[], reason: string): void {
     for (const address of addresses) this.#announcing.end(address);
     this.#parts.table.remove(addresses);
-    for (const address of addresses) this.#withdrawn(address, reason);
+    const gone = addresses.flatMap((address) => this.#held.get(address) ?? []);
+    for (const address of addresses) {
+      if (!this.#held.delete(address)) this.#explain(address, reason);
+    }
+    this.#counters.withdrawals += gone.length;
+    this.#logWithdrawn(gone, reason);
+    for (const { vip, epoch } of gone) {
+      this.#tell({ address: vip.address, held: false, reason, epoch });
+    }
   }
 
-  #withdrawn(address: string, reason: string): void {
-    const held = this.#held.get(address);
-    this.#held.delete(address);
-    if (held === undefined) {
-      this.#explain(address, reason);
-      return;
-    }
-    this.#counters.withdrawals++;
-    const now = this.#parts.clock.now();
-    const heldMs = Math.round(now - held.claimedAt);
+  /** A release cannot be spread over turns, so the log names one batch and counts the rest. */
+  #logWithdrawn(gone: readonly HeldVip[], reason: string): void {
+    const { clock, log } = this.#parts;
+    const now = clock.now();
     const leaseLeftMs = Math.round(this.#deadline - now);
-    const { epoch } = held;
-    this.#parts.log.info('vip.withdrawn', { address, term: epoch, heldMs, leaseLeftMs, reason });
-    this.#tell({ address, held: false, reason, epoch });
+    for (const { vip, epoch: term, claimedAt } of gone.slice(0, BATCH_SIZE)) {
+      const heldMs = Math.round(now - claimedAt);
+      log.info('vip.withdrawn', { address: vip.address, term, heldMs, leaseLeftMs, reason });
+    }
+    const count = gone.length - BATCH_SIZE;
+    if (count > 0) log.info('vip.withdrawn-more', { count, reason });
   }
 
   #lifetimeSeconds(): number {

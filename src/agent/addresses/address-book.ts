@@ -110,9 +110,10 @@ export class AddressBook {
     const endpoints = [this.#deps.advertise, ...state.members.map((each) => this.endpointOf(each))];
     const role = memberById(state, selfId)?.joinsAs ?? 'voter';
     const frontends = role === 'voter' ? state.spec.frontends : [];
-    const backends = frontends.flatMap((frontend) => frontend.backends.static);
-    const hosts = [...endpoints.map(hostOf), ...backends.map(({ address }) => address)];
-    this.#names = new Set(hosts.filter(isHostName));
+    const hosts = new Set(endpoints.map(hostOf));
+    for (const { backends } of frontends)
+      for (const { address } of backends.static) hosts.add(address);
+    this.#names = new Set([...hosts].filter(isHostName));
     const vips = role === 'voter' ? state.spec.vips : [];
     this.#dns.track(new Set([...this.#names, ...vips.flatMap(({ dnsName }) => dnsName ?? [])]));
   }

@@ -27,6 +27,7 @@ import type {
   VipView,
 } from '../../vip/ports.ts';
 import type { VipRouting } from '../routing/routing.ts';
+import { Admission } from './admission.ts';
 import { Claimants } from './claimants.ts';
 import { EcmpVips } from './ecmp-vips.ts';
 import { type PlacedVip, Places, placeVips } from './placement.ts';
@@ -48,6 +49,8 @@ export interface LocalVipsParts {
   readonly view: () => ClusterView;
   /** Called when what this host may hold may have changed. */
   readonly onChange: () => void;
+  /** Asks for another call of {@link LocalVips.place}, in a later turn. */
+  readonly placeLater: () => void;
   /** Without it, nobody is told who else sets the VIPs here. */
   readonly unmanaged?: UnmanagedParts;
 }
@@ -68,12 +71,14 @@ export class LocalVips implements VipHolder {
   readonly #unannounced = new Map<string, string>();
   readonly #claimants: Claimants;
   readonly #places: Places;
+  readonly #admission = new Admission();
   readonly #unmanaged: UnmanagedVips;
   #placed: readonly PlacedVip[] = [];
   #carried: readonly VipPlacement[] = [];
   #exclusive: readonly VipPlacement[] = [];
   /** The places of VIPs that another tool has until now. */
   #awaited: readonly VipPlacement[] = [];
+  #isPlacing = false;
   #retired = false;
   /** A claim waits for those who answer at once. */
   #waits = false;
@@ -217,17 +222,26 @@ export class LocalVips implements VipHolder {
     routing?.update();
     const links = table.links();
     this.#lookForUnmanaged(state, links);
-    this.#placed = this.#places.find(wantedIn(state), links, config, onChange);
+    const wanted = wantedIn(state);
+    const admitted = this.#admission.admit(wanted, links);
+    this.#isPlacing = admitted.length < wanted.length;
+    if (this.#isPlacing) this.#parts.placeLater();
+    this.#placed = this.#places.find(admitted, links, config, onChange);
     this.#carried = carriedOf(this.#placed);
     const awaited = state.spec.vips.filter((vip) => vip.interface === nowhere);
     const later = awaited.map((vip) => ({ ...vip, interface: null }));
     this.#awaited = carriedOf(placeVips(later, links, config));
     this.#claimants.listen(this.onLink(), links);
-    this.#placeRouted(wantedIn(state));
+    this.#placeRouted(admitted);
     if (this.#placed.length > 0 && this.#unannounced.size === this.#placed.length)
       return this.impairment();
     const misplaced = this.#placed.find(({ problem }) => problem !== null);
     return misplaced?.problem ?? this.#claimants.problem();
+  }
+
+  /** Whether some new VIPs have been left for a later turn. */
+  isPlacing(): boolean {
+    return this.#isPlacing;
   }
 
   #placeRouted(vips: readonly VipSpec[]): void {

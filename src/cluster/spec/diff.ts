@@ -14,6 +14,8 @@ import type { FrontendSpec, PoolSpec, Spec, StaticBackend } from './spec.ts';
 export const maxDiffLines = 2_000;
 
 export function sameSpec(left: Spec, right: Spec): boolean {
+  // Spares writing out a thousand new VIPs.
+  if (left.vips.length !== right.vips.length) return false;
   for (const section of changedSections(left, right)) {
     if (section !== null && linesOf(section).flat().length > 0) return false;
   }

@@ -6,11 +6,13 @@
 import { defined } from '../../base/assert.ts';
 import type { Clock, Millis } from '../../base/clock.ts';
 import { ipFamily, parseIp } from '../../base/ip.ts';
+import { sameMembers } from '../../base/sets.ts';
 import type { Claim, ClaimSource, VipPlacement } from '../../vip/ports.ts';
 import { Errno, interfaceIndex, unless } from '../libc.ts';
 import { ReadinessWatch } from '../sockets/readiness.ts';
 import {
   ARP_SENDER,
+  attachFilter,
   claimedAddress,
   closePacketSocket,
   Ethertype,
@@ -66,13 +68,23 @@ class ConflictListeners implements ClaimSource {
 
   listen(vips: readonly VipPlacement[], onClaim: (claim: Claim) => void): void {
     this.#onClaim = onClaim;
-    const wanted = new Map(wantedListeners(vips).map((each) => [JSON.stringify(each), each]));
+    const wanted = new Map(
+      wantedListeners(vips).map((each) => [`${each.index} ${each.family}`, each]),
+    );
     for (const [key, { fd }] of this.#listeners) {
       if (wanted.has(key)) continue;
       this.#close(fd);
       this.#listeners.delete(key);
     }
-    for (const [key, each] of wanted) if (!this.#listeners.has(key)) this.#open(key, each);
+    for (const [key, each] of wanted) {
+      const known = this.#listeners.get(key);
+      const addresses = new Set(each.addresses);
+      if (known === undefined) this.#open(key, each);
+      else if (!sameMembers(known.addresses, addresses)) {
+        attachFilter(known.fd, filterOf(each));
+        this.#listeners.set(key, { ...known, addresses });
+      }
+    }
   }
 
   forget(): void {
@@ -90,14 +102,12 @@ class ConflictListeners implements ClaimSource {
     closePacketSocket(fd);
   }
 
-  #open(key: string, { index, family, addresses }: Wanted): void {
+  #open(key: string, wanted: Wanted): void {
+    const { index, family, addresses } = wanted;
     const fd = openPacketSocket();
-    const [ethertype, filter] =
-      family === 4
-        ? [Ethertype.arp, arpFilter(addresses)]
-        : [Ethertype.ipv6, advertisementFilter(addresses)];
+    const ethertype = family === 4 ? Ethertype.arp : Ethertype.ipv6;
     // The link may have gone since it was looked up; the event that says so calls again.
-    const heard = unless([Errno.ENODEV], () => listenOn(fd, index, ethertype, filter));
+    const heard = unless([Errno.ENODEV], () => listenOn(fd, index, ethertype, filterOf(wanted)));
     if (!heard) {
       closePacketSocket(fd);
       return;
@@ -137,12 +147,15 @@ function wantedListeners(vips: readonly VipPlacement[]): Wanted[] {
     for (const family of [4, 6] as const) {
       const addresses = vips
         .filter((vip) => vip.interface === name && ipFamily(vip.address) === family)
-        .map((vip) => vip.address)
-        .sort();
+        .map((vip) => vip.address);
       if (addresses.length > 0) wanted.push({ index, family, addresses });
     }
   }
   return wanted;
+}
+
+function filterOf({ family, addresses }: Wanted): readonly FilterStep[] {
+  return family === 4 ? arpFilter(addresses) : advertisementFilter(addresses);
 }
 
 /** Frames of ARP whose sender is one of the addresses. */

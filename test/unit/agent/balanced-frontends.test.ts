@@ -14,6 +14,7 @@ test('a large spec is prepared in slices, except for the first time', async () =
   const clock = new HurriedClock();
   const told: string[] = [];
   let ip = '192.0.2.1';
+  let isPlacing = false;
   const frontends = new BalancedFrontends({
     clock,
     lb: {
@@ -22,6 +23,7 @@ test('a large spec is prepared in slices, except for the first time', async () =
     members: () => [],
     ipOf: () => ip,
     placed: () => [],
+    isPlacing: () => isPlacing,
   });
   frontends.set(dutiesOf(300), true);
   assert.deepEqual(told.splice(0), ['300 192.0.2.1']);
@@ -37,6 +39,13 @@ test('a large spec is prepared in slices, except for the first time', async () =
 
   frontends.look();
   frontends.set(dutiesOf(1), false);
-  assert.deepEqual(told, ['1 192.0.2.2']);
+  assert.deepEqual(told.splice(0), ['1 192.0.2.2']);
   assert.equal(await clock.drain(), 0);
+
+  isPlacing = true;
+  frontends.set(dutiesOf(2), false);
+  assert.deepEqual(told, []);
+  isPlacing = false;
+  frontends.look();
+  assert.deepEqual(told, ['2 192.0.2.2']);
 });

@@ -32,6 +32,7 @@ function stage(link: string | null = null) {
       },
     },
     view: () => ({ term: 3, state, selfId: 'a' }) as unknown as ClusterView,
+    placeLater: () => undefined,
     onChange: () => {
       changes++;
     },

@@ -1,7 +1,7 @@
 /** The VIP controller on a kernel in memory: what it does, in which order, and when it lets go. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { silentLogger } from '../../../src/base/log.ts';
+import { type Fields, silentLogger } from '../../../src/base/log.ts';
 import { VipController, type VipTransition } from '../../../src/vip/controller.ts';
 import type { VipDesired, VipPlacement } from '../../../src/vip/ports.ts';
 import { FakeClock, FakeKernel } from '../../conformance/fakes.ts';
@@ -24,7 +24,7 @@ interface Bench {
 }
 
 /** A started controller on a host with eth0 and eth1, and nothing held. */
-function bench(): Bench {
+function bench(log = silentLogger): Bench {
   const clock = new FakeClock();
   const kernel = new FakeKernel(clock);
   kernel.plug('eth0', { addresses: [{ address: '10.0.0.1', prefixLength: 24 }] });
@@ -34,7 +34,7 @@ function bench(): Bench {
     table: kernel,
     fence: kernel,
     link: kernel,
-    log: silentLogger,
+    log,
     marginMs: MARGIN_MS,
   });
   const transitions: string[] = [];
@@ -273,6 +273,25 @@ test('a VIP that is not wished any more goes, and the others stay', () => {
   ]);
   assert.equal(kernel.fenceIsOpen(), true);
   assert.deepEqual(kernel.ours(), [B]);
+});
+
+test('a hundred VIPs are released at once, and the log counts those beyond one batch', () => {
+  const lines: string[] = [];
+  const info = (event: string, fields?: Fields): void =>
+    void lines.push(`${event} ${fields?.count ?? 1}`);
+  const { clock, kernel, controller, transitions } = bench({ ...silentLogger, info });
+  const vips = Array.from({ length: 100 }, (_, at) => ({ ...A, address: `10.0.0.${100 + at}` }));
+  controller.set(leading(400, vips));
+  clock.advance(100);
+  assert.equal(kernel.ours().length, 100);
+  lines.length = 0;
+  transitions.length = 0;
+
+  controller.set(following(vips));
+
+  assert.deepEqual(kernel.ours(), []);
+  assert.deepEqual([transitions.length, controller.counters().withdrawals], [100, 100]);
+  assert.deepEqual(lines, [...Array(32).fill('vip.withdrawn 1'), 'vip.withdrawn-more 68']);
 });
 
 test('each VIP counts how often it came and went', () => {
