@@ -1,6 +1,6 @@
 /**
- * How long the largest specs keep the agents' lease threads from running, with the fastest timing
- * that each allows. The exit status is 1 if a VIP was released that nobody had asked to move.
+ * How long the largest specs keep the agents' lease threads from running, with the fastest timing.
+ * The exit status is 1 if a VIP was released that nobody had asked to move.
  *
  *   node bench/large-spec/main.ts [SPEC…]   names from specs.ts; default: all
  *   MEMBERS=3                               each needs a CPU, or they delay each other
@@ -8,7 +8,6 @@
 import assert from 'node:assert/strict';
 import { defined } from '../../src/base/assert.ts';
 import type { Allocation } from '../../src/cluster/state/services.ts';
-import { fastestStepFor } from '../../src/cluster/timing/timing.ts';
 import { defaultHttpPort } from '../../src/config/endpoint.ts';
 import { lasting, until } from '../../test/lab/harness/clock.ts';
 import type { Host } from '../../test/lab/harness/host.ts';
@@ -45,6 +44,10 @@ function allocationsOf({ services = 0 }: LargeSpec): readonly Allocation[] {
   }));
 }
 
+function url(path: string): string {
+  return `http://127.0.0.1:${defaultHttpPort}${path}`;
+}
+
 function longest(log: string, pattern: RegExp): string {
   const ms = Math.max(0, ...[...log.matchAll(pattern)].map(([, value]) => Number(value)));
   return (ms === 0 ? '<10' : `${ms}`).padStart(4);
@@ -64,8 +67,7 @@ async function run(name: string, size: LargeSpec): Promise<void> {
   const allocations = allocationsOf(size);
   const pool = { name: 'main', addresses: ['10.78.0.0/16'], interface: 'eth0' };
   const pools = allocations.length > 0 ? [{ ...pool, namespaces: [], autoAssign: true }] : [];
-  const timing = fastestStepFor(size.vips ?? 1) === 'lan' ? 'lan' : 'auto';
-  const cluster = await formSeeded(lab, { timing, pools, allocations }, hosts.slice(1));
+  const cluster = await formSeeded(lab, { timing: 'lan', pools, allocations }, hosts.slice(1));
   const draft = await SpecDraft.read({ lab, cluster });
   const host = defined(await cluster.leader(), 'a leader');
   const other = hosts.find((each) => each !== host);
@@ -97,12 +99,9 @@ async function run(name: string, size: LargeSpec): Promise<void> {
   const apply = (what: LargeSpec, lastWeight = 1): Promise<void> =>
     draft.change((spec) => fill(spec, lab, what, lastWeight));
   const get = async (path: string): Promise<void> => {
-    const url = `http://127.0.0.1:${defaultHttpPort}${path}`;
-    assert.equal((await host.exec(['curl', '-fsS', '-o', '/dev/null', url])).code, 0);
+    assert.equal((await host.exec(['curl', '-fsS', '-o', '/dev/null', url(path)])).code, 0);
   };
 
-  // As after `init`, a data path has been set up once.
-  await apply({ ...size, frontends: 1, vips: 1 });
   await lasting(3 * SETTLE_MS);
   await measure('apply', () => apply(size).then(served));
   await measure('apply one change', () => apply(size, 2));
@@ -118,6 +117,17 @@ async function run(name: string, size: LargeSpec): Promise<void> {
     await Promise.all(servers.map((each) => each.stop()));
     await lasting(10_000);
   });
+  const third = hosts.find((each) => each !== host && each !== other);
+  if (other !== undefined && third !== undefined) {
+    await measure('a follower dies', async () => {
+      await third.killAgent();
+      const isMoved = async (): Promise<boolean> => {
+        const { stdout } = await other.exec(['curl', '-fsS', url('/metrics')]);
+        return stdout.includes(`\nholdfast_service_vips_held ${allocations.length}\n`);
+      };
+      if (allocations.length > 0) await until(isMoved, { what: 'the Service VIPs', everyMs: 500 });
+    });
+  }
   await measure('remove all', async () => {
     await apply({ ...size, frontends: 1, vips: 1 });
     await lasting(5_000);

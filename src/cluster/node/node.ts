@@ -10,7 +10,6 @@
 
 import { assert } from '../../base/assert.ts';
 import type { Millis, Timer } from '../../base/clock.ts';
-import { sleep } from '../../base/clock.ts';
 import { describeError } from '../../base/errors.ts';
 import { idleLease } from '../../raft/leaseview.ts';
 import type { Message } from '../../raft/message.ts';
@@ -27,7 +26,6 @@ import { clusterFormatVersion, memberById } from '../state/state.ts';
 import { StateMachine } from '../state/state-machine.ts';
 import { type Transition, Transitions } from '../status/transitions.ts';
 import { TimingChoice, type TimingView } from '../timing/choice.ts';
-import { floorForSize } from '../timing/floor.ts';
 import { clockDrift, leaseMs } from '../timing/timing.ts';
 import { TimingWatch } from '../timing/watch.ts';
 import { type ClusterView, sameView, viewOf } from '../view.ts';
@@ -89,7 +87,6 @@ export class ClusterNode {
     const { state } = this.#machine;
     const { clock } = ports;
     this.#timing = new TimingChoice(state.spec.timing, options.timing);
-    this.#timing.makeRoomFor(floorForSize(state.spec.vips.length), clock.now());
     this.#timingWatch = new TimingWatch(this.#timing);
     this.#raw = new RawNode(
       {
@@ -174,13 +171,6 @@ export class ClusterNode {
     if (commandFormat(command) > version) throw versionTooLow(command, version);
     const leads = this.#lease.role === 'leader';
     if (leads && this.#disk.trouble !== null) throw diskNotWell(this.#disk.trouble);
-    const floor = leads && command.type === 'set-spec' && floorForSize(command.spec.vips.length);
-    if (floor && this.#timing.makeRoomFor(floor, this.#ports.clock.now())) {
-      this.#retimed(true);
-      // The longer lease must be acknowledged before the spec takes effect.
-      await sleep(this.#ports.clock, this.#timing.timing.promiseMs);
-      return this.propose(command, timeoutMs);
-    }
     const proposed = this.#proposals.add(command, timeoutMs);
     this.#run(() => undefined);
     return proposed;
@@ -450,7 +440,7 @@ export class ClusterNode {
   /** Makes Raft and the transport follow the new state. */
   #stateChanged(): void {
     const { state } = this.#machine;
-    this.#timing.setSpec(state.spec.timing, floorForSize(state.spec.vips.length));
+    this.#timing.setSpec(state.spec.timing);
     this.#raw.setTiming(this.#timing.timing);
     const self = memberById(state, this.#selfId);
     this.#raw.setPriority(self?.priority ?? 0);

@@ -4,7 +4,7 @@
  */
 
 import type { Work } from '../../base/slices.ts';
-import { autoSteps, fastestStepFor, timingOf, timingProblems } from '../timing/timing.ts';
+import { timingProblems } from '../timing/timing.ts';
 import { credentialFields, credentialProblems } from './credentials.ts';
 import { defaultHealthCheck, isKubernetesApi } from './defaults.ts';
 import { dhcpProblems } from './dhcp.ts';
@@ -47,7 +47,6 @@ export function* contradictions(spec: SoundParts, options: ParseOptions): Work<s
     if (problem !== null) problems.push(`spec.vips[${index}].address: ${vip?.address} ${problem}`);
   }
   problems.push(
-    ...tooFastForVips(spec),
     ...repeated('spec.pools', 'name', spec.pools ?? [], (pool) => pool.name),
     ...poolOverlaps(spec.pools ?? []),
     ...dhcpProblems(spec),
@@ -73,18 +72,6 @@ export function* contradictions(spec: SoundParts, options: ParseOptions): Work<s
     yield;
   }
   return problems;
-}
-
-function tooFastForVips({ timing, vips }: SoundParts): string[] {
-  const step = fastestStepFor(vips.length);
-  if (timing === 'auto' || step === 'lan') return [];
-  const promiseMs = typeof timing === 'string' ? timingOf(timing).promiseMs : timing.promise;
-  const neededMs = autoSteps[step].promiseMs;
-  if (promiseMs >= neededMs) return [];
-  return [
-    `spec.timing: ${vips.length} VIPs need a promise of at least ${neededMs}ms ` +
-      `(is ${promiseMs}ms); apply \`timing: auto\` first, then add them`,
-  ];
 }
 
 function frontendProblems(path: string, frontend: FrontendDraft, options: ParseOptions): string[] {

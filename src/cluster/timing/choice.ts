@@ -17,7 +17,6 @@ import type { Millis } from '../../base/clock.ts';
 import { calmRoundMs } from '../../raft/config.ts';
 import type { Timing } from '../../raft/types.ts';
 import type { TimingProfile } from '../spec/spec.ts';
-import { floorForSize, type TimingFloor } from './floor.ts';
 import { agentMarginMs, autoSteps, leaseMs, timingName, timingOf } from './timing.ts';
 
 export interface TimingLimits {
@@ -82,7 +81,6 @@ export class TimingChoice {
   #settledAt: Millis | null = null;
   #lookAt: Millis = Number.NEGATIVE_INFINITY;
   #patience = 1;
-  #floor = floorForSize(0);
   #hasDiskTrouble = false;
   /** Since when a leader asks for shorter promises than are in force here. */
   #shorterSince: Millis | null = null;
@@ -96,17 +94,8 @@ export class TimingChoice {
     return this.#isAuto ? autoSteps[this.#step] : timingOf(this.#spec);
   }
 
-  setSpec(spec: TimingProfile | Timing, floor = floorForSize(0)): void {
+  setSpec(spec: TimingProfile | Timing): void {
     this.#spec = spec;
-    this.#floor = floor;
-  }
-
-  /** Slows down as far as the size of a spec needs. Returns whether the timing changed. */
-  makeRoomFor({ step, reason }: TimingFloor, now: Millis): boolean {
-    const isEnough = ladder.indexOf(this.#step) >= ladder.indexOf(step);
-    if (!this.#isAuto || isEnough || this.#hasDiskTrouble) return false;
-    this.#settledAt = now;
-    return this.#go(step, reason);
   }
 
   /** Whether any follower cannot write its log. */
@@ -195,7 +184,6 @@ export class TimingChoice {
 
   /** Of few delays the percentile is the longest: good enough not to shorten on, and no more. */
   #look(now: Millis): boolean {
-    if (this.makeRoomFor(this.#floor, now)) return true;
     const delayMs = this.#delay();
     const measured = `quorum round trips take ${inMs(delayMs)} (99.9 %)`;
     const isPercentile = this.#count * (1 - percentile) >= 1;
@@ -203,10 +191,6 @@ export class TimingChoice {
       return this.#lengthen(now, measured);
     }
     const shorter = ladder[ladder.indexOf(this.#step) - 1];
-    if (shorter !== undefined && this.#step === this.#floor.step) {
-      this.#reason = this.#floor.reason;
-      return false;
-    }
     this.#reason = measured;
     if (shorter === undefined || delayMs * headroom > delayBorne(autoSteps[shorter])) return false;
     const settledMs = now - (this.#settledAt ?? now);

@@ -41,15 +41,6 @@ export const autoSteps = {
   slowest: { ...profiles.wan, promiseMs: 2_400, jitterMs: 400 },
 } as const satisfies Record<string, Timing>;
 
-/**
- * The fastest step that tolerates a change of this many control-plane VIPs. Fencing and removing
- * them cannot be spread over time, because the next step relies on their being complete.
- */
-export function fastestStepFor(vips: number): keyof typeof autoSteps {
-  if (vips > 256) return 'slow';
-  return vips > 32 ? 'wan' : 'lan';
-}
-
 /** The values of a profile. `auto` begins as `balanced`; choice.ts says how it goes on. */
 export function timingOf(timing: TimingProfile | Timing): Timing {
   if (typeof timing !== 'string') return timing;

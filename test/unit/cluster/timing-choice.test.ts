@@ -2,9 +2,9 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { maxVips } from '../../../src/cluster/spec/defaults.ts';
 import { parseSpecDocument } from '../../../src/cluster/spec/parse.ts';
 import { delayBorne, TimingChoice } from '../../../src/cluster/timing/choice.ts';
-import { floorForSize } from '../../../src/cluster/timing/floor.ts';
 import { timingOf } from '../../../src/cluster/timing/timing.ts';
 import { TimingWatch } from '../../../src/cluster/timing/watch.ts';
 import { calmRoundMs } from '../../../src/raft/config.ts';
@@ -42,33 +42,16 @@ test('the profiles bear delays in their order', () => {
   );
 });
 
-test('auto slows down ahead of a large spec, and speeds up only when it is gone', () => {
-  const { choice, live, now } = leader();
-  assert.equal(choice.makeRoomFor(floorForSize(32), now()), false);
-  assert.equal(choice.makeRoomFor(floorForSize(1_024), now()), true);
+test('the largest number of VIPs is accepted with the fastest timing', () => {
+  const vips = Array.from({ length: maxVips }, (_, at) => ({
+    address: `10.0.${at >> 7}.${1 + (at & 127)}`,
+  }));
+  const parsed = parseSpecDocument(
+    { apiVersion: 'holdfast/v1', kind: 'Cluster', spec: { timing: 'lan', vips, frontends: [] } },
+    { unsupportedDataPath: () => null },
+  );
 
-  for (const [vips, step] of [
-    [1_024, 'slow'],
-    [256, 'wan'],
-    [32, 'lan'],
-  ] as const) {
-    choice.setSpec('auto', floorForSize(vips));
-    live(120_000);
-    assert.equal(choice.view().name, `auto (${step})`);
-  }
-});
-
-test('a fixed timing that is too fast for the number of VIPs is refused', () => {
-  const vips = Array.from({ length: 33 }, (_, at) => ({ address: `10.0.0.${100 + at}` }));
-  const parse = (timing: string): unknown =>
-    parseSpecDocument(
-      { apiVersion: 'holdfast/v1', kind: 'Cluster', spec: { timing, vips, frontends: [] } },
-      { unsupportedDataPath: () => null },
-    );
-
-  assert.throws(() => parse('lan'), /33 VIPs need a promise of at least 600ms \(is 230ms\)/);
-  assert.ok(parse('wan'));
-  assert.ok(parse('auto'));
+  assert.deepEqual([parsed.spec.timing, parsed.spec.vips.length], ['lan', maxVips]);
 });
 
 test('auto begins as balanced and settles at lan within half a minute of calm', () => {
