@@ -56,11 +56,12 @@ function longest(log: string, pattern: RegExp): string {
 async function run(name: string, size: LargeSpec): Promise<void> {
   await using lab = await createLab({ hosts: members + 1 });
   const [hosts, server] = [lab.hosts.slice(0, -1), defined(lab.hosts.at(-1), 'a server')];
-  const route = (host: Host | typeof lab.client, words: string): Promise<unknown> =>
-    host.exec(['ip', 'route', 'add', ...words.split(' ')]);
-  await route(server, `local ${SERVER_NETWORK} dev lo`);
-  await route(lab.client, '10.80.0.0/16 dev eth0');
-  for (const host of hosts) await route(host, `${SERVER_NETWORK} via ${server.address}`);
+  const ip = async (host: Host | typeof lab.client, words: string): Promise<void> => {
+    assert.equal((await host.exec(['ip', ...words.split(' ')])).code, 0, `ip ${words}`);
+  };
+  await ip(server, `route add local ${SERVER_NETWORK} dev lo`);
+  await ip(lab.client, 'route add 10.80.0.0/16 dev eth0');
+  for (const host of hosts) await ip(host, `route add ${SERVER_NETWORK} via ${server.address}`);
   const servers = (size.backends === undefined ? hosts : [server]).map((host) =>
     host.spawn([process.execPath, '-e', SERVE], { log: `servers-${host.name}` }),
   );
@@ -105,6 +106,13 @@ async function run(name: string, size: LargeSpec): Promise<void> {
   await lasting(3 * SETTLE_MS);
   await measure('apply', () => apply(size).then(served));
   await measure('apply one change', () => apply(size, 2));
+  await measure('a second interface', async () => {
+    // It is in the VIP's subnet, so it needs a fence too.
+    for (const [at, each] of hosts.entries()) {
+      await ip(each, 'link add eth8 type veth peer name eth9');
+      await ip(each, `address add 10.77.0.${200 + at}/24 dev eth8`);
+    }
+  });
   await measure('status, get spec', () =>
     host.cli(['status']).then(() => host.cli(['get', 'spec'])),
   );

@@ -562,7 +562,7 @@ export class VipController {
   }
 }
 
-/** Leaves out new VIPs until the whole fence covers them. One that is here already cannot wait. */
+/** Leaves out new VIPs until the whole fence covers them. One already on its link cannot wait. */
 function fenced(
   vips: readonly VipPlacement[],
   fence: Fence,
@@ -570,8 +570,12 @@ function fenced(
 ): readonly VipPlacement[] {
   const lags = ({ address }: VipPlacement): boolean => fence.lags?.(address) === true;
   if (!vips.some(lags)) return vips;
-  const here = new Set(links.flatMap(({ addresses }) => addresses.map(({ address }) => address)));
-  return vips.filter((vip) => !lags(vip) || here.has(vip.address));
+  const isHere = memberOf(
+    links.flatMap(({ name, addresses }) =>
+      addresses.map(({ address }) => ({ address, interface: name })),
+    ),
+  );
+  return vips.filter((vip) => !lags(vip) || isHere(vip));
 }
 
 /** Somebody else has set all of them on this host, as another tool that gives way here. */

@@ -9,6 +9,7 @@ import { attachTcxFirst, detachTcxById, programId, Tcx } from '../../src/linux/b
 import { createFence } from '../../src/linux/fence/create-fence.ts';
 import { interfaceIndex } from '../../src/linux/libc.ts';
 import { rawNow } from '../../src/linux/process/clock.ts';
+import type { VipPlacement } from '../../src/vip/ports.ts';
 import { until } from '../lab/harness/clock.ts';
 import { EVERY_ANSWER, fenceBench, V4, V6, VIPS } from './fence-bench.ts';
 import { loadForeignProgram } from './foreign-program.ts';
@@ -60,6 +61,37 @@ test('a new VIP is added in the background, without closing the nftables fence',
   assert.equal(run('nft -a list table netdev holdfast').split('\n')[0], table);
   assert.equal(fence.trouble(), null);
 
+  run('nft flush set netdev holdfast lease');
+  assert.deepEqual(await answers(), []);
+});
+
+test('interfaces come and go in the background, also while an update is running', async (t) => {
+  const plug = (): unknown => run('ip link add eth5 type veth peer name eth6');
+  const moved = { ...V4, interface: 'eth5' };
+  const armedFor = async (...steps: (readonly VipPlacement[])[]): Promise<readonly string[]> => {
+    for (const vips of steps) fence.arm(vips);
+    assert.equal(fence.lags?.(V4.address), true);
+    await until(() => !fence.lags?.('192.0.2.1'), { what: 'the updates to end' });
+    const rules = run('nft list table netdev holdfast');
+    return [...rules.matchAll(/hook ingress devices? (?:= \{ )?"?(eth\d)/g)].map(
+      ([, name = '']) => name,
+    );
+  };
+  plug();
+  t.after(() => run('ip link del eth5'));
+  fence.open(rawNow() + 60_000);
+  const table = run('nft -a list table netdev holdfast').split('\n')[0];
+
+  assert.deepEqual(await armedFor([moved, V6]), ['eth5', 'eth0']);
+  run('ip link del eth5');
+  plug();
+  assert.deepEqual(await armedFor([moved]), ['eth5']);
+  assert.deepEqual(await armedFor(VIPS, [V6, moved], [moved], VIPS), ['eth0']);
+  assert.deepEqual(await armedFor([moved, V6], VIPS), ['eth0']);
+
+  assert.equal(run('nft -a list table netdev holdfast').split('\n')[0], table);
+  assert.equal(fence.trouble(), null);
+  assert.deepEqual(await answers(), EVERY_ANSWER);
   run('nft flush set netdev holdfast lease');
   assert.deepEqual(await answers(), []);
 });

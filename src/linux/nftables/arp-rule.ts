@@ -8,7 +8,8 @@
  * neighbours, most routers among them, do not answer that, and careless ones would learn a wrong
  * MAC for the VIP. So the kernel is told to ask in the name of the link's own address.
  *
- * IPv6 does neither, and needs nothing.
+ * IPv6 does neither. Its VIPs get an empty chain, so that a first IPv4 VIP is an update in the
+ * background too.
  */
 import type { Millis } from '../../base/clock.ts';
 import { OperatingError } from '../../base/errors.ts';
@@ -44,6 +45,7 @@ export class WeakHostRule {
   #body: string | null = null;
   #refused: { readonly body: string; readonly gap: Gap; readonly retryAt: Millis } | null = null;
   #announces: Gap | null = null;
+  #isNeeded = false;
 
   /**
    * Makes exactly these VIPs' questions answered on their own links only; idempotent. A host that
@@ -51,9 +53,11 @@ export class WeakHostRule {
    */
   set(vips: readonly VipPlacement[]): void {
     const body = arpRules(vips);
-    this.#announces = body === '' ? null : askInOwnName();
+    this.#isNeeded = vips.some(isIpv4);
+    this.#announces = this.#isNeeded ? askInOwnName() : null;
     acceptAnyWayBack(vips);
-    if (this.#refused?.body === body && rawNow() < this.#refused.retryAt) return;
+    const mayRetry = this.#isNeeded && rawNow() >= (this.#refused?.retryAt ?? 0);
+    if (this.#refused?.body === body && !mayRetry) return;
     const isInstalled = hasTable(this.#netfilter, 'arp');
     if (this.#body === body && isInstalled === (body !== '')) return;
     if (isInstalled && this.#body && body !== '') {
@@ -86,6 +90,7 @@ export class WeakHostRule {
   }
 
   gaps(): readonly Gap[] {
+    if (!this.#isNeeded) return [];
     return [this.#refused?.gap, this.#announces].filter((gap) => gap != null);
   }
 
@@ -120,14 +125,18 @@ function askInOwnName(): Gap | null {
   }
 }
 
+function isIpv4({ address }: VipPlacement): boolean {
+  return !address.includes(':');
+}
+
 function arpRules(vips: readonly VipPlacement[]): string {
-  const ipv4 = vips.filter(({ address }) => !address.includes(':'));
+  if (vips.length === 0) return '';
+  const ipv4 = vips.filter(isIpv4);
   const rules = [...Map.groupBy(ipv4, (vip) => vip.interface)].map(([link, here]) => {
     const elsewhere = `iifname != ${nftInterface(link)}`;
     const addresses = oneOf(here.map(({ address }) => address));
     return `    ${elsewhere} arp operation request arp daddr ip ${addresses} drop\n`;
   });
-  if (rules.length === 0) return '';
   return `  chain questions {
     type filter hook input priority 0; policy accept;
 ${rules.join('')}  }

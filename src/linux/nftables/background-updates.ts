@@ -7,8 +7,10 @@ import { nft } from './nft.ts';
 export interface Update {
   /** Must replace the result of any earlier update, and must fail if the table is missing. */
   readonly script: string;
-  /** The addresses that the table covers afterwards. */
+  /** What the table covers afterwards: addresses, in whatever form the owner asks for them. */
   readonly addresses: ReadonlySet<string>;
+  /** Like `onFailure`, called only if nothing has superseded this update. */
+  readonly onSuccess?: () => void;
   readonly onFailure: (error: unknown) => void;
 }
 
@@ -22,6 +24,10 @@ export class BackgroundUpdates {
 
   constructor(run: (script: string) => Promise<void> = nft) {
     this.#run = run;
+  }
+
+  get isIdle(): boolean {
+    return this.#running === null;
   }
 
   /** Whether an update is in progress before, during or after which `address` is not covered. */
@@ -53,6 +59,7 @@ export class BackgroundUpdates {
       try {
         await this.#run(update.script);
         this.#covered = update.addresses;
+        if (!this.#isOutdated && this.#next === null) update.onSuccess?.();
       } catch (error) {
         if (!this.#isOutdated && this.#next === null) update.onFailure(error);
       }

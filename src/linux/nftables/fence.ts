@@ -9,8 +9,8 @@
  * The egress hook needs Linux 5.16. Without it, this fence covers only ingress and is used only in
  * addition to the eBPF fence, because it cannot stop a late gratuitous ARP.
  *
- * Beside the eBPF fence, a change of VIPs or members is applied in the background and keeps the
- * lease's element. The first installation, a repair and a change of interfaces block.
+ * Beside the eBPF fence, a change of VIPs, interfaces or members is applied in the background and
+ * keeps the lease's element. The first installation and a repair block.
  *
  * The timeout is relative: a pause between reading the clock and sending extends the lease.
  */
@@ -97,8 +97,12 @@ export class NftFence implements HostFence {
   readonly #to = renewalAddress();
   /** The inputs of the installed rules; null before the first time. */
   #armed: string | null = null;
-  /** The names and indexes of the interfaces that have chains. */
-  #links = '';
+  /** The names and indexes of the interfaces that have chains; null while those are changing. */
+  #links: string | null = null;
+  /** The most interfaces that have had chains at once. */
+  #mostLinks = 0;
+  /** By address, each place of the VIP as {@link BackgroundUpdates} knows it. */
+  #placeKeys: ReadonlyMap<string, readonly string[]> = new Map();
   /** Whether there is any VIP among what is armed. */
   #guards = false;
   /** Whether a former agent's fences have been looked for. */
@@ -150,17 +154,22 @@ export class NftFence implements HostFence {
     ]);
     const chains = JSON.stringify(linksOf(places).map((name) => [name, indexOf.get(name)]));
     const isIntact = !guards || this.intact();
-    const mayUpdate = this.#beside && this.#guards && this.#links === chains && isIntact;
+    const mayUpdate = this.#beside && this.#guards && guards && isIntact;
     const isNew = this.#armed !== armed;
+    if (isNew) this.#placeKeys = placeKeys(places, indexOf);
+    this.#mostLinks = Math.max(this.#mostLinks, linksOf(places).length);
+    if (!mayUpdate || this.#links !== chains) this.#links = null;
     const changes = !mayUpdate && (isNew || !isIntact);
     if (mayUpdate) {
-      if (isNew || !sameMembers(this.#members, macs)) this.#updates.request(this.#updateTo(places));
+      if (isNew || !sameMembers(this.#members, macs)) {
+        this.#updates.request(this.#updateTo(places, chains));
+      }
       this.#armed = armed;
     } else if (changes) {
       if (guards) this.#install(places);
       else removeNftFence();
-      this.#updates.reset(guards && this.#beside ? this.#updateTo(places) : null);
-      this.#links = chains;
+      this.#updates.reset(guards && this.#beside ? this.#updateTo(places, chains) : null);
+      if (this.#updates.isIdle) this.#links = chains;
       this.#kept =
         guards &&
         !this.#beside &&
@@ -178,19 +187,29 @@ export class NftFence implements HostFence {
   }
 
   lags(address: string): boolean {
-    return this.#updates.lags(address) || this.#weakHost?.lags(address) === true;
+    const keys = this.#placeKeys.get(address) ?? [address];
+    return keys.some((key) => this.#updates.lags(key)) || this.#weakHost?.lags(address) === true;
   }
 
-  #updateTo(places: readonly VipPlacement[]): Update {
+  #updateTo(places: readonly VipPlacement[], links: string): Update {
     const { vips, macs } = this.#relayed;
     const hooks: readonly Direction[] = this.#ingressOnly ? ['ingress'] : DIRECTIONS;
-    const flushes = linksOf(places).flatMap((_, place) =>
-      hooks.map((hook) => `flush chain netdev ${TABLE} ${hook}${place}\n`),
-    );
+    // A chain cannot change its device. To delete one drops packets in NFQUEUE, so that is avoided.
+    const [count, verbs] =
+      this.#links === links
+        ? [linksOf(places).length, ['flush']]
+        : [this.#mostLinks, ['add', 'flush', 'delete']];
+    const chains = Array.from({ length: count }, (_, place) => hooks.map((hook) => hook + place));
+    const flushes = chains
+      .flat()
+      .flatMap((chain) => verbs.map((verb) => `${verb} chain netdev ${TABLE} ${chain}\n`));
     const body = membersSet(vips) + guardChains(places, vips, hooks, PRIORITY);
     return {
       script: `${flushes.join('')}table netdev ${TABLE} {\n${body}}\n${membersAre(vips, macs)}`,
-      addresses: new Set(places.map(({ address }) => address)),
+      addresses: new Set([...this.#placeKeys.values()].flat()),
+      onSuccess: () => {
+        this.#links = links;
+      },
       onFailure: (error) => {
         // A missing table is repaired like any other.
         if (this.intact()) this.onFailure(error);
@@ -309,6 +328,7 @@ export class NftFence implements HostFence {
     this.#updates.reset(null);
     this.#kept = false;
     this.#armed = null;
+    this.#placeKeys = new Map();
     this.#guards = false;
     this.#weakHost?.set([]);
   }
@@ -389,6 +409,17 @@ function membersSet(relayed: ReadonlySet<string>): string {
 
 function linksOf(vips: readonly VipPlacement[]): readonly string[] {
   return [...new Set(vips.map((vip) => vip.interface))];
+}
+
+function placeKeys(
+  places: readonly VipPlacement[],
+  indexOf: ReadonlyMap<string, number>,
+): ReadonlyMap<string, readonly string[]> {
+  const keys = new Map<string, string[]>();
+  for (const { address, interface: link } of places) {
+    keys.set(address, [...(keys.get(address) ?? []), `${address} ${link} ${indexOf.get(link)}`]);
+  }
+  return keys;
 }
 
 function guardChains(

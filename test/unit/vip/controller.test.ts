@@ -566,6 +566,20 @@ test('all VIPs are put before the fence opens, and announced before anything els
   assert.deepEqual([...new Set(told.slice(3))], ['send eth0']);
 });
 
+test('a VIP that moves to another interface waits for the fence there', () => {
+  const all = holding();
+  let lags = true;
+  Object.assign(all.kernel, { lags: () => lags });
+  const moved = { ...A, interface: 'eth1' };
+
+  all.controller.set(leading(400, [moved]));
+  assert.deepEqual(all.kernel.ours(), []);
+
+  lags = false;
+  renewFor(200, all);
+  assert.deepEqual(all.kernel.ours(), [moved]);
+});
+
 test('a new VIP waits until the whole fence covers it, and the others stay', () => {
   const all = holding();
   const lagging = new Set([B.address]);
