@@ -30,6 +30,13 @@ afterEach(() => {
   run('nft flush ruleset');
 });
 
+/** A renewal opens the nftables fence for a few seconds only, which a slow machine outlasts. */
+function openForAnHour(): void {
+  fence.open(rawNow() + 3_600_000);
+  run('nft flush set netdev holdfast lease');
+  run('nft add element netdev holdfast lease { 1 timeout 1h }');
+}
+
 test('both kinds stand, and either alone keeps shut what the other lets pass', async () => {
   assert.deepEqual(fence.standing(), ['ebpf', 'nft']);
   fence.open(rawNow() + 60_000);
@@ -42,7 +49,7 @@ test('both kinds stand, and either alone keeps shut what the other lets pass', a
 test('a new VIP is added in the background, without closing the nftables fence', async () => {
   const updated = (): Promise<boolean> =>
     until(() => !VIPS.some(({ address }) => fence.lags?.(address)), { what: 'the update' });
-  fence.open(rawNow() + 60_000);
+  openForAnHour();
   const table = run('nft -a list table netdev holdfast').split('\n')[0];
   for (const [kept, added] of [
     [V4, V6],
@@ -79,7 +86,7 @@ test('interfaces come and go in the background, also while an update is running'
   };
   plug();
   t.after(() => run('ip link del eth5'));
-  fence.open(rawNow() + 60_000);
+  openForAnHour();
   const table = run('nft -a list table netdev holdfast').split('\n')[0];
 
   assert.deepEqual(await armedFor([moved, V6]), ['eth5', 'eth0']);
