@@ -2,14 +2,15 @@
 
 import type { VipSpec } from '../../cluster/spec/spec.ts';
 import { type Context, type OutputOptions, print, type Register, withOutput } from '../context.ts';
+import type { VipOffer } from '../prepare/dhcp.ts';
 import {
   type RoutingOptions,
   routingRequest,
   withPeers,
   withRoutingFlags,
 } from '../routing-flags.ts';
-import { type EditOptions, editSpec } from '../spec-change.ts';
-import { addVip, removeVip } from '../spec-edit.ts';
+import { applyEdit, type EditOptions, editSpec } from '../spec-change.ts';
+import { addVip, removeVip, type SpecEdit } from '../spec-edit.ts';
 import { vipTable } from '../status-text.ts';
 import { addressValue, interfaceValue, isDhcpVip, vipValue } from '../values.ts';
 import { resolveVipName, vipNameOf } from '../vip-name.ts';
@@ -18,6 +19,8 @@ import { readLists } from './status.ts';
 interface AddOptions extends EditOptions, RoutingOptions {
   readonly interface?: string;
 }
+
+type NewVip = Pick<VipSpec, 'address' | 'dhcp' | 'dnsName'>;
 
 export const registerVip: Register = (program, context, done) => {
   const vip = program.command('vip').description('manage virtual IPs (VIPs): add, remove, list');
@@ -31,16 +34,20 @@ export const registerVip: Register = (program, context, done) => {
       const link =
         options.interface === undefined ? null : interfaceValue('--interface', options.interface);
       const { announcement, peers } = routingRequest(options);
-      const vips = await obtainVips(context, given, link);
-      const edits = vips.map(({ address, ...origin }) =>
-        addVip(address, link, { ...announcement, ...origin }),
-      );
-      await editSpec(context, options, (spec) =>
-        withPeers(
-          edits.reduce((edited, edit) => edit(edited), spec),
-          peers,
-        ),
-      );
+      const adding = (vips: readonly NewVip[]): SpecEdit => {
+        const edits = vips.map(({ address, ...origin }) =>
+          addVip(address, link, { ...announcement, ...origin }),
+        );
+        return (spec) =>
+          withPeers(
+            edits.reduce((edited, edit) => edit(edited), spec),
+            peers,
+          );
+      };
+      const check = (vip: NewVip): Promise<unknown> =>
+        applyEdit(context, { ...options, dryRun: true }, adding([vip]));
+      const vips = await obtainVips(context, given, link, options.dryRun === true ? null : check);
+      await editSpec(context, options, adding(vips));
       return 0;
     }),
   );
@@ -65,17 +72,22 @@ export const registerVip: Register = (program, context, done) => {
   );
 };
 
+/** @param check rejects an address from DHCP before its lease is taken; null takes no lease */
 async function obtainVips(
   { clock, terminal }: Context,
   given: string,
   link: string | null,
-): Promise<Pick<VipSpec, 'address' | 'dhcp' | 'dnsName'>[]> {
+  check: ((vip: NewVip) => Promise<unknown>) | null,
+): Promise<NewVip[]> {
   const dnsName = vipNameOf(given);
   if (dnsName !== null)
     return (await resolveVipName(dnsName)).map((address) => ({ address, dnsName }));
   if (!isDhcpVip(given)) return [{ address: vipValue('the VIP', given) }];
-  const { requestOffer } = await import('../prepare/dhcp.ts');
+  const { requestOffer, takeLease } = await import('../prepare/dhcp.ts');
   const say = (line: string): void => terminal.err(`${line}\n`);
-  const { address, dhcp } = await requestOffer(given, link, { clock, say });
+  const request = (): Promise<VipOffer> => requestOffer(given, link, { clock, say });
+  const { address, dhcp } = await (check === null
+    ? request()
+    : takeLease(request, (offer) => check({ address: offer.address, dhcp: offer.dhcp })));
   return [{ address, dhcp }];
 }

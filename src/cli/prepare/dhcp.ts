@@ -7,6 +7,10 @@ import { openDhcpSocket } from '../../linux/packets/dhcp-socket.ts';
 import { systemCrypto } from '../../pki/crypto.ts';
 import { hostLinks } from './host.ts';
 
+const maxOffers = 3;
+
+class Nak extends Error {}
+
 export interface VipOffer {
   readonly address: string;
   readonly dhcp: { readonly clientId: string };
@@ -35,11 +39,32 @@ export async function requestOffer(
       dhcp: { clientId },
       async accept() {
         const reply = await client.accept(offer).catch(fail);
-        if (reply.type === 'nak') fail(nakText(reply));
+        if (reply.type === 'nak') fail(new Nak(nakText(reply)));
       },
     };
   } catch (error) {
     return fail(error);
+  }
+}
+
+/**
+ * Takes a lease on the first offer that passes `check`. An offer reserves nothing, so the server
+ * may give its address to another client meanwhile, and is then asked for another.
+ */
+export async function takeLease(
+  request: () => Promise<VipOffer>,
+  check: (offer: VipOffer) => Promise<unknown>,
+): Promise<VipOffer> {
+  for (let offers = 1; ; offers++) {
+    const offer = await request();
+    await check(offer);
+    try {
+      await offer.accept();
+      return offer;
+    } catch (error) {
+      if (!(error instanceof Error && error.cause instanceof Nak) || offers === maxOffers)
+        throw error;
+    }
   }
 }
 

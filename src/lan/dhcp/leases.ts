@@ -76,12 +76,15 @@ export class Leases {
   }
 
   #followRequests(): void {
-    const { wanted, inUse } = this.#deps.config();
+    const { wanted, inUse, reserved } = this.#deps.config();
     const requests = new Map(wanted.leases.map((request) => [request.clientId, request]));
     for (const [clientId, entry] of this.#entries) {
       const { lease } = entry;
       const request = requests.get(clientId);
-      if (request?.pool === lease.pool && (!request.isFixed || request.address === lease.address)) {
+      // A Service can never use an address that has since become a VIP of the spec.
+      const isDisplaced = lease.pool !== '' && lease.isBound && reserved.includes(lease.address);
+      const fits = request?.isFixed === false || request?.address === lease.address;
+      if (request?.pool === lease.pool && fits && !isDisplaced) {
         entry.lease = { ...lease, interface: request.interface };
       } else if (!this.#busy.has(entry) && !(lease.isBound && inUse.includes(lease.address))) {
         this.#entries.delete(clientId);

@@ -122,6 +122,9 @@ test('DHCP and UPnP', async (t) => {
 
     await expectHolders([vip, second, web, game], /^n\d$/);
     assert.deepEqual(router.leases(), [vip, second, web, game].sort());
+    // The command takes the lease itself, or the server could give its address to a Service.
+    const [beforeLeader = ''] = router.dhcpLog.split(`DHCPDISCOVER(eth0) ${second} `);
+    assert.ok(beforeLeader.includes(`DHCPACK(eth0) ${second} `), router.dhcpLog);
     await expectForwarded(...[`${web}:80`, `${game}:5000`].sort());
     await connectFromOutside();
     await expectEvent(/game UpnpFailed port 22\/tcp: .*refused.*must allow this port/);

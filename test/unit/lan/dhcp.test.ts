@@ -124,6 +124,19 @@ test('a release waits until the address is unused and the removal is committed',
   assert.ok(fixture.leases.isIdle);
 });
 
+test('a Service gives up an unused lease whose address has become a VIP', async () => {
+  const fixture = new Fixture(web);
+  await fixture.run(1);
+  Object.assign(fixture.config, { reserved: fixture.bound, inUse: fixture.bound });
+  fixture.server.address = '10.0.0.51';
+  await fixture.run(3);
+  assert.deepEqual(fixture.bound, ['10.0.0.50']);
+  fixture.config.inUse = [];
+  await fixture.run(4);
+  assert.deepEqual(fixture.sent, [discover, request, release, discover, request]);
+  assert.deepEqual(fixture.bound, ['10.0.0.51']);
+});
+
 test('unusable offers are refused with the reason', async () => {
   for (const [server, problem] of [
     [{ address: '10.0.0.1' }, /its own address/],
