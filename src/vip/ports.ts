@@ -108,6 +108,8 @@ export interface Fence {
   arm(vips: readonly VipPlacement[], elsewhere?: readonly VipPlacement[]): void;
   /** Whether a part of the fence is still being armed for this VIP, which must wait for it. */
   lags?(address: string): boolean;
+  /** Whether no part of it is certain to cover this VIP yet. */
+  lacks?(address: string): boolean;
   /** Lets frames pass until `deadline` on the agent's clock. About 2 microseconds. */
   open(deadline: Millis): void;
   /** Nothing passes any more. */

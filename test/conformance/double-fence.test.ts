@@ -8,6 +8,7 @@ import { setTimeout as pause } from 'node:timers/promises';
 import { attachTcxFirst, detachTcxById, programId, Tcx } from '../../src/linux/bpf/syscall.ts';
 import { createFence } from '../../src/linux/fence/create-fence.ts';
 import { interfaceIndex } from '../../src/linux/libc.ts';
+import { NftFence } from '../../src/linux/nftables/fence.ts';
 import { rawNow } from '../../src/linux/process/clock.ts';
 import type { VipPlacement } from '../../src/vip/ports.ts';
 import { until } from '../lab/harness/clock.ts';
@@ -25,7 +26,8 @@ beforeEach(() => {
   fence = newFence();
   fence.arm(VIPS);
 });
-afterEach(() => {
+afterEach(async () => {
+  await restored();
   fence.disarm();
   run('nft flush ruleset');
 });
@@ -35,6 +37,10 @@ function openForAnHour(): void {
   fence.open(rawNow() + 3_600_000);
   run('nft flush set netdev holdfast lease');
   run('nft add element netdev holdfast lease { 1 timeout 1h }');
+}
+
+function restored(): Promise<unknown> {
+  return until(() => fence.lags?.('192.0.2.1') === false, { what: 'the tables to be restored' });
 }
 
 test('both kinds stand, and either alone keeps shut what the other lets pass', async () => {
@@ -110,7 +116,7 @@ test('an update in the background does not bring a removed fence back', async ()
   assert.equal(run('nft list tables'), '');
 });
 
-test('a flush of all rules is borne, and arm() puts ours back', async () => {
+test('a flush of all rules is borne, and arm() puts ours back in the background', async () => {
   fence.open(rawNow() + 60_000);
   run('nft flush ruleset');
   assert.equal(fence.intact(), true);
@@ -118,9 +124,40 @@ test('a flush of all rules is borne, and arm() puts ours back', async () => {
   assert.deepEqual(await answers(), EVERY_ANSWER);
 
   fence.arm(VIPS);
+  assert.equal(run('nft list tables'), '');
+  assert.deepEqual(fence.standing(), ['ebpf']);
+  await restored();
 
   assert.deepEqual(fence.standing(), ['ebpf', 'nft']);
+  assert.match(run('nft list tables'), /arp holdfast/);
+  fence.open(rawNow() + 60_000);
   assert.deepEqual(await answers(), EVERY_ANSWER);
+  run('nft flush set netdev holdfast lease');
+  assert.deepEqual(await answers(), []);
+});
+
+test('a restored table is open before it has guards, and is no line until it has them', async (t) => {
+  fence.open(rawNow() + 60_000);
+  run('nft flush ruleset');
+  const seen: (readonly [boolean, readonly string[]])[] = [];
+  const { open } = NftFence.prototype;
+  fence.arm(VIPS);
+  t.mock.method(NftFence.prototype, 'open', function (this: NftFence, deadline: number) {
+    seen.push([run('nft list table netdev holdfast').includes(V4.address), fence.standing()]);
+    return open.call(this, deadline);
+  });
+
+  await restored();
+
+  assert.deepEqual(seen, [[false, ['ebpf']]]);
+});
+
+test('a repair in the background does not bring a removed fence back', async () => {
+  run('nft flush ruleset');
+  fence.arm(VIPS);
+  fence.disarm();
+  await until(() => fence.lags?.('192.0.2.1') === false, { what: 'the repair to end' });
+  assert.equal(run('nft list tables'), '');
 });
 
 test('the loss of clsact is borne, that of clsact and the rules is not', () => {
@@ -186,7 +223,7 @@ test('a host firewall that drops our renewals leaves the eBPF fence alone for a 
 const named = (): readonly string[] =>
   fence.gaps().map(({ guard, problem }) => `${guard}: ${problem}`);
 
-test('gaps() tells of each line that others take away, until arm() has put it back', () => {
+test('gaps() tells of each line that others take away, until arm() has put it back', async () => {
   assert.deepEqual(named(), []);
   run('nft flush ruleset');
   assert.deepEqual(named(), [
@@ -198,6 +235,7 @@ test('gaps() tells of each line that others take away, until arm() has put it ba
   assert.match(ebpf, /^fence-ebpf: (half of )?the eBPF fence .*: another process removed it/);
 
   fence.arm(VIPS);
+  await restored();
   assert.deepEqual(named(), []);
 });
 

@@ -16,6 +16,7 @@ import {
   UNIT_RIGHTS,
 } from '../../src/linux/process/capabilities.ts';
 import { rawNow } from '../../src/linux/process/clock.ts';
+import { until } from '../lab/harness/clock.ts';
 import { isInside } from '../vm/inside.ts';
 import { EVERY_ANSWER, fenceBench, V4, VIPS } from './fence-bench.ts';
 import { run } from './netns.ts';
@@ -50,7 +51,13 @@ function fenceSuite(suite: FenceSuite): void {
     beforeEach(() => {
       fence = guards[kind]();
     });
-    afterEach(() => fence.disarm());
+    afterEach(async () => {
+      await updated();
+      fence.disarm();
+    });
+
+    const updated = (): Promise<unknown> =>
+      until(() => fence.lags?.('192.0.2.1') !== true, { what: 'the updates in the background' });
 
     test('lets nothing pass for or from a VIP until open(), nor after the deadline', async () => {
       fence.arm(VIPS);
@@ -127,6 +134,7 @@ function fenceSuite(suite: FenceSuite): void {
 
       run('nft flush ruleset');
       fence.arm(VIPS);
+      await updated();
       assert.deepEqual(await answersElsewhere(), []);
     });
 
@@ -136,6 +144,7 @@ function fenceSuite(suite: FenceSuite): void {
       assert.notDeepEqual(await answers(), [], 'the addresses are there');
 
       fence.arm(elsewhere, VIPS);
+      await updated();
       assert.deepEqual(await answers(), []);
     });
 
@@ -198,6 +207,7 @@ function fenceSuite(suite: FenceSuite): void {
       run('ip link add eth8 type veth peer name eth9');
 
       fence.arm([...VIPS, guarded]);
+      await updated();
 
       const shown = run('nft list ruleset') + run('tc filter show dev eth8 ingress');
       assert.match(shown, /device "eth8"|handle 0x4846 holdfast/);

@@ -40,8 +40,8 @@ import {
   updateMap,
 } from './syscall.ts';
 
-/** Room for the largest spec twice: old VIPs stay fenced until they have been removed. */
-const VIPS_MAX = 2_048;
+/** Room for the largest spec several times: old VIPs stay fenced until they have been removed. */
+const VIPS_MAX = 4_096;
 /** Of all members, on all links that carry VIPs. */
 const MACS_MAX = 256;
 
@@ -109,9 +109,9 @@ export class EbpfFence implements HostFence {
   }
 
   arm(vips: readonly VipPlacement[], elsewhere: readonly VipPlacement[] = []): void {
-    assert(vips.length <= VIPS_MAX, `more than ${VIPS_MAX} VIPs`);
-    const wanted = this.#linksOf([...vips, ...elsewhere]);
     const addresses = new Set(vips.map((vip) => vip.address));
+    assert(addresses.size <= VIPS_MAX, `more than ${VIPS_MAX} VIPs`);
+    const wanted = this.#linksOf([...vips, ...elsewhere]);
     this.#clsactRefusal = null;
     for (const address of addresses) {
       if (!this.#guardedVips.has(address)) this.#note(address);
@@ -128,7 +128,7 @@ export class EbpfFence implements HostFence {
       deleteFromMap(this.#maps.vips, key(address));
       this.#guardedVips.delete(address);
     }
-    this.#weakHost.set(vips);
+    this.#weakHost.set(vips, () => this.suffices());
   }
 
   /** The deadline's map, which the relay reads as well. */
@@ -176,6 +176,11 @@ export class EbpfFence implements HostFence {
     const tcx = this.#hasTcx && this.#everywhere((each, index) => each.isFirstInTcx(index)) ? 1 : 0;
     if (tcx >= enough) return tcx;
     return tcx + (this.#everywhere((each, index) => each.isFirstInClsact(index)) ? 1 : 0);
+  }
+
+  /** Whether the VIPs may stay without any nftables table, which then need not be waited for. */
+  suffices(): boolean {
+    return this.lines(2) === 2;
   }
 
   standing(): readonly string[] {

@@ -85,7 +85,8 @@ export class DoubleFence implements HostFence {
     }
     this.#withNft(() => {
       const opened = this.#nft.open(deadline);
-      if (opened && this.#renewalsMissed !== null) this.#expectRenewal(this.#renewalsMissed);
+      if (!opened || this.#nft.isRepairing) return;
+      if (this.#renewalsMissed !== null) this.#expectRenewal(this.#renewalsMissed);
     });
   }
 
@@ -136,7 +137,7 @@ export class DoubleFence implements HostFence {
   }
 
   #armNft(): void {
-    if (!this.#nft.arm(...this.#places)) return;
+    if (!this.#nft.arm(...this.#places, () => this.#ebpf.suffices())) return;
     this.#renewalsMissed = 0;
     // Rules that were put back are shut, and the next renewal may be a heartbeat away.
     if (this.#deadline !== null) this.#nft.open(this.#deadline);

@@ -23,6 +23,7 @@ import { BackgroundUpdates, type Update } from './background-updates.ts';
 import {
   hasTable,
   NETLINK_NETFILTER,
+  nft,
   nftInterface,
   nftSync,
   oneOf,
@@ -50,8 +51,10 @@ export class WeakHostRule {
   /**
    * Makes exactly these VIPs' questions answered on their own links only; idempotent. A host that
    * refuses the rule holds its VIPs without it: nobody else holds them for that.
+   *
+   * @param mayWait whether a table that was removed may be restored in the background
    */
-  set(vips: readonly VipPlacement[]): void {
+  set(vips: readonly VipPlacement[], mayWait = (): boolean => false): void {
     const body = arpRules(vips);
     this.#isNeeded = vips.some(isIpv4);
     this.#announces = this.#isNeeded ? askInOwnName() : null;
@@ -60,9 +63,10 @@ export class WeakHostRule {
     if (this.#refused?.body === body && !mayRetry) return;
     const isInstalled = hasTable(this.#netfilter, 'arp');
     if (this.#body === body && isInstalled === (body !== '')) return;
-    if (isInstalled && this.#body && body !== '') {
+    if (this.#body && body !== '' && (isInstalled || mayWait())) {
+      const update = this.#updateTo(body, vips);
       this.#body = body;
-      this.#updates.request(this.#updateTo(body, vips));
+      this.#updates.request(isInstalled ? update : { ...update, run: () => this.#restore(body) });
       return;
     }
     this.#refused = null;
@@ -80,13 +84,18 @@ export class WeakHostRule {
 
   #updateTo(body: string, vips: readonly VipPlacement[]): Update {
     return {
-      script: `flush chain arp ${TABLE} questions\ntable arp ${TABLE} {\n${body}}\n`,
+      run: () => nft(`flush chain arp ${TABLE} questions\ntable arp ${TABLE} {\n${body}}\n`),
       addresses: new Set(vips.map(({ address }) => address)),
       // The next call replaces the table, and reports a refusal.
       onFailure: () => {
         this.#body = null;
       },
     };
+  }
+
+  async #restore(body: string): Promise<void> {
+    await nft(replaceTable('arp', body));
+    if (this.#body === '') await nft(removeTable('arp'));
   }
 
   gaps(): readonly Gap[] {

@@ -2,11 +2,10 @@
  * Changes an installed table without blocking the lease's thread. Even a small change can take nft
  * long: it first reads the whole ruleset, and waits for the transactions of other programs.
  */
-import { nft } from './nft.ts';
 
 export interface Update {
   /** Must replace the result of any earlier update, and must fail if the table is missing. */
-  readonly script: string;
+  readonly run: () => Promise<void>;
   /** What the table covers afterwards: addresses, in whatever form the owner asks for them. */
   readonly addresses: ReadonlySet<string>;
   /** Like `onFailure`, called only if nothing has superseded this update. */
@@ -15,16 +14,11 @@ export interface Update {
 }
 
 export class BackgroundUpdates {
-  readonly #run: (script: string) => Promise<void>;
   #covered: ReadonlySet<string> = new Set();
   #running: Update | null = null;
   #next: Update | null = null;
   /** The table was replaced or removed since the running update began. */
   #isOutdated = false;
-
-  constructor(run: (script: string) => Promise<void> = nft) {
-    this.#run = run;
-  }
 
   get isIdle(): boolean {
     return this.#running === null;
@@ -32,8 +26,12 @@ export class BackgroundUpdates {
 
   /** Whether an update is in progress before, during or after which `address` is not covered. */
   lags(address: string): boolean {
-    if (this.#running === null) return false;
-    return !this.#covered.has(address) || !this.#running.addresses.has(address);
+    return this.#running !== null && !this.covers(address);
+  }
+
+  /** Whether `address` is covered now, and also after the update in progress. */
+  covers(address: string): boolean {
+    return this.#covered.has(address) && this.#running?.addresses.has(address) !== false;
   }
 
   /** Replaces an update that has not begun. */
@@ -57,10 +55,15 @@ export class BackgroundUpdates {
     for (let update = this.#next; update !== null; update = this.#next) {
       [this.#running, this.#next, this.#isOutdated] = [update, null, false];
       try {
-        await this.#run(update.script);
-        this.#covered = update.addresses;
+        await update.run();
+        // An outdated update may have run before the table was replaced, or after.
+        this.#covered = this.#isOutdated
+          ? this.#covered.intersection(update.addresses)
+          : update.addresses;
         if (!this.#isOutdated && this.#next === null) update.onSuccess?.();
       } catch (error) {
+        // It may have taken effect in part.
+        this.#covered = this.#covered.intersection(update.addresses);
         if (!this.#isOutdated && this.#next === null) update.onFailure(error);
       }
     }

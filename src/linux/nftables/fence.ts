@@ -9,16 +9,16 @@
  * The egress hook needs Linux 5.16. Without it, this fence covers only ingress and is used only in
  * addition to the eBPF fence, because it cannot stop a late gratuitous ARP.
  *
- * Beside the eBPF fence, a change of VIPs, interfaces or members is applied in the background and
- * keeps the lease's element. The first installation and a repair block.
+ * A change of VIPs, interfaces or members is applied in the background and keeps the lease's
+ * element. So is a repair while the eBPF fence has two lines. The first installation and any other
+ * repair block.
  *
  * The timeout is relative: a pause between reading the clock and sending extends the lease.
  */
 
-import { defined } from '../../base/assert.ts';
 import type { Millis } from '../../base/clock.ts';
 import { errorCode, OperatingError } from '../../base/errors.ts';
-import { ipFamily, parseIp } from '../../base/ip.ts';
+import { parseIp } from '../../base/ip.ts';
 import { sameMembers } from '../../base/sets.ts';
 import type { VipPlacement } from '../../vip/ports.ts';
 import type { Direction } from '../bpf/fence-program.ts';
@@ -34,16 +34,31 @@ import { rawNow } from '../process/clock.ts';
 import { WeakHostRule } from './arp-rule.ts';
 import { BackgroundUpdates, type Update } from './background-updates.ts';
 import {
+  fenceRules,
+  guardChains,
+  KEPT_PRIORITY,
+  leaseRules,
+  linksOf,
+  membersAre,
+  membersSet,
+  PRIORITY,
+  RENEWAL_ADDRESS,
+  RENEWAL_PRIORITY,
+  SET,
+  SHUT_PORT,
+  STEPS_MS,
+} from './fence-rules.ts';
+import {
   hasTable,
   NETLINK_NETFILTER,
-  nftInterface,
+  nft,
   nftSync,
-  oneOf,
+  removeTable,
   replaceTable,
   setIsEmpty,
   TABLE,
 } from './nft.ts';
-import { endKeepers, KEPT_TABLE, keepTable } from './table-owner.ts';
+import { endKeepers, KEPT_TABLE, Keeper } from './table-owner.ts';
 
 const AF_INET = 2;
 /** SOCK_DGRAM | SOCK_CLOEXEC */
@@ -51,38 +66,10 @@ const SOCKET_TYPE = 2 | 0x80000;
 const SOL_SOCKET = 1;
 const SO_PRIORITY = 12;
 
-/**
- * Authenticates renewals: a socket priority above 6 needs CAP_NET_ADMIN or CAP_NET_RAW. A packet
- * mark needs the same, but CNIs rewrite marks.
- */
-const RENEWAL_PRIORITY = { value: 0x4846_4846, text: '4846:4846' } as const;
-/** An otherwise unused loopback address ("HF"). */
-const RENEWAL_ADDRESS = '127.72.70.1';
-/** The port says what to do: this one closes, the ones after it open for one step's time each. */
-const SHUT_PORT = 7400;
-/** Steps of 3 %: from far below any lease to above the longest one (5 s). */
-const STEPS_MS: readonly Millis[] = Array.from({ length: 190 }, (_, step) =>
-  Math.floor(20 * 1.03 ** step),
-);
 /** Time daemons slew the kernel's clock against the agent's, and its timers count 4 ms ticks. */
 const SLEW_SHARE = 0.9;
-/** Before whatever else sees the frames. */
-const PRIORITY = -500;
-/** The kept table sees a renewal first, and lets the other one see it, too. */
-const KEPT_PRIORITY = -501;
 /** A datagram may wait for its turn on the loopback; then a transaction closes. */
 const SHUT_ATTEMPTS = 3;
-
-const SET = 'lease';
-const MEMBERS = 'members';
-/** The set's only key, as an expression that nft accepts where it wants one: always 1. */
-const KEY = 'numgen inc mod 1 offset 1';
-/** Ends each guard. Every frame of a VIP comes by: one rule costs less than a chain of its own. */
-const UNLESS_LEASED = `${KEY} != @${SET} drop`;
-const RENEWALS = STEPS_MS.map((stepMs, step) => {
-  const port = SHUT_PORT + step + 1;
-  return `    udp dport ${port} update @${SET} { ${KEY} timeout ${stepMs}ms }\n`;
-}).join('');
 
 export class NftFence implements HostFence {
   readonly kind = 'nft';
@@ -111,8 +98,14 @@ export class NftFence implements HostFence {
   #relayed: Relayed = { vips: new Set(), macs: new Set() };
   /** The MACs that are let through as armed. */
   #members: ReadonlySet<string> = new Set();
-  /** Whether the kept table is part of what is armed. */
-  #kept = false;
+  /** Set while the kept table is part of what is armed. */
+  #keeper: Keeper | null = null;
+  /** The last update in the background failed, so a VIP may be without its rules. */
+  #hasFailed = false;
+  /** The table is being restored in the background, and may still lack its rules. */
+  #isRepairing = false;
+  /** Null while shut. */
+  #deadline: Millis | null = null;
   #ingressOnly = false;
 
   /** @param beside another fence of the same agent, which sees to the rest of the host */
@@ -127,8 +120,16 @@ export class NftFence implements HostFence {
     this.#relayed = relayed;
   }
 
-  /** Returns whether it had to replace its table, which closes the fence. */
-  arm(vips: readonly VipPlacement[], elsewhere: readonly VipPlacement[] = []): boolean {
+  /**
+   * Returns whether it had to replace its table, which closes the fence.
+   *
+   * @param mayWait whether the VIPs are safe without this fence for a moment
+   */
+  arm(
+    vips: readonly VipPlacement[],
+    elsewhere: readonly VipPlacement[] = [],
+    mayWait = (): boolean => false,
+  ): boolean {
     const links = listLinks(this.#route);
     const places = [...vips, ...elsewhere];
     for (const { interface: name } of places) {
@@ -154,45 +155,53 @@ export class NftFence implements HostFence {
     ]);
     const chains = JSON.stringify(linksOf(places).map((name) => [name, indexOf.get(name)]));
     const isIntact = !guards || this.intact();
-    const mayUpdate = this.#beside && this.#guards && guards && isIntact;
+    const mayUpdate = this.#guards && guards && (isIntact || (!this.#hasFailed && mayWait()));
+    const repairs = mayUpdate && !isIntact && !hasTable(this.#netfilter, 'netdev');
     const isNew = this.#armed !== armed;
     if (isNew) this.#placeKeys = placeKeys(places, indexOf);
     this.#mostLinks = Math.max(this.#mostLinks, linksOf(places).length);
-    if (!mayUpdate || this.#links !== chains) this.#links = null;
+    if (!mayUpdate || repairs || this.#links !== chains) this.#links = null;
     const changes = !mayUpdate && (isNew || !isIntact);
     if (mayUpdate) {
-      if (isNew || !sameMembers(this.#members, macs)) {
+      if (repairs) this.#updates.reset(null);
+      this.#isRepairing ||= repairs;
+      if (repairs || isNew || !sameMembers(this.#members, macs)) {
         this.#updates.request(this.#updateTo(places, chains));
       }
       this.#armed = armed;
     } else if (changes) {
       if (guards) this.#install(places);
       else removeNftFence();
-      this.#updates.reset(guards && this.#beside ? this.#updateTo(places, chains) : null);
+      this.#forgetKeeper();
+      if (guards && !this.#beside) {
+        this.#keeper = Keeper.start(fenceRules(places, new Set(), DIRECTIONS, KEPT_PRIORITY));
+      }
+      this.#updates.reset(guards ? this.#updateTo(places, chains) : null);
       if (this.#updates.isIdle) this.#links = chains;
-      this.#kept =
-        guards &&
-        !this.#beside &&
-        keepTable('netdev', fenceRules(places, new Set(), DIRECTIONS, KEPT_PRIORITY));
       this.#armed = armed;
       this.#guards = guards;
-    } else if (this.#guards && !sameMembers(this.#members, macs)) {
-      // New rules would be shut until the next renewal: whoever joins must not cost that.
-      nftSync(membersAre(relayed, macs));
+      this.#hasFailed = false;
+      this.#isRepairing = false;
     }
     this.#members = macs;
     this.#weakHost?.set(vips);
     if (!this.#swept) this.#takeOver();
-    return changes;
+    return changes || repairs;
   }
 
   lags(address: string): boolean {
     const keys = this.#placeKeys.get(address) ?? [address];
-    return keys.some((key) => this.#updates.lags(key)) || this.#weakHost?.lags(address) === true;
+    if (keys.some((key) => this.#updates.lags(key))) return true;
+    return this.#weakHost?.lags(address) === true;
+  }
+
+  lacks(address: string): boolean {
+    return !(this.#placeKeys.get(address) ?? [address]).every((key) => this.#updates.covers(key));
   }
 
   #updateTo(places: readonly VipPlacement[], links: string): Update {
     const { vips, macs } = this.#relayed;
+    const keeper = this.#keeper;
     const hooks: readonly Direction[] = this.#ingressOnly ? ['ingress'] : DIRECTIONS;
     // A chain cannot change its device. To delete one drops packets in NFQUEUE, so that is avoided.
     const [count, verbs] =
@@ -200,21 +209,44 @@ export class NftFence implements HostFence {
         ? [linksOf(places).length, ['flush']]
         : [this.#mostLinks, ['add', 'flush', 'delete']];
     const chains = Array.from({ length: count }, (_, place) => hooks.map((hook) => hook + place));
-    const flushes = chains
-      .flat()
-      .flatMap((chain) => verbs.map((verb) => `${verb} chain netdev ${TABLE} ${chain}\n`));
-    const body = membersSet(vips) + guardChains(places, vips, hooks, PRIORITY);
+    const flushes = (table: string): string =>
+      chains
+        .flat()
+        .flatMap((chain) => verbs.map((verb) => `${verb} chain netdev ${table} ${chain}\n`))
+        .join('');
     return {
-      script: `${flushes.join('')}table netdev ${TABLE} {\n${body}}\n${membersAre(vips, macs)}`,
+      run: async () => {
+        if (this.#isRepairing && !hasTable(this.#netfilter, 'netdev')) await this.#restoreLease();
+        const body = membersSet(vips) + guardChains(places, vips, hooks, PRIORITY);
+        await nft(`${flushes(TABLE)}table netdev ${TABLE} {\n${body}}\n${membersAre(vips, macs)}`);
+        await keeper?.update(
+          flushes(KEPT_TABLE),
+          guardChains(places, new Set(), hooks, KEPT_PRIORITY),
+        );
+      },
       addresses: new Set([...this.#placeKeys.values()].flat()),
       onSuccess: () => {
         this.#links = links;
+        this.#isRepairing = false;
       },
       onFailure: (error) => {
         // A missing table is repaired like any other.
-        if (this.intact()) this.onFailure(error);
+        const isRefused = this.intact();
+        this.#hasFailed = isRefused || this.#isRepairing;
+        if (isRefused) this.onFailure(error);
       },
     };
+  }
+
+  /** Opens the new table before it gets any guards, so that they never drop a leased frame. */
+  async #restoreLease(): Promise<void> {
+    await nft(`create table netdev ${TABLE}\ntable netdev ${TABLE} {\n${leaseRules(PRIORITY)}}\n`);
+    if (!this.#guards) await nft(removeTable('netdev'));
+    else if (this.#deadline !== null) this.open(this.#deadline);
+  }
+
+  get isRepairing(): boolean {
+    return this.#isRepairing;
   }
 
   /** Whether the installed rules omit egress, because the kernel or nft lacks that hook. */
@@ -254,7 +286,7 @@ export class NftFence implements HostFence {
   gaps(): readonly Gap[] {
     const gaps = [...(this.#weakHost?.gaps() ?? [])];
     if (this.#armed === null || !this.#guards) return gaps;
-    if (!this.#beside && !this.#kept) {
+    if (!this.#beside && this.#keeper === null) {
       const follows = '`nft flush ruleset` would leave the VIPs without a fence';
       const why = 'process-owned nftables tables are unavailable';
       gaps.unshift(gapOf('fence-nft', follows, why, 'use Linux 5.12 and nftables 0.9.9 or newer'));
@@ -295,6 +327,7 @@ export class NftFence implements HostFence {
 
   /** Returns whether enough time was left to open it. */
   open(deadline: Millis): boolean {
+    this.#deadline = deadline;
     const leftMs = (deadline - rawNow()) * SLEW_SHARE;
     const step = STEPS_MS.findLastIndex((stepMs) => stepMs <= leftMs);
     this.#send(SHUT_PORT + step + 1);
@@ -302,34 +335,38 @@ export class NftFence implements HostFence {
   }
 
   shut(): void {
+    this.#deadline = null;
     if (this.#beside) {
       // The other fence is shut already: nothing depends on when this datagram is read.
       this.#send(SHUT_PORT);
       return;
     }
     const stands = hasTable(this.#netfilter, 'netdev');
-    if (!stands && !this.#kept) return;
+    if (!stands && this.#keeper === null) return;
     for (let attempt = 0; attempt < SHUT_ATTEMPTS; attempt++) {
       this.#send(SHUT_PORT);
       if (!this.#anyOpen()) return;
     }
     if (stands) nftSync(`flush set netdev ${TABLE} ${SET}\n`);
-    if (this.#kept) endKeepers();
+    if (this.#keeper !== null) endKeepers();
   }
 
   intact(): boolean {
     if (this.#armed === null) return true;
-    const kept = !this.#kept || hasTable(this.#netfilter, 'netdev', KEPT_TABLE);
+    if (this.#hasFailed || this.#isRepairing) return false;
+    const kept = this.#keeper === null || hasTable(this.#netfilter, 'netdev', KEPT_TABLE);
     return kept && hasTable(this.#netfilter, 'netdev');
   }
 
   disarm(): void {
     removeNftFence();
     this.#updates.reset(null);
-    this.#kept = false;
+    this.#forgetKeeper();
     this.#armed = null;
     this.#placeKeys = new Map();
     this.#guards = false;
+    this.#isRepairing = false;
+    this.#deadline = null;
     this.#weakHost?.set([]);
   }
 
@@ -342,9 +379,14 @@ export class NftFence implements HostFence {
     this.#swept = true;
   }
 
+  #forgetKeeper(): void {
+    this.#keeper?.close();
+    this.#keeper = null;
+  }
+
   #anyOpen(): boolean {
     if (!setIsEmpty('netdev', SET)) return true;
-    return this.#kept && !setIsEmpty('netdev', SET, KEPT_TABLE);
+    return this.#keeper !== null && !setIsEmpty('netdev', SET, KEPT_TABLE);
   }
 
   #send(port: number): void {
@@ -372,45 +414,6 @@ function renewalAddress(): Buffer {
   return address;
 }
 
-/** Whose frames for relayed VIPs get through; in one transaction. */
-function membersAre(relayed: ReadonlySet<string>, macs: ReadonlySet<string>): string {
-  if (relayed.size === 0) return '';
-  const elements = [...macs].join(', ');
-  const add = elements === '' ? '' : `add element netdev ${TABLE} ${MEMBERS} { ${elements} }\n`;
-  return `flush set netdev ${TABLE} ${MEMBERS}\n${add}`;
-}
-
-/** @param relayed VIPs of which members pass connections on */
-function fenceRules(
-  vips: readonly VipPlacement[],
-  relayed: ReadonlySet<string>,
-  hooks: readonly Direction[],
-  priority = PRIORITY,
-): string {
-  if (vips.length === 0) return '';
-  return `${membersSet(relayed)}  set ${SET} {
-    typeof ${KEY}
-    size 4
-    flags dynamic,timeout
-  }
-  chain renew {
-    udp dport ${SHUT_PORT} delete @${SET} { ${KEY} }
-${RENEWALS}${priority === PRIORITY ? '    drop\n' : ''}  }
-  chain loopback {
-    type filter hook ingress device "lo" priority ${priority}; policy accept;
-    ip daddr ${RENEWAL_ADDRESS} meta priority ${RENEWAL_PRIORITY.text} goto renew
-  }
-${guardChains(vips, relayed, hooks, priority)}`;
-}
-
-function membersSet(relayed: ReadonlySet<string>): string {
-  return relayed.size > 0 ? `  set ${MEMBERS} {\n    type ether_addr\n  }\n` : '';
-}
-
-function linksOf(vips: readonly VipPlacement[]): readonly string[] {
-  return [...new Set(vips.map((vip) => vip.interface))];
-}
-
 function placeKeys(
   places: readonly VipPlacement[],
   indexOf: ReadonlyMap<string, number>,
@@ -420,80 +423,4 @@ function placeKeys(
     keys.set(address, [...(keys.get(address) ?? []), `${address} ${link} ${indexOf.get(link)}`]);
   }
   return keys;
-}
-
-function guardChains(
-  vips: readonly VipPlacement[],
-  relayed: ReadonlySet<string>,
-  hooks: readonly Direction[],
-  priority: number,
-): string {
-  const chains = linksOf(vips).flatMap((link, place) => {
-    const here = vips.filter((vip) => vip.interface === link);
-    return hooks.map((hook) => guardChain(hook, { link, place, priority, relayed }, here));
-  });
-  return chains.join('');
-}
-
-function notGratuitous(addresses: readonly string[]): string {
-  if (addresses.length === 1) return `arp saddr ip != ${oneOf(addresses)}`;
-  return `arp saddr ip . arp daddr ip != ${oneOf(addresses.map((it) => `${it} . ${it}`))}`;
-}
-
-function hexOf(address: string): string {
-  return `0x${Buffer.from(defined(parseIp(address), `address ${address}`)).toString('hex')}`;
-}
-
-function guardChain(
-  hook: Direction,
-  {
-    link,
-    place,
-    priority,
-    relayed,
-  }: {
-    readonly link: string;
-    readonly place: number;
-    readonly priority: number;
-    readonly relayed: ReadonlySet<string>;
-  },
-  vips: readonly VipPlacement[],
-): string {
-  const [side, neighbour] = hook === 'ingress' ? ['daddr', '135'] : ['saddr', '136'];
-  const fromMember = hook === 'ingress' ? `ether saddr @${MEMBERS} ` : '';
-  const families = Map.groupBy(
-    vips.map(({ address }) => address),
-    (it) => ipFamily(it),
-  );
-  const relaying = [...families].flatMap(([family, all]) => {
-    const addresses = all.filter((address) => relayed.has(address));
-    if (addresses.length === 0) return [];
-    const [ip, tooBig] =
-      family === 4
-        ? ['ip', 'icmp type destination-unreachable']
-        : ['ip6', 'icmpv6 type packet-too-big'];
-    const accept = (what: string): string =>
-      `${fromMember}${ip} ${side} ${oneOf(addresses)} ${what} accept`;
-    // Path MTU discovery must reach the member that sent the reply.
-    return [accept('meta l4proto tcp'), ...(hook === 'ingress' ? [accept(tooBig)] : [])];
-  });
-  const guarding = [...families].flatMap(([family, addresses]) => {
-    if (family === 4) {
-      // A gratuitous ARP asks nothing, and this host is the holder's client as well.
-      const asks = hook === 'ingress' ? `${notGratuitous(addresses)} ` : '';
-      return [
-        `ip ${side} ${oneOf(addresses)} ${UNLESS_LEASED}`,
-        `${asks}arp ${side} ip ${oneOf(addresses)} ${UNLESS_LEASED}`,
-      ];
-    }
-    return [
-      `ip6 ${side} ${oneOf(addresses)} ${UNLESS_LEASED}`,
-      // The target of a neighbour message, 48 bytes into the packet.
-      `icmpv6 type ${neighbour} @nh,384,128 ${oneOf(addresses.map(hexOf))} ${UNLESS_LEASED}`,
-    ];
-  });
-  return `  chain ${hook}${place} {
-    type filter hook ${hook} device ${nftInterface(link)} priority ${priority}; policy accept;
-${[...relaying, ...guarding].map((rule) => `    ${rule}\n`).join('')}  }
-`;
 }

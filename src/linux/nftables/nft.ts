@@ -21,7 +21,7 @@ import { inOwnTurn } from '../process/turns.ts';
 export const TABLE = 'holdfast';
 
 /** Longest that a transaction may take before it counts as failed. */
-const TIMEOUT_MS = 10_000;
+export const TIMEOUT_MS = 10_000;
 
 export const NETLINK_NETFILTER = 12;
 /** linux/netfilter/nfnetlink.h, nf_tables.h */
@@ -49,7 +49,9 @@ const NFTA_LIST_ELEMENTS = 3;
 export const NftFamily = { inet: 1, ip: 2, arp: 3, netdev: 5 } as const;
 export type NftFamily = keyof typeof NftFamily;
 
-const MFD_CLOEXEC = 1;
+export const MFD_CLOEXEC = 1;
+/** EOPNOTSUPP and EINVAL: a kernel without nftables has no table either. */
+const ABSENT = [Errno.ENOENT, Errno.EINVAL, Errno.EOPNOTSUPP];
 
 /** Runs `script` and blocks until it is active. */
 export function nftSync(script: string): void {
@@ -145,10 +147,24 @@ export function hasTable(socket: NetlinkSocket, family: NftFamily, name = TABLE)
   // struct nfgenmsg: family, version, resource id.
   const header = Uint8Array.of(NftFamily[family], 0, 0, 0);
   const payload = Buffer.concat([header, attribute(NFTA_TABLE_NAME, cString(name))]);
-  // EOPNOTSUPP and EINVAL: a kernel without nftables has no table either.
-  const absent = [Errno.ENOENT, Errno.EINVAL, Errno.EOPNOTSUPP];
   const what = `look for the nft table ${family} ${name}`;
-  return unless(absent, () => socket.acknowledge({ type: NFT_MSG_GETTABLE, payload, what }));
+  return unless(ABSENT, () => socket.acknowledge({ type: NFT_MSG_GETTABLE, payload, what }));
+}
+
+/** False also if the table is missing. */
+export function hasChain(
+  socket: NetlinkSocket,
+  family: NftFamily,
+  table: string,
+  name: string,
+): boolean {
+  const payload = Buffer.concat([
+    Uint8Array.of(NftFamily[family], 0, 0, 0),
+    attribute(NFTA_CHAIN_TABLE, cString(table)),
+    attribute(NFTA_CHAIN_NAME, cString(name)),
+  ]);
+  const what = `look for the nft chain ${name}`;
+  return unless(ABSENT, () => socket.acknowledge({ type: NFT_MSG_GETCHAIN, payload, what }));
 }
 
 /**

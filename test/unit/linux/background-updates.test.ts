@@ -8,13 +8,13 @@ function stage() {
   const started: string[] = [];
   const failed: string[] = [];
   let running = Promise.withResolvers<void>();
-  const updates = new BackgroundUpdates((script) => {
-    started.push(script);
-    running = Promise.withResolvers<void>();
-    return running.promise;
-  });
+  const updates = new BackgroundUpdates();
   const covering = (script: string): Update => ({
-    script,
+    run: () => {
+      started.push(script);
+      running = Promise.withResolvers<void>();
+      return running.promise;
+    },
     addresses: new Set(script),
     onFailure: () => failed.push(script),
   });

@@ -1,0 +1,67 @@
+/** The nftables fence alone: changes reach both of its tables in the background. Needs root. */
+import assert from 'node:assert/strict';
+import { after, afterEach, beforeEach, test } from 'node:test';
+import { NftFence } from '../../src/linux/nftables/fence.ts';
+import { endKeepers } from '../../src/linux/nftables/table-owner.ts';
+import { rawNow } from '../../src/linux/process/clock.ts';
+import { until } from '../lab/harness/clock.ts';
+import { EVERY_ANSWER, fenceBench, V4, V6, VIPS } from './fence-bench.ts';
+import { run } from './netns.ts';
+
+const { answers, close } = fenceBench();
+after(close);
+
+let fence: NftFence;
+beforeEach(() => {
+  fence = new NftFence();
+  fence.arm([V4]);
+});
+afterEach(() => fence.disarm());
+
+const updated = (): Promise<unknown> =>
+  until(() => !fence.lags('192.0.2.1'), { what: 'the updates to end' });
+const tables = (): readonly string[] => run('nft -a list ruleset').match(/^table .*/gm) ?? [];
+
+test('a new VIP lacks the fence until both tables have it, and no table is replaced', async () => {
+  const before = tables();
+  assert.match(before.join(), /holdfast_kept/);
+
+  fence.arm(VIPS);
+  assert.deepEqual([fence.lacks(V4.address), fence.lacks(V6.address)], [false, true]);
+  await until(() => !fence.lacks(V6.address), { what: 'the update' });
+
+  for (const table of ['holdfast', 'holdfast_kept']) {
+    assert.ok(run(`nft list table netdev ${table}`).includes(V6.address), table);
+  }
+  assert.deepEqual(tables(), before);
+  fence.open(rawNow() + 60_000);
+  assert.deepEqual(await answers(), EVERY_ANSWER);
+  await updated();
+});
+
+test('the kept table fences what was added, also after a flush', async () => {
+  const many = Array.from({ length: 1_022 }, (_, at) => ({ ...V6, address: `fd79::${at + 1}` }));
+  const elsewhere = [...many, ...VIPS].map((vip) => ({ ...vip, interface: 'eth1' }));
+  fence.arm([{ ...V4, interface: 'eth1' }]);
+  await updated();
+  fence.arm(elsewhere, VIPS);
+  await updated();
+  assert.equal(fence.intact(), true);
+
+  run('nft flush ruleset');
+
+  assert.deepEqual(await answers(), []);
+});
+
+test('after a failed update it is not intact, and arm() replaces both tables', async () => {
+  fence.arm(VIPS);
+  endKeepers();
+  await updated();
+  assert.deepEqual([fence.intact(), fence.lacks(V6.address)], [false, true]);
+
+  fence.arm(VIPS);
+
+  assert.deepEqual([fence.intact(), fence.lacks(V6.address)], [true, false]);
+  run('nft flush ruleset');
+  assert.deepEqual(await answers(), []);
+});
