@@ -2,7 +2,8 @@
  * A member of the cluster on its host: the node, the duties that follow from what it knows, and the
  * VIPs here. The simulator and the warm-up run exactly this, on a kernel and a network of theirs.
  */
-import type { Millis } from '../base/clock.ts';
+import type { Millis, Timer } from '../base/clock.ts';
+import { queueSlice } from '../base/slices.ts';
 import { Duties, type DutiesParts } from '../cluster/duties.ts';
 import { type GrantHolder, Grants } from '../cluster/grants/grants.ts';
 import { ClusterNode } from '../cluster/node/node.ts';
@@ -43,6 +44,7 @@ export class ClusterMember {
   readonly #parts: ClusterMemberParts;
   readonly #duties: Duties;
   readonly #hostLook: QuietPeriod;
+  #queuedLook: Timer | null = null;
 
   /** Everything is joined here, and nothing begins. */
   constructor(parts: ClusterMemberParts) {
@@ -83,13 +85,20 @@ export class ClusterMember {
       rng: parts.rng,
       node: this.node,
       holder: parts.grantHolder ?? this.serviceVips,
+      isWithdrawing: () => this.vips.isWithdrawing(),
       onGrant: (deadline) => this.vips.extendGrant(deadline),
       send: (message) => parts.transport.send(message),
     });
-    this.#hostLook = new QuietPeriod(clock, CLAIM_MS, () => {
+    const look = (): void => {
+      this.#queuedLook = null;
       this.#duties.hostChanged();
       this.serviceVips.hostChanged();
       onHostChange?.();
+    };
+    this.#hostLook = new QuietPeriod(clock, CLAIM_MS, () => {
+      // Placing many VIPs takes a turn of its own.
+      if (this.vips.carried().length > BATCH_SIZE) this.#queuedLook ??= queueSlice(clock, look);
+      else if (this.#queuedLook === null) look();
     });
   }
 
@@ -105,7 +114,7 @@ export class ClusterMember {
     this.#duties.attach(this.node);
     this.node.onView(() => this.grants.update());
     table.watch(() => {
-      // Placing many VIPs takes a turn of its own: their controller has just used this one.
+      // Many VIPs come and go in batches, and each batch is an event.
       if (this.vips.carried().length > BATCH_SIZE) this.#hostLook.actLater();
       else this.#hostLook.act();
     });
@@ -127,6 +136,7 @@ export class ClusterMember {
   /** Looks at its host no more: from here on only what is held can go. */
   stopLooking(): void {
     this.#hostLook.close();
+    this.#queuedLook?.cancel();
     this.vips.stopLooking();
   }
 }

@@ -13,9 +13,10 @@ import { InvariantViolation } from '../base/assert.ts';
 import type { Clock, Millis, Timer } from '../base/clock.ts';
 import { describeError } from '../base/errors.ts';
 import type { Logger } from '../base/log.ts';
+import { queueSlice } from '../base/slices.ts';
 import { Announcing, BATCH_PAUSE_MS, BATCH_SIZE, placeOf } from './announcing.ts';
 import { Guard } from './guard.ts';
-import { type Eligibility, linkTrouble, vipEligibility } from './placement.ts';
+import { type Eligibility, linkTrouble, standHere, vipEligibility } from './placement.ts';
 import { memberOf, plan, samePlacements, vipsOf } from './plan.ts';
 import type {
   AddressTable,
@@ -64,6 +65,11 @@ export interface VipControllerParts {
   readonly announcer?: AnnouncerFactory | undefined;
   /** Infinite for a table whose entries neither expire nor can be changed by other processes. */
   readonly passEveryMs?: Millis;
+  /**
+   * Whether a held VIP that is no longer desired may stay for a few turns while the hold lasts.
+   * Many such VIPs are then withdrawn in batches.
+   */
+  readonly mayLeaveLater?: (address: string) => boolean;
 }
 
 /** One VIP began or ended to be held here. */
@@ -128,6 +134,10 @@ export class VipController {
   #tidyTimer: Timer | null = null;
   #batchTimer: Timer | null = null;
   #refreshTimer: Timer | null = null;
+  #queuedPass: Timer | null = null;
+  #isWithdrawing = false;
+  /** Fenced although no longer desired. */
+  #outgoing: readonly VipPlacement[] = [];
 
   constructor(parts: VipControllerParts) {
     this.#parts = parts;
@@ -151,7 +161,7 @@ export class VipController {
 
   /**
    * Says what is desired; the same twice is once. When a withdrawal returns, the kernel has closed
-   * the fence and deleted the address.
+   * the fence and deleted the address. {@link isWithdrawing} tells of the one exception.
    */
   set(desired: VipDesired): void {
     const { hold: before } = this.#desired;
@@ -174,6 +184,7 @@ export class VipController {
         return;
       }
       this.#deadline = Math.max(this.#deadline, hold.deadline);
+      if (this.#deferChange()) return;
     } else if (hold !== null) {
       // Another tenure inherits nothing, not even for an instant.
       this.#letGo('a new term began');
@@ -205,6 +216,10 @@ export class VipController {
       this.#counters.fenceRenewals++;
       this.#scheduleDrop();
       if (now < this.#nextPassAt) return;
+      if (this.#hasMany()) {
+        this.#queuePass();
+        return;
+      }
     }
     this.#pass();
   }
@@ -217,6 +232,11 @@ export class VipController {
   /** Whether this VIP is held here. */
   holds(address: string): boolean {
     return this.#held.has(address);
+  }
+
+  /** Whether VIPs that may leave later are still held. */
+  isWithdrawing(): boolean {
+    return this.#isWithdrawing;
   }
 
   /** Tells the link once more where the VIP is, if it is held here. */
@@ -270,8 +290,38 @@ export class VipController {
     // Before anything is desired, a former process's fence stands around what it knew.
     if (this.#watch === null || this.#desired === NOTHING) return;
     const now = this.#parts.clock.now();
-    if (this.#forbidden(now) === null || this.#held.size > 0) this.#pass();
+    if (this.#hasMany() && this.#isSafe()) {
+      // Each batch of claims wakes it, and a pass takes longer than a batch.
+      if (this.#batchTimer === null) this.#queuePass();
+      else this.#nextPassAt = Math.min(this.#nextPassAt, now + RETRY_EVERY_MS);
+    } else if (this.#forbidden(now) === null || this.#held.size > 0) this.#pass();
     else this.#tidySoon();
+  }
+
+  /** Whether it holds so many VIPs that a pass needs a turn of its own. */
+  #hasMany(): boolean {
+    return this.#held.size > BATCH_SIZE;
+  }
+
+  #queuePass(): void {
+    this.#queuedPass ??= queueSlice(this.#parts.clock, () => {
+      this.#queuedPass = null;
+      this.#pass();
+    });
+  }
+
+  /** Renews now and follows the new VIPs in a queued pass, unless one of them must go at once. */
+  #deferChange(): boolean {
+    const { fence, mayLeaveLater } = this.#parts;
+    if (mayLeaveLater === undefined || !this.#hasMany() || !this.#isSafe()) return false;
+    const leaving = this.#leaving();
+    if (!leaving.every(({ address }) => mayLeaveLater(address))) return false;
+    this.#isWithdrawing = leaving.length > 0;
+    this.#cancelClaims();
+    fence.open(this.#deadline);
+    this.#scheduleDrop();
+    this.#queuePass();
+    return true;
   }
 
   #tidySoon(): void {
@@ -326,20 +376,23 @@ export class VipController {
   }
 
   #reconcile(links: readonly Link[]): void {
-    const { clock, table, fence, passEveryMs = PASS_EVERY_MS } = this.#parts;
+    const { clock, table, passEveryMs = PASS_EVERY_MS, mayLeaveLater } = this.#parts;
     const now = clock.now();
     const steps = plan({
       vips: this.#desired.vips,
       links,
       ours: table.ours(),
       held: [...this.#held.values()].map((held) => held.vip),
+      mayLeaveLater: (address) => this.#held.has(address) && mayLeaveLater?.(address) === true,
     });
+    this.#isWithdrawing = steps.some(({ kind }) => kind === 'withdraw-later');
+    if (this.#isWithdrawing) this.#queuePass();
     const leaving = steps.filter((step) => step.kind === 'withdraw');
     for (const [reason, group] of Map.groupBy(leaving, (step) => step.reason)) {
       const addresses = group.map(({ address }) => address);
       this.#withdraw(addresses, reason);
     }
-    this.#claimInBatches(fenced(vipsOf(steps, 'claim', 'restore'), fence, links), links);
+    this.#claimInBatches(this.#guard.claimable(vipsOf(steps, 'claim', 'restore'), links), links);
     this.#keep(vipsOf(steps, 'keep'), links);
     for (const step of steps) {
       if (step.kind === 'wait') this.#explain(step.vip.address, step.reason);
@@ -365,16 +418,27 @@ export class VipController {
 
   /** What is to be guarded: what is desired, and what is held elsewhere until it has gone. */
   #toGuard(): readonly VipPlacement[] {
+    const { vips, awaited = [] } = this.#desired;
+    const [leaving, isDesired] = [this.#leaving(), memberOf(vips)];
+    // One change of the fence after the last batch is enough.
+    const keeps = this.#isWithdrawing && leaving.every(memberOf(this.#outgoing));
+    this.#outgoing = keeps ? this.#outgoing.filter((vip) => !isDesired(vip)) : leaving;
+    return [...vips, ...awaited, ...this.#outgoing];
+  }
+
+  #leaving(): readonly VipPlacement[] {
     const isDesired = memberOf(this.#desired.vips);
-    const leaving = [...this.#held.values()]
-      .map(({ vip }) => vip)
-      .filter((held) => !isDesired(held));
-    return [...this.#desired.vips, ...(this.#desired.awaited ?? []), ...leaving];
+    return [...this.#held.values()].map(({ vip }) => vip).filter((held) => !isDesired(held));
+  }
+
+  #cancelClaims(): void {
+    this.#batchTimer?.cancel();
+    this.#batchTimer = null;
   }
 
   /** The next plan or release cancels the remaining batches. */
   #claimInBatches(vips: readonly VipPlacement[], links: readonly Link[]): void {
-    this.#batchTimer?.cancel();
+    this.#cancelClaims();
     if (vips.length > BATCH_SIZE) {
       this.#batchTimer = this.#parts.clock.after(BATCH_PAUSE_MS, () => {
         if (this.#isSafe()) this.#claimInBatches(vips.slice(BATCH_SIZE), links);
@@ -468,9 +532,12 @@ export class VipController {
   /** Lets go of everything. Whatever fails, the rest is tried; then the first failure is thrown. */
   #letGo(reason: string): void {
     const { fence, table } = this.#parts;
-    this.#batchTimer?.cancel();
+    this.#cancelClaims();
     this.#refreshTimer?.cancel();
     this.#refreshTimer = null;
+    this.#queuedPass?.cancel();
+    this.#queuedPass = null;
+    this.#isWithdrawing = false;
     this.#dropTimer?.cancel();
     this.#dropTimer = null;
     this.#nextPassAt = Number.NEGATIVE_INFINITY;
@@ -521,7 +588,7 @@ export class VipController {
     }
   }
 
-  /** A release cannot be spread over turns, so the log names one batch and counts the rest. */
+  /** The end of a hold cannot be spread over turns, so the log counts what exceeds one batch. */
   #logWithdrawn(gone: readonly HeldVip[], reason: string): void {
     const { clock, log } = this.#parts;
     const now = clock.now();
@@ -560,29 +627,4 @@ export class VipController {
     this.#reports.changed(transition.address, transition.held, transition.reason);
     for (const listener of this.#listeners) listener(transition);
   }
-}
-
-/** Leaves out new VIPs until the whole fence covers them. One already on its link cannot wait. */
-function fenced(
-  vips: readonly VipPlacement[],
-  fence: Fence,
-  links: readonly Link[],
-): readonly VipPlacement[] {
-  const lags = ({ address }: VipPlacement): boolean => fence.lags?.(address) === true;
-  if (!vips.some(lags)) return vips;
-  const isHere = memberOf(
-    links.flatMap(({ name, addresses }) =>
-      addresses.map(({ address }) => ({ address, interface: name })),
-    ),
-  );
-  return vips.filter((vip) => !lags(vip) || isHere(vip));
-}
-
-/** Somebody else has set all of them on this host, as another tool that gives way here. */
-function standHere(vips: readonly VipPlacement[], links: readonly Link[]): boolean {
-  return vips.every((vip) =>
-    links.some(({ name, addresses }) => {
-      return name === vip.interface && addresses.some(({ address }) => address === vip.address);
-    }),
-  );
 }

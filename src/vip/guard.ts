@@ -3,6 +3,7 @@ import { InvariantViolation } from '../base/assert.ts';
 import { describeError } from '../base/errors.ts';
 import type { Logger } from '../base/log.ts';
 import { otherPlaces } from './placement.ts';
+import { memberOf } from './plan.ts';
 import type { Fence, Link, VipPlacement } from './ports.ts';
 
 export class Guard {
@@ -39,6 +40,22 @@ export class Guard {
       this.#trouble = reason;
     }
     return this.#trouble;
+  }
+
+  /**
+   * Leaves out new VIPs until the whole fence covers them. One that is already on its link waits
+   * only for a part of it.
+   */
+  claimable(vips: readonly VipPlacement[], links: readonly Link[]): readonly VipPlacement[] {
+    const covered = vips.filter(({ address }) => this.#fence.lacks?.(address) !== true);
+    const lags = ({ address }: VipPlacement): boolean => this.#fence.lags?.(address) === true;
+    if (!covered.some(lags)) return covered;
+    const isHere = memberOf(
+      links.flatMap(({ name, addresses }) =>
+        addresses.map(({ address }) => ({ address, interface: name })),
+      ),
+    );
+    return covered.filter((vip) => !lags(vip) || isHere(vip));
   }
 
   /** Whether it was armed for just these VIPs on just these links, and stands. */

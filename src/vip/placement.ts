@@ -77,6 +77,15 @@ export function otherPlaces(
     );
 }
 
+/** Somebody else has set all of them on this host, as another tool that gives way here. */
+export function standHere(vips: readonly VipPlacement[], links: readonly Link[]): boolean {
+  return vips.every((vip) =>
+    links.some(({ name, addresses }) => {
+      return name === vip.interface && addresses.some(({ address }) => address === vip.address);
+    }),
+  );
+}
+
 /** Whether the address is in a subnet of the link, or configured on it. */
 export const reaches = (vip: string, link: Link): boolean =>
   isNear(vip, link) || indexOf(link).all.has(vip);

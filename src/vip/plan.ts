@@ -13,11 +13,17 @@ export interface Situation {
   readonly ours: readonly VipPlacement[];
   /** What this process believes to hold. */
   readonly held: readonly VipPlacement[];
+  /** Whether a VIP that is no longer wanted where it is may stay until a later plan. */
+  readonly mayLeaveLater?: (address: string) => boolean;
 }
+
+/** Of the VIPs that may leave later, each plan withdraws this many. */
+export const WITHDRAWALS_PER_PLAN = 64;
 
 export type Step =
   /** Ours, or held, and not wished any more: goes first, so that a move between links is a move. */
   | { readonly kind: 'withdraw'; readonly address: string; readonly reason: string }
+  | { readonly kind: 'withdraw-later' }
   | { readonly kind: 'claim'; readonly vip: VipPlacement }
   /** Held, and taken away by somebody else. */
   | { readonly kind: 'restore'; readonly vip: VipPlacement }
@@ -27,14 +33,17 @@ export type Step =
 
 /** The steps to take, in this order, while the lease allows to hold. */
 export function plan(situation: Situation): Step[] {
-  const { vips, links, ours, held } = situation;
+  const { vips, links, ours, held, mayLeaveLater = () => false } = situation;
   const [isWanted, isPresent, isHeld] = [memberOf(vips), memberOf(ours), memberOf(held)];
   const stale = [...ours, ...held].filter((vip) => !isWanted(vip));
   const leaving = new Set(stale.map(({ address }) => address));
+  const later = new Set([...leaving].filter(mayLeaveLater).slice(WITHDRAWALS_PER_PLAN));
   const steps = [...leaving].map((address): Step => {
+    if (later.has(address)) return { kind: 'withdraw-later' };
     return { kind: 'withdraw', address, reason: 'no longer assigned to this host' };
   });
   for (const vip of vips) {
+    if (later.has(vip.address)) continue;
     // A stale duplicate on another link is withdrawn by address, which removes this one too.
     const stays = !leaving.has(vip.address);
     steps.push(...stepsFor(vip, links, stays && isPresent(vip), stays && isHeld(vip)));
@@ -87,11 +96,11 @@ export function samePlacements(
 /** The VIPs of the steps of these kinds. */
 export function vipsOf(
   steps: readonly Step[],
-  ...kinds: readonly Exclude<Step['kind'], 'withdraw'>[]
+  ...kinds: readonly Extract<Step, { vip: VipPlacement }>['kind'][]
 ): readonly VipPlacement[] {
   const vips: VipPlacement[] = [];
   for (const step of steps) {
-    if (step.kind !== 'withdraw' && kinds.includes(step.kind)) vips.push(step.vip);
+    if ('vip' in step && kinds.includes(step.kind)) vips.push(step.vip);
   }
   return vips;
 }

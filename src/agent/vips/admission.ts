@@ -1,6 +1,6 @@
 /**
  * Spreads many new VIPs over several turns, because placing and fencing them cannot be sliced. To
- * the cluster, this host has merely applied the spec late. Removals are never deferred.
+ * the cluster, this host has merely applied the spec late. The VIP controller paces removals.
  */
 import type { VipSpec } from '../../cluster/spec/spec.ts';
 import type { Link } from '../../vip/ports.ts';

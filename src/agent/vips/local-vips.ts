@@ -78,6 +78,8 @@ export class LocalVips implements VipHolder {
   #exclusive: readonly VipPlacement[] = [];
   /** The places of VIPs that another tool has until now. */
   #awaited: readonly VipPlacement[] = [];
+  /** The VIPs of the spec that another tool holds or that lack their DHCP lease. */
+  #forbidden: ReadonlySet<string> = new Set();
   #isPlacing = false;
   #retired = false;
   /** A claim waits for those who answer at once. */
@@ -91,7 +93,9 @@ export class LocalVips implements VipHolder {
     this.#parts = parts;
     this.#places = new Places(clock);
     this.#unmanaged = new UnmanagedVips(parts.unmanaged ?? UNTOLD);
-    const common = { clock, link, log, marginMs: agentMarginMs };
+    const mayLeaveLater = (address: string): boolean =>
+      !this.#forbidden.has(address) && !this.#claimants.yielded(address);
+    const common = { clock, link, log, marginMs: agentMarginMs, mayLeaveLater };
     this.#ecmp = new EcmpVips(
       { ...common, table, announcer: routing?.announcer('ecmp') },
       parts.isBalancing,
@@ -171,7 +175,9 @@ export class LocalVips implements VipHolder {
   take(duty: VipDuty): void {
     if (this.#retired) return;
     const { vips = [], unannounced = [] } = Object.groupBy(
-      this.exclusive().filter(({ address }) => !this.#claimants.yielded(address)),
+      this.exclusive().filter(
+        ({ address }) => !this.#claimants.yielded(address) && !this.#ecmp.controller.holds(address),
+      ),
       ({ address }) =>
         duty.hold !== null && this.#unannounced.has(address) ? 'unannounced' : 'vips',
     );
@@ -188,7 +194,9 @@ export class LocalVips implements VipHolder {
       ({ address }) => this.#ecmpAddresses.has(address) && !this.#vip.holds(address),
     );
     const vips = all.filter(({ address }) => !this.#unannounced.has(address));
-    const problem = vips.length === 0 ? (this.impairment() ?? 'no VIP is in ECMP mode') : null;
+    // Ending the hold would withdraw all VIPs in one turn.
+    const isIdle = vips.length === 0 && (all.length > 0 || !this.#ecmp.controller.holding());
+    const problem = isIdle ? (this.impairment() ?? 'no VIP is in ECMP mode') : null;
     const { eligible, reason } = eligibilityOf(this.#parts.view(), { marginMs: 0, problem });
     this.#ecmp.set(eligible ? vips : all, eligible ? null : reason);
   }
@@ -223,6 +231,7 @@ export class LocalVips implements VipHolder {
     const links = table.links();
     this.#lookForUnmanaged(state, links);
     const wanted = wantedIn(state);
+    this.#forbidden = forbiddenIn(state);
     const admitted = this.#admission.admit(wanted, links);
     this.#isPlacing = admitted.length < wanted.length;
     if (this.#isPlacing) this.#parts.placeLater();
@@ -242,6 +251,11 @@ export class LocalVips implements VipHolder {
   /** Whether some new VIPs have been left for a later turn. */
   isPlacing(): boolean {
     return this.#isPlacing;
+  }
+
+  /** Whether some removed VIPs are still held. */
+  isWithdrawing(): boolean {
+    return this.#vip.isWithdrawing() || this.#ecmp.controller.isWithdrawing();
   }
 
   #placeRouted(vips: readonly VipSpec[]): void {
@@ -339,8 +353,12 @@ function carriedOf(placed: readonly PlacedVip[]): readonly VipPlacement[] {
   );
 }
 
-/** Omits the VIPs that another tool holds or that lack their DHCP lease. */
+function forbiddenIn(state: ClusterState): ReadonlySet<string> {
+  const foreign = state.spec.vips.filter((vip) => vip.interface === nowhere);
+  return new Set([...foreign.map(({ address }) => address), ...unleasedVips(state)]);
+}
+
 function wantedIn(state: ClusterState): readonly VipSpec[] {
-  const unleased = new Set(unleasedVips(state));
-  return state.spec.vips.filter((vip) => vip.interface !== nowhere && !unleased.has(vip.address));
+  const forbidden = forbiddenIn(state);
+  return state.spec.vips.filter(({ address }) => !forbidden.has(address));
 }

@@ -26,6 +26,8 @@ export interface GrantorDeps {
     ClusterNode,
     'view' | 'propose' | 'timing' | 'hasAppliedCommitted' | 'isRunning'
   >;
+  /** Whether this host still holds VIPs that have left the spec, and so may be in a pool now. */
+  readonly isWithdrawing?: () => boolean;
 }
 
 export class Grantor {
@@ -121,6 +123,10 @@ export class Grantor {
     const view = this.#deps.node.view();
     const [ledger, hosts] = [this.#ledger(view), this.hosts(view)];
     if (ledger === null || hosts === null) return;
+    if (this.#deps.isWithdrawing?.() === true) {
+      this.#schedule(batchPauseMs);
+      return;
+    }
     const { state, atMs } = view;
     const steps = place(state.services ?? noServices, hosts, (it) => ledger.isReleased(it, atMs));
     const grantMs = this.#nextGrantMs(ledger, view);

@@ -4,11 +4,14 @@ import { test } from 'node:test';
 import { defined } from '../../../src/base/assert.ts';
 import { silentLogger } from '../../../src/base/log.ts';
 import { prng } from '../../../src/base/prng.ts';
+import { Grantor, type GrantorDeps } from '../../../src/cluster/grants/grantor.ts';
 import { Grants, type GrantsDeps } from '../../../src/cluster/grants/grants.ts';
 import { GrantLedger } from '../../../src/cluster/grants/ledger.ts';
+import { noServices } from '../../../src/cluster/state/services.ts';
 import { emptyState } from '../../../src/cluster/state/state.ts';
 import { clockDrift } from '../../../src/cluster/timing/timing.ts';
 import type { Grant, GrantRequest } from '../../../src/raft/message.ts';
+import { FakeClock } from '../../conformance/fakes.ts';
 import { pool } from '../../sim/services.ts';
 
 /** A follower's process, which has made its request at 0 on its clock. */
@@ -74,4 +77,46 @@ test('an agent that cannot remove the VIPs of its predecessor reports nothing', 
 
 test('a restarted agent ignores a grant for the previous process', () => {
   assert.equal(follower(2).deadlineBy(issued(follower(1).request).grant), 0);
+});
+
+test('a leader assigns no Service VIP while it still holds VIPs that have left the spec', () => {
+  const clock = new FakeClock();
+  const allocation = { address: '10.0.0.9', pool: pool.name, services: [], localMembers: null };
+  const state = {
+    ...emptyState,
+    members: [{ id: 'a' }],
+    services: { ...noServices, allocations: new Map([[allocation.address, allocation]]) },
+  };
+  const lease = { deadline: 60_000, claimNotBefore: 0 };
+  const view = () => ({
+    state,
+    lease,
+    term: 1,
+    ownTermApplied: true,
+    appliedIndex: 1,
+    atMs: clock.now(),
+  });
+  const proposals: { readonly assign: readonly unknown[] }[] = [];
+  let isWithdrawing = true;
+  const node = {
+    view,
+    isRunning: () => true,
+    hasAppliedCommitted: () => true,
+    timing: () => ({ timing: { promiseMs: 230 } }),
+    propose: (command: (typeof proposals)[number]) => new Promise(() => proposals.push(command)),
+  } as unknown as GrantorDeps['node'];
+  const grantor = new Grantor({
+    clock,
+    log: silentLogger,
+    node,
+    isWithdrawing: () => isWithdrawing,
+  });
+
+  grantor.request('a', { incarnation: 1, askedAt: 0, applied: 1, refuses: [] });
+  clock.advance(200);
+  assert.equal(proposals.length, 0);
+
+  isWithdrawing = false;
+  clock.advance(100);
+  assert.equal(proposals[0]?.assign.length, 1);
 });

@@ -3,6 +3,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { type Fields, silentLogger } from '../../../src/base/log.ts';
 import { VipController, type VipTransition } from '../../../src/vip/controller.ts';
+import { memberOf, WITHDRAWALS_PER_PLAN } from '../../../src/vip/plan.ts';
 import type { VipDesired, VipPlacement } from '../../../src/vip/ports.ts';
 import { FakeClock, FakeKernel } from '../../conformance/fakes.ts';
 
@@ -24,7 +25,7 @@ interface Bench {
 }
 
 /** A started controller on a host with eth0 and eth1, and nothing held. */
-function bench(log = silentLogger): Bench {
+function bench(log = silentLogger, mayLeaveLater?: (address: string) => boolean): Bench {
   const clock = new FakeClock();
   const kernel = new FakeKernel(clock);
   kernel.plug('eth0', { addresses: [{ address: '10.0.0.1', prefixLength: 24 }] });
@@ -36,6 +37,7 @@ function bench(log = silentLogger): Bench {
     link: kernel,
     log,
     marginMs: MARGIN_MS,
+    ...(mayLeaveLater && { mayLeaveLater }),
   });
   const transitions: string[] = [];
   controller.onChange(({ address, held, reason, epoch }: VipTransition) => {
@@ -592,4 +594,107 @@ test('a new VIP waits until the whole fence covers it, and the others stay', () 
   lagging.clear();
   renewFor(200, all);
   assert.deepEqual(all.transitions, ['fd00::100 held in 7: leader']);
+});
+
+test('a VIP that is already on its link waits while no part of the fence covers it', () => {
+  const all = holding();
+  let lacks = true;
+  Object.assign(all.kernel, { lags: () => true, lacks: () => lacks });
+  all.kernel.put([B], 60);
+
+  all.controller.set(leading(400, [A, B]));
+  renewFor(500, all);
+  assert.equal(all.controller.holds(B.address), false);
+
+  lacks = false;
+  renewFor(200, all);
+  assert.equal(all.controller.holds(B.address), true);
+});
+
+const MANY = Array.from({ length: 300 }, (_, at) => ({
+  ...A,
+  address: `10.1.${at >> 8}.${at & 255}`,
+}));
+
+/** Holds `A` and `MANY`; all but `urgent` may leave later. */
+function holdingMany(urgent?: VipPlacement): Bench {
+  const all = bench(silentLogger, (address) => address !== urgent?.address);
+  all.controller.set(leading(400, [A, ...MANY]));
+  all.clock.advance(100);
+  assert.equal(all.kernel.ours().length, 301);
+  all.transitions.length = 0;
+  return all;
+}
+
+/** Advances by single milliseconds, and returns the most VIPs that left in one. */
+function largestBatch(
+  { clock, controller, kernel }: Bench,
+  eachMs = (): void => undefined,
+): number {
+  let [before, largest] = [kernel.ours().length, 0];
+  for (let ms = 0; ms < 100; ms++) {
+    controller.renew(clock.now() + 400);
+    clock.advance(1);
+    eachMs();
+    const now = kernel.ours().length;
+    [before, largest] = [now, Math.max(largest, before - now)];
+  }
+  return largest;
+}
+
+test('many removed VIPs leave in batches, each fenced until it has gone', () => {
+  const all = holdingMany();
+  const { controller, kernel } = all;
+  let fenced: readonly VipPlacement[] = [A, ...MANY];
+  const arm = kernel.arm.bind(kernel);
+  kernel.arm = (vips) => {
+    fenced = vips;
+    arm(vips);
+  };
+
+  controller.set(leading(400, [A]));
+  assert.deepEqual([kernel.ours().length, controller.isWithdrawing()], [301, true]);
+  const largest = largestBatch(all, () => {
+    assert.ok(kernel.ours().every(memberOf(fenced)));
+    assert.equal(controller.isWithdrawing(), kernel.ours().length > 1);
+  });
+
+  assert.equal(largest, WITHDRAWALS_PER_PLAN);
+  assert.deepEqual(kernel.ours(), [A]);
+  assert.equal(all.transitions.length, MANY.length);
+});
+
+test('many VIPs change their interface in batches, and none is on both', () => {
+  const all = holdingMany();
+  const moved = MANY.map((vip) => ({ ...vip, interface: 'eth1' }));
+
+  all.controller.set(leading(400, [A, ...moved]));
+  largestBatch(all, () => {
+    const ours = all.kernel.ours().map(({ address }) => address);
+    assert.equal(new Set(ours).size, ours.length);
+    assert.ok(ours.length >= 301 - 2 * WITHDRAWALS_PER_PLAN);
+  });
+
+  assert.deepEqual(new Set(all.kernel.ours()), new Set([A, ...moved]));
+});
+
+test('a VIP that may not leave later goes at once, ahead of those that wait', () => {
+  const urgent = MANY.at(-1) ?? A;
+  const { controller } = holdingMany(urgent);
+
+  controller.set(leading(400, [A]));
+
+  assert.deepEqual([controller.holds(urgent.address), controller.isWithdrawing()], [false, true]);
+});
+
+test('VIPs that wait for their withdrawal go with the hold, and are not claimed again', () => {
+  for (const next of [following(), leading(900, [A], 8)]) {
+    const all = holdingMany();
+    all.controller.set(leading(400, [A]));
+
+    all.controller.set(next);
+
+    assert.equal(all.controller.isWithdrawing(), false);
+    assert.deepEqual(all.kernel.ours(), next.hold === null ? [] : [A]);
+  }
 });

@@ -29,10 +29,10 @@ function link(name: string, subnets: readonly string[] = [], up = true): Link {
   return { index, name, mac, ...rest };
 }
 
-const show = (step: Step): string =>
-  step.kind === 'withdraw'
-    ? `withdraw ${step.address}`
-    : `${step.kind} ${step.vip.address}@${step.vip.interface}`;
+function show(step: Step): string {
+  if ('vip' in step) return `${step.kind} ${step.vip.address}@${step.vip.interface}`;
+  return step.kind === 'withdraw' ? `withdraw ${step.address}` : step.kind;
+}
 
 const V = '10.0.0.100';
 
