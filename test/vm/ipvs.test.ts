@@ -7,6 +7,8 @@ import { after, before, beforeEach, suite, test } from 'node:test';
 import type { ForwardBackend } from '../../src/lb/ports.ts';
 import { sweep } from '../../src/linux/cleanup.ts';
 import { createIpvsForwarder } from '../../src/linux/ipvs/forwarder.ts';
+import { GenericNetlink } from '../../src/linux/netlink/genetlink.ts';
+import { shareTurnsWith, turnClock } from '../../src/linux/process/turns.ts';
 import { inNamespace, run } from '../conformance/netns.ts';
 import { assertInside } from './inside.ts';
 import { createScene, type IpvsScene, type Net, nets, port, vipOn } from './ipvs-scene.ts';
@@ -231,3 +233,40 @@ function acceptUntranslated(net: Net, mode: 'direct' | 'tunnel'): void {
     run(`sysctl -q -w net.ipv4.conf.${name}.rp_filter=0`);
   });
 }
+
+test('many frontends are set, released and cleared with few requests per turn', async (t) => {
+  const [net = assert.fail()] = nets;
+  const plans = Array.from({ length: 48 }, (_, at) =>
+    scene.plan(net, remote(net), { name: `f${at}`, address: `10.79.1.${at + 1}` }),
+  );
+  // Each step uses up its slice, however fast this machine is.
+  const clock = turnClock();
+  let aheadMs = 0;
+  const now = (): number => {
+    aheadMs += 10;
+    return clock.now() + aheadMs;
+  };
+  shareTurnsWith({ ...clock, now, after: (delayMs, callback) => clock.after(delayMs, callback) });
+  t.after(() => shareTurnsWith(clock));
+  const sliced = createIpvsForwarder();
+  const spies = (['acknowledge', 'dump'] as const).map((name) =>
+    t.mock.method(GenericNetlink.prototype, name),
+  );
+  let [before, most] = [0, 0];
+  const count = (): void => {
+    const requests = spies.reduce((sum, spy) => sum + spy.mock.callCount(), 0);
+    [before, most] = [requests, Math.max(most, requests - before)];
+  };
+  const ticking = setInterval(count, 1);
+  t.after(() => clearInterval(ticking));
+  const services = (): number => run('ipvsadm -Ln').match(/^FWM/gm)?.length ?? 0;
+
+  await sliced.set(plans);
+  await Promise.all(plans.map(({ address }) => sliced.release(address)));
+  assert.equal(services(), plans.length);
+  await sliced.clear();
+  count();
+
+  assert.equal(services(), 0);
+  assert.ok(most > 0 && most < plans.length / 2, `${most} requests in one turn`);
+});

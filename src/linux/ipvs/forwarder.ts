@@ -85,6 +85,11 @@ class IpvsForwarder implements Forwarder, PlanHost {
   #targets = new Map<string, Map<string, ForwardBackend>>();
   /** What the rules stand for, as this process set them; they stand while the table exists. */
   #rules: string | null = null;
+  /** The VIPs whose release has not begun. */
+  #leaving: {
+    readonly addresses: Set<string>;
+    readonly ended: Promise<ReadonlyMap<string, number>>;
+  } | null = null;
   /** One change after the other, in the order of the calls. */
   #queue: Promise<unknown> = Promise.resolve();
 
@@ -167,24 +172,38 @@ class IpvsForwarder implements Forwarder, PlanHost {
     }
   }
 
-  release(address: string): Promise<number> {
-    return this.#inTurn(async () => {
-      const plans = this.#plans.filter((candidate) => candidate.address === address);
-      // Also a kernel without IPVS is asked to let go.
-      if (plans.length === 0) return 0;
-      const servers = this.#open();
-      let ended = 0;
-      for (const plan of plans) {
-        const mark = this.#marks.get(keyOf(plan));
-        if (mark === undefined) continue;
-        const service = { family: familyOf(address), mark };
+  /** VIPs that leave together share one update. */
+  async release(address: string): Promise<number> {
+    if (this.#leaving === null) {
+      const addresses = new Set<string>();
+      const ended = this.#inTurn(async () => {
+        this.#leaving = null;
+        const counts = await inSlices(this.#clock, this.#removeServersOf(addresses));
+        if (counts.size > 0) await this.#apply(this.#ownPlans());
+        return counts;
+      });
+      this.#leaving = { addresses, ended };
+    }
+    this.#leaving.addresses.add(address);
+    return (await this.#leaving.ended).get(address) ?? 0;
+  }
+
+  /** Returns the connections that this ended, for each VIP that has a plan. */
+  *#removeServersOf(addresses: ReadonlySet<string>): Work<ReadonlyMap<string, number>> {
+    const counts = new Map<string, number>();
+    for (const plan of this.#plans.filter(({ address }) => addresses.has(address))) {
+      let ended = counts.get(plan.address) ?? 0;
+      const mark = this.#marks.get(keyOf(plan));
+      if (mark !== undefined) {
+        const [servers, service] = [this.#open(), { family: familyOf(plan.address), mark }];
         for (const row of servers.destinations(service)) ended += openOf(row, plan);
         servers.removeService(service);
         this.#marks.delete(keyOf(plan));
       }
-      await this.#apply(this.#ownPlans());
-      return ended;
-    });
+      counts.set(plan.address, ended);
+      yield;
+    }
+    return counts;
   }
 
   /** Virtual servers choose by packet, and remember their own connections alone. */
@@ -219,7 +238,13 @@ class IpvsForwarder implements Forwarder, PlanHost {
       this.#marks.clear();
       this.#targets.clear();
       this.#rules = null;
-      removeVirtualServers();
+      if (tableExists('inet', IPVS_TABLE)) await nft(removeTable('inet', IPVS_TABLE));
+      if (!this.#isThere()) return;
+      const servers = this.#open();
+      await inSlices(
+        this.#clock,
+        mapping(servers.services(), (it) => servers.removeService(it)),
+      );
     });
   }
 
@@ -272,6 +297,7 @@ class IpvsForwarder implements Forwarder, PlanHost {
 
   *#offer(servers: VirtualServers): Work {
     const standing = new Map(servers.services().map((item) => [sameService(item), item]));
+    yield;
     const taken = new Set([...standing.values(), ...this.#entries()].map(({ mark }) => mark));
     for (const plan of this.#plans) {
       if (plan.backends.length === 0) continue;
@@ -300,9 +326,7 @@ class IpvsForwarder implements Forwarder, PlanHost {
       return { plan, mark, targets: [...targets.values()] };
     });
     this.#targets = known;
-    const content = ipvsRules(marked, true);
-    yield;
-    return [marked, content];
+    return [marked, yield* ipvsRules(marked, true)];
   }
 
   async #lead(servers: VirtualServers): Promise<void> {
@@ -314,7 +338,7 @@ class IpvsForwarder implements Forwarder, PlanHost {
     if (wanted === this.#rules && stands === isNeeded) return;
     this.#rules = null;
     if (!isNeeded) await nft(removeTable('inet', IPVS_TABLE));
-    else await nft(stands ? content : ipvsRules(marked, false));
+    else await nft(stands ? content : await inSlices(this.#clock, ipvsRules(marked, false)));
     this.#rules = wanted;
   }
 

@@ -12,6 +12,7 @@
  * source.
  */
 import { ipFamily } from '../../base/ip.ts';
+import type { Work } from '../../base/slices.ts';
 import type { ForwardBackend, ForwardPlan } from '../../lb/ports.ts';
 import { replaceTable, TABLE } from '../nftables/nft.ts';
 
@@ -40,13 +41,14 @@ export interface MarkedPlan {
  * is to be made first: chains that come and go cost the kernel far more, and connections their
  * translation meanwhile.
  */
-export function ipvsRules(plans: readonly MarkedPlan[], tableStands: boolean): string {
-  const ports = plans.map(({ plan }) => String(plan.port));
-  const marks = plans.flatMap(({ mark }) => (mark === null ? [] : [String(mark)]));
+export function* ipvsRules(plans: readonly MarkedPlan[], tableStands: boolean): Work<string> {
+  const ports = new Set(plans.map(({ plan }) => String(plan.port)));
+  const marks = new Set(plans.flatMap(({ mark }) => (mark === null ? [] : [String(mark)])));
   const content = [
     fill('set ports', ports),
     fill('set marks', marks),
-    ...([4, 6] as const).flatMap((family) => elements(family, plans)),
+    ...(yield* elements(4, plans)),
+    ...(yield* elements(6, plans)),
   ];
   return `${tableStands ? '' : replaceTable('inet', TABLE_BODY, IPVS_TABLE)}${content.join('')}`;
 }
@@ -108,18 +110,21 @@ const TABLE_BODY = `${declare(4)}${declare(6)}  set ports { type inet_service; }
   }
 `;
 
-function elements(family: 4 | 6, all: readonly MarkedPlan[]): string[] {
-  const plans = all.filter(({ plan }) => ipFamily(plan.address) === family);
-  const elementOf = (at: { address: string; port: number }, { protocol }: ForwardPlan): string =>
-    `${at.address} . ${protocol} . ${at.port}`;
-  const marks = plans.flatMap(({ plan, mark }) =>
-    mark === null ? [] : [`${elementOf(plan, plan)} : ${mark}`],
-  );
-  const refused = plans.flatMap(({ plan, mark }) => (mark === null ? [elementOf(plan, plan)] : []));
-  const translated = plans.flatMap(({ plan, targets }) =>
-    targets.filter(({ mode }) => mode === 'masquerade').map((backend) => elementOf(backend, plan)),
-  );
-  const vips = plans.map(({ plan }) => plan.address);
+function* elements(family: 4 | 6, plans: readonly MarkedPlan[]): Work<string[]> {
+  const [vips, refused] = [new Set<string>(), new Set<string>()];
+  const [marks, translated] = [new Set<string>(), new Set<string>()];
+  for (const { plan, mark, targets } of plans) {
+    if (ipFamily(plan.address) !== family) continue;
+    const elementOf = (at: { address: string; port: number }): string =>
+      `${at.address} . ${plan.protocol} . ${at.port}`;
+    vips.add(plan.address);
+    if (mark === null) refused.add(elementOf(plan));
+    else marks.add(`${elementOf(plan)} : ${mark}`);
+    for (const target of targets) {
+      if (target.mode === 'masquerade') translated.add(elementOf(target));
+    }
+    yield;
+  }
   return [
     fill(`set vips${family}`, vips),
     fill(`set refused${family}`, refused),
@@ -128,9 +133,9 @@ function elements(family: 4 | 6, all: readonly MarkedPlan[]): string[] {
   ];
 }
 
-function fill(what: string, wanted: readonly string[]): string {
+function fill(what: string, wanted: ReadonlySet<string>): string {
   const [kind, name] = what.split(' ');
-  const once = [...new Set(wanted)].join(', ');
+  const list = [...wanted].join(', ');
   const table = `inet ${IPVS_TABLE} ${name}`;
-  return `flush ${kind} ${table}\n${once === '' ? '' : `add element ${table} { ${once} }\n`}`;
+  return `flush ${kind} ${table}\n${list === '' ? '' : `add element ${table} { ${list} }\n`}`;
 }
