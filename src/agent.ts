@@ -616,7 +616,7 @@ class Agent {
         mark: firstServerMark(paths),
         lb: this.#lb,
         node: this.#node,
-        statusOf: (id) => this.#rpc.operationsOf(id).status({ linearizable: false }),
+        statusOf: (id) => this.#rpc.operationsOf(id).status({ linearizable: false, brief: true }),
       }),
       alarms: () => [
         ...this.#addresses.alarms(),

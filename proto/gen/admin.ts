@@ -41,6 +41,8 @@ export interface StatusRequest {
   linearizable: boolean;
   /** List every Service VIP instead of the first few. */
   allServices: boolean;
+  /** Allows the agent to leave out the backends of frontends that do not use `relay`. */
+  brief: boolean;
 }
 
 export interface GetSpecRequest {
@@ -365,7 +367,7 @@ export const Document: MessageFns<Document> = {
 };
 
 function createBaseStatusRequest(): StatusRequest {
-  return { linearizable: false, allServices: false };
+  return { linearizable: false, allServices: false, brief: false };
 }
 
 export const StatusRequest: MessageFns<StatusRequest> = {
@@ -375,6 +377,9 @@ export const StatusRequest: MessageFns<StatusRequest> = {
     }
     if (message.allServices !== false) {
       writer.uint32(16).bool(message.allServices);
+    }
+    if (message.brief !== false) {
+      writer.uint32(24).bool(message.brief);
     }
     return writer;
   },
@@ -406,6 +411,14 @@ export const StatusRequest: MessageFns<StatusRequest> = {
             }
 
             message.allServices = reader.bool();
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.brief = reader.bool();
             continue;
           }
         }

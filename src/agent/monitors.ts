@@ -65,7 +65,7 @@ export class Monitors {
         const reason = await parts.wrongOnLink(address);
         return reason === null ? null : { reason };
       },
-      statusOf: (id) => operationsOf(id).status({ linearizable: false }),
+      statusOf: (id) => operationsOf(id).status({ linearizable: false, brief: true }),
     });
     this.#eventWatcher = new EventWatcher({
       ...common,

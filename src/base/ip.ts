@@ -47,9 +47,8 @@ export function addressWithin(text: string): string | null {
 
 /** The family of an address in text; null where `text` is no address. */
 export function ipFamily(text: string): IpFamily | null {
-  const bytes = parseIp(text);
-  if (bytes === null) return null;
-  return bytes.length === 4 ? 4 : 6;
+  if (text.includes(':')) return parseIpv6(text) === null ? null : 6;
+  return ipv4Value(text) === null ? null : 4;
 }
 
 /** Whether a listener on `host`, an address or a name, is reached from this very host alone. */
@@ -64,6 +63,11 @@ export function isLoopback(host: string): boolean {
  */
 export function inSubnet(address: string, network: string, prefixLength: number): boolean {
   if (address.includes(':') !== network.includes(':')) return false;
+  if (!address.includes(':')) {
+    const [own, other] = [ipv4Value(address), ipv4Value(network)];
+    if (own === null || other === null) return false;
+    return Math.clz32(own ^ other) >= Math.min(prefixLength, 32);
+  }
   const left = parseIp(address);
   const right = parseIp(network);
   if (left === null || right === null) return false;
@@ -77,15 +81,26 @@ export function inSubnet(address: string, network: string, prefixLength: number)
 
 const [DOT, ZERO] = ['.'.charCodeAt(0), '0'.charCodeAt(0)];
 
-/** Without splitting, because a large spec parses thousands of addresses in one turn. */
 function parseIpv4(text: string): Uint8Array | null {
+  const value = ipv4Value(text);
+  if (value === null) return null;
   const bytes = new Uint8Array(4);
-  let [index, value, digits] = [0, 0, 0];
+  for (let at = 0; at < 4; at++) bytes[at] = value >> (24 - 8 * at);
+  return bytes;
+}
+
+/** The 32 bits, signed. Allocates nothing: a large spec parses thousands in one turn. */
+function ipv4Value(text: string): number | null {
+  let bits = 0;
+  let index = 0;
+  let value = 0;
+  let digits = 0;
   for (let at = 0; at <= text.length; at++) {
     const code = at < text.length ? text.charCodeAt(at) : DOT;
     if (code === DOT) {
       if (digits === 0 || index === 4) return null;
-      bytes[index++] = value;
+      bits = (bits << 8) | value;
+      index++;
       value = 0;
       digits = 0;
       continue;
@@ -96,7 +111,7 @@ function parseIpv4(text: string): Uint8Array | null {
     digits++;
     if (value > 255) return null;
   }
-  return index === 4 ? bytes : null;
+  return index === 4 ? bits : null;
 }
 
 function parseIpv6(text: string): Uint8Array | null {

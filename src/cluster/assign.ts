@@ -16,6 +16,7 @@ import type {
   StaticBackend,
   VipSpec,
 } from './spec/spec.ts';
+import { findVip } from './spec/vip-index.ts';
 import { withDiscoveredBackends } from './state/kubernetes.ts';
 import { type ClusterState, type Member, memberById } from './state/state.ts';
 import type { ClusterView } from './view.ts';
@@ -168,7 +169,7 @@ const RELAYS_FROM_FORMAT = 6;
 /** Everybody who may hold the VIP has to know how, or else connections end with a hand-over. */
 function relayDuty(frontend: FrontendSpec, state: ClusterState): RelayDuty {
   // The relay forwards by MAC address, and members that use routers need not share a link.
-  if (state.spec.vips.some(({ address, announce }) => announce && address === frontend.vip)) {
+  if (findVip(state.spec.vips, frontend.vip)?.announce) {
     return { problem: 'the VIP is routed' };
   }
   const members = state.members.filter(({ joinsAs }) => joinsAs === 'voter');

@@ -58,11 +58,12 @@ import { buildingDocument } from './spec/document.ts';
 import { isoTime } from './spec/duration.ts';
 import { needsSlices, parseSpecDocument, parsingSpec } from './spec/parse.ts';
 import { memberAddressProblem, vipProblem } from './spec/vip-address.ts';
+import { findVip } from './spec/vip-index.ts';
 import { votes, withoutSpeakers } from './state/roles.ts';
 import { type ClusterState, type Member, memberById } from './state/state.ts';
 import { generateToken, storedToken, tokenUse } from './state/tokens.ts';
 import { withBgpSessionsOf } from './status/bgp.ts';
-import { areRelayed, leaderServices, withCountsOf } from './status/counts.ts';
+import { areRelayed, briefly, leaderServices, withCountsOf } from './status/counts.ts';
 import type { StatusDocument } from './status/document.ts';
 import { withHookFailuresOf } from './status/hooks.ts';
 import type { LocalFacts } from './status/local-facts.ts';
@@ -112,6 +113,11 @@ export class Control implements Operations {
   }
 
   async status(options: StatusRequest): Promise<StatusDocument> {
+    const document = await this.#wholeStatus(options);
+    return options.brief === true ? briefly(document) : document;
+  }
+
+  async #wholeStatus(options: StatusRequest): Promise<StatusDocument> {
     if (!options.linearizable) return this.#counted(await this.#status('local', options));
     const leader = await this.#leaderElsewhere();
     if (leader === null) {
@@ -119,7 +125,7 @@ export class Control implements Operations {
       return this.#counted(await this.#status('linearizable', options));
     }
     // What the quorum vouches for comes from the leader, what is of this host from here.
-    const theirs = await leader.status(options);
+    const theirs = await leader.status({ ...options, brief: true });
     const { view, verdict, waitingFor = null, warnings, cluster, members, vips } = theirs;
     const here = await this.#counted(await this.#status('local', options));
     const seen = new Map(vips.map(({ address, observedBy }) => [address, observedBy]));
@@ -147,7 +153,8 @@ export class Control implements Operations {
     const members = needsAll ? here.members : withoutSpeakers(here.members);
     const others = members.filter(({ id }) => id !== here.self.id);
     const asked = others.map(async ({ id, reachable }) => {
-      const answer = reachable === false ? null : peer(id).status({ linearizable: false });
+      const answer =
+        reachable === false ? null : peer(id).status({ linearizable: false, brief: true });
       return [id, answer && (await within(clock, COUNTS_WITHIN_MS, answer))] as const;
     });
     const replies = new Map(await Promise.all(asked));
@@ -427,8 +434,8 @@ export class Control implements Operations {
     this.#requireLeader();
     const { node, clock } = this.#ports;
     const { vips } = this.#state.spec;
-    const observations = report.observations.filter(({ address }) =>
-      vips.some((vip) => vip.address === address),
+    const observations = report.observations.filter(
+      ({ address }) => findVip(vips, address) !== undefined,
     );
     const { term } = node.view();
     this.#ports.observations.note({ ...report, observations }, term, clock.wallNow());
@@ -458,7 +465,7 @@ export class Control implements Operations {
   /** What was accepted once stays: it must be possible to change the rest. */
   #vipProblem(address: string): string | null {
     const { members, spec } = this.#state;
-    if (spec.vips.some((vip) => vip.address === address)) return null;
+    if (findVip(spec.vips, address) !== undefined) return null;
     return (
       vipProblem(address) ??
       memberAddressProblem(address, members) ??

@@ -225,6 +225,11 @@ export interface StatusRequest {
   readonly linearizable: boolean;
   /** List every Service VIP instead of the first few. */
   readonly allServices?: boolean;
+  /**
+   * Only `relay` frontends need to list their backends. Members ask each other this way, because
+   * decoding all backends of a large spec would delay the lease.
+   */
+  readonly brief?: boolean;
 }
 
 export interface Operations extends KubernetesOperations {

@@ -70,7 +70,7 @@ export class DuplicateWatch {
   async #hears(member: Operations): Promise<boolean> {
     const { node } = this.#parts;
     try {
-      const { members } = await member.status({ linearizable: true });
+      const { members } = await member.status({ linearizable: true, brief: true });
       const seen = members.find(({ id }) => id === node.view().selfId);
       if (seen?.reachable !== true || seen.lastContactMs === null) return false;
       return seen.lastContactMs + MARGIN_MS < node.viewAgeMs();

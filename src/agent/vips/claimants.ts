@@ -2,8 +2,10 @@
  * Who else claims the VIPs: the question before this host claims one (rule R7), and the ear while
  * anybody holds it (rule R12), joined to what the cluster knows of MACs and policies.
  */
+
 import type { Clock } from '../../base/clock.ts';
 import type { Logger } from '../../base/log.ts';
+import { findVip } from '../../cluster/spec/vip-index.ts';
 import type { ClusterView } from '../../cluster/view.ts';
 import { Conflicts } from '../../vip/conflicts.ts';
 import type { AnnounceLink, ClaimSource, Link, VipPlacement } from '../../vip/ports.ts';
@@ -53,8 +55,7 @@ export class Claimants {
       onChange,
       isOwn: (mac) => this.#ownMacs.has(mac),
       memberOf: (mac) => this.#memberOf(mac),
-      policyOf: (address) =>
-        parts.view().state.spec.vips.find((vip) => vip.address === address)?.onConflict ?? 'defend',
+      policyOf: (address) => findVip(parts.view().state.spec.vips, address)?.onConflict ?? 'defend',
       asking: () => this.#rivals.asking,
       probe: () => this.#rivals.look(this.#vips),
     });

@@ -4,6 +4,7 @@ import { defined } from '../../base/assert.ts';
 import { hostOf } from '../../cluster/assign.ts';
 import { announcementOf } from '../../cluster/spec/routing.ts';
 import type { PoolSpec } from '../../cluster/spec/spec.ts';
+import { findVip } from '../../cluster/spec/vip-index.ts';
 import type { ClusterState } from '../../cluster/state/state.ts';
 import type { AgentConfig } from '../../config/agent-config.ts';
 import { findLink } from '../../lan/links.ts';
@@ -91,6 +92,6 @@ export class PoolPlaces {
 function hostAddresses(link: Link, vips: ClusterState['spec']['vips']): Link['addresses'] {
   if (link.name === 'kube-ipvs0') return [];
   return link.addresses.filter(
-    ({ address }) => !address.startsWith('fe80:') && !vips.some((vip) => vip.address === address),
+    ({ address }) => !address.startsWith('fe80:') && findVip(vips, address) === undefined,
   );
 }

@@ -10,6 +10,7 @@ import { type Clock, type Millis, sleep, type Timer } from '../../base/clock.ts'
 import { describeError } from '../../base/errors.ts';
 import { type IpFamily, ipFamily } from '../../base/ip.ts';
 import type { Logger } from '../../base/log.ts';
+import { queueSlice } from '../../base/slices.ts';
 import type { ClusterNode } from '../../cluster/node/node.ts';
 import type { Operations } from '../../cluster/operations.ts';
 import { connectionRefused, hasCode, type Reason } from '../../cluster/reasons.ts';
@@ -19,7 +20,6 @@ import { memberById } from '../../cluster/state/state.ts';
 import type { Observation } from '../../cluster/status/observations.ts';
 import type { ClusterView } from '../../cluster/view.ts';
 import { defaultGrpcPort, parseEndpoint } from '../../config/endpoint.ts';
-import { BATCH_PAUSE_MS } from '../../vip/announcing.ts';
 import type { AnnounceLink, Link, Question, VipPlacement } from '../../vip/ports.ts';
 
 /** A new holder has claimed by then. */
@@ -162,17 +162,22 @@ export class Reachability {
     const onLink = this.#onLink();
     const probed = new Set(onLink.map(({ address }) => address));
     const answers = await this.#ask(onLink, view);
+    const frontends = Map.groupBy(
+      view.state.spec.frontends.filter(isOpenToMembers),
+      (it) => it.vip,
+    );
     const observe = async ({ address }: VipPlacement): Promise<Observation> => {
       const wrong = probed.has(address)
         ? wrongWith(address, answers.get(address) ?? [], view)
         : await this.#routeProblem(address, view);
-      const failure = wrong === null ? await this.#connect(address, view) : { reason: wrong };
+      const port = frontends.get(address)?.[0]?.port;
+      const failure = wrong === null ? await this.#connect(address, port) : { reason: wrong };
       return { address, reached: failure === null, reason: '', ...failure };
     };
     const observations: Observation[] = [];
     for (let at = 0; at < vips.length && !this.#stopped; at += CONNECTS_AT_ONCE) {
       // A connection may be refused without a turn of the event loop.
-      if (at > 0) await sleep(this.#parts.clock, BATCH_PAUSE_MS);
+      if (at > 0) await new Promise<void>((resolve) => queueSlice(this.#parts.clock, resolve));
       observations.push(...(await Promise.all(vips.slice(at, at + CONNECTS_AT_ONCE).map(observe))));
     }
     return observations;
@@ -212,12 +217,8 @@ export class Reachability {
     return new Map<string, readonly string[] | string>(answers.flat());
   }
 
-  async #connect(address: string, view: ClusterView): Promise<Reason | null> {
-    const frontend = view.state.spec.frontends.find(
-      (each) => each.vip === address && isOpenToMembers(each),
-    );
-    if (frontend === undefined) return null;
-    return this.#parts.connect(address, frontend.port, CONNECT_MS);
+  async #connect(address: string, port: number | undefined): Promise<Reason | null> {
+    return port === undefined ? null : this.#parts.connect(address, port, CONNECT_MS);
   }
 }
 

@@ -110,16 +110,16 @@ function linesOf(section: Section): [removedOrChanged: string[], added: string[]
  */
 export function needsConfirmation(before: Spec, after: Spec): string[] {
   const reasons: string[] = [];
+  const nextVips = new Map(after.vips.map((vip) => [vip.address, vip]));
   for (const vip of before.vips) {
-    const next = after.vips.find((each) => each.address === vip.address);
+    const next = nextVips.get(vip.address);
     if (next === undefined) reasons.push(`the VIP ${vip.address} would be removed`);
     else if (next.announce !== vip.announce) {
       reasons.push(`the VIP ${vip.address} would depend on announce: ${next.announce ?? 'arp'}`);
     }
   }
-  const leased = new Map(after.vips.map(({ address, dhcp }) => [address, dhcp?.clientId]));
   for (const { address, dhcp } of before.vips) {
-    if (![undefined, dhcp?.clientId].includes(leased.get(address)))
+    if (![undefined, dhcp?.clientId].includes(nextVips.get(address)?.dhcp?.clientId))
       reasons.push(`the VIP ${address} would be down until a DHCP server leases it`);
   }
   for (const address of new Set(before.bgp?.peers.map((peer) => peer.address))) {

@@ -13,6 +13,18 @@ export function areRelayed({ dataPath }: FrontendStatus): boolean {
   return dataPath === 'relay';
 }
 
+const BRIEF_BACKENDS = 1_024;
+
+/** If there are many backends, keeps only those that other members count. */
+export function briefly(document: StatusDocument): StatusDocument {
+  const count = document.frontends.reduce((sum, { backends }) => sum + backends.length, 0);
+  if (count <= BRIEF_BACKENDS) return document;
+  const frontends = document.frontends.map((each) =>
+    areRelayed(each) ? each : { ...each, backends: [] },
+  );
+  return { ...document, frontends };
+}
+
 /**
  * The status of this host with all members' counts and data-path faults. The counts of a backend
  * are null if its host did not reply.

@@ -46,6 +46,7 @@ import {
 } from '../../../proto/gen/admin.ts';
 import { JoinReply, JoinRequest } from '../../../proto/gen/join.ts';
 import { OperatingError } from '../../base/errors.ts';
+import type { Work } from '../../base/slices.ts';
 import type { KubernetesStatus } from '../../cluster/kubernetes.ts';
 import type {
   AdmitRequest,
@@ -116,6 +117,31 @@ function toJson(value: unknown): Uint8Array {
   return Buffer.from(JSON.stringify(value));
 }
 
+/** The reply to `status`, which lists every backend and so can have several megabytes. */
+export function* writingStatus(document: StatusDocument): Work<Uint8Array> {
+  const parts: Uint8Array[] = [];
+  const add = (text: string): unknown => parts.push(Buffer.from(text));
+  for (const [key, value] of Object.entries(document)) {
+    if (value === undefined) continue;
+    add(`${parts.length === 0 ? '{' : ','}${JSON.stringify(key)}:`);
+    if (!Array.isArray(value) || value.length === 0) {
+      add(JSON.stringify(value));
+      continue;
+    }
+    for (const [at, item] of value.entries()) {
+      add(`${at === 0 ? '[' : ','}${JSON.stringify(item)}`);
+      yield;
+    }
+    add(']');
+  }
+  add('}');
+  const json = Buffer.concat(parts);
+  yield;
+  const reply = Document.encode({ json }).finish();
+  yield;
+  return reply;
+}
+
 function fromJson(bytes: Uint8Array): unknown {
   return JSON.parse(Buffer.from(bytes).toString('utf8'));
 }
@@ -135,9 +161,9 @@ export const wireOperations: WireOperations = {
     path: AdminService.status.path,
     request: StatusRequest,
     reply: Document,
-    toRequest: ([options]) => ({ allServices: false, ...options }),
-    fromRequest: ({ linearizable, allServices }) => [
-      { linearizable, ...(allServices && { allServices }) },
+    toRequest: ([options]) => ({ allServices: false, brief: false, ...options }),
+    fromRequest: ({ linearizable, allServices, brief }) => [
+      { linearizable, ...(allServices && { allServices }), ...(brief && { brief }) },
     ],
     toReply: (document) => ({ json: toJson(document) }),
     fromReply: ({ json }) => fromJson(json) as StatusDocument,

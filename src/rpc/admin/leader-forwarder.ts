@@ -46,6 +46,10 @@ export class Forwarder {
     this.#options = options;
   }
 
+  get clock(): Clock {
+    return this.#options.clock;
+  }
+
   /** Every operation, answered here or by the leader. */
   readonly operations: Operations = operationsBy((name, args) => this.perform(name, args, true));
 

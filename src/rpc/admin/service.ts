@@ -9,6 +9,8 @@ import type {
   UntypedServiceImplementation,
 } from '@grpc/grpc-js';
 import { OperatingError } from '../../base/errors.ts';
+import { inSlices } from '../../base/slices.ts';
+import type { StatusDocument } from '../../cluster/status/document.ts';
 import type { OfferedService } from '../member-servers.ts';
 import { toStatus } from '../operating-errors.ts';
 import { sameBytes } from '../raft/service.ts';
@@ -21,6 +23,7 @@ import {
   operationNames,
   wireOf,
   wireOperations,
+  writingStatus,
 } from './codec.ts';
 import type { Forwarder } from './leader-forwarder.ts';
 
@@ -108,6 +111,7 @@ async function answer<K extends OperationName>(
   noteCopy(caller, call.metadata.get(copyKey)[0]);
   const mayForward = call.metadata.get(forwardedKey).length === 0;
   const result = await forwarder.perform(name, args, mayForward);
+  if (name === 'status') return inSlices(forwarder.clock, writingStatus(result as StatusDocument));
   // A voter that joins through such a member fetches the CA key from another voter instead.
   const withholdsKey = name === 'admit' && keyless !== undefined;
   return wire.writeReply(withholdsKey ? Object.assign({}, result, { caKey: null }) : result);

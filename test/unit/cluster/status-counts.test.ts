@@ -1,7 +1,7 @@
 /** Counts of all members, where each knows only its own part. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { countedAs, withCountsOf } from '../../../src/cluster/status/counts.ts';
+import { briefly, countedAs, withCountsOf } from '../../../src/cluster/status/counts.ts';
 import type { StatusDocument } from '../../../src/cluster/status/document.ts';
 
 const names = ['n1', 'n2', 'n3'];
@@ -47,4 +47,16 @@ test('on other paths a host has counted all that there is', () => {
 test("the leader's view takes the whole counts of the host that has asked", () => {
   const { frontends } = said([0, 0, 3]);
   assert.deepEqual(countsIn({ frontends: countedAs(frontends, said([1, 2, 3])) }), [1, 2, 3]);
+});
+
+test('a brief status of a large spec keeps only the backends that others count', () => {
+  const small = said([1, 2, 3], 'nftables');
+  const frontends = [...said([4, 5, 6]).frontends, ...Array(400).fill(small.frontends[0])];
+
+  const brief = briefly({ ...small, frontends });
+
+  assert.equal(briefly(small), small);
+  assert.equal(brief.frontends.length, 401);
+  assert.equal(brief.frontends.flatMap(({ backends }) => backends).length, 3);
+  assert.deepEqual(countsIn(brief), [4, 5, 6]);
 });

@@ -38,8 +38,14 @@ const samples: {
   };
 } = {
   status: {
-    args: [{ linearizable: true }],
-    result: { apiVersion: 'holdfast/v1', warnings: ['é'] } as unknown as StatusDocument,
+    args: [{ linearizable: true, brief: true }],
+    result: {
+      apiVersion: 'holdfast/v1',
+      warnings: ['é', '"'],
+      vips: [],
+      frontends: [{ backends: [1, null] }, {}],
+      waitingFor: null,
+    } as unknown as StatusDocument,
   },
   getSpec: { args: [{ local: true }], result: { kind: 'Cluster', spec: { vips: [null, 1] } } },
   applySpec: {
