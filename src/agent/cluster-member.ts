@@ -3,7 +3,7 @@
  * VIPs here. The simulator and the warm-up run exactly this, on a kernel and a network of theirs.
  */
 import type { Millis, Timer } from '../base/clock.ts';
-import { queueSlice } from '../base/slices.ts';
+import { queueAfterRest } from '../base/slices.ts';
 import { Duties, type DutiesParts } from '../cluster/duties.ts';
 import { type GrantHolder, Grants } from '../cluster/grants/grants.ts';
 import { ClusterNode } from '../cluster/node/node.ts';
@@ -97,7 +97,7 @@ export class ClusterMember {
     };
     this.#hostLook = new QuietPeriod(clock, CLAIM_MS, () => {
       // Placing many VIPs takes a turn of its own.
-      if (this.vips.carried().length > BATCH_SIZE) this.#queuedLook ??= queueSlice(clock, look);
+      if (this.vips.carried().length > BATCH_SIZE) this.#queuedLook ??= queueAfterRest(clock, look);
       else if (this.#queuedLook === null) look();
     });
   }

@@ -10,6 +10,8 @@ type SliceClock = Pick<Clock, 'now' | 'after'>;
 
 const SLICE_MS: Millis = 5;
 const REST_MS: Millis = 5;
+/** A timer that is so late has waited for other work, so the thread has not rested. */
+const LATE_MS: Millis = 20;
 
 /** Runs `work` to its end without a pause. */
 export function atOnce<T>(work: Work<T>): T {
@@ -60,6 +62,15 @@ export function queueSlice(clock: SliceClock, step: () => void): Timer {
   return queueOf(clock).add(step);
 }
 
+/**
+ * Like {@link queueSlice}, for a long step that follows from a long turn. Without a rest between
+ * the two, the replies to a heartbeat would wait for both.
+ */
+export function queueAfterRest(clock: SliceClock, step: () => void): Timer {
+  queueOf(clock).beginRest();
+  return queueSlice(clock, step);
+}
+
 const queues = new WeakMap<SliceClock, SliceQueue>();
 
 function queueOf(clock: SliceClock): SliceQueue {
@@ -77,6 +88,7 @@ class SliceQueue {
   readonly #waiting = new Set<{ readonly step: () => void }>();
   #timer: Timer | null = null;
   #isRunning = false;
+  #wasPostponed = false;
   #restedAt: Millis = Number.NEGATIVE_INFINITY;
 
   constructor(clock: SliceClock) {
@@ -101,18 +113,28 @@ class SliceQueue {
   #schedule(): void {
     if (this.#isRunning) return;
     if (this.#waiting.size > 0) {
-      const restMs = Math.max(0, this.#restedAt - this.#clock.now());
-      this.#timer ??= this.#clock.after(restMs, () => this.#runNext());
+      const now = this.#clock.now();
+      const dueAt = Math.max(now, this.#restedAt);
+      this.#timer ??= this.#clock.after(dueAt - now, () => this.#runNext(dueAt));
     } else {
       this.#timer?.cancel();
       this.#timer = null;
     }
   }
 
-  #runNext(): void {
+  #runNext(dueAt: Millis): void {
     const [next] = this.#waiting;
     this.#timer = null;
     if (next === undefined) return;
+    const now = this.#clock.now();
+    const needsRest = now - dueAt >= LATE_MS || this.#restedAt > Math.max(now, dueAt);
+    // Only once, so that a busy thread still makes progress.
+    this.#wasPostponed = needsRest && !this.#wasPostponed;
+    if (this.#wasPostponed) {
+      this.beginRest();
+      this.#schedule();
+      return;
+    }
     this.#waiting.delete(next);
     this.#isRunning = true;
     try {

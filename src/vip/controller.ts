@@ -13,7 +13,7 @@ import { InvariantViolation } from '../base/assert.ts';
 import type { Clock, Millis, Timer } from '../base/clock.ts';
 import { describeError } from '../base/errors.ts';
 import type { Logger } from '../base/log.ts';
-import { queueSlice } from '../base/slices.ts';
+import { queueAfterRest } from '../base/slices.ts';
 import { Announcing, BATCH_PAUSE_MS, BATCH_SIZE, placeOf } from './announcing.ts';
 import { Guard } from './guard.ts';
 import { type Eligibility, linkTrouble, standHere, vipEligibility } from './placement.ts';
@@ -304,7 +304,7 @@ export class VipController {
   }
 
   #queuePass(): void {
-    this.#queuedPass ??= queueSlice(this.#parts.clock, () => {
+    this.#queuedPass ??= queueAfterRest(this.#parts.clock, () => {
       this.#queuedPass = null;
       this.#pass();
     });

@@ -217,8 +217,10 @@ export class NftFence implements HostFence {
     return {
       run: async () => {
         if (this.#isRepairing && !hasTable(this.#netfilter, 'netdev')) await this.#restoreLease();
-        const body = membersSet(vips) + guardChains(places, vips, hooks, PRIORITY);
-        await nft(`${flushes(TABLE)}table netdev ${TABLE} {\n${body}}\n${membersAre(vips, macs)}`);
+        await nft(() => {
+          const body = membersSet(vips) + guardChains(places, vips, hooks, PRIORITY);
+          return `${flushes(TABLE)}table netdev ${TABLE} {\n${body}}\n${membersAre(vips, macs)}`;
+        });
         await keeper?.update(
           flushes(KEPT_TABLE),
           guardChains(places, new Set(), hooks, KEPT_PRIORITY),

@@ -64,9 +64,9 @@ export function nftSync(script: string): void {
   if (status !== 0) throw failure(undefined, stderr);
 }
 
-/** Runs `script`; resolves when it is active. */
-export function nft(script: string): Promise<void> {
-  return inOwnTurn(() => run(script));
+/** Runs `script`, or builds it first in the same later turn. Resolves when it is active. */
+export function nft(script: string | (() => string)): Promise<void> {
+  return inOwnTurn(() => run(typeof script === 'string' ? script : script()));
 }
 
 function run(script: string): Promise<void> {

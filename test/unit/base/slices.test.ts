@@ -1,7 +1,14 @@
 /** Interrupted work shares one queue, counted on a manual clock. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { inSlices, queueSlice, startSlices, type Work } from '../../../src/base/slices.ts';
+import {
+  inSlices,
+  queueAfterRest,
+  queueSlice,
+  startSlices,
+  type Work,
+} from '../../../src/base/slices.ts';
+import { FakeClock } from '../../conformance/fakes.ts';
 import { ManualClock } from '../lb/manual-clock.ts';
 
 /** Each step of a job uses up a slice, and is recorded with the time at which its timer fired. */
@@ -49,4 +56,18 @@ test('a job that is cancelled or fails does not stop the others', async () => {
   await failure;
   assert.equal(await result, 'c');
   assert.deepEqual(ran, ['a@0', 'b@0', 'c@0', 'b@5', 'c@10']);
+});
+
+test('a step that has waited for a long turn rests first, but only once', () => {
+  const clock = new FakeClock();
+  const ran: number[] = [];
+  queueAfterRest(clock, () => ran.push(clock.now()));
+  clock.advance(4);
+  clock.pause(60);
+  clock.advance(4);
+  assert.deepEqual(ran, []);
+
+  clock.pause(60);
+  clock.advance(0);
+  assert.deepEqual(ran, [128]);
 });
