@@ -8,18 +8,30 @@ import { sameData } from '../../base/same-data.ts';
 import { atOnce, type Work } from '../../base/slices.ts';
 import { frontendBody, specBody } from './document.ts';
 import { poolCovers } from './pools.ts';
-import type { FrontendSpec, PoolSpec, Spec, StaticBackend } from './spec.ts';
+import type { FrontendSpec, PoolSpec, Spec, StaticBackend, VipSpec } from './spec.ts';
+import { findVip } from './vip-index.ts';
 
 /** Bounds both the reply and the work. */
 export const maxDiffLines = 2_000;
 
 export function sameSpec(left: Spec, right: Spec): boolean {
-  // Spares writing out a thousand new VIPs.
+  // Both checks spare writing out a thousand VIPs.
   if (left.vips.length !== right.vips.length) return false;
+  const changed = left.vips.find((vip) => !sameData(vip, findVip(right.vips, vip.address)));
+  if (changed !== undefined && differ(onlyVip(left, changed), onlyVip(right, changed)))
+    return false;
+  return !differ(left, right);
+}
+
+function onlyVip(spec: Spec, { address }: VipSpec): Spec {
+  return { ...spec, vips: spec.vips.filter((vip) => vip.address === address), frontends: [] };
+}
+
+function differ(left: Spec, right: Spec): boolean {
   for (const section of changedSections(left, right)) {
-    if (section !== null && linesOf(section).flat().length > 0) return false;
+    if (section !== null && linesOf(section).flat().length > 0) return true;
   }
-  return true;
+  return false;
 }
 
 /**
@@ -110,16 +122,15 @@ function linesOf(section: Section): [removedOrChanged: string[], added: string[]
  */
 export function needsConfirmation(before: Spec, after: Spec): string[] {
   const reasons: string[] = [];
-  const nextVips = new Map(after.vips.map((vip) => [vip.address, vip]));
   for (const vip of before.vips) {
-    const next = nextVips.get(vip.address);
+    const next = findVip(after.vips, vip.address);
     if (next === undefined) reasons.push(`the VIP ${vip.address} would be removed`);
     else if (next.announce !== vip.announce) {
       reasons.push(`the VIP ${vip.address} would depend on announce: ${next.announce ?? 'arp'}`);
     }
   }
   for (const { address, dhcp } of before.vips) {
-    if (![undefined, dhcp?.clientId].includes(nextVips.get(address)?.dhcp?.clientId))
+    if (![undefined, dhcp?.clientId].includes(findVip(after.vips, address)?.dhcp?.clientId))
       reasons.push(`the VIP ${address} would be down until a DHCP server leases it`);
   }
   for (const address of new Set(before.bgp?.peers.map((peer) => peer.address))) {
