@@ -6,6 +6,7 @@
  *   MEMBERS=3                               each needs a CPU, or they delay each other
  */
 import assert from 'node:assert/strict';
+import { existsSync } from 'node:fs';
 import { defined } from '../../src/base/assert.ts';
 import type { Allocation } from '../../src/cluster/state/services.ts';
 import { defaultHttpPort } from '../../src/config/endpoint.ts';
@@ -54,7 +55,7 @@ function longest(log: string, pattern: RegExp): string {
 }
 
 async function run(name: string, size: LargeSpec): Promise<void> {
-  await using lab = await createLab({ hosts: members + 1 });
+  await using lab = await createLab({ hosts: members + 1, bpf: size.bpf ?? true });
   const [hosts, server] = [lab.hosts.slice(0, -1), defined(lab.hosts.at(-1), 'a server')];
   const ip = async (host: Host | typeof lab.client, words: string): Promise<void> => {
     assert.equal((await host.exec(['ip', ...words.split(' ')])).code, 0, `ip ${words}`);
@@ -73,13 +74,19 @@ async function run(name: string, size: LargeSpec): Promise<void> {
   const host = defined(await cluster.leader(), 'a leader');
   const other = hosts.find((each) => each !== host);
 
-  async function measure(what: string, act: () => Promise<unknown>, moves = 0): Promise<void> {
-    const offsets = hosts.map(({ agent }) => agent.log().length);
+  async function measure(
+    what: string,
+    act: () => Promise<unknown>,
+    moves = 0,
+    except?: Host,
+  ): Promise<void> {
+    const watched = hosts.filter((each) => each !== except);
+    const offsets = watched.map(({ agent }) => agent.log().length);
     const began = performance.now();
     await act();
     const seconds = ((performance.now() - began) / 1_000).toFixed(1).padStart(5);
     await lasting(SETTLE_MS);
-    const log = hosts.map(({ agent }, at) => agent.log().slice(offsets[at])).join('');
+    const log = watched.map(({ agent }, at) => agent.log().slice(offsets[at])).join('');
     const lost = log.split(`vip.withdrawn`).filter((rest) => rest.includes(`=${lab.vip} term`));
     const isLost = lost.length > moves;
     if (isLost) process.exitCode = 1;
@@ -121,6 +128,25 @@ async function run(name: string, size: LargeSpec): Promise<void> {
     await measure('transfer', () => host.must(['transfer', other.name]).then(served), 1);
     await measure('drain', () => other.must(['member', 'drain', host.name]).then(served));
   }
+  if (members > 2 && other !== undefined) {
+    await other.must(['member', 'undrain', host.name]);
+    await measure('the leader dies', () => other.killAgent().then(served));
+    // A starting agent has no lease and makes no promise, so its own turns do not count.
+    await measure('it starts again', () => other.startAgent().then(() => lasting(5_000)), 0, other);
+    const leads = async (): Promise<boolean> =>
+      (await other.cli(['transfer', other.name])).code === 0;
+    const transfer = (): Promise<unknown> =>
+      until(leads, { what: `a transfer to ${other.name}`, everyMs: 2_000 }).then(served);
+    await measure('it leads again', transfer, 1);
+  }
+  // Without eBPF the holder would release its VIPs.
+  if (size.bpf !== false) {
+    await measure('fence removed', async () => {
+      const holder = members > 2 ? (other ?? host) : host;
+      await holder.exec(['nft', 'delete table netdev holdfast; delete table arp holdfast']);
+      await served();
+    });
+  }
   await measure('all backends fail', async () => {
     await Promise.all(servers.map((each) => each.stop()));
     await lasting(10_000);
@@ -136,6 +162,16 @@ async function run(name: string, size: LargeSpec): Promise<void> {
       if (allocations.length > 0) await until(isMoved, { what: 'the Service VIPs', everyMs: 500 });
     });
   }
+  if (size.vips !== undefined) {
+    await measure('VIPs change link', async () => {
+      for (const each of hosts) await ip(each, 'link add eth6 up type veth peer name eth7');
+      for (const each of hosts) await ip(each, 'link set eth7 up');
+      await draft.change(({ vips }) => {
+        for (const vip of vips.slice(1)) vip.interface = 'eth6';
+      });
+      await lasting(3_000);
+    });
+  }
   await measure('remove all', async () => {
     await apply({ ...size, frontends: 1, vips: 1 });
     await lasting(5_000);
@@ -143,4 +179,8 @@ async function run(name: string, size: LargeSpec): Promise<void> {
 }
 
 const names = process.argv.length > 2 ? process.argv.slice(2) : Object.keys(specs);
-for (const name of names) await run(name, defined(specs[name], `a spec named ${name}`));
+for (const name of names) {
+  if (name === 'ipvs' && !existsSync('/proc/net/ip_vs')) {
+    console.log(`${name.padEnd(12)}  not measured: run modprobe ip_vs first`);
+  } else await run(name, defined(specs[name], `a spec named ${name}`));
+}

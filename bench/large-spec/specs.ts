@@ -17,6 +17,8 @@ export interface LargeSpec {
   readonly vips?: number;
   /** Service VIPs. */
   readonly services?: number;
+  /** Without eBPF, nftables fences alone. */
+  readonly bpf?: false;
   readonly fields: (index: number) => object;
 }
 
@@ -43,6 +45,8 @@ export const specs: Readonly<Record<string, LargeSpec>> = {
     fields: () => ({ dataPath: 'nftables', scheduler: 'source-hash' }),
   },
   vips: { ...full, vips: maxVips, fields: nftables },
+  'no-ebpf': { ...full, vips: maxVips, bpf: false, fields: nftables },
+  ipvs: { ...full, fields: () => ({ dataPath: 'ipvs' }) },
   services: { frontends: 1, backends: 1, services: 4_096, fields: nftables },
 };
 
