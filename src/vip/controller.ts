@@ -216,7 +216,7 @@ export class VipController {
       this.#counters.fenceRenewals++;
       this.#scheduleDrop();
       if (now < this.#nextPassAt) return;
-      if (this.#hasMany()) {
+      if (this.hasMany()) {
         this.#queuePass();
         return;
       }
@@ -229,9 +229,15 @@ export class VipController {
     return this.#held.size > 0;
   }
 
-  /** Whether this VIP is held here. */
-  holds(address: string): boolean {
-    return this.#held.has(address);
+  /** Whether it holds so many VIPs that a pass needs a turn of its own. */
+  hasMany(): boolean {
+    return this.#held.size > BATCH_SIZE;
+  }
+
+  /** Whether this VIP is held here, in any tenure or in the given one. */
+  holds(address: string, epoch?: number): boolean {
+    const held = this.#held.get(address);
+    return held !== undefined && (epoch === undefined || held.epoch === epoch);
   }
 
   /** Whether VIPs that may leave later are still held. */
@@ -290,17 +296,12 @@ export class VipController {
     // Before anything is desired, a former process's fence stands around what it knew.
     if (this.#watch === null || this.#desired === NOTHING) return;
     const now = this.#parts.clock.now();
-    if (this.#hasMany() && this.#isSafe()) {
+    if (this.hasMany() && this.#isSafe()) {
       // Each batch of claims wakes it, and a pass takes longer than a batch.
       if (this.#batchTimer === null) this.#queuePass();
       else this.#nextPassAt = Math.min(this.#nextPassAt, now + RETRY_EVERY_MS);
     } else if (this.#forbidden(now) === null || this.#held.size > 0) this.#pass();
     else this.#tidySoon();
-  }
-
-  /** Whether it holds so many VIPs that a pass needs a turn of its own. */
-  #hasMany(): boolean {
-    return this.#held.size > BATCH_SIZE;
   }
 
   #queuePass(): void {
@@ -313,7 +314,7 @@ export class VipController {
   /** Renews now and follows the new VIPs in a queued pass, unless one of them must go at once. */
   #deferChange(): boolean {
     const { fence, mayLeaveLater } = this.#parts;
-    if (mayLeaveLater === undefined || !this.#hasMany() || !this.#isSafe()) return false;
+    if (mayLeaveLater === undefined || !this.hasMany() || !this.#isSafe()) return false;
     const leaving = this.#leaving();
     if (!leaving.every(({ address }) => mayLeaveLater(address))) return false;
     this.#isWithdrawing = leaving.length > 0;

@@ -6,6 +6,7 @@
 import { atBeat, type Clock, type Millis, type Timer } from '../../base/clock.ts';
 import { nowhere } from '../../base/interface-selector.ts';
 import type { Logger } from '../../base/log.ts';
+import { sameMembers } from '../../base/sets.ts';
 import { eligibilityOf, type VipDuty } from '../../cluster/assign.ts';
 import type { VipHolder } from '../../cluster/duties.ts';
 import type { VipSpec } from '../../cluster/spec/spec.ts';
@@ -81,6 +82,10 @@ export class LocalVips implements VipHolder {
   /** The VIPs of the spec that another tool holds or that lack their DHCP lease. */
   #forbidden: ReadonlySet<string> = new Set();
   #isPlacing = false;
+  /** The last state that {@link place} was called with, and its last answer. */
+  #seen: { readonly state: ClusterState; readonly problem: string | null } | null = null;
+  /** Placing the last state has been left for a later turn. */
+  #isBehind = false;
   #retired = false;
   /** A claim waits for those who answer at once. */
   #waits = false;
@@ -174,18 +179,25 @@ export class LocalVips implements VipHolder {
 
   take(duty: VipDuty): void {
     if (this.#retired) return;
-    const { vips = [], unannounced = [] } = Object.groupBy(
+    const { vips = [], waiting = [] } = Object.groupBy(
       this.exclusive().filter(
         ({ address }) => !this.#claimants.yielded(address) && !this.#ecmp.controller.holds(address),
       ),
-      ({ address }) =>
-        duty.hold !== null && this.#unannounced.has(address) ? 'unannounced' : 'vips',
+      ({ address }) => (this.#mustWait(address, duty) ? 'waiting' : 'vips'),
     );
     // Who answers at once decides whether this host may claim (rule R7).
     this.#waits = duty.hold !== null && !this.#vip.holding() && this.#claimants.isUnheard;
     const { hold, reason } = this.#waits ? ASKING : duty;
-    this.#vip.set({ vips, awaited: [...this.#elsewhere(), ...unannounced], hold, reason });
+    this.#vip.set({ vips, awaited: [...this.#elsewhere(), ...waiting], hold, reason });
     if (this.#ecmpAddresses.size > 0) this.#holdEcmp();
+  }
+
+  /** Whether the VIP is only fenced, although this host has the lease. */
+  #mustWait(address: string, { hold }: VipDuty): boolean {
+    if (hold === null) return false;
+    // An outdated placement may keep a VIP, but must not claim one.
+    if (this.#isBehind && !this.#vip.holds(address, hold.epoch)) return true;
+    return this.#unannounced.has(address);
   }
 
   /** A VIP that changes its mode leaves one controller before the other claims it. */
@@ -226,6 +238,22 @@ export class LocalVips implements VipHolder {
 
   /** Finds the interfaces anew; why this host could not carry every VIP, or null. */
   place(state: ClusterState): string | null {
+    this.#isBehind = this.#mayPlaceLater(state);
+    if (this.#isBehind) this.#parts.placeLater();
+    const problem = this.#isBehind ? (this.#seen?.problem ?? null) : this.#place(state);
+    this.#seen = { state, problem };
+    return problem;
+  }
+
+  /** Applying a change and placing many VIPs would be too much for one turn of the holder. */
+  #mayPlaceLater(state: ClusterState): boolean {
+    if (this.#seen === null || !this.#vip.hasMany()) return false;
+    const { spec, members } = this.#seen.state;
+    const isChanged = state.spec !== spec || state.members !== members;
+    return isChanged && sameMembers(forbiddenIn(state), this.#forbidden);
+  }
+
+  #place(state: ClusterState): string | null {
     const { table, config, onChange, routing } = this.#parts;
     routing?.update();
     const links = table.links();
@@ -248,14 +276,14 @@ export class LocalVips implements VipHolder {
     return misplaced?.problem ?? this.#claimants.problem();
   }
 
-  /** Whether some new VIPs have been left for a later turn. */
+  /** Whether some VIPs have been left for a later turn. */
   isPlacing(): boolean {
-    return this.#isPlacing;
+    return this.#isPlacing || this.#isBehind;
   }
 
-  /** Whether some removed VIPs are still held. */
+  /** Whether some removed VIPs may still be held. */
   isWithdrawing(): boolean {
-    return this.#vip.isWithdrawing() || this.#ecmp.controller.isWithdrawing();
+    return this.#isBehind || this.#vip.isWithdrawing() || this.#ecmp.controller.isWithdrawing();
   }
 
   #placeRouted(vips: readonly VipSpec[]): void {

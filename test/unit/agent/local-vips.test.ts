@@ -74,3 +74,65 @@ test('a VIP that another tool has is not held, and its future carrier is known',
   assert.deepEqual(localVips.placed(), []);
   assert.equal(localVips.macs().length, 1);
 });
+
+/** A holder of 100 VIPs, and a state with only the first of them. */
+function holderOfMany() {
+  const vips = Array.from({ length: 100 }, (_, at) => ({
+    address: `10.0.0.${100 + at}`,
+    interface: null,
+    onConflict: 'defend',
+  }));
+  const stateOf = (some: readonly object[]): ClusterState =>
+    ({ ...emptyState, spec: { vips: some } }) as unknown as ClusterState;
+  const clock = new FakeClock();
+  const localVips = new LocalVips({
+    ...inMemoryHost('10.0.0.1'),
+    clock,
+    log: silentLogger,
+    view: () => ({ term: 3, state: emptyState, selfId: 'a' }) as unknown as ClusterView,
+    placeLater: () => undefined,
+    onChange: () => undefined,
+  });
+  localVips.start();
+  localVips.place(stateOf(vips));
+  localVips.take(DUTY);
+  clock.advance(20);
+  const held = (): number => vips.filter(({ address }) => localVips.holds(address)).length;
+  assert.equal(held(), 100);
+  return { localVips, clock, vips, stateOf, held };
+}
+
+test('a holder of many VIPs places a new spec later, and is withdrawing until it is done', () => {
+  const { localVips, clock, vips, stateOf, held } = holderOfMany();
+  const next = stateOf(vips.slice(0, 1));
+
+  localVips.place(next);
+  localVips.take(DUTY);
+  assert.deepEqual([localVips.placed().length, localVips.isWithdrawing()], [100, true]);
+
+  localVips.place(next);
+  localVips.take(DUTY);
+  assert.deepEqual([localVips.placed().length, localVips.isWithdrawing()], [1, true]);
+  clock.advance(50);
+  assert.deepEqual([held(), localVips.isWithdrawing()], [1, false]);
+});
+
+test('an outdated placement claims nothing', () => {
+  const { localVips, vips, stateOf, held } = holderOfMany();
+  localVips.place(stateOf(vips.slice(0, 1)));
+
+  localVips.take({ ...DUTY, hold: { epoch: 5, deadline: 400 } });
+
+  assert.equal(held(), 0);
+});
+
+test('one of many VIPs that is given to another tool goes at once', () => {
+  const { localVips, vips, stateOf, held } = holderOfMany();
+
+  localVips.place(
+    stateOf(vips.map((vip, at) => (at === 99 ? { ...vip, interface: 'none' } : vip))),
+  );
+  localVips.take(DUTY);
+
+  assert.equal(held(), 99);
+});
