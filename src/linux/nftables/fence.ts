@@ -53,6 +53,7 @@ import {
   NETLINK_NETFILTER,
   nft,
   nftSync,
+  PATIENT_TIMEOUT_MS,
   removeTable,
   replaceTable,
   setIsEmpty,
@@ -220,7 +221,7 @@ export class NftFence implements HostFence {
         await nft(() => {
           const body = membersSet(vips) + guardChains(places, vips, hooks, PRIORITY);
           return `${flushes(TABLE)}table netdev ${TABLE} {\n${body}}\n${membersAre(vips, macs)}`;
-        });
+        }, PATIENT_TIMEOUT_MS);
         await keeper?.update(
           flushes(KEPT_TABLE),
           guardChains(places, new Set(), hooks, KEPT_PRIORITY),

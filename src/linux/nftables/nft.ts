@@ -21,7 +21,12 @@ import { inOwnTurn } from '../process/turns.ts';
 export const TABLE = 'holdfast';
 
 /** Longest that a transaction may take before it counts as failed. */
-export const TIMEOUT_MS = 10_000;
+const TIMEOUT_MS = 10_000;
+/**
+ * For a change of the fence, whose failure can cost the VIPs. nft runs at normal priority, and
+ * reads the ruleset anew each time another process has changed it.
+ */
+export const PATIENT_TIMEOUT_MS = 120_000;
 
 export const NETLINK_NETFILTER = 12;
 /** linux/netfilter/nfnetlink.h, nf_tables.h */
@@ -65,13 +70,13 @@ export function nftSync(script: string): void {
 }
 
 /** Runs `script`, or builds it first in the same later turn. Resolves when it is active. */
-export function nft(script: string | (() => string)): Promise<void> {
-  return inOwnTurn(() => run(typeof script === 'string' ? script : script()));
+export function nft(script: string | (() => string), timeoutMs = TIMEOUT_MS): Promise<void> {
+  return inOwnTurn(() => run(typeof script === 'string' ? script : script(), timeoutMs));
 }
 
-function run(script: string): Promise<void> {
+function run(script: string, timeoutMs: number): Promise<void> {
   return new Promise((resolve, reject) => {
-    const signal = AbortSignal.timeout(TIMEOUT_MS);
+    const signal = AbortSignal.timeout(timeoutMs);
     const child = withScript(script, (stdio) =>
       spawnPromptly('nft', ['-f', '-'], { stdio, signal }),
     );
@@ -85,7 +90,7 @@ function run(script: string): Promise<void> {
     });
     child.once('close', (status) => {
       if (status === 0) resolve();
-      else reject(status === NOT_FOUND_STATUS ? missing(error) : failure(error, stderr));
+      else reject(status === NOT_FOUND_STATUS ? missing(error) : failure(error, stderr, timeoutMs));
     });
   });
 }
@@ -287,12 +292,12 @@ function missing(cause: Error | undefined): OperatingError {
   });
 }
 
-function failure(error: Error | undefined, stderr: string): OperatingError {
+function failure(error: Error | undefined, stderr: string, timeoutMs = TIMEOUT_MS): OperatingError {
   if (errorCode(error) === 'ENOENT') return missing(error);
   if (errorCode(error) === 'ETIMEDOUT' || errorCode(error) === 'ABORT_ERR') {
     return new OperatingError({
       code: 'nft-slow',
-      message: `nft did not load a ruleset within ${TIMEOUT_MS / 1_000} s`,
+      message: `nft did not load a ruleset within ${timeoutMs / 1_000} s`,
       hint: 'check whether this host is overloaded or its ruleset is very large',
       cause: error,
     });

@@ -11,7 +11,14 @@ import type { Millis } from '../../base/clock.ts';
 import { OperatingError } from '../../base/errors.ts';
 import { check, closeFd, createMemoryFile, makePipe, writeBytes } from '../libc.ts';
 import { turnClock } from '../process/turns.ts';
-import { hasChain, MFD_CLOEXEC, querySocket, TABLE, TIMEOUT_MS, tableExists } from './nft.ts';
+import {
+  hasChain,
+  MFD_CLOEXEC,
+  PATIENT_TIMEOUT_MS,
+  querySocket,
+  TABLE,
+  tableExists,
+} from './nft.ts';
 
 /** The keeper's table. */
 export const KEPT_TABLE = `${TABLE}_kept`;
@@ -61,7 +68,7 @@ export class Keeper {
   /** Runs `commands` and then adds `body` to the table. Calls must not overlap. */
   async update(commands: string, body: string): Promise<void> {
     const clock = turnClock();
-    const deadline = clock.now() + TIMEOUT_MS;
+    const deadline = clock.now() + PATIENT_TIMEOUT_MS;
     this.#submit(`${commands}delete chain netdev ${KEPT_TABLE} ${this.#marker}\n`, body);
     while (this.#commands !== null && clock.now() < deadline && tableExists('netdev', KEPT_TABLE)) {
       if (this.#isCurrent()) return;
