@@ -73,6 +73,8 @@ async function run(name: string, size: LargeSpec): Promise<void> {
   const draft = await SpecDraft.read({ lab, cluster });
   const host = defined(await cluster.leader(), 'a leader');
   const other = hosts.find((each) => each !== host);
+  // The second of two members would stay a learner, for which no renewal waits.
+  if (members === 2 && other !== undefined) await host.must(['member', 'promote', other.name]);
 
   async function measure(
     what: string,
@@ -124,7 +126,7 @@ async function run(name: string, size: LargeSpec): Promise<void> {
     host.cli(['status']).then(() => host.cli(['get', 'spec'])),
   );
   await measure('metrics, page', () => get('/metrics').then(() => get('/')));
-  if (members > 2 && other !== undefined) {
+  if (other !== undefined) {
     await measure('transfer', () => host.must(['transfer', other.name]).then(served), 1);
     await measure('drain', () => other.must(['member', 'drain', host.name]).then(served));
   }
@@ -138,12 +140,15 @@ async function run(name: string, size: LargeSpec): Promise<void> {
     const transfer = (): Promise<unknown> =>
       until(leads, { what: `a transfer to ${other.name}`, everyMs: 2_000 }).then(served);
     await measure('it leads again', transfer, 1);
+    await other.must(['member', 'drain', host.name]);
   }
   // Without eBPF the holder would release its VIPs.
   if (size.bpf !== false) {
     await measure('fence removed', async () => {
-      const holder = members > 2 ? (other ?? host) : host;
-      await holder.exec(['nft', 'delete table netdev holdfast; delete table arp holdfast']);
+      await (other ?? host).exec([
+        'nft',
+        'delete table netdev holdfast; delete table arp holdfast',
+      ]);
       await served();
     });
   }
