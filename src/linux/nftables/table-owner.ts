@@ -31,7 +31,7 @@ const MARK = '/holdfast/keeper';
  */
 const PROGRAM = 'nft -i -I "$0" <&4 >/dev/null 2>&1 &';
 /** Short enough to be written atomically. The included script is one transaction. */
-const RUN_SCRIPT = 'include "/dev/fd/3"\n';
+const RUN_SCRIPT = 'include "/proc/self/fd/3"\n';
 const O_CLOEXEC = 0x80000;
 /** How long the table may take to appear: nft has some thousand rules to read. */
 const APPEARS_MS = 1_000;
