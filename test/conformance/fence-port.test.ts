@@ -144,7 +144,6 @@ function fenceSuite(suite: FenceSuite): void {
       assert.notDeepEqual(await answers(), [], 'the addresses are there');
 
       fence.arm(elsewhere, VIPS);
-      await updated();
       assert.deepEqual(await answers(), []);
     });
 

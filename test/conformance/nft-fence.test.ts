@@ -8,11 +8,14 @@ import { until } from '../lab/harness/clock.ts';
 import { EVERY_ANSWER, fenceBench, V4, V6, VIPS } from './fence-bench.ts';
 import { run } from './netns.ts';
 
-const { answers, close } = fenceBench();
+const { answers, putAddresses, close } = fenceBench();
 after(close);
 
 let fence: NftFence;
 beforeEach(() => {
+  putAddresses();
+  run(`ip address del ${V4.address}/32 dev eth0`);
+  run(`ip address del ${V6.address}/128 dev eth0`);
   fence = new NftFence();
   fence.arm([V4]);
 });
@@ -34,6 +37,7 @@ test('a new VIP lacks the fence until both tables have it, and no table is repla
     assert.ok(run(`nft list table netdev ${table}`).includes(V6.address), table);
   }
   assert.deepEqual(tables(), before);
+  putAddresses();
   fence.open(rawNow() + 60_000);
   assert.deepEqual(await answers(), EVERY_ANSWER);
   await updated();
@@ -47,6 +51,7 @@ test('the kept table fences what was added, also after a flush', async () => {
   fence.arm(elsewhere, VIPS);
   await updated();
   assert.equal(fence.intact(), true);
+  putAddresses();
 
   run('nft flush ruleset');
 
@@ -62,6 +67,18 @@ test('after a failed update it is not intact, and arm() replaces both tables', a
   fence.arm(VIPS);
 
   assert.deepEqual([fence.intact(), fence.lacks(V6.address)], [true, false]);
+  putAddresses();
   run('nft flush ruleset');
   assert.deepEqual(await answers(), []);
+});
+
+test('an address that is on the host is fenced when arm() returns, also on a new link', () => {
+  const rules = (): string => run('nft list table netdev holdfast_kept');
+  putAddresses();
+
+  fence.arm(VIPS);
+  assert.ok(rules().includes(V6.address));
+
+  fence.arm(VIPS, [{ ...V4, interface: 'eth1' }]);
+  assert.match(rules(), /eth1/);
 });

@@ -11,7 +11,7 @@
  *
  * A change of VIPs, interfaces or members is applied in the background and keeps the lease's
  * element. So is a repair while the eBPF fence has two lines. The first installation and any other
- * repair block.
+ * repair block, and without eBPF so does a change that an address on this host is waiting for.
  *
  * The timeout is relative: a pause between reading the clock and sending extends the lease.
  */
@@ -27,7 +27,7 @@ import { type Gap, gapOf } from '../fence/guard-gap.ts';
 import type { HostFence, Relayed } from '../fence/host-fence.ts';
 import { check, Errno, lastErrno, sendTo, setSocketOption, socket, unless } from '../libc.ts';
 import { u32 } from '../netlink/message.ts';
-import { listLinks, NETLINK_ROUTE } from '../netlink/rtnetlink.ts';
+import { listAddresses, listLinks, NETLINK_ROUTE } from '../netlink/rtnetlink.ts';
 import { NetlinkSocket } from '../netlink/socket.ts';
 import { DIRECTIONS } from '../netlink/traffic-control.ts';
 import { rawNow } from '../process/clock.ts';
@@ -156,9 +156,11 @@ export class NftFence implements HostFence {
     ]);
     const chains = JSON.stringify(linksOf(places).map((name) => [name, indexOf.get(name)]));
     const isIntact = !guards || this.intact();
-    const mayUpdate = this.#guards && guards && (isIntact || (!this.#hasFailed && mayWait()));
-    const repairs = mayUpdate && !isIntact && !hasTable(this.#netfilter, 'netdev');
     const isNew = this.#armed !== armed;
+    const isUrgent = isNew && !this.#beside && this.#isExposed(vips, elsewhere, indexOf);
+    const isSafe = isIntact ? !isUrgent : !this.#hasFailed && mayWait();
+    const mayUpdate = this.#guards && guards && isSafe;
+    const repairs = mayUpdate && !isIntact && !hasTable(this.#netfilter, 'netdev');
     if (isNew) this.#placeKeys = placeKeys(places, indexOf);
     this.#mostLinks = Math.max(this.#mostLinks, linksOf(places).length);
     if (!mayUpdate || repairs || this.#links !== chains) this.#links = null;
@@ -188,6 +190,19 @@ export class NftFence implements HostFence {
     this.#weakHost?.set(vips);
     if (!this.#swept) this.#takeOver();
     return changes || repairs;
+  }
+
+  /** Whether an address that is on this host has no rules at all, or none on another link. */
+  #isExposed(
+    vips: readonly VipPlacement[],
+    elsewhere: readonly VipPlacement[],
+    indexOf: ReadonlyMap<string, number>,
+  ): boolean {
+    const here = new Set(listAddresses(this.#route).map(({ address }) => address));
+    if (vips.some(({ address }) => here.has(address) && !this.#placeKeys.has(address))) return true;
+    return [...placeKeys(elsewhere, indexOf)].some(
+      ([address, keys]) => here.has(address) && !keys.every((key) => this.#updates.covers(key)),
+    );
   }
 
   lags(address: string): boolean {
