@@ -10,7 +10,15 @@ import { createPacketLink } from '../../src/linux/packets/packet-link.ts';
 import { rawNow } from '../../src/linux/process/clock.ts';
 import { announcement, probeCodec } from '../../src/vip/frames.ts';
 import type { VipPlacement } from '../../src/vip/ports.ts';
-import { addNamespace, cable, enterFreshNamespace, inNamespace, macOf, run } from './netns.ts';
+import {
+  addNamespace,
+  cable,
+  enterFreshNamespace,
+  inNamespace,
+  macOf,
+  run,
+  waitUntilLocal,
+} from './netns.ts';
 import { answerKind, type Ends, questions, Wire } from './wire.ts';
 
 export const V4: VipPlacement = { address: '10.77.0.100', interface: 'eth0' };
@@ -66,7 +74,8 @@ export function fenceBench(): FenceBench {
   };
   const here = { mac, address: '10.77.0.2', peerMac: hostMac, vip: '10.77.0.1' };
   const putAddresses = (): void => {
-    for (const vip of VIPS) table.put([vip], 600);
+    table.put(VIPS, 600);
+    for (const { address } of VIPS) waitUntilLocal(address);
   };
   putAddresses();
   return {

@@ -79,6 +79,15 @@ export function cable(here: string, peer: string, subnet: { v4: string; v6: stri
   }
 }
 
+/** Blocks until `address` is local. The kernel activates an IPv6 address from a work queue. */
+export function waitUntilLocal(address: string): void {
+  const deadline = performance.now() + 60_000;
+  const family = address.includes(':') ? '-6' : '-4';
+  while (run(`ip ${family} route show table local ${address}`) === '') {
+    if (performance.now() > deadline) throw new Error(`${address} does not become local`);
+  }
+}
+
 /** The MAC address of a link in the caller's namespace. */
 export function macOf(link: string): string {
   return /link\/ether (\S+)/.exec(run(`ip link show ${link}`))?.[1] ?? '';

@@ -25,7 +25,7 @@ import { createListenerSockets } from '../../src/linux/sockets/stream-sockets.ts
 import { until } from '../lab/harness/clock.ts';
 import { isInside } from '../vm/inside.ts';
 import { dial, line, type Place } from '../vm/sockets.ts';
-import { addNamespace, cable, enterFreshNamespace, run } from './netns.ts';
+import { addNamespace, cable, enterFreshNamespace, run, waitUntilLocal } from './netns.ts';
 
 /** linux/bpf.h */
 const BPF_LINK_DETACH = 34;
@@ -43,6 +43,11 @@ const PORT = 6443;
 const PATIENCE_MS = 30_000;
 /** Until silence is one, where nothing else is expected. */
 const SILENT_MS = 2_000;
+
+function putAddresses(): void {
+  for (const address of VIPS) table.put([{ address, interface: 'eth0' }], 600);
+  for (const address of VIPS) waitUntilLocal(address);
+}
 
 /** This host, which is the process itself, and a client at the other end of a cable. */
 function steeringScene(rights: Rights) {
@@ -118,7 +123,7 @@ function steeringSuite(name: string, way: Way): void {
       toPort = listeners.claim(0).port;
       proxy = await serveProxy('proxy', toPort);
       for (const address of VIPS) redirects.push({ address, port: PORT, protocol: 'tcp', toPort });
-      for (const address of VIPS) table.put([{ address, interface: 'eth0' }], 600);
+      putAddresses();
     });
 
     after(async () => {
@@ -197,7 +202,7 @@ function steeringSuite(name: string, way: Way): void {
       assert.match(await callFromHere(VIP, PORT), /^proxy/);
       run('ip addr del 10.78.0.100/32 dev lo');
       assert.equal(await callFromHere(VIP, PORT), 'silent');
-      for (const address of VIPS) table.put([{ address, interface: 'eth0' }], 600);
+      putAddresses();
     });
 
     test('set() puts back what somebody flushed, and does nothing while all stands', async () => {
@@ -267,7 +272,7 @@ suite('at the socket look-up, beside a firewall and others', () => {
   before(async () => {
     const { port } = listeners.claim(0);
     await serveProxy('proxy', port);
-    for (const address of VIPS) table.put([{ address, interface: 'eth0' }], 600);
+    putAddresses();
     const to = { port: PORT, protocol: 'tcp', toPort: port } as const;
     redirects = VIPS.map((address) => ({ address, ...to }));
     await chosen.steering.set(redirects);
