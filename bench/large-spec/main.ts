@@ -90,7 +90,7 @@ async function run(name: string, size: LargeSpec): Promise<void> {
     await lasting(SETTLE_MS);
     const log = watched.map(({ agent }, at) => agent.log().slice(offsets[at])).join('');
     const lost = log.split(`vip.withdrawn`).filter((rest) => rest.includes(`=${lab.vip} term`));
-    const isLost = lost.length > moves;
+    const isLost = lost.length > moves || log.includes('the lease has expired');
     if (isLost) process.exitCode = 1;
     const [cpu, wall] = [longest(log, /^turn cpu=(\d+)/gm), longest(log, /^turn .*wall=(\d+)/gm)];
     const turn = `longest turn in ms: CPU ${cpu}, wall ${wall}`;
@@ -116,11 +116,13 @@ async function run(name: string, size: LargeSpec): Promise<void> {
   await measure('apply', () => apply(size).then(served));
   await measure('apply one change', () => apply(size, 2));
   await measure('a second interface', async () => {
-    // It is in the VIP's subnet, so it needs a fence too.
+    // It is in the subnet of most VIPs, so it needs a fence too.
+    const [prefix, length] = size.vips === undefined ? ['10.77.0', 24] : ['10.80.255', 16];
     for (const [at, each] of hosts.entries()) {
       await ip(each, 'link add eth8 type veth peer name eth9');
-      await ip(each, `address add 10.77.0.${200 + at}/24 dev eth8`);
+      await ip(each, `address add ${prefix}.${200 + at}/${length} dev eth8 noprefixroute`);
     }
+    await served();
   });
   await measure('status, get spec', () =>
     host.cli(['status']).then(() => host.cli(['get', 'spec'])),
@@ -142,16 +144,12 @@ async function run(name: string, size: LargeSpec): Promise<void> {
     await measure('it leads again', transfer, 1);
     await other.must(['member', 'drain', host.name]);
   }
-  // Without eBPF the holder would release its VIPs.
-  if (size.bpf !== false) {
-    await measure('fence removed', async () => {
-      await (other ?? host).exec([
-        'nft',
-        'delete table netdev holdfast; delete table arp holdfast',
-      ]);
-      await served();
-    });
-  }
+  const removeFence = async (): Promise<void> => {
+    await (other ?? host).exec(['nft', 'delete table netdev holdfast; delete table arp holdfast']);
+    await served();
+  };
+  // Without eBPF the holder must release its VIPs.
+  await measure('fence removed', removeFence, size.bpf === false ? 1 : 0);
   await measure('all backends fail', async () => {
     await Promise.all(servers.map((each) => each.stop()));
     await lasting(10_000);

@@ -52,6 +52,7 @@ const REFRESH_BATCH_SIZE = 4 * BATCH_SIZE;
 /** Reasons that come from here alone, in words for log and status. */
 const LEASE_OVER = 'the lease has expired';
 const FENCE_GONE = 'another process removed the fence, and no VIP is held without one';
+const EXPOSED = 'waiting for the fence on another interface';
 
 export interface VipControllerParts {
   readonly clock: Clock;
@@ -414,6 +415,9 @@ export class VipController {
     // Who has answered here without a fence need not fall silent for it: from its first moment on
     // it lets pass what this lease allows, and no longer.
     if (this.#held.size === 0 && standHere(vips, links)) this.#parts.fence.open(this.#deadline);
+    // Waiting for the fence would leave them exposed for longer, and could outlast the lease.
+    const exposed = this.#guard.exposed(vips, links).filter((address) => this.#held.has(address));
+    if (exposed.length > 0) this.#withdraw(exposed, EXPOSED);
     return this.#guard.arm(vips, links);
   }
 

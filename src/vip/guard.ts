@@ -58,6 +58,12 @@ export class Guard {
     return covered.filter((vip) => !lags(vip) || isHere(vip));
   }
 
+  /** The VIPs that are reachable on another link, which the fence cannot cover at once. */
+  exposed(vips: readonly VipPlacement[], links: readonly Link[]): readonly string[] {
+    const places = this.#fence.uncovered?.(otherPlaces(presentOf(vips, links), links)) ?? [];
+    return [...new Set(places.map(({ address }) => address))];
+  }
+
   /** Whether it was armed for just these VIPs on just these links, and stands. */
   isReady(vips: readonly VipPlacement[], links: readonly Link[]): boolean {
     if (this.#armedFor === null) return false;

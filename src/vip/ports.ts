@@ -110,6 +110,8 @@ export interface Fence {
   lags?(address: string): boolean;
   /** Whether no part of it is certain to cover this VIP yet. */
   lacks?(address: string): boolean;
+  /** Those of the places that {@link arm} would block for if their address is on this host. */
+  uncovered?(elsewhere: readonly VipPlacement[]): readonly VipPlacement[];
   /** Lets frames pass until `deadline` on the agent's clock. About 2 microseconds. */
   open(deadline: Millis): void;
   /** Nothing passes any more. */

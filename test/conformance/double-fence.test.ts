@@ -16,7 +16,7 @@ import { EVERY_ANSWER, fenceBench, V4, V6, VIPS } from './fence-bench.ts';
 import { loadForeignProgram } from './foreign-program.ts';
 import { run } from './netns.ts';
 
-const { answers, learnsHolder, close } = fenceBench();
+const { answers, learnsHolder, putAddresses, close } = fenceBench();
 after(close);
 const eth0 = interfaceIndex('eth0');
 
@@ -212,6 +212,9 @@ test('a host firewall that drops our renewals leaves the eBPF fence alone for a 
   run('nft delete table ip foreign');
   await pause(2_100);
   fence.open(rawNow() + 60_000);
+  assert.equal(run('nft list tables netdev'), '', 'a renewal does not wait for nft');
+  await restored();
+  fence.open(rawNow() + 60_000);
   assert.deepEqual(fence.standing(), ['ebpf', 'nft']);
   assert.equal(fence.trouble(), null);
   assert.deepEqual(fence.gaps(), []);
@@ -255,6 +258,29 @@ test('where somebody has an ingress qdisc, the others guard, and gaps() says why
   }
   fence.arm(VIPS);
   assert.deepEqual(named(), []);
+});
+
+test('with one eBPF line, a repair is in the background once the VIPs have gone', async (t) => {
+  fence.disarm();
+  run('tc qdisc del dev eth0 clsact');
+  run('tc qdisc add dev eth0 ingress');
+  t.after(() => run('tc qdisc del dev eth0 ingress'));
+  t.after(putAddresses);
+  fence.arm(VIPS);
+  run('nft flush ruleset');
+  assert.equal(fence.intact(), false);
+  run(`ip address del ${V4.address}/32 dev eth0`);
+  run(`ip address del ${V6.address}/128 dev eth0`);
+
+  fence.arm(VIPS);
+
+  assert.equal(run('nft list tables'), '');
+  assert.ok(VIPS.every(({ address }) => fence.lags?.(address)));
+  await restored();
+  assert.deepEqual([fence.intact(), fence.standing()], [true, ['ebpf', 'nft']]);
+  assert.match(run('nft list tables'), /arp holdfast/);
+  run('nft flush ruleset');
+  assert.equal(fence.intact(), false, 'the restored line counts');
 });
 
 test('a host without nft holds its VIPs behind eBPF alone, and says what is missing', async () => {

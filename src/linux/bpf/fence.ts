@@ -15,7 +15,7 @@ import { type Gap, gapOf } from '../fence/guard-gap.ts';
 import type { HostFence, Relayed } from '../fence/host-fence.ts';
 import { interfaceName } from '../libc.ts';
 import { u32 } from '../netlink/message.ts';
-import { listLinks, NETLINK_ROUTE } from '../netlink/rtnetlink.ts';
+import { hasAnyAddress, listLinks, NETLINK_ROUTE } from '../netlink/rtnetlink.ts';
 import { NetlinkSocket } from '../netlink/socket.ts';
 import { DIRECTIONS, FENCE_FILTER } from '../netlink/traffic-control.ts';
 import { WeakHostRule } from '../nftables/arp-rule.ts';
@@ -128,7 +128,7 @@ export class EbpfFence implements HostFence {
       deleteFromMap(this.#maps.vips, key(address));
       this.#guardedVips.delete(address);
     }
-    this.#weakHost.set(vips, () => this.suffices());
+    this.#weakHost.set(vips, () => this.suffices(vips));
   }
 
   /** The deadline's map, which the relay reads as well. */
@@ -179,8 +179,9 @@ export class EbpfFence implements HostFence {
   }
 
   /** Whether the VIPs may stay without any nftables table, which then need not be waited for. */
-  suffices(): boolean {
-    return this.lines(2) === 2;
+  suffices(vips: readonly VipPlacement[]): boolean {
+    const lines = this.lines(2);
+    return lines === 2 || (lines === 1 && !hasAnyAddress(this.#socket, vips));
   }
 
   standing(): readonly string[] {

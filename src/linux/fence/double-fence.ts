@@ -37,7 +37,7 @@ export class DoubleFence implements HostFence {
   #renewalsMissed: number | null = 0;
   /** The deadline in force; null while shut. */
   #deadline: Millis | null = null;
-  /** Lines that stood when the fence was last armed. */
+  /** The most lines that have stood since the fence was last armed. */
   #lines = 0;
 
   constructor(ebpf: EbpfFence, nft: NftFence) {
@@ -98,7 +98,10 @@ export class DoubleFence implements HostFence {
   }
 
   intact(): boolean {
-    return this.#count() >= Math.min(LINES_WANTED, this.#lines);
+    const lines = this.#count();
+    // A line that was restored in the background counts from then on.
+    if (this.#lines > 0) this.#lines = Math.max(this.#lines, lines);
+    return lines >= Math.min(LINES_WANTED, this.#lines);
   }
 
   disarm(): void {
@@ -137,7 +140,8 @@ export class DoubleFence implements HostFence {
   }
 
   #armNft(): void {
-    if (!this.#nft.arm(...this.#places, () => this.#ebpf.suffices())) return;
+    const [vips, elsewhere] = this.#places;
+    if (!this.#nft.arm(vips, elsewhere, () => this.#ebpf.suffices(vips))) return;
     this.#renewalsMissed = 0;
     // Rules that were put back are shut, and the next renewal may be a heartbeat away.
     if (this.#deadline !== null) this.#nft.open(this.#deadline);
@@ -175,7 +179,7 @@ export class DoubleFence implements HostFence {
       if (!(error instanceof OperatingError) || error.code === 'interface-missing') throw error;
       this.#nftTrouble = error;
       this.#retryAt = rawNow() + this.#retryMs;
-      this.#nft.disarm();
+      this.#nft.suspend();
       this.#lines = Math.min(this.#lines, this.#count());
     }
   }

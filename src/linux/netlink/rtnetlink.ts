@@ -287,6 +287,15 @@ export function listAddresses(socket: NetlinkSocket): AddressRow[] {
   return lastListed.map(({ row }) => row).filter((row) => row !== null);
 }
 
+/** Whether any of these addresses is on this host. */
+export function hasAnyAddress(
+  socket: NetlinkSocket,
+  candidates: readonly { readonly address: string }[],
+): boolean {
+  const here = new Set(listAddresses(socket).map(({ address }) => address));
+  return candidates.some(({ address }) => here.has(address));
+}
+
 function isAt(bytes: Buffer, page: Buffer, start: number, end: number): boolean {
   if (bytes.length !== end - start) return false;
   for (let at = 0; at < bytes.length; at++) if (bytes[at] !== page[start + at]) return false;

@@ -66,6 +66,7 @@ export class WeakHostRule {
     if (this.#body && body !== '' && (isInstalled || mayWait())) {
       const update = this.#updateTo(body, vips);
       this.#body = body;
+      if (!isInstalled) this.#updates.reset(null);
       this.#updates.request(isInstalled ? update : { ...update, run: () => this.#restore(body) });
       return;
     }

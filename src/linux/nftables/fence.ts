@@ -10,8 +10,9 @@
  * addition to the eBPF fence, because it cannot stop a late gratuitous ARP.
  *
  * A change of VIPs, interfaces or members is applied in the background and keeps the lease's
- * element. So is a repair while the eBPF fence has two lines. The first installation and any other
- * repair block, and without eBPF so does a change that an address on this host is waiting for.
+ * element. So is a repair, while no VIP is on this host or the eBPF fence has two lines. The first
+ * installation blocks. So does a change that an address on this host has to wait for, which is why
+ * the holder releases such addresses first.
  *
  * The timeout is relative: a pause between reading the clock and sending extends the lease.
  */
@@ -27,7 +28,7 @@ import { type Gap, gapOf } from '../fence/guard-gap.ts';
 import type { HostFence, Relayed } from '../fence/host-fence.ts';
 import { check, Errno, lastErrno, sendTo, setSocketOption, socket, unless } from '../libc.ts';
 import { u32 } from '../netlink/message.ts';
-import { listAddresses, listLinks, NETLINK_ROUTE } from '../netlink/rtnetlink.ts';
+import { hasAnyAddress, listAddresses, listLinks, NETLINK_ROUTE } from '../netlink/rtnetlink.ts';
 import { NetlinkSocket } from '../netlink/socket.ts';
 import { DIRECTIONS } from '../netlink/traffic-control.ts';
 import { rawNow } from '../process/clock.ts';
@@ -108,6 +109,8 @@ export class NftFence implements HostFence {
   /** Null while shut. */
   #deadline: Millis | null = null;
   #ingressOnly = false;
+  /** Working rules were removed by {@link suspend}. */
+  #isSuspended = false;
 
   /** @param beside another fence of the same agent, which sees to the rest of the host */
   constructor({ beside = false }: { readonly beside?: boolean } = {}) {
@@ -129,7 +132,7 @@ export class NftFence implements HostFence {
   arm(
     vips: readonly VipPlacement[],
     elsewhere: readonly VipPlacement[] = [],
-    mayWait = (): boolean => false,
+    mayWait = (): boolean => !hasAnyAddress(this.#route, vips),
   ): boolean {
     const links = listLinks(this.#route);
     const places = [...vips, ...elsewhere];
@@ -155,11 +158,13 @@ export class NftFence implements HostFence {
       ]),
     ]);
     const chains = JSON.stringify(linksOf(places).map((name) => [name, indexOf.get(name)]));
-    const isIntact = !guards || this.intact();
+    const resumes = this.#isSuspended;
+    this.#isSuspended = false;
+    const isIntact = !guards || (!resumes && this.intact());
     const isNew = this.#armed !== armed;
-    const isUrgent = isNew && !this.#beside && this.#isExposed(vips, elsewhere, indexOf);
-    const isSafe = isIntact ? !isUrgent : !this.#hasFailed && mayWait();
-    const mayUpdate = this.#guards && guards && isSafe;
+    const isUrgent = isNew && !this.#beside && this.#isExposed(vips, elsewhere);
+    const isSafe = isIntact ? !isUrgent : !this.#hasFailed && this.#isKept() && mayWait();
+    const mayUpdate = (this.#guards || resumes) && guards && isSafe;
     const repairs = mayUpdate && !isIntact && !hasTable(this.#netfilter, 'netdev');
     if (isNew) this.#placeKeys = placeKeys(places, indexOf);
     this.#mostLinks = Math.max(this.#mostLinks, linksOf(places).length);
@@ -172,6 +177,7 @@ export class NftFence implements HostFence {
         this.#updates.request(this.#updateTo(places, chains));
       }
       this.#armed = armed;
+      this.#guards = true;
     } else if (changes) {
       if (guards) this.#install(places);
       else removeNftFence();
@@ -187,22 +193,27 @@ export class NftFence implements HostFence {
       this.#isRepairing = false;
     }
     this.#members = macs;
-    this.#weakHost?.set(vips);
+    this.#weakHost?.set(vips, mayWait);
     if (!this.#swept) this.#takeOver();
     return changes || repairs;
   }
 
   /** Whether an address that is on this host has no rules at all, or none on another link. */
-  #isExposed(
-    vips: readonly VipPlacement[],
-    elsewhere: readonly VipPlacement[],
-    indexOf: ReadonlyMap<string, number>,
-  ): boolean {
+  #isExposed(vips: readonly VipPlacement[], elsewhere: readonly VipPlacement[]): boolean {
     const here = new Set(listAddresses(this.#route).map(({ address }) => address));
     if (vips.some(({ address }) => here.has(address) && !this.#placeKeys.has(address))) return true;
-    return [...placeKeys(elsewhere, indexOf)].some(
-      ([address, keys]) => here.has(address) && !keys.every((key) => this.#updates.covers(key)),
-    );
+    return this.uncovered(elsewhere).some(({ address }) => here.has(address));
+  }
+
+  uncovered(elsewhere: readonly VipPlacement[]): readonly VipPlacement[] {
+    if (elsewhere.length === 0) return [];
+    const indexOf = new Map(listLinks(this.#route).map(({ name, index }) => [name, index]));
+    return elsewhere.filter((place) => !this.#updates.covers(keyOf(place, indexOf)));
+  }
+
+  /** Only a new keeper can replace a lost kept table. */
+  #isKept(): boolean {
+    return this.#keeper === null || hasTable(this.#netfilter, 'netdev', KEPT_TABLE);
   }
 
   lags(address: string): boolean {
@@ -372,11 +383,18 @@ export class NftFence implements HostFence {
   intact(): boolean {
     if (this.#armed === null) return true;
     if (this.#hasFailed || this.#isRepairing) return false;
-    const kept = this.#keeper === null || hasTable(this.#netfilter, 'netdev', KEPT_TABLE);
-    return kept && hasTable(this.#netfilter, 'netdev');
+    return this.#isKept() && hasTable(this.#netfilter, 'netdev');
+  }
+
+  /** Like {@link disarm}, but the next {@link arm} counts as a repair if the rules had worked. */
+  suspend(): void {
+    const hasWorked = this.#guards && !this.#hasFailed;
+    this.disarm();
+    this.#isSuspended = hasWorked;
   }
 
   disarm(): void {
+    this.#isSuspended = false;
     removeNftFence();
     this.#updates.reset(null);
     this.#forgetKeeper();
@@ -437,8 +455,12 @@ function placeKeys(
   indexOf: ReadonlyMap<string, number>,
 ): ReadonlyMap<string, readonly string[]> {
   const keys = new Map<string, string[]>();
-  for (const { address, interface: link } of places) {
-    keys.set(address, [...(keys.get(address) ?? []), `${address} ${link} ${indexOf.get(link)}`]);
+  for (const place of places) {
+    keys.set(place.address, [...(keys.get(place.address) ?? []), keyOf(place, indexOf)]);
   }
   return keys;
+}
+
+function keyOf(place: VipPlacement, indexOf: ReadonlyMap<string, number>): string {
+  return `${place.address} ${place.interface} ${indexOf.get(place.interface)}`;
 }
