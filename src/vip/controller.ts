@@ -48,6 +48,7 @@ const TIDY_AFTER_MS: Millis = 100;
 const SPARE_LIFETIME_SECONDS = 2;
 /** Refreshing an address costs less than adding and announcing it. */
 const REFRESH_BATCH_SIZE = 4 * BATCH_SIZE;
+const EXPOSED_PER_PASS = 8 * BATCH_SIZE;
 
 /** Reasons that come from here alone, in words for log and status. */
 const LEASE_OVER = 'the lease has expired';
@@ -143,7 +144,7 @@ export class VipController {
   constructor(parts: VipControllerParts) {
     this.#parts = parts;
     this.#reports = new Reports(parts.clock);
-    this.#guard = new Guard(parts.fence, parts.log);
+    this.#guard = new Guard(parts.fence, parts.log, (address) => this.#held.has(address));
     const mayAnnounce = (now: Millis): boolean => {
       if (this.#forbidden(now) === null) return true;
       this.#pass();
@@ -416,8 +417,9 @@ export class VipController {
     // it lets pass what this lease allows, and no longer.
     if (this.#held.size === 0 && standHere(vips, links)) this.#parts.fence.open(this.#deadline);
     // Waiting for the fence would leave them exposed for longer, and could outlast the lease.
-    const exposed = this.#guard.exposed(vips, links).filter((address) => this.#held.has(address));
-    if (exposed.length > 0) this.#withdraw(exposed, EXPOSED);
+    const exposed = this.#guard.exposed(vips, links);
+    if (exposed.length > 0) this.#withdraw(exposed.slice(0, EXPOSED_PER_PASS), EXPOSED);
+    if (exposed.length > EXPOSED_PER_PASS) this.#queuePass();
     return this.#guard.arm(vips, links);
   }
 

@@ -3,21 +3,31 @@ import { InvariantViolation } from '../base/assert.ts';
 import { describeError } from '../base/errors.ts';
 import type { Logger } from '../base/log.ts';
 import { otherPlaces } from './placement.ts';
-import { memberOf } from './plan.ts';
+import { memberOf, samePlacements } from './plan.ts';
 import type { Fence, Link, VipPlacement } from './ports.ts';
+
+interface Coverage {
+  readonly vips: readonly VipPlacement[];
+  readonly elsewhere: readonly VipPlacement[];
+  /** Of their links. One that was recreated has another index, and no fence. */
+  readonly indexes: string;
+}
 
 export class Guard {
   readonly #fence: Fence;
   readonly #log: Logger;
+  readonly #holds: (address: string) => boolean;
   /** What the fence was last armed for; null where that failed. */
-  #armedFor: { readonly vips: readonly VipPlacement[]; readonly links: readonly Link[] } | null =
-    null;
+  #armedFor: Coverage | null = null;
+  /** A pass asks several times about the same VIPs and links. */
+  #asked: readonly [readonly VipPlacement[], readonly Link[], Coverage] | null = null;
   /** The last trouble, to log it once. */
   #trouble: string | null = null;
 
-  constructor(fence: Fence, log: Logger) {
+  constructor(fence: Fence, log: Logger, holds = (_address: string): boolean => false) {
     this.#fence = fence;
     this.#log = log;
+    this.#holds = holds;
   }
 
   /** Why the fence could not be armed when that was last tried, or null. */
@@ -25,13 +35,18 @@ export class Guard {
     return this.#trouble;
   }
 
-  /** Closes the fence around the VIPs whose link is there; why it could not, or null. */
+  /**
+   * Closes the fence around the VIPs whose link is there; why it could not, or null. What is
+   * {@link exposed} is fenced on the other link only after it has been released.
+   */
   arm(vips: readonly VipPlacement[], links: readonly Link[]): string | null {
-    const present = presentOf(vips, links);
+    const wanted = this.#coverage(vips, links);
+    const exposed = new Set(this.#exposedOf(wanted));
+    const elsewhere = wanted.elsewhere.filter((place) => !exposed.has(place));
     this.#armedFor = null;
     try {
-      this.#fence.arm(present, otherPlaces(present, links));
-      this.#armedFor = { vips: present, links };
+      this.#fence.arm(wanted.vips, elsewhere);
+      this.#armedFor = { ...wanted, elsewhere };
       this.#trouble = null;
     } catch (error) {
       if (error instanceof InvariantViolation) throw error;
@@ -58,29 +73,39 @@ export class Guard {
     return covered.filter((vip) => !lags(vip) || isHere(vip));
   }
 
-  /** The VIPs that are reachable on another link, which the fence cannot cover at once. */
+  /** The held VIPs that are reachable on another link, which the fence cannot cover at once. */
   exposed(vips: readonly VipPlacement[], links: readonly Link[]): readonly string[] {
-    const places = this.#fence.uncovered?.(otherPlaces(presentOf(vips, links), links)) ?? [];
-    return [...new Set(places.map(({ address }) => address))];
+    return [...new Set(this.#exposedOf(this.#coverage(vips, links)).map(({ address }) => address))];
   }
 
   /** Whether it was armed for just these VIPs on just these links, and stands. */
   isReady(vips: readonly VipPlacement[], links: readonly Link[]): boolean {
-    if (this.#armedFor === null) return false;
-    const armedFor = keyOf(this.#armedFor.vips, this.#armedFor.links);
-    return armedFor === keyOf(presentOf(vips, links), links) && this.#fence.intact();
+    return this.#isArmedFor(this.#coverage(vips, links)) && this.#fence.intact();
+  }
+
+  #exposedOf(wanted: Coverage): readonly VipPlacement[] {
+    if (this.#fence.uncovered === undefined || this.#isArmedFor(wanted)) return [];
+    return this.#fence.uncovered(wanted.elsewhere.filter(({ address }) => this.#holds(address)));
+  }
+
+  #isArmedFor({ vips, elsewhere, indexes }: Coverage): boolean {
+    const armed = this.#armedFor;
+    if (armed?.indexes !== indexes) return false;
+    return samePlacements(armed.vips, vips) && samePlacements(armed.elsewhere, elsewhere);
+  }
+
+  #coverage(vips: readonly VipPlacement[], links: readonly Link[]): Coverage {
+    if (this.#asked?.[0] !== vips || this.#asked[1] !== links) {
+      this.#asked = [vips, links, coverageOf(vips, links)];
+    }
+    return this.#asked[2];
   }
 }
 
-function presentOf(vips: readonly VipPlacement[], links: readonly Link[]): VipPlacement[] {
-  const names = new Set(links.map(({ name }) => name));
-  return vips.filter((vip) => names.has(vip.interface));
-}
-
-/** A link that was made anew under the same name has another index, and no fence. */
-function keyOf(vips: readonly VipPlacement[], links: readonly Link[]): string {
+function coverageOf(all: readonly VipPlacement[], links: readonly Link[]): Coverage {
   const indexOf = new Map(links.map(({ name, index }) => [name, index]));
-  return [...vips, ...otherPlaces(vips, links)]
-    .map((vip) => `${vip.address}@${indexOf.get(vip.interface)}`)
-    .join(' ');
+  const vips = all.filter((vip) => indexOf.has(vip.interface));
+  const elsewhere = otherPlaces(vips, links);
+  const names = new Set([...vips, ...elsewhere].map((place) => place.interface));
+  return { vips, elsewhere, indexes: [...names].map((name) => indexOf.get(name)).join() };
 }

@@ -4,6 +4,7 @@ import { after, afterEach, beforeEach, test } from 'node:test';
 import { NftFence } from '../../src/linux/nftables/fence.ts';
 import { endKeepers } from '../../src/linux/nftables/table-owner.ts';
 import { rawNow } from '../../src/linux/process/clock.ts';
+import type { VipPlacement } from '../../src/vip/ports.ts';
 import { until } from '../lab/harness/clock.ts';
 import { EVERY_ANSWER, fenceBench, V4, V6, VIPS } from './fence-bench.ts';
 import { run } from './netns.ts';
@@ -11,11 +12,15 @@ import { run } from './netns.ts';
 const { answers, putAddresses, close } = fenceBench();
 after(close);
 
+function removeAddresses(): void {
+  run(`ip address del ${V4.address}/32 dev eth0`);
+  run(`ip address del ${V6.address}/128 dev eth0`);
+}
+
 let fence: NftFence;
 beforeEach(() => {
   putAddresses();
-  run(`ip address del ${V4.address}/32 dev eth0`);
-  run(`ip address del ${V6.address}/128 dev eth0`);
+  removeAddresses();
   fence = new NftFence();
   fence.arm([V4]);
 });
@@ -81,4 +86,36 @@ test('an address that is on the host is fenced when arm() returns, also on a new
 
   fence.arm(VIPS, [{ ...V4, interface: 'eth1' }]);
   assert.match(rules(), /eth1/);
+});
+
+test('many VIPs share named sets, which follow each change in both tables', async () => {
+  const many = (from: number): readonly VipPlacement[] =>
+    Array.from({ length: 40 }, (_, at) => [
+      { ...V4, address: `10.79.0.${from + at}` },
+      { ...V6, address: `fd79::${from + at}` },
+    ]).flat();
+  const armedFor = async (...steps: (readonly VipPlacement[])[]): Promise<string[]> => {
+    for (const vips of steps) fence.arm(vips);
+    await updated();
+    assert.equal(fence.intact(), true);
+    const wanted = steps.at(-1)?.map(({ address }) => address) ?? [];
+    for (const table of ['holdfast', 'holdfast_kept']) {
+      const rules = run(`nft list table netdev ${table}`);
+      const named = new Set(rules.match(/10\.7[79]\.[\d.]+|fd7[79]::\d+/g));
+      assert.deepEqual(named, new Set(wanted), table);
+    }
+    putAddresses();
+    const answered = await answers();
+    removeAddresses();
+    return answered;
+  };
+  const before = tables();
+
+  assert.deepEqual(await armedFor([...many(1), ...VIPS]), []);
+  assert.match(run('nft list chain netdev holdfast ingress0'), /ip daddr @vips4/);
+  assert.deepEqual(await armedFor(many(20)), EVERY_ANSWER);
+  assert.deepEqual(await armedFor(many(100), many(200), [...many(30), ...VIPS]), []);
+  assert.deepEqual(await armedFor([V4]), ['fd77::100 neighbour', 'fd77::100 ping']);
+  assert.deepEqual(await armedFor([...many(1), V6]), ['10.77.0.100 arp', '10.77.0.100 ping']);
+  assert.deepEqual(tables(), before);
 });

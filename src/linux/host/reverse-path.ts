@@ -7,7 +7,6 @@
  *
  * IPv6 has no such setting.
  */
-import { ipFamily } from '../../base/ip.ts';
 import type { VipPlacement } from '../../vip/ports.ts';
 import { defaultRoute } from '../netlink/address-table.ts';
 import { NETLINK_ROUTE } from '../netlink/rtnetlink.ts';
@@ -20,7 +19,7 @@ const LOOSE = 2;
 
 /** It stays so until this host is done with us. */
 export function acceptAnyWayBack(vips: readonly VipPlacement[]): void {
-  const links = vips.filter(({ address }) => ipFamily(address) === 4).map((vip) => vip.interface);
+  const links = vips.filter(({ address }) => !address.includes(':')).map((vip) => vip.interface);
   if (links.length === 0) return;
   const forAll = settingOf('all');
   for (const link of new Set([...links, ...defaultLink()])) {

@@ -13,6 +13,7 @@
  */
 import type { Millis } from '../../base/clock.ts';
 import { OperatingError } from '../../base/errors.ts';
+import { samePlacements } from '../../vip/plan.ts';
 import type { VipPlacement } from '../../vip/ports.ts';
 import { type Gap, gapOf } from '../fence/guard-gap.ts';
 import { acceptAnyWayBack } from '../host/reverse-path.ts';
@@ -47,6 +48,10 @@ export class WeakHostRule {
   #refused: { readonly body: string; readonly gap: Gap; readonly retryAt: Millis } | null = null;
   #announces: Gap | null = null;
   #isNeeded = false;
+  #wanted: { readonly vips: readonly VipPlacement[]; readonly body: string } = {
+    vips: [],
+    body: '',
+  };
 
   /**
    * Makes exactly these VIPs' questions answered on their own links only; idempotent. A host that
@@ -55,7 +60,8 @@ export class WeakHostRule {
    * @param mayWait whether a table that was removed may be restored in the background
    */
   set(vips: readonly VipPlacement[], mayWait = (): boolean => false): void {
-    const body = arpRules(vips);
+    if (!samePlacements(vips, this.#wanted.vips)) this.#wanted = { vips, body: arpRules(vips) };
+    const { body } = this.#wanted;
     this.#isNeeded = vips.some(isIpv4);
     this.#announces = this.#isNeeded ? askInOwnName() : null;
     acceptAnyWayBack(vips);

@@ -1,9 +1,17 @@
 /** The rules of the nftables fence. Pure text. */
-import { defined } from '../../base/assert.ts';
 import type { Millis } from '../../base/clock.ts';
-import { ipFamily, parseIp } from '../../base/ip.ts';
+import type { IpFamily } from '../../base/ip.ts';
 import type { VipPlacement } from '../../vip/ports.ts';
 import type { Direction } from '../bpf/fence-program.ts';
+import {
+  declareSets,
+  hasTarget,
+  isIpv6,
+  listedOf,
+  PAIR_SET,
+  pairOf,
+  VIP_SETS,
+} from './fence-sets.ts';
 import { nftInterface, oneOf, TABLE } from './nft.ts';
 
 /**
@@ -26,6 +34,8 @@ export const KEPT_PRIORITY = -501;
 
 export const SET = 'lease';
 const MEMBERS = 'members';
+/** Checks neighbour messages against many VIPs. Old versions of nft have no named set for that. */
+export const TARGETS_CHAIN = 'targets';
 /** The set's only key, as an expression that nft accepts where it wants one: always 1. */
 const KEY = 'numgen inc mod 1 offset 1';
 /** Ends each guard. Every frame of a VIP comes by: one rule costs less than a chain of its own. */
@@ -85,72 +95,69 @@ export function guardChains(
   hooks: readonly Direction[],
   priority: number,
 ): string {
-  const chains = linksOf(vips).flatMap((link, place) => {
-    const here = vips.filter((vip) => vip.interface === link);
-    return hooks.map((hook) => guardChain(hook, { link, place, priority, relayed }, here));
-  });
-  return chains.join('');
-}
-
-function notGratuitous(addresses: readonly string[]): string {
-  if (addresses.length === 1) return `arp saddr ip != ${oneOf(addresses)}`;
-  return `arp saddr ip . arp daddr ip != ${oneOf(addresses.map((it) => `${it} . ${it}`))}`;
-}
-
-function hexOf(address: string): string {
-  return `0x${Buffer.from(defined(parseIp(address), `address ${address}`)).toString('hex')}`;
-}
-
-function guardChain(
-  hook: Direction,
-  {
-    link,
-    place,
-    priority,
-    relayed,
-  }: {
-    readonly link: string;
-    readonly place: number;
-    readonly priority: number;
-    readonly relayed: ReadonlySet<string>;
-  },
-  vips: readonly VipPlacement[],
-): string {
-  const [side, neighbour] = hook === 'ingress' ? ['daddr', '135'] : ['saddr', '136'];
-  const fromMember = hook === 'ingress' ? `ether saddr @${MEMBERS} ` : '';
-  const families = Map.groupBy(
-    vips.map(({ address }) => address),
-    (it) => ipFamily(it),
-  );
-  const relaying = [...families].flatMap(([family, all]) => {
-    const addresses = all.filter((address) => relayed.has(address));
-    if (addresses.length === 0) return [];
-    const [ip, tooBig] =
-      family === 4
-        ? ['ip', 'icmp type destination-unreachable']
-        : ['ip6', 'icmpv6 type packet-too-big'];
-    const accept = (what: string): string =>
-      `${fromMember}${ip} ${side} ${oneOf(addresses)} ${what} accept`;
-    // Path MTU discovery must reach the member that sent the reply.
-    return [accept('meta l4proto tcp'), ...(hook === 'ingress' ? [accept(tooBig)] : [])];
-  });
-  const guarding = [...families].flatMap(([family, addresses]) => {
-    if (family === 4) {
-      // A gratuitous ARP asks nothing, and this host is the holder's client as well.
-      const asks = hook === 'ingress' ? `${notGratuitous(addresses)} ` : '';
-      return [
-        `ip ${side} ${oneOf(addresses)} ${UNLESS_LEASED}`,
-        `${asks}arp ${side} ip ${oneOf(addresses)} ${UNLESS_LEASED}`,
+  const listed = listedOf(vips);
+  const links = Map.groupBy(vips, (vip) => vip.interface);
+  const chains = [...links].flatMap(([link, here], place) => {
+    const families = Map.groupBy(
+      here.map(({ address }) => address),
+      (address): IpFamily => (isIpv6(address) ? 6 : 4),
+    );
+    return hooks.map((hook) => {
+      const rules = [
+        ...[...families].flatMap(([family, all]) =>
+          relayRules(
+            hook,
+            family,
+            all.filter((address) => relayed.has(address)),
+          ),
+        ),
+        ...[...families].flatMap(([family, all]) =>
+          guardRules(hook, family, listed.length > 0 ? null : all),
+        ),
       ];
-    }
-    return [
-      `ip6 ${side} ${oneOf(addresses)} ${UNLESS_LEASED}`,
-      // The target of a neighbour message, 48 bytes into the packet.
-      `icmpv6 type ${neighbour} @nh,384,128 ${oneOf(addresses.map(hexOf))} ${UNLESS_LEASED}`,
-    ];
+      const base = `type filter hook ${hook} device ${nftInterface(link)} priority ${priority}`;
+      return chain(hook + place, [`${base}; policy accept;`, ...rules]);
+    });
   });
-  return `  chain ${hook}${place} {
-    type filter hook ${hook} device ${nftInterface(link)} priority ${priority}; policy accept;
-${[...relaying, ...guarding].map((rule) => `    ${rule}\n`).join('')}  }
-`;
+  const ipv6 = listed.filter(isIpv6);
+  const targets =
+    ipv6.length > 0 ? chain(TARGETS_CHAIN, [`${hasTarget(ipv6)} ${UNLESS_LEASED}`]) : '';
+  return declareSets(listed) + targets + chains.join('');
+}
+
+function chain(name: string, lines: readonly string[]): string {
+  return `  chain ${name} {\n${lines.map((line) => `    ${line}\n`).join('')}  }\n`;
+}
+
+function relayRules(hook: Direction, family: IpFamily, addresses: readonly string[]): string[] {
+  if (addresses.length === 0) return [];
+  const [ip, tooBig] =
+    family === 4
+      ? ['ip', 'icmp type destination-unreachable']
+      : ['ip6', 'icmpv6 type packet-too-big'];
+  if (hook === 'egress') return [`${ip} saddr ${oneOf(addresses)} meta l4proto tcp accept`];
+  // Path MTU discovery must reach the member that sent the reply.
+  return ['meta l4proto tcp', tooBig].map(
+    (what) => `ether saddr @${MEMBERS} ${ip} daddr ${oneOf(addresses)} ${what} accept`,
+  );
+}
+
+/** @param inline null if the addresses are in the named sets */
+function guardRules(hook: Direction, family: IpFamily, inline: readonly string[] | null): string[] {
+  const [side, neighbour] = hook === 'ingress' ? ['daddr', '135'] : ['saddr', '136'];
+  const vips = inline === null ? `@${VIP_SETS[family]}` : oneOf(inline);
+  if (family === 6) {
+    const check =
+      inline === null ? `jump ${TARGETS_CHAIN}` : `${hasTarget(inline)} ${UNLESS_LEASED}`;
+    return [`ip6 ${side} ${vips} ${UNLESS_LEASED}`, `icmpv6 type ${neighbour} ${check}`];
+  }
+  // A gratuitous ARP asks nothing, and this host is the holder's client as well.
+  const asks = hook === 'ingress' ? `${notGratuitous(inline)} ` : '';
+  return [`ip ${side} ${vips} ${UNLESS_LEASED}`, `${asks}arp ${side} ip ${vips} ${UNLESS_LEASED}`];
+}
+
+function notGratuitous(inline: readonly string[] | null): string {
+  if (inline?.length === 1) return `arp saddr ip != ${oneOf(inline)}`;
+  const pairs = inline === null ? `@${PAIR_SET}` : oneOf(inline.map(pairOf));
+  return `arp saddr ip . arp daddr ip != ${pairs}`;
 }

@@ -21,6 +21,7 @@ import type { Millis } from '../../base/clock.ts';
 import { errorCode, OperatingError } from '../../base/errors.ts';
 import { parseIp } from '../../base/ip.ts';
 import { sameMembers } from '../../base/sets.ts';
+import { samePlacements } from '../../vip/plan.ts';
 import type { VipPlacement } from '../../vip/ports.ts';
 import type { Direction } from '../bpf/fence-program.ts';
 import { fencedLinks, removeFence, removeNftFence } from '../fence/fence-removal.ts';
@@ -48,7 +49,9 @@ import {
   SET,
   SHUT_PORT,
   STEPS_MS,
+  TARGETS_CHAIN,
 } from './fence-rules.ts';
+import { listedOf, removeFromSets } from './fence-sets.ts';
 import {
   hasTable,
   NETLINK_NETFILTER,
@@ -73,6 +76,13 @@ const SLEW_SHARE = 0.9;
 /** A datagram may wait for its turn on the loopback; then a transaction closes. */
 const SHUT_ATTEMPTS = 3;
 
+interface Inputs {
+  readonly places: readonly VipPlacement[];
+  /** The names and indexes of their interfaces. One that was recreated has lost its rules. */
+  readonly chains: string;
+  readonly relayed: ReadonlySet<string>;
+}
+
 export class NftFence implements HostFence {
   readonly kind = 'nft';
   /** Called if an update in the background is refused although the table exists. */
@@ -85,7 +95,9 @@ export class NftFence implements HostFence {
   readonly #datagram = Uint8Array.of(0);
   readonly #to = renewalAddress();
   /** The inputs of the installed rules; null before the first time. */
-  #armed: string | null = null;
+  #armed: Inputs | null = null;
+  /** At least the addresses that are in the named sets. */
+  #listed: ReadonlySet<string> = new Set();
   /** The names and indexes of the interfaces that have chains; null while those are changing. */
   #links: string | null = null;
   /** The most interfaces that have had chains at once. */
@@ -134,10 +146,10 @@ export class NftFence implements HostFence {
     elsewhere: readonly VipPlacement[] = [],
     mayWait = (): boolean => !hasAnyAddress(this.#route, vips),
   ): boolean {
-    const links = listLinks(this.#route);
+    const indexOf = this.#linkIndexes();
     const places = [...vips, ...elsewhere];
-    for (const { interface: name } of places) {
-      if (links.some((link) => link.name === name)) continue;
+    const names = linksOf(places);
+    for (const name of names.filter((each) => !indexOf.has(each))) {
       throw new OperatingError({
         code: 'interface-missing',
         message: `interface ${name} does not exist`,
@@ -146,28 +158,18 @@ export class NftFence implements HostFence {
     }
     const { vips: relayed, macs } = this.#relayed;
     const guards = places.length > 0;
-    // A link that was made anew has lost its rules, though its name is the same.
-    const indexOf = new Map(links.map(({ name, index }) => [name, index]));
-    const armed = JSON.stringify([
-      relayed.size > 0,
-      places.map((it) => [
-        it.address,
-        it.interface,
-        indexOf.get(it.interface),
-        relayed.has(it.address),
-      ]),
-    ]);
-    const chains = JSON.stringify(linksOf(places).map((name) => [name, indexOf.get(name)]));
+    const chains = JSON.stringify(names.map((name) => [name, indexOf.get(name)]));
+    const armed = { places, chains, relayed };
     const resumes = this.#isSuspended;
     this.#isSuspended = false;
     const isIntact = !guards || (!resumes && this.intact());
-    const isNew = this.#armed !== armed;
+    const isNew = this.#armed === null || !sameInputs(this.#armed, armed);
     const isUrgent = isNew && !this.#beside && this.#isExposed(vips, elsewhere);
     const isSafe = isIntact ? !isUrgent : !this.#hasFailed && this.#isKept() && mayWait();
     const mayUpdate = (this.#guards || resumes) && guards && isSafe;
     const repairs = mayUpdate && !isIntact && !hasTable(this.#netfilter, 'netdev');
     if (isNew) this.#placeKeys = placeKeys(places, indexOf);
-    this.#mostLinks = Math.max(this.#mostLinks, linksOf(places).length);
+    this.#mostLinks = Math.max(this.#mostLinks, names.length);
     if (!mayUpdate || repairs || this.#links !== chains) this.#links = null;
     const changes = !mayUpdate && (isNew || !isIntact);
     if (mayUpdate) {
@@ -207,8 +209,12 @@ export class NftFence implements HostFence {
 
   uncovered(elsewhere: readonly VipPlacement[]): readonly VipPlacement[] {
     if (elsewhere.length === 0) return [];
-    const indexOf = new Map(listLinks(this.#route).map(({ name, index }) => [name, index]));
+    const indexOf = this.#linkIndexes();
     return elsewhere.filter((place) => !this.#updates.covers(keyOf(place, indexOf)));
+  }
+
+  #linkIndexes(): ReadonlyMap<string, number> {
+    return new Map(listLinks(this.#route).map(({ name, index }) => [name, index]));
   }
 
   /** Only a new keeper can replace a lost kept table. */
@@ -236,11 +242,14 @@ export class NftFence implements HostFence {
         ? [linksOf(places).length, ['flush']]
         : [this.#mostLinks, ['add', 'flush', 'delete']];
     const chains = Array.from({ length: count }, (_, place) => hooks.map((hook) => hook + place));
+    const listed = new Set(listedOf(places));
+    this.#listed = this.#listed.union(listed);
+    const stale = [...this.#listed.difference(listed)];
+    const commands = chains.flat().flatMap((chain) => verbs.map((verb) => [verb, chain]));
+    if (this.#listed.size > 0) commands.push(['add', TARGETS_CHAIN], ['flush', TARGETS_CHAIN]);
     const flushes = (table: string): string =>
-      chains
-        .flat()
-        .flatMap((chain) => verbs.map((verb) => `${verb} chain netdev ${table} ${chain}\n`))
-        .join('');
+      commands.map(([verb, chain]) => `${verb} chain netdev ${table} ${chain}\n`).join('') +
+      removeFromSets(table, stale);
     return {
       run: async () => {
         if (this.#isRepairing && !hasTable(this.#netfilter, 'netdev')) await this.#restoreLease();
@@ -256,6 +265,7 @@ export class NftFence implements HostFence {
       addresses: new Set([...this.#placeKeys.values()].flat()),
       onSuccess: () => {
         this.#links = links;
+        this.#listed = listed;
         this.#isRepairing = false;
       },
       onFailure: (error) => {
@@ -448,6 +458,11 @@ function renewalAddress(): Buffer {
   address.writeUInt16LE(AF_INET, 0);
   address.set(parseIp(RENEWAL_ADDRESS) ?? [], 4);
   return address;
+}
+
+function sameInputs(left: Inputs, right: Inputs): boolean {
+  if (left.chains !== right.chains || !samePlacements(left.places, right.places)) return false;
+  return left.relayed === right.relayed || sameMembers(left.relayed, right.relayed);
 }
 
 function placeKeys(

@@ -698,3 +698,31 @@ test('VIPs that wait for their withdrawal go with the hold, and are not claimed 
     assert.deepEqual(all.kernel.ours(), next.hold === null ? [] : [A]);
   }
 });
+
+test('held VIPs are released in batches before the fence is armed on a new link', () => {
+  const all = holdingMany();
+  const { kernel } = all;
+  const covered = new Set<string>();
+  const arm = kernel.arm.bind(kernel);
+  let armed: readonly VipPlacement[] = [];
+  Object.assign(kernel, {
+    uncovered: (places: readonly VipPlacement[]) => places.filter((it) => !covered.has(it.address)),
+    lacks: (address: string) => !covered.has(address) && armed.some((it) => it.address === address),
+    arm: (vips: readonly VipPlacement[], elsewhere: readonly VipPlacement[]) => {
+      const here = new Set(kernel.ours().map(({ address }) => address));
+      assert.ok(elsewhere.every(({ address }) => covered.has(address) || !here.has(address)));
+      armed = elsewhere;
+      arm(vips);
+    },
+  });
+
+  kernel.plug('eth2', { addresses: [{ address: '10.1.255.1', prefixLength: 16 }] });
+  all.controller.look();
+  assert.equal(largestBatch(all), 256);
+  assert.deepEqual(kernel.ours(), [A]);
+  assert.equal(armed.length, MANY.length);
+
+  for (const { address } of MANY) covered.add(address);
+  renewFor(500, all);
+  assert.equal(kernel.ours().length, 1 + MANY.length);
+});
