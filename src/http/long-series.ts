@@ -18,6 +18,7 @@ export interface Metric {
 }
 
 const SAMPLES_PER_TURN = 1_024;
+const BYTES_PER_TURN = 512 * 1_024;
 
 export function isLong({ labels }: Metric): boolean {
   return labels.includes('frontend') || labels.includes('vip');
@@ -53,4 +54,17 @@ export async function renderLong(
     await new Promise((resolve) => setImmediate(resolve));
   }
   return [...chunks, Buffer.from(lines.join(''))];
+}
+
+/** Like `Buffer.concat`, which takes a long turn to fault in ten megabytes of new memory. */
+export async function joinInTurns(chunks: readonly Buffer[]): Promise<Buffer> {
+  const whole = Buffer.allocUnsafe(chunks.reduce((bytes, { length }) => bytes + length, 0));
+  let [at, pausedAt] = [0, 0];
+  for (const chunk of chunks) {
+    at += chunk.copy(whole, at);
+    if (at - pausedAt < BYTES_PER_TURN) continue;
+    pausedAt = at;
+    await new Promise((resolve) => setImmediate(resolve));
+  }
+  return whole;
 }

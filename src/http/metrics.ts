@@ -7,7 +7,7 @@ import { monitorEventLoopDelay } from 'node:perf_hooks';
 import { Counter, collectDefaultMetrics, Gauge, Registry } from 'prom-client';
 import type { BgpSession } from '../cluster/status/document.ts';
 import type { BackendFacts, FrontendFacts, HttpFacts } from './facts.ts';
-import { isLong, type Metric, renderLong, type Sample } from './long-series.ts';
+import { isLong, joinInTurns, type Metric, renderLong, type Sample } from './long-series.ts';
 
 export const PREFIX = 'holdfast_';
 
@@ -332,7 +332,7 @@ export class MetricsPage {
       if (metric && isLong(metric)) chunks.push(...(await renderLong(PREFIX, metric, facts)));
       else chunks.push(Buffer.from(`${await this.#registry.getSingleMetricAsString(name)}\n`));
     }
-    return Buffer.concat(chunks);
+    return joinInTurns(chunks);
   }
 
   /** Ends what measures in the background. */
