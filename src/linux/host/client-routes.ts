@@ -51,11 +51,11 @@ export async function detour(
   socket: NetlinkSocket,
   vip: string,
   backends: readonly string[],
+  addresses: readonly AddressRow[] = listAddresses(socket),
 ): Promise<string | null> {
   const source = parseIp(vip);
   const family = ipFamily(vip);
   if (source === null || family === null) return null;
-  const addresses = listAddresses(socket);
   const here = addresses.find(({ address }) => address === vip);
   const link = here?.index ?? routeTo(socket, source, null)?.index;
   if (link === undefined) return null;
@@ -78,8 +78,12 @@ export async function detour(
 }
 
 /** The link on which clients' packets for `vip` arrive; null without a route. */
-export function arrivalLink(socket: NetlinkSocket, vip: string): string | null {
-  const here = listAddresses(socket).find(({ address }) => address === vip);
+export function arrivalLink(
+  socket: NetlinkSocket,
+  vip: string,
+  addresses: readonly AddressRow[] = listAddresses(socket),
+): string | null {
+  const here = addresses.find(({ address }) => address === vip);
   return here === undefined ? linkTo(socket, vip) : nameOf(here.index);
 }
 

@@ -18,7 +18,7 @@ import { arrivalLink, detour, linkTo } from '../host/client-routes.ts';
 import { enableForwarding } from '../host/forwarding-sysctls.ts';
 import { mtuMismatch } from '../host/mtu.ts';
 import type { PlanHost } from '../ipvs/forwarder.ts';
-import { listAddresses, NETLINK_ROUTE, routeTo } from '../netlink/rtnetlink.ts';
+import { type AddressRow, listAddresses, NETLINK_ROUTE, routeTo } from '../netlink/rtnetlink.ts';
 import { NetlinkSocket } from '../netlink/socket.ts';
 import { Firewall } from '../nftables/host-firewall.ts';
 import {
@@ -59,6 +59,9 @@ const STRANGERS_PORT = 50_000;
 const PORTS = 10_000;
 /** After the host's filters (0) and those of SELinux (50), before virtual servers (97). */
 const LET_IN_PRIORITY = 90;
+/** A longer list of the host's addresses is reused: a holder would read 1,024 for each VIP. */
+const SHORT_LIST = 64;
+const REUSE_LIST_MS: Millis = 200;
 
 export interface TrialParts {
   readonly clock: Clock;
@@ -86,6 +89,7 @@ class TunTrial implements Trial {
   /** Backends by their port at the trial's address; the kernel's table holds the same. */
   #targets: Endpoint[] = [];
   #queue: Promise<unknown> = Promise.resolve();
+  #longList: { readonly rows: readonly AddressRow[]; readonly until: Millis } | null = null;
 
   constructor(parts: TrialParts) {
     this.#parts = parts;
@@ -104,9 +108,9 @@ class TunTrial implements Trial {
     return this.#inTurn(async () => {
       enableForwarding(ipFamily(vip) ?? 4, this.#parts.log ?? silentLogger);
       const addresses = [...new Set(backends.map(({ address }) => address))];
-      const way = await detour(this.#ways, vip, addresses);
+      const way = await detour(this.#ways, vip, addresses, this.#recentAddresses());
       if (way !== null) return way;
-      const from = arrivalLink(this.#ways, vip);
+      const from = arrivalLink(this.#ways, vip, this.#recentAddresses());
       if (from === null) return null;
       for (const backend of backends) {
         // Each backend costs several netlink requests.
@@ -198,8 +202,19 @@ class TunTrial implements Trial {
     enableForwarding(family, this.#parts.log ?? silentLogger);
     this.#device ??= new TrialDevice();
     const { device: address, prefixLength } = ADDRESSES[family];
-    if (this.isRemote(address)) this.#device.addAddress({ address, prefixLength });
+    if (!this.#recentAddresses().some((row) => row.address === address)) {
+      this.#device.addAddress({ address, prefixLength });
+      this.#longList = null;
+    }
     return this.#device;
+  }
+
+  #recentAddresses(): readonly AddressRow[] {
+    const now = this.#parts.clock.now();
+    if (this.#longList !== null && now < this.#longList.until) return this.#longList.rows;
+    const rows = listAddresses(this.#route);
+    this.#longList = rows.length > SHORT_LIST ? { rows, until: now + REUSE_LIST_MS } : null;
+    return rows;
   }
 
   async #portOf({ address, port }: Endpoint): Promise<number> {
