@@ -79,6 +79,23 @@ export function inSubnet(address: string, network: string, prefixLength: number)
   return true;
 }
 
+/** Like {@link inSubnet} for any of several subnets, for testing many addresses. */
+export function subnetTest(
+  subnets: readonly { readonly address: string; readonly prefixLength: number }[],
+): (address: string) => boolean {
+  const ipv6 = subnets.filter(({ address }) => address.includes(':'));
+  const ipv4 = subnets.flatMap(({ address, prefixLength }) => {
+    const value = ipv4Value(address);
+    return value === null ? [] : [{ value, bits: Math.min(prefixLength, 32) }];
+  });
+  return (address) => {
+    if (address.includes(':'))
+      return ipv6.some((it) => inSubnet(address, it.address, it.prefixLength));
+    const own = ipv4.length === 0 ? null : ipv4Value(address);
+    return own !== null && ipv4.some(({ value, bits }) => Math.clz32(own ^ value) >= bits);
+  };
+}
+
 const [DOT, ZERO] = ['.'.charCodeAt(0), '0'.charCodeAt(0)];
 
 function parseIpv4(text: string): Uint8Array | null {

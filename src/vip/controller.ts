@@ -354,7 +354,15 @@ export class VipController {
       this.#guard.arm(this.#toGuard(), table.links());
       return;
     }
-    if (this.#held.size > 0 && !fence.intact()) this.#dropUnguarded();
+    if (this.#held.size > 0 && !fence.intact()) {
+      const hadMany = this.hasMany();
+      this.#dropUnguarded();
+      // Releasing many VIPs is enough for one turn.
+      if (hadMany) {
+        this.#queuePass();
+        return;
+      }
+    }
     const links = table.links();
     const trouble = clock.now() < this.#fenceRetryAt ? FENCE_GONE : this.#close(links);
     if (trouble === null) this.#reconcile(links);

@@ -3,7 +3,7 @@
  */
 import { unreachable } from '../base/assert.ts';
 import { parseInterfaceSelector } from '../base/interface-selector.ts';
-import { type IpFamily, inSubnet, ipFamily } from '../base/ip.ts';
+import { type IpFamily, inSubnet, ipFamily, subnetTest } from '../base/ip.ts';
 import type { Link, VipPlacement } from './ports.ts';
 
 export type Placement =
@@ -65,16 +65,18 @@ export function otherPlaces(
   vips: readonly VipPlacement[],
   links: readonly Link[],
 ): readonly VipPlacement[] {
-  return links
-    .filter((link) => link.isUplink || (link.mac !== null && !link.loopback))
-    .flatMap((link) =>
-      vips
-        .filter(
-          ({ address, interface: own }) =>
-            own !== link.name && (link.isUplink || reaches(address, link)),
-        )
-        .map(({ address }) => ({ address, interface: link.name })),
-    );
+  const places: VipPlacement[] = [];
+  for (const link of links) {
+    if (!link.isUplink && (link.mac === null || link.loopback)) continue;
+    const { all, hasInSubnet } = indexOf(link);
+    for (const { address, interface: own } of vips) {
+      if (own === link.name) continue;
+      if (link.isUplink || all.has(address) || hasInSubnet(address)) {
+        places.push({ address, interface: link.name });
+      }
+    }
+  }
+  return places;
 }
 
 /** Somebody else has set all of them on this host, as another tool that gives way here. */
@@ -174,7 +176,7 @@ export function linkTrouble(name: string, links: readonly Link[]): string | null
 
 /** Whether the VIP is in a subnet of the link: /32 and /128, other VIPs among them, make none. */
 export function isNear(address: string, link: Pick<Link, 'addresses'>): boolean {
-  return indexOf(link).subnets.some((subnet) => contains(subnet, address));
+  return indexOf(link).hasInSubnet(address);
 }
 
 type Addresses = Link['addresses'];
@@ -182,16 +184,18 @@ type Addresses = Link['addresses'];
 interface AddressIndex {
   readonly all: ReadonlySet<string>;
   readonly subnets: Addresses;
+  readonly hasInSubnet: (address: string) => boolean;
 }
 
 /** A holder's link lists every VIP, so scanning it once per VIP would be quadratic. */
 const indexes = new WeakMap<Addresses, AddressIndex>();
 
 function indexOf({ addresses }: Pick<Link, 'addresses'>): AddressIndex {
-  const index = indexes.get(addresses) ?? {
-    all: new Set(addresses.map(({ address }) => address)),
-    subnets: addresses.filter((it) => it.prefixLength < (it.address.includes(':') ? 128 : 32)),
-  };
+  const known = indexes.get(addresses);
+  if (known !== undefined) return known;
+  const subnets = addresses.filter((it) => it.prefixLength < (it.address.includes(':') ? 128 : 32));
+  const all = new Set(addresses.map(({ address }) => address));
+  const index = { all, subnets, hasInSubnet: subnetTest(subnets) };
   indexes.set(addresses, index);
   return index;
 }

@@ -204,7 +204,7 @@ export class NftFence implements HostFence {
   #isExposed(vips: readonly VipPlacement[], elsewhere: readonly VipPlacement[]): boolean {
     const here = new Set(listAddresses(this.#route).map(({ address }) => address));
     if (vips.some(({ address }) => here.has(address) && !this.#placeKeys.has(address))) return true;
-    return this.uncovered(elsewhere).some(({ address }) => here.has(address));
+    return this.uncovered(elsewhere.filter(({ address }) => here.has(address))).length > 0;
   }
 
   uncovered(elsewhere: readonly VipPlacement[]): readonly VipPlacement[] {
