@@ -283,6 +283,29 @@ test('with one eBPF line, a repair is in the background once the VIPs have gone'
   assert.equal(fence.intact(), false, 'the restored line counts');
 });
 
+test('with one eBPF line, the retry after a firewall is in the background too', async (t) => {
+  fence.disarm();
+  run('tc qdisc del dev eth0 clsact');
+  run('tc qdisc add dev eth0 ingress');
+  t.after(() => run('tc qdisc del dev eth0 ingress'));
+  fence.arm(VIPS);
+  run('nft add table ip foreign');
+  run('nft add chain ip foreign out { type filter hook output priority 0; policy drop; }');
+  fence.open(rawNow() + 60_000);
+  assert.notEqual(fence.trouble(), null);
+  run('nft delete table ip foreign');
+  await pause(1_100);
+
+  fence.open(rawNow() + 60_000);
+  fence.arm(VIPS);
+
+  assert.deepEqual([run('nft list tables netdev'), fence.intact()], ['', true]);
+  await restored();
+  fence.open(rawNow() + 60_000);
+  assert.deepEqual(fence.standing(), ['ebpf', 'nft']);
+  assert.deepEqual(await answers(), EVERY_ANSWER);
+});
+
 test('a host without nft holds its VIPs behind eBPF alone, and says what is missing', async () => {
   fence.disarm();
   const { PATH = '' } = process.env;

@@ -121,7 +121,7 @@ export class NftFence implements HostFence {
   /** Null while shut. */
   #deadline: Millis | null = null;
   #ingressOnly = false;
-  /** Working rules were removed by {@link suspend}. */
+  /** Working rules were removed by {@link suspend}, and are not back yet. */
   #isSuspended = false;
 
   /** @param beside another fence of the same agent, which sees to the rest of the host */
@@ -161,11 +161,11 @@ export class NftFence implements HostFence {
     const chains = JSON.stringify(names.map((name) => [name, indexOf.get(name)]));
     const armed = { places, chains, relayed };
     const resumes = this.#isSuspended;
-    this.#isSuspended = false;
     const isIntact = !guards || (!resumes && this.intact());
     const isNew = this.#armed === null || !sameInputs(this.#armed, armed);
     const isUrgent = isNew && !this.#beside && this.#isExposed(vips, elsewhere);
-    const isSafe = isIntact ? !isUrgent : !this.#hasFailed && this.#isKept() && mayWait();
+    const mayRepair = (): boolean => !this.#hasFailed && this.#isKept() && (resumes || mayWait());
+    const isSafe = isIntact ? !isUrgent : mayRepair();
     const mayUpdate = (this.#guards || resumes) && guards && isSafe;
     const repairs = mayUpdate && !isIntact && !hasTable(this.#netfilter, 'netdev');
     if (isNew) this.#placeKeys = placeKeys(places, indexOf);
@@ -193,6 +193,7 @@ export class NftFence implements HostFence {
       this.#guards = guards;
       this.#hasFailed = false;
       this.#isRepairing = false;
+      this.#isSuspended = false;
     }
     this.#members = macs;
     this.#weakHost?.set(vips, mayWait);
@@ -266,6 +267,7 @@ export class NftFence implements HostFence {
       onSuccess: () => {
         this.#links = links;
         this.#listed = listed;
+        this.#isSuspended = false;
         this.#isRepairing = false;
       },
       onFailure: (error) => {
@@ -396,7 +398,7 @@ export class NftFence implements HostFence {
     return this.#isKept() && hasTable(this.#netfilter, 'netdev');
   }
 
-  /** Like {@link disarm}, but the next {@link arm} counts as a repair if the rules had worked. */
+  /** Leaves the VIPs to the other fence. Rules that had worked come back in the background. */
   suspend(): void {
     const hasWorked = this.#guards && !this.#hasFailed;
     this.disarm();
