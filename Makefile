@@ -177,6 +177,7 @@ bench-services: kubernetes build
 	@$(node) bench/services.ts
 
 bench-large-spec: tools build
+	@[ -e /proc/net/ip_vs ] || packaging/setup.sh vm
 	@$(node) bench/large-spec/main.ts
 
 bench-bgp: tools build

@@ -7,6 +7,7 @@
  */
 import assert from 'node:assert/strict';
 import { existsSync } from 'node:fs';
+import { release } from 'node:os';
 import { defined } from '../../src/base/assert.ts';
 import type { Allocation } from '../../src/cluster/state/services.ts';
 import { defaultHttpPort } from '../../src/config/endpoint.ts';
@@ -32,6 +33,7 @@ const SERVE = `for (let at = 0; at < 16; at++) require('node:net')
 const SETTLE_MS = 1_500;
 
 const members = Number(process.env.MEMBERS ?? 3);
+const hasTcx = release().localeCompare('6.6', 'en', { numeric: true }) >= 0;
 const meter = new URL('turn-meter.mjs', import.meta.url);
 process.env.NODE_OPTIONS = `${process.env.NODE_OPTIONS ?? ''} --import=${meter}`;
 
@@ -95,7 +97,8 @@ async function run(name: string, size: LargeSpec): Promise<void> {
     const [cpu, wall] = [longest(log, /^turn cpu=(\d+)/gm), longest(log, /^turn .*wall=(\d+)/gm)];
     const turn = `longest turn in ms: CPU ${cpu}, wall ${wall}`;
     const columns = [name.padEnd(12), what.padEnd(18), `${seconds} s`, turn];
-    console.log([...columns, ...(isLost ? ['VIP LOST'] : [])].join('  '));
+    const waits = new Set(log.match(/^waits for .*/gm));
+    console.log([...columns, ...waits, ...(isLost ? ['VIP LOST'] : [])].join('  '));
   }
 
   const last = size.frontends - 1;
@@ -148,8 +151,8 @@ async function run(name: string, size: LargeSpec): Promise<void> {
     await (other ?? host).exec(['nft', 'delete table netdev holdfast; delete table arp holdfast']);
     await served();
   };
-  // Without eBPF the holder must release its VIPs.
-  await measure('fence removed', removeFence, size.bpf === false ? 1 : 0);
+  // Without two eBPF lines the holder must release its VIPs.
+  await measure('fence removed', removeFence, size.bpf === false || !hasTcx ? 1 : 0);
   await measure('all backends fail', async () => {
     await Promise.all(servers.map((each) => each.stop()));
     await lasting(10_000);
@@ -184,6 +187,10 @@ async function run(name: string, size: LargeSpec): Promise<void> {
 const names = process.argv.length > 2 ? process.argv.slice(2) : Object.keys(specs);
 for (const name of names) {
   if (name === 'ipvs' && !existsSync('/proc/net/ip_vs')) {
-    console.log(`${name.padEnd(12)}  not measured: run modprobe ip_vs first`);
+    // A computed path keeps esbuild and QEMU out of the bundle that runs in the guest.
+    const { runEmulated }: typeof import('./emulated.ts') = await import(
+      `${import.meta.dirname}/emulated.ts`
+    );
+    await runEmulated([name]);
   } else await run(name, defined(specs[name], `a spec named ${name}`));
 }

@@ -67,7 +67,9 @@ export class DoubleFence implements HostFence {
   admit(relayed: Relayed): void {
     this.#ebpf.admit(relayed);
     this.#nft.admit(relayed);
-    if (this.#lines > 0 && this.#nftTrouble === null) this.#withNft(() => this.#armNft());
+    // A broken fence is left to arm(), by when the VIPs have been released.
+    if (this.#lines === 0 || this.#nftTrouble !== null || !this.intact()) return;
+    this.#withNft(() => this.#armNft());
   }
 
   lags(address: string): boolean {
