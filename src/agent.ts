@@ -53,6 +53,7 @@ import { type Clock, sleep, systemClock, type Timer } from './base/clock.ts';
 import { describeError } from './base/errors.ts';
 import { createLogger, type Logger } from './base/log.ts';
 import { type Prng, prng } from './base/prng.ts';
+import { afterFullSlices } from './base/slices.ts';
 import { TimerDelays } from './base/timer-delays.ts';
 import { tellApiServers } from './cluster/api-servers.ts';
 import type { FrontendDuty } from './cluster/assign.ts';
@@ -416,6 +417,7 @@ class Agent {
     // First, so that nobody else hears of a change before the VIP has followed it. What this node
     // knows of its cluster is old until then, and would undo what a former agent's rules serve.
     this.#member.start();
+    afterFullSlices(this.#parts.clock, () => this.#node.renewEarly());
     this.#node.onView((view) => this.#addresses.viewChanged(view));
     this.#addresses.viewChanged(this.#node.view());
     this.#lb.start();

@@ -71,6 +71,11 @@ export function queueAfterRest(clock: SliceClock, step: () => void): Timer {
   return queueSlice(clock, step);
 }
 
+/** Calls `listener` after each queued step on this clock that took a whole slice or longer. */
+export function afterFullSlices(clock: SliceClock, listener: () => void): void {
+  queueOf(clock).afterFullSlice = listener;
+}
+
 const queues = new WeakMap<SliceClock, SliceQueue>();
 
 function queueOf(clock: SliceClock): SliceQueue {
@@ -84,6 +89,7 @@ function queueOf(clock: SliceClock): SliceQueue {
  * of the event loop, and leave half of the CPU to what this real-time thread would starve.
  */
 class SliceQueue {
+  afterFullSlice = (): void => undefined;
   readonly #clock: SliceClock;
   readonly #waiting = new Set<{ readonly step: () => void }>();
   #timer: Timer | null = null;
@@ -139,6 +145,7 @@ class SliceQueue {
     this.#isRunning = true;
     try {
       next.step();
+      if (this.#clock.now() - now >= SLICE_MS) this.afterFullSlice();
     } finally {
       this.#isRunning = false;
       this.beginRest();

@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import {
+  afterFullSlices,
   inSlices,
   queueAfterRest,
   queueSlice,
@@ -70,4 +71,21 @@ test('a step that has waited for a long turn rests first, but only once', () => 
   clock.pause(60);
   clock.advance(0);
   assert.deepEqual(ran, [128]);
+});
+
+test('the listener hears of each step that took a whole slice, and of no shorter one', () => {
+  const clock = new FakeClock();
+  const heard: string[] = [];
+  let last = '';
+  afterFullSlices(clock, () => heard.push(last));
+  for (const ms of [1, 5, 4, 40]) {
+    queueSlice(clock, () => {
+      clock.pause(ms);
+      last = `${ms} ms`;
+    });
+  }
+
+  clock.advance(200);
+
+  assert.deepEqual(heard, ['5 ms', '40 ms']);
 });
