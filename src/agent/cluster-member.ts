@@ -45,6 +45,7 @@ export class ClusterMember {
   readonly #duties: Duties;
   readonly #hostLook: QuietPeriod;
   #queuedLook: Timer | null = null;
+  #queuedTell: Timer | null = null;
 
   /** Everything is joined here, and nothing begins. */
   constructor(parts: ClusterMemberParts) {
@@ -89,11 +90,17 @@ export class ClusterMember {
       onGrant: (deadline) => this.vips.extendGrant(deadline),
       send: (message) => parts.transport.send(message),
     });
-    const look = (): void => {
-      this.#queuedLook = null;
-      this.#duties.hostChanged();
+    const tell = (): void => {
+      this.#queuedTell = null;
       this.serviceVips.hostChanged();
       onHostChange?.();
+    };
+    const look = (): void => {
+      const wasQueued = this.#queuedLook !== null;
+      this.#queuedLook = null;
+      this.#duties.hostChanged();
+      if (wasQueued) this.#queuedTell ??= queueAfterRest(clock, tell);
+      else if (this.#queuedTell === null) tell();
     };
     this.#hostLook = new QuietPeriod(clock, CLAIM_MS, () => {
       // Placing many VIPs takes a turn of its own.
@@ -137,6 +144,7 @@ export class ClusterMember {
   stopLooking(): void {
     this.#hostLook.close();
     this.#queuedLook?.cancel();
+    this.#queuedTell?.cancel();
     this.vips.stopLooking();
   }
 }

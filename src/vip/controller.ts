@@ -210,7 +210,7 @@ export class VipController {
     // Each round comes by twice, when it leaves and when it is answered.
     if (allowed && !lastsLonger && now < this.#nextPassAt) return;
     if (this.#held.size === 0) {
-      if (allowed && now >= this.#nextPassAt) this.#pass();
+      if (allowed && now >= this.#nextPassAt) this.#passSoon();
       return;
     }
     if (allowed && fence.intact()) {
@@ -218,7 +218,7 @@ export class VipController {
       this.#counters.fenceRenewals++;
       this.#scheduleDrop();
       if (now < this.#nextPassAt) return;
-      if (this.hasMany()) {
+      if (this.#isLarge()) {
         this.#queuePass();
         return;
       }
@@ -298,12 +298,21 @@ export class VipController {
     // Before anything is desired, a former process's fence stands around what it knew.
     if (this.#watch === null || this.#desired === NOTHING) return;
     const now = this.#parts.clock.now();
-    if (this.hasMany() && this.#isSafe()) {
+    if (this.#isLarge() && this.#isSafe()) {
       // Each batch of claims wakes it, and a pass takes longer than a batch.
       if (this.#batchTimer === null) this.#queuePass();
       else this.#nextPassAt = Math.min(this.#nextPassAt, now + RETRY_EVERY_MS);
     } else if (this.#forbidden(now) === null || this.#held.size > 0) this.#pass();
     else this.#tidySoon();
+  }
+
+  #isLarge(): boolean {
+    return this.hasMany() || this.#desired.vips.length > BATCH_SIZE;
+  }
+
+  #passSoon(): void {
+    if (this.#isLarge()) this.#queuePass();
+    else this.#pass();
   }
 
   #queuePass(): void {
@@ -330,7 +339,7 @@ export class VipController {
   #tidySoon(): void {
     this.#tidyTimer ??= this.#parts.clock.after(TIDY_AFTER_MS, () => {
       this.#tidyTimer = null;
-      this.#pass();
+      this.#passSoon();
     });
   }
 

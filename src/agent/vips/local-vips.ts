@@ -16,6 +16,7 @@ import { agentMarginMs } from '../../cluster/timing/timing.ts';
 import type { ClusterView } from '../../cluster/view.ts';
 import type { AgentConfig } from '../../config/agent-config.ts';
 import type { HostFence } from '../../linux/fence/host-fence.ts';
+import { BATCH_SIZE } from '../../vip/announcing.ts';
 import { VipController, type VipCounters, type VipTransition } from '../../vip/controller.ts';
 import { reaches } from '../../vip/placement.ts';
 import type {
@@ -245,9 +246,10 @@ export class LocalVips implements VipHolder {
     return problem;
   }
 
-  /** Applying a change and placing many VIPs would be too much for one turn of the holder. */
+  /** Applying a change and placing many VIPs would be too much for one turn. */
   #mayPlaceLater(state: ClusterState): boolean {
-    if (this.#seen === null || !this.#vip.hasMany()) return false;
+    const hasMany = this.#vip.hasMany() || this.#carried.length > BATCH_SIZE;
+    if (this.#seen === null || !hasMany) return false;
     const { spec, members } = this.#seen.state;
     const isChanged = state.spec !== spec || state.members !== members;
     return isChanged && sameMembers(forbiddenIn(state), this.#forbidden);
