@@ -36,6 +36,8 @@ import {
   withRights,
 } from '../../src/linux/process/capabilities.ts';
 import { rawNow } from '../../src/linux/process/clock.ts';
+import type { VipPlacement } from '../../src/vip/ports.ts';
+import { until } from '../lab/harness/clock.ts';
 import { EVERY_ANSWER, fenceBench, VIPS } from './fence-bench.ts';
 import { EXIT, loadForeignProgram } from './foreign-program.ts';
 import { run } from './netns.ts';
@@ -203,3 +205,23 @@ for (const [obstacle, commands] of [
     assert.deepEqual(tcxIds(), []);
   });
 }
+
+test('the nftables fence follows many VIPs in its named sets', async () => {
+  const others = (from: number): readonly VipPlacement[] =>
+    Array.from({ length: 20 }, (_, at) => [
+      { address: `10.79.0.${from + at}`, interface: 'eth0' },
+      { address: `fd79::${from + at}`, interface: 'eth0' },
+    ]).flat();
+  fence.arm(others(1));
+
+  fence.arm([...others(10), ...VIPS]);
+  await until(() => fence.lags?.('192.0.2.1') === false, { what: 'the update' });
+
+  assert.deepEqual([fence.trouble(), fence.standing()], [null, ['ebpf', 'nft']]);
+  assert.doesNotMatch(run('nft list table netdev holdfast'), /10\.79\.0\.9\b|fd79::9\b/);
+  fence.open(rawNow() + 3_600_000);
+  run('nft flush set netdev holdfast lease');
+  assert.deepEqual(await answers(), []);
+  fence.open(rawNow() + 3_600_000);
+  assert.deepEqual(await answers(), EVERY_ANSWER);
+});
