@@ -282,7 +282,7 @@ export class ClusterNode {
     return this.#machine.saved();
   }
 
-  /** For a thread that is busy with other work: renews the lease ahead of the heartbeat interval. */
+  /** For a thread busy with other work: renews the lease ahead of the heartbeat interval. */
   renewEarly(): void {
     if (this.#lease.role !== 'leader') return;
     this.#run(() => this.#raw.renewEarly(this.#ports.clock.now()));

@@ -13,7 +13,7 @@
  */
 import type { Millis } from '../../base/clock.ts';
 import { OperatingError } from '../../base/errors.ts';
-import { samePlacements } from '../../vip/plan.ts';
+import { sameData } from '../../base/same-data.ts';
 import type { VipPlacement } from '../../vip/ports.ts';
 import { type Gap, gapOf } from '../fence/guard-gap.ts';
 import { acceptAnyWayBack } from '../host/reverse-path.ts';
@@ -60,7 +60,7 @@ export class WeakHostRule {
    * @param mayWait whether a table that was removed may be restored in the background
    */
   set(vips: readonly VipPlacement[], mayWait = (): boolean => false): void {
-    if (!samePlacements(vips, this.#wanted.vips)) this.#wanted = { vips, body: arpRules(vips) };
+    if (!sameData(vips, this.#wanted.vips)) this.#wanted = { vips, body: arpRules(vips) };
     const { body } = this.#wanted;
     this.#isNeeded = vips.some(isIpv4);
     this.#announces = this.#isNeeded ? askInOwnName() : null;

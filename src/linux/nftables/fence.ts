@@ -20,8 +20,8 @@
 import type { Millis } from '../../base/clock.ts';
 import { errorCode, OperatingError } from '../../base/errors.ts';
 import { parseIp } from '../../base/ip.ts';
+import { sameData } from '../../base/same-data.ts';
 import { sameMembers } from '../../base/sets.ts';
-import { samePlacements } from '../../vip/plan.ts';
 import type { VipPlacement } from '../../vip/ports.ts';
 import type { Direction } from '../bpf/fence-program.ts';
 import { fencedLinks, removeFence, removeNftFence } from '../fence/fence-removal.ts';
@@ -463,7 +463,7 @@ function renewalAddress(): Buffer {
 }
 
 function sameInputs(left: Inputs, right: Inputs): boolean {
-  if (left.chains !== right.chains || !samePlacements(left.places, right.places)) return false;
+  if (left.chains !== right.chains || !sameData(left.places, right.places)) return false;
   return left.relayed === right.relayed || sameMembers(left.relayed, right.relayed);
 }
 
