@@ -3,7 +3,11 @@ import { type Clock, type Millis, sleep } from '../../base/clock.ts';
 import { OperatingError } from '../../base/errors.ts';
 import { inSubnet } from '../../base/ip.ts';
 import { abridged } from '../../base/words.ts';
-import { socketInodesOf, tcpSockets } from '../../linux/host/tcp-sockets.ts';
+import {
+  socketInodesOf,
+  socketInodesOfChildren,
+  tcpSockets,
+} from '../../linux/host/tcp-sockets.ts';
 import type { Plan } from '../../migration/plan.ts';
 import { hostLinks } from '../prepare/host.ts';
 import { type PortResponse, type PortTarget, probePort } from './port-probe.ts';
@@ -25,9 +29,14 @@ export function portTargets(clock: Clock, plan: Plan): readonly PortTarget[] {
   const own = hostLinks(clock)
     .flatMap(({ addresses }) => addresses)
     .filter(({ address }) => !vips.has(address));
-  // Its metrics port is expected to close.
-  const ending = socketInodesOf('kube-vip');
-  const sockets = tcpSockets().filter((each) => each.isListening && !ending.has(each.inode));
+  // kube-vip's metrics port is expected to close, and so is the internal port of a proxy that a
+  // kernel path replaces. Asking before and after covers one that opens or closes meanwhile.
+  const expectedToClose = (): ReadonlySet<string> =>
+    socketInodesOf('kube-vip').union(socketInodesOfChildren('holdfast agent'));
+  const before = expectedToClose();
+  const listeners = tcpSockets().filter((each) => each.isListening);
+  const ending = before.union(expectedToClose());
+  const sockets = listeners.filter((each) => !ending.has(each.inode));
   const frontends = plan.spec.frontends.filter(({ protocol }) => protocol === 'tcp');
   const balanced = Map.groupBy([...frontends, ...(plan.otherPorts ?? [])], ({ vip }) => vip);
   return [...vips].flatMap((address) => {

@@ -31,9 +31,24 @@ export function tcpSockets(): readonly TcpSocket[] {
 
 /** The socket inodes of all processes with this name. */
 export function socketInodesOf(program: string): ReadonlySet<string> {
+  return socketInodes((pid) => nameOf(pid) === program);
+}
+
+/** The socket inodes of the children of all processes with this name. */
+export function socketInodesOfChildren(program: string): ReadonlySet<string> {
+  return socketInodes((pid) => {
+    const parent = /^PPid:\s+(\d+)/m.exec(optional(() => read(`/proc/${pid}/status`)) ?? '')?.[1];
+    return parent !== undefined && nameOf(parent) === program;
+  });
+}
+
+function nameOf(pid: string): string | undefined {
+  return optional(() => read(`/proc/${pid}/comm`))?.trim();
+}
+
+function socketInodes(isWanted: (pid: string) => boolean): ReadonlySet<string> {
   const inodes = new Set<string>();
-  for (const pid of readdirSync('/proc').filter((name) => /^\d+$/.test(name))) {
-    if (optional(() => read(`/proc/${pid}/comm`))?.trim() !== program) continue;
+  for (const pid of readdirSync('/proc').filter((name) => /^\d+$/.test(name) && isWanted(name))) {
     for (const fd of optional(() => readdirSync(`/proc/${pid}/fd`)) ?? []) {
       const target = optional(() => readlinkSync(`/proc/${pid}/fd/${fd}`)) ?? '';
       const [, inode] = /^socket:\[(\d+)\]$/.exec(target) ?? [];
