@@ -4,10 +4,15 @@ import type { Host } from './host.ts';
 
 /** Those that carry and probe; not what the agent starts for a moment. */
 export function workersOf(host: Host): readonly number[] {
+  return childrenOf(host, /worker\.[jt]s/);
+}
+
+/** The agent's children whose command line matches. */
+export function childrenOf(host: Host, command: RegExp): readonly number[] {
   const { pid } = host.agent;
   return readdirSync(`/proc/${pid}/task`)
     .flatMap((task) => textOf(`/proc/${pid}/task/${task}/children`).split(' '))
-    .filter((child) => /worker\.[jt]s/.test(textOf(`/proc/${child}/cmdline`)))
+    .filter((child) => child !== '' && command.test(textOf(`/proc/${child}/cmdline`)))
     .map(Number);
 }
 

@@ -1,7 +1,6 @@
 /** DHCP and UPnP against dnsmasq, miniupnpd and an API server, in the unit’s sandbox. */
 
 import assert from 'node:assert/strict';
-import { readFileSync } from 'node:fs';
 import { test } from 'node:test';
 import type { CoreV1EventList, V1Service } from '@kubernetes/client-node';
 import { defaultHttpListen } from '../../../src/config/endpoint.ts';
@@ -14,6 +13,7 @@ import type { Host } from '../harness/host.ts';
 import { KubeApi } from '../harness/kube-api.ts';
 import { createLab, logTails } from '../harness/lab.ts';
 import { inNamespace } from '../harness/namespace.ts';
+import { childrenOf } from '../harness/processes.ts';
 import { scan } from '../harness/seeded-services.ts';
 import { must } from '../harness/shell.ts';
 
@@ -28,10 +28,8 @@ async function eventually(check: () => unknown): Promise<void> {
   await until(passes, { what: String(check), everyMs: 250 });
 }
 
-function lanClientsOf({ agent: { pid } }: Host): number[] {
-  return (readFileSync(`/proc/${pid}/task/${pid}/children`, 'utf8').match(/\d+/g) ?? [])
-    .filter((child) => readFileSync(`/proc/${child}/cmdline`, 'utf8').includes('/lan.js'))
-    .map(Number);
+function lanClientsOf(host: Host): readonly number[] {
+  return childrenOf(host, /\/lan\.js/);
 }
 
 test('DHCP and UPnP', async (t) => {
