@@ -4,7 +4,7 @@ import { join } from 'node:path';
 import { bundleTests } from '../../test/vm/bundle.ts';
 import { root, runInMachine } from '../../test/vm/machine.ts';
 
-/** The guest's clock is slowed down, so compare its times only with each other. */
+/** The guest's clock is slowed down to offset emulation, so its times are only indicative. */
 export async function runEmulated(names: readonly string[]): Promise<void> {
   const directory = mkdtempSync(join(root, '.cache/vm/bundles-'));
   try {
