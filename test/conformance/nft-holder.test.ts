@@ -1,4 +1,4 @@
-/** A holder without eBPF never waits for nft, and keeps no unfenced address. Needs root. */
+/** Without eBPF, a holder releases an unfenced VIP instead of waiting for nft. Needs root. */
 import assert from 'node:assert/strict';
 import { after, afterEach, beforeEach, test } from 'node:test';
 import { systemClock } from '../../src/base/clock.ts';
@@ -78,6 +78,6 @@ test('after a flush, the VIPs are released until the tables are restored', async
 
   clearInterval(renewals);
   run('nft flush set netdev holdfast lease');
-  assert.equal(fence.isOpen(), false);
+  assert.deepEqual(await answers(), [], 'the restored table fences');
   assert.match(run('nft list chain netdev holdfast ingress0'), /10\.77\.0\.100 .*@lease drop/);
 });
