@@ -457,6 +457,7 @@ class Agent {
   #hurry(): void {
     if (this.#hurries) return;
     this.#hurries = true;
+    this.#guards.fence.allowBlocking?.(false);
     const priority = takeHighestPriority();
     this.#guards.noteRealTime(priority);
     if (!priority.ok) this.#parts.log.warn('agent.no-real-time', { why: priority.reason });

@@ -24,7 +24,7 @@ export interface ImageOptions {
 /** Debian and OCI use the same names. */
 const platformNames = { x64: 'amd64', arm64: 'arm64' } as const;
 /** What the launcher, the agent and the probes run, and a few for a debugging shell. */
-const applets = 'cat chmod env grep ip kill ls ps readlink rm setsid sh sleep tar'.split(' ');
+const applets = 'cat chmod env grep ip kill ls ps readlink rm sh sleep tar'.split(' ');
 
 const config = {
   Entrypoint: ['holdfast'],

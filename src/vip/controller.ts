@@ -583,6 +583,7 @@ export class VipController {
     for (const vip of this.#desired.vips) this.#explain(vip.address, reason);
     if (failures.length === 0) return;
     // What stays must at least be mute, also where somebody took the fence away.
+    fence.allowBlocking?.(true);
     attempt(() => fence.arm(table.ours()));
     throw cannotLetGo(failures[0]);
   }

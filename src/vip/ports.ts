@@ -110,8 +110,13 @@ export interface Fence {
   lags?(address: string): boolean;
   /** Whether no part of it is certain to cover this VIP yet. */
   lacks?(address: string): boolean;
-  /** Those of the places that {@link arm} would block for if their address is on this host. */
+  /** Those of the places that would stay unfenced for a moment after {@link arm}. */
   uncovered?(elsewhere: readonly VipPlacement[]): readonly VipPlacement[];
+  /**
+   * Whether {@link arm} may wait for a program that installs the fence. It may at first and after
+   * {@link disarm}, for one installation.
+   */
+  allowBlocking?(isAllowed: boolean): void;
   /** Lets frames pass until `deadline` on the agent's clock. About 2 microseconds. */
   open(deadline: Millis): void;
   /** Nothing passes any more. */

@@ -144,6 +144,8 @@ function fenceSuite(suite: FenceSuite): void {
       assert.notDeepEqual(await answers(), [], 'the addresses are there');
 
       fence.arm(elsewhere, VIPS);
+      // fence-background.test.ts checks that this needs no further turn of the agent.
+      if (kind === 'nft') await updated();
       assert.deepEqual(await answers(), []);
     });
 
@@ -231,12 +233,14 @@ function fenceSuite(suite: FenceSuite): void {
       });
     });
 
-    test('arm() without VIPs and disarm() leave nothing', () => {
+    test('arm() without VIPs and disarm() leave nothing', async () => {
       fence.arm(VIPS);
       fence.arm([]);
+      await updated();
       assert.equal(run('nft list tables'), '');
 
       fence.arm(VIPS);
+      await updated();
       fence.disarm();
       assert.equal(run('nft list tables'), '');
       assert.equal(run('tc filter show dev eth0 ingress').includes('holdfast'), false);

@@ -127,6 +127,19 @@ test('a program that a real-time thread starts never runs at that priority', asy
   assert.deepEqual(await outcome('holdfast-no-such-program'), ['', NOT_FOUND_STATUS]);
 });
 
+test('an urgent program runs ahead of ordinary work, and behind the agent', async (t) => {
+  assert.deepEqual(takeRealTimePriority(), { ok: true });
+  t.after(() => takeNormalPriority());
+
+  // Fields 40 and 41 are the real-time priority and the policy.
+  const child = spawnPromptly('cut', ['-d', ' ', '-f40,41', '/proc/self/stat'], {
+    stdio: ['ignore', 'pipe', 'ignore'],
+    isUrgent: true,
+  });
+
+  assert.equal((await child.stdout?.toArray())?.join(''), '1 2\n');
+});
+
 test('a worker talks, runs at ordinary priority, and its end is told once', async () => {
   const entry = module(
     'echo.mjs',

@@ -2,7 +2,6 @@
 import assert from 'node:assert/strict';
 import { after, afterEach, beforeEach, test } from 'node:test';
 import { NftFence } from '../../src/linux/nftables/fence.ts';
-import { endKeepers } from '../../src/linux/nftables/table-owner.ts';
 import { rawNow } from '../../src/linux/process/clock.ts';
 import type { VipPlacement } from '../../src/vip/ports.ts';
 import { until } from '../lab/harness/clock.ts';
@@ -63,29 +62,15 @@ test('the kept table fences what was added, also after a flush', async () => {
   assert.deepEqual(await answers(), []);
 });
 
-test('after a failed update it is not intact, and arm() replaces both tables', async () => {
-  fence.arm(VIPS);
-  endKeepers();
-  await updated();
-  assert.deepEqual([fence.intact(), fence.lacks(V6.address)], [false, true]);
-
-  fence.arm(VIPS);
-
-  assert.deepEqual([fence.intact(), fence.lacks(V6.address)], [true, false]);
-  putAddresses();
-  run('nft flush ruleset');
-  assert.deepEqual(await answers(), []);
-});
-
-test('an address that is on the host is fenced when arm() returns, also on a new link', () => {
-  const rules = (): string => run('nft list table netdev holdfast_kept');
+test('an agent that cannot release a VIP waits until both tables fence it', () => {
   putAddresses();
 
+  fence.allowBlocking(true);
   fence.arm(VIPS);
-  assert.ok(rules().includes(V6.address));
 
-  fence.arm(VIPS, [{ ...V4, interface: 'eth1' }]);
-  assert.match(rules(), /eth1/);
+  for (const table of ['holdfast', 'holdfast_kept']) {
+    assert.ok(run(`nft list table netdev ${table}`).includes(V6.address), table);
+  }
 });
 
 test('many VIPs share named sets, which follow each change in both tables', async () => {

@@ -168,7 +168,8 @@ export class LocalVips implements VipHolder {
     this.#tending = atBeat(clock, TEND_FENCE_MS, () => {
       const trouble = fence.trouble();
       const isBare = this.#unmanaged.any() && !fence.intact();
-      if (isBare || trouble !== null) this.#vip.look();
+      const hasFailed = fence.hasFailed?.() === true || this.#vip.unfenced() !== null;
+      if (isBare || hasFailed || trouble !== null) this.#vip.look();
       if (trouble !== this.#toldTrouble) {
         if (trouble !== null) log.warn('vip.fence-alone', { reason: trouble });
         else log.info('vip.fence-whole');

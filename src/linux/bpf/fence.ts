@@ -188,11 +188,16 @@ export class EbpfFence implements HostFence {
     return this.#guardedLinks.size > 0 && this.lines(1) > 0 ? [this.kind] : [];
   }
 
+  allowBlocking(isAllowed: boolean): void {
+    this.#weakHost.allowBlocking(isAllowed);
+  }
+
   disarm(): void {
     this.shut();
     for (const index of [...this.#guardedLinks]) this.#detach(index);
     for (const address of this.#guardedVips) deleteFromMap(this.#maps.vips, key(address));
     this.#guardedVips.clear();
+    this.allowBlocking(true);
     this.#weakHost.set([]);
   }
 

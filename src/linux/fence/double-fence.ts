@@ -29,6 +29,8 @@ export class DoubleFence implements HostFence {
   readonly #nft: NftFence;
   /** Why nftables does not take part; null while it does. */
   #nftTrouble: OperatingError | null = null;
+  /** The last such reason. It still applies while nftables is being tried again. */
+  #lastTrouble: OperatingError | null = null;
   #retryAt: Millis = 0;
   #retryMs: Millis = RETRY_FIRST_MS;
   /** The VIPs on their own links, and elsewhere. */
@@ -87,7 +89,7 @@ export class DoubleFence implements HostFence {
     }
     this.#withNft(() => {
       const opened = this.#nft.open(deadline);
-      if (!opened || this.#nft.isRepairing) return;
+      if (!opened || this.#nft.isBuilding) return;
       if (this.#renewalsMissed !== null) this.#expectRenewal(this.#renewalsMissed);
     });
   }
@@ -104,6 +106,11 @@ export class DoubleFence implements HostFence {
     // A line that was restored in the background counts from then on.
     if (this.#lines > 0) this.#lines = Math.max(this.#lines, lines);
     return lines >= Math.min(LINES_WANTED, this.#lines);
+  }
+
+  allowBlocking(isAllowed: boolean): void {
+    this.#ebpf.allowBlocking(isAllowed);
+    this.#nft.allowBlocking(isAllowed);
   }
 
   disarm(): void {
@@ -123,14 +130,20 @@ export class DoubleFence implements HostFence {
   }
 
   trouble(): string | null {
-    return this.#nftTrouble === null ? null : `no nftables fence: ${this.#nftTrouble.line}`;
+    const cause = this.#whyNoNft();
+    return cause === null ? null : `no nftables fence: ${cause.line}`;
   }
 
   gaps(): readonly Gap[] {
-    if (this.#nftTrouble === null) return [...this.#ebpf.gaps(), ...this.#nft.gaps()];
+    const cause = this.#whyNoNft();
+    if (cause === null) return [...this.#ebpf.gaps(), ...this.#nft.gaps()];
     const follows = 'eBPF alone guards the VIPs on this host';
     const cure = 'use Linux 5.10 or newer, with nftables';
-    return [...this.#ebpf.gaps(), gapOf('fence-nft', follows, this.#nftTrouble, cure)];
+    return [...this.#ebpf.gaps(), gapOf('fence-nft', follows, cause, cure)];
+  }
+
+  #whyNoNft(): OperatingError | null {
+    return this.#nftTrouble ?? (this.#nft.isSuspended ? this.#lastTrouble : null);
   }
 
   /** Asks for the cheap lines first: two are enough. */
@@ -180,6 +193,7 @@ export class DoubleFence implements HostFence {
     } catch (error) {
       if (!(error instanceof OperatingError) || error.code === 'interface-missing') throw error;
       this.#nftTrouble = error;
+      this.#lastTrouble = error;
       this.#retryAt = rawNow() + this.#retryMs;
       this.#nft.suspend();
       this.#lines = Math.min(this.#lines, this.#count());

@@ -6,7 +6,7 @@ import { type NftFamily, nftSync, removeTable, TABLE, tableExists } from '../nft
 import { endKeepers, KEPT_TABLE } from '../nftables/table-owner.ts';
 
 /** The fence is in `netdev`. Older agents also had a table in `ip`. */
-const NFT_FENCE: readonly NftFamily[] = ['netdev', 'ip'];
+export const NFT_FENCE_FAMILIES: readonly NftFamily[] = ['netdev', 'ip'];
 
 export { isOurProgram } from '../bpf/attachment.ts';
 
@@ -23,7 +23,7 @@ export function removeFence(socket: NetlinkSocket, index: number): void {
 /** Removes the nftables fence, if any. Returns descriptions of the removed tables. */
 export function removeNftFence(): string[] {
   const kept = endKeepers() ? [`nft table netdev ${KEPT_TABLE}`] : [];
-  return [...kept, ...removeTables(NFT_FENCE)];
+  return [...kept, ...removeTables(NFT_FENCE_FAMILIES)];
 }
 
 /** Removes our tables of these families. Returns descriptions of the removed tables. */

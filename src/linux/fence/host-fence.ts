@@ -15,6 +15,8 @@ export interface HostFence extends Fence {
   drops(): number | null;
   /** Why a kind of guard that could stand here takes no part for now; null where all do. */
   trouble(): string | null;
+  /** Whether a change has failed in the background. The next `arm` retries it. */
+  hasFailed?(): boolean;
   /** What guards less at this moment than it could. */
   gaps(): readonly Gap[];
 }

@@ -24,9 +24,10 @@ import { BackgroundUpdates, type Update } from './background-updates.ts';
 import {
   hasTable,
   NETLINK_NETFILTER,
-  nft,
   nftInterface,
+  nftPatiently,
   nftSync,
+  nftUrgently,
   oneOf,
   removeTable,
   replaceTable,
@@ -52,57 +53,105 @@ export class WeakHostRule {
     vips: [],
     body: '',
   };
+  #mayBlock = true;
+  /** Set while a missing table is being created in the background. */
+  #creation: 'normal' | 'urgent' | null = null;
+
+  /** If allowed, {@link set} waits for nft to create or remove the table, until it has one. */
+  allowBlocking(isAllowed: boolean): void {
+    this.#mayBlock = isAllowed;
+  }
 
   /**
    * Makes exactly these VIPs' questions answered on their own links only; idempotent. A host that
    * refuses the rule holds its VIPs without it: nobody else holds them for that.
    *
-   * @param mayWait whether a table that was removed may be restored in the background
+   * @param mayWait whether the VIPs are safe without the table for a moment
    */
   set(vips: readonly VipPlacement[], mayWait = (): boolean => false): void {
     if (!sameData(vips, this.#wanted.vips)) this.#wanted = { vips, body: arpRules(vips) };
-    const { body } = this.#wanted;
     this.#isNeeded = vips.some(isIpv4);
     this.#announces = this.#isNeeded ? askInOwnName() : null;
     acceptAnyWayBack(vips);
     const mayRetry = this.#isNeeded && rawNow() >= (this.#refused?.retryAt ?? 0);
-    if (this.#refused?.body === body && !mayRetry) return;
+    if (this.#refused?.body !== this.#wanted.body || mayRetry) this.#converge(mayWait);
+  }
+
+  #converge(mayWait: () => boolean): void {
+    const { body } = this.#wanted;
     const isInstalled = hasTable(this.#netfilter, 'arp');
     if (this.#body === body && isInstalled === (body !== '')) return;
-    if (this.#body && body !== '' && (isInstalled || mayWait())) {
-      const update = this.#updateTo(body, vips);
-      this.#body = body;
-      if (!isInstalled) this.#updates.reset(null);
-      this.#updates.request(isInstalled ? update : { ...update, run: () => this.#restore(body) });
+    if (this.#mayBlock) {
+      this.#writeSync(isInstalled, mayWait);
       return;
     }
+    const isMissing = !isInstalled && body !== '';
+    const creates = isMissing && this.#creation === null;
+    if (creates) {
+      this.#updates.reset(null);
+      this.#creation = 'normal';
+    }
+    if (isMissing && this.#creation === 'normal' && this.#refused === null && !mayWait()) {
+      this.#creation = 'urgent';
+      const urgent = (signal: AbortSignal): Promise<void> =>
+        nftUrgently(replaceTable('arp', body), signal);
+      this.#updates.request({ ...this.#update(mayWait), urgent });
+    } else if (creates || this.#body !== body || this.#updates.isIdle) {
+      this.#updates.request(this.#update(mayWait));
+    }
+    this.#body = body;
+  }
+
+  #writeSync(isInstalled: boolean, mayWait: () => boolean): void {
+    const { body } = this.#wanted;
+    // An aborted creation may still take effect.
+    const mayReturn = this.#creation !== null;
+    this.#creation = null;
+    this.#updates.reset(null);
+    if (body !== '') {
+      this.#mayBlock = false;
+      try {
+        nftSync(replaceTable('arp', body));
+      } catch (error) {
+        this.#refuse(body, error);
+        return;
+      }
+    } else if (isInstalled) nftSync(removeTable('arp'));
     this.#refused = null;
-    this.#body = null;
-    if (body !== '') this.#replace(body);
-    else if (isInstalled) nftSync(removeTable('arp'));
-    if (this.#refused === null) this.#body = body;
-    this.#updates.reset(this.#body ? this.#updateTo(body, vips) : null);
+    this.#body = body;
+    if (body !== '' || mayReturn) this.#updates.reset(this.#update(mayWait));
   }
 
-  /** Whether the rule for this VIP is still being installed. */
+  /** Whether the rule for this VIP is still being installed. A retry is not waited for. */
   lags(address: string): boolean {
-    return this.#updates.lags(address);
+    return this.#refused === null && this.#updates.lags(address);
   }
 
-  #updateTo(body: string, vips: readonly VipPlacement[]): Update {
+  #update(mayWait: () => boolean): Update {
+    const { body, vips } = this.#wanted;
     return {
-      run: () => nft(`flush chain arp ${TABLE} questions\ntable arp ${TABLE} {\n${body}}\n`),
+      run: (signal) => this.#write(body, signal),
       addresses: new Set(vips.map(({ address }) => address)),
-      // The next call replaces the table, and reports a refusal.
-      onFailure: () => {
-        this.#body = null;
+      onSuccess: () => {
+        this.#refused = null;
+        this.#creation = null;
+        // A table that was removed meanwhile brings no later call of set().
+        if (body !== '' && body === this.#wanted.body) this.#converge(mayWait);
       },
+      onFailure: (error) => this.#refuse(body, error),
     };
   }
 
-  async #restore(body: string): Promise<void> {
-    await nft(replaceTable('arp', body));
-    if (this.#body === '') await nft(removeTable('arp'));
+  async #write(body: string, signal: AbortSignal): Promise<void> {
+    const replace = (): Promise<void> => nftPatiently(replaceTable('arp', body), signal);
+    if (!hasTable(this.#netfilter, 'arp')) {
+      if (body !== '') await replace();
+    } else if (body === '') await nftPatiently(removeTable('arp'), signal);
+    else {
+      // To delete the chain would drop packets in NFQUEUE.
+      const change = `flush chain arp ${TABLE} questions\ntable arp ${TABLE} {\n${body}}\n`;
+      await nftPatiently(change, signal).catch(replace);
+    }
   }
 
   gaps(): readonly Gap[] {
@@ -110,20 +159,13 @@ export class WeakHostRule {
     return [this.#refused?.gap, this.#announces].filter((gap) => gap != null);
   }
 
-  #replace(body: string): void {
-    try {
-      nftSync(replaceTable('arp', body));
-    } catch (error) {
-      if (!(error instanceof OperatingError)) throw error;
-      const follows = 'this host answers ARP for its VIPs on every interface';
-      const gap = gapOf(
-        'fence-arp',
-        follows,
-        error,
-        'use Debian 12 or a newer kernel and nftables',
-      );
-      this.#refused = { body, gap, retryAt: rawNow() + RETRY_MS };
-    }
+  #refuse(body: string, error: unknown): void {
+    this.#body = null;
+    this.#creation = null;
+    if (!(error instanceof OperatingError)) throw error;
+    const follows = 'this host answers ARP for its VIPs on every interface';
+    const gap = gapOf('fence-arp', follows, error, 'use Debian 12 or a newer kernel and nftables');
+    this.#refused = { body, gap, retryAt: rawNow() + RETRY_MS };
   }
 }
 

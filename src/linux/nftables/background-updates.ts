@@ -3,9 +3,17 @@
  * long: it first reads the whole ruleset, and waits for the transactions of other programs.
  */
 
+/** `signal` aborts when the result is no longer wanted. */
+export type Step = (signal: AbortSignal) => Promise<void>;
+
 export interface Update {
-  /** Must replace the result of any earlier update, and must fail if the table is missing. */
-  readonly run: () => Promise<void>;
+  /**
+   * Starts at once, and aborts a running update instead of waiting for it. Only another urgent step
+   * delays it. Its outcome is ignored, because `run` follows and must have the same effect.
+   */
+  readonly urgent?: Step;
+  /** Must replace the result of any earlier update. */
+  readonly run: Step;
   /** What the table covers afterwards: addresses, in whatever form the owner asks for them. */
   readonly addresses: ReadonlySet<string>;
   /** Like `onFailure`, called only if nothing has superseded this update. */
@@ -17,8 +25,10 @@ export class BackgroundUpdates {
   #covered: ReadonlySet<string> = new Set();
   #running: Update | null = null;
   #next: Update | null = null;
-  /** The table was replaced or removed since the running update began. */
-  #isOutdated = false;
+  /** Aborted if the table was written in another way since the running update began. */
+  #current = new AbortController();
+  #urgent: { readonly abort: AbortController; readonly done: Promise<void> } | null = null;
+  #nextUrgent: Step | null = null;
 
   get isIdle(): boolean {
     return this.#running === null;
@@ -36,35 +46,55 @@ export class BackgroundUpdates {
 
   /** Replaces an update that has not begun. */
   request(update: Update): void {
+    if (update.urgent !== undefined) {
+      this.#current.abort();
+      this.#covered = this.#covered.intersection(update.addresses);
+      this.#nextUrgent = update.urgent;
+      if (this.#urgent === null) this.#startUrgent();
+    }
     this.#next = update;
     if (this.#running === null) void this.#drain();
   }
 
   /**
-   * The owner has replaced or removed the table itself.
+   * The owner has replaced or removed the table itself, or has found it missing.
    *
    * @param current what the table holds now; repeated if a running update may overwrite it
    */
   reset(current: Update | null): void {
     this.#covered = current?.addresses ?? new Set();
-    this.#isOutdated = this.#running !== null;
-    this.#next = this.#isOutdated ? current : null;
+    this.#current.abort();
+    this.#urgent?.abort.abort();
+    this.#nextUrgent = null;
+    this.#next = this.#running === null ? null : current;
+  }
+
+  #startUrgent(): void {
+    const step = this.#nextUrgent;
+    [this.#urgent, this.#nextUrgent] = [null, null];
+    if (step === null) return;
+    const abort = new AbortController();
+    const next = (): void => this.#startUrgent();
+    this.#urgent = { abort, done: step(abort.signal).then(next, next) };
   }
 
   async #drain(): Promise<void> {
     for (let update = this.#next; update !== null; update = this.#next) {
-      [this.#running, this.#next, this.#isOutdated] = [update, null, false];
+      [this.#running, this.#next, this.#current] = [update, null, new AbortController()];
+      const { signal } = this.#current;
       try {
-        await update.run();
-        // An outdated update may have run before the table was replaced, or after.
-        this.#covered = this.#isOutdated
+        while (this.#urgent !== null) await this.#urgent.done;
+        signal.throwIfAborted();
+        await update.run(signal);
+        // An aborted update may have run before the table was written in another way, or after.
+        this.#covered = signal.aborted
           ? this.#covered.intersection(update.addresses)
           : update.addresses;
-        if (!this.#isOutdated && this.#next === null) update.onSuccess?.();
+        if (!signal.aborted && this.#next === null) update.onSuccess?.();
       } catch (error) {
         // It may have taken effect in part.
         this.#covered = this.#covered.intersection(update.addresses);
-        if (!this.#isOutdated && this.#next === null) update.onFailure(error);
+        if (!signal.aborted && this.#next === null) update.onFailure(error);
       }
     }
     this.#running = null;

@@ -3,67 +3,40 @@
  * timeout. The agent renews the element by sending a datagram to a loopback address. Renewing by
  * transaction would keep `iptables-save` and `nft list` from finishing on a large ruleset.
  *
- * Without the eBPF fence, the rules are installed twice: in a table that outlives the agent, and
- * in one that survives `nft flush ruleset` (table-owner.ts). A frame must pass both.
- *
- * The egress hook needs Linux 5.16. Without it, this fence covers only ingress and is used only in
- * addition to the eBPF fence, because it cannot stop a late gratuitous ARP.
- *
- * A change of VIPs, interfaces or members is applied in the background and keeps the lease's
- * element. So is a repair, while no VIP is on this host or the eBPF fence has two lines. The first
- * installation blocks. So does a change that an address on this host has to wait for, which is why
- * the holder releases such addresses first.
+ * Only an agent that starts or stops waits for nft. Every other installation, change, repair and
+ * removal runs in the background. It is urgent if an address on this host has to wait for it, which
+ * the holder avoids by releasing its own addresses first.
  *
  * The timeout is relative: a pause between reading the clock and sending extends the lease.
  */
 
 import type { Millis } from '../../base/clock.ts';
-import { errorCode, OperatingError } from '../../base/errors.ts';
+import { OperatingError } from '../../base/errors.ts';
 import { parseIp } from '../../base/ip.ts';
 import { sameData } from '../../base/same-data.ts';
 import { sameMembers } from '../../base/sets.ts';
 import type { VipPlacement } from '../../vip/ports.ts';
-import type { Direction } from '../bpf/fence-program.ts';
-import { fencedLinks, removeFence, removeNftFence } from '../fence/fence-removal.ts';
+import { fencedLinks, removeFence } from '../fence/fence-removal.ts';
 import { type Gap, gapOf } from '../fence/guard-gap.ts';
 import type { HostFence, Relayed } from '../fence/host-fence.ts';
 import { check, Errno, lastErrno, sendTo, setSocketOption, socket, unless } from '../libc.ts';
 import { u32 } from '../netlink/message.ts';
 import { hasAnyAddress, listAddresses, listLinks, NETLINK_ROUTE } from '../netlink/rtnetlink.ts';
 import { NetlinkSocket } from '../netlink/socket.ts';
-import { DIRECTIONS } from '../netlink/traffic-control.ts';
 import { rawNow } from '../process/clock.ts';
 import { WeakHostRule } from './arp-rule.ts';
 import { BackgroundUpdates, type Update } from './background-updates.ts';
+import type { Layout } from './fence-contents.ts';
 import {
-  fenceRules,
-  guardChains,
-  KEPT_PRIORITY,
-  leaseRules,
   linksOf,
-  membersAre,
-  membersSet,
-  PRIORITY,
   RENEWAL_ADDRESS,
   RENEWAL_PRIORITY,
   SET,
   SHUT_PORT,
   STEPS_MS,
-  TARGETS_CHAIN,
 } from './fence-rules.ts';
-import { listedOf, removeFromSets } from './fence-sets.ts';
-import {
-  hasTable,
-  NETLINK_NETFILTER,
-  nft,
-  nftSync,
-  PATIENT_TIMEOUT_MS,
-  removeTable,
-  replaceTable,
-  setIsEmpty,
-  TABLE,
-} from './nft.ts';
-import { endKeepers, KEPT_TABLE, Keeper } from './table-owner.ts';
+import { FenceTables } from './fence-tables.ts';
+import { setIsEmpty } from './nft.ts';
 
 const AF_INET = 2;
 /** SOCK_DGRAM | SOCK_CLOEXEC */
@@ -76,52 +49,39 @@ const SLEW_SHARE = 0.9;
 /** A datagram may wait for its turn on the loopback; then a transaction closes. */
 const SHUT_ATTEMPTS = 3;
 
-interface Inputs {
-  readonly places: readonly VipPlacement[];
-  /** The names and indexes of their interfaces. One that was recreated has lost its rules. */
-  readonly chains: string;
-  readonly relayed: ReadonlySet<string>;
+/** Tables that are being created or repaired in the background, and may still lack their rules. */
+interface Build {
+  /** `resumed` follows {@link NftFence.suspend}. */
+  readonly kind: 'first' | 'repair' | 'resumed';
+  isUrgent: boolean;
 }
 
 export class NftFence implements HostFence {
   readonly kind = 'nft';
-  /** Called if an update in the background is refused although the table exists. */
+  /** Called if nft refuses a change in the background. */
   onFailure = (_error: unknown): void => undefined;
   readonly #updates = new BackgroundUpdates();
   readonly #socket = check(socket(AF_INET, SOCKET_TYPE, 0), 'open a datagram socket');
   readonly #route = new NetlinkSocket(NETLINK_ROUTE);
-  readonly #netfilter = new NetlinkSocket(NETLINK_NETFILTER);
+  readonly #tables: FenceTables;
   readonly #weakHost: WeakHostRule | null;
   readonly #datagram = Uint8Array.of(0);
   readonly #to = renewalAddress();
-  /** The inputs of the installed rules; null before the first time. */
-  #armed: Inputs | null = null;
-  /** At least the addresses that are in the named sets. */
-  #listed: ReadonlySet<string> = new Set();
-  /** The names and indexes of the interfaces that have chains; null while those are changing. */
-  #links: string | null = null;
-  /** The most interfaces that have had chains at once. */
-  #mostLinks = 0;
+  readonly #beside: boolean;
+  /** What the tables hold once the updates have ended; null before the first time. */
+  #armed: Layout | null = null;
   /** By address, each place of the VIP as {@link BackgroundUpdates} knows it. */
   #placeKeys: ReadonlyMap<string, readonly string[]> = new Map();
-  /** Whether there is any VIP among what is armed. */
-  #guards = false;
+  #mayWait = (): boolean => true;
+  #mayBlock = true;
   /** Whether a former agent's fences have been looked for. */
-  #swept = false;
-  readonly #beside: boolean;
+  #swept: boolean;
   #relayed: Relayed = { vips: new Set(), macs: new Set() };
-  /** The MACs that are let through as armed. */
-  #members: ReadonlySet<string> = new Set();
-  /** Set while the kept table is part of what is armed. */
-  #keeper: Keeper | null = null;
-  /** The last update in the background failed, so a VIP may be without its rules. */
-  #hasFailed = false;
-  /** The table is being restored in the background, and may still lack its rules. */
-  #isRepairing = false;
+  #build: Build | null = null;
+  /** Why the last change failed, until one succeeds. A VIP may be without its rules meanwhile. */
+  #failure: { readonly error: unknown } | null = null;
   /** Null while shut. */
   #deadline: Millis | null = null;
-  #ingressOnly = false;
-  /** Working rules were removed by {@link suspend}, and are not back yet. */
   #isSuspended = false;
 
   /** @param beside another fence of the same agent, which sees to the rest of the host */
@@ -129,6 +89,9 @@ export class NftFence implements HostFence {
     this.#weakHost = beside ? null : new WeakHostRule();
     this.#swept = beside;
     this.#beside = beside;
+    this.#tables = new FenceTables(beside, () => {
+      if (this.#deadline !== null) this.open(this.#deadline);
+    });
   }
 
   /** Counts from the next time that it is armed. */
@@ -136,8 +99,14 @@ export class NftFence implements HostFence {
     this.#relayed = relayed;
   }
 
+  allowBlocking(isAllowed: boolean): void {
+    this.#mayBlock = isAllowed;
+    this.#weakHost?.allowBlocking(isAllowed);
+  }
+
   /**
-   * Returns whether it had to replace its table, which closes the fence.
+   * Returns whether it has begun to install its tables, which start closed. After a failure in the
+   * background it tries again, and throws until that has succeeded.
    *
    * @param mayWait whether the VIPs are safe without this fence for a moment
    */
@@ -147,58 +116,32 @@ export class NftFence implements HostFence {
     mayWait = (): boolean => !hasAnyAddress(this.#route, vips),
   ): boolean {
     const indexOf = this.#linkIndexes();
-    const places = [...vips, ...elsewhere];
-    const names = linksOf(places);
-    for (const name of names.filter((each) => !indexOf.has(each))) {
-      throw new OperatingError({
-        code: 'interface-missing',
-        message: `interface ${name} does not exist`,
-        facts: { interface: name },
-      });
-    }
-    const { vips: relayed, macs } = this.#relayed;
-    const guards = places.length > 0;
-    const chains = JSON.stringify(names.map((name) => [name, indexOf.get(name)]));
-    const armed = { places, chains, relayed };
-    const resumes = this.#isSuspended;
-    const isIntact = !guards || (!resumes && this.intact());
-    const isNew = this.#armed === null || !sameInputs(this.#armed, armed);
-    const isUrgent = isNew && !this.#beside && this.#isExposed(vips, elsewhere);
-    const mayRepair = (): boolean => !this.#hasFailed && this.#isKept() && (resumes || mayWait());
-    const isSafe = isIntact ? !isUrgent : mayRepair();
-    const mayUpdate = (this.#guards || resumes) && guards && isSafe;
-    const repairs = mayUpdate && !isIntact && !hasTable(this.#netfilter, 'netdev');
-    if (isNew) this.#placeKeys = placeKeys(places, indexOf);
-    this.#mostLinks = Math.max(this.#mostLinks, names.length);
-    if (!mayUpdate || repairs || this.#links !== chains) this.#links = null;
-    const changes = !mayUpdate && (isNew || !isIntact);
-    if (mayUpdate) {
-      if (repairs) this.#updates.reset(null);
-      this.#isRepairing ||= repairs;
-      if (repairs || isNew || !sameMembers(this.#members, macs)) {
-        this.#updates.request(this.#updateTo(places, chains));
-      }
-      this.#armed = armed;
-      this.#guards = true;
-    } else if (changes) {
-      if (guards) this.#install(places);
-      else removeNftFence();
-      this.#forgetKeeper();
-      if (guards && !this.#beside) {
-        this.#keeper = Keeper.start(fenceRules(places, new Set(), DIRECTIONS, KEPT_PRIORITY));
-      }
-      this.#updates.reset(guards ? this.#updateTo(places, chains) : null);
-      if (this.#updates.isIdle) this.#links = chains;
-      this.#armed = armed;
-      this.#guards = guards;
-      this.#hasFailed = false;
-      this.#isRepairing = false;
-      this.#isSuspended = false;
-    }
-    this.#members = macs;
+    const layout = layoutOf([...vips, ...elsewhere], indexOf, this.#relayed);
+    const before = this.#armed;
+    const isNew = before === null || !sameRules(before, layout);
+    const isExposed = isNew && !this.#beside && this.#isExposed(vips, elsewhere);
+    const isChanged = isNew || !sameMembers(before.relayed.macs, layout.relayed.macs);
+    const builds = layout.places.length > 0 && (!this.#guards || this.#isBroken());
+    if (builds) this.#beginBuild();
+    if (isNew) this.#placeKeys = placeKeys(layout.places, indexOf);
+    this.#armed = layout;
+    this.#mayWait = mayWait;
+    if (!this.#guards) {
+      if (before?.places.length !== 0 || (this.hasFailed() && this.#updates.isIdle)) this.#remove();
+    } else if (this.#mayBlock && (isExposed || this.#build !== null)) this.#install(layout);
+    else this.#request(layout, builds || isChanged, isExposed);
     this.#weakHost?.set(vips, mayWait);
-    if (!this.#swept) this.#takeOver();
-    return changes || repairs;
+    if (this.#failure !== null) throw this.#failure.error;
+    return builds;
+  }
+
+  /** Whether there is any VIP among what is armed. */
+  get #guards(): boolean {
+    return this.#armed !== null && this.#armed.places.length > 0;
+  }
+
+  #isBroken(): boolean {
+    return this.#build === null && !this.intact();
   }
 
   /** Whether an address that is on this host has no rules at all, or none on another link. */
@@ -218,106 +161,121 @@ export class NftFence implements HostFence {
     return new Map(listLinks(this.#route).map(({ name, index }) => [name, index]));
   }
 
-  /** Only a new keeper can replace a lost kept table. */
-  #isKept(): boolean {
-    return this.#keeper === null || hasTable(this.#netfilter, 'netdev', KEPT_TABLE);
-  }
-
   lags(address: string): boolean {
-    const keys = this.#placeKeys.get(address) ?? [address];
-    if (keys.some((key) => this.#updates.lags(key))) return true;
+    const keys = this.#placeKeys.get(address);
+    // The other fence has been guarding alone, so a claim need not wait for a retry.
+    if (keys !== undefined && this.#build?.kind === 'resumed') return false;
+    if ((keys ?? [address]).some((key) => this.#updates.lags(key))) return true;
     return this.#weakHost?.lags(address) === true;
   }
 
   lacks(address: string): boolean {
+    if (this.#build !== null) return true;
     return !(this.#placeKeys.get(address) ?? [address]).every((key) => this.#updates.covers(key));
   }
 
-  #updateTo(places: readonly VipPlacement[], links: string): Update {
-    const { vips, macs } = this.#relayed;
-    const keeper = this.#keeper;
-    const hooks: readonly Direction[] = this.#ingressOnly ? ['ingress'] : DIRECTIONS;
-    // A chain cannot change its device. To delete one drops packets in NFQUEUE, so that is avoided.
-    const [count, verbs] =
-      this.#links === links
-        ? [linksOf(places).length, ['flush']]
-        : [this.#mostLinks, ['add', 'flush', 'delete']];
-    const chains = Array.from({ length: count }, (_, place) => hooks.map((hook) => hook + place));
-    const listed = new Set(listedOf(places));
-    this.#listed = this.#listed.union(listed);
-    const stale = [...this.#listed.difference(listed)];
-    const commands = chains.flat().flatMap((chain) => verbs.map((verb) => [verb, chain]));
-    if (this.#listed.size > 0) commands.push(['add', TARGETS_CHAIN], ['flush', TARGETS_CHAIN]);
-    const flushes = (table: string): string =>
-      commands.map(([verb, chain]) => `${verb} chain netdev ${table} ${chain}\n`).join('') +
-      removeFromSets(table, stale);
+  #beginBuild(): void {
+    const priority = u32(RENEWAL_PRIORITY.value);
+    check(
+      setSocketOption(this.#socket, SOL_SOCKET, SO_PRIORITY, priority, priority.length),
+      'set the socket priority for fence renewals',
+    );
+    const kind = this.#guards ? 'repair' : 'first';
+    this.#build = { kind: this.#isSuspended ? 'resumed' : kind, isUrgent: false };
+    this.#updates.reset(null);
+  }
+
+  #install(layout: Layout): void {
+    this.#mayBlock = false;
+    this.#updates.reset(null);
+    try {
+      this.#tables.installSync(layout);
+    } catch (error) {
+      this.#build = null;
+      this.#failure = { error };
+      throw error;
+    }
+    this.#succeeded();
+    this.#updates.reset(this.#updateTo(layout));
+  }
+
+  #request(layout: Layout, isChanged: boolean, isExposed: boolean): void {
+    const build = this.#build;
+    const isOverdue = build?.isUrgent === false && build.kind !== 'resumed' && !this.#mayWait();
+    if (isExposed || isOverdue) {
+      if (build !== null) build.isUrgent = true;
+      const urgent = (signal: AbortSignal): Promise<void> =>
+        this.#tables.writeUrgently(layout, signal);
+      this.#updates.request({ ...this.#updateTo(layout), urgent });
+    } else if (isChanged) this.#updates.request(this.#updateTo(layout));
+  }
+
+  #updateTo(layout: Layout): Update {
+    const builds = this.#build !== null;
     return {
-      run: async () => {
-        if (this.#isRepairing && !hasTable(this.#netfilter, 'netdev')) await this.#restoreLease();
-        await nft(() => {
-          const body = membersSet(vips) + guardChains(places, vips, hooks, PRIORITY);
-          return `${flushes(TABLE)}table netdev ${TABLE} {\n${body}}\n${membersAre(vips, macs)}`;
-        }, PATIENT_TIMEOUT_MS);
-        await keeper?.update(
-          flushes(KEPT_TABLE),
-          guardChains(places, new Set(), hooks, KEPT_PRIORITY),
-        );
-      },
+      run: (signal) => this.#tables[builds ? 'build' : 'update'](layout, signal),
       addresses: new Set([...this.#placeKeys.values()].flat()),
       onSuccess: () => {
-        this.#links = links;
-        this.#listed = listed;
-        this.#isSuspended = false;
-        this.#isRepairing = false;
+        this.#succeeded();
+        this.#repairIfMissing(layout);
       },
       onFailure: (error) => {
-        // A missing table is repaired like any other.
-        const isRefused = this.intact();
-        this.#hasFailed = isRefused || this.#isRepairing;
-        if (isRefused) this.onFailure(error);
+        if (builds || !this.#repairIfMissing(layout)) this.#failed(error);
       },
     };
   }
 
-  /** Opens the new table before it gets any guards, so that they never drop a leased frame. */
-  async #restoreLease(): Promise<void> {
-    await nft(`create table netdev ${TABLE}\ntable netdev ${TABLE} {\n${leaseRules(PRIORITY)}}\n`);
-    if (!this.#guards) await nft(removeTable('netdev'));
-    else if (this.#deadline !== null) this.open(this.#deadline);
+  /** A table that is removed during an update brings no later call of {@link arm}. */
+  #repairIfMissing(layout: Layout): boolean {
+    if (this.#tables.exist()) return false;
+    this.#beginBuild();
+    this.#request(layout, true, false);
+    return true;
   }
 
-  get isRepairing(): boolean {
-    return this.#isRepairing;
-  }
-
-  /** Whether the installed rules omit egress, because the kernel or nft lacks that hook. */
-  get ingressOnly(): boolean {
-    return this.#ingressOnly;
-  }
-
-  #install(places: readonly VipPlacement[]): void {
-    const priority = u32(RENEWAL_PRIORITY.value);
-    const result = setSocketOption(
-      this.#socket,
-      SOL_SOCKET,
-      SO_PRIORITY,
-      priority,
-      priority.length,
-    );
-    check(result, 'set the socket priority for fence renewals');
-    const { vips, macs } = this.#relayed;
-    const install = (hooks: readonly Direction[]): void =>
-      nftSync(replaceTable('netdev', fenceRules(places, vips, hooks)) + membersAre(vips, macs));
-    if (!this.#ingressOnly) {
-      try {
-        install(DIRECTIONS);
-        return;
-      } catch (error) {
-        if (!this.#beside || errorCode(error) !== 'nft-failed') throw error;
-      }
+  #remove(): void {
+    this.#build = null;
+    const removal = this.#removal((error) => this.#failed(error));
+    if (this.#mayBlock) {
+      this.#tables.removeSync();
+      this.#succeeded();
     }
-    install(['ingress']);
-    this.#ingressOnly = true;
+    this.#updates.reset(removal);
+    if (!this.#mayBlock) this.#updates.request({ ...removal, onSuccess: () => this.#succeeded() });
+  }
+
+  #removal(onFailure: Update['onFailure']): Update {
+    return { run: (signal) => this.#tables.remove(signal), addresses: new Set(), onFailure };
+  }
+
+  #succeeded(): void {
+    this.#build = null;
+    this.#failure = null;
+    this.#isSuspended = false;
+    if (!this.#swept) this.#takeOver();
+  }
+
+  #failed(error: unknown): void {
+    this.#build = null;
+    this.#failure = { error };
+    this.onFailure(error);
+  }
+
+  hasFailed(): boolean {
+    return this.#failure !== null;
+  }
+
+  get isBuilding(): boolean {
+    return this.#build !== null;
+  }
+
+  /** Whether it has been suspended, and its tables are not back yet. */
+  get isSuspended(): boolean {
+    return this.#isSuspended;
+  }
+
+  get ingressOnly(): boolean {
+    return this.#tables.ingressOnly;
   }
 
   trouble(): null {
@@ -326,8 +284,13 @@ export class NftFence implements HostFence {
 
   gaps(): readonly Gap[] {
     const gaps = [...(this.#weakHost?.gaps() ?? [])];
-    if (this.#armed === null || !this.#guards) return gaps;
-    if (!this.#beside && this.#keeper === null) {
+    if (this.#failure !== null) {
+      const follows = 'the nftables fence could not be changed';
+      const cure = 'it is retried automatically; if this persists, check `nft list ruleset`';
+      return [gapOf('fence-nft', follows, this.#failure.error, cure), ...gaps];
+    }
+    if (!this.#guards || this.#build?.kind === 'first') return gaps;
+    if (!this.#beside && !this.#tables.hasKeeper) {
       const follows = '`nft flush ruleset` would leave the VIPs without a fence';
       const why = 'process-owned nftables tables are unavailable';
       gaps.unshift(gapOf('fence-nft', follows, why, 'use Linux 5.12 and nftables 0.9.9 or newer'));
@@ -382,40 +345,48 @@ export class NftFence implements HostFence {
       this.#send(SHUT_PORT);
       return;
     }
-    const stands = hasTable(this.#netfilter, 'netdev');
-    if (!stands && this.#keeper === null) return;
+    if (!this.#tables.anyExists()) return;
     for (let attempt = 0; attempt < SHUT_ATTEMPTS; attempt++) {
       this.#send(SHUT_PORT);
-      if (!this.#anyOpen()) return;
+      if (!this.#tables.anyOpen()) return;
     }
-    if (stands) nftSync(`flush set netdev ${TABLE} ${SET}\n`);
-    if (this.#keeper !== null) endKeepers();
+    this.#tables.closeSync();
   }
 
   intact(): boolean {
     if (this.#armed === null) return true;
-    if (this.#hasFailed || this.#isRepairing) return false;
-    return this.#isKept() && hasTable(this.#netfilter, 'netdev');
+    return this.#failure === null && this.#build === null && this.#tables.exist();
   }
 
-  /** Leaves the VIPs to the other fence. Rules that had worked come back in the background. */
+  /** Leaves the VIPs to the other fence. The table must go soon, or it would make them mute. */
   suspend(): void {
-    const hasWorked = this.#guards && !this.#hasFailed;
-    this.disarm();
-    this.#isSuspended = hasWorked;
+    const isHolder = this.#deadline !== null;
+    const removal = this.#removal((error) => {
+      // The agent must end, so that another member gets the VIPs.
+      if (isHolder) throw error;
+    });
+    this.#forget();
+    this.#isSuspended = true;
+    this.#updates.reset(null);
+    this.#updates.request({ ...removal, urgent: (signal) => this.#tables.removeUrgently(signal) });
   }
 
   disarm(): void {
-    this.#isSuspended = false;
-    removeNftFence();
-    this.#updates.reset(null);
-    this.#forgetKeeper();
+    // An aborted build may still create a table.
+    this.#updates.reset(this.#build === null ? null : this.#removal(() => undefined));
+    this.#forget();
+    this.allowBlocking(true);
+    this.#tables.removeSync();
+    this.#weakHost?.set([]);
+  }
+
+  #forget(): void {
     this.#armed = null;
     this.#placeKeys = new Map();
-    this.#guards = false;
-    this.#isRepairing = false;
+    this.#build = null;
+    this.#failure = null;
     this.#deadline = null;
-    this.#weakHost?.set([]);
+    this.#isSuspended = false;
   }
 
   /** A former agent's eBPF fences would keep the VIPs mute for ever. */
@@ -425,16 +396,6 @@ export class NftFence implements HostFence {
       for (const index of fencedLinks(this.#route)) removeFence(this.#route, index);
     });
     this.#swept = true;
-  }
-
-  #forgetKeeper(): void {
-    this.#keeper?.close();
-    this.#keeper = null;
-  }
-
-  #anyOpen(): boolean {
-    if (!setIsEmpty('netdev', SET)) return true;
-    return this.#keeper !== null && !setIsEmpty('netdev', SET, KEPT_TABLE);
   }
 
   #send(port: number): void {
@@ -462,9 +423,25 @@ function renewalAddress(): Buffer {
   return address;
 }
 
-function sameInputs(left: Inputs, right: Inputs): boolean {
-  if (left.chains !== right.chains || !sameData(left.places, right.places)) return false;
-  return left.relayed === right.relayed || sameMembers(left.relayed, right.relayed);
+function layoutOf(
+  places: readonly VipPlacement[],
+  indexOf: ReadonlyMap<string, number>,
+  relayed: Relayed,
+): Layout {
+  const names = linksOf(places);
+  for (const name of names.filter((each) => !indexOf.has(each))) {
+    throw new OperatingError({
+      code: 'interface-missing',
+      message: `interface ${name} does not exist`,
+      facts: { interface: name },
+    });
+  }
+  return { places, links: JSON.stringify(names.map((name) => [name, indexOf.get(name)])), relayed };
+}
+
+function sameRules(left: Layout, right: Layout): boolean {
+  if (left.links !== right.links || !sameData(left.places, right.places)) return false;
+  return left.relayed === right.relayed || sameMembers(left.relayed.vips, right.relayed.vips);
 }
 
 function placeKeys(

@@ -69,17 +69,43 @@ export function nftSync(script: string): void {
   if (status !== 0) throw failure(undefined, stderr);
 }
 
-/** Runs `script`, or builds it first in the same later turn. Resolves when it is active. */
-export function nft(script: string | (() => string), timeoutMs = TIMEOUT_MS): Promise<void> {
-  return inOwnTurn(() => run(typeof script === 'string' ? script : script(), timeoutMs));
+type Script = string | (() => string);
+
+interface RunOptions {
+  readonly timeoutMs: number;
+  /** Ends nft. Its transaction may take effect all the same. */
+  readonly signal?: AbortSignal;
+  readonly isUrgent?: boolean;
 }
 
-function run(script: string, timeoutMs: number): Promise<void> {
+/** Runs `script`, or builds it first in the same later turn. Resolves when it is active. */
+export function nft(script: Script, timeoutMs = TIMEOUT_MS): Promise<void> {
+  return inOwnTurn(() => run(script, { timeoutMs }));
+}
+
+/** Like {@link nft}, for a change of the fence. */
+export function nftPatiently(script: Script, signal: AbortSignal): Promise<void> {
+  return inOwnTurn(() => run(script, { timeoutMs: PATIENT_TIMEOUT_MS, signal }));
+}
+
+/** As prompt as {@link nftSync}, but does not block: nft starts in this turn, at high priority. */
+export function nftUrgently(script: string, signal: AbortSignal): Promise<void> {
+  return run(script, { timeoutMs: TIMEOUT_MS, signal, isUrgent: true });
+}
+
+function run(script: Script, options: RunOptions): Promise<void> {
   return new Promise((resolve, reject) => {
-    const signal = AbortSignal.timeout(timeoutMs);
-    const child = withScript(script, (stdio) =>
-      spawnPromptly('nft', ['-f', '-'], { stdio, signal }),
+    const { timeoutMs, signal: abort, isUrgent = false } = options;
+    abort?.throwIfAborted();
+    const child = withScript(typeof script === 'string' ? script : script(), (stdio) =>
+      spawnPromptly('nft', ['-f', '-'], {
+        stdio,
+        isUrgent,
+        signal: AbortSignal.timeout(timeoutMs),
+      }),
     );
+    const end = (): boolean => child.kill();
+    abort?.addEventListener('abort', end);
     let stderr = '';
     child.stderr?.setEncoding('utf8').on('data', (text: string) => {
       stderr += text;
@@ -89,6 +115,7 @@ function run(script: string, timeoutMs: number): Promise<void> {
       error = cause;
     });
     child.once('close', (status) => {
+      abort?.removeEventListener('abort', end);
       if (status === 0) resolve();
       else reject(status === NOT_FOUND_STATUS ? missing(error) : failure(error, stderr, timeoutMs));
     });

@@ -4,16 +4,17 @@
  * nft of its own, in a session of its own, which runs the agent's scripts and outlives it. The
  * fence in its table closes by itself whether the agent is stopped or killed, flush or no flush.
  */
-import { spawnSync } from 'node:child_process';
 import { ftruncateSync, readdirSync, readFileSync, readlinkSync, writeSync } from 'node:fs';
 import { assert } from '../../base/assert.ts';
 import type { Millis } from '../../base/clock.ts';
-import { OperatingError } from '../../base/errors.ts';
+import { errorCode, OperatingError } from '../../base/errors.ts';
 import { check, closeFd, createMemoryFile, makePipe, writeBytes } from '../libc.ts';
-import { turnClock } from '../process/turns.ts';
+import { spawnPromptly } from '../process/priority.ts';
+import { inOwnTurn, turnClock } from '../process/turns.ts';
 import {
   hasChain,
   MFD_CLOEXEC,
+  nftPatiently,
   PATIENT_TIMEOUT_MS,
   querySocket,
   TABLE,
@@ -48,38 +49,57 @@ export class Keeper {
 
   /**
    * Replaces the kept table, and blocks until it is there. Returns null where the kernel or nft is
-   * too old, or the program setsid is missing.
+   * too old.
    */
   static start(body: string): Keeper | null {
     endKeepers();
     const keeper = new Keeper();
-    keeper.#spawn();
-    keeper.#submit('', body);
-    const cell = new Int32Array(new SharedArrayBuffer(4));
-    for (let waited = 0; waited < APPEARS_MS; waited += LOOK_EVERY_MS) {
-      if (keeper.#isCurrent()) return keeper;
-      Atomics.wait(cell, 0, 0, LOOK_EVERY_MS);
-    }
+    keeper.#spawn(body);
+    if (waitSync(() => keeper.#isCurrent())) return keeper;
     keeper.close();
     endKeepers();
     return null;
   }
 
+  /** Like {@link start}, in the background. After an abort, the caller must end the keeper. */
+  static async startLater(body: string, signal: AbortSignal): Promise<Keeper | null> {
+    signal.throwIfAborted();
+    await endKeepersLater();
+    try {
+      // A keeper reports no errors. This table goes again with the process that creates it.
+      await nftPatiently(`table netdev ${KEPT_TABLE} {\n  flags owner\n}\n`, signal);
+    } catch (error) {
+      if (signal.aborted || errorCode(error) !== 'nft-failed') throw error;
+      return null;
+    }
+    const keeper = await inOwnTurn(async () => {
+      signal.throwIfAborted();
+      return new Keeper().#spawn(body);
+    });
+    // The write fails once nft has ended, as one without an interactive mode does at once.
+    await wait(() => signal.aborted || keeper.#isCurrent() || !keeper.#write('\n'));
+    if (!signal.aborted && keeper.#isCurrent()) return keeper;
+    keeper.close();
+    signal.throwIfAborted();
+    await endKeepersLater();
+    return null;
+  }
+
   /** Runs `commands` and then adds `body` to the table. Calls must not overlap. */
   async update(commands: string, body: string): Promise<void> {
-    const clock = turnClock();
-    const deadline = clock.now() + PATIENT_TIMEOUT_MS;
     this.#submit(`${commands}delete chain netdev ${KEPT_TABLE} ${this.#marker}\n`, body);
-    while (this.#commands !== null && clock.now() < deadline && tableExists('netdev', KEPT_TABLE)) {
-      if (this.#isCurrent()) return;
-      await new Promise<void>((resolve) => clock.after(POLL_UPDATE_MS, resolve));
-    }
+    await wait(() => !this.isOpen || !tableExists('netdev', KEPT_TABLE) || this.#isCurrent());
+    if (this.isOpen && this.#isCurrent()) return;
     // The script may still be read, so it must not be overwritten.
     this.close();
     throw new OperatingError({
       code: 'nft-failed',
       message: `nft did not update the table ${KEPT_TABLE}`,
     });
+  }
+
+  get isOpen(): boolean {
+    return this.#commands !== null;
   }
 
   /** The table stays. */
@@ -98,15 +118,20 @@ export class Keeper {
     return hasChain(querySocket(), 'netdev', KEPT_TABLE, this.#marker);
   }
 
-  #spawn(): void {
+  #spawn(body: string): this {
     const ends = new Int32Array(2);
     check(makePipe(ends, O_CLOEXEC), 'create a pipe to nft');
     const [reading = -1, writing = -1] = ends;
-    spawnSync('setsid', ['sh', '-c', PROGRAM, MARK], {
-      stdio: ['ignore', 'ignore', 'ignore', this.#script, reading, writing],
-    });
+    const stdio = ['ignore', 'ignore', 'ignore', this.#script, reading, writing] as const;
+    // If it fails to start, the marker never appears.
+    spawnPromptly('sh', ['-c', PROGRAM, MARK], { stdio: [...stdio], detached: true }).on(
+      'error',
+      () => undefined,
+    );
     closeFd(reading);
     this.#commands = writing;
+    this.#submit('', body);
+    return this;
   }
 
   #submit(commands: string, body: string): void {
@@ -118,12 +143,33 @@ export class Keeper {
     const written = writeSync(this.#script, script, 0);
     assert(written === Buffer.byteLength(script), 'the nft script is truncated');
     // Fails if nft has ended, and then the marker never appears.
-    writeBytes(this.#commands, Buffer.from(RUN_SCRIPT), RUN_SCRIPT.length);
+    this.#write(RUN_SCRIPT);
+  }
+
+  #write(line: string): boolean {
+    return (
+      this.#commands !== null && writeBytes(this.#commands, Buffer.from(line), line.length) > 0
+    );
   }
 }
 
 /** Ends every keeper of this network namespace, and their tables; whether there was one. */
 export function endKeepers(): boolean {
+  const wasThere = killKeepers();
+  if (wasThere) waitSync(isGone);
+  return wasThere;
+}
+
+/** Like {@link endKeepers}, but waits for the tables in the background. */
+export async function endKeepersLater(): Promise<void> {
+  if (killKeepers()) await wait(isGone);
+}
+
+function isGone(): boolean {
+  return !tableExists('netdev', KEPT_TABLE);
+}
+
+function killKeepers(): boolean {
   const groups = new Set(keepers());
   for (const group of groups) {
     try {
@@ -132,12 +178,24 @@ export function endKeepers(): boolean {
       // It has ended meanwhile.
     }
   }
+  return groups.size > 0;
+}
+
+function waitSync(isDone: () => boolean): boolean {
   const cell = new Int32Array(new SharedArrayBuffer(4));
-  for (let waited = 0; waited < APPEARS_MS && groups.size > 0; waited += LOOK_EVERY_MS) {
-    if (!tableExists('netdev', KEPT_TABLE)) break;
+  for (let waited = 0; waited < APPEARS_MS; waited += LOOK_EVERY_MS) {
+    if (isDone()) return true;
     Atomics.wait(cell, 0, 0, LOOK_EVERY_MS);
   }
-  return groups.size > 0;
+  return false;
+}
+
+async function wait(isDone: () => boolean): Promise<void> {
+  const clock = turnClock();
+  const deadline = clock.now() + PATIENT_TIMEOUT_MS;
+  while (!isDone() && clock.now() < deadline) {
+    await new Promise<void>((resolve) => clock.after(POLL_UPDATE_MS, resolve));
+  }
 }
 
 /** The process groups of the keepers in this network namespace. */

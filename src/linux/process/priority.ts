@@ -26,6 +26,8 @@ const SCHED_RESET_ON_FORK = 0x40000000;
 const PRIORITY = 10;
 /** Below the thread for which they work. */
 const FILE_PRIORITY = 5;
+/** For an urgent child: above all ordinary work, and below all of the agent's. */
+const URGENT_PRIORITY = 1;
 /** The highest priority of ordinary threads. */
 const FALLBACK_NICE = -20;
 const HELPER_NICE = -10;
@@ -112,12 +114,14 @@ export type Stdio = Extract<StdioOptions, readonly unknown[]>;
  * up to then the child has this thread's priority. A shell then waits until it has been demoted:
  * a program that ran on would keep this thread off its CPU for a whole time slice of 100 ms.
  *
+ * With `isUrgent`, the child stays ahead of ordinary work, and this thread can preempt it.
+ *
  * The child may report a missing `program` by the shell's {@link NOT_FOUND_STATUS}.
  */
 export function spawnPromptly(
   program: string,
   args: readonly string[],
-  options: SpawnOptions & { readonly stdio: Stdio },
+  { isUrgent, ...options }: SpawnOptions & { readonly stdio: Stdio; readonly isUrgent?: boolean },
 ): ChildProcess {
   if (own === null) return spawn(program, args, options);
   const fd = options.stdio.length;
@@ -127,7 +131,8 @@ export function spawnPromptly(
     spawn('/bin/sh', ['-c', script, 'sh', program, ...args], { ...options, stdio }),
   );
   if (child.pid === undefined) return child;
-  demote(child.pid);
+  if (isUrgent !== true) demote(child.pid);
+  else if (own.policy === SCHED_RR) raise(child.pid, URGENT_PRIORITY);
   const gate = child.stdio[fd];
   assert(gate instanceof Socket, 'a pipe to a child is a socket');
   // If the shell has ended, the caller hears of that from the child.

@@ -60,3 +60,33 @@ test('only the failure of the newest update is reported', async () => {
   await finish(new Error('no such table'));
   assert.deepEqual(failed, ['abc']);
 });
+
+test('an urgent step overtakes the running update, and its own update follows both', async () => {
+  const { updates, started, covering, finish, lagging } = stage();
+  const [steps, ends] = [[] as string[], [] as (() => void)[]];
+  const urgently = (script: string): Update => ({
+    ...covering(script),
+    urgent: () => {
+      steps.push(script);
+      return new Promise((resolve) => ends.push(resolve));
+    },
+  });
+  updates.request(covering('ab'));
+
+  updates.request(urgently('c'));
+  updates.request(urgently('ac'));
+  assert.deepEqual(steps, ['c']);
+  assert.equal(lagging(), 'abc', 'the first step may remove a');
+  await finish();
+  ends[0]?.();
+  await setImmediate();
+  assert.deepEqual([steps, started, lagging()], [['c', 'ac'], ['ab'], 'abc']);
+  ends[1]?.();
+  await setImmediate();
+  await finish();
+
+  assert.deepEqual(
+    [started, updates.covers('a'), updates.covers('b')],
+    [['ab', 'ac'], true, false],
+  );
+});

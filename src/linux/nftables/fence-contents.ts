@@ -1,0 +1,65 @@
+/** What one table of the fence may hold, and the commands that clear it for new guards. Pure. */
+import type { VipPlacement } from '../../vip/ports.ts';
+import type { Direction } from '../bpf/fence-program.ts';
+import type { Relayed } from '../fence/host-fence.ts';
+import { linksOf, TARGETS_CHAIN } from './fence-rules.ts';
+import { listedOf, removeFromSets } from './fence-sets.ts';
+
+/** The inputs of the fence's rules. */
+export interface Layout {
+  readonly places: readonly VipPlacement[];
+  /** The names and indexes of their interfaces. One that was recreated has lost its rules. */
+  readonly links: string;
+  readonly relayed: Relayed;
+}
+
+export class TableContents {
+  readonly #table: string;
+  /** At least the addresses that are in the named sets. */
+  #listed: ReadonlySet<string> = new Set();
+  /** The interfaces that have chains, as in {@link Layout}; null if that is uncertain. */
+  #links: string | null = null;
+  /** The most interfaces that may have had chains at once. */
+  #mostLinks = 0;
+
+  constructor(table: string) {
+    this.#table = table;
+  }
+
+  /** Notes that the table is being replaced, by the rules for `layout` or by none. */
+  replace(layout: Layout | null): void {
+    if (layout !== null) this.#expect(layout);
+    this.#links = null;
+  }
+
+  /** Notes that the guards are being changed, and returns the commands that must precede them. */
+  change(layout: Layout, hooks: readonly Direction[]): string {
+    const listed = this.#expect(layout);
+    // A chain cannot change its device. To delete one drops packets in NFQUEUE, so that is avoided.
+    const [count, verbs] =
+      this.#links === null
+        ? [this.#mostLinks, ['add', 'flush', 'delete']]
+        : [linksOf(layout.places).length, ['flush']];
+    const chains = Array.from({ length: count }, (_, place) => hooks.map((hook) => hook + place));
+    const commands = chains.flat().flatMap((chain) => verbs.map((verb) => [verb, chain]));
+    if (this.#listed.size > 0) commands.push(['add', TARGETS_CHAIN], ['flush', TARGETS_CHAIN]);
+    return (
+      commands.map(([verb, chain]) => `${verb} chain netdev ${this.#table} ${chain}\n`).join('') +
+      removeFromSets(this.#table, [...this.#listed.difference(listed)])
+    );
+  }
+
+  /** The table holds exactly `layout`, and no other script can still change it. */
+  confirm(layout: Layout): void {
+    this.#listed = this.#expect(layout);
+    this.#links = layout.links;
+  }
+
+  #expect({ places, links }: Layout): ReadonlySet<string> {
+    const listed = new Set(listedOf(places));
+    this.#listed = this.#listed.union(listed);
+    this.#mostLinks = Math.max(this.#mostLinks, linksOf(places).length);
+    if (this.#links !== links) this.#links = null;
+    return listed;
+  }
+}

@@ -1,0 +1,225 @@
+/**
+ * Writes the tables of the nftables fence. Without the eBPF fence there are two: one that outlives
+ * the agent, and one that survives `nft flush ruleset` (table-owner.ts). A frame must pass both.
+ *
+ * The egress hook needs Linux 5.16. Without it, the rules cover only ingress and are used only in
+ * addition to the eBPF fence, because they cannot stop a late gratuitous ARP.
+ */
+import { errorCode } from '../../base/errors.ts';
+import type { Direction } from '../bpf/fence-program.ts';
+import { NFT_FENCE_FAMILIES, removeNftFence } from '../fence/fence-removal.ts';
+import { NetlinkSocket } from '../netlink/socket.ts';
+import { DIRECTIONS } from '../netlink/traffic-control.ts';
+import { type Layout, TableContents } from './fence-contents.ts';
+import {
+  fenceRules,
+  guardChains,
+  KEPT_PRIORITY,
+  leaseRules,
+  membersAre,
+  membersSet,
+  PRIORITY,
+  SET,
+} from './fence-rules.ts';
+import {
+  hasTable,
+  NETLINK_NETFILTER,
+  nftPatiently,
+  nftSync,
+  nftUrgently,
+  removeTable,
+  replaceTable,
+  setIsEmpty,
+  TABLE,
+} from './nft.ts';
+import { endKeepers, endKeepersLater, KEPT_TABLE, Keeper } from './table-owner.ts';
+
+const INGRESS: readonly Direction[] = ['ingress'];
+
+export class FenceTables {
+  readonly #netfilter = new NetlinkSocket(NETLINK_NETFILTER);
+  readonly #main = new TableContents(TABLE);
+  readonly #kept = new TableContents(KEPT_TABLE);
+  readonly #beside: boolean;
+  readonly #onCreated: () => void;
+  #keeper: Keeper | null = null;
+  #hooks: readonly Direction[] = DIRECTIONS;
+  /** Whether this process has created the main table. A former agent's may have other chains. */
+  #isOwn = false;
+
+  /**
+   * @param beside whether the eBPF fence guards too
+   * @param onCreated called when a table has been created in the background; it starts closed
+   */
+  constructor(beside: boolean, onCreated: () => void) {
+    this.#beside = beside;
+    this.#onCreated = onCreated;
+  }
+
+  /** Whether the rules omit egress, because the kernel or nft lacks that hook. */
+  get ingressOnly(): boolean {
+    return this.#hooks === INGRESS;
+  }
+
+  get hasKeeper(): boolean {
+    return this.#keeper !== null;
+  }
+
+  /** Whether the main table exists, and the kept one if it should. */
+  exist(): boolean {
+    return (this.#keeper === null || this.#has(KEPT_TABLE)) && this.#has(TABLE);
+  }
+
+  anyExists(): boolean {
+    return this.#keeper !== null || this.#has(TABLE);
+  }
+
+  anyOpen(): boolean {
+    if (!setIsEmpty('netdev', SET)) return true;
+    return this.#keeper !== null && !setIsEmpty('netdev', SET, KEPT_TABLE);
+  }
+
+  /** Closes the fence by a transaction, and blocks. */
+  closeSync(): void {
+    if (this.#has(TABLE)) nftSync(`flush set netdev ${TABLE} ${SET}\n`);
+    if (this.#keeper !== null) endKeepers();
+  }
+
+  /** Replaces both tables, and blocks. */
+  installSync(layout: Layout): void {
+    try {
+      nftSync(this.#replacement(layout, this.#hooks));
+    } catch (error) {
+      if (!this.#mayOmitEgress(error)) throw error;
+      nftSync(this.#replacement(layout, INGRESS));
+      this.#hooks = INGRESS;
+    }
+    this.#isOwn = true;
+    this.#main.confirm(layout);
+    if (this.#beside) return;
+    this.#forgetKeeper();
+    this.#keeper = Keeper.start(fenceRules(layout.places, new Set(), DIRECTIONS, KEPT_PRIORITY));
+    this.#kept.confirm(layout);
+  }
+
+  removeSync(): void {
+    this.#isOwn = false;
+    removeNftFence();
+    this.#forgetKeeper();
+  }
+
+  /** Changes the guards, and keeps the lease's element. Fails if a table is missing. */
+  async update(layout: Layout, signal: AbortSignal): Promise<void> {
+    await this.#changeMain(layout, signal);
+    await this.#changeKept(layout, signal);
+  }
+
+  /**
+   * Like {@link update}, for tables in any state. A missing one is created and opened before it
+   * gets its guards, so that they never drop a leased frame.
+   */
+  async build(layout: Layout, signal: AbortSignal): Promise<void> {
+    try {
+      if (!this.#has(TABLE)) await this.#createMain(signal);
+      if (this.#isOwn) await this.#changeMain(layout, signal);
+    } catch {
+      signal.throwIfAborted();
+      this.#isOwn = false;
+    }
+    if (!this.#isOwn) await this.#replaceMain(layout, signal);
+    if (this.#beside) return;
+    if (this.#keeper?.isOpen !== true || !this.#has(KEPT_TABLE)) {
+      this.#kept.replace(null);
+      this.#keeper?.close();
+      this.#keeper = await Keeper.startLater(leaseRules(KEPT_PRIORITY), signal);
+      this.#onCreated();
+    }
+    await this.#changeKept(layout, signal);
+  }
+
+  /** Fences `layout` in the main table by one transaction, which needs no later turn. */
+  async writeUrgently(layout: Layout, signal: AbortSignal): Promise<void> {
+    if (this.#isOwn && this.#has(TABLE)) return nftUrgently(this.#change(layout), signal);
+    await nftUrgently(this.#replacement(layout, this.#hooks), signal);
+    this.#created(signal);
+  }
+
+  async remove(signal: AbortSignal): Promise<void> {
+    this.#isOwn = false;
+    this.#forgetKeeper();
+    await endKeepersLater();
+    for (const family of NFT_FENCE_FAMILIES) {
+      if (hasTable(this.#netfilter, family)) await nftPatiently(removeTable(family), signal);
+    }
+  }
+
+  async removeUrgently(signal: AbortSignal): Promise<void> {
+    this.#isOwn = false;
+    if (this.#has(TABLE)) await nftUrgently(removeTable('netdev'), signal);
+  }
+
+  async #createMain(signal: AbortSignal): Promise<void> {
+    this.#main.replace(null);
+    const table = `table netdev ${TABLE}`;
+    await nftPatiently(`create ${table}\n${table} {\n${leaseRules(PRIORITY)}}\n`, signal);
+    this.#created(signal);
+  }
+
+  async #replaceMain(layout: Layout, signal: AbortSignal): Promise<void> {
+    try {
+      await nftPatiently(() => this.#replacement(layout, this.#hooks), signal);
+    } catch (error) {
+      if (!this.#mayOmitEgress(error)) throw error;
+      await nftPatiently(() => this.#replacement(layout, INGRESS), signal);
+      this.#hooks = INGRESS;
+    }
+    this.#created(signal);
+    this.#main.confirm(layout);
+  }
+
+  async #changeMain(layout: Layout, signal: AbortSignal): Promise<void> {
+    await nftPatiently(() => this.#change(layout), signal);
+    signal.throwIfAborted();
+    this.#main.confirm(layout);
+  }
+
+  async #changeKept(layout: Layout, signal: AbortSignal): Promise<void> {
+    if (this.#keeper === null) return;
+    const guards = guardChains(layout.places, new Set(), DIRECTIONS, KEPT_PRIORITY);
+    await this.#keeper.update(this.#kept.change(layout, DIRECTIONS), guards);
+    signal.throwIfAborted();
+    this.#kept.confirm(layout);
+  }
+
+  #change(layout: Layout): string {
+    const { vips, macs } = layout.relayed;
+    const body = membersSet(vips) + guardChains(layout.places, vips, this.#hooks, PRIORITY);
+    const commands = this.#main.change(layout, this.#hooks);
+    return `${commands}table netdev ${TABLE} {\n${body}}\n${membersAre(vips, macs)}`;
+  }
+
+  #replacement(layout: Layout, hooks: readonly Direction[]): string {
+    const { vips, macs } = layout.relayed;
+    this.#main.replace(layout);
+    return replaceTable('netdev', fenceRules(layout.places, vips, hooks)) + membersAre(vips, macs);
+  }
+
+  #created(signal: AbortSignal): void {
+    signal.throwIfAborted();
+    this.#isOwn = true;
+    this.#onCreated();
+  }
+
+  #mayOmitEgress(error: unknown): boolean {
+    return this.#beside && !this.ingressOnly && errorCode(error) === 'nft-failed';
+  }
+
+  #has(table: string): boolean {
+    return hasTable(this.#netfilter, 'netdev', table);
+  }
+
+  #forgetKeeper(): void {
+    this.#keeper?.close();
+    this.#keeper = null;
+  }
+}
