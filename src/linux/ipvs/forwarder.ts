@@ -29,8 +29,9 @@ import { nft, nftSync, removeTable, tableExists } from '../nftables/nft.ts';
 import { turnClock } from '../process/turns.ts';
 import type { IpvsDest, IpvsDestKey, IpvsDestRow, IpvsService } from './codec.ts';
 import { resetRules } from './reset-rules.ts';
-import { IPVS_TABLE, ipvsRules, type MarkedPlan } from './rules.ts';
+import { IPVS_TABLE, type IpvsElements, ipvsElements } from './rules.ts';
 import { settingMissing, turnOnSettings } from './settings.ts';
+import { ipvsTransactions } from './transactions.ts';
 import { nextMark, VirtualServers } from './virtual-servers.ts';
 
 /** As long as connection tracking remembers them; IPVS alone would forget a watch after 15 min. */
@@ -83,8 +84,8 @@ class IpvsForwarder implements Forwarder, PlanHost {
   #lastMark: number | null = null;
   /** The backends that each plan has or had, as long as it is there. */
   #targets = new Map<string, Map<string, ForwardBackend>>();
-  /** What the rules stand for, as this process set them; they stand while the table exists. */
-  #rules: string | null = null;
+  /** The table's elements as this process set them; they stand while the table exists. */
+  #rules: IpvsElements | null = null;
   /** The VIPs whose release has not begun. */
   #leaving: {
     readonly addresses: Set<string>;
@@ -314,8 +315,7 @@ class IpvsForwarder implements Forwarder, PlanHost {
     }
   }
 
-  /** The plans as the rules need them, and the commands that fill the table's sets. */
-  *#marking(): Work<readonly [readonly MarkedPlan[], string]> {
+  *#elements(): Work<IpvsElements> {
     const before = this.#targets;
     const known = new Map<string, Map<string, ForwardBackend>>();
     const marked = yield* mapping(this.#plans, (plan) => {
@@ -326,20 +326,20 @@ class IpvsForwarder implements Forwarder, PlanHost {
       return { plan, mark, targets: [...targets.values()] };
     });
     this.#targets = known;
-    return [marked, yield* ipvsRules(marked, true)];
+    return yield* ipvsElements(marked);
   }
 
   async #lead(servers: VirtualServers): Promise<void> {
-    const [marked, content] = await inSlices(this.#clock, this.#marking());
+    const wanted = await inSlices(this.#clock, this.#elements());
     // Without any chain of NAT the kernel translates no packet, of established connections either.
     const isNeeded = this.#plans.length > 0 || servers.services().length > 0;
-    const stands = tableExists('inet', IPVS_TABLE);
-    const wanted = isNeeded ? content : '';
-    if (wanted === this.#rules && stands === isNeeded) return;
+    const before = tableExists('inet', IPVS_TABLE) ? (this.#rules ?? 'unknown') : 'missing';
     this.#rules = null;
-    if (!isNeeded) await nft(removeTable('inet', IPVS_TABLE));
-    else await nft(stands ? content : await inSlices(this.#clock, ipvsRules(marked, false)));
-    this.#rules = wanted;
+    if (isNeeded) {
+      const scripts = await inSlices(this.#clock, ipvsTransactions(before, wanted));
+      for (const script of scripts) await nft(script);
+      this.#rules = wanted;
+    } else if (before !== 'missing') await nft(removeTable('inet', IPVS_TABLE));
   }
 
   /** What no plan wants takes no new connection, and goes when its last one has ended. */

@@ -14,7 +14,7 @@
 import { ipFamily } from '../../base/ip.ts';
 import type { Work } from '../../base/slices.ts';
 import type { ForwardBackend, ForwardPlan } from '../../lb/ports.ts';
-import { replaceTable, TABLE } from '../nftables/nft.ts';
+import { TABLE } from '../nftables/nft.ts';
 
 /** The table's name: apart from the other tables of ours, which are replaced for other reasons. */
 export const IPVS_TABLE = `${TABLE}_ipvs`;
@@ -36,21 +36,20 @@ export interface MarkedPlan {
   readonly targets: readonly ForwardBackend[];
 }
 
+/** By the name of a set or map, its elements. */
+export type IpvsElements = ReadonlyMap<string, ReadonlySet<string>>;
+
 /**
- * A script that leaves exactly these plans in force. Only elements of sets change, unless the table
- * is to be made first: chains that come and go cost the kernel far more, and connections their
- * translation meanwhile.
+ * Plans change only the elements. Chains that come and go would cost the kernel far more, and
+ * connections their translation meanwhile.
  */
-export function* ipvsRules(plans: readonly MarkedPlan[], tableStands: boolean): Work<string> {
-  const ports = new Set(plans.map(({ plan }) => String(plan.port)));
-  const marks = new Set(plans.flatMap(({ mark }) => (mark === null ? [] : [String(mark)])));
-  const content = [
-    fill('set ports', ports),
-    fill('set marks', marks),
+export function* ipvsElements(plans: readonly MarkedPlan[]): Work<IpvsElements> {
+  return new Map([
+    ['ports', new Set(plans.map(({ plan }) => String(plan.port)))],
+    ['marks', new Set(plans.flatMap(({ mark }) => (mark === null ? [] : [String(mark)])))],
     ...(yield* elements(4, plans)),
     ...(yield* elements(6, plans)),
-  ];
-  return `${tableStands ? '' : replaceTable('inet', TABLE_BODY, IPVS_TABLE)}${content.join('')}`;
+  ]);
 }
 
 /** A packet that may be for a VIP of ours, told from the many that are not at little cost. */
@@ -73,7 +72,7 @@ const declare = (family: 4 | 6): string => {
 `;
 };
 
-const TABLE_BODY = `${declare(4)}${declare(6)}  set ports { type inet_service; }
+export const TABLE_BODY = `${declare(4)}${declare(6)}  set ports { type inet_service; }
   set marks { type mark; }
   chain choose {
     meta l4proto tcp tcp flags & (fin | syn | rst | ack) != syn return
@@ -110,7 +109,7 @@ const TABLE_BODY = `${declare(4)}${declare(6)}  set ports { type inet_service; }
   }
 `;
 
-function* elements(family: 4 | 6, plans: readonly MarkedPlan[]): Work<string[]> {
+function* elements(family: 4 | 6, plans: readonly MarkedPlan[]): Work<IpvsElements> {
   const [vips, refused] = [new Set<string>(), new Set<string>()];
   const [marks, translated] = [new Set<string>(), new Set<string>()];
   for (const { plan, mark, targets } of plans) {
@@ -125,17 +124,10 @@ function* elements(family: 4 | 6, plans: readonly MarkedPlan[]): Work<string[]> 
     }
     yield;
   }
-  return [
-    fill(`set vips${family}`, vips),
-    fill(`set refused${family}`, refused),
-    fill(`map marks${family}`, marks),
-    fill(`set targets${family}`, translated),
-  ];
-}
-
-function fill(what: string, wanted: ReadonlySet<string>): string {
-  const [kind, name] = what.split(' ');
-  const list = [...wanted].join(', ');
-  const table = `inet ${IPVS_TABLE} ${name}`;
-  return `flush ${kind} ${table}\n${list === '' ? '' : `add element ${table} { ${list} }\n`}`;
+  return new Map([
+    [`vips${family}`, vips],
+    [`refused${family}`, refused],
+    [`marks${family}`, marks],
+    [`targets${family}`, translated],
+  ]);
 }

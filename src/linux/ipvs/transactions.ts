@@ -1,0 +1,96 @@
+/**
+ * The transactions that bring the IPVS table to its wanted elements. Pure.
+ *
+ * A kernel without preemption keeps its CPU for a whole transaction, so a large change is split.
+ * The table works after each part: a frontend's entry changes in one transaction, and the elements
+ * that it needs come before it and leave after it.
+ */
+import type { Work } from '../../base/slices.ts';
+import { replaceTable } from '../nftables/nft.ts';
+import { IPVS_TABLE, type IpvsElements, TABLE_BODY } from './rules.ts';
+
+const ELEMENTS_PER_TRANSACTION = 512;
+
+/** `unknown`: the table is a former agent's, or an update has failed. */
+export type Installed = IpvsElements | 'missing' | 'unknown';
+
+interface Change {
+  readonly verb: 'add' | 'delete';
+  readonly set: string;
+  readonly element: string;
+}
+
+/** None if the table is up to date. */
+export function* ipvsTransactions(before: Installed, after: IpvsElements): Work<string[]> {
+  const present: IpvsElements = typeof before === 'string' ? new Map() : before;
+  const added = yield* difference('add', after, present);
+  const deleted = yield* difference('delete', present, after);
+  const singly = (changes: readonly Change[]): Change[][] =>
+    changes.filter(({ set }) => !isLookup(set)).map((change) => [change]);
+  const lookups = [...deleted, ...added].filter(({ set }) => isLookup(set));
+  if (before === 'unknown') {
+    const sets = [...after.keys()];
+    if (added.length <= ELEMENTS_PER_TRANSACTION) return [flushes(sets) + scriptOf(added)];
+    // The other sets may keep extra elements, which do no harm.
+    return [...(yield* pack(singly(added))), flushes(sets.filter(isLookup)) + scriptOf(lookups)];
+  }
+  const frontends = Map.groupBy(lookups, keyOf).values();
+  const scripts = yield* pack([...singly(added), ...frontends, ...singly(deleted)]);
+  if (before !== 'missing') return scripts;
+  return [replaceTable('inet', TABLE_BODY, IPVS_TABLE) + (scripts[0] ?? ''), ...scripts.slice(1)];
+}
+
+/** Whether the set decides what becomes of a frontend's connections. */
+function isLookup(set: string): boolean {
+  return set.startsWith('refused') || isMap(set);
+}
+
+function isMap(set: string): boolean {
+  return set === 'marks4' || set === 'marks6';
+}
+
+function keyOf({ element }: Change): string {
+  return element.replace(/ : .*/, '');
+}
+
+function* difference(verb: Change['verb'], from: IpvsElements, not: IpvsElements): Work<Change[]> {
+  const changes: Change[] = [];
+  for (const [set, elements] of from) {
+    const others = not.get(set) ?? new Set();
+    for (const element of elements.difference(others)) changes.push({ verb, set, element });
+    yield;
+  }
+  return changes;
+}
+
+/** The changes of one step stay together. */
+function* pack(steps: readonly (readonly Change[])[]): Work<string[]> {
+  const scripts: string[] = [];
+  let changes: Change[] = [];
+  for (const step of steps) {
+    if (changes.length + step.length > ELEMENTS_PER_TRANSACTION) {
+      scripts.push(scriptOf(changes));
+      changes = [];
+      yield;
+    }
+    changes.push(...step);
+  }
+  return changes.length === 0 ? scripts : [...scripts, scriptOf(changes)];
+}
+
+/** Deletions come first, because a map's key may come back with another value. */
+function scriptOf(changes: readonly Change[]): string {
+  const ordered = ['delete', 'add'].flatMap((verb) => changes.filter((it) => it.verb === verb));
+  const commands = Map.groupBy(ordered, (it) => `${it.verb} element inet ${IPVS_TABLE} ${it.set}`);
+  const textOf = (change: Change): string =>
+    change.verb === 'add' ? change.element : keyOf(change);
+  return [...commands]
+    .map(([start, all]) => `${start} { ${all.map(textOf).join(', ')} }\n`)
+    .join('');
+}
+
+function flushes(sets: readonly string[]): string {
+  const flush = (set: string): string =>
+    `flush ${isMap(set) ? 'map' : 'set'} inet ${IPVS_TABLE} ${set}\n`;
+  return sets.map(flush).join('');
+}
