@@ -2,6 +2,7 @@
  * Renders the metrics that have series per frontend or VIP. There can be over 100,000 of those, and
  * prom-client would keep them all and render them in one turn of the event loop.
  */
+import type { Work } from '../base/slices.ts';
 import type { HttpFacts } from './facts.ts';
 
 export interface Sample {
@@ -17,8 +18,7 @@ export interface Metric {
   readonly samples: (facts: HttpFacts) => readonly Sample[];
 }
 
-const SAMPLES_PER_TURN = 1_024;
-const BYTES_PER_TURN = 512 * 1_024;
+const SAMPLES_PER_CHUNK = 512;
 
 export function isLong({ labels }: Metric): boolean {
   return labels.includes('frontend') || labels.includes('vip');
@@ -30,11 +30,7 @@ function* partsOf({ labels }: Metric, facts: HttpFacts): Generator<HttpFacts> {
   else for (const frontend of facts.frontends) yield { ...facts, frontends: [frontend] };
 }
 
-export async function renderLong(
-  prefix: string,
-  metric: Metric,
-  facts: HttpFacts,
-): Promise<Buffer[]> {
+export function* renderLong(prefix: string, metric: Metric, facts: HttpFacts): Work<Buffer[]> {
   const name = prefix + metric.name;
   const type = name.endsWith('_total') ? 'counter' : 'gauge';
   const chunks: Buffer[] = [];
@@ -48,23 +44,21 @@ export async function renderLong(
       lines.push(`${name}{${pairs.join()}} ${value}\n`);
     }
     cost += 2 + samples.length;
-    if (cost < SAMPLES_PER_TURN) continue;
+    if (cost < SAMPLES_PER_CHUNK) continue;
     chunks.push(Buffer.from(lines.join('')));
     [lines, cost] = [[], 0];
-    await new Promise((resolve) => setImmediate(resolve));
+    yield;
   }
   return [...chunks, Buffer.from(lines.join(''))];
 }
 
 /** Like `Buffer.concat`, which takes a long turn to fault in ten megabytes of new memory. */
-export async function joinInTurns(chunks: readonly Buffer[]): Promise<Buffer> {
+export function* join(chunks: readonly Buffer[]): Work<Buffer> {
   const whole = Buffer.allocUnsafe(chunks.reduce((bytes, { length }) => bytes + length, 0));
-  let [at, pausedAt] = [0, 0];
+  let at = 0;
   for (const chunk of chunks) {
     at += chunk.copy(whole, at);
-    if (at - pausedAt < BYTES_PER_TURN) continue;
-    pausedAt = at;
-    await new Promise((resolve) => setImmediate(resolve));
+    yield;
   }
   return whole;
 }

@@ -5,9 +5,11 @@
  */
 import { monitorEventLoopDelay } from 'node:perf_hooks';
 import { Counter, collectDefaultMetrics, Gauge, Registry } from 'prom-client';
+import type { Clock } from '../base/clock.ts';
+import { inSlices, type Work } from '../base/slices.ts';
 import type { BgpSession } from '../cluster/status/document.ts';
 import type { BackendFacts, FrontendFacts, HttpFacts } from './facts.ts';
-import { isLong, joinInTurns, type Metric, renderLong, type Sample } from './long-series.ts';
+import { isLong, join, type Metric, renderLong, type Sample } from './long-series.ts';
 
 export const PREFIX = 'holdfast_';
 
@@ -322,17 +324,17 @@ export class MetricsPage {
     return this.#registry.contentType;
   }
 
-  async render(facts: HttpFacts): Promise<Buffer> {
+  async render(facts: HttpFacts, clock: Clock): Promise<Buffer> {
     this.#update(facts);
-    const chunks: Buffer[] = [];
     const own = new Map(METRICS.map((metric) => [PREFIX + metric.name, metric]));
     const registered = this.#registry.getMetricsAsArray().map(({ name }) => name);
+    const parts: (Metric | string)[] = [];
     for (const name of new Set([...own.keys(), ...registered])) {
       const metric = own.get(name);
-      if (metric && isLong(metric)) chunks.push(...(await renderLong(PREFIX, metric, facts)));
-      else chunks.push(Buffer.from(`${await this.#registry.getSingleMetricAsString(name)}\n`));
+      if (metric && isLong(metric)) parts.push(metric);
+      else parts.push(`${await this.#registry.getSingleMetricAsString(name)}\n`);
     }
-    return joinInTurns(chunks);
+    return inSlices(clock, renderAll(parts, facts));
   }
 
   /** Ends what measures in the background. */
@@ -439,4 +441,13 @@ function perBackend(name: string, help: string, value: (backend: BackendFacts) =
       })),
     );
   return { name, help, labels: ['frontend', 'backend'], samples };
+}
+
+function* renderAll(parts: readonly (Metric | string)[], facts: HttpFacts): Work<Buffer> {
+  const chunks: Buffer[] = [];
+  for (const part of parts) {
+    if (typeof part === 'string') chunks.push(Buffer.from(part));
+    else chunks.push(...(yield* renderLong(PREFIX, part, facts)));
+  }
+  return yield* join(chunks);
 }

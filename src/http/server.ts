@@ -176,7 +176,7 @@ export class HttpServer {
     const metrics = await this.#metrics;
     this.#scrape ??= Promise.resolve(this.#parts.facts())
       .then(this.#pause)
-      .then((facts) => metrics.render(facts))
+      .then((facts) => metrics.render(facts, this.#parts.page.clock))
       .finally(() => {
         this.#scrape = null;
       });

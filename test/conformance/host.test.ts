@@ -28,6 +28,7 @@ import {
   withInheritedPriority,
 } from '../../src/linux/process/priority.ts';
 import { createNotifier } from '../../src/linux/process/systemd.ts';
+import { nextTurn } from '../../src/linux/process/turns.ts';
 import { createWorkerHost } from '../../src/linux/process/worker-process.ts';
 import { hurry } from '../../src/linux/sockets/tcp-options.ts';
 import { enterFreshNamespace } from './netns.ts';
@@ -138,6 +139,20 @@ test('an urgent program runs ahead of ordinary work, and behind the agent', asyn
   });
 
   assert.equal((await child.stdout?.toArray())?.join(''), '1 2\n');
+});
+
+test('a real-time thread sleeps during a long series of turns', async (t) => {
+  assert.deepEqual(takeRealTimePriority(), { ok: true });
+  t.after(() => takeNormalPriority());
+  const { idleTime } = performance.nodeTiming;
+
+  for (let turn = 0; turn < 200 && performance.nodeTiming.idleTime === idleTime; turn++) {
+    const end = performance.now() + 1;
+    while (performance.now() < end);
+    await nextTurn();
+  }
+
+  assert.ok(performance.nodeTiming.idleTime > idleTime);
 });
 
 test('a worker talks, runs at ordinary priority, and its end is told once', async () => {

@@ -5,6 +5,7 @@
  * first packet is taken in; and a link may be told by itself not to pass on anything. The kernel is
  * asked for the routes of some clients, one for each way that this host knows; no packet leaves.
  */
+
 import { readFileSync } from 'node:fs';
 import { formatIp, type IpFamily, ipFamily, parseIp } from '../../base/ip.ts';
 import { Errno, interfaceName, KernelError } from '../libc.ts';
@@ -19,6 +20,7 @@ import {
   routeTo,
 } from '../netlink/rtnetlink.ts';
 import type { NetlinkSocket } from '../netlink/socket.ts';
+import { nextTurn } from '../process/turns.ts';
 
 /** linux/rtnetlink.h, linux/fib_rules.h */
 const RTM_GETROUTE = 26;
@@ -68,7 +70,7 @@ export async function detour(
     // Nobody is there, or nobody can be answered by any path.
     if (way === undefined) continue;
     for (const [index, backend] of backends.map((address) => parseIp(address)).entries()) {
-      if (index % BACKENDS_PER_TURN === 0) await new Promise((resolve) => setImmediate(resolve));
+      if (index % BACKENDS_PER_TURN === 0) await nextTurn();
       if (backend === null || backend.length !== source.length) continue;
       const trouble = troubleBetween(socket, { client, backend, hops: asked.hops, way });
       if (trouble !== null) return trouble;

@@ -7,7 +7,7 @@ import { formatIp, ipFamily, parseIp } from '../../base/ip.ts';
 import type { Protocol } from '../../lb/ports.ts';
 import { Errno, unless } from '../libc.ts';
 import { NETLINK_NETFILTER } from '../nftables/nft.ts';
-import { inOwnTurn } from '../process/turns.ts';
+import { inOwnTurn, nextTurn } from '../process/turns.ts';
 import { attribute, decodeAttributes } from './message.ts';
 import { NetlinkSocket } from './socket.ts';
 
@@ -142,7 +142,7 @@ export class Conntrack {
 
   async #drop(connections: readonly Connection[]): Promise<void> {
     for (const [index, { key }] of connections.entries()) {
-      if (index % DELETIONS_PER_TURN === 0) await new Promise((resolve) => setImmediate(resolve));
+      if (index % DELETIONS_PER_TURN === 0) await nextTurn();
       this.#delete(key);
     }
   }

@@ -4,6 +4,7 @@
  * address needs exactly this: "returned" means "acknowledged". The npm package `netlink` answers by
  * events instead, and aborts the process when a multicast queue overflows.
  */
+
 import { assert } from '../../base/assert.ts';
 import { OperatingError } from '../../base/errors.ts';
 import {
@@ -17,6 +18,7 @@ import {
   setSocketOption,
   socket,
 } from '../libc.ts';
+import { nextTurn } from '../process/turns.ts';
 import {
   decodeMessage,
   encodeMessage,
@@ -130,7 +132,7 @@ export class NetlinkSocket {
     this.#send(request, NLM_F_REQUEST | NLM_F_DUMP | (request.flags ?? 0));
     const visit: MessageVisitor = (page, start, end) => onMessage(decodeMessage(page, start, end));
     while (!this.#readPage(request.what, visit)) {
-      await new Promise((resolve) => setImmediate(resolve));
+      await nextTurn();
     }
   }
 

@@ -1,4 +1,5 @@
 /** Follows a firewall chain and its jumps to find the rules that drop a packet. */
+import { nextTurn } from '../process/turns.ts';
 import type { Outcome, Verdict } from './play-rule.ts';
 
 export interface Drop {
@@ -24,7 +25,7 @@ export async function findDrops(first: string, outcomesOf: ChainOutcomes): Promi
   let chainsLeft = MAX_CHAINS;
   let rulesSeen = 0;
   const pace = async (): Promise<void> => {
-    if (++rulesSeen % RULES_PER_TURN === 0) await new Promise((resolve) => setImmediate(resolve));
+    if (++rulesSeen % RULES_PER_TURN === 0) await nextTurn();
   };
 
   /** Resolves to whether every packet that enters the chain gets its final verdict there. */

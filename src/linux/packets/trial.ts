@@ -7,6 +7,7 @@
  * IPVS traffic passes the input and output hooks instead of forward. To test it, the device's own
  * address gets a virtual server on the frontend's port.
  */
+
 import type { Clock, Millis } from '../../base/clock.ts';
 import { describeError } from '../../base/errors.ts';
 import { type IpFamily, ipFamily, parseIp } from '../../base/ip.ts';
@@ -31,6 +32,7 @@ import {
   TABLE,
   tableExists,
 } from '../nftables/nft.ts';
+import { nextTurn } from '../process/turns.ts';
 import { TRIAL_DEVICE, TrialDevice } from './trial-device.ts';
 import { decodePacket, encodeSegment, type Segment, TcpFlag } from './trial-packets.ts';
 
@@ -114,7 +116,7 @@ class TunTrial implements Trial {
       if (from === null) return null;
       for (const backend of backends) {
         // Each backend costs several netlink requests.
-        await new Promise((resolve) => setImmediate(resolve));
+        await nextTurn();
         const to = linkTo(this.#ways, backend.address);
         const chain = to && (await this.#firewall.chainInBetween(backend, { from, to }));
         if (chain !== null) return `${SILENCE}: see chain ${chain}`;

@@ -86,6 +86,10 @@ export function takeHighestPriority(): Granted {
   return { ...realTime, reason: `${realTime.reason}; running at ${level} instead` };
 }
 
+export function isRealTime(): boolean {
+  return own?.policy === SCHED_RR;
+}
+
 /** For a helper that must be punctual, but must never delay the agent. False if it is denied. */
 export function takeRaisedPriority(): boolean {
   return renice(process.pid, HELPER_NICE);
