@@ -112,9 +112,6 @@ export const createMemoryFile: (name: string, flags: number) => number = library
   'int memfd_create(const char *, unsigned int)',
 );
 export const closeFd: (fd: number) => number = library.func('int close(int)');
-export const interfaceIndex: (name: string) => number = library.func(
-  'uint if_nametoindex(const char *)',
-);
 const nameOfInterface: (index: number, into: Uint8Array) => string | null = library.func(
   'const char *if_indextoname(uint, void *)',
 );
@@ -196,9 +193,32 @@ export function check(result: number, what: string): number {
   return result;
 }
 
+const AF_UNIX = 1;
+/** SOCK_DGRAM | SOCK_CLOEXEC */
+const DATAGRAM_SOCKET = 2 | 0x80000;
+const [SOL_SOCKET, SO_BINDTODEVICE, SO_BINDTOIFINDEX] = [1, 25, 62];
+const IFNAMSIZ = 16;
+
+/**
+ * The index of the interface with this name; 0 where there is none. For a missing name,
+ * if_nametoindex(3) would wait while the kernel runs modprobe.
+ */
+export function interfaceIndex(name: string): number {
+  const bytes = Buffer.from(name);
+  if (bytes.length === 0 || bytes.length >= IFNAMSIZ) return 0;
+  const fd = socket(AF_UNIX, DATAGRAM_SOCKET, 0);
+  if (fd < 0) return 0;
+  const index = Buffer.alloc(4);
+  if (setSocketOption(fd, SOL_SOCKET, SO_BINDTODEVICE, bytes, bytes.length) === 0) {
+    getSocketOption(fd, SOL_SOCKET, SO_BINDTOIFINDEX, index, Uint32Array.of(index.length));
+  }
+  closeFd(fd);
+  return index.readInt32LE();
+}
+
 /** The name of the interface with this index; null where there is none. */
 export function interfaceName(index: number): string | null {
-  const name = new Uint8Array(16);
+  const name = new Uint8Array(IFNAMSIZ);
   return nameOfInterface(index, name);
 }
 

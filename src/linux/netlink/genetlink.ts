@@ -4,8 +4,8 @@
  * elsewhere.
  */
 import { Errno, unless } from '../libc.ts';
-import { attribute, cString, decodeAttributes } from './message.ts';
-import { NetlinkSocket } from './socket.ts';
+import { attribute, cString, decodeAttributes, fromCString } from './message.ts';
+import { type NetlinkRequest, NetlinkSocket } from './socket.ts';
 
 const NETLINK_GENERIC = 16;
 /** struct genlmsghdr: command, version, two bytes reserved. */
@@ -83,16 +83,28 @@ function envelope(command: number, version: number, attributes: readonly Uint8Ar
   return Buffer.concat([Uint8Array.of(command, version, 0, 0), ...attributes]);
 }
 
+/** The families that this process has asked for by name. */
+const requested = new Set<string>();
+
+/**
+ * Asked by name for a missing family, the kernel runs modprobe and the caller waits. That happens
+ * only the first time, when the agent starts.
+ */
 function familyId(socket: NetlinkSocket, name: string): number | null {
-  const payload = envelope(CTRL_CMD_GETFAMILY, 1, [
-    attribute(CTRL_ATTR_FAMILY_NAME, cString(name)),
-  ]);
-  let id: number | null = null;
-  unless([Errno.ENOENT], () => {
-    const what = `resolve the generic netlink family ${name}`;
-    const answer = socket.ask({ type: GENL_ID_CTRL, payload, what });
-    const bytes = decodeAttributes(answer?.payload.subarray(HEADER_BYTES) ?? Buffer.alloc(0));
-    id = bytes.get(CTRL_ATTR_FAMILY_ID)?.readUInt16LE(0) ?? null;
+  const request = (attributes: readonly Uint8Array[]): NetlinkRequest => ({
+    type: GENL_ID_CTRL,
+    payload: envelope(CTRL_CMD_GETFAMILY, 1, attributes),
+    what: `resolve the generic netlink family ${name}`,
   });
-  return id;
+  if (!requested.has(name)) {
+    requested.add(name);
+    const byName = request([attribute(CTRL_ATTR_FAMILY_NAME, cString(name))]);
+    unless([Errno.ENOENT], () => socket.ask(byName));
+  }
+  for (const { payload } of socket.dump(request([]))) {
+    const family = decodeAttributes(payload.subarray(HEADER_BYTES));
+    if (fromCString(family.get(CTRL_ATTR_FAMILY_NAME) ?? Buffer.alloc(0)) !== name) continue;
+    return family.get(CTRL_ATTR_FAMILY_ID)?.readUInt16LE(0) ?? null;
+  }
+  return null;
 }
