@@ -1,6 +1,7 @@
 /**
  * How long the largest specs keep the agents' lease threads from running, with the fastest timing.
- * The exit status is 1 if a VIP was released that nobody had asked to move.
+ * The exit status is 1 if a VIP was released that nobody had asked to move, or if a running agent
+ * waited for a program.
  *
  *   node bench/large-spec/main.ts [SPEC…]   names from specs.ts; default: all
  *   MEMBERS=3                               each needs a CPU, or they delay each other
@@ -11,12 +12,14 @@ import { release } from 'node:os';
 import { defined } from '../../src/base/assert.ts';
 import type { Allocation } from '../../src/cluster/state/services.ts';
 import { defaultHttpPort } from '../../src/config/endpoint.ts';
+import { RENEWAL_ADDRESS } from '../../src/linux/nftables/fence-rules.ts';
 import { lasting, until } from '../../test/lab/harness/clock.ts';
 import type { Host } from '../../test/lab/harness/host.ts';
 import { createLab } from '../../test/lab/harness/lab.ts';
 import { formSeeded } from '../../test/lab/harness/seeded-services.ts';
 import { SpecDraft } from '../../test/lab/harness/spec.ts';
 import {
+  addVip,
   FIRST_PORT,
   fill,
   type LargeSpec,
@@ -31,6 +34,10 @@ const SERVE = `for (let at = 0; at < 16; at++) require('node:net')
   .listen(${SERVER_PORT} + at)`;
 /** For work that an operation leaves behind. */
 const SETTLE_MS = 1_500;
+const BY_HAND = '10.77.0.150';
+const BLOCK_RENEWALS = `table ip firewall {
+  chain out { type filter hook output priority 0; ip daddr ${RENEWAL_ADDRESS} drop; }
+}`;
 
 const members = Number(process.env.MEMBERS ?? 3);
 const hasTcx = release().localeCompare('6.6', 'en', { numeric: true }) >= 0;
@@ -54,6 +61,15 @@ function url(path: string): string {
 function longest(log: string, pattern: RegExp): string {
   const ms = Math.max(0, ...[...log.matchAll(pattern)].map(([, value]) => Number(value)));
   return (ms === 0 ? '<10' : `${ms}`).padStart(4);
+}
+
+/** The nft process that owns the second table of this host's fence. */
+async function killKeeper(host: Host): Promise<void> {
+  const find = 'exec pgrep --ns $$ --nslist net -f "^nft -i -I /holdfast/keeper"';
+  const { stdout } = await host.exec(['sh', '-c', find]);
+  assert.match(stdout, /^\d+\n$/);
+  process.kill(Number(stdout), 'SIGKILL');
+  await lasting(SETTLE_MS);
 }
 
 async function run(name: string, size: LargeSpec): Promise<void> {
@@ -93,11 +109,11 @@ async function run(name: string, size: LargeSpec): Promise<void> {
     const log = watched.map(({ agent }, at) => agent.log().slice(offsets[at])).join('');
     const lost = log.split(`vip.withdrawn`).filter((rest) => rest.includes(`=${lab.vip} term`));
     const isLost = lost.length > moves || log.includes('the lease has expired');
-    if (isLost) process.exitCode = 1;
+    const waits = new Set(log.match(/^waits for .*/gm));
+    if (isLost || waits.size > 0) process.exitCode = 1;
     const [cpu, wall] = [longest(log, /^turn cpu=(\d+)/gm), longest(log, /^turn .*wall=(\d+)/gm)];
     const turn = `longest turn in ms: CPU ${cpu}, wall ${wall}`;
     const columns = [name.padEnd(12), what.padEnd(18), `${seconds} s`, turn];
-    const waits = new Set(log.match(/^waits for .*/gm));
     console.log([...columns, ...waits, ...(isLost ? ['VIP LOST'] : [])].join('  '));
   }
 
@@ -147,12 +163,34 @@ async function run(name: string, size: LargeSpec): Promise<void> {
     await measure('it leads again', transfer, 1);
     await other.must(['member', 'drain', host.name]);
   }
-  const removeFence = async (): Promise<void> => {
-    await (other ?? host).exec(['nft', 'delete table netdev holdfast; delete table arp holdfast']);
+  const holder = other ?? host;
+  const nft = async (script: string): Promise<void> => {
+    assert.equal((await holder.exec(['nft', script])).code, 0, script);
     await served();
   };
+  const removeFence = (): Promise<void> =>
+    nft('delete table netdev holdfast; delete table arp holdfast');
   // Without two eBPF lines the holder must release its VIPs.
-  await measure('fence removed', removeFence, size.bpf === false || !hasTcx ? 1 : 0);
+  const releases = size.bpf === false || !hasTcx ? 1 : 0;
+  await measure('fence removed', removeFence, releases);
+  await measure('ARP rule removed', () => nft('delete table arp holdfast'));
+  if (size.bpf === false)
+    await measure('the keeper dies', () => killKeeper(holder).then(served), 1);
+  else {
+    await measure('a firewall reloads', async () => {
+      await nft(BLOCK_RENEWALS);
+      await lasting(SETTLE_MS);
+      await nft('delete table ip firewall');
+      const isBack = async (): Promise<boolean> =>
+        (await holder.exec(['nft', 'list chain netdev holdfast ingress0'])).code === 0;
+      await until(isBack, { what: 'the nftables fence', everyMs: 500 });
+    });
+  }
+  await measure('a VIP set by hand', async () => {
+    for (const each of hosts) await ip(each, `address add ${BY_HAND}/32 dev eth0`);
+    await draft.change((spec) => addVip(spec, BY_HAND));
+    await served();
+  });
   await measure('all backends fail', async () => {
     await Promise.all(servers.map((each) => each.stop()));
     await lasting(10_000);
@@ -178,10 +216,15 @@ async function run(name: string, size: LargeSpec): Promise<void> {
       await lasting(3_000);
     });
   }
-  await measure('remove all', async () => {
-    await apply({ ...size, frontends: 1, vips: 1 });
+  const removeAll = (): Promise<void> =>
+    apply({ ...size, frontends: 0, vips: 0 }).then(() => lasting(5_000));
+  await measure('remove all', removeAll, 1);
+  if (other !== undefined && third !== undefined) {
+    // This agent has never installed a fence.
+    await third.startAgent();
     await lasting(5_000);
-  });
+  }
+  await measure('the first VIPs', () => apply(size).then(() => lasting(10_000)));
 }
 
 const names = process.argv.length > 2 ? process.argv.slice(2) : Object.keys(specs);

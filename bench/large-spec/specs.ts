@@ -72,6 +72,14 @@ export function fill(spec: EditableSpec, lab: Lab, size: LargeSpec, lastWeight: 
   }));
 }
 
+/** At the limit, it takes the place of the second VIP. */
+export function addVip(spec: EditableSpec, address: string): void {
+  const [replaced] = spec.vips.length === maxVips ? spec.vips.splice(1, 1) : [];
+  spec.vips.push({ address, interface: 'eth0' });
+  // See vipOf().
+  if (replaced !== undefined) Object.assign(spec.frontends[1] ?? {}, { vip: address });
+}
+
 function backendsOf(lab: Lab, size: LargeSpec, index: number, weight: number): readonly object[] {
   if (size.backends === undefined) {
     return lab.hosts.slice(0, -1).map(({ address }, at) => ({
