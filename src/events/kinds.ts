@@ -29,6 +29,14 @@ export interface Kind {
 /** Probes and lost connections are noticed by each member in its own time. */
 const noticedWithinMs: Millis = 30_000;
 
+/** After one event of a pair, the next of the other is news, whoever notices it first. */
+export const opposites: Readonly<Record<string, string>> = {
+  'member.unreachable': 'member.back',
+  'member.back': 'member.unreachable',
+  'backend.down': 'backend.up',
+  'backend.up': 'backend.down',
+};
+
 export const kinds: Readonly<Record<string, Kind>> = {
   'agent.started': own(({ member, facts }) => {
     return `the agent of ${member} started (${facts.version})${formerEnd(facts.former)}`;

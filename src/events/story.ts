@@ -4,7 +4,7 @@
  * and why the former leader went.
  */
 import type { Millis } from '../base/clock.ts';
-import { type Happening, type Kind, kinds, unknownKind } from './kinds.ts';
+import { type Happening, type Kind, kinds, opposites, unknownKind } from './kinds.ts';
 import type { Seen } from './order.ts';
 import type { EventRecord, Facts } from './record.ts';
 
@@ -50,6 +50,8 @@ export class Story {
     if (before?.takes(seen, kind) === true) return;
     const chapter = new Chapter(seen, event, facts);
     this.#open.set(key, chapter);
+    const ended = opposites[event];
+    if (ended !== undefined) this.#open.delete(keyOf(member, { ...record, event: ended }, kind));
     this.#chapters.push(chapter);
   }
 

@@ -191,6 +191,28 @@ test('a backend that three members miss is told once, and again when it fails ag
   assert.equal(told[0]?.message, 'n3 of api is down: refused');
 });
 
+for (const [gone, back, facts] of [
+  ['member.unreachable', 'member.back', { name: 'n2' }],
+  ['backend.down', 'backend.up', { frontend: 'api', backend: 'n2' }],
+] as const) {
+  test(`a second ${gone} is not merged into an outage that its first witness missed`, () => {
+    const outage = (from: number, to: number): EventRecord[] => [
+      at(from, gone, 2, facts),
+      at(to, back, 2, facts),
+    ];
+
+    const told = story([
+      { member: 'n1', aheadMs: 0, records: [...outage(0, 1_000), ...outage(8_100, 28_100)] },
+      { member: 'n3', aheadMs: 0, records: outage(8_000, 28_000) },
+    ]);
+
+    assert.deepEqual(
+      told.map(({ event, seenBy }) => `${event} ${seenBy}`),
+      [`${gone} n1`, `${back} n1`, `${gone} n3,n1`, `${back} n3,n1`],
+    );
+  });
+}
+
 test('what has a name of its own is told once, though a member hears of it again', () => {
   const joined = (ms: number) => at(ms, 'member.joined', 3, { id: 'x', name: 'n4', role: 'voter' });
   const told = story([
