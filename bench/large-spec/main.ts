@@ -13,6 +13,7 @@ import { defined } from '../../src/base/assert.ts';
 import type { Allocation } from '../../src/cluster/state/services.ts';
 import { defaultHttpPort } from '../../src/config/endpoint.ts';
 import { RENEWAL_ADDRESS } from '../../src/linux/nftables/fence-rules.ts';
+import { arping } from '../../test/lab/harness/client-view.ts';
 import { lasting, until } from '../../test/lab/harness/clock.ts';
 import type { Host } from '../../test/lab/harness/host.ts';
 import { createLab } from '../../test/lab/harness/lab.ts';
@@ -189,7 +190,9 @@ async function run(name: string, size: LargeSpec): Promise<void> {
   await measure('a VIP set by hand', async () => {
     for (const each of hosts) await ip(each, `address add ${BY_HAND}/32 dev eth0`);
     await draft.change((spec) => addVip(spec, BY_HAND));
-    await served();
+    const isAlone = async (): Promise<boolean> =>
+      (await arping(lab.client, BY_HAND)).join() === holder.mac;
+    await until(isAlone, { what: 'the holder to answer alone', everyMs: 500 });
   });
   await measure('all backends fail', async () => {
     await Promise.all(servers.map((each) => each.stop()));
