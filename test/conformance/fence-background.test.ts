@@ -199,15 +199,15 @@ describe('nftables alone', () => {
     assert.deepEqual(await answers(), []);
   });
 
-  test('a table that is removed during its repair is repaired again', async () => {
-    fence.arm(VIPS);
-    spinUntilRulesHave(V4.address);
-    await until(() => run('nft list tables').includes('holdfast_kept'), { what: 'the keeper' });
+  test('a table that is removed during its repair is repaired again', async (t) => {
+    // The check for process-owned tables runs after the main table is complete.
+    const remove = `: > removed; ${realNft} delete table netdev holdfast`;
+    const file = wrapNft(t, `[ -e removed ] || ! grep -q owner /dev/stdin || { ${remove}; }`);
 
-    run('nft flush ruleset');
     fence.arm(VIPS);
 
     await assertNftablesFences();
+    assert.ok(existsSync(file('removed')));
   });
 
   test('the ARP rule is restored even if the holder hangs right after arm()', async () => {

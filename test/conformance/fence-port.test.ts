@@ -245,6 +245,16 @@ function fenceSuite(suite: FenceSuite): void {
       assert.equal(run('nft list tables'), '');
       assert.equal(run('tc filter show dev eth0 ingress').includes('holdfast'), false);
     });
+
+    test('disarm() during an installation in the background leaves nothing', async () => {
+      fence.allowBlocking?.(false);
+      fence.arm(VIPS);
+
+      fence.disarm();
+
+      await updated();
+      assert.equal(run('nft list tables'), '');
+    });
   });
 }
 
