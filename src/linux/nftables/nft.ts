@@ -78,12 +78,12 @@ interface RunOptions {
   readonly isUrgent?: boolean;
 }
 
-/** Runs `script`, or builds it first in the same later turn. Resolves when it is active. */
-export function nft(script: Script, timeoutMs = TIMEOUT_MS): Promise<void> {
-  return inOwnTurn(() => run(script, { timeoutMs }));
+/** Runs `script` in a later turn. Resolves when it is active. */
+export function nft(script: string): Promise<void> {
+  return inOwnTurn(() => run(script, { timeoutMs: TIMEOUT_MS }));
 }
 
-/** Like {@link nft}, for a change of the fence. */
+/** Like {@link nft}, for a change of the fence. A function builds the script in that turn. */
 export function nftPatiently(script: Script, signal: AbortSignal): Promise<void> {
   return inOwnTurn(() => run(script, { timeoutMs: PATIENT_TIMEOUT_MS, signal }));
 }

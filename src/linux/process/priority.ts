@@ -3,7 +3,8 @@
  * it starts must not. `SCHED_RESET_ON_FORK` sees to that for threads and processes alike, so that
  * compilation, compaction and every child stay ordinary. Only the threads that write files are
  * raised as well, by their name: a vote counts when it is on disk, and on a busy host the thread
- * that has to say so waits for its turn far longer than for the disk.
+ * that has to say so waits for its turn far longer than for the disk. An urgent child is the one
+ * exception ({@link spawnPromptly}).
  *
  * V8 must collect garbage on the main thread alone ({@link OWN_GARBAGE}). Else its main thread asks
  * again and again, without a pause, whether the marking threads are done; and these never are while
