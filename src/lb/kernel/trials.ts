@@ -211,7 +211,8 @@ export class Trials {
     const testsAll = way.kind === 'relay' && isChosen !== true;
     const outcomes = new Map<Target | string, Result>();
     let asked = 0;
-    for (const [key, ask, about] of this.#questions(candidate, remote)) {
+    let hasReply = false;
+    for (const [key, ask, about] of this.#questions(candidate, remote, () => hasReply)) {
       const isPaused = this.#isLarge && !results.has(key) && ++asked % PROBES_PER_TURN === 0;
       if (isPaused) await sleep(this.#parts.clock, 0);
       if (isPaused && this.#stopped) return;
@@ -221,6 +222,7 @@ export class Trials {
       outcomes.set(about ?? key, outcome);
       if (about === 'firewall') this.#noteFirewall(name, outcome);
       else if (about !== undefined) this.#note(name, about, outcome);
+      hasReply ||= isReply(outcome);
       if (outcome?.fault != null && !testsAll) break;
     }
     const replied = remote.filter((each) => isReply(outcomes.get(each)));
@@ -238,8 +240,16 @@ export class Trials {
     return isRemote;
   }
 
-  /** What there is to find out, each under a name that is the same for those who share it. */
-  *#questions(candidate: Candidate, remote: readonly Target[]): Generator<Question> {
+  /**
+   * What there is to find out, each under a name that is the same for those who share it.
+   *
+   * @param hasReply whether a backend has replied to one of the questions so far
+   */
+  *#questions(
+    candidate: Candidate,
+    remote: readonly Target[],
+    hasReply: () => boolean,
+  ): Generator<Question> {
     const [first] = remote;
     if (first === undefined) return;
     const { vip, way, isChosen = false } = candidate;
@@ -263,7 +273,7 @@ export class Trials {
       ];
     }
     for (const target of remote) {
-      const name = `${wayOf(way)} ${endpoint(target.address, target.port)}`;
+      const name = `${wayOf(way, hasReply())} ${endpoint(target.address, target.port)}`;
       yield [name, () => this.#try(target, way), target];
     }
   }
@@ -388,10 +398,13 @@ function isSameTest(one: Candidate, other: Candidate | undefined): boolean {
   );
 }
 
-/** What is the same for those who share a trial: virtual servers take packets in by their port. */
-function wayOf({ kind, port, vip, link }: Way): string {
+/**
+ * What is the same for those who share a probe. IPVS traffic passes the input hook with the
+ * frontend's port, but one reply shows that this port is open for all backends.
+ */
+function wayOf({ kind, port, vip, link }: Way, isPortOpen: boolean): string {
   if (kind === 'relay') return `${kind} ${vip} ${port} ${link}`;
-  return kind === 'ipvs' ? `${kind} ${port}` : kind;
+  return kind === 'ipvs' && !isPortOpen ? `${kind} ${port}` : kind;
 }
 
 const UNTRIED = 'no self-test has reached a remote backend yet';

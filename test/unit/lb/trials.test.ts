@@ -23,6 +23,8 @@ class World implements Trial {
   detourFault: string | null = null;
   strangerFault: string | null = null;
   backendLives = true;
+  readonly down = new Set<string>();
+  blockedPort: number | null = null;
   changes = 0;
   closed = false;
   readonly trials = new Trials({
@@ -30,7 +32,7 @@ class World implements Trial {
     log: silentLogger,
     trial: this,
     success: (names) => `a connection to ${names} succeeded`,
-    connects: async () => this.backendLives,
+    connects: async ({ address }) => this.backendLives && !this.down.has(address),
     onChange: () => this.changes++,
   });
 
@@ -41,7 +43,7 @@ class World implements Trial {
   async run({ address }: { readonly address: string }, way: Way): Promise<string | null> {
     this.tried.push(address);
     this.ways.push(`${way.kind} ${way.port}`);
-    const { fault } = this;
+    const fault = this.down.has(address) || way.port === this.blockedPort ? DROPPED : this.fault;
     await this.answering;
     return fault;
   }
@@ -114,6 +116,34 @@ suite('Trials', () => {
 
     const tried = ['nftables 6443', 'nftables 6443', 'ipvs 6443', 'ipvs 7443'];
     assert.deepEqual(world.ways, tried);
+  });
+
+  test('probe each IPVS port and each backend, but not each pair', async () => {
+    const world = new World();
+    const backends = [2, 3, 4, 5].map((at) => ({ ...N2, name: `n${at}`, address: `10.0.1.${at}` }));
+    const ports = [7001, 7002, 7003];
+    world.trials.consider(
+      ports.map((port) => ({ ...API, name: `f${port}`, backends, way: { kind: 'ipvs', port } })),
+    );
+    await world.clock.advance(1);
+
+    assert.deepEqual(world.ways, [...Array(4).fill('ipvs 7001'), 'ipvs 7002', 'ipvs 7003']);
+    assert.match(world.trials.trust('f7003').reason, /to n2, n3, n4, n5 succeeded/);
+  });
+
+  test('find a blocked IPVS port although its first backend is down, and blame no other', async () => {
+    const world = new World();
+    const backends = [N2, { ...N2, name: 'n3', address: '10.0.0.13' }];
+    world.down.add(N2.address);
+    world.blockedPort = 7002;
+    const ports = [7001, 7002, 7003];
+    world.trials.consider(
+      ports.map((port) => ({ ...API, name: `f${port}`, backends, way: { kind: 'ipvs', port } })),
+    );
+    await world.clock.advance(1);
+
+    const troubles = ports.map((port) => world.trials.trouble(`f${port}`));
+    assert.deepEqual(troubles, [null, DROPPED, null]);
   });
 
   test('know nothing without a remote backend', async () => {
