@@ -177,6 +177,16 @@ for (const net of nets) {
       assert.match(who(await scene.ask('client', net)), /^b\d$/, 'new ones are served');
     });
 
+    test('refills a set that someone has flushed', async () => {
+      const plans = [scene.plan(net, [scene.backend(net, 'b1')])];
+      await forwarder.set(plans);
+      run(`nft flush map inet holdfast_ipvs marks${net.family}`);
+      assert.equal(who(await scene.ask('client', net)), 'holder');
+
+      await forwarder.set(plans);
+      assert.equal(who(await scene.ask('client', net)), 'b1');
+    });
+
     test('weights count', async () => {
       const [first, second] = remote(net) as [ForwardBackend, ForwardBackend];
       const backends = [{ ...first, weight: 3 }, second];

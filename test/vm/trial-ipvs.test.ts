@@ -9,6 +9,7 @@ import { prng } from '../../src/base/prng.ts';
 import type { Trial } from '../../src/lb/ports.ts';
 import { createIpvsForwarder } from '../../src/linux/ipvs/forwarder.ts';
 import { watchRules } from '../../src/linux/netlink/kernel-events.ts';
+import { querySocket, rulesetNumber } from '../../src/linux/nftables/nft.ts';
 import { createTrial } from '../../src/linux/packets/trial.ts';
 import { run } from '../conformance/netns.ts';
 import { lasting } from '../lab/harness/clock.ts';
@@ -75,6 +76,28 @@ for (const net of nets) {
       assert.equal(await attempt(), null);
       await lasting(500);
       assert.equal(changes, 0);
+    });
+
+    test('repeats without a transaction, and reaches the backend that it names', async () => {
+      const probe = (host: 'b1' | 'b3', to: number, from: number): Promise<string | null> =>
+        trial.run({ address: scene.address(net, host), port: to }, { kind: 'ipvs', port: from });
+      const round = async (): Promise<void> => {
+        assert.equal(await probe('b1', port, 80), null);
+        assert.match((await probe('b3', port + 1, 80)) ?? '', /rejects/);
+        assert.equal(await probe('b3', port, 7443), null);
+      };
+      await round();
+      const generation = rulesetNumber(querySocket());
+      await round();
+      assert.equal(rulesetNumber(querySocket()), generation);
+    });
+
+    test('is not DNATed by the self-test of nftables', async () => {
+      const closed = { address: scene.address(net, 'b1'), port: port + 1 };
+      assert.match((await trial.run(closed, { kind: 'nftables', port })) ?? '', /rejects/);
+      for (const low of [1, 2]) {
+        assert.equal(await trial.run({ ...closed, port }, { kind: 'ipvs', port: low }), null);
+      }
     });
 
     for (const { what, hook, policy, rule } of firewalls) {

@@ -12,26 +12,26 @@ import { defined } from '../../base/assert.ts';
 import { OperatingError } from '../../base/errors.ts';
 import { ipFamily } from '../../base/ip.ts';
 import { type Logger, silentLogger } from '../../base/log.ts';
-import { inSlices, mapping, type Work } from '../../base/slices.ts';
+import { atOnce, inSlices, mapping, type Work } from '../../base/slices.ts';
 import type {
   ForwardBackend,
   ForwardCount,
   Forwarder,
   ForwardPlan,
   IdleLimit,
-  Scheduler,
 } from '../../lb/ports.ts';
 import { enableForwarding } from '../host/forwarding-sysctls.ts';
-import { Errno, interfaceIndex, unless } from '../libc.ts';
+import { interfaceIndex } from '../libc.ts';
 import { Conntrack } from '../netlink/conntrack.ts';
 import { endIdle } from '../netlink/idle-connections.ts';
-import { nft, nftSync, removeTable, tableExists } from '../nftables/nft.ts';
+import { nft, nftSync, removeTable, setIsEmpty, tableExists } from '../nftables/nft.ts';
 import { turnClock } from '../process/turns.ts';
-import type { IpvsDest, IpvsDestKey, IpvsDestRow, IpvsService } from './codec.ts';
+import type { IpvsDestKey, IpvsDestRow, IpvsServiceKey } from './codec.ts';
 import { resetRules } from './reset-rules.ts';
-import { IPVS_TABLE, type IpvsElements, ipvsElements } from './rules.ts';
+import { IPVS_TABLE, type IpvsElements, includes, ipvsElements, union } from './rules.ts';
+import { destOf, offer, replaceBackends, retire } from './service-updates.ts';
 import { settingMissing, turnOnSettings } from './settings.ts';
-import { ipvsTransactions } from './transactions.ts';
+import { type Installed, ipvsTransactions } from './transactions.ts';
 import { nextMark, VirtualServers } from './virtual-servers.ts';
 
 /** As long as connection tracking remembers them; IPVS alone would forget a watch after 15 min. */
@@ -40,48 +40,56 @@ const IDLE_TCP_SECONDS = 432_000;
 /** kube-proxy's own device in IPVS mode; it deletes virtual servers that it does not know. */
 const KUBE_IPVS_DEVICE = 'kube-ipvs0';
 
-/**
- * The kernel's schedulers, each with what to take where the kernel lacks it. Maglev (mh) moves only
- * the clients of a backend that goes; sh, of kernels before 4.18, moves nearly all of them.
- */
-const schedulers: Readonly<Record<Scheduler, readonly string[]>> = {
-  'round-robin': ['rr'],
-  weighted: ['wrr'],
-  'least-connections': ['wlc'],
-  'source-hash': ['mh', 'sh'],
-};
+/** The table forgets earlier self-tests once one of its sets has this many elements for them. */
+const GUEST_ELEMENTS_MAX = 32_768;
 
 type Frontend = Pick<ForwardPlan, 'address' | 'port' | 'protocol'>;
 
 const familyOf = (address: string): 4 | 6 => defined(ipFamily(address), 'the family of an address');
 const keyOf = ({ address, port, protocol }: Frontend): string => `${address} ${protocol} ${port}`;
-const destOf = ({ address, port }: IpvsDestKey): string => `${address} ${port}`;
-const sameService = (a: { family: 4 | 6; mark: number }): string => `${a.family} ${a.mark}`;
+const guestKeyOf = (family: 4 | 6): string => `guest ${family}`;
+const sameService = (a: IpvsServiceKey): string => `${a.family} ${a.mark}`;
 
-/** Has one plan of somebody else's stand beside those that are set. */
+/** Serves the self-test's plan beside the frontends' plans. */
 export interface PlanHost {
   /**
-   * It stands until the next one does, or all is cleared, and takes its connections along: a table
-   * that came and went with each trial would be a change of rules, after which there is a trial.
+   * Replaces the previous guest of this address family, and ends its connections. The cost does
+   * not grow with the frontends, and the table changes only for a new port or backend.
    */
   lodge(guest: ForwardPlan): Promise<void>;
 }
 
-export function createIpvsForwarder(log: Logger = silentLogger): Forwarder & PlanHost {
-  return new IpvsForwarder(log);
+/** What a successor needs to count and end the established connections. Plain JSON. */
+export interface Marks {
+  readonly byPlan: readonly (readonly [string, number])[];
+  readonly last: number | null;
 }
 
-class IpvsForwarder implements Forwarder, PlanHost {
+export interface VirtualServerForwarder extends Forwarder, PlanHost {
+  /** Forgets all plans and leaves the kernel as it is, for a forwarder in another process. */
+  handOver(): Promise<Marks>;
+}
+
+export function createIpvsForwarder(
+  log: Logger = silentLogger,
+  inherited: Marks = { byPlan: [], last: null },
+): VirtualServerForwarder {
+  return new IpvsForwarder(log, inherited);
+}
+
+class IpvsForwarder implements VirtualServerForwarder {
   readonly kind = 'ipvs';
   readonly #log: Logger;
   readonly #clock = turnClock();
   #servers: VirtualServers | null = null;
-  /** All that stand, the guest among them. */
   #plans: readonly ForwardPlan[] = [];
-  #guest: ForwardPlan | null = null;
+  /** The latest self-test of each address family. They share one mark per family. */
+  readonly #guests = new Map<4 | 6, ForwardPlan>();
+  /** Of earlier self-tests too, so that repeating one changes no rule. */
+  #guestElements: IpvsElements = new Map();
   /** The mark of each plan's server. */
-  readonly #marks = new Map<string, number>();
-  #lastMark: number | null = null;
+  readonly #marks: Map<string, number>;
+  #lastMark: number | null;
   /** The backends that each plan has or had, as long as it is there. */
   #targets = new Map<string, Map<string, ForwardBackend>>();
   /** The table's elements as this process set them; they stand while the table exists. */
@@ -94,8 +102,10 @@ class IpvsForwarder implements Forwarder, PlanHost {
   /** One change after the other, in the order of the calls. */
   #queue: Promise<unknown> = Promise.resolve();
 
-  constructor(log: Logger) {
+  constructor(log: Logger, inherited: Marks) {
     this.#log = log;
+    this.#marks = new Map(inherited.byPlan);
+    this.#lastMark = inherited.last;
   }
 
   unavailable(): string | null {
@@ -118,15 +128,30 @@ class IpvsForwarder implements Forwarder, PlanHost {
   }
 
   lodge(guest: ForwardPlan): Promise<void> {
-    return this.#inTurn(() => {
-      const [plans, former] = [this.#ownPlans(), this.#guest];
-      this.#guest = guest;
-      const mark = former === null ? undefined : this.#marks.get(keyOf(former));
-      if (former !== null && mark !== undefined) {
-        this.#marks.delete(keyOf(former));
-        this.#open().removeService({ family: familyOf(former.address), mark });
-      }
-      return this.#apply(plans);
+    return this.#inTurn(async () => {
+      const servers = this.#prepare([guest]);
+      const family = familyOf(guest.address);
+      const mark =
+        this.#marks.get(guestKeyOf(family)) ??
+        this.#newMark(guestKeyOf(family), this.#taken(servers.services()));
+      this.#guests.set(family, guest);
+      replaceBackends(servers, guest, { family, mark });
+      const needed = atOnce(ipvsElements([{ plan: guest, mark, targets: guest.backends }]));
+      const rules = tableExists('inet', IPVS_TABLE) ? this.#rules : null;
+      const earlier = this.#guestElements;
+      if (rules !== null && includes(rules, needed) && includes(earlier, needed)) return;
+      const isFull = [...earlier.values()].some(({ size }) => size >= GUEST_ELEMENTS_MAX);
+      this.#guestElements = isFull ? needed : union(earlier, needed);
+      if (rules === null || isFull) await this.#apply(this.#plans);
+      else await this.#install(rules, union(rules, needed));
+    });
+  }
+
+  handOver(): Promise<Marks> {
+    return this.#inTurn(async () => {
+      const marks = { byPlan: [...this.#marks], last: this.#lastMark };
+      this.#forget();
+      return marks;
     });
   }
 
@@ -180,7 +205,7 @@ class IpvsForwarder implements Forwarder, PlanHost {
       const ended = this.#inTurn(async () => {
         this.#leaving = null;
         const counts = await inSlices(this.#clock, this.#removeServersOf(addresses));
-        if (counts.size > 0) await this.#apply(this.#ownPlans());
+        if (counts.size > 0) await this.#apply(this.#plans);
         return counts;
       });
       this.#leaving = { addresses, ended };
@@ -215,7 +240,7 @@ class IpvsForwarder implements Forwarder, PlanHost {
   counts(): Promise<readonly ForwardCount[]> {
     return this.#inTurn(async () => {
       const servers = this.#open();
-      const counting = mapping(this.#ownPlans(), (plan) => {
+      const counting = mapping(this.#plans, (plan) => {
         const mark = this.#marks.get(keyOf(plan));
         if (mark === undefined) return [];
         const rows = servers.destinations({ family: familyOf(plan.address), mark });
@@ -234,11 +259,7 @@ class IpvsForwarder implements Forwarder, PlanHost {
 
   clear(): Promise<void> {
     return this.#inTurn(async () => {
-      this.#plans = [];
-      this.#guest = null;
-      this.#marks.clear();
-      this.#targets.clear();
-      this.#rules = null;
+      this.#forget();
       if (tableExists('inet', IPVS_TABLE)) await nft(removeTable('inet', IPVS_TABLE));
       if (!this.#isThere()) return;
       const servers = this.#open();
@@ -249,8 +270,13 @@ class IpvsForwarder implements Forwarder, PlanHost {
     });
   }
 
-  #ownPlans(): readonly ForwardPlan[] {
-    return this.#plans.filter((plan) => plan !== this.#guest);
+  #forget(): void {
+    this.#plans = [];
+    this.#guests.clear();
+    this.#guestElements = new Map();
+    this.#marks.clear();
+    this.#targets.clear();
+    this.#rules = null;
   }
 
   #inTurn<T>(action: () => Promise<T>): Promise<T> {
@@ -273,23 +299,27 @@ class IpvsForwarder implements Forwarder, PlanHost {
     });
   }
 
+  /** Sets the kernel up for these plans. */
+  #prepare(plans: readonly ForwardPlan[]): VirtualServers {
+    const servers = this.#open();
+    refuseUnroutable(plans);
+    if (plans.length === 0) return servers;
+    for (const family of new Set(plans.map(({ address }) => familyOf(address)))) {
+      enableForwarding(family, this.#log);
+    }
+    turnOnSettings();
+    servers.keepIdleTcp(IDLE_TCP_SECONDS);
+    return servers;
+  }
+
   /** Adds before it leads there, and leads elsewhere before it takes away. */
-  async #apply(own: readonly ForwardPlan[]): Promise<void> {
-    const plans = this.#guest === null ? own : [...own, this.#guest];
+  async #apply(plans: readonly ForwardPlan[]): Promise<void> {
     // A host without IPVS has nothing of ours, and is well as long as nothing is asked of it.
     if (plans.length === 0 && !this.#isThere()) {
       this.#plans = plans;
       return;
     }
-    const servers = this.#open();
-    refuseUnroutable(plans);
-    if (plans.length > 0) {
-      for (const family of new Set(plans.map(({ address }) => familyOf(address)))) {
-        enableForwarding(family, this.#log);
-      }
-      turnOnSettings();
-      servers.keepIdleTcp(IDLE_TCP_SECONDS);
-    }
+    const servers = this.#prepare(plans);
     this.#plans = plans;
     await inSlices(this.#clock, this.#offer(servers));
     await this.#lead(servers);
@@ -299,20 +329,26 @@ class IpvsForwarder implements Forwarder, PlanHost {
   *#offer(servers: VirtualServers): Work {
     const standing = new Map(servers.services().map((item) => [sameService(item), item]));
     yield;
-    const taken = new Set([...standing.values(), ...this.#entries()].map(({ mark }) => mark));
+    const taken = this.#taken([...standing.values()]);
     for (const plan of this.#plans) {
       if (plan.backends.length === 0) continue;
-      let mark = this.#marks.get(keyOf(plan));
-      if (mark === undefined) {
-        mark = nextMark(this.#lastMark, taken);
-        taken.add(mark);
-        this.#lastMark = mark;
-        this.#marks.set(keyOf(plan), mark);
-      }
+      const mark = this.#marks.get(keyOf(plan)) ?? this.#newMark(keyOf(plan), taken);
       const key = { family: familyOf(plan.address), mark };
       offer(servers, plan, key, standing.get(sameService(key)));
       yield;
     }
+  }
+
+  #taken(services: readonly IpvsServiceKey[]): Set<number> {
+    return new Set([...services.map(({ mark }) => mark), ...this.#marks.values()]);
+  }
+
+  #newMark(key: string, taken: Set<number>): number {
+    const mark = nextMark(this.#lastMark, taken);
+    taken.add(mark);
+    this.#lastMark = mark;
+    this.#marks.set(key, mark);
+    return mark;
   }
 
   *#elements(): Work<IpvsElements> {
@@ -326,100 +362,60 @@ class IpvsForwarder implements Forwarder, PlanHost {
       return { plan, mark, targets: [...targets.values()] };
     });
     this.#targets = known;
-    return yield* ipvsElements(marked);
+    return union(yield* ipvsElements(marked), this.#guestElements);
   }
 
   async #lead(servers: VirtualServers): Promise<void> {
     const wanted = await inSlices(this.#clock, this.#elements());
     // Without any chain of NAT the kernel translates no packet, of established connections either.
     const isNeeded = this.#plans.length > 0 || servers.services().length > 0;
-    const before = tableExists('inet', IPVS_TABLE) ? (this.#rules ?? 'unknown') : 'missing';
+    const before = this.#installed();
+    if (isNeeded) return this.#install(before, wanted);
     this.#rules = null;
-    if (isNeeded) {
-      const scripts = await inSlices(this.#clock, ipvsTransactions(before, wanted));
-      for (const script of scripts) await nft(script);
-      this.#rules = wanted;
-    } else if (before !== 'missing') await nft(removeTable('inet', IPVS_TABLE));
+    if (before !== 'missing') await nft(removeTable('inet', IPVS_TABLE));
+  }
+
+  /** Notices a table that someone has deleted, and a set that someone has flushed. */
+  #installed(): Installed {
+    if (!tableExists('inet', IPVS_TABLE)) return 'missing';
+    if (this.#rules === null) return 'unknown';
+    const isFlushed = [...this.#rules].some(
+      ([set, { size }]) => size > 0 && setIsEmpty('inet', set, IPVS_TABLE),
+    );
+    return isFlushed ? 'unknown' : this.#rules;
+  }
+
+  async #install(before: Installed, wanted: IpvsElements): Promise<void> {
+    this.#rules = null;
+    for (const script of await inSlices(this.#clock, ipvsTransactions(before, wanted))) {
+      await nft(script);
+    }
+    this.#rules = wanted;
   }
 
   /** What no plan wants takes no new connection, and goes when its last one has ended. */
   *#retire(servers: VirtualServers): Work {
-    const wanted = new Map(this.#entries().map((entry) => [sameService(entry), entry.plan]));
+    // Until this process has set the table, it may lead to any service.
+    if (this.#rules === null) return;
+    const plans = new Map([
+      ...this.#plans.map((plan) => [keyOf(plan), plan] as const),
+      ...[...this.#guests].map(([family, plan]) => [guestKeyOf(family), plan] as const),
+    ]);
+    const keys = new Map([...this.#marks].map(([key, mark]) => [mark, key]));
     for (const service of servers.services()) {
       yield;
-      const plan = wanted.get(sameService(service));
-      const backends = new Set(plan?.backends.map(destOf));
+      const key = keys.get(service.mark) ?? '';
+      const backends = new Set(plans.get(key)?.backends.map(destOf));
       let left = 0;
       for (const row of servers.destinations(service)) {
         if (backends.has(destOf(row)) || !retire(servers, service, row)) left++;
       }
       // A mark that leads nowhere would lead to this host's own server.
       if (left > 0 || backends.size > 0) continue;
-      if (plan !== undefined) this.#marks.delete(keyOf(plan));
+      this.#marks.delete(key);
       servers.removeService(service);
     }
   }
-
-  #entries(): { family: 4 | 6; mark: number; plan: ForwardPlan }[] {
-    return this.#plans.flatMap((plan) => {
-      const mark = this.#marks.get(keyOf(plan));
-      return mark === undefined ? [] : [{ family: familyOf(plan.address), mark, plan }];
-    });
-  }
-}
-
-/** Makes the service choose among the plan's backends; those that it has beside them stay. */
-function offer(
-  servers: VirtualServers,
-  plan: ForwardPlan,
-  key: { family: 4 | 6; mark: number },
-  standing: IpvsService | undefined,
-): void {
-  putService(servers, key, standing, schedulers[plan.scheduler]);
-  const present = new Map(servers.destinations(key).map((row) => [destOf(row), row]));
-  for (const backend of plan.backends) {
-    const dest = destinationFor(backend);
-    const row = present.get(destOf(dest));
-    if (row === undefined) servers.addDestination(key, dest);
-    else if (row.weight !== dest.weight || row.method !== dest.method) {
-      servers.changeDestination(key, dest);
-    }
-  }
-}
-
-function putService(
-  servers: VirtualServers,
-  key: { family: 4 | 6; mark: number },
-  standing: IpvsService | undefined,
-  names: readonly string[],
-): void {
-  if (standing !== undefined && names.includes(standing.scheduler)) return;
-  for (const [index, scheduler] of names.entries()) {
-    // ENOENT: this kernel has no such scheduler, and no module of it either.
-    const bearable = index < names.length - 1 ? [Errno.ENOENT] : [];
-    const isPut = unless(bearable, () => {
-      if (standing === undefined) servers.addService({ ...key, scheduler });
-      else servers.changeService({ ...key, scheduler });
-    });
-    if (isPut) return;
-  }
-}
-
-const destinationFor = ({ address, port, weight, mode }: ForwardBackend): IpvsDest => ({
-  address,
-  port,
-  weight,
-  method: mode,
-});
-
-/** True where it is gone now. */
-function retire(servers: VirtualServers, service: IpvsService, row: IpvsDestRow): boolean {
-  if (row.active + row.inactive === 0) {
-    servers.removeDestination(service, row);
-    return true;
-  }
-  if (row.weight !== 0) servers.changeDestination(service, { ...row, weight: 0 });
-  return false;
 }
 
 /** UDP has no established state: all of its connections count as inactive. */

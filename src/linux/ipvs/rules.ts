@@ -52,6 +52,16 @@ export function* ipvsElements(plans: readonly MarkedPlan[]): Work<IpvsElements> 
   ]);
 }
 
+export function union(one: IpvsElements, other: IpvsElements): IpvsElements {
+  const all = new Map(one);
+  for (const [set, elements] of other) all.set(set, one.get(set)?.union(elements) ?? elements);
+  return all;
+}
+
+export function includes(whole: IpvsElements, part: IpvsElements): boolean {
+  return [...part].every(([set, elements]) => elements.isSubsetOf(whole.get(set) ?? new Set()));
+}
+
 /** A packet that may be for a VIP of ours, told from the many that are not at little cost. */
 const toOurs = 'meta l4proto { tcp, udp } th dport @ports fib daddr type local';
 

@@ -55,8 +55,9 @@ const PATIENCE_MS: Millis = 1_000;
 const LOOK_EVERY_MS: Millis = 5;
 /** Ports of the trial's address, one for each backend, as long as they are not too many. */
 const MAX_TARGETS = 256;
-/** Where the played clients' ports begin: those of a stranger are led nowhere. */
+/** Where the synthetic clients' ports begin. Only the first range is DNATed. */
 const FIRST_PORT = 20_000;
+const IPVS_PORT = 30_000;
 const STRANGERS_PORT = 50_000;
 const PORTS = 10_000;
 /** After the host's filters (0) and those of SELinux (50), before virtual servers (97). */
@@ -189,7 +190,10 @@ class TunTrial implements Trial {
     const device = this.#deviceFor(family);
     const server = { address: ADDRESSES[family].device, port };
     if (kind === 'ipvs') await this.#parts.virtualServers.lodge(planFor(server, backend));
-    const syn = this.#synTo(family, await this.#portOf(kind === 'ipvs' ? server : backend));
+    const syn =
+      kind === 'ipvs'
+        ? this.#synTo(family, port, IPVS_PORT)
+        : this.#synTo(family, await this.#portOf(backend));
     const answer = await this.#probe(device, syn);
     const where = `${backend.address} port ${backend.port}`;
     if (answer === null) return `${SILENCE} (${where} did not reply)`;
@@ -321,7 +325,7 @@ function trialRules(targets: readonly Endpoint[]): string {
   chain arriving {
     type nat hook prerouting priority ${NAT_PRIORITY}; policy accept;
     iifname != "${TRIAL_DEVICE}" return
-    ${isStranger} return
+    tcp sport >= ${IPVS_PORT} return
 ${chains.map(({ arriving }) => arriving).join('')}  }
   chain sending {
     type nat hook postrouting priority ${SOURCE_PRIORITY}; policy accept;

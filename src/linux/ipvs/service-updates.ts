@@ -1,0 +1,97 @@
+/** Brings one virtual server in line with its plan. */
+import type { ForwardBackend, ForwardPlan, Scheduler } from '../../lb/ports.ts';
+import { Errno, unless } from '../libc.ts';
+import type { IpvsDest, IpvsDestKey, IpvsDestRow, IpvsService, IpvsServiceKey } from './codec.ts';
+import type { VirtualServers } from './virtual-servers.ts';
+
+/**
+ * The kernel's schedulers, each with what to take where the kernel lacks it. Maglev (mh) moves only
+ * the clients of a backend that goes; sh, of kernels before 4.18, moves nearly all of them.
+ */
+const schedulers: Readonly<Record<Scheduler, readonly string[]>> = {
+  'round-robin': ['rr'],
+  weighted: ['wrr'],
+  'least-connections': ['wlc'],
+  'source-hash': ['mh', 'sh'],
+};
+
+export function destOf({ address, port }: IpvsDestKey): string {
+  return `${address} ${port}`;
+}
+
+/** Makes the service choose among the plan's backends; those that it has beside them stay. */
+export function offer(
+  servers: VirtualServers,
+  plan: ForwardPlan,
+  key: IpvsServiceKey,
+  standing: IpvsService | undefined,
+): void {
+  putService(servers, key, standing, schedulers[plan.scheduler]);
+  putDestinations(servers, plan, key);
+}
+
+/** Leaves the service with the plan's backends alone, and ends the connections of all others. */
+export function replaceBackends(
+  servers: VirtualServers,
+  plan: ForwardPlan,
+  key: IpvsServiceKey,
+): void {
+  unless([Errno.EEXIST], () => putService(servers, key, undefined, schedulers[plan.scheduler]));
+  const wanted = new Set(plan.backends.map(destOf));
+  for (const row of putDestinations(servers, plan, key)) {
+    if (!wanted.has(destOf(row))) servers.removeDestination(key, row);
+  }
+}
+
+/** Returns the destinations that the service had before. */
+function putDestinations(
+  servers: VirtualServers,
+  plan: ForwardPlan,
+  key: IpvsServiceKey,
+): Iterable<IpvsDestRow> {
+  const present = new Map(servers.destinations(key).map((row) => [destOf(row), row]));
+  for (const backend of plan.backends) {
+    const dest = destinationFor(backend);
+    const row = present.get(destOf(dest));
+    if (row === undefined) servers.addDestination(key, dest);
+    else if (row.weight !== dest.weight || row.method !== dest.method) {
+      servers.changeDestination(key, dest);
+    }
+  }
+  return present.values();
+}
+
+function putService(
+  servers: VirtualServers,
+  key: IpvsServiceKey,
+  standing: IpvsService | undefined,
+  names: readonly string[],
+): void {
+  if (standing !== undefined && names.includes(standing.scheduler)) return;
+  for (const [index, scheduler] of names.entries()) {
+    // ENOENT: this kernel has no such scheduler, and no module of it either.
+    const bearable = index < names.length - 1 ? [Errno.ENOENT] : [];
+    const isPut = unless(bearable, () => {
+      if (standing === undefined) servers.addService({ ...key, scheduler });
+      else servers.changeService({ ...key, scheduler });
+    });
+    if (isPut) return;
+  }
+}
+
+const destinationFor = ({ address, port, weight, mode }: ForwardBackend): IpvsDest => ({
+  address,
+  port,
+  weight,
+  method: mode,
+});
+
+/** True where it is gone now. */
+export function retire(servers: VirtualServers, service: IpvsService, row: IpvsDestRow): boolean {
+  if (row.active + row.inactive === 0) {
+    servers.removeDestination(service, row);
+    return true;
+  }
+  if (row.weight !== 0) servers.changeDestination(service, { ...row, weight: 0 });
+  return false;
+}
