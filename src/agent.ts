@@ -90,7 +90,6 @@ import type { HostFence, Relayed } from './linux/fence/host-fence.ts';
 import { filesNaming } from './linux/host/address-files.ts';
 import { rememberSettingsIn } from './linux/host/settings.ts';
 import { noteUnmanaged } from './linux/host/unmanaged-vips.ts';
-import { createIpvsForwarder } from './linux/ipvs/forwarder.ts';
 import { createAddressTable } from './linux/netlink/address-table.ts';
 import { watchRules } from './linux/netlink/kernel-events.ts';
 import { createSourceFilter } from './linux/nftables/source-filter.ts';
@@ -520,7 +519,7 @@ class Agent {
   #kernelParts(gate: Guards['gate']): KernelParts {
     const { clock, log } = this.#parts;
     const random = this.#random;
-    const virtualServers = createIpvsForwarder(log);
+    const virtualServers = createTableForwarder('ipvs', clock, log);
     const relay = new RelayForwarder({
       log,
       slots: slotsOf,

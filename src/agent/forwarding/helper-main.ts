@@ -1,16 +1,26 @@
-/** Entry point of the process that maintains a large nftables table for the agent. */
+/** Entry point of the process that maintains a large nftables or IPVS configuration. */
 import { defined } from '../../base/assert.ts';
 import { describeError } from '../../base/errors.ts';
 import { silentLogger } from '../../base/log.ts';
 import { sameData } from '../../base/same-data.ts';
 import { slotsOf } from '../../lb/kernel/slots.ts';
 import type { ForwardCount, Forwarder, ForwardPlan } from '../../lb/ports.ts';
+import { createIpvsForwarder, type Marks, type PlanHost } from '../../linux/ipvs/forwarder.ts';
 import { NftForwarder } from '../../linux/nftables/forwarder.ts';
 import { endWithParent } from '../../linux/process/worker-process.ts';
 import { relayTable } from '../../linux/relay/rules.ts';
-import { type Call, PROGRESS, planKey, type Reply, type ToHelper } from './protocol.ts';
+import {
+  type Call,
+  PROGRESS,
+  planKey,
+  type Reply,
+  type TableName,
+  type ToHelper,
+} from './protocol.ts';
 
-let forwarder: NftForwarder | null = null;
+type Target = Forwarder & Partial<PlanHost>;
+
+let forwarder: Target | null = null;
 let received = new Map<string, ForwardPlan>();
 let plans: readonly ForwardPlan[] = [];
 let used: ReadonlySet<string> = new Set();
@@ -23,7 +33,18 @@ function withoutUnused(counts: readonly ForwardCount[]): readonly ForwardCount[]
   return counts.filter((each) => used.has(keyOf(each)) || before.has(keyOf(each)));
 }
 
-async function perform(target: Forwarder, call: Call): Promise<unknown> {
+function create(table: TableName, marks: Marks | undefined): Target {
+  if (table === 'ipvs') return createIpvsForwarder(silentLogger, marks);
+  const created = new NftForwarder(
+    slotsOf,
+    silentLogger,
+    table === 'relay' ? relayTable : undefined,
+  );
+  created.onProgress = () => void process.send?.(PROGRESS);
+  return created;
+}
+
+async function perform(target: Target, call: Call): Promise<unknown> {
   switch (call.method) {
     case 'set': {
       received = new Map(call.keys.map((key) => [key, defined(received.get(key), `plan ${key}`)]));
@@ -31,6 +52,8 @@ async function perform(target: Forwarder, call: Call): Promise<unknown> {
       if (!sameData(plans, [...received.values()])) plans = [...received.values()];
       return target.set(plans);
     }
+    case 'lodge':
+      return target.lodge?.(call.guest);
     case 'sever':
       return target.sever(...call.args);
     case 'endIdle':
@@ -52,15 +75,13 @@ endWithParent();
 // systemd signals the whole group, and the agent still needs this process while it stops.
 process.on('SIGTERM', () => undefined).on('SIGINT', () => undefined);
 process.on('message', (message: ToHelper) => {
-  if ('plan' in message) {
-    received.set(planKey(message.plan), message.plan);
-    return;
+  if ('table' in message) forwarder = create(message.table, message.marks);
+  else if ('plan' in message) received.set(planKey(message.plan), message.plan);
+  else {
+    const { id, call } = message;
+    perform(defined(forwarder, 'the forwarder'), call).then(
+      (result) => reply({ id, result }),
+      (error: unknown) => reply({ id, error: describeError(error) }),
+    );
   }
-  const { id, table, call } = message;
-  forwarder ??= new NftForwarder(slotsOf, silentLogger, table === 'relay' ? relayTable : undefined);
-  forwarder.onProgress = () => void process.send?.(PROGRESS);
-  perform(forwarder, call).then(
-    (result) => reply({ id, result }),
-    (error: unknown) => reply({ id, error: describeError(error) }),
-  );
 });

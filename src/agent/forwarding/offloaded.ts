@@ -1,7 +1,7 @@
 /**
- * An nftables forwarder that moves to a helper process once its table is large. Building rules and
- * slot tables, starting nft and reading counters then cost the lease's thread nothing. No state has
- * to move: a new forwarder takes the table over, and connections continue.
+ * An nftables or IPVS forwarder that moves to a helper process once its plans are large. Building
+ * rules, starting nft, netlink requests and reading counters then cost the lease's thread nothing.
+ * The helper takes over what is in the kernel, and connections continue.
  */
 import type { Clock, Millis, Timer } from '../../base/clock.ts';
 import { sameData } from '../../base/same-data.ts';
@@ -13,6 +13,7 @@ import type {
   WorkerHost,
   WorkerProcess,
 } from '../../lb/ports.ts';
+import type { Marks, PlanHost, VirtualServerForwarder } from '../../linux/ipvs/forwarder.ts';
 import {
   type Call,
   PROGRESS,
@@ -26,7 +27,7 @@ export interface OffloadedDeps {
   readonly clock: Clock;
   readonly table: TableName;
   /** For the same table, in this process. */
-  readonly local: Forwarder;
+  readonly local: Forwarder & Partial<VirtualServerForwarder>;
   readonly helpers: WorkerHost;
   /** Sets the sysctls for these plans. Only the agent records their previous values. */
   readonly prepareHost: (plans: readonly ForwardPlan[]) => void;
@@ -36,19 +37,27 @@ const LOCAL_COST_MAX = 256;
 const HUNG_AFTER_MS: Millis = 60_000;
 
 /** In units of one round-robin backend. */
-function costOf({ scheduler, backends, servers = backends }: ForwardPlan): number {
+function costOf(
+  { scheduler, backends, servers = backends }: ForwardPlan,
+  table: TableName,
+): number {
+  if (table === 'ipvs') return Math.max(1, servers.length);
   if (scheduler === 'source-hash') return 64 + 8 * servers.length;
   const slots =
     scheduler === 'weighted' ? backends.reduce((sum, { weight }) => sum + weight, 0) : 0;
   return Math.max(1, servers.length) + slots / 64;
 }
 
-export class OffloadedForwarder implements Forwarder {
-  readonly kind = 'nftables';
+export class OffloadedForwarder implements Forwarder, PlanHost {
+  readonly kind: Forwarder['kind'];
   readonly #deps: OffloadedDeps;
   #helper: Helper | null = null;
+  #plans: readonly ForwardPlan[] = [];
+  /** Changes do not overlap, so that only one process writes to the table. */
+  #queue: Promise<unknown> = Promise.resolve();
 
   constructor(deps: OffloadedDeps) {
+    this.kind = deps.local.kind;
     this.#deps = deps;
   }
 
@@ -56,13 +65,24 @@ export class OffloadedForwarder implements Forwarder {
     return this.#deps.local.unavailable();
   }
 
-  /** Calls must not overlap. Replaces a helper that has died; the rules outlive it. */
-  async set(plans: readonly ForwardPlan[]): Promise<void> {
-    const isLarge = plans.reduce((sum, plan) => sum + costOf(plan), 0) > LOCAL_COST_MAX;
-    if (!isLarge && this.#helper === null) return this.#deps.local.set(plans);
-    this.#deps.prepareHost(plans);
-    this.#helper = this.#running ?? new Helper(this.#deps);
-    await this.#helper.set(plans);
+  set(plans: readonly ForwardPlan[]): Promise<void> {
+    const { local, table } = this.#deps;
+    const isLarge = plans.reduce((sum, plan) => sum + costOf(plan, table), 0) > LOCAL_COST_MAX;
+    return this.#enqueue(async () => {
+      this.#plans = plans;
+      if (!isLarge && this.#helper === null) await local.set(plans);
+      else await this.#setInHelper();
+    });
+  }
+
+  lodge(guest: ForwardPlan): Promise<void> {
+    return this.#enqueue(async () => {
+      if (this.#helper === null) return this.#deps.local.lodge?.(guest);
+      // A helper without the plans would remove the frontends from the table.
+      const helper = this.#running ?? (await this.#setInHelper());
+      this.#deps.prepareHost([guest]);
+      return helper.call({ method: 'lodge', guest });
+    });
   }
 
   sever(...args: Parameters<Forwarder['sever']>): Promise<number> {
@@ -88,9 +108,28 @@ export class OffloadedForwarder implements Forwarder {
   }
 
   clear(): Promise<void> {
+    // This ends a change that waits for the helper.
     this.#helper?.kill();
-    this.#helper = null;
-    return this.#deps.local.clear();
+    return this.#enqueue(() => {
+      this.#helper?.kill();
+      this.#helper = null;
+      return this.#deps.local.clear();
+    });
+  }
+
+  #enqueue(change: () => Promise<void>): Promise<void> {
+    const done = this.#queue.then(change);
+    this.#queue = done.catch(() => undefined);
+    return done;
+  }
+
+  /** Replaces a helper that has died; the rules outlive it. */
+  async #setInHelper(): Promise<Helper> {
+    this.#deps.prepareHost(this.#plans);
+    const helper = this.#running ?? new Helper(this.#deps, this.#deps.local.handOver?.());
+    this.#helper = helper;
+    await helper.set(this.#plans);
+    return helper;
   }
 
   get #running(): Helper | null {
@@ -105,35 +144,49 @@ class Helper {
   readonly #process: WorkerProcess;
   readonly #waiting = new Map<number, (reply: Reply) => void>();
   #sent: ReadonlyMap<string, ForwardPlan> = new Map();
+  readonly #marks: Promise<Marks> | undefined;
+  /** Other calls wait until the first plans are on their way. */
+  readonly #hasPlans = Promise.withResolvers<void>();
   #lastId = 0;
   #transactions = 0;
 
-  constructor(deps: OffloadedDeps) {
+  constructor(deps: OffloadedDeps, marks: Promise<Marks> | undefined) {
     this.#deps = deps;
+    this.#marks = marks;
     this.#process = deps.helpers.spawn();
     this.#process.onMessage((message) => {
       if (message === PROGRESS) this.#transactions++;
       else this.#waiting.get((message as Reply).id)?.(message as Reply);
     });
     this.#process.onExit((reason) => {
-      this.failure = `the nftables helper process ${reason}`;
+      this.failure = `the ${deps.local.kind} helper process ${reason}`;
       for (const [id, settle] of this.#waiting) settle({ id, error: this.failure });
     });
   }
 
   async set(plans: readonly ForwardPlan[]): Promise<void> {
+    const { table } = this.#deps;
+    if (this.#lastId === 0)
+      this.#process.send({ table, marks: await this.#marks } satisfies ToHelper);
     const sending = mapping(plans, (plan) => {
       const key = planKey(plan);
       if (!sameData(this.#sent.get(key), plan)) this.#process.send({ plan } satisfies ToHelper);
       return [key, plan] as const;
     });
     this.#sent = new Map(await inSlices(this.#deps.clock, sending));
-    await this.call({ method: 'set', keys: [...this.#sent.keys()] });
+    const done = this.#send({ method: 'set', keys: [...this.#sent.keys()] });
+    this.#hasPlans.resolve();
+    await done;
   }
 
   async call<T>(call: Call): Promise<T> {
+    await this.#hasPlans.promise;
+    return this.#send(call);
+  }
+
+  async #send<T>(call: Call): Promise<T> {
     if (this.failure !== null) throw new Error(this.failure);
-    const { clock, table } = this.#deps;
+    const { clock } = this.#deps;
     const id = ++this.#lastId;
     const watch = (before: number): Timer =>
       clock.after(HUNG_AFTER_MS, () => {
@@ -143,7 +196,7 @@ class Helper {
     let timer = watch(this.#transactions);
     const { result, error } = await new Promise<Reply>((resolve) => {
       this.#waiting.set(id, resolve);
-      this.#process.send({ id, table, call } satisfies ToHelper);
+      this.#process.send({ id, call } satisfies ToHelper);
     });
     timer.cancel();
     this.#waiting.delete(id);

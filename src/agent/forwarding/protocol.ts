@@ -1,11 +1,13 @@
-/** Messages between the agent and its nftables helper process, which runs the same version. */
+/** Messages between the agent and a forwarding helper process, which runs the same version. */
 import type { Forwarder, ForwardPlan } from '../../lb/ports.ts';
+import type { Marks } from '../../linux/ipvs/forwarder.ts';
 
-export type TableName = 'forward' | 'relay';
+export type TableName = 'forward' | 'relay' | 'ipvs';
 
 export type Call =
   /** The plans have been sent before, and are named by {@link planKey}. */
   | { readonly method: 'set'; readonly keys: readonly string[] }
+  | { readonly method: 'lodge'; readonly guest: ForwardPlan }
   | { readonly method: 'sever'; readonly args: Parameters<Forwarder['sever']> }
   | { readonly method: 'endIdle'; readonly args: Parameters<Forwarder['endIdle']> }
   | { readonly method: 'release'; readonly address: string; readonly relayed: readonly number[] }
@@ -13,8 +15,10 @@ export type Call =
   | { readonly method: 'counts'; readonly mayLagMs: number };
 
 export type ToHelper =
+  /** The first message. */
+  | { readonly table: TableName; readonly marks: Marks | undefined }
   | { readonly plan: ForwardPlan }
-  | { readonly id: number; readonly table: TableName; readonly call: Call };
+  | { readonly id: number; readonly call: Call };
 
 export interface Reply {
   readonly id: number;
