@@ -3,10 +3,12 @@ import { defined } from '../../base/assert.ts';
 import { describeError } from '../../base/errors.ts';
 import { silentLogger } from '../../base/log.ts';
 import { sameData } from '../../base/same-data.ts';
+import { afterFullSlices } from '../../base/slices.ts';
 import { slotsOf } from '../../lb/kernel/slots.ts';
 import type { ForwardCount, Forwarder, ForwardPlan } from '../../lb/ports.ts';
 import { createIpvsForwarder, type Marks, type PlanHost } from '../../linux/ipvs/forwarder.ts';
 import { NftForwarder } from '../../linux/nftables/forwarder.ts';
+import { turnClock } from '../../linux/process/turns.ts';
 import { endWithParent } from '../../linux/process/worker-process.ts';
 import { relayTable } from '../../linux/relay/rules.ts';
 import {
@@ -20,6 +22,9 @@ import {
 
 type Target = Forwarder & Partial<PlanHost>;
 
+const PROGRESS_EVERY_MS = 1_000;
+
+let progressAt = Number.NEGATIVE_INFINITY;
 let forwarder: Target | null = null;
 let received = new Map<string, ForwardPlan>();
 let plans: readonly ForwardPlan[] = [];
@@ -33,14 +38,24 @@ function withoutUnused(counts: readonly ForwardCount[]): readonly ForwardCount[]
   return counts.filter((each) => used.has(keyOf(each)) || before.has(keyOf(each)));
 }
 
+function reportProgress(): void {
+  const now = turnClock().now();
+  if (now < progressAt + PROGRESS_EVERY_MS) return;
+  progressAt = now;
+  process.send?.(PROGRESS);
+}
+
 function create(table: TableName, marks: Marks | undefined): Target {
-  if (table === 'ipvs') return createIpvsForwarder(silentLogger, marks);
+  if (table === 'ipvs') {
+    afterFullSlices(turnClock(), reportProgress);
+    return createIpvsForwarder(silentLogger, marks);
+  }
   const created = new NftForwarder(
     slotsOf,
     silentLogger,
     table === 'relay' ? relayTable : undefined,
   );
-  created.onProgress = () => void process.send?.(PROGRESS);
+  created.onProgress = reportProgress;
   return created;
 }
 

@@ -148,14 +148,14 @@ class Helper {
   /** Other calls wait until the first plans are on their way. */
   readonly #hasPlans = Promise.withResolvers<void>();
   #lastId = 0;
-  #transactions = 0;
+  #progress = 0;
 
   constructor(deps: OffloadedDeps, marks: Promise<Marks> | undefined) {
     this.#deps = deps;
     this.#marks = marks;
     this.#process = deps.helpers.spawn();
     this.#process.onMessage((message) => {
-      if (message === PROGRESS) this.#transactions++;
+      if (message === PROGRESS) this.#progress++;
       else this.#waiting.get((message as Reply).id)?.(message as Reply);
     });
     this.#process.onExit((reason) => {
@@ -190,10 +190,10 @@ class Helper {
     const id = ++this.#lastId;
     const watch = (before: number): Timer =>
       clock.after(HUNG_AFTER_MS, () => {
-        if (this.#transactions === before) this.kill();
-        else timer = watch(this.#transactions);
+        if (this.#progress === before) this.kill();
+        else timer = watch(this.#progress);
       });
-    let timer = watch(this.#transactions);
+    let timer = watch(this.#progress);
     const { result, error } = await new Promise<Reply>((resolve) => {
       this.#waiting.set(id, resolve);
       this.#process.send({ id, call } satisfies ToHelper);

@@ -26,7 +26,7 @@ export interface Reply {
   readonly error?: string;
 }
 
-/** The helper has completed a transaction, so it does not hang. */
+/** The helper has completed a part of its work, so it does not hang. */
 export const PROGRESS = 'progress';
 
 export function planKey({ address, protocol, port }: ForwardPlan): string {
