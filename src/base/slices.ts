@@ -71,14 +71,40 @@ export function queueAfterRest(clock: SliceClock, step: () => void): Timer {
   return queueSlice(clock, step);
 }
 
-/** Calls `listener` after each queued step on this clock that took a whole slice or longer. */
-export function afterFullSlices(clock: SliceClock, listener: () => void): void {
-  queueOf(clock).afterFullSlice = listener;
+/** Like {@link queueSlice}, but joins the queue only after `delayMs`. */
+export function queueLater(clock: SliceClock, delayMs: Millis, step: () => void): Timer {
+  let timer = clock.after(delayMs, () => {
+    timer = queueSlice(clock, step);
+  });
+  return { cancel: () => timer.cancel() };
 }
 
-const queues = new WeakMap<SliceClock, SliceQueue>();
+/** A clock that shares the queue of `clock`, and runs its timers and queued steps by `guard`. */
+export function guardedClock(clock: Clock, guard: (callback: () => void) => void): Clock {
+  const guarded: Clock = {
+    now: () => clock.now(),
+    wallNow: () => clock.wallNow(),
+    after: (delayMs, callback) => clock.after(delayMs, () => guard(callback)),
+  };
+  const shared = queueOf(clock);
+  queues.set(guarded, {
+    add: (step) => shared.add(() => guard(step)),
+    beginRest: () => shared.beginRest(),
+    onFullSlice: (listener) => shared.onFullSlice(() => guard(listener)),
+  });
+  return guarded;
+}
 
-function queueOf(clock: SliceClock): SliceQueue {
+/** Calls `listener` after each queued step on this clock that took a whole slice or longer. */
+export function afterFullSlices(clock: SliceClock, listener: () => void): void {
+  queueOf(clock).onFullSlice(listener);
+}
+
+type Queue = Pick<SliceQueue, 'add' | 'beginRest' | 'onFullSlice'>;
+
+const queues = new WeakMap<SliceClock, Queue>();
+
+function queueOf(clock: SliceClock): Queue {
   const queue = queues.get(clock) ?? new SliceQueue(clock);
   queues.set(clock, queue);
   return queue;
@@ -89,9 +115,9 @@ function queueOf(clock: SliceClock): SliceQueue {
  * of the event loop, and leave half of the CPU to what this real-time thread would starve.
  */
 class SliceQueue {
-  afterFullSlice = (): void => undefined;
   readonly #clock: SliceClock;
   readonly #waiting = new Set<{ readonly step: () => void }>();
+  #afterFullSlice = (): void => undefined;
   #timer: Timer | null = null;
   #isRunning = false;
   #wasPostponed = false;
@@ -110,6 +136,10 @@ class SliceQueue {
         if (this.#waiting.delete(entry)) this.#schedule();
       },
     };
+  }
+
+  onFullSlice(listener: () => void): void {
+    this.#afterFullSlice = listener;
   }
 
   beginRest(): void {
@@ -145,7 +175,7 @@ class SliceQueue {
     this.#isRunning = true;
     try {
       next.step();
-      if (this.#clock.now() - now >= SLICE_MS) this.afterFullSlice();
+      if (this.#clock.now() - now >= SLICE_MS) this.#afterFullSlice();
     } finally {
       this.#isRunning = false;
       this.beginRest();

@@ -5,6 +5,8 @@
 import type { Clock, Millis, Timer } from '../../base/clock.ts';
 import { describeError } from '../../base/errors.ts';
 import type { Logger } from '../../base/log.ts';
+import { queueLater } from '../../base/slices.ts';
+import { manyServiceVips } from '../../cluster/grants/placement.ts';
 import type { Allocation } from '../../cluster/state/services.ts';
 import type { ClusterState } from '../../cluster/state/state.ts';
 import { agentMarginMs } from '../../cluster/timing/timing.ts';
@@ -184,11 +186,15 @@ export class GrantedVips {
   #schedule(delayMs: Millis): void {
     const { clock } = this.#deps;
     if (this.#queue.size + this.#probing.size === 0 || clock.now() >= this.#deadline) return;
-    this.#timer ??= clock.after(delayMs, () => {
+    const step = (): void => {
       this.#step();
       this.#timer = null;
       this.#schedule(PROBE_MS);
-    });
+    };
+    this.#timer ??=
+      this.#entries.size > manyServiceVips
+        ? queueLater(clock, delayMs, step)
+        : clock.after(delayMs, step);
   }
 
   /** Claims the batch that was probed, and probes the next. */

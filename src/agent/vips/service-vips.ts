@@ -3,8 +3,9 @@
  * plane: any error closes the responder's fence, and the host refuses Service VIPs for a while.
  */
 
-import type { Clock, Millis } from '../../base/clock.ts';
+import type { Millis } from '../../base/clock.ts';
 import { describeError } from '../../base/errors.ts';
+import { guardedClock } from '../../base/slices.ts';
 import type { GrantedVip, GrantHolder } from '../../cluster/grants/grants.ts';
 import { allVips } from '../../cluster/grants/placement.ts';
 import { type ClusterState, emptyState } from '../../cluster/state/state.ts';
@@ -146,14 +147,9 @@ export class ServiceVips implements GrantHolder {
     if (responder === null) return null;
     // A failure may have left VIPs behind, which must go before the fence opens again.
     responder.arm([]);
-    const contained: Clock = {
-      now: () => clock.now(),
-      wallNow: () => clock.wallNow(),
-      after: (delayMs, callback) =>
-        clock.after(delayMs, () => {
-          if (this.#granted === granted) this.#contain(callback);
-        }),
-    };
+    const contained = guardedClock(clock, (callback) => {
+      if (this.#granted === granted) this.#contain(callback);
+    });
     const announcer = this.#deps.routing?.announcer('grant');
     const granted = new GrantedVips(
       { ...this.#deps, clock: contained, responder, ...(announcer && { announcer }) },

@@ -3,6 +3,7 @@
 import type { Clock, Timer } from '../../base/clock.ts';
 import { describeError } from '../../base/errors.ts';
 import type { Logger } from '../../base/log.ts';
+import { queueLater } from '../../base/slices.ts';
 import type { Grant, GrantRequest } from '../../raft/message.ts';
 import type { Millis, NodeId, Term } from '../../raft/types.ts';
 import type { ClusterNode } from '../node/node.ts';
@@ -11,7 +12,7 @@ import { minGrantMs, noServices, type PlaceVips } from '../state/services.ts';
 import { type ClusterState, memberById } from '../state/state.ts';
 import type { ClusterView } from '../view.ts';
 import { GrantLedger } from './ledger.ts';
-import { allVips, type Host, maxPlannedMoves, place } from './placement.ts';
+import { allVips, type Host, manyServiceVips, maxPlannedMoves, place } from './placement.ts';
 
 /** A grant outlasts an election, so that losing the leader interrupts no other member's VIPs. */
 const promisesPerGrant = 3;
@@ -37,6 +38,7 @@ export class Grantor {
   #placed: { readonly state: ClusterState; readonly fingerprint: string } | null = null;
   #timer: Timer | null = null;
   #isProposing = false;
+  #hasMany = false;
 
   constructor(deps: GrantorDeps) {
     this.#deps = deps;
@@ -64,6 +66,7 @@ export class Grantor {
   check(view: ClusterView): void {
     const ledger = this.#ledger(view);
     if (ledger === null) return;
+    this.#hasMany = (view.state.services?.allocations.size ?? 0) > manyServiceVips;
     const isCurrent =
       this.#placed?.state === view.state &&
       this.#placed.fingerprint === ledger.fingerprint(view.atMs);
@@ -112,11 +115,13 @@ export class Grantor {
   /** Placement runs in a turn of its own, never inside a lease renewal. */
   #schedule(delayMs: Millis): void {
     this.#placed = null;
-    if (this.#isProposing) return;
-    this.#timer ??= this.#deps.clock.after(delayMs, () => {
+    if (this.#isProposing || this.#timer !== null) return;
+    const { clock, node } = this.#deps;
+    const step = (): void => {
       this.#timer = null;
-      if (this.#deps.node.isRunning()) this.#place();
-    });
+      if (node.isRunning()) this.#place();
+    };
+    this.#timer = this.#hasMany ? queueLater(clock, delayMs, step) : clock.after(delayMs, step);
   }
 
   #place(): void {

@@ -3,12 +3,14 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { ServiceVips } from '../../../src/agent/vips/service-vips.ts';
 import { silentLogger } from '../../../src/base/log.ts';
+import { queueSlice } from '../../../src/base/slices.ts';
 import { noServices } from '../../../src/cluster/state/services.ts';
 import { emptyState } from '../../../src/cluster/state/state.ts';
 import { FakeResponder } from '../../conformance/fake-responder.ts';
 import { FakeClock, FakeKernel } from '../../conformance/fakes.ts';
 
 const [A, B] = ['10.0.8.1', '10.0.8.2'];
+const MANY = Array.from({ length: 1_000 }, (_, at) => `10.0.${1 + (at >> 8)}.${at & 0xff}`);
 const RIVAL = '02:00:00:00:00:99';
 const addresses = [{ address: '10.0.0.1', prefixLength: 16 }];
 const pool = {
@@ -149,8 +151,7 @@ test('a host without eBPF refuses all Service VIPs and says why', () => {
 });
 
 test('1,000 VIPs are claimed and announced in batches, and cost nothing while idle', () => {
-  const many = Array.from({ length: 1_000 }, (_, at) => `10.0.${1 + (at >> 8)}.${at & 0xff}`);
-  const it = new Fixture(many);
+  const it = new Fixture(MANY);
   const framesAt = new Map<number, number>();
   it.kernel.send = () => {
     framesAt.set(it.clock.now(), (framesAt.get(it.clock.now()) ?? 0) + 1);
@@ -167,4 +168,30 @@ test('1,000 VIPs are claimed and announced in batches, and cost nothing while id
   it.responder.answer = fail;
   it.run(60_000);
   assert.deepEqual([it.answered().length, framesAt.size], [1_000, 0]);
+});
+
+test('a batch of many VIPs never shares a turn with other long work', (context) => {
+  const it = new Fixture(MANY);
+  const otherAt = new Set<number>();
+  const other = (): void => {
+    otherAt.add(it.clock.now());
+    queueSlice(it.clock, other);
+  };
+  queueSlice(it.clock, other);
+  const batchAt = new Set<number>();
+  context.mock.method(it.responder, 'allow', () => batchAt.add(it.clock.now()));
+  it.run(3_000);
+
+  assert.equal(it.answered().length, MANY.length);
+  assert.deepEqual([...batchAt.intersection(otherAt)], []);
+});
+
+test('a failure in a queued batch closes the fence and is not thrown', (context) => {
+  const it = new Fixture(MANY);
+  it.run(100);
+  assert.notDeepEqual(it.answered(), []);
+  context.mock.method(it.responder, 'claims', fail);
+  it.clock.advance(100);
+
+  assert.deepEqual([it.answered(), it.holder.refusals()], [[], ['*']]);
 });
