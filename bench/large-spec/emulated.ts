@@ -14,7 +14,9 @@ export async function runEmulated(names: readonly string[]): Promise<void> {
       hasSlowClock: true,
       memoryMb: 8_192,
       timeoutMs: 7_200_000,
-      script: `MEMBERS=2 HOLDFAST_PATIENCE_SECONDS=600 ${node} ${main} ${names.join(' ')}`,
+      // The self-test needs tun.
+      script: `modprobe tun
+MEMBERS=2 HOLDFAST_PATIENCE_SECONDS=600 ${node} ${main} ${names.join(' ')}`,
       onLine: (line) => console.log(`in QEMU: ${line}`),
     });
     if (status === null) console.error(`test VM: ${trouble}`);

@@ -13,6 +13,7 @@ import { defined } from '../../src/base/assert.ts';
 import type { Allocation } from '../../src/cluster/state/services.ts';
 import { defaultHttpPort } from '../../src/config/endpoint.ts';
 import { RENEWAL_ADDRESS } from '../../src/linux/nftables/fence-rules.ts';
+import { asUnit } from '../../test/lab/harness/as-unit.ts';
 import { arping } from '../../test/lab/harness/client-view.ts';
 import { lasting, until } from '../../test/lab/harness/clock.ts';
 import type { Host } from '../../test/lab/harness/host.ts';
@@ -85,6 +86,7 @@ async function run(name: string, size: LargeSpec): Promise<void> {
   const servers = (size.backends === undefined ? hosts : [server]).map((host) =>
     host.spawn([process.execPath, '-e', SERVE], { log: `servers-${host.name}` }),
   );
+  for (const host of hosts) host.agentWrapper = [...asUnit([host.directory]), ...host.agentWrapper];
   const allocations = allocationsOf(size);
   const pool = { name: 'main', addresses: ['10.78.0.0/16'], interface: 'eth0' };
   const pools = allocations.length > 0 ? [{ ...pool, namespaces: [], autoAssign: true }] : [];
@@ -134,6 +136,11 @@ async function run(name: string, size: LargeSpec): Promise<void> {
 
   await lasting(3 * SETTLE_MS);
   await measure('apply', () => apply(size).then(served));
+  if (size.awaitsSelfTests === true) {
+    const passed = (): number => host.agent.log().split(' lb.kernel-trusted ').length - 1;
+    const wait = { what: 'the self-tests', everyMs: 1_000, saw: passed };
+    await measure('self-tests', () => until(() => passed() >= size.frontends, wait));
+  }
   await measure('apply one change', () => apply(size, 2));
   await measure('a second interface', async () => {
     // It is in the subnet of most VIPs, so it needs a fence too.

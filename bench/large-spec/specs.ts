@@ -17,6 +17,8 @@ export interface LargeSpec {
   readonly vips?: number;
   /** Service VIPs. */
   readonly services?: number;
+  /** Whether to wait for the first round of self-tests. */
+  readonly awaitsSelfTests?: true;
   /** Without eBPF, nftables fences alone. */
   readonly bpf?: false;
   readonly fields: (index: number) => object;
@@ -46,7 +48,7 @@ export const specs: Readonly<Record<string, LargeSpec>> = {
   },
   vips: { ...full, vips: maxVips, fields: nftables },
   'no-ebpf': { ...full, vips: maxVips, bpf: false, fields: nftables },
-  ipvs: { ...full, fields: () => ({ dataPath: 'ipvs' }) },
+  ipvs: { ...full, awaitsSelfTests: true, fields: () => ({ dataPath: 'ipvs' }) },
   services: { frontends: 1, backends: 1, services: 4_096, fields: nftables },
 };
 
