@@ -28,6 +28,7 @@ class World {
   readonly steps: string[] = [];
   /** Local self-tests wait for this. */
   lodged: Promise<void> = Promise.resolve();
+  readonly handedOver = Promise.withResolvers<void>();
   answers = true;
   endHelper = (): void => undefined;
   readonly forwarder = new OffloadedForwarder({
@@ -40,7 +41,10 @@ class World {
       unavailable: () => null,
       set: async () => this.#note('set', undefined),
       lodge: () => this.#note('lodge', this.lodged),
-      handOver: async () => this.#note('handOver', MARKS),
+      handOver: async () => {
+        this.handedOver.resolve();
+        return this.#note('handOver', MARKS);
+      },
       clear: async () => this.#note('clear', undefined),
       sever: async () => this.#note('sever', 0),
       endIdle: async () => this.#note('endIdle', 0),
@@ -97,7 +101,7 @@ test('the helper starts after local changes, and gets the plans before any other
 
   lodged.resolve();
   await first;
-  while (!steps.includes('local handOver')) await Promise.resolve();
+  await world.handedOver.promise;
   await Promise.all([...changes, forwarder.release(GUEST.address)]);
 
   assert.deepEqual(steps.slice(1), [
