@@ -398,7 +398,8 @@ export interface Trial<Other = never> {
   ): Promise<string | null>;
   /** Whether this host has a route to an address. */
   hasRoute?(address: string): boolean;
-  close(): void;
+  /** Ends a test in progress. Nothing of it is left in the kernel once this has settled. */
+  close(): Promise<void> | void;
 }
 
 /** A proxy worker process at normal priority, seen from the agent. */

@@ -29,7 +29,7 @@ const trial = createRelayTrial({ clock: systemClock(), random: prng(5), relay })
 const macs = ['holder', 'b1', 'b2'].map((name) => hosts.macOf(name));
 
 after(async () => {
-  trial.close();
+  await trial.close();
   await network.close();
 });
 

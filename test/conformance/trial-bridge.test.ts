@@ -33,9 +33,9 @@ test('a bridge whose frames pass the firewall is in the way, and no other', asyn
   await once(server, 'listening');
   const virtualServers = createIpvsForwarder();
   const trial = createTrial({ clock: systemClock(), random: prng(5), virtualServers });
-  context.after(() => {
+  context.after(async () => {
     server.close();
-    trial.close();
+    await trial.close();
   });
   const tried = (address: string) => trial.run({ address, port: PORT }, way);
   const filters = (ipv4: 0 | 1, ipv6: 0 | 1): void => {

@@ -27,9 +27,9 @@ test('IPv4 is tried without IPv6, and IPv6 once it is there', async (context) =>
   await once(server, 'listening');
   const virtualServers = createIpvsForwarder();
   const trial = createTrial({ clock: systemClock(), random: prng(5), virtualServers });
-  context.after(() => {
+  context.after(async () => {
     server.close();
-    trial.close();
+    await trial.close();
   });
 
   assert.equal(await trial.run({ address: '10.78.0.2', port: PORT }, way), null);

@@ -38,9 +38,9 @@ before(async () => {
   await once(server, 'listening');
 });
 
-after(() => {
+after(async () => {
   server.close();
-  trial.close();
+  await trial.close();
   assert.equal(run('nft list tables').trim(), '');
 });
 

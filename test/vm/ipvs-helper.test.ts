@@ -56,8 +56,8 @@ async function connect(): Promise<(text: string) => Promise<string>> {
   };
 }
 
-after(() => {
-  trial.close();
+after(async () => {
+  await trial.close();
   scene.close();
 });
 

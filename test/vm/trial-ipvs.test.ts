@@ -32,7 +32,7 @@ before(() => {
   trial = createTrial({ clock: systemClock(), random: prng(5), virtualServers: forwarder });
 });
 after(async () => {
-  trial.close();
+  await trial.close();
   await forwarder.clear();
   scene.close();
   assert.equal(`${run('ipvsadm -Sn')}${run('nft list tables')}`.trim(), '');

@@ -250,9 +250,9 @@ export class KernelPaths implements HostPaths {
 
   /** Removes everything; rejects when that failed. */
   async stop(): Promise<void> {
-    this.#trials.stop();
-    this.#relayTrials?.stop();
     this.#handshakes?.stop();
+    // First, because a self-test of IPVS adds a service to its forwarder.
+    await Promise.all([this.#trials.stop(), this.#relayTrials?.stop()]);
     for (const forwarding of this.#forwardings.values()) await forwarding.stop();
     await this.access.stop();
   }

@@ -161,10 +161,10 @@ export class Trials {
     this.#within(AFTER_CHANGE_MS);
   }
 
-  stop(): void {
+  async stop(): Promise<void> {
     this.#stopped = true;
     this.#timer?.timer.cancel();
-    this.#parts.trial.close();
+    await this.#parts.trial.close();
   }
 
   #within(delayMs: Millis): void {
@@ -188,8 +188,9 @@ export class Trials {
       if (isPaced && !this.#byName.has(candidate.name)) continue;
       // A test may finish without ever returning to the event loop.
       if (isPaced) await sleep(this.#parts.clock, PAUSE_MS);
-      if (isPaced && this.#stopped) return;
+      if (this.#stopped) return;
       await this.#test(candidate, results);
+      if (this.#stopped) return;
     }
     this.#running = false;
     const pauseMs = this.#isStale ? Math.min(AFTER_CHANGE_MS, this.#pauseMs()) : this.#pauseMs();
@@ -219,6 +220,7 @@ export class Trials {
       const result = results.get(key) ?? ask();
       results.set(key, result);
       const outcome = await result;
+      if (this.#stopped) return;
       outcomes.set(about ?? key, outcome);
       if (about === 'firewall') this.#noteFirewall(name, outcome);
       else if (about !== undefined) this.#note(name, about, outcome);
@@ -303,7 +305,7 @@ export class Trials {
     const fault = await trial.run(target, way);
     if (fault === null) return { fault };
     // What is wrong with the backend itself is not the kernel's fault.
-    if (!(await connects(target))) return null;
+    if (this.#stopped || !(await connects(target))) return null;
     return typeof fault === 'string' ? { fault } : { fault: null, declined: fault.declined };
   }
 

@@ -68,7 +68,8 @@ export interface NetlinkRequest {
 }
 
 export class NetlinkSocket {
-  readonly #fd: number;
+  /** -1 once closed, because the number may be reused at once. */
+  #fd: number;
   readonly #buffer = Buffer.alloc(RECEIVE_BYTES);
   readonly #kernel = Buffer.alloc(12);
   #sequence = 0;
@@ -143,7 +144,8 @@ export class NetlinkSocket {
   }
 
   close(): void {
-    closeFd(this.#fd);
+    if (this.#fd >= 0) closeFd(this.#fd);
+    this.#fd = -1;
   }
 
   #exchange(request: NetlinkRequest, flags: number, visit: MessageVisitor): void {

@@ -3,6 +3,7 @@
  * neighbour. The kernel removes it with the process, however that ends.
  */
 import { closeSync, openSync, readSync, writeSync } from 'node:fs';
+import { defined } from '../../base/assert.ts';
 import { errorCode, OperatingError } from '../../base/errors.ts';
 import { parseIp } from '../../base/ip.ts';
 import { check, interfaceIndex, ioctl } from '../libc.ts';
@@ -37,7 +38,8 @@ export interface DeviceAddress {
 }
 
 export class TrialDevice {
-  readonly #fd = createTunDevice(TRIAL_DEVICE);
+  /** Null once closed, because the number may be reused at once. */
+  #fd: number | null = createTunDevice(TRIAL_DEVICE);
   readonly #buffer = Buffer.alloc(MAX_PACKET_BYTES);
 
   /** Each family by itself: a host may have switched off the other one. */
@@ -52,13 +54,13 @@ export class TrialDevice {
 
   /** The packet arrives in this host. */
   send(packet: Buffer): void {
-    writeSync(this.#fd, packet);
+    writeSync(defined(this.#fd, 'an open device'), packet);
   }
 
   /** The next packet that this host sent to the device; null for none. */
   receive(): Buffer | null {
     try {
-      const length = readSync(this.#fd, this.#buffer);
+      const length = readSync(defined(this.#fd, 'an open device'), this.#buffer);
       return Buffer.from(this.#buffer.subarray(0, length));
     } catch (error) {
       if (errorCode(error) === 'EAGAIN') return null;
@@ -67,7 +69,8 @@ export class TrialDevice {
   }
 
   close(): void {
-    closeSync(this.#fd);
+    if (this.#fd !== null) closeSync(this.#fd);
+    this.#fd = null;
   }
 }
 

@@ -92,6 +92,7 @@ class TunTrial implements Trial {
   /** Backends by their port at the trial's address; the kernel's table holds the same. */
   #targets: Endpoint[] = [];
   #queue: Promise<unknown> = Promise.resolve();
+  #isClosed = false;
   #longList: { readonly rows: readonly AddressRow[]; readonly until: Millis } | null = null;
 
   constructor(parts: TrialParts) {
@@ -141,7 +142,7 @@ class TunTrial implements Trial {
       if (!hasTable(this.#netfilter, 'inet', TRIAL_TABLE)) await nft(trialRules(this.#targets));
       const syn = this.#synTo(family, port, STRANGERS_PORT);
       const before = this.#letIn();
-      const answer = await this.#probe(device, syn, async () => this.#letIn() > before);
+      const answer = await this.#probe(device, syn, () => this.#letIn() > before);
       return answer === true ? null : closed(port, 'a test client was blocked');
     });
   }
@@ -162,7 +163,10 @@ class TunTrial implements Trial {
 
   #inTurn(action: () => Promise<string | null>): Promise<string | null> {
     const outcome = this.#queue
-      .then(action)
+      .then(() => {
+        this.#requireOpen();
+        return action();
+      })
       .catch((error: unknown) => `cannot run the data-path self-test: ${describeError(error)}`);
     this.#queue = outcome;
     return outcome;
@@ -173,13 +177,18 @@ class TunTrial implements Trial {
     return readCounter(this.#netfilter, 'inet', TRIAL_TABLE, LET_IN);
   }
 
-  close(): void {
+  async close(): Promise<void> {
+    this.#isClosed = true;
     this.#device?.close();
-    if (tableExists('inet', TRIAL_TABLE)) nftSync(removeTable('inet', TRIAL_TABLE));
-    // Whoever still reads a list by one of these would go on with whatever is opened next.
-    void this.#queue.then(() => {
-      for (const socket of [this.#netfilter, this.#route, this.#ways]) socket.close();
-    });
+    removeTrialTable();
+    // A test in progress may still be reading a dump or loading the table.
+    await this.#queue;
+    for (const socket of [this.#netfilter, this.#route, this.#ways]) socket.close();
+    removeTrialTable();
+  }
+
+  #requireOpen(): void {
+    if (this.#isClosed) throw new Error('the agent is stopping');
   }
 
   async #run(backend: Endpoint, { kind, port }: Way): Promise<string | null> {
@@ -205,6 +214,7 @@ class TunTrial implements Trial {
   }
 
   #deviceFor(family: IpFamily): TrialDevice {
+    this.#requireOpen();
     enableForwarding(family, this.#parts.log ?? silentLogger);
     this.#device ??= new TrialDevice();
     const { device: address, prefixLength } = ADDRESSES[family];
@@ -253,9 +263,10 @@ class TunTrial implements Trial {
   async #probe(
     device: TrialDevice,
     syn: Segment,
-    isDone: () => Promise<boolean> = async () => false,
+    isDone: () => boolean = () => false,
   ): Promise<Segment | 'unreachable' | true | null> {
     const { clock } = this.#parts;
+    this.#requireOpen();
     while (device.receive() !== null);
     const began = clock.now();
     const due = [...SYN_AFTER_MS];
@@ -266,12 +277,17 @@ class TunTrial implements Trial {
         due.shift();
         device.send(encodeSegment(syn));
       }
-      if (await isDone()) return true;
+      if (isDone()) return true;
       const answer = answerTo(device, syn);
       if (answer !== null) return answer;
       await new Promise<void>((resolve) => void clock.after(LOOK_EVERY_MS, resolve));
+      this.#requireOpen();
     }
   }
+}
+
+function removeTrialTable(): void {
+  if (tableExists('inet', TRIAL_TABLE)) nftSync(removeTable('inet', TRIAL_TABLE));
 }
 
 function planFor(server: Endpoint, { address, port }: Endpoint): ForwardPlan {

@@ -134,5 +134,13 @@ test('a member restarts without the network or the secret, and stops on SIGTERM'
   await printed(child, /agent\.ready/);
   assert.equal((await statusOf(n3)).self.id, self.id);
   child.signal('SIGTERM');
-  assert.equal((await child.ended).code, 0);
+  const { code } = await child.ended;
+  assert.equal(
+    code,
+    0,
+    child
+      .log()
+      .match(/ ERROR .*/g)
+      ?.join('\n') ?? child.log(),
+  );
 });

@@ -271,7 +271,7 @@ suite('Trials', () => {
 
   test('end with their device', async () => {
     const world = await trusting();
-    world.trials.stop();
+    await world.trials.stop();
     world.trials.look();
     await world.clock.advance(60_000);
 
@@ -303,4 +303,21 @@ test('the relay is trusted while one member accepts, and only that member is nam
   declining.add(n3.address);
   await clock.advance(31_000);
   assert.deepEqual(trials.trust('api'), { works: false, reason: 'declined' });
+});
+
+test('a round in progress asks and concludes nothing once the self-tests are stopped', async () => {
+  const world = new World();
+  const answer = Promise.withResolvers<void>();
+  world.answering = answer.promise;
+  world.fault = DROPPED;
+  world.trials.consider([API, { ...API, name: 'other', vip: '10.0.0.101' }]);
+  await world.clock.advance(1);
+  const asked = world.asked.length;
+  await world.trials.stop();
+  answer.resolve();
+  await world.clock.advance(1);
+
+  assert.equal(world.asked.length, asked);
+  assert.equal(world.trials.trouble('api'), null);
+  assert.equal(world.changes, 0);
 });
