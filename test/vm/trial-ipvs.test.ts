@@ -92,6 +92,20 @@ for (const net of nets) {
       assert.equal(rulesetNumber(querySocket()), generation);
     });
 
+    test('needs no transaction for the ports of the other frontends', async () => {
+      const plan = scene.plan(net, [scene.backend(net, 'b2')]);
+      const ports = [9_001, 9_002, 9_003];
+      await forwarder.set([plan, ...ports.map((at) => ({ ...plan, name: `f${at}`, port: at }))]);
+      const generations = new Set<number>();
+      for (const from of ports) {
+        const backend = { address: scene.address(net, 'b1'), port };
+        assert.equal(await trial.run(backend, { kind: 'ipvs', port: from }), null);
+        generations.add(rulesetNumber(querySocket()));
+      }
+      await forwarder.set([plan]);
+      assert.equal(generations.size, 1);
+    });
+
     test('is not DNATed by the self-test of nftables', async () => {
       const closed = { address: scene.address(net, 'b1'), port: port + 1 };
       assert.match((await trial.run(closed, { kind: 'nftables', port })) ?? '', /rejects/);

@@ -53,8 +53,8 @@ const sameService = (a: IpvsServiceKey): string => `${a.family} ${a.mark}`;
 /** Serves the self-test's plan beside the frontends' plans. */
 export interface PlanHost {
   /**
-   * Replaces the previous guest of this address family, and ends its connections. The cost does
-   * not grow with the frontends, and the table changes only for a new port or backend.
+   * Replaces the previous guest of this address family, and ends its connections. The table
+   * changes only for a new backend, or for a port that no earlier plan had.
    */
   lodge(guest: ForwardPlan): Promise<void>;
 }
@@ -136,10 +136,17 @@ class IpvsForwarder implements VirtualServerForwarder {
         this.#newMark(guestKeyOf(family), this.#taken(servers.services()));
       this.#guests.set(family, guest);
       replaceBackends(servers, guest, { family, mark });
-      const needed = atOnce(ipvsElements([{ plan: guest, mark, targets: guest.backends }]));
+      const on = (ports: readonly number[]): Work<IpvsElements> =>
+        ipvsElements(
+          ports.map((port) => ({ plan: { ...guest, port }, mark, targets: guest.backends })),
+        );
+      const own = atOnce(on([guest.port]));
       const rules = tableExists('inet', IPVS_TABLE) ? this.#rules : null;
       const earlier = this.#guestElements;
-      if (rules !== null && includes(rules, needed) && includes(earlier, needed)) return;
+      if (rules !== null && includes(rules, own) && includes(earlier, own)) return;
+      // The self-tests of the other frontends follow, and would each need a transaction.
+      const ports = new Set([guest, ...this.#plans].map(({ port }) => port));
+      const needed = await inSlices(this.#clock, on([...ports]));
       const isFull = [...earlier.values()].some(({ size }) => size >= GUEST_ELEMENTS_MAX);
       this.#guestElements = isFull ? needed : union(earlier, needed);
       if (rules === null || isFull) await this.#apply(this.#plans);
