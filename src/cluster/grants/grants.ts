@@ -183,8 +183,10 @@ function usesGrants({ spec, services }: ClusterState): boolean {
 }
 
 function assignedTo(id: NodeId, { services }: ClusterState): readonly GrantedVip[] {
-  return [...(services?.assignments ?? [])].flatMap(([address, { owner, revoked, index }]) => {
-    const allocation = owner === id && !revoked ? services?.allocations.get(address) : undefined;
-    return allocation === undefined ? [] : [{ ...allocation, epoch: index }];
+  const vips: GrantedVip[] = [];
+  services?.assignments.forEach(({ owner, revoked, index }, address) => {
+    const allocation = owner === id && !revoked ? services.allocations.get(address) : undefined;
+    if (allocation !== undefined) vips.push({ ...allocation, epoch: index });
   });
+  return vips;
 }

@@ -39,33 +39,40 @@ export function place(
   const assign: Reassignment[] = [];
   let moving = 0;
 
-  for (const address of new Set([...assignments.keys(), ...allocations.keys()])) {
-    const [current, allocation] = [assignments.get(address), allocations.get(address)];
-    if (current?.revoked === false) {
-      if (allocation === undefined || !hosts.has(current.owner)) revoke.push(address);
-    } else if (current === undefined || isReleased(current)) {
-      const owner = allocation === undefined ? null : loads.best(allocation, 'recent');
-      if (owner !== null) loads.add(owner, 1);
-      if (owner !== null || current !== undefined) {
-        assign.push({ address, owner, after: current?.index ?? 0 });
-      }
-    } else moving++;
-  }
+  const reassign = (address: string, released?: Assignment): void => {
+    const allocation = allocations.get(address);
+    const owner = allocation === undefined ? null : loads.best(allocation, 'recent');
+    if (owner !== null) loads.add(owner, 1);
+    if (owner !== null || released !== undefined) {
+      assign.push({ address, owner, after: released?.index ?? 0 });
+    }
+  };
+  // This runs for each batch of a move, and forEach allocates nothing per VIP.
+  assignments.forEach((current, address) => {
+    if (!current.revoked) {
+      if (!allocations.has(address) || !hosts.has(current.owner)) revoke.push(address);
+    } else if (isReleased(current)) reassign(address, current);
+    else moving++;
+  });
+  allocations.forEach((_, address) => {
+    if (!assignments.has(address)) reassign(address);
+  });
   if (revoke.length + assign.length > 0) return { revoke, assign };
 
-  const working = [...allocations.values()].flatMap((allocation) => {
-    const current = assignments.get(allocation.address);
-    return current?.revoked === false ? [{ allocation, owner: current.owner }] : [];
-  });
-  const misplaced = working.filter(({ allocation, owner }) => !loads.canHold(owner, allocation));
-  if (misplaced.length + moving > 0) {
-    const batch = misplaced.slice(0, Math.max(0, maxPlannedMoves - moving));
-    return { revoke: batch.map(({ allocation }) => allocation.address), assign };
+  const ownerOf = ({ address }: Allocation): NodeId | null => {
+    const current = assignments.get(address);
+    return current?.revoked === false ? current.owner : null;
+  };
+  for (const allocation of allocations.values()) {
+    if (revoke.length + moving >= maxPlannedMoves) break;
+    const owner = ownerOf(allocation);
+    if (owner !== null && !loads.canHold(owner, allocation)) revoke.push(allocation.address);
   }
+  if (revoke.length + moving > 0) return { revoke, assign };
 
-  for (const { allocation, owner } of working) {
-    const target = loads.best(allocation, 'steady');
-    if (target === null || loads.of(owner) - loads.of(target) < 2) continue;
+  for (const allocation of allocations.values()) {
+    const [owner, target] = [ownerOf(allocation), loads.best(allocation, 'steady')];
+    if (owner === null || target === null || loads.of(owner) - loads.of(target) < 2) continue;
     loads.add(owner, -1);
     loads.add(target, 1);
     if (revoke.push(allocation.address) === maxPlannedMoves) break;
