@@ -17,7 +17,15 @@ import { queueAfterRest } from '../base/slices.ts';
 import { Announcing, BATCH_PAUSE_MS, BATCH_SIZE, placeOf } from './announcing.ts';
 import { Guard } from './guard.ts';
 import { type Eligibility, linkTrouble, standHere, vipEligibility } from './placement.ts';
-import { memberOf, plan, samePlacements, vipsOf } from './plan.ts';
+import {
+  changedAddresses,
+  memberOf,
+  plan,
+  type Step,
+  samePlacements,
+  UNWANTED,
+  vipsOf,
+} from './plan.ts';
 import type {
   AddressTable,
   AnnounceLink,
@@ -166,6 +174,7 @@ export class VipController {
    * the fence and deleted the address. {@link isWithdrawing} tells of the one exception.
    */
   set(desired: VipDesired): void {
+    if (this.#amend(desired)) return;
     const { hold: before } = this.#desired;
     const { hold } = desired;
     const sameVips =
@@ -336,6 +345,40 @@ export class VipController {
     return true;
   }
 
+  /**
+   * Follows only the VIPs that differ, if nothing else can have changed: the table still returns
+   * the same list of links, and the hold continues. Returns false if a full pass is needed.
+   */
+  #amend(desired: VipDesired): boolean {
+    const { clock, fence, table } = this.#parts;
+    const [before, { hold, awaited = [] }] = [this.#desired, desired];
+    if (fence.amend === undefined || hold === null || hold.epoch !== before.hold?.epoch)
+      return false;
+    const links = table.links();
+    const isSettled = this.holding() && this.#batchTimer === null && !this.#isWithdrawing;
+    if (!isSettled || !this.#guard.isAmendable(links) || !this.#isSafe()) return false;
+    const changed = changedAddresses(before.vips, desired.vips).union(
+      changedAddresses(before.awaited, awaited),
+    );
+    const isChanged = ({ address }: VipPlacement): boolean => changed.has(address);
+    const vips = desired.vips.filter(isChanged);
+    const fenced = new Set([...vips, ...awaited.filter(isChanged)].map(({ address }) => address));
+    const gone = [...changed.difference(fenced)];
+    this.#desired = desired;
+    this.#withdraw(gone, UNWANTED);
+    const trouble = this.#guard.amend([...fenced], gone);
+    if (trouble === null) {
+      const held = [...fenced].flatMap((address) => this.#held.get(address)?.vip ?? []);
+      this.#follow(plan({ vips, links, ours: held, held }), links);
+    } else this.#letGo(trouble);
+    for (const address of gone) this.#reports.forget(address);
+    if (this.#held.size < desired.vips.length) {
+      this.#nextPassAt = Math.min(this.#nextPassAt, clock.now() + RETRY_EVERY_MS);
+    }
+    if (hold.deadline > this.#deadline) this.renew(hold.deadline);
+    return true;
+  }
+
   #tidySoon(): void {
     this.#tidyTimer ??= this.#parts.clock.after(TIDY_AFTER_MS, () => {
       this.#tidyTimer = null;
@@ -407,6 +450,18 @@ export class VipController {
     });
     this.#isWithdrawing = steps.some(({ kind }) => kind === 'withdraw-later');
     if (this.#isWithdrawing) this.#queuePass();
+    this.#follow(steps, links);
+    const leaving = steps.filter((step) => step.kind === 'withdraw');
+    // Fencing addresses that are gone does no harm, so after many it can wait for another turn.
+    if (leaving.length > BATCH_SIZE) this.#tidySoon();
+    else if (leaving.length > 0) this.#guard.arm(this.#toGuard(), links);
+    if (now >= this.#refreshAt) this.#refreshAt = now + passEveryMs;
+    const complete = this.#held.size === this.#desired.vips.length;
+    this.#nextPassAt = now + (complete ? passEveryMs : RETRY_EVERY_MS);
+    this.#scheduleDrop();
+  }
+
+  #follow(steps: readonly Step[], links: readonly Link[]): void {
     const leaving = steps.filter((step) => step.kind === 'withdraw');
     for (const [reason, group] of Map.groupBy(leaving, (step) => step.reason)) {
       const addresses = group.map(({ address }) => address);
@@ -417,13 +472,6 @@ export class VipController {
     for (const step of steps) {
       if (step.kind === 'wait') this.#explain(step.vip.address, step.reason);
     }
-    // Fencing addresses that are gone does no harm, so after many it can wait for another turn.
-    if (leaving.length > BATCH_SIZE) this.#tidySoon();
-    else if (leaving.length > 0) this.#guard.arm(this.#toGuard(), links);
-    if (now >= this.#refreshAt) this.#refreshAt = now + passEveryMs;
-    const complete = this.#held.size === this.#desired.vips.length;
-    this.#nextPassAt = now + (complete ? passEveryMs : RETRY_EVERY_MS);
-    this.#scheduleDrop();
   }
 
   /** A claim does not wait for what a follower has prepared and what stands. */

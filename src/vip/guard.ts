@@ -19,6 +19,7 @@ export class Guard {
   readonly #holds: (address: string) => boolean;
   /** What the fence was last armed for; null where that failed. */
   #armedFor: Coverage | null = null;
+  #armedOn: readonly Link[] | null = null;
   /** A pass asks several times about the same VIPs and links. */
   #asked: readonly [readonly VipPlacement[], readonly Link[], Coverage] | null = null;
   /** The last trouble, to log it once. */
@@ -43,10 +44,27 @@ export class Guard {
     const wanted = this.#coverage(vips, links);
     const exposed = new Set(this.#exposedOf(wanted));
     const elsewhere = wanted.elsewhere.filter((place) => !exposed.has(place));
+    if (this.#attempt(() => this.#fence.arm(wanted.vips, elsewhere)) === null) {
+      this.#armedFor = { ...wanted, elsewhere };
+      this.#armedOn = links;
+    }
+    return this.#trouble;
+  }
+
+  /** Whether the fence has {@link Fence.amend}, and stands on this very list of links. */
+  isAmendable(links: readonly Link[]): boolean {
+    return this.#fence.amend !== undefined && this.#trouble === null && this.#armedOn === links;
+  }
+
+  /** Why the fence could not be changed, or null. */
+  amend(added: readonly string[], removed: readonly string[]): string | null {
+    return this.#attempt(() => this.#fence.amend?.(added, removed));
+  }
+
+  #attempt(change: () => void): string | null {
     this.#armedFor = null;
     try {
-      this.#fence.arm(wanted.vips, elsewhere);
-      this.#armedFor = { ...wanted, elsewhere };
+      change();
       this.#trouble = null;
     } catch (error) {
       if (error instanceof InvariantViolation) throw error;

@@ -20,6 +20,8 @@ export interface Situation {
 /** Of the VIPs that may leave later, each plan withdraws this many. */
 export const WITHDRAWALS_PER_PLAN = 64;
 
+export const UNWANTED = 'no longer assigned to this host';
+
 export type Step =
   /** Ours, or held, and not wished any more: goes first, so that a move between links is a move. */
   | { readonly kind: 'withdraw'; readonly address: string; readonly reason: string }
@@ -40,7 +42,7 @@ export function plan(situation: Situation): Step[] {
   const later = new Set([...leaving].filter(mayLeaveLater).slice(WITHDRAWALS_PER_PLAN));
   const steps = [...leaving].map((address): Step => {
     if (later.has(address)) return { kind: 'withdraw-later' };
-    return { kind: 'withdraw', address, reason: 'no longer assigned to this host' };
+    return { kind: 'withdraw', address, reason: UNWANTED };
   });
   for (const vip of vips) {
     if (later.has(vip.address)) continue;
@@ -91,6 +93,16 @@ export function samePlacements(
       return other !== undefined && samePlacement(vip, other);
     })
   );
+}
+
+/** The addresses of the VIPs that are not the same object in both lists. */
+export function changedAddresses(
+  before: readonly VipPlacement[] = [],
+  after: readonly VipPlacement[] = [],
+): Set<string> {
+  const gone = new Set(before);
+  const added = after.filter((vip) => !gone.delete(vip));
+  return new Set([...gone, ...added].map(({ address }) => address));
 }
 
 /** The VIPs of the steps of these kinds. */

@@ -25,6 +25,10 @@ export class Reports {
     }
   }
 
+  forget(address: string): void {
+    this.#reports.delete(address);
+  }
+
   /** @param reason for a VIP of which nothing was said yet */
   of(address: string, reason: string): Report {
     const known = this.#reports.get(address);

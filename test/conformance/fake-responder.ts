@@ -19,6 +19,11 @@ export class FakeResponder implements Responder {
     for (const address of this.replies.keys()) if (!this.armed.has(address)) this.silence(address);
   }
 
+  amend(added: readonly string[], removed: readonly string[]): void {
+    this.armed = this.armed.difference(new Set(removed)).union(new Set(added));
+    for (const address of removed) this.silence(address);
+  }
+
   answer(address: string, _link: unknown, reply: Uint8Array): void {
     assert.ok(this.armed.has(address));
     this.replies.set(address, reply);

@@ -5,6 +5,7 @@
 import type { Clock, Millis, Timer } from '../../base/clock.ts';
 import { describeError } from '../../base/errors.ts';
 import type { Logger } from '../../base/log.ts';
+import { sameMembers } from '../../base/sets.ts';
 import { queueLater } from '../../base/slices.ts';
 import { manyServiceVips } from '../../cluster/grants/placement.ts';
 import type { Allocation } from '../../cluster/state/services.ts';
@@ -72,6 +73,8 @@ export class GrantedVips {
   readonly #probing = new Set<Entry>();
   #places: PoolPlaces;
   #linksInUse: Link[] = [];
+  /** The interfaces of the VIPs; null once {@link #linksInUse} is outdated. */
+  #namesInUse: ReadonlySet<string> | null = null;
   #deadline: Millis = 0;
   #recheckAt: Millis = 0;
   #timer: Timer | null = null;
@@ -131,6 +134,7 @@ export class GrantedVips {
     const hasChanged = places.fingerprint !== this.#places.fingerprint;
     this.#places = places;
     if (!hasChanged) return;
+    this.#namesInUse = null;
     for (const entry of this.#entries.values()) this.#queue.add(entry);
     this.#apply();
     this.#schedule(0);
@@ -253,12 +257,19 @@ export class GrantedVips {
       (isAssigned && isCleared ? vips : awaited).push(vip);
       names.add(vip.interface);
     }
+    this.#useLinks(names);
+    const hold = { epoch: 0, deadline: this.#deadline };
+    this.controller.set({ vips, awaited, hold, reason: 'assigned to this host' });
+  }
+
+  /** While the list stays the same object, the controller looks only at the VIPs that changed. */
+  #useLinks(names: ReadonlySet<string>): void {
+    if (this.#namesInUse !== null && sameMembers(names, this.#namesInUse)) return;
+    this.#namesInUse = names;
     // Without addresses, because the responder needs no fence on other links of the same subnet.
     this.#linksInUse = this.#places.links
       .filter(({ name, isUplink }) => isUplink || names.has(name))
       .map((link) => ({ ...link, addresses: [] }));
-    const hold = { epoch: 0, deadline: this.#deadline };
-    this.controller.set({ vips, awaited, hold, reason: 'assigned to this host' });
   }
 
   #readClaims(): void {

@@ -88,18 +88,8 @@ class EbpfResponder implements Responder {
 
   arm(vips: readonly VipPlacement[], elsewhere: readonly VipPlacement[] = []): void {
     const wanted = new Set(vips.map(({ address }) => address));
-    for (const [address, key] of this.#armed) {
-      if (wanted.has(address)) continue;
-      deleteFromMap(this.#maps.vips, key);
-      this.#armed.delete(address);
-      this.#groups.leave(address);
-    }
-    for (const address of wanted) {
-      if (this.#armed.has(address)) continue;
-      const key = keyOf(address);
-      updateMap(this.#maps.vips, key, NOT_HELD);
-      this.#armed.set(address, key);
-    }
+    const removed = [...this.#armed.keys()].filter((address) => !wanted.has(address));
+    this.amend([...wanted], removed);
     const names = new Set([...vips, ...elsewhere].map((vip) => vip.interface));
     this.#inUse = [...names].map((name) => interfaceIndex(name)).filter((index) => index !== 0);
     for (const index of this.#inUse) {
@@ -107,6 +97,22 @@ class EbpfResponder implements Responder {
       for (const each of this.#attachments) {
         if (!each.runsFirst(index) || !each.isFirstInClsact(index)) each.attach(index);
       }
+    }
+  }
+
+  amend(added: readonly string[], removed: readonly string[]): void {
+    for (const address of removed) {
+      const key = this.#armed.get(address);
+      if (key === undefined) continue;
+      deleteFromMap(this.#maps.vips, key);
+      this.#armed.delete(address);
+      this.#groups.leave(address);
+    }
+    for (const address of added) {
+      if (this.#armed.has(address)) continue;
+      const key = keyOf(address);
+      updateMap(this.#maps.vips, key, NOT_HELD);
+      this.#armed.set(address, key);
     }
   }
 

@@ -3,6 +3,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { ServiceVips } from '../../../src/agent/vips/service-vips.ts';
 import { silentLogger } from '../../../src/base/log.ts';
+import { prng } from '../../../src/base/prng.ts';
 import { queueSlice } from '../../../src/base/slices.ts';
 import { noServices } from '../../../src/cluster/state/services.ts';
 import { emptyState } from '../../../src/cluster/state/state.ts';
@@ -127,13 +128,14 @@ test('replies follow the MAC of the link, and a link that is down refuses its po
   assert.deepEqual([it.answered(), it.holder.refusals()], [[], [pool.name]]);
 });
 
-for (const method of ['arm', 'silence', 'allow', 'claims', 'intact'] as const) {
+for (const method of ['arm', 'amend', 'silence', 'allow', 'claims', 'intact'] as const) {
   test(`a failure of ${method}() closes the fence, is not thrown, and heals`, (context) => {
     const it = new Fixture([A, B]);
     it.run(100);
     const failing = context.mock.method(it.responder, method, fail);
     it.assign([B]);
     assert.ok(!it.answered().includes(A));
+    it.holder.hostChanged();
     it.run(100);
     assert.deepEqual([it.answered(), it.holder.refusals()], [[], ['*']]);
     failing.mock.restore();
@@ -194,4 +196,47 @@ test('a failure in a queued batch closes the fence and is not thrown', (context)
   it.clock.advance(100);
 
   assert.deepEqual([it.answered(), it.holder.refusals()], [[], ['*']]);
+});
+
+test('claiming or revoking some VIPs does not go through the others', (context) => {
+  const it = new Fixture(MANY.slice(100));
+  it.run(3_000);
+  const arm = context.mock.method(it.responder, 'arm');
+  const amend = context.mock.method(it.responder, 'amend');
+  const assigned = MANY.slice(0, -50);
+  it.assign(assigned);
+  assert.equal(it.answered().length, 850);
+  it.run(3_000);
+
+  assert.deepEqual(new Set(it.answered()), new Set(assigned));
+  assert.deepEqual(it.responder.armed, new Set(assigned));
+  assert.equal(arm.mock.callCount(), 0);
+  const touched = new Set(amend.mock.calls.flatMap((call) => call.arguments.flat()));
+  assert.deepEqual(touched, new Set([...MANY.slice(0, 100), ...MANY.slice(-50)]));
+});
+
+test('following only the changes has the same result as a full pass', () => {
+  const candidates = [...MANY.slice(0, 80), '10.9.0.1'];
+  for (let seed = 1; seed <= 20; seed++) {
+    const random = prng(seed);
+    const pair = [new Fixture([]), new Fixture([])] as const;
+    Object.assign(pair[1].responder, { amend: undefined });
+    for (let step = 0; step < 30; step++) {
+      const [choice, share, waitMs] = [random(), random(), 200 + 100 * Math.floor(random() * 15)];
+      const assigned = candidates.filter(() => random() < share);
+      const results = pair.map((it) => {
+        if (choice < 0.1) it.clock.advance(2_000);
+        else if (choice < 0.2) it.responder.heard.push({ address: MANY[step] ?? A, mac: RIVAL });
+        else if (choice < 0.3) {
+          it.kernel.plug('eth0', { addresses, mac: `02:00:00:00:01:${10 + step}` });
+          it.holder.hostChanged();
+        }
+        it.assign(assigned, candidates);
+        assert.ok(new Set(it.answered()).isSubsetOf(new Set(assigned)), `seed ${seed}`);
+        it.run(waitMs);
+        return [it.responder.replies, it.responder.armed, it.holder.held(), it.holder.refusals()];
+      });
+      assert.deepEqual(results[0], results[1], `seed ${seed}, step ${step}`);
+    }
+  }
 });
