@@ -4,6 +4,8 @@
  */
 import { errorCode, OperatingError } from '../base/errors.ts';
 import { maxFrontends, maxVips } from '../cluster/spec/defaults.ts';
+import { maxPools } from '../cluster/spec/pools.ts';
+import { maxPeers } from '../cluster/spec/routing.ts';
 import { nameOf, readInput } from './input.ts';
 import type { Terminal } from './terminal.ts';
 import type { Mistake, ParsedYaml } from './yaml.ts';
@@ -66,14 +68,14 @@ function refuseEmpty(text: string, name: string): void {
 }
 
 /**
- * Counts before anything is parsed, which takes ten thousand entries seconds. Each frontend has a
- * name of its own, each VIP and each static backend an address.
+ * Counts before anything is parsed, which takes ten thousand entries seconds. The cluster, each
+ * frontend and each pool has a name; each VIP, static backend and BGP peer has an address.
  */
 function refuseExcess(text: string, name: string): void {
   const written = text.replace(/^[^\S\n]*#.*$/gm, '');
   const rows = [
-    ['name', maxFrontends + 1, `at most ${maxFrontends} frontends`],
-    ['address', maxVips + maxBackends, `at most ${maxBackends} static backends`],
+    ['name', maxFrontends + maxPools + 1, `at most ${maxFrontends} frontends`],
+    ['address', maxVips + maxBackends + maxPeers, `at most ${maxBackends} static backends`],
   ] as const;
   for (const [key, most, limit] of rows) {
     const count = written.match(new RegExp(`(?<![\\w.-])${key}["']?\\s*:`, 'g'))?.length ?? 0;

@@ -10,13 +10,13 @@ import {
   defaultBfd,
   defaultRoutes,
   gatewayPeers,
+  maxPeers,
   maxUint32,
   peerDefaults,
   type RoutingSpec,
 } from './routing.ts';
 import { show } from './schema-issues.ts';
 
-const maxPeers = 256;
 const maxHostsPerPeer = 256;
 const maxCommunities = 32;
 const localTable = 255;

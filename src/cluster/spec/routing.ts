@@ -58,6 +58,7 @@ export const gatewayPeers: ReadonlyMap<string, 4 | 6> = new Map([
   ['gateway6', 6],
 ]);
 
+export const maxPeers = 256;
 export const maxUint32 = 0xffff_ffff;
 export const peerDefaults = { port: 179, hosts: [], multihop: false, holdTimeMs: 9_000 } as const;
 export const defaultBfd: BfdSpec = { intervalMs: 100, multiplier: 3 };

@@ -196,6 +196,10 @@ test('ten thousand frontends are counted, and not parsed', async () => {
   assert.match(err, /has 10000 entries with name:, and a spec has at most 1024 frontends; nothing/);
   const most = await applied(list(1_024));
   assert.equal(most.code, 0, most.err);
+  const pool = (at: number): string => `    - { name: p${at}, addresses: [10.9.${at}.0/24] }\n`;
+  const pools = Array.from({ length: 64 }, (_, at) => pool(at)).join('');
+  const withPools = await applied(`${list(1_024)}  pools:\n${pools}`);
+  assert.equal(withPools.code, 0, withPools.err);
 });
 
 test('the example that packages bring along is a spec', async () => {
