@@ -86,6 +86,7 @@ import { createHealthCheckHost } from './lb/worker/health-check-worker.ts';
 import { sendingInParts } from './lb/worker/parts.ts';
 import { workerCount } from './lb/worker/pool.ts';
 import { createThreadHost } from './lb/worker/thread.ts';
+import { paceTcxChanges } from './linux/bpf/tcx-pacing.ts';
 import type { HostFence, Relayed } from './linux/fence/host-fence.ts';
 import { filesNaming } from './linux/host/address-files.ts';
 import { rememberSettingsIn } from './linux/host/settings.ts';
@@ -457,6 +458,7 @@ class Agent {
     if (this.#hurries) return;
     this.#hurries = true;
     this.#guards.fence.allowBlocking?.(false);
+    paceTcxChanges(this.#parts.clock);
     const priority = takeHighestPriority();
     this.#guards.noteRealTime(priority);
     if (!priority.ok) this.#parts.log.warn('agent.no-real-time', { why: priority.reason });
@@ -486,6 +488,7 @@ class Agent {
     this.#addresses.stop();
     await attempt(log, 'vip', () => this.#vips.retire());
     await sleep(this.#parts.clock, CLAIM_MS);
+    paceTcxChanges(null);
     await attempt(log, 'services', () => this.#member.serviceVips.stop());
     await attempt(log, 'routes', () => this.#routing.stop());
     await attempt(log, 'lb', () => this.#lb.stop(DRAIN_MS));

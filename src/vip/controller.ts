@@ -57,6 +57,7 @@ const SPARE_LIFETIME_SECONDS = 2;
 /** Refreshing an address costs less than adding and announcing it. */
 const REFRESH_BATCH_SIZE = 4 * BATCH_SIZE;
 const EXPOSED_PER_PASS = 8 * BATCH_SIZE;
+const VISITS_PER_TURN = 8 * BATCH_SIZE;
 
 /** Reasons that come from here alone, in words for log and status. */
 const LEASE_OVER = 'the lease has expired';
@@ -145,6 +146,9 @@ export class VipController {
   #batchTimer: Timer | null = null;
   #refreshTimer: Timer | null = null;
   #queuedPass: Timer | null = null;
+  #queuedVisit: Timer | null = null;
+  /** With a fence that can be amended, the addresses that later turns must reconcile. */
+  readonly #unvisited = new Set<string>();
   #isWithdrawing = false;
   /** Fenced although no longer desired. */
   #outgoing: readonly VipPlacement[] = [];
@@ -174,9 +178,12 @@ export class VipController {
    * the fence and deleted the address. {@link isWithdrawing} tells of the one exception.
    */
   set(desired: VipDesired): void {
-    if (this.#amend(desired)) return;
     const { hold: before } = this.#desired;
     const { hold } = desired;
+    if (this.#parts.fence.amend !== undefined && hold !== null && hold.epoch === before?.epoch) {
+      this.#amend(desired, hold.deadline);
+      return;
+    }
     const sameVips =
       samePlacements(desired.vips, this.#desired.vips) &&
       samePlacements(desired.awaited ?? [], this.#desired.awaited ?? []);
@@ -345,38 +352,16 @@ export class VipController {
     return true;
   }
 
-  /**
-   * Follows only the VIPs that differ, if nothing else can have changed: the table still returns
-   * the same list of links, and the hold continues. Returns false if a full pass is needed.
-   */
-  #amend(desired: VipDesired): boolean {
-    const { clock, fence, table } = this.#parts;
-    const [before, { hold, awaited = [] }] = [this.#desired, desired];
-    if (fence.amend === undefined || hold === null || hold.epoch !== before.hold?.epoch)
-      return false;
-    const links = table.links();
-    const isSettled = this.holding() && this.#batchTimer === null && !this.#isWithdrawing;
-    if (!isSettled || !this.#guard.isAmendable(links) || !this.#isSafe()) return false;
-    const changed = changedAddresses(before.vips, desired.vips).union(
-      changedAddresses(before.awaited, awaited),
-    );
-    const isChanged = ({ address }: VipPlacement): boolean => changed.has(address);
-    const vips = desired.vips.filter(isChanged);
-    const fenced = new Set([...vips, ...awaited.filter(isChanged)].map(({ address }) => address));
-    const gone = [...changed.difference(fenced)];
+  /** Follows only the VIPs that differ from the last desire of the same tenure. */
+  #amend(desired: VipDesired, deadline: Millis): void {
+    const changed = changedAddresses(this.#desired, desired);
     this.#desired = desired;
-    this.#withdraw(gone, UNWANTED);
-    const trouble = this.#guard.amend([...fenced], gone);
-    if (trouble === null) {
-      const held = [...fenced].flatMap((address) => this.#held.get(address)?.vip ?? []);
-      this.#follow(plan({ vips, links, ours: held, held }), links);
-    } else this.#letGo(trouble);
-    for (const address of gone) this.#reports.forget(address);
-    if (this.#held.size < desired.vips.length) {
-      this.#nextPassAt = Math.min(this.#nextPassAt, clock.now() + RETRY_EVERY_MS);
+    if (changed.size > 0) {
+      this.#deadline = Math.max(this.#deadline, deadline);
+      for (const address of changed) this.#unvisited.add(address);
+      this.#pass(changed);
     }
-    if (hold.deadline > this.#deadline) this.renew(hold.deadline);
-    return true;
+    this.renew(deadline);
   }
 
   #tidySoon(): void {
@@ -397,13 +382,18 @@ export class VipController {
     return now < this.#deadline - this.#parts.marginMs ? null : LEASE_OVER;
   }
 
-  /** Observe, plan, act. */
-  #pass(): void {
+  /**
+   * Observe, plan, act.
+   *
+   * @param scope the addresses to visit, if the fence can be amended; default: all, in turns
+   */
+  #pass(scope?: ReadonlySet<string>): void {
     const { clock, table, fence } = this.#parts;
     const forbidden = this.#forbidden(clock.now());
     if (forbidden !== null) {
       this.#letGo(forbidden);
       this.#guard.arm(this.#toGuard(), table.links());
+      this.#unvisited.clear();
       return;
     }
     if (this.#held.size > 0 && !fence.intact()) {
@@ -416,12 +406,54 @@ export class VipController {
       }
     }
     const links = table.links();
-    const trouble = clock.now() < this.#fenceRetryAt ? FENCE_GONE : this.#close(links);
-    if (trouble === null) this.#reconcile(links);
+    let trouble: string | null;
+    if (clock.now() < this.#fenceRetryAt) trouble = FENCE_GONE;
+    else if (fence.amend !== undefined) trouble = this.#visit(scope ?? this.#beginSweep(), links);
     else {
-      this.#letGo(trouble);
-      this.#nextPassAt = clock.now() + RETRY_EVERY_MS;
+      trouble = this.#close(links);
+      if (trouble === null) this.#reconcile(links);
     }
+    if (trouble === null) return;
+    this.#letGo(trouble);
+    this.#nextPassAt = clock.now() + RETRY_EVERY_MS;
+  }
+
+  /** Marks all VIPs for a visit, and returns the first of them. */
+  #beginSweep(): ReadonlySet<string> {
+    const { vips, awaited = [] } = this.#desired;
+    for (const { address } of [...vips, ...awaited]) this.#unvisited.add(address);
+    return this.#nextToVisit();
+  }
+
+  #nextToVisit(): ReadonlySet<string> {
+    return new Set([...this.#unvisited].slice(0, VISITS_PER_TURN));
+  }
+
+  /** Reconciles these addresses, and queues the unvisited ones. Returns the fence's trouble. */
+  #visit(scope: ReadonlySet<string>, links: readonly Link[]): string | null {
+    const { clock, table } = this.#parts;
+    const { vips, awaited = [] } = this.#desired;
+    const inScope = ({ address }: VipPlacement): boolean => scope.has(address);
+    const all = [...vips, ...awaited];
+    const added = all.filter(inScope).map(({ address }) => address);
+    const removed = [...scope.difference(new Set(added))];
+    this.#withdraw(removed, UNWANTED);
+    for (const address of removed) this.#reports.forget(address);
+    const trouble = this.#guard.amend({ added, removed }, all, links);
+    if (trouble !== null) return trouble;
+    const held = added.flatMap((address) => this.#held.get(address)?.vip ?? []);
+    const ours = table.ours().filter(inScope);
+    const steps = plan({ vips: vips.filter(inScope), links, ours, held });
+    const claims = vipsOf(steps, 'claim', 'restore');
+    for (const address of scope) this.#unvisited.delete(address);
+    for (const { address } of claims.slice(BATCH_SIZE)) this.#unvisited.add(address);
+    this.#follow(steps, claims.slice(0, BATCH_SIZE), links);
+    if (this.#unvisited.size === 0) return null;
+    this.#queuedVisit ??= queueAfterRest(clock, () => {
+      this.#queuedVisit = null;
+      this.#pass(this.#nextToVisit());
+    });
+    return null;
   }
 
   /** Others took the fence away: everything goes at once, and may come back behind a new one. */
@@ -439,8 +471,7 @@ export class VipController {
   }
 
   #reconcile(links: readonly Link[]): void {
-    const { clock, table, passEveryMs = PASS_EVERY_MS, mayLeaveLater } = this.#parts;
-    const now = clock.now();
+    const { table, mayLeaveLater } = this.#parts;
     const steps = plan({
       vips: this.#desired.vips,
       links,
@@ -450,28 +481,30 @@ export class VipController {
     });
     this.#isWithdrawing = steps.some(({ kind }) => kind === 'withdraw-later');
     if (this.#isWithdrawing) this.#queuePass();
-    this.#follow(steps, links);
+    this.#follow(steps, vipsOf(steps, 'claim', 'restore'), links);
     const leaving = steps.filter((step) => step.kind === 'withdraw');
     // Fencing addresses that are gone does no harm, so after many it can wait for another turn.
     if (leaving.length > BATCH_SIZE) this.#tidySoon();
     else if (leaving.length > 0) this.#guard.arm(this.#toGuard(), links);
-    if (now >= this.#refreshAt) this.#refreshAt = now + passEveryMs;
-    const complete = this.#held.size === this.#desired.vips.length;
-    this.#nextPassAt = now + (complete ? passEveryMs : RETRY_EVERY_MS);
-    this.#scheduleDrop();
   }
 
-  #follow(steps: readonly Step[], links: readonly Link[]): void {
+  #follow(steps: readonly Step[], claims: readonly VipPlacement[], links: readonly Link[]): void {
+    const { clock, passEveryMs = PASS_EVERY_MS } = this.#parts;
+    const now = clock.now();
     const leaving = steps.filter((step) => step.kind === 'withdraw');
     for (const [reason, group] of Map.groupBy(leaving, (step) => step.reason)) {
       const addresses = group.map(({ address }) => address);
       this.#withdraw(addresses, reason);
     }
-    this.#claimInBatches(this.#guard.claimable(vipsOf(steps, 'claim', 'restore'), links), links);
+    this.#claimInBatches(this.#guard.claimable(claims, links), links);
     this.#keep(vipsOf(steps, 'keep'), links);
     for (const step of steps) {
       if (step.kind === 'wait') this.#explain(step.vip.address, step.reason);
     }
+    if (now >= this.#refreshAt) this.#refreshAt = now + passEveryMs;
+    const complete = this.#held.size === this.#desired.vips.length;
+    this.#nextPassAt = now + (complete ? passEveryMs : RETRY_EVERY_MS);
+    this.#scheduleDrop();
   }
 
   /** A claim does not wait for what a follower has prepared and what stands. */
@@ -609,6 +642,8 @@ export class VipController {
     this.#refreshTimer = null;
     this.#queuedPass?.cancel();
     this.#queuedPass = null;
+    this.#queuedVisit?.cancel();
+    this.#queuedVisit = null;
     this.#isWithdrawing = false;
     this.#dropTimer?.cancel();
     this.#dropTimer = null;

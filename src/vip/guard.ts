@@ -19,7 +19,6 @@ export class Guard {
   readonly #holds: (address: string) => boolean;
   /** What the fence was last armed for; null where that failed. */
   #armedFor: Coverage | null = null;
-  #armedOn: readonly Link[] | null = null;
   /** A pass asks several times about the same VIPs and links. */
   #asked: readonly [readonly VipPlacement[], readonly Link[], Coverage] | null = null;
   /** The last trouble, to log it once. */
@@ -46,19 +45,24 @@ export class Guard {
     const elsewhere = wanted.elsewhere.filter((place) => !exposed.has(place));
     if (this.#attempt(() => this.#fence.arm(wanted.vips, elsewhere)) === null) {
       this.#armedFor = { ...wanted, elsewhere };
-      this.#armedOn = links;
     }
     return this.#trouble;
   }
 
-  /** Whether the fence has {@link Fence.amend}, and stands on this very list of links. */
-  isAmendable(links: readonly Link[]): boolean {
-    return this.#fence.amend !== undefined && this.#trouble === null && this.#armedOn === links;
-  }
-
-  /** Why the fence could not be changed, or null. */
-  amend(added: readonly string[], removed: readonly string[]): string | null {
-    return this.#attempt(() => this.#fence.amend?.(added, removed));
+  /**
+   * Like {@link arm}, for a fence that has {@link Fence.amend}.
+   *
+   * @param all the VIPs after the change, which are guarded on their own links and on the uplinks
+   */
+  amend(
+    { added, removed }: { readonly added: readonly string[]; readonly removed: readonly string[] },
+    all: readonly VipPlacement[],
+    links: readonly Link[],
+  ): string | null {
+    const own = new Set(all.map((vip) => vip.interface));
+    const used = links.filter(({ name, isUplink }) => own.has(name) || (isUplink && own.size > 0));
+    const interfaces = used.map(({ name }) => name);
+    return this.#attempt(() => this.#fence.amend?.(added, removed, interfaces));
   }
 
   #attempt(change: () => void): string | null {

@@ -67,7 +67,8 @@ export function otherPlaces(
 ): readonly VipPlacement[] {
   const places: VipPlacement[] = [];
   for (const link of links) {
-    if (!link.isUplink && (link.mac === null || link.loopback)) continue;
+    if (!link.isUplink && (link.mac === null || link.loopback || link.addresses.length === 0))
+      continue;
     const { all, hasInSubnet } = indexOf(link);
     for (const { address, interface: own } of vips) {
       if (own === link.name) continue;

@@ -4,7 +4,7 @@
  * way.
  */
 import { linkTrouble } from './placement.ts';
-import type { Link, VipPlacement } from './ports.ts';
+import type { Link, VipDesired, VipPlacement } from './ports.ts';
 
 export interface Situation {
   readonly vips: readonly VipPlacement[];
@@ -95,14 +95,14 @@ export function samePlacements(
   );
 }
 
-/** The addresses of the VIPs that are not the same object in both lists. */
-export function changedAddresses(
-  before: readonly VipPlacement[] = [],
-  after: readonly VipPlacement[] = [],
-): Set<string> {
-  const gone = new Set(before);
-  const added = after.filter((vip) => !gone.delete(vip));
-  return new Set([...gone, ...added].map(({ address }) => address));
+/** The addresses of the VIPs that are not the same object, in the same list, of both desires. */
+export function changedAddresses(before: VipDesired, after: VipDesired): ReadonlySet<string> {
+  const changed = (['vips', 'awaited'] as const).flatMap((list) => {
+    const gone = new Set(before[list]);
+    const added = after[list]?.filter((vip) => !gone.delete(vip)) ?? [];
+    return [...gone, ...added];
+  });
+  return new Set(changed.map(({ address }) => address));
 }
 
 /** The VIPs of the steps of these kinds. */

@@ -106,8 +106,11 @@ export interface Fence {
    * their own links; `elsewhere` names others by which this host could speak for them as well.
    */
   arm(vips: readonly VipPlacement[], elsewhere?: readonly VipPlacement[]): void;
-  /** Changes the VIPs of the last {@link arm}, at a cost that the others do not add to. */
-  amend?(added: readonly string[], removed: readonly string[]): void;
+  /**
+   * Like {@link arm}, but names only the addresses that change. Every VIP is then guarded on all of
+   * `interfaces`. With this, the controller never goes through all VIPs in one turn while it holds.
+   */
+  amend?(added: readonly string[], removed: readonly string[], interfaces: readonly string[]): void;
   /** Whether a part of the fence is still being armed for this VIP, which must wait for it. */
   lags?(address: string): boolean;
   /** Whether no part of it is certain to cover this VIP yet. */

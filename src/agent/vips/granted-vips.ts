@@ -5,7 +5,6 @@
 import type { Clock, Millis, Timer } from '../../base/clock.ts';
 import { describeError } from '../../base/errors.ts';
 import type { Logger } from '../../base/log.ts';
-import { sameMembers } from '../../base/sets.ts';
 import { queueLater } from '../../base/slices.ts';
 import { manyServiceVips } from '../../cluster/grants/placement.ts';
 import type { Allocation } from '../../cluster/state/services.ts';
@@ -72,9 +71,7 @@ export class GrantedVips {
   readonly #queue = new Set<Entry>();
   readonly #probing = new Set<Entry>();
   #places: PoolPlaces;
-  #linksInUse: Link[] = [];
-  /** The interfaces of the VIPs; null once {@link #linksInUse} is outdated. */
-  #namesInUse: ReadonlySet<string> | null = null;
+  #links: Link[];
   #deadline: Millis = 0;
   #recheckAt: Millis = 0;
   #timer: Timer | null = null;
@@ -83,9 +80,10 @@ export class GrantedVips {
     const { clock, log, link, announcer, responder } = deps;
     this.#deps = deps;
     this.#places = places;
+    this.#links = linksOf(places);
     const table = responderTable({
       responder,
-      links: () => this.#linksInUse,
+      links: () => this.#links,
       defaultRoute: (family, name) => deps.table.defaultRoute(family, name),
       onFailure: (address, error) => this.#block(address, describeError(error)),
     });
@@ -134,7 +132,7 @@ export class GrantedVips {
     const hasChanged = places.fingerprint !== this.#places.fingerprint;
     this.#places = places;
     if (!hasChanged) return;
-    this.#namesInUse = null;
+    this.#links = linksOf(places);
     for (const entry of this.#entries.values()) this.#queue.add(entry);
     this.#apply();
     this.#schedule(0);
@@ -219,7 +217,7 @@ export class GrantedVips {
     this.#apply();
     for (const { vip, isRouted } of this.#probing) {
       if (isRouted) continue;
-      const mac = this.#linksInUse.find(({ name }) => name === vip?.interface)?.mac;
+      const mac = this.#links.find(({ name }) => name === vip?.interface)?.mac;
       if (vip !== null && mac != null)
         link.send(vip.interface, probeCodec.question(vip.address, mac));
     }
@@ -251,25 +249,12 @@ export class GrantedVips {
   #apply(): void {
     const vips: VipPlacement[] = [];
     const awaited: VipPlacement[] = [];
-    const names = new Set<string>();
     for (const { vip, isAssigned, isCleared } of this.#entries.values()) {
       if (vip === null) continue;
       (isAssigned && isCleared ? vips : awaited).push(vip);
-      names.add(vip.interface);
     }
-    this.#useLinks(names);
     const hold = { epoch: 0, deadline: this.#deadline };
     this.controller.set({ vips, awaited, hold, reason: 'assigned to this host' });
-  }
-
-  /** While the list stays the same object, the controller looks only at the VIPs that changed. */
-  #useLinks(names: ReadonlySet<string>): void {
-    if (this.#namesInUse !== null && sameMembers(names, this.#namesInUse)) return;
-    this.#namesInUse = names;
-    // Without addresses, because the responder needs no fence on other links of the same subnet.
-    this.#linksInUse = this.#places.links
-      .filter(({ name, isUplink }) => isUplink || names.has(name))
-      .map((link) => ({ ...link, addresses: [] }));
   }
 
   #readClaims(): void {
@@ -304,6 +289,11 @@ export class GrantedVips {
     entry.isCleared = false;
     this.#refused.set(entry, { address, pool, reason });
   }
+}
+
+/** Without addresses, because the responder needs no fence on other links of the same subnet. */
+function linksOf(places: PoolPlaces): Link[] {
+  return places.links.map((link) => ({ ...link, addresses: [] }));
 }
 
 /** Keeps granted VIPs out of the lease holder's events, and per-VIP lines out of the log. */

@@ -8,7 +8,11 @@
  *
  * Programs are inserted at the front, so the relay may precede the fence until the fence is next
  * armed. That is safe because the relay checks the lease itself and never returns TC_ACT_OK.
+ *
+ * A running agent changes TCX later (tcx-pacing.ts) wherever the filter does the job until then.
  */
+import { defined } from '../../base/assert.ts';
+import type { Timer } from '../../base/clock.ts';
 import { listLinks, NETLINK_ROUTE } from '../netlink/rtnetlink.ts';
 import { NetlinkSocket } from '../netlink/socket.ts';
 import {
@@ -25,6 +29,7 @@ import {
 } from '../netlink/traffic-control.ts';
 import type { Direction } from './fence-program.ts';
 import { attachTcxFirst, detachTcxById, programId, programName, queryTcx, Tcx } from './syscall.ts';
+import { deferTcxChange, isTcxPaced } from './tcx-pacing.ts';
 
 const LOOPBACK_INDEX = 1;
 /** The programs of this process, which each renewal can recognize without a netlink dump. */
@@ -50,6 +55,10 @@ export class Attachment {
   readonly #socket: NetlinkSocket;
   /** A TCX program cannot be moved. To reorder without a gap, a second copy replaces the first. */
   readonly #copies: Program[] = [];
+  /** By interface. */
+  readonly #deferred = new Map<number, { readonly isAttach: boolean; readonly timer: Timer }>();
+  /** A deferred change has failed, so the next one is made at once and reports why. */
+  #hasFailed = false;
 
   constructor(options: AttachmentOptions) {
     this.#options = options;
@@ -63,12 +72,73 @@ export class Attachment {
    * a previous agent's. Changes nothing if the program is already in place.
    */
   attach(index: number): void {
+    if (this.#mayDefer() && this.#attachFilterOnly(index)) this.#defer(index, true);
+    else this.#attachNow(index);
+  }
+
+  detach(index: number): void {
+    const isAttached = this.#chain(index).some((id) => this.#isCopy(id));
+    if (this.#mayDefer() && isAttached) this.#defer(index, false);
+    else this.#detachNow(index);
+  }
+
+  #mayDefer(): boolean {
+    return this.hasTcx && isTcxPaced() && !this.#hasFailed;
+  }
+
+  #defer(index: number, isAttach: boolean): void {
+    if (this.#deferred.get(index)?.isAttach === isAttach) return;
+    this.#cancelDeferred(index);
+    const timer = deferTcxChange(() => {
+      try {
+        if (isAttach) this.#attachNow(index);
+        else this.#detachNow(index);
+      } catch {
+        this.#hasFailed = true;
+      }
+    });
+    this.#deferred.set(index, { isAttach, timer });
+  }
+
+  #cancelDeferred(index: number): void {
+    this.#deferred.get(index)?.timer.cancel();
+    this.#deferred.delete(index);
+  }
+
+  /** False if TCX needs no change, or one that cannot wait. */
+  #attachFilterOnly(index: number): boolean {
+    const { filter, direction } = this.#options;
+    const chain = this.#chain(index);
+    // The usual case needs no dump.
+    if (this.#isCopy(chain[0] ?? null)) return false;
+    const filters = listFilters(this.#socket, { index, direction });
+    const isFormer = (id: number): boolean => !this.#isCopy(id) && belongsTo([filter], id, filters);
+    if (this.#copyInPlace(chain, filters) !== undefined || chain.some(isFormer)) return false;
+    // The filter must name the copy that is in the chain, for a later agent to recognize it.
+    const program = this.#copies.find(({ id }) => chain.includes(id)) ?? this.#copies[0];
+    try {
+      putFilter(this.#socket, { index, direction }, defined(program, 'a program').fd, filter);
+    } catch {
+      return false;
+    }
+    return this.isFirstInClsact(index);
+  }
+
+  #copyInPlace(chain: readonly number[], filters: readonly InstalledFilter[]): Program | undefined {
+    const ahead = leading(chain, (id) =>
+      belongsTo(predecessorsOf(this.#options.filter), id, filters),
+    );
+    return this.#copies.find(({ id }) => id === chain[ahead.length]);
+  }
+
+  #attachNow(index: number): void {
     const { filter, direction, onFilterError } = this.#options;
+    this.#cancelDeferred(index);
+    this.#hasFailed = false;
     const hook = { index, direction };
     const chain = this.#chain(index);
     const filters = listFilters(this.#socket, hook);
-    const ahead = leading(chain, (id) => belongsTo(predecessorsOf(filter), id, filters));
-    const inPlace = this.#copies.find(({ id }) => id === chain[ahead.length]);
+    const inPlace = this.#copyInPlace(chain, filters);
     const program =
       inPlace ?? this.#copies.find(({ id }) => !chain.includes(id)) ?? this.#loadCopy();
     try {
@@ -88,8 +158,10 @@ export class Attachment {
     }
   }
 
-  detach(index: number): void {
+  #detachNow(index: number): void {
     const { filter, direction } = this.#options;
+    this.#cancelDeferred(index);
+    this.#hasFailed = false;
     for (const { id } of this.#copies) detachTcxById(index, id, Tcx[direction]);
     removeProgram(this.#socket, index, filter, [direction]);
   }
@@ -99,9 +171,11 @@ export class Attachment {
     return this.hasTcx ? this.isFirstInTcx(index) : this.isFirstInClsact(index);
   }
 
+  /** While the attachment is deferred, the filter stands in for it. */
   isFirstInTcx(index: number): boolean {
     const chain = this.#chain(index);
-    return chain.some((id) => this.#isCopy(id)) && !this.#isPreceded(index, chain);
+    if (chain.some((id) => this.#isCopy(id))) return !this.#isPreceded(index, chain);
+    return this.#deferred.get(index)?.isAttach === true && this.isFirstInClsact(index);
   }
 
   /** Also false if a foreign TCX program can end processing before our program has run. */

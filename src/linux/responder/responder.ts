@@ -89,18 +89,11 @@ class EbpfResponder implements Responder {
   arm(vips: readonly VipPlacement[], elsewhere: readonly VipPlacement[] = []): void {
     const wanted = new Set(vips.map(({ address }) => address));
     const removed = [...this.#armed.keys()].filter((address) => !wanted.has(address));
-    this.amend([...wanted], removed);
-    const names = new Set([...vips, ...elsewhere].map((vip) => vip.interface));
-    this.#inUse = [...names].map((name) => interfaceIndex(name)).filter((index) => index !== 0);
-    for (const index of this.#inUse) {
-      this.#attached.add(index);
-      for (const each of this.#attachments) {
-        if (!each.runsFirst(index) || !each.isFirstInClsact(index)) each.attach(index);
-      }
-    }
+    const interfaces = new Set([...vips, ...elsewhere].map((vip) => vip.interface));
+    this.amend([...wanted], removed, [...interfaces]);
   }
 
-  amend(added: readonly string[], removed: readonly string[]): void {
+  amend(added: readonly string[], removed: readonly string[], interfaces: readonly string[]): void {
     for (const address of removed) {
       const key = this.#armed.get(address);
       if (key === undefined) continue;
@@ -113,6 +106,15 @@ class EbpfResponder implements Responder {
       const key = keyOf(address);
       updateMap(this.#maps.vips, key, NOT_HELD);
       this.#armed.set(address, key);
+    }
+    this.#inUse = interfaces.map((name) => interfaceIndex(name)).filter((index) => index !== 0);
+    for (const index of this.#inUse) {
+      // After `disarm`, the program may still be there and about to be detached.
+      const isNew = !this.#attached.has(index);
+      this.#attached.add(index);
+      for (const each of this.#attachments) {
+        if (isNew || !each.runsFirst(index) || !each.isFirstInClsact(index)) each.attach(index);
+      }
     }
   }
 

@@ -9,6 +9,7 @@ import { failure, type Outcome } from './shell.ts';
 export interface EditableSpec {
   vips: { address: string; interface?: string; onConflict?: string }[];
   frontends: unknown[];
+  pools?: { interface?: string }[];
 }
 
 /** Where a spec is changed. */

@@ -128,14 +128,13 @@ test('replies follow the MAC of the link, and a link that is down refuses its po
   assert.deepEqual([it.answered(), it.holder.refusals()], [[], [pool.name]]);
 });
 
-for (const method of ['arm', 'amend', 'silence', 'allow', 'claims', 'intact'] as const) {
+for (const method of ['amend', 'silence', 'allow', 'claims', 'intact'] as const) {
   test(`a failure of ${method}() closes the fence, is not thrown, and heals`, (context) => {
     const it = new Fixture([A, B]);
     it.run(100);
     const failing = context.mock.method(it.responder, method, fail);
     it.assign([B]);
     assert.ok(!it.answered().includes(A));
-    it.holder.hostChanged();
     it.run(100);
     assert.deepEqual([it.answered(), it.holder.refusals()], [[], ['*']]);
     failing.mock.restore();
@@ -143,6 +142,14 @@ for (const method of ['arm', 'amend', 'silence', 'allow', 'claims', 'intact'] as
     assert.deepEqual([it.answered(), it.holder.refusals()], [[B], []]);
   });
 }
+
+test('a failure to fence the VIPs after the grant has ended is not thrown', (context) => {
+  const it = new Fixture([A, B]);
+  it.run(100);
+  context.mock.method(it.responder, 'arm', fail);
+  it.clock.advance(2_000);
+  assert.deepEqual([it.answered(), it.holder.refusals()], [[], ['*']]);
+});
 
 test('a host without eBPF refuses all Service VIPs and says why', () => {
   const it = new Fixture([A]);
@@ -167,6 +174,7 @@ test('1,000 VIPs are claimed and announced in batches, and cost nothing while id
   framesAt.clear();
   it.kernel.links = fail;
   it.responder.arm = fail;
+  it.responder.amend = fail;
   it.responder.answer = fail;
   it.run(60_000);
   assert.deepEqual([it.answered().length, framesAt.size], [1_000, 0]);
@@ -211,8 +219,36 @@ test('claiming or revoking some VIPs does not go through the others', (context) 
   assert.deepEqual(new Set(it.answered()), new Set(assigned));
   assert.deepEqual(it.responder.armed, new Set(assigned));
   assert.equal(arm.mock.callCount(), 0);
-  const touched = new Set(amend.mock.calls.flatMap((call) => call.arguments.flat()));
+  const touched = new Set(amend.mock.calls.flatMap((call) => call.arguments.slice(0, 2).flat()));
   assert.deepEqual(touched, new Set([...MANY.slice(0, 100), ...MANY.slice(-50)]));
+});
+
+test('a new MAC reaches all of many VIPs, a bounded number in each turn', (context) => {
+  const it = new Fixture(MANY);
+  it.run(3_000);
+  const amend = context.mock.method(it.responder, 'amend');
+  it.kernel.plug('eth0', { addresses, mac: RIVAL });
+  it.holder.hostChanged();
+  it.assign(MANY.slice(0, -1));
+  assert.equal(it.answered().length, MANY.length - 1);
+  it.run(3_000);
+
+  const replies = [...it.responder.replies.values()];
+  assert.equal(replies.filter((reply) => reply[11] === 0x99).length, MANY.length - 1);
+  assert.ok(amend.mock.calls.every(({ arguments: [added] }) => added.length <= 256));
+});
+
+test('many VIPs come back after the responder was detached', (context) => {
+  const it = new Fixture(MANY);
+  it.run(3_000);
+  const intact = context.mock.method(it.responder, 'intact', () => false);
+  it.assign(MANY.slice(1));
+  assert.deepEqual(it.answered(), []);
+  intact.mock.restore();
+  it.run(3_000);
+
+  assert.deepEqual(new Set(it.answered()), new Set(MANY.slice(1)));
+  assert.deepEqual(it.responder.armed, new Set(MANY.slice(1)));
 });
 
 test('following only the changes has the same result as a full pass', () => {
