@@ -66,9 +66,13 @@ export function otherPlaces(
   links: readonly Link[],
 ): readonly VipPlacement[] {
   const places: VipPlacement[] = [];
+  const isLinkLocal = ({ address }: { readonly address: string }): boolean =>
+    address.startsWith('fe80:');
+  const hasLinkLocal = vips.some(isLinkLocal);
   for (const link of links) {
-    if (!link.isUplink && (link.mac === null || link.loopback || link.addresses.length === 0))
-      continue;
+    // A Kubernetes node has a link for each pod, with a link-local address only.
+    const hasAddress = link.addresses.some((each) => hasLinkLocal || !isLinkLocal(each));
+    if (!link.isUplink && (link.mac === null || link.loopback || !hasAddress)) continue;
     const { all, hasInSubnet } = indexOf(link);
     for (const { address, interface: own } of vips) {
       if (own === link.name) continue;

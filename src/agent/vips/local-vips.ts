@@ -264,9 +264,10 @@ export class LocalVips implements VipHolder {
     const wanted = wantedIn(state);
     this.#forbidden = forbiddenIn(state);
     const admitted = this.#admission.admit(wanted, links);
-    this.#isPlacing = admitted.length < wanted.length;
+    const found = this.#places.find(admitted, links, config, onChange);
+    this.#placed = this.#admission.admitLinks(found, links);
+    this.#isPlacing = admitted.length < wanted.length || this.#placed !== found;
     if (this.#isPlacing) this.#parts.placeLater();
-    this.#placed = this.#places.find(admitted, links, config, onChange);
     this.#carried = carriedOf(this.#placed);
     const awaited = state.spec.vips.filter((vip) => vip.interface === nowhere);
     const later = awaited.map((vip) => ({ ...vip, interface: null }));
