@@ -36,6 +36,8 @@ const SERVE = `for (let at = 0; at < 16; at++) require('node:net')
   .listen(${SERVER_PORT} + at)`;
 /** For work that an operation leaves behind. */
 const SETTLE_MS = 1_500;
+/** As on a host with many VLANs. */
+const LINKS = 16;
 const BY_HAND = '10.77.0.150';
 const BLOCK_RENEWALS = `table ip firewall {
   chain out { type filter hook output priority 0; ip daddr ${RENEWAL_ADDRESS} drop; }
@@ -49,11 +51,15 @@ process.env.NODE_OPTIONS = `${process.env.NODE_OPTIONS ?? ''} --import=${meter}`
 function allocationsOf({ services = 0 }: LargeSpec): readonly Allocation[] {
   return Array.from({ length: services }, (_, at) => ({
     address: `10.78.${at >> 7}.${(at & 127) + 1}`,
-    pool: 'main',
+    pool: `p${at >> 8}`,
     services: [{ key: `shop/web-${at}`, uid: `${at}`, ports: [{ protocol: 'tcp', port: 80 }] }],
     sharingKey: '',
     localMembers: null,
   }));
+}
+
+function linkOf(at: number): string {
+  return `vlan${at % LINKS}`;
 }
 
 function url(path: string): string {
@@ -88,8 +94,13 @@ async function run(name: string, size: LargeSpec): Promise<void> {
   );
   for (const host of hosts) host.agentWrapper = [...asUnit([host.directory]), ...host.agentWrapper];
   const allocations = allocationsOf(size);
-  const pool = { name: 'main', addresses: ['10.78.0.0/16'], interface: 'eth0' };
-  const pools = allocations.length > 0 ? [{ ...pool, namespaces: [], autoAssign: true }] : [];
+  const pools = Array.from({ length: Math.ceil(allocations.length / 256) }, (_, at) => ({
+    name: `p${at}`,
+    addresses: [`10.78.${2 * at}.0/23`],
+    interface: 'eth0',
+    namespaces: [],
+    autoAssign: true,
+  }));
   const cluster = await formSeeded(lab, { timing: 'lan', pools, allocations }, hosts.slice(1));
   const draft = await SpecDraft.read({ lab, cluster });
   const host = defined(await cluster.leader(), 'a leader');
@@ -154,6 +165,8 @@ async function run(name: string, size: LargeSpec): Promise<void> {
   await measure('status, get spec', () =>
     host.cli(['status']).then(() => host.cli(['get', 'spec'])),
   );
+  // Compacting the log encodes the state in the same way.
+  await measure('snapshot save', () => host.must(['snapshot', 'save', `${host.directory}/saved`]));
   await measure('metrics, page', () => get('/metrics').then(() => get('/')));
   if (other !== undefined) {
     await measure('transfer', () => host.must(['transfer', other.name]).then(served), 1);
@@ -216,15 +229,23 @@ async function run(name: string, size: LargeSpec): Promise<void> {
       if (allocations.length > 0) await until(isMoved, { what: 'the Service VIPs', everyMs: 500 });
     });
   }
-  if (size.vips !== undefined) {
-    await measure('VIPs change link', async () => {
-      for (const each of hosts) await ip(each, 'link add eth6 up type veth peer name eth7');
-      for (const each of hosts) await ip(each, 'link set eth7 up');
-      await draft.change(({ vips }) => {
-        for (const vip of vips.slice(1)) vip.interface = 'eth6';
+  if (size.vips !== undefined || pools.length > 0) {
+    for (const each of hosts) {
+      for (let at = 0; at < LINKS; at++) {
+        await ip(each, `link add ${linkOf(at)} up type veth peer name peer${at}`);
+        await ip(each, `link set peer${at} up`);
+      }
+    }
+    const move = async (to: (at: number) => string): Promise<void> => {
+      await draft.change((spec) => {
+        for (const [at, each] of [...spec.vips.slice(1), ...(spec.pools ?? [])].entries()) {
+          each.interface = to(at);
+        }
       });
-      await lasting(3_000);
-    });
+      await lasting(10_000);
+    };
+    await measure(`to ${LINKS} interfaces`, () => move(linkOf));
+    await measure('back to one', () => move(() => 'eth0'));
   }
   const removeAll = (): Promise<void> =>
     apply({ ...size, frontends: 0, vips: 0 }).then(() => lasting(5_000));

@@ -49,6 +49,7 @@ export const specs: Readonly<Record<string, LargeSpec>> = {
   vips: { ...full, vips: maxVips, fields: nftables },
   'no-ebpf': { ...full, vips: maxVips, bpf: false, fields: nftables },
   ipvs: { ...full, awaitsSelfTests: true, fields: () => ({ dataPath: 'ipvs' }) },
+  everything: { ...full, vips: maxVips, services: 4_096, fields: nftables },
   services: { frontends: 1, backends: 1, services: 4_096, fields: nftables },
 };
 
