@@ -6,7 +6,9 @@ import assert from 'node:assert/strict';
 import { after, before, beforeEach, suite, test } from 'node:test';
 import type { ForwardBackend } from '../../src/lb/ports.ts';
 import { sweep } from '../../src/linux/cleanup.ts';
+import type { IpvsServiceKey } from '../../src/linux/ipvs/codec.ts';
 import { createIpvsForwarder } from '../../src/linux/ipvs/forwarder.ts';
+import { VirtualServers } from '../../src/linux/ipvs/virtual-servers.ts';
 import { GenericNetlink } from '../../src/linux/netlink/genetlink.ts';
 import { shareTurnsWith, turnClock } from '../../src/linux/process/turns.ts';
 import { inNamespace, run } from '../conformance/netns.ts';
@@ -175,6 +177,27 @@ for (const net of nets) {
         close();
       }
       assert.match(who(await scene.ask('client', net)), /^b\d$/, 'new ones are served');
+    });
+
+    test('release() keeps a service for each mark in the table, and leaves idle ones', async (t) => {
+      const plan = scene.plan(net, remote(net));
+      await forwarder.set([plan, { ...plan, name: 'idle', port: port + 1 }]);
+      const kept = await open(net);
+      t.after(kept.close);
+      const { removeService } = VirtualServers.prototype;
+      const wasInTable: boolean[] = [];
+      t.mock.method(
+        VirtualServers.prototype,
+        'removeService',
+        function (this: VirtualServers, service: IpvsServiceKey): void {
+          const marks = run(`nft list map inet holdfast_ipvs marks${net.family}`);
+          wasInTable.push(marks.includes(service.mark.toString(16)));
+          removeService.call(this, service);
+        },
+      );
+
+      assert.equal(await forwarder.release(net.vip), 1);
+      assert.deepEqual(wasInTable, [false]);
     });
 
     test('refills a set that someone has flushed', async () => {

@@ -211,9 +211,7 @@ class IpvsForwarder implements VirtualServerForwarder {
       const addresses = new Set<string>();
       const ended = this.#inTurn(async () => {
         this.#leaving = null;
-        const counts = await inSlices(this.#clock, this.#removeServersOf(addresses));
-        if (counts.size > 0) await this.#apply(this.#plans);
-        return counts;
+        return this.#replaceServersOf(addresses);
       });
       this.#leaving = { addresses, ended };
     }
@@ -221,20 +219,31 @@ class IpvsForwarder implements VirtualServerForwarder {
     return (await this.#leaving.ended).get(address) ?? 0;
   }
 
-  /** Returns the connections that this ended, for each VIP that has a plan. */
-  *#removeServersOf(addresses: ReadonlySet<string>): Work<ReadonlyMap<string, number>> {
+  /**
+   * Ends the connections of these VIPs, and counts them by VIP. A VIP may come back at any moment,
+   * so only services with connections are removed, and only after the table leads to new ones.
+   */
+  async #replaceServersOf(addresses: ReadonlySet<string>): Promise<ReadonlyMap<string, number>> {
     const counts = new Map<string, number>();
-    for (const plan of this.#plans.filter(({ address }) => addresses.has(address))) {
-      let ended = counts.get(plan.address) ?? 0;
+    const used: IpvsServiceKey[] = [];
+    const plans = this.#plans.filter(({ address }) => addresses.has(address));
+    const finding = mapping(plans, (plan) => {
       const mark = this.#marks.get(keyOf(plan));
-      if (mark !== undefined) {
-        const [servers, service] = [this.#open(), { family: familyOf(plan.address), mark }];
-        for (const row of servers.destinations(service)) ended += openOf(row, plan);
-        servers.removeService(service);
-        this.#marks.delete(keyOf(plan));
-      }
-      counts.set(plan.address, ended);
-      yield;
+      if (mark === undefined) return;
+      const service = { family: familyOf(plan.address), mark };
+      const rows = this.#open().destinations(service);
+      if (rows.every(({ active, inactive }) => active + inactive === 0)) return;
+      const open = rows.reduce((sum, row) => sum + openOf(row, plan), 0);
+      counts.set(plan.address, (counts.get(plan.address) ?? 0) + open);
+      used.push(service);
+      this.#marks.delete(keyOf(plan));
+    });
+    await inSlices(this.#clock, finding);
+    try {
+      if (used.length > 0) await this.#apply(this.#plans);
+    } finally {
+      const removing = mapping(used, (service) => this.#open().removeService(service));
+      await inSlices(this.#clock, removing);
     }
     return counts;
   }
