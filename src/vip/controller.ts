@@ -356,11 +356,8 @@ export class VipController {
   #amend(desired: VipDesired, deadline: Millis): void {
     const changed = changedAddresses(this.#desired, desired);
     this.#desired = desired;
-    if (changed.size > 0) {
-      this.#deadline = Math.max(this.#deadline, deadline);
-      for (const address of changed) this.#unvisited.add(address);
-      this.#pass(changed);
-    }
+    for (const address of changed) this.#unvisited.add(address);
+    if (changed.size > 0) this.#pass(changed);
     this.renew(deadline);
   }
 
@@ -393,7 +390,6 @@ export class VipController {
     if (forbidden !== null) {
       this.#letGo(forbidden);
       this.#guard.arm(this.#toGuard(), table.links());
-      this.#unvisited.clear();
       return;
     }
     if (this.#held.size > 0 && !fence.intact()) {

@@ -7,7 +7,7 @@ import { silentLogger } from '../../../src/base/log.ts';
 import type { ClusterState } from '../../../src/cluster/state/state.ts';
 import { emptyState } from '../../../src/cluster/state/state.ts';
 import type { ClusterView } from '../../../src/cluster/view.ts';
-import { FakeClock } from '../../conformance/fakes.ts';
+import { FakeClock, FakeKernel } from '../../conformance/fakes.ts';
 
 const VIP = '10.0.0.100';
 const DUTY = { vips: [], hold: { epoch: 3, deadline: 400 }, reason: 'leads' };
@@ -135,4 +135,40 @@ test('one of many VIPs that is given to another tool goes at once', () => {
   localVips.take(DUTY);
 
   assert.equal(held(), 99);
+});
+
+test('VIPs that move to many interfaces are all held there after a few placements', () => {
+  const clock = new FakeClock();
+  const table = new FakeKernel(clock);
+  const names = ['a', 'b', 'c', 'd', 'e'];
+  for (const name of ['eth0', ...names]) table.plug(name);
+  let isAskedAgain = false;
+  const localVips = new LocalVips({
+    ...inMemoryHost('10.0.0.1'),
+    table,
+    clock,
+    log: silentLogger,
+    view: () => ({ term: 3, state: emptyState, selfId: 'a' }) as unknown as ClusterView,
+    placeLater: () => {
+      isAskedAgain = true;
+    },
+    onChange: () => undefined,
+  });
+  const moveTo = (links: readonly string[]): readonly string[] => {
+    const vips = links.map((link, at) => ({ address: `10.0.0.${100 + at}`, interface: link }));
+    const state = { ...emptyState, spec: { vips } } as unknown as ClusterState;
+    const held: string[] = [];
+    do {
+      isAskedAgain = false;
+      localVips.place(state);
+      localVips.take(DUTY);
+      const places = table.ours().map((vip) => vip.interface);
+      held.push(places.sort().join());
+    } while (isAskedAgain && held.length < 10);
+    return held;
+  };
+  localVips.start();
+  moveTo(names.map(() => 'eth0'));
+
+  assert.deepEqual(moveTo(names), ['a,b,eth0,eth0,eth0', 'a,b,c,d,eth0', 'a,b,c,d,e']);
 });
