@@ -6,6 +6,7 @@ import { attachTcxFirst, detachTcxById, queryTcx, Tcx } from '../../src/linux/bp
 import { paceTcxChanges } from '../../src/linux/bpf/tcx-pacing.ts';
 import { interfaceIndex } from '../../src/linux/libc.ts';
 import { DIRECTIONS } from '../../src/linux/netlink/traffic-control.ts';
+import { withRights } from '../../src/linux/process/capabilities.ts';
 import { rawNow } from '../../src/linux/process/clock.ts';
 import { ebpfResponders } from '../../src/linux/responder/responder.ts';
 import { FakeClock } from './fakes.ts';
@@ -90,4 +91,16 @@ test('losing the filter before TCX has followed is noticed', () => {
   fence.arm(VIPS);
   run('tc filter del dev eth0 ingress');
   assert.deepEqual([fence.intact(), fence.lines(2)], [false, 0]);
+});
+
+test('a change that failed is repeated at once, also after other interfaces were attached', () => {
+  fence.arm(VIPS);
+  clock.advance(2_000);
+  const vips = [...VIPS, ...OTHERS.slice(0, 1)];
+  fence.arm(vips);
+  withRights(new Set(), () => clock.advance(2_000));
+  assert.deepEqual([programCount(), fence.intact()], [2, false]);
+
+  fence.arm(vips);
+  assert.deepEqual([programCount(), fence.intact()], [4, true]);
 });

@@ -57,8 +57,8 @@ export class Attachment {
   readonly #copies: Program[] = [];
   /** By interface. */
   readonly #deferred = new Map<number, { readonly isAttach: boolean; readonly timer: Timer }>();
-  /** A deferred change has failed, so the next one is made at once and reports why. */
-  #hasFailed = false;
+  /** Interfaces where a deferred change has failed. The next is made at once and reports why. */
+  readonly #failed = new Set<number>();
 
   constructor(options: AttachmentOptions) {
     this.#options = options;
@@ -72,18 +72,18 @@ export class Attachment {
    * a previous agent's. Changes nothing if the program is already in place.
    */
   attach(index: number): void {
-    if (this.#mayDefer() && this.#attachFilterOnly(index)) this.#defer(index, true);
+    if (this.#mayDefer(index) && this.#attachFilterOnly(index)) this.#defer(index, true);
     else this.#attachNow(index);
   }
 
   detach(index: number): void {
     const isAttached = this.#chain(index).some((id) => this.#isCopy(id));
-    if (this.#mayDefer() && isAttached) this.#defer(index, false);
+    if (this.#mayDefer(index) && isAttached) this.#defer(index, false);
     else this.#detachNow(index);
   }
 
-  #mayDefer(): boolean {
-    return this.hasTcx && isTcxPaced() && !this.#hasFailed;
+  #mayDefer(index: number): boolean {
+    return this.hasTcx && isTcxPaced() && !this.#failed.has(index);
   }
 
   #defer(index: number, isAttach: boolean): void {
@@ -94,7 +94,7 @@ export class Attachment {
         if (isAttach) this.#attachNow(index);
         else this.#detachNow(index);
       } catch {
-        this.#hasFailed = true;
+        this.#failed.add(index);
       }
     });
     this.#deferred.set(index, { isAttach, timer });
@@ -134,7 +134,7 @@ export class Attachment {
   #attachNow(index: number): void {
     const { filter, direction, onFilterError } = this.#options;
     this.#cancelDeferred(index);
-    this.#hasFailed = false;
+    this.#failed.delete(index);
     const hook = { index, direction };
     const chain = this.#chain(index);
     const filters = listFilters(this.#socket, hook);
@@ -161,7 +161,7 @@ export class Attachment {
   #detachNow(index: number): void {
     const { filter, direction } = this.#options;
     this.#cancelDeferred(index);
-    this.#hasFailed = false;
+    this.#failed.delete(index);
     for (const { id } of this.#copies) detachTcxById(index, id, Tcx[direction]);
     removeProgram(this.#socket, index, filter, [direction]);
   }
