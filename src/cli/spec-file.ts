@@ -73,9 +73,10 @@ function refuseEmpty(text: string, name: string): void {
  */
 function refuseExcess(text: string, name: string): void {
   const written = text.replace(/^[^\S\n]*#.*$/gm, '');
+  const peers = /\bpeers["']?\s*:/.test(written) ? maxPeers : 0;
   const rows = [
     ['name', maxFrontends + maxPools + 1, `at most ${maxFrontends} frontends`],
-    ['address', maxVips + maxBackends + maxPeers, `at most ${maxBackends} static backends`],
+    ['address', maxVips + maxBackends + peers, `at most ${maxBackends} static backends`],
   ] as const;
   for (const [key, most, limit] of rows) {
     const count = written.match(new RegExp(`(?<![\\w.-])${key}["']?\\s*:`, 'g'))?.length ?? 0;

@@ -202,6 +202,14 @@ test('ten thousand frontends are counted, and not parsed', async () => {
   assert.equal(withPools.code, 0, withPools.err);
 });
 
+test('only a spec with BGP peers may have their addresses in addition', async () => {
+  const addresses = '  - address: x\n'.repeat(1_024 + 16_384 + 1);
+  // The next check fails as well, so that so much is not parsed.
+  const tooDeep = `x: ${'['.repeat(100)}\n`;
+  assert.match((await applied(`${tooDeep}static:\n${addresses}`)).err, /16384 static backends/);
+  assert.match((await applied(`${tooDeep}peers:\n${addresses}`)).err, /is too large/);
+});
+
 test('the example that packages bring along is a spec', async () => {
   const example = new URL('../../../packaging/example.yaml', import.meta.url);
   const { code, err, specs } = await applied(readFileSync(example));
