@@ -143,12 +143,15 @@ for (const method of ['amend', 'silence', 'allow', 'claims', 'intact'] as const)
   });
 }
 
-test('a failure to fence the VIPs after the grant has ended is not thrown', (context) => {
+test('a failure to fence the VIPs after the grant has ended is not thrown, and heals', (context) => {
   const it = new Fixture([A, B]);
   it.run(100);
-  context.mock.method(it.responder, 'arm', fail);
+  const failing = context.mock.method(it.responder, 'arm', fail);
   it.clock.advance(2_000);
   assert.deepEqual([it.answered(), it.holder.refusals()], [[], ['*']]);
+  failing.mock.restore();
+  it.run(10_200);
+  assert.deepEqual([it.answered(), it.holder.refusals()], [[A, B], []]);
 });
 
 test('a host without eBPF refuses all Service VIPs and says why', () => {
@@ -258,6 +261,7 @@ test('following only the changes has the same result as a full pass', () => {
     const pair = [new Fixture([]), new Fixture([])] as const;
     Object.assign(pair[1].responder, { amend: undefined });
     for (let step = 0; step < 30; step++) {
+      // A full pass unfences many removed VIPs 100 ms later, so each step waits longer than that.
       const [choice, share, waitMs] = [random(), random(), 200 + 100 * Math.floor(random() * 15)];
       const assigned = candidates.filter(() => random() < share);
       const results = pair.map((it) => {

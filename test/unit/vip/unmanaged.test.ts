@@ -4,6 +4,7 @@ import { test } from 'node:test';
 import { otherPlaces, placeVip } from '../../../src/vip/placement.ts';
 import type { Link, LinkAddress } from '../../../src/vip/ports.ts';
 import { unmanagedCure, unmanagedOf } from '../../../src/vip/unmanaged.ts';
+import { FakeClock, FakeKernel } from '../../conformance/fakes.ts';
 
 const VIP = '10.0.0.100';
 
@@ -62,4 +63,14 @@ test('the fence reaches to a second card in the subnet, and to wherever the addr
     { address: VIP, interface: 'eth1' },
     { address: VIP, interface: 'eth2' },
   ]);
+});
+
+test('a link with only a link-local address is another place for a link-local VIP alone', () => {
+  const kernel = new FakeKernel(new FakeClock());
+  kernel.plug('eth0');
+  kernel.plug('pod', { addresses: [{ address: 'fe80::1', prefixLength: 64 }] });
+  const placesOf = (address: string): readonly string[] =>
+    otherPlaces([{ address, interface: 'eth0' }], kernel.links()).map((it) => it.interface);
+
+  assert.deepEqual([placesOf('fd00::100'), placesOf('fe80::100')], [[], ['pod']]);
 });
