@@ -108,7 +108,7 @@ export interface Fence {
   arm(vips: readonly VipPlacement[], elsewhere?: readonly VipPlacement[]): void;
   /**
    * Like {@link arm}, but names only the addresses that change. Every VIP is then guarded on all of
-   * `interfaces`. With this, the controller never goes through all VIPs in one turn while it holds.
+   * `interfaces`. With this, the controller reconciles many VIPs over several turns.
    */
   amend?(added: readonly string[], removed: readonly string[], interfaces: readonly string[]): void;
   /** Whether a part of the fence is still being armed for this VIP, which must wait for it. */
