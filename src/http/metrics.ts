@@ -367,6 +367,12 @@ function registerProcessMetrics(registry: Registry): void {
   }
 }
 
+/** `reset` alone leaves a series with the value 0 in a metric without labels. */
+function clear(metric: Counter | Gauge): void {
+  metric.reset();
+  metric.remove({});
+}
+
 /** Adds `metric` to `registry`; returns how to bring it up to date. */
 function register(metric: Metric, registry: Registry): (facts: HttpFacts) => void {
   const options = {
@@ -378,14 +384,14 @@ function register(metric: Metric, registry: Registry): (facts: HttpFacts) => voi
   if (metric.name.endsWith('_total')) {
     const counter = new Counter(options);
     return (facts) => {
-      counter.reset();
+      clear(counter);
       for (const { labels, value } of metric.samples(facts)) counter.inc({ ...labels }, value);
     };
   }
   const gauge = new Gauge(options);
   return (facts) => {
     // Series of what has left the spec must go.
-    gauge.reset();
+    clear(gauge);
     for (const { labels, value } of metric.samples(facts)) gauge.set({ ...labels }, value);
   };
 }
