@@ -51,6 +51,7 @@ const program = {
   issuer: 'src/pki/issuer-main.ts',
   routes: 'src/route-process/main.ts',
   lan: 'src/lan/main.ts',
+  standby: 'src/agent/standby/main.ts',
   hooks: 'src/agent/hooks/main.ts',
   local: 'src/local/main.ts',
   install: 'packaging/host/install.ts',

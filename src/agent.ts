@@ -41,6 +41,7 @@ import { OldElection } from './agent/old-election.ts';
 import { relayedIn } from './agent/relaying.ts';
 import { createRouting } from './agent/routing/create-routing.ts';
 import type { Routing } from './agent/routing/routing.ts';
+import { StandbyThread } from './agent/standby/standby-thread.ts';
 import { attempt, listenAt } from './agent/start-stop.ts';
 import { kernelAnswers, membersHeard, UnreachableMembers } from './agent/unreachable-members.ts';
 import { handOverClients } from './agent/vips/client-handover.ts';
@@ -112,6 +113,7 @@ import { hurry } from './linux/sockets/tcp-options.ts';
 import { systemCrypto } from './pki/crypto.ts';
 import { readPki } from './pki/files.ts';
 import { Rpc } from './rpc/server.ts';
+import type { TlsMaterial } from './rpc/tls/material.ts';
 import { openLogStorage } from './storage/log-storage.ts';
 import { probeCodec, rivalOf } from './vip/frames.ts';
 import type { AnnounceLink } from './vip/ports.ts';
@@ -203,6 +205,7 @@ class Agent {
   readonly #table: ReturnType<typeof createAddressTable>;
   readonly #routing: Routing;
   readonly #member: ClusterMember;
+  readonly #standby: StandbyThread;
   readonly #addresses: AddressBook;
   readonly #reachability: Reachability;
   readonly #lb: LbController;
@@ -239,7 +242,8 @@ class Agent {
     this.#copies = new Copies(clock, log);
     this.#table = createAddressTable(clock);
     const unfenced = (): string | null => this.#vips.vip.unfenced();
-    const guards = new Guards({ ...equip(log), watchdogMs: parts.watchdogMs, unfenced });
+    const equipment = equip(log);
+    const guards = new Guards({ ...equipment, watchdogMs: parts.watchdogMs, unfenced });
     const { fence, steering, listeners, gate } = guards;
     this.#guards = guards;
     this.#admit(formerRelay());
@@ -254,6 +258,14 @@ class Agent {
     });
     this.#member = this.#newMember(fence, link);
     this.#addresses = this.#newAddressBook();
+    this.#standby = new StandbyThread({
+      clock,
+      log,
+      node: this.#node,
+      fence: equipment.chosenFence.handles,
+      material: tlsMaterial(parts),
+      locate: (members) => this.#addresses.locate(members),
+    });
     const threads = createThreadHost(workerEntry());
     this.#lb = new LbController({
       clock,
@@ -349,7 +361,10 @@ class Agent {
       advertise: config.advertise,
       view: () => this.#node.view(),
       links: () => this.#table.links(),
-      onPeers: (peers) => this.#rpc.transport.setPeers(peers),
+      onPeers: (peers) => {
+        this.#rpc.transport.setPeers(peers);
+        this.#standby.peersChanged();
+      },
       onResolved: () => this.#frontends.look(),
     });
   }
@@ -417,6 +432,7 @@ class Agent {
     // First, so that nobody else hears of a change before the VIP has followed it. What this node
     // knows of its cluster is old until then, and would undo what a former agent's rules serve.
     this.#member.start();
+    this.#standby.start();
     afterFullSlices(this.#parts.clock, () => this.#node.renewEarly());
     this.#node.onView((view) => this.#addresses.viewChanged(view));
     this.#addresses.viewChanged(this.#node.view());
@@ -496,6 +512,7 @@ class Agent {
     await attempt(log, 'rpc', () => this.#rpc.close());
     // Last, because it takes the kernel long: shut, the fence stands in nobody's way.
     await attempt(log, 'fence', () => this.#vips.stop());
+    await attempt(log, 'standby', () => this.#standby.stop());
     await attempt(log, 'http', () => this.#http.stop());
     await attempt(log, 'hooks', () => this.#hooks?.stop());
     await attempt(log, 'monitors', () => this.#monitors.stop());
@@ -601,6 +618,7 @@ class Agent {
       version,
       name: this.#parts.config.node.name,
       node: this.#node,
+      standby: this.#standby,
       vip: this.#vips,
       lb: this.#lb,
       fence,
@@ -703,6 +721,7 @@ class Agent {
       operationsOf: (id) => this.#rpc.operationsOf(id),
       onChange: (material) => {
         this.#rpc.updateCertificates(material);
+        this.#standby.updateCertificates(material);
         this.#reporter.look();
       },
     });
@@ -713,7 +732,7 @@ class Agent {
   }
 
   #newRpc(): Rpc {
-    const { config, log, clock, paths, pki } = this.#parts;
+    const { config, log, clock, paths } = this.#parts;
     const ports: ControlPorts = {
       node: this.#node,
       clock,
@@ -738,13 +757,7 @@ class Agent {
     return new Rpc({
       listen: listenAt(config.listen, defaultGrpcPort),
       advertise: config.advertise,
-      material: {
-        clusterId: config.cluster.id,
-        nodeId: config.node.id,
-        certificate: pki.certificate,
-        key: pki.key,
-        caCertificate: pki.ca.certificate,
-      },
+      material: tlsMaterial(this.#parts),
       clock,
       random: this.#random,
       log,
@@ -765,6 +778,7 @@ class Agent {
       bootstrap: bootstrapService(paths.pki, this.#node, () => this.#rpc.operations),
       local: { path: paths.socket, peerOf: localPeer, gid: readersGid() },
       tune: (socket) => void hurry(socket),
+      onStandby: (socket) => this.#standby.accept(socket),
       deliver: decodingAhead(clock, (message) => {
         this.#monitors.liveness.note(message);
         this.#node.receive(message);
@@ -785,6 +799,16 @@ class Agent {
     const address = this.#addresses.ipOf(server.address);
     return address === null ? undefined : this.#lb.backendAt(address, server.port);
   }
+}
+
+function tlsMaterial({ config, pki }: AgentParts): TlsMaterial {
+  return {
+    clusterId: config.cluster.id,
+    nodeId: config.node.id,
+    certificate: pki.certificate,
+    key: pki.key,
+    caCertificate: pki.ca.certificate,
+  };
 }
 
 /** Built, the worker lies beside this program; in the source tree it is in its room. */

@@ -20,7 +20,7 @@ export const CLAIM_MS: Millis = 60;
 
 export interface ClusterMemberParts
   extends Omit<NodePorts, 'sink'>,
-    Omit<LocalVipsParts, 'view' | 'onChange' | 'placeLater'>,
+    Omit<LocalVipsParts, 'view' | 'onChange' | 'placeLater' | 'extender'>,
     Pick<ServiceVipsDeps, 'responders'>,
     Pick<DutiesParts, 'balance'> {
   readonly options: NodeOptions;
@@ -54,6 +54,10 @@ export class ClusterMember {
     this.vips = new LocalVips({
       ...parts,
       view: () => this.node.view(),
+      extender: {
+        leaseUntil: (term) => this.node.mandates.leaseUntil(term),
+        setFenceOpen: (isOpen) => this.node.mandates.setFenceOpen(isOpen),
+      },
       onChange: () => guarded(() => this.#duties.hostChanged()),
       placeLater: () => this.#hostLook.actLater(),
     });

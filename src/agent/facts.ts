@@ -21,6 +21,7 @@ import type { Eligibility } from '../raft/types.ts';
 import type { PeerView } from '../rpc/raft/transport.ts';
 import type { VipController } from '../vip/controller.ts';
 import type { Availability } from './availability/availability.ts';
+import type { StandbyThread } from './standby/standby-thread.ts';
 import type { PlacedVip } from './vips/placement.ts';
 import type { ServiceVips } from './vips/service-vips.ts';
 
@@ -37,6 +38,7 @@ export interface FactSources {
   readonly bgpSessions?: () => readonly BgpSessionStatus[];
   readonly lb: LbController;
   readonly fence: HostFence;
+  readonly standby: Pick<StandbyThread, 'connectedPeers' | 'renewals'>;
   readonly guards: () => readonly GuardStatus[];
   readonly peers: () => readonly PeerView[];
   readonly placed: () => readonly PlacedVip[];
@@ -174,6 +176,7 @@ export function httpFacts(from: FactSources, frontends?: LocalFacts['frontends']
     ...(status.services && { services: status.services }),
     ...(status.bgp && { bgpSessions: status.bgp.sessions }),
     leaseRemainingMs: Math.max(0, view.lease.deadline - from.clock.now()),
+    standby: { peers: from.standby.connectedPeers(), renewals: from.standby.renewals() },
     timing: timingFacts(from.node.timing()),
     fence: {
       renewals: vip.fenceRenewals,

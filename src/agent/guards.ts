@@ -33,7 +33,7 @@ const everyGuard: readonly GuardName[] = [
 ];
 
 /** The strongest guards that this host allows; the log hears which, and why no stronger ones. */
-export function equip(log: Logger): Equipment {
+export function equip(log: Logger): Equipment & { readonly chosenFence: ChosenFence } {
   const chosenFence = createFence();
   const { kind } = chosenFence.fence;
   log[chosenFence.gap === null ? 'info' : 'warn']('agent.fence', {

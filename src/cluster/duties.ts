@@ -65,24 +65,24 @@ export class Duties implements LeaseSink {
   /** Something about this host changed: a link went down or came up. */
   hostChanged(): void {
     if (this.#node === null) return;
-    const view = this.#node.view();
-    this.#lookAtHost(view);
-    this.#act(view);
+    this.#lookAtHost(this.#node.view());
+    this.#act(this.#node.view());
   }
 
   update(lease: LeaseView): void {
     if (this.#node === null) return;
     const view = this.#node.view();
-    if (this.#mayRenew(lease, view)) this.#parts.vip.renew(lease.deadline);
+    if (this.#mayRenew(view)) this.#parts.vip.renew(view.lease.deadline);
     else if (lease.role === 'leader' || this.#held !== null) this.#act(view);
   }
 
   /** Nothing has changed since the hold was given, except that it lasts longer now. */
-  #mayRenew(lease: LeaseView, view: ClusterView): boolean {
+  #mayRenew(view: ClusterView): boolean {
+    const { lease } = view;
     if (this.#held === null || lease.role !== 'leader') return false;
     if (lease.released || lease.wantsRelease) return false;
     if (this.#held.term !== lease.term || affectsDuties(this.#held.state, view.state)) return false;
-    return this.#parts.clock.now() < lease.deadline - this.#parts.marginMs;
+    return view.atMs < lease.deadline - this.#parts.marginMs;
   }
 
   #viewChanged(): void {
@@ -100,7 +100,7 @@ export class Duties implements LeaseSink {
         this.#balancing = startSlices(this.#parts.clock, this.#balance(view));
       }
     }
-    this.#act(view);
+    this.#act(this.#node.view());
   }
 
   *#balance(view: ClusterView): Work {
@@ -115,8 +115,9 @@ export class Duties implements LeaseSink {
     this.#node?.setEligibility(reason == null ? eligibility : impaired(reason));
   }
 
+  /** @param view taken just now, since the lease may have been extended during earlier work */
   #act(view: ClusterView): void {
-    const vip = vipDuty(view, this.#self, this.#parts.clock.now());
+    const vip = vipDuty(view, this.#self, view.atMs);
     this.#held = vip.hold === null ? null : { term: vip.hold.epoch, state: view.state };
     this.#parts.vip.take(vip);
   }

@@ -50,7 +50,7 @@ export interface PeerAddress {
  * leaves: when it returns, a lost lease has been acted upon in the kernel (rule R9), and so has a
  * lease that is wanted back (`wantsRelease`, rule R8): the node then tells everybody that it was
  * released. It throws when it could not let go, which ends the process. The node's view holds this
- * very lease during the call.
+ * lease during the call, with a later deadline if it has been extended (rule R15).
  */
 export interface LeaseSink {
   update(lease: LeaseView): void;

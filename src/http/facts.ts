@@ -44,6 +44,8 @@ export interface HttpFacts {
     readonly changes: number;
   };
   readonly fence: FenceFacts;
+  /** `peers` is null without a standby thread. */
+  readonly standby: { readonly peers: number | null; readonly renewals: number };
   /** Gratuitous ARP and unsolicited NA frames sent. */
   readonly announcements: number;
   readonly announcementsFailed: number;

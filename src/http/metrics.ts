@@ -169,6 +169,16 @@ export const METRICS: readonly Metric[] = [
     'Changes that `timing: auto` made here',
     (facts) => facts.timing.changes,
   ),
+  optional(
+    'standby_peers',
+    'Voters to which the standby thread is connected; absent without that thread',
+    ({ standby }) => standby.peers,
+  ),
+  single(
+    'standby_renewals_total',
+    'Lease renewals by the standby thread, made because the main thread’s were late',
+    ({ standby }) => standby.renewals,
+  ),
   single('fence_renewals_total', 'Renewals of the kernel fence', ({ fence }) => fence.renewals),
   single(
     'fence_misses_total',

@@ -1,4 +1,5 @@
 /** What a core is built with and what `propose` answers: the values its driver deals in. */
+import type { Extension } from './mandate.ts';
 import type { TraceEvent } from './trace-event.ts';
 import type { Index, Millis, NodeId, Term, Timing } from './types.ts';
 
@@ -18,6 +19,8 @@ export interface RaftConfig {
   readonly priority: number;
   /** Uniform draws from [0, 1): the core's only source of chance. */
   readonly rng: () => number;
+  /** Rule R15: how far the current mandate has been extended. Asked after each clock reading. */
+  readonly extension?: () => Extension | null;
   /** Told of everything that the core does, for whoever checks it from outside. */
   readonly trace?: (event: TraceEvent) => void;
 }

@@ -12,6 +12,7 @@ import { clockDriftLimit, type RaftConfig } from './config.ts';
 import { isPromiseInBounds, type LeaderLease, VotePromise } from './lease.ts';
 import { RaftLog } from './log/log.ts';
 import type { ReadQueue, ReadState } from './log/readonly.ts';
+import { adoptExtension } from './mandate.ts';
 import { restore } from './membership/confchange.ts';
 import { ProgressTracker } from './membership/tracker.ts';
 import type { Message, Release } from './message.ts';
@@ -138,6 +139,8 @@ export class Core {
   /** Takes the time of an input. A clock read out of order must not turn time back. */
   advanceTo(now: Millis): void {
     if (now > this.now) this.now = now;
+    const extension = this.config.extension?.() ?? null;
+    if (extension !== null) adoptExtension(this, extension);
   }
 
   setTiming(timing: Timing): void {
@@ -200,6 +203,12 @@ export class Core {
     this.#timerFrom = this.now;
     this.#timerPromiseMs = promiseMs;
     this.#retryAt = Number.POSITIVE_INFINITY;
+  }
+
+  /** Another thread has heard the leader, and promised it `until`. */
+  heardLeaderUntil(until: Millis): void {
+    if (until <= this.promise.until) return;
+    this.#timerFrom = Math.max(this.#timerFrom, until - this.#timerPromiseMs);
   }
 
   /** Lets the timer end `delayMs` from now if it would end later. */

@@ -9,9 +9,9 @@
  * The follower's half: until when, and to whom, this node promised to elect nobody else.
  */
 import { assert } from '../base/assert.ts';
-import { outlasting } from './config.ts';
+import { calmRoundMs, outlasting } from './config.ts';
 import type { Release } from './message.ts';
-import type { Millis, NodeId, Term } from './types.ts';
+import type { Millis, NodeId, Term, Timing } from './types.ts';
 
 /** Rule R3: a promise outside these bounds is neither made nor echoed. */
 export const promiseMinMs: Millis = 100;
@@ -35,6 +35,19 @@ export function leaseLength(promiseMs: Millis, drift: number): Millis {
   return Math.floor((promiseMs * (1 - drift)) / (1 + drift));
 }
 
+/**
+ * The promise that a round asks for: E, and less the longer no quorum was heard. A leader that can
+ * send but not hear would else bind its followers for another E after its last round; so nobody is
+ * bound much longer than E after it was last heard to lead, and by the least that still spans two
+ * rounds. A shorter promise only means a shorter lease for that round.
+ */
+export function promiseAfterSilence(timing: Timing, silent: Millis): Millis {
+  const { promiseMs, heartbeatMs } = timing;
+  const patience = calmRoundMs(timing) + heartbeatMs;
+  const least = Math.min(promiseMs, Math.max(promiseMinMs, patience));
+  return Math.max(least, Math.min(promiseMs, Math.floor(promiseMs + patience - silent)));
+}
+
 interface Round {
   readonly sentAt: Millis;
   /** When not even an echo of this round could help any more. */
@@ -52,6 +65,7 @@ export class LeaderLease {
   #firstRound = 1;
   #deadline: Millis = 0;
   #provenAt: Millis;
+  #extendedAt: Millis = Number.NEGATIVE_INFINITY;
   #released = false;
 
   constructor(electedAt: Millis, drift: number) {
@@ -77,6 +91,17 @@ export class LeaderLease {
   /** When the newest round that a quorum echoed was sent; the election before the first. */
   get provenAt(): Millis {
     return this.#provenAt;
+  }
+
+  /** Like {@link provenAt}, but the rounds of an extension count too. */
+  get lastQuorumAt(): Millis {
+    return Math.max(this.#provenAt, this.#extendedAt);
+  }
+
+  /** Rule R15: a quorum has acknowledged a round that another thread sent at `sentAt`. */
+  extend(deadline: Millis, sentAt: Millis): void {
+    this.#deadline = Math.max(this.#deadline, deadline);
+    this.#extendedAt = Math.max(this.#extendedAt, sentAt);
   }
 
   /** Starts a round at `now`, which must be read before its bytes leave. Returns its number. */
@@ -181,6 +206,19 @@ export class VotePromise {
     const longer = this.#echoed.filter((each) => each.until > now && each.promiseMs > promiseMs);
     this.#echoed = [...longer, { promiseMs, until: now + promiseMs }];
     return longer[0]?.promiseMs ?? promiseMs;
+  }
+
+  /** The end of the promise if it was last made to this leadership; else 0. */
+  madeTo(term: Term, leader: NodeId): Millis {
+    return term === this.#term && leader === this.#leader ? this.#until : 0;
+  }
+
+  /** Rule R15: another thread has promised up to `promiseMs` at a time, and may go on `until`. */
+  extend(until: Millis, promiseMs: Millis): void {
+    this.#until = Math.max(this.#until, until);
+    if (this.#echoed.some((each) => each.promiseMs >= promiseMs && each.until >= until)) return;
+    const others = this.#echoed.filter((each) => each.promiseMs > promiseMs || each.until > until);
+    this.#echoed = [...others, { promiseMs, until }].sort((a, b) => b.promiseMs - a.promiseMs);
   }
 
   /** Rule R8: ends the promise if it was made to exactly the leadership that let go. */

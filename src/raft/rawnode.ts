@@ -24,6 +24,7 @@ import {
   handleSnapshotStatus,
   handleUnreachable,
 } from './log/replication.ts';
+import { type Extension, extensible } from './mandate.ts';
 import {
   applyConfChange,
   maybeAutoLeave,
@@ -178,6 +179,16 @@ export class RawNode {
     const core = this.#core;
     core.advanceTo(now);
     if (core.leadership !== null) renewEarly(core, core.leadership);
+  }
+
+  /** Rule R15: the lease or the promise that another thread may extend now. */
+  extensible(): Extension | null {
+    return extensible(this.#core);
+  }
+
+  /** Adopts the extension without an input. Due once after a mandate has been revoked. */
+  collectExtension(): void {
+    this.#core.advanceTo(this.#core.now);
   }
 
   /** Asks for a linearizable read; `context` comes back in `readStates` or in `failedReads`. */

@@ -14,6 +14,7 @@ import { errorCode, OperatingError } from '../base/errors.ts';
 import { plainProtocol } from './raft/plain-stream.ts';
 import type { Refusals } from './refusals.ts';
 import { serversProtocol } from './servers/protocol.ts';
+import { standbyPreamble } from './standby/protocol.ts';
 import { lively } from './tls/client.ts';
 import { type GateLimits, HandshakeGate } from './tls/handshake-gate.ts';
 import type { NodeTls } from './tls/material.ts';
@@ -44,6 +45,8 @@ export interface ListenerOptions {
   /** Somebody wants to know where the API servers are. */
   readonly onAsker: (socket: TLSSocket) => void;
   readonly onBootstrap?: (socket: TLSSocket) => void;
+  /** Takes a connection for the standby thread, which authenticates it. */
+  readonly onStandby?: ((socket: Socket) => void) | undefined;
 }
 
 export interface Listener {
@@ -78,7 +81,9 @@ export async function openListener(options: ListenerOptions): Promise<Listener> 
     begin({ socket, done: entered.done, clock: options.clock, pending });
     socket.once('close', () => open.delete(socket));
     socket.on('error', () => undefined);
-    tls.emit('connection', socket);
+    const shakeHands = (): void => void tls.emit('connection', socket);
+    if (gate.isMember(remoteAddress)) routeByFirstByte(socket, options, shakeHands);
+    else shakeHands();
   });
   options.tls.onUpdate((material) => tls.setSecureContext(material));
   await new Promise<void>((resolve, reject) => {
@@ -95,6 +100,18 @@ export async function openListener(options: ListenerOptions): Promise<Listener> 
         for (const socket of open) socket.destroy();
       }),
   };
+}
+
+function routeByFirstByte(socket: Socket, options: ListenerOptions, shakeHands: () => void): void {
+  const hungUp = (): void => options.refusals.count('hung-up');
+  socket.once('close', hungUp).once('data', (chunk: Buffer) => {
+    socket.off('close', hungUp).pause();
+    if (options.onStandby !== undefined && chunk.equals(standbyPreamble)) options.onStandby(socket);
+    else {
+      socket.unshift(chunk);
+      shakeHands();
+    }
+  });
 }
 
 /** Handshakes under way, by remote address and port: how each ends. */

@@ -67,6 +67,8 @@ export interface RpcOptions {
   readonly onTimeAlarm: TimeAlarm;
   /** A copy of this member's disk was started there, and takes no part. */
   readonly onCopy?: (id: NodeId, where: string) => void;
+  /** Takes a connection from another member's standby thread, before its handshake. */
+  readonly onStandby?: (socket: Socket) => void;
   readonly gate?: GateLimits;
   /** Sets what this host's TCP offers for a connection to or from a member. */
   readonly tune?: (socket: Socket) => void;
@@ -180,6 +182,7 @@ export class Rpc {
       onJoiner: (socket) => this.#joins.accept(socket),
       onBootstrap: (socket) => void this.#serveBootstrap(socket).catch(() => socket.destroy()),
       onAsker: (socket) => this.#servers.accept(socket),
+      onStandby: this.#options.onStandby,
     });
     this.#listener.setMemberAddresses(this.#memberAddresses());
     if (local === null) return;

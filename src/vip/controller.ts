@@ -31,6 +31,7 @@ import type {
   AnnounceLink,
   AnnouncerFactory,
   Fence,
+  LeaseExtender,
   Link,
   Place,
   VipAnnouncer,
@@ -74,6 +75,7 @@ export interface VipControllerParts {
   readonly marginMs: Millis;
   /** The default announces every VIP by ARP or NDP. */
   readonly announcer?: AnnouncerFactory | undefined;
+  readonly extender?: LeaseExtender | undefined;
   /** Infinite for a table whose entries neither expire nor can be changed by other processes. */
   readonly passEveryMs?: Millis;
   /**
@@ -230,7 +232,7 @@ export class VipController {
       return;
     }
     if (allowed && fence.intact()) {
-      fence.open(this.#deadline);
+      this.#openFence();
       this.#counters.fenceRenewals++;
       this.#scheduleDrop();
       if (now < this.#nextPassAt) return;
@@ -340,13 +342,13 @@ export class VipController {
 
   /** Renews now and follows the new VIPs in a queued pass, unless one of them must go at once. */
   #deferChange(): boolean {
-    const { fence, mayLeaveLater } = this.#parts;
+    const { mayLeaveLater } = this.#parts;
     if (mayLeaveLater === undefined || !this.hasMany() || !this.#isSafe()) return false;
     const leaving = this.#leaving();
     if (!leaving.every(({ address }) => mayLeaveLater(address))) return false;
     this.#isWithdrawing = leaving.length > 0;
     this.#cancelClaims();
-    fence.open(this.#deadline);
+    this.#openFence();
     this.#scheduleDrop();
     this.#queuePass();
     return true;
@@ -376,7 +378,20 @@ export class VipController {
   /** Why nothing may be held at this moment, or null. */
   #forbidden(now: Millis): string | null {
     if (this.#desired.hold === null) return this.#desired.reason;
+    this.#adoptExtension();
     return now < this.#deadline - this.#parts.marginMs ? null : LEASE_OVER;
+  }
+
+  #adoptExtension(): void {
+    const { hold } = this.#desired;
+    const until = hold === null ? 0 : (this.#parts.extender?.leaseUntil(hold.epoch) ?? 0);
+    if (until > this.#deadline) this.#deadline = until;
+  }
+
+  #openFence(): void {
+    this.#parts.extender?.setFenceOpen(true);
+    this.#adoptExtension();
+    this.#parts.fence.open(this.#deadline);
   }
 
   /**
@@ -509,7 +524,7 @@ export class VipController {
     if (this.#held.size === 0 && this.#guard.isReady(vips, links)) return null;
     // Who has answered here without a fence need not fall silent for it: from its first moment on
     // it lets pass what this lease allows, and no longer.
-    if (this.#held.size === 0 && standHere(vips, links)) this.#parts.fence.open(this.#deadline);
+    if (this.#held.size === 0 && standHere(vips, links)) this.#openFence();
     // Waiting for the fence would leave them exposed for longer, and could outlast the lease.
     const exposed = this.#guard.exposed(vips, links);
     if (exposed.length > 0) this.#withdraw(exposed.slice(0, EXPOSED_PER_PASS), EXPOSED);
@@ -550,7 +565,7 @@ export class VipController {
   }
 
   #claim(vips: readonly VipPlacement[], links: readonly Link[]): void {
-    const { clock, fence } = this.#parts;
+    const { clock } = this.#parts;
     const { hold } = this.#desired;
     if (hold === null || vips.length === 0) return;
     const put = this.#put(vips.flatMap((vip) => placeOf(vip, links)));
@@ -562,7 +577,7 @@ export class VipController {
       this.#withdraw(addresses, late);
       return;
     }
-    fence.open(this.#deadline);
+    this.#openFence();
     const former = new Map(put.map(({ vip }) => [vip.address, this.#held.get(vip.address)]));
     for (const { vip } of put) {
       const claimedAt = former.get(vip.address)?.claimedAt ?? now;
@@ -652,6 +667,7 @@ export class VipController {
         failures.push(error);
       }
     };
+    attempt(() => this.#parts.extender?.setFenceOpen(false));
     attempt(() => fence.shut());
     this.#noteLateDrop();
     attempt(() => this.#withdraw([...this.#held.keys()], reason));

@@ -132,6 +132,14 @@ export interface Fence {
   disarm(): void;
 }
 
+/** Another thread that renews the lease, and an open fence, while the controller's is busy. */
+export interface LeaseExtender {
+  /** The end of this tenure's lease as far as that thread knows it; else 0. */
+  leaseUntil(epoch: number): Millis;
+  /** After a call with false, that thread leaves the fence alone. */
+  setFenceOpen(isOpen: boolean): void;
+}
+
 /** A VIP and the link on which it is held. */
 export interface Place {
   readonly vip: VipPlacement;

@@ -132,6 +132,7 @@ export class NodeBrain implements Brain, Transport {
       onFatal: (error) => around.died(error),
     });
     this.#node = this.#member.node;
+    this.#node.setStandby(around.standby);
     this.#member.clean();
     this.#node.onView((view) => this.#observe(view));
     this.#observe(this.#node.view());

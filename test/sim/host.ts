@@ -6,8 +6,8 @@
 import { defined } from '../../src/base/assert.ts';
 import type { Millis } from '../../src/base/clock.ts';
 import { describeError, OperatingError } from '../../src/base/errors.ts';
+import type { Prng } from '../../src/base/prng.ts';
 import type { ClusterState } from '../../src/cluster/state/state.ts';
-import type { Message } from '../../src/raft/message.ts';
 import type { Index, LeaseView, MemberConfig, NodeId, Term, Timing } from '../../src/raft/types.ts';
 import type { Claim } from '../../src/vip/ports.ts';
 import type { RaftChecker, Witnessed } from './checkers/raft.ts';
@@ -15,14 +15,15 @@ import type { VipChecker, VipHost } from './checkers/vip.ts';
 import { DiskFailure, type DiskObserver, SimDisk } from './disk.ts';
 import { HostClocks } from './host-clocks.ts';
 import { KernelFailure, macOf, SimKernel } from './kernel.ts';
-import { type KernelObserver, SimKernelPorts } from './kernel-ports.ts';
+import { FENCE_SHARE, type KernelObserver, SimKernelPorts } from './kernel-ports.ts';
 import type { Lan } from './lan.ts';
 import { LogImage } from './log-image.ts';
 import { MachinePause } from './machine-pause.ts';
-import type { SimNet } from './net.ts';
+import { isStandbyMessage, type Message, type SimNet } from './net.ts';
 import type { Options } from './options.ts';
 import { SimProcess } from './process.ts';
 import type { Brain, Surroundings } from './program.ts';
+import { SimStandby } from './standby.ts';
 import type { World } from './world.ts';
 
 /** How soon the service manager restarts an agent that ended itself. */
@@ -57,6 +58,8 @@ export class SimHost implements Witnessed, VipHost, DiskObserver, KernelObserver
   readonly #clocks: HostClocks;
   readonly #machinePause = new MachinePause();
   #process: SimProcess | null = null;
+  #standby: SimStandby | null = null;
+  readonly #standbyRandom: Prng;
   #ports: SimKernelPorts | null = null;
   #brain: Brain | null = null;
   #lease: LeaseView | null = null;
@@ -76,6 +79,7 @@ export class SimHost implements Witnessed, VipHost, DiskObserver, KernelObserver
     this.#world = world;
     this.id = `n${number}`;
     this.#clocks = new HostClocks(world, world.random(`host ${this.id}`), options.drift);
+    this.#standbyRandom = world.random(`standby ${this.id}`);
     this.#hesitates = options.hesitateChance > 0;
     this.kernel = new SimKernel(macOf(this.id), `10.0.0.${10 + number}`, this.#clocks.newMono());
     this.disk = new SimDisk(
@@ -195,12 +199,14 @@ export class SimHost implements Witnessed, VipHost, DiskObserver, KernelObserver
     const kernel = new SimKernelPorts(this.kernel, process, this);
     this.#process = process;
     this.#ports = kernel;
+    this.#standby = this.#parts.options.hasStandby ? this.#newStandby(process) : null;
     process.post('io', () => {
       this.#brain = this.#parts.boot({
         id: this.id,
         clock: process,
         storage,
         kernel,
+        standby: this.#standby?.port ?? null,
         rng: this.#world.random(`rng ${this.id} ${this.#incarnation}`),
         send: (message) => this.#send(process, message),
         leaseIs: (lease) => this.#leaseIs(lease, storage.memory),
@@ -267,6 +273,7 @@ export class SimHost implements Witnessed, VipHost, DiskObserver, KernelObserver
     this.#clocks.raw.standStill(now, until);
     this.kernel.freeze(now, until);
     process.sleepUntil(until);
+    this.#standby?.thread.sleepUntil(until);
     this.#checkers?.vip.look(null, null);
     const { drift } = this.#parts.options;
     const over = this.#machinePause.begins(this.#lease?.term ?? 0, until, drift);
@@ -276,10 +283,15 @@ export class SimHost implements Witnessed, VipHost, DiskObserver, KernelObserver
     return true;
   }
 
+  /** Pauses the main thread, and now and then its standby thread too. */
   pause(ms: Millis): void {
     if (this.#process === null) return;
     this.#world.note(this.id, `paused for ${ms.toFixed(0)} ms`);
     this.#process.sleepUntil(this.#world.now + ms);
+    if (this.#standby === null || this.#standbyRandom() > 0.3) return;
+    const standbyMs = 2 * ms * this.#standbyRandom();
+    this.#world.note(this.id, `its standby thread is paused for ${standbyMs.toFixed(0)} ms`);
+    this.#standby.thread.sleepUntil(this.#world.now + standbyMs);
   }
 
   /** Stops as on SIGTERM; whoever waits for it to end may kill it meanwhile. */
@@ -303,6 +315,11 @@ export class SimHost implements Witnessed, VipHost, DiskObserver, KernelObserver
   deliver(message: Message): void {
     const process = this.#process;
     if (process === null) return;
+    if (isStandbyMessage(message)) {
+      const standby = this.#standby;
+      standby?.thread.post('io', () => standby.renewer.receive(message));
+      return;
+    }
     process.post('io', () => {
       const brain = this.#brain;
       if (brain === null || (this.#parts.options.pinnedPeers && brain.refuses(message.from)))
@@ -398,7 +415,7 @@ export class SimHost implements Witnessed, VipHost, DiskObserver, KernelObserver
   }
 
   belief(): LeaseView | null {
-    return this.#lease;
+    return this.#lease === null ? null : (this.#standby?.extended(this.#lease) ?? this.#lease);
   }
 
   changed(what: string | null, belief: LeaseView | null): void {
@@ -440,7 +457,8 @@ export class SimHost implements Witnessed, VipHost, DiskObserver, KernelObserver
 
   #send(process: SimProcess, message: Message): void {
     if (!this.#canReach(message.to)) return;
-    if (message.type === 'heartbeat') this.#machinePause.asked(message.promiseMs);
+    if (message.type === 'heartbeat' || message.type === 'standby-heartbeat')
+      this.#machinePause.asked(message.promiseMs);
     process.effect(() => {
       this.#checkers?.raft.sent(this, message);
       this.#parts.net.send(message);
@@ -478,9 +496,37 @@ export class SimHost implements Witnessed, VipHost, DiskObserver, KernelObserver
     this.#stopping = false;
     this.#process?.kill();
     this.#process = null;
+    this.#standby?.thread.kill();
+    this.#standby = null;
     this.#ports = null;
     this.#brain = null;
     this.#lease = null;
+  }
+
+  /** It never hesitates before an effect: that might be while it holds the lock. */
+  #newStandby(main: SimProcess): SimStandby {
+    const thread = new SimProcess({
+      world: this.#world,
+      name: this.id,
+      clock: this.#clocks.raw,
+      crashed: (error) => this.#died(error),
+      hesitation: () => 0,
+      wallOffset: () => 0,
+      timerLateness: () => this.#standbyRandom(),
+    });
+    return new SimStandby({
+      main,
+      thread,
+      selfId: this.id,
+      send: (message) => this.#send(thread, message),
+      renewFence: (deadline) => {
+        const leftMs = deadline - thread.now();
+        this.kernel.state.openUntilMono = this.kernel.mono(thread.time) + FENCE_SHARE * leftMs;
+        this.#world.exercise('standby renewal');
+        // The checker asks the main thread, which needs the lock that is held now.
+        thread.post('immediate', () => this.changed(null, this.belief()));
+      },
+    });
   }
 
   #newProcess(): SimProcess {

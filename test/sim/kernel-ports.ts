@@ -18,7 +18,7 @@ import { KernelFailure, type KernelState, type SimKernel } from './kernel.ts';
 import type { SimProcess } from './process.ts';
 
 /** Of what is left of the lease the fence uses nine tenths: its clock may be slewed. */
-const FENCE_SHARE = 0.9;
+export const FENCE_SHARE = 0.9;
 
 /** How long a call by netlink may take while something holds the kernel's lock. */
 const SLOW_CALL_MS = 300;

@@ -5,9 +5,16 @@
  */
 import type { Millis } from '../../src/base/clock.ts';
 import type { Prng } from '../../src/base/prng.ts';
-import type { Message } from '../../src/raft/message.ts';
+import type { StandbyMessage } from '../../src/cluster/standby/renewer.ts';
+import type { Message as RaftMessage } from '../../src/raft/message.ts';
 import type { NodeId } from '../../src/raft/types.ts';
 import type { World } from './world.ts';
+
+export type Message = RaftMessage | StandbyMessage;
+
+export function isStandbyMessage(message: Message): message is StandbyMessage {
+  return message.type.startsWith('standby');
+}
 
 export interface NetTiming {
   readonly minMs: Millis;
@@ -162,7 +169,7 @@ export class SimNet {
 
 /** Heartbeats and empty appends would drown the rest. */
 function isRare(message: Message): boolean {
-  return !message.type.startsWith('heartbeat') && !message.type.startsWith('append');
+  return !/^(?:heartbeat|append|standby)/.test(message.type);
 }
 
 function describe(message: Message): string {

@@ -125,10 +125,16 @@ export interface Options {
   readonly wallClocks: 'jump' | 'true';
   readonly ranks: Ranks;
   readonly hasServices: boolean;
+  readonly hasStandby: boolean;
 }
 
 /** Seeds from here on have Service VIPs. */
 export const FIRST_SERVICE_SEED = 1_000_000;
+
+/** Seeds from here on have standby threads, and only every fourth has Service VIPs. */
+export const FIRST_STANDBY_SEED = 2_000_000;
+/** So that main threads stall often in those seeds. */
+const standbyFaults: readonly FaultKind[] = ['pause', 'pause', 'pause', 'drowse'];
 
 /** ρ of LEASE: the promise arithmetic holds up to it, so the simulator goes to its edge. */
 export const DRIFT_BOUND = 0.01;
@@ -147,9 +153,10 @@ export function optionsOf(world: World): Options {
   const random = world.random('options');
   const nodes = pick(random, [1, 2, 3, 3, 3, 3, 3, 3, 4, 5, 5, 5, 7]);
   const ranks = ranksOf(world, nodes);
-  const hasServices = world.seed >= FIRST_SERVICE_SEED;
+  const hasStandby = world.seed >= FIRST_STANDBY_SEED;
+  const hasServices = hasStandby ? world.seed % 4 === 0 : world.seed >= FIRST_SERVICE_SEED;
   return {
-    mode: hasServices ? 'promised' : modeOf(world.random('mode')),
+    mode: hasServices || hasStandby ? 'promised' : modeOf(world.random('mode')),
     nodes,
     start: nodes > 1 && random() < 0.35 ? 'grown' : 'formed',
     timing: timingOf(world, pick(random, timings)),
@@ -158,7 +165,8 @@ export function optionsOf(world: World): Options {
     faults: someFaults(random)
       .filter((it) => it !== 'member-change' || ranks.witness === null)
       // A paused machine keeps its grant as it keeps its lease; only the lease's bound is modelled.
-      .filter((it) => it !== 'vm-pause' || !hasServices),
+      .filter((it) => it !== 'vm-pause' || !hasServices)
+      .concat(hasStandby ? standbyFaults : []),
     faultEveryMs: pick(random, [150, 400, 900, 2_000]),
     aimAtLeader: pick(random, [0.2, 0.5, 0.8]),
     net: netOf(random),
@@ -173,6 +181,7 @@ export function optionsOf(world: World): Options {
     pinnedPeers: random() < 0.5,
     ranks,
     hasServices,
+    hasStandby,
     wallClocks: 'jump',
   };
 }

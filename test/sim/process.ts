@@ -59,6 +59,10 @@ export class SimProcess implements Clock {
     return this.#alive;
   }
 
+  get isInTurn(): boolean {
+    return this.#running;
+  }
+
   /** True time as far as this process has got. */
   get time(): Millis {
     return Math.max(this.#world.now, this.#ahead);

@@ -3,6 +3,7 @@
  * asked of it, and what it tells. A host knows nothing else of the program.
  */
 import type { Prng } from '../../src/base/prng.ts';
+import type { Standby } from '../../src/cluster/standby/mandates.ts';
 import type { SetAllocations } from '../../src/cluster/state/services.ts';
 import type { ClusterState, Member } from '../../src/cluster/state/state.ts';
 import type { RaftConfig } from '../../src/raft/config.ts';
@@ -63,6 +64,7 @@ export interface Surroundings {
   readonly storage: SimLogStorage;
   readonly kernel: SimKernelPorts;
   readonly rng: Prng;
+  readonly standby: Standby | null;
   send(message: Message): void;
   /** Told before the lease's side effects are done. */
   leaseIs(lease: LeaseView): void;

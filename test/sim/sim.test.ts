@@ -4,7 +4,7 @@
  */
 import { strict as assert } from 'node:assert';
 import { describe, test } from 'node:test';
-import { FIRST_SERVICE_SEED } from './options.ts';
+import { FIRST_SERVICE_SEED, FIRST_STANDBY_SEED } from './options.ts';
 import { type Outcome, simulate } from './simulation.ts';
 
 /** About 150 ms each; `make test-all` runs another 1,000. */
@@ -39,6 +39,14 @@ describe('simulation', () => {
     for (let seed = FIRST_SERVICE_SEED; seed < FIRST_SERVICE_SEED + SEEDS; seed++) {
       assert.equal((await simulate(seed)).failure, null, `seed ${seed}`);
     }
+  });
+
+  test('standby threads renew leases, and break no rule', async () => {
+    const outcomes: Outcome[] = [];
+    for (let at = 0; at < SEEDS; at++) outcomes.push(await simulate(FIRST_STANDBY_SEED + at));
+
+    for (const { failure, seed } of outcomes) assert.equal(failure, null, `seed ${seed}`);
+    assert.ok(outcomes.some(({ exercised }) => exercised.includes('standby renewal')));
   });
 
   // Each broke a rule when it was found. Later changes of the faults change what a seed does.

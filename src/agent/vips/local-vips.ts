@@ -24,6 +24,7 @@ import type {
   AnnounceLink,
   AnnouncerFactory,
   ClaimSource,
+  LeaseExtender,
   Link,
   VipPlacement,
   VipView,
@@ -41,6 +42,7 @@ export interface LocalVipsParts {
   readonly config: Pick<AgentConfig, 'interface' | 'interfaces'>;
   readonly table: AddressTable;
   readonly fence: HostFence;
+  readonly extender?: LeaseExtender;
   readonly link: AnnounceLink;
   readonly announcer?: AnnouncerFactory;
   /** Without it, all VIPs are announced by ARP or NDP. */
@@ -110,6 +112,7 @@ export class LocalVips implements VipHolder {
       ...common,
       table: this.#ecmp.rest,
       fence,
+      extender: parts.extender,
       announcer: routing?.announcer('lease') ?? announcer,
     });
     this.#claimants = new Claimants({

@@ -20,6 +20,7 @@ import { LeaderTasks } from '../membership/leader-tasks.ts';
 import { defaultHoldDown } from '../membership/preferred-host.ts';
 import type { SavedSnapshot } from '../operations.ts';
 import { nodeStopped, noQuorum, notLeader, versionTooLow } from '../refusals.ts';
+import { Mandates, type Standby } from '../standby/mandates.ts';
 import { type Command, commandFormat } from '../state/command.ts';
 import { isSpeaker } from '../state/roles.ts';
 import { clusterFormatVersion, memberById } from '../state/state.ts';
@@ -49,6 +50,7 @@ import { Reads } from './reads.ts';
 import { Watches } from './watches.ts';
 
 export class ClusterNode {
+  readonly mandates = new Mandates();
   readonly #ports: NodePorts;
   readonly #selfId: NodeId;
   readonly #raw: RawNode;
@@ -96,6 +98,7 @@ export class ClusterNode {
         clockDrift,
         priority: memberById(state, options.selfId)?.priority ?? 0,
         rng: ports.rng,
+        extension: () => this.mandates.extension(),
         ...(ports.trace === undefined ? {} : { trace: ports.trace }),
       },
       ports.storage,
@@ -127,7 +130,7 @@ export class ClusterNode {
     this.#timer = new DeadlineTimer(clock, ports.yieldToIo, {
       late: () => this.#onLate(),
       // A leader with a valid lease cannot be due to step down, only to renew it.
-      isUrgent: () => this.#lease.role === 'leader' && clock.now() < this.#lease.deadline,
+      isUrgent: () => this.#lease.role === 'leader' && clock.now() < this.view().lease.deadline,
       due: () => this.#run(() => this.#raw.tick(clock.now())),
     });
     this.#startedAt = clock.now();
@@ -246,13 +249,17 @@ export class ClusterNode {
 
   /** What is known now; cheap enough to be asked at every renewal of the lease. */
   view(): ClusterView {
+    // The clock first: a pause in between must not make an extended lease look expired.
+    const now = this.#ports.clock.now();
+    const lease = this.#lease;
+    const extended = lease.deadline > 0 ? this.mandates.leaseUntil(lease.term) : 0;
     return viewOf({
       selfId: this.#selfId,
-      lease: this.#lease,
+      lease: extended > lease.deadline ? { ...lease, deadline: extended } : lease,
       machine: this.#machine,
       leaderHeardAt: this.#leaderHeardAt,
       promiseMs: this.#timing.timing.promiseMs,
-      now: this.#ports.clock.now(),
+      now,
     });
   }
 
@@ -286,6 +293,11 @@ export class ClusterNode {
   renewEarly(): void {
     if (this.#lease.role !== 'leader') return;
     this.#run(() => this.#raw.renewEarly(this.#ports.clock.now()));
+  }
+
+  /** Rule R15: names the thread that renews the lease while this one is busy. */
+  setStandby(standby: Standby | null): void {
+    this.mandates.setStandby(this.#state === 'stopped' ? null : standby, this.#raw);
   }
 
   /** The timing in force, and why. */
@@ -361,6 +373,7 @@ export class ClusterNode {
   #handle(ready: Ready): void {
     const { clock, sink, storage, transport } = this.#ports;
     this.#lease = ready.lease;
+    this.mandates.follow(this.#raw);
     sink.update(ready.lease);
     // The sink has let go, and the kernel has said so: now everybody may know.
     if (ready.lease.wantsRelease) this.#raw.releaseLease(clock.now());
@@ -533,6 +546,7 @@ export class ClusterNode {
 
   #close(): void {
     this.#state = 'stopped';
+    this.setStandby(null);
     this.#timer.close();
     this.#slowTimer?.cancel();
     this.#proposals.stop();

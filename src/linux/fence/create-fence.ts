@@ -4,11 +4,13 @@ import type { Fd } from '../../lb/tcp/sockets.ts';
 import { EbpfFence } from '../bpf/fence.ts';
 import { NftFence } from '../nftables/fence.ts';
 import { DoubleFence } from './double-fence.ts';
+import type { FenceHandles } from './fence-handles.ts';
 import { ebpfGap, type Gap } from './guard-gap.ts';
 import type { HostFence, Relayed } from './host-fence.ts';
 
 export interface ChosenFence {
   readonly fence: HostFence;
+  readonly handles: FenceHandles;
   readonly reason: string;
   /** What lets the relay through; or why there is no such thing. */
   readonly gate: RelayGate | { readonly problem: string };
@@ -26,14 +28,18 @@ export interface RelayGate {
 export function createFence(): ChosenFence {
   try {
     const ebpf = new EbpfFence({ beside: true });
-    const fence = new DoubleFence(ebpf, new NftFence({ beside: true }));
+    const nft = new NftFence({ beside: true });
+    const fence = new DoubleFence(ebpf, nft);
+    const handles = { cells: ebpf.cells, socket: nft.renewalSocket };
     const gate = { cells: ebpf.cells, admit: (relayed: Relayed) => fence.admit(relayed) };
     const reason = 'the eBPF and nftables fences are both active';
-    return { fence, reason, gate, gap: null };
+    return { fence, handles, reason, gate, gap: null };
   } catch (error) {
     if (!(error instanceof OperatingError)) throw error;
     const gap = ebpfGap('fence-ebpf', 'nftables alone guards the VIPs on this host', error);
     const reason = `no eBPF fence: ${describeError(error)}`;
-    return { fence: new NftFence(), reason, gate: { problem: reason }, gap };
+    const fence = new NftFence();
+    const handles = { cells: null, socket: fence.renewalSocket };
+    return { fence, handles, reason, gate: { problem: reason }, gap };
   }
 }

@@ -12,40 +12,23 @@
 
 import type { Millis } from '../../base/clock.ts';
 import { OperatingError } from '../../base/errors.ts';
-import { parseIp } from '../../base/ip.ts';
 import { sameData } from '../../base/same-data.ts';
 import { sameMembers } from '../../base/sets.ts';
 import type { VipPlacement } from '../../vip/ports.ts';
 import { fencedLinks, removeFence } from '../fence/fence-removal.ts';
 import { type Gap, gapOf } from '../fence/guard-gap.ts';
 import type { HostFence, Relayed } from '../fence/host-fence.ts';
-import { check, Errno, lastErrno, sendTo, setSocketOption, socket, unless } from '../libc.ts';
-import { u32 } from '../netlink/message.ts';
+import { Errno, unless } from '../libc.ts';
 import { hasAnyAddress, listAddresses, listLinks, NETLINK_ROUTE } from '../netlink/rtnetlink.ts';
 import { NetlinkSocket } from '../netlink/socket.ts';
-import { rawNow } from '../process/clock.ts';
 import { WeakHostRule } from './arp-rule.ts';
 import { BackgroundUpdates, type Update } from './background-updates.ts';
 import type { Layout } from './fence-contents.ts';
-import {
-  linksOf,
-  RENEWAL_ADDRESS,
-  RENEWAL_PRIORITY,
-  SET,
-  SHUT_PORT,
-  STEPS_MS,
-} from './fence-rules.ts';
+import { FenceRenewals } from './fence-renewals.ts';
+import { linksOf, SET } from './fence-rules.ts';
 import { FenceTables } from './fence-tables.ts';
 import { setIsEmpty } from './nft.ts';
 
-const AF_INET = 2;
-/** SOCK_DGRAM | SOCK_CLOEXEC */
-const SOCKET_TYPE = 2 | 0x80000;
-const SOL_SOCKET = 1;
-const SO_PRIORITY = 12;
-
-/** Time daemons slew the kernel's clock against the agent's, and its timers count 4 ms ticks. */
-const SLEW_SHARE = 0.9;
 /** A datagram may wait for its turn on the loopback; then a transaction closes. */
 const SHUT_ATTEMPTS = 3;
 
@@ -61,12 +44,10 @@ export class NftFence implements HostFence {
   /** Called if nft refuses a change in the background. */
   onFailure = (_error: unknown): void => undefined;
   readonly #updates = new BackgroundUpdates();
-  readonly #socket = check(socket(AF_INET, SOCKET_TYPE, 0), 'open a datagram socket');
+  readonly #renewals = new FenceRenewals();
   readonly #route = new NetlinkSocket(NETLINK_ROUTE);
   readonly #tables: FenceTables;
   readonly #weakHost: WeakHostRule | null;
-  readonly #datagram = Uint8Array.of(0);
-  readonly #to = renewalAddress();
   readonly #beside: boolean;
   /** What the tables hold once the updates have ended; null before the first time. */
   #armed: Layout | null = null;
@@ -92,6 +73,10 @@ export class NftFence implements HostFence {
     this.#tables = new FenceTables(beside, () => {
       if (this.#deadline !== null) this.open(this.#deadline);
     });
+  }
+
+  get renewalSocket(): number {
+    return this.#renewals.socket;
   }
 
   /** Counts from the next time that it is armed. */
@@ -175,11 +160,7 @@ export class NftFence implements HostFence {
   }
 
   #beginBuild(): void {
-    const priority = u32(RENEWAL_PRIORITY.value);
-    check(
-      setSocketOption(this.#socket, SOL_SOCKET, SO_PRIORITY, priority, priority.length),
-      'set the socket priority for fence renewals',
-    );
+    this.#renewals.setPriority();
     const kind = this.#guards ? 'repair' : 'first';
     this.#build = { kind: this.#isSuspended ? 'resumed' : kind, isUrgent: false };
     this.#updates.reset(null);
@@ -307,7 +288,7 @@ export class NftFence implements HostFence {
   /** Whether what it sends to itself leaves: a host firewall may forbid it. */
   maySend(): boolean {
     try {
-      this.#send(SHUT_PORT);
+      this.#renewals.shut();
       return true;
     } catch (error) {
       if (error instanceof OperatingError) return false;
@@ -332,22 +313,19 @@ export class NftFence implements HostFence {
   /** Returns whether enough time was left to open it. */
   open(deadline: Millis): boolean {
     this.#deadline = deadline;
-    const leftMs = (deadline - rawNow()) * SLEW_SHARE;
-    const step = STEPS_MS.findLastIndex((stepMs) => stepMs <= leftMs);
-    this.#send(SHUT_PORT + step + 1);
-    return step >= 0;
+    return this.#renewals.open(deadline);
   }
 
   shut(): void {
     this.#deadline = null;
     if (this.#beside) {
       // The other fence is shut already: nothing depends on when this datagram is read.
-      this.#send(SHUT_PORT);
+      this.#renewals.shut();
       return;
     }
     if (!this.#tables.anyExists()) return;
     for (let attempt = 0; attempt < SHUT_ATTEMPTS; attempt++) {
-      this.#send(SHUT_PORT);
+      this.#renewals.shut();
       if (!this.#tables.anyOpen()) return;
     }
     this.#tables.closeSync();
@@ -397,30 +375,6 @@ export class NftFence implements HostFence {
     });
     this.#swept = true;
   }
-
-  #send(port: number): void {
-    this.#to.writeUInt16BE(port, 2);
-    const sent = sendTo(this.#socket, this.#datagram, 1, 0, this.#to, this.#to.length);
-    if (sent < 0 && lastErrno() === Errno.EPERM) throw unreachable('are blocked');
-    check(sent, 'send the renewal of the fence to itself');
-  }
-}
-
-/** A host firewall is in the way. */
-export function unreachable(what: string): OperatingError {
-  return new OperatingError({
-    code: 'fence-unreachable',
-    message: `its renewals ${what} on the loopback interface`,
-    hint: 'allow all output to lo in the firewall',
-  });
-}
-
-/** struct sockaddr_in; the port is written before each use. */
-function renewalAddress(): Buffer {
-  const address = Buffer.alloc(16);
-  address.writeUInt16LE(AF_INET, 0);
-  address.set(parseIp(RENEWAL_ADDRESS) ?? [], 4);
-  return address;
 }
 
 function layoutOf(

@@ -25,6 +25,8 @@ const SCHED_RR = 2;
 const SCHED_RESET_ON_FORK = 0x40000000;
 /** Above all ordinary work; below the kernel's own threads (50), which carry our frames. */
 const PRIORITY = 10;
+/** The standby thread must preempt the main thread. */
+const STANDBY_PRIORITY = PRIORITY + 1;
 /** Below the thread for which they work. */
 const FILE_PRIORITY = 5;
 /** For an urgent child: above all ordinary work, and below all of the agent's. */
@@ -63,7 +65,7 @@ export type Granted = { readonly ok: true } | Denied;
  * the first of its tasks.
  */
 export function takeRealTimePriority(): Granted {
-  if (!OWN_GARBAGE.some((flag) => process.execArgv.includes(flag))) {
+  if (!collectsOwnGarbage()) {
     const reason = `Node was started without ${OWN_GARBAGE[0]}; use bin/holdfast`;
     return { ok: false, reason };
   }
@@ -85,6 +87,17 @@ export function takeHighestPriority(): Granted {
   own = isReniced ? { policy: SCHED_OTHER, priority: 0 } : null;
   const level = isReniced ? `nice ${FALLBACK_NICE}` : 'normal priority';
   return { ...realTime, reason: `${realTime.reason}; running at ${level} instead` };
+}
+
+/** For the standby thread itself. A denial shows in the main thread's guard too. */
+export function takeStandbyPriority(): void {
+  const isRaised =
+    collectsOwnGarbage() && [STANDBY_PRIORITY, PRIORITY].some((to) => raise(0, to).ok);
+  if (!isRaised) renice(0, FALLBACK_NICE);
+}
+
+function collectsOwnGarbage(): boolean {
+  return OWN_GARBAGE.some((flag) => process.execArgv.includes(flag));
 }
 
 export function isRealTime(): boolean {

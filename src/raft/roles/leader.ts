@@ -6,7 +6,7 @@
 import { assert, unreachable } from '../../base/assert.ts';
 import { calmRoundMs, outlasting, type ReadIndexResult } from '../config.ts';
 import type { Core, Leadership } from '../core.ts';
-import { LeaderLease, promiseMinMs } from '../lease.ts';
+import { LeaderLease, promiseAfterSilence } from '../lease.ts';
 import { appendEntry, hasCommittedOwnTerm } from '../log/proposal.ts';
 import { ReadQueue } from '../log/readonly.ts';
 import { handleAppendReply, resumeAppends } from '../log/replication.ts';
@@ -79,22 +79,12 @@ export function leaderDeadline(core: Core, leadership: Leadership): Millis {
  */
 export function stepDownAt(core: Core, leadership: Leadership): Millis {
   if (core.tracker.isSoleVoter(core.id)) return Number.POSITIVE_INFINITY;
-  return leadership.lease.provenAt + core.timing.promiseMs;
+  return leadership.lease.lastQuorumAt + core.timing.promiseMs;
 }
 
-/**
- * The promise that a round asks for: E, and less the longer no quorum was heard. A leader that can
- * send but not hear would else bind its followers for another E after its last round; so nobody is
- * bound much longer than E after it was last heard to lead, and by the least that still spans two
- * rounds. A shorter promise only means a shorter lease for that round.
- */
 export function promiseToAsk(core: Core, { heardAt }: Leadership): Millis {
-  const { promiseMs, heartbeatMs } = core.timing;
-  if (core.tracker.isSoleVoter(core.id)) return promiseMs;
-  const patience = calmRoundMs(core.timing) + heartbeatMs;
-  const least = Math.min(promiseMs, Math.max(promiseMinMs, patience));
-  const silent = core.now - heardAt;
-  return Math.max(least, Math.min(promiseMs, Math.floor(promiseMs + patience - silent)));
+  if (core.tracker.isSoleVoter(core.id)) return core.timing.promiseMs;
+  return promiseAfterSilence(core.timing, core.now - heardAt);
 }
 
 /** Starts a heartbeat round at `core.now`, which counts as the instant of its send. */

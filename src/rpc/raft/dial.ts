@@ -30,7 +30,8 @@ const flowControlWindowBytes = 1024 * 1024;
 export function dialStream(options: DialOptions): DialledStream {
   if (options.kind !== 'control') return dialGrpc(options);
   // Heartbeats are most of what an idle daemon does: they go the cheap way where the peer knows it.
-  let stream = dialPlain(options, () => {
+  const onOpen = (): void => options.onOpen(new Metadata());
+  let stream = dialPlain({ ...options, onOpen }, () => {
     stream = dialGrpc(options);
   });
   return {

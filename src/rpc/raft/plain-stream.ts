@@ -6,7 +6,6 @@
  */
 import { connect } from 'node:net';
 import type { TLSSocket } from 'node:tls';
-import { Metadata } from '@grpc/grpc-js';
 import { defined } from '../../base/assert.ts';
 import { parseHostPort } from '../address.ts';
 import { maxControlBytes } from '../limits.ts';
@@ -19,8 +18,14 @@ export const plainProtocol = 'holdfast-raft/1';
 
 const acceptance = frameOf(new Uint8Array(0));
 
+export interface PlainDialOptions extends Omit<DialOptions, 'kind' | 'onOpen'> {
+  readonly onOpen: () => void;
+  /** Sent before the handshake, which then waits for the peer's answer. */
+  readonly preamble?: Uint8Array;
+}
+
 /** Begins an attempt; `onOlder` is called in place of all else where the peer is too old for it. */
-export function dialPlain(options: DialOptions, onOlder: () => void): DialledStream {
+export function dialPlain(options: PlainDialOptions, onOlder: () => void): DialledStream {
   const { tls, clock, peer, advertise, onOpen, onEnd } = options;
   const at = defined(parseHostPort(peer.address), 'an address');
   const socket = connect({ ...at, ...lively });
@@ -48,21 +53,25 @@ export function dialPlain(options: DialOptions, onOlder: () => void): DialledStr
     } else if (stream.alpnProtocol === plainProtocol) {
       stream.write(frameOf(Buffer.from(advertise)));
       // Nothing else ever comes by this way.
-      stream.once('data', () => onOpen(new Metadata()));
+      stream.once('data', () => onOpen());
     } else {
       abandon();
       onOlder();
     }
   };
-  socket.once('connect', () => {
-    impatience?.cancel();
-    tls.tune(socket);
+  const shakeHands = (): void => {
     const stream = beginTls(socket, tls.context, [plainProtocol, 'h2']);
     secure = stream;
     stream.once('secureConnect', () => greet(stream));
     stream.once('end', () => end(null));
     stream.on('error', end);
     stream.once('close', () => end(new Error('closed by the peer')));
+  };
+  socket.once('connect', () => {
+    impatience?.cancel();
+    tls.tune(socket);
+    if (options.preamble === undefined) shakeHands();
+    else socket.once('data', shakeHands).write(options.preamble);
   });
   socket.on('error', end);
   socket.once('close', () => end(new Error('closed while connecting')));

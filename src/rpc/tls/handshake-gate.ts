@@ -59,6 +59,10 @@ export class HandshakeGate {
     this.#members = new Set([...addresses].map(plainAddress));
   }
 
+  isMember(address: string): boolean {
+    return this.#members.has(plainAddress(address));
+  }
+
   /** Whether a connection from `address` may begin its handshake; if so, call `done` at its end. */
   enter(address: string, now: Millis): GateVerdict {
     const from = plainAddress(address);

@@ -8,7 +8,6 @@
  */
 import { defined } from '../../../src/base/assert.ts';
 import type { LogBatch } from '../../../src/cluster/ports.ts';
-import type { Message } from '../../../src/raft/message.ts';
 import type {
   Entry,
   HardState,
@@ -21,6 +20,7 @@ import type {
   Term,
 } from '../../../src/raft/types.ts';
 import type { LogImage } from '../log-image.ts';
+import type { Message } from '../net.ts';
 import { DRIFT_BOUND } from '../options.ts';
 import type { World } from '../world.ts';
 
@@ -213,13 +213,15 @@ export class RaftChecker {
         }
         break;
       case 'heartbeat':
+      case 'standby-heartbeat':
         this.#promiseOf.set(round(message.from, message), {
           promiseMs: message.promiseMs,
           // Counted by the fastest clock, from before anybody heard of it.
           boundUntil: this.#world.now + message.promiseMs / (1 + DRIFT_BOUND),
         });
         break;
-      case 'heartbeat-reply': {
+      case 'heartbeat-reply':
+      case 'standby-ack': {
         const promise = this.#promiseOf.get(round(message.to, message));
         if (promise === undefined) break;
         this.#owed.set(node.id, [...(this.#owed.get(node.id) ?? []), promise]);
@@ -394,8 +396,9 @@ export class RaftChecker {
   }
 }
 
-function round(leader: NodeId, message: { readonly term: Term; readonly round: number }): string {
-  return `${leader}/${message.term}/${message.round}`;
+function round(leader: NodeId, message: Extract<Message, { readonly round: number }>): string {
+  const mandate = 'mandateId' in message ? message.mandateId : 0;
+  return `${leader}/${message.term}/${mandate}/${message.round}`;
 }
 
 /** FNV-1a. */

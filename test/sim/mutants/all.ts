@@ -6,6 +6,7 @@ import type { Mutant } from './hunt.ts';
 import { leases } from './leases.ts';
 import { logs } from './logs.ts';
 import { members } from './members.ts';
+import { standby } from './standby.ts';
 
 export const mutants: readonly Mutant[] = [
   ...elections,
@@ -14,4 +15,5 @@ export const mutants: readonly Mutant[] = [
   ...members,
   ...faulty,
   ...grants,
+  ...standby,
 ];

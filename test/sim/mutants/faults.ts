@@ -12,7 +12,7 @@ export const faulty: readonly Mutant[] = [
     },
     patches: [
       {
-        file: 'src/raft/roles/leader.ts',
+        file: 'src/raft/lease.ts',
         find: 'Math.floor(promiseMs + patience - silent)',
         replace: 'promiseMs + 0 * silent',
       },

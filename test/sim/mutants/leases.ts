@@ -271,7 +271,7 @@ export const leases: readonly Mutant[] = [
     patches: [
       {
         file: 'src/raft/roles/leader.ts',
-        find: 'return leadership.lease.provenAt + core.timing.promiseMs;',
+        find: 'return leadership.lease.lastQuorumAt + core.timing.promiseMs;',
         replace: 'return Number.POSITIVE_INFINITY;',
       },
     ],

@@ -67,7 +67,7 @@ function stage() {
   };
   let listener: () => void = () => undefined;
   const node = {
-    view: () => view,
+    view: () => ({ ...view, atMs: now }),
     onView: (callback: () => void) => {
       listener = callback;
       return () => undefined;

@@ -55,6 +55,7 @@ const FACTS: HttpFacts = {
   leaseRemainingMs: 250,
   timing: { promiseMs: 230, delayMs: 4, changes: 1 },
   fence: { renewals: 1_000, misses: 2, expiries: 3, droppedFrames: 7, standing: ['ebpf', 'nft'] },
+  standby: { peers: 2, renewals: 9 },
   announcements: 14,
   announcementsFailed: 5,
   conflicts: 6,
@@ -200,6 +201,8 @@ suite('/metrics', () => {
       'holdfast_frontend_up{frontend="api"}': 1,
       holdfast_lease_remaining_seconds: 0.25,
       holdfast_fence_renewals_total: 1_000,
+      holdfast_standby_peers: 2,
+      holdfast_standby_renewals_total: 9,
       holdfast_leader_changes_total: 4,
       holdfast_fence_misses_total: 2,
       holdfast_fence_expiries_total: 3,
@@ -255,6 +258,19 @@ suite('/metrics', () => {
       /vip_held|backend|frontend|standing/.test(name),
     );
     assert.deepEqual(left, []);
+  });
+
+  test('a metric without a value has no series, rather than 0', async () => {
+    await scrape();
+    const fence = { ...FACTS.fence, droppedFrames: null };
+    world.facts = { ...FACTS, fence, spareVoters: null, standby: { peers: null, renewals: 0 } };
+    const samples = await scrape();
+    world.facts = FACTS;
+
+    for (const name of ['spare_voters', 'standby_peers', 'fence_dropped_frames_total']) {
+      assert.equal(samples.has(`holdfast_${name}`), false, name);
+    }
+    assert.equal(samples.get('holdfast_standby_renewals_total'), 0);
   });
 
   test('says of each metric what docs/reference/metrics.md says', async () => {

@@ -70,6 +70,7 @@ export interface NodeInit {
   readonly wallOffsetMs?: number;
   readonly peerOf?: NonNullable<RpcOptions['local']>['peerOf'];
   readonly gate?: RpcOptions['gate'];
+  readonly onStandby?: RpcOptions['onStandby'];
   /** Gets each message at once. */
   readonly deliver?: (message: Message) => void;
 }
@@ -125,6 +126,7 @@ export class TestCluster {
       onUnreachable: (id) => unreachable.push(id),
       onSnapshotResult: (id, ok) => snapshots.push([id, ok]),
       onTimeAlarm: (id, time) => alarms.push(`${id} ${time}`),
+      ...(init.onStandby && { onStandby: init.onStandby }),
       ...(init.gate === undefined ? {} : { gate: init.gate }),
     });
     // The port must be known before the node is built, because it advertises it.

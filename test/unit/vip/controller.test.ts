@@ -70,6 +70,29 @@ function renewFor(forMs: number, { clock, controller }: Pick<Bench, 'clock' | 'c
   }
 }
 
+test('an extended lease outlasts a stall, and its extender is stopped before the fence', () => {
+  const { clock, kernel } = bench();
+  const calls: string[] = [];
+  const extender = {
+    leaseUntil: (epoch: number) => (epoch === 7 && clock.now() > 0 ? 900 : 0),
+    setFenceOpen: (isOpen: boolean) => void calls.push(...kernel.told(), `extender ${isOpen}`),
+  };
+  const parts = { clock, table: kernel, fence: kernel, link: kernel, log: silentLogger };
+  const controller = new VipController({ ...parts, marginMs: MARGIN_MS, extender });
+  controller.start();
+  controller.set(leading(400));
+  assert.equal(calls.at(-1), 'extender true');
+
+  clock.pause(800);
+  clock.advance(39);
+  assert.ok(controller.holding());
+
+  kernel.told();
+  calls.length = 0;
+  clock.advance(1);
+  assert.deepEqual([controller.holding(), calls], [false, ['extender false']]);
+});
+
 test('start() removes what a former process left', () => {
   const clock = new FakeClock();
   const kernel = new FakeKernel(clock);

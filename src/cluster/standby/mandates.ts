@@ -1,0 +1,70 @@
+/** The main thread's side of rule R15: keeps the standby thread's mandate in step with the core. */
+import type { Millis } from '../../base/clock.ts';
+import { type Extension, type Mandate, sameMandate } from '../../raft/mandate.ts';
+import type { RawNode } from '../../raft/rawnode.ts';
+import type { Term } from '../../raft/types.ts';
+import type { SharedLease } from './shared-lease.ts';
+
+export interface IssuedMandate extends Mandate {
+  /** From 1, and never reused by this process. */
+  readonly id: number;
+}
+
+/** A running standby thread. */
+export interface Standby {
+  readonly shared: Pick<SharedLease, 'read' | 'publish' | 'revoke' | 'setFenceOpen'>;
+  /** The mandate arrives later. The shared memory says whether it still applies then. */
+  send(mandate: IssuedMandate | null): void;
+}
+
+type Issuer = Pick<RawNode, 'extensible' | 'collectExtension'>;
+
+export class Mandates {
+  #standby: Standby | null = null;
+  #current: IssuedMandate | null = null;
+  #lastId = 0;
+
+  /** Once this has returned, the previous thread has no effect on the lease or the fence. */
+  setStandby(standby: Standby | null, issuer: Issuer): void {
+    this.#revoke(issuer);
+    this.#standby = standby;
+  }
+
+  /** Issues, renews or revokes the mandate. */
+  follow(issuer: Issuer): void {
+    const standby = this.#standby;
+    if (standby === null) return;
+    const own = issuer.extensible();
+    const isSame =
+      own !== null && this.#current !== null && sameMandate(own.mandate, this.#current);
+    if (!isSame) this.#revoke(issuer);
+    if (own === null) return;
+    this.#current ??= { ...own.mandate, id: ++this.#lastId };
+    standby.shared.publish(this.#current.id, own.until, own.provenAt);
+    if (!isSame) standby.send(this.#current);
+  }
+
+  extension(): Extension | null {
+    if (this.#standby === null || this.#current === null) return null;
+    const { until, provenAt } = this.#standby.shared.read();
+    return { mandate: this.#current, until, provenAt };
+  }
+
+  /** The end of this node's lease in `term`, as far as the standby thread knows it; else 0. */
+  leaseUntil(term: Term): Millis {
+    if (this.#current?.term !== term || this.#current.quorum === null) return 0;
+    return this.extension()?.until ?? 0;
+  }
+
+  setFenceOpen(isOpen: boolean): void {
+    this.#standby?.shared.setFenceOpen(isOpen);
+  }
+
+  #revoke(issuer: Issuer): void {
+    if (this.#standby === null || this.#current === null) return;
+    this.#standby.shared.revoke();
+    issuer.collectExtension();
+    this.#current = null;
+    this.#standby.send(null);
+  }
+}

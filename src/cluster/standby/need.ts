@@ -1,0 +1,26 @@
+/** Decides from the replicated state which members run a standby thread. */
+import { votes } from '../state/roles.ts';
+import type { ClusterState, Member } from '../state/state.ts';
+
+/** With fewer items, no step of the main thread comes near the delay that the lease tolerates. */
+export const STANDBY_FROM_ITEMS = 100;
+
+/** Older versions would log each connection of a standby thread as a failed handshake. */
+const STANDBY_FORMAT = 7;
+
+export function isLarge({ spec, services, members }: ClusterState): boolean {
+  let items = members.length + spec.vips.length + (spec.pools?.length ?? 0);
+  items += services?.allocations.size ?? 0;
+  for (const { backends, allowedSources = [] } of spec.frontends) {
+    if (items >= STANDBY_FROM_ITEMS) break;
+    const memberBackends = backends.members === null ? 0 : members.filter(votes).length;
+    items += 1 + memberBackends + backends.static.length + allowedSources.length;
+  }
+  return items >= STANDBY_FROM_ITEMS;
+}
+
+export function standbyPeers(members: readonly Member[], selfId: string): readonly Member[] {
+  return members.filter(
+    (member) => member.id !== selfId && votes(member) && member.formatVersion >= STANDBY_FORMAT,
+  );
+}

@@ -1,0 +1,115 @@
+/**
+ * The standby thread's side of rule R15. On the leader it starts heartbeat rounds of its own when
+ * those of the main thread are overdue. On a follower it acknowledges them. It never votes, and
+ * knows nothing of the log.
+ */
+import type { Clock, Millis, Timer } from '../../base/clock.ts';
+import { calmRoundMs } from '../../raft/config.ts';
+import { isPromiseInBounds, LeaderLease, promiseAfterSilence } from '../../raft/lease.ts';
+import { committedIndexBy, type QuorumConfig } from '../../raft/membership/quorum.ts';
+import type { NodeId, Term } from '../../raft/types.ts';
+import { clockDrift } from '../timing/timing.ts';
+import type { IssuedMandate } from './mandates.ts';
+import type { SharedLease } from './shared-lease.ts';
+
+/** A main thread that has had no round acknowledged for so long is hung or cut off. */
+export const STANDBY_LIMIT_MS: Millis = 1_000;
+
+/** An acknowledgement repeats all fields of its heartbeat. */
+export interface StandbyMessage {
+  readonly type: 'standby-heartbeat' | 'standby-ack';
+  readonly from: NodeId;
+  readonly to: NodeId;
+  readonly term: Term;
+  /** The leader's. Rounds are numbered anew for each of its mandates. */
+  readonly mandateId: number;
+  readonly round: number;
+  readonly promiseMs: Millis;
+}
+
+export interface RenewerDeps {
+  readonly selfId: NodeId;
+  readonly clock: Clock;
+  readonly shared: SharedLease;
+  readonly send: (message: StandbyMessage) => void;
+  readonly renewFence: (deadline: Millis) => void;
+}
+
+interface Rounds {
+  readonly mandate: IssuedMandate;
+  readonly quorum: QuorumConfig;
+  readonly lease: LeaderLease;
+  /** By voter, the newest round. */
+  readonly acknowledged: Map<NodeId, number>;
+}
+
+export class StandbyRenewer {
+  readonly #deps: RenewerDeps;
+  #mandate: IssuedMandate | null = null;
+  /** Null unless this node leads. */
+  #rounds: Rounds | null = null;
+  #timer: Timer | null = null;
+
+  constructor(deps: RenewerDeps) {
+    this.#deps = deps;
+  }
+
+  setMandate(mandate: IssuedMandate | null): void {
+    this.#timer?.cancel();
+    this.#mandate = mandate;
+    this.#rounds = null;
+    if (mandate === null || mandate.quorum === null) return;
+    const lease = new LeaderLease(this.#deps.clock.now(), clockDrift);
+    this.#rounds = { mandate, quorum: mandate.quorum, lease, acknowledged: new Map() };
+    this.#watch(this.#rounds);
+  }
+
+  receive(message: StandbyMessage): void {
+    if (message.term !== this.#mandate?.term) return;
+    if (message.type === 'standby-heartbeat') this.#promise(this.#mandate, message);
+    else if (message.mandateId === this.#rounds?.mandate.id) {
+      this.#count(this.#rounds, message.from, message.round);
+    }
+  }
+
+  #promise(mandate: IssuedMandate, heartbeat: StandbyMessage): void {
+    const { clock, shared, send } = this.#deps;
+    const { from, to, promiseMs } = heartbeat;
+    if (from !== mandate.leader || !isPromiseInBounds(promiseMs)) return;
+    if (promiseMs > mandate.promiseLimitMs) return;
+    if (!shared.extendPromise(mandate.id, clock, clock.now() + promiseMs)) return;
+    send({ ...heartbeat, type: 'standby-ack', from: to, to: from });
+  }
+
+  /** While the main thread keeps up, this wakes once per round and sends nothing. */
+  #watch(rounds: Rounds): void {
+    const { clock, shared } = this.#deps;
+    const { timing } = rounds.mandate;
+    const { until, ownProofAt, provenAt } = shared.read();
+    const now = clock.now();
+    const waitMs = ownProofAt + calmRoundMs(timing) + timing.heartbeatMs / 2 - now;
+    this.#timer = clock.after(waitMs > 0 ? waitMs : timing.heartbeatMs, () => this.#watch(rounds));
+    if (waitMs > 0 || now >= until || now - ownProofAt >= STANDBY_LIMIT_MS) return;
+    this.#startRound(rounds, now, promiseAfterSilence(timing, now - provenAt));
+  }
+
+  #startRound(rounds: Rounds, now: Millis, promiseMs: Millis): void {
+    const { selfId, send } = this.#deps;
+    const { mandate, quorum, lease } = rounds;
+    const round = lease.start(now, promiseMs);
+    const heartbeat = { from: selfId, term: mandate.term, mandateId: mandate.id, round, promiseMs };
+    for (const to of new Set([...quorum.incoming, ...quorum.outgoing])) {
+      if (to !== selfId) send({ ...heartbeat, type: 'standby-heartbeat', to });
+    }
+    this.#count(rounds, selfId, round);
+  }
+
+  #count({ mandate, quorum, lease, acknowledged }: Rounds, voter: NodeId, round: number): void {
+    const { clock, shared, renewFence } = this.#deps;
+    if (round > lease.lastRound || round <= (acknowledged.get(voter) ?? 0)) return;
+    acknowledged.set(voter, round);
+    lease.acknowledged(committedIndexBy(quorum, (id) => acknowledged.get(id) ?? 0));
+    const { deadline, provenAt } = lease;
+    shared.extendLease(mandate.id, clock, { until: deadline, provenAt }, renewFence);
+  }
+}

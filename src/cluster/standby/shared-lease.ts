@@ -1,0 +1,122 @@
+/**
+ * The memory that the main thread and the standby thread share (rule R15). Each method is atomic.
+ * A leader's lease and a follower's promise use the same cell, since a mandate is for one of them.
+ */
+import { assert } from '../../base/assert.ts';
+import type { Clock, Millis } from '../../base/clock.ts';
+
+const Cell = { mandate: 0, until: 1, ownProofAt: 2, provenAt: 3, isFenceOpen: 4, rounds: 5 };
+const LOCK_BYTES = 8;
+const BYTES = LOCK_BYTES + Object.keys(Cell).length * Float64Array.BYTES_PER_ELEMENT;
+const NO_MANDATE = 0;
+
+/** Counted in attempts, so that a process that was stopped as a whole does not give up. */
+const LOCK_WAIT_MS: Millis = 100;
+const LOCK_ATTEMPTS = 50;
+
+export interface SharedState {
+  readonly until: Millis;
+  /** When the main thread sent its newest round that a quorum acknowledged. */
+  readonly ownProofAt: Millis;
+  /** The same for either thread. */
+  readonly provenAt: Millis;
+}
+
+export class SharedLease {
+  readonly memory: SharedArrayBuffer;
+  readonly #lock: Int32Array;
+  readonly #cells: Float64Array;
+
+  constructor(memory = new SharedArrayBuffer(BYTES)) {
+    this.memory = memory;
+    this.#lock = new Int32Array(memory, 0, 1);
+    this.#cells = new Float64Array(memory, LOCK_BYTES);
+  }
+
+  /** How many rounds of the standby thread have extended the lease. */
+  rounds(): number {
+    return this.#locked(() => this.#get(Cell.rounds));
+  }
+
+  read(): SharedState {
+    return this.#locked(() => ({
+      until: this.#get(Cell.until),
+      ownProofAt: this.#get(Cell.ownProofAt),
+      provenAt: this.#get(Cell.provenAt),
+    }));
+  }
+
+  /** For the main thread: what it has achieved itself under a mandate, which may be a new one. */
+  publish(mandateId: number, until: Millis, provenAt: Millis): void {
+    this.#locked(() => {
+      if (this.#get(Cell.mandate) !== mandateId) this.#cells.fill(0, Cell.until, Cell.provenAt + 1);
+      this.#cells[Cell.mandate] = mandateId;
+      this.#raise(Cell.until, until);
+      this.#raise(Cell.ownProofAt, provenAt);
+      this.#raise(Cell.provenAt, provenAt);
+    });
+  }
+
+  /** For the main thread: ends the mandate. What {@link read} returns is final from then on. */
+  revoke(): void {
+    this.#locked(() => {
+      this.#cells[Cell.mandate] = NO_MANDATE;
+    });
+  }
+
+  /** For the main thread. After a call with false, the standby thread leaves the fence alone. */
+  setFenceOpen(isOpen: boolean): void {
+    this.#locked(() => {
+      this.#cells[Cell.isFenceOpen] = Number(isOpen);
+    });
+  }
+
+  /** For the standby thread of a follower. Returns whether the promise has been made. */
+  extendPromise(mandateId: number, clock: Clock, until: Millis): boolean {
+    return this.#locked(() => this.#extend(mandateId, clock, until));
+  }
+
+  /** For the standby thread of a leader. Calls `renewFence` only while the fence is open. */
+  extendLease(
+    mandateId: number,
+    clock: Clock,
+    { until, provenAt }: Pick<SharedState, 'until' | 'provenAt'>,
+    renewFence: (deadline: Millis) => void,
+  ): void {
+    this.#locked(() => {
+      if (until <= this.#get(Cell.until) || !this.#extend(mandateId, clock, until)) return;
+      this.#raise(Cell.provenAt, provenAt);
+      this.#raise(Cell.rounds, this.#get(Cell.rounds) + 1);
+      if (this.#get(Cell.isFenceOpen) === 1) renewFence(until);
+    });
+  }
+
+  /** The clock is read under the lock: the main thread may act on any expiry that it has seen. */
+  #extend(mandateId: number, clock: Clock, until: Millis): boolean {
+    if (this.#get(Cell.mandate) !== mandateId) return false;
+    if (clock.now() >= this.#get(Cell.until)) return false;
+    this.#raise(Cell.until, until);
+    return true;
+  }
+
+  #get(cell: number): number {
+    return this.#cells[cell] ?? 0;
+  }
+
+  #raise(cell: number, value: number): void {
+    this.#cells[cell] = Math.max(this.#get(cell), value);
+  }
+
+  #locked<T>(act: () => T): T {
+    for (let attempt = 0; Atomics.compareExchange(this.#lock, 0, 0, 1) !== 0; attempt++) {
+      assert(attempt < LOCK_ATTEMPTS, 'the other thread does not unlock the shared lease');
+      Atomics.wait(this.#lock, 0, 1, LOCK_WAIT_MS);
+    }
+    try {
+      return act();
+    } finally {
+      Atomics.store(this.#lock, 0, 0);
+      Atomics.notify(this.#lock, 0);
+    }
+  }
+}

@@ -1,0 +1,29 @@
+/** Lets another thread of the agent renew the fence. Everything else stays with its owner. */
+import type { Millis } from '../../base/clock.ts';
+import { OperatingError } from '../../base/errors.ts';
+import type { Fd } from '../../lb/tcp/sockets.ts';
+import { KernelDeadline } from '../bpf/deadline.ts';
+import { Cell } from '../bpf/fence-program.ts';
+import { FenceRenewals } from '../nftables/fence-renewals.ts';
+
+/** Descriptors that stay open for the life of the process. */
+export interface FenceHandles {
+  /** The map with the eBPF fence's deadline; null without eBPF. */
+  readonly cells: Fd | null;
+  /** The socket that renews the nftables fence. */
+  readonly socket: Fd;
+}
+
+export function fenceRenewer({ cells, socket }: FenceHandles): (deadline: Millis) => void {
+  const ebpf = cells === null ? null : new KernelDeadline(cells, Cell.deadline);
+  const nft = new FenceRenewals(socket);
+  return (deadline) => {
+    ebpf?.set(deadline);
+    try {
+      nft.open(deadline);
+    } catch (error) {
+      // A firewall blocks the datagram. The owner finds that out with its next renewal.
+      if (!(error instanceof OperatingError)) throw error;
+    }
+  };
+}

@@ -1,0 +1,68 @@
+/** The datagrams that open and close the nftables fence. The port selects the timeout. */
+import type { Millis } from '../../base/clock.ts';
+import { OperatingError } from '../../base/errors.ts';
+import { parseIp } from '../../base/ip.ts';
+import { check, Errno, lastErrno, sendTo, setSocketOption, socket } from '../libc.ts';
+import { u32 } from '../netlink/message.ts';
+import { rawNow } from '../process/clock.ts';
+import { RENEWAL_ADDRESS, RENEWAL_PRIORITY, SHUT_PORT, STEPS_MS } from './fence-rules.ts';
+
+const AF_INET = 2;
+/** SOCK_DGRAM | SOCK_CLOEXEC */
+const SOCKET_TYPE = 2 | 0x80000;
+const SOL_SOCKET = 1;
+const SO_PRIORITY = 12;
+
+/** Time daemons slew the kernel's clock against the agent's, and its timers count 4 ms ticks. */
+const SLEW_SHARE = 0.9;
+
+export class FenceRenewals {
+  readonly socket: number;
+  readonly #datagram = Uint8Array.of(0);
+  /** struct sockaddr_in; the port is written before each use. */
+  readonly #to = Buffer.alloc(16);
+
+  /** @param fd the socket of another thread's instance; by default a new one */
+  constructor(fd = check(socket(AF_INET, SOCKET_TYPE, 0), 'open a datagram socket')) {
+    this.socket = fd;
+    this.#to.writeUInt16LE(AF_INET, 0);
+    this.#to.set(parseIp(RENEWAL_ADDRESS) ?? [], 4);
+  }
+
+  /** The rules ignore datagrams without this priority. */
+  setPriority(): void {
+    const priority = u32(RENEWAL_PRIORITY.value);
+    check(
+      setSocketOption(this.socket, SOL_SOCKET, SO_PRIORITY, priority, priority.length),
+      'set the socket priority for fence renewals',
+    );
+  }
+
+  /** Returns whether enough time was left to open the fence. */
+  open(deadline: Millis): boolean {
+    const leftMs = (deadline - rawNow()) * SLEW_SHARE;
+    const step = STEPS_MS.findLastIndex((stepMs) => stepMs <= leftMs);
+    this.#send(SHUT_PORT + step + 1);
+    return step >= 0;
+  }
+
+  shut(): void {
+    this.#send(SHUT_PORT);
+  }
+
+  #send(port: number): void {
+    this.#to.writeUInt16BE(port, 2);
+    const sent = sendTo(this.socket, this.#datagram, 1, 0, this.#to, this.#to.length);
+    if (sent < 0 && lastErrno() === Errno.EPERM) throw unreachable('are blocked');
+    check(sent, 'send the renewal of the fence to itself');
+  }
+}
+
+/** A host firewall is in the way. */
+export function unreachable(what: string): OperatingError {
+  return new OperatingError({
+    code: 'fence-unreachable',
+    message: `its renewals ${what} on the loopback interface`,
+    hint: 'allow all output to lo in the firewall',
+  });
+}

@@ -1,0 +1,158 @@
+/**
+ * The standby thread's connections: one to each other voter, and one from each. They use mutual TLS
+ * with pinned keys, and are open before they are needed, since only a main thread can accept one.
+ */
+import type { Socket } from 'node:net';
+import { createServer, type Server, type TLSSocket } from 'node:tls';
+import type { Clock, Millis, Timer } from '../../base/clock.ts';
+import type { Prng } from '../../base/prng.ts';
+import type { PeerAddress } from '../../cluster/ports.ts';
+import type { StandbyMessage } from '../../cluster/standby/renewer.ts';
+import type { NodeId } from '../../raft/types.ts';
+import { parseHostPort } from '../address.ts';
+import { maxControlBytes } from '../limits.ts';
+import { dialPlain, plainProtocol, servePlain } from '../raft/plain-stream.ts';
+import { StreamLink } from '../raft/stream-link.ts';
+import { lively } from '../tls/client.ts';
+import type { NodeTls } from '../tls/material.ts';
+import { judgeClient, type Standing } from '../tls/peer-identity.ts';
+import { decodeStandby, encodeStandby, standbyPreamble } from './protocol.ts';
+
+const maxHandshakes = 32;
+const handshakeTimeoutMs: Millis = 4_000;
+const maxPendingMessages = 32;
+
+export interface StandbyLinksDeps {
+  readonly tls: NodeTls;
+  readonly clock: Clock;
+  readonly random: Prng;
+  readonly deliver: (message: StandbyMessage) => void;
+  /** The number of peers to which a connection is open has changed. */
+  readonly onChange: (connected: number) => void;
+}
+
+interface Peer {
+  readonly address: PeerAddress;
+  readonly link: StreamLink;
+  inbound: TLSSocket | null;
+}
+
+export class StandbyLinks {
+  readonly #deps: StandbyLinksDeps;
+  readonly #server: Server;
+  readonly #peers = new Map<NodeId, Peer>();
+  /** By the remote address and port, which a TLS socket shares with its connection. */
+  readonly #handshakes = new Map<string, Timer>();
+
+  constructor(deps: StandbyLinksDeps) {
+    this.#deps = deps;
+    // The client is judged by its pinned key, which OpenSSL cannot do.
+    const judged = { requestCert: true, rejectUnauthorized: false, ALPNProtocols: [plainProtocol] };
+    this.#server = createServer({ ...deps.tls.options, ...judged }, (socket) =>
+      this.#admit(socket),
+    );
+    deps.tls.onUpdate((options) => this.#server.setSecureContext(options));
+  }
+
+  setPeers(peers: readonly PeerAddress[]): void {
+    for (const [id, { address, link, inbound }] of this.#peers) {
+      const next = peers.find((peer) => peer.id === id);
+      if (next?.address === address.address && next.publicKeyHash === address.publicKeyHash)
+        continue;
+      this.#peers.delete(id);
+      inbound?.destroy();
+      void link.close();
+    }
+    for (const address of peers) {
+      if (this.#peers.has(address.id) || parseHostPort(address.address) === null) continue;
+      this.#peers.set(address.id, { address, link: this.#dial(address), inbound: null });
+    }
+    this.#report();
+  }
+
+  send(message: StandbyMessage): void {
+    this.#peers.get(message.to)?.link.send(encodeStandby(message));
+  }
+
+  /** Takes a connection whose preamble the listener has read. */
+  accept(socket: Socket): void {
+    socket.on('error', () => undefined);
+    const key = keyOf(socket);
+    if (this.#handshakes.size >= maxHandshakes || this.#handshakes.has(key)) {
+      socket.destroy();
+      return;
+    }
+    const timer = this.#deps.clock.after(handshakeTimeoutMs, () => socket.destroy());
+    this.#handshakes.set(key, timer);
+    socket.once('close', () => this.#endHandshake(key));
+    socket.setNoDelay(lively.noDelay);
+    socket.write(standbyPreamble, () => this.#server.emit('connection', socket));
+  }
+
+  #endHandshake(key: string): void {
+    this.#handshakes.get(key)?.cancel();
+    this.#handshakes.delete(key);
+  }
+
+  #admit(socket: TLSSocket): void {
+    this.#endHandshake(keyOf(socket));
+    socket.on('error', () => undefined);
+    const peer = this.#identify(socket);
+    if (peer === undefined) {
+      socket.destroy();
+      return;
+    }
+    peer.inbound?.destroy();
+    peer.inbound = socket;
+    peer.link.nudge();
+    servePlain(socket, {
+      onGreeting: () => undefined,
+      onTooLong: () => undefined,
+      onMessage: (bytes) => {
+        const message = decodeStandby(bytes, peer.address.id, this.#deps.tls.nodeId);
+        if (message === null) socket.destroy();
+        else this.#deps.deliver(message);
+      },
+    });
+  }
+
+  #identify(socket: TLSSocket): Peer | undefined {
+    const { tls, clock } = this.#deps;
+    const certificate = socket.getPeerX509Certificate();
+    if (certificate === undefined) return undefined;
+    const { clusterId, authorities } = tls;
+    const trust = { clusterId, authorities, wallNowMs: clock.wallNow() };
+    const judged = judgeClient(certificate, trust, (id): Standing => {
+      const publicKeyHash = this.#peers.get(id)?.address.publicKeyHash;
+      return publicKeyHash === undefined ? { kind: 'removed' } : { kind: 'member', publicKeyHash };
+    });
+    return judged.ok ? this.#peers.get(judged.peer.nodeId) : undefined;
+  }
+
+  /** The main thread's connections to the same peer report failures and wrong clocks. */
+  #dial(peer: PeerAddress): StreamLink {
+    const { tls, clock, random } = this.#deps;
+    const common = { tls, clock, peer, advertise: '', preamble: standbyPreamble };
+    return new StreamLink({
+      clock,
+      random,
+      dial: (events) =>
+        dialPlain({ ...common, ...events, onTimeAlarm: () => undefined }, () =>
+          events.onEnd(new Error('unknown protocol')),
+        ),
+      maxPendingMessages,
+      maxPendingBytes: maxControlBytes,
+      onOpen: () => this.#report(),
+      onLost: () => this.#report(),
+      onFailure: () => undefined,
+    });
+  }
+
+  #report(): void {
+    this.#deps.onChange([...this.#peers.values()].filter(({ link }) => link.open).length);
+  }
+}
+
+function keyOf(socket: Socket): string {
+  return `${socket.remoteAddress} ${socket.remotePort}`;
+}

@@ -1,0 +1,33 @@
+/**
+ * What the standby threads of two members say to each other. They use the members' port. A TLS
+ * session cannot move between threads, so the caller sends one byte before the handshake. The
+ * listener then passes the connection to its standby thread, which returns that byte.
+ */
+import type { StandbyMessage } from '../../cluster/standby/renewer.ts';
+import type { NodeId } from '../../raft/types.ts';
+
+/** No TLS record begins with it. */
+export const standbyPreamble: Uint8Array = Uint8Array.of(0x53);
+
+const types = ['standby-heartbeat', 'standby-ack'] as const;
+/** After one byte for the type, each is a big-endian double. */
+const fields = ['term', 'mandateId', 'round', 'promiseMs'] as const;
+const messageBytes = 1 + 8 * fields.length;
+
+export function encodeStandby(message: StandbyMessage): Buffer {
+  const bytes = Buffer.alloc(messageBytes);
+  bytes[0] = types.indexOf(message.type);
+  for (const [at, field] of fields.entries()) bytes.writeDoubleBE(message[field], 1 + 8 * at);
+  return bytes;
+}
+
+/** Null for anything but a valid message. The sender is known from its certificate. */
+export function decodeStandby(bytes: Buffer, from: NodeId, to: NodeId): StandbyMessage | null {
+  const type = types[bytes[0] ?? -1];
+  if (type === undefined || bytes.length !== messageBytes) return null;
+  const values = fields.map((_, at) => bytes.readDoubleBE(1 + 8 * at));
+  if (!values.every((value) => value >= 0 && value <= Number.MAX_SAFE_INTEGER)) return null;
+  const [term = 0, mandateId = 0, round = 0, promiseMs = 0] = values;
+  if (![term, mandateId, round].every(Number.isInteger)) return null;
+  return { type, from, to, term, mandateId, round, promiseMs };
+}
