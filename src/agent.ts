@@ -54,7 +54,6 @@ import { type Clock, sleep, systemClock, type Timer } from './base/clock.ts';
 import { describeError } from './base/errors.ts';
 import { createLogger, type Logger } from './base/log.ts';
 import { type Prng, prng } from './base/prng.ts';
-import { afterFullSlices } from './base/slices.ts';
 import { TimerDelays } from './base/timer-delays.ts';
 import { tellApiServers } from './cluster/api-servers.ts';
 import type { FrontendDuty } from './cluster/assign.ts';
@@ -433,7 +432,6 @@ class Agent {
     // knows of its cluster is old until then, and would undo what a former agent's rules serve.
     this.#member.start();
     this.#standby.start();
-    afterFullSlices(this.#parts.clock, () => this.#node.renewEarly());
     this.#node.onView((view) => this.#addresses.viewChanged(view));
     this.#addresses.viewChanged(this.#node.view());
     this.#lb.start();

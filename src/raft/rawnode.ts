@@ -35,7 +35,7 @@ import type { Message } from './message.ts';
 import { nextDeadline, step, tick } from './raft.ts';
 import type { Ready } from './ready.ts';
 import { campaignSoftly, mayCampaign, ownVoteDurable } from './roles/candidate.ts';
-import { readIndex, renewEarly, startRound } from './roles/leader.ts';
+import { readIndex, startRound } from './roles/leader.ts';
 import { releaseLease, transferLeader } from './roles/transfer.ts';
 import { type RaftStatus, statusOf } from './status.ts';
 import { Tracer } from './trace.ts';
@@ -169,16 +169,6 @@ export class RawNode {
   releaseLease(now: Millis): void {
     this.#core.advanceTo(now);
     releaseLease(this.#core);
-  }
-
-  /**
-   * As leader, starts a round now if a quorum has echoed the last one and that is not brand new. A
-   * busy caller thus meets its next stall with most of the lease ahead.
-   */
-  renewEarly(now: Millis): void {
-    const core = this.#core;
-    core.advanceTo(now);
-    if (core.leadership !== null) renewEarly(core, core.leadership);
   }
 
   /** Rule R15: the lease or the promise that another thread may extend now. */

@@ -71,12 +71,6 @@ const faults: readonly ((storm: Storm, node: TestNode) => void)[] = [
   ({ rng }, node) => {
     if (node.up) node.raft.setTiming(pick(rng, timings));
   },
-  ({ net }) => {
-    const leader = net.leader();
-    if (leader !== undefined && leader.pausedUntil <= net.now) {
-      leader.raft.renewEarly(leader.clock(net.now));
-    }
-  },
 ];
 
 export function storm(seed: number): Network {

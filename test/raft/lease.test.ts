@@ -329,24 +329,6 @@ test('a round that a quorum answers is followed later than one that it does not'
   assert.equal(beginsAfter(57), answered + 1);
 });
 
-test('a busy leader renews early, but has one such round under way at most', () => {
-  const timing = { heartbeatMs: 30, calmMs: 57, promiseMs: 230, jitterMs: 60 };
-  const solo = new Solo(MemoryLog.withTerms({ voters: ['a', 'b', 'c'] }), { timing });
-  const earlyAfter = (ms: Millis): readonly number[] => {
-    assert.deepEqual(ofType(solo.pass(ms), 'heartbeat'), []);
-    solo.raft.renewEarly(solo.now);
-    return ofType(solo.drain(), 'heartbeat').map(({ round }) => round);
-  };
-  assert.deepEqual(earlyAfter(20), [], 'a follower');
-  solo.lead();
-  const round = ofType(solo.pass(30), 'heartbeat')[0]?.round ?? 0;
-  solo.step(echo({ from: 'b', term: solo.term, round }));
-
-  assert.deepEqual(earlyAfter(14), []);
-  assert.deepEqual(earlyAfter(1), [round + 1, round + 1]);
-  assert.deepEqual(earlyAfter(20), [], 'the last round has no quorum yet');
-});
-
 test('R2: what the leader may go over to is on disk before it is asked for', () => {
   const timing = { heartbeatMs: 30, promiseMs: 230, jitterMs: 60, longestPromiseMs: 600 };
   const solo = new Solo(MemoryLog.withTerms({ voters: ['a', 'b', 'c'] }), { timing });

@@ -289,12 +289,6 @@ export class ClusterNode {
     return this.#machine.saved();
   }
 
-  /** For a thread busy with other work: renews the lease ahead of the heartbeat interval. */
-  renewEarly(): void {
-    if (this.#lease.role !== 'leader') return;
-    this.#run(() => this.#raw.renewEarly(this.#ports.clock.now()));
-  }
-
   /** Rule R15: names the thread that renews the lease while this one is busy. */
   setStandby(standby: Standby | null): void {
     this.mandates.setStandby(this.#state === 'stopped' ? null : standby, this.#raw);

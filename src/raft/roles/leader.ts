@@ -58,15 +58,6 @@ export function tickLeader(core: Core, leadership: Leadership): void {
   else startRound(core, leadership);
 }
 
-/** Starts the next round ahead of time; see `RawNode.renewEarly`. */
-export function renewEarly(core: Core, leadership: Leadership): void {
-  const { provenAt, lastRound, released } = leadership.lease;
-  if (released || core.tracker.echoedRound() !== lastRound) return;
-  if (core.now - provenAt < core.timing.heartbeatMs / 2) return;
-  leadership.heartbeatDueAt = core.now;
-  tickLeader(core, leadership);
-}
-
 /** When {@link tickLeader} is next due. */
 export function leaderDeadline(core: Core, leadership: Leadership): Millis {
   const giveUpAt = leadership.transfer?.giveUpAt ?? Number.POSITIVE_INFINITY;
