@@ -19,7 +19,7 @@ import { lasting, until } from '../../test/lab/harness/clock.ts';
 import type { Host } from '../../test/lab/harness/host.ts';
 import { createLab } from '../../test/lab/harness/lab.ts';
 import { formSeeded } from '../../test/lab/harness/seeded-services.ts';
-import { SpecDraft } from '../../test/lab/harness/spec.ts';
+import { type EditableSpec, SpecDraft } from '../../test/lab/harness/spec.ts';
 import {
   addVip,
   FIRST_PORT,
@@ -60,6 +60,10 @@ function allocationsOf({ services = 0 }: LargeSpec): readonly Allocation[] {
 
 function linkOf(at: number): string {
   return `vlan${at % LINKS}`;
+}
+
+function peerOf(link: string): string {
+  return `${link}-peer`;
 }
 
 function url(path: string): string {
@@ -122,7 +126,7 @@ async function run(name: string, size: LargeSpec): Promise<void> {
     await lasting(SETTLE_MS);
     const log = watched.map(({ agent }, at) => agent.log().slice(offsets[at])).join('');
     const lost = log.split(`vip.withdrawn`).filter((rest) => rest.includes(`=${lab.vip} term`));
-    const isLost = lost.length > moves || log.includes('the lease has expired');
+    const isLost = lost.length > moves || /the lease has expired|vip\.fence-expired/.test(log);
     const waits = new Set(log.match(/^waits for .*/gm));
     if (isLost || waits.size > 0) process.exitCode = 1;
     const [cpu, wall] = [longest(log, /^turn cpu=(\d+)/gm), longest(log, /^turn .*wall=(\d+)/gm)];
@@ -232,16 +236,32 @@ async function run(name: string, size: LargeSpec): Promise<void> {
   if (size.vips !== undefined || pools.length > 0) {
     for (const each of hosts) {
       for (let at = 0; at < LINKS; at++) {
-        await ip(each, `link add ${linkOf(at)} up type veth peer name peer${at}`);
-        await ip(each, `link set peer${at} up`);
+        await ip(each, `link add ${linkOf(at)} up type veth peer name ${peerOf(linkOf(at))}`);
+        await ip(each, `link set ${peerOf(linkOf(at))} up`);
       }
     }
+    const hasArrived = async ({ vips, pools = [] }: EditableSpec): Promise<boolean> => {
+      const { stdout } = await holder.exec(['ip', '-o', '-4', 'address']);
+      const placed = [...stdout.matchAll(/(\S+) +inet ([\d.]+)/g)];
+      const linkByAddress = new Map(placed.map(([, link, address]) => [address, link]));
+      if (!vips.every((vip) => linkByAddress.get(vip.address) === vip.interface)) return false;
+      const probes = pools.map(({ interface: link = '' }, at) => {
+        const [from, device] = link === 'eth0' ? [lab.client, link] : [holder, peerOf(link)];
+        const { address } = defined(allocations[256 * at + 255], 'the last address of the pool');
+        return from.exec(['arping', '-D', '-c', '1', '-I', device, address]);
+      });
+      return (await Promise.all(probes)).every(({ stdout }) => stdout.includes('reply from'));
+    };
     const move = async (to: (at: number) => string): Promise<void> => {
+      let moved: EditableSpec = { vips: [], frontends: [] };
       await draft.change((spec) => {
         for (const [at, each] of [...spec.vips.slice(1), ...(spec.pools ?? [])].entries()) {
           each.interface = to(at);
         }
+        moved = spec;
       });
+      await until(() => hasArrived(moved), { what: 'the VIPs to arrive', everyMs: 1_000 });
+      // eBPF programs leave the former interfaces one by one.
       await lasting(10_000);
     };
     await measure(`to ${LINKS} interfaces`, () => move(linkOf));
@@ -256,6 +276,9 @@ async function run(name: string, size: LargeSpec): Promise<void> {
     await lasting(5_000);
   }
   await measure('the first VIPs', () => apply(size).then(() => lasting(10_000)));
+  const { stdout } = await holder.exec(['curl', '-fsS', url('/metrics')]);
+  const renewals = /^holdfast_standby_renewals_total (\d+)/m.exec(stdout)?.[1];
+  console.log(`${name.padEnd(12)}  renewals by the standby thread of ${holder.name}: ${renewals}`);
 }
 
 const names = process.argv.length > 2 ? process.argv.slice(2) : Object.keys(specs);

@@ -105,7 +105,10 @@ async function byTest(dir: string, { file, title }: ByTest): Promise<Verdict> {
   // A copy that does not even load would fail too, and prove nothing.
   const result = output.split('\n').find((line) => line.endsWith(` - ${escaped(title)}`));
   assert(result !== undefined, `no test of that name ran: ${output.slice(-2_000)}`);
-  return { caught: result.startsWith('not ok') ? { by: title, seeds: null } : null, output };
+  return {
+    caught: result.trimStart().startsWith('not ok') ? { by: title, seeds: null } : null,
+    output,
+  };
 }
 
 /** As the tap reporter prints it. */
