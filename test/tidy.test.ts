@@ -82,6 +82,7 @@ test('every source file is reached from an entry point or a test', () => {
     'src/lan/main.ts',
     'src/local/main.ts',
     'src/agent/hooks/main.ts',
+    'src/agent/standby/main.ts',
     'src/pki/issuer-main.ts',
     ...entries,
   ];

@@ -12,7 +12,6 @@ import { clockDriftLimit, type RaftConfig } from './config.ts';
 import { isPromiseInBounds, type LeaderLease, VotePromise } from './lease.ts';
 import { RaftLog } from './log/log.ts';
 import type { ReadQueue, ReadState } from './log/readonly.ts';
-import { adoptExtension } from './mandate.ts';
 import { restore } from './membership/confchange.ts';
 import { ProgressTracker } from './membership/tracker.ts';
 import type { Message, Release } from './message.ts';
@@ -139,8 +138,6 @@ export class Core {
   /** Takes the time of an input. A clock read out of order must not turn time back. */
   advanceTo(now: Millis): void {
     if (now > this.now) this.now = now;
-    const extension = this.config.extension?.() ?? null;
-    if (extension !== null) adoptExtension(this, extension);
   }
 
   setTiming(timing: Timing): void {

@@ -93,6 +93,10 @@ export class LeaderLease {
     return this.#provenAt;
   }
 
+  get extendedAt(): Millis {
+    return this.#extendedAt;
+  }
+
   /** Like {@link provenAt}, but the rounds of an extension count too. */
   get lastQuorumAt(): Millis {
     return Math.max(this.#provenAt, this.#extendedAt);

@@ -16,6 +16,7 @@
 import { assert } from '../base/assert.ts';
 import type { ProposeResult, RaftConfig, ReadIndexResult, TransferResult } from './config.ts';
 import { Core } from './core.ts';
+import { adoptExtension, extensible } from './extension.ts';
 import { idleLease, leaseView } from './leaseview.ts';
 import { propose } from './log/proposal.ts';
 import {
@@ -24,7 +25,7 @@ import {
   handleSnapshotStatus,
   handleUnreachable,
 } from './log/replication.ts';
-import { type Extension, extensible } from './mandate.ts';
+import type { Extension } from './mandate.ts';
 import {
   applyConfChange,
   maybeAutoLeave,
@@ -93,7 +94,7 @@ export class RawNode {
 
   /** Handles a message that the codec has checked. `now` is read after it was received. */
   step(now: Millis, message: Message): void {
-    this.#core.advanceTo(now);
+    this.#advanceTo(now);
     this.#tracer?.received(message);
     step(this.#core, message);
     this.#tracer?.look();
@@ -104,7 +105,7 @@ export class RawNode {
    * transfer.
    */
   tick(now: Millis): void {
-    this.#core.advanceTo(now);
+    this.#advanceTo(now);
     tick(this.#core);
     this.#tracer?.look();
   }
@@ -121,6 +122,11 @@ export class RawNode {
   /** As leader: when the newest round that a quorum echoed was sent; the election before it. */
   get provenAt(): Millis | null {
     return this.#core.leadership?.lease.provenAt ?? null;
+  }
+
+  /** As leader: the same for the rounds of an extension (rule R15). */
+  get extendedAt(): Millis {
+    return this.#core.leadership?.lease.extendedAt ?? Number.NEGATIVE_INFINITY;
   }
 
   /** Proposes an entry. An index is a promise to try, not that it will be committed. */
@@ -141,7 +147,7 @@ export class RawNode {
 
   /** Puts the change of the entry being applied in force; returns the configuration after it. */
   applyConfChange(now: Millis, change: ConfChange): MemberConfig {
-    this.#core.advanceTo(now);
+    this.#advanceTo(now);
     const config = applyConfChange(this.#core, change);
     this.#tracer?.confChangeApplied();
     return config;
@@ -158,7 +164,7 @@ export class RawNode {
    * after E.
    */
   transferLeader(now: Millis, to: NodeId): TransferResult {
-    this.#core.advanceTo(now);
+    this.#advanceTo(now);
     return transferLeader(this.#core, to);
   }
 
@@ -167,7 +173,7 @@ export class RawNode {
    * term and tells everybody. Without a transfer under way the node also steps down.
    */
   releaseLease(now: Millis): void {
-    this.#core.advanceTo(now);
+    this.#advanceTo(now);
     releaseLease(this.#core);
   }
 
@@ -178,7 +184,7 @@ export class RawNode {
 
   /** Adopts the extension without an input. Due once after a mandate has been revoked. */
   collectExtension(): void {
-    this.#core.advanceTo(this.#core.now);
+    this.#advanceTo(this.#core.now);
   }
 
   /** Asks for a linearizable read; `context` comes back in `readStates` or in `failedReads`. */
@@ -188,14 +194,14 @@ export class RawNode {
 
   /** Campaigns now rather than at the end of the timer, if nothing forbids it. */
   campaign(now: Millis): void {
-    this.#core.advanceTo(now);
+    this.#advanceTo(now);
     if (mayCampaign(this.#core)) campaignSoftly(this.#core);
   }
 
   /** The transport lost its connection to `id`, or something that it should carry there. */
   reportUnreachable(now: Millis, id: NodeId): void {
     const core = this.#core;
-    core.advanceTo(now);
+    this.#advanceTo(now);
     handleUnreachable(core, id);
     if (core.role === 'follower' && core.leader === id) core.leaderHungUp();
   }
@@ -238,7 +244,7 @@ export class RawNode {
   /** Takes out everything there is to do. Every Ready must be advanced, in order. */
   ready(now: Millis): Ready {
     const core = this.#core;
-    core.advanceTo(now);
+    this.#advanceTo(now);
     if (core.leadership?.reads.wantsRound) startRound(core, core.leadership);
     if (core.leadership?.flushDue) flush(core, core.leadership);
     this.#lease = leaseView(core, this.#lease);
@@ -285,7 +291,7 @@ export class RawNode {
   /** The oldest Ready that was not advanced yet is durable. */
   advance(now: Millis): void {
     const core = this.#core;
-    core.advanceTo(now);
+    this.#advanceTo(now);
     const batch = this.#batches[0];
     assert(batch !== undefined, 'more Readys advanced than handed out');
     if (batch.repeats > 0) batch.repeats -= 1;
@@ -305,8 +311,15 @@ export class RawNode {
 
   /** Where this node stands at `now`. */
   status(now: Millis): RaftStatus {
-    this.#core.advanceTo(now);
+    this.#advanceTo(now);
     return statusOf(this.#core);
+  }
+
+  #advanceTo(now: Millis): void {
+    const core = this.#core;
+    core.advanceTo(now);
+    const extension = core.config.extension?.() ?? null;
+    if (extension !== null) adoptExtension(core, extension);
   }
 
   #noteBatch(batch: Batch): void {

@@ -5,7 +5,7 @@ import type { ByTest, Mutant } from './hunt.ts';
 const bySeeds = { seeds: 300, after: FIRST_STANDBY_SEED };
 const shared = 'src/cluster/standby/shared-lease.ts';
 const renewer = 'src/cluster/standby/renewer.ts';
-const mandate = 'src/raft/mandate.ts';
+const extension = 'src/raft/extension.ts';
 
 function byTest(title: string): ByTest {
   return { file: 'test/unit/cluster/standby.test.ts', title };
@@ -21,7 +21,7 @@ export const standby: readonly Mutant[] = [
     stands: 'R15',
     by: bySeeds,
     patches: [
-      { file: mandate, find: 'if (core.isReleased(term, leader)) return;', replace: 'return;' },
+      { file: extension, find: 'if (core.isReleased(term, leader)) return;', replace: 'return;' },
     ],
   },
   {
