@@ -283,11 +283,15 @@ export class SimHost implements Witnessed, VipHost, DiskObserver, KernelObserver
     return true;
   }
 
-  /** Pauses the main thread, and now and then its standby thread too. */
-  pause(ms: Millis): void {
+  pauseMainThread(ms: Millis): void {
     if (this.#process === null) return;
     this.#world.note(this.id, `paused for ${ms.toFixed(0)} ms`);
     this.#process.sleepUntil(this.#world.now + ms);
+  }
+
+  /** Pauses the main thread, and now and then its standby thread too. */
+  pause(ms: Millis): void {
+    this.pauseMainThread(ms);
     if (this.#standby === null || this.#standbyRandom() > 0.3) return;
     const standbyMs = 2 * ms * this.#standbyRandom();
     this.#world.note(this.id, `its standby thread is paused for ${standbyMs.toFixed(0)} ms`);

@@ -4,25 +4,20 @@ import { test } from 'node:test';
 import { defined } from '../../src/base/assert.ts';
 import { memberConflict } from '../../src/cluster/state/apply.ts';
 import { decodeState, encodeState } from '../../src/cluster/state/codec.ts';
-import { type Allocation, noServices } from '../../src/cluster/state/services.ts';
+import { noServices } from '../../src/cluster/state/services.ts';
 import {
   type ClusterState,
   type Member,
   maxMembers,
   maxSpeakers,
 } from '../../src/cluster/state/state.ts';
-import type { NodeId, Snapshot } from '../../src/raft/types.ts';
+import type { Snapshot } from '../../src/raft/types.ts';
 import { maxConfigMembers } from '../../src/rpc/limits.ts';
-import { firstSnapshot, NodeBrain } from './brain.ts';
-import { RaftChecker } from './checkers/raft.ts';
-import { VipChecker } from './checkers/vip.ts';
-import { newestLeader, SimHost } from './host.ts';
+import { firstSnapshot } from './brain.ts';
+import { newestLeader, type SimHost } from './host.ts';
 import { VIP } from './kernel.ts';
-import { Lan } from './lan.ts';
-import { LogImage } from './log-image.ts';
-import { calmNet, SimNet } from './net.ts';
 import { FIRST_SERVICE_SEED, type Options, optionsOf } from './options.ts';
-import { pool, SimServices } from './services.ts';
+import { allocate, calmOptions, startCluster } from './scripted.ts';
 import { Trace } from './trace.ts';
 import { World } from './world.ts';
 
@@ -44,59 +39,10 @@ function snapshotFor(options: Options): Snapshot {
   };
 }
 
-function startCluster(world: World): {
-  hosts: Map<NodeId, SimHost>;
-  net: SimNet;
-  services: SimServices;
-} {
-  const random = optionsOf(world);
-  const options: Options = {
-    ...random,
-    timing: { heartbeatMs: 75, promiseMs: 600, jitterMs: 200 },
-    ranks: { ...random.ranks, priorities: [], witness: null },
-    net: calmNet,
-    disk: { syncMeanMs: 1, slowChance: 0 },
-    hesitateChance: 0,
-    compactAfterEntries: 200,
-    pinnedPeers: true,
-  };
-  const [net, lan, snapshot] = [
-    new SimNet(world, options.net),
-    new Lan(world, VIP),
-    snapshotFor(options),
-  ];
-  const all = [...voters, ...speakers].map((id): SimHost => {
-    const host: SimHost = new SimHost({
-      world,
-      options,
-      net,
-      lan,
-      number: Number(id.slice(1)),
-      log: new LogImage(snapshot),
-      boot: (around) => new NodeBrain(around, options, services.holderFor(host, around.clock)),
-      admitted: () => undefined,
-      answered: () => undefined,
-      trace: undefined,
-    });
-    return host;
-  });
-  const hosts = new Map(all.map((host) => [host.id, host]));
-  const services = new SimServices(world, all);
-  const checkers = {
-    raft: new RaftChecker(world, hosts, () => undefined),
-    vip: new VipChecker(world, all, [VIP]),
-  };
-  checkers.raft.foundedOn(snapshot.meta);
-  lan.inhabitedBy(all);
-  net.onDelivery((message) => hosts.get(message.to)?.deliver(message));
-  for (const host of all) host.watchedBy(checkers);
-  for (const host of all) host.start();
-  return { hosts, net, services };
-}
-
 test('100 speakers share 1,000 VIPs, never two on one, and do not affect the quorum', async () => {
   const world = new World(FIRST_SERVICE_SEED, new Trace());
-  const { hosts, net, services } = startCluster(world);
+  const options = calmOptions(world, { heartbeatMs: 75, promiseMs: 600, jitterMs: 200 });
+  const { hosts, net, services } = startCluster(world, options, snapshotFor(options));
   const leader = (): SimHost => defined(newestLeader([...hosts.values()]), 'a leader');
   const holdersAfter = async (ms: number): Promise<string[]> => {
     await world.run(world.now + ms, () => undefined);
@@ -105,18 +51,7 @@ test('100 speakers share 1,000 VIPs, never two on one, and do not affect the quo
   };
 
   await holdersAfter(2_000);
-  const put = vips.map(
-    (address): Allocation => ({
-      address,
-      pool: pool.name,
-      services: [],
-      sharingKey: '',
-      localMembers: null,
-    }),
-  );
-  leader().inProcess((brain) =>
-    brain.ask({ type: 'set-allocations', put, remove: [], excludedIds: null }),
-  );
+  allocate(leader(), vips);
   const spread = await holdersAfter(300);
   for (const id of speakers) assert.equal(spread.filter((holder) => holder === id).length, 10);
 

@@ -8,14 +8,13 @@ import type { Grant, GrantRequest } from '../../raft/message.ts';
 import type { Millis, NodeId, Term } from '../../raft/types.ts';
 import type { ClusterNode } from '../node/node.ts';
 import { usesEcmp } from '../spec/routing.ts';
-import { minGrantMs, noServices, type PlaceVips } from '../state/services.ts';
+import { noServices, type PlaceVips } from '../state/services.ts';
 import { type ClusterState, memberById } from '../state/state.ts';
 import type { ClusterView } from '../view.ts';
 import { GrantLedger } from './ledger.ts';
+import { grantLengthMs } from './length.ts';
 import { allVips, type Host, manyServiceVips, maxPlannedMoves, place } from './placement.ts';
 
-/** A grant outlasts an election, so that losing the leader interrupts no other member's VIPs. */
-const promisesPerGrant = 3;
 const retryMs: Millis = 250;
 /** Lets the new holders claim a full batch. Otherwise later batches queue up there while down. */
 const batchPauseMs: Millis = 60;
@@ -105,8 +104,7 @@ export class Grantor {
    * when the longer ones have passed; longer grants start only after they are recorded.
    */
   #nextGrantMs(ledger: GrantLedger, { state, atMs }: ClusterView): Millis | null {
-    const { promiseMs } = this.#deps.node.timing().timing;
-    const wanted = Math.max(minGrantMs, Math.ceil(promisesPerGrant * promiseMs));
+    const wanted = grantLengthMs(this.#deps.node.timing().timing);
     if (wanted < ledger.grantMs) ledger.grantMs = wanted;
     if (wanted === ledger.grantMs && wanted === (state.services ?? noServices).grantMs) return null;
     return ledger.lastExpiry() <= atMs + wanted ? wanted : null;

@@ -7,13 +7,23 @@ import type { Clock, Millis, Timer } from '../../base/clock.ts';
 import { calmRoundMs } from '../../raft/config.ts';
 import { isPromiseInBounds, LeaderLease, promiseAfterSilence } from '../../raft/lease.ts';
 import { committedIndexBy, type QuorumConfig } from '../../raft/membership/quorum.ts';
-import type { NodeId, Term } from '../../raft/types.ts';
+import type { NodeId, Term, Timing } from '../../raft/types.ts';
+import { grantSlackMs } from '../grants/length.ts';
 import { clockDrift } from '../timing/timing.ts';
 import type { IssuedMandate } from './mandates.ts';
 import type { SharedLease } from './shared-lease.ts';
 
-/** A main thread that has had no round acknowledged for so long is hung or cut off. */
-export const STANDBY_LIMIT_MS: Millis = 1_000;
+const LIMIT_MIN_MS: Millis = 250;
+/** A stalled main thread does not refresh the addresses, whose lifetime has 2 s to spare. */
+const LIMIT_MAX_MS: Millis = 1_000;
+
+/**
+ * A main thread that has had no round acknowledged for so long counts as hung. It renews no grants
+ * meanwhile, so its successor must be elected before they run out.
+ */
+export function standbyLimitMs(timing: Timing): Millis {
+  return Math.min(LIMIT_MAX_MS, Math.max(LIMIT_MIN_MS, grantSlackMs(timing)));
+}
 
 /** An acknowledgement repeats all fields of its heartbeat. */
 export interface StandbyMessage {
@@ -89,7 +99,7 @@ export class StandbyRenewer {
     const now = clock.now();
     const waitMs = ownProofAt + calmRoundMs(timing) + timing.heartbeatMs / 2 - now;
     this.#timer = clock.after(waitMs > 0 ? waitMs : timing.heartbeatMs, () => this.#watch(rounds));
-    if (waitMs > 0 || now >= until || now - ownProofAt >= STANDBY_LIMIT_MS) return;
+    if (waitMs > 0 || now >= until || now - ownProofAt >= standbyLimitMs(timing)) return;
     this.#startRound(rounds, now, promiseAfterSilence(timing, now - provenAt));
   }
 

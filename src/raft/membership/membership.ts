@@ -53,12 +53,19 @@ function votesIn(config: MemberConfig, id: NodeId): boolean {
   return config.voters.includes(id) || config.votersOutgoing.includes(id);
 }
 
+function sameVoters(left: MemberConfig, right: MemberConfig): boolean {
+  const same = (key: 'voters' | 'votersOutgoing'): boolean =>
+    left[key].length === right[key].length && left[key].every((id) => right[key].includes(id));
+  return same('voters') && same('votersOutgoing');
+}
+
 /** Puts `change` in force: its entry is being applied. */
 export function applyConfChange(core: Core, change: ConfChange): MemberConfig {
   const index = core.unappliedConfChanges.shift();
   // A snapshot that came in between already speaks for this change.
   if (index === undefined || index <= core.restoredIndex) return core.tracker.config;
-  const config = changed(core.tracker.config, change);
+  const before = core.tracker.config;
+  const config = changed(before, change);
   core.tracker.setConfig(config, core.log.lastIndex());
   const { leadership } = core;
   if (leadership === null) return config;
@@ -66,7 +73,8 @@ export function applyConfChange(core: Core, change: ConfChange): MemberConfig {
     core.becomeFollower(core.term, null);
     return config;
   }
-  leadership.lease.reconsider(core.tracker.echoedRound());
+  // A new learner changes no quorum, and an extended lease (R15) would not survive this.
+  if (!sameVoters(before, config)) leadership.lease.reconsider(core.tracker.echoedRound());
   if (leadership.transfer !== null && !config.voters.includes(leadership.transfer.to)) {
     leadership.transfer = null;
   }

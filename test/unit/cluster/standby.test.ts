@@ -1,14 +1,15 @@
 /** Rule R15 for one member: its core, the shared memory and its standby renewer. */
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
+import { setImmediate as nextTurn } from 'node:timers/promises';
 import { Worker } from 'node:worker_threads';
 import { defined } from '../../../src/base/assert.ts';
 import type { Millis } from '../../../src/base/clock.ts';
 import { Mandates } from '../../../src/cluster/standby/mandates.ts';
 import {
-  STANDBY_LIMIT_MS,
   type StandbyMessage,
   StandbyRenewer,
+  standbyLimitMs,
 } from '../../../src/cluster/standby/renewer.ts';
 import { SharedLease } from '../../../src/cluster/standby/shared-lease.ts';
 import type { Message } from '../../../src/raft/message.ts';
@@ -176,7 +177,7 @@ describe('a leader', () => {
 
   test('keeps its lease, its fence and its role through a stall', () => {
     const member = leader();
-    for (let passed = 0; passed < 900; passed += 10) {
+    for (let passed = 0; passed < 500; passed += 10) {
       member.stall(10);
       assert.ok((member.fenceDeadlines.at(-1) ?? 1_225) - member.clock.now() >= 180);
     }
@@ -216,9 +217,9 @@ describe('a leader', () => {
 
   test('loses the lease if its main thread hangs', () => {
     const member = leader();
-    member.stall(3 * STANDBY_LIMIT_MS);
+    member.stall(3 * standbyLimitMs(lan));
 
-    assert.ok(member.mandates.leaseUntil(member.core.term) < 1_225 + STANDBY_LIMIT_MS);
+    assert.ok(member.mandates.leaseUntil(member.core.term) < 1_225 + standbyLimitMs(lan));
     member.step();
     assert.notEqual(member.core.role, 'leader');
   });
@@ -287,12 +288,19 @@ test('two real threads never see each other’s half-written state', async () =>
     })`,
     { eval: true, workerData: shared.memory },
   );
+  let hasEnded = false;
+  writer.once('exit', () => {
+    hasEnded = true;
+  });
   try {
-    for (let until = 0; until < writes; ) {
-      const state = shared.read();
-      ({ until } = state);
-      assert.deepEqual(state, { until, ownProofAt: until, provenAt: until });
+    while (!hasEnded) {
+      for (let reads = 0; reads < 10_000; reads++) {
+        const { until, ownProofAt, provenAt } = shared.read();
+        assert.ok(until === ownProofAt && until === provenAt, 'a mix of two writes');
+      }
+      await nextTurn();
     }
+    assert.equal(shared.read().until, writes);
   } finally {
     await writer.terminate();
   }

@@ -1,0 +1,83 @@
+/** A simulated cluster with Service VIPs and no random faults, for tests that script their own. */
+import type { Allocation } from '../../src/cluster/state/services.ts';
+import type { NodeId, Snapshot } from '../../src/raft/types.ts';
+import { NodeBrain } from './brain.ts';
+import { RaftChecker } from './checkers/raft.ts';
+import { VipChecker } from './checkers/vip.ts';
+import { SimHost } from './host.ts';
+import { VIP } from './kernel.ts';
+import { Lan } from './lan.ts';
+import { LogImage } from './log-image.ts';
+import { calmNet, SimNet } from './net.ts';
+import { type Options, optionsOf } from './options.ts';
+import { pool, SimServices } from './services.ts';
+import type { World } from './world.ts';
+
+export interface ScriptedCluster {
+  readonly hosts: ReadonlyMap<NodeId, SimHost>;
+  readonly net: SimNet;
+  readonly services: SimServices;
+}
+
+export function calmOptions(world: World, timing: Options['timing']): Options {
+  const random = optionsOf(world);
+  return {
+    ...random,
+    timing,
+    ranks: { ...random.ranks, priorities: [], witness: null },
+    net: calmNet,
+    disk: { syncMeanMs: 1, slowChance: 0 },
+    hesitateChance: 0,
+    compactAfterEntries: 200,
+    pinnedPeers: true,
+    hasServices: true,
+  };
+}
+
+/** Starts every member of `snapshot`. */
+export function startCluster(world: World, options: Options, snapshot: Snapshot): ScriptedCluster {
+  const [net, lan] = [new SimNet(world, options.net), new Lan(world, VIP)];
+  const { voters, learners } = snapshot.meta.config;
+  const all = [...voters, ...learners].map((id): SimHost => {
+    const host: SimHost = new SimHost({
+      world,
+      options,
+      net,
+      lan,
+      number: Number(id.slice(1)),
+      log: new LogImage(snapshot),
+      boot: (around) => new NodeBrain(around, options, services.holderFor(host, around.clock)),
+      admitted: () => undefined,
+      answered: () => undefined,
+      trace: undefined,
+    });
+    return host;
+  });
+  const hosts = new Map(all.map((host) => [host.id, host]));
+  const services = new SimServices(world, all);
+  const checkers = {
+    raft: new RaftChecker(world, hosts, () => undefined),
+    vip: new VipChecker(world, all, [VIP]),
+  };
+  checkers.raft.foundedOn(snapshot.meta);
+  lan.inhabitedBy(all);
+  net.onDelivery((message) => hosts.get(message.to)?.deliver(message));
+  for (const host of all) host.watchedBy(checkers);
+  for (const host of all) host.start();
+  return { hosts, net, services };
+}
+
+export function allocate(leader: SimHost, addresses: readonly string[]): void {
+  const put = addresses.map(
+    (address): Allocation => ({
+      address,
+      pool: pool.name,
+      services: [],
+      sharingKey: '',
+      localMembers: null,
+    }),
+  );
+  leader.inProcess((brain) =>
+    brain.ask({ type: 'set-allocations', put, remove: [], excludedIds: null }),
+  );
+}

@@ -1,0 +1,79 @@
+/** Stalls of the leader's main thread beside a standby thread, from short ones to a hang. */
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { defined } from '../../src/base/assert.ts';
+import type { Millis } from '../../src/base/clock.ts';
+import { timingOf } from '../../src/cluster/timing/timing.ts';
+import { firstSnapshot } from './brain.ts';
+import { newestLeader, type SimHost } from './host.ts';
+import { VIP } from './kernel.ts';
+import { FIRST_STANDBY_SEED, type Options } from './options.ts';
+import { allocate, calmOptions, startCluster } from './scripted.ts';
+import { Trace } from './trace.ts';
+import { World } from './world.ts';
+
+const addresses = Array.from({ length: 6 }, (_, at) => `10.0.0.${200 + at}`);
+
+interface Stalled {
+  readonly leader: SimHost;
+  readonly keptVip: boolean;
+  /** Whether the Service VIPs of the other members were held by them at every instant. */
+  readonly keptServices: boolean;
+}
+
+async function stall(
+  timing: Options['timing'],
+  stallMs: Millis,
+  before: (leader: SimHost) => void = () => undefined,
+): Promise<Stalled> {
+  const world = new World(FIRST_STANDBY_SEED + stallMs, new Trace());
+  const options = calmOptions(world, timing);
+  const { hosts, services } = startCluster(
+    world,
+    options,
+    firstSnapshot(['n1', 'n2', 'n3'], options),
+  );
+  const pass = (ms: Millis, look = (): void => undefined): Promise<void> =>
+    world.run(world.now + ms, look);
+  await pass(2_500);
+  const leader = defined(newestLeader([...hosts.values()]), 'a leader');
+  allocate(leader, addresses);
+  await pass(1_000);
+  const others = addresses
+    .map((address) => ({ address, holder: services.holders(address).join() }))
+    .filter(({ holder }) => holder !== leader.id);
+  assert.ok(others.length > 0 && others.every(({ holder }) => hosts.has(holder)));
+
+  before(leader);
+  leader.pauseMainThread(stallMs);
+  let [keptVip, keptServices] = [true, true];
+  await pass(stallMs + 1_500, () => {
+    keptVip &&= leader.answers(VIP);
+    keptServices &&= others.every(
+      ({ address, holder }) => services.holders(address).join() === holder,
+    );
+  });
+  assert.equal(world.failure, null);
+  return { leader, keptVip, keptServices };
+}
+
+for (const profile of ['lan', 'balanced', 'wan'] as const) {
+  test(`on ${profile}, no stall of the leader interrupts another member’s Service VIPs`, async () => {
+    for (const stallMs of [300, 450, 600, 800, 1_000, 1_100, 1_300, 3_000]) {
+      const { keptVip, keptServices } = await stall(timingOf(profile), stallMs);
+
+      assert.ok(keptServices, `a stall of ${stallMs} ms`);
+      if (stallMs <= 450) assert.ok(keptVip, `a stall of ${stallMs} ms`);
+      if (stallMs >= 1_300) assert.ok(!keptVip, `a stall of ${stallMs} ms`);
+    }
+  });
+}
+
+test('a host that joins during a stall costs no VIP', async () => {
+  const join = (leader: SimHost): void =>
+    leader.inProcess((brain) => brain.ask({ type: 'add', id: 'n4' }));
+
+  const { leader, keptVip } = await stall(timingOf('lan'), 400, join);
+
+  assert.deepEqual([leader.config()?.learners, keptVip], [['n4'], true]);
+});
