@@ -351,7 +351,8 @@ export class ClusterNode {
     this.#processing = true;
     try {
       // Not with what is ready: a proof that lengthens no lease makes nothing ready.
-      this.#retimed(this.#timingWatch.proof(this.#raw.provenAt, this.#ports.clock.now()));
+      const { provenAt, extendedAt } = this.#raw;
+      this.#retimed(this.#timingWatch.proof(provenAt, this.#ports.clock.now(), extendedAt));
       do {
         if (this.#underWay.appends() < maxAppendsUnderWay) this.#proposals.offer(this.#raw);
         this.#reads.offer((context) => this.#raw.readIndex(context));

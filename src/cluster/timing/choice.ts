@@ -124,8 +124,10 @@ export class TimingChoice {
   /**
    * A quorum has echoed a round, when the one that it had echoed before was `ageMs` old. Whether
    * the timing is another one now.
+   *
+   * @param wasExtended whether the standby thread has renewed the lease meanwhile
    */
-  proved(now: Millis, ageMs: Millis): boolean {
+  proved(now: Millis, ageMs: Millis, wasExtended = false): boolean {
     const pauseMs = calmRoundMs(this.timing);
     const delayMs = Math.max(0, ageMs - Math.max(pauseMs, this.#pauseMs));
     this.#pauseMs = pauseMs;
@@ -134,7 +136,7 @@ export class TimingChoice {
     this.#settledAt ??= now;
     if (!this.#isAuto) return false;
     if (delayMs * singleHeadroom > delayBorne(this.timing)) {
-      const leaseExpired = delayMs > delayBorne(this.timing);
+      const leaseExpired = !wasExtended && delayMs > delayBorne(this.timing);
       return this.#lengthen(now, `the quorum answered ${inMs(delayMs)} late`, leaseExpired);
     }
     if (now < this.#lookAt) return false;

@@ -41,8 +41,10 @@ export class TimingWatch {
   /**
    * The newest proof of this node's lease was sent at `provenAt` (its election before the first;
    * null while it does not lead). Whether the timing is another one now.
+   *
+   * @param extendedAt the same for the standby thread's rounds
    */
-  proof(provenAt: Millis | null, now: Millis): boolean {
+  proof(provenAt: Millis | null, now: Millis, extendedAt = Number.NEGATIVE_INFINITY): boolean {
     const before = this.#provenAt;
     this.#provenAt = provenAt;
     if (provenAt === before) return false;
@@ -51,7 +53,7 @@ export class TimingWatch {
       this.#expiredAt = now - (before ?? now) >= promiseMs ? now : null;
       return false;
     }
-    if (before !== null) return this.#choice.proved(now, now - before);
+    if (before !== null) return this.#choice.proved(now, now - before, extendedAt > before);
     this.#deposed = this.#whomItDeposed(provenAt);
     this.#heard = null;
     const isReelected = this.#expiredAt !== null && now - this.#expiredAt < 2 * promiseMs;

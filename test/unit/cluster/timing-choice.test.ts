@@ -224,6 +224,19 @@ test('auto backs off beyond wan only after an expired lease, and returns when ca
   assert.equal(choice.view().name, 'auto (lan)');
 });
 
+test('a stall that the standby thread has bridged is no expired lease', () => {
+  const promiseAfterStall = (extendedAt: number): number => {
+    const choice = new TimingChoice('auto');
+    const watch = new TimingWatch(choice);
+    choice.heard(600, 0);
+    watch.proof(0, 0);
+    watch.proof(700, 700, extendedAt);
+    return choice.timing.promiseMs;
+  };
+
+  assert.deepEqual([promiseAfterStall(0), promiseAfterStall(450)], [1_200, 600]);
+});
+
 test('auto asks for no promise that a follower with a full disk could not record', () => {
   const { choice, live, now } = leader();
   live(10_000, 3_000);
