@@ -138,6 +138,8 @@ export class VipController {
   #desired: VipDesired = NOTHING;
   /** The end of the lease as far as it is known; only meaningful while a hold is desired. */
   #deadline: Millis = 0;
+  /** The deadline has been extended by another thread since this one last opened the fence. */
+  #isExtended = false;
   #nextPassAt: Millis = Number.NEGATIVE_INFINITY;
   #refreshAt: Millis = Number.NEGATIVE_INFINITY;
   #fenceLostAt: Millis = Number.NEGATIVE_INFINITY;
@@ -220,8 +222,8 @@ export class VipController {
   /** A round was acknowledged: the lease lasts until `deadline`. Cheap; nothing if not holding. */
   renew(deadline: Millis): void {
     if (this.#desired.hold === null) return;
-    const lastsLonger = deadline > this.#deadline;
-    if (lastsLonger) this.#deadline = deadline;
+    const lastsLonger = deadline > this.#deadline || this.#isExtended;
+    this.#deadline = Math.max(this.#deadline, deadline);
     const { clock, fence } = this.#parts;
     const now = clock.now();
     const allowed = this.#forbidden(now) === null;
@@ -385,13 +387,20 @@ export class VipController {
   #adoptExtension(): void {
     const { hold } = this.#desired;
     const until = hold === null ? 0 : (this.#parts.extender?.leaseUntil(hold.epoch) ?? 0);
-    if (until > this.#deadline) this.#deadline = until;
+    if (until <= this.#deadline) return;
+    this.#deadline = until;
+    this.#isExtended = true;
   }
 
   #openFence(): void {
     this.#parts.extender?.setFenceOpen(true);
     this.#adoptExtension();
-    this.#parts.fence.open(this.#deadline);
+    do {
+      this.#isExtended = false;
+      this.#parts.fence.open(this.#deadline);
+      // After a pause, that call may have overwritten the other thread's later deadline.
+      this.#adoptExtension();
+    } while (this.#isExtended);
   }
 
   /**

@@ -7,12 +7,13 @@ import type { Clock, Millis } from '../../base/clock.ts';
 
 const Cell = { mandate: 0, until: 1, ownProofAt: 2, provenAt: 3, isFenceOpen: 4, rounds: 5 };
 const LOCK_BYTES = 8;
-const BYTES = LOCK_BYTES + Object.keys(Cell).length * Float64Array.BYTES_PER_ELEMENT;
+const CELL_COUNT = Object.keys(Cell).length;
+const BYTES = LOCK_BYTES + CELL_COUNT * Float64Array.BYTES_PER_ELEMENT;
 const NO_MANDATE = 0;
 
-/** Counted in attempts, so that a process that was stopped as a whole does not give up. */
+/** Counted in several waits, so that a process that was stopped as a whole does not give up. */
 const LOCK_WAIT_MS: Millis = 100;
-const LOCK_ATTEMPTS = 50;
+const LOCK_TIMEOUTS = 50;
 
 export interface SharedState {
   readonly until: Millis;
@@ -26,6 +27,7 @@ export class SharedLease {
   readonly memory: SharedArrayBuffer;
   readonly #lock: Int32Array;
   readonly #cells: Float64Array;
+  readonly #copy = new Float64Array(CELL_COUNT);
 
   constructor(memory = new SharedArrayBuffer(BYTES)) {
     this.memory = memory;
@@ -38,12 +40,22 @@ export class SharedLease {
     return this.#locked(() => this.#get(Cell.rounds));
   }
 
+  /** Allocates nothing under the lock, where a garbage collection would block the other thread. */
   read(): SharedState {
-    return this.#locked(() => ({
-      until: this.#get(Cell.until),
-      ownProofAt: this.#get(Cell.ownProofAt),
-      provenAt: this.#get(Cell.provenAt),
-    }));
+    this.#acquire();
+    this.#copy.set(this.#cells);
+    this.unlock();
+    return {
+      until: this.#copy[Cell.until] ?? 0,
+      ownProofAt: this.#copy[Cell.ownProofAt] ?? 0,
+      provenAt: this.#copy[Cell.provenAt] ?? 0,
+    };
+  }
+
+  /** Public for the case that the other thread has died, perhaps with the lock. */
+  unlock(): void {
+    Atomics.store(this.#lock, 0, 0);
+    Atomics.notify(this.#lock, 0);
   }
 
   /** For the main thread: what it has achieved itself under a mandate, which may be a new one. */
@@ -107,16 +119,20 @@ export class SharedLease {
     this.#cells[cell] = Math.max(this.#get(cell), value);
   }
 
-  #locked<T>(act: () => T): T {
-    for (let attempt = 0; Atomics.compareExchange(this.#lock, 0, 0, 1) !== 0; attempt++) {
-      assert(attempt < LOCK_ATTEMPTS, 'the other thread does not unlock the shared lease');
-      Atomics.wait(this.#lock, 0, 1, LOCK_WAIT_MS);
+  #acquire(): void {
+    let timeouts = 0;
+    while (Atomics.compareExchange(this.#lock, 0, 0, 1) !== 0) {
+      if (Atomics.wait(this.#lock, 0, 1, LOCK_WAIT_MS) === 'timed-out') timeouts++;
+      assert(timeouts < LOCK_TIMEOUTS, 'the other thread does not unlock the shared lease');
     }
+  }
+
+  #locked<T>(act: () => T): T {
+    this.#acquire();
     try {
       return act();
     } finally {
-      Atomics.store(this.#lock, 0, 0);
-      Atomics.notify(this.#lock, 0);
+      this.unlock();
     }
   }
 }

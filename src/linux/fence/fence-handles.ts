@@ -5,6 +5,9 @@ import type { Fd } from '../../lb/tcp/sockets.ts';
 import { KernelDeadline } from '../bpf/deadline.ts';
 import { Cell } from '../bpf/fence-program.ts';
 import { FenceRenewals } from '../nftables/fence-renewals.ts';
+import { rawNow } from '../process/clock.ts';
+
+const PAUSE_MS: Millis = 5;
 
 /** Descriptors that stay open for the life of the process. */
 export interface FenceHandles {
@@ -20,7 +23,10 @@ export function fenceRenewer({ cells, socket }: FenceHandles): (deadline: Millis
   return (deadline) => {
     ebpf?.set(deadline);
     try {
+      const before = rawNow();
       nft.open(deadline);
+      // The timeout is relative, so a pause has lengthened it. A hung owner would not correct that.
+      if (rawNow() - before > PAUSE_MS) nft.open(deadline);
     } catch (error) {
       // A firewall blocks the datagram. The owner finds that out with its next renewal.
       if (!(error instanceof OperatingError)) throw error;

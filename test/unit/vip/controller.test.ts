@@ -1,6 +1,6 @@
 /** The VIP controller on a kernel in memory: what it does, in which order, and when it lets go. */
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
+import { mock, test } from 'node:test';
 import { type Fields, silentLogger } from '../../../src/base/log.ts';
 import { VipController, type VipTransition } from '../../../src/vip/controller.ts';
 import { memberOf, WITHDRAWALS_PER_PLAN } from '../../../src/vip/plan.ts';
@@ -91,6 +91,23 @@ test('an extended lease outlasts a stall, and its extender is stopped before the
   calls.length = 0;
   clock.advance(1);
   assert.deepEqual([controller.holding(), calls], [false, ['extender false']]);
+});
+
+test('a pause before the fence is opened does not undo an extension', () => {
+  const { clock, kernel } = bench();
+  const leaseUntil = (): number => (kernel.told().includes('open until 400') ? 900 : 0);
+  const opened = mock.method(kernel, 'open');
+  const parts = { clock, table: kernel, fence: kernel, link: kernel, log: silentLogger };
+  const extender = { leaseUntil, setFenceOpen: () => undefined };
+  const controller = new VipController({ ...parts, marginMs: MARGIN_MS, extender });
+  controller.start();
+
+  controller.set(leading(400));
+
+  assert.deepEqual(
+    opened.mock.calls.map((call) => call.arguments[0]),
+    [400, 900],
+  );
 });
 
 test('start() removes what a former process left', () => {
