@@ -592,7 +592,7 @@ class Agent {
       source: createClaimSource(clock, rivalOf),
       unmanaged: { filesNaming, note: (unmanaged) => noteUnmanaged(paths.dataDir, unmanaged) },
       transport: {
-        send: (message) => this.#rpc.transport.send(message),
+        send: (message) => this.#rpc.transport.send(this.#standby.mark(message)),
         setPeers: (peers) => this.#addresses.setPeers(peers),
       },
       balance: (frontends) => this.#balance(frontends),
@@ -740,6 +740,7 @@ class Agent {
       frontendFacts: () => frontendFacts(this.#sources),
       localFacts: (frontends) => localFacts(this.#sources, frontends),
       peer: (id) => this.#rpc.operationsOf(id),
+      expectLargeSpec: () => this.#standby.expectLoad(),
       hookFailures: () => this.#hooks?.failures(),
       observations: new Observations(),
       renewCertificate: async () =>
@@ -780,6 +781,7 @@ class Agent {
       deliver: decodingAhead(clock, (message) => {
         this.#monitors.liveness.note(message);
         this.#node.receive(message);
+        this.#standby.received(message);
       }),
       onUnreachable: (id) => {
         this.#monitors.liveness.lost(id);

@@ -105,7 +105,11 @@ export interface Heartbeat {
   round: number;
   promiseMs: number;
   commit: number;
-  grant: Grant | undefined;
+  grant:
+    | Grant
+    | undefined;
+  /** Asks voters to run their standby threads. */
+  wantsStandby: boolean;
 }
 
 /** The right to hold Service VIPs. Sent only while the cluster has a pool. */
@@ -820,7 +824,7 @@ export const AppendReply: MessageFns<AppendReply> = {
 };
 
 function createBaseHeartbeat(): Heartbeat {
-  return { round: 0, promiseMs: 0, commit: 0, grant: undefined };
+  return { round: 0, promiseMs: 0, commit: 0, grant: undefined, wantsStandby: false };
 }
 
 export const Heartbeat: MessageFns<Heartbeat> = {
@@ -836,6 +840,9 @@ export const Heartbeat: MessageFns<Heartbeat> = {
     }
     if (message.grant !== undefined) {
       Grant.encode(message.grant, writer.uint32(34).fork()).join();
+    }
+    if (message.wantsStandby !== false) {
+      writer.uint32(40).bool(message.wantsStandby);
     }
     return writer;
   },
@@ -883,6 +890,14 @@ export const Heartbeat: MessageFns<Heartbeat> = {
             }
 
             message.grant = Grant.decode(reader, reader.uint32());
+            continue;
+          }
+          case 5: {
+            if (tag !== 40) {
+              break;
+            }
+
+            message.wantsStandby = reader.bool();
             continue;
           }
         }

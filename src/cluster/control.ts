@@ -71,6 +71,8 @@ import type { ObservationReport, Observations } from './status/observations.ts';
 import { buildingStatus } from './status/status.ts';
 
 export interface ControlPorts extends ParseOptions {
+  /** Resolves when the cluster is ready to work on a large spec without delaying the lease. */
+  readonly expectLargeSpec?: () => Promise<void>;
   readonly node: ClusterNode;
   readonly clock: Clock;
   readonly crypto: Crypto;
@@ -200,7 +202,9 @@ export class Control implements Operations {
     this.#requireLeader();
     const vipProblem = (address: string) => this.#vipProblem(address);
     const options = { ...this.#ports, vipProblem };
-    const parsed = needsSlices(request.document)
+    const isLarge = needsSlices(request.document);
+    if (isLarge) await this.#ports.expectLargeSpec?.();
+    const parsed = isLarge
       ? await inSlices(this.#ports.clock, parsingSpec(request.document, options))
       : parseSpecDocument(request.document, options);
     // Leadership may have moved between slices.

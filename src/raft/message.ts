@@ -84,6 +84,8 @@ export interface Heartbeat extends Envelope {
   readonly promiseMs: Millis;
   readonly commit: Index;
   readonly grant?: Grant;
+  /** Asks voters to run their standby threads; the Raft core ignores it. */
+  readonly wantsStandby?: true;
 }
 
 export interface HeartbeatReply extends Envelope {

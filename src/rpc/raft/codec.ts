@@ -76,7 +76,10 @@ function encodeBody(message: WireableMessage): Body {
     case 'append-reply':
       return { $case: 'appendReply', value: message };
     case 'heartbeat':
-      return { $case: 'heartbeat', value: { ...message, grant: message.grant } };
+      return {
+        $case: 'heartbeat',
+        value: { ...message, grant: message.grant, wantsStandby: message.wantsStandby === true },
+      };
     case 'heartbeat-reply': {
       const { eligible, reason, code } = message.eligibility;
       const request = message.grantRequest;
@@ -144,12 +147,13 @@ function decodeBody(envelope: Envelope, body: Body): WireableMessage | Invalid {
       return { ...envelope, type: 'append-reply', index, rejected, hintIndex, hintTerm };
     }
     case 'heartbeat': {
-      const { round, promiseMs, commit, grant } = body.value;
+      const { round, promiseMs, commit, grant, wantsStandby } = body.value;
       if (grant && !(validDuration(grant.lengthMs) && Number.isFinite(grant.askedAt))) {
         return { invalid: 'bad-duration' };
       }
       if (!validDuration(promiseMs)) return { invalid: 'bad-duration' };
-      return { ...envelope, type: 'heartbeat', round, promiseMs, commit, ...(grant && { grant }) };
+      const optional = { ...(grant && { grant }), ...(wantsStandby && { wantsStandby }) };
+      return { ...envelope, type: 'heartbeat', round, promiseMs, commit, ...optional };
     }
     case 'heartbeatReply': {
       const { round, eligible, reason, code, grantRequest } = body.value;

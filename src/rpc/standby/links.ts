@@ -27,7 +27,7 @@ export interface StandbyLinksDeps {
   readonly clock: Clock;
   readonly random: Prng;
   readonly deliver: (message: StandbyMessage) => void;
-  /** The number of peers to which a connection is open has changed. */
+  /** Reports the number of peers with both connections open, after each change. */
   readonly onChange: (connected: number) => void;
 }
 
@@ -104,7 +104,9 @@ export class StandbyLinks {
     }
     peer.inbound?.destroy();
     peer.inbound = socket;
+    socket.once('close', () => this.#report());
     peer.link.nudge();
+    this.#report();
     servePlain(socket, {
       onGreeting: () => undefined,
       onTooLong: () => undefined,
@@ -149,7 +151,9 @@ export class StandbyLinks {
   }
 
   #report(): void {
-    this.#deps.onChange([...this.#peers.values()].filter(({ link }) => link.open).length);
+    const isConnected = ({ link, inbound }: Peer): boolean =>
+      link.open && inbound?.destroyed === false;
+    this.#deps.onChange([...this.#peers.values()].filter(isConnected).length);
   }
 }
 

@@ -1,6 +1,6 @@
 /**
- * The standby thread of real agents with the unit's capabilities. Their main threads are blocked for
- * longer than the lease lasts, as by any amount of work.
+ * The standby thread of real agents with the unit's capabilities. Their main threads are blocked
+ * for longer than the lease lasts, as by any amount of work.
  */
 import assert from 'node:assert/strict';
 import { writeFileSync } from 'node:fs';
@@ -11,11 +11,12 @@ import { metric, metricsOf } from '../harness/endpoints.ts';
 import { moveTo } from '../harness/hand-over.ts';
 import type { Host } from '../harness/host.ts';
 import { type Scene, scenarios } from '../harness/scene.ts';
-import { changeSpec } from '../harness/spec.ts';
+import { changeSpec, SpecDraft } from '../harness/spec.ts';
 
-/** The `wan` lease ends after 588 ms. That profile leaves the standby thread the most slack. */
-const LONG_STALL_MS = 1_000;
-const HANG_MS = 5_000;
+/** The lease ends after 980 ms. The standby thread can bridge 1.7 s, which leaves it much slack. */
+const timing = { heartbeat: '100ms', promise: '1000ms', jitter: '100ms' };
+const LONG_STALL_MS = 1_100;
+const HANG_MS = 6_000;
 const VIPS = 100;
 
 const preload = new URL('../harness/programs/stall-on-signal.mjs', import.meta.url);
@@ -51,11 +52,15 @@ async function prepare(scene: Scene): Promise<void> {
     await scene.cluster.settled();
     assert.equal(await value(host, 'standby_peers'), null, 'a small cluster has no such thread');
   }
-  await changeSpec(scene, (spec) => {
-    Object.assign(spec, { timing: 'wan' });
-    for (let at = 1; at <= VIPS; at++)
-      spec.vips.push({ address: `10.80.0.${at}`, interface: 'eth0' });
-  });
+  const vips = Array.from({ length: VIPS }, (_, at) => ({
+    address: `10.80.0.${at + 1}`,
+    interface: 'eth0',
+  }));
+  // The threads start before the leader has parsed a large spec, so an invalid one is enough.
+  const draft = await SpecDraft.read(scene);
+  assert.notEqual((await draft.apply((spec) => spec.vips.push(...vips, ...vips))).code, 0);
+  await untilConnected(scene);
+  await changeSpec(scene, (spec) => Object.assign(spec, { timing, vips: [...spec.vips, ...vips] }));
   await untilConnected(scene);
 }
 

@@ -1,6 +1,7 @@
 /** When the agent runs a standby thread, and what it does when that thread fails. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { setImmediate as nextTurn } from 'node:timers/promises';
 import { StandbyThread } from '../../../src/agent/standby/standby-thread.ts';
 import { defined } from '../../../src/base/assert.ts';
 import { silentLogger } from '../../../src/base/log.ts';
@@ -10,6 +11,7 @@ import { type ClusterState, emptyState, type Member } from '../../../src/cluster
 import type { ClusterView } from '../../../src/cluster/view.ts';
 import type { WorkerProcess } from '../../../src/lb/ports.ts';
 import { FakeClock } from '../../conformance/fakes.ts';
+import { heartbeat } from '../../raft/solo.ts';
 
 class FakeThread implements WorkerProcess {
   readonly pid = 1;
@@ -63,7 +65,7 @@ class Bench {
     locate: (members) => members,
     host: { spawn: () => defined(this.threads[this.threads.push(new FakeThread()) - 1], 'it') },
     node: {
-      view: () => ({ selfId: 'a', state: this.#state }) as ClusterView,
+      view: () => ({ selfId: 'a', leader: 'b', state: this.#state }) as ClusterView,
       onView: (listener) => {
         this.#onView = () => listener({} as ClusterView);
         return () => undefined;
@@ -111,6 +113,46 @@ test('the thread outlasts the removal of a large spec by a minute', () => {
   bench.clock.advance(1_000);
 
   assert.deepEqual([bench.thread.isKilled, bench.attached], [true, null]);
+});
+
+test('a large spec waits until the leader’s thread is connected, but not for ever', async () => {
+  for (const end of ['connects', 'times out']) {
+    const { standby, clock, threads } = new Bench();
+    let isReady = false;
+    void standby.expectLoad().then(() => {
+      isReady = true;
+    });
+    threads[0]?.say({ connected: 0 });
+    await nextTurn();
+    assert.equal(isReady, false);
+
+    if (end === 'connects') threads[0]?.say({ connected: 1 });
+    else clock.advance(3_000);
+    await nextTurn();
+    assert.ok(isReady, end);
+  }
+});
+
+test('a follower runs its thread at the leader’s request, and both end after a dry run', () => {
+  const [leader, follower] = [new Bench(), new Bench()];
+  const run = (seconds: number): void => {
+    for (let second = 0; second < seconds; second++) {
+      follower.standby.received(leader.standby.mark(heartbeat({ from: 'b' })));
+      for (const { clock } of [leader, follower]) clock.advance(1_000);
+    }
+  };
+  run(1);
+  follower.standby.received(heartbeat({ from: 'c', wantsStandby: true }));
+  assert.deepEqual(follower.threads, []);
+
+  void leader.standby.expectLoad();
+  run(59);
+  assert.deepEqual([leader.thread.isKilled, follower.thread.isKilled], [false, false]);
+  assert.deepEqual(follower.standby.mark(heartbeat({})), heartbeat({}));
+
+  run(62);
+  assert.deepEqual([leader.thread.isKilled, follower.thread.isKilled], [true, true]);
+  assert.deepEqual([leader.threads.length, follower.threads.length], [1, 1]);
 });
 
 test('a failed thread is replaced, with new memory and the current certificate', () => {
