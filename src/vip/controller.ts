@@ -395,12 +395,11 @@ export class VipController {
   #openFence(): void {
     this.#parts.extender?.setFenceOpen(true);
     this.#adoptExtension();
-    do {
-      this.#isExtended = false;
-      this.#parts.fence.open(this.#deadline);
-      // After a pause, that call may have overwritten the other thread's later deadline.
-      this.#adoptExtension();
-    } while (this.#isExtended);
+    this.#isExtended = false;
+    this.#parts.fence.open(this.#deadline);
+    // After a pause, that call may have overwritten the other thread's later deadline.
+    this.#adoptExtension();
+    if (this.#isExtended) this.#parts.fence.open(this.#deadline);
   }
 
   /**

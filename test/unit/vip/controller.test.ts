@@ -110,6 +110,21 @@ test('a pause before the fence is opened does not undo an extension', () => {
   );
 });
 
+test('a slow fence does not keep the controller from returning to the event loop', () => {
+  const { clock, kernel } = bench();
+  const opened = mock.method(kernel, 'open');
+  // The other thread extends the lease during each of the first ten calls.
+  const leaseUntil = (): number => 400 + 30 * Math.min(10, opened.mock.callCount());
+  const parts = { clock, table: kernel, fence: kernel, link: kernel, log: silentLogger };
+  const extender = { leaseUntil, setFenceOpen: () => undefined };
+  const controller = new VipController({ ...parts, marginMs: MARGIN_MS, extender });
+  controller.start();
+
+  controller.set(leading(400));
+
+  assert.equal(opened.mock.callCount(), 2);
+});
+
 test('start() removes what a former process left', () => {
   const clock = new FakeClock();
   const kernel = new FakeKernel(clock);
