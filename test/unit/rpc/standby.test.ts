@@ -109,6 +109,7 @@ for (const [who, known] of [
 
     await until(() => {
       a.links.send(message);
+      assert.equal(a.counts.connected, 0);
       return b.counts.closed >= 2;
     });
     assert.deepEqual(b.received, []);
