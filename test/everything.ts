@@ -4,7 +4,7 @@
  *
  * 1. The quick checks, which end the run if they fail. Root file systems are built meanwhile.
  * 2. The lab. It mostly waits, so several files run at once (lanes.ts).
- * 3. The Kubernetes cluster, alone, because it needs both cores of a small machine.
+ * 3. The files that need the machine to themselves, such as the Kubernetes cluster.
  * 4. The test VM, with the simulator alongside at idle priority.
  */
 import { spawn } from 'node:child_process';

@@ -32,6 +32,12 @@ const slowestFirst = `frr bird
   failover forwarder-nftables recipes forwarder-proxy-nft restart workers readme elsewhere
   forwarder-http lb-places lb-user upgrade power contents witness`.split(/\s+/);
 
+/**
+ * Kubernetes needs both cores of a small machine. So do three real-time agents with 1,024 VIPs,
+ * which would keep the agents of another lab waiting for a CPU for seconds.
+ */
+const runAlone = /^test\/(?:kubernetes\/|lab\/vip\/many-vips\.test\.ts$)/;
+
 /** Run by quick.ts and vm/main.ts. */
 const runElsewhere = /^test\/(?:unit\/|raft\/|sim\/|vm\/|tidy\.test\.ts$)/;
 
@@ -52,6 +58,6 @@ export function suite(scope: 'default' | 'all'): Suite {
   const files = globSync('test/**/*.test.ts')
     .filter((file) => !runElsewhere.test(file) && !omitted.includes(file))
     .sort((a, b) => rank(a) - rank(b) || a.localeCompare(b));
-  const exclusive = files.filter((file) => file.startsWith('test/kubernetes/'));
+  const exclusive = files.filter((file) => runAlone.test(file));
   return { concurrent: files.filter((file) => !exclusive.includes(file)), exclusive };
 }

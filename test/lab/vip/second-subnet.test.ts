@@ -52,6 +52,9 @@ test('whoever holds the VIP answers clients everywhere', async () => {
   try {
     await assertReached(holder, places, vips);
   } catch (error) {
-    throw new Error(`${error instanceof Error ? error.message : error}\n${logTails(lab)}`);
+    // First, because the summary of a run shows only the first lines.
+    const releases = holder.agentLog.match(/^.* vip\.withdrawn .*$/gm) ?? ['no VIP was released'];
+    const reason = error instanceof Error ? error.message : error;
+    throw new Error(`${releases.at(-1)}\n${reason}\n${logTails(lab)}`);
   }
 });
