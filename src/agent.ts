@@ -56,7 +56,6 @@ import { createLogger, type Logger } from './base/log.ts';
 import { type Prng, prng } from './base/prng.ts';
 import { TimerDelays } from './base/timer-delays.ts';
 import { tellApiServers } from './cluster/api-servers.ts';
-import type { FrontendDuty } from './cluster/assign.ts';
 import { Control, type ControlPorts } from './cluster/control.ts';
 import { defaultHoldDown } from './cluster/membership/preferred-host.ts';
 import { SelfReporter } from './cluster/membership/self-report.ts';
@@ -80,7 +79,7 @@ import { isAvoided } from './lb/health/health.ts';
 import { ordersOf } from './lb/kernel/orders.ts';
 import type { KernelParts } from './lb/kernel/paths.ts';
 import { slotsOf } from './lb/kernel/slots.ts';
-import type { BackendView } from './lb/ports.ts';
+import type { BackendView, DesiredFrontend } from './lb/ports.ts';
 import { rebalance } from './lb/rebalance.ts';
 import { createHealthCheckHost } from './lb/worker/health-check-worker.ts';
 import { sendingInParts } from './lb/worker/parts.ts';
@@ -288,7 +287,7 @@ class Agent {
     });
     this.#frontends = new BalancedFrontends({
       clock,
-      lb: this.#lb,
+      lb: { set: ({ frontends }) => this.#balance(frontends) },
       members: () => this.#node.view().state.members,
       ipOf: this.#addresses.ipOf,
       placed: () => this.#vips.placed(),
@@ -560,9 +559,10 @@ class Agent {
   }
 
   /** The fence first: what members pass on is not to wait for the balancer. */
-  #balance(frontends: readonly FrontendDuty[]): void {
-    this.#admit(relayedIn(frontends, this.#relayed));
-    this.#frontends.set(frontends, this.#starting === null);
+  #balance(frontends: readonly DesiredFrontend[]): void {
+    const relayed = relayedIn(frontends, this.#relayed);
+    if (relayed !== this.#relayed) this.#admit(relayed);
+    this.#lb.set({ frontends });
   }
 
   #admit(relayed: Relayed): void {
@@ -595,7 +595,7 @@ class Agent {
         send: (message) => this.#rpc.transport.send(this.#standby.mark(message)),
         setPeers: (peers) => this.#addresses.setPeers(peers),
       },
-      balance: (frontends) => this.#balance(frontends),
+      balance: (frontends) => this.#frontends.set(frontends, this.#starting === null),
       onLease: () => this.#unreachableMembers.look(),
       afterTurn: (callback) => void setImmediate(callback),
       // The first turn reads what has arrived, the second runs after it.

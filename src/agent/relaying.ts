@@ -1,6 +1,7 @@
 /** What it takes on this host that members may pass connections on to each other. */
+import { sameMembers } from '../base/sets.ts';
 import type { FrontendDuty } from '../cluster/assign.ts';
-import { asksToRelay } from '../lb/data-path.ts';
+import { asksToRelay, isRelayable } from '../lb/data-path.ts';
 import type { DesiredFrontend } from '../lb/ports.ts';
 import type { Relayed } from '../linux/fence/host-fence.ts';
 import { FRONTENDS_MAX } from '../linux/relay/maps.ts';
@@ -32,20 +33,22 @@ export function linked(
 }
 
 /**
- * What the fence lets through.
+ * What the fence lets through: only VIPs that the relay's rules cover. A host that forwards would
+ * route the packets for any other VIP back onto the link. Returns `before` if nothing has changed.
  *
  * @param before where members have relayed, their servers go on answering whoever is connected:
  *   also when another path is asked for, and when this host is no member any more
  */
-export function relayedIn(frontends: readonly FrontendDuty[], before: Relayed): Relayed {
+export function relayedIn(frontends: readonly DesiredFrontend[], before: Relayed): Relayed {
   const vips = new Set(before.vips);
   const macs = new Set<string>();
-  for (const { address, protocol, dataPath, relay } of frontends) {
-    const mayRelay = dataPath === 'auto' || dataPath === 'relay';
-    if (protocol !== 'tcp' || 'problem' in relay) continue;
-    if (!mayRelay && !vips.has(address)) continue;
+  for (const frontend of frontends) {
+    const { address, protocol, relay } = frontend;
+    if (protocol !== 'tcp' || relay === undefined || 'problem' in relay) continue;
+    if (!vips.has(address) && !isRelayable(frontend)) continue;
     vips.add(address);
     for (const mac of relay.macs) macs.add(mac);
   }
-  return { vips, macs: macs.size > 0 ? macs : before.macs };
+  if (macs.size === 0) return vips.size === before.vips.size ? before : { ...before, vips };
+  return sameMembers(vips, before.vips) && sameMembers(macs, before.macs) ? before : { vips, macs };
 }

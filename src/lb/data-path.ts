@@ -101,6 +101,11 @@ export function mayRelay(frontend: DesiredFrontend, host: HostPaths): boolean {
   return asksToRelay(frontend) && relayProblem(frontend, host) === null;
 }
 
+/** As {@link mayRelay}, but regardless of what this host's kernel offers. */
+export function isRelayable(frontend: DesiredFrontend): boolean {
+  return asksToRelay(frontend) && frontendProblem(frontend) === null;
+}
+
 /** Whether members pass its connections on wherever they can. */
 export function asksToRelay({ dataPath, protocol }: DesiredFrontend): boolean {
   return protocol === 'tcp' && (dataPath === 'auto' || dataPath === 'relay');
@@ -108,6 +113,10 @@ export function asksToRelay({ dataPath, protocol }: DesiredFrontend): boolean {
 
 /** Why members cannot pass the connections of `frontend` on to each other, or null. */
 function relayProblem(frontend: DesiredFrontend, host: HostPaths): string | null {
+  return frontendProblem(frontend) ?? host.unavailable('relay');
+}
+
+function frontendProblem(frontend: DesiredFrontend): string | null {
   const { relay, protocol, scheduler, backends } = frontend;
   if (relay === undefined) return 'the member list is not known yet';
   if ('problem' in relay) return relay.problem;
@@ -117,7 +126,7 @@ function relayProblem(frontend: DesiredFrontend, host: HostPaths): string | null
   // Each member decides for its own backend, and would keep doing so with its agent stopped.
   if (backends.some(({ backup }) => backup === true)) return 'backup servers are not supported';
   if (backends.length > MEMBERS_MAX) return `there are more than ${MEMBERS_MAX} backends`;
-  return outOfReach(frontend) ?? host.unavailable('relay');
+  return outOfReach(frontend);
 }
 
 function withoutRelay(frontend: DesiredFrontend, host: HostPaths): ResolvedDataPath {

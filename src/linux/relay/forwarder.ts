@@ -122,10 +122,11 @@ export class RelayForwarder implements Forwarder {
   }
 
   #setRules(): Promise<void> {
-    const bridges = listLinks(this.#route).filter(({ bridge }) => bridge !== null);
+    const links = new Map(listLinks(this.#route).map((link) => [link.name, link]));
     const plans = [...this.#plans].map(([key, plan]): HostedPlan => {
-      const kind = bridges.some(({ name }) => name === plan.relay.link) ? 'bridge' : 'other';
-      return { ...plan, attachedTo: this.#declared.has(key) ? kind : null };
+      const { bridge = null, mac = null } = links.get(plan.relay.link) ?? {};
+      const kind = bridge === null ? 'other' : 'bridge';
+      return { ...plan, attachedTo: this.#declared.has(key) ? kind : null, ownMac: mac };
     });
     return this.#rules.set(plans);
   }

@@ -9,7 +9,8 @@
  * - `choose` balances clients on this host and in its pods, as the `nftables` data path does.
  *   A holder that uses another data path (`standby`) leaves them to that path.
  * - `unknown` resets forwarded packets that were not translated. They belong to a connection that
- *   this host had on another data path.
+ *   this host had on another data path. It drops those for the VIP's other ports: the fence
+ *   admits members per VIP, and two hosts with stale neighbour entries would route them in a loop.
  * - `bridged` postpones conntrack and NAT. br_netfilter runs the prerouting hooks at the bridge
  *   port, before the fence and the program see the frame on the bridge. The program reinjects the
  *   packets that stay here. This also works without br_netfilter, which may be enabled at any time.
@@ -44,6 +45,8 @@ export interface HostedPlan extends ForwardPlan {
   readonly isRetired?: boolean;
   /** The kind of interface on which the program handles this frontend; null until it does. */
   readonly attachedTo?: 'bridge' | 'other' | null;
+  /** This host's MAC on the link. With br_netfilter, the rules also see other hosts' frames. */
+  readonly ownMac?: string | null;
 }
 
 /** enum tag in relay.bpf.c */
@@ -67,7 +70,9 @@ export const relayTable: ForwardTable = {
       const { link, leads, own, macs } = plan.relay;
       put('links', nftInterface(link));
       for (const mac of macs) put('members', mac);
+      if (plan.ownMac != null) put('own_macs', plan.ownMac);
       const family = familyOf(plan);
+      put(`relayed${family}`, plan.address);
       const end = `${plan.address} . tcp . ${plan.port}`;
       if (plan.attachedTo != null) put(`attached${family}`, end);
       if (plan.attachedTo === 'bridge') put('bridges', nftInterface(link));
@@ -89,6 +94,9 @@ export const relayTable: ForwardTable = {
     type ifname
   }
   set members {
+    type ether_addr
+  }
+  set own_macs {
     type ether_addr
   }
   set bridges {
@@ -130,6 +138,8 @@ export const relayTable: ForwardTable = {
     fib daddr type local return
     ip daddr . meta l4proto . th dport @ends4 reject with tcp reset
     ip6 daddr . meta l4proto . th dport @ends6 reject with tcp reset
+    ether daddr @own_macs ip daddr @relayed4 meta l4proto tcp drop
+    ether daddr @own_macs ip6 daddr @relayed6 meta l4proto tcp drop
   }
   chain choose {
     ip daddr . meta l4proto . th dport @standby4 fib daddr type local return
@@ -162,6 +172,9 @@ function declareSets(family: 4 | 6): string {
   }
   map taken${family} {
     type ${end} : verdict
+  }
+  set relayed${family} {
+    type ${ENDPOINT[family]}
   }
   set standby${family} {
     type ${end}
