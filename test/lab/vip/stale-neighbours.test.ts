@@ -5,6 +5,7 @@
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { defined } from '../../../src/base/assert.ts';
+import { RELAY_TABLE } from '../../../src/linux/relay/rules.ts';
 import { ApiServer, apiServerPort } from '../harness/api-server.ts';
 import { asUnit } from '../harness/as-unit.ts';
 import { until } from '../harness/clock.ts';
@@ -36,6 +37,12 @@ before(async () => {
   followers = [defined(first, 'a follower'), defined(second, 'a follower')];
   pod = await addPod(lab, followers[0], 1);
   await addPod(lab, followers[1], 2);
+  for (const host of followers) {
+    const listing = ['nft', 'list', 'set', 'inet', RELAY_TABLE, 'ends4'];
+    await until(async () => (await host.exec(listing)).stdout.includes(lab.vip), {
+      what: `${host.name} to accept relayed connections`,
+    });
+  }
 });
 after(() => lab?.close());
 
@@ -69,6 +76,7 @@ async function assertConnectionWaits(vip: string, port: number): Promise<void> {
   });
   for (const host of followers) await neighbour(host, 'delete');
   assert.equal(await outcome, 200);
+  assert.ok((await retransmissions()) > sentBefore, 'the first SYN took the stale route');
 }
 
 test('a client waits for a VIP that the relay cannot serve', () =>
