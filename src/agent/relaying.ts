@@ -33,7 +33,7 @@ export function linked(
 }
 
 /**
- * What the fence lets through: only VIPs that the relay's rules cover. A host that forwards would
+ * What the fence lets through: only VIPs with a relayable frontend. A host that forwards would
  * route the packets for any other VIP back onto the link. Returns `before` if nothing has changed.
  *
  * @param before where members have relayed, their servers go on answering whoever is connected:
