@@ -78,6 +78,8 @@ export interface VoteReply {
   preVote: boolean;
   granted: boolean;
   promiseRemainingMs: number;
+  /** How long the voter has been without a leader. Versions before 0.6.0 leave it at 0. */
+  leaderlessMs: number;
 }
 
 export interface Entry {
@@ -559,7 +561,7 @@ export const VoteRequest: MessageFns<VoteRequest> = {
 };
 
 function createBaseVoteReply(): VoteReply {
-  return { preVote: false, granted: false, promiseRemainingMs: 0 };
+  return { preVote: false, granted: false, promiseRemainingMs: 0, leaderlessMs: 0 };
 }
 
 export const VoteReply: MessageFns<VoteReply> = {
@@ -572,6 +574,9 @@ export const VoteReply: MessageFns<VoteReply> = {
     }
     if (message.promiseRemainingMs !== 0) {
       writer.uint32(25).double(message.promiseRemainingMs);
+    }
+    if (message.leaderlessMs !== 0) {
+      writer.uint32(33).double(message.leaderlessMs);
     }
     return writer;
   },
@@ -611,6 +616,14 @@ export const VoteReply: MessageFns<VoteReply> = {
             }
 
             message.promiseRemainingMs = reader.double();
+            continue;
+          }
+          case 4: {
+            if (tag !== 33) {
+              break;
+            }
+
+            message.leaderlessMs = reader.double();
             continue;
           }
         }

@@ -40,6 +40,8 @@ export interface Leadership {
   readonly reads: ReadQueue;
   /** Rule R4. */
   readonly claimNotBefore: Millis;
+  /** See {@link LeaseView.leaderlessSince}. */
+  readonly leaderlessSince: Millis;
   /** The index of the empty entry that opened the term. */
   readonly ownTermIndex: Index;
   /** No configuration change may be proposed before this index has been applied. */
@@ -62,6 +64,8 @@ export interface Campaign {
   readonly owed: Map<NodeId, Millis>;
   /** The longest remaining promise that a granted vote carried (rule R4). */
   grantedPromiseMs: Millis;
+  /** No voter that granted its vote has had a leader since. */
+  leaderlessSince: Millis;
 }
 
 export class Core {
@@ -80,6 +84,8 @@ export class Core {
   term: Term;
   vote: NodeId | null;
   leader: NodeId | null = null;
+  /** When this node last led or heard from a leader. Initially its start, as it may have before. */
+  leaderSeenAt: Millis;
   promiseMaxMs: Millis;
   /** The hard state known to be on disk. Its `promiseMaxMs` is a lower bound. */
   durable: HardState;
@@ -116,6 +122,7 @@ export class Core {
     this.timing = config.timing;
     this.priority = config.priority;
     this.now = now;
+    this.leaderSeenAt = now;
     this.log = new RaftLog(storage, hard.commit);
     // Committed entries after the snapshot are applied again, including configuration changes.
     this.tracker = new ProgressTracker(restore(storage.snapshot().meta.config), config);
@@ -282,6 +289,7 @@ export class Core {
   #resign(): void {
     if (this.leadership === null) return;
     const { lease, reads } = this.leadership;
+    this.leaderSeenAt = this.now;
     if (lease.deadline > 0) this.promise.make(lease.deadline, this.term, this.id);
     for (const context of reads.fail()) this.failedReads.push(context);
     // Unsent heartbeats would bind followers to a leader that has stepped down (R9).

@@ -38,6 +38,8 @@ export interface VoteReply extends Envelope {
   readonly granted: boolean;
   /** The voter's remaining promise to an older leader; 0 for none (rules R1, R4). */
   readonly promiseRemainingMs: Millis;
+  /** In a granted vote: for at least this long the voter has had no leader. Absent rather than 0. */
+  readonly leaderlessMs?: Millis;
 }
 
 export interface Append extends Envelope {

@@ -111,6 +111,13 @@ export interface LeaseView {
   readonly deadline: Millis;
   /** Rule R4: no claim before this instant, because of a voter's promise to an older leader. */
   readonly claimNotBefore: Millis;
+  /** When the newest round that a quorum acknowledged was sent, without the standby thread's. */
+  readonly provenAt: Millis;
+  /**
+   * No earlier leader has sent a round since that a quorum acknowledged, because that quorum and
+   * the one that elected this node share a voter. 0 unless this node is leader.
+   */
+  readonly leaderlessSince: Millis;
   /** Rule R5: an entry of this term is committed and was handed out to be applied. */
   readonly ownTermCommitted: boolean;
   /** Rule R8: the lease was released, and the VIP is not claimed again in this term. */

@@ -398,6 +398,33 @@ test('R4: a leader waits out the promises that its granted votes carried', () =>
   assert.equal(solo.lease?.claimNotBefore, solo.now + 102);
 });
 
+test('a new leader knows when any of its voters last had a leader', () => {
+  // An older version says nothing, and may have had one until now.
+  for (const [fields, expectedMs] of [
+    [{ leaderlessMs: 100 }, 100],
+    [{ leaderlessMs: 900 }, 240],
+    [{}, 0],
+  ] as const) {
+    const solo = Solo.of(3);
+    solo.step(heartbeat({ term: 2, promiseMs: 230 }));
+    solo.now += 240;
+    const [request] = solo.runForOffice();
+    assert.ok(request);
+    solo.step({ ...grant(request), ...fields });
+    assert.equal(solo.lease?.leaderlessSince, solo.now - expectedMs);
+  }
+});
+
+test('a vote says how long the voter has had no leader, counting from its start at most', () => {
+  const [follower, restarted] = [Solo.of(3), Solo.of(3)];
+  follower.now += 1_000;
+  follower.step(heartbeat({ term: 2, promiseMs: 230 }));
+  for (const solo of [follower, restarted]) {
+    solo.now += 300;
+    assert.equal(only(solo.step(vote({ from: 'c', term: 3 })), 'vote-reply').leaderlessMs, 300);
+  }
+});
+
 test('R5: the own-term entry is reported only after it was handed out', () => {
   const solo = Solo.of(3);
   const sent = solo.lead();

@@ -146,6 +146,8 @@ export class TestNode {
       leader: null,
       deadline: 0,
       claimNotBefore: 0,
+      provenAt: 0,
+      leaderlessSince: 0,
       ownTermCommitted: false,
       released: false,
       wantsRelease: false,

@@ -6,7 +6,7 @@
 import type { Millis } from '../../src/base/clock.ts';
 import { silentLogger } from '../../src/base/log.ts';
 import type { GrantHolder } from '../../src/cluster/grants/grants.ts';
-import { MIN_GRANT_MS } from '../../src/cluster/state/services.ts';
+import { DEFAULT_GRANT_MS } from '../../src/cluster/state/services.ts';
 import type { ClusterState } from '../../src/cluster/state/state.ts';
 import { ServiceVips } from '../../src/services/holder/service-vips.ts';
 import { decodeArp } from '../../src/vip/arp.ts';
@@ -53,7 +53,7 @@ export class SimKeptVips {
   readonly #tables = new WeakMap<KernelState, Tables>();
   /** By VIP and pair of hosts, since when both have answered and heard each other. */
   #overlaps = new Map<string, Millis>();
-  #longestGrantMs: Millis = MIN_GRANT_MS;
+  #longestGrantMs: Millis = DEFAULT_GRANT_MS;
 
   constructor(world: World, hosts: readonly SimHost[], net: SimNet, addresses: readonly string[]) {
     this.#world = world;

@@ -17,7 +17,7 @@ import type { ClusterView } from '../view.ts';
 import { AutoRebalance } from './auto-rebalance.ts';
 import { faultOf, hasSeenProxy, nextForwarding } from './forwarding.ts';
 import { GrantLedger } from './ledger.ts';
-import { grantLengthMs } from './length.ts';
+import { grantLengthMs, hasShortGrants, mayShortenGrants } from './length.ts';
 import { Maintenance } from './maintenance.ts';
 import { MoveReasons } from './move-reasons.ts';
 import { Notices } from './notices.ts';
@@ -44,6 +44,8 @@ export class Grantor {
   #current: { readonly term: Term; readonly ledger: GrantLedger } | null = null;
   /** The inputs of the last placement; null forces the next one. */
   #placed: { readonly state: ClusterState; readonly fingerprint: string } | null = null;
+  /** The last other member that this one has followed. */
+  #formerLeader: NodeId | null = null;
   #timer: Timer | null = null;
   #notices = new Notices();
   #rebalance = new AutoRebalance();
@@ -84,6 +86,7 @@ export class Grantor {
 
   /** Schedules a placement if its inputs have changed. Independent of the number of VIPs. */
   check(view: ClusterView): void {
+    if (view.leader !== null && view.leader !== view.selfId) this.#formerLeader = view.leader;
     const ledger = this.#ledger(view);
     if (ledger === null) return;
     this.#hasMany = (view.state.services?.allocations.size ?? 0) > MANY_SERVICE_VIPS;
@@ -150,16 +153,24 @@ export class Grantor {
     if (!ownTermApplied || lease.released || lease.wantsRelease) return null;
     if (atMs >= lease.deadline || atMs < lease.claimNotBefore) return null;
     if (this.#current?.term !== term) {
-      this.#current = {
-        term,
-        ledger: new GrantLedger(atMs, (state.services ?? noServices).grantMs),
-      };
+      this.#current = { term, ledger: this.#inherit(state, atMs, lease.leaderlessSince) };
       this.#placed = null;
       this.#notices = new Notices();
       this.#rebalance = new AutoRebalance();
       this.#maintenance = new Maintenance();
     }
+    this.#current.ledger.provenAt = lease.provenAt;
     return this.#current.ledger;
+  }
+
+  /** Rules G6 and G7. */
+  #inherit(state: ClusterState, now: Millis, leaderlessSince: Millis): GrantLedger {
+    const { grantMs } = state.services ?? noServices;
+    const ledger = new GrantLedger(now, grantMs, hasShortGrants(state) ? leaderlessSince : now);
+    const { promiseMs } = this.#deps.node.timing().timing;
+    if (this.#formerLeader !== null) ledger.suspect(this.#formerLeader, now + promiseMs);
+    this.#formerLeader = null;
+    return ledger;
   }
 
   /**
@@ -167,7 +178,7 @@ export class Grantor {
    * when the longer ones have passed; longer grants start only after they are recorded.
    */
   #nextGrantMs(ledger: GrantLedger, { state, atMs }: ClusterView): Millis | null {
-    const wanted = grantLengthMs(this.#deps.node.timing().timing);
+    const wanted = grantLengthMs(this.#deps.node.timing().timing, mayShortenGrants(state));
     if (wanted < ledger.grantMs) ledger.grantMs = wanted;
     if (wanted === ledger.grantMs && wanted === (state.services ?? noServices).grantMs) return null;
     return ledger.lastExpiry() <= atMs + wanted ? wanted : null;

@@ -5,7 +5,9 @@
 import type { Grant, GrantRequest, PoolRank, ProxyReport, VipReport } from '../../raft/message.ts';
 import type { Index, Millis, NodeId } from '../../raft/types.ts';
 import type { Assignment, ForwardingFault } from '../state/services.ts';
+import { CLOCK_DRIFT } from '../timing/timing.ts';
 import type { ProxyHealth } from './forwarding.ts';
+import { isShortGrant } from './length.ts';
 import type { Host } from './placement.ts';
 
 /** Outlasts a restart of kube-proxy, and the skew between nodes that fail or recover together. */
@@ -13,6 +15,7 @@ export const STEADY_AFTER_MS: Millis = 30_000;
 
 interface Account {
   grant: Grant | undefined;
+  issuedAt: Millis;
   expiresAt: Millis;
   applied: Index;
   refuses: readonly string[];
@@ -31,13 +34,23 @@ interface Account {
 export class GrantLedger {
   /** The length of new grants. */
   grantMs: Millis;
+  /** When this leader sent the newest round that a quorum has acknowledged. */
+  provenAt: Millis;
   readonly #inheritedUntil: Millis;
+  readonly #reportBy: Millis;
   readonly #accounts = new Map<NodeId, Account>();
 
-  /** Rule G6: a former leader may have granted `grantMs` to every member just before `now`. */
-  constructor(now: Millis, grantMs: Millis) {
+  /** Rule G6: a former leader may have given every member a grant that counts from `grantedAt`. */
+  constructor(now: Millis, grantMs: Millis, grantedAt: Millis = now) {
     this.grantMs = grantMs;
-    this.#inheritedUntil = now + grantMs;
+    this.provenAt = now;
+    this.#inheritedUntil = grantedAt + grantMs;
+    this.#reportBy = now + grantMs;
+  }
+
+  /** A member that has been silent since before the election gets less time than the others. */
+  suspect(id: NodeId, reportBy: Millis): void {
+    this.#account(id).liveUntil = Math.max(this.#inheritedUntil, reportBy);
   }
 
   /** Records a report; returns whether placement may have something new to do. */
@@ -79,11 +92,17 @@ export class GrantLedger {
     const account = this.#account(id);
     const { incarnation, askedAt } = request;
     account.grant = { incarnation, askedAt, lengthMs: this.grantMs };
+    account.issuedAt = now;
     account.expiresAt = Math.max(account.expiresAt, now + this.grantMs);
   }
 
+  /** Rule G7: a short grant counts from the last acknowledged round, if that came before it. */
   latest(id: NodeId): Grant | undefined {
-    return this.#accounts.get(id)?.grant;
+    const { grant, issuedAt = 0 } = this.#accounts.get(id) ?? {};
+    if (grant === undefined || !isShortGrant(grant.lengthMs)) return grant;
+    const ageMs = Math.max(0, issuedAt - this.provenAt);
+    const lengthMs = Math.floor(grant.lengthMs - (ageMs * (1 + CLOCK_DRIFT)) / (1 - CLOCK_DRIFT));
+    return lengthMs > 0 ? { ...grant, lengthMs } : undefined;
   }
 
   /** The highest index that the member has reported as in effect in its kernel. */
@@ -147,6 +166,7 @@ export class GrantLedger {
   #account(id: NodeId): Account {
     const account = this.#accounts.get(id) ?? {
       grant: undefined,
+      issuedAt: 0,
       expiresAt: this.#inheritedUntil,
       applied: 0,
       refuses: [],
@@ -156,7 +176,7 @@ export class GrantLedger {
       fault: null,
       faultChangedAt: Number.NEGATIVE_INFINITY,
       mustReach: 0,
-      liveUntil: this.#inheritedUntil,
+      liveUntil: this.#reportBy,
       liveSince: null,
     };
     this.#accounts.set(id, account);

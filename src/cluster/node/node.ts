@@ -14,6 +14,7 @@ import { idleLease } from '../../raft/leaseview.ts';
 import type { Message } from '../../raft/message.ts';
 import { type RaftStatus, RawNode, type Ready } from '../../raft/rawnode.ts';
 import type { Eligibility, Entry, Index, LeaseView, NodeId, Snapshot } from '../../raft/types.ts';
+import { isShortGrant } from '../grants/length.ts';
 import { HandOver } from '../membership/hand-over.ts';
 import { LeaderTasks } from '../membership/leader-tasks.ts';
 import { defaultHoldDown } from '../membership/preferred-host.ts';
@@ -22,6 +23,7 @@ import { isTrustedWithRaft, maySend } from '../permissions.ts';
 import { nodeStopped, noQuorum, notLeader, versionTooLow } from '../refusals.ts';
 import { Mandates, type Standby } from '../standby/mandates.ts';
 import { type Command, commandFormat } from '../state/command.ts';
+import { noServices } from '../state/services.ts';
 import { clusterFormatVersion, memberById } from '../state/state.ts';
 import { StateMachine } from '../state/state-machine.ts';
 import { type Transition, Transitions } from '../status/transitions.ts';
@@ -388,7 +390,8 @@ export class ClusterNode {
   #handle(ready: Ready): void {
     const { clock, sink, storage, transport } = this.#ports;
     this.#lease = ready.lease;
-    this.mandates.follow(this.#raw);
+    const { grantMs } = this.#machine.state.services ?? noServices;
+    this.mandates.follow(this.#raw, isShortGrant(grantMs));
     sink.update(ready.lease);
     // Rule R8: the sink has returned, so the kernel has acknowledged the VIP's removal.
     if (ready.lease.wantsRelease) this.#raw.releaseLease(clock.now());

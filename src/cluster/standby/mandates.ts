@@ -8,6 +8,8 @@ import type { SharedLease } from './shared-lease.ts';
 export interface IssuedMandate extends Mandate {
   /** From 1, and never reused by this process. */
   readonly id: number;
+  /** They leave a hung leader less time. */
+  readonly hasShortGrants: boolean;
 }
 
 /** A running standby thread. */
@@ -31,15 +33,17 @@ export class Mandates {
   }
 
   /** Issues, renews or revokes the mandate. */
-  follow(issuer: Issuer): void {
+  follow(issuer: Issuer, hasShortGrants = false): void {
     const standby = this.#standby;
     if (standby === null) return;
     const own = issuer.extensible();
     const isSame =
-      own !== null && this.#current !== null && sameMandate(own.mandate, this.#current);
+      own !== null &&
+      this.#current?.hasShortGrants === hasShortGrants &&
+      sameMandate(own.mandate, this.#current);
     if (!isSame) this.#revoke(issuer);
     if (own === null) return;
-    this.#current ??= { ...own.mandate, id: ++this.#lastId };
+    this.#current ??= { ...own.mandate, id: ++this.#lastId, hasShortGrants };
     standby.shared.publish(this.#current.id, own.until, own.provenAt);
     if (!isSame) standby.send(this.#current);
   }

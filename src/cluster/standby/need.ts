@@ -8,9 +8,13 @@ import type { ClusterState, Member } from '../state/state.ts';
 /** Older versions would log each connection of a standby thread as a failed handshake. */
 const STANDBY_FORMAT = 7;
 
-export function isLarge({ spec, services, members }: ClusterState): boolean {
-  let items = members.length + spec.vips.length + (spec.pools?.length ?? 0);
-  items += services?.allocations.size ?? 0;
+export function isLarge(state: ClusterState): boolean {
+  return hasLargeSpec(state, state.services?.allocations.size);
+}
+
+/** @param otherItems count in addition to the members and the spec */
+export function hasLargeSpec({ spec, members }: ClusterState, otherItems = 0): boolean {
+  let items = otherItems + members.length + spec.vips.length + (spec.pools?.length ?? 0);
   for (const { backends, allowedSources = [] } of spec.frontends) {
     if (items >= STANDBY_FROM_ITEMS) break;
     const memberBackends = backends.members === null ? 0 : members.filter(votes).length;

@@ -21,8 +21,8 @@ const LIMIT_MAX_MS: Millis = 1_000;
  * A main thread that has had no round acknowledged for so long counts as hung. It renews no grants
  * meanwhile, so its successor must be elected before they run out.
  */
-export function standbyLimitMs(timing: Timing): Millis {
-  return Math.min(LIMIT_MAX_MS, Math.max(LIMIT_MIN_MS, grantSlackMs(timing)));
+export function standbyLimitMs(timing: Timing, hasShortGrants = false): Millis {
+  return Math.min(LIMIT_MAX_MS, Math.max(LIMIT_MIN_MS, grantSlackMs(timing, hasShortGrants)));
 }
 
 /** An acknowledgement repeats all fields of its heartbeat. */
@@ -94,12 +94,13 @@ export class StandbyRenewer {
   /** While the main thread keeps up, this wakes once per round and sends nothing. */
   #watch(rounds: Rounds): void {
     const { clock, shared } = this.#deps;
-    const { timing } = rounds.mandate;
+    const { timing, hasShortGrants } = rounds.mandate;
     const { until, ownProofAt, provenAt } = shared.read();
     const now = clock.now();
     const waitMs = ownProofAt + idleHeartbeatMs(timing) + timing.heartbeatMs / 2 - now;
     this.#timer = clock.after(waitMs > 0 ? waitMs : timing.heartbeatMs, () => this.#watch(rounds));
-    if (waitMs > 0 || now >= until || now - ownProofAt >= standbyLimitMs(timing)) return;
+    const isHung = now - ownProofAt >= standbyLimitMs(timing, hasShortGrants);
+    if (waitMs > 0 || now >= until || isHung) return;
     this.#startRound(rounds, now, promiseWithoutQuorum(timing, now - provenAt));
   }
 

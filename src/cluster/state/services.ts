@@ -19,7 +19,8 @@ import {
 import type { ProbeFindings } from './probes.ts';
 
 export const MAX_ALLOCATIONS = 4_096;
-export const MIN_GRANT_MS: Millis = 1_000;
+/** The length of grants until a leader commits another. Any shorter one follows rule G7. */
+export const DEFAULT_GRANT_MS: Millis = 1_000;
 
 export interface ServicePort {
   /** `tcp`, `udp` or `sctp`. */
@@ -163,7 +164,7 @@ export const noServices: ServiceState = {
   revokedAt: new Map(),
   excludedIds: [],
   nodeIds: [],
-  grantMs: MIN_GRANT_MS,
+  grantMs: DEFAULT_GRANT_MS,
 };
 
 export interface SetAllocations {

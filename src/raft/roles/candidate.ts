@@ -46,7 +46,13 @@ function begin(core: Core): void {
   core.tracker.resetVotes();
   core.restartElectionTimer();
   // Its own vote is certain, so `retryAfter` may count it.
-  core.campaign = { since: core.now, owed: new Map([[core.id, 0]]), grantedPromiseMs: 0 };
+  const owed = new Map([[core.id, 0]]);
+  core.campaign = {
+    since: core.now,
+    owed,
+    grantedPromiseMs: 0,
+    leaderlessSince: core.leaderSeenAt,
+  };
 }
 
 function sendRequests(core: Core, type: VoteRequest['type']): void {
@@ -83,8 +89,10 @@ export function handleVoteReply(core: Core, m: VoteReply): void {
     handlePromiseRefusal(core, m);
     return;
   }
-  if (m.granted)
+  if (m.granted) {
     current.grantedPromiseMs = Math.max(current.grantedPromiseMs, m.promiseRemainingMs);
+    current.leaderlessSince = Math.max(current.leaderlessSince, core.now - (m.leaderlessMs ?? 0));
+  }
   core.tracker.recordVote(m.from, m.granted);
   if (!m.granted && core.role === 'candidate') retrySplitVote(core);
   countVotes(core);
@@ -118,7 +126,7 @@ function countVotes(core: Core): void {
   if (result === 'won' && isPreVote) {
     campaign(core);
   } else if (result === 'won' && core.tracker.votes.get(core.id) === true) {
-    becomeLeader(core, current.grantedPromiseMs);
+    becomeLeader(core, current);
   } else if (result === 'lost') {
     core.becomeFollower(core.term, null);
     // After a lost pre-vote, members with more complete logs should campaign first.

@@ -54,6 +54,7 @@ function follow(core: Core, leader: NodeId): void {
   );
   if (core.role !== 'follower') core.becomeFollower(core.term, leader);
   core.leader = leader;
+  core.leaderSeenAt = core.now;
 }
 
 function handleHeartbeat(core: Core, m: Heartbeat): void {

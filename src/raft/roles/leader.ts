@@ -5,7 +5,7 @@
  */
 import { assert, unreachable } from '../../base/assert.ts';
 import { idleHeartbeatMs, outlasting, type ReadIndexResult } from '../config.ts';
-import type { Core, Leadership } from '../core.ts';
+import type { Campaign, Core, Leadership } from '../core.ts';
 import { LeaderLease, promiseWithoutQuorum } from '../lease.ts';
 import { appendEntry, hasCommittedOwnTerm } from '../log/proposal.ts';
 import { ReadQueue } from '../log/readonly.ts';
@@ -16,8 +16,7 @@ import { catchUpTransferTarget, expireTransfer, repeatRelease } from './transfer
 
 const noData = new Uint8Array(0);
 
-/** `grantedPromiseMs` is the longest remaining promise that a granted vote carried (rule R4). */
-export function becomeLeader(core: Core, grantedPromiseMs: Millis): void {
+export function becomeLeader(core: Core, { grantedPromiseMs, leaderlessSince }: Campaign): void {
   assert(core.role === 'candidate', 'only a candidate is elected');
   assert(core.isHardStateDurable(), 'elected on a vote that is not on disk');
   const owed = Math.max(grantedPromiseMs, core.promise.remaining(core.now));
@@ -31,6 +30,7 @@ export function becomeLeader(core: Core, grantedPromiseMs: Millis): void {
     lease: new LeaderLease(core.now, core.config.clockDrift),
     reads: new ReadQueue(),
     claimNotBefore: owed > 0 ? core.now + outlasting(owed, core.config.clockDrift) : 0,
+    leaderlessSince,
     ownTermIndex: lastIndex + 1,
     // The uncommitted tail of the log may contain a configuration change.
     pendingConfIndex: lastIndex,

@@ -3,6 +3,7 @@
  * never during a promise (rule R1). Learners vote too, since their configuration may be outdated.
  */
 import type { Core } from '../core.ts';
+import { PROMISE_LIMIT_MS } from '../lease.ts';
 import type { VoteRequest } from '../message.ts';
 import type { Millis } from '../types.ts';
 import { stepDownAt } from './leader.ts';
@@ -72,6 +73,7 @@ function refuse(core: Core, m: VoteRequest, owed: Millis): void {
 
 function answer(core: Core, m: VoteRequest, granted: boolean, promiseRemainingMs: Millis): void {
   const isPreVote = m.type === 'pre-vote';
+  const leaderlessMs = Math.min(Math.floor(core.now - core.leaderSeenAt), PROMISE_LIMIT_MS);
   core.sendReply({
     type: isPreVote ? 'pre-vote-reply' : 'vote-reply',
     from: core.id,
@@ -79,5 +81,6 @@ function answer(core: Core, m: VoteRequest, granted: boolean, promiseRemainingMs
     term: isPreVote && granted ? m.term : core.term,
     granted,
     promiseRemainingMs,
+    ...(granted && !isPreVote && leaderlessMs > 0 && { leaderlessMs }),
   });
 }

@@ -74,9 +74,9 @@ function encodeBody(message: WireableMessage): Body {
     }
     case 'vote-reply':
     case 'pre-vote-reply': {
-      const { granted, promiseRemainingMs } = message;
+      const { granted, promiseRemainingMs, leaderlessMs = 0 } = message;
       const preVote = message.type === 'pre-vote-reply';
-      return { $case: 'voteReply', value: { preVote, granted, promiseRemainingMs } };
+      return { $case: 'voteReply', value: { preVote, granted, promiseRemainingMs, leaderlessMs } };
     }
     case 'append':
       return { $case: 'append', value: { ...message, entries: message.entries.map(encodeEntry) } };
@@ -157,10 +157,12 @@ function decodeBody(envelope: Envelope, body: Body): WireableMessage | Invalid {
       return { ...envelope, type, lastIndex, lastTerm, release, priority };
     }
     case 'voteReply': {
-      const { granted, promiseRemainingMs, preVote } = body.value;
-      if (!validDuration(promiseRemainingMs)) return { invalid: 'bad-duration' };
+      const { granted, promiseRemainingMs, leaderlessMs, preVote } = body.value;
+      if (![promiseRemainingMs, leaderlessMs].every(validDuration))
+        return { invalid: 'bad-duration' };
       const type = preVote ? 'pre-vote-reply' : 'vote-reply';
-      return { ...envelope, type, granted, promiseRemainingMs };
+      const leaderless = leaderlessMs > 0 && { leaderlessMs };
+      return { ...envelope, type, granted, promiseRemainingMs, ...leaderless };
     }
     case 'append':
       return decodeAppend(envelope, body.value);

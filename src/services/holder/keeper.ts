@@ -5,7 +5,7 @@
  */
 import type { Clock, Millis, Timer } from '../../base/clock.ts';
 import type { Logger } from '../../base/log.ts';
-import { type Allocation, MIN_GRANT_MS } from '../../cluster/state/services.ts';
+import { type Allocation, DEFAULT_GRANT_MS } from '../../cluster/state/services.ts';
 import { type ClusterState, emptyState } from '../../cluster/state/state.ts';
 import { AGENT_MARGIN_MS } from '../../cluster/timing/timing.ts';
 import type { GrantNotice } from '../../raft/message.ts';
@@ -176,7 +176,7 @@ export class Keeper {
       log.warn('services.grant-lost', { kept: this.#uncovered().length });
     }
     this.#dropLost(now);
-    if (isLate) this.#renew(now + (this.#state.services?.grantMs ?? MIN_GRANT_MS));
+    if (isLate) this.#renew(now + (this.#state.services?.grantMs ?? DEFAULT_GRANT_MS));
     if (this.#lacksGrant || now < this.#stalledUntil)
       this.#deps.target.withVips((vips) => this.#adopt(vips));
     this.#announce(now);

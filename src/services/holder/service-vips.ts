@@ -8,7 +8,7 @@ import { describeError } from '../../base/errors.ts';
 import { guardedClock } from '../../base/slices.ts';
 import type { GrantedVip, GrantHolder } from '../../cluster/grants/grants.ts';
 import { allVips } from '../../cluster/grants/placement.ts';
-import { type Allocation, MIN_GRANT_MS } from '../../cluster/state/services.ts';
+import { type Allocation, DEFAULT_GRANT_MS } from '../../cluster/state/services.ts';
 import { type ClusterState, emptyState } from '../../cluster/state/state.ts';
 import type { AgentConfig } from '../../config/agent-config.ts';
 import { type GrantNotice, MAX_REFUSALS, type VipReport } from '../../raft/message.ts';
@@ -100,7 +100,7 @@ export class ServiceVips implements GrantHolder {
       // host requests no grant, until its VIPs have moved.
       else {
         this.#pendingSweep = clock.after(TAKEOVER_MS, () => {
-          const grantMs = this.#state.services?.grantMs ?? MIN_GRANT_MS;
+          const grantMs = this.#state.services?.grantMs ?? DEFAULT_GRANT_MS;
           this.#pendingSweep = clock.after(grantMs, () => this.#finishSweep());
         });
       }

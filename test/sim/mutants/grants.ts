@@ -26,6 +26,30 @@ export const grants: readonly Mutant[] = [
     patches: [{ file: ledger, find: 'expiresAt: this.#inheritedUntil,', replace: 'expiresAt: 0,' }],
   },
   {
+    name: 'short grant counted from its issue',
+    stands: 'G7',
+    by: {
+      file: 'test/unit/cluster/grants.test.ts',
+      title: 'a short grant ends before the next leader reassigns, however late it was issued',
+    },
+    patches: [{ file: ledger, find: 'Math.max(0, issuedAt - this.provenAt)', replace: '0' }],
+  },
+  {
+    name: "voters' contact with the former leader ignored",
+    stands: 'G7',
+    by: {
+      file: 'test/raft/lease.test.ts',
+      title: 'a new leader knows when any of its voters last had a leader',
+    },
+    patches: [
+      {
+        file: 'src/raft/roles/candidate.ts',
+        find: 'core.now - (m.leaderlessMs ?? 0)',
+        replace: '0',
+      },
+    ],
+  },
+  {
     name: 'grant without a drift margin',
     stands: 'G2',
     // The overlap is at most 20 ms, which message delays hide in random runs.

@@ -50,6 +50,8 @@ const lease: LeaseView = {
   leader: 'n1',
   deadline: 1000,
   claimNotBefore: 0,
+  provenAt: 0,
+  leaderlessSince: 0,
   ownTermCommitted: true,
   released: false,
   wantsRelease: false,

@@ -41,6 +41,8 @@ const lease: LeaseView = {
   leader: 'a',
   deadline: 1_400,
   claimNotBefore: 0,
+  provenAt: 0,
+  leaderlessSince: 0,
   ownTermCommitted: true,
   released: false,
   wantsRelease: false,

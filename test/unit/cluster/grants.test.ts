@@ -7,10 +7,20 @@ import { prng } from '../../../src/base/prng.ts';
 import { Grantor, type GrantorDeps } from '../../../src/cluster/grants/grantor.ts';
 import { Grants, type GrantsDeps } from '../../../src/cluster/grants/grants.ts';
 import { GrantLedger } from '../../../src/cluster/grants/ledger.ts';
+import { hasShortGrants, mayShortenGrants } from '../../../src/cluster/grants/length.ts';
 import { decodeCommand, encodeCommand } from '../../../src/cluster/state/codec.ts';
 import { HANDOVER_MS } from '../../../src/cluster/state/former-owners.ts';
-import { noServices, type PlaceVips } from '../../../src/cluster/state/services.ts';
-import { emptyState, FORMAT_VERSION } from '../../../src/cluster/state/state.ts';
+import {
+  type Allocation,
+  noServices,
+  type PlaceVips,
+} from '../../../src/cluster/state/services.ts';
+import {
+  type ClusterState,
+  emptyState,
+  FORMAT_VERSION,
+  type Member,
+} from '../../../src/cluster/state/state.ts';
 import { CLOCK_DRIFT } from '../../../src/cluster/timing/timing.ts';
 import type { Grant, GrantRequest } from '../../../src/raft/message.ts';
 import { FakeClock } from '../../conformance/fakes.ts';
@@ -71,6 +81,41 @@ test('the slowest clock ends a grant before the fastest leader reassigns', () =>
   const onLeaderClock = (deadlineBy(grant) / (1 - CLOCK_DRIFT)) * (1 + CLOCK_DRIFT);
   assert.ok(!ledger.hasExpired('a', onLeaderClock));
   assert.ok(ledger.hasExpired('a', onLeaderClock + 1));
+});
+
+test('a short grant ends before the next leader reassigns, however late it was issued', () => {
+  for (const ageMs of [0, 57, 224]) {
+    const { request, deadlineBy } = follower(1);
+    const ledger = new GrantLedger(-5_000, 730);
+    // The slowest clock measures the age, and the request arrives at once.
+    ledger.provenAt = -ageMs * (1 - CLOCK_DRIFT);
+    ledger.issue('a', request, 0, 0);
+    const endsAt = deadlineBy(defined(ledger.latest('a'), 'the grant')) / (1 - CLOCK_DRIFT);
+    const next = new GrantLedger(300, 730, -ageMs * (1 + CLOCK_DRIFT));
+    assert.ok(!next.hasExpired('a', endsAt * (1 + CLOCK_DRIFT)), `${ageMs} ms`);
+  }
+});
+
+test('a new leader gives up on its predecessor first', () => {
+  const ledger = new GrantLedger(300, 730, 0);
+  ledger.suspect('a', 530);
+  const live = (now: number): string[] => ['a', 'b'].filter((id) => ledger.stability(id, now));
+  assert.deepEqual([live(729), live(730), live(1_030)], [['a', 'b'], ['b'], []]);
+});
+
+test('grants are short only among current members with a moderate configuration', () => {
+  const stateOf = (formatVersion: number, services: number): ClusterState => ({
+    ...emptyState,
+    members: [{ id: 'a', formatVersion } as Member],
+    services: {
+      ...noServices,
+      grantMs: 730,
+      allocations: new Map(Array.from({ length: services }, (_, n) => [`${n}`, {} as Allocation])),
+    },
+  });
+  assert.ok(mayShortenGrants(stateOf(10, 512)) && hasShortGrants(stateOf(10, 512)));
+  assert.ok(!mayShortenGrants(stateOf(10, 513)));
+  assert.ok(!mayShortenGrants(stateOf(9, 1)) && !hasShortGrants(stateOf(9, 1)));
 });
 
 test('an agent that cannot remove the VIPs of its predecessor reports nothing', () => {

@@ -51,6 +51,8 @@ export const view: ClusterView = {
     leader: 'n1',
     deadline: 2000,
     claimNotBefore: 0,
+    provenAt: 0,
+    leaderlessSince: 0,
     ownTermCommitted: true,
     released: false,
     wantsRelease: false,

@@ -273,6 +273,8 @@ function viewOf(row: Case): ClusterView {
     leader,
     deadline: role === 'leader' ? 400 : 0,
     claimNotBefore: 0,
+    provenAt: 0,
+    leaderlessSince: 0,
     ownTermCommitted: true,
     released: false,
     wantsRelease: false,

@@ -72,6 +72,13 @@ const messages: fc.Arbitrary<WireableMessage> = fc.oneof(
   }),
   record({
     ...envelope,
+    type: fc.constant('vote-reply'),
+    granted: fc.constant(true),
+    promiseRemainingMs: duration,
+    leaderlessMs: fc.integer({ min: 1, max: 5_000 }),
+  }),
+  record({
+    ...envelope,
     type: fc.constant('append-reply'),
     index: number,
     rejected: fc.boolean(),
