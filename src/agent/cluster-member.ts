@@ -156,6 +156,7 @@ export class ClusterMember {
       if (campaigns) afterTurn(() => this.vips.probeForConflicts());
     });
     this.node.start();
+    this.#duties.finishBalancing();
   }
 
   /** A BGP session, the route process or the uplinks have changed. */

@@ -63,6 +63,15 @@ export class Duties implements LeaseSink {
     this.#viewChanged();
   }
 
+  /**
+   * Call once the node has replayed its log. A load balancer that started with the frontends of an
+   * older state would remove the previous agent's relay, and with it that backend's connections.
+   */
+  finishBalancing(): void {
+    this.#balancing?.cancel();
+    if (this.#node !== null) atOnce(this.#balance(this.#node.view()));
+  }
+
   /** Call when a link goes down or comes up. */
   hostChanged(): void {
     if (this.#node === null) return;
@@ -90,16 +99,11 @@ export class Duties implements LeaseSink {
     if (this.#node === null) return;
     const view = this.#node.view();
     if (this.#state === null || affectsDuties(this.#state, view.state)) {
-      const isFirst = this.#state === null;
       this.#state = view.state;
       this.#checkHost(view);
-      // The load balancer must not start without its frontends, and no lease exists yet.
-      if (isFirst) atOnce(this.#balance(view));
-      else {
-        // A large spec takes several turns, and a newer state replaces it meanwhile.
-        this.#balancing?.cancel();
-        this.#balancing = startSlices(this.#deps.clock, this.#balance(view));
-      }
+      // A large spec takes several turns, and a newer state replaces it meanwhile.
+      this.#balancing?.cancel();
+      this.#balancing = startSlices(this.#deps.clock, this.#balance(view));
     }
     this.#act(this.#node.view());
   }

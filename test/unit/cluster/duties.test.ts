@@ -4,6 +4,7 @@ import { describe, it } from 'node:test';
 import type { FrontendDuty, VipDuty } from '../../../src/cluster/assign.ts';
 import { Duties } from '../../../src/cluster/duties.ts';
 import type { ClusterNode } from '../../../src/cluster/node/node.ts';
+import { defaultSpec } from '../../../src/cluster/spec/document.ts';
 import { noServices } from '../../../src/cluster/state/services.ts';
 import { type ClusterState, emptyState, type Member } from '../../../src/cluster/state/state.ts';
 import type { ClusterView } from '../../../src/cluster/view.ts';
@@ -48,7 +49,8 @@ const lease: LeaseView = {
   wantsRelease: false,
 };
 
-function stage() {
+/** @param readMs how long each reading of the clock takes */
+function stage(readMs = 0) {
   const did: string[] = [];
   const balanced: (readonly FrontendDuty[])[] = [];
   const told: Eligibility[] = [];
@@ -77,7 +79,11 @@ function stage() {
     setEligibility: (eligibility: Eligibility) => void told.push(eligibility),
   } as unknown as ClusterNode;
   const duties = new Duties({
-    clock: { now: () => now, wallNow: () => 0, after: () => ({ cancel: () => undefined }) },
+    clock: {
+      now: () => (now += readMs),
+      wallNow: () => 0,
+      after: () => ({ cancel: () => undefined }),
+    },
     marginMs: 60,
     vip: {
       take: ({ hold, reason }: VipDuty) =>
@@ -112,6 +118,17 @@ function stage() {
 }
 
 describe('Duties', () => {
+  it('has the frontends of the replayed state at the start, however slow the host is', () => {
+    const { balanced, duties, node, state: replay } = stage(100);
+    const vips = [{ address: '10.0.0.100', interface: null }];
+    const spec = defaultSpec({ vips, vipPort: 6443, backendPort: 6443, frontends: [] });
+    duties.attach(node);
+    replay({ ...state, spec });
+    assert.notEqual(balanced.at(-1)?.length, 1, 'the work was not interrupted');
+    duties.finishBalancing();
+    assert.equal(balanced.at(-1)?.length, 1);
+  });
+
   it('holds once, then renews with each round', () => {
     const { did, duties, node, lease } = stage();
     duties.attach(node);
