@@ -52,12 +52,17 @@ export class PlainCluster implements AsyncDisposable {
     this.kubeconfig = join(lab.directory, 'admin.conf');
   }
 
-  /** Builds the image from the current bundle. Resolves when n1, the only node, is Ready. */
-  static async start(hosts: number): Promise<PlainCluster> {
+  /**
+   * Builds the image from the current bundle. Resolves when n1, the only node, is Ready.
+   *
+   * @param rewire changes the network before the hosts boot
+   */
+  static async start(hosts: number, rewire?: (lab: Lab) => Promise<void>): Promise<PlainCluster> {
     binary('helm');
     process.umask(0o022);
     const lab = await createLab({ hosts });
     try {
+      await rewire?.(lab);
       const target = join(lab.directory, 'images');
       const labImage = await buildImage(target);
       const [archive, nodes] = await Promise.all([
