@@ -59,7 +59,8 @@ checks for split-brain, and generates this page. An observer in the switch probe
 ARP and NDP every 5 ms. It also sends packets for the VIP directly to each host's MAC address: an
 echo request every 10 ms and a TCP segment every 20 ms. Any reply counts its sender as a holder at
 that instant. Each run's seed is derived from its setting, fault and number. An interrupted campaign
-resumes if the build is unchanged.
+resumes if the build is unchanged. Tables for each setting go to \`.cache/campaign.md\`, and every
+run with its seed to \`.cache/campaign.jsonl\`.
 
 *Downtime* is the longest time without a reply. *Fenced after* is the time from a SIGSTOP or SIGKILL
 to that host's last reply for either VIP. Wall-clock jumps affect only the agents, through a
@@ -74,56 +75,57 @@ off to [longer leases](design/lease.md#starved-hosts), which delays fencing. See
 [benchmarks](reference/benchmarks.md#failover) for failover times on an idle machine.
 `;
 
-/** The page, with the results of each setting's newest build. */
-export function campaignPage(records: readonly RunRecord[]): string {
-  const shown = settings.map(({ name }) => {
+function newest(records: readonly RunRecord[]): readonly RunRecord[] {
+  return settings.flatMap(({ name }) => {
     const all = records.filter(({ setting }) => setting === name);
-    const build = all.at(-1)?.build ?? '';
-    return { name, build, mine: all.filter((record) => record.build === build) };
+    return all.filter(({ build }) => build === all.at(-1)?.build);
   });
-  const sections = shown
-    .filter(({ mine }) => mine.length > 0)
-    .map(({ name, build, mine }) => {
-      const line = `Runs: ${mine.length}, of version ${build}.`;
-      return `## ${capital(name)}\n\n${line}\n\n${settingTable(mine)}`;
-    });
-  const failures = shown
-    .flatMap(({ mine }) => mine)
-    .filter(({ failure, overlapMs }) => failure !== null || overlapMs > 0);
-  const list = failures.map(
-    ({ setting, fault, run, seed, overlapMs, failure }) =>
-      `- ${setting}, ${fault}, run ${run}, seed ${seed.toString(16)}: ` +
-      (overlapMs > 0 ? `two holders for ${overlapMs.toFixed(3)} ms` : shortened(failure ?? '')),
-  );
-  const told = list.length === 0 ? '' : `\n## Failed runs\n\n${list.join('\n')}\n`;
-  return `${intro}\n${sections.join('\n')}${told}`;
 }
 
-function settingTable(records: readonly RunRecord[]): string {
-  const rows = [...new Set(records.map(({ fault }) => fault))].map((fault) => {
-    const mine = records.filter((record) => record.fault === fault);
+/** The manual's page: a summary by fault, of each setting's newest build. */
+export function campaignPage(records: readonly RunRecord[]): string {
+  const shown = newest(records);
+  const lines = [...Map.groupBy(shown, ({ setting }) => setting)].map(
+    ([name, mine]) => `- ${capital(name)}: ${mine.length} runs of version ${mine[0]?.build}.\n`,
+  );
+  const failures = shown
+    .filter(({ failure, overlapMs }) => failure !== null || overlapMs > 0)
+    .map(
+      ({ setting, fault, run, seed, overlapMs, failure }) =>
+        `- ${setting}, ${fault}, run ${run}, seed ${seed.toString(16)}: ` +
+        (overlapMs > 0 ? `two holders for ${overlapMs.toFixed(3)} ms` : shortened(failure ?? '')),
+    );
+  const failed = failures.length === 0 ? '' : `\n## Failed runs\n\n${failures.join('\n')}\n`;
+  return `${intro}\n## Results\n\n${lines.join('')}\n${faultTable(shown)}${failed}`;
+}
+
+/** One table for each setting. */
+export function campaignDetails(records: readonly RunRecord[]): string {
+  return [...Map.groupBy(newest(records), ({ setting }) => setting)]
+    .map(([name, mine]) => `## ${capital(name)}\n\n${faultTable(mine)}`)
+    .join('\n');
+}
+
+function faultTable(records: readonly RunRecord[]): string {
+  const rows = [...Map.groupBy(records, ({ fault }) => fault)].map(([fault, mine]) => {
     const silences = mine.map(({ silentMs }) => silentMs);
-    const mutes = mine.flatMap(({ figures }) => figures['fenced after'] ?? []);
-    const seeds = mine.map(({ seed }) => seed.toString(16));
-    const shown = seeds.length > 2 ? `${seeds[0]} … ${seeds.at(-1)}` : seeds.join(' ');
+    const fenced = mine.flatMap(({ figures }) => figures['fenced after'] ?? []);
     return [
       fault,
       String(mine.length),
       String(mine.filter(({ overlapMs }) => overlapMs > 0).length),
       String(mine.filter(({ failure }) => failure !== null).length),
       `${ms(quantile(silences, 0.5))} / ${ms(Math.max(...silences))}`,
-      mutes.length === 0 ? '' : `${mutes.length}: ${ms(Math.max(...mutes))}`,
-      shown,
+      fenced.length === 0 ? '' : ms(Math.max(...fenced)),
     ];
   });
   const head = [
-    'fault',
-    'runs',
-    'with two holders',
-    'unfinished',
-    'downtime, median / max',
-    'fenced after, count: max',
-    'seeds (hex)',
+    'Fault',
+    'Runs',
+    'Two holders',
+    'Unfinished',
+    'Downtime, median / max',
+    'Fenced after, max',
   ];
   const lines = [head, head.map(() => '---'), ...rows];
   return `${lines.map((cells) => `| ${cells.join(' | ')} |`).join('\n')}\n`;

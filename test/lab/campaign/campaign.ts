@@ -15,6 +15,7 @@ import { relaying } from '../harness/agent-view.ts';
 import { Scene } from '../harness/scene.ts';
 import { type CampaignScene, type Fault, faults } from './campaign-faults.ts';
 import {
+  campaignDetails,
   campaignPage,
   isDone,
   type RunRecord,
@@ -128,6 +129,7 @@ function keep(record: RunRecord): void {
   mkdirSync(join(root, '.cache'), { recursive: true });
   appendFileSync(stateFile, `${JSON.stringify(record)}\n`);
   writeFileSync(page, campaignPage(records));
+  writeFileSync(join(root, '.cache/campaign.md'), campaignDetails(records));
   const { setting, fault, run, seed, overlapMs, silentMs, failure } = record;
   const verdict = overlapMs > 0 ? `TWO HOLDERS for ${overlapMs.toFixed(3)} ms` : 'one holder';
   console.log(

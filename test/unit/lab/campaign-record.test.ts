@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import {
+  campaignDetails,
   campaignPage,
   isDone,
   type RunRecord,
@@ -37,7 +38,14 @@ test('only the very same run counts as done', () => {
 test("the page shows the results of each setting's newest build", () => {
   const page = campaignPage([good, { ...good, run: 2 }, { ...good, build: 'c' }]);
 
-  assert.match(page, /## Three nodes\n\nRuns: 1, of version c\./);
+  assert.match(page, /- Three nodes: 1 runs of version c\./);
+});
+
+test('the page adds the settings up, and the details keep them apart', () => {
+  const records = [good, { ...good, setting: 'five nodes' }];
+
+  assert.match(campaignPage(records), /\| SIGKILL \| 2 \|/);
+  assert.equal(campaignDetails(records).match(/\| SIGKILL \| 1 \|/g)?.length, 2);
 });
 
 test('the page counts runs, overlaps and failures, and names the bad ones with their seeds', () => {
@@ -47,7 +55,7 @@ test('the page counts runs, overlaps and failures, and names the bad ones with t
     { ...good, run: 3, silentMs: 600, failure: 'it did not settle' },
   ]);
 
-  assert.match(page, /\| SIGKILL \| 3 \| 1 \| 1 \| 500 ms \/ 600 ms \| 6: 380 ms \| abc … abc \|/);
+  assert.match(page, /\| SIGKILL \| 3 \| 1 \| 1 \| 500 ms \/ 600 ms \| 380 ms \|/);
   assert.match(page, /- three nodes, SIGKILL, run 2, seed abc: two holders for 0.001 ms/);
   assert.match(page, /- three nodes, SIGKILL, run 3, seed abc: it did not settle/);
 });
