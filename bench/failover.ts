@@ -31,7 +31,8 @@ if (!Number.isInteger(runs) || runs < 1) throw new Error('RUNS must be a positiv
 /** A cluster is slow to form, so each turn measures several rounds. */
 const ROUNDS_IN_TURN = 5;
 
-const profiles = ['auto', 'lan', 'balanced', 'wan'] as const;
+/** `auto` is measured once it has chosen `lan`. */
+const profiles = ['auto', 'balanced', 'wan'] as const;
 const lanes = isBrief
   ? [[holdfast('auto')], [keepalived(1)]]
   : [profiles.map(holdfast), [keepalived(1), keepalived(0.1)]];

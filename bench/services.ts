@@ -3,6 +3,7 @@
  * is 1 if a target is missed.
  *
  *     SERVICES=100,1000   the sizes, ascending; idle CPU is measured with one Service and the last
+ *     RUNS=3              how often a leader and a follower die, at each size
  *     TIMING=lan          the timing profile; the targets assume `lan`
  */
 import { readFileSync } from 'node:fs';
@@ -33,6 +34,7 @@ const IDLE_SECONDS = 15;
 const AFTERMATH_MS = 1_500;
 
 const addresses = Array.from({ length: 2_048 }, (_, at) => `10.78.${at >> 8}.${at & 255}`);
+const runs = Number(process.env.RUNS ?? 3);
 const sizes = (process.env.SERVICES ?? '100,1000').split(',').map(Number);
 if (!sizes.every((size, at) => size >= (sizes[at - 1] ?? 1) + TIMED_CREATIONS && size <= 2_000)) {
   throw new Error(`SERVICES must ascend from 1 in steps of ${TIMED_CREATIONS} or more, up to 2000`);
@@ -185,22 +187,23 @@ async function measureDrain(): Promise<void> {
   await rebalance(host);
 }
 
+/** The time of each run is that of its slowest VIP. */
 async function measureDeath(role: Role): Promise<void> {
-  const host = await hostIn(role);
-  const { moved, startedAt } = await evacuate(`dead ${role}`, host, async () => {
-    // As in a power cut, the peers must not see its connections close.
-    host.pauseAgent();
-    await lab.switch.unplug(host.name);
-    await host.killAgent();
-  });
-  reportTimes(
-    `dead ${role}: failover`,
-    moved.map(({ since }) => since - startedAt),
-    1_500,
-  );
-  await lab.switch.heal();
-  await host.startAgent();
-  await rebalance(host);
+  const timesMs: number[] = [];
+  while (timesMs.length < runs) {
+    const host = await hostIn(role);
+    const { moved, startedAt } = await evacuate(`dead ${role}`, host, async () => {
+      // As in a power cut, the peers must not see its connections close.
+      host.pauseAgent();
+      await lab.switch.unplug(host.name);
+      await host.killAgent();
+    });
+    timesMs.push(Math.max(...moved.map(({ since }) => since - startedAt)));
+    await lab.switch.heal();
+    await host.startAgent();
+    await rebalance(host);
+  }
+  reportTimes(`dead ${role}: failover`, timesMs, 800);
 }
 
 await growTo(1);

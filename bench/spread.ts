@@ -7,6 +7,7 @@ import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { grantLengthMs } from '../src/cluster/grants/length.ts';
 import { table } from '../src/command/table.ts';
+import { RESPONDER_FILTER } from '../src/linux/netlink/traffic-control.ts';
 import { ServiceTraffic } from '../test/kubernetes/service-traffic.ts';
 import { withAgentOf } from '../test/lab/harness/agent-view.ts';
 import { lasting } from '../test/lab/harness/clock.ts';
@@ -17,6 +18,7 @@ import { inNamespace } from '../test/lab/harness/namespace.ts';
 import { shell } from '../test/lab/harness/proxied-cluster.ts';
 import { Sampler } from '../test/lab/harness/sampler.ts';
 import { HTTP_PORT, podOf, SpreadCluster } from '../test/lab/harness/spread-cluster.ts';
+import { programTimeDuring } from './spread/program-time.ts';
 
 const rounds = Number(process.env.ROUNDS ?? 5);
 const [plain, spread] = ['10.77.0.231', '10.77.0.230'];
@@ -53,6 +55,20 @@ async function compare(count: number, rate: (vip: string) => Promise<number>): P
   return [base.toFixed(1), ours.toFixed(1), (ours / base).toFixed(2)];
 }
 
+/** In nanoseconds, for both directions on all nodes. */
+async function responderCost(vip: string): Promise<Record<'packet' | 'request', string>> {
+  const pids = cluster.workers.map(({ agent }) => agent.pid);
+  let requests = 0;
+  const { runs, totalNs } = await programTimeDuring(
+    pids,
+    RESPONDER_FILTER.programName,
+    async () => {
+      requests = 4 * (await wrk(vip, '/', '-c64 -d4s', 'Requests'));
+    },
+  );
+  return { packet: (totalNs / runs).toFixed(0), request: (totalNs / requests).toFixed(0) };
+}
+
 async function untilServed(): Promise<void> {
   await client.untilNodes([spread], 'n2,n3,n4');
   await client.untilNodes([plain], /^n\d$/);
@@ -86,6 +102,7 @@ await cluster.expose('plain', [plain, 'fd77::231'], {
 await untilServed();
 
 const keepAlive = await compare(rounds, (vip) => wrk(vip, '/', '-c64 -d2s', 'Requests'));
+const [plainCost, spreadCost] = [await responderCost(plain), await responderCost(spread)];
 await onWorkers('tc qdisc add dev eth0 root tbf rate 200mbit burst 256k latency 20ms');
 const download = await compare(
   1,
@@ -107,6 +124,8 @@ process.stdout.write(
     [
       ['download at 200 Mbit/s per node, MB/s', ...download, '2.7'],
       ['requests per second', ...keepAlive, '0.9'],
+      ['responder, ns per packet', plainCost.packet, spreadCost.packet, '', ''],
+      ['responder, ns per request', plainCost.request, spreadCost.request, '', ''],
       ['holder lost: surviving connections of 30', before.survived, after.survived, '', ''],
       ['holder lost: connections lost on live nodes', before.wronged, after.wronged, '', '0'],
       ['holder lost: gap in new connections, ms', before.gap, after.gap, '', '1500'],

@@ -1,6 +1,6 @@
 /**
- * Counts unnecessary elections under stress: all cores busy, packet loss, and a follower that
- * restarts repeatedly.
+ * Counts unnecessary elections and failovers of Service VIPs under stress: all cores busy, packet
+ * loss, and a follower that restarts repeatedly.
  *
  *     node bench/stability.ts               a quarter of a minute each, to see that it runs
  *     MINUTES=15 ONLY=busy node …           the full run, one kind of stress at a time
@@ -8,16 +8,21 @@
 import { spawn } from 'node:child_process';
 import { availableParallelism } from 'node:os';
 import { ApiServer } from '../test/lab/harness/api-server.ts';
-import { lasting, monotonicMs } from '../test/lab/harness/clock.ts';
-import { Cluster } from '../test/lab/harness/cluster.ts';
+import { lasting, monotonicMs, until } from '../test/lab/harness/clock.ts';
+import type { Cluster } from '../test/lab/harness/cluster.ts';
 import { createLab, type Lab } from '../test/lab/harness/lab.ts';
 import { Observer } from '../test/lab/harness/observer.ts';
+import { formSeeded } from '../test/lab/harness/seeded-services.ts';
+import { seededPool, untilAnswered } from '../test/lab/harness/service-cluster.ts';
 import { table } from '../test/lab/harness/story.ts';
+import { retime } from './failover/contender.ts';
 
 const minutes = Number(process.env.MINUTES ?? 0.25);
 const only = process.env.ONLY ?? '';
 const HOGS_PER_CORE = 2;
 const RESTARTS = 20;
+const serviceVips = ['10.77.0.200', '10.77.0.201', '10.77.0.202'];
+const serviceClaim = /vip\.claimed .*address=10\.77\.0\.20\d/g;
 
 interface Scene {
   readonly lab: Lab;
@@ -72,6 +77,8 @@ interface Account {
   readonly elections: number;
   /** The VIP left its holder, if only for a moment. */
   readonly holders: number;
+  /** Each follows a move or an expired grant. A follower that stops gives up its VIP. */
+  readonly serviceClaims: number;
   readonly timing: string;
   readonly seconds: number;
 }
@@ -80,7 +87,18 @@ async function undergo({ endure }: Hardship): Promise<Account> {
   await using lab = await createLab();
   await ApiServer.startAll(lab.hosts);
   const observer = await Observer.start(lab);
-  const cluster = await Cluster.form(lab, { timing: 'auto' });
+  const pool = seededPool('main', serviceVips, 'release');
+  const cluster = await formSeeded(lab, { ...pool, timing: 'auto', balances: true });
+  await until(
+    async () => {
+      await lab.host('n1').cli(['service', 'rebalance']);
+      return new Set((await untilAnswered(lab, serviceVips, /^n\d$/)).values()).size === 3;
+    },
+    { everyMs: 200, what: 'a Service VIP on each host' },
+  );
+  // Stress begins at the fastest timing, where grants are shortest.
+  await retime(cluster, 'auto');
+  const logged = lab.hosts.map(({ agentLog }) => agentLog.length);
   const before = await cluster.settled();
   const seen = observer.changes.length;
   const began = monotonicMs();
@@ -90,6 +108,9 @@ async function undergo({ endure }: Hardship): Promise<Account> {
   return {
     elections: (after.cluster.term ?? 0) - (before.cluster.term ?? 0),
     holders: observer.changes.length - seen,
+    serviceClaims: lab.hosts.flatMap(
+      ({ agentLog }, at) => agentLog.slice(logged[at]).match(serviceClaim) ?? [],
+    ).length,
     timing: `${after.cluster.timing?.profile}: ${after.cluster.timing?.reason}`,
     seconds,
   };
@@ -98,7 +119,7 @@ async function undergo({ endure }: Hardship): Promise<Account> {
 const rows: string[][] = [];
 let broken = false;
 for (const hardship of hardships.filter(({ name }) => name.startsWith(only))) {
-  const { elections, holders, timing, seconds } = await undergo(hardship);
+  const { elections, holders, serviceClaims, timing, seconds } = await undergo(hardship);
   broken ||= elections > hardship.allowed;
   rows.push([
     hardship.name,
@@ -106,6 +127,7 @@ for (const hardship of hardships.filter(({ name }) => name.startsWith(only))) {
     `${elections}`,
     `${hardship.allowed}`,
     `${holders}`,
+    `${serviceClaims}`,
     timing,
   ]);
   console.error(rows.at(-1)?.join(' | '));
@@ -116,6 +138,7 @@ const head = [
   'elections',
   'allowed',
   'changes of holder seen',
+  'claims of Service VIPs',
   'timing at last',
 ];
 console.log(table([head, ...rows]));
