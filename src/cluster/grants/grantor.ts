@@ -24,6 +24,8 @@ import { Notices } from './notices.ts';
 import { allVips, type Host, MAX_PLANNED_MOVES, place } from './placement.ts';
 
 const RETRY_MS: Millis = 250;
+/** A heartbeat interval of `lan`: the next check would notice the lapse late. */
+const LAPSE_SOON_MS: Millis = 60;
 /** Lets the new holders claim a full batch. Otherwise later batches queue up there while down. */
 const BATCH_PAUSE_MS: Millis = 60;
 
@@ -94,7 +96,9 @@ export class Grantor {
       !this.#rebalance.isDue(view.atMs) &&
       this.#placed?.state === view.state &&
       this.#placed.fingerprint === ledger.fingerprint(view.atMs);
+    const lapseInMs = ledger.nextLapse(view.atMs) - view.atMs;
     if (this.#nextGrantMs(ledger, view) !== null || !isCurrent) this.#schedule(0);
+    else if (lapseInMs < LAPSE_SOON_MS) this.#schedule(Math.ceil(lapseInMs) + 1);
   }
 
   /** The members that are live; null unless this node is the leader and has its lease. */

@@ -125,6 +125,15 @@ export class GrantLedger {
     return Math.max(this.#inheritedUntil, ...issued);
   }
 
+  /** When the next member counts as silent, unless it reports first; Infinity if all do. */
+  nextLapse(now: Millis): Millis {
+    let next = Number.POSITIVE_INFINITY;
+    for (const { liveUntil } of this.#accounts.values()) {
+      if (liveUntil > now) next = Math.min(next, liveUntil);
+    }
+    return next;
+  }
+
   /** Null for a member that is silent or stuck. */
   stability(id: NodeId, now: Millis): Host['stability'] | null {
     const { liveUntil, liveSince, proxy, faultChangedAt } = this.#account(id);
