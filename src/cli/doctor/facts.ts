@@ -42,6 +42,8 @@ export interface DoctorFacts extends AgentFacts {
   } | null;
   /** The sysctls that `strictARP` sets; absent unless kube-proxy is in IPVS mode. */
   readonly kubeIpvsArp?: { readonly ignore: number; readonly announce: number };
+  /** Why this host cannot forward outside clients to other nodes' pods, or null. */
+  readonly podBridge?: string | null;
   /** An interface whose subnet contains another member. */
   readonly sharedLan?: string | undefined;
   readonly ipForward: boolean;

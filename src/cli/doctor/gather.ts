@@ -21,6 +21,7 @@ import { DEFAULT_GRPC_PORT, DEFAULT_HTTP_PORT, parseEndpoint } from '../../confi
 import type { Paths } from '../../config/paths.ts';
 import { PROBED_GUARDS, probeGuards } from '../../linux/fence/guard-probe.ts';
 import { filesNaming } from '../../linux/host/address-files.ts';
+import { bridgeBeforePods } from '../../linux/host/bridge-filter.ts';
 import {
   clockSynchronized,
   foreignChains,
@@ -124,6 +125,7 @@ export async function gather(context: Context, paths: Paths): Promise<DoctorFact
     vips,
     conntrack: conntrack(),
     ...kubeIpvsArp(host.links),
+    podBridge: bridgeBeforePods((document?.members ?? []).map(({ address }) => hostOf(address))),
     ipForward: sysctl(['net', 'ipv4', 'ip_forward']) === 1,
     ip6Forward: sysctl(['net', 'ipv6', 'conf', 'all', 'forwarding']) === 1,
     ports: ports(document, config),

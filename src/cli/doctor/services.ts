@@ -41,7 +41,7 @@ function voterChecks(members: readonly MemberStatus[]): readonly Check[] {
 }
 
 export function serviceChecks(
-  facts: Pick<DoctorFacts, 'status' | 'kubeIpvsArp'>,
+  facts: Pick<DoctorFacts, 'status' | 'kubeIpvsArp' | 'podBridge'>,
 ): readonly Check[] {
   const status = known(facts.status);
   // Without membership this may be a worker of a cluster that has pools.
@@ -53,6 +53,7 @@ export function serviceChecks(
     checks.push(
       ...forwardingChecks(status.services, status.self.name),
       ...quorumChecks(status.services),
+      ...bridgeChecks(facts.podBridge),
       ...(status.services.network ?? []).map(({ message, hint }) =>
         warn('service-network', message, hint),
       ),
@@ -74,6 +75,13 @@ export function serviceChecks(
     'kube-proxy is in IPVS mode without strictARP, so every node answers ARP for Service VIPs';
   const hint = 'set ipvs.strictARP to true in the kube-proxy ConfigMap and restart kube-proxy';
   return [...checks, (status == null ? warn : fail)(name, message, hint)];
+}
+
+function bridgeChecks(cause: DoctorFacts['podBridge']): readonly Check[] {
+  if (cause == null) return [];
+  const message = `${cause}, so outside clients cannot reach other nodes' pods through this host`;
+  const hint = 'use `externalTrafficPolicy: Local`, or take the NIC out of the bridge';
+  return [warn('service-bridge', message, hint)];
 }
 
 function quorumChecks({ pools }: ServicesStatus): readonly Check[] {

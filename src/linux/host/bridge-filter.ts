@@ -6,8 +6,8 @@
  */
 import { readFileSync } from 'node:fs';
 import { type IpFamily, ipFamily, parseIp } from '../../base/ip.ts';
-import { listLinks, routeTo } from '../netlink/rtnetlink.ts';
-import type { NetlinkSocket } from '../netlink/socket.ts';
+import { listLinks, NETLINK_ROUTE, routeTo } from '../netlink/rtnetlink.ts';
+import { NetlinkSocket } from '../netlink/socket.ts';
 
 const SETTING: Readonly<Record<IpFamily, string>> = {
   4: 'bridge-nf-call-iptables',
@@ -27,6 +27,23 @@ export function bridgeInTheWay(socket: NetlinkSocket, backend: string): string |
     `${link.name} passes bridged frames through the firewall (${SETTING[family]}) and ` +
     'drops DNAT traffic'
   );
+}
+
+/** The same for an IPv4 subnet that is routed through one of these nodes, as their pods' are. */
+export function bridgeBeforePods(nodes: readonly string[]): string | null {
+  const gateways = readFileSync('/proc/net/route', 'utf8')
+    .split('\n')
+    .map((line) => line.split('\t'))
+    .filter(([, destination]) => destination !== '00000000')
+    .map(([, , gateway = '']) => Buffer.from(gateway, 'hex').reverse().join('.'));
+  const node = nodes.find((address) => gateways.includes(address));
+  if (node === undefined) return null;
+  const socket = new NetlinkSocket(NETLINK_ROUTE);
+  try {
+    return bridgeInTheWay(socket, node);
+  } finally {
+    socket.close();
+  }
 }
 
 /** For all bridges of this namespace; without br_netfilter there is no such file. */

@@ -42,6 +42,11 @@ test('TCP and UDP reach every node with the address of the client', async () => 
   await untilHealthy(lab.hosts);
 });
 
+test("doctor warns that `Cluster` Services cannot reach other nodes' pods", async () => {
+  const { stdout } = await lab.host('n2').cli(['doctor']);
+  assert.match(stdout, /service-bridge.*eth0 passes bridged frames through the firewall/);
+});
+
 test('connections survive when spread and other VIPs move', async () => {
   const vips = [...spread, ...plain];
   const options = { keptAtOnce: 20, silenceTimeoutMs: patienceMs };

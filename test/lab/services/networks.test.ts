@@ -99,6 +99,7 @@ test('behind a stateful firewall, the holder serves a new spread Service alone',
   assert.match(explained[0]?.hint ?? '', /accept invalid packets/);
   const { stdout } = await lab.host('n2').cli(['doctor']);
   assert.match(stdout, /service-network.*a stateful firewall/);
+  assert.doesNotMatch(stdout, /service-bridge/);
 });
 
 test('without the firewall it is spread, and the self-test stays on the link', async () => {
