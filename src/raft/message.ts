@@ -38,7 +38,7 @@ export interface VoteReply extends Envelope {
   readonly granted: boolean;
   /** The voter's remaining promise to an older leader; 0 for none (rules R1, R4). */
   readonly promiseRemainingMs: Millis;
-  /** In a granted vote: for at least this long the voter has had no leader. Absent rather than 0. */
+  /** In a granted vote: how long the voter has had no leader, at least. Absent rather than 0. */
   readonly leaderlessMs?: Millis;
 }
 

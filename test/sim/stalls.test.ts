@@ -3,12 +3,16 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { defined } from '../../src/base/assert.ts';
 import type { Millis } from '../../src/base/clock.ts';
+import { STANDBY_FROM_ITEMS } from '../../src/base/thresholds.ts';
+import { decodeState, encodeState } from '../../src/cluster/state/codec.ts';
 import { timingOf } from '../../src/cluster/timing/timing.ts';
+import type { Snapshot } from '../../src/raft/types.ts';
 import { firstSnapshot } from './brain.ts';
 import { newestLeader, type SimHost } from './host.ts';
 import { VIP } from './kernel.ts';
 import { FIRST_STANDBY_SEED, type Options } from './options.ts';
 import { allocate, calmOptions, startCluster } from './scripted.ts';
+import { pool } from './services.ts';
 import { Trace } from './trace.ts';
 import { World } from './world.ts';
 
@@ -21,17 +25,32 @@ interface Stalled {
   readonly keptServices: boolean;
 }
 
+function enlarged(snapshot: Snapshot): Snapshot {
+  const state = decodeState(snapshot.data);
+  const unused = Array.from({ length: STANDBY_FROM_ITEMS }, (_, at) => ({
+    ...pool,
+    name: `unused-${at}`,
+    addresses: [`10.0.1.${at + 1}`],
+  }));
+  const spec = { ...state.spec, pools: [...(state.spec.pools ?? []), ...unused] };
+  return { ...snapshot, data: encodeState({ ...state, spec }) };
+}
+
 async function stall(
   timing: Options['timing'],
   stallMs: Millis,
-  before: (leader: SimHost) => void = () => undefined,
+  {
+    before,
+    hasLargeSpec = true,
+  }: { before?: (leader: SimHost) => void; hasLargeSpec?: boolean } = {},
 ): Promise<Stalled> {
   const world = new World(FIRST_STANDBY_SEED + stallMs, new Trace());
   const options = calmOptions(world, timing);
+  const snapshot = firstSnapshot(['n1', 'n2', 'n3'], options);
   const { hosts, services } = startCluster(
     world,
     options,
-    firstSnapshot(['n1', 'n2', 'n3'], options),
+    hasLargeSpec ? enlarged(snapshot) : snapshot,
   );
   const pass = (ms: Millis, look = (): void => undefined): Promise<void> =>
     world.run(world.now + ms, look);
@@ -44,7 +63,7 @@ async function stall(
     .filter(({ holder }) => holder !== leader.id);
   assert.ok(others.length > 0 && others.every(({ holder }) => hosts.has(holder)));
 
-  before(leader);
+  before?.(leader);
   leader.pauseMainThread(stallMs);
   let [keptVip, keptServices] = [true, true];
   await pass(stallMs + 1_500, () => {
@@ -69,11 +88,22 @@ for (const profile of ['lan', 'balanced', 'wan'] as const) {
   });
 }
 
+test('with short grants, no stall of the leader interrupts another member’s VIPs', async () => {
+  for (const stallMs of [300, 350, 450, 525, 600, 700, 800, 1_000, 3_000]) {
+    const { keptVip, keptServices } = await stall(timingOf('lan'), stallMs, {
+      hasLargeSpec: false,
+    });
+
+    assert.ok(keptServices, `a stall of ${stallMs} ms`);
+    if (stallMs <= 350) assert.ok(keptVip, `a stall of ${stallMs} ms`);
+  }
+});
+
 test('a host that joins during a stall costs no VIP', async () => {
   const join = (leader: SimHost): void =>
     leader.inProcess((brain) => brain.ask({ type: 'add', id: 'n4' }));
 
-  const { leader, keptVip } = await stall(timingOf('lan'), 400, join);
+  const { leader, keptVip } = await stall(timingOf('lan'), 400, { before: join });
 
   assert.deepEqual([leader.config()?.learners, keptVip], [['n4'], true]);
 });
