@@ -74,24 +74,21 @@ for (const { dataPath } of ports) {
     const places = [...scene.lab.hosts, scene.lab.client, ...pods];
 
     for (const address of scene.lab.vips) {
-      await Promise.all(
-        places.map(async (place, at) => {
-          // At a pace of its own: in step with the others it would meet the same server each time.
-          const target = { address, port: apiServerPort, everyMs: 20 + 3 * at };
-          const traffic = await Traffic.start(place, target);
-          const report = await until(
-            async () => {
-              const soFar = await traffic.report();
-              const isOver = servers(soFar).length === 4 || soFar.failures.length > 0;
-              return isOver && soFar.successes.length >= 20 ? soFar : undefined;
-            },
-            { everyMs: 200, what: `answers of ${address} in ${place.name}` },
-          );
-          await traffic.stop();
-          assert.deepEqual(report.failures, [], `${place.name} to ${address}`);
-          assert.deepEqual(servers(report), [...members, aside], `${place.name} to ${address}`);
-        }),
-      );
+      // In turn: eight clients that start at once can overload the proxy, which then sheds some.
+      for (const place of places) {
+        const traffic = await Traffic.start(place, { address, port: apiServerPort, everyMs: 10 });
+        const report = await until(
+          async () => {
+            const soFar = await traffic.report();
+            const isOver = servers(soFar).length === 4 || soFar.failures.length > 0;
+            return isOver && soFar.successes.length >= 20 ? soFar : undefined;
+          },
+          { everyMs: 100, what: `answers of ${address} in ${place.name}` },
+        );
+        await traffic.stop();
+        assert.deepEqual(report.failures, [], `${place.name} to ${address}`);
+        assert.deepEqual(servers(report), [...members, aside], `${place.name} to ${address}`);
+      }
     }
   });
 

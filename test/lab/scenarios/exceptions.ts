@@ -39,14 +39,13 @@ export const exceptions: readonly Exception[] = [
     name: 'With `br_netfilter`, a bridged holder cannot forward to the pods of other nodes',
     rules: [1, 4],
     limit: 'docs/reference/limits.md#known-issues',
-    // With a single pod, the probe moves the VIP to its node.
+    // With a single pod, the probe moves the VIP to its node, unless it is off.
     applies: (violation, history) =>
       currentState(history).network === 'bridged-nics' &&
       (violation.client?.place === 'link' || violation.client?.place === 'router') &&
-      whenService(({ policy, pods }) => policy === 'Cluster' && pods.length > 1)(
-        violation,
-        history,
-      ),
+      whenService(
+        ({ policy, pods }, { probe }) => policy === 'Cluster' && (pods.length > 1 || !probe),
+      )(violation, history),
   },
   {
     name: 'A member that is cut off reports its own view',
@@ -65,6 +64,17 @@ export const exceptions: readonly Exception[] = [
       whenService(({ policy }) => policy === 'spread')(violation, history) &&
       periodsDuring(history, { ...violation, since: violation.since - FIRST_GRANT_MS }).some(
         ({ step, hosts }) => step?.kind === 'lost-quorum' && hosts.includes(violation.member ?? ''),
+      ),
+  },
+  {
+    name: 'For one grant after a lost quorum, the VIPs of such an agent count as held',
+    rules: [1],
+    limit: 'docs/reference/limits.md#known-issues',
+    applies: ({ client, at }, history) =>
+      client?.service !== null &&
+      currentState(history).services.some(({ policy }) => policy === 'spread') &&
+      periodsDuring(history, { since: at - FIRST_GRANT_MS, at }).some(
+        ({ step }) => step?.kind === 'lost-quorum',
       ),
   },
   {

@@ -198,6 +198,9 @@ test('an exception covers its case, and not the next one', () => {
   assert.deepEqual(on('plain', cluster), ['1 n2']);
   assert.deepEqual(on('bridged-nics', { ...cluster, policy: 'Local' }), ['1 n2']);
   assert.deepEqual(on('bridged-nics', { ...cluster, pods: ['n2'] }), ['1 n2']);
+  const unprobed = { network: 'bridged-nics', probe: false } as const;
+  const single = [{ ...cluster, pods: ['n2'] }];
+  assert.deepEqual(broken({ fails, states: [[{ ...unprobed, services: single }, 0]] }), []);
 
   const n2 = (at: number) => between(10, 14)(at) && named;
   assert.deepEqual(broken({ n2, steps: [[{ ...power, kind: 'cable' }, 8, 15]] }), []);
@@ -205,6 +208,10 @@ test('an exception covers its case, and not the next one', () => {
 
   const spread = [[{ services: [{ ...web, policy: 'spread' }] }, 0]] as const;
   const killed = { steps: [[{ ...power, kind: 'lost-quorum' }, 1, 5]], states: spread } as const;
+  const returned = (end: number) => [[{ ...power, kind: 'lost-quorum' }, 1, end]] as const;
+  assert.deepEqual(broken({ fails, states: spread, steps: returned(9) }), []);
+  assert.deepEqual(broken({ fails, steps: returned(9) }), ['1 n2']);
+  assert.deepEqual(broken({ fails, states: spread, steps: returned(3) }), ['1 n2']);
   assert.deepEqual(broken({ ...killed, n2 }), []);
   assert.deepEqual(broken({ ...killed, n2: (at) => at > 10 && named }), ['2 n2']);
 
