@@ -31,16 +31,17 @@ export function bridgeInTheWay(socket: NetlinkSocket, backend: string): string |
 
 /** The same for an IPv4 subnet that is routed through one of these nodes, as their pods' are. */
 export function bridgeBeforePods(nodes: readonly string[]): string | null {
-  const gateways = readFileSync('/proc/net/route', 'utf8')
+  const dotted = (hex = ''): string => Buffer.from(hex, 'hex').reverse().join('.');
+  const route = readFileSync('/proc/net/route', 'utf8')
     .split('\n')
     .map((line) => line.split('\t'))
-    .filter(([, destination]) => destination !== '00000000')
-    .map(([, , gateway = '']) => Buffer.from(gateway, 'hex').reverse().join('.'));
-  const node = nodes.find((address) => gateways.includes(address));
-  if (node === undefined) return null;
+    .map(([, subnet, gateway]) => ({ subnet: dotted(subnet), gateway: dotted(gateway) }))
+    .find(({ subnet, gateway }) => subnet !== '0.0.0.0' && nodes.includes(gateway));
+  if (route === undefined) return null;
   const socket = new NetlinkSocket(NETLINK_ROUTE);
   try {
-    return bridgeInTheWay(socket, node);
+    // Not the gateway's link: an IP-in-IP route names the node too, but leaves through a tunnel.
+    return bridgeInTheWay(socket, route.subnet);
   } finally {
     socket.close();
   }
