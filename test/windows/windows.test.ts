@@ -8,7 +8,7 @@ import { until } from '../lab/harness/clock.ts';
 import { Cluster } from '../lab/harness/cluster.ts';
 import { createLab, type Lab } from '../lab/harness/lab.ts';
 import { untilHealthy, untilServedBy } from '../lab/harness/service.ts';
-import { must } from '../lab/harness/shell.ts';
+import { run } from '../lab/harness/shell.ts';
 import { Traffic } from '../lab/harness/traffic.ts';
 import { Wine } from './wine.ts';
 
@@ -55,9 +55,11 @@ async function succeed(...args: string[]): Promise<string> {
 
 async function assertAsOnLinux(line: string): Promise<void> {
   const args = line.split(' ');
-  assert.equal(
-    await succeed(...args),
-    await must([lab.client.program, ...args], { cwd: wine.directory }),
+  const { code, stdout, stderr } = await wine.holdfast(...args);
+  const onLinux = await run([lab.client.program, ...args], { cwd: wine.directory });
+  assert.deepEqual(
+    { code, stdout, stderr },
+    { code: 0, stdout: onLinux.stdout, stderr: onLinux.stderr },
   );
 }
 
@@ -75,10 +77,15 @@ for (const line of [
 }
 
 test('migrate plan reads keepalived.conf', async () => {
-  assert.match(
-    await succeed('migrate', 'plan', '--keepalived', 'keepalived.conf'),
-    /address: 10\.0\.0\.100/,
+  const { code, stdout, stderr } = await wine.holdfast(
+    'migrate',
+    'plan',
+    '--keepalived',
+    'keepalived.conf',
   );
+  assert.equal(code, 0);
+  assert.match(stdout, /address: 10\.0\.0\.100/);
+  assert.match(stderr, /^BLOCKING +keepalived\.conf:1 /m);
 });
 
 test('other commands say that they need Linux', async () => {
