@@ -111,7 +111,9 @@ for (const [what, number, link] of [
     const mac = number === 2 ? macvlanMac : to.mac;
     assert.deepEqual(await arping(lab.client, vips[13] ?? ''), [mac], 'one MAC answers');
     for (const vip of vips) assert.equal(await atRouter(vip), mac, `the router asks for ${vip}`);
-    assert.match(dump.text, new RegExp(`who-has ${router} tell ${lab.vip}`));
+    await until(() => dump.text.includes(`who-has ${router} tell ${lab.vip}`), {
+      what: "the request to the router, which waits for the link's budget",
+    });
     const { vips: seen } = await until(
       async () => {
         const status = await cluster.status(to);
