@@ -22,7 +22,6 @@ const only = process.env.ONLY ?? '';
 const HOGS_PER_CORE = 2;
 const RESTARTS = 20;
 const serviceVips = ['10.77.0.200', '10.77.0.201', '10.77.0.202'];
-const serviceClaim = /vip\.claimed .*address=10\.77\.0\.20\d/g;
 
 interface Scene {
   readonly lab: Lab;
@@ -77,8 +76,8 @@ interface Account {
   readonly elections: number;
   /** The VIP left its holder, if only for a moment. */
   readonly holders: number;
-  /** Each follows a move or an expired grant. A follower that stops gives up its VIP. */
-  readonly serviceClaims: number;
+  /** The same for Service VIPs. A follower that stops gives up its own, as it should. */
+  readonly serviceHolders: number;
   readonly timing: string;
   readonly seconds: number;
 }
@@ -86,7 +85,7 @@ interface Account {
 async function undergo({ endure }: Hardship): Promise<Account> {
   await using lab = await createLab();
   await ApiServer.startAll(lab.hosts);
-  const observer = await Observer.start(lab);
+  const observer = await Observer.start(lab, [lab.vip, ...serviceVips]);
   const pool = seededPool('main', serviceVips, 'release');
   const cluster = await formSeeded(lab, { ...pool, timing: 'auto', balances: true });
   await until(
@@ -98,19 +97,17 @@ async function undergo({ endure }: Hardship): Promise<Account> {
   );
   // Stress begins at the fastest timing, where grants are shortest.
   await retime(cluster, 'auto');
-  const logged = lab.hosts.map(({ agentLog }) => agentLog.length);
   const before = await cluster.settled();
   const seen = observer.changes.length;
   const began = monotonicMs();
   await endure({ lab, cluster });
   const seconds = (monotonicMs() - began) / 1_000;
   const after = await cluster.settled();
+  const changes = observer.changes.slice(seen);
   return {
     elections: (after.cluster.term ?? 0) - (before.cluster.term ?? 0),
-    holders: observer.changes.length - seen,
-    serviceClaims: lab.hosts.flatMap(
-      ({ agentLog }, at) => agentLog.slice(logged[at]).match(serviceClaim) ?? [],
-    ).length,
+    holders: changes.filter(({ vip }) => vip === lab.vip).length,
+    serviceHolders: changes.filter(({ vip }) => vip !== lab.vip).length,
     timing: `${after.cluster.timing?.profile}: ${after.cluster.timing?.reason}`,
     seconds,
   };
@@ -119,7 +116,7 @@ async function undergo({ endure }: Hardship): Promise<Account> {
 const rows: string[][] = [];
 let broken = false;
 for (const hardship of hardships.filter(({ name }) => name.startsWith(only))) {
-  const { elections, holders, serviceClaims, timing, seconds } = await undergo(hardship);
+  const { elections, holders, serviceHolders, timing, seconds } = await undergo(hardship);
   broken ||= elections > hardship.allowed;
   rows.push([
     hardship.name,
@@ -127,7 +124,7 @@ for (const hardship of hardships.filter(({ name }) => name.startsWith(only))) {
     `${elections}`,
     `${hardship.allowed}`,
     `${holders}`,
-    `${serviceClaims}`,
+    `${serviceHolders}`,
     timing,
   ]);
   console.error(rows.at(-1)?.join(' | '));
@@ -138,7 +135,7 @@ const head = [
   'elections',
   'allowed',
   'changes of holder seen',
-  'claims of Service VIPs',
+  'the same for Service VIPs',
   'timing at last',
 ];
 console.log(table([head, ...rows]));
