@@ -255,7 +255,7 @@ export interface RelayMember extends ForwardBackend {
   readonly fresh: boolean;
   /** May have established connections. */
   readonly alive: boolean;
-  /** Temporarily unreachable, so it is tried last and delays no other member. */
+  /** May not return a packet, so it is tried last and delays no other member. */
   readonly isLast?: boolean;
   /** Has left the cluster or changed address, but keeps its established connections. */
   readonly hasLeft?: true;

@@ -107,6 +107,15 @@ export interface RelayView extends Pick<RelayPlan, 'leads' | 'ownFirst'> {
   readonly isFamiliar: (address: string) => boolean;
 }
 
+/** Whether the backend's health checks get no response, not even a refusal. */
+export function isSilentIn(
+  report: FrontendReport | undefined,
+  { name, address }: Pick<DesiredBackend, 'name' | 'address'>,
+): boolean {
+  const seen = report?.backends.find((each) => each.name === name && each.address === address);
+  return seen?.gone === true && seen.refuses !== true;
+}
+
 /**
  * The relay plan of a frontend; null if it cannot use the relay. Each member knows best whether it
  * can serve, and otherwise forwards to the next one. So other members are excluded only if they are
@@ -118,19 +127,19 @@ export function relayPlanOf(
 ): ForwardPlan | null {
   if (relay === undefined || 'problem' in relay) return null;
   const members = backends.map(({ draining, ...backend }) => {
-    const { name, address, port } = backend;
-    const seen = report?.backends.find((each) => each.name === name && each.address === address);
-    const isSilent = seen?.gone === true && seen.refuses !== true;
+    const { address, port } = backend;
+    const isSilent = isSilentIn(report, backend);
     const isOwn = home.has(address);
+    const hasRelay = isOwn || reaches({ draining, ...backend });
     const serves = plan.backends.some((each) => each.address === address && each.port === port);
     const unproven = relay.unproven?.find((each) => each.address === address);
-    const takes = isOwn ? serves : !unproven && !isSilent && reaches({ draining, ...backend });
+    const takes = isOwn ? serves : !unproven && !isSilent && hasRelay;
     const fresh = takes && !draining && backend.weight > 0;
     // Its clients get a reset, where they would otherwise hang.
     const isDead = isSilent || absent.dead.has(address) || unproven?.carriesEstablished === false;
     const member = { ...backend, fresh, alive: isOwn || (isFamiliar(address) && !isDead) };
     // The SYN skips this member, so later packets must not be sent to it first.
-    return absent.missed.has(address) ? { ...member, isLast: true } : member;
+    return absent.missed.has(address) || !hasRelay ? { ...member, isLast: true } : member;
   });
   // As a last resort, use unreachable members and those whose firewall blocks some clients.
   const isDoubtful = ({ address }: RelayMember): boolean =>

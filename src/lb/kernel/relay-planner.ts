@@ -4,7 +4,7 @@ import { mayRelay } from '../data-path.ts';
 import type { AbsentHosts, DesiredBackend, DesiredFrontend, ForwardPlan } from '../ports.ts';
 import { Departed } from './departed.ts';
 import type { KernelPaths } from './paths.ts';
-import { type RelayView, relayPlanOf } from './plans.ts';
+import { isSilentIn, type RelayView, relayPlanOf } from './plans.ts';
 
 export class RelayPlanner {
   absent: AbsentHosts = { missed: new Set(), dead: new Set() };
@@ -12,6 +12,8 @@ export class RelayPlanner {
   readonly #departed: Departed;
   /** Per frontend, the hosts that were there from the start, and those reached since. */
   readonly #familiar = new Map<string, ReadonlySet<string>>();
+  /** Per frontend, the hosts that do not respond. */
+  readonly #silent = new Map<string, ReadonlySet<string>>();
 
   /** @param onExpiry a removed member is no longer to be tried */
   constructor(clock: Clock, kernel: KernelPaths, onExpiry: () => void) {
@@ -26,6 +28,7 @@ export class RelayPlanner {
   ): ForwardPlan | null {
     const { name, prefer } = frontend;
     if (!mayRelay(frontend, this.#kernel)) return null;
+    this.#retestReturned(frontend, view.report);
     const familiar = this.#familiarOf(frontend);
     const relayed = relayPlanOf(frontend, {
       ...view,
@@ -41,12 +44,26 @@ export class RelayPlanner {
   }
 
   keepOnly(names: ReadonlySet<string>): void {
-    for (const name of this.#familiar.keys()) if (!names.has(name)) this.#familiar.delete(name);
+    for (const known of [this.#familiar, this.#silent]) {
+      for (const name of known.keys()) if (!names.has(name)) known.delete(name);
+    }
     this.#departed.keepOnly(names);
   }
 
   stop(): void {
     this.#departed.stop();
+  }
+
+  /** A host that responds again may have rebooted, and has no relay until its agent starts. */
+  #retestReturned({ name, backends }: DesiredFrontend, report: RelayView['report']): void {
+    const before = this.#silent.get(name);
+    const silent = new Set<string>();
+    for (const backend of backends) {
+      const { address } = backend;
+      if (this.absent.dead.has(address) || isSilentIn(report, backend)) silent.add(address);
+      else if (before?.has(address)) this.#kernel.forget(name, backend);
+    }
+    this.#silent.set(name, silent);
   }
 
   #familiarOf(frontend: DesiredFrontend): ReadonlySet<string> {

@@ -126,9 +126,9 @@ export class SelfTests {
     return this.#reached.has(`${name} ${endpoint(target.address, target.port)}`);
   }
 
-  /** Discards the result for this address, which may now belong to another host. */
+  /** Tests this address again, because its host may have been rebooted or replaced. */
   forget(name: string, target: Pick<Target, 'address' | 'port'>): void {
-    this.#reached.delete(`${name} ${endpoint(target.address, target.port)}`);
+    if (this.#reached.delete(`${name} ${endpoint(target.address, target.port)}`)) this.check();
   }
 
   /** Whether this host's firewall blocks the frontend's port for some clients. */
@@ -213,14 +213,13 @@ export class SelfTests {
     const { name, way, isChosen } = candidate;
     this.#tried.set(name, candidate);
     const remote = this.#remoteOf(candidate);
-    const reached = (): string => remote.map((each) => this.reaches(name, each)).join();
-    const reachedBefore = reached();
     // An explicit relay keeps serving through the members that pass. Otherwise the first fault
     // settles it, and each further probe may take a second.
     const testsAll = way.kind === 'relay' && isChosen !== true;
     const outcomes = new Map<Target | string, Result>();
     let asked = 0;
     let hasReply = false;
+    let hasReachChanged = false;
     for (const [key, ask, about] of this.#questions(candidate, remote, () => hasReply)) {
       const isPaused = this.#isLarge && !results.has(key) && ++asked % PROBES_PER_TURN === 0;
       if (isPaused) await sleep(this.#deps.clock, 0);
@@ -231,13 +230,13 @@ export class SelfTests {
       if (this.#stopped) return;
       outcomes.set(about ?? key, outcome);
       if (about === 'firewall') this.#noteFirewall(name, outcome);
-      else if (about !== undefined) this.#note(name, about, outcome);
+      else if (about !== undefined && this.#note(name, about, outcome)) hasReachChanged = true;
       hasReply ||= isReply(outcome);
       if (outcome?.fault != null && !testsAll) break;
     }
     const replied = remote.filter((each) => isReply(outcomes.get(each)));
     this.#judge(name, [...outcomes.values()], replied);
-    if (way.kind === 'relay' && reached() !== reachedBefore) this.#deps.onChange();
+    if (way.kind === 'relay' && hasReachChanged) this.#deps.onChange();
   }
 
   #remoteOf({ backends }: Candidate): readonly Target[] {
@@ -291,11 +290,13 @@ export class SelfTests {
     }
   }
 
-  /** An inconclusive result changes nothing. */
-  #note(name: string, { address, port }: Target, outcome: Result): void {
+  /** Returns whether `reaches` has changed. An inconclusive result changes nothing. */
+  #note(name: string, { address, port }: Target, outcome: Result): boolean {
     const key = `${name} ${endpoint(address, port)}`;
+    const wasReached = this.#reached.has(key);
     if (outcome?.fault === null) this.#reached.add(key);
     else if (outcome !== null) this.#reached.delete(key);
+    return this.#reached.has(key) !== wasReached;
   }
 
   #noteFirewall(name: string, outcome: Result): void {

@@ -97,3 +97,16 @@ test('relayPlanOf() tries an unreachable host last, for existing connections onl
   );
   assert.equal(members[1]?.fresh, false);
 });
+
+test('relayPlanOf() tries a host last until its relay has passed the self-test', () => {
+  const members = relayMembers(BACKENDS, { reaches: ({ address }) => address === '10.0.0.22' });
+
+  assert.deepEqual(
+    members.map(({ alive, isLast = false }) => [alive, isLast]),
+    [
+      [true, false],
+      [true, true],
+      [true, false],
+    ],
+  );
+});

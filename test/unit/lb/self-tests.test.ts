@@ -345,3 +345,22 @@ test('a local backend that has just died does not rule out the kernel', async ()
   await world.clock.advance(100);
   assert.equal(world.works, true);
 });
+
+test('a forgotten member is tested again soon, and its result is announced', async () => {
+  const world = new World();
+  world.selfTests.consider([{ ...API, way: { kind: 'relay', port: 6443 } }]);
+  await world.clock.advance(1);
+
+  for (const isProbeInFlight of [false, true]) {
+    const reply = Promise.withResolvers<void>();
+    world.answering = reply.promise;
+    if (isProbeInFlight) world.selfTests.check();
+    await world.clock.advance(1_000);
+    world.changes = 0;
+    world.selfTests.forget('api', N2);
+    assert.equal(world.selfTests.reaches('api', N2), false);
+    reply.resolve();
+    await world.clock.advance(1_000);
+    assert.deepEqual([world.selfTests.reaches('api', N2), world.changes], [true, 1]);
+  }
+});

@@ -1,0 +1,101 @@
+/**
+ * A rebooted host is on the network before its agent has installed the relay: for a second under
+ * systemd, and until kubelet runs in a pod. The other members' clients must not notice.
+ */
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { relaying, statusOf } from '../harness/agent-view.ts';
+import { ApiServer, apiServerPort } from '../harness/api-server.ts';
+import { until } from '../harness/clock.ts';
+import { moveTo } from '../harness/hand-over.ts';
+import { Held } from '../harness/held.ts';
+import type { Host } from '../harness/host.ts';
+import { replaceNetworkStack } from '../harness/network-stack.ts';
+import { assertNeverTwo } from '../harness/observer.ts';
+import { shell } from '../harness/proxied-cluster.ts';
+import { Scene } from '../harness/scene.ts';
+
+const COUNT = 24;
+const allAnswered = { answered: COUNT, ended: {}, silent: 0 };
+
+async function untilSeen(hosts: readonly Host[], backend: Host, health: RegExp): Promise<void> {
+  for (const host of hosts) {
+    let seen = '';
+    await until(
+      async () => {
+        const [frontend] = (await statusOf(host)).frontends;
+        const found = frontend?.backends.find(({ name }) => name === backend.name);
+        seen = `${found?.state}: ${found?.reason}`;
+        return health.test(seen);
+      },
+      { what: `${host.name} to see ${backend.name} as ${health}`, saw: () => seen },
+    );
+  }
+}
+
+for (const { role, forwards, first } of [
+  { role: 'follower', forwards: 1, first: 'agent' },
+  { role: 'holder', forwards: 0, first: 'agent' },
+  { role: 'follower', forwards: 1, first: 'API server' },
+]) {
+  test(`a ${role} boots with ip_forward=${forwards}, and starts its ${first} first`, async (t) => {
+    const scene = await Scene.create({ prepare: relaying });
+    t.after(() => scene.close());
+    const { lab } = scene;
+    const holder = await scene.holder();
+    const host = lab.hosts.find((each) => (each === holder) === (role === 'holder')) as Host;
+    const others = lab.hosts.filter((each) => each !== host);
+
+    await shell(host, 'ip link set eth0 down');
+    await host.stop();
+    await replaceNetworkStack(lab, host);
+    await scene.observer.waitForHolder(lab.vip, (name) => name !== host.name);
+    await untilSeen(others, host, /^down/);
+    // A third of these have the absent host first in their order.
+    const held = await Held.open(lab.client, {
+      address: lab.vip,
+      port: apiServerPort,
+      count: COUNT,
+    });
+    await using traffic = await scene.traffic({ everyMs: 10, streams: COUNT });
+    const assertServed = async (): Promise<void> => {
+      const idle = await held.speak();
+      const wanted = (await traffic.report()).successes.length + 200;
+      await until(async () => (await traffic.report()).successes.length > wanted, {
+        what: 'more new connections',
+      });
+      const { failures, streamEnds } = await traffic.report();
+      assert.deepEqual(
+        { idle, failures: failures.map(({ reason }) => reason), streamEnds },
+        { idle: allAnswered, failures: [], streamEnds: [] },
+      );
+    };
+
+    await shell(host, `sysctl -qw net.ipv4.ip_forward=${forwards}`);
+    await host.configure();
+    await untilSeen(others, host, /refused/i);
+    await assertServed();
+
+    const starts = [
+      () => host.startAgent(),
+      async () => {
+        await ApiServer.startAll([host]);
+        await untilSeen(others, host, /^up/);
+      },
+    ];
+    for (const start of first === 'agent' ? starts : starts.reverse()) {
+      await start();
+      await assertServed();
+    }
+
+    await relaying(scene);
+    await until(
+      async () => (await traffic.report()).successes.some(({ server }) => server === host.name),
+      { what: `new connections to ${host.name}` },
+    );
+    await assertServed();
+    await moveTo(host);
+    assert.deepEqual(await held.speak(), allAnswered);
+    assertNeverTwo(await scene.observer.report(lab.vip));
+  });
+}
