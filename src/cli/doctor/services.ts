@@ -53,7 +53,7 @@ export function serviceChecks(
     checks.push(
       ...forwardingChecks(status.services, status.self.name),
       ...quorumChecks(status.services),
-      ...bridgeChecks(facts.podBridge),
+      ...bridgeChecks(status.services, facts.podBridge),
       ...(status.services.network ?? []).map(({ message, hint }) =>
         warn('service-network', message, hint),
       ),
@@ -77,8 +77,10 @@ export function serviceChecks(
   return [...checks, (status == null ? warn : fail)(name, message, hint)];
 }
 
-function bridgeChecks(cause: DoctorFacts['podBridge']): readonly Check[] {
-  if (cause == null) return [];
+function bridgeChecks({ vips }: ServicesStatus, cause: DoctorFacts['podBridge']): readonly Check[] {
+  // Without any Service it warns ahead, because `Cluster` is the default policy.
+  const areAllLocal = vips.length > 0 && vips.every(({ policy }) => policy === 'Local');
+  if (cause == null || areAllLocal) return [];
   const message = `${cause}, so outside clients cannot reach other nodes' pods through this host`;
   const hint = 'use `externalTrafficPolicy: Local`, or take the NIC out of the bridge';
   return [warn('service-bridge', message, hint)];

@@ -42,11 +42,6 @@ test('TCP and UDP reach every node with the address of the client', async () => 
   await untilHealthy(lab.hosts);
 });
 
-test("doctor warns that `Cluster` Services cannot reach other nodes' pods", async () => {
-  const { stdout } = await lab.host('n2').cli(['doctor']);
-  assert.match(stdout, /service-bridge.*eth0 passes bridged frames through the firewall/);
-});
-
 test('connections survive when spread and other VIPs move', async () => {
   const vips = [...spread, ...plain];
   const options = { keptAtOnce: 20, silenceTimeoutMs: patienceMs };
@@ -60,4 +55,12 @@ test('connections survive when spread and other VIPs move', async () => {
     await holder.must(['member', 'undrain', holder.name]);
   }
   for (const vip of vips) assert.deepEqual(harm(await traffic.report(vip)), {}, vip);
+});
+
+test("doctor warns that `Cluster` Services cannot reach other nodes' pods", async () => {
+  const doctor = async (): Promise<string> => (await lab.host('n2').cli(['doctor'])).stdout;
+  assert.doesNotMatch(await doctor(), /service-bridge/, 'all Services are `Local`');
+  const spec = { externalTrafficPolicy: 'Cluster' };
+  await cluster.expose('cluster', ['10.77.0.202', 'fd77::202'], { spec });
+  assert.match(await doctor(), /service-bridge.*eth0 passes bridged frames through the firewall/);
 });
