@@ -70,12 +70,17 @@ export const exceptions: readonly Exception[] = [
     name: 'For one grant after a lost quorum, the VIPs of such an agent count as held',
     rules: [1],
     limit: 'docs/reference/limits.md#known-issues',
-    applies: ({ client, at }, history) =>
-      client?.service !== null &&
-      currentState(history).services.some(({ policy }) => policy === 'spread') &&
-      periodsDuring(history, { since: at - FIRST_GRANT_MS, at }).some(
-        ({ step }) => step?.kind === 'lost-quorum',
-      ),
+    applies: ({ client, member, at }, history) => {
+      if (client?.service == null) return false;
+      const sample = history.samples.findLast((each) => each.member === member && each.at <= at);
+      const holder = sample?.holders[client.vip] ?? '';
+      return (
+        currentState(history).services.some(({ policy }) => policy === 'spread') &&
+        periodsDuring(history, { since: at - FIRST_GRANT_MS, at }).some(
+          ({ step, hosts }) => step?.kind === 'lost-quorum' && hosts.includes(holder),
+        )
+      );
+    },
   },
   {
     name: 'A Service needs an undrained member on a Node, with `Local` on one of its pods',

@@ -209,9 +209,11 @@ test('an exception covers its case, and not the next one', () => {
   const spread = [[{ services: [{ ...web, policy: 'spread' }] }, 0]] as const;
   const killed = { steps: [[{ ...power, kind: 'lost-quorum' }, 1, 5]], states: spread } as const;
   const returned = (end: number) => [[{ ...power, kind: 'lost-quorum' }, 1, end]] as const;
-  assert.deepEqual(broken({ fails, states: spread, steps: returned(9) }), []);
-  assert.deepEqual(broken({ fails, steps: returned(9) }), ['1 n2']);
-  assert.deepEqual(broken({ fails, states: spread, steps: returned(3) }), ['1 n2']);
+  const heldBy = (host: string) => ({ fails, n2: () => ({ holders: { [service.vip]: host } }) });
+  assert.deepEqual(broken({ ...heldBy('n2'), states: spread, steps: returned(9) }), []);
+  assert.deepEqual(broken({ ...heldBy('n1'), states: spread, steps: returned(9) }), ['1 n2']);
+  assert.deepEqual(broken({ ...heldBy('n2'), steps: returned(9) }), ['1 n2']);
+  assert.deepEqual(broken({ ...heldBy('n2'), states: spread, steps: returned(3) }), ['1 n2']);
   assert.deepEqual(broken({ ...killed, n2 }), []);
   assert.deepEqual(broken({ ...killed, n2: (at) => at > 10 && named }), ['2 n2']);
 
