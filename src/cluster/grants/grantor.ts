@@ -140,6 +140,17 @@ export class Grantor {
     return hosts;
   }
 
+  /** Whether a placement is under way, or has yet to take effect on a member. */
+  isMoving(view: ClusterView): boolean {
+    const ledger = this.#ledger(view);
+    if (ledger === null) return false;
+    if (this.#isProposing || this.#timer !== null) return true;
+    // For an assignment as for a revocation: its owner has applied it, or has no grant left.
+    return [...(view.state.services ?? noServices).assignments.values()].some(
+      (assignment) => !ledger.isReleased(assignment, view.atMs),
+    );
+  }
+
   /** The part of a command that records which revocations take a VIP from a live member. */
   planned(
     state: ClusterState,

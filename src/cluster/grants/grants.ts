@@ -3,6 +3,7 @@
  * Service VIPs to hold until when. Inactive while the cluster has no pool and no ECMP VIP.
  */
 
+import { sleep } from '../../base/clock.ts';
 import type { Prng } from '../../base/prng.ts';
 import {
   type Grant,
@@ -17,6 +18,7 @@ import {
 } from '../../raft/message.ts';
 import type { Index, Millis, NodeId } from '../../raft/types.ts';
 import { usesEcmp } from '../spec/routing.ts';
+import { votes } from '../state/roles.ts';
 import type { Allocation } from '../state/services.ts';
 import type { ClusterState } from '../state/state.ts';
 import { hasVipServices } from '../state/vip-services.ts';
@@ -28,6 +30,9 @@ import { allVips } from './placement.ts';
 
 /** How long a stopping member waits for the next batch of its VIPs to move. */
 const LEAVE_STEP_MS: Millis = 300;
+/** How long a sole voter then waits for the new owners to learn of their VIPs. */
+const LAST_MOVES_MS: Millis = 3_000;
+const LAST_MOVES_POLL_MS: Millis = 20;
 
 export interface GrantedVip extends Allocation {
   /** Larger for each later owner. */
@@ -108,10 +113,22 @@ export class Grants {
     }
   }
 
-  /** Asks the leader to move this member's VIPs, and waits for as long as that makes progress. */
+  /** Hands this member's VIPs over before the agent stops. */
   async leave(): Promise<void> {
     const { clock, node } = this.#deps;
     this.#isLeaving = true;
+    await this.#moveOwnVips();
+    if (!this.#isActive || this.#state?.members.filter(votes).length !== 1) return;
+    // A sole voter commits without the new owners, and no later leader would tell them.
+    const deadline = clock.now() + LAST_MOVES_MS;
+    while (node.isRunning() && clock.now() < deadline && this.grantor.isMoving(node.view())) {
+      await sleep(clock, LAST_MOVES_POLL_MS);
+    }
+  }
+
+  /** Asks the leader to move this member's VIPs, and waits for as long as that makes progress. */
+  async #moveOwnVips(): Promise<void> {
+    const { clock, node } = this.#deps;
     if (this.#stepsLeft() === 0 || !node.isRunning()) return;
     this.#report(node.view());
     let before = Number.POSITIVE_INFINITY;
