@@ -45,6 +45,8 @@ class Peer {
   /** The first and last of the unanswered probes since it was heard. */
   misses: { readonly from: Millis; readonly to: Millis } | null = null;
   answers: 'ping' | 'request' | null = null;
+  /** Whether it has been gone since its last beacon. */
+  wasGone = false;
   usedAt = NEVER;
   heardAt = NEVER;
   beaconAt = NEVER;
@@ -93,6 +95,11 @@ export class LinkMembers {
     return peer.isSilent(silentMs) ? null : peer.mac;
   }
 
+  /** After a reboot, the kernel answers probes long before the node can serve a client. */
+  mayBeBooting(id: NodeId): boolean {
+    return this.#peers.get(id)?.wasGone === true;
+  }
+
   readBeacons(members: readonly Member[], countOf: (mac: string) => number): void {
     this.#beaconsReadAt = this.#deps.clock.now();
     for (const peer of this.#peersOf(members)) {
@@ -101,6 +108,7 @@ export class LinkMembers {
         if (count > (peer.beacons.get(mac) ?? count)) {
           this.#hear(peer, mac);
           Object.assign(peer, { mac, beaconAt: this.#beaconsReadAt, nextRequestAt: NEVER });
+          peer.wasGone = false;
         }
         peer.beacons.set(mac, count);
       }
@@ -119,7 +127,7 @@ export class LinkMembers {
     );
     const all = [...this.#peers.values()];
     // At the end of a partition, hosts without an agent must be found as soon as the others.
-    const isCutOff = all.every((peer) => peer.isSilent(SILENT_MS));
+    const isCutOff = this.#isCutOff();
     let contacts = Math.max(1, FIRST_CONTACTS - all.filter((it) => it.probedAt > NEVER).length);
     const due = quiet.filter((peer) =>
       peer.probedAt === NEVER
@@ -253,6 +261,12 @@ export class LinkMembers {
     const now = this.#deps.clock.now();
     peer.mac ??= null;
     peer.misses = { from: peer.misses?.from ?? now, to: now };
+    // Where the network drops beacons, nothing would clear the mark.
+    if (peer.beaconAt > NEVER && peer.isSilent(GONE_MS) && !this.#isCutOff()) peer.wasGone = true;
+  }
+
+  #isCutOff(): boolean {
+    return [...this.#peers.values()].every((peer) => peer.isSilent(SILENT_MS));
   }
 
   /** Empty if its name is unresolved. */

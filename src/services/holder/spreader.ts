@@ -107,9 +107,8 @@ export class Spreader {
   /** False also if this host cannot tell. */
   isSilent(address: string, id: NodeId): boolean {
     const peers = this.#entries.get(address)?.peers;
-    return (
-      id !== this.#deps.selfId && peers?.isSettled === true && peers.members.macOf(id) === null
-    );
+    if (id === this.#deps.selfId || peers?.isSettled !== true) return false;
+    return peers.members.macOf(id) === null || peers.members.mayBeBooting(id);
   }
 
   counts(): readonly (ConnectionCounts & { readonly address: string })[] {

@@ -250,6 +250,45 @@ test("the holder's loss and return end only its own connections", async () => {
   );
 });
 
+test('a node that boots while its pods still count as ready gets no connections', async () => {
+  // The probe would also find it, but only with a TCP port and a quorum.
+  const vips = vipsAt(240);
+  const ranges = vips.map((vip) => `${vip}-${vip}`);
+  await lab.host('n1').must(['pool', 'add', 'unprobed', ...ranges, '--spread', '--no-probe']);
+  await cluster.expose('unprobed', vips);
+  await client.untilNodes(vips, all);
+  const holders = await Promise.all(vips.map((vip) => cluster.holderOf(vip)));
+  const victim = cluster.workers.find((host) => !holders.includes(host)) as Host;
+  {
+    await using traffic = await startTraffic(vips);
+    await lab.switch.cut(victim.name);
+    await victim.stopAgent(60_000);
+    // Its clients are reset once it counts as gone.
+    await traffic.settled();
+  }
+  // Without kube-proxy and pods, only its kernel answers.
+  const counters = holders.map(({ address }) => `ip daddr ${address} icmp type echo-reply counter`);
+  const chains = [
+    'chain f { type filter hook forward priority 0; drop; }',
+    `chain o { type filter hook output priority 0; ${counters.join('; ')}; }`,
+  ];
+  await shell(victim, `nft 'table inet booting { ${chains.join('; ')}; }'`);
+  try {
+    await lab.switch.heal();
+    // A ping is a round, and a returning node warms up for ten at most.
+    const isHeard = async (): Promise<boolean> =>
+      !/packets 1?\d /.test(await shell(victim, 'nft list table inet booting'));
+    await until(isHeard, { everyMs: 200, what: '20 pings from each holder' });
+    for (const vip of vips) assert.equal(nodesIn(await client.replies(vip, {})), without(victim));
+    await untilWarning(lab.host('n1'), new RegExp(`${victim.name} is left out of spread`));
+  } finally {
+    await shell(victim, 'nft delete table inet booting');
+    await victim.startAgent();
+  }
+  await client.untilNodes(vips, all);
+  await cluster.base.remove('unprobed');
+});
+
 test('a dead node is left out without the API server and without a quorum', async () => {
   await cluster.base.api.killServer();
   await lab.host('n1').killAgent();

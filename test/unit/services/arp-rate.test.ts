@@ -70,9 +70,15 @@ for (const size of [4, 20]) {
       await segment.until(() => viewOf(segment, last) !== 'passive, left out');
       assert.equal(viewOf(segment, last), 'gone, left out');
       last.isPlugged = true;
-      await segment.until(() => viewOf(segment, last) === 'passive, used');
-      assert.equal(viewOf(segment, last), 'passive, used');
+      // It may be booting, which only the lack of beacons can show.
+      const returned = 'passesBeacons' in filters ? 'passive, used' : 'passive, left out';
+      await segment.until(() => viewOf(segment, last) === returned);
+      await segment.run(3_000);
+      assert.equal(viewOf(segment, last), returned);
       assertQuiet(t, segment, 'dead host');
+      cluster.start(last);
+      await segment.until(() => viewOf(segment, last).endsWith('used'), 20_000);
+      assert.match(viewOf(segment, last), /used$/);
     });
 
     if ('passesBeacons' in filters) continue;
