@@ -111,13 +111,10 @@ function scenariosFor(vip: string): void {
         const holder = await scene.holder();
         await using clients = await ThreeClients.open(scene.lab, holder, vip);
         await move(scene, holder, how);
-        if (how === 'kill') {
-          // As the unit's ExecStopPost does. If the address has expired, the next agent ends them.
-          const removed = await holder.must(['cleanup']);
-          if (removed.includes(`address ${vip} `)) await clients.untilEnded('holder');
-          await holder.startAgent();
-        }
+        // As the unit's ExecStopPost does.
+        if (how === 'kill') await holder.must(['cleanup']);
         await clients.untilEnded('holder');
+        if (how === 'kill') await holder.startAgent();
         await clients.assertNoneHangs();
       },
     );

@@ -108,8 +108,8 @@ test("a pod that drops SYNs takes its node only from its own namespace's Service
     { everyMs: 1_000, what: "n3 to be left out of the tenant's Services", saw: () => leftOut },
   );
   for (const vip of web) assert.equal(nodesIn(await client.replies(vip)), all);
-  // Rebalancing may move VIPs to n3, which can hold none of the tenant's.
-  for (const [at, { holder }] of (await cluster.base.vips('web')).entries()) {
-    assert.ok(holder === holders[at] || holder === 'n3', `${holders[at]} lost a VIP to ${holder}`);
-  }
+  assert.deepEqual(
+    (await cluster.base.vips('web')).map(({ holder }) => holder),
+    holders,
+  );
 });
