@@ -1,7 +1,7 @@
 /** Once the agent has started, no change of the fence makes it wait for nft. Needs root. */
 import assert from 'node:assert/strict';
 import childProcess from 'node:child_process';
-import { existsSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { syncBuiltinESMExports } from 'node:module';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -279,4 +279,40 @@ describe('alongside eBPF', () => {
     await updated();
     assert.deepEqual([fence.problem(), fence.installed()], [null, ['ebpf', 'nft']]);
   });
+});
+
+describe('a VIP that becomes relayed', () => {
+  afterEach(end);
+
+  for (const [when, earlier] of [
+    ['the first build', []],
+    ['an update', [V6]],
+  ] as const) {
+    test(`during ${when} is never guarded without the relay's exceptions`, async (t) => {
+      const { fence: created, gate } = createFence();
+      assert.ok('admit' in gate);
+      begin(created);
+      removeAddresses();
+      fence.arm(earlier);
+      await updated();
+      const isGuard = `grep -q 'ip daddr .*${V4.address}' /dev/stdin`;
+      const wait = ': > waiting; until [ -e go ]; do sleep 0.01; done';
+      const record = `tr -d '\\n' < /dev/stdin >> applied; echo >> applied`;
+      const file = wrapNft(t, `if ${isGuard}; then ${wait}; ${record}; fi`);
+      fence.arm(VIPS);
+      await until(() => existsSync(file('waiting')), { what: 'nft to start' });
+
+      gate.admit({ vips: new Set([V4.address]), macs: new Set(['02:00:00:00:00:01']) });
+      writeFileSync(file('go'), '');
+      await updated();
+
+      const scripts = readFileSync(file('applied'), 'utf8').trim().split('\n');
+      assert.deepEqual(
+        scripts.filter((script) => !script.includes('ether saddr @members')),
+        [],
+      );
+      assert.deepEqual([fence.gaps(), fence.installed()], [[], ['ebpf', 'nft']]);
+      assert.match(run('nft list set netdev holdfast members'), /02:00:00:00:00:01/);
+    });
+  }
 });

@@ -56,6 +56,11 @@ export class BackgroundUpdates {
     if (this.#running === null) void this.#drain();
   }
 
+  /** Aborts the running update, which may have taken effect already. Another must be requested. */
+  abortRunning(): void {
+    this.#current.abort();
+  }
+
   /**
    * The owner has replaced or removed the table itself, or has found it missing.
    *

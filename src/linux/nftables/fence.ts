@@ -114,7 +114,11 @@ export class NftFence implements HostFence {
     if (!this.#guards) {
       if (before?.places.length !== 0 || (this.hasFailed() && this.#updates.isIdle)) this.#remove();
     } else if (this.#mayBlock && (isExposed || this.#build !== null)) this.#install(layout);
-    else this.#request(layout, builds || isChanged, isExposed);
+    else {
+      // Rules without the new exceptions must not land after the relay has passed its self-test.
+      if (before !== null && relaysMore(layout, before)) this.#updates.abortRunning();
+      this.#request(layout, builds || isChanged, isExposed);
+    }
     this.#weakHost?.set(vips, mayWait);
     if (this.#failure !== null) throw this.#failure.error;
     return builds;
@@ -396,6 +400,10 @@ function layoutOf(
 function sameRules(left: Layout, right: Layout): boolean {
   if (left.links !== right.links || !sameData(left.places, right.places)) return false;
   return left.relayed === right.relayed || sameMembers(left.relayed.vips, right.relayed.vips);
+}
+
+function relaysMore(layout: Layout, before: Layout): boolean {
+  return !layout.relayed.vips.isSubsetOf(before.relayed.vips);
 }
 
 function placeKeys(
