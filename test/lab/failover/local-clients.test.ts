@@ -41,8 +41,11 @@ async function move(
   { lab, observer }: Scene,
   holder: Host,
   how: 'transfer' | 'kill',
+  { cleansUp = false } = {},
 ): Promise<void> {
   await (how === 'kill' ? holder.killAgent() : holder.must(['transfer']));
+  // As the unit's ExecStopPost does: at once, because it finds connections by the expiring address.
+  if (cleansUp) await holder.must(['cleanup']);
   for (const vip of lab.vips) await observer.waitForHolder(vip, (name) => name !== holder.name);
 }
 
@@ -110,9 +113,7 @@ function scenariosFor(vip: string): void {
         await untilDataPath(scene, dataPath, vip);
         const holder = await scene.holder();
         await using clients = await ThreeClients.open(scene.lab, holder, vip);
-        await move(scene, holder, how);
-        // As the unit's ExecStopPost does.
-        if (how === 'kill') await holder.must(['cleanup']);
+        await move(scene, holder, how, { cleansUp: how === 'kill' });
         await clients.untilEnded('holder');
         if (how === 'kill') await holder.startAgent();
         await clients.assertNoneHangs();

@@ -38,7 +38,7 @@ export class SpreadCluster {
   }
 
   /** @param lab has four hosts and IPv6 */
-  static async form(lab: Lab): Promise<SpreadCluster> {
+  static async form(lab: Lab, poolFlags: readonly string[] = []): Promise<SpreadCluster> {
     const base = await ProxiedCluster.form(lab);
     const [n1, n4] = [lab.host('n1'), lab.host('n4')];
     const line = await n1.must('token create --role speaker --print-join-command'.split(' '));
@@ -52,7 +52,8 @@ export class SpreadCluster {
       status: { addresses },
     });
     base.startProxy(n4);
-    await n1.must('pool add wide 10.77.0.230-10.77.0.239 fd77::230-fd77::239 --spread'.split(' '));
+    const ranges = ['10.77.0.230-10.77.0.239', 'fd77::230-fd77::239'];
+    await n1.must(['pool', 'add', 'wide', ...ranges, '--spread', ...poolFlags]);
     const cluster = new SpreadCluster(base);
     for (const host of cluster.workers) {
       const more = [1, 2, 3].flatMap((at) => [

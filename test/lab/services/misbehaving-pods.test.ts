@@ -23,7 +23,8 @@ let client: Sampler;
 
 before(async () => {
   lab = await createLab({ hosts: 4, ipv6: true });
-  cluster = await SpreadCluster.form(lab);
+  // Rebalancing would start after 30 s, and move VIPs for a reason that is not under test.
+  cluster = await SpreadCluster.form(lab, ['--no-rebalance']);
   client = await Sampler.start(lab.client);
   for (const host of cluster.workers) {
     const argv = [process.execPath, '-e', resettingServer];
