@@ -41,8 +41,6 @@ const MIN_FAULT_MS = 7_000;
 const MAX_ADOPTION_MS = 11_000;
 /** Long enough for a client to fail for 10 s, and for its last attempt to time out. */
 const MAX_FAULT_MS = 12_000 + ATTEMPT_TIMEOUT_MS;
-/** How long a connection may stay silent after all else has recovered: TCP backs off. */
-const SILENCE_MS = 15_000;
 
 export interface Job {
   readonly scenario: Scenario;
@@ -268,9 +266,11 @@ class Player {
     // Such a Service stays down, so the wait for recovery would end before rule 1 applies.
     if (state.services.some((it) => hasNoCandidate(it, state))) await this.#observe(since, 0);
     await this.#until(() => unexcused(history, unrecovered(history, since)).length === 0);
-    const giveUpAt = history.now + SILENCE_MS;
-    await this.#until(() => this.#traffic.isConfirmed(since) || history.now >= giveUpAt);
-    this.#traffic.breakUnconfirmed(since);
+    const recoveredAt = history.now;
+    await this.#until(() => {
+      this.#traffic.breakOverdue(since, recoveredAt);
+      return this.#traffic.isConfirmed(since);
+    });
     this.#traffic.openConnections();
     await this.#until(() => !this.#traffic.isOpening);
   }

@@ -36,6 +36,8 @@ const ALARM_WINDOW = { beforeMs: 3_000, afterMs: 1_000, samples: 3 };
 const PROMPT_MS = 900;
 /** A client is served once all its attempts of this long have succeeded. */
 const SERVED_FOR_MS = 2_500;
+/** How long a connection may stay silent while its client's new connections are served. */
+const SILENCE_MS = 15_000;
 /** Longer than the 30 s after which Holdfast acts on a failing kube-proxy or Node. */
 export const RECOVERY_MS = 40_000;
 
@@ -152,6 +154,24 @@ function brokenConnections(history: History): Violation[] {
     const message = `${latest.step.kind} breaks a connection of client ${client.id}${to}: ${error}`;
     return [{ rule: 3, since: openedAt, at, client, error, message }];
   });
+}
+
+/**
+ * When a connection without a reply to what it sent at `sentAt` counts as broken. TCP doubles its
+ * timeout, so after an outage it retransmits within the outage's length, and if the network loses
+ * that packet, within three times the length.
+ */
+export function replyDeadline(
+  history: History,
+  client: Client,
+  sentAt: number,
+  recoveredAt: number,
+): number {
+  const lastFailure = within(history.attempts, { since: sentAt, at: recoveredAt }).findLast(
+    (attempt) => attempt.client === client && hasFailed(attempt),
+  );
+  const outageMs = (lastFailure?.outcome?.at ?? sentAt) - sentAt;
+  return Math.max(sentAt, recoveredAt) + SILENCE_MS + 3 * outageMs;
 }
 
 /** Rule 4: once every step has ended, all clients are served and the verdict is HEALTHY. */

@@ -2,6 +2,7 @@
 import { isIP, type Socket } from 'node:net';
 import { apiServerPort } from '../harness/api-server.ts';
 import type { Attempt, History } from './history.ts';
+import { replyDeadline } from './rules.ts';
 import type { Client, Place } from './scenario.ts';
 import { bindIn, connectIn, PAGE_BYTES } from './sockets.ts';
 
@@ -103,9 +104,13 @@ export class Traffic {
     return [...this.#connections].some(({ server }) => server === null);
   }
 
-  breakUnconfirmed(since: number): void {
+  /** Records as broken the connections that are not confirmed by their deadline. */
+  breakOverdue(since: number, recoveredAt: number): void {
     for (const connection of this.#connections) {
-      if (connection.confirmedAt < since) this.#break(connection, 'no reply');
+      const { client, confirmedAt, sentAt } = connection;
+      if (confirmedAt >= since || confirmedAt === sentAt) continue;
+      const deadline = replyDeadline(this.#history, client, sentAt, recoveredAt);
+      if (this.#history.now >= deadline) this.#break(connection, 'no reply');
     }
   }
 

@@ -4,7 +4,7 @@ import { readFileSync } from 'node:fs';
 import { test } from 'node:test';
 import { exceptions } from '../../lab/scenarios/exceptions.ts';
 import { emptyHistory, type History, type Sample } from '../../lab/scenarios/history.ts';
-import { findings } from '../../lab/scenarios/rules.ts';
+import { findings, replyDeadline } from '../../lab/scenarios/rules.ts';
 import {
   type Client,
   clientsOf,
@@ -174,6 +174,25 @@ test('rule 3: only a connection that has met no fault must survive an operation'
     [drain, 15, 16],
   ] as const;
   assert.deepEqual(broken({ steps: overlapping, breaks: [[api, 21, 22]] }), []);
+});
+
+test('rule 3: a silent connection has time for two retransmissions after an outage', () => {
+  for (const rto of [0.2, 0.25, 1, 3]) {
+    const retransmissions = Array.from({ length: 12 }, (_, count) => 5 + rto * (2 ** count - 1));
+    for (let end = 5; end <= 30; end++) {
+      const history = historyOf({ fails: between(5, end) });
+      const second = retransmissions.filter((at) => at > end)[1] ?? Infinity;
+      const deadline = replyDeadline(history, service, 5_000, end * 1_000);
+      assert.ok(deadline > second * 1_000, `timeout ${rto} s, outage until ${end} s`);
+    }
+  }
+});
+
+test('rule 3: without an outage of its own client, a silent connection has 15 s', () => {
+  const history = historyOf({ fails: (at) => between(5, 18)(at) || at > 22 });
+  assert.equal(replyDeadline(history, api, 5_000, 20_000), 35_000);
+  assert.equal(replyDeadline(history, service, 19_000, 20_000), 35_000);
+  assert.equal(replyDeadline(history, service, 40_000, 20_000), 55_000);
 });
 
 test('rule 4: clients and verdicts recover after the last fault has healed', () => {
