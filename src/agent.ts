@@ -189,7 +189,7 @@ class Agent {
     c.node.onView(({ role }) => {
       if (role === 'pre-candidate' || role === 'candidate') this.#raisePriority();
     });
-    c.isStarted = true;
+    c.startedAt = c.deps.clock.now();
     this.#starting = c.deps.clock.after(STARTING_MS, () => {
       this.#raisePriority();
       // Discard the delays of the startup.

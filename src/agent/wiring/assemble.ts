@@ -28,7 +28,7 @@ import { wireHttp, wireMonitors, wireSources } from './status.ts';
 export function assemble(deps: AgentDeps): Components {
   const { clock, log, watchdogMs } = deps;
   // Filled in below, because the components refer to each other in their callbacks.
-  const c = { deps, hooks: null, isStarted: false } as {
+  const c = { deps, hooks: null, startedAt: null } as {
     -readonly [Name in keyof Components]: Components[Name];
   };
   c.random = prng(randomInt(2 ** 47));

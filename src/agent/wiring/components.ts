@@ -99,5 +99,6 @@ export interface Components {
   relayed: Relayed;
   /** Null on a host without hooks. */
   hooks: Hooks | null;
-  isStarted: boolean;
+  /** When the startup ended, on the monotonic clock. Null until then. */
+  startedAt: number | null;
 }

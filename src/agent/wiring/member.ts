@@ -90,7 +90,7 @@ export function wireMember(c: Components, link: AnnounceLink): ClusterMember {
       send: (message) => c.rpc.transport.send(c.standby.mark(message)),
       setPeers: (peers) => c.addresses.setPeers(peers),
     },
-    balance: (frontends) => c.frontends.set(frontends, !c.isStarted),
+    balance: (frontends) => c.frontends.set(frontends, c.startedAt === null),
     onLease: () => c.unreachableMembers.check(),
     afterTurn: (callback) => void setImmediate(callback),
     // The first turn reads what has arrived, the second runs after it.

@@ -19,7 +19,6 @@ const STARTING_MS = 4_000;
 
 export function wireSources(c: Components): FactSources {
   const { clock, log, paths } = c.deps;
-  const startedAt = clock.now();
   const rollback = rollbackAlarms(paths.dataDir, c.node);
   return {
     clock,
@@ -27,7 +26,7 @@ export function wireSources(c: Components): FactSources {
     name: c.deps.config.node.name,
     node: c.node,
     isChartPod: c.deps.accountDir !== undefined,
-    isStarting: () => !c.isStarted || clock.now() < startedAt + STARTING_MS,
+    isStarting: () => c.startedAt === null || clock.now() < c.startedAt + STARTING_MS,
     standby: c.standby,
     vip: c.vips,
     lb: c.lb,
