@@ -143,7 +143,10 @@ test('a Local Service is served only while the leader has a pod', async () => {
   const spec = { externalTrafficPolicy: 'Local', ports: [{ name: 'http', port: 81 }] };
   await cluster.expose('local', [1], { spec });
   await untilVerdict('degraded', /n2 holds it, but externalTrafficPolicy is Local/);
-  assert.equal((await cluster.check('local')).firstFailure?.step, 'holder');
+  // A new Service reaches the members and kube-proxy at different times.
+  await until(async () => (await cluster.check('local')).firstFailure?.step === 'holder', {
+    what: 'the check to name the holder',
+  });
   assert.equal((await cluster.check('ingress')).verdict, 'ok');
   await moveTo(lab.host('n1'));
   await shell(lab.client, `curl -sf --noproxy '*' --max-time 9 http://${lab.vips[0]}:81/`);
