@@ -51,7 +51,7 @@ export interface HandoverTable {
 }
 
 export interface SpreadPlan {
-  /** Changes whenever the VIP moves. */
+  /** Changes whenever the VIP may have moved. */
   readonly epoch: number;
   /** All connections of a client go to one node. */
   readonly hasAffinity: boolean;

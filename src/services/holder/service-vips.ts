@@ -329,8 +329,9 @@ export class ServiceVips implements GrantHolder {
     });
     const handover = new Handover({ ...deps, link, table: responder.handovers, holds }, places);
     const marker = this.#deps.responders?.marker;
+    const lacksGrant = (): boolean => this.#keeper.lacksGrant();
     const spreader = new Spreader(
-      { ...deps, link, table: responder.spreads, holds, marker },
+      { ...deps, link, table: responder.spreads, holds, lacksGrant, marker },
       places,
     );
     const both: GrantedVipsDeps['handover'] = {

@@ -21,6 +21,7 @@ import type {
 import { untilAnsweredElsewhere } from './handover.ts';
 import type { LinkMembers } from './link-members.ts';
 import type { PoolPlaces } from './pool-places.ts';
+import { RouteEpoch } from './route-epoch.ts';
 import { SlotTables } from './spread-slots.ts';
 
 const ROUND_MS: Millis = 200;
@@ -40,6 +41,7 @@ export interface SpreaderDeps {
   readonly table: SpreadTable;
   readonly membersOn: (link: Link) => LinkMembers;
   readonly holds: (address: string) => boolean;
+  readonly lacksGrant: () => boolean;
   readonly clock: Clock;
   readonly log: Logger;
   readonly selfId: NodeId;
@@ -67,6 +69,7 @@ interface Entry {
   /** Identifies the plan in the kernel; empty for none. */
   plan: string;
   hasOtherNodes: boolean;
+  readonly routes: RouteEpoch;
 }
 
 export class Spreader {
@@ -187,8 +190,8 @@ export class Spreader {
     if (entry === undefined) {
       table.track(address, { index: link.index, mac: link.mac });
       const warmAt = new Map(vip.spread?.nodes.map(({ id }) => [id, 0]));
-      const startedAt = clock.now();
-      entry = { peers, startedAt, warmAt, existing: 'unknown', plan: '', hasOtherNodes: false };
+      const fixed = { peers, startedAt: clock.now(), routes: new RouteEpoch() };
+      entry = { ...fixed, warmAt, existing: 'unknown', plan: '', hasOtherNodes: false };
       this.#entries.set(address, entry);
     }
     if (entry.existing === 'known') this.#plan(vip, entry, link.mac);
@@ -219,7 +222,7 @@ export class Spreader {
     const warm = usable.filter(({ id }) => (entry.warmAt.get(id) ?? 0) <= now);
     const nodes = [warm, usable].find((it) => it.length > 0) ?? [{ id: selfId, endpoints: 1 }];
     const plan = {
-      epoch: this.#state.services?.assignments.get(vip.address)?.index ?? 0,
+      epoch: entry.routes.at(this.#state.services?.assignments.get(vip.address)?.index ?? 0),
       hasAffinity: vip.spread?.hasAffinity === true,
       macs: nodes.map(({ id }) => entry.peers.members.macOf(id) ?? ownMac),
     };
@@ -267,11 +270,22 @@ export class Spreader {
         const changed = links.filter(
           ([index, peers]) => this.#links.get(index) === peers && this.#publish(peers, others),
         );
+        this.#expireRoutes(others);
         if (changed.length > 0 || clock.now() >= this.#updateAt) this.#update();
         const delayMs = Math.max(0, startedAt + ROUND_MS - clock.now());
         this.#timer = this.#links.size > 0 ? clock.after(delayMs, () => this.#round()) : null;
       }),
     );
+  }
+
+  #expireRoutes(others: readonly Member[]): void {
+    const { holds, lacksGrant } = this.#deps;
+    const adopters = lacksGrant() ? others.map(({ id }) => id) : [];
+    for (const [address, { peers, routes }] of this.#entries) {
+      const isHeld = holds(address);
+      const unheard = isHeld ? adopters.filter((id) => peers.members.macOf(id) === null) : [];
+      if (routes.observe(isHeld, unheard)) this.#updateAt = 0;
+    }
   }
 
   /** Updates the kernel's members at the end of a round. Returns whether anything changed. */

@@ -8,10 +8,12 @@ import { harm, ServiceTraffic } from '../../kubernetes/service-traffic.ts';
 import { patienceMs, until } from '../harness/clock.ts';
 import type { Host } from '../harness/host.ts';
 import { createLab, type Lab } from '../harness/lab.ts';
+import { inNamespace } from '../harness/namespace.ts';
 import { shell } from '../harness/proxied-cluster.ts';
 import { addRouter, defaultRoute } from '../harness/router.ts';
 import { nodesIn, Sampler } from '../harness/sampler.ts';
 import { untilStatus, untilWarning } from '../harness/service.ts';
+import { must } from '../harness/shell.ts';
 import { podOf, SpreadCluster } from '../harness/spread-cluster.ts';
 
 const vipsAt = (last: number): [string, string] => [`10.77.0.${last}`, `fd77::${last}`];
@@ -293,4 +295,29 @@ test('a dead node is left out without the API server and without a quorum', asyn
   await cluster.base.api.killServer();
   await lab.host('n1').killAgent();
   await assertSurvivesLossOf(await cluster.holderOf(web[0]));
+});
+
+test('a holder that wins its VIP back without a quorum finds reused client ports', async () => {
+  const [vip] = web;
+  const isHolder = async ({ mac }: Host): Promise<boolean> =>
+    (await shell(lab.client, `ip neigh show ${vip}`)).includes(mac);
+  const holds = await Promise.all(cluster.workers.map(isHolder));
+  const victim = cluster.workers[holds.indexOf(true)] as Host;
+  // The holder caches a node for most ports of this range.
+  const ports = 'net.ipv4.ip_local_port_range="20000 20999" net.ipv4.tcp_max_tw_buckets=0';
+  await shell(lab.client, `sysctl -qw ${ports}`);
+  assert.equal(nodesIn(await client.replies(vip, { sources: Array(1_000).fill(null) })), all);
+
+  await lab.switch.cut(victim.name);
+  await client.untilNodes([vip], without(victim));
+  await using traffic = await startTraffic([vip]);
+  // Of two holders, the first to hear the other yields.
+  const rule = `oifname ${victim.name} arp saddr ip ${vip} drop`;
+  const table = `table bridge claims { chain f { type filter hook forward priority 0; ${rule}; }; }`;
+  await must(inNamespace(lab.switchNamespace, ['nft', table]));
+  await lab.switch.heal();
+  await client.untilNodes([vip], all);
+  await until(() => isHolder(victim), { what: `the client to send to ${victim.name}` });
+  await traffic.settled();
+  assert.deepEqual((await traffic.report(vip)).lost, []);
 });

@@ -13,6 +13,7 @@ import { reconcile } from '../../../src/services/controller/reconcile.ts';
 import { summarizeService } from '../../../src/services/controller/service.ts';
 import { summarizeNode, summarizeSlice } from '../../../src/services/controller/topology.ts';
 import { SlotTables } from '../../../src/services/holder/spread-slots.ts';
+import { Segment, type SegmentHost } from './segment.ts';
 
 const pool = { name: 'p', addresses: ['10.0.0.200/30'], namespaces: [], autoAssign: true };
 const ids = ['a', 'b'];
@@ -88,4 +89,28 @@ test("slots follow the weights, and a node's departure moves only its own", () =
   }
   const after = new SlotTables(2_048).of(nodes.slice(0, 3));
   assert.ok(before.every((node, slot) => node === 3 || after[slot] === node));
+});
+
+test('cached routes expire only if another member may get SYNs for the VIP', async () => {
+  const vip = '10.0.1.1';
+  const segment = new Segment();
+  const { hosts } = segment.addCluster(3, { vips: [vip], isSpread: true });
+  const [holder, other] = hosts as [SegmentHost, SegmentHost];
+  const epoch = (): number => defined(holder.responder.spreads.plans.get(vip), 'a plan').epoch;
+  const expires = async (change: () => unknown): Promise<boolean> => {
+    const before = epoch();
+    change();
+    await segment.run(5_000);
+    return epoch() !== before;
+  };
+  const plug = (isPlugged: boolean) => () => Object.assign(other, { isPlugged });
+  await segment.run(5_000);
+  assert.equal(await expires(plug(false)), false, 'a partition, with a grant');
+  assert.equal(await expires(plug(true)), false);
+  const loseQuorum = () => hosts.map((host) => Object.assign(host, { hasGrant: false }));
+  assert.equal(await expires(loseQuorum), false, 'no grant, but all members are heard');
+  assert.equal(await expires(plug(false)), true, 'a partition, without a grant');
+  assert.equal(await expires(() => undefined), false, 'the same partition');
+  const claim = () => holder.responder.hear({ address: vip, mac: other.mac }, segment.clock.now());
+  assert.equal(await expires(claim), true, 'the holder has yielded');
 });
