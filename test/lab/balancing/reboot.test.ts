@@ -72,6 +72,8 @@ for (const { role, forwards, first } of [
     };
 
     await shell(host, `sysctl -qw net.ipv4.ip_forward=${forwards}`);
+    // A known issue: Linux drops a serving host's replies while its first agent adds this qdisc.
+    if (first === 'API server') await shell(host, 'tc qdisc add dev eth0 clsact');
     await host.configure();
     await untilSeen(others, host, /refused/i);
     await assertServed();
