@@ -313,7 +313,7 @@ test('a holder that wins its VIP back without a quorum finds reused client ports
   await using traffic = await startTraffic([vip]);
   // Of two holders, the first to hear the other yields.
   const rule = `oifname ${victim.name} arp saddr ip ${vip} drop`;
-  const table = `table bridge claims { chain f { type filter hook forward priority 0; ${rule}; }; }`;
+  const table = `table bridge deaf { chain f { type filter hook forward priority 0; ${rule}; }; }`;
   await must(inNamespace(lab.switchNamespace, ['nft', table]));
   await lab.switch.heal();
   await client.untilNodes([vip], all);
