@@ -1,7 +1,8 @@
 /** Errors that several operations share. */
 import { OperatingError } from '../base/errors.ts';
 import type { NodeId } from '../raft/types.ts';
-import { type Command, commandFormat } from './state/command.ts';
+import type { Command } from './state/command.ts';
+import { commandFormat } from './state/command-format.ts';
 import { type ClusterState, memberById } from './state/state.ts';
 
 /** `facts.leader` is `{ id, name, address }`, or null if no leader is known. */

@@ -9,7 +9,8 @@ import type { CertificateSigner, Crypto } from '../ports.ts';
 import { wouldLoseQuorum } from '../refusals.ts';
 import { badRequest, checkVersion, versionPattern } from '../requests.ts';
 import { memberConflict } from '../state/apply.ts';
-import { type AddMember, commandFormat } from '../state/command.ts';
+import type { AddMember } from '../state/command.ts';
+import { commandFormat } from '../state/command-format.ts';
 import { votes, withoutSpeakers } from '../state/roles.ts';
 import {
   type ClusterState,

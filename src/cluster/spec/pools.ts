@@ -190,19 +190,18 @@ function addressOf(family: IpFamily, value: bigint): string {
   return formatIp(Uint8Array.from({ length: family === 4 ? 4 : 16 }, byteAt).reverse());
 }
 
-export function usesFormat9Fields(pool: PoolSpec): boolean {
-  return (pool.spread ?? pool.probe ?? pool.shared ?? pool.preferredNodeSelectors) !== undefined;
-}
-
 export function isAggregated({ aggregationLength, aggregationLengthV6 }: Announcement): boolean {
   return (aggregationLength ?? aggregationLengthV6) !== undefined;
 }
 
-export function poolNeedsFormat10(pool: PoolSpec): boolean {
-  return (
-    pool.rebalance !== undefined ||
-    pool.interfaces !== undefined ||
-    pool.interface === autoInterface ||
-    isAggregated(pool)
-  );
+/** The pool fields since state format 9. Formats up to 10 are released, so their rows are final. */
+const laterFields: readonly (readonly [format: number, uses: (pool: PoolSpec) => boolean])[] = [
+  [9, (it) => (it.spread ?? it.probe ?? it.shared ?? it.preferredNodeSelectors) !== undefined],
+  [10, (it) => (it.rebalance ?? it.interfaces) !== undefined],
+  [10, (it) => it.interface === autoInterface || isAggregated(it)],
+];
+
+/** The state format that a pool's fields need; 0 if it has none newer than format 8. */
+export function poolFormat(pool: PoolSpec): number {
+  return Math.max(0, ...laterFields.map(([format, uses]) => (uses(pool) ? format : 0)));
 }

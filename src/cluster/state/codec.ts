@@ -14,7 +14,8 @@ import {
   type Words,
   wordOf,
 } from '../spec/codec.ts';
-import { type Command, commandFormat } from './command.ts';
+import type { Command } from './command.ts';
+import { commandFormat } from './command-format.ts';
 import type { KubernetesConnection, MemberNode } from './kubernetes.ts';
 import type { LanState } from './lan.ts';
 import type { LinkPaths } from './paths.ts';

@@ -329,6 +329,7 @@ export class Kubernetes implements KubernetesOperations {
       findings:
         clusterFormatVersion(state) < 9 ? undefined : (state.services?.findings ?? noFindings),
       hasFormat10: clusterFormatVersion(state) >= 10,
+      hasFormat11: clusterFormatVersion(state) >= 11,
       standingBy: state.services?.forwarding?.standingBy,
       neededIds:
         connection.drainHoldImage === undefined

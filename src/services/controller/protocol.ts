@@ -111,6 +111,8 @@ export interface ControllerConfig {
   readonly findings?: ControllerFindings | undefined;
   /** Whether all members understand state format 10. */
   readonly hasFormat10?: boolean | undefined;
+  /** Whether all members understand state format 11. */
+  readonly hasFormat11?: boolean | undefined;
   /** Shared VIPs that their owner leaves to another cluster. */
   readonly standingBy?: readonly string[] | undefined;
   /** The members that the VIP depends on. Absent without `--hold-drain`. */

@@ -177,7 +177,9 @@ export class ResourceSync {
     const usedPools = [...new Set(allocations.map(({ pool }) => pool))].sort();
     const hasOldMember = config().findings === undefined;
     const lacksFormat10 = config().hasFormat10 !== true;
-    const known = { pools, peers, current, taken, usedPools, hasOldMember, lacksFormat10 };
+    const lacksFormat11 = config().hasFormat11 !== true;
+    const formats = { hasOldMember, lacksFormat10, lacksFormat11 };
+    const known = { pools, peers, current, taken, usedPools, ...formats };
     const inputs = JSON.stringify([known, [...this.#secrets]]);
     if (this.#last?.inputs === inputs) return this.#last.plan;
     const secretProblem = (secret: SecretReference): string | null => {

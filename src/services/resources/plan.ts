@@ -9,7 +9,7 @@ import {
   type Resources,
   type Taken,
 } from '../../cluster/spec/ownership.ts';
-import { MAX_POOLS, poolNeedsFormat10, usesFormat9Fields } from '../../cluster/spec/pools.ts';
+import { MAX_POOLS, poolFormat } from '../../cluster/spec/pools.ts';
 import {
   type BgpPeerSpec,
   peerNeedsFormat10,
@@ -38,6 +38,8 @@ export interface PlanInput {
   readonly hasOldMember?: boolean;
   /** Whether a member is older than state format 10. */
   readonly lacksFormat10?: boolean;
+  /** Whether a member is older than state format 11. */
+  readonly lacksFormat11?: boolean;
   /** The pools that have Services, and therefore outlast their resources. */
   readonly usedPools?: readonly string[];
   /** Why the password cannot be read, or null. */
@@ -57,12 +59,14 @@ export function planResources({
   usedPools = [],
   hasOldMember = false,
   lacksFormat10 = false,
+  lacksFormat11 = lacksFormat10,
   secretProblem,
   ...objects
 }: PlanInput): Plan {
-  const tooNew: Refusal | null = lacksFormat10
-    ? { reason: 'Invalid', message: 'it uses a setting of 0.6.0; upgrade all members first' }
-    : null;
+  const tooNew = (format: number): Refusal | null => {
+    if (format === 11 && lacksFormat11) return needsVersion('0.7.0');
+    return format === 10 && lacksFormat10 ? needsVersion('0.6.0') : null;
+  };
   const peers = admit<BgpPeerSpec>(objects.peers, current.peers, {
     parse: parsePeer,
     refusal: (peer, others) => {
@@ -70,21 +74,21 @@ export function planResources({
       if (conflict !== null) return { reason: 'Conflict', message: `the peer ${conflict}` };
       const message = peer.passwordSecret && secretProblem(peer.passwordSecret);
       if (message) return { reason: 'SecretUnavailable', message };
-      return peerNeedsFormat10(peer) ? tooNew : null;
+      return peerNeedsFormat10(peer) ? tooNew(10) : null;
     },
   });
   const live = current.pools.filter(({ deleted }) => !deleted);
   const pools = admit(objects.pools, live, {
     parse: (object) => parsePool(object, [...taken.peers, ...peers.admitted]),
     refusal: (pool, others) => {
-      if (hasOldMember && usesFormat9Fields(pool)) {
+      if (hasOldMember && poolFormat(pool) === 9) {
         const message =
           'spread, probe, shared and preferredNodeSelectors need all members to be upgraded';
         return { reason: 'Invalid', message };
       }
       const conflict = poolConflict(pool, { ...taken, pools: [...taken.pools, ...others] });
       if (conflict !== null) return { reason: 'Conflict', message: `the pool ${conflict}` };
-      return poolNeedsFormat10(pool) ? tooNew : null;
+      return tooNew(poolFormat(pool));
     },
   });
   const names = new Set([...taken.pools, ...pools.admitted].map(({ name }) => name));
@@ -97,6 +101,11 @@ export function planResources({
     refusedPools: pools.refused,
     refusedPeers: peers.refused,
   };
+}
+
+function needsVersion(version: string): Refusal {
+  const message = `it uses a setting of ${version}; upgrade all members first`;
+  return { reason: 'Invalid', message };
 }
 
 /** The Secrets of these objects, and of the versions in effect. */

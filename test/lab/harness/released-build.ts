@@ -18,6 +18,7 @@ export const releases = [
   { commit: '3de4f43', version: '0.3.0', format: 7 },
   { commit: '66d133e', version: '0.4.0', format: 8 },
   { commit: '8c548486', version: '0.5.0', format: 9 },
+  { commit: 'afc2927b', version: '0.6.0', format: 10 },
 ] as const satisfies readonly Release[];
 
 const cache = join(root, '.cache/released');

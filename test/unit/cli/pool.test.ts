@@ -7,7 +7,7 @@ import { specToDocument } from '../../../src/cluster/spec/document.ts';
 import { parseSpecDocument } from '../../../src/cluster/spec/parse.ts';
 import type { PoolSpec } from '../../../src/cluster/spec/spec.ts';
 import { decodeState, encodeState } from '../../../src/cluster/state/codec.ts';
-import { commandFormat } from '../../../src/cluster/state/command.ts';
+import { commandFormat } from '../../../src/cluster/state/command-format.ts';
 import { emptyState } from '../../../src/cluster/state/state.ts';
 import { command } from './world.ts';
 

@@ -15,7 +15,8 @@ import {
   encodeCommand,
   encodeState,
 } from '../../../src/cluster/state/codec.ts';
-import { type Command, commandFormat } from '../../../src/cluster/state/command.ts';
+import type { Command } from '../../../src/cluster/state/command.ts';
+import { commandFormat } from '../../../src/cluster/state/command-format.ts';
 import { noServices } from '../../../src/cluster/state/services.ts';
 import {
   type ClusterState,

@@ -7,7 +7,7 @@ import { specToDocument } from '../../../src/cluster/spec/document.ts';
 import { parseSpecDocument } from '../../../src/cluster/spec/parse.ts';
 import { apply } from '../../../src/cluster/state/apply.ts';
 import { decodeState, encodeState } from '../../../src/cluster/state/codec.ts';
-import { commandFormat } from '../../../src/cluster/state/command.ts';
+import { commandFormat } from '../../../src/cluster/state/command-format.ts';
 import type { MemberNode } from '../../../src/cluster/state/kubernetes.ts';
 import { type ClusterState, memberById } from '../../../src/cluster/state/state.ts';
 import { clusterChanges } from '../../../src/events/agent/members.ts';

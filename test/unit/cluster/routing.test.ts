@@ -8,7 +8,7 @@ import { specBody } from '../../../src/cluster/spec/document.ts';
 import { parseSpecDocument } from '../../../src/cluster/spec/parse.ts';
 import type { Spec } from '../../../src/cluster/spec/spec.ts';
 import { decodeCommand, encodeCommand } from '../../../src/cluster/state/codec.ts';
-import { commandFormat } from '../../../src/cluster/state/command.ts';
+import { commandFormat } from '../../../src/cluster/state/command-format.ts';
 import { noServices } from '../../../src/cluster/state/services.ts';
 import { type ClusterState, emptyState, type Member } from '../../../src/cluster/state/state.ts';
 import { routingRequest, withPeers } from '../../../src/command/routing-flags.ts';

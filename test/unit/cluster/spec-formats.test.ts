@@ -7,7 +7,7 @@ import { readFileSync } from 'node:fs';
 import { test } from 'node:test';
 import { parse } from 'yaml';
 import { parseSpecDocument } from '../../../src/cluster/spec/parse.ts';
-import { commandFormat } from '../../../src/cluster/state/command.ts';
+import { commandFormat } from '../../../src/cluster/state/command-format.ts';
 import { FORMAT_VERSION } from '../../../src/cluster/state/state.ts';
 
 type Sample = readonly [format: number, spec: object];
@@ -36,14 +36,26 @@ function pathsOf(value: unknown, path: string): readonly string[] {
   ]);
 }
 
+function isWithin(path: string, field: string): boolean {
+  return path === field || path.startsWith(`${field}.`) || path.startsWith(`${field}[`);
+}
+
 function formatOf(fields: object): number {
   const document = { apiVersion: 'holdfast/v1', kind: 'Cluster', spec: { vips: [], ...fields } };
   const { spec } = parseSpecDocument(document, { unsupportedDataPath: () => null });
   return commandFormat({ type: 'set-spec', spec, expectedRevision: null });
 }
 
-/** The fields of format 8 and earlier. That format is released, so this list never grows. */
-const released = read('spec-fields-format-8.txt').trim().split('\n');
+function fieldsOf(format: number): readonly string[] {
+  return read(`spec-fields-format-${format}.txt`).trim().split('\n');
+}
+
+/**
+ * The fields that each released format has added; format 8 includes the earlier ones. These lists
+ * never change. A release adds the list of its own format.
+ */
+const released = new Map([8, 9, 10].map((format) => [format, fieldsOf(format)]));
+const NEWEST_RELEASED = Math.max(...released.keys());
 
 const preference = {
   matchLabels: { edge: 'true' },
@@ -83,12 +95,21 @@ test('every spec field has a format version', () => {
   // `make docs` fails unless this file describes exactly the fields of the schema.
   const { cluster } = parse(read('../../../packaging/docs/fields.yaml')) as { cluster: object };
   const fields = Object.keys(cluster).filter((path) => path.startsWith('spec.'));
-  const sampled = Object.entries(samples).flatMap(([field, [, spec]]) =>
-    pathsOf(spec, 'spec').filter((path) => path.startsWith(field)),
+  const sampled = new Map(
+    Object.entries(samples).flatMap(([field, [format, spec]]) =>
+      pathsOf(spec, 'spec').flatMap((path) => (isWithin(path, field) ? [[path, format]] : [])),
+    ),
   );
-  const missing = fields.filter((path) => !released.includes(path) && !sampled.includes(path));
-  assert.deepEqual(missing, [], `add a sample, and a case to commandFormat, for ${missing}`);
-  assert.deepEqual(new Set(released).difference(new Set(fields)), new Set());
+  const frozen = [...released.values()].flat();
+  const missing = fields.filter(
+    (path) => !frozen.includes(path) && (sampled.get(path) ?? 0) <= NEWEST_RELEASED,
+  );
+  const advice = `add a sample and a rule with format ${NEWEST_RELEASED + 1} for ${missing}`;
+  assert.deepEqual(missing, [], advice);
+  assert.deepEqual(new Set(frozen).difference(new Set(fields)), new Set());
+  for (const [format, paths] of released) {
+    if (format > 8) for (const path of paths) assert.equal(sampled.get(path), format, path);
+  }
 });
 
 for (const [field, [format, spec]] of Object.entries(samples)) {

@@ -15,7 +15,8 @@ import {
   encodeCommand,
   encodeState,
 } from '../../../src/cluster/state/codec.ts';
-import { type Command, commandFormat, confChangeOf } from '../../../src/cluster/state/command.ts';
+import { type Command, confChangeOf } from '../../../src/cluster/state/command.ts';
+import { commandFormat } from '../../../src/cluster/state/command-format.ts';
 import {
   type ClusterState,
   clusterFormatVersion,

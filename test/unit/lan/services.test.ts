@@ -12,7 +12,7 @@ import {
   encodeCommand,
   encodeState,
 } from '../../../src/cluster/state/codec.ts';
-import { commandFormat } from '../../../src/cluster/state/command.ts';
+import { commandFormat } from '../../../src/cluster/state/command-format.ts';
 import {
   type DhcpLease,
   MAX_DHCP_LEASES,

@@ -12,7 +12,7 @@ import { specToDocument } from '../../../src/cluster/spec/document.ts';
 import { parseSpecDocument } from '../../../src/cluster/spec/parse.ts';
 import type { Spec } from '../../../src/cluster/spec/spec.ts';
 import { decodeCommand, encodeCommand } from '../../../src/cluster/state/codec.ts';
-import { commandFormat } from '../../../src/cluster/state/command.ts';
+import { commandFormat } from '../../../src/cluster/state/command-format.ts';
 import { sourceCheck } from '../../../src/lb/allowed-sources.ts';
 import { unsupportedDataPath } from '../../../src/lb/data-path.ts';
 import { withStandby } from '../../../src/lb/health/backups.ts';

@@ -5,7 +5,7 @@ import type { V1ServiceSpec } from '@kubernetes/client-node';
 import fc from 'fast-check';
 import { defined } from '../../../src/base/assert.ts';
 import type { PoolSpec } from '../../../src/cluster/spec/spec.ts';
-import { commandFormat } from '../../../src/cluster/state/command.ts';
+import { commandFormat } from '../../../src/cluster/state/command-format.ts';
 import { noFindings } from '../../../src/cluster/state/controller-findings.ts';
 import { MAX_FORMER_ADDRESSES } from '../../../src/cluster/state/former-addresses.ts';
 import { noServices, withAllocations } from '../../../src/cluster/state/services.ts';

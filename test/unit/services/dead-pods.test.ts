@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { V1Endpoint, V1EndpointSlice } from '@kubernetes/client-node';
 import { decodeCommand, encodeCommand } from '../../../src/cluster/state/codec.ts';
-import { commandFormat } from '../../../src/cluster/state/command.ts';
+import { commandFormat } from '../../../src/cluster/state/command-format.ts';
 import { accountObjects } from '../../../src/services/controller/account.ts';
 import { type Api, ApiError, type Method } from '../../../src/services/controller/client.ts';
 import { planDeadPods, summarizePodSlice } from '../../../src/services/controller/dead-pod-plan.ts';

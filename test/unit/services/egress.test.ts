@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { defined } from '../../../src/base/assert.ts';
 import { decodeCommand, encodeCommand } from '../../../src/cluster/state/codec.ts';
-import { commandFormat } from '../../../src/cluster/state/command.ts';
+import { commandFormat } from '../../../src/cluster/state/command-format.ts';
 import { noFindings } from '../../../src/cluster/state/controller-findings.ts';
 import { endpointsOf } from '../../../src/services/controller/egress-endpoints.ts';
 import type { ControllerConfig } from '../../../src/services/controller/protocol.ts';

@@ -14,7 +14,7 @@ import {
 import { parseSpecDocument } from '../../../src/cluster/spec/parse.ts';
 import type { Spec } from '../../../src/cluster/spec/spec.ts';
 import { decodeState, encodeState } from '../../../src/cluster/state/codec.ts';
-import { commandFormat } from '../../../src/cluster/state/command.ts';
+import { commandFormat } from '../../../src/cluster/state/command-format.ts';
 import {
   type Allocation,
   noServices,

@@ -7,7 +7,7 @@ import { prng } from '../../../src/base/prng.ts';
 import { type Host, place } from '../../../src/cluster/grants/placement.ts';
 import type { Probe, ProbeOutcome } from '../../../src/cluster/service-probes.ts';
 import { decodeCommand, encodeCommand } from '../../../src/cluster/state/codec.ts';
-import { commandFormat } from '../../../src/cluster/state/command.ts';
+import { commandFormat } from '../../../src/cluster/state/command-format.ts';
 import {
   type Allocation,
   noServices,

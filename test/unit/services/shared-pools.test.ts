@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { V1Endpoint } from '@kubernetes/client-node';
 import type { PoolSpec } from '../../../src/cluster/spec/spec.ts';
-import { commandFormat } from '../../../src/cluster/state/command.ts';
+import { commandFormat } from '../../../src/cluster/state/command-format.ts';
 import type { Allocation } from '../../../src/cluster/state/services.ts';
 import { encodeAnnouncements } from '../../../src/routing/bgp/updates.ts';
 import { placementFacts } from '../../../src/services/controller/placement-facts.ts';

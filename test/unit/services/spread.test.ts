@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { defined } from '../../../src/base/assert.ts';
 import type { PoolSpec } from '../../../src/cluster/spec/spec.ts';
-import { commandFormat } from '../../../src/cluster/state/command.ts';
+import { commandFormat } from '../../../src/cluster/state/command-format.ts';
 import { noFindings } from '../../../src/cluster/state/controller-findings.ts';
 import { noServices, type SetAllocations } from '../../../src/cluster/state/services.ts';
 import { spreadNodes } from '../../../src/cluster/state/spread.ts';

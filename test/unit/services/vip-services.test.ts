@@ -7,7 +7,7 @@ import { needsConfirmation } from '../../../src/cluster/spec/diff.ts';
 import { parseSpecDocument } from '../../../src/cluster/spec/parse.ts';
 import type { Spec } from '../../../src/cluster/spec/spec.ts';
 import { decodeCommand, encodeCommand } from '../../../src/cluster/state/codec.ts';
-import { commandFormat } from '../../../src/cluster/state/command.ts';
+import { commandFormat } from '../../../src/cluster/state/command-format.ts';
 import { noFindings } from '../../../src/cluster/state/controller-findings.ts';
 import type { Allocation } from '../../../src/cluster/state/services.ts';
 import type { ControllerConfig } from '../../../src/services/controller/protocol.ts';

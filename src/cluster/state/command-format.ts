@@ -1,0 +1,166 @@
+/**
+ * The state format that each command needs. A member silently drops a field that it does not know,
+ * so the leader proposes a command only once every member understands all of its fields.
+ */
+import { isHostName } from '../../base/host-name.ts';
+import { autoInterface } from '../../base/interface-selector.ts';
+import { usesCredentials } from '../spec/credentials.ts';
+import { usesCheckHost, usesFormat7Options } from '../spec/frontend-options.ts';
+import { usesSelection } from '../spec/pool-selection.ts';
+import { poolFormat } from '../spec/pools.ts';
+import { peerNeedsFormat10, usesFormat8Peers, usesRouting } from '../spec/routing.ts';
+import type { PoolSpec, Spec } from '../spec/spec.ts';
+import type { Command } from './command.ts';
+import { hasNodeFindings } from './controller-findings.ts';
+import { type Allocation, hasFormat8Field, hasPlacementField } from './services.ts';
+import { tokenRole } from './tokens.ts';
+
+interface Rule {
+  readonly format: number;
+  readonly applies: (command: Command) => boolean;
+}
+
+type CommandOf<T extends Command['type']> = Extract<Command, { readonly type: T }>;
+
+/** Commands of this type need `format`: all of them, or those for which `uses` is truthy. */
+function rule<T extends Command['type']>(
+  format: number,
+  type: T,
+  uses: (command: CommandOf<T>) => unknown = () => true,
+): Rule {
+  const hasType = (command: Command): command is CommandOf<T> => command.type === type;
+  return { format, applies: (command) => hasType(command) && Boolean(uses(command)) };
+}
+
+function specRule(format: number, uses: (spec: Spec) => unknown): Rule {
+  return rule(format, 'set-spec', ({ spec }) => uses(spec));
+}
+
+/** For the pools of the spec, and those of AddressPool resources. */
+function poolRules(format: number): readonly Rule[] {
+  const uses = (pool: PoolSpec): boolean => poolFormat(pool) === format;
+  return [
+    specRule(format, ({ pools }) => pools?.some(uses)),
+    rule(format, 'set-resources', ({ pools }) => pools.some(uses)),
+  ];
+}
+
+/** The rules of the format that no release has yet. Add new fields here. */
+const unreleased: readonly Rule[] = [...poolRules(11)];
+
+/** Members of released versions apply these rules too, so they never change. */
+const released: readonly Rule[] = [
+  ...poolRules(10),
+  specRule(10, ({ bgp }) => bgp?.peers.some(peerNeedsFormat10)),
+  specRule(10, ({ vips }) => vips.some((vip) => vip.interface === autoInterface || vip.services)),
+  rule(10, 'set-resources', ({ peers }) => peers.some(peerNeedsFormat10)),
+  rule(10, 'set-allocations', ({ findings }) => hasNodeFindings(findings) || findings?.vipServices),
+  rule(10, 'set-allocations', ({ put }) => put.some(allocationNeedsFormat10)),
+  rule(10, 'place-vips', ({ forwarding }) => forwarding?.impaired.some((it) => it.isRecent)),
+  rule(10, 'set-kubernetes', ({ connection }) => connection?.peerHosts?.length),
+  rule(10, 'set-lan', ({ leases }) => leases.some(({ hostname }) => hostname !== undefined)),
+  rule(10, 'set-paths'),
+  rule(10, 'add-member', ({ isSameHost }) => isSameHost),
+
+  ...poolRules(9),
+  specRule(9, ({ frontends }) => frontends.some(usesCheckHost)),
+  rule(9, 'set-resources', ({ pools }) => pools.some(({ deleted }) => deleted)),
+  rule(9, 'set-allocations', hasPlacementField),
+  rule(9, 'set-allocations', ({ put }) => put.some(({ spread }) => spread)),
+  rule(9, 'set-allocations', ({ former, findings }) => former ?? findings),
+  rule(9, 'place-vips', hasPlacementField),
+  rule(9, 'place-vips', ({ probes }) => probes !== undefined),
+
+  specRule(8, ({ memberRepair }) => memberRepair !== undefined),
+  specRule(8, usesFormat8Peers),
+  specRule(8, ({ bgp }) => bgp?.peers.some(({ name }) => name)),
+  specRule(8, ({ pools }) => pools?.some((pool) => pool.onQuorumLoss || selectsTargets(pool))),
+  rule(8, 'set-resources'),
+  rule(8, 'demote-members'),
+  rule(8, 'set-kubernetes', ({ connection }) => connection?.marksDeadPods),
+  rule(8, 'set-kubernetes', ({ connection }) => connection?.memberNodes?.length),
+  rule(8, 'set-kubernetes', ({ connection }) => connection?.drainHoldImage !== undefined),
+  rule(8, 'set-allocations', hasFormat8Field),
+  rule(8, 'place-vips', hasFormat8Field),
+
+  specRule(7, usesCredentials),
+  specRule(7, usesRouting),
+  specRule(7, ({ frontends }) => frontends.some(usesFormat7Options)),
+  specRule(7, ({ pools }) => pools !== undefined),
+  specRule(7, ({ vips }) => vips.some(({ dhcp, dnsName }) => dhcp || dnsName)),
+  // Older versions have fixed-size kernel tables and filters for VIPs.
+  specRule(7, ({ vips }) => vips.length > 32),
+  { format: 7, applies: addsDnsName },
+  rule(7, 'set-allocations'),
+  rule(7, 'place-vips'),
+  rule(7, 'set-kubernetes'),
+  rule(7, 'set-lan'),
+  rule(7, 'rotate-ca'),
+  rule(7, 'confirm-ca'),
+  rule(7, 'add-token', ({ token }) => tokenRole(token.id) !== null),
+  rule(7, 'add-member', ({ joinsAs }) => joinsAs === 'speaker'),
+  rule(7, 'add-member', ({ tokenId }) => tokenRole(tokenId) !== null),
+
+  specRule(6, needsFormat6),
+  specRule(5, needsFormat5),
+  specRule(4, needsFormat4),
+  specRule(3, needsFormat3),
+  rule(2, 'set-member'),
+  rule(2, 'add-member', ({ replaces }) => replaces !== undefined),
+];
+
+const rules: readonly Rule[] = [...unreleased, ...released];
+
+/** The lowest format version that understands `command`. */
+export function commandFormat(command: Command): number {
+  let highest = 1;
+  for (const { format, applies } of rules) {
+    if (format > highest && applies(command)) highest = format;
+  }
+  return highest;
+}
+
+function allocationNeedsFormat10(allocation: Allocation): boolean {
+  return (allocation.selectorHash ?? allocation.egress ?? allocation.interface) !== undefined;
+}
+
+function selectsTargets(pool: PoolSpec): boolean {
+  return usesSelection(pool) || (pool.arp ?? pool.peers) !== undefined;
+}
+
+/** The data paths of older versions crash on a backend whose address is a DNS name. */
+function addsDnsName(command: Command): boolean {
+  if (command.type === 'set-spec') {
+    const backends = command.spec.frontends.flatMap((frontend) => frontend.backends.static);
+    return backends.some(({ address }) => isHostName(address));
+  }
+  const isBackend = command.type === 'add-member' && command.joinsAs === 'voter';
+  if (!isBackend && command.type !== 'set-member') return false;
+  return isHostName(command.address?.replace(/:\d+$/, '') ?? '');
+}
+
+/** Older versions lack the relay. */
+function needsFormat6({ frontends }: Spec): boolean {
+  return frontends.some(({ dataPath }) => dataPath === 'relay');
+}
+
+/** Older versions would ignore `prefer: local` and a backend's `mode`. */
+function needsFormat5({ frontends }: Spec): boolean {
+  return frontends.some(
+    ({ prefer, backends }) =>
+      prefer === 'local' || backends.static.some(({ mode }) => mode !== 'masquerade'),
+  );
+}
+
+/** Older versions would not terminate TLS, and would not verify certificates. */
+function needsFormat4({ frontends }: Spec): boolean {
+  return frontends.some(
+    ({ http, healthCheck: { systemTrust, serverName } }) =>
+      http !== null || systemTrust || serverName !== null,
+  );
+}
+
+/** Older versions read a selector as an interface name, and know only `onConflict: defend`. */
+function needsFormat3({ vips }: Spec): boolean {
+  return vips.some((vip) => vip.onConflict !== 'defend' || (vip.interface ?? '').includes(':'));
+}
