@@ -9,6 +9,8 @@ spread: false
 rebalance: true
 # Test the nodes with SYN and ARP probes for that pool's VIPs.
 probe: true
+# Let Services' pods connect out from that pool's VIPs.
+egress: true
 image:
   # Where you pushed or imported the image.
   repository: "localhost/holdfast"

@@ -58,6 +58,7 @@ cluster:
   spec.pools[].preferredNodeSelectors[].preference.matchExpressions[].operator: How the label is compared with `values`.
   spec.pools[].preferredNodeSelectors[].preference.matchExpressions[].values: Required for `In` and `NotIn`.
   spec.pools[].probe: "Test the nodes with [SYN and ARP probes](../guides/service-failover.md#nodes-that-cannot-forward). Turn it off on a network that learns IP locations from data packets."
+  spec.pools[].egress: "Let the pods of a Service that asks for it [connect out](../guides/egress.md) from the pool's VIPs."
   spec.pools[].rebalance: "[Even out](../guides/service-failover.md#rebalancing) the pool's VIPs over the members automatically, where that interrupts nothing."
   spec.pools[].spread: "Spread the connections of Services with `externalTrafficPolicy: Local` over all nodes that have a ready endpoint."
   spec.pools[].shared: The role of this cluster for addresses that another cluster serves too. Services must request their address.

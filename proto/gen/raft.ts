@@ -124,6 +124,8 @@ export interface GrantNotice {
 export interface VipReport {
   standingBy: string[];
   connected: string[];
+  bypassed: string[];
+  untranslated: string[];
 }
 
 /** The right to hold Service VIPs. Sent only while the cluster has a pool. */
@@ -1035,7 +1037,7 @@ export const GrantNotice: MessageFns<GrantNotice> = {
 };
 
 function createBaseVipReport(): VipReport {
-  return { standingBy: [], connected: [] };
+  return { standingBy: [], connected: [], bypassed: [], untranslated: [] };
 }
 
 export const VipReport: MessageFns<VipReport> = {
@@ -1045,6 +1047,12 @@ export const VipReport: MessageFns<VipReport> = {
     }
     for (const v of message.connected) {
       writer.uint32(18).string(v!);
+    }
+    for (const v of message.bypassed) {
+      writer.uint32(26).string(v!);
+    }
+    for (const v of message.untranslated) {
+      writer.uint32(34).string(v!);
     }
     return writer;
   },
@@ -1076,6 +1084,22 @@ export const VipReport: MessageFns<VipReport> = {
             }
 
             message.connected.push(reader.string());
+            continue;
+          }
+          case 3: {
+            if (tag !== 26) {
+              break;
+            }
+
+            message.bypassed.push(reader.string());
+            continue;
+          }
+          case 4: {
+            if (tag !== 34) {
+              break;
+            }
+
+            message.untranslated.push(reader.string());
             continue;
           }
         }

@@ -476,6 +476,8 @@ export interface Pool {
   noRebalance: boolean;
   /** Instead of `interface`. Since format 10. */
   interfaces: string[];
+  /** Since format 11. */
+  noEgress: boolean;
 }
 
 /** src/cluster/spec/pool-selection.ts explains the fields. Since format 8. */
@@ -764,6 +766,10 @@ export interface Egress {
   pods: string[];
   hosts: string[];
   networks: string[];
+  /** Since format 11. */
+  singlePods: string[];
+  members: string[];
+  follows?: string | undefined;
 }
 
 export interface Spread {
@@ -858,7 +864,11 @@ export interface ControllerFindings {
   /** Since format 10. */
   deadEndpoints: DeadEndpoints[];
   noMemberIsNode: boolean;
-  vipServices: VipServices | undefined;
+  vipServices:
+    | VipServices
+    | undefined;
+  /** Since format 11. */
+  ipvsSeenBy?: string | undefined;
 }
 
 /** The Services on control-plane VIPs. */
@@ -3526,6 +3536,7 @@ function createBasePool(): Pool {
     deleted: false,
     noRebalance: false,
     interfaces: [],
+    noEgress: false,
   };
 }
 
@@ -3581,6 +3592,9 @@ export const Pool: MessageFns<Pool> = {
     }
     for (const v of message.interfaces) {
       writer.uint32(746).string(v!);
+    }
+    if (message.noEgress !== false) {
+      writer.uint32(752).bool(message.noEgress);
     }
     return writer;
   },
@@ -3732,6 +3746,14 @@ export const Pool: MessageFns<Pool> = {
             }
 
             message.interfaces.push(reader.string());
+            continue;
+          }
+          case 94: {
+            if (tag !== 752) {
+              break;
+            }
+
+            message.noEgress = reader.bool();
             continue;
           }
         }
@@ -6176,7 +6198,7 @@ export const Allocation: MessageFns<Allocation> = {
 };
 
 function createBaseEgress(): Egress {
-  return { pods: [], hosts: [], networks: [] };
+  return { pods: [], hosts: [], networks: [], singlePods: [], members: [], follows: undefined };
 }
 
 export const Egress: MessageFns<Egress> = {
@@ -6189,6 +6211,15 @@ export const Egress: MessageFns<Egress> = {
     }
     for (const v of message.networks) {
       writer.uint32(26).string(v!);
+    }
+    for (const v of message.singlePods) {
+      writer.uint32(34).string(v!);
+    }
+    for (const v of message.members) {
+      writer.uint32(42).string(v!);
+    }
+    if (message.follows !== undefined) {
+      writer.uint32(50).string(message.follows);
     }
     return writer;
   },
@@ -6228,6 +6259,30 @@ export const Egress: MessageFns<Egress> = {
             }
 
             message.networks.push(reader.string());
+            continue;
+          }
+          case 4: {
+            if (tag !== 34) {
+              break;
+            }
+
+            message.singlePods.push(reader.string());
+            continue;
+          }
+          case 5: {
+            if (tag !== 42) {
+              break;
+            }
+
+            message.members.push(reader.string());
+            continue;
+          }
+          case 6: {
+            if (tag !== 50) {
+              break;
+            }
+
+            message.follows = reader.string();
             continue;
           }
         }
@@ -7111,6 +7166,7 @@ function createBaseControllerFindings(): ControllerFindings {
     deadEndpoints: [],
     noMemberIsNode: false,
     vipServices: undefined,
+    ipvsSeenBy: undefined,
   };
 }
 
@@ -7136,6 +7192,9 @@ export const ControllerFindings: MessageFns<ControllerFindings> = {
     }
     if (message.vipServices !== undefined) {
       VipServices.encode(message.vipServices, writer.uint32(242).fork()).join();
+    }
+    if (message.ipvsSeenBy !== undefined) {
+      writer.uint32(250).string(message.ipvsSeenBy);
     }
     return writer;
   },
@@ -7207,6 +7266,14 @@ export const ControllerFindings: MessageFns<ControllerFindings> = {
             }
 
             message.vipServices = VipServices.decode(reader, reader.uint32());
+            continue;
+          }
+          case 31: {
+            if (tag !== 250) {
+              break;
+            }
+
+            message.ipvsSeenBy = reader.string();
             continue;
           }
         }

@@ -87,12 +87,16 @@ export interface GrantRequest {
   readonly vips?: VipReport | undefined;
 }
 
-/** Omitted while both lists are empty. */
+/** Omitted while all lists are empty. */
 export interface VipReport {
   /** Shared VIPs that are assigned to the member, and that another cluster serves. */
   readonly standingBy: readonly string[];
   /** VIPs that it held earlier and still has connections to. */
   readonly connected: readonly string[];
+  /** Held VIPs with egress whose interface is not that of the default route. */
+  readonly bypassed?: readonly string[];
+  /** Held VIPs whose egress rules could not be installed. */
+  readonly untranslated?: readonly string[];
 }
 
 /** See cluster/grants/notices.ts. */

@@ -24,6 +24,7 @@ const everything = {
   spread: true,
   rebalance: false,
   probe: false,
+  egress: false,
   port: 7446,
   podLabels: { team: 'network', 'app.kubernetes.io/name': 'other' },
   podAnnotations: { note: '{{ yes }}: "no"' },

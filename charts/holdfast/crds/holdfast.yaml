@@ -119,6 +119,10 @@ spec:
                   type: boolean
                   description: Even out the pool's VIPs over the members automatically, where that
                     interrupts nothing.
+                egress:
+                  type: boolean
+                  description: Let the pods of a Service that asks for it connect out from the
+                    pool's VIPs.
                 shared:
                   type: string
                   enum:

@@ -20,4 +20,7 @@ spec:
   {{- if (not (dig "probe" true $values)) }}
   probe: false
   {{- end }}
+  {{- if (not (dig "egress" true $values)) }}
+  egress: false
+  {{- end }}
 {{- end }}

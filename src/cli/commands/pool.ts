@@ -53,6 +53,7 @@ interface AddOptions extends EditOptions, RoutingOptions {
   readonly spread?: true;
   readonly probe?: boolean;
   readonly rebalance?: boolean;
+  readonly egress?: boolean;
   readonly shared?: SharedRole;
   readonly priority?: string;
   readonly arp?: true;
@@ -92,6 +93,7 @@ export const registerPool: Register = (program, context, done) => {
     )
     .option('--no-probe', 'do not test the nodes with SYN and ARP probes')
     .option('--no-rebalance', 'do not even out its VIPs over the members automatically')
+    .option('--no-egress', 'do not let pods connect out from its VIPs')
     .option('--spread', 'spread Local Services over all nodes with endpoints')
     .addOption(
       new Option('--shared <role>', 'share its addresses with another cluster').choices(
@@ -229,6 +231,7 @@ export function poolFrom(name: string, given: readonly string[], options: AddOpt
     ...(options.spread && { spread: true }),
     ...(options.probe === false && { probe: false }),
     ...(options.rebalance === false && { rebalance: false }),
+    ...(options.egress === false && { egress: false }),
     ...(options.shared && { shared: options.shared }),
   };
 }

@@ -262,6 +262,7 @@ const pool = {
     spread: when(value('spread'), true),
     rebalance: when(not(value('rebalance')), false),
     probe: when(not(value('probe')), false),
+    egress: when(not(value('egress')), false),
   },
 };
 

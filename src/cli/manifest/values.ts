@@ -63,6 +63,7 @@ export const valuesSchema = z.strictObject({
   spread: flag(false, "Spread the connections of that pool's `Local` Services over their nodes."),
   rebalance: flag(true, "Even out that pool's VIPs over the nodes automatically."),
   probe: flag(true, "Test the nodes with SYN and ARP probes for that pool's VIPs."),
+  egress: flag(true, "Let Services' pods connect out from that pool's VIPs."),
   image: group({
     repository: string(
       /^[\w.:/[\]-]+$/,

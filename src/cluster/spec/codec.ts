@@ -134,6 +134,7 @@ function poolToProto(pool: PoolSpec): pb.Pool {
     spread: pool.spread === true,
     noProbe: pool.probe === false,
     noRebalance: pool.rebalance === false,
+    noEgress: pool.egress === false,
     shared: pool.shared ?? '',
     announcement: announcementToProto(pool),
     selection: selectionToProto(pool),
@@ -150,6 +151,7 @@ function poolFromProto(wire: pb.Pool): PoolSpec {
     spread,
     noProbe,
     noRebalance,
+    noEgress,
     shared,
     announcement,
     selection,
@@ -171,6 +173,7 @@ function poolFromProto(wire: pb.Pool): PoolSpec {
     ...(spread && { spread }),
     ...(noProbe && { probe: false }),
     ...(noRebalance && { rebalance: false }),
+    ...(noEgress && { egress: false }),
     ...(shared !== '' && { shared: shared === 'primary' ? 'primary' : 'standby' }),
     ...(ownedByKubernetes && { owner: 'kubernetes' }),
   };

@@ -161,7 +161,18 @@ function* complete(draft: Draft): Work<Spec> {
     })),
     ...(draft.pools.length > 0 && {
       pools: draft.pools.map(
-        ({ dhcp, upnp, onQuorumLoss, spread, shared, probe, rebalance, interfaces, ...pool }) => ({
+        ({
+          dhcp,
+          upnp,
+          onQuorumLoss,
+          spread,
+          shared,
+          probe,
+          rebalance,
+          egress,
+          interfaces,
+          ...pool
+        }) => ({
           ...completeAnnouncement(completeSelection(pool)),
           ...interfaceFields(pool.interface === undefined ? (interfaces ?? []) : [pool.interface]),
           ...(dhcp && { dhcp }),
@@ -170,6 +181,7 @@ function* complete(draft: Draft): Work<Spec> {
           ...(spread && { spread }),
           ...(!probe && { probe }),
           ...(!rebalance && { rebalance }),
+          ...(!egress && { egress }),
           ...(shared && { shared }),
         }),
       ),

@@ -192,6 +192,7 @@ const poolSchema = z.strictObject({
   spread: z.boolean().default(false),
   probe: z.boolean().default(true),
   rebalance: z.boolean().default(true),
+  egress: z.boolean().default(true),
   shared: z.enum(sharedRoles).optional(),
   ...selectionFields,
   ...poolAnnouncementFields,

@@ -140,6 +140,8 @@ export interface PoolSpec extends Announcement, PoolSelection {
   readonly probe?: false;
   /** The leader does not move its VIPs to even out the members. */
   readonly rebalance?: false;
+  /** Pods may not connect out from its VIPs. */
+  readonly egress?: false;
   /** Another cluster serves the same addresses, and this is the role of this cluster. */
   readonly shared?: SharedRole;
   /** Copied from an AddressPool, and not part of the spec document (ownership.ts). */

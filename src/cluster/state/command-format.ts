@@ -46,7 +46,11 @@ function poolRules(format: number): readonly Rule[] {
 }
 
 /** The rules of the format that no release has yet. Add new fields here. */
-const unreleased: readonly Rule[] = [...poolRules(11)];
+const unreleased: readonly Rule[] = [
+  ...poolRules(11),
+  rule(11, 'set-allocations', ({ put }) => put.some(allocationNeedsFormat11)),
+  rule(11, 'set-allocations', ({ findings }) => findings?.ipvsSeenBy !== undefined),
+];
 
 /** Members of released versions apply these rules too, so they never change. */
 const released: readonly Rule[] = [
@@ -122,6 +126,10 @@ export function commandFormat(command: Command): number {
 
 function allocationNeedsFormat10(allocation: Allocation): boolean {
   return (allocation.selectorHash ?? allocation.egress ?? allocation.interface) !== undefined;
+}
+
+function allocationNeedsFormat11({ egress }: Allocation): boolean {
+  return (egress?.singlePods ?? egress?.members ?? egress?.follows) !== undefined;
 }
 
 function selectsTargets(pool: PoolSpec): boolean {

@@ -66,6 +66,8 @@ export interface ControllerFindings {
   readonly noMemberIsNode?: true;
   /** Absent rather than empty. Since format 10. */
   readonly vipServices?: VipServices;
+  /** The ID of the Kubernetes connection under which kube-proxy is in IPVS mode. Since format 11. */
+  readonly ipvsSeenBy?: string;
 }
 
 export function hasNodeFindings(findings: ControllerFindings | undefined): boolean {

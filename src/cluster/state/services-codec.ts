@@ -4,6 +4,7 @@ import { type ControllerFindings, type FindingList, noFindings } from './control
 import type { ProbeFindings } from './probes.ts';
 import type {
   Allocation,
+  Egress,
   Forwarding,
   ForwardingFault,
   PlaceVips,
@@ -124,6 +125,7 @@ function findingsToProto({
   deadEndpoints = [],
   noMemberIsNode,
   vipServices,
+  ipvsSeenBy,
 }: ControllerFindings): pb.ControllerFindings {
   const list = ({ count, first }: FindingList): pb.FindingList => ({ count, first: [...first] });
   return {
@@ -133,6 +135,7 @@ function findingsToProto({
     reserved: [...reserved],
     deadEndpoints: deadEndpoints.map((it) => ({ ...it, addresses: [...it.addresses] })),
     noMemberIsNode: noMemberIsNode === true,
+    ipvsSeenBy,
     vipServices: vipServices && {
       vips: vipServices.vips.map(allocationToProto),
       probes: [...vipServices.probes],
@@ -148,6 +151,7 @@ function findingsFromProto(message: pb.ControllerFindings): ControllerFindings {
     deadEndpoints,
     noMemberIsNode,
     vipServices,
+    ipvsSeenBy,
   } = message;
   return {
     pending,
@@ -156,6 +160,7 @@ function findingsFromProto(message: pb.ControllerFindings): ControllerFindings {
     reserved: message.reserved,
     ...(deadEndpoints.length > 0 && { deadEndpoints }),
     ...(noMemberIsNode && { noMemberIsNode }),
+    ...(ipvsSeenBy !== undefined && { ipvsSeenBy }),
     ...(vipServices && {
       vipServices: { vips: vipServices.vips.map(allocationFromProto), probes: vipServices.probes },
     }),
@@ -194,11 +199,7 @@ function allocationToProto(allocation: Allocation): pb.Allocation {
     ...allocation,
     services: allocation.services.map((use) => ({ ...use, ports: [...use.ports] })),
     spread: allocation.spread && { ...allocation.spread, nodes: [...allocation.spread.nodes] },
-    egress: allocation.egress && {
-      pods: [...allocation.egress.pods],
-      hosts: [...allocation.egress.hosts],
-      networks: [...allocation.egress.networks],
-    },
+    egress: allocation.egress && egressToProto(allocation.egress),
     localMembers: idsToProto(allocation.localMembers),
     nodeScores: [...(allocation.nodeScores ?? [])],
     isIdle: allocation.isIdle === true,
@@ -218,11 +219,32 @@ function allocationFromProto(message: pb.Allocation): Allocation {
     ...(selectorHash !== undefined && { selectorHash }),
     ...(link !== undefined && { interface: link }),
     ...(spread && { spread }),
-    ...(egress && { egress }),
+    ...(egress && { egress: egressFromProto(egress) }),
     ...(nodeScores.length > 0 && { nodeScores }),
     ...(isIdle && { isIdle }),
     ...(isMovable && { isMovable }),
     ...(selectedMembers && { selectedMembers: selectedMembers.ids }),
+  };
+}
+
+function egressToProto(egress: Egress): pb.Egress {
+  const { pods, hosts, networks, singlePods = [], members = [], follows } = egress;
+  return {
+    pods: [...pods],
+    hosts: [...hosts],
+    networks: [...networks],
+    singlePods: [...singlePods],
+    members: [...members],
+    follows,
+  };
+}
+
+function egressFromProto({ singlePods, members, follows, ...egress }: pb.Egress): Egress {
+  return {
+    ...egress,
+    ...(singlePods.length > 0 && { singlePods }),
+    ...(members.length > 0 && { members }),
+    ...(follows !== undefined && { follows }),
   };
 }
 

@@ -49,6 +49,12 @@ export interface Egress {
   readonly hosts: readonly string[];
   /** CIDRs to which traffic is not translated. */
   readonly networks: readonly string[];
+  /** The pods that are alone on their node, and so can keep a Service port. Since format 11. */
+  readonly singlePods?: readonly string[];
+  /** While no pod is ready: the members that have one, and may hold the VIP. Since format 11. */
+  readonly members?: readonly NodeId[];
+  /** The Service's VIP of the other family, whose holder holds this one too. Since format 11. */
+  readonly follows?: string;
 }
 
 export interface Allocation {
@@ -86,10 +92,11 @@ export function isEligible(
     localMembers,
     selectedMembers,
     isIdle,
-  }: Pick<Allocation, 'localMembers' | 'selectedMembers' | 'isIdle'>,
+    egress,
+  }: Pick<Allocation, 'localMembers' | 'selectedMembers' | 'isIdle' | 'egress'>,
 ): boolean {
-  if (isIdle) return false;
-  return localMembers?.includes(id) !== false && selectedMembers?.includes(id) !== false;
+  const hasPod = egress?.members?.includes(id) ?? (!isIdle && localMembers?.includes(id) !== false);
+  return hasPod && selectedMembers?.includes(id) !== false;
 }
 
 /** Why the pool's node selectors leave the VIP without a possible holder, or null. */

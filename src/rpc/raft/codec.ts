@@ -18,6 +18,7 @@ import type {
   Message,
   MessageType,
   Release,
+  VipReport,
 } from '../../raft/message.ts';
 import { MAX_REFUSALS } from '../../raft/message.ts';
 import type { Entry, NodeId, RouteRank } from '../../raft/types.ts';
@@ -102,6 +103,8 @@ function encodeBody(message: WireableMessage): Body {
         vips: request.vips && {
           standingBy: [...request.vips.standingBy],
           connected: [...request.vips.connected],
+          bypassed: [...(request.vips.bypassed ?? [])],
+          untranslated: [...(request.vips.untranslated ?? [])],
         },
         proxy,
         poolRanks: [...(request.poolRanks ?? [])],
@@ -265,15 +268,23 @@ function withoutEmptyFields({
   return {
     ...request,
     ...(poolRanks.length > 0 && { poolRanks }),
-    ...(vips && { vips }),
+    ...(vips && { vips: withoutEmptyLists(vips) }),
     ...(usesConntrack && { usesConntrack }),
+  };
+}
+
+function withoutEmptyLists({ bypassed = [], untranslated = [], ...report }: VipReport): VipReport {
+  return {
+    ...report,
+    ...(bypassed.length > 0 && { bypassed }),
+    ...(untranslated.length > 0 && { untranslated }),
   };
 }
 
 function validGrantRequest(request: GrantRequest): boolean {
   const { incarnation, askedAt, refuses, proxy, poolRanks = [] } = request;
   const lists = [refuses, proxy?.unserved ?? [], poolRanks.map(({ subject }) => subject)];
-  if (request.vips) lists.push(request.vips.standingBy, request.vips.connected);
+  if (request.vips) lists.push(...Object.values(request.vips));
   return (
     Number.isFinite(incarnation + askedAt) &&
     isWord(proxy?.health ?? '') &&

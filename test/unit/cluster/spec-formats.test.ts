@@ -72,6 +72,7 @@ const samples: Readonly<Record<string, Sample>> = {
     },
   ],
   'spec.pools[].probe': [9, pool({ probe: false })],
+  'spec.pools[].egress': [11, pool({ egress: false })],
   'spec.pools[].rebalance': [10, pool({ rebalance: false })],
   'spec.pools[].aggregationLength': [10, aggregated({ aggregationLength: 29 })],
   'spec.pools[].aggregationLengthV6': [10, aggregated({ aggregationLengthV6: 120 })],

@@ -68,6 +68,10 @@ export const specSchemas = {
         "type": "boolean",
         "description": "Even out the pool's VIPs over the members automatically, where that interrupts nothing."
       },
+      "egress": {
+        "type": "boolean",
+        "description": "Let the pods of a Service that asks for it connect out from the pool's VIPs."
+      },
       "shared": {
         "type": "string",
         "enum": [
