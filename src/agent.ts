@@ -96,6 +96,7 @@ export async function runAgent(config: AgentConfig, options: AgentOptions): Prom
       notifier,
       watchdogMs,
       accountDir: options.accountDir,
+      isPod: environment.watchdogFile !== undefined,
       pki,
       storage,
       recorder,

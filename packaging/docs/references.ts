@@ -1,13 +1,16 @@
 /** The generated files of the manual. Each page keeps the introduction above its marker. */
+
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { parse } from 'yaml';
+import { catalogSections } from '../../src/cluster/findings/catalog.ts';
+import type { Definitions } from '../../src/cluster/findings/definition.ts';
 import { documentSchema } from '../../src/cluster/spec/schema.ts';
 import { agentSchema } from '../../src/config/agent-config.ts';
 import { LOOP_DELAY, METRICS, PREFIX } from '../../src/http/metrics.ts';
 import { describedProgram } from '../host-files.ts';
 import { commandReference } from './commands.ts';
-import { table } from './markdown.ts';
+import { code, table } from './markdown.ts';
 import { resourceSchemas } from './resources.ts';
 import { type Descriptions, schemaReference } from './schema.ts';
 
@@ -32,6 +35,7 @@ export async function references(): Promise<readonly GeneratedFile[]> {
     page('agent-config.md', agent.markdown),
     page('commands.md', commandReference(await describedProgram())),
     page('metrics.md', metricReference()),
+    page('findings.md', findingReference()),
   ];
 }
 
@@ -40,6 +44,26 @@ function page(name: string, body: string): GeneratedFile {
   const [introduction, previous] = readFileSync(path, 'utf8').split(marker);
   if (previous === undefined) throw new Error(`${path} lacks the line ${marker}`);
   return { path, contents: `${introduction}${marker}\n\n${body}\n` };
+}
+
+function findingReference(): string {
+  const text = (remedy: string): string =>
+    remedy.replaceAll('{subject}', 'SUBJECT').replaceAll('{host}', 'HOST');
+  const section = ([heading, definitions]: [string, Definitions]): string => {
+    const rows = Object.entries(definitions).map(
+      ([name, { severity, scope, sharedBy, meaning, remedy }]) => [
+        code(name),
+        severity,
+        sharedBy === undefined ? scope : `${scope}, shared`,
+        meaning,
+        text(remedy.systemd),
+        remedy.pod === remedy.systemd ? 'the same' : text(remedy.pod),
+      ],
+    );
+    const header = ['Code', 'Severity', 'Scope', 'Meaning', 'Remedy', 'Remedy in a pod'];
+    return `## ${heading}\n\n${table(header, rows)}`;
+  };
+  return Object.entries(catalogSections).map(section).join('\n\n');
 }
 
 function metricReference(): string {

@@ -354,6 +354,20 @@ export interface Observation {
   reachedBefore?: boolean | undefined;
 }
 
+/** All findings that a member shares with the others. It replaces the previous report. */
+export interface ReportFindingsRequest {
+  nodeId: string;
+  findings: ReportedFinding[];
+}
+
+export interface ReportedFinding {
+  code: string;
+  subject: string;
+  message: string;
+  remedy: string;
+  isAdvice: boolean;
+}
+
 export interface SignCertificateRequest {
   nodeId: string;
   csr: string;
@@ -3746,6 +3760,153 @@ export const Observation: MessageFns<Observation> = {
   },
 };
 
+function createBaseReportFindingsRequest(): ReportFindingsRequest {
+  return { nodeId: "", findings: [] };
+}
+
+export const ReportFindingsRequest: MessageFns<ReportFindingsRequest> = {
+  encode(message: ReportFindingsRequest, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.nodeId !== "") {
+      writer.uint32(10).string(message.nodeId);
+    }
+    for (const v of message.findings) {
+      ReportedFinding.encode(v!, writer.uint32(18).fork()).join();
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): ReportFindingsRequest {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseReportFindingsRequest();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.nodeId = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.findings.push(ReportedFinding.decode(reader, reader.uint32()));
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseReportedFinding(): ReportedFinding {
+  return { code: "", subject: "", message: "", remedy: "", isAdvice: false };
+}
+
+export const ReportedFinding: MessageFns<ReportedFinding> = {
+  encode(message: ReportedFinding, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.code !== "") {
+      writer.uint32(10).string(message.code);
+    }
+    if (message.subject !== "") {
+      writer.uint32(18).string(message.subject);
+    }
+    if (message.message !== "") {
+      writer.uint32(26).string(message.message);
+    }
+    if (message.remedy !== "") {
+      writer.uint32(34).string(message.remedy);
+    }
+    if (message.isAdvice !== false) {
+      writer.uint32(40).bool(message.isAdvice);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): ReportedFinding {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseReportedFinding();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.code = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.subject = reader.string();
+            continue;
+          }
+          case 3: {
+            if (tag !== 26) {
+              break;
+            }
+
+            message.message = reader.string();
+            continue;
+          }
+          case 4: {
+            if (tag !== 34) {
+              break;
+            }
+
+            message.remedy = reader.string();
+            continue;
+          }
+          case 5: {
+            if (tag !== 40) {
+              break;
+            }
+
+            message.isAdvice = reader.bool();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
 function createBaseSignCertificateRequest(): SignCertificateRequest {
   return { nodeId: "", csr: "" };
 }
@@ -4282,6 +4443,16 @@ export const AdminService = {
     responseSerialize: (value: Empty): Buffer => Buffer.from(Empty.encode(value).finish()),
     responseDeserialize: (value: Buffer): Empty => Empty.decode(value),
   },
+  reportFindings: {
+    path: "/holdfast.admin.Admin/ReportFindings" as const,
+    requestStream: false as const,
+    responseStream: false as const,
+    requestSerialize: (value: ReportFindingsRequest): Buffer =>
+      Buffer.from(ReportFindingsRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer): ReportFindingsRequest => ReportFindingsRequest.decode(value),
+    responseSerialize: (value: Empty): Buffer => Buffer.from(Empty.encode(value).finish()),
+    responseDeserialize: (value: Buffer): Empty => Empty.decode(value),
+  },
   signCertificate: {
     path: "/holdfast.admin.Admin/SignCertificate" as const,
     requestStream: false as const,
@@ -4394,6 +4565,7 @@ export interface AdminServer extends UntypedServiceImplementation {
   admit: handleUnaryCall<JoinRequest, JoinReply>;
   report: handleUnaryCall<ReportRequest, Empty>;
   observe: handleUnaryCall<ObserveRequest, Empty>;
+  reportFindings: handleUnaryCall<ReportFindingsRequest, Empty>;
   signCertificate: handleUnaryCall<SignCertificateRequest, SignCertificateReply>;
   fetchCaKey: handleUnaryCall<MemberCaRequest, FetchCaKeyReply>;
   confirmCa: handleUnaryCall<MemberCaRequest, Empty>;
@@ -4799,6 +4971,21 @@ export interface AdminClient extends Client {
   ): ClientUnaryCall;
   observe(
     request: ObserveRequest,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: Empty) => void,
+  ): ClientUnaryCall;
+  reportFindings(
+    request: ReportFindingsRequest,
+    callback: (error: ServiceError | null, response: Empty) => void,
+  ): ClientUnaryCall;
+  reportFindings(
+    request: ReportFindingsRequest,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: Empty) => void,
+  ): ClientUnaryCall;
+  reportFindings(
+    request: ReportFindingsRequest,
     metadata: Metadata,
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: Empty) => void,

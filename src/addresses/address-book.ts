@@ -4,6 +4,7 @@
  *
  * A wrong address costs availability, never safety: peers are authenticated by their keys.
  */
+import type { Alarm } from '../base/alarm.ts';
 import type { Clock } from '../base/clock.ts';
 import { describeError } from '../base/errors.ts';
 import { isHostName } from '../base/host-name.ts';
@@ -130,18 +131,18 @@ export class AddressBook {
     this.#lostAddress = isLocal ? null : ip;
   }
 
-  alarms(): readonly string[] {
-    const dnsAlarms = [...this.#names].flatMap((name) => this.#dnsAlarm(name) ?? []);
+  alarms(): readonly Alarm<'address-lost' | 'name-unresolved' | 'vip-name-changed'>[] {
     const { quorum, state } = this.#deps.view();
-    dnsAlarms.push(...vipNameAlarms(state.spec.vips, this.#dns));
+    const dnsAlarms = [
+      ...[...this.#names].flatMap((name) => this.#dnsAlarm(name) ?? []),
+      ...vipNameAlarms(state.spec.vips, this.#dns),
+    ];
     // Peers can reach a member behind NAT at an address that none of its interfaces has.
     const isReachable = quorum && state.members.filter(votes).length > 1;
     if (this.#lostAddress === null || isReachable) return dnsAlarms;
-    return [
-      `this host advertises ${this.#lostAddress}, but none of its interfaces has that address; ` +
-        'restore it, or run `holdfast member renumber NAME=ADDRESS...` on every member',
-      ...dnsAlarms,
-    ];
+    const message =
+      `this host advertises ${this.#lostAddress}, but none ` + 'of its interfaces has that address';
+    return [{ code: 'address-lost', message }, ...dnsAlarms];
   }
 
   stop(): void {
@@ -154,17 +155,19 @@ export class AddressBook {
     return this.#vips.addresses;
   }
 
-  #dnsAlarm(name: string): string | null {
+  #dnsAlarm(name: string): Alarm<'name-unresolved'> | null {
+    const about = { code: 'name-unresolved', subject: name } as const;
     const ip = this.ipOf(name);
     const error = this.#dns.error(name);
     if (error !== null) {
       const effect = ip === null ? 'it gets no traffic' : `its last known address ${ip} is used`;
-      return `cannot resolve ${name} (${error}), so ${effect}; check \`getent ahosts ${name}\``;
+      return { ...about, message: `cannot resolve ${name} (${error}), so ${effect}` };
     }
     if (ip !== null) return null;
     const answer = this.#dns.addresses(name).join(', ');
-    if (answer === '') return `waiting for the first DNS answer for ${name}`;
-    return `${name} resolves to ${answer}, which is a VIP or not routable; correct its DNS record`;
+    if (answer === '') return { ...about, message: `waiting for the first DNS answer for ${name}` };
+    const message = `${name} resolves to ${answer}, which is a VIP or not routable`;
+    return { ...about, message, remedy: 'correct its DNS record' };
   }
 
   #dropObsoleteOverrides(state: ClusterView['state']): void {

@@ -1,4 +1,5 @@
 /** Reports VIPs whose DNS name now sends clients elsewhere. A DNS outage is not such a change. */
+import type { Alarm } from '../base/alarm.ts';
 import { ipFamily } from '../base/ip.ts';
 import { abridged } from '../base/words.ts';
 import type { VipSpec } from '../cluster/spec/spec.ts';
@@ -7,15 +8,16 @@ import type { DnsCache } from './dns-cache.ts';
 export function vipNameAlarms(
   vips: readonly VipSpec[],
   dns: Pick<DnsCache, 'addresses' | 'error'>,
-): readonly string[] {
+): readonly Alarm<'vip-name-changed'>[] {
   const own = new Set(vips.map(({ address }) => address));
   return vips.flatMap(({ address, dnsName }) => {
     if (dnsName === undefined) return [];
-    const remedy = `the VIP stays ${address}: correct the record, or change the VIP in the spec`;
-    if (dns.error(dnsName) === 'ENOTFOUND') return [`${dnsName} has no DNS record; ${remedy}`];
+    const about = { code: 'vip-name-changed', subject: address } as const;
+    if (dns.error(dnsName) === 'ENOTFOUND')
+      return [{ ...about, message: `${dnsName} has no DNS record` }];
     const answer = dns.addresses(dnsName);
     const hasOther = answer.some((ip) => ipFamily(ip) === ipFamily(address) && !own.has(ip));
     if (answer.length === 0 || (answer.includes(address) && !hasOther)) return [];
-    return [`${dnsName} now resolves to ${abridged(answer)}; ${remedy}`];
+    return [{ ...about, message: `${dnsName} now resolves to ${abridged(answer)}` }];
   });
 }

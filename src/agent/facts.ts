@@ -2,6 +2,7 @@
 
 import type { Clock, Millis } from '../base/clock.ts';
 import { inSlices, mapping } from '../base/slices.ts';
+import type { Detection } from '../cluster/findings/finding.ts';
 import type { ClusterNode } from '../cluster/node/node.ts';
 import { unleasedVips } from '../cluster/state/lan.ts';
 import { memberById } from '../cluster/state/state.ts';
@@ -37,6 +38,7 @@ export interface FactSources {
   readonly version: string;
   readonly name: string;
   readonly isChartPod?: boolean;
+  readonly isPod?: boolean | undefined;
   readonly isStarting?: () => boolean;
   readonly node: ClusterNode;
   readonly vip: Pick<VipController, 'view' | 'counters' | 'holds'>;
@@ -54,7 +56,7 @@ export interface FactSources {
   readonly peers: () => readonly PeerView[];
   readonly placed: () => readonly PlacedVip[];
   readonly eligibility: () => Eligibility;
-  readonly alarms: () => readonly string[];
+  readonly alarms: () => readonly Detection[];
   readonly awaitsFirstServer: () => boolean;
   readonly distribution?: string | undefined;
   /** This host's last probe of a VIP that another host holds; null if there is none. */
@@ -76,6 +78,7 @@ export interface LocalSources
     FactSources,
     | 'version'
     | 'name'
+    | 'isPod'
     | 'isStarting'
     | 'peers'
     | 'placed'
@@ -114,6 +117,7 @@ export function localFacts(
     name: from.name,
     version: from.version,
     ...(from.isChartPod && { isChartPod: true }),
+    isPod: from.isPod,
     isStarting: from.isStarting?.(),
     eligibility: from.eligibility(),
     fences: [...from.fence.installed(), ADDRESS_LIFETIME],
@@ -202,6 +206,7 @@ export function httpFacts(from: FactSources, frontends?: LocalFacts['frontends']
     members: isLeader ? status.members.map(memberFacts) : [],
     spareVoters: isLeader ? status.cluster.failuresLeft : null,
     guards: from.guards().map(({ name, problem }) => ({ name, isUp: problem === null })),
+    findings: status.findings ?? [],
     certificateEndsWallMs: from.certificateEnds(),
     awaitsFirstServer: from.awaitsFirstServer(),
     vips: [...from.vip.view(), ...unleased].map(({ address, heldHere, transitions }) => ({

@@ -1,4 +1,7 @@
 /** Renders BGP sessions for a terminal. Pure. */
+
+import { findingsOf } from '../cluster/findings/finding.ts';
+import { warningsOf } from '../cluster/findings/verdict.ts';
 import { bgpFaults } from '../cluster/status/bgp.ts';
 import type { BgpStatus } from '../cluster/status/document.ts';
 import { span, table } from '../command/table.ts';
@@ -21,6 +24,7 @@ export function bgpText({ sessions, unknownMembers }: BgpStatus, wallNowMs: numb
     `${session.prefixes}`,
   ]);
   const unknown = unknownMembers.map((name) => [name, '', '', '', 'unknown', '', '', '']);
-  const faults = bgpFaults(sessions).map((fault) => `\n${fault}\n`);
+  const findings = sessions.flatMap((it) => findingsOf(bgpFaults([it]), { name: it.member }));
+  const faults = warningsOf(findings, null).map((fault) => `\n${fault}\n`);
   return table(header, [...rows, ...unknown]) + faults.join('');
 }

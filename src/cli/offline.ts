@@ -2,8 +2,10 @@
  * Builds the status from this host's disk and kernel when no agent responds, and marks it as
  * incomplete. It never waits, and reports whatever cannot be read as a warning.
  */
+import { alarmFromLine } from '../base/alarm.ts';
 import type { Clock } from '../base/clock.ts';
 import { describeError, errorCode, OperatingError } from '../base/errors.ts';
+import type { Detection } from '../cluster/findings/finding.ts';
 import type { SpecDocument } from '../cluster/operations.ts';
 import { specToDocument } from '../cluster/spec/document.ts';
 import type { ClusterState } from '../cluster/state/state.ts';
@@ -38,25 +40,34 @@ export async function readStatusOffline(
   paths: Paths,
   clock: Clock,
   stalled: boolean,
+  isPod = false,
 ): Promise<StatusDocument> {
   const disk = await readDisk(paths);
   const kernel = readKernel(clock);
   const aside = asideReason(paths.dataDir);
-  const document = offlineStatus({
-    ...disk,
-    version,
-    heldHere: kernel.held,
-    aside,
-    warnings: [...disk.warnings, ...kernel.warnings],
-  });
-  if (!stalled) return document;
-  const warning = 'the agent runs but did not answer: see its log with `journalctl -u holdfast`';
-  return {
-    ...document,
-    // Its log is locked, so the VIPs are not known; but the kernel shows what this host holds.
-    vips: document.vips.length > 0 ? document.vips : kernel.held.map(heldVip),
-    warnings: [aside ?? warning, ...disk.warnings, ...kernel.warnings],
-  };
+  const left = kernel.held.map(
+    ({ address }): Detection => ({
+      code: 'vip-left-behind',
+      subject: address,
+      message: `${address} is still on this host`,
+    }),
+  );
+  const unread = [...disk.warnings, ...kernel.warnings].map((line) => ({
+    ...alarmFromLine('host-unreadable', line),
+    subject: line,
+  }));
+  const detections = [whyAway(aside, stalled), ...(stalled ? [] : left), ...unread];
+  const document = offlineStatus({ ...disk, version, heldHere: kernel.held, detections, isPod });
+  if (!stalled || document.vips.length > 0) return document;
+  // Its log is locked, so the VIPs are not known; but the kernel shows what this host holds.
+  return { ...document, vips: kernel.held.map(heldVip) };
+}
+
+function whyAway(aside: string | null, stalled: boolean): Detection {
+  if (aside !== null) return alarmFromLine('agent-excluded', aside);
+  return stalled
+    ? { code: 'agent-unresponsive', message: 'the agent runs but did not answer' }
+    : { code: 'agent-stopped', message: 'the agent is not running on this host' };
 }
 
 /**

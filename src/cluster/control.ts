@@ -10,6 +10,9 @@ import { isHostName } from '../base/host-name.ts';
 import { inSlices } from '../base/slices.ts';
 import type { NodeId } from '../raft/types.ts';
 import { hostOf } from './assign.ts';
+import { findingOf } from './findings/finding.ts';
+import type { FindingsReport, HostReports } from './findings/host-reports.ts';
+import { judge } from './findings/verdict.ts';
 import type { Grantor } from './grants/grantor.ts';
 import { rebalanceServices } from './grants/rebalance.ts';
 import { type StopTurns, unreachableIdsOf } from './grants/stop-turns.ts';
@@ -88,11 +91,10 @@ import { generateToken, storedToken, tokenUse } from './state/tokens.ts';
 import { withBgpSessionsOf } from './status/bgp.ts';
 import { areRelayed, briefly, leaderServices, withCountsOf } from './status/counts.ts';
 import type { StatusDocument } from './status/document.ts';
-import { withHookFailuresOf } from './status/hooks.ts';
 import type { LocalFacts } from './status/local-facts.ts';
 import type { ObservationReport, Observations } from './status/observations.ts';
+import { findingsIn, listedFaults, sharedFindings, withFindings } from './status/peer-findings.ts';
 import { needsPeerVips, withPeerVips } from './status/peer-vips.ts';
-import { withSharedFaults } from './status/shared-faults.ts';
 import { boundedReply } from './status/speaker-reply.ts';
 import { buildingStatus } from './status/status.ts';
 
@@ -113,10 +115,11 @@ export interface ControlPorts extends ParseOptions {
    * the other for the leader would forward to each other until the caller times out.
    */
   readonly peer: ((id: NodeId) => Operations) | null;
-  /** The members' reachability reports, shared by all instances for this node. */
   /** A member's address after `member renumber`, which may have freed its old one for another. */
   readonly endpointOf?: (member: { readonly id: string; readonly address: string }) => string;
+  /** The members' reachability reports and findings, shared by all instances for this node. */
   readonly observations: Observations;
+  readonly hostReports?: HostReports;
   /** This host's event log. */
   readonly readEvents: (request: Omit<EventsRequest, 'member'>) => Promise<EventsPage>;
   /** Closes idle connections on this host, and counts connections by backend. */
@@ -135,6 +138,8 @@ export interface ControlPorts extends ParseOptions {
 const APPLY_ATTEMPTS = 3;
 /** A slower member's reply is not awaited. */
 const COUNTS_WITHIN_MS = 300;
+/** The leader's reply has the faults of all hosts, so it gets longer. */
+const LEADER_WITHIN_MS = 1_000;
 
 export class Control implements Operations {
   readonly #ports: ControlPorts;
@@ -157,17 +162,17 @@ export class Control implements Operations {
     }
     // The cluster's fields come from the leader, and this host's fields from here.
     const theirs = await leader.status({ ...options, brief: true });
-    const { view, verdict, waitingFor = null, warnings, cluster, members, vips } = theirs;
+    const { view, waitingFor = null, cluster, members, vips } = theirs;
     const here = await this.#counted(await this.#status('local', options));
+    const own = findingsIn(here).filter(({ shared }) => shared);
     const seen = new Map(
       vips.map(({ address, holder, observedBy }) => [address, { holder, observedBy }]),
     );
     return {
       ...here,
       view,
-      verdict,
+      ...judge([...findingsIn(theirs), ...own], here.self.name),
       waitingFor,
-      warnings,
       cluster,
       members,
       ...leaderServices(here, theirs),
@@ -178,25 +183,37 @@ export class Control implements Operations {
     };
   }
 
-  /** Adds what only the other members know: VIPs, relayed connections, BGP sessions, hooks. */
+  /** Adds what only the other members know: findings, VIPs, relayed connections, sessions. */
   async #counted(here: StatusDocument): Promise<StatusDocument> {
     const { clock, peer } = this.#ports;
     const needsAll = (here.bgp ?? here.hooks ?? here.services?.spread) !== undefined;
     const needsCounts = needsAll || here.frontends.some(areRelayed);
-    if (peer === null || !(needsCounts || needsPeerVips(here))) return here;
-    const members = needsAll ? here.members : withoutSpeakers(here.members);
-    const others = members.filter(({ id }) => id !== here.self.id);
+    if (peer === null) return here;
+    const needsVoters = needsCounts || needsPeerVips(here);
+    const leader = here.cluster.quorum ? here.cluster.leader : null;
+    const others = here.members
+      .filter(({ id }) => id !== here.self.id)
+      .filter((it) => needsAll || it.name === leader || (needsVoters && !isSpeaker(it)));
     const asked = others.map(async ({ id, name, role, reachable }) => {
       const answer =
         reachable === false ? null : peer(id).status({ linearizable: false, brief: true });
-      const reply = answer && (await within(clock, COUNTS_WITHIN_MS, answer));
+      const withinMs = name === leader ? LEADER_WITHIN_MS : COUNTS_WITHIN_MS;
+      const reply = answer && (await within(clock, withinMs, answer));
       return [id, isSpeaker({ role }) ? boundedReply(name, reply) : reply] as const;
     });
     const replies = new Map(await Promise.all(asked));
     const voters = withoutSpeakers(others).flatMap(({ id }) => replies.get(id) ?? []);
-    const whole = withPeerVips(withSharedFaults(here, voters), voters, clock.wallNow());
-    if (!needsCounts) return whole;
-    return withBgpSessionsOf(withHookFailuresOf(withCountsOf(whole, replies), replies), replies);
+    const silent = others.filter(({ id, name }) => name === leader && replies.get(id) === null);
+    const findings = [
+      ...sharedFindings(here, voters),
+      ...(needsCounts ? [...replies.values()] : []).flatMap((it) => (it ? listedFaults(it) : [])),
+      ...silent.map(({ name }) => {
+        const message = `the leader ${name} did not reply, so faults of other hosts may be missing`;
+        return findingOf({ code: 'leader-no-reply', subject: name, message }, here.self);
+      }),
+    ];
+    const whole = withFindings(withPeerVips(here, voters, clock.wallNow()), findings);
+    return needsCounts ? withBgpSessionsOf(withCountsOf(whole, replies), replies) : whole;
   }
 
   async #status(
@@ -217,6 +234,7 @@ export class Control implements Operations {
       local: localFacts(frontends),
       wallNowMs,
       observed: this.#ports.observations.list(view.term, wallNowMs),
+      reports: this.#ports.hostReports,
       ageMs: node.viewAgeMs(),
     });
     const status = await inSlices(clock, work);
@@ -516,6 +534,10 @@ export class Control implements Operations {
     );
     const { term } = node.view();
     this.#ports.observations.note({ ...report, observations }, term, clock.wallNow());
+  }
+
+  async reportFindings(report: FindingsReport): Promise<void> {
+    this.#ports.hostReports?.note(report, this.#ports.node.view().term);
   }
 
   async signCertificate(request: {

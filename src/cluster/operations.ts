@@ -6,6 +6,7 @@
  * `facts.leader = { id, name, address } | null`.
  */
 
+import type { FindingsReport } from './findings/host-reports.ts';
 import type { KubernetesOperations } from './kubernetes.ts';
 import type { LinkTestOperations } from './link-test.ts';
 import type { ServiceProbeOperations } from './service-probes.ts';
@@ -292,6 +293,8 @@ export interface Operations
   report(report: SelfReport): Promise<void>;
   /** For peers only: reports whether a member reaches the VIPs. */
   observe(report: ObservationReport): Promise<void>;
+  /** For peers only: reports a member's own faults, for the status of all members. */
+  reportFindings(report: FindingsReport): Promise<void>;
   /** For peers only: signs a member's renewal; the key in the request must be the pinned one. */
   signCertificate(request: {
     readonly nodeId: string;

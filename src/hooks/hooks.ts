@@ -3,6 +3,7 @@
  * Retries start here and not in the runner, so a frozen agent cannot take a provider's address back
  * from its successor.
  */
+import type { Alarm } from '../base/alarm.ts';
 import { Backoff, type BackoffOptions } from '../base/backoff.ts';
 import { type Clock, type Millis, sleep, type Timer } from '../base/clock.ts';
 import type { Logger } from '../base/log.ts';
@@ -89,16 +90,24 @@ export class Hooks {
 
   /** Warnings for `status`, those of the control plane first. */
   failures(): readonly string[] {
+    return this.alarms().map(({ message }) => message);
+  }
+
+  alarms(): readonly Alarm<'hook-failed'>[] {
+    const code = 'hook-failed';
     const { name } = this.#deps.config.node;
     const failed = [...this.#jobs.values()]
       .filter(({ error }) => error !== null)
       .sort((a, b) => Number(a.kind === 'service') - Number(b.kind === 'service'));
-    const lines = failed.slice(0, MAX_WARNINGS).map((job) => {
+    const alarms = failed.slice(0, MAX_WARNINGS).map((job): Alarm<typeof code> => {
       const tries = `${count(job.attempts, 'attempt')}, ${mayRetry(job) ? 'retrying' : 'gave up'}`;
-      return `the ${job.event} hook for ${job.address} failed on ${name} (${tries}): ${job.error}`;
+      const message =
+        `the ${job.event} hook for ${job.address} failed on ` + `${name} (${tries}): ${job.error}`;
+      return { code, subject: job.address, message };
     });
-    const rest = failed.length - lines.length;
-    return rest > 0 ? [...lines, `hooks failed for ${count(rest, 'more VIP')} on ${name}`] : lines;
+    const rest = failed.length - alarms.length;
+    const message = `hooks failed for ${count(rest, 'more VIP')} on ${name}`;
+    return rest > 0 ? [...alarms, { code, subject: '*', message }] : alarms;
   }
 
   /** Call after the VIPs are released: gives their hooks a moment to finish. */

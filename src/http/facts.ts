@@ -16,6 +16,8 @@ export interface HttpFacts {
   readonly spareVoters: number | null;
   /** The safety mechanisms that apply to this host, and whether each is active. */
   readonly guards: readonly { readonly name: string; readonly isUp: boolean }[];
+  /** This host's own, without those that `status` repeats from other members. */
+  readonly findings: readonly { readonly code: string; readonly severity: string }[];
   /** When this node's certificate expires, in wall-clock ms. */
   readonly certificateEndsWallMs: number;
   /** No API server has ever been healthy, so none counts as down yet. */

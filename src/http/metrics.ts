@@ -66,7 +66,9 @@ export const METRICS: readonly Metric[] = [
   optional('services', 'Services that have an address', ({ services }) => services?.count ?? null),
   {
     name: 'service_vips',
-    help: 'Service VIPs in the cluster by state: held, standby, unannounced, no-endpoints, no-holder, not-forwarded or unknown',
+    help:
+      'Service VIPs in the cluster by state: held, standby, unannounced, ' +
+      'no-endpoints, no-holder, not-forwarded or unknown',
     labels: ['state'],
     samples: ({ services }) =>
       Object.entries(services?.states ?? {}).map(([state, value]) => ({
@@ -215,6 +217,17 @@ export const METRICS: readonly Metric[] = [
     'Frames for or from a VIP that the eBPF fence dropped since the agent started',
     ({ fence }) => fence.droppedFrames,
   ),
+  {
+    name: 'findings',
+    help: 'Findings that this host has detected, by code; see `holdfast status` for details',
+    labels: ['code', 'severity'],
+    samples: ({ findings }) =>
+      [...Map.groupBy(findings, (it) => `${it.code} ${it.severity}`).values()].flatMap((same) =>
+        same
+          .slice(0, 1)
+          .map(({ code, severity }) => ({ labels: { code, severity }, value: same.length })),
+      ),
+  },
   {
     name: 'guard_up',
     help: 'Whether the guard is fully active; see `holdfast status` for details',

@@ -3,6 +3,7 @@
  * loopback by default. Its limits are tight because it runs in the process that holds the lease: a
  * flood of requests must not delay a heartbeat.
  */
+
 import {
   createServer,
   type IncomingMessage,
@@ -11,6 +12,7 @@ import {
   type ServerResponse,
 } from 'node:http';
 import type { Socket } from 'node:net';
+import { type Alarm, alarmFromLine } from '../base/alarm.ts';
 import { InvariantViolation } from '../base/assert.ts';
 import { sleep } from '../base/clock.ts';
 import { describeError, errorCode, OperatingError } from '../base/errors.ts';
@@ -89,9 +91,9 @@ export class HttpServer {
   }
 
   /** What is wrong with this port, for `status`. */
-  alarms(): readonly string[] {
+  alarms(): readonly Alarm<'http-files-refused'>[] {
     const problem = this.#guard?.problem() ?? null;
-    return problem === null ? [] : [problem];
+    return problem === null ? [] : [alarmFromLine('http-files-refused', problem)];
   }
 
   async #newServer(): Promise<Server> {

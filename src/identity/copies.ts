@@ -1,4 +1,5 @@
 /** Warns of hosts that were started from a copy of a member's disk. */
+import type { Alarm } from '../base/alarm.ts';
 import type { Clock, Millis } from '../base/clock.ts';
 import type { Logger } from '../base/log.ts';
 
@@ -17,17 +18,19 @@ export class Copies {
 
   /** @param member the name of the copied member */
   note(member: string, where: string): void {
-    const warning =
-      `a copy of ${member} was started at ${where} and is excluded: run \`holdfast reset ` +
-      '--yes` there and rejoin';
+    const warning = `a copy of ${member} was started at ${where} and is excluded`;
     if (!this.#until.has(warning)) this.#log.warn('cluster.copy', { why: warning });
     this.#until.set(warning, this.#clock.now() + KEPT_MS);
   }
 
   /** Warnings for `status`. */
-  list(): readonly string[] {
+  list(): readonly Alarm<'member-copied'>[] {
     const now = this.#clock.now();
     for (const [warning, until] of this.#until) if (until <= now) this.#until.delete(warning);
-    return [...this.#until.keys()];
+    return [...this.#until.keys()].map((message) => ({
+      code: 'member-copied',
+      subject: message,
+      message,
+    }));
   }
 }

@@ -2,6 +2,7 @@
  * Keeps the cause for `status` and `doctor` while an agent whose disk was rolled back fails at each
  * start. The leader's first heartbeat reveals it, so no such agent runs for long.
  */
+import { type Alarm, alarmFromLine } from '../base/alarm.ts';
 import { OperatingError } from '../base/errors.ts';
 import type { ClusterNode } from '../cluster/node/node.ts';
 import { LogRolledBack } from '../raft/errors.ts';
@@ -39,7 +40,7 @@ export function explainRollback(error: unknown, host: RolledBackHost): unknown {
 export function rollbackAlarms(
   dataDir: string,
   node: Pick<ClusterNode, 'onView'>,
-): () => readonly string[] {
+): () => readonly Alarm<'log-rolled-back'>[] {
   let reason = rollbackReason(dataDir);
   if (reason === null) return () => [];
   node.onView(({ quorum }) => {
@@ -47,5 +48,5 @@ export function rollbackAlarms(
     reason = null;
     noteRollback(dataDir, null);
   });
-  return () => (reason === null ? [] : [reason]);
+  return () => (reason === null ? [] : [alarmFromLine('log-rolled-back', reason)]);
 }

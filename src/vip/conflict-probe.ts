@@ -6,6 +6,7 @@
  * The probe is sent when a campaign begins, so it adds no delay. A reply after the claim only
  * raises an alarm: one spoofed frame must not take the VIP down.
  */
+import type { Alarm } from '../base/alarm.ts';
 import type { Clock, Millis, Timer } from '../base/clock.ts';
 import { describeError } from '../base/errors.ts';
 import type { Logger } from '../base/log.ts';
@@ -81,12 +82,12 @@ export class ConflictProbe {
   }
 
   /** Warnings for `status`, including conflicts that do not block a claim. */
-  alarms(): readonly string[] {
-    return [...this.#nonMembers].map(
-      ([address, { mac }]) =>
-        `${address} is also in use by ${mac}, which is not a member: find that host and ` +
-        'remove the address from it',
-    );
+  alarms(): readonly Alarm<'vip-conflict'>[] {
+    return [...this.#nonMembers].map(([address, { mac }]) => ({
+      code: 'vip-conflict',
+      subject: address,
+      message: `${address} is also in use by ${mac}, which is not a member`,
+    }));
   }
 
   /** How often a non-member was found to use a VIP. */

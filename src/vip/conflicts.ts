@@ -6,6 +6,7 @@
  *
  * Only unsolicited claims arrive here. Replies to probes go to {@link ConflictProbe}.
  */
+import type { Alarm } from '../base/alarm.ts';
 import type { Clock, Millis, Timer } from '../base/clock.ts';
 import type { Logger } from '../base/log.ts';
 import type { Claim } from './ports.ts';
@@ -97,17 +98,21 @@ export class Conflicts {
   }
 
   /** Warnings for `status`. */
-  alarms(): readonly string[] {
+  alarms(): readonly Alarm<'vip-conflict'>[] {
     const since = this.#deps.clock.now() - FORGET_AFTER_MS;
     return [...this.#conflicts].flatMap(([address, { mac, member, lastAt }]) => {
       if (lastAt < since) return [];
+      const about = { code: 'vip-conflict', subject: address } as const;
       if (member !== null) {
-        return [`${member} (${mac}) has claimed ${address} while this node held it: see its log`];
+        const message = `${member} (${mac}) has claimed ${address} while this node held it`;
+        return [{ ...about, message, remedy: 'see its log' }];
       }
       const done = this.#deps.policyOf(address) === 'yield' ? 'yielded' : 'defended';
       return [
-        `${address} was claimed by ${mac}, which is not a member, and ${done}: find that ` +
-          'host and remove the address from it',
+        {
+          ...about,
+          message: `${address} was claimed by ${mac}, which is not a member, and ${done}`,
+        },
       ];
     });
   }

@@ -279,7 +279,9 @@ export const rules: readonly Rule[] = [
     path: 'http/page',
     may: [
       'cluster/state/roles.ts',
+      'cluster/findings/verdict.ts',
       'cluster/status/counts.ts',
+      'cluster/status/peer-findings.ts',
       'cluster/status/words.ts',
       'node:fs',
       'node:module',

@@ -55,6 +55,8 @@ export interface AgentDeps {
   readonly watchdogMs: number | null;
   /** In a pod of the chart: the directory with its ServiceAccount's token. */
   readonly accountDir?: string | undefined;
+  /** In a pod, of the chart or not. */
+  readonly isPod?: boolean;
   readonly pki: ReturnType<typeof readPki>;
   readonly storage: Awaited<ReturnType<typeof openLogStorage>>;
   readonly recorder: Recorder;

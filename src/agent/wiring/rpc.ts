@@ -1,8 +1,10 @@
 /** Wires the RPC server to the admin operations, the Raft node and the certificates. */
+
 import { resolveApiServers } from '../../addresses/resolve.ts';
 import { hasManyBackends } from '../../base/thresholds.ts';
 import { listApiServers } from '../../cluster/api-servers.ts';
 import { Control, type ControlPorts } from '../../cluster/control.ts';
+import { HostReports } from '../../cluster/findings/host-reports.ts';
 import { StopTurns } from '../../cluster/grants/stop-turns.ts';
 import { memberAddressProblem, subnetProblem } from '../../cluster/spec/vip-address.ts';
 import { memberById } from '../../cluster/state/state.ts';
@@ -62,6 +64,7 @@ export function wireRpc(c: Components): Rpc {
     observations: new Observations((report) =>
       c.member.unreached.note(report, () => vipsWithBackends(c)),
     ),
+    hostReports: new HostReports(),
     renewCertificate: async () =>
       new Date((await c.credentials.renewal.renew()).notAfterMs).toISOString(),
     readEvents: (request) => c.deps.recorder.readPage(request),

@@ -1,6 +1,11 @@
 /** Wires status, alarms, the event monitors and the HTTP server. */
 
+import { catchAndLog } from '../../base/catch-and-log.ts';
+import { describeError, errorCode } from '../../base/errors.ts';
+import { FindingsSender } from '../../cluster/findings/sender.ts';
 import { diskAlarms } from '../../cluster/node/disk-problem.ts';
+import type { GuardStatus } from '../../cluster/status/document.ts';
+import { hostFindings } from '../../cluster/status/warnings.ts';
 import { DEFAULT_HTTP_PORT } from '../../config/endpoint.ts';
 import { firstServerMark } from '../../config/paths.ts';
 import { version } from '../../config/version.ts';
@@ -16,6 +21,8 @@ import type { Components } from './components.ts';
 
 /** Long enough to connect to every peer that is up, and for an election. */
 const STARTING_MS = 4_000;
+/** A new leader has claimed the VIPs by then, so reports do not delay that. */
+const AFTER_ELECTION_MS = 200;
 
 export function wireSources(c: Components): FactSources {
   const { clock, log, paths } = c.deps;
@@ -26,6 +33,7 @@ export function wireSources(c: Components): FactSources {
     name: c.deps.config.node.name,
     node: c.node,
     isChartPod: c.deps.accountDir !== undefined,
+    isPod: c.deps.isPod,
     isStarting: () => c.startedAt === null || clock.now() < c.startedAt + STARTING_MS,
     standby: c.standby,
     vip: c.vips,
@@ -69,7 +77,7 @@ export function wireSources(c: Components): FactSources {
         wallNowMs: clock.wallNow(),
       }),
       ...c.copies.list(),
-      ...(c.hooks?.failures() ?? []),
+      ...(c.hooks?.alarms() ?? []),
       ...c.vips.alarms(),
       ...c.routing.alarms(),
       ...c.member.serviceVips.alarms(),
@@ -90,12 +98,40 @@ export function wireMonitors(c: Components): Monitors {
     lb: c.lb,
     peers: () => c.rpc.peers(),
     guards: () => c.guards.list(),
+    onGuards: wireFindingsSender(c),
     awaitsFirstServer: c.sources.awaitsFirstServer,
     operationsOf: (id) => c.rpc.operationsOf(id),
     moveReason: (address) => c.member.grants.grantor.reasons.of(address),
     onOutageEnd: () => c.reachability.recheck(),
     wrongOnLink: (address) => c.reachability.currentProblem(address),
   });
+}
+
+/** Returns the periodic check. A new leader gets this host's findings without waiting for it. */
+function wireFindingsSender(c: Components): (guards: readonly GuardStatus[]) => void {
+  const { log } = c.deps;
+  const sender = new FindingsSender({
+    view: () => c.node.view(),
+    send: (report) => c.rpc.operations.reportFindings(report),
+    onError: (error) => {
+      log.debug('findings.not-sent', { why: describeError(error) });
+      return errorCode(error) !== 'not-supported';
+    },
+  });
+  let guards: readonly GuardStatus[] = [];
+  const check = catchAndLog(log)(() =>
+    sender.check(() => hostFindings({ ...c.sources, alarms: c.sources.alarms(), guards })),
+  );
+  let sentTerm = 0;
+  c.node.onView(({ quorum, term }) => {
+    if (!quorum || term === sentTerm) return;
+    sentTerm = term;
+    c.deps.clock.after(AFTER_ELECTION_MS, check);
+  });
+  return (current) => {
+    guards = current;
+    check();
+  };
 }
 
 export function wireHttp(c: Components): HttpServer {

@@ -18,7 +18,6 @@ import {
   withAgent,
   withOutput,
 } from '../../command/context.ts';
-import { adviceFor } from '../../command/pod-advice.ts';
 import { headline, statusText, warningsText } from '../status-text.ts';
 
 export interface StatusOptions extends OutputOptions {
@@ -105,9 +104,9 @@ async function readOnce(context: Context, options: StatusOptions): Promise<Answe
     if (linearizable || isBare || !agentAway.has(errorCode(error))) throw error;
     const { readStatusOffline } = await import('../offline.ts');
     const agentRuns = errorCode(error) !== 'agent-down';
-    const document = await readStatusOffline(pathsOf(options), context.clock, agentRuns);
-    const warnings = document.warnings.map((warning) => adviceFor(context.environment, warning));
-    return { document: { ...document, warnings }, agentRuns };
+    const isPod = context.environment.watchdogFile !== undefined;
+    const document = await readStatusOffline(pathsOf(options), context.clock, agentRuns, isPod);
+    return { document, agentRuns };
   }
 }
 

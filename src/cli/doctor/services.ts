@@ -24,7 +24,7 @@ export function servicesOnlyChecks(facts: Pick<DoctorFacts, 'status'>): readonly
   return [
     fault === undefined
       ? ok(name, message)
-      : fail(name, `${message}: ${fault}`, 'run `holdfast status` for all faults'),
+      : fail(name, `${message}: ${fault.message}`, 'run `holdfast status` for all faults'),
     ...voterChecks(status.members),
   ];
 }
@@ -58,7 +58,11 @@ export function serviceChecks(
         warn('service-network', message, hint),
       ),
       ...addressFaults(status.services).map((fault) =>
-        warn('service-addresses', fault, 'correct the pool, the peer or the Service with kubectl'),
+        warn(
+          'service-addresses',
+          fault.message,
+          'correct the pool, the peer or the Service with kubectl',
+        ),
       ),
       ...(status.services.reversePath ?? []).map(({ message, hint }) =>
         warn('service-rp-filter', message, hint),
@@ -119,7 +123,8 @@ function forwardingChecks(services: ServicesStatus, self: string): readonly Chec
       return [
         warn(
           name,
-          'no service proxy answers at 127.0.0.1:10256, so this host may get VIPs that it cannot forward',
+          'no service proxy answers at 127.0.0.1:10256, so this host ' +
+            'may get VIPs that it cannot forward',
           'start kube-proxy, or enable the health endpoint of its replacement',
         ),
       ];

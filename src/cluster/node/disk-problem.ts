@@ -2,6 +2,7 @@
  * Rule R13: detects a full or stalled disk. Unlike a write error, this is not fatal, because lease
  * renewal needs no disk. A member with a healthy disk is preferred as the holder.
  */
+import type { Alarm } from '../../base/alarm.ts';
 import type { Millis } from '../../base/clock.ts';
 import { OperatingError } from '../../base/errors.ts';
 import type { PeerStatus, RaftStatus } from '../../raft/rawnode.ts';
@@ -86,9 +87,9 @@ export function hasFollowerDiskProblem({ peers }: RaftStatus): boolean {
 }
 
 /** For `status`. */
-export function diskAlarms(problem: string | null): readonly string[] {
+export function diskAlarms(problem: string | null): readonly Alarm<'disk-unwritable'>[] {
   if (problem === null) return [];
-  return [`this host cannot write its log: ${problem}; see \`df\` and \`dmesg\``];
+  return [{ code: 'disk-unwritable', message: `this host cannot write its log: ${problem}` }];
 }
 
 export function diskProblemError(problem: string): OperatingError {

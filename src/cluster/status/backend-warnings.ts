@@ -1,6 +1,8 @@
 /** Warnings about the backends of this host's frontends, and about their health checks. Pure. */
+
 import { abridged } from '../../base/words.ts';
 import { startsWithKubernetes } from '../distributions.ts';
+import type { Detection } from '../findings/finding.ts';
 import { isKubernetesApi } from '../spec/defaults.ts';
 import type { LocalBackend, LocalFacts, LocalFrontend } from './local-facts.ts';
 import { endpointOf } from './words.ts';
@@ -13,11 +15,17 @@ function judged({ frontends, awaitsFirstServer }: LocalFacts): readonly LocalFro
   return frontends.filter((it) => !(awaitsFirstServer === true && startsWithKubernetes(it)));
 }
 
-export function backendFaults(local: LocalFacts): string[] {
+export function backendFaults(local: LocalFacts): Detection[] {
   return [
     ...local.frontends
       .filter(({ backends }) => backends.length === 0)
-      .map(({ name }) => `${name} has no backend: add one with \`holdfast backend add\``),
+      .map(
+        ({ name }): Detection => ({
+          code: 'no-backend',
+          subject: name,
+          message: `${name} has no backend`,
+        }),
+      ),
     ...judged(local).flatMap((frontend) => [
       ...downBackends(frontend),
       ...degradedBackends(frontend),
@@ -25,29 +33,32 @@ export function backendFaults(local: LocalFacts): string[] {
   ];
 }
 
-function downBackends(frontend: LocalFrontend): string[] {
+function downBackends(frontend: LocalFrontend): Detection[] {
   const { name, backends } = frontend;
   const down = backends.filter(({ state }) => state === 'down');
   if (down[0] !== undefined && down.length === backends.length) {
+    const message = `no backend of ${name} answers: ${down[0].reason}`;
     const remedy = `start one of them to serve ${endpointOf(frontend)}`;
-    return [`no backend of ${name} answers: ${down[0].reason}; ${remedy}`];
+    return [{ code: 'all-backends-down', subject: name, message, remedy }];
   }
-  return down.map(
-    (backend) =>
-      `backend ${backend.name} of ${name} is down: ${backend.reason}; ` +
-      `${remedyFor(backend)}, its clients go to the others`,
-  );
+  return down.map((backend) => ({
+    code: 'backend-down',
+    subject: `${name}/${backend.name}`,
+    message: `backend ${backend.name} of ${name} is down: ${backend.reason}`,
+    remedy: `${remedyFor(backend)}, its clients go to the others`,
+  }));
 }
 
 /** They are in service, but their clients may see errors. */
-function degradedBackends(frontend: LocalFrontend): string[] {
+function degradedBackends(frontend: LocalFrontend): Detection[] {
   return frontend.backends
     .filter(({ state, cannotProbe }) => state === 'degraded' && cannotProbe !== true)
-    .map(
-      (backend) =>
-        `backend ${backend.name} of ${frontend.name} is degraded: ${backend.reason}; ` +
-        `${remedyFor(backend)}, clients of ${endpointOf(frontend)} may see errors`,
-    );
+    .map((backend) => ({
+      code: 'backend-degraded',
+      subject: `${frontend.name}/${backend.name}`,
+      message: `backend ${backend.name} of ${frontend.name} is degraded: ${backend.reason}`,
+      remedy: `${remedyFor(backend)}, clients of ${endpointOf(frontend)} may see errors`,
+    }));
 }
 
 function remedyFor(backend: LocalBackend): string {
@@ -61,36 +72,40 @@ function remedyFor(backend: LocalBackend): string {
 }
 
 /** As the holder, such a host would send clients to every backend that accepts TCP. */
-export function healthCheckFaults(local: LocalFacts): string[] {
+export function healthCheckFaults(local: LocalFacts): Detection[] {
   return judged(local).flatMap((frontend) => {
     const backend = frontend.backends.find((it) => it.cannotProbe && it.state === 'degraded');
     if (backend === undefined) return [];
     const [cause] = backend.reason.replace('cannot probe: ', '').split('; ');
-    return [
-      `${local.name} cannot run the health check of ${frontend.name} (${endpointOf(frontend)}): ` +
-        `${cause}; the check's files must exist on every voter`,
-    ];
+    const check = `the health check of ${frontend.name} (${endpointOf(frontend)})`;
+    const message = `${local.name} cannot run ${check}: ${cause}`;
+    return [{ code: 'health-check-broken', subject: frontend.name, message }];
   });
 }
 
 /** Warnings that are not known to affect a client yet. */
-export function backendAdvice(local: LocalFacts, wallNowMs: number): string[] {
+export function backendAdvice(local: LocalFacts, wallNowMs: number): Detection[] {
   return local.frontends.filter(isKubernetesApi).flatMap((frontend) => {
     const serving = frontend.backends.filter(({ state }) => state === 'up');
     const blind = serving.filter((it) => it.unauthorized === true).map(({ name }) => name);
     const expiring = serving.filter(
       ({ certExpires = '' }) => Date.parse(certExpires) - wallNowMs <= EXPIRY_WARNING_MS,
     );
-    const unseen =
-      `health checks cannot see the readiness of ${abridged(blind)}, which answer 401 or 403, so ` +
-      `clients of ${endpointOf(frontend)} also reach a server whose etcd hangs; run ` +
-      '`holdfast kubernetes connect`, which gives the check credentials';
+    const unseen: Detection = {
+      code: 'health-check-unauthorized',
+      subject: frontend.name,
+      message:
+        `health checks cannot see the readiness of ${abridged(blind)}, which answer 401 or 403, ` +
+        `so clients of ${endpointOf(frontend)} also reach a server whose etcd hangs`,
+    };
     return [
       ...(blind.length > 0 ? [unseen] : []),
       ...expiring.map(
-        ({ name, certExpires }) =>
-          `the certificate of the API server ${name} expires at ${certExpires}: renew it there, ` +
-          'as with `kubeadm certs renew apiserver`',
+        ({ name, certExpires }): Detection => ({
+          code: 'api-certificate-expiring',
+          subject: name,
+          message: `the certificate of the API server ${name} expires at ${certExpires}`,
+        }),
       ),
     ];
   });

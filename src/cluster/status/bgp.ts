@@ -1,6 +1,7 @@
 /** BGP sessions in the status document, and the remedy for each way that one fails. Pure. */
-import { abridged } from '../../base/words.ts';
+
 import type { BgpDownReason } from '../../routing/bgp/ports.ts';
+import type { Detection } from '../findings/finding.ts';
 import { isoTime } from '../spec/duration.ts';
 import type { BgpSession, BgpStatus, StatusDocument } from './document.ts';
 import type { StatusFacts } from './facts.ts';
@@ -59,21 +60,16 @@ export function bgpProblem({ peer, reason, detail, bfd, families }: BgpSession):
   };
 }
 
-/** One warning per distinct problem, however many members have it. */
-export function bgpFaults(sessions: readonly BgpSession[] = []): string[] {
-  const faults = sessions.flatMap((session) => {
+/** @param sessions of one member */
+export function bgpFaults(sessions: readonly BgpSession[] = []): Detection[] {
+  return sessions.flatMap((session) => {
     const problem = bgpProblem(session);
-    return problem
-      ? [{ member: session.member, text: `${problem.message}; ${problem.remedy}` }]
-      : [];
+    return problem ? { code: 'bgp-session', subject: session.peer, ...problem } : [];
   });
-  return [...Map.groupBy(faults, ({ text }) => text)].map(
-    ([text, affected]) => `on ${abridged(affected.map(({ member }) => member))}, ${text}`,
-  );
 }
 
 /**
- * Adds the other members' sessions and their faults.
+ * Adds the other members' sessions.
  *
  * @param others by member id; null for a member that did not reply.
  */
@@ -88,13 +84,5 @@ export function withBgpSessionsOf(
   const unknownMembers = here.members
     .filter(({ id }) => others.get(id) === null)
     .map(({ name }) => name);
-  const [own, faults] = [bgpFaults(here.bgp.sessions), bgpFaults(sessions)];
-  const rest = here.warnings.filter((warning) => !own.includes(warning));
-  const isServed = here.verdict === 'healthy' || here.verdict === 'degraded';
-  return {
-    ...here,
-    verdict: isServed && faults.length > 0 ? 'degraded' : here.verdict,
-    warnings: isServed ? [...faults, ...rest] : [...rest, ...faults],
-    bgp: { sessions, unknownMembers },
-  };
+  return { ...here, bgp: { sessions, unknownMembers } };
 }

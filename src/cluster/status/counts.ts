@@ -2,8 +2,10 @@
  * Merges the members' connection counts. With the relay, each member counts only the connections
  * that it delivers itself. The counts are fetched only for a status request. Pure.
  */
+
 import { abridged } from '../../base/words.ts';
 import { hostOf } from '../assign.ts';
+import type { Detection } from '../findings/finding.ts';
 import type { FrontendStatus, SpreadNodeStatus, StatusDocument } from './document.ts';
 import { withOwnSpread, withSpreadCounts } from './spread.ts';
 import { endpointOf } from './words.ts';
@@ -28,7 +30,7 @@ export function briefly(document: StatusDocument): StatusDocument {
 }
 
 /**
- * This host's status with all members' counts and data-path faults. The counts of a backend are
+ * This host's status with all members' counts. The counts of a backend are
  * null if its host did not reply.
  *
  * @param others the other members' statuses by ID; null if one did not reply
@@ -49,37 +51,34 @@ export function withCountsOf(
       totalConnections: all.reduce((sum, { totalConnections }) => sum + (totalConnections ?? 0), 0),
     };
   };
-  const whole = {
+  return {
     ...withSpreadCounts(here, replies),
     frontends: here.frontends.map((each) => counted(each, countOf)),
   };
-  // Only the holder sees clients fail, and only a member itself can read its firewall.
-  const faults = replies.flatMap((each) => dataPathFaults(each.self, each.frontends));
-  if (faults.length === 0) return whole;
-  const verdict = here.verdict === 'healthy' ? 'degraded' : here.verdict;
-  return { ...whole, verdict, warnings: [...new Set([...here.warnings, ...faults])] };
 }
 
-/** Warnings for a host's data paths, which may fail clients while every backend is healthy. */
+/** The faults of a host's data paths, which may fail clients while every backend is healthy. */
 export function dataPathFaults(
   host: { readonly name: string },
   frontends: readonly Pick<
     FrontendStatus,
     'name' | 'address' | 'port' | 'dataPath' | 'dataPathTrouble' | 'dataPathPending'
   >[],
-): string[] {
-  const faults = frontends.flatMap(({ name, dataPath, dataPathTrouble: problem, ...at }) =>
-    problem === undefined
-      ? []
-      : [`${name} via ${dataPath} on ${host.name}: ${problem}; this affects ${endpointOf(at)}`],
+): Detection[] {
+  const faults = frontends.flatMap(
+    ({ name, dataPath, dataPathTrouble: problem, ...at }): Detection[] => {
+      if (problem === undefined) return [];
+      const message =
+        `${name} via ${dataPath} on ${host.name}: ` + `${problem}; this affects ${endpointOf(at)}`;
+      return [{ code: 'data-path-failing', subject: name, message }];
+    },
   );
   const pending = frontends.flatMap(({ name, dataPathPending }) => (dataPathPending ? name : []));
   if (pending.length === 0) return faults;
-  return [
-    ...faults,
+  const message =
     `${host.name} is still installing the data path of ${abridged(pending)}, and refuses their ` +
-      'clients until then',
-  ];
+    'clients until then';
+  return [...faults, { code: 'data-path-pending', message }];
 }
 
 /** `frontends`, with the counts of relayed ones taken from `whole`. */

@@ -4,6 +4,7 @@
  */
 
 import type { BgpSessionStatus } from '../../routing/bgp/ports.ts';
+import type { Finding } from '../findings/finding.ts';
 import type { ProxyHealth } from '../grants/forwarding.ts';
 import type { Announcement } from '../spec/routing.ts';
 import type { PoolSpec } from '../spec/spec.ts';
@@ -21,9 +22,11 @@ export interface StatusDocument extends LanStatus {
   readonly verdict: 'healthy' | 'degraded' | 'down' | 'unknown';
   /** `first-api-server` until one has been healthy, then null. Absent from older members. */
   readonly waitingFor?: 'first-api-server' | null;
-  /** What is wrong, and what to do about it. */
+  /** What is wrong; the verdict and the warnings follow from it. Absent from older members. */
+  readonly findings?: readonly Finding[];
+  /** The findings as text, with their remedies. */
   readonly warnings: readonly string[];
-  /** The warnings that the other members repeat. Absent if there are none. */
+  /** The shared faults as text, for older members to repeat. Absent if there are none. */
   readonly sharedFaults?: readonly string[];
   readonly cluster: {
     readonly id: string;

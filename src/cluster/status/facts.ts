@@ -1,5 +1,7 @@
 /** The input of the status document. */
+
 import type { RaftStatus } from '../../raft/rawnode.ts';
+import type { HostReports } from '../findings/host-reports.ts';
 import type { TimingView } from '../timing/choice.ts';
 import type { ClusterView } from '../view.ts';
 import type { LocalFacts } from './local-facts.ts';
@@ -15,6 +17,8 @@ export interface StatusFacts {
   readonly local: LocalFacts;
   /** The members' reachability reports, if this node is leader. */
   readonly observed: readonly Observed[];
+  /** The findings that the members have sent, if this node is leader. */
+  readonly reports?: Pick<HostReports, 'of'> | undefined;
   /** List every Service VIP. */
   readonly allServices?: boolean;
   readonly wallNowMs: number;

@@ -1,5 +1,7 @@
 /** DHCP leases and UPnP port mappings for the status document. Pure. */
+
 import { count, shortTime } from '../../base/words.ts';
+import type { Detection } from '../findings/finding.ts';
 import { isoTime } from '../spec/duration.ts';
 import { type DhcpLease, noLan, unleasedVips } from '../state/lan.ts';
 import type { ClusterState } from '../state/state.ts';
@@ -68,26 +70,40 @@ function problemsFirst<T extends { readonly problem: string }>(records: readonly
   return records.toSorted((a, b) => Number(a.problem === '') - Number(b.problem === ''));
 }
 
-/** Warnings that make the verdict DEGRADED. */
-export function lanFaults(state: ClusterState): string[] {
+export function lanFaults(state: ClusterState): Detection[] {
   const { leases, mappings } = state.lan ?? noLan;
   const failing = leases.filter(({ problem }) => problem !== '');
   const faults = [
-    ...unleasedVips(state).map((vip) => {
+    ...unleasedVips(state).map((vip): Detection => {
       const why = failing.find(({ address }) => address === vip)?.problem ?? 'requesting one';
-      return `the VIP ${vip} is down because it has no DHCP lease: ${why}`;
+      const message = `the VIP ${vip} is down because it has no DHCP lease: ${why}`;
+      return { code: 'vip-unleased', subject: vip, message };
     }),
-    ...failing.filter(({ isBound, service }) => isBound || service !== '').map(leaseFault),
+    ...failing
+      .filter(({ isBound, service }) => isBound || service !== '')
+      .map(
+        (it): Detection => ({
+          code: 'dhcp-lease',
+          subject: it.service || it.address,
+          message: leaseFault(it),
+        }),
+      ),
     ...mappings
       .filter(({ problem }) => problem !== '')
-      .map(
-        (it) => `UPnP failed for port ${it.port}/${it.protocol} of ${it.service}: ${it.problem}`,
-      ),
+      .map(({ port, protocol, service, problem }): Detection => {
+        const subject = `${port}/${protocol} of ${service}`;
+        return {
+          code: 'upnp-mapping',
+          subject,
+          message: `UPnP failed for port ${subject}: ${problem}`,
+        };
+      }),
   ];
-  const more = faults.splice(MAX_WARNINGS).length;
-  if (more > 0)
-    faults.push(`${count(more, 'more DHCP or UPnP error')}: \`holdfast status -o json\``);
-  return faults;
+  const more = faults.splice(MAX_WARNINGS);
+  if (more[0] === undefined) return faults;
+  const message = count(more.length, 'more DHCP or UPnP error');
+  const remedy = 'see `holdfast status -o json`';
+  return [...faults, { code: more[0].code, subject: '*', message, remedy }];
 }
 
 function leaseFault({ isBound, address, service, expiresWallMs, problem }: DhcpLease): string {

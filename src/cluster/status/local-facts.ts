@@ -2,6 +2,7 @@
 
 import type { Eligibility, NodeId } from '../../raft/types.ts';
 import type { BgpSessionStatus } from '../../routing/bgp/ports.ts';
+import type { Detection } from '../findings/finding.ts';
 import type { GuardStatus, ServicesStatus, UnansweredStatus } from './document.ts';
 import type { Observation } from './observations.ts';
 
@@ -68,6 +69,8 @@ export interface PeerContact {
 export interface LocalFacts {
   /** Runs in a pod of the chart, where Node labels decide the members. */
   readonly isChartPod?: boolean | undefined;
+  /** Runs in a pod, of the chart or not. */
+  readonly isPod?: boolean | undefined;
   /** The agent is too new to have tried all its peers. */
   readonly isStarting?: boolean | undefined;
   readonly name: string;
@@ -105,6 +108,6 @@ export interface LocalFacts {
   readonly distribution?: string | undefined;
   /** Why this host gave the VIPs up when it last led; see unreached-holder.ts. */
   readonly unreached?: string | null;
-  /** Local warnings, such as a wrong clock or an address conflict. */
-  readonly alarms: readonly string[];
+  /** What this host's components have detected, such as a wrong clock or an address conflict. */
+  readonly alarms: readonly Detection[];
 }

@@ -2,9 +2,12 @@
  * Completes this host's view of the VIPs with what the other members reply to a status request:
  * whether the leader holds them, and the outages that this host missed. Pure.
  */
+
 import type { Millis } from '../../base/clock.ts';
 import { hasManyBackends, MANY_VIPS } from '../../base/thresholds.ts';
+import { type Finding, findingOf } from '../findings/finding.ts';
 import type { StatusDocument, UnansweredStatus, VipStatus } from './document.ts';
+import { withFindings } from './peer-findings.ts';
 
 type Outage = UnansweredStatus['newest'][number];
 
@@ -31,7 +34,7 @@ export function withPeerVips(
     vips: new Map(vips.map((vip) => [vip.address, vip])),
   }));
   const leader = peers.find(({ isLeader }) => isLeader);
-  const faults: string[] = [];
+  const faults: Finding[] = [];
   const vips = here.vips.map((own): VipStatus => {
     const { address, holder } = own;
     const records = peers.flatMap(({ name, vips }) => {
@@ -44,11 +47,11 @@ export function withPeerVips(
     const theirs = leader?.vips.get(address);
     // The other members announce an ECMP VIP without the leader.
     if (holder === null || own.ecmp || theirs?.holder !== null) return vip;
-    faults.push(`${holder} is the leader but does not hold ${address}: ${theirs.reason}`);
+    const message = `${holder} is the leader but does not hold ${address}: ${theirs.reason}`;
+    faults.push(findingOf({ code: 'vip-not-held', subject: address, message }, { name: holder }));
     return { ...vip, holder: null, since: null };
   });
-  const verdict = faults.length > 0 && here.verdict === 'healthy' ? 'degraded' : here.verdict;
-  return { ...here, vips, verdict, warnings: [...faults, ...here.warnings] };
+  return withFindings({ ...here, vips }, faults);
 }
 
 /** Adds the record of the member that saw the most while this host's agent was not running. */

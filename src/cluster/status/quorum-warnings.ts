@@ -1,43 +1,49 @@
-/** Warnings about members and their quorum, with remedies that fit the installation. Pure. */
+/** Findings about members and their quorum. Pure. */
+
 import { abridged } from '../../base/words.ts';
+import type { Detection } from '../findings/finding.ts';
 import { isSpeaker, votes, withoutSpeakers } from '../state/roles.ts';
 import { memberById } from '../state/state.ts';
 import type { MemberStatus } from './document.ts';
 import type { StatusFacts } from './facts.ts';
 
-const listPods = '`kubectl get pods -A -o wide -l app.kubernetes.io/name=holdfast`';
-
 const majorityOf = (voters: readonly unknown[]): number => Math.floor(voters.length / 2) + 1;
 
 /** For a joiner that has not received the cluster's state. */
-export function joinerSentence({ view }: StatusFacts): string {
+export function joining({ view }: StatusFacts): Detection {
   const addresses = view.state.members.map(({ name, address }) => `${name} at ${address}`);
   const members = addresses.length === 0 ? 'the members' : abridged(addresses);
-  return (
-    `this node has joined and is waiting for the leader; check that it can reach ${members}, ` +
-    'and that they can reach its own gRPC port'
-  );
+  return {
+    code: 'member-joining',
+    message: 'this node has joined and is waiting for the leader',
+    remedy: `check that it can reach ${members}, and that they can reach its own gRPC port`,
+  };
 }
 
-export function noQuorumSentence(
-  { view, local }: StatusFacts,
+/** @param areServicesDown whether no Service VIP is served either */
+export function noQuorum(
+  { view }: StatusFacts,
   members: readonly MemberStatus[],
-): string {
+  areServicesDown: boolean,
+): Detection {
   const voters = members.filter(votes);
   const names = voters.map((voter) => voter.name).join(', ');
-  const effect = view.state.spec.vips.length > 0 ? 'the VIP is down' : 'changes to Services wait';
-  const remedy = local.isChartPod ? `check their pods: ${listPods}` : 'start those that are down';
-  return (
-    `no quorum, so ${effect}: ${majorityOf(voters)} of ${voters.length} voters (${names}) must ` +
-    `run and reach each other on their gRPC port; ${remedy}`
-  );
+  const hasVip = view.state.spec.vips.length > 0;
+  const effect = hasVip ? 'the VIP is down' : 'changes to Services wait';
+  return {
+    code: 'no-quorum',
+    severity: hasVip || areServicesDown ? 'down' : 'degraded',
+    message:
+      `no quorum, so ${effect}: ${majorityOf(voters)} of ${voters.length} voters (${names}) must ` +
+      'run and reach each other on their gRPC port',
+  };
 }
 
 /** The last resort and its risk, only on a voter that has tried its peers and found too few. */
 export function recoveryAdvice(
   { view, local }: StatusFacts,
   members: readonly MemberStatus[],
-): string[] {
+): Detection[] {
   const others = withoutSpeakers(members).filter(({ id }) => id !== view.selfId);
   const isVoter = memberById(view.state, view.selfId)?.joinsAs === 'voter';
   if (!isVoter || others.length === 0 || local.isChartPod || local.isStarting) return [];
@@ -45,35 +51,29 @@ export function recoveryAdvice(
   const running = voters.filter(({ reachable }) => reachable === true);
   if (running.length >= majorityOf(voters)) return [];
   const names = others.map(({ name }) => name).join(',');
-  return [
+  const remedy =
     'only if the quorum is permanently lost: stop this agent and run `holdfast recover ' +
-      `--force-new-cluster --fenced ${names} --yes\` here; if one of these still ` +
-      'runs, two hosts may hold the VIP; changes not replicated to this host are lost',
-  ];
+    `--force-new-cluster --fenced ${names} --yes\` here; if one of these still ` +
+    'runs, two hosts may hold the VIP; changes not replicated to this host are lost';
+  return [{ code: 'recovery-possible', message: 'too few voters answer', remedy }];
 }
 
-export function unreachableMembers(
-  { local }: StatusFacts,
-  members: readonly MemberStatus[],
-): string[] {
+export function unreachableMembers(members: readonly MemberStatus[]): Detection[] {
   return withoutSpeakers(members)
     .filter((member) => member.reachable === false)
-    .map(({ name, address }) => {
-      const remedy = local.isChartPod
-        ? `check its pod (${listPods}), or delete its Node`
-        : `start its agent, or \`holdfast member remove ${name}\``;
-      return `${name} (${address}) is not reachable: ${remedy} if it is permanently lost`;
-    });
+    .map(({ name, address }) => ({
+      code: 'member-unreachable',
+      subject: name,
+      message: `${name} (${address}) is not reachable`,
+    }));
 }
 
 /** Not a fault: workers come and go, and their Service VIPs move. */
-export function speakerAdvice({ local }: StatusFacts, members: readonly MemberStatus[]): string[] {
+export function speakerAdvice(members: readonly MemberStatus[]): Detection[] {
   const down = members.filter((member) => isSpeaker(member) && member.reachable === false);
   if (down.length === 0) return [];
-  const remedy = local.isChartPod
-    ? `check their pods: ${listPods}`
-    : 'start their agents, or use `holdfast member remove`';
-  return [`unreachable speakers: ${abridged(down.map(({ name }) => name))}; ${remedy}`];
+  const message = `unreachable speakers: ${abridged(down.map(({ name }) => name))}`;
+  return [{ code: 'speakers-unreachable', message }];
 }
 
 /**
@@ -86,30 +86,29 @@ export function voterAdvice(
   members: readonly MemberStatus[],
   failuresLeft: number | null,
   isKept: boolean,
-): string[] {
+): Detection[] {
   const voters = members.filter(votes).length;
   if (local.isChartPod && voters < 3) return [];
   const learners = members.filter(
     (member) => member.role === 'learner' && member.reachable !== false,
   );
+  const code = 'too-few-voters';
   if (learners.length > 0 && voters === 1) {
     const names = learners.map((member) => member.name).join(', ');
-    return [
-      `${names} will vote once another host has joined: two voters would survive no failure; ` +
-        '`holdfast join --role witness` on a third host is enough',
-    ];
+    const reason = 'two voters would survive no failure';
+    const message = `${names} will vote once another host has joined: ${reason}`;
+    return [{ code, message, remedy: '`holdfast join --role witness` on a third host is enough' }];
   }
-  if (voters === 1) return isKept ? [] : ['one voter survives no failure: join two more hosts'];
+  if (voters === 1) {
+    const message = 'one voter survives no failure';
+    return isKept ? [] : [{ code, message, remedy: 'join two more hosts' }];
+  }
   if (voters % 2 === 0 && !local.isChartPod) {
-    return [
-      `${voters} voters survive no more failures than ${voters - 1}: join another host, ` +
-        'or a witness with `holdfast join --role witness`',
-    ];
+    return [{ code, message: `${voters} voters survive no more failures than ${voters - 1}` }];
   }
   if (failuresLeft !== 0) return [];
-  return [
-    isKept
-      ? 'if another voter fails, Services keep their addresses, but changes to them wait'
-      : 'the next failure of a voter stops the VIP',
-  ];
+  const message = isKept
+    ? 'if another voter fails, Services keep their addresses, but changes to them wait'
+    : 'the next failure of a voter stops the VIP';
+  return [{ code: 'no-spare-voter', message }];
 }

@@ -1,40 +1,45 @@
-/** Warnings about Services without an address, and about refused or deleted resources. Pure. */
+/** Findings about Services without an address, and about refused or deleted resources. Pure. */
+
 import { count } from '../../base/words.ts';
+import type { Detection } from '../findings/finding.ts';
 import type { FindingList } from '../state/controller-findings.ts';
 import type { ServicesStatus } from './document.ts';
 
-const serviceList = 'holdfast kubernetes status';
-
-/** Warnings that make the verdict DEGRADED. */
-export function addressFaults(status: ServicesStatus | undefined): string[] {
+export function addressFaults(status: ServicesStatus | undefined): Detection[] {
   return [
-    ...lines(status?.lost, (it) => `Service ${it} has lost its address`, serviceList),
-    ...lines(status?.refused, (it) => `the ${it} is refused`, 'kubectl get addresspools,bgppeers'),
+    ...listed('service-address-lost', status?.lost, (it) => `Service ${it} has lost its address`),
+    ...listed('resource-refused', status?.refused, (it) => `the ${it} is refused`),
   ];
 }
 
-/** Warnings that affect no existing client. */
-export function addressAdvice(status: ServicesStatus | undefined): string[] {
+/** Findings that affect no existing client. */
+export function addressAdvice(status: ServicesStatus | undefined): Detection[] {
   const deleted = status?.pools.filter((pool) => pool.deleted) ?? [];
   return [
-    ...lines(status?.pending, (it) => `Service ${it} is pending`, serviceList),
+    ...listed('service-pending', status?.pending, (it) => `Service ${it} is pending`),
     ...deleted.map(
-      ({ name, allocated }) =>
-        `the AddressPool ${name} was deleted, but still serves ${count(allocated, 'VIP')}: ` +
-        `create it again, or run \`holdfast pool release ${name}\``,
+      ({ name, allocated }): Detection => ({
+        code: 'pool-deleted',
+        subject: name,
+        message: `the AddressPool ${name} was deleted, but still serves ${count(allocated, 'VIP')}`,
+      }),
     ),
   ];
 }
 
-function lines(
+function listed(
+  code: Detection['code'],
   list: FindingList | undefined,
   describe: (subject: string) => string,
-  command: string,
-): string[] {
+): Detection[] {
   if (list === undefined) return [];
   const others = list.count - list.first.length;
   return [
-    ...list.first.map(({ subject, message }) => `${describe(subject)}: ${message}`),
-    ...(others > 0 ? [`and ${others} more: \`${command}\``] : []),
+    ...list.first.map(({ subject, message }) => ({
+      code,
+      subject,
+      message: `${describe(subject)}: ${message}`,
+    })),
+    ...(others > 0 ? [{ code, subject: '*', message: `and ${others} more` }] : []),
   ];
 }

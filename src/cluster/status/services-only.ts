@@ -1,4 +1,5 @@
 /** The verdict and the next steps of a cluster without a control-plane VIP. Pure. */
+import type { Detection } from '../findings/finding.ts';
 import type { ClusterState } from '../state/state.ts';
 import type { MemberStatus, ServicesStatus } from './document.ts';
 
@@ -14,17 +15,11 @@ export function areOnlyServicesDown(
 }
 
 /** What is missing before the cluster can serve anything. Also reveals a forgotten `--vip`. */
-export function setupAdvice({ spec, kubernetes }: ClusterState): string[] {
+export function setupAdvice({ spec, kubernetes }: ClusterState): Detection[] {
   if (spec.vips.length > 0) return [];
-  if (kubernetes === undefined) {
-    return [
-      'nothing is served yet: run `holdfast kubernetes connect` for Services, or ' +
-        '`holdfast vip add` for a control-plane VIP',
-    ];
-  }
-  return spec.pools === undefined
-    ? ['there is no address pool: create an AddressPool, or run `holdfast pool add`']
-    : [];
+  if (kubernetes === undefined)
+    return [{ code: 'nothing-served', message: 'nothing is served yet' }];
+  return spec.pools === undefined ? [{ code: 'no-pool', message: 'there is no address pool' }] : [];
 }
 
 /** Whether every VIP stays up without a quorum, and another host could adopt it. */

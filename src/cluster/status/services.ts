@@ -1,6 +1,7 @@
 /** Services, pools and holders for the status document. Pure, and linear in the number of VIPs. */
 
 import { abridged, count } from '../../base/words.ts';
+import type { Detection } from '../findings/finding.ts';
 import { resourcesOf } from '../spec/ownership.ts';
 import { hasOnlySkippedAddresses, ONLY_SKIPPED, poolSize } from '../spec/pools.ts';
 import type { PoolSpec } from '../spec/spec.ts';
@@ -170,26 +171,38 @@ function tally(keys: readonly string[]): ReadonlyMap<string, number> {
   return counts;
 }
 
-/** Warnings that make the verdict DEGRADED. */
-export function serviceFaults(status: ServicesStatus | undefined): string[] {
+const unserved = [
+  { state: 'no-holder', one: 'has no holder', many: 'without a holder' },
+  { state: 'not-forwarded', one: 'is not forwarded', many: 'not forwarded' },
+] as const;
+
+/** @param isDown whether the cluster serves no VIP at all */
+export function serviceFaults(status: ServicesStatus | undefined, isDown = false): Detection[] {
   if (status === undefined) return [];
-  const lines = (state: Holding['state'], one: string, many: string): string[] => {
+  const faults = unserved.flatMap(({ state, one, many }): Detection[] => {
+    const kind = { code: `service-${state}`, severity: isDown ? 'down' : 'degraded' } as const;
     const [first, ...listed] = status.vips.filter((vip) => vip.state === state);
     const others = status.states[state] - (first === undefined ? 0 : 1);
     const labels = vipList(listed.map(labelOf), others);
     const more = `${count(others, 'more Service VIP')} ${many}: ${labels}`;
+    const detailed = (vip: ServiceVipStatus): Detection => ({
+      ...kind,
+      subject: vip.address,
+      message: `Service VIP ${labelOf(vip)} ${one}: ${vip.reason}`,
+    });
     return [
-      ...(first ? [`Service VIP ${labelOf(first)} ${one}: ${first.reason}`] : []),
-      ...(others > 0 ? [more] : []),
+      ...(first ? [detailed(first)] : []),
+      ...(others > 0 ? [{ ...kind, subject: '*', message: more }] : []),
     ];
-  };
-  return [
-    ...lines('no-holder', 'has no holder', 'without a holder'),
-    ...lines('not-forwarded', 'is not forwarded', 'not forwarded'),
-    ...(status.atRisk ?? []).map(
-      ({ cause, count, vips }) => `${cause}; this affects Service VIP ${vipList(vips, count)}`,
-    ),
-  ];
+  });
+  const risks = (status.atRisk ?? []).map(
+    ({ cause, count, vips }): Detection => ({
+      code: 'service-at-risk',
+      subject: cause,
+      message: `${cause}; this affects Service VIP ${vipList(vips, count)}`,
+    }),
+  );
+  return [...faults, ...risks];
 }
 
 function vipList(labels: readonly string[], total: number): string {
@@ -200,29 +213,45 @@ function vipList(labels: readonly string[], total: number): string {
   return `${some}see \`holdfast service list\``;
 }
 
-/** Warnings that are not known to affect a client. */
-export function serviceAdvice(status: ServicesStatus | undefined): string[] {
+/** Findings that are not known to affect a client. */
+export function serviceAdvice(status: ServicesStatus | undefined): Detection[] {
   const exhausted = status?.pools.filter((it) => !it.deleted && it.allocated >= it.size) ?? [];
   const full = exhausted.filter((it) => it.emptyBecause === undefined || it.allocated > 0);
   const empty = exhausted.filter((it) => !full.includes(it)).slice(0, MAX_WARNINGS);
   const names = abridged(full.map(({ name }) => name));
+  const some = <T>(items: readonly T[] = []): readonly T[] => items.slice(0, MAX_WARNINGS);
+  const found = (code: Detection['code'], subject: string, message: string): Detection => ({
+    code,
+    subject,
+    message,
+  });
+  const silentVips = abridged(status?.silent ?? [], MAX_LISTED);
+  const silent = `no node answers probes for Service VIP ${silentVips}`;
   return [
     ...(full.length === 0
       ? []
-      : [`no free address in pool ${names}: new Services may stay pending`]),
-    ...empty.map(({ name, emptyBecause }) => `no free address in pool ${name}: ${emptyBecause}`),
-    ...(status?.silent
-      ? [
-          `no node answers probes for Service VIP ${abridged(status.silent, MAX_LISTED)}: ` +
-            'run `holdfast service check`',
-        ]
-      : []),
-    ...(status?.network ?? []).slice(0, MAX_WARNINGS).map((it) => `${it.message}: ${it.hint}`),
-    ...(status?.impaired ?? []).slice(0, MAX_WARNINGS).map(impairedText),
-    ...(status?.spread?.leftOut ?? [])
-      .slice(0, MAX_WARNINGS)
-      .map(({ name, reason }) => `${name} is left out of spread Services: ${reason}`),
-    ...(status?.problems ?? []).slice(0, MAX_WARNINGS).map(problemText),
+      : [
+          found(
+            'pool-exhausted',
+            names,
+            `no free address in pool ${names}: new Services may stay pending`,
+          ),
+        ]),
+    ...empty.map(({ name, emptyBecause }) =>
+      found('pool-exhausted', name, `no free address in pool ${name}: ${emptyBecause}`),
+    ),
+    ...(status?.silent ? [found('service-silent', '', silent)] : []),
+    ...some(status?.network).map(({ message, hint }) => ({
+      ...found('service-network', message, message),
+      remedy: hint,
+    })),
+    ...some(status?.impaired).map((it) => found('member-impaired', it.name, impairedText(it))),
+    ...some(status?.spread?.leftOut).map(({ name, reason }) =>
+      found('spread-member-left-out', name, `${name} is left out of spread Services: ${reason}`),
+    ),
+    ...some(status?.problems).map((it) =>
+      found('cannot-hold-services', it.subject, problemText(it)),
+    ),
   ];
 }
 

@@ -4,6 +4,8 @@ import { nowhere } from '../../base/interface-selector.ts';
 import { atOnce, mapping, type Work } from '../../base/slices.ts';
 import type { PeerStatus } from '../../raft/rawnode.ts';
 import { eligibilityOf } from '../assign.ts';
+import { type Detection, findingsOf } from '../findings/finding.ts';
+import { judge } from '../findings/verdict.ts';
 import { isoTime } from '../spec/duration.ts';
 import { announcementOf } from '../spec/routing.ts';
 import type { FrontendSpec } from '../spec/spec.ts';
@@ -26,7 +28,7 @@ import { lanStatus } from './lan.ts';
 import type { LocalFacts } from './local-facts.ts';
 import { observersOf } from './observed-by.ts';
 import { servicesStatus } from './services.ts';
-import { statusWarnings } from './warnings.ts';
+import { assess } from './warnings.ts';
 
 export function buildStatus(facts: StatusFacts): StatusDocument {
   return atOnce(buildingStatus(facts));
@@ -51,7 +53,7 @@ export function statusWithoutFrontends(facts: StatusFacts): StatusDocument {
   const failuresLeft = countFailuresLeft(facts, members);
   const services = servicesStatus(facts);
   const bgp = bgpStatus(facts);
-  const judgement = statusWarnings(facts, members, failuresLeft, services);
+  const judgement = assess(facts, members, failuresLeft, services);
   return {
     apiVersion: 'holdfast/v1',
     view: { kind: facts.kind, ageMs: Math.max(0, Math.round(facts.ageMs)) },
@@ -245,24 +247,18 @@ export interface OfflineFacts {
   readonly term: number | null;
   /** VIPs that are still in the kernel although no agent runs. */
   readonly heldHere: readonly { readonly address: string; readonly interface: string }[];
-  /** Why the last agent did not take part, if starting it again would not help. */
-  readonly aside?: string | null;
-  /** Why the data directory could not be read. */
-  readonly warnings: readonly string[];
+  /** Why no agent answers, and then what could not be read. */
+  readonly detections: readonly Detection[];
+  readonly isPod?: boolean;
 }
 
 /** The status while the agent is down, from the data directory and the kernel. */
 export function offlineStatus(facts: OfflineFacts): StatusDocument {
   const { self, state } = facts;
-  const unmanaged = facts.heldHere.map(
-    ({ address }) => `${address} is still on this host: run \`holdfast cleanup\``,
-  );
-  const down = 'the agent is not running on this host: `systemctl start holdfast`';
   return {
     apiVersion: 'holdfast/v1',
     view: { kind: 'offline', ageMs: 0 },
-    verdict: 'unknown',
-    warnings: [facts.aside ?? down, ...unmanaged, ...facts.warnings],
+    ...judge(findingsOf(facts.detections, { name: self.name, isPod: facts.isPod }), self.name),
     cluster: {
       id: self.clusterId,
       name: state?.clusterName ?? '',

@@ -1,9 +1,10 @@
-/** The verdict of the status document, and its warnings with their remedies. */
+/** Collects the findings of this host's status document. Pure. */
 
 import { apiEndpointOf, distributionNamed, distributionOf } from '../distributions.ts';
+import { type Detection, type Finding, findingsOf } from '../findings/finding.ts';
+import { judge, warningsOf } from '../findings/verdict.ts';
 import { hasCode } from '../reasons.ts';
 import { isoTime } from '../spec/duration.ts';
-import { unleasedVips } from '../state/lan.ts';
 import { memberById } from '../state/state.ts';
 import { backendAdvice, backendFaults, healthCheckFaults } from './backend-warnings.ts';
 import { bgpFaults, bgpStatus } from './bgp.ts';
@@ -11,10 +12,12 @@ import { dataPathFaults } from './counts.ts';
 import type { MemberStatus, ServicesStatus, StatusDocument } from './document.ts';
 import type { StatusFacts } from './facts.ts';
 import { lanFaults } from './lan.ts';
+import type { LocalFacts } from './local-facts.ts';
+import type { Observation } from './observations.ts';
 import { currentObservations, ownObservations } from './observed-by.ts';
 import {
-  joinerSentence,
-  noQuorumSentence,
+  joining,
+  noQuorum,
   recoveryAdvice,
   speakerAdvice,
   unreachableMembers,
@@ -37,153 +40,185 @@ const advisoryGuards: ReadonlySet<string> = new Set([
   'fence-watchdog',
 ]);
 
-export interface Judgement {
-  readonly verdict: StatusDocument['verdict'];
-  readonly waitingFor: 'first-api-server' | null;
-  readonly warnings: readonly string[];
-  readonly sharedFaults?: readonly string[];
-}
-
-/** `down`: no host may serve the VIP. `degraded`: it is served, but something needs attention. */
-export function statusWarnings(
+/** The fields of the status document that follow from its findings. */
+export function assess(
   facts: StatusFacts,
   members: readonly MemberStatus[],
   failuresLeft: number | null,
   services?: ServicesStatus,
-): Judgement {
+): Pick<StatusDocument, 'verdict' | 'waitingFor' | 'findings' | 'warnings' | 'sharedFaults'> {
+  const { view, local, reports } = facts;
+  const isLeader = view.quorum && view.leader === view.selfId;
+  const own = withoutState(facts) ?? detect(facts, members, failuresLeft, services);
+  // The report of a member that has since died is out of date.
+  const reporters = members.filter(
+    ({ id, reachable }) => isLeader && id !== view.selfId && reachable,
+  );
+  const reported = reporters.flatMap((member) => reports?.of(member, view.term) ?? []);
+  const judgement = judge([...findingsOf(own, { ...local, isLeader }), ...reported], local.name);
+  const shared = judgement.findings.filter((it) => it.shared && it.severity !== 'advice');
+  return {
+    ...judgement,
+    waitingFor: own.some(({ code }) => code === 'first-api-server') ? 'first-api-server' : null,
+    ...(shared.length > 0 && { sharedFaults: warningsOf(shared, null) }),
+  };
+}
+
+/** What only this host can detect. It is cheap, so that the agent can check it periodically. */
+export function hostFindings(
+  local: Pick<LocalFacts, 'name' | 'isPod' | 'isChartPod' | 'alarms' | 'guards'>,
+): Finding[] {
+  return findingsOf([...local.alarms, ...missingGuards(local)], local);
+}
+
+/** The findings of a host that has no current cluster state; null if it has. */
+function withoutState(facts: StatusFacts): Detection[] | null {
   const { view, local } = facts;
-  if (view.removed) {
-    const sentence = 'this node was removed from the cluster: `holdfast reset`, then join again';
-    return { verdict: 'down', waitingFor: null, warnings: [sentence] };
-  }
+  if (view.removed)
+    return [{ code: 'member-removed', message: 'this node was removed from the cluster' }];
   if (!view.state.members.some((member) => member.id === view.selfId)) {
-    const warnings = [joinerSentence(facts), ...local.alarms, ...missingGuards(facts)];
-    return { verdict: 'unknown', waitingFor: null, warnings };
+    return [joining(facts), ...local.alarms, ...missingGuards(local)];
   }
-  if (!view.quorum && local.isStarting && facts.transitions.length === 0) {
-    const sentence = 'the agent has just started, and has not heard from a leader yet';
-    return { verdict: 'unknown', waitingFor: null, warnings: [...local.alarms, sentence] };
-  }
-  const balancing = [...backendFaults(local), ...dataPathFaults(local, local.frontends)];
-  const [unchecked, unreached] = [healthCheckFaults(local), unreachedVips(facts)];
-  // The leader holds the VIPs, so its view of the backends is the one that clients get.
-  const isHolder = view.quorum && view.leader === view.selfId;
-  const sharedFaults = [...(isHolder ? [...balancing, ...unreached] : []), ...unchecked];
-  const faults = [
+  if (view.quorum || !local.isStarting || facts.transitions.length > 0) return null;
+  const message = 'the agent has just started, and has not heard from a leader yet';
+  return [...local.alarms, { code: 'agent-starting', message }];
+}
+
+function detect(
+  facts: StatusFacts,
+  members: readonly MemberStatus[],
+  failuresLeft: number | null,
+  services: ServicesStatus | undefined,
+): Detection[] {
+  const { view, local } = facts;
+  const areServicesDown = areOnlyServicesDown(view.state, services);
+  const isKept = outlivesQuorum(view.state.spec.vips, members, services);
+  return [
+    ...(view.quorum ? [] : [noQuorum(facts, members, areServicesDown)]),
     ...lanFaults(view.state),
-    ...unreachableMembers(facts, members),
-    ...balancing,
-    ...unchecked,
+    ...unreachableMembers(members),
+    ...backendFaults(local),
+    ...dataPathFaults(local, local.frontends),
+    ...healthCheckFaults(local),
     ...ownFaults(facts),
     ...failedProbes(facts),
-    ...unreached,
+    ...unreachedVips(facts),
     ...bgpFaults(bgpStatus(facts)?.sessions),
     ...addressFaults(services),
-    ...serviceFaults(services),
+    ...serviceFaults(services, areServicesDown),
     ...local.alarms,
-    ...missingGuards(facts),
-  ];
-  const isKept = outlivesQuorum(view.state.spec.vips, members, services);
-  const advice = [
+    ...missingGuards(local),
+    ...(view.quorum ? [] : recoveryAdvice(facts, members)),
+    ...firstServerAdvice(facts),
     ...setupAdvice(view.state),
     ...backendAdvice(local, facts.wallNowMs),
     ...unreachedAdvice(facts),
     ...addressAdvice(services),
     ...serviceAdvice(services),
-    ...speakerAdvice(facts, members),
+    ...speakerAdvice(members),
     ...voterAdvice(facts, members, failuresLeft, isKept),
     ...certificateAdvice(members, facts.wallNowMs),
-    ...((local.isChartPod ? null : view.state.kubernetes?.nonMemberNodes) ?? []).map(
-      (name) => `the control-plane node ${name} is not a member; run \`holdfast join\` on it`,
-    ),
+    ...nonMemberAdvice(facts),
   ];
-  const next = firstServerAdvice(facts);
-  const waitingFor = next.length > 0 ? 'first-api-server' : null;
-  const isDown = unleasedVips(view.state).length > 0 || areOnlyServicesDown(view.state, services);
-  const rest = { waitingFor, ...(sharedFaults.length > 0 && { sharedFaults }) } as const;
-  if (!view.quorum) {
-    const recovery = recoveryAdvice(facts, members);
-    const warnings = [noQuorumSentence(facts, members), ...faults, ...recovery, ...advice];
-    const verdict = isDown || view.state.spec.vips.length > 0 ? 'down' : 'degraded';
-    return { verdict, warnings, ...rest };
-  }
-  const verdict = isDown ? 'down' : faults.length > 0 ? 'degraded' : 'healthy';
-  return { verdict, warnings: [...faults, ...next, ...advice], ...rest };
 }
 
 /** The next step for a cluster that has no Kubernetes yet. Not a fault. */
-function firstServerAdvice({ view, local }: StatusFacts): string[] {
+function firstServerAdvice({ view, local }: StatusFacts): Detection[] {
   const { spec } = view.state;
   const api = local.awaitsFirstServer === true ? apiEndpointOf(spec) : null;
   if (api === null) return [];
   const distribution = distributionNamed(local.distribution) ?? distributionOf(spec);
-  return [`waiting for the first API server: ${distribution.summary(api)}`];
+  const message = 'waiting for the first API server';
+  return [{ code: 'first-api-server', message, remedy: distribution.summary(api) }];
+}
+
+function nonMemberAdvice({ view, local }: StatusFacts): Detection[] {
+  return ((local.isChartPod ? null : view.state.kubernetes?.nonMemberNodes) ?? []).map((name) => ({
+    code: 'node-not-member',
+    subject: name,
+    message: `the control-plane node ${name} is not a member`,
+  }));
 }
 
 /** Reports a leader that does not hold a VIP. */
-function ownFaults(facts: StatusFacts): string[] {
+function ownFaults(facts: StatusFacts): Detection[] {
   const { view, local } = facts;
   if (view.leader !== view.selfId) return routingFaults(facts);
   return local.vips
     .filter((vip) => !vip.heldHere)
-    .map((vip) => `this node is the leader but does not hold ${vip.address}: ${vip.reason}`);
+    .map(({ address, reason }) => ({
+      code: 'vip-not-held',
+      subject: address,
+      message: `${local.name} is the leader but does not hold ${address}: ${reason}`,
+    }));
 }
 
 /** Reports a routed VIP that this follower could not take over. */
-function routingFaults({ view, local }: StatusFacts): string[] {
+function routingFaults({ view, local }: StatusFacts): Detection[] {
   const routed = new Set(view.state.spec.vips.flatMap((vip) => (vip.announce ? vip.address : [])));
   const self = memberById(view.state, view.selfId);
   if (self?.role !== 'voter' || self.draining) return [];
-  return local.vips.flatMap(({ address, problem }) =>
-    routed.has(address) && problem != null
-      ? `this host cannot announce ${address}: ${problem}`
-      : [],
-  );
+  return local.vips
+    .filter(({ address, problem }) => routed.has(address) && problem != null)
+    .map(({ address, problem }) => ({
+      code: 'vip-not-announceable',
+      subject: address,
+      message: `this host cannot announce ${address}: ${problem}`,
+    }));
+}
+
+function unreachable(from: string, { address, reason }: Observation): Detection {
+  const message = `${from} cannot reach ${address}: ${reason}`;
+  return { code: 'vip-unreachable', subject: `${address} from ${from}`, message };
 }
 
 /** The leader's lease does not show that clients reach its VIPs, but this host's probes do. */
-function failedProbes(facts: StatusFacts): string[] {
+function failedProbes(facts: StatusFacts): Detection[] {
   return ownObservations(facts)
     .filter((each) => !each.reached)
     .filter(
       (each) => !hasCode(each, 'connection-refused') || (each.failures ?? 0) >= PERSISTENT_REFUSALS,
     )
-    .map(({ address, reason }) => `${facts.local.name} cannot reach ${address}: ${reason}`);
-}
-
-function unreachedAdvice({ view, local: { name, unreached } }: StatusFacts): string[] {
-  if (unreached == null || view.leader === view.selfId) return [];
-  return [
-    `this host gave up the VIP because ${unreached}; check its switch port and firewall, then ` +
-      `test it with \`holdfast transfer ${name}\``,
-  ];
-}
-
-function missingGuards({ local }: StatusFacts): string[] {
-  return (local.guards ?? []).flatMap(({ name, problem, cure: remedy }) =>
-    problem === null || advisoryGuards.has(name)
-      ? []
-      : [remedy === null ? problem : `${problem}; ${remedy}`],
-  );
+    .map((each) => unreachable(facts.local.name, each));
 }
 
 /** Faults that only other hosts see: port security, ARP suppression, a wrong VLAN, a firewall. */
-function unreachedVips(facts: StatusFacts): string[] {
+function unreachedVips(facts: StatusFacts): Detection[] {
   const { state } = facts.view;
   return currentObservations(facts)
     .filter(({ reached }) => !reached)
-    .map(({ nodeId, address, reason }) => {
-      const name = memberById(state, nodeId)?.name ?? nodeId;
-      return `${name} cannot reach ${address}: ${reason}`;
-    });
+    .map((each) => unreachable(memberById(state, each.nodeId)?.name ?? each.nodeId, each));
 }
 
-function certificateAdvice(members: readonly MemberStatus[], wallNowMs: number): string[] {
+function unreachedAdvice({ view, local: { unreached } }: StatusFacts): Detection[] {
+  if (unreached == null || view.leader === view.selfId) return [];
+  return [{ code: 'vip-given-up', message: `this host gave up the VIP because ${unreached}` }];
+}
+
+function missingGuards({ guards = [] }: Pick<LocalFacts, 'guards'>): Detection[] {
+  return guards.flatMap(({ name, problem, cure: remedy }, at) => {
+    if (problem === null || advisoryGuards.has(name)) return [];
+    // A guard can have several gaps, such as one on each interface.
+    const nth = guards.slice(0, at).filter((it) => it.name === name).length;
+    return {
+      code: name === 'fence' ? 'fence-failed' : 'guard-missing',
+      subject: nth === 0 ? name : `${name} ${nth + 1}`,
+      message: problem,
+      remedy: remedy ?? undefined,
+    };
+  });
+}
+
+function certificateAdvice(members: readonly MemberStatus[], wallNowMs: number): Detection[] {
   return members.flatMap(({ name, certExpires }) => {
     const expires = certExpires === null ? Number.NaN : Date.parse(certExpires);
     if (Number.isNaN(expires) || expires - wallNowMs > CERTIFICATE_WARNING_MS) return [];
     const when = isoTime(expires);
     const what = expires <= wallNowMs ? `expired at ${when}` : `expires at ${when}`;
-    return [`the certificate of ${name} ${what}: \`holdfast cert renew\` there`];
+    return {
+      code: 'certificate-expiring',
+      subject: name,
+      message: `the certificate of ${name} ${what}`,
+    };
   });
 }

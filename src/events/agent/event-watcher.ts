@@ -36,6 +36,8 @@ export interface EventWatcherDeps {
   readonly peers: () => readonly PeerView[];
   readonly lb: Pick<LbController, 'views' | 'onChange'>;
   readonly guards: () => readonly GuardStatus[];
+  /** Called every few seconds, with the guards that were just read. */
+  readonly onGuards: (guards: readonly GuardStatus[]) => void;
   /** While true, backends are not reported. */
   readonly awaitsFirstServer: () => boolean;
   /** Why this member, as the leader, last took a Service VIP from its holder. */
@@ -149,7 +151,9 @@ export class EventWatcher {
     if (this.#leaderless === LEADERLESS_CHECKS) recorder.note('leader.missing', {});
     const noted = [...this.#contacts.check(this.#reached(view), now)];
     if (this.#checks++ % GUARDS_EVERY === 0) {
-      noted.push(...this.#guards.check(this.#deps.guards()));
+      const guards = this.#deps.guards();
+      noted.push(...this.#guards.check(guards));
+      this.#deps.onGuards(guards);
     }
     for (const { event, facts } of noted) recorder.note(event, facts);
     if (awaitsFirstServer() || !(this.#hasLbChanged || this.#backends.isUnsettled)) return;

@@ -2,6 +2,7 @@
  * Detects flapping: repeated unplanned failovers. Each one is a short outage, yet the cluster looks
  * healthy in between. Planned handovers (transfer, drain, a clean stop) do not count.
  */
+import type { Alarm } from '../../base/alarm.ts';
 import type { Clock, Millis } from '../../base/clock.ts';
 import type { Logger } from '../../base/log.ts';
 import type { ClusterView } from '../../cluster/view.ts';
@@ -48,13 +49,13 @@ export class FlapDetector {
     this.#deps.log.warn('vip.flapping', { failovers: THRESHOLD, minutes: WINDOW_MINUTES });
   }
 
-  alarms(): readonly string[] {
+  alarms(): readonly Alarm<'vip-flapping'>[] {
     const { length } = this.#recent();
     if (length < THRESHOLD) return [];
-    return [
-      `the VIP is flapping: ${length} unplanned failovers in the last ${WINDOW_MINUTES} minutes; ` +
-        'run `holdfast events`, and check the hosts for CPU starvation and packet loss',
-    ];
+    const message =
+      `the VIP is flapping: ${length} unplanned failovers in ` +
+      `the last ${WINDOW_MINUTES} minutes`;
+    return [{ code: 'vip-flapping', message }];
   }
 
   #wasPlanned(previous: Leadership, term: number): boolean {

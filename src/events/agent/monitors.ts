@@ -28,6 +28,8 @@ export interface MonitorDeps {
   readonly lb: LbController;
   readonly peers: () => readonly PeerView[];
   readonly guards: () => readonly GuardStatus[];
+  /** Called every few seconds, with the guards that were just read. */
+  readonly onGuards: (guards: readonly GuardStatus[]) => void;
   readonly awaitsFirstServer: () => boolean;
   readonly operationsOf: (id: string) => Operations;
   readonly onOutageEnd: () => void;

@@ -1,5 +1,6 @@
 /** Runs the LAN client process on the leader, while there is a DHCP lease or a port mapping. */
 
+import type { Alarm } from '../../base/alarm.ts';
 import type { Clock } from '../../base/clock.ts';
 import { describeError } from '../../base/errors.ts';
 import { hostOf } from '../../base/ip.ts';
@@ -50,9 +51,10 @@ export class Lan {
     this.#update();
   }
 
-  alarms(): readonly string[] {
+  alarms(): readonly Alarm<'lan-client-failing'>[] {
     if (this.#failure === null) return [];
-    return [`DHCP leases and port mappings are not being renewed: ${this.#failure}`];
+    const message = `DHCP leases and port mappings are not being renewed: ${this.#failure}`;
+    return [{ code: 'lan-client-failing', message }];
   }
 
   /** For the Service controller. Omits what changes with each renewal. */

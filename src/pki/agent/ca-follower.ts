@@ -2,6 +2,7 @@
  * Switches this member to the CA in the replicated state, then confirms the switch. Members
  * authenticate each other by pinned keys, so they can switch in any order and at any time.
  */
+import type { Alarm } from '../../base/alarm.ts';
 import { Backoff } from '../../base/backoff.ts';
 import type { Clock, Timer } from '../../base/clock.ts';
 import { describeError, OperatingError } from '../../base/errors.ts';
@@ -49,8 +50,11 @@ export class CaFollower {
     this.#timer?.cancel();
   }
 
-  alarms(): readonly string[] {
-    return this.#failure === null ? [] : [`cannot install the cluster CA: ${this.#failure}`];
+  alarms(): readonly Alarm<'ca-not-installed'>[] {
+    if (this.#failure === null) return [];
+    return [
+      { code: 'ca-not-installed', message: `cannot install the cluster CA: ${this.#failure}` },
+    ];
   }
 
   #schedule(): void {

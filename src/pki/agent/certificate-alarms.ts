@@ -1,4 +1,5 @@
 /** Warns of members that were accepted by their pinned key with a certificate that is not valid. */
+import type { Alarm } from '../../base/alarm.ts';
 import type { Millis } from '../../base/clock.ts';
 import type { Logger } from '../../base/log.ts';
 import type { Member } from '../../cluster/state/state.ts';
@@ -7,7 +8,7 @@ import { type NodeCertificate, timeValidity } from '../inspect.ts';
 
 type Period = Pick<NodeCertificate, 'notBeforeMs' | 'notAfterMs'>;
 
-interface Alarm {
+interface Accepted {
   readonly id: NodeId;
   readonly member: string;
   readonly validity: string;
@@ -21,7 +22,7 @@ interface Present {
 
 export class CertificateAlarms {
   readonly #log: Logger;
-  readonly #alarms = new Map<NodeId, Alarm>();
+  readonly #alarms = new Map<NodeId, Accepted>();
 
   constructor(log: Logger) {
     this.#log = log;
@@ -36,18 +37,22 @@ export class CertificateAlarms {
   }
 
   /** Warnings for `status`. Connections are long-lived, so no handshake would clear an alarm. */
-  list(present?: Present): readonly string[] {
+  list(present?: Present): readonly Alarm<'certificate-invalid'>[] {
     return [...this.#alarms.values()]
       .filter((alarm) => present === undefined || stillApplies(alarm, present))
-      .map(
-        ({ member, validity }) =>
-          `the certificate of ${member} is ${validity}; accepted by its pinned key`,
-      );
+      .map(({ member, validity }) => ({
+        code: 'certificate-invalid',
+        subject: member,
+        message: `the certificate of ${member} is ${validity}; accepted by its pinned key`,
+      }));
   }
 }
 
 /** An alarm ends when the clock is corrected, the member renews, or the member is removed. */
-function stillApplies({ id, validity, period }: Alarm, { members, wallNowMs }: Present): boolean {
+function stillApplies(
+  { id, validity, period }: Accepted,
+  { members, wallNowMs }: Present,
+): boolean {
   const member = members.find((each) => each.id === id);
   if (member === undefined) return false;
   if (period === undefined) return true;

@@ -1,5 +1,7 @@
 /** This member's CA and certificate while the agent runs: signing, renewal and CA rotation. */
+
 import { X509Certificate } from 'node:crypto';
+import type { Alarm } from '../../base/alarm.ts';
 import type { Clock } from '../../base/clock.ts';
 import type { Logger } from '../../base/log.ts';
 import type { ClusterNode } from '../../cluster/node/node.ts';
@@ -87,10 +89,12 @@ export class Credentials {
   }
 
   /** Warnings for `status`. */
-  alarms(): readonly string[] {
+  alarms(): readonly Alarm<'clock-behind' | 'ca-not-installed'>[] {
     const { certificate } = this.renewal;
     const isBehind = this.#options.clock.wallNow() < certificate.notBeforeMs;
-    return [...(isBehind ? [clockBehind(certificate).line] : []), ...this.#follower.alarms()];
+    const alarms = this.#follower.alarms();
+    if (!isBehind) return alarms;
+    return [{ code: 'clock-behind', message: clockBehind(certificate).message }, ...alarms];
   }
 
   async #signOwn(csr: string, ca: Ca): Promise<string> {

@@ -2,6 +2,7 @@
  * Routed VIPs on this host: its BGP peers, its uplinks, and the announcers that turn held VIPs into
  * routes. It starts no timer and no process until the spec uses routing.
  */
+import type { Alarm } from '../../base/alarm.ts';
 import { atBeat, type Clock, type Millis, sleep, type Timer } from '../../base/clock.ts';
 import { hostOf, type IpFamily, ipFamily, isLinkLocal6 } from '../../base/ip.ts';
 import { sameData } from '../../base/same-data.ts';
@@ -71,7 +72,7 @@ export class Routing {
   /** Peers that Kubernetes owns wait until the control-plane VIPs' routes exclude them. */
   #admitsResources = false;
   #unsafeAggregates: ReadonlySet<string> = new Set();
-  #alarms: string[] = [];
+  #alarms: Alarm<'bgp-no-gateway' | 'bgp-peer-ignored'>[] = [];
   #spec: Spec | null = null;
   #vips: ReadonlyMap<string, VipSpec> = new Map();
   /** Null while routing is unused. */
@@ -149,7 +150,7 @@ export class Routing {
     return this.#deps.bgp.sessions();
   }
 
-  alarms(): readonly string[] {
+  alarms(): readonly Alarm<'bgp-no-gateway' | 'bgp-peer-ignored'>[] {
     return this.#alarms;
   }
 
@@ -252,11 +253,17 @@ export class Routing {
       const { families, localAs, peerAs, holdTimeMs, ...peer } = settings;
       const address = this.#addressOf(peer.address);
       if (address === undefined) {
-        this.#alarms.push(
-          `BGP peer ${peer.address}: this host has no default gateway; use the router's address`,
-        );
+        this.#alarms.push({
+          code: 'bgp-no-gateway',
+          subject: peer.address,
+          message: `BGP peer ${peer.address}: this host has no default gateway`,
+        });
       } else if (owner !== undefined && ofSpec.has(address)) {
-        this.#alarms.push(`the BGPPeer ${name} is ignored: ${address} is a peer in the spec`);
+        this.#alarms.push({
+          code: 'bgp-peer-ignored',
+          subject: name,
+          message: `the BGPPeer ${name} is ignored: ${address} is a peer in the spec`,
+        });
       } else if (address === peer.address || !peers.has(address)) {
         // A peer that is named by its address overrides the same router as a gateway.
         const holdTimeSeconds = Math.floor(holdTimeMs / 1_000);

@@ -200,6 +200,7 @@ export const operations: { readonly [K in OperationName]: OperationRecord<K> } =
   },
   report: { access: 'agent', leaderOnly: true, request: single, reply: empty },
   observe: { access: 'observe', leaderOnly: true, request: single, reply: empty },
+  reportFindings: { access: 'agent', leaderOnly: true, request: single, reply: empty },
   signCertificate: { access: 'agent', leaderOnly: true, request: single, reply: same },
 };
 

@@ -1,6 +1,7 @@
 /** The agent's side of the Kubernetes connection: its operations, and the leader's controller. */
 
 import { randomUUID } from 'node:crypto';
+import type { Alarm } from '../../base/alarm.ts';
 import type { Timer } from '../../base/clock.ts';
 import { OperatingError } from '../../base/errors.ts';
 import { ipFamily } from '../../base/ip.ts';
@@ -114,12 +115,19 @@ export class Kubernetes implements KubernetesOperations {
     this.#update();
   }
 
-  alarms(): readonly string[] {
+  alarms(): readonly Alarm<'controller-failing' | 'service-status-conflict'>[] {
     const error = this.#error();
-    if (error !== null) return [`the Kubernetes controller is failing: ${error}`];
+    if (error !== null)
+      return [
+        { code: 'controller-failing', message: `the Kubernetes controller is failing: ${error}` },
+      ];
     const { problems = [] } = this.#controller?.process.report ?? {};
     const conflict = problems.find(({ reason }) => reason === 'StatusConflict');
-    return conflict === undefined ? [] : [`Service ${conflict.service}: ${conflict.message}`];
+    if (conflict === undefined) return [];
+    const { service: subject, message } = conflict;
+    return [
+      { code: 'service-status-conflict', subject, message: `Service ${subject}: ${message}` },
+    ];
   }
 
   async connectKubernetes(request: ConnectKubernetesRequest): Promise<void> {

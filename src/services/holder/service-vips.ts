@@ -3,6 +3,7 @@
  * plane: any error closes the responder's fence, and the host refuses Service VIPs for a while.
  */
 
+import type { Alarm } from '../../base/alarm.ts';
 import type { Millis, Timer } from '../../base/clock.ts';
 import { describeError } from '../../base/errors.ts';
 import { guardedClock } from '../../base/slices.ts';
@@ -257,38 +258,45 @@ export class ServiceVips implements GrantHolder {
     ];
   }
 
-  alarms(): readonly string[] {
-    const remedy = (address: string): string =>
+  alarms(): readonly Alarm<
+    'service-vip-conflict' | 'service-link-down' | 'service-egress-failing'
+  >[] {
+    const remedy = (address: string): string | undefined =>
       this.#places?.sharedRole(this.#state.services?.allocations.get(address)?.pool ?? '')
         ? 'if that host is in the other cluster, set `shared: standby` on one of the two pools'
-        : 'remove the address from that host or from the pool';
-    const conflicts = (this.#granted?.contested() ?? [])
-      .slice(0, MAX_ALARMS)
-      .map(
-        ({ address, mac }) =>
-          `Service VIP ${address} is also in use by ${mac}, which is not a member: ` +
-          remedy(address),
-      );
+        : undefined;
+    const conflicts = (this.#granted?.contested() ?? []).slice(0, MAX_ALARMS).map(
+      ({ address, mac }): Alarm<'service-vip-conflict'> => ({
+        code: 'service-vip-conflict',
+        subject: address,
+        message: `Service VIP ${address} is also in use by ${mac}, which is not a member`,
+        remedy: remedy(address),
+      }),
+    );
     const failure = this.#responder?.egress?.problem();
-    const egress = failure ? [`pods may not connect out from their Service VIPs: ${failure}`] : [];
+    const message = `pods may not connect out from their Service VIPs: ${failure}`;
+    const egress = failure ? [{ code: 'service-egress-failing', message } as const] : [];
     return [...conflicts, ...this.#linkAlarms(), ...egress];
   }
 
   /** A VIP stays while one of its pool's interfaces is up, so the others' clients lose it. */
-  #linkAlarms(): readonly string[] {
+  #linkAlarms(): readonly Alarm<'service-link-down'>[] {
     const places = this.#places;
     if (places === null || places.listedLinks.size === 0) return [];
     const alarms = this.held().flatMap((address) => {
       const pool = this.#state.services?.allocations.get(address)?.pool ?? '';
-      return places
-        .failedLinks(address, pool)
-        .map(
-          (name) =>
-            `interface ${name} is down, so its clients cannot reach the VIPs of pool ${pool} ` +
-            'on this host: repair the link, or drain the member',
-        );
+      return places.failedLinks(address, pool).map(
+        (name) =>
+          ({
+            code: 'service-link-down',
+            subject: `${name} of ${pool}`,
+            message:
+              `interface ${name} is down, so its clients cannot reach ` +
+              `the VIPs of pool ${pool} on this host`,
+          }) as const,
+      );
     });
-    return [...new Set(alarms)].slice(0, MAX_ALARMS);
+    return [...new Map(alarms.map((it) => [it.subject, it])).values()].slice(0, MAX_ALARMS);
   }
 
   /** Waits until clients no longer depend on this host to pass their connections on. */

@@ -3,6 +3,7 @@
  * with the members' MACs and the VIPs' policies from the cluster state.
  */
 
+import type { Alarm } from '../../base/alarm.ts';
 import type { Clock } from '../../base/clock.ts';
 import type { Logger } from '../../base/log.ts';
 import { findVip } from '../../cluster/spec/vip-index.ts';
@@ -98,7 +99,7 @@ export class Claimants {
     return this.#conflicts.yielded(address);
   }
 
-  alarms(): readonly string[] {
+  alarms(): readonly Alarm<'vip-conflict'>[] {
     return [...this.#probe.alarms(), ...this.#conflicts.alarms()];
   }
 

@@ -3,6 +3,7 @@
  * address conflicts, and decides which VIPs may be held.
  */
 
+import type { Alarm } from '../../base/alarm.ts';
 import { atBeat, type Clock, type Millis, type Timer } from '../../base/clock.ts';
 import { nowhere } from '../../base/interface-selector.ts';
 import type { Logger } from '../../base/log.ts';
@@ -363,7 +364,7 @@ export class LocalVips implements VipHolder {
     return this.#claimants.conflicts;
   }
 
-  alarms(): readonly string[] {
+  alarms(): readonly Alarm<'vip-conflict' | 'vip-unmanaged' | 'vip-in-network-file'>[] {
     return [...this.#claimants.alarms(), ...this.#unmanaged.alarms()];
   }
 

@@ -3,6 +3,7 @@
  * removed but a configuration file will restore. While there are any, the fence outlives the agent,
  * because nothing else would block them.
  */
+import type { Alarm } from '../../base/alarm.ts';
 import type { Link, VipPlacement } from '../ports.ts';
 import { type UnmanagedVip, unmanagedOf, unmanagedRemedy } from '../unmanaged.ts';
 
@@ -73,7 +74,7 @@ export class UnmanagedVips {
   }
 
   /** Warnings for `status`. */
-  alarms(): readonly string[] {
+  alarms(): readonly Alarm<'vip-unmanaged' | 'vip-in-network-file'>[] {
     if (!this.any()) return [];
     this.settle();
     const { filesNaming } = this.#deps;
@@ -82,14 +83,19 @@ export class UnmanagedVips {
         const { address, prefixLength, interface: link } = unmanaged;
         const here = `${address}/${prefixLength} is configured on ${link} outside Holdfast`;
         const remedy = unmanagedRemedy(unmanaged, filesNaming(address));
-        return `${here}: clients on this host may not reach the holder; ${remedy}`;
+        const message = `${here}: clients on this host may not reach the holder`;
+        return {
+          code: 'vip-unmanaged',
+          subject: `${address} on ${link}`,
+          message,
+          remedy,
+        } as const;
       }),
       ...this.#removed.map(({ address, interface: link }) => {
         const files = filesNaming(address).join(' and ');
-        return (
-          `${files} will add ${address} to ${link} again, in conflict with the holder: ` +
-          'remove it from that file'
-        );
+        const effect = 'in conflict with the holder';
+        const message = `${files} will add ${address} to ${link} again, ${effect}`;
+        return { code: 'vip-in-network-file', subject: address, message } as const;
       }),
     ];
   }

@@ -126,7 +126,7 @@ export async function faultScenarios(t: TestContext, kind: RouterKind): Promise<
         async () => {
           const { verdict, warnings } = await cluster.status(lab.host(next));
           return (
-            verdict === 'degraded' && warnings.join().includes(`on ${holder.name}, the BGP session`)
+            verdict === 'degraded' && warnings.join().includes(`on ${holder.name}: the BGP session`)
           );
         },
         { what: 'a warning on the next holder' },

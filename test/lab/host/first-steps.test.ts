@@ -86,7 +86,7 @@ test('before the first API server, status waits for it and says what comes next'
   };
   await until(isAnswered, { what: 'an answer of the agent', saw: () => check });
 
-  const next = 'waiting for the first API server: `kubeadm init --control-plane-endpoint';
+  const next = 'waiting for the first API server; `kubeadm init --control-plane-endpoint';
   assert.match(check.stdout, /^WAITING: /);
   assert.ok(check.stderr.includes(`${next} ${lab.vip}:6443 --upload-certs\``), failure(check));
   assert.equal(check.code, 0);

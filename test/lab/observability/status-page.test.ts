@@ -57,7 +57,7 @@ scenario('every member shows the holder, and then its successor', async (scene) 
   const heirs = others.map(({ name }) => name).join('|');
   for (const page of [...pages, following]) {
     await reads(page, new RegExp(`${lab.vip} is served by (?:${heirs})\\n`));
-    await reads(page, new RegExp(`${holder.name} .* is not reachable: start its agent`));
+    await reads(page, new RegExp(`${holder.name} .* is not reachable; start its agent`));
     assert.equal(await page.evaluate('window.before.isConnected'), true, 'it was not redrawn');
   }
   await reads(lost, new RegExp(`${holder.name} is unreachable since \\d\\d:\\d\\d:\\d\\dZ`));

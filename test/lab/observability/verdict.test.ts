@@ -63,7 +63,7 @@ scenario('a holder that no member can reach gives the VIP up', async (scene) => 
       { everyMs: 200, what: `the probe of ${follower.name} to fail` },
     );
     assert.equal(verdict, 'degraded');
-    assert.ok(warnings.includes(`${follower.name} cannot reach ${lab.vip}: no ARP answer`));
+    assert.ok(warnings.join().includes(`${follower.name} cannot reach ${lab.vip}: no ARP answer`));
 
     await statusWhen(deaf, 'it gives up', (status) =>
       status.warnings.some((line) => line.includes('gave up the VIP because no member could')),

@@ -90,7 +90,7 @@ scenario("a switch that drops one member's probes is reported", async (scene) =>
   const says = `${blind.name} cannot reach ${lab.vip}: no ARP answer`;
   try {
     await holder.must(['transfer', next.name]);
-    const status = await leaderSays(scene, says, ({ warnings }) => warnings.includes(says));
+    const status = await leaderSays(scene, says, ({ warnings }) => warnings.join().includes(says));
     assert.equal(status.vips[0]?.observedBy[blind.name], false);
     assert.equal(status.verdict, 'degraded');
   } finally {
@@ -98,7 +98,7 @@ scenario("a switch that drops one member's probes is reported", async (scene) =>
     await must([...nft, 'delete', 'table', 'bridge', 'deaf']);
   }
   await leaderSays(scene, 'the end of the warning', ({ warnings }) => {
-    return !warnings.includes(says);
+    return !warnings.join().includes(says);
   });
 });
 

@@ -1,4 +1,5 @@
 /** How the leader acts over time on service proxies and Nodes, and what status reports. */
+
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { setImmediate } from 'node:timers/promises';
@@ -28,6 +29,7 @@ import { serviceFaults, servicesStatus } from '../../../src/cluster/status/servi
 import type { ClusterView } from '../../../src/cluster/view.ts';
 import { FakeClock } from '../../conformance/fakes.ts';
 import { pool } from '../../sim/services.ts';
+import { linesOf } from './alarm-lines.ts';
 
 const ids = ['a', 'b', 'c'];
 const HEARTBEAT_MS = 500;
@@ -126,7 +128,9 @@ class Leader {
 
   /** The warnings that degrade the verdict, on which all members must agree. */
   faults(): string {
-    const [first = '', ...others] = ids.map((id) => serviceFaults(this.statusOn(id)).join('\n'));
+    const [first = '', ...others] = ids.map((id) =>
+      linesOf(serviceFaults(this.statusOn(id))).join('\n'),
+    );
     for (const other of others) assert.equal(other, first);
     return first;
   }
@@ -214,7 +218,7 @@ test('after all nodes have rebooted, the VIPs stay until one forwards', async ()
   assert.equal(leader.revocations, 0);
   assert.match(
     leader.faults(),
-    /has not synchronized\n5 more Service VIPs not forwarded: 10.*s5\)$/,
+    /has not synchronized;.*\n5 more Service VIPs not forwarded: 10.*s5\);/,
   );
 
   await leader.run({ b: 'ready' });

@@ -35,7 +35,7 @@ test('a follower does not call a VIP served that the leader does not hold', () =
   const status = withPeerVips(statusOf('n2'), [leader], wallNowMs);
 
   assert.match(headline(status, wallNowMs), /^DEGRADED: 10\.0\.0\.100 is NOT served/);
-  assert.match(status.warnings[0] ?? '', /^n1 is the leader but does not hold .*drained$/);
+  assert.match(status.warnings[0] ?? '', /^n1 is the leader but does not hold .*drained;/);
   const deposed = { ...leader, cluster: { ...leader.cluster, term: 0 } };
   assert.deepEqual(withPeerVips(statusOf('n2'), [deposed], wallNowMs), statusOf('n2'));
   const shared = statusOf('n2', { announce: 'bgp', ecmp: true });

@@ -10,8 +10,8 @@ import { decodeState } from '../../../src/cluster/state/codec.ts';
 import { clusterFormatVersion, FORMAT_VERSION } from '../../../src/cluster/state/state.ts';
 import { withBgpSessionsOf } from '../../../src/cluster/status/bgp.ts';
 import { withCountsOf } from '../../../src/cluster/status/counts.ts';
-import { withHookFailuresOf } from '../../../src/cluster/status/hooks.ts';
 import { Observations } from '../../../src/cluster/status/observations.ts';
+import { listedFaults, withFindings } from '../../../src/cluster/status/peer-findings.ts';
 import { boundedReply } from '../../../src/cluster/status/speaker-reply.ts';
 import type { HeartbeatReply } from '../../../src/raft/message.ts';
 import { grown, refusal, request } from './control-fixture.ts';
@@ -148,8 +148,10 @@ test("a speaker's status reply cannot break or flood the status of a voter", asy
   const own = await lab.control('n1').status({ linearizable: false });
   const here = { ...own, bgp: { sessions: [], unknownMembers: [] } };
   const merged = (reply: unknown) => {
-    const replies = new Map([[head.from, boundedReply('s', reply)]]);
-    return withBgpSessionsOf(withHookFailuresOf(withCountsOf(here, replies), replies), replies);
+    const bounded = boundedReply('s', reply);
+    const replies = new Map([[head.from, bounded]]);
+    const whole = withBgpSessionsOf(withCountsOf(here, replies), replies);
+    return withFindings(whole, bounded ? listedFaults(bounded) : []);
   };
   const session = {
     ...{ member: 'n2', peer: '10.0.0.1', localAs: 1, peerAs: 2, state: 'down', since: '' },

@@ -120,7 +120,7 @@ test('buildStatus() of a founder that serves', () => {
   const status = buildStatus(facts);
 
   assert.equal(status.verdict, 'healthy');
-  assert.deepEqual(status.warnings, ['one voter survives no failure: join two more hosts']);
+  assert.deepEqual(status.warnings, ['one voter survives no failure; join two more hosts']);
   assert.deepEqual(status.view, { kind: 'local', ageMs: 12 });
   assert.equal(status.cluster.leader, 'one');
   assert.equal(status.cluster.failuresLeft, 0);
@@ -219,7 +219,7 @@ const judgements: readonly {
       raft: { ...facts.raft, peers: [silent, { ...silent, id: 'n3', recentlyActive: true }] },
     }),
     verdict: 'degraded',
-    want: /^n2 \(.*\) is not reachable: start its agent, or `holdfast member remove n2`/,
+    want: /^n2 \(.*\) is not reachable; start its agent, or `holdfast member remove n2`/,
   },
   {
     name: 'a learner waits for an odd number',
@@ -261,7 +261,7 @@ const judgements: readonly {
       },
     },
     verdict: 'degraded',
-    want: /^kube-apiserver via proxy on \S+: it is dropped; this affects 10.0.0.100:6443$/,
+    want: /^kube-apiserver via proxy on \S+: it is dropped; this affects 10.0.0.100:6443;/,
   },
   {
     name: 'frontends wait for their data path, though every backend is up',
@@ -290,7 +290,7 @@ const judgements: readonly {
       local: { ...local, vips: local.vips.map((vip) => ({ ...vip, heldHere: false })) },
     },
     verdict: 'degraded',
-    want: /^this node is the leader but does not hold 10.0.0.100: leader in term 3$/,
+    want: /^one is the leader but does not hold 10.0.0.100: leader in term 3;/,
   },
   {
     name: 'the node was removed',
@@ -325,14 +325,14 @@ test('offlineStatus() reports only the stored state', () => {
     state: founded,
     term: 3,
     heldHere: [{ address: '10.0.0.100', interface: 'eth0' }],
-    warnings: [],
+    detections: [{ code: 'agent-stopped', message: 'the agent is not running on this host' }],
   });
 
   assert.equal(status.view.kind, 'offline');
   assert.equal(status.verdict, 'unknown');
   assert.equal(status.cluster.quorum, null);
   assert.equal(status.vips[0]?.heldHere, true);
-  assert.match(status.warnings.join('\n'), /systemctl start holdfast[\s\S]*holdfast cleanup/);
+  assert.match(status.warnings.join('\n'), /systemctl start holdfast/);
 });
 
 test('a quick election is one transition; the newest are kept', async () => {
@@ -382,7 +382,9 @@ describe('observedBy', () => {
     const status = buildStatus({ ...facts, view: { ...view, state }, observed: reports });
 
     assert.deepEqual(status.vips[0]?.observedBy, { n2: true, n3: false, n4: null });
-    assert.ok(status.warnings.includes('n3 cannot reach 10.0.0.100: no ARP answer'));
+    assert.ok(
+      status.warnings.some((it) => it.startsWith('n3 cannot reach 10.0.0.100: no ARP answer;')),
+    );
     assert.equal(status.verdict, 'degraded');
   });
 
@@ -425,7 +427,10 @@ describe('observedBy', () => {
         local: { ...local, vips },
       });
 
-      assert.equal(warnings.includes(`${local.name} cannot reach 10.0.0.100: ${reason}`), isFault);
+      assert.equal(
+        warnings.join().includes(`${local.name} cannot reach 10.0.0.100: ${reason}`),
+        isFault,
+      );
     });
   }
 });
@@ -477,7 +482,7 @@ test('before the first API server there is no fault, and status shows the next s
   assert.deepEqual([before.verdict, before.waitingFor], ['healthy', 'first-api-server']);
   assert.equal(
     before.warnings[0],
-    'waiting for the first API server: ' +
+    'waiting for the first API server; ' +
       '`kubeadm init --control-plane-endpoint 10.0.0.100:6443 --upload-certs`',
   );
   assert.deepEqual(before.vips[0]?.observedBy, { n2: true });

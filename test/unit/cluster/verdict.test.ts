@@ -7,7 +7,7 @@ import type { KubernetesConnection } from '../../../src/cluster/state/kubernetes
 import { noServices, type ServiceState } from '../../../src/cluster/state/services.ts';
 import type { StatusFacts } from '../../../src/cluster/status/facts.ts';
 import type { LocalBackend, LocalFacts } from '../../../src/cluster/status/local-facts.ts';
-import { withSharedFaults } from '../../../src/cluster/status/shared-faults.ts';
+import { sharedFindings, withFindings } from '../../../src/cluster/status/peer-findings.ts';
 import { buildStatus } from '../../../src/cluster/status/status.ts';
 import { backend, facts, founded, local, member, view, wallNowMs } from './status-facts.ts';
 
@@ -156,7 +156,8 @@ test('status warns of a check that cannot see readiness, and of a certificate th
 test("every member repeats the holder's faults, and those of any member's health check", () => {
   const speaker = buildStatus(onSpeaker({}));
   const repeated = (given: StatusFacts): string => {
-    const { verdict, warnings } = withSharedFaults(speaker, [buildStatus(given)]);
+    const shared = sharedFindings(speaker, [buildStatus(given)]);
+    const { verdict, warnings } = withFindings(speaker, shared);
     return `${verdict}: ${warnings.join('\n')}`;
   };
   const asFollower = (given: StatusFacts): StatusFacts => ({

@@ -1,10 +1,12 @@
 /** Which leader changes count as flapping, and when the alarm clears. */
+
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { silentLogger } from '../../../src/base/log.ts';
 import type { ClusterView } from '../../../src/cluster/view.ts';
 import { FlapDetector } from '../../../src/events/agent/flapping.ts';
 import { FakeClock } from '../../conformance/fakes.ts';
+import { linesOf } from '../cluster/alarm-lines.ts';
 
 /** A follower that saw `changes` leaders go, each after this silence (null for a handover). */
 function follower(clock: FakeClock, changes: number, silentMs: number | null): FlapDetector {
@@ -22,7 +24,7 @@ test('the fourth failover raises the flapping alarm for five minutes', () => {
   const detector = follower(clock, 4, 300);
 
   clock.advance(299_000);
-  assert.match(detector.alarms().join(), /4 unplanned failovers/);
+  assert.match(linesOf(detector.alarms()).join(), /4 unplanned failovers/);
   clock.advance(2_000);
   assert.deepEqual(detector.alarms(), []);
 });

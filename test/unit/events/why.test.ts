@@ -113,7 +113,7 @@ const cases: readonly Case[] = [
     self: { draining: true },
     vip: /^this node is drained$/,
     selfReason: /^this node is drained$/,
-    warns: /this node is the leader but does not hold 10.0.0.100: this node is drained/,
+    warns: /n1 is the leader but does not hold 10.0.0.100: this node is drained/,
   },
   {
     state: 'follows, and its link is down',
@@ -141,7 +141,7 @@ const cases: readonly Case[] = [
     claimedBy: rivalMac,
     vip: /^n2 \(02:00:00:00:00:02\) claims 10.0.0.100 as well$/,
     selfReason: /^n2 \(02:00:00:00:00:02\) claims 10.0.0.100 as well$/,
-    warns: /n2 \(02:00:00:00:00:02\) has claimed 10.0.0.100 while this node held it: see its log/,
+    warns: /n2 \(02:00:00:00:00:02\) has claimed 10.0.0.100 while this node held it; see its log/,
   },
   {
     state: 'defends it against a stranger',

@@ -1,4 +1,5 @@
 /** The HTTP port beyond loopback: who may read it, over real TLS, with files that change. */
+
 import assert from 'node:assert/strict';
 import { chmodSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { type RequestOptions, request } from 'node:https';
@@ -19,6 +20,7 @@ import {
   type KeyedCertificate,
 } from '../../../src/pki/issue.ts';
 import { healthy } from '../cli/documents.ts';
+import { linesOf } from '../cluster/alarm-lines.ts';
 
 const folder = mkdtempSync(join(tmpdir(), 'holdfast-http-'));
 after(() => rmSync(folder, { recursive: true }));
@@ -85,7 +87,7 @@ async function open(access: HttpAccess): Promise<Port> {
       });
       asked.end();
     });
-  return { get, alarms: () => http.alarms(), [Symbol.asyncDispose]: () => http.stop() };
+  return { get, alarms: () => linesOf(http.alarms()), [Symbol.asyncDispose]: () => http.stop() };
 }
 
 const bearing = (shown: string): RequestOptions => ({

@@ -44,6 +44,10 @@ const FACTS: HttpFacts = {
     spread: { here: [{ address: '10.0.0.200', connections: 1, totalConnections: 2 }] },
     pools: [{ name: 'main', size: 20, allocated: 3 }],
   },
+  findings: [
+    { code: 'backend-down', severity: 'degraded' },
+    { code: 'backend-down', severity: 'degraded' },
+  ],
   guards: [
     { name: 'fence-ebpf', isUp: true },
     { name: 'steering', isUp: false },
@@ -205,6 +209,7 @@ suite('/metrics', () => {
       holdfast_service_vips_held: 1,
       'holdfast_pool_addresses{pool="main"}': 20,
       'holdfast_pool_allocated_addresses{pool="main"}': 3,
+      'holdfast_findings{code="backend-down",severity="degraded"}': 2,
       'holdfast_guard_up{guard="fence-ebpf"}': 1,
       'holdfast_guard_up{guard="steering"}': 0,
       holdfast_certificate_expiry_timestamp_seconds: 1_800_000_000,
@@ -260,7 +265,7 @@ suite('/metrics', () => {
   test('mirrors the facts: totals are not accumulated, and stale series go', async () => {
     await scrape();
     const fence = { ...FACTS.fence, renewals: 1_001, installed: [] };
-    world.facts = { ...FACTS, vips: [], fence, frontends: [] };
+    world.facts = { ...FACTS, vips: [], fence, frontends: [], findings: [] };
     const samples = await scrape();
     world.facts = FACTS;
 

@@ -1,10 +1,12 @@
 /** The status page without a browser: its text, its merged view, and its update stream. */
+
 import assert from 'node:assert/strict';
 import { IncomingMessage, ServerResponse } from 'node:http';
 import { Socket } from 'node:net';
 import { suite, test } from 'node:test';
 import { systemClock } from '../../../src/base/clock.ts';
 import { silentLogger } from '../../../src/base/log.ts';
+import { findingsOf } from '../../../src/cluster/findings/finding.ts';
 import type { StatusDocument } from '../../../src/cluster/status/document.ts';
 import { reportOf } from '../../../src/http/health.ts';
 import { body } from '../../../src/http/page/body.ts';
@@ -129,12 +131,17 @@ suite('the merged view', () => {
   const advice = 'four voters survive no more failures than three';
 
   test("has the leader's data, plus what only this member knows", () => {
-    const leader = { ...healthy, warnings: [advice, 'the clock is wrong'] };
+    // The leader is of an older version, and has no findings.
+    const leader = { ...healthy, warnings: [`${advice}: join`, 'the clock is wrong'] };
+    const own = [
+      { code: 'disk-unwritable', message: 'the disk is full', remedy: 'free it' },
+      { code: 'too-few-voters', message: advice, remedy: 'join' },
+    ] as const;
     const here = {
       ...n2,
       verdict: 'degraded',
       frontends: [],
-      warnings: ['the disk is full', advice],
+      findings: findingsOf(own, n2.self),
     } as const;
     const whole = wholeView(here, leader);
 
@@ -142,9 +149,9 @@ suite('the merged view', () => {
     assert.equal(whole.verdict, 'degraded');
     assert.deepEqual(whole.frontends, healthy.frontends);
     assert.deepEqual(whole.warnings, [
-      advice,
+      'the disk is full; free it',
       'on n1: the clock is wrong',
-      'on n2: the disk is full',
+      `${advice}; join`,
     ]);
   });
 

@@ -144,6 +144,17 @@ const samples: {
     ],
     result: undefined,
   },
+  reportFindings: {
+    args: [
+      {
+        nodeId: 'b',
+        findings: [
+          { code: 'hook-failed', subject: 's', message: 'm', remedy: 'r', isAdvice: true },
+        ],
+      },
+    ],
+    result: undefined,
+  },
   observe: {
     args: [
       {
@@ -279,6 +290,7 @@ test('the local socket offers all operations except those between members', pati
     'admit',
     'report',
     'observe',
+    'reportFindings',
     'signCertificate',
     'fetchCaKey',
     'confirmCa',

@@ -1,4 +1,5 @@
 /** The holder of Service VIPs on a virtual clock: revocation, refusals, failures and scale. */
+
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { silentLogger } from '../../../src/base/log.ts';
@@ -9,6 +10,7 @@ import { emptyState } from '../../../src/cluster/state/state.ts';
 import { ServiceVips } from '../../../src/services/holder/service-vips.ts';
 import { FakeResponder } from '../../conformance/fake-responder.ts';
 import { FakeClock, FakeKernel } from '../../conformance/fakes.ts';
+import { linesOf } from '../cluster/alarm-lines.ts';
 
 const [A, B] = ['10.0.8.1', '10.0.8.2'];
 const MANY = Array.from({ length: 1_000 }, (_, at) => `10.0.${1 + (at >> 8)}.${at & 0xff}`);
@@ -112,7 +114,7 @@ test('a conflict blocks a claim while it lasts, but only raises an alarm for a h
   it.responder.heard.push({ address: A, mac: RIVAL }, { address: B, mac: RIVAL });
   it.run(2_000);
   assert.deepEqual([it.answered(), it.holder.refusals()], [[A], [B]]);
-  assert.match(it.holder.alarms().join(), new RegExp(`${A} is also in use by ${RIVAL}`));
+  assert.match(linesOf(it.holder.alarms()).join(), new RegExp(`${A} is also in use by ${RIVAL}`));
   it.run(2_000);
   assert.deepEqual([it.answered(), it.holder.refusals()], [[A, B], []]);
 });

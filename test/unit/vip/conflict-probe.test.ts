@@ -1,10 +1,12 @@
 // A non-member's reply blocks a claim, but a member's stale reply does not.
+
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { setImmediate as turn } from 'node:timers/promises';
 import { systemClock } from '../../../src/base/clock.ts';
 import { silentLogger } from '../../../src/base/log.ts';
 import { ConflictProbe } from '../../../src/vip/conflict-probe.ts';
+import { linesOf } from '../cluster/alarm-lines.ts';
 
 const vip = { address: '10.0.0.100', interface: 'eth0' };
 const stranger = '02:aa:00:00:00:01';
@@ -154,7 +156,7 @@ describe('ConflictProbe', () => {
     await settle();
 
     assert.equal(rivals.problem(), null);
-    assert.match(rivals.alarms()[0] ?? '', /10\.0\.0\.100 is also in use by 02:aa/);
+    assert.match(linesOf(rivals.alarms())[0] ?? '', /10\.0\.0\.100 is also in use by 02:aa/);
   });
 
   it('blocks a new claim while the conflict lasts', async () => {

@@ -1,10 +1,12 @@
 // The handling of address conflicts (rule R12).
+
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { setImmediate as turn } from 'node:timers/promises';
 import { silentLogger } from '../../../src/base/log.ts';
 import { type ConflictPolicy, Conflicts } from '../../../src/vip/conflicts.ts';
 import { FakeClock } from '../../conformance/fakes.ts';
+import { linesOf } from '../cluster/alarm-lines.ts';
 
 const address = '10.0.0.100';
 const stranger = '02:aa:00:00:00:01';
@@ -50,8 +52,8 @@ describe('a non-member claims a VIP that is defended', () => {
     const { clock, conflicts } = stage('defend');
     conflicts.handleClaim({ address, mac: stranger });
 
-    assert.deepEqual(conflicts.alarms(), [
-      `${address} was claimed by ${stranger}, which is not a member, and defended: find ` +
+    assert.deepEqual(linesOf(conflicts.alarms()), [
+      `${address} was claimed by ${stranger}, which is not a member, and defended; find ` +
         'that host and remove the address from it',
     ]);
     clock.advance(60_001);

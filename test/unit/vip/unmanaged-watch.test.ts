@@ -1,8 +1,10 @@
 // An unmanaged VIP is remembered only for as long as it may return.
+
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { UnmanagedVips } from '../../../src/vip/agent/unmanaged.ts';
 import type { Link, VipPlacement } from '../../../src/vip/ports.ts';
+import { linesOf } from '../cluster/alarm-lines.ts';
 
 const VIP = '10.0.0.100';
 const FILE = '/etc/netplan/1.yaml';
@@ -40,7 +42,7 @@ test('an unmanaged VIP is reported with a remedy until it is gone', () => {
 
   assert.deepEqual([unmanaged.any(), noted()], [true, 1]);
   assert.match(
-    unmanaged.alarms().join(),
+    linesOf(unmanaged.alarms()).join(),
     /^10.0.0.100\/32 is configured on eth0 outside Holdfast: .*netplan/,
   );
 
@@ -56,7 +58,10 @@ test('one that was removed with ours counts while a file still configures it', (
   assert.equal(notes(), 1, 'a successor waits: nothing is written');
   look(false);
   assert.deepEqual([unmanaged.any(), noted()], [true, 1]);
-  assert.match(unmanaged.alarms().join(), /netplan\/1.yaml will add 10.0.0.100 to eth0 again/);
+  assert.match(
+    linesOf(unmanaged.alarms()).join(),
+    /netplan\/1.yaml will add 10.0.0.100 to eth0 again/,
+  );
 
   mend();
   assert.deepEqual([unmanaged.alarms(), unmanaged.any(), noted()], [[], false, 0]);
@@ -70,7 +75,10 @@ test('one that became ours with a claim counts as well', () => {
   assert.equal(unmanaged.any(), true);
   unmanaged.released(VIP);
   look(false);
-  assert.match(unmanaged.alarms().join(), /^[^;]*will add 10.0.0.100 to eth0 again[^;]*$/);
+  assert.match(
+    linesOf(unmanaged.alarms()).join(),
+    /^[^;]*will add 10.0.0.100 to eth0 again[^;]*; remove it from that file$/,
+  );
   mend();
   assert.deepEqual([unmanaged.alarms(), unmanaged.any()], [[], false]);
 });

@@ -1,0 +1,63 @@
+/** The findings about a host's kernel, disk, clock and configuration. */
+import { anywhere, type Definitions, readLog } from './definition.ts';
+
+export const hostCodes = {
+  'fence-failed': {
+    severity: 'degraded',
+    scope: 'host',
+    sharedBy: 'any',
+    meaning: 'This host cannot fence a VIP, so it must not hold one.',
+    remedy: anywhere('fix the cause, or run `holdfast member drain {host}`'),
+  },
+  'guard-missing': {
+    severity: 'degraded',
+    scope: 'host',
+    meaning: 'A safety mechanism, such as one of the two fences, is not active.',
+    remedy: readLog,
+  },
+  'disk-unwritable': {
+    severity: 'degraded',
+    scope: 'host',
+    meaning: 'This host cannot write its Raft log.',
+    remedy: anywhere('see `df` and `dmesg`'),
+  },
+  'host-unreadable': {
+    severity: 'advice',
+    scope: 'host',
+    meaning: 'No agent answers, and the command cannot read the data directory or the kernel.',
+    remedy: anywhere('run `holdfast doctor` as root'),
+  },
+  'clock-behind': {
+    severity: 'degraded',
+    scope: 'host',
+    meaning: "This host's clock is earlier than the start of its certificate.",
+    remedy: anywhere('set the clock of {host}; if it is correct, run `holdfast cert renew` there'),
+  },
+  'address-lost': {
+    severity: 'degraded',
+    scope: 'host',
+    meaning: 'No interface has the address that this member advertises.',
+    remedy: anywhere(
+      'restore it, or run `holdfast member renumber NAME=ADDRESS...` on every member',
+    ),
+  },
+  'name-unresolved': {
+    severity: 'degraded',
+    scope: 'host',
+    meaning: 'The DNS name of a member or backend has no usable address.',
+    remedy: anywhere('check `getent ahosts {subject}`'),
+  },
+  'hook-failed': {
+    severity: 'degraded',
+    scope: 'host',
+    sharedBy: 'any',
+    meaning: 'A hook failed after a VIP moved.',
+    remedy: readLog,
+  },
+  'http-files-refused': {
+    severity: 'degraded',
+    scope: 'host',
+    meaning: 'The certificate or token file of the HTTP endpoints is not usable.',
+    remedy: anywhere('correct the file; no restart is needed then'),
+  },
+} as const satisfies Definitions;

@@ -1,0 +1,50 @@
+/**
+ * Sends this host's shared findings to the leader when they change, and to each new leader. A host
+ * whose findings stay the same sends nothing.
+ */
+import type { ClusterView } from '../view.ts';
+import type { Finding } from './finding.ts';
+import { bounded, type FindingsReport } from './host-reports.ts';
+
+export interface SenderDeps {
+  readonly view: () => Pick<ClusterView, 'selfId' | 'leader' | 'term' | 'quorum'>;
+  readonly send: (report: FindingsReport) => Promise<void>;
+  /** Returns whether the same report should be sent again at the next check. */
+  readonly onError: (error: unknown) => boolean;
+}
+
+export class FindingsSender {
+  readonly #deps: SenderDeps;
+  /** The last report. Null if the leader may have another, such as that of a previous agent. */
+  #sent: { readonly term: number; readonly text: string } | null = null;
+  #isSending = false;
+
+  constructor(deps: SenderDeps) {
+    this.#deps = deps;
+  }
+
+  /** @param own called only if there is a leader to send the result to */
+  check(own: () => readonly Finding[]): void {
+    const { selfId: nodeId, leader, term, quorum } = this.#deps.view();
+    if (this.#isSending || !quorum || leader === null || leader === nodeId) return;
+    const findings = bounded(
+      own()
+        .filter(({ shared }) => shared)
+        .map((it) => ({ ...it, isAdvice: it.severity === 'advice' })),
+    );
+    const text = JSON.stringify(findings);
+    // A new leader starts without reports, so it needs no empty one.
+    if (text === this.#sent?.text && (term === this.#sent.term || findings.length === 0)) return;
+    this.#isSending = true;
+    void this.#deps
+      .send({ nodeId, findings })
+      .then(
+        () => false,
+        (error: unknown) => this.#deps.onError(error),
+      )
+      .then((mustRepeat) => {
+        this.#sent = mustRepeat ? null : { term, text };
+        this.#isSending = false;
+      });
+  }
+}

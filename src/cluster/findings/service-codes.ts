@@ -1,0 +1,138 @@
+/** The findings about Services, their pools and the connection to Kubernetes. */
+import { anywhere, type Definitions, readLog } from './definition.ts';
+
+const checkService = anywhere('run `holdfast service check`');
+const checkNode = anywhere('check the kubelet, kube-proxy and CNI of that node');
+
+export const serviceCodes = {
+  'nothing-served': {
+    severity: 'advice',
+    scope: 'cluster',
+    meaning: 'The cluster has no control-plane VIP, and is not connected to Kubernetes.',
+    remedy: {
+      systemd:
+        'run `holdfast kubernetes connect` for Services, or `holdfast vip add` for a ' +
+        'control-plane VIP',
+      pod: "wait for the voters' pods to connect to Kubernetes, or see `kubectl logs`",
+    },
+  },
+  'no-pool': {
+    severity: 'advice',
+    scope: 'cluster',
+    meaning: 'The cluster has no address pool.',
+    remedy: anywhere('create an AddressPool, or run `holdfast pool add`'),
+  },
+  'pool-exhausted': {
+    severity: 'advice',
+    scope: 'cluster',
+    meaning: 'A pool has no free address.',
+    remedy: anywhere('add addresses to it'),
+  },
+  'pool-deleted': {
+    severity: 'advice',
+    scope: 'cluster',
+    meaning: 'An AddressPool was deleted while its addresses are in use.',
+    remedy: anywhere('create it again, or run `holdfast pool release {subject}`'),
+  },
+  'resource-refused': {
+    severity: 'degraded',
+    scope: 'cluster',
+    meaning: 'The latest version of an AddressPool or BGPPeer is not in effect.',
+    remedy: anywhere('see `kubectl get addresspools,bgppeers`'),
+  },
+  'controller-failing': {
+    severity: 'degraded',
+    scope: 'cluster',
+    sharedBy: 'leader',
+    meaning: 'The leader cannot read from or write to Kubernetes.',
+    remedy: anywhere('see `holdfast kubernetes status`'),
+  },
+  'service-status-conflict': {
+    severity: 'degraded',
+    scope: 'cluster',
+    sharedBy: 'leader',
+    meaning: "Another controller overwrites a Service's status.",
+    remedy: anywhere('see `kubectl describe service`'),
+  },
+  'service-pending': {
+    severity: 'advice',
+    scope: 'cluster',
+    meaning: 'A Service cannot get its first address.',
+    remedy: anywhere('see `holdfast kubernetes status`'),
+  },
+  'service-address-lost': {
+    severity: 'degraded',
+    scope: 'cluster',
+    meaning: 'A Service had an address, and cannot get one now.',
+    remedy: anywhere('see `holdfast kubernetes status`'),
+  },
+  'service-no-holder': {
+    severity: 'degraded',
+    scope: 'cluster',
+    meaning: 'No member holds a Service VIP. It is `down` if no VIP at all is served.',
+    remedy: checkService,
+  },
+  'service-not-forwarded': {
+    severity: 'degraded',
+    scope: 'cluster',
+    meaning: "A Service VIP's holder does not forward it. It is `down` if no VIP at all is served.",
+    remedy: checkService,
+  },
+  'service-at-risk': {
+    severity: 'degraded',
+    scope: 'cluster',
+    meaning: 'Some connections to a Service fail or may fail, such as those to a dead node.',
+    remedy: checkNode,
+  },
+  'service-silent': {
+    severity: 'advice',
+    scope: 'cluster',
+    meaning: 'No node answers probes for a Service VIP, which a NetworkPolicy may explain.',
+    remedy: checkService,
+  },
+  'service-vip-conflict': {
+    severity: 'degraded',
+    scope: 'host',
+    sharedBy: 'any',
+    meaning: 'A host that is not a member uses a Service VIP.',
+    remedy: anywhere('remove the address from that host or from the pool'),
+  },
+  'service-link-down': {
+    severity: 'degraded',
+    scope: 'host',
+    sharedBy: 'any',
+    meaning: "One of a pool's interfaces is down on a holder.",
+    remedy: anywhere('repair the link, or drain the member'),
+  },
+  'service-egress-failing': {
+    severity: 'degraded',
+    scope: 'host',
+    sharedBy: 'any',
+    meaning: 'This host cannot set up egress from Service VIPs.',
+    remedy: readLog,
+  },
+  'service-network': {
+    severity: 'advice',
+    scope: 'cluster',
+    meaning: 'The network drops connections that one member forwards to another.',
+    remedy: anywhere("check the switch's or the hypervisor's filters"),
+  },
+  'member-impaired': {
+    severity: 'advice',
+    scope: 'cluster',
+    meaning: 'A member does not forward Service traffic, so its VIPs go to other members.',
+    remedy: checkNode,
+  },
+  'spread-member-left-out': {
+    severity: 'advice',
+    scope: 'cluster',
+    meaning: 'A member has an endpoint of a spread Service, but gets no connections.',
+    remedy: checkService,
+  },
+  'cannot-hold-services': {
+    severity: 'advice',
+    scope: 'host',
+    meaning: 'This host cannot hold some or all Service VIPs.',
+    remedy: anywhere('fix this unless other members should hold them'),
+  },
+} as const satisfies Definitions;

@@ -1,0 +1,51 @@
+/** Derives the verdict and the warnings from findings. No other code sets either. Pure. */
+import { abridged } from '../../base/words.ts';
+import type { Severity } from './definition.ts';
+import { type Finding, lineOf } from './finding.ts';
+
+export interface Judgement {
+  readonly verdict: 'healthy' | 'degraded' | 'down' | 'unknown';
+  readonly findings: readonly Finding[];
+  readonly warnings: readonly string[];
+}
+
+const WORST_FIRST = ['down', 'unknown', 'degraded'] as const satisfies readonly Severity[];
+
+/**
+ * The verdict is the worst severity. Faults come before advice, and otherwise keep their order.
+ *
+ * @param all may contain the same finding from several members; the first one is kept
+ * @param self the name of the member that shows the result
+ */
+export function judge(all: readonly Finding[], self: string): Judgement {
+  const isAdvice = ({ severity }: Finding): boolean => severity === 'advice';
+  const findings = distinct([...all.filter((it) => !isAdvice(it)), ...all.filter(isAdvice)]);
+  const worst = WORST_FIRST.find((severity) => all.some((it) => it.severity === severity));
+  return { verdict: worst ?? 'healthy', findings, warnings: warningsOf(findings, self) };
+}
+
+function distinct(findings: readonly Finding[]): Finding[] {
+  const keyOf = ({ code, subject, scope, host }: Finding): string =>
+    `${code} ${scope === 'host' ? host : ''} ${subject}`;
+  const firsts = [...Map.groupBy(findings, keyOf).values()].flatMap((same) => same.slice(0, 1));
+  const typed = firsts.filter(({ code }) => code !== 'unclassified');
+  // An older member's text has no code, so only its wording shows that it is a duplicate.
+  return firsts.filter(
+    ({ code, message }) =>
+      code !== 'unclassified' || !typed.some((it) => message.startsWith(it.message)),
+  );
+}
+
+/**
+ * One line per finding, or per group of hosts that report the same: "on n2, n3: ...".
+ *
+ * @param self the host whose own findings need no name; null to name every host
+ */
+export function warningsOf(findings: readonly Finding[], self: string | null): string[] {
+  return [...Map.groupBy(findings, lineOf)].map(([line, same]) => {
+    const hosts = [...new Set(same.flatMap((it) => (it.scope === 'host' ? it.host : [])))].sort();
+    const words = same[0]?.message.split(/[\s,:;()]+/) ?? [];
+    const isClear = hosts.every((host) => host === self || words.includes(host));
+    return isClear ? line : `on ${abridged(hosts)}: ${line}`;
+  });
+}

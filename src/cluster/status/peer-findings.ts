@@ -1,0 +1,51 @@
+/** Adds the findings of other members to this host's status. Pure. */
+import { type Finding, findingsOf, unclassified } from '../findings/finding.ts';
+import { judge } from '../findings/verdict.ts';
+import { bgpFaults } from './bgp.ts';
+import { dataPathFaults } from './counts.ts';
+import type { StatusDocument } from './document.ts';
+
+/** An older agent has only text, whose first line explains its verdict. */
+export function findingsIn({
+  findings,
+  warnings,
+  verdict,
+  self,
+}: StatusDocument): readonly Finding[] {
+  if (findings !== undefined) return findings;
+  const first = verdict === 'healthy' ? 'advice' : verdict;
+  return warnings.map((text, at) => ({
+    ...unclassified(text, self.name, at > 0 ? 'advice' : first),
+    scope: 'host',
+  }));
+}
+
+export function withFindings(here: StatusDocument, more: readonly Finding[]): StatusDocument {
+  if (more.length === 0) return here;
+  return { ...here, ...judge([...findingsIn(here), ...more], here.self.name) };
+}
+
+/**
+ * The findings that one member sees, but that concern the clients of all. The leader's reply
+ * includes what the other members last sent to it, which their own replies supersede.
+ *
+ * @param voters the statuses of the voters that replied
+ */
+export function sharedFindings(here: StatusDocument, voters: readonly StatusDocument[]): Finding[] {
+  const current = new Set([here, ...voters].map(({ self }) => self.name));
+  return voters.flatMap(
+    ({ self, findings, sharedFaults = [] }) =>
+      findings?.filter(
+        ({ shared, host }) => shared && (host === self.name || !current.has(host)),
+      ) ?? sharedFaults.map((text) => unclassified(text, self.name, 'degraded')),
+  );
+}
+
+/** The faults in a member's data paths, BGP sessions and hooks, which every version lists. */
+export function listedFaults({ self, frontends, bgp, hooks }: StatusDocument): Finding[] {
+  const detections = [...dataPathFaults(self, frontends), ...bgpFaults(bgp?.sessions)];
+  return [
+    ...findingsOf(detections, { name: self.name }),
+    ...(hooks?.failures ?? []).map((text) => unclassified(text, self.name, 'degraded')),
+  ];
+}

@@ -1,0 +1,153 @@
+/** The catalog of findings, the verdict that follows from them, and their way to every member. */
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { setImmediate as settled } from 'node:timers/promises';
+import { catalog, catalogSections } from '../../../src/cluster/findings/catalog.ts';
+import { type Detection, findingOf, findingsOf } from '../../../src/cluster/findings/finding.ts';
+import { type FindingsReport, HostReports } from '../../../src/cluster/findings/host-reports.ts';
+import { FindingsSender } from '../../../src/cluster/findings/sender.ts';
+import { judge } from '../../../src/cluster/findings/verdict.ts';
+import { sharedFindings, withFindings } from '../../../src/cluster/status/peer-findings.ts';
+import { buildStatus } from '../../../src/cluster/status/status.ts';
+import { facts, founded, local, member, view, withMembers } from './status-facts.ts';
+
+const linkDown: Detection = { code: 'service-link-down', subject: 'eth1', message: 'eth1 is down' };
+const diskFull: Detection = { code: 'disk-unwritable', message: 'the disk is full' };
+const reported = { ...linkDown, subject: 'eth1', remedy: 'repair it', isAdvice: false };
+
+test('every code is defined once, with a remedy for systemd and for pods', () => {
+  const codes = Object.values(catalogSections).flatMap((section) => Object.keys(section));
+  assert.equal(codes.length, Object.keys(catalog).length);
+  for (const [code, { remedy, meaning, scope, sharedBy }] of Object.entries(catalog)) {
+    assert.match(code, /^[a-z\d]+(-[a-z\d]+)*$/);
+    assert.match(meaning, /^[A-Z].*\.$/, code);
+    for (const text of [remedy.systemd, remedy.pod]) {
+      assert.match(text, /\w+ \S+/, `${code} needs both remedies`);
+      assert.doesNotMatch(text, /\{(?!subject\}|host\})/, code);
+    }
+    assert.doesNotMatch(remedy.pod, /systemctl|journalctl|systemd/, code);
+    assert.ok(sharedBy !== 'any' || scope === 'host', `${code} is reported as a host's`);
+  }
+});
+
+test("a host's remedy fits its own agent, and the cluster's remedy fits the other members", () => {
+  const hook: Detection = { code: 'hook-failed', message: '' };
+  const voter: Detection = { code: 'member-unreachable', subject: 'n2', message: '' };
+  const speakerPod = { name: 'w1', isPod: true };
+
+  assert.match(findingOf(hook, { name: 'n1' }).remedy, /journalctl -u holdfast` on n1/);
+  assert.match(findingOf(hook, speakerPod).remedy, /kubectl logs.* on w1/);
+  assert.match(findingOf(voter, speakerPod).remedy, /holdfast member remove n2/);
+  assert.match(findingOf(voter, { ...speakerPod, isChartPod: true }).remedy, /check its pod/);
+});
+
+test('the verdict is the worst severity, and faults are listed before advice', () => {
+  const judged = (...codes: readonly Detection['code'][]): string => {
+    const detections = codes.map((code) => ({ code, message: code }));
+    const { verdict, findings } = judge(findingsOf(detections, { name: 'n1' }), 'n1');
+    return [verdict, ...findings.map(({ code }) => code)].join(' ');
+  };
+  assert.equal(judged(), 'healthy');
+  assert.equal(judged('no-pool'), 'healthy no-pool');
+  assert.equal(judged('no-pool', 'backend-down'), 'degraded backend-down no-pool');
+  assert.equal(judged('backend-down', 'agent-starting'), 'unknown backend-down agent-starting');
+  assert.equal(judged('no-quorum', 'backend-down'), 'down no-quorum backend-down');
+});
+
+test("findings merge by code and subject, and a host's own also by host", () => {
+  const all = ['n1', 'n2', 'n3'].flatMap((name) =>
+    findingsOf([linkDown, { code: 'backend-down', subject: 'b', message: `from ${name}` }], {
+      name,
+    }),
+  );
+  const { findings, warnings } = judge(all, 'n1');
+
+  assert.equal(findings.length, 4);
+  assert.deepEqual(
+    warnings.map((line) => line.split(';')[0]),
+    ['on n1, n2, n3: eth1 is down', 'from n1'],
+  );
+});
+
+/** The status of the leader, to which the speaker w1 has reported a fault. */
+function leaderStatus(changes: { readonly isReachable?: boolean; readonly term?: number } = {}) {
+  const { isReachable = true, term = view.term } = changes;
+  const reports = new HostReports();
+  reports.note({ nodeId: 'w1', findings: [reported] }, term);
+  const contacts = new Map([['w1', { reachable: isReachable, lastContactMs: 1 }]]);
+  const members = [...founded.members, member('w1', { role: 'speaker', joinsAs: 'speaker' })];
+  return buildStatus(withMembers(members, { reports, local: { ...local, contacts } }));
+}
+
+test("a member's report reaches the others through the leader, also older members", () => {
+  const line = 'on w1: eth1 is down; repair it';
+  const leader = leaderStatus();
+  const follower = buildStatus({ ...facts, local: { ...local, name: 'n2' } });
+  const whole = withFindings(follower, sharedFindings(follower, [leader]));
+
+  assert.deepEqual([leader.verdict, leader.warnings[0]], ['degraded', line]);
+  assert.deepEqual([whole.verdict, whole.warnings[0]], ['degraded', line]);
+  assert.deepEqual(leader.sharedFaults, [line]);
+});
+
+test('a report ends with its member, with the term, and with a newer reply from that member', () => {
+  assert.equal(leaderStatus({ isReachable: false }).verdict, 'healthy');
+  assert.equal(leaderStatus({ term: view.term - 1 }).verdict, 'healthy');
+  const recovered = buildStatus({ ...facts, local: { ...local, name: 'w1' } });
+  assert.deepEqual(sharedFindings(recovered, [leaderStatus()]), []);
+});
+
+test("an older member's shared faults are repeated, unless they duplicate a finding", () => {
+  const here = buildStatus({ ...facts, local: { ...local, alarms: [linkDown] } });
+  const { findings: _, ...older } = { ...here, sharedFaults: ['eth1 is down: fix it', 'other'] };
+  const { findings = [] } = withFindings(here, sharedFindings(here, [older]));
+
+  assert.deepEqual(
+    findings.filter(({ severity }) => severity === 'degraded').map(({ message }) => message),
+    ['eth1 is down', 'other'],
+  );
+});
+
+test('the leader keeps a bounded, printable part of a report', () => {
+  const reports = new HostReports();
+  const huge = { ...reported, message: '\u001b[2J'.repeat(9_999) };
+  reports.note({ nodeId: 'w1', findings: Array(999).fill(huge) }, 1);
+  const kept = reports.of({ id: 'w1', name: 'w1' }, 1);
+
+  assert.equal(kept.length, 16);
+  assert.match(kept[0]?.message ?? '', /^( \[2J){150}$/);
+});
+
+test('a member sends its shared findings only when they or the leader change', async () => {
+  const state = { selfId: 'w1', leader: 'n1', term: 1, quorum: true };
+  const sent: FindingsReport[] = [];
+  let isFailing = false;
+  const sender = new FindingsSender({
+    view: () => state,
+    send: async (report) => {
+      sent.push(report);
+      if (isFailing) throw new Error('unreachable');
+    },
+    onError: () => true,
+  });
+  /** The sizes of the reports that two checks send. */
+  const checked = async (...detections: readonly Detection[]): Promise<number[]> => {
+    for (let round = 0; round < 2; round++) {
+      sender.check(() => findingsOf(detections, { name: 'w1' }));
+      await settled();
+    }
+    return sent.splice(0).map(({ findings }) => findings.length);
+  };
+
+  assert.deepEqual(await checked(), [0], "it replaces a previous agent's report");
+  assert.deepEqual(await checked(diskFull), []);
+  state.term++;
+  assert.deepEqual(await checked(), []);
+  assert.deepEqual(await checked(linkDown), [1]);
+  state.term++;
+  assert.deepEqual(await checked(linkDown), [1]);
+  isFailing = true;
+  assert.deepEqual(await checked(), [0, 0]);
+  isFailing = false;
+  assert.deepEqual(await checked(), [0]);
+});
