@@ -7,8 +7,8 @@ import { defined } from '../../base/assert.ts';
 import { errorCode, OperatingError } from '../../base/errors.ts';
 import { parseIp } from '../../base/ip.ts';
 import { IFA_ADDRESS, IFA_LOCAL, RT_SCOPE_LINK } from '../constants.ts';
-import { check, interfaceIndex, ioctl } from '../libc.ts';
-import { attribute } from '../netlink/message.ts';
+import { check, interfaceIndex, ioctl, unless } from '../libc.ts';
+import { attribute, u32 } from '../netlink/message.ts';
 import { AF_INET, AF_INET6, NETLINK_ROUTE } from '../netlink/rtnetlink.ts';
 import { NetlinkSocket, NLM_F_CREATE, NLM_F_REPLACE } from '../netlink/socket.ts';
 
@@ -25,8 +25,12 @@ const IFF_NO_PI = 0x1000;
 const RTM_NEWLINK = 16;
 const RTM_NEWADDR = 20;
 const IFF_UP = 1;
+const [IFLA_MTU, IFLA_AF_SPEC, IFLA_INET6_ADDR_GEN_MODE, IN6_ADDR_GEN_MODE_NONE] = [4, 26, 8, 1];
+const MAX_MTU_BYTES = 65_535;
 const IFA_CACHEINFO = 6;
 const IFA_F_NODAD = 2;
+/** The kernel has no IPv6. */
+const EAFNOSUPPORT = 97;
 const FOREVER = 0xffffffff;
 const MAX_PACKET_BYTES = 2_048;
 
@@ -72,7 +76,10 @@ export class SelfTestDevice {
   }
 }
 
-/** Creates a TUN device that is up and has no address. It lasts until the descriptor is closed. */
+/**
+ * Creates a TUN device that is up and has no address. It lasts until the descriptor is closed. It
+ * has the largest MTU, because a CNI may give its pods the smallest MTU of the host's devices.
+ */
 export function createTunDevice(name: string): number {
   const fd = openTun();
   try {
@@ -105,10 +112,20 @@ function start(name: string): void {
   const socket = new NetlinkSocket(NETLINK_ROUTE);
   try {
     // struct ifinfomsg: family, type, index, flags, change.
-    const payload = Buffer.alloc(16);
-    payload.writeInt32LE(interfaceIndex(name), 4);
-    payload.writeUInt32LE(IFF_UP, 8);
-    payload.writeUInt32LE(IFF_UP, 12);
+    const header = Buffer.alloc(16);
+    header.writeInt32LE(interfaceIndex(name), 4);
+    const mode = attribute(IFLA_INET6_ADDR_GEN_MODE, Uint8Array.of(IN6_ADDR_GEN_MODE_NONE));
+    // In a request of its own, because the kernel applies it after the flags.
+    unless([EAFNOSUPPORT], () =>
+      socket.acknowledge({
+        type: RTM_NEWLINK,
+        payload: Buffer.concat([header, attribute(IFLA_AF_SPEC, attribute(AF_INET6, mode))]),
+        what: `turn off the link-local address of ${name}`,
+      }),
+    );
+    header.writeUInt32LE(IFF_UP, 8);
+    header.writeUInt32LE(IFF_UP, 12);
+    const payload = Buffer.concat([header, attribute(IFLA_MTU, u32(MAX_MTU_BYTES))]);
     socket.acknowledge({ type: RTM_NEWLINK, payload, what: `bring up ${name}` });
   } finally {
     socket.close();
