@@ -100,9 +100,9 @@ export class Handover {
     this.#state = state;
     this.#places = places;
     const moved = state.services?.formerOwners?.keys() ?? [];
-    const before = this.#rings.size;
-    for (const address of this.#rings.keys()) this.#update(address, false);
-    if (this.#rings.size < before) this.#prune();
+    const before = [...this.#rings];
+    for (const [address] of before) this.#update(address, false);
+    if (before.some(([address, ring]) => this.#rings.get(address) !== ring)) this.#prune();
     for (const address of moved) if (!this.#rings.has(address)) this.#update(address, isFirst);
     this.#steer();
   }
@@ -152,15 +152,18 @@ export class Handover {
     const at = ids.indexOf(selfId);
     const others = [...ids.slice(at + 1), ...ids.slice(0, at)];
     const known = this.#rings.get(address);
-    if (at < 0 || others.length === 0) {
-      if (this.#rings.delete(address)) table.untrack(address);
-      this.#displaced.delete(address);
-    } else if (known !== undefined) known.others = others;
+    const isInRing = at >= 0 && others.length > 0;
+    const link = isInRing ? this.#linkOf(address) : undefined;
+    // A recreated interface has a new index, and may have a new MAC.
+    const isNewLink = link && (link.index !== known?.link.index || link.mac !== known.link.mac);
+    if ((!isInRing || isNewLink) && this.#rings.delete(address)) table.untrack(address);
+    if (!isInRing) this.#displaced.delete(address);
+    else if (known !== undefined && !isNewLink) known.others = others;
     else if (at < ids.length - 1) {
       // The last host needs no table, and so no agent: whatever reaches it is its own or unknown.
-      const link = this.#linkOf(address);
       if (link?.mac == null) return;
-      const isComplete = !(mayHaveConnections || formers.includes(selfId) || holds(address));
+      const mayBeUsed = mayHaveConnections || known !== undefined;
+      const isComplete = !(mayBeUsed || formers.includes(selfId) || holds(address));
       const ring = {
         link,
         others,
