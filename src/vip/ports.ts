@@ -200,6 +200,10 @@ export interface AnnounceLink {
 
 export interface PingTarget extends Claim {
   readonly source: string;
+  /** Where the request goes, if not to `address`. */
+  readonly destination?: string;
+  /** `source` is on another link, on which the reply arrives, and from another MAC. */
+  readonly repliesElsewhere?: true;
 }
 
 export interface PingRequest {

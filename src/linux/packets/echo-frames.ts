@@ -8,9 +8,9 @@ import { Ethertype, type FilterStep, FRAME_BYTES } from './packet-socket.ts';
 const ETHERNET_BYTES = 14;
 const ECHO_BYTES = 8;
 /** In the IPv4 identification or the flow label. The responder returns it, and Linux does not. */
-const MARK = 0x4846;
+export const ECHO_MARK = 0x4846;
 /** A host that does not have the address must not forward the request. */
-const TTL = 1;
+export const ECHO_TTL = 1;
 
 /** Offsets are from the start of the frame. */
 const layouts = {
@@ -20,19 +20,19 @@ const layouts = {
 
 export function echoRequest(from: string, to: PingTarget, id: number, sequence: number): Buffer {
   const addresses = Buffer.concat(
-    [to.source, to.address].map((it) => defined(parseIp(it), `address ${it}`)),
+    [to.source, to.destination ?? to.address].map((it) => defined(parseIp(it), `address ${it}`)),
   );
-  const isIpv6 = to.address.includes(':');
+  const isIpv6 = to.source.includes(':');
   const { protocolAt, protocol, markAt, icmpAt, request } = layouts[isIpv6 ? 6 : 4];
   const frame = Buffer.alloc(icmpAt + ECHO_BYTES);
   frame.write(`${to.mac}${from}`.replaceAll(':', ''), 'hex');
   frame.writeUInt16BE(isIpv6 ? Ethertype.ipv6 : Ethertype.ipv4, 12);
   const header = isIpv6
-    ? [0x60, 0, 0, 0, 0, ECHO_BYTES, 0, TTL]
-    : [0x45, 0, 0, frame.length - ETHERNET_BYTES, 0, 0, 0, 0, TTL];
+    ? [0x60, 0, 0, 0, 0, ECHO_BYTES, 0, ECHO_TTL]
+    : [0x45, 0, 0, frame.length - ETHERNET_BYTES, 0, 0, 0, 0, ECHO_TTL];
   frame.set(header, ETHERNET_BYTES);
   frame[protocolAt] = protocol;
-  frame.writeUInt16BE(MARK, markAt);
+  frame.writeUInt16BE(ECHO_MARK, markAt);
   frame.set(addresses, icmpAt - addresses.length);
   frame[icmpAt] = request;
   frame.writeUInt16BE(id, icmpAt + 4);
@@ -56,12 +56,12 @@ export function echoFilter(isIpv6: boolean, id: number, needsResponder: boolean)
     ...expect(byte, protocolAt, protocol),
     ...expect(byte, icmpAt, reply),
     ...expect(halfWord, icmpAt + 4, id),
-    ...(needsResponder ? expect(halfWord, markAt, MARK) : []),
+    ...(needsResponder ? expect(halfWord, markAt, ECHO_MARK) : []),
     [0x06, 0, 0, FRAME_BYTES], // accept
   ];
 }
 
-/** The target whose MAC sent this frame, which has passed {@link echoFilter}. */
+/** The target that sent this frame, which has passed {@link echoFilter}. */
 export function echoedTarget(
   isIpv6: boolean,
   frame: Uint8Array,
@@ -69,6 +69,7 @@ export function echoedTarget(
 ): PingTarget | undefined {
   const at = layouts[isIpv6 ? 6 : 4].icmpAt + 6;
   const target = targets[((frame[at] ?? 0) << 8) | (frame[at + 1] ?? 0)];
+  if (target?.repliesElsewhere) return target;
   const sender = Buffer.from(frame.subarray(6, 12)).toString('hex');
   return target?.mac.replaceAll(':', '') === sender ? target : undefined;
 }

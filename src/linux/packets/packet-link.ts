@@ -173,6 +173,8 @@ async function ping(
   /** By EtherType. */
   const sockets = new Map<number, number>();
   const answers = new Map<string, string>();
+  // Index 0 receives from all interfaces.
+  const listenAt = targets.some(({ repliesElsewhere }) => repliesElsewhere) ? 0 : from.index;
   const { size: expected } = new Set(targets.map(({ address }) => address));
   const readAfter = async (delayMs: Millis): Promise<void> => {
     await sleep(clock, delayMs);
@@ -186,10 +188,10 @@ async function ping(
   try {
     for (const [at, target] of targets.entries()) {
       if (at > 0 && at % REQUESTS_PER_TURN === 0) await readAfter(POLL_EVERY_MS);
-      const ipv6 = target.address.includes(':');
+      const ipv6 = target.source.includes(':');
       const type = ipv6 ? Ethertype.ipv6 : Ethertype.ipv4;
       const fd =
-        sockets.get(type) ?? listeners.take(from.index, type, echoFilter(ipv6, id, needsResponder));
+        sockets.get(type) ?? listeners.take(listenAt, type, echoFilter(ipv6, id, needsResponder));
       sockets.set(type, fd);
       sendFrame(fd, from.index, echoRequest(from.mac, target, id, at));
     }
@@ -198,7 +200,7 @@ async function ping(
     }
     return answers;
   } finally {
-    for (const [type, fd] of sockets) listeners.giveBack(from.index, type, fd);
+    for (const [type, fd] of sockets) listeners.giveBack(listenAt, type, fd);
   }
 }
 

@@ -8,8 +8,16 @@ import type { Clock, Millis } from '../../base/clock.ts';
 import { hostOf, ipFamily } from '../../base/ip.ts';
 import type { Member } from '../../cluster/state/state.ts';
 import type { NodeId } from '../../raft/types.ts';
-import type { AddressTable, AnnounceLink, Claim, Link, Urgency } from '../../vip/ports.ts';
+import type {
+  AddressTable,
+  AnnounceLink,
+  Claim,
+  Link,
+  PingTarget,
+  Urgency,
+} from '../../vip/ports.ts';
 import type { SpreadPeer } from '../../vip/responder.ts';
+import { PingSources } from './ping-sources.ts';
 
 const WAIT_MS: Millis = 25;
 /** Longer than the time between two beacons. */
@@ -32,7 +40,7 @@ const NEVER: Millis = -1e15;
 export interface LinkMembersDeps {
   readonly clock: Clock;
   readonly link: AnnounceLink;
-  readonly table: Pick<AddressTable, 'defaultRoute'>;
+  readonly table: Pick<AddressTable, 'defaultRoute' | 'links'>;
   readonly memberCount: () => number;
   /** Resolves a member's DNS name from the cache. */
   readonly ipOf?: (host: string) => string | null;
@@ -80,12 +88,14 @@ export class LinkMembers {
   link: Link;
   readonly #deps: LinkMembersDeps;
   readonly #peers = new Map<NodeId, Peer>();
+  readonly #sources: PingSources;
   #beaconsReadAt = NEVER;
   #greetedAt = NEVER;
 
   constructor(deps: LinkMembersDeps, link: Link) {
     this.#deps = deps;
     this.link = link;
+    this.#sources = new PingSources(() => deps.table.links());
   }
 
   /** Null once the member has been silent for so long, and undefined until it has been probed. */
@@ -154,8 +164,16 @@ export class LinkMembers {
     await this.#request(this.#peersOf(members), 'claim');
   }
 
-  /** Whether one of the members or the gateway has answered since that time, or does so now. */
-  async hearsAny(members: readonly Member[], since: Millis): Promise<boolean> {
+  /**
+   * Whether one of the members or a gateway has answered since that time, or does so now.
+   *
+   * @param poolGateways on this link, in addition to those of the default routes
+   */
+  async hearsAny(
+    members: readonly Member[],
+    since: Millis,
+    poolGateways: readonly string[] = [],
+  ): Promise<boolean> {
     const isHeard = (): boolean => [...this.#peers.values()].some((it) => it.heardAt >= since);
     if (isHeard()) return true;
     const { down = [], likely = [] } = Object.groupBy(members, ({ id }) =>
@@ -166,9 +184,10 @@ export class LinkMembers {
     const unanswered = await this.#ping(this.#peersOf(likely.slice(0, 2)));
     if (isHeard()) return true;
     const known = unanswered.find(({ answers }) => answers === 'request');
-    const gateways = (known ? [] : this.link.defaultRouteOf).flatMap(
+    const routers = (known ? [] : this.link.defaultRouteOf).flatMap(
       (family) => this.#deps.table.defaultRoute(family, this.link.name)?.gateway ?? [],
     );
+    const gateways = known ? [] : [...new Set([...routers, ...poolGateways])];
     const [answers] = await Promise.all([
       this.#resolve(gateways, 'failover'),
       this.#request(known ? [known] : unanswered, 'failover'),
@@ -179,7 +198,10 @@ export class LinkMembers {
 
   /** Pings VIPs at the MACs of their presumed holders. Returns those that a responder answers. */
   pingVips(vips: readonly Claim[]): Promise<ReadonlyMap<string, string>> {
-    return this.#echo(vips, true);
+    return this.#echo(
+      vips.flatMap((vip) => this.#sources.toVip(this.link, vip)),
+      true,
+    );
   }
 
   /** A search ends at the first host without a responder, so the likeliest to have one lead. */
@@ -214,7 +236,9 @@ export class LinkMembers {
       peer.probedAt = this.#deps.clock.now();
       const address = this.#ipOf(peer);
       const macs = peer.mac && peer.misses === null ? [peer.mac] : peer.member.macs;
-      return address === '' ? [] : macs.map((mac) => ({ address, mac }));
+      return address === ''
+        ? []
+        : macs.flatMap((mac) => this.#sources.toHost(this.link, { address, mac }));
     });
     const answers = await this.#echo(targets, false);
     return peers.filter((peer) => {
@@ -275,19 +299,11 @@ export class LinkMembers {
     return ipOf(hostOf(member.address)) ?? '';
   }
 
-  #sourceFor(address: string): string | undefined {
-    return this.link.addresses.find((it) => ipFamily(it.address) === ipFamily(address))?.address;
-  }
-
   async #echo(
-    all: readonly Claim[],
+    targets: readonly PingTarget[],
     needsResponder: boolean,
   ): Promise<ReadonlyMap<string, string>> {
     const { index, mac } = this.link;
-    const targets = all.flatMap((it) => {
-      const source = this.#sourceFor(it.address);
-      return source === undefined ? [] : [{ ...it, source }];
-    });
     if (mac === null || targets.length === 0) return new Map();
     const request = { from: { index, mac }, targets, waitMs: WAIT_MS, needsResponder };
     return (await this.#deps.link.ping?.(request).catch(() => null)) ?? new Map();
@@ -296,14 +312,14 @@ export class LinkMembers {
   /**
    * Omits what the budget has not admitted. Requests have a source where possible: a booting host
    * would take one without it for an address conflict. On a link without addresses, Linux answers
-   * ARP for those of its other links.
+   * ARP for those of its other links, unless `arp_ignore` is set.
    */
   async #resolve(
     all: readonly string[],
     urgency: Urgency,
   ): Promise<Map<string, readonly string[]>> {
     const probes = [...Map.groupBy(all, ipFamily)].map(([family, addresses]) => {
-      const source = this.#sourceFor(addresses[0] ?? '');
+      const source = this.#sources.onLink(this.link, addresses[0] ?? '');
       const silence = new Map(addresses.map((it): [string, readonly string[]] => [it, []]));
       if (family === null || (family === 6 && source === undefined)) return silence;
       const how = { waitMs: WAIT_MS, firstOnly: true, urgency, skipsExcess: urgency !== 'claim' };
