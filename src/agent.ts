@@ -200,6 +200,8 @@ class Agent {
     c.credentials.start();
     c.kubernetes.start();
     c.serviceProbes.start();
+    c.gateways.start();
+    c.node.onView(() => c.gateways.changed());
     c.pathMonitor.start();
     c.lan.start();
     c.reporter.start();
@@ -237,6 +239,7 @@ class Agent {
     c.credentials.stop();
     c.kubernetes.stop();
     c.serviceProbes.stop();
+    c.gateways.stop();
     c.pathMonitor.stop();
     c.linkTester.stop();
     c.lan.stop();

@@ -3,6 +3,8 @@
 enabled: true
 # The AddressPool `default`: FIRST-LAST or CIDRs, with commas between. Empty: none.
 addressRange: ""
+# The router for that pool's replies, if they must not take the default route. One per family.
+gateway: ""
 # Spread the connections of that pool's `Local` Services over their nodes.
 spread: false
 # Even out that pool's VIPs over the nodes automatically.

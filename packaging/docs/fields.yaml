@@ -68,6 +68,7 @@ cluster:
   spec.pools[].upnp: Allow annotated Services to have their ports [forwarded by the gateway](../guides/dhcp.md#port-forwarding-with-upnp).
   spec.pools[].onQuorumLoss: "`keep` serves the pool's VIPs [without a quorum](../guides/service-failover.md#without-a-quorum). `release` never has two holders, and applies if the field is absent. `pool add` and `migrate` write `keep`."
   spec.pools[].interfaces: Instead of `interface`, [several selectors](../guides/services.md#interfaces). A holder answers on each of these interfaces that it has.
+  spec.pools[].gateway: "The router on the pool's interface for [replies to routed clients](../guides/second-network.md), one for each IP family. Add the prefix length if the nodes have no address there."
   spec.pools[].autoAssign: If false, only Services that request the pool or one of its addresses use it.
   spec.pools[].announce: How the network learns the address. `arp` uses ARP or NDP, `bgp` the peers in `spec.bgp`, and `route` a kernel route for the host's routing daemon.
   spec.pools[].ecmp: Every ready member announces the address, instead of one holder. Requires `bgp` or `route`.

@@ -331,6 +331,8 @@ export interface ReportRequest {
   address: string;
   certExpires: string;
   macs: string[];
+  /** Those of `macs` that carry only Service VIPs. Empty before format 11. */
+  poolMacs: string[];
 }
 
 /** What a member sees of the VIPs of the leader of `term`. */
@@ -3491,7 +3493,7 @@ export const ListCertificatesReply: MessageFns<ListCertificatesReply> = {
 };
 
 function createBaseReportRequest(): ReportRequest {
-  return { nodeId: "", version: "", formatVersion: 0, address: "", certExpires: "", macs: [] };
+  return { nodeId: "", version: "", formatVersion: 0, address: "", certExpires: "", macs: [], poolMacs: [] };
 }
 
 export const ReportRequest: MessageFns<ReportRequest> = {
@@ -3513,6 +3515,9 @@ export const ReportRequest: MessageFns<ReportRequest> = {
     }
     for (const v of message.macs) {
       writer.uint32(50).string(v!);
+    }
+    for (const v of message.poolMacs) {
+      writer.uint32(58).string(v!);
     }
     return writer;
   },
@@ -3576,6 +3581,14 @@ export const ReportRequest: MessageFns<ReportRequest> = {
             }
 
             message.macs.push(reader.string());
+            continue;
+          }
+          case 7: {
+            if (tag !== 58) {
+              break;
+            }
+
+            message.poolMacs.push(reader.string());
             continue;
           }
         }

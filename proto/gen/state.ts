@@ -311,6 +311,8 @@ export interface UpdateMember {
   memberFormatVersion: number;
   certExpires: string;
   macs: string[];
+  /** Since format 11. */
+  poolMacs: string[];
 }
 
 /** What an operator decides about a member; absent leaves it as it is. Since format 2. */
@@ -408,6 +410,8 @@ export interface Member {
   formatVersion: number;
   certExpires: string;
   macs: string[];
+  /** Those of `macs` that carry only Service VIPs. Since format 11. */
+  poolMacs: string[];
   joinedIndex: number;
   /** Joined with a witness token. Since format 7. */
   restricted: boolean;
@@ -478,6 +482,8 @@ export interface Pool {
   interfaces: string[];
   /** Since format 11. */
   noEgress: boolean;
+  /** ADDRESS or ADDRESS/LENGTH, one for each family. Since format 11. */
+  gateway: string[];
 }
 
 /** src/cluster/spec/pool-selection.ts explains the fields. Since format 8. */
@@ -2192,7 +2198,7 @@ export const RemoveMember: MessageFns<RemoveMember> = {
 };
 
 function createBaseUpdateMember(): UpdateMember {
-  return { id: "", address: "", version: "", memberFormatVersion: 0, certExpires: "", macs: [] };
+  return { id: "", address: "", version: "", memberFormatVersion: 0, certExpires: "", macs: [], poolMacs: [] };
 }
 
 export const UpdateMember: MessageFns<UpdateMember> = {
@@ -2214,6 +2220,9 @@ export const UpdateMember: MessageFns<UpdateMember> = {
     }
     for (const v of message.macs) {
       writer.uint32(50).string(v!);
+    }
+    for (const v of message.poolMacs) {
+      writer.uint32(162).string(v!);
     }
     return writer;
   },
@@ -2277,6 +2286,14 @@ export const UpdateMember: MessageFns<UpdateMember> = {
             }
 
             message.macs.push(reader.string());
+            continue;
+          }
+          case 20: {
+            if (tag !== 162) {
+              break;
+            }
+
+            message.poolMacs.push(reader.string());
             continue;
           }
         }
@@ -3024,6 +3041,7 @@ function createBaseMember(): Member {
     formatVersion: 0,
     certExpires: "",
     macs: [],
+    poolMacs: [],
     joinedIndex: 0,
     restricted: false,
     replacedBy: "",
@@ -3067,6 +3085,9 @@ export const Member: MessageFns<Member> = {
     }
     for (const v of message.macs) {
       writer.uint32(98).string(v!);
+    }
+    for (const v of message.poolMacs) {
+      writer.uint32(242).string(v!);
     }
     if (message.joinedIndex !== 0) {
       writer.uint32(104).uint64(message.joinedIndex);
@@ -3187,6 +3208,14 @@ export const Member: MessageFns<Member> = {
             }
 
             message.macs.push(reader.string());
+            continue;
+          }
+          case 30: {
+            if (tag !== 242) {
+              break;
+            }
+
+            message.poolMacs.push(reader.string());
             continue;
           }
           case 13: {
@@ -3537,6 +3566,7 @@ function createBasePool(): Pool {
     noRebalance: false,
     interfaces: [],
     noEgress: false,
+    gateway: [],
   };
 }
 
@@ -3595,6 +3625,9 @@ export const Pool: MessageFns<Pool> = {
     }
     if (message.noEgress !== false) {
       writer.uint32(752).bool(message.noEgress);
+    }
+    for (const v of message.gateway) {
+      writer.uint32(762).string(v!);
     }
     return writer;
   },
@@ -3754,6 +3787,14 @@ export const Pool: MessageFns<Pool> = {
             }
 
             message.noEgress = reader.bool();
+            continue;
+          }
+          case 95: {
+            if (tag !== 762) {
+              break;
+            }
+
+            message.gateway.push(reader.string());
             continue;
           }
         }

@@ -47,6 +47,7 @@ export interface FactSources {
     'held' | 'problems' | 'isGranted' | 'answeringMac' | 'stateOf' | 'spreader'
   >;
   readonly reversePath?: NonNullable<LocalFacts['serviceVips']>['reversePath'];
+  readonly returnPath?: NonNullable<LocalFacts['serviceVips']>['returnPath'];
   readonly proxyWatch?: Pick<ProxyWatch, 'report'>;
   readonly bgpSessions?: () => readonly BgpSessionStatus[];
   readonly lb: LbController;
@@ -89,6 +90,7 @@ export interface LocalSources
     | 'serviceVips'
     | 'proxyWatch'
     | 'reversePath'
+    | 'returnPath'
   > {
   readonly isChartPod?: boolean;
   readonly bgpSessions?: FactSources['bgpSessions'];
@@ -134,6 +136,7 @@ export function localFacts(
       answeringMac: (address) => from.serviceVips?.answeringMac(address) ?? null,
       proxy: from.proxyWatch?.report()?.health,
       reversePath: from.reversePath,
+      returnPath: from.returnPath,
     },
     bgpSessions: from.bgpSessions?.() ?? [],
     frontends,

@@ -217,18 +217,23 @@ export function relayProblem(frontend: FrontendSpec, state: ClusterState): strin
   const older = members.find((member) => member.formatVersion < RELAYS_FROM_FORMAT);
   if (older !== undefined) return `${older.name} runs an older version`;
   // It may reply on any of its NICs, but the relay is attached to only one.
-  const several = members.find(({ macs }) => macs.length > 1);
+  const several = members.find((member) => relayMacs(member).length > 1);
   if (several !== undefined && frontend.dataPath === 'auto') {
     return `${several.name} has several NICs on the VIP networks`;
   }
   return null;
 }
 
+/** The MACs that a member has on the networks of the control-plane VIPs. */
+function relayMacs({ macs, poolMacs = [] }: Member): readonly string[] {
+  return macs.filter((mac) => !poolMacs.includes(mac));
+}
+
 function relayDuty(frontend: FrontendSpec, state: ClusterState, selfId?: NodeId): RelayDuty {
   const problem = relayProblem(frontend, state);
   if (problem !== null) return { problem };
   const members = state.members.filter(({ joinsAs }) => joinsAs === 'voter');
-  const awaited = members.filter(({ macs }) => macs.length === 0);
+  const awaited = members.filter((member) => relayMacs(member).length === 0);
   const unproven = members.flatMap(({ id, address }) => {
     const path = pathBetween(state.paths, { address: frontend.vip }, selfId ?? id, id);
     if (path.carriesNew) return [];
@@ -237,7 +242,7 @@ function relayDuty(frontend: FrontendSpec, state: ClusterState, selfId?: NodeId)
     return { address: hostOf(address), carriesEstablished: path.carriesEstablished, problem };
   });
   return {
-    macs: members.flatMap(({ macs }) => macs),
+    macs: members.flatMap(relayMacs),
     awaited: awaited.map(({ address }) => hostOf(address)),
     ...(unproven.length > 0 && { unproven }),
   };

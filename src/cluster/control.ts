@@ -494,7 +494,15 @@ export class Control implements Operations {
   }
 
   async report(report: SelfReport): Promise<void> {
-    const { nodeId: id, version, formatVersion, address, certExpires, macs } = report;
+    const {
+      nodeId: id,
+      version,
+      formatVersion,
+      address,
+      certExpires,
+      macs,
+      poolMacs = [],
+    } = report;
     const problem = addressProblem(address);
     if (problem !== null) throw badReport(problem);
     checkReport(this.#state, report);
@@ -523,6 +531,7 @@ export class Control implements Operations {
       address,
       certExpires,
       macs,
+      ...(poolMacs.length > 0 && { poolMacs }),
     });
   }
 

@@ -109,6 +109,8 @@ export interface SelfReport {
   readonly certExpires: string;
   /** MACs of its VIP interfaces, so that peers can tell members from other hosts. */
   readonly macs: readonly string[];
+  /** Those of `macs` that carry only Service VIPs. */
+  readonly poolMacs?: readonly string[];
 }
 
 export interface MemberRemoveRequest {

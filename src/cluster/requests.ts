@@ -28,8 +28,12 @@ const expiryPattern = /^(?:\d{4}-\d\d-\d\dT[\d:.]{8,12}Z)?$/;
  * @throws OperatingError `bad-request`, `version-too-old`
  */
 export function checkReport(state: ClusterState, report: SelfReport): void {
-  const { version, formatVersion, certExpires, macs } = report;
-  const areMacs = macs.length <= MAX_MACS && macs.every((mac) => macPattern.test(mac));
+  const { version, formatVersion, certExpires, macs, poolMacs = [] } = report;
+  const areMacs =
+    macs.length <= MAX_MACS &&
+    macs.every((mac) => macPattern.test(mac)) &&
+    poolMacs.length <= macs.length &&
+    poolMacs.every((mac) => macs.includes(mac));
   if (!areMacs || !versionPattern.test(version) || !expiryPattern.test(certExpires)) {
     throw badRequest("the member's version, certificate expiry or MAC addresses are malformed");
   }

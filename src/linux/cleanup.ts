@@ -8,6 +8,7 @@ import { existsSync, rmSync } from 'node:fs';
 import { atOnce } from '../base/slices.ts';
 import { loadProgramIds } from './bpf/program-ids.ts';
 import { fencedLinks, removeFence, removeNftFence, removeTables } from './fence/fence-removal.ts';
+import { removeGateways } from './gateway/gateway.ts';
 import { abortStranded } from './host/local-clients.ts';
 import { restoreSettings } from './host/settings.ts';
 import { notedUnmanaged, recordedUnmanaged } from './host/unmanaged-vips.ts';
@@ -82,7 +83,7 @@ export function sweepHost(places: {
   // Another member may hold the VIP, and this host is about to lose its fence.
   const unmanaged =
     places.dataDir === undefined ? [] : sweepUnmanaged(notedUnmanaged(places.dataDir));
-  const removed = [...unmanaged, ...sweep(), ...sweepRelay(), ...sweepIdle()];
+  const removed = [...unmanaged, ...sweep(), ...sweepRelay(), ...removeGateways(), ...sweepIdle()];
   const settings = restoreSettings(places.hostSettings);
   const { cache } = places;
   if (cache === null || !existsSync(cache)) return { removed, ...settings };

@@ -25,6 +25,7 @@ const everything = {
   rebalance: false,
   probe: false,
   egress: false,
+  gateway: 'fd00::1/64',
   port: 7446,
   podLabels: { team: 'network', 'app.kubernetes.io/name': 'other' },
   podAnnotations: { note: '{{ yes }}: "no"' },

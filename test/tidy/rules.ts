@@ -637,6 +637,12 @@ export const rules: readonly Rule[] = [
     why: 'tests Service VIPs from other members, as a client would',
   },
   {
+    path: 'services/gateway',
+    adapter: true,
+    may: ['base', 'cluster', 'vip', 'type raft', 'type services/holder'],
+    why: "routes the replies of Service VIPs through their pool's gateway",
+  },
+  {
     path: 'paths',
     may: ['base', 'cluster', 'linux/packets', 'type raft', 'type vip'],
     why: 'tests whether the network lets members forward connections to each other',

@@ -11,6 +11,9 @@ metadata:
 spec:
   addresses: {{ toJson (fromJsonArray (include "holdfast.ranges" (dig "addressRange" "" $values))) }}
   onQuorumLoss: keep
+  {{- if (dig "gateway" "" $values) }}
+  gateway: {{ toJson (fromJsonArray (include "holdfast.ranges" (dig "gateway" "" $values))) }}
+  {{- end }}
   {{- if (dig "spread" false $values) }}
   spread: true
   {{- end }}

@@ -8,6 +8,7 @@ import { formerRelay } from '../../linux/relay/former.ts';
 import { CertificateAlarms } from '../../pki/agent/certificate-alarms.ts';
 import { equip, Guards } from '../guards.ts';
 import type { AgentDeps, Components } from './components.ts';
+import { wireGateways } from './gateways.ts';
 import { admitRelayed, wireFrontends, wireLb, wireUnreachableMembers } from './lb.ts';
 import {
   wireAddressBook,
@@ -55,6 +56,7 @@ export function assemble(deps: AgentDeps): Components {
   c.kubernetes = wireKubernetes(c, link);
   c.kubernetes.onProbeSettings(() => c.frontends.check());
   c.serviceProbes = wireServiceProbes(c, link);
+  c.gateways = wireGateways(c);
   c.linkTester = wireLinkTester(c);
   c.pathMonitor = wirePathMonitor(c);
   c.sources = wireSources(c);

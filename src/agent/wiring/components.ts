@@ -34,6 +34,7 @@ import type { readPki } from '../../pki/files.ts';
 import type { Routing } from '../../routing/agent/routing.ts';
 import type { Rpc } from '../../rpc/server.ts';
 import type { Kubernetes } from '../../services/agent/kubernetes.ts';
+import type { Gateways } from '../../services/gateway/gateways.ts';
 import type { ServiceProbes } from '../../services/probe/service-probes.ts';
 import type { StandbyThread } from '../../standby/standby-thread.ts';
 import type { openLogStorage } from '../../storage/log-storage.ts';
@@ -83,6 +84,7 @@ export interface Components {
   readonly credentials: Credentials;
   readonly kubernetes: Kubernetes;
   readonly serviceProbes: ServiceProbes;
+  readonly gateways: Gateways;
   readonly linkTester: Tester;
   readonly pathMonitor: PathMonitor;
   readonly lan: Lan;

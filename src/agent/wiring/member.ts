@@ -2,7 +2,12 @@
 import { AddressBook } from '../../addresses/address-book.ts';
 import { defaultHoldDown } from '../../cluster/membership/preferred-host.ts';
 import { SelfReporter } from '../../cluster/membership/self-report.ts';
-import { type ClusterState, FORMAT_VERSION } from '../../cluster/state/state.ts';
+import type { SelfReport } from '../../cluster/operations.ts';
+import {
+  type ClusterState,
+  clusterFormatVersion,
+  FORMAT_VERSION,
+} from '../../cluster/state/state.ts';
 import { storedPasswordPath } from '../../config/bgp-password.ts';
 import { version } from '../../config/version.ts';
 import { DuplicateWatch } from '../../identity/duplicate-watch.ts';
@@ -160,9 +165,19 @@ export function wireReporter(c: Components): SelfReporter {
       formatVersion: FORMAT_VERSION,
       address: config.advertise,
       certExpires: new Date(c.credentials.renewal.certificate.notAfterMs).toISOString(),
-      macs: [...new Set([...c.vips.macs(), ...c.member.serviceVips.macs()])].sort(),
+      ...ownMacs(c),
     }),
   });
+}
+
+/** The first state format in which a member's record tells its pools' MACs from the others. */
+const POOL_MACS_FORMAT = 11;
+
+function ownMacs(c: Components): Pick<SelfReport, 'macs' | 'poolMacs'> {
+  const [forVips, forPools] = [new Set(c.vips.macs()), new Set(c.member.serviceVips.macs())];
+  const macs = [...forVips.union(forPools)].sort();
+  if (clusterFormatVersion(c.node.view().state) < POOL_MACS_FORMAT) return { macs };
+  return { macs, poolMacs: [...forPools.difference(forVips)].sort() };
 }
 
 export function wireReachability(c: Components, link: AnnounceLink): Reachability {

@@ -14,6 +14,7 @@ import { HttpServer } from '../../http/server.ts';
 import { rollbackAlarms } from '../../identity/rollback.ts';
 import { awaitedDistribution, awaitFirstServer } from '../../lb/agent/first-server.ts';
 import { linkSysctl } from '../../linux/host/inspection.ts';
+import { returnPathProblems } from '../../services/gateway/return-path.ts';
 import { reversePathProblems } from '../../services/probe/reverse-path.ts';
 import { type FactSources, frontendFacts, httpFacts, livez, readyz } from '../facts.ts';
 import { listenAt } from '../start-stop.ts';
@@ -48,6 +49,7 @@ export function wireSources(c: Components): FactSources {
       reversePathProblems(c.node.view().state, c.member.serviceVips.places(), (link) =>
         linkSysctl('ipv4', link, 'rp_filter'),
       ),
+    returnPath: () => returnPathProblems(c.node.view().state, c.member.serviceVips.places()),
     observed: (address) => c.reachability.seen(address),
     unreached: () => c.member.unreached.reason,
     conflicts: () => c.vips.conflicts(),
@@ -81,6 +83,7 @@ export function wireSources(c: Components): FactSources {
       ...c.vips.alarms(),
       ...c.routing.alarms(),
       ...c.member.serviceVips.alarms(),
+      ...c.gateways.alarms(),
       ...diskAlarms(c.node.diskProblem()),
       ...c.http.alarms(),
     ],

@@ -19,6 +19,7 @@ import {
 import { applyEditBy } from '../../command/spec-change.ts';
 import { addPool } from '../../command/spec-edit.ts';
 import { shortTime, table } from '../../command/table.ts';
+import { UsageError } from '../../command/usage.ts';
 import { durationValue, joined } from '../../command/values.ts';
 import { accountObjects } from '../../services/controller/account.ts';
 import {
@@ -29,11 +30,13 @@ import {
 import type { Conflict } from '../kubernetes/competitors.ts';
 import { findKubeconfig, kubeconfigFlag } from '../kubernetes/kubeconfig.ts';
 import type { SpeakerOptions } from '../kubernetes/speakers.ts';
-import { poolFrom, warnIfOutsideSubnets } from './pool.ts';
+import { gatewayFlag, poolFrom, warnIfOutsideSubnets } from './pool.ts';
 
 interface ConnectOptions extends OutputOptions, ControllerFlags {
   readonly kubeconfig?: string;
   readonly pool?: string;
+  readonly interface?: string;
+  readonly gateway?: string;
   readonly crds?: boolean;
   readonly dryRun?: boolean;
   readonly yes?: boolean;
@@ -54,6 +57,8 @@ export const registerKubernetes: Register = (program, context, done) => {
     kubernetes.command('connect').description('create a ServiceAccount and start the controller'),
   )
     .option('--pool <range>', 'add the pool `default`, as FIRST-LAST or a CIDR; repeatable', joined)
+    .option('--interface <name>', "that pool's interface (default: by subnet)")
+    .option(...gatewayFlag, joined)
     .option(...kubeconfigFlag);
   withControllerFlags(connecting)
     .option('--crds', 'install or update the AddressPool and BGPPeer definitions')
@@ -98,8 +103,7 @@ export const registerKubernetes: Register = (program, context, done) => {
 
 async function connect(context: Context, options: ConnectOptions): Promise<ExitCode> {
   const account = controllerOptions(options);
-  const pool =
-    options.pool === undefined ? null : poolFrom('default', [options.pool], { autoAssign: true });
+  const pool = defaultPool(options);
   const definitions = options.crds
     ? (await import('../../services/resources/definitions.ts')).resourceDefinitions()
     : [];
@@ -144,6 +148,15 @@ async function connect(context: Context, options: ConnectOptions): Promise<ExitC
   });
 }
 
+function defaultPool({ pool, interface: link, gateway }: ConnectOptions): PoolSpec | null {
+  if (pool !== undefined) {
+    const links = link === undefined ? [] : [link];
+    return poolFrom('default', [pool], { autoAssign: true, interface: links, gateway });
+  }
+  if ((link ?? gateway) === undefined) return null;
+  throw new UsageError('--interface and --gateway need --pool');
+}
+
 /** Without a pool, the command may be for the health check alone, so it only warns. */
 function reportConflicts(context: Context, conflicts: readonly Conflict[], refuses: boolean): void {
   for (const { message, hint } of conflicts) {
@@ -158,11 +171,15 @@ function reportConflicts(context: Context, conflicts: readonly Conflict[], refus
   }
 }
 
-/** A pool that has these addresses already keeps its other settings. */
+/** A pool that has these addresses already keeps the settings that the command does not give. */
 async function addDefaultPool(context: Context, agent: Operations, pool: PoolSpec): Promise<void> {
   await applyEditBy(agent, {}, (spec) => {
-    if (spec.pools?.some(({ addresses }) => addresses.join() === pool.addresses.join()))
-      return spec;
+    const same = spec.pools?.find(({ addresses }) => addresses.join() === pool.addresses.join());
+    if (same !== undefined) {
+      const { interface: link, gateway } = pool;
+      const changed = { ...same, ...(link && { interface: link }), ...(gateway && { gateway }) };
+      return { ...spec, pools: spec.pools?.map((it) => (it === same ? changed : it)) ?? [] };
+    }
     if (spec.pools?.some(({ name }) => name === pool.name)) {
       throw new OperatingError({
         code: 'pool-exists',

@@ -5,6 +5,7 @@ import { errorCode } from '../../base/errors.ts';
 import { nowhere } from '../../base/interface-selector.ts';
 import { abridged, count } from '../../base/words.ts';
 import { formatSelectors } from '../../cluster/spec/label-selector.ts';
+import { gatewayProblem } from '../../cluster/spec/pool-gateway.ts';
 import { interfaceFields } from '../../cluster/spec/pool-interfaces.ts';
 import {
   MAX_PREFERENCE_WEIGHT,
@@ -60,11 +61,17 @@ interface AddOptions extends EditOptions, RoutingOptions {
   readonly toPeer?: string;
   readonly aggregationLength?: string;
   readonly aggregationLengthV6?: string;
-  readonly interface?: readonly string[];
+  readonly interface?: readonly string[] | undefined;
+  readonly gateway?: string | undefined;
   readonly autoAssign: boolean;
   readonly upnp?: true;
   readonly onQuorumLoss?: QuorumLossPolicy;
 }
+
+export const gatewayFlag = [
+  '--gateway <address>',
+  'reply to routed clients through this router; one per IP family',
+] as const;
 
 export const registerPool: Register = (program, context, done) => {
   const pool = program
@@ -102,6 +109,7 @@ export const registerPool: Register = (program, context, done) => {
     )
     .option('--priority <number>', 'lower numbers are tried first (default: last)')
     .option('--interface <name>', 'repeatable; none only assigns (default: by subnet)', repeated)
+    .option(...gatewayFlag, joined)
     .option('--no-auto-assign', 'only for Services that request the pool or an address in it')
     .option('--upnp', 'let annotated Services open their ports on the UPnP gateway')
     .addOption(
@@ -224,6 +232,7 @@ export function poolFrom(name: string, given: readonly string[], options: AddOpt
     addresses,
     namespaces: namespace === undefined ? [] : namesValue('--namespace', namespace),
     ...interfaceFields(links.map((link) => interfaceValue('--interface', link))),
+    ...(options.gateway !== undefined && { gateway: gatewayValues(options.gateway) }),
     autoAssign,
     ...(dhcp && { dhcp }),
     ...(options.upnp && { upnp: true }),
@@ -234,6 +243,14 @@ export function poolFrom(name: string, given: readonly string[], options: AddOpt
     ...(options.egress === false && { egress: false }),
     ...(options.shared && { shared: options.shared }),
   };
+}
+
+function gatewayValues(list: string): readonly string[] {
+  return list.split(',').map((text) => {
+    const problem = gatewayProblem(text);
+    if (problem === null) return text.trim();
+    throw new UsageError(`--gateway: ${JSON.stringify(text.slice(0, 100))} ${problem}`);
+  });
 }
 
 function aggregationFrom(options: AddOptions): AnnouncementDraft {
@@ -280,6 +297,11 @@ function namespacesText({ namespaces, namespaceSelectors }: PoolSpec): string {
   return [...namespaces, ...byLabel].join(', ') || 'all';
 }
 
+function linkText({ interface: link, interfaces, gateway }: PoolSpec): string {
+  const via = gateway && `via ${gateway.join(', ')}`;
+  return [link ?? interfaces?.join(', '), via].filter(Boolean).join(' ');
+}
+
 function poolTable(pools: readonly PoolSpec[]): string {
   return table(
     [
@@ -299,7 +321,7 @@ function poolTable(pools: readonly PoolSpec[]): string {
       pool.owner === undefined ? 'spec' : `AddressPool${pool.deleted ? ' (deleted)' : ''}`,
       pool.dhcp ? 'dhcp' : pool.addresses.join(', '),
       namespacesText(pool),
-      pool.interface ?? pool.interfaces?.join(', ') ?? '',
+      linkText(pool),
       pool.autoAssign ? 'yes' : 'no',
       pool.upnp ? 'yes' : 'no',
       [

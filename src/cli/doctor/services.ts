@@ -67,6 +67,9 @@ export function serviceChecks(
       ...(status.services.reversePath ?? []).map(({ message, hint }) =>
         warn('service-rp-filter', message, hint),
       ),
+      ...(status.services.returnPath ?? []).map(({ message, hint }) =>
+        warn('service-return-path', message, hint),
+      ),
     );
   }
   if (facts.kubeIpvsArp === undefined) return checks;

@@ -259,6 +259,7 @@ const pool = {
   spec: {
     addresses: ranges(value('addressRange')),
     onQuorumLoss: 'keep',
+    gateway: when(value('gateway'), ranges(value('gateway'))),
     spread: when(value('spread'), true),
     rebalance: when(not(value('rebalance')), false),
     probe: when(not(value('probe')), false),

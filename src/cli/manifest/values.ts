@@ -60,6 +60,11 @@ export const valuesSchema = z.strictObject({
     .max(4_096)
     .default('')
     .describe('The AddressPool `default`: FIRST-LAST or CIDRs, with commas between. Empty: none.'),
+  gateway: string(
+    /^[0-9a-fA-F.:/, ]*$/,
+    '',
+    "The router for that pool's replies, if they must not take the default route. One per family.",
+  ),
   spread: flag(false, "Spread the connections of that pool's `Local` Services over their nodes."),
   rebalance: flag(true, "Even out that pool's VIPs over the nodes automatically."),
   probe: flag(true, "Test the nodes with SYN and ARP probes for that pool's VIPs."),

@@ -111,6 +111,23 @@ export const serviceCodes = {
     meaning: 'This host cannot set up egress from Service VIPs.',
     remedy: readLog,
   },
+  'service-gateway-failing': {
+    severity: 'degraded',
+    scope: 'host',
+    sharedBy: 'any',
+    meaning: "This host cannot set up the routing of replies through a pool's gateway.",
+    remedy: readLog,
+  },
+  'service-gateway-silent': {
+    severity: 'degraded',
+    scope: 'host',
+    sharedBy: 'any',
+    meaning: "A pool's gateway does not answer this host's ARP or NDP requests.",
+    remedy: anywhere(
+      "check the pool's `gateway`, the VLAN on the switch port of {host}, and for IPv6 that the " +
+        'interface has a link-local address',
+    ),
+  },
   'service-network': {
     severity: 'advice',
     scope: 'cluster',

@@ -91,6 +91,7 @@ function same(known: Omit<SelfReport, 'nodeId'>, now: Omit<SelfReport, 'nodeId'>
     known.formatVersion === now.formatVersion &&
     known.address === now.address &&
     known.certExpires === now.certExpires &&
-    known.macs.join() === now.macs.join()
+    known.macs.join() === now.macs.join() &&
+    `${known.poolMacs ?? []}` === `${now.poolMacs ?? []}`
   );
 }

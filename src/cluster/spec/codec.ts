@@ -128,6 +128,7 @@ function poolToProto(pool: PoolSpec): pb.Pool {
     namespaces: [...pool.namespaces],
     interface: pool.interface ?? '',
     interfaces: [...(pool.interfaces ?? [])],
+    gateway: [...(pool.gateway ?? [])],
     dhcp: pool.dhcp === true,
     upnp: pool.upnp === true,
     onQuorumLoss: pool.onQuorumLoss ?? '',
@@ -158,6 +159,7 @@ function poolFromProto(wire: pb.Pool): PoolSpec {
     ownedByKubernetes,
     deleted,
     interfaces,
+    gateway,
     ...pool
   } = wire;
   return {
@@ -166,6 +168,7 @@ function poolFromProto(wire: pb.Pool): PoolSpec {
     ...announcementFromProto(announcement),
     interface: pool.interface || null,
     ...(interfaces.length > 0 && { interfaces }),
+    ...(gateway.length > 0 && { gateway }),
     ...(dhcp && { dhcp }),
     ...(upnp && { upnp }),
     ...(deleted && { deleted }),

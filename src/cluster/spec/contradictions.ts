@@ -9,6 +9,7 @@ import { credentialFields, credentialProblems } from './credentials.ts';
 import { defaultHealthCheck, isKubernetesApi } from './defaults.ts';
 import { dhcpProblems } from './dhcp.ts';
 import { optionProblems, tooManySources } from './frontend-options.ts';
+import { gatewayProblems } from './pool-gateway.ts';
 import { interfaceProblems } from './pool-interfaces.ts';
 import { poolOverlaps } from './pools.ts';
 import type { Draft, FrontendDraft } from './schema.ts';
@@ -59,6 +60,7 @@ export function* contradictions(spec: SoundParts, options: ParseOptions): Work<s
     ...dhcpProblems(spec),
     ...sharedProblems(spec.pools),
     ...interfaceProblems(spec.pools),
+    ...gatewayProblems(spec.pools),
     ...tooManySources(spec.frontends),
     ...repeated('spec.vips', 'address', spec.vips, (vip) => vip.address),
     ...repeated('spec.frontends', 'name', spec.frontends, (each) => each.name),

@@ -171,10 +171,12 @@ function* complete(draft: Draft): Work<Spec> {
           rebalance,
           egress,
           interfaces,
+          gateway,
           ...pool
         }) => ({
           ...completeAnnouncement(completeSelection(pool)),
           ...interfaceFields(pool.interface === undefined ? (interfaces ?? []) : [pool.interface]),
+          ...(gateway && gateway.length > 0 && { gateway }),
           ...(dhcp && { dhcp }),
           ...(upnp && { upnp }),
           ...(onQuorumLoss && { onQuorumLoss }),

@@ -199,7 +199,7 @@ const laterFields: readonly (readonly [format: number, uses: (pool: PoolSpec) =>
   [9, (it) => (it.spread ?? it.probe ?? it.shared ?? it.preferredNodeSelectors) !== undefined],
   [10, (it) => (it.rebalance ?? it.interfaces) !== undefined],
   [10, (it) => it.interface === autoInterface || isAggregated(it)],
-  [11, (it) => it.egress !== undefined],
+  [11, (it) => it.egress !== undefined || it.gateway !== undefined],
 ];
 
 /** The state format that a pool's fields need; 0 if it has none newer than format 8. */

@@ -15,6 +15,7 @@ import {
 import { clientIdPattern, clientIdRule } from './dhcp.ts';
 import { parseDuration } from './duration.ts';
 import { defaultMemberRepair } from './member-repair.ts';
+import { gatewayProblem } from './pool-gateway.ts';
 import {
   MAX_POOL_INTERFACES,
   MAX_POOL_NAMESPACES,
@@ -175,6 +176,11 @@ const range = z.string().superRefine((text, context) => {
   if (problem !== null)
     context.addIssue({ code: 'custom', message: `${problem} (is ${show(text)})` });
 });
+const gateway = z.string().superRefine((text, context) => {
+  const problem = gatewayProblem(text);
+  if (problem !== null)
+    context.addIssue({ code: 'custom', message: `${problem} (is ${show(text)})` });
+});
 const namespaceName = z.string().regex(/^[a-z0-9][a-z0-9-]{0,62}$/, {
   error: (issue) => `must be the name of a Kubernetes namespace (is ${show(issue.input)})`,
 });
@@ -185,6 +191,7 @@ const poolSchema = z.strictObject({
   namespaces: z.array(namespaceName).max(MAX_POOL_NAMESPACES).default([]),
   interface: selector.optional(),
   interfaces: z.array(selector).max(MAX_POOL_INTERFACES).optional(),
+  gateway: z.array(gateway).max(2).optional(),
   autoAssign: z.boolean().default(true),
   dhcp: z.boolean().default(false),
   upnp: z.boolean().default(false),

@@ -126,6 +126,8 @@ export interface PoolSpec extends Announcement, PoolSelection {
   readonly interface: string | null;
   /** Instead of `interface`: at least two selectors. A holder answers on all that it has. */
   readonly interfaces?: readonly string[];
+  /** For the replies to routed clients: one router for each family (pool-gateway.ts). */
+  readonly gateway?: readonly string[];
   /** False: only for Services that request the pool or one of its addresses. */
   readonly autoAssign: boolean;
   /** Each address is leased from a DHCP server, and `addresses` is empty. */

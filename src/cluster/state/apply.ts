@@ -4,6 +4,7 @@
  */
 
 import { unreachable } from '../../base/assert.ts';
+import { sameData } from '../../base/same-data.ts';
 import type { NodeId } from '../../raft/types.ts';
 import { revokeEcmp } from '../grants/ecmp.ts';
 import { sameSpec } from '../spec/diff.ts';
@@ -377,8 +378,9 @@ function updateMember(
   const before = memberById(state, command.id);
   if (before === undefined) return unknownMember(state, command.id);
   const { type: _type, ...facts } = command;
-  const after: Member = { ...before, ...facts };
-  if (JSON.stringify(after) === JSON.stringify(before)) return done(state, index, false);
+  const { poolMacs: _poolMacs, ...kept } = before;
+  const after: Member = { ...kept, ...facts };
+  if (sameData(after, before)) return done(state, index, false);
   const members = state.members.map((member) => (member === before ? after : member));
   return done({ ...state, members }, index);
 }

@@ -82,6 +82,7 @@ export function encodeState(state: ClusterState): Uint8Array {
       role: roles[member.role],
       joinsAs: joinRoles[member.joinsAs],
       macs: [...member.macs],
+      poolMacs: [...(member.poolMacs ?? [])],
       restricted: member.restricted === true,
       replacedBy: member.replacedBy ?? '',
     })),
@@ -106,8 +107,9 @@ export function decodeState(bytes: Uint8Array): ClusterState {
       clusterName: state.clusterName,
       spec: specFromProto(defined(state.spec, 'spec')),
       specRevision: state.specRevision,
-      members: state.members.map(({ restricted, replacedBy, ...member }) => ({
+      members: state.members.map(({ restricted, replacedBy, poolMacs, ...member }) => ({
         ...member,
+        ...(poolMacs.length > 0 && { poolMacs }),
         ...(restricted ? { restricted } : {}),
         ...(replacedBy === '' ? {} : { replacedBy }),
         role: wordOf(roles, member.role, 'member role'),
@@ -237,7 +239,8 @@ function kindOf(command: Command): Kind {
       return { $case: 'removeMember', value: { id: command.id } };
     case 'update-member': {
       const { type: _type, formatVersion: memberFormatVersion, macs, ...rest } = command;
-      return { $case: 'updateMember', value: { ...rest, memberFormatVersion, macs: [...macs] } };
+      const lists = { macs: [...macs], poolMacs: [...(command.poolMacs ?? [])] };
+      return { $case: 'updateMember', value: { ...rest, memberFormatVersion, ...lists } };
     }
     case 'set-member': {
       const { id, priority, address, draining } = command;
@@ -309,8 +312,13 @@ function commandFrom(kind: Kind): Command {
     case 'removeMember':
       return { type: 'remove-member', id: kind.value.id };
     case 'updateMember': {
-      const { memberFormatVersion, ...rest } = kind.value;
-      return { type: 'update-member', ...rest, formatVersion: memberFormatVersion };
+      const { memberFormatVersion: formatVersion, poolMacs, ...rest } = kind.value;
+      return {
+        type: 'update-member',
+        ...rest,
+        formatVersion,
+        ...(poolMacs.length > 0 && { poolMacs }),
+      };
     }
     case 'setMember': {
       const { id, priority = null, address = null, draining = null } = kind.value;

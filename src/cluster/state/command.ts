@@ -34,6 +34,7 @@ export type Command =
       readonly formatVersion: number;
       readonly certExpires: string;
       readonly macs: readonly string[];
+      readonly poolMacs?: readonly string[];
     }
   | SetMember
   | SetAllocations

@@ -46,6 +46,8 @@ export interface Member {
   readonly certExpires: string;
   /** `aa:bb:cc:dd:ee:ff` of its VIP interfaces. */
   readonly macs: readonly string[];
+  /** Those of `macs` that carry only Service VIPs. Absent rather than empty. */
+  readonly poolMacs?: readonly string[];
   /** Log index at which it was added. */
   readonly joinedIndex: number;
   /** Joined with a witness token, so it may not administer the cluster. */

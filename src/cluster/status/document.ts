@@ -256,6 +256,8 @@ export interface ServicesStatus {
   readonly network?: readonly NetworkProblem[];
   /** Absent in older versions. */
   readonly reversePath?: readonly ReversePathProblem[];
+  /** Absent in older versions. */
+  readonly returnPath?: readonly ReturnPathProblem[];
   /** Those that clients cannot reach first; truncated unless all were requested. */
   readonly vips: readonly ServiceVipStatus[];
 }
@@ -266,6 +268,11 @@ export interface ReversePathProblem {
   readonly interface: string;
   readonly message: string;
   readonly hint: string;
+}
+
+/** A pool without a gateway, whose replies to routed clients leave this host on another link. */
+export interface ReturnPathProblem extends ReversePathProblem {
+  readonly family: 4 | 6;
 }
 
 export interface ServiceVipStatus {

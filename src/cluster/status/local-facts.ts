@@ -98,6 +98,7 @@ export interface LocalFacts {
     readonly spreadCounts?: () => NonNullable<ServicesStatus['spread']>['here'];
     readonly proxy?: ServicesStatus['proxy'];
     readonly reversePath?: (() => NonNullable<ServicesStatus['reversePath']>) | undefined;
+    readonly returnPath?: (() => NonNullable<ServicesStatus['returnPath']>) | undefined;
   };
   readonly bgpSessions?: readonly BgpSessionStatus[];
   /** From the transport. */

@@ -35,7 +35,13 @@ export function servicesStatus(facts: Facts): ServicesStatus | undefined {
   const vips = [...services.allocations.values(), ...vipsWithServices(facts.view.state)];
   const known = vips.length + pending.count + lost.count + refused.count;
   if (spec.pools === undefined && known === 0) return undefined;
-  const { held = [], problems = [], proxy, reversePath } = facts.local.serviceVips ?? {};
+  const {
+    held = [],
+    problems = [],
+    proxy,
+    reversePath,
+    returnPath,
+  } = facts.local.serviceVips ?? {};
   const holdingOf = holdings(facts);
   const all = vips.map((vip) => ({ vip, holding: holdingOf(vip) }));
   const inState = (state: Holding['state']) => all.filter(({ holding }) => holding.state === state);
@@ -99,6 +105,7 @@ export function servicesStatus(facts: Facts): ServicesStatus | undefined {
     ...(silent.length > 0 && { silent }),
     ...(network.length > 0 && { network }),
     ...(reversePath && { reversePath: reversePath() }),
+    ...(returnPath && { returnPath: returnPath() }),
     ...(proxy && isNode && { proxy }),
     vips: [...unheld, ...dropped, ...unknown, ...idle, ...standby, ...served, ...unannounced]
       .slice(0, limit)

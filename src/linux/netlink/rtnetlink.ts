@@ -47,6 +47,7 @@ const IFLA_MASTER = 10;
 const IFLA_LINKINFO = 18;
 const IFLA_INFO_KIND = 1;
 const IFLA_INFO_DATA = 2;
+const IFLA_BOND_MODE = 1;
 const IFLA_BOND_ACTIVE_SLAVE = 2;
 const IFLA_BR_NF_CALL_IPTABLES = 36;
 const IFLA_BR_NF_CALL_IP6TABLES = 37;
@@ -83,6 +84,8 @@ export interface LinkRow {
   readonly parent: number | null;
   /** The index of a bond's active slave, in the modes that have one. */
   readonly activeSlave: number | null;
+  /** BOND_MODE_… of linux/if_bonding.h. Absent unless it is a bond. */
+  readonly bondMode?: number | undefined;
   /** One end of a veth or netkit pair. */
   readonly isPair?: boolean;
   /** A TUN or TAP device, such as the port of a virtual machine. */
@@ -157,6 +160,7 @@ export function decodeLink(bytes: Buffer): LinkRow | null {
     master: number(attributes.get(IFLA_MASTER)),
     parent: isHere ? number(attributes.get(IFLA_LINK)) : null,
     activeSlave: number(infoOf(info, 'bond')?.get(IFLA_BOND_ACTIVE_SLAVE)),
+    bondMode: infoOf(info, 'bond')?.get(IFLA_BOND_MODE)?.[0],
     isPair: hasKind(info, ['veth', 'netkit']),
     isTap: hasKind(info, ['tun']),
     bridge: bridgeOf(infoOf(info, 'bridge')),

@@ -15,6 +15,8 @@ import {
 
 /** The upper half of a probe's sequence number, by which the filter recognizes the reply. */
 export const PROBE_MARK = 0x4846;
+/** The responder delivers such a packet locally, and never passes it to another member. */
+export const PROBE_TTL = 8;
 
 const [LDH, LDB, JEQ, JSET, RET] = [0x28, 0x30, 0x15, 0x45, 0x06];
 const SYN_OR_RST = 0x06;

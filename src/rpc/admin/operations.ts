@@ -198,7 +198,19 @@ export const operations: { readonly [K in OperationName]: OperationRecord<K> } =
     },
     reply: { write: toJoinReply, read: fromJoinReply },
   },
-  report: { access: 'agent', leaderOnly: true, request: single, reply: empty },
+  report: {
+    access: 'agent',
+    leaderOnly: true,
+    request: {
+      write: ([{ macs, poolMacs = [], ...rest }]) => ({
+        ...rest,
+        macs: [...macs],
+        poolMacs: [...poolMacs],
+      }),
+      read: ({ poolMacs, ...rest }) => [{ ...rest, ...(poolMacs.length > 0 && { poolMacs }) }],
+    },
+    reply: empty,
+  },
   observe: { access: 'observe', leaderOnly: true, request: single, reply: empty },
   reportFindings: { access: 'agent', leaderOnly: true, request: single, reply: empty },
   signCertificate: { access: 'agent', leaderOnly: true, request: single, reply: same },

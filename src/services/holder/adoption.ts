@@ -4,6 +4,7 @@
  */
 import type { Clock, Millis } from '../../base/clock.ts';
 import { parseIp } from '../../base/ip.ts';
+import { gatewaysOf } from '../../cluster/spec/pool-gateway.ts';
 import { probeFailureOf } from '../../cluster/state/probes.ts';
 import { type Allocation, isEligible, noServices } from '../../cluster/state/services.ts';
 import { type ClusterState, memberById } from '../../cluster/state/state.ts';
@@ -78,6 +79,12 @@ export function adoptionOrder(state: ClusterState, vip: Allocation): readonly No
   );
 }
 
+function poolGateways({ spec, services }: ClusterState, vips: readonly Candidate[]): string[] {
+  const names = new Set(vips.map(({ address }) => services?.allocations.get(address)?.pool));
+  const pools = spec.pools?.filter(({ name }) => names.has(name)) ?? [];
+  return pools.flatMap(gatewaysOf).map(({ address }) => address);
+}
+
 export class Adoption {
   readonly #deps: AdoptionDeps;
   #watches = new Map<string, Watch>();
@@ -150,7 +157,7 @@ export class Adoption {
       const others = state.members.filter(({ id }) => id !== this.#deps.selfId);
       const isConnected =
         all.some((it) => it.link === link && it.watch.heardRound >= round) ||
-        (await members.hearsAny(others, since).catch(() => false));
+        (await members.hearsAny(others, since, poolGateways(state, turns)).catch(() => false));
       if (isConnected) await this.#resolve(link, turns);
     }
     this.#isProbing = false;

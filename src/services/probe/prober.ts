@@ -9,7 +9,7 @@ import type { Probe, ProbeOutcome } from '../../cluster/service-probes.ts';
 import { type ClusterState, type Member, memberById } from '../../cluster/state/state.ts';
 import { allocationAt, controlPlanePool } from '../../cluster/state/vip-services.ts';
 import { Ethertype } from '../../linux/packets/packet-socket.ts';
-import { PROBE_MARK, type ProbeSocket } from '../../linux/packets/probe-socket.ts';
+import { PROBE_MARK, PROBE_TTL, type ProbeSocket } from '../../linux/packets/probe-socket.ts';
 import { decodePacket, encodeSegment, TcpFlag } from '../../linux/packets/self-test-packets.ts';
 import { formatMac, parseMac } from '../../vip/arp.ts';
 import { probeCodec } from '../../vip/frames.ts';
@@ -28,8 +28,6 @@ const CLOSE_AFTER_MS: Millis = 10_000;
 /** Above Linux's ephemeral ports. Each probe has its own, so that it meets no conntrack entry. */
 const FIRST_PORT = 61_000;
 const PORTS = 65_536 - FIRST_PORT;
-/** The responder delivers such a packet locally, and never passes it to another member. */
-const TTL = 8;
 const ETHERNET_BYTES = 14;
 
 export interface ProberDeps {
@@ -209,7 +207,7 @@ export class Prober {
       };
       const first = PROBE_MARK * 0x1_0000 + Math.floor(this.#deps.rng() * 0xffff);
       const send = (flags: number, sequence: number): boolean => {
-        const packet = encodeSegment({ ...flow, flags, sequence, acknowledges: 0 }, TTL);
+        const packet = encodeSegment({ ...flow, flags, sequence, acknowledges: 0 }, PROBE_TTL);
         return this.#send(path, Buffer.concat([ethernetHeader(mac, path.mac, address), packet]));
       };
       if (!send(TcpFlag.syn, first)) continue;

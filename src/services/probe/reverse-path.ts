@@ -1,5 +1,6 @@
 /** Finds the pools whose routed clients this host's `rp_filter` drops. IPv6 has no such setting. */
 import { ipFamily } from '../../base/ip.ts';
+import { gatewaysOf } from '../../cluster/spec/pool-gateway.ts';
 import { firstAddresses } from '../../cluster/spec/pools.ts';
 import type { ClusterState } from '../../cluster/state/state.ts';
 import type { ReversePathProblem } from '../../cluster/status/document.ts';
@@ -21,6 +22,7 @@ export function reversePathProblems(
   const uplink = places.links.find(({ defaultRouteOf }) => defaultRouteOf.includes(4));
   if (uplink === undefined) return [];
   return (spec.pools ?? []).flatMap((pool) => {
+    if (gatewaysOf(pool).some(({ family }) => family === 4)) return [];
     const leased = pool.dhcp
       ? [...(services?.allocations.values() ?? [])].filter((it) => it.pool === pool.name)
       : [];
@@ -43,8 +45,8 @@ export function reversePathProblems(
           `and the default route uses ${uplink.name}, ` +
           `so routed clients of pool ${pool.name} are dropped`,
         hint: hasAddress
-          ? `set ${setting} to 2`
-          : `set ${setting} and net.ipv4.conf.all.rp_filter to 0`,
+          ? `set ${setting} to 2, or set the pool's \`gateway\``
+          : `set ${setting} and net.ipv4.conf.all.rp_filter to 0, or set the pool's \`gateway\``,
       };
     });
   });

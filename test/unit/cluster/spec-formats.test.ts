@@ -72,6 +72,7 @@ const samples: Readonly<Record<string, Sample>> = {
     },
   ],
   'spec.pools[].probe': [9, pool({ probe: false })],
+  'spec.pools[].gateway': [11, pool({ gateway: ['10.0.0.1'] })],
   'spec.pools[].egress': [11, pool({ egress: false })],
   'spec.pools[].rebalance': [10, pool({ rebalance: false })],
   'spec.pools[].aggregationLength': [10, aggregated({ aggregationLength: 29 })],

@@ -32,6 +32,14 @@ export const specSchemas = {
           "type": "string"
         }
       },
+      "gateway": {
+        "maxItems": 2,
+        "type": "array",
+        "description": "The router on the pool's interface for replies to routed clients, one for each IP family. Add the prefix length if the nodes have no address there.",
+        "items": {
+          "type": "string"
+        }
+      },
       "autoAssign": {
         "type": "boolean",
         "description": "If false, only Services that request the pool or one of its addresses use it.",

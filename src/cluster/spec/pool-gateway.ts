@@ -1,0 +1,72 @@
+/** A pool's gateways: their syntax, and the rules that the spec has for them. */
+import { nowhere } from '../../base/interface-selector.ts';
+import { canonicalIp, type IpFamily, ipFamily, isLinkLocal6 } from '../../base/ip.ts';
+import { firstAddresses, poolContains } from './pools.ts';
+import { vipProblem } from './vip-address.ts';
+
+export interface Gateway {
+  readonly family: IpFamily;
+  readonly address: string;
+  /** Of the link's subnet, for hosts that have no address in it. */
+  readonly prefixLength: number | null;
+}
+
+/** Parses `ADDRESS` or `ADDRESS/LENGTH`; null for anything else. */
+export function parseGateway(text: string): Gateway | null {
+  const [, host = '', length] = /^([^/]+)(?:\/([1-9]\d{0,2}))?$/.exec(text.trim()) ?? [];
+  const address = canonicalIp(host);
+  const family = address === null ? null : ipFamily(address);
+  if (address === null || family === null) return null;
+  const prefixLength = length === undefined ? null : Number(length);
+  return (prefixLength ?? 0) > (family === 4 ? 32 : 128) ? null : { family, address, prefixLength };
+}
+
+/** Why `text` cannot be a gateway, or null. */
+export function gatewayProblem(text: string): string | null {
+  const gateway = parseGateway(text);
+  if (gateway === null) return 'must be an address, such as 10.0.5.1 or 10.0.5.1/24';
+  return isLinkLocal6(gateway.address) ? null : vipProblem(gateway.address);
+}
+
+export function gatewaysOf(pool: { readonly gateway?: readonly string[] | undefined }): Gateway[] {
+  return (pool.gateway ?? []).flatMap((text) => parseGateway(text) ?? []);
+}
+
+interface Draft {
+  readonly addresses: readonly string[];
+  readonly gateway?: readonly string[] | undefined;
+  readonly interface?: string | undefined;
+  readonly interfaces?: readonly string[] | undefined;
+  readonly announce?: string | undefined;
+  readonly dhcp?: boolean | undefined;
+}
+
+export function gatewayProblems(pools: readonly Draft[] = []): string[] {
+  return pools.flatMap((pool, index) => {
+    const gateways = gatewaysOf(pool);
+    if (gateways.length === 0) return [];
+    const path = `spec.pools[${index}]`;
+    const selectors = new Set(pool.interfaces ?? [pool.interface]);
+    const problems = gateways.flatMap((gateway) => addressProblem(pool, gateway) ?? []);
+    if (new Set(gateways.map(({ family }) => family)).size < gateways.length)
+      problems.push('give one address for each IP family');
+    if (selectors.size > 1) problems.push(`contradicts ${path}.interfaces; name one interface`);
+    if (selectors.has(nowhere)) problems.push(`needs an interface other than ${nowhere}`);
+    if ((pool.announce ?? 'arp') !== 'arp')
+      problems.push(
+        `contradicts ${path}.announce; replies from routed VIPs follow the host's routes`,
+      );
+    return problems.map((problem) => `${path}.gateway: ${problem}`);
+  });
+}
+
+function addressProblem(pool: Draft, { family, address, prefixLength }: Gateway): string | null {
+  if (poolContains(pool, address)) return `${address} is one of the pool's addresses; leave it out`;
+  const isUsed = pool.dhcp
+    ? family === 4
+    : firstAddresses(pool).some((it) => ipFamily(it) === family);
+  if (!isUsed) return `the pool has no IPv${family} addresses for ${address}`;
+  if (prefixLength !== null && isLinkLocal6(address))
+    return `${address} is link-local, so it takes no prefix length`;
+  return null;
+}

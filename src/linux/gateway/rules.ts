@@ -1,0 +1,119 @@
+/**
+ * The nftables tables that mark the packets of pools with a gateway. Pure.
+ *
+ * `ip rule from VIP` cannot do this: a reply is routed while it still has the pod's address.
+ */
+import type { GatewayRoute } from '../../vip/gateway.ts';
+import { nftInterface, oneOf, removeTable, replaceTable, TABLE } from '../nftables/nft.ts';
+import { ECHO_MARK, ECHO_TTL } from '../packets/echo-frames.ts';
+import { PROBE_MARK, PROBE_TTL } from '../packets/probe-socket.ts';
+import { GATEWAY_BIT, hex, MARK_MASK, SLOT_MASK, setMark } from './marks.ts';
+
+export const GATEWAY_TABLE = `${TABLE}_gateway`;
+/** After conntrack (-200), and before DNAT (-100) and the reverse-path checks of firewalls. */
+const REQUEST_PRIORITY = -190;
+/** After those checks, which would look for a pod in the pool's table. */
+const REPLY_PRIORITY = 1_000;
+/** Before IPVS, which routes a request again. */
+const INPUT_PRIORITY = -190;
+const OUTPUT_PRIORITY = -140;
+/** Before a tunnel, whose outer packet would be routed by the same mark. */
+const POSTROUTING_PRIORITY = -190;
+
+export interface GatewayScript {
+  readonly text: string;
+  /** By the table's family. */
+  readonly ruleCounts: { readonly inet: number; readonly arp: number };
+}
+
+type Chain = readonly [name: string, hook: string, rules: readonly string[]];
+
+export function gatewayScript(routes: readonly GatewayRoute[]): GatewayScript {
+  const [inet, arp] = [routes.length > 0 ? marking(routes) : [], arpChains(routes)];
+  const count = (chains: readonly Chain[]): number => chains.flatMap(([, , rules]) => rules).length;
+  return {
+    text: tableOf('inet', inet) + tableOf('arp', arp),
+    ruleCounts: { inet: count(inet), arp: count(arp) },
+  };
+}
+
+function tableOf(family: 'inet' | 'arp', chains: readonly Chain[]): string {
+  if (chains.length === 0) return removeTable(family, GATEWAY_TABLE);
+  const body = chains.map(([name, hook, rules]) => {
+    return `  chain ${name} {\n${[hook, ...rules].map((line) => `    ${line}\n`).join('')}  }\n`;
+  });
+  return replaceTable(family, body.join(''), GATEWAY_TABLE);
+}
+
+function marking(routes: readonly GatewayRoute[]): readonly Chain[] {
+  const hook = (type: string, name: string, priority: number): string =>
+    `type ${type} hook ${name} priority ${priority};`;
+  const bit = hex(GATEWAY_BIT);
+  const isOurs = `meta mark & ${bit} != 0 meta mark & ${hex(SLOT_MASK)} != 0`;
+  const unmark = [`${isOurs} meta mark set meta mark & ${hex(~MARK_MASK)}`];
+  const isProbe = `tcp sequence ${PROBE_MARK * 0x1_0000}-${PROBE_MARK * 0x1_0000 + 0xffff}`;
+  const replies = `ct direction reply ct mark & ${bit} != 0 goto replies`;
+  return [
+    [
+      'record',
+      '',
+      [
+        // The Service probe bypasses the gateway, which would drop a reply without a request.
+        `ip ttl ${PROBE_TTL} ${isProbe} accept`,
+        `ip6 hoplimit ${PROBE_TTL} ${isProbe} accept`,
+        `ct direction original ct mark set ct mark | ${bit}`,
+      ],
+    ],
+    ['replies', '', routes.map((route) => byConnection('original', route, 'reply'))],
+    ['egress', '', routes.map((route) => byConnection('reply', route, 'egress'))],
+    ['requests', hook('filter', 'prerouting', REQUEST_PRIORITY), routes.flatMap(requests)],
+    [
+      'prerouting',
+      hook('filter', 'prerouting', REPLY_PRIORITY),
+      [replies, 'ct direction original ct status snat goto egress'],
+    ],
+    ['output', hook('route', 'output', OUTPUT_PRIORITY), [replies]],
+    ['input', hook('filter', 'input', INPUT_PRIORITY), unmark],
+    ['postrouting', hook('filter', 'postrouting', POSTROUTING_PRIORITY), unmark],
+  ];
+}
+
+const ipOf = ({ family }: GatewayRoute): string => (family === 4 ? 'ip' : 'ip6');
+
+function requests(route: GatewayRoute): readonly string[] {
+  const [link, mark] = [nftInterface(route.interface), setMark('request', route.slot)];
+  // Without an address on the link, a reverse-path check would drop the members' pings and NDP.
+  const withoutAddress =
+    route.family === 4
+      ? [`icmp type echo-request ip id ${ECHO_MARK} ip ttl ${ECHO_TTL}`]
+      : [`icmpv6 type echo-request ip6 flowlabel ${ECHO_MARK}`, 'icmpv6 type nd-neighbor-advert'];
+  return [
+    `iifname ${link} ${ipOf(route)} daddr ${oneOf(route.ranges)} ${mark} goto record`,
+    ...(route.hasAddress ? [] : withoutAddress).map((it) => `iifname ${link} ${it} ${mark} accept`),
+  ];
+}
+
+/** Marks a packet whose connection has one of the VIPs as its destination in that direction. */
+function byConnection(
+  direction: 'original' | 'reply',
+  route: GatewayRoute,
+  kind: 'reply' | 'egress',
+): string {
+  const match = `ct ${direction} ${ipOf(route)} daddr ${oneOf(route.ranges)}`;
+  return `${match} ${setMark(kind, route.slot)} accept`;
+}
+
+function lacksIpv4({ family, hasAddress }: GatewayRoute): boolean {
+  return family === 4 && !hasAddress;
+}
+
+/**
+ * On a link without an address, Linux sends ARP requests from the address of another link, and
+ * routers that filter sources ignore them. They answer a request without a sender (RFC 5227).
+ */
+function arpChains(routes: readonly GatewayRoute[]): readonly Chain[] {
+  const links = new Set(routes.filter(lacksIpv4).map((route) => nftInterface(route.interface)));
+  if (links.size === 0) return [];
+  const rule = `oifname ${oneOf([...links])} arp operation request arp saddr ip set 0.0.0.0`;
+  return [['output', 'type filter hook output priority 10;', [rule]]];
+}

@@ -1,0 +1,84 @@
+/** Derives the routes through the pools' gateways from the spec and this host's links. Pure. */
+import { ipFamily } from '../../base/ip.ts';
+import { type Gateway, gatewaysOf } from '../../cluster/spec/pool-gateway.ts';
+import { formatRange, parseRange } from '../../cluster/spec/pools.ts';
+import type { PoolSpec } from '../../cluster/spec/spec.ts';
+import type { ClusterState } from '../../cluster/state/state.ts';
+import type { GatewayRoute } from '../../vip/gateway.ts';
+import { isNear } from '../../vip/placement.ts';
+import type { Link } from '../../vip/ports.ts';
+import type { PoolPlaces } from '../holder/pool-places.ts';
+
+export const MAX_SLOTS = 63;
+const MAX_SUBNETS = 16;
+
+type Places = Pick<PoolPlaces, 'place' | 'links'>;
+
+/**
+ * By pool name. A slot is a hash of the name, so that it lasts through a restart and through the
+ * changes of other pools.
+ */
+export function gatewaySlots(pools: readonly PoolSpec[] = []): ReadonlyMap<string, number> {
+  const slots = new Map<string, number>();
+  const names = pools.filter(({ gateway }) => gateway !== undefined).map(({ name }) => name);
+  for (const name of names.slice(0, MAX_SLOTS)) {
+    const taken = new Set(slots.values());
+    let slot = [...name].reduce((sum, it) => (sum * 31 + it.charCodeAt(0)) % MAX_SLOTS, 0) + 1;
+    while (taken.has(slot)) slot = (slot % MAX_SLOTS) + 1;
+    slots.set(name, slot);
+  }
+  return slots;
+}
+
+/** @param ownAddress the one at which the other members reach this host */
+export function gatewayRoutes(
+  state: ClusterState,
+  places: Places,
+  ownAddress: string | null,
+): GatewayRoute[] {
+  const slots = gatewaySlots(state.spec.pools);
+  // The first match applies, and the addresses of a deleted pool may lie within another pool.
+  const pools = state.spec.pools?.toSorted((a, b) => Number(!a.deleted) - Number(!b.deleted)) ?? [];
+  return pools.flatMap((pool) =>
+    gatewaysOf(pool).flatMap((gateway): GatewayRoute[] => {
+      const { family, address, prefixLength } = gateway;
+      const ranges = rangesOf(state, pool).filter((it) => ipFamily(firstOf(it)) === family);
+      const [slot, link] = [slots.get(pool.name), linkOf(places, pool, ranges, gateway)];
+      if (slot === undefined || link === undefined) return [];
+      const own = link.addresses.filter((it) => ipFamily(it.address) === family);
+      const subnets = [...(prefixLength === null ? [] : [{ address, prefixLength }]), ...own]
+        .filter((it) => it.prefixLength < (family === 4 ? 32 : 128))
+        .slice(0, MAX_SUBNETS);
+      return [
+        {
+          ...{ pool: pool.name, slot, family, gateway: address, ranges, subnets },
+          ...{ interface: link.name, index: link.index, hasAddress: own.length > 0 },
+          isNodeLink: link.addresses.some((it) => it.address === ownAddress),
+        },
+      ];
+    }),
+  );
+}
+
+function rangesOf({ services }: ClusterState, pool: PoolSpec): readonly string[] {
+  if (!pool.dhcp && !pool.deleted)
+    return pool.addresses.flatMap((text) => parseRange(text) ?? []).map(formatRange);
+  const vips = [...(services?.allocations.values() ?? [])];
+  return vips.filter((vip) => vip.pool === pool.name).map(({ address }) => address);
+}
+
+const firstOf = (range: string): string => range.split('-')[0] ?? '';
+
+/** If the ranges are on several links, the one in the gateway's subnet. */
+function linkOf(
+  places: Places,
+  pool: PoolSpec,
+  ranges: readonly string[],
+  gateway: Gateway,
+): Link | undefined {
+  // A range may begin or end with an address of this host, which has no place.
+  const ends = ranges.flatMap((range) => range.split('-'));
+  const names = new Set(ends.map((address) => places.place(address, pool.name).interface));
+  const links = places.links.filter(({ name }) => names.has(name));
+  return links.find((link) => isNear(gateway.address, link)) ?? links[0];
+}
