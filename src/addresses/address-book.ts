@@ -140,8 +140,8 @@ export class AddressBook {
     // Peers can reach a member behind NAT at an address that none of its interfaces has.
     const isReachable = quorum && state.members.filter(votes).length > 1;
     if (this.#lostAddress === null || isReachable) return dnsAlarms;
-    const message =
-      `this host advertises ${this.#lostAddress}, but none ` + 'of its interfaces has that address';
+    const cause = 'none of its interfaces has that address';
+    const message = `this host advertises ${this.#lostAddress}, but ${cause}`;
     return [{ code: 'address-lost', message }, ...dnsAlarms];
   }
 

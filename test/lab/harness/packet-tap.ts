@@ -14,6 +14,7 @@ const socket = libc.func('int socket(int, int, int)');
 const setsockopt = libc.func('int setsockopt(int, int, int, void *, uint32_t)');
 const recvmsg = libc.func('long recvmsg(int, void *, int)');
 const sendto = libc.func('long sendto(int, void *, size_t, int, void *, uint32_t)');
+const close = libc.func('int close(int)');
 const poll = libc.func('int poll(void *, unsigned long, int)');
 const clockGettime = libc.func('int clock_gettime(int, void *)');
 
@@ -155,6 +156,10 @@ export class PacketTap {
     to[11] = 6;
     frame.copy(to, 12, 0, 6);
     sendto(this.#fd, frame, frame.length, MSG_DONT_WAIT, to, 20);
+  }
+
+  close(): void {
+    close(this.#fd);
   }
 
   /**

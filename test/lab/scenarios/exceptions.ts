@@ -1,10 +1,23 @@
 /**
- * Where a rule does not hold, each with the documented limit that says so. Pure. A fault that the
- * manual does not admit belongs in no row.
+ * Where a rule does not hold, each with the documented limit that says so. Pure. An exception
+ * covers only the clients, the VIP and the time that its limit names. A fault that the manual does
+ * not admit belongs in no row.
  */
-import { currentState, type History, periodsDuring, statesDuring, within } from './history.ts';
+import {
+  currentState,
+  type History,
+  hasFailed,
+  holdersDuring,
+  type Period,
+  periodAt,
+  periodsDuring,
+  type Span,
+  stateAt,
+  statesDuring,
+  within,
+} from './history.ts';
 import type { Violation } from './rules.ts';
-import type { ServicePlan, State, Step } from './scenario.ts';
+import { isOutside, type ServicePlan, type State, type Step, vipsOf } from './scenario.ts';
 
 export interface Exception {
   readonly name: string;
@@ -15,8 +28,18 @@ export interface Exception {
 
 /** A connection may be younger than the latest samples. */
 const SAMPLE_AGE_MS = 2_000;
-/** One grant with the lab's timing, and two seconds. */
-const FIRST_GRANT_MS = 9_500;
+/** One grant and two seconds. */
+const FIRST_GRANT_MS = { steady: 9_500, lan: 3_000 };
+/** A member whose cable is back reconnects within this time. */
+const RECONNECT_MS = 2_000;
+/** One round of announcements, and the time to bring a port up. */
+const ANNOUNCEMENTS_MS = 2_000;
+/** The record of a move can follow the break that it causes by this long. */
+const MOVE_SEEN_MS = 500;
+/** A restarted agent holds its VIPs again within this time. */
+const RETURN_MS = 2_500;
+/** A run of failures that is less likely than this is an outage, and not bad luck. */
+const LEAST_CHANCE = 1e-4;
 
 const movingSteps: readonly (Step['kind'] | undefined)[] = [
   'drain',
@@ -27,113 +50,282 @@ const movingSteps: readonly (Step['kind'] | undefined)[] = [
   'scale',
   'set-policy',
 ];
+const restarts: readonly (Step['kind'] | undefined)[] = [
+  'restart-agent',
+  'restart-agents',
+  'upgrade',
+  'promote',
+];
 
 export const exceptions: readonly Exception[] = [
   {
     name: 'A Service without a ready endpoint does not change the verdict',
     rules: [1],
     limit: 'docs/reference/limits.md#scope',
-    applies: whenService(({ pods }, { deadPods }) => pods.every((it) => deadPods.includes(it))),
+    applies: (violation, history) =>
+      plansOf(violation, history).some(([{ pods }, { deadPods }]) =>
+        pods.every((it) => deadPods.includes(it)),
+      ),
   },
   {
     name: 'With `br_netfilter`, a bridged holder cannot forward to the pods of other nodes',
-    rules: [1, 4],
+    rules: [1, 4, 6],
     limit: 'docs/reference/limits.md#known-issues',
-    // With a single pod, the probe moves the VIP to its node, unless it is off.
-    applies: (violation, history) =>
-      currentState(history).network === 'bridged-nics' &&
-      (violation.client?.place === 'link' || violation.client?.place === 'router') &&
-      whenService(
-        ({ policy, pods }, { probe }) => policy === 'Cluster' && (pods.length > 1 || !probe),
-      )(violation, history),
+    applies: isDroppedByBridge,
   },
   {
     name: 'A member that is cut off reports its own view',
     rules: [2],
     limit: 'docs/reference/limits.md#scope',
     applies: (violation, history) =>
-      periodsDuring(history, violation).some(
-        ({ step, hosts }) => step?.kind === 'cable' && hosts.includes(violation.member ?? ''),
-      ),
+      faultsBefore(violation, history, 'cable', RECONNECT_MS).length > 0,
   },
   {
     name: 'An agent that was killed while it spread a VIP does not see adopted VIPs at first',
     rules: [2],
     limit: 'docs/reference/limits.md#known-issues',
-    applies: (violation, history) =>
-      whenService(({ policy }) => policy === 'spread')(violation, history) &&
-      periodsDuring(history, { ...violation, since: violation.since - FIRST_GRANT_MS }).some(
-        ({ step, hosts }) => step?.kind === 'lost-quorum' && hosts.includes(violation.member ?? ''),
-      ),
-  },
-  {
-    name: 'For one grant after a lost quorum, the VIPs of such an agent count as held',
-    rules: [1],
-    limit: 'docs/reference/limits.md#known-issues',
-    applies: ({ client, member, at }, history) => {
-      if (client?.service == null) return false;
-      const sample = history.samples.findLast((each) => each.member === member && each.at <= at);
-      const holder = sample?.holders[client.vip] ?? '';
+    applies: (violation, history) => {
+      const { member = '', sample, at } = violation;
+      const { services, onQuorumLoss } = stateAt(history, at);
+      const serviceVips = services.flatMap(vipsOf);
+      const { unserved = [] } = sample ?? {};
       return (
-        currentState(history).services.some(({ policy }) => policy === 'spread') &&
-        periodsDuring(history, { since: at - FIRST_GRANT_MS, at }).some(
-          ({ step, hosts }) => step?.kind === 'lost-quorum' && hosts.includes(holder),
+        onQuorumLoss === 'keep' &&
+        unserved.length > 0 &&
+        unserved.every((vip) => serviceVips.includes(vip)) &&
+        faultsBefore(violation, history, 'lost-quorum', firstGrantMs(history)).some((period) =>
+          wasSpreading(member, period, history),
         )
       );
     },
   },
   {
+    name: 'For one grant after a lost quorum, the VIPs of such an agent count as held',
+    rules: [1],
+    limit: 'docs/reference/limits.md#known-issues',
+    applies: ({ client, sample, at }, history) => {
+      if (client?.service == null) return false;
+      const holder = sample?.holders[client.vip] ?? '';
+      return periodsDuring(history, { since: at - firstGrantMs(history), at }).some(
+        (period) =>
+          period.step?.kind === 'lost-quorum' &&
+          period.hosts.includes(holder) &&
+          wasSpreading(holder, period, history),
+      );
+    },
+  },
+  {
     name: 'A Service needs an undrained member on a Node, with `Local` on one of its pods',
-    rules: [3, 4],
+    rules: [3, 4, 6],
     limit: 'docs/guides/service-failover.md#which-member-holds-a-vip',
-    applies: whenService(hasNoCandidate),
+    applies: (violation, history) =>
+      violation.client === undefined
+        ? reportsOnlyMissingCandidates(violation, history)
+        : plansOf(violation, history, sinceLastStep(violation, history)).some(([service, state]) =>
+            hasNoCandidate(service, state),
+          ),
   },
   {
     name: 'Only `relay` preserves connections to the control-plane VIP',
     rules: [3],
     limit: 'docs/reference/limits.md#scope',
-    applies: ({ client, since, at }, { samples }) =>
-      client?.service === null &&
-      within(samples, { since: since - SAMPLE_AGE_MS, at }).some(
-        ({ dataPath }) => dataPath !== null && dataPath !== 'relay',
-      ),
+    applies: (violation, history) => {
+      const { client, since, at } = violation;
+      if (client?.service !== null || !hasMoved(violation, history)) return false;
+      const { since: stepAt } = sinceLastStep(violation, history);
+      // The data path that accepted the connection, and those on both sides of the move.
+      const spans = [
+        { since: since - SAMPLE_AGE_MS, at: since + SAMPLE_AGE_MS },
+        { since: stepAt - SAMPLE_AGE_MS, at },
+      ];
+      return spans.some((span) => {
+        const holders = holdersDuring(history, client.vip, span);
+        return within(history.samples, span).some(
+          ({ member, dataPath }) =>
+            holders.has(member) && dataPath !== null && dataPath !== 'relay',
+        );
+      });
+    },
   },
   {
     name: 'Behind an anti-spoofing filter, a move that an operation requires resets connections',
     rules: [3],
     limit: 'docs/reference/requirements.md#network',
-    applies: ({ client, at, error }, history) =>
-      currentState(history).network === 'anti-spoofing' &&
-      client?.service !== null &&
-      error === 'ECONNRESET' &&
-      movingSteps.includes(history.periods.findLast(({ from }) => from <= at)?.step?.kind),
+    applies: (violation, history) => {
+      const { client, at, error } = violation;
+      return (
+        currentState(history).network === 'anti-spoofing' &&
+        client?.service != null &&
+        isOutside(client) &&
+        error === 'ECONNRESET' &&
+        movingSteps.includes(periodAt(history, at)?.step?.kind) &&
+        hasMoved(violation, history)
+      );
+    },
   },
   {
     name: 'Switching `spread` on or off can reset connections',
     rules: [3],
     limit: 'docs/guides/spread.md#turn-it-on',
-    applies: (violation, history) =>
-      whenService(({ policy }) => policy === 'spread')(violation, history) &&
-      whenService(({ policy }) => policy !== 'spread')(violation, history),
+    applies: (violation, history) => {
+      const { client, server, at } = violation;
+      const { step, from = 0 } = periodAt(history, at) ?? {};
+      if (step?.kind !== 'set-policy' || step.service !== client?.service) return false;
+      const plans = plansOf(violation, history, { since: from - 1, at });
+      const holders = holdersDuring(history, client.vip, { since: from, at });
+      const isOnHolder = holders.size === 1 && holders.has(server ?? '');
+      return isOutside(client) && !isOnHolder && plans.some(([it]) => it.policy === 'spread');
+    },
+  },
+  {
+    name: 'In a pool with `keep`, two hosts answer while they cannot hear each other',
+    rules: [5],
+    limit: 'docs/design/grants.md#without-a-grant',
+    applies: ({ vip = '', hosts = [], at }, history) => {
+      const { services, onQuorumLoss } = stateAt(history, at);
+      return (
+        onQuorumLoss === 'keep' &&
+        services.flatMap(vipsOf).includes(vip) &&
+        periodsDuring(history, { since: at - ANNOUNCEMENTS_MS, at }).some(
+          (it) => it.step?.kind === 'cable' && it.hosts.some((host) => hosts.includes(host)),
+        )
+      );
+    },
+  },
+  {
+    name: 'While the agent of the only candidate restarts, nothing answers for its VIP',
+    rules: [6],
+    limit: 'docs/guides/service-failover.md#connections-in-a-planned-move',
+    applies: (violation, history) => {
+      const restarted = restartedAt(violation, history);
+      return plansOf(violation, history).some(([service, state]) => {
+        const candidates = candidatesOf(service, state);
+        return candidates.length === 1 && restarted.includes(candidates[0] ?? '');
+      });
+    },
+  },
+  {
+    name: 'While the only voter restarts, there is no control-plane VIP and no `release` VIP',
+    rules: [6],
+    limit: 'docs/guides/service-failover.md#without-a-quorum',
+    applies: (violation, history) => {
+      const { hosts, onQuorumLoss } = stateAt(history, violation.at);
+      const voters = hosts.filter(({ role }) => role === 'voter');
+      return (
+        (violation.client?.service === null || onQuorumLoss === 'release') &&
+        voters.length === 1 &&
+        restartedAt(violation, history).includes(voters[0]?.name ?? '')
+      );
+    },
   },
 ];
 
-export function hasNoCandidate({ policy, pods }: ServicePlan, { hosts, drained }: State): boolean {
-  return !hosts.some(
-    ({ name, role, isNode }) =>
-      role !== null &&
-      isNode &&
-      !drained.includes(name) &&
-      (policy === 'Cluster' || pods.includes(name)),
+function candidatesOf({ policy, pods }: ServicePlan, { hosts, drained }: State): string[] {
+  return hosts
+    .filter(({ name, role, isNode }) => role !== null && isNode && !drained.includes(name))
+    .map(({ name }) => name)
+    .filter((name) => policy === 'Cluster' || pods.includes(name));
+}
+
+export function hasNoCandidate(service: ServicePlan, state: State): boolean {
+  return candidatesOf(service, state).length === 0;
+}
+
+/** The client's Service in each state of the span. Empty for the control-plane VIP. */
+function plansOf(violation: Violation, history: History, span: Span = violation) {
+  return statesDuring(history, span).flatMap((state) =>
+    state.services
+      .filter(({ name }) => name === violation.client?.service)
+      .map((service) => [service, state] as const),
   );
 }
 
-/** Applies if `holds` is true at some time for the client's Service, or for a verdict, for any. */
-function whenService(holds: (service: ServicePlan, state: State) => boolean): Exception['applies'] {
-  return (violation, history) =>
-    statesDuring(history, violation).some((state) =>
-      state.services
-        .filter(({ name }) => violation.client === undefined || violation.client.service === name)
-        .some((service) => holds(service, state)),
+/** From the start of the latest step. An operation changes the state only when it returns. */
+function sinceLastStep({ at, rule }: Violation, history: History): Span {
+  if (rule === 4) return { since: at, at };
+  const period = periodAt(history, at);
+  return { since: period?.from ?? 0, at: Math.max(at, period?.to ?? at) };
+}
+
+/** Whether the client's VIP has left its holder since the latest step began, or may have. */
+function hasMoved(violation: Violation, history: History): boolean {
+  const { since } = sinceLastStep(violation, history);
+  const span = { since: since - MOVE_SEEN_MS, at: violation.at + MOVE_SEEN_MS };
+  const holders = holdersDuring(history, violation.client?.vip ?? '', span);
+  // A restart takes the VIP from its holder even if no other member gets it.
+  const isRestarted = restartedAt(violation, history).some((host) => holders.has(host));
+  return span.at > history.now || holders.size > 1 || isRestarted;
+}
+
+/** The hosts whose agent was being restarted when the violation occurred. */
+function restartedAt({ at }: Violation, history: History): readonly string[] {
+  const period = periodAt(history, at);
+  if (period === undefined || !restarts.includes(period.step?.kind)) return [];
+  return at <= (period.to ?? at) + RETURN_MS ? period.hosts : [];
+}
+
+/** The member's own faults that were active when its false alarm began, or up to `ms` before. */
+function faultsBefore(violation: Violation, history: History, kind: Step['kind'], ms: number) {
+  const { member = '', alarmSince = violation.at } = violation;
+  return periodsDuring(history, { since: alarmSince - ms, at: violation.sample?.at ?? 0 }).filter(
+    ({ step, hosts }) => step?.kind === kind && hosts.includes(member),
+  );
+}
+
+function firstGrantMs(history: History): number {
+  return FIRST_GRANT_MS[currentState(history).timing ?? 'steady'];
+}
+
+/** Whether the host held a spread VIP when the period began. */
+function wasSpreading(host: string, { from }: Period, history: History): boolean {
+  const span = { since: from - SAMPLE_AGE_MS, at: from };
+  return stateAt(history, from)
+    .services.filter(({ policy }) => policy === 'spread')
+    .flatMap(vipsOf)
+    .some((vip) => holdersDuring(history, vip, span).has(host));
+}
+
+/** A member's verdict may be as bad as the Services without a candidate make it, and no worse. */
+function reportsOnlyMissingCandidates({ sample }: Violation, history: History): boolean {
+  const state = currentState(history);
+  const missing = state.services.filter((it) => hasNoCandidate(it, state));
+  if (sample === undefined || missing.length === 0) return false;
+  const vips = missing.flatMap(vipsOf);
+  const mayBeDown = state.controlPlane === null && missing.length === state.services.length;
+  return (
+    (sample.verdict === 'degraded' || (sample.verdict === 'down' && mayBeDown)) &&
+    sample.unserved.length > 0 &&
+    sample.unserved.every((vip) => vips.includes(vip)) &&
+    sample.faults.every((code) => code === 'service-no-holder' || code === 'service-not-forwarded')
+  );
+}
+
+/** Clients outside reach only the holder's own pods, so a holder with a pod serves its share. */
+function isDroppedByBridge(violation: Violation, history: History): boolean {
+  const { client, rule, at } = violation;
+  if (currentState(history).network !== 'bridged-nics' || client === undefined) return false;
+  const span = { since: violation.since - SAMPLE_AGE_MS, at };
+  const holders = [...holdersDuring(history, client.vip, span)];
+  const attempts = within(history.attempts, { since: 0, at }).filter(
+    (it) => it.client === client && it.outcome !== null,
+  );
+  const failuresInRow = attempts.length - 1 - attempts.findLastIndex((it) => !hasFailed(it));
+  const isExplained = (holder: string, service: ServicePlan, state: State): boolean => {
+    const { pods, protocols, sourceRanges } = service;
+    if (pods.includes(holder) && !state.deadPods.includes(holder))
+      return pods.length > 1 && (1 - 1 / pods.length) ** failuresInRow >= LEAST_CHANCE;
+    // The probe moves the VIP to a member with a pod within seconds, where it can.
+    const canProbe = state.probe && protocols.includes('tcp') && sourceRanges !== 'router';
+    const hasTarget = candidatesOf(service, state).some(
+      (it) => pods.includes(it) && !state.deadPods.includes(it),
     );
+    return rule === 6 || !canProbe || !hasTarget;
+  };
+  return (
+    isOutside(client) &&
+    plansOf(violation, history, span).some(
+      ([service, state]) =>
+        service.policy === 'Cluster' && holders.some((it) => isExplained(it, service, state)),
+    )
+  );
 }

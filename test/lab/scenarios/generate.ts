@@ -1,6 +1,6 @@
 /**
- * Derives a scenario from a seed. Pure. A change here gives seeds other scenarios, so check the
- * seeds of rediscovery.test.ts afterward.
+ * Derives a scenario from a seed. Pure. Add new shapes in `withLaterShapes`, so that the seeds of
+ * rediscovery.test.ts keep their scenarios.
  */
 import { intBetween, type Prng, pick, prng } from '../../../src/base/prng.ts';
 import {
@@ -20,6 +20,8 @@ import {
 const policies = ['Cluster', 'Local', 'spread'] as const;
 /** Seeds take turns, so that a short run covers every network. */
 const rotation: readonly Network[] = [...networks, 'plain', 'stateful-firewall', 'plain'];
+/** Up to this one, seeds have only the shapes of 0.6.0. */
+const LAST_FROZEN_SEED = 200;
 
 export function generate(seed: number): Scenario {
   const random = prng(seed);
@@ -27,7 +29,29 @@ export function generate(seed: number): Scenario {
   const configuration = configurationOf(random);
   // The latest release does not serve every client on the other networks.
   const upgrades = network === 'plain' && random() < 0.25;
-  return { seed, network, configuration, steps: stepsOf(random, configuration, upgrades) };
+  const scenario = {
+    seed,
+    network,
+    configuration,
+    steps: stepsOf(random, configuration, upgrades),
+  };
+  return seed <= LAST_FROZEN_SEED ? scenario : withLaterShapes(random, scenario);
+}
+
+function withLaterShapes(random: Prng, scenario: Scenario): Scenario {
+  return [withShortGrants, withDeletedNode].reduce((it, shape) => shape(random, it), scenario);
+}
+
+function withShortGrants(random: Prng, scenario: Scenario): Scenario {
+  if (random() >= 0.25) return scenario;
+  return { ...scenario, configuration: { ...scenario.configuration, timing: 'lan' } };
+}
+
+function withDeletedNode(random: Prng, scenario: Scenario): Scenario {
+  const { configuration, steps } = scenario;
+  if (random() >= 0.2) return scenario;
+  const host = pick(random, ['holder', pick(random, nodesOf(configuration.hosts))]);
+  return { ...scenario, steps: [...steps, { kind: 'deleted-node', host, overlaps: false }] };
 }
 
 function configurationOf(random: Prng): Configuration {

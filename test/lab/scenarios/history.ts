@@ -36,6 +36,13 @@ export interface Break {
   readonly server: string | null;
 }
 
+/** The hosts that replied to one ARP or NDP request. */
+export interface Answer {
+  readonly at: number;
+  readonly vip: string;
+  readonly hosts: readonly string[];
+}
+
 /** One reply to `status`. */
 export interface Sample {
   readonly member: string;
@@ -43,6 +50,8 @@ export interface Sample {
   readonly verdict: StatusDocument['verdict'];
   readonly leader: string | null;
   readonly warnings: readonly string[];
+  /** The codes of the findings that change the verdict. Empty before 0.7.0. */
+  readonly faults: readonly string[];
   /** The VIPs that the headline or a table shows as not served. */
   readonly unserved: readonly string[];
   readonly holders: Readonly<Record<string, string | null>>;
@@ -59,17 +68,18 @@ export interface History {
   readonly attempts: Attempt[];
   readonly breaks: Break[];
   readonly samples: Sample[];
+  readonly answers: Answer[];
 }
 
 export function emptyHistory(state: State): History {
-  const lists = { periods: [], attempts: [], breaks: [], samples: [] };
+  const lists = { periods: [], attempts: [], breaks: [], samples: [], answers: [] };
   return { now: 0, judgedFrom: 0, states: [{ at: 0, state }], ...lists };
 }
 
 const unservedStates: readonly string[] = ['no-holder', 'not-forwarded', 'no-endpoints'];
 
 export function sampleOf(member: string, at: number, status: StatusDocument): Sample {
-  const { verdict, warnings, cluster, vips, frontends, services } = status;
+  const { verdict, findings = [], warnings, cluster, vips, frontends, services } = status;
   const serviceVips = services?.vips ?? [];
   const unserved = [
     ...vips.filter(({ holder, heldHere }) => holder === null && !heldHere),
@@ -82,6 +92,7 @@ export function sampleOf(member: string, at: number, status: StatusDocument): Sa
     verdict,
     leader: cluster.quorum === false ? null : cluster.leader,
     warnings,
+    faults: findings.filter(({ severity }) => severity !== 'advice').map(({ code }) => code),
     unserved: unserved.map(({ address }) => address),
     holders: Object.fromEntries([...vips, ...serviceVips].map((it) => [it.address, it.holder])),
     dataPath: status.self.role === 'speaker' ? null : (frontends[0]?.dataPath ?? null),
@@ -99,6 +110,20 @@ export function within<T extends { readonly at: number }>(items: readonly T[], s
 
 export function periodsDuring({ periods }: History, { since, at }: Span): Period[] {
   return periods.filter(({ from, to }) => from <= at && (to ?? at) >= since);
+}
+
+/** The latest step that had begun by then, and was not refused. */
+export function periodAt({ periods }: History, at: number): Period | undefined {
+  return periods.findLast(({ from, refusal }) => from <= at && refusal === undefined);
+}
+
+/** The hosts that answered for the VIP at some time of the span. */
+export function holdersDuring({ answers }: History, vip: string, span: Span): Set<string> {
+  return new Set(within(answers, span).flatMap((it) => (it.vip === vip ? it.hosts : [])));
+}
+
+export function stateAt(history: History, at: number): State {
+  return history.states.findLast((each) => each.at <= at)?.state ?? currentState(history);
 }
 
 /** The states that applied at some time of the span. */

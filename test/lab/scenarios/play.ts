@@ -1,4 +1,5 @@
 /** Plays one scenario and judges it. It ends at the first finding. */
+
 import { globSync, readFileSync } from 'node:fs';
 import { basename, join } from 'node:path';
 import { askStatus } from '../harness/agent-view.ts';
@@ -15,6 +16,7 @@ import {
   type Sample,
   sampleOf,
 } from './history.ts';
+import { Holders } from './holders.ts';
 import type { Kubernetes } from './kubernetes.ts';
 import { alarmOf, allServed, findings, unexcused, unrecovered, type Violation } from './rules.ts';
 import {
@@ -96,7 +98,7 @@ function logsOf({ name, directory }: Host): [string, string][] {
 /** One for each rule and VIP. */
 function firstOfEachKind(violations: readonly Violation[]): Violation[] {
   const sorted = violations.toSorted((a, b) => a.at - b.at);
-  const groups = Map.groupBy(sorted, ({ rule, client }) => `${rule} ${client?.vip}`);
+  const groups = Map.groupBy(sorted, ({ rule, client, vip }) => `${rule} ${client?.vip ?? vip}`);
   return [...groups.values()].flatMap((group) => group.slice(0, 1));
 }
 
@@ -132,7 +134,10 @@ class Player {
     cleanup.defer(() => this.#site.killPods());
     await this.#site.start();
     cleanup.defer(() => this.#traffic.abandon(places));
-    cleanup.use(this.#startClock());
+    const { lab } = this.#site;
+    const vips = clientsOf(this.#scenario.configuration).map(({ vip }) => vip);
+    const holders = cleanup.use(new Holders(lab, await lab.observationPost(), this.#history, vips));
+    cleanup.use(this.#startClock(holders));
     this.#history.periods.push({ step: null, hosts: [], from: 0, to: 0 });
     await this.#recover();
     for (const step of this.#scenario.steps) {
@@ -142,13 +147,14 @@ class Player {
     await this.#heal();
   }
 
-  #startClock(): NodeJS.Timeout {
+  #startClock(holders: Holders): NodeJS.Timeout {
     let last = monotonicMs();
     return setInterval(() => {
       const elapsedMs = monotonicMs() - last;
       last += elapsedMs;
       this.#history.now += Math.min(elapsedMs, MAX_TICK_MS);
       this.#traffic.tick();
+      holders.tick();
       for (const host of this.#site.lab.hosts) void this.#poll(host);
     }, TICK_MS);
   }

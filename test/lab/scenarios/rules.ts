@@ -1,5 +1,5 @@
 /**
- * The four rules, over a history. Pure. A verdict may lag and a client may miss a short outage, so
+ * The six rules, over a history. Pure. A verdict may lag and a client may miss a short outage, so
  * only what persists counts.
  */
 import { exceptions } from './exceptions.ts';
@@ -8,6 +8,7 @@ import {
   currentState,
   type History,
   hasFailed,
+  periodAt,
   periodsDuring,
   type Sample,
   type Span,
@@ -16,12 +17,20 @@ import {
 import { type Client, isFault, membersOf } from './scenario.ts';
 
 export interface Violation extends Span {
-  readonly rule: 1 | 2 | 3 | 4;
+  readonly rule: 1 | 2 | 3 | 4 | 5 | 6;
   readonly message: string;
   readonly client?: Client;
   readonly member?: string;
-  /** How a connection broke. */
+  /** The member's last reply; absent if there was none. */
+  readonly sample?: Sample | undefined;
+  /** The first of the replies with a false alarm. */
+  readonly alarmSince?: number;
+  /** How a connection broke, and the host of its server. */
   readonly error?: string;
+  readonly server?: string | null;
+  /** A VIP and the hosts that answered for it at once. */
+  readonly vip?: string;
+  readonly hosts?: readonly string[];
 }
 
 const REPORT_WITHIN_MS = 10_000;
@@ -43,7 +52,14 @@ export const RECOVERY_MS = 40_000;
 
 /** The violations that no exception covers. */
 export function findings(history: History): Violation[] {
-  const rules = [unreportedFailures, falseAlarms, brokenConnections, failedRecovery];
+  const rules = [
+    unreportedFailures,
+    falseAlarms,
+    brokenConnections,
+    failedRecovery,
+    twoHolders,
+    failedConnects,
+  ];
   return unexcused(
     history,
     rules.flatMap((rule) => rule(history)),
@@ -82,7 +98,7 @@ function unreportedFailures(history: History): Violation[] {
         const verdict = last.verdict.toUpperCase();
         const fault = last.verdict === 'healthy' ? '' : ' without naming the VIP';
         const message = `client ${client.id} fails for 10 s, and ${member} says ${verdict}${fault}`;
-        return [{ rule: 1, ...span, client, member, message }];
+        return [{ rule: 1, ...span, client, member, sample: last, message }];
       }),
     ),
   );
@@ -119,7 +135,8 @@ function falseAlarms(history: History): Violation[] {
       const span = { since: (run[0] ?? last).at - beforeMs, at: last.at + afterMs };
       if (span.since < 0 || !allServed(history, span, PROMPT_MS)) return [];
       const message = `all clients are served, and ${member} says ${alarmOf(last)}`;
-      return [{ rule: 2, ...span, member, message }];
+      const alarmSince = (run[0] ?? last).at;
+      return [{ rule: 2, ...span, member, sample: last, alarmSince, message }];
     }),
   );
 }
@@ -152,7 +169,7 @@ function brokenConnections(history: History): Violation[] {
     if (periods.some(({ step }) => step !== null && isFault(step))) return [];
     const to = server === null ? '' : ` to ${server}`;
     const message = `${latest.step.kind} breaks a connection of client ${client.id}${to}: ${error}`;
-    return [{ rule: 3, since: openedAt, at, client, error, message }];
+    return [{ rule: 3, since: openedAt, at, client, error, server, message }];
   });
 }
 
@@ -180,6 +197,33 @@ function failedRecovery(history: History): Violation[] {
   return history.now - quietSince >= RECOVERY_MS ? unrecovered(history, quietSince) : [];
 }
 
+/** Rule 5: at most one host answers an ARP or NDP request for a VIP. */
+function twoHolders({ answers }: History): Violation[] {
+  return answers
+    .filter(({ hosts }) => hosts.length > 1)
+    .map(({ at, vip, hosts }) => {
+      const message = `${hosts.join(' and ')} both answer for ${vip}`;
+      return { rule: 5, since: at, at, vip, hosts, message };
+    });
+}
+
+/** Rule 6: an attempt that has met no fault does not fail in or after a planned operation. */
+function failedConnects(history: History): Violation[] {
+  return history.attempts.filter(hasFailed).flatMap(({ client, at, outcome }): Violation[] => {
+    // An attempt that was under way when the operation began is its responsibility too.
+    const endedAt = outcome?.at ?? at;
+    const latest = periodAt(history, endedAt);
+    if (latest?.step == null) return [];
+    const periods = periodsDuring(history, { since: Math.min(at, latest.from), at: endedAt });
+    if (periods.some(({ step }) => step !== null && isFault(step))) return [];
+    // Rule 3 covers an attempt that had been established.
+    if (history.breaks.some((it) => it.client === client && it.openedAt === at)) return [];
+    const message =
+      `${latest.step.kind} fails a new connection of client ` + `${client.id}: ${outcome?.error}`;
+    return [{ rule: 6, since: at, at: Math.max(at, latest.from), client, message }];
+  });
+}
+
 /** What is still missing for a recovery, judged by what followed `quietSince`. */
 export function unrecovered(history: History, quietSince: number): Violation[] {
   const { attempts, samples, now } = history;
@@ -198,7 +242,7 @@ export function unrecovered(history: History, quietSince: number): Violation[] {
     if (last?.verdict === 'healthy') return [];
     const reply = last && `says ${last.verdict.toUpperCase()}: ${last.warnings[0]}`;
     const message = `${member} ${reply ?? 'does not reply to status'}`;
-    return [{ rule: 4, since: now, at: now, member, message }];
+    return [{ rule: 4, since: now, at: now, member, sample: last, message }];
   });
   return [...ofClients, ...ofMembers];
 }

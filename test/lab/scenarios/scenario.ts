@@ -41,6 +41,8 @@ export interface Configuration {
   readonly proxyMode: 'iptables' | 'nftables';
   readonly onQuorumLoss: 'keep' | 'release';
   readonly probe: boolean;
+  /** `lan` has short grants. Without it, the lab's timing tolerates stalls of the machine. */
+  readonly timing?: 'lan';
   readonly services: readonly ServicePlan[];
   /** The Node of the clients on a node and in a pod. */
   readonly clientNode: string;
@@ -67,7 +69,14 @@ export type Operation =
   | { readonly kind: 'set-policy'; readonly service: string; readonly to: ServicePlan['policy'] }
   | { readonly kind: 'add-port'; readonly service: string };
 
-export const faultKinds = ['power', 'cable', 'hung-agent', 'lost-quorum', 'dead-pod'] as const;
+export const faultKinds = [
+  'power',
+  'cable',
+  'hung-agent',
+  'lost-quorum',
+  'dead-pod',
+  'deleted-node',
+] as const;
 
 export interface Fault {
   readonly kind: (typeof faultKinds)[number];
@@ -113,6 +122,11 @@ export interface Client {
   readonly service: string | null;
 }
 
+/** kube-proxy serves the Services of a node and of its pods itself, without the holder. */
+export function isOutside({ place }: Client): boolean {
+  return place === 'link' || place === 'router';
+}
+
 /** One client for each place, VIP and protocol, except those that source ranges refuse. */
 export function clientsOf({ controlPlane, services }: Configuration): readonly Client[] {
   const from = (where: readonly Place[], to: Omit<Client, 'id' | 'place'>): Client[] =>
@@ -138,11 +152,12 @@ export function describeStep(step: Step): string {
 
 export function describeScenario({ seed, network, configuration, steps }: Scenario): string {
   const { hosts, controlPlane, proxyMode, onQuorumLoss, probe, services } = configuration;
+  const { timing = 'steady' } = configuration;
   const roles = hosts.map(
     ({ name, role, isNode }) => `${name} ${role ?? 'no member'}${isNode ? '' : ' (no Node)'}`,
   );
   return [
-    `seed ${seed}, network ${network}, kube-proxy in ${proxyMode} mode`,
+    `seed ${seed}, network ${network}, kube-proxy in ${proxyMode} mode, timing ${timing}`,
     `hosts: ${roles.join(', ')}; node and pod clients on ${configuration.clientNode}`,
     `control-plane VIP: ${controlPlane === null ? 'none' : controlPlaneVips[controlPlane]}`,
     `pool: onQuorumLoss ${onQuorumLoss}, probe ${probe}`,

@@ -37,6 +37,7 @@ function simplifications({ steps, configuration }: Scenario): Simplification[] {
       steps: it.steps.map((step) => (isFault(step) ? { ...step, overlaps: false } : step)),
     }),
     (it) => ({ ...it, network: 'plain' }),
+    ({ configuration: { timing: _, ...configuration }, ...it }) => ({ ...it, configuration }),
     ...withoutServices,
     configuring(({ services, controlPlane }) => ({
       controlPlane: services.length > 0 ? null : controlPlane,

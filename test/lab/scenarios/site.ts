@@ -38,6 +38,8 @@ export class Site {
   readonly #pods = new Map<Host, () => void>();
   /** Hosts without power or without a cable. */
   readonly #offline = new Set<string>();
+  /** Hosts whose Node is deleted. They have no pods, and their service proxy has stopped. */
+  readonly #deleted = new Set<string>();
   #joinArgs: readonly string[] = [];
 
   constructor(lab: Lab, router: Router, kubernetes: Kubernetes, scenario: Scenario) {
@@ -76,7 +78,7 @@ export class Site {
     if (place === 'link') return this.lab.client.namespace;
     if (place === 'router') return this.#router.client.namespace;
     const node = this.lab.host(this.#scenario.configuration.clientNode);
-    if (this.#offline.has(node.name)) return null;
+    if (this.#offline.has(node.name) || this.#deleted.has(node.name)) return null;
     return (place === 'pod' ? podOf(node) : node).namespace;
   }
 
@@ -152,6 +154,20 @@ export class Site {
     if (state === 'up') this.#offline.delete(host.name);
   }
 
+  /** The host and its agent keep running. Its clients stop before this returns its promise. */
+  async deleteNode(host: Host): Promise<void> {
+    this.#deleted.add(host.name);
+    await this.kubernetes.api.call('DELETE', `/api/v1/nodes/${host.name}`);
+    await this.stopProxy(host);
+  }
+
+  /** As when its kubelet registers again. */
+  async restoreNode(host: Host): Promise<void> {
+    await addNode(this.kubernetes.api, host);
+    await this.startProxy(host);
+    this.#deleted.delete(host.name);
+  }
+
   async powerOff(host: Host): Promise<void> {
     await this.setCable(host, 'down');
     this.killPod(host);
@@ -221,7 +237,7 @@ export class Site {
   }
 
   async #formCluster(): Promise<void> {
-    const { hosts, controlPlane, onQuorumLoss, probe } = this.#scenario.configuration;
+    const { hosts, controlPlane, onQuorumLoss, probe, timing } = this.#scenario.configuration;
     for (const host of this.lab.hosts) host.agentWrapper = asUnit([host.directory]);
     const first = this.lab.host('n1');
     const address = `${controlPlane === 6 ? `[${first.address6}]` : first.address}:7443`;
@@ -231,12 +247,21 @@ export class Site {
     this.#joinArgs = [address, '--token', init.token, '--ca-hash', init.caHash];
     const others = hosts.slice(1).filter(({ role }) => role !== null);
     await settleAll(others.map(({ name, role }) => this.join(this.lab.host(name), role)));
+    if (timing !== undefined) await setTiming(first, timing);
     await this.editPool(first, () => ({
       addresses: poolRanges,
       onQuorumLoss,
       ...(!probe && { probe }),
     }));
   }
+}
+
+function setTiming(on: Host, timing: string): Promise<unknown> {
+  return withAgentOf(on, async (agent) => {
+    const document = await agent.getSpec({ local: false });
+    const edited = { ...document, spec: { ...(document.spec as object), timing } };
+    return agent.applySpec({ document: edited, dryRun: false, yes: true });
+  });
 }
 
 const numberOf = ({ name }: Host): number => Number(name.slice(1));

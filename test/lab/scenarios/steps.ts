@@ -84,9 +84,7 @@ export class Steps {
           orRefused(withAgentOf(this.#voter(), (it) => it.rebalanceServices({ dryRun: false }))),
         );
       case 'edit-pool':
-        return once(() =>
-          orRefused(this.#site.editPool(this.#voter(), poolEdits[operation.field])),
-        );
+        return once(() => this.#editPool(operation.field));
       case 'scale':
         return once(() => this.#scale(operation.service, operation.pods));
       case 'set-policy':
@@ -121,6 +119,12 @@ export class Steps {
         return { hosts, run: async () => host.pauseAgent(), heal: async () => host.resumeAgent() };
       case 'dead-pod':
         return { hosts, run: () => this.#killPod(host), heal: () => this.#revivePod(host) };
+      case 'deleted-node': {
+        const isNode = this.#state.hosts.some((it) => it.name === host.name && it.isNode);
+        if (!isNode) return { hosts, run: async () => undefined, heal: async () => undefined };
+        const run = () => Promise.all([disconnecting(site.deleteNode(host)), this.#killPod(host)]);
+        return { hosts, run, heal: () => site.restoreNode(host).then(() => this.#revivePod(host)) };
+      }
       case 'lost-quorum': {
         const voters = this.#voters().toSorted((a, b) => Number(a === host) - Number(b === host));
         const victims = voters.slice(0, Math.floor(voters.length / 2) + 1);
@@ -174,6 +178,14 @@ export class Steps {
     const others = this.#state.drained.filter((other) => other !== name);
     await orRefused(withAgentOf(this.#voter(), (agent) => agent.setMember(request)));
     this.#change({ drained: draining ? [...others, name] : others });
+  }
+
+  async #editPool(field: keyof typeof poolEdits): Promise<void> {
+    await orRefused(this.#site.editPool(this.#voter(), poolEdits[field]));
+    const { onQuorumLoss, probe } = this.#state;
+    if (field === 'probe') this.#change({ probe: !probe });
+    if (field === 'onQuorumLoss')
+      this.#change({ onQuorumLoss: onQuorumLoss === 'keep' ? 'release' : 'keep' });
   }
 
   async #restart(host: Host): Promise<void> {

@@ -19,6 +19,7 @@ export function timeline(history: History, findings: readonly Violation[]): stri
     ...stepLines(history),
     ...clientLines(history),
     ...statusLines(history),
+    ...answerLines(history),
     ...findings.map(({ at, rule, message }) => ({ at, text: `RULE ${rule}: ${message}` })),
   ].sort((a, b) => a.at - b.at);
   const merged: (Line & { readonly subjects: Set<string> })[] = [];
@@ -74,6 +75,16 @@ function clientLines({ attempts, breaks, periods, now }: History): Line[] {
       line(client, at, `connection to ${server ?? 'a server'} breaks: ${error}`),
     ),
   ];
+}
+
+/** A request without a reply may have been lost, so only the hosts that answer are shown. */
+function answerLines({ answers }: History): Line[] {
+  const answered = answers.filter(({ hosts }) => hosts.length > 0);
+  return [...Map.groupBy(answered, ({ vip }) => vip)].flatMap(([vip, own]) =>
+    own
+      .filter(({ hosts }, index) => `${hosts}` !== `${own[index - 1]?.hosts}`)
+      .map(({ at, hosts }) => ({ at, text: `${vip} is answered by ${hosts.join(' and ')}` })),
+  );
 }
 
 function factsOf({ verdict, leader, dataPath, holders }: Sample): string[] {

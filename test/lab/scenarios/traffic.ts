@@ -3,7 +3,7 @@ import { isIP, type Socket } from 'node:net';
 import { apiServerPort } from '../harness/api-server.ts';
 import type { Attempt, History } from './history.ts';
 import { replyDeadline } from './rules.ts';
-import type { Client, Place } from './scenario.ts';
+import { type Client, isOutside, type Place } from './scenario.ts';
 import { bindIn, connectIn, PAGE_BYTES } from './sockets.ts';
 
 export const SERVICE_PORT = 80;
@@ -40,8 +40,6 @@ export interface TrafficOptions {
   readonly largeReplies: boolean;
 }
 
-/** kube-proxy serves a node's and a pod's Services locally, so those need fewer attempts. */
-const isOutside = ({ place }: Client): boolean => place === 'link' || place === 'router';
 const portOf = ({ service }: Client): number => (service === null ? apiServerPort : SERVICE_PORT);
 const codeOf = (error: NodeJS.ErrnoException): string => error.code ?? error.message;
 

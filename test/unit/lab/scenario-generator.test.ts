@@ -14,7 +14,7 @@ import {
 } from '../../lab/scenarios/scenario.ts';
 import { shrink } from '../../lab/scenarios/shrink.ts';
 
-const scenarios = Array.from({ length: 150 }, (_, at) => generate(at + 1));
+const scenarios = Array.from({ length: 150 }, (_, at) => generate(at + 201));
 
 function seen<T>(values: (scenario: Scenario) => T | readonly T[]): Set<T> {
   return new Set(scenarios.flatMap(values));
@@ -85,7 +85,7 @@ test('pods and clients run on Nodes, and agents are only stopped on members', ()
       const what = `seed ${seed}: ${describeStep(step)}`;
       if (step.kind === 'upgrade') assert.deepEqual([at, network], [0, 'plain'], what);
       if (!('host' in step)) continue;
-      const needsNode = step.kind === 'dead-pod' || step.kind === 'restart-kube-proxy';
+      const needsNode = ['dead-pod', 'deleted-node', 'restart-kube-proxy'].includes(step.kind);
       const valid = ['holder', 'leader', ...(needsNode ? nodes : membersOf(configuration))];
       assert.ok(valid.includes(step.host), what);
     }

@@ -52,12 +52,17 @@ interface Script {
   /** What n2 reports. n1 reports the truth. */
   readonly n2?: (at: number) => Partial<Sample> | false;
   readonly steps?: readonly (readonly [Step, from: number, to: number | null])[];
+  /** The hosts that answer for a VIP; by default n1 for the control plane's, and else n2. */
+  readonly holders?: (at: number, vip: string) => readonly string[] | false;
+  /** The client that `fails` applies to; by default the Service's behind the router. */
+  readonly client?: Client;
   readonly breaks?: readonly (readonly [Client, openedAt: number, at: number])[];
   readonly states?: readonly (readonly [Partial<State>, at: number])[];
 }
 
 function historyOf(script: Script): History {
   const { seconds = 30, fails = () => false, n2 = () => false } = script;
+  const { holders = () => false, client: failing = service } = script;
   const history = emptyHistory(state);
   history.now = seconds * 1_000;
   history.periods.push({ step: null, hosts: [], from: 0, to: 0 });
@@ -73,12 +78,16 @@ function historyOf(script: Script): History {
   }
   for (let second = 0; second <= seconds; second += 0.5) {
     const at = second * 1_000;
-    history.attempts.push(
-      { client: api, at, outcome: { at, error: null } },
-      { client: service, at, outcome: { at, error: fails(second) ? 'timeout' : null } },
-    );
+    for (const client of new Set([api, service, failing])) {
+      const error = client === failing && fails(second) ? 'timeout' : null;
+      history.attempts.push({ client, at, outcome: { at, error } });
+    }
+    for (const { vip } of [api, service]) {
+      const hosts = holders(second, vip) || [vip === api.vip ? 'n1' : 'n2'];
+      history.answers.push({ at, vip, hosts });
+    }
     if (!Number.isInteger(second)) continue;
-    const lists = { warnings: [], unserved: [], holders: {} };
+    const lists = { warnings: [], faults: [], unserved: [], holders: {} };
     const healthy = { at, verdict: 'healthy', leader: 'n1', dataPath: 'relay', ...lists } as const;
     history.samples.push(
       { ...healthy, member: 'n1', ...((fails(second) || fails(second - 1)) && named) },
@@ -90,7 +99,7 @@ function historyOf(script: Script): History {
 
 function broken(script: Script): string[] {
   const found = findings(historyOf(script));
-  return [...new Set(found.map(({ rule, client, member }) => `${rule} ${member ?? client?.id}`))];
+  return [...new Set(found.map((it) => `${it.rule} ${it.member ?? it.client?.id ?? it.vip}`))];
 }
 
 const between = (from: number, to: number) => (at: number) => at >= from && at <= to;
@@ -115,7 +124,7 @@ test('rule 1: a fault starts another outage only for a client that was served ag
   const fails = (at: number) => at <= 2 || between(5.5, 12)(at);
   assert.deepEqual(broken({ fails, steps: [[power, 5, 12]] }), []);
   assert.deepEqual(broken({ fails, steps: [[power, 4, 12]] }), ['1 n2']);
-  assert.deepEqual(broken({ fails, steps: [[drain, 5, 12]] }), ['1 n2']);
+  assert.deepEqual(broken({ fails, steps: [[drain, 5, 12]] }), ['1 n2', `6 ${service.id}`]);
   const longer = (at: number) => fails(at) || between(12, 16)(at);
   assert.deepEqual(broken({ fails: longer, steps: [[power, 5, 16]] }), ['1 n2']);
 });
@@ -205,57 +214,206 @@ test('rule 4: clients and verdicts recover after the last fault has healed', () 
   assert.deepEqual(broken({ steps, n2: (at) => at > 20 && { at: 20_000 }, seconds: 50 }), ['4 n2']);
 });
 
-test('an exception covers its case, and not the next one', () => {
-  const fails = between(5, 16);
-  assert.deepEqual(broken({ fails, states: [[{ deadPods: ['n2'] }, 5]] }), []);
-  assert.deepEqual(broken({ fails, states: [[{ deadPods: ['n1'] }, 5]] }), ['1 n2']);
+const cable: Step = { ...power, kind: 'cable' };
+const lostQuorum: Step = { ...power, kind: 'lost-quorum' };
+const restart: Step = { kind: 'restart-agent', host: 'n2' };
+const inPod: Client = { ...service, id: 'pod', place: 'pod' };
+const spread: ServicePlan = { ...web, policy: 'spread' };
+const [ofApi, ofService] = [`3 ${api.id}`, `3 ${service.id}`];
+const always = (change: Partial<State>) => [[change, 0]] as const;
+/** The VIP moves to the other host at second 6. */
+const moving = (moved: string) => (at: number, vip: string) =>
+  at >= 6 && vip === moved && [vip === api.vip ? 'n2' : 'n1'];
 
-  const cluster: ServicePlan = { ...web, policy: 'Cluster', pods: ['n1', 'n2'] };
-  const on = (network: State['network'], plan: ServicePlan): string[] =>
-    broken({ fails, states: [[{ network, services: [plan] }, 0]] });
-  assert.deepEqual(on('bridged-nics', cluster), []);
-  assert.deepEqual(on('plain', cluster), ['1 n2']);
-  assert.deepEqual(on('bridged-nics', { ...cluster, policy: 'Local' }), ['1 n2']);
-  assert.deepEqual(on('bridged-nics', { ...cluster, pods: ['n2'] }), ['1 n2']);
-  const unprobed = { network: 'bridged-nics', probe: false } as const;
-  const single = [{ ...cluster, pods: ['n2'] }];
-  assert.deepEqual(broken({ fails, states: [[{ ...unprobed, services: single }, 0]] }), []);
+test('rule 5: two hosts answer only for a kept VIP, just after one of them was cut off', () => {
+  const both = (vip: string, second: number) => (at: number, asked: string) =>
+    at === second && asked === vip && ['n1', 'n2'];
+  const steps = [[cable, 5, 10]] as const;
+  const holders = both(service.vip, 11.5);
+  const twice = [`5 ${service.vip}`];
+  assert.deepEqual(broken({ steps, holders }), []);
+  assert.deepEqual(broken({ steps, holders: both(service.vip, 12.5) }), twice);
+  assert.deepEqual(broken({ steps, holders: both(api.vip, 11.5) }), [`5 ${api.vip}`]);
+  assert.deepEqual(broken({ steps, holders, states: always({ onQuorumLoss: 'release' }) }), twice);
+  assert.deepEqual(broken({ steps: [[power, 5, 10]], holders }), twice);
+});
 
-  const n2 = (at: number) => between(10, 14)(at) && named;
-  assert.deepEqual(broken({ n2, steps: [[{ ...power, kind: 'cable' }, 8, 15]] }), []);
-  assert.deepEqual(broken({ n2, steps: [[{ ...power, kind: 'lost-quorum' }, 8, 15]] }), ['2 n2']);
+test('rule 6: only an attempt that has met no fault must succeed in an operation', () => {
+  const fails = (at: number) => at === 16;
+  const operation = [drain, 15, 15.5] as const;
+  assert.deepEqual(broken({ fails, steps: [[power, 5, 10], operation] }), [`6 ${service.id}`]);
+  assert.deepEqual(broken({ fails, steps: [[power, 5, 15.5], operation] }), []);
+  assert.deepEqual(broken({ fails, steps: [[drain, 17, 18]] }), []);
+});
 
-  const spread = [[{ services: [{ ...web, policy: 'spread' }] }, 0]] as const;
-  const killed = { steps: [[{ ...power, kind: 'lost-quorum' }, 1, 5]], states: spread } as const;
-  const returned = (end: number) => [[{ ...power, kind: 'lost-quorum' }, 1, end]] as const;
-  const heldBy = (host: string) => ({ fails, n2: () => ({ holders: { [service.vip]: host } }) });
-  assert.deepEqual(broken({ ...heldBy('n2'), states: spread, steps: returned(9) }), []);
-  assert.deepEqual(broken({ ...heldBy('n1'), states: spread, steps: returned(9) }), ['1 n2']);
-  assert.deepEqual(broken({ ...heldBy('n2'), steps: returned(9) }), ['1 n2']);
-  assert.deepEqual(broken({ ...heldBy('n2'), states: spread, steps: returned(3) }), ['1 n2']);
-  assert.deepEqual(broken({ ...killed, n2 }), []);
-  assert.deepEqual(broken({ ...killed, n2: (at) => at > 10 && named }), ['2 n2']);
+test('rule 6 spares a Service while the agent of its only candidate restarts', () => {
+  const script = { fails: between(6, 8), steps: [[restart, 5, 7]] } as const;
+  const failed = [`6 ${service.id}`];
+  const withPods = (...pods: string[]) => always({ services: [{ ...web, pods }] });
+  assert.deepEqual(broken(script), []);
+  assert.deepEqual(broken({ ...script, fails: between(6, 10) }), failed);
+  assert.deepEqual(broken({ ...script, states: withPods('n1', 'n2') }), failed);
+  assert.deepEqual(broken({ ...script, states: withPods('n1') }), failed);
+  assert.deepEqual(broken({ ...script, client: api }), [`6 ${api.id}`]);
+});
 
-  const both = {
-    steps: [[drain, 5, 6]],
-    breaks: [
-      [api, 2, 7],
-      [service, 2, 7],
-    ],
-  } as const;
-  const [ofApi, ofService] = [`3 ${api.id}`, `3 ${service.id}`];
-  assert.deepEqual(broken({ ...both, states: [[{ drained: ['n1'] }, 6]] }), [ofApi, ofService]);
-  assert.deepEqual(broken({ ...both, states: [[{ drained: ['n2'] }, 6]] }), [ofApi]);
-  assert.deepEqual(broken({ ...both, n2: () => ({ dataPath: 'proxy' }) }), [ofService]);
-  const filtered = { ...both, states: [[{ network: 'anti-spoofing' }, 0]] } as const;
-  assert.deepEqual(broken(filtered), [ofApi]);
-  assert.deepEqual(broken({ ...filtered, steps: [[{ kind: 'undrain' }, 5, 6]] }), [
-    ofApi,
-    ofService,
+test('rule 6 spares the VIPs that need a quorum while the only voter restarts', () => {
+  const script = { fails: between(6, 8), steps: [[restart, 5, 7]] } as const;
+  const hosts = state.hosts.map(({ name }) => {
+    return { name, role: name === 'n2' ? 'voter' : 'speaker', isNode: true } as const;
+  });
+  const site = { hosts, services: [{ ...web, pods: ['n1'] }] };
+  const voters = hosts.map((it) => ({ ...it, role: 'voter' }) as const);
+  assert.deepEqual(broken({ ...script, client: api, states: always(site) }), []);
+  assert.deepEqual(broken({ ...script, states: always({ ...site, onQuorumLoss: 'release' }) }), []);
+  assert.deepEqual(broken({ ...script, states: always(site) }), [`6 ${service.id}`]);
+  assert.deepEqual(broken({ ...script, client: api, states: always({ hosts: voters }) }), [
+    `6 ${api.id}`,
   ]);
-  const services = [{ ...web, policy: 'spread' } as const];
-  assert.deepEqual(broken({ ...both, states: [[{ services }, 6]] }), [ofApi]);
-  assert.deepEqual(broken({ ...both, states: [[{ services }, 1]] }), [ofApi, ofService]);
+});
+
+test('a Service without an endpoint is excused only until it has had one for 10 s', () => {
+  const states = (host: string) =>
+    [
+      [{ deadPods: [host] }, 5],
+      [{ deadPods: [] }, 10],
+    ] as const;
+  assert.deepEqual(broken({ fails: between(5, 19), states: states('n2') }), []);
+  assert.deepEqual(broken({ fails: between(5, 21), states: states('n2') }), ['1 n2']);
+  assert.deepEqual(broken({ fails: between(5, 19), states: states('n1') }), ['1 n2']);
+});
+
+test('a bridged holder may fail the share of the other pods, but not every connection', () => {
+  const plan: ServicePlan = { ...web, policy: 'Cluster', pods: ['n1', 'n2'], sourceRanges: 'none' };
+  const half = (at: number) => at % 1 === 0;
+  const on = (script: Script, change: Partial<ServicePlan> = {}, more: Partial<State> = {}) => {
+    const services = [{ ...plan, ...change }];
+    return broken({ ...script, states: always({ network: 'bridged-nics', services, ...more }) });
+  };
+  const outage = { fails: between(5, 25) };
+  assert.deepEqual(on({ fails: half }), []);
+  assert.deepEqual(on(outage), ['1 n2']);
+  assert.deepEqual(on({ fails: half }, {}, { network: 'plain' }), ['1 n2']);
+  assert.deepEqual(on({ fails: half }, { policy: 'Local' }), ['1 n2']);
+  assert.deepEqual(on({ fails: half }, { pods: ['n2'] }), ['1 n2']);
+  assert.deepEqual(on({ fails: half, client: inPod }), ['1 n2']);
+  // A holder without a pod serves no client, and only the probe can move the VIP.
+  assert.deepEqual(on(outage, { pods: ['n1'] }), ['1 n2']);
+  assert.deepEqual(on(outage, { pods: ['n1'] }, { probe: false }), []);
+  assert.deepEqual(on(outage, { pods: ['n1'], protocols: ['udp'] }), []);
+  assert.deepEqual(on({ ...outage, holders: () => [] }, {}, { probe: false }), ['1 n2']);
+});
+
+test('a member may raise a false alarm only until it has had time to reconnect', () => {
+  const until = (end: number) => (at: number) => between(10, end)(at) && named;
+  assert.deepEqual(broken({ n2: until(19), steps: [[cable, 8, 15]] }), []);
+  assert.deepEqual(broken({ n2: until(20), steps: [[cable, 8, 15]] }), ['2 n2']);
+  assert.deepEqual(broken({ n2: until(14), steps: [[lostQuorum, 8, 15]] }), ['2 n2']);
+});
+
+test('an agent that was killed while it spread a VIP may miss adopted VIPs for one grant', () => {
+  const n2 = (at: number) => between(10, 14)(at) && named;
+  const killed = {
+    n2,
+    steps: [[lostQuorum, 1, 5]],
+    states: always({ services: [spread] }),
+  } as const;
+  const withState = (change: Partial<State>) => always({ services: [spread], ...change });
+  const ofBoth = (at: number) => n2(at) && { ...named, unserved: [api.vip, service.vip] };
+  assert.deepEqual(broken(killed), []);
+  assert.deepEqual(broken({ ...killed, n2: (at) => at > 10 && named }), ['2 n2']);
+  assert.deepEqual(broken({ ...killed, n2: ofBoth }), ['2 n2']);
+  assert.deepEqual(broken({ ...killed, holders: () => ['n1'] }), ['2 n2']);
+  assert.deepEqual(broken({ ...killed, states: withState({ timing: 'lan' }) }), ['2 n2']);
+  assert.deepEqual(broken({ ...killed, states: withState({ onQuorumLoss: 'release' }) }), ['2 n2']);
+});
+
+test('the VIPs of such an agent may count as held for one grant', () => {
+  const states = always({ services: [spread] });
+  const returned = (end: number) => [[lostQuorum, 1, end]] as const;
+  const heldBy = (host: string) => ({
+    fails: between(5, 16),
+    n2: () => ({ holders: { [service.vip]: host } }),
+  });
+  const script = { ...heldBy('n2'), states, steps: returned(9) };
+  assert.deepEqual(broken(script), []);
+  assert.deepEqual(broken({ ...script, ...heldBy('n1') }), ['1 n2']);
+  assert.deepEqual(broken({ ...script, states: [] }), ['1 n2']);
+  assert.deepEqual(broken({ ...script, holders: () => ['n1'] }), ['1 n2']);
+  assert.deepEqual(broken({ ...script, steps: returned(3) }), ['1 n2']);
+});
+
+const resets = {
+  steps: [[drain, 5, 6]],
+  breaks: [
+    [api, 2, 7],
+    [service, 2, 7],
+  ],
+} as const;
+
+test('a Service without a candidate excuses its own clients, and a report of only that', () => {
+  const drained = [[{ drained: ['n2'] }, 6]] as const;
+  assert.deepEqual(broken({ ...resets, states: drained }), [ofApi]);
+  assert.deepEqual(broken({ ...resets, states: [[{ drained: ['n1'] }, 6]] }), [ofApi, ofService]);
+  const earlier = [
+    [{ drained: ['n2'] }, 3],
+    [{ drained: [] }, 4],
+  ] as const;
+  assert.deepEqual(broken({ ...resets, states: earlier }), [ofApi, ofService]);
+
+  const reporting = (sample: Partial<Sample>): string[] => {
+    const n2 = (at: number) => at > 6 && { ...named, faults: ['service-no-holder'], ...sample };
+    return broken({ seconds: 50, steps: resets.steps, states: drained, fails: (at) => at > 6, n2 });
+  };
+  assert.deepEqual(reporting({}), []);
+  assert.deepEqual(reporting({ verdict: 'down' }).at(-1), '4 n2');
+  assert.deepEqual(reporting({ unserved: [service.vip, api.vip] }).at(-1), '4 n2');
+  assert.deepEqual(reporting({ faults: ['service-no-holder', 'member-unreachable'] }), ['4 n2']);
+});
+
+test('without the relay, only a move of the control-plane VIP may reset its connections', () => {
+  const script = { steps: [[drain, 15, 16]], breaks: [[api, 2, 17]] } as const;
+  const holders = (at: number, vip: string) => moving(api.vip)(at - 10, vip);
+  const pathAt = (second: number) => (at: number) => at === second && { dataPath: 'nftables' };
+  assert.deepEqual(broken({ ...script, holders, n2: pathAt(16) }), []);
+  assert.deepEqual(broken({ ...script, n2: pathAt(16) }), [ofApi]);
+  assert.deepEqual(broken({ ...script, holders }), [ofApi]);
+  assert.deepEqual(broken({ ...script, holders, n2: pathAt(9) }), [ofApi]);
+  const heldByN2 = { ...script, holders: () => ['n2'], n2: pathAt(2) };
+  assert.deepEqual(broken(heldByN2), [ofApi]);
+  assert.deepEqual(broken({ ...heldByN2, steps: [[restart, 15, 16]] }), []);
+});
+
+test('behind an anti-spoofing filter, only a required move may reset outside clients', () => {
+  const states = always({ network: 'anti-spoofing' });
+  const script = { ...resets, states, holders: moving(service.vip) };
+  assert.deepEqual(broken(script), [ofApi]);
+  assert.deepEqual(broken({ ...resets, states }), [ofApi, ofService]);
+  assert.deepEqual(broken({ ...script, breaks: [[inPod, 2, 7]] }), ['3 pod']);
+  assert.deepEqual(broken({ ...script, steps: [[{ kind: 'undrain' }, 5, 6]] }), [ofApi, ofService]);
+});
+
+test('switching `spread` may reset only the connections that are not on the holder', () => {
+  const step: Step = { kind: 'set-policy', service: 'web', to: 'spread' };
+  const script = {
+    steps: [[step, 5, 6]],
+    breaks: [[service, 2, 7]],
+    states: [[{ services: [spread] }, 5]],
+    holders: () => ['n1'],
+  } as const;
+  assert.deepEqual(broken(script), []);
+  assert.deepEqual(broken({ ...script, holders: () => ['n2'] }), [ofService]);
+  assert.deepEqual(
+    broken({
+      ...script,
+      steps: [
+        [step, 5, 6],
+        [drain, 6.5, 7],
+      ],
+    }),
+    [ofService],
+  );
+  assert.deepEqual(broken({ ...script, breaks: [[inPod, 2, 7]] }), ['3 pod']);
 });
 
 test('the manual lists each exception with its rules and its limit', () => {
@@ -264,7 +422,7 @@ test('the manual lists each exception with its rules and its limit', () => {
     ({ name, rules, limit }) =>
       `| [${name}](${limit.replace('docs/', '../')}) | ${rules.join(', ')} |`,
   );
-  assert.deepEqual(page.match(/^\| \[.*\) \| [1-4, ]+ \|$/gm), rows);
+  assert.deepEqual(page.match(/^\| \[.*\) \| [1-6, ]+ \|$/gm), rows);
 });
 
 test('the timeline shows each change once, with those that saw it', () => {
@@ -273,6 +431,8 @@ test('the timeline shows each change once, with those that saw it', () => {
     '   0.0 s  status: HEALTHY  [n1 n2]',
     '   0.0 s  leader: n1  [n1 n2]',
     '   0.0 s  data path: relay  [n1 n2]',
+    '   0.0 s  10.77.0.100 is answered by n1',
+    '   0.0 s  10.77.0.200 is answered by n2',
     '   4.0 s  BEGIN power n2 on n2',
     '   5.0 s  tcp 10.77.0.200 fails: timeout  [router]',
     '   5.0 s  status: DEGRADED  [n1]',
