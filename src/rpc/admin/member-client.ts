@@ -3,9 +3,9 @@
  * It connects first, to distinguish "never sent" from "sent without a reply": only the former is
  * always safe to retry.
  */
-import { Client, type ServiceError } from '@grpc/grpc-js';
+import { Client, connectivityState, type ServiceError } from '@grpc/grpc-js';
 import type { Clock, Millis } from '../../base/clock.ts';
-import { OperatingError } from '../../base/errors.ts';
+import { errorCode, OperatingError } from '../../base/errors.ts';
 import type { Operations } from '../../cluster/operations.ts';
 import type { PeerAddress } from '../../cluster/ports.ts';
 import type { TimeValidity } from '../../pki/inspect.ts';
@@ -20,6 +20,7 @@ import {
   type OperationArgs,
   type OperationName,
   type OperationResult,
+  operations,
   operationsBy,
 } from './operations.ts';
 
@@ -27,6 +28,13 @@ const CONNECT_TIMEOUT_MS: Millis = 1_000;
 /** A host that accepted the connection is alive, but may need seconds for TLS if it is busy. */
 const HANDSHAKE_TIMEOUT_MS: Millis = 5_000;
 const CALL_TIMEOUT_MS: Millis = 9_000;
+/** The other end cannot have timed a connection out that had a reply more recently than this. */
+const TRUSTED_FOR_MS: Millis = 2_000;
+/** No version serves this method, so every version rejects it at once and does nothing. */
+const PING_PATH = '/holdfast.Connection/Ping';
+const PING_ATTEMPTS = 3;
+/** Longer than the intervals of periodic requests, which thus keep their connection. */
+const CLOSE_IDLE_MS: Millis = 60_000;
 
 export interface MemberClientOptions {
   readonly tls: NodeTls;
@@ -54,12 +62,19 @@ export function memberClient(options: MemberClientOptions): MemberConnection {
   const client = new Client(`dns:${peer.address}`, credentials, {
     ...channelOptions,
     'grpc.max_receive_message_length': MAX_ADMIN_REPLY_BYTES,
+    'grpc.client_idle_timeout_ms': CLOSE_IDLE_MS,
   });
+  let repliedAt: Millis = 0;
   const ask = async <K extends OperationName>(
     name: K,
     args: OperationArgs<K>,
   ): Promise<OperationResult<K>> => {
-    await connected(client, credentials, options);
+    const isIdle =
+      clock.now() - repliedAt >= TRUSTED_FOR_MS &&
+      client.getChannel().getConnectivityState(false) === connectivityState.READY;
+    // Periodic probes are repeated anyway, and a ping would double their cost.
+    const needsPing = isIdle && operations[name].access !== 'observe';
+    await (needsPing ? pinged : connected)(client, credentials, options);
     const wire = wireOf(name);
     const reply = await callUnary({
       client,
@@ -71,6 +86,7 @@ export function memberClient(options: MemberClientOptions): MemberConnection {
       copy: options.copy ?? null,
       explain: (error) => brokenOff(error, peer),
     });
+    repliedAt = clock.now();
     return wire.readReply(reply);
   };
   return {
@@ -80,6 +96,32 @@ export function memberClient(options: MemberClientOptions): MemberConnection {
       credentials.abandon();
     },
   };
+}
+
+/**
+ * A partition can close a connection at the other end only. The next request is then lost, with an
+ * unknown outcome. So a request without an effect goes first, and its failure makes gRPC reconnect.
+ */
+async function pinged(
+  client: Client,
+  credentials: TlsChannelCredentials,
+  options: MemberClientOptions,
+): Promise<void> {
+  const { clock, peer } = options;
+  for (let attempt = 0; attempt < PING_ATTEMPTS; attempt++) {
+    await connected(client, credentials, options);
+    const outcome = await callUnary({
+      client,
+      path: PING_PATH,
+      request: Buffer.alloc(0),
+      clock,
+      timeoutMs: HANDSHAKE_TIMEOUT_MS,
+      explain: () => unreachable(peer),
+    }).catch(errorCode);
+    if (outcome === 'timeout') break;
+    if (outcome !== 'peer-unreachable') return;
+  }
+  throw unreachable(peer);
 }
 
 function connected(

@@ -130,10 +130,6 @@ test('a former holder that goes down is skipped, so that its clients get a reset
   await held.stop();
   await lab.switch.heal();
   await cluster.settled();
-  // Raft has reconnected, but the connection for forwarded commands may still be half-open.
-  await until(async () => (await n1.cli(['member', 'can-stop'])).code === 0, {
-    what: "n1's commands to reach the leader",
-  });
   await undrainAll();
 });
 
