@@ -415,6 +415,14 @@ test('a new leader knows when any of its voters last had a leader', () => {
   }
 });
 
+test('a former leader counts as having had a leader until it resigned', () => {
+  const solo = Solo.of(3);
+  solo.lead();
+  solo.now += 100;
+  const reply = only(solo.step(vote({ from: 'c', term: 9, lastTerm: 9 })), 'vote-reply');
+  assert.deepEqual([reply.granted, reply.leaderlessMs ?? 0], [true, 0]);
+});
+
 test('a vote says how long the voter has had no leader, counting from its start at most', () => {
   const [follower, restarted] = [Solo.of(3), Solo.of(3)];
   follower.now += 1_000;

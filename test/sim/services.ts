@@ -42,6 +42,11 @@ interface Held {
   deadline: Millis;
 }
 
+/** The other seeds have a stand-in, which holds a VIP exactly as long as its grant. */
+export function hasRealHolder(seed: number): boolean {
+  return seed % 4 === 3;
+}
+
 export class SimServices {
   readonly #world: World;
   readonly #hosts: readonly SimHost[];
@@ -70,7 +75,7 @@ export class SimServices {
         this.#check(held.addresses);
       });
     change({});
-    if (this.#world.seed % 4 === 3) return realHolder(host, process, change);
+    if (hasRealHolder(this.#world.seed)) return realHolder(host, process, change);
     return {
       assign: (vips) => change({ addresses: new Set(vips.map(({ address }) => address)) }),
       extend: (deadline) => change({ deadline }),

@@ -5,14 +5,14 @@ import { defined } from '../../src/base/assert.ts';
 import type { Millis } from '../../src/base/clock.ts';
 import { STANDBY_FROM_ITEMS } from '../../src/base/thresholds.ts';
 import { decodeState, encodeState } from '../../src/cluster/state/codec.ts';
-import { timingOf } from '../../src/cluster/timing/timing.ts';
+import { AGENT_MARGIN_MS, timingOf } from '../../src/cluster/timing/timing.ts';
 import type { Snapshot } from '../../src/raft/types.ts';
 import { firstSnapshot } from './brain.ts';
 import { newestLeader, type SimHost } from './host.ts';
 import { VIP } from './kernel.ts';
 import { FIRST_STANDBY_SEED, type Options } from './options.ts';
 import { allocate, calmOptions, startCluster } from './scripted.ts';
-import { pool } from './services.ts';
+import { hasRealHolder, pool } from './services.ts';
 import { Trace } from './trace.ts';
 import { World } from './world.ts';
 
@@ -23,6 +23,8 @@ interface Stalled {
   readonly keptVip: boolean;
   /** Whether the Service VIPs of the other members were held by them at every instant. */
   readonly keptServices: boolean;
+  /** From the first instant at which one was not, to the next at which all were again. */
+  readonly gapMs: Millis;
 }
 
 function enlarged(snapshot: Snapshot): Snapshot {
@@ -42,9 +44,10 @@ async function stall(
   {
     before,
     hasLargeSpec = true,
-  }: { before?: (leader: SimHost) => void; hasLargeSpec?: boolean } = {},
+    seed = FIRST_STANDBY_SEED + 4 * stallMs,
+  }: { before?: (leader: SimHost) => void; hasLargeSpec?: boolean; seed?: number } = {},
 ): Promise<Stalled> {
-  const world = new World(FIRST_STANDBY_SEED + stallMs, new Trace());
+  const world = new World(seed, new Trace());
   const options = calmOptions(world, timing);
   const snapshot = firstSnapshot(['n1', 'n2', 'n3'], options);
   const { hosts, services } = startCluster(
@@ -65,19 +68,23 @@ async function stall(
 
   before?.(leader);
   leader.pauseMainThread(stallMs);
-  let [keptVip, keptServices] = [true, true];
+  let keptVip = true;
+  let lostAt: Millis | null = null;
+  let gapMs = 0;
   await pass(stallMs + 1_500, () => {
     keptVip &&= leader.answers(VIP);
-    keptServices &&= others.every(
+    if (lostAt !== null) gapMs = Math.max(gapMs, world.now - lostAt);
+    const areHeld = others.every(
       ({ address, holder }) => services.holders(address).join() === holder,
     );
+    lostAt = areHeld ? null : (lostAt ?? world.now);
   });
   assert.equal(world.failure, null);
-  return { leader, keptVip, keptServices };
+  return { leader, keptVip, keptServices: gapMs === 0, gapMs };
 }
 
 for (const profile of ['lan', 'balanced', 'wan'] as const) {
-  test(`on ${profile}, no stall of the leader interrupts another member’s Service VIPs`, async () => {
+  test(`on ${profile}, no stall of the leader outlasts another member’s grant`, async () => {
     for (const stallMs of [300, 450, 600, 800, 1_000, 1_100, 1_300, 3_000]) {
       const { keptVip, keptServices } = await stall(timingOf(profile), stallMs);
 
@@ -88,7 +95,7 @@ for (const profile of ['lan', 'balanced', 'wan'] as const) {
   });
 }
 
-test('with short grants, no stall of the leader interrupts another member’s VIPs', async () => {
+test('with short grants, no stall of the leader outlasts another member’s grant', async () => {
   for (const stallMs of [300, 350, 450, 525, 600, 700, 800, 1_000, 3_000]) {
     const { keptVip, keptServices } = await stall(timingOf('lan'), stallMs, {
       hasLargeSpec: false,
@@ -96,6 +103,17 @@ test('with short grants, no stall of the leader interrupts another member’s VI
 
     assert.ok(keptServices, `a stall of ${stallMs} ms`);
     if (stallMs <= 350) assert.ok(keptVip, `a stall of ${stallMs} ms`);
+  }
+});
+
+test('a hung leader interrupts the real holder for no longer than its release margin', async () => {
+  const seeds = Array.from({ length: 48 }, (_, at) => FIRST_STANDBY_SEED + 12_000 + at);
+  for (const hasLargeSpec of [false, true]) {
+    for (const seed of seeds.filter(hasRealHolder)) {
+      const { gapMs } = await stall(timingOf('lan'), 1_500, { hasLargeSpec, seed });
+
+      assert.ok(gapMs <= AGENT_MARGIN_MS, `seed ${seed}: ${gapMs} ms`);
+    }
   }
 });
 

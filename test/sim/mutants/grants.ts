@@ -50,6 +50,30 @@ export const grants: readonly Mutant[] = [
     ],
   },
   {
+    name: "a resigned leader's own term ignored",
+    stands: 'G7',
+    by: {
+      file: 'test/raft/lease.test.ts',
+      title: 'a former leader counts as having had a leader until it resigned',
+    },
+    patches: [{ file: 'src/raft/core.ts', find: 'this.leaderSeenAt = this.now;', replace: '' }],
+  },
+  {
+    name: 'long grants counted from before the election',
+    stands: 'G6',
+    by: {
+      file: 'test/unit/cluster/grants.test.ts',
+      title: 'a new leader counts from before its election only if the grants were short',
+    },
+    patches: [
+      {
+        file: 'src/cluster/grants/grantor.ts',
+        find: 'hasShortGrants(state) ? leaderlessSince : now',
+        replace: 'leaderlessSince',
+      },
+    ],
+  },
+  {
     name: 'grant without a drift margin',
     stands: 'G2',
     // The overlap is at most 20 ms, which message delays hide in random runs.

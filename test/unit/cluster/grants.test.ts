@@ -1,4 +1,5 @@
 /** Grants at the edges that random runs hardly reach: extreme drift, and restarts. */
+
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { defined } from '../../../src/base/assert.ts';
@@ -22,6 +23,7 @@ import {
   type Member,
 } from '../../../src/cluster/state/state.ts';
 import { CLOCK_DRIFT } from '../../../src/cluster/timing/timing.ts';
+import type { ClusterView } from '../../../src/cluster/view.ts';
 import type { Grant, GrantRequest } from '../../../src/raft/message.ts';
 import { FakeClock } from '../../conformance/fakes.ts';
 import { pool } from '../../sim/services.ts';
@@ -116,6 +118,26 @@ test('grants are short only among current members with a moderate configuration'
   assert.ok(mayShortenGrants(stateOf(10, 512)) && hasShortGrants(stateOf(10, 512)));
   assert.ok(!mayShortenGrants(stateOf(10, 513)));
   assert.ok(!mayShortenGrants(stateOf(9, 1)) && !hasShortGrants(stateOf(9, 1)));
+});
+
+test('a new leader counts from before its election only if the grants were short', () => {
+  /** Whether a silent member may still have a grant, 10 ms before one from the election ends. */
+  const isWaitedFor = (formatVersion: number, grantMs: number): boolean => {
+    const members = ['a', 'b'].map((id) => ({ id, formatVersion }));
+    const assignments = new Map([['10.0.0.9', { owner: 'b', revoked: true, index: 5 }]]);
+    const state = { ...emptyState, members, services: { ...noServices, grantMs, assignments } };
+    const lease = { deadline: 60_000, claimNotBefore: 0, leaderlessSince: 700 };
+    const viewAt = (atMs: number) =>
+      ({ state, lease, term: 2, ownTermApplied: true, atMs }) as unknown as ClusterView;
+    const node = { timing: () => ({ timing: { promiseMs: 230 } }) } as GrantorDeps['node'];
+    const grantor = new Grantor({ clock: new FakeClock(), log: silentLogger, node });
+    grantor.hosts(viewAt(1_000));
+    return grantor.isMoving(viewAt(1_000 + grantMs - 10));
+  };
+
+  assert.equal(isWaitedFor(10, 730), false);
+  assert.equal(isWaitedFor(10, 1_000), true, 'a long grant counts from its issue');
+  assert.equal(isWaitedFor(9, 730), true, 'an older leader does not follow rule G7');
 });
 
 test('an agent that cannot remove the VIPs of its predecessor reports nothing', () => {
