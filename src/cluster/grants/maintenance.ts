@@ -12,6 +12,8 @@ export interface Marks {
   readonly isCordoned?: boolean;
   /** The log index at which it was last marked. It should give up the VIPs that it had by then. */
   readonly markedAt?: Index;
+  /** The index at which it got the label. Only this justifies moves that interrupt traffic. */
+  readonly labeledAt?: Index;
 }
 
 export class Maintenance {
@@ -23,11 +25,13 @@ export class Maintenance {
       const before = this.#nodes.get(id);
       const isCordoned = nodeStateOf(kubernetes, id) === 'cordoned';
       const isExcluded = services.excludedIds.includes(id);
-      const isNew =
-        (isCordoned && !before?.isCordoned) || (isExcluded && before?.isExcluded === false);
+      const isLabeled = isExcluded && before?.isExcluded === false;
+      const isNew = isLabeled || (isCordoned && !before?.isCordoned);
+      const labeledAt = isLabeled ? index : before?.labeledAt;
       const markedAt = isNew ? index : before?.markedAt;
-      const isMarked = markedAt !== undefined && (isCordoned || isExcluded);
-      return [id, { isCordoned, isExcluded, ...(isMarked && { markedAt }) }] as const;
+      const label = isExcluded && labeledAt !== undefined && { labeledAt };
+      const mark = (isCordoned || label) && markedAt !== undefined && { markedAt };
+      return [id, { isCordoned, isExcluded, ...mark, ...label }] as const;
     });
     this.#nodes = new Map(marks);
   }

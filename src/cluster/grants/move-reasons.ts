@@ -2,7 +2,12 @@
 import type { NodeId } from '../../raft/types.ts';
 import { rankSubject } from '../route-rank.ts';
 import { probeFailureOf, probeReason } from '../state/probes.ts';
-import { type Allocation, type ForwardingFault, noServices } from '../state/services.ts';
+import {
+  type Allocation,
+  type ForwardingFault,
+  isEligible,
+  noServices,
+} from '../state/services.ts';
 import { type ClusterState, memberById } from '../state/state.ts';
 import { allVips, type Host } from './placement.ts';
 
@@ -35,6 +40,9 @@ export class MoveReasons {
       const obstacle = obstacleOf(state, vip, id, host);
       if (obstacle !== null) return `${name} ${obstacle}`;
       if (failure !== undefined) return `${name} fails the Service probe (${probeReason(failure)})`;
+      const follows = vip.egress?.follows;
+      if (follows !== undefined && state.services?.assignments.get(follows)?.owner !== id)
+        return `it follows ${follows}, for egress`;
       return `${name} ${weaknessOf(vip, host)}`;
     });
   }
@@ -81,8 +89,8 @@ function obstacleOf(state: ClusterState, vip: Allocation, id: NodeId, host: Host
   if (memberById(state, id)?.draining) return 'is drained';
   if (refuses.has(allVips)) return 'is stopping, or cannot hold Service VIPs';
   if (refuses.has(vip.pool) || refuses.has(vip.address)) return 'cannot hold it (see its status)';
-  if (vip.isIdle || vip.localMembers?.includes(id) === false) return 'has no ready endpoint';
   if (vip.selectedMembers?.includes(id) === false) return "does not match the pool's nodeSelectors";
+  if (!isEligible(id, vip)) return 'has no ready endpoint';
   return nodeIds.length > 0 && !nodeIds.includes(id) ? 'is not a Kubernetes node' : null;
 }
 

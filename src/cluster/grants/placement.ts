@@ -93,13 +93,19 @@ export function place(
       candidates.avoidance(successor) <= candidates.avoidance(best);
     return isAsGood ? successor : best;
   };
-  const reassign = (address: string, released?: Assignment): void => {
+  const choose = (address: string, released?: Assignment): void => {
     const allocation = allocations.get(address);
     const owner = allocation ? successorOf(allocation, released) : null;
-    if (owner !== null) candidates.add(owner, 1);
+    if (owner !== null) candidates.assign(address, owner);
     if (owner !== null || released !== undefined) {
       assign.push({ address, owner, after: released?.index ?? 0 });
     }
+  };
+  /** They are placed last, when the holder of the VIP that they follow is known. */
+  const followers: (readonly [address: string, released: Assignment | undefined])[] = [];
+  const reassign = (address: string, released?: Assignment): void => {
+    if (allocations.get(address)?.egress?.follows === undefined) choose(address, released);
+    else followers.push([address, released]);
   };
   // This runs for each batch of a move, and forEach allocates nothing per VIP.
   assignments.forEach((current, address) => {
@@ -111,6 +117,7 @@ export function place(
   allocations.forEach((_, address) => {
     if (!assignments.has(address)) reassign(address);
   });
+  for (const [address, released] of followers) choose(address, released);
   if (revoke.length + assign.length > 0) return { revoke, assign };
 
   for (const allocation of allocations.values()) {
@@ -136,8 +143,8 @@ export function rebalancingMoves(
   for (const allocation of services.allocations.values()) {
     const [from, to] = [ownerOf(services, allocation), candidates.best(allocation)];
     if (from === null || to === null || !candidates.improves(from, to, allocation)) continue;
-    candidates.add(from, -1);
-    candidates.add(to, 1);
+    candidates.add(from, -candidates.size(allocation));
+    candidates.add(to, candidates.size(allocation));
     moves.push({ address: allocation.address, from, to });
   }
   return moves;
@@ -195,9 +202,13 @@ export function placementReason(
 ): string | null {
   const owner = ownerOf(services, vip);
   if (owner === null) return null;
+  const followed = services.allocations.get(vip.egress?.follows ?? '');
+  if (followed && ownerOf(services, followed) === owner)
+    return `it also holds ${followed.address}, and egress needs both families on one node`;
   const others = new Map([...hosts].filter(([id]) => id !== owner));
   const next = new Candidates(services, others).best(vip);
   if (next === null) {
+    if (vip.egress?.members?.every((id) => id === owner)) return 'no other member has a pod';
     const hasOnlyEndpoint = vip.localMembers?.every((id) => id === owner);
     return `no other member ${hasOnlyEndpoint ? 'has a ready endpoint' : 'can hold it'}`;
   }
@@ -238,7 +249,7 @@ function ownerOf({ assignments }: ServiceState, { address }: Allocation): NodeId
 
 type Vip = Pick<
   Allocation,
-  'address' | 'pool' | 'localMembers' | 'selectedMembers' | 'nodeScores' | 'isIdle'
+  'address' | 'pool' | 'localMembers' | 'selectedMembers' | 'nodeScores' | 'isIdle' | 'egress'
 >;
 
 /** The live Kubernetes nodes, compared by the placement order. */
@@ -247,30 +258,65 @@ class Candidates {
   readonly #findings: Pick<ServiceState, 'probes'>;
   readonly #loads = new Map<NodeId, number>();
   readonly #excluded: ReadonlySet<NodeId>;
+  /** By address, the VIP that follows it, and its own holder if it has one. */
+  readonly #pairs = new Map<string, { readonly follower: Vip; owner: NodeId | null }>();
 
-  constructor(
-    { assignments, excludedIds, nodeIds, probes }: ServiceState,
-    hosts: ReadonlyMap<NodeId, Host>,
-  ) {
+  constructor(services: ServiceState, hosts: ReadonlyMap<NodeId, Host>) {
+    const { allocations, assignments, excludedIds, nodeIds, probes } = services;
     this.#hosts = new Map(
       [...hosts].filter(([id]) => nodeIds.length === 0 || nodeIds.includes(id)),
     );
     this.#findings = probes ? { probes } : {};
     this.#excluded = new Set(excludedIds);
     for (const { owner, revoked } of assignments.values()) if (!revoked) this.add(owner, 1);
+    allocations.forEach((follower) => {
+      const first = allocations.get(follower.egress?.follows ?? '');
+      if (first) this.#pairs.set(first.address, { follower, owner: ownerOf(services, first) });
+    });
+  }
+
+  assign(address: string, id: NodeId): void {
+    this.add(id, 1);
+    const pair = this.#pairs.get(address);
+    if (pair !== undefined) pair.owner = id;
   }
 
   add(id: NodeId, count: number): void {
     this.#loads.set(id, (this.#loads.get(id) ?? 0) + count);
   }
 
+  /** The number of VIPs that move with this one, including itself. */
+  size({ address }: Vip): number {
+    return this.#pairs.has(address) ? 2 : 1;
+  }
+
+  /** The two VIPs of a pair are separated only if no member can hold both. */
   canHold(id: NodeId, vip: Vip): boolean {
+    if (!this.#accepts(id, vip)) return false;
+    if (vip.egress === undefined) return true;
+    const followed = this.#pairs.get(vip.egress.follows ?? '')?.owner;
+    if (followed != null) return id === followed || !this.#accepts(followed, vip);
+    const follower = this.#pairs.get(vip.address)?.follower;
+    if (follower === undefined || this.#accepts(id, follower)) return true;
+    return ![...this.#hosts].some(
+      ([other, { stability }]) =>
+        stability !== 'unconfirmed' && this.#accepts(other, vip) && this.#accepts(other, follower),
+    );
+  }
+
+  #accepts(id: NodeId, vip: Vip): boolean {
     const refuses = this.#hosts.get(id)?.refuses;
     if (refuses === undefined || !isEligible(id, vip)) return false;
     return !(refuses.has(allVips) || refuses.has(vip.pool) || refuses.has(vip.address));
   }
 
+  /** Also covers the VIP that follows this one, which cannot leave by itself. */
   rank(id: NodeId, vip: Vip): number {
+    const follower = vip.egress && this.#pairs.get(vip.address)?.follower;
+    return Math.max(this.#ownRank(id, vip), follower ? this.#ownRank(id, follower) : Rank.forwards);
+  }
+
+  #ownRank(id: NodeId, vip: Vip): number {
     if (probeFailureOf(this.#findings, id, vip) !== undefined) return Rank.drops;
     const host = this.#hosts.get(id);
     if (host === undefined || host.fault === 'proxy-not-synced' || host.unserved.has(vip.address)) {
@@ -298,8 +344,9 @@ class Candidates {
   shouldVacate(id: NodeId, vip: Allocation, assignedAt: Index): boolean {
     const host = this.#hosts.get(id);
     if (host?.markedAt === undefined || assignedAt > host.markedAt) return false;
-    if (!this.#excluded.has(id) && !isSeamless(vip, host)) return false;
-    const to = this.#excluded.has(id) ? this.best(vip) : this.bestSuccessor(id, vip);
+    const isForced = host.labeledAt !== undefined && assignedAt <= host.labeledAt;
+    if (!isForced && !isSeamless(vip, host)) return false;
+    const to = isForced ? this.best(vip) : this.bestSuccessor(id, vip);
     return to !== null && this.avoidance(to) < this.avoidance(id) && this.improves(id, to, vip);
   }
 
@@ -323,10 +370,10 @@ class Candidates {
     };
   }
 
-  /** The VIP's holder, without that VIP in its load. */
+  /** The VIP's holder, without that VIP and its follower in its load. */
   asHolder(id: NodeId, vip: Vip): Candidate {
     const candidate = this.candidate(id, vip);
-    return { ...candidate, load: candidate.load - 1 };
+    return { ...candidate, load: candidate.load - this.size(vip) };
   }
 
   #routeRank(id: NodeId, { pool, address }: Vip): RouteRank {

@@ -67,7 +67,16 @@ test('a cordon moves what it can without an interruption, and a new label the re
 test('a new leader acts on a cordon, but not on a label that may be permanent', () => {
   assert.deepEqual(holdersAfter({ cordoned: 'a' }), ['ba']);
   assert.deepEqual(holdersAfter({ labeled: 'a' }), ['aa']);
-  assert.deepEqual(holdersAfter({ cordoned: 'a', labeled: 'a' }), ['bc']);
+  assert.deepEqual(holdersAfter({ cordoned: 'a', labeled: 'a' }), ['ba']);
+});
+
+test('a cordon interrupts nothing on a node that has always had the label', () => {
+  const steps = [{ labeled: 'ab' }, { labeled: 'ab', cordoned: 'a' }, { labeled: 'ab' }];
+  assert.deepEqual(holdersAfter(...steps), ['aa', 'ca', 'ca']);
+  assert.deepEqual(holdersAfter({ labeled: 'abc' }, { labeled: 'abc', cordoned: 'a' }), [
+    'aa',
+    'ba',
+  ]);
 });
 
 test('VIPs stay until another node can serve', () => {

@@ -415,3 +415,50 @@ test('the reason for a placement names the comparison that decides it', () => {
     'it has not been moved to n1, which holds fewer other VIPs',
   );
 });
+
+const [V4, V6] = ['10.1.0.1', 'fd00::1'];
+
+/** A dual-stack Service with egress. The follower comes first, as it may in the log. */
+function withPair(services: ServiceState, of4: string[], of6 = of4, more = {}): ServiceState {
+  const vip = { pool: 'pool', services: [], sharingKey: '' };
+  const egress = { pods: [], hosts: [], networks: [], ...more };
+  const put = [
+    { ...vip, address: V6, localMembers: of6, egress: { ...egress, follows: V4 } },
+    { ...vip, address: V4, localMembers: of4, egress },
+  ];
+  return withAllocations(services, { type: 'set-allocations', put, remove: [], excludedIds: [] });
+}
+
+function pairOwners({ assignments }: ServiceState): string {
+  return [V4, V6].map((address) => assignments.get(address)?.owner).join();
+}
+
+test('both families of a Service with egress have one holder, wherever it goes', () => {
+  const hosts = hostsOf(3);
+  const first = settled(withPair(noServices, ['n0', 'n1', 'n2']), hosts);
+  assert.equal(pairOwners(first), 'n0,n0');
+  assert.deepEqual(rebalancingMoves(first, hosts), []);
+  const changed = (host: Partial<Host>): string =>
+    pairOwners(settled(first, new Map([...hosts, ['n0', { ...steady, ...host }]])));
+  for (const address of [V4, V6]) {
+    assert.equal(changed({ refuses: new Set([address]) }), 'n1,n1');
+    assert.equal(changed({ unserved: new Set([address]) }), 'n1,n1');
+  }
+  assert.equal(pairOwners(settled(withPair(first, ['n0', 'n2'], ['n1', 'n2']), hosts)), 'n2,n2');
+});
+
+test('a pair is split only while no member can hold both', () => {
+  const hosts = hostsOf(2);
+  const split = settled(withPair(noServices, ['n0'], ['n1']), hosts);
+  assert.equal(pairOwners(split), 'n0,n1');
+  assert.equal(pairOwners(settled(withPair(split, ['n0', 'n1']), hosts)), 'n0,n0');
+});
+
+test('a VIP with egress stays with a pod that is not ready, until another one is', () => {
+  const hosts = hostsOf(2);
+  const ready = settled(withPair(noServices, ['n1']), hosts);
+  const unready = withPair(ready, [], [], { members: ['n0', 'n1'] });
+  assert.deepEqual(settled(unready, hosts).assignments, ready.assignments);
+  assert.equal(pairOwners(settled(withPair(unready, ['n0']), hosts)), 'n0,n0');
+  assert.equal(settled(withPair(unready, []), hosts).assignments.size, 0);
+});
