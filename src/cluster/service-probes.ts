@@ -37,6 +37,30 @@ export interface ProbeReply {
   readonly outcomes: readonly string[];
 }
 
+/** The reasons of a Service's Events about egress. */
+export const egressReasons = [
+  'EgressNotApplied',
+  'EgressBypassed',
+  'EgressPodsNotCovered',
+  'EgressUnverified',
+] as const;
+
+export type EgressReason = (typeof egressReasons)[number];
+
+export interface PodSource {
+  readonly name: string;
+  /** The VIP from which it connects out; null if it keeps the source that its CNI gives it. */
+  readonly source: string | null;
+  readonly reason: string;
+}
+
+export interface EgressDescription {
+  /** The VIP. */
+  readonly address: string;
+  readonly problem: { readonly reason: EgressReason; readonly message: string } | null;
+  readonly pods: readonly PodSource[];
+}
+
 export interface ServiceDescription {
   /** `namespace/name`. */
   readonly key: string;
@@ -49,6 +73,8 @@ export interface ServiceDescription {
   readonly readyNodes?: readonly string[];
   /** Those among them that run no member. */
   readonly nonMemberNodes?: readonly string[];
+  /** Absent unless it asks for egress. */
+  readonly egress?: readonly EgressDescription[];
 }
 
 export interface CheckStep {
@@ -61,6 +87,7 @@ export interface CheckStep {
     | 'endpoints'
     | 'nodes'
     | 'network'
+    | 'egress'
     | 'return-route';
   /** The VIP; null for a step that concerns the whole Service. */
   readonly address: string | null;

@@ -38,6 +38,13 @@ rules:
   - apiGroups:
       - ""
     resources:
+      - pods
+    verbs:
+      - list
+      - watch
+  - apiGroups:
+      - ""
+    resources:
       - services/status
     verbs:
       - patch

@@ -36,6 +36,9 @@ export function wireServiceProbes(c: Components, link: AnnounceLink): ServicePro
 
 export function wireKubernetes(c: Components, link: AnnounceLink): Kubernetes {
   const { clock, log, paths } = c.deps;
+  // Only kube-proxy's own metrics show the first synchronization, which creates its IPVS device.
+  const hasSynchronized = (): boolean =>
+    c.member.proxyWatch.usesConntrack() && c.member.proxyWatch.report()?.health === 'ready';
   return new Kubernetes({
     lan: c.lan,
     clock,
@@ -46,7 +49,7 @@ export function wireKubernetes(c: Components, link: AnnounceLink): Kubernetes {
     ipOf: c.addresses.ipOf,
     operationsOf: (id) => c.rpc.operationsOf(id),
     probe: async (addresses) => findAddressesInUse(link, c.member.serviceVips.places(), addresses),
-    isIpvsMode: hasKubeIpvsDevice,
+    isIpvsMode: () => hasKubeIpvsDevice() || (hasSynchronized() ? false : null),
     kernelAnswers: (target, withinMs) => kernelAnswers(clock, target, withinMs),
   });
 }

@@ -50,6 +50,7 @@ const unreleased: readonly Rule[] = [
   ...poolRules(11),
   rule(11, 'set-allocations', ({ put }) => put.some(allocationNeedsFormat11)),
   rule(11, 'set-allocations', ({ findings }) => findings?.ipvsSeenBy !== undefined),
+  rule(11, 'place-vips', ({ forwarding }) => forwarding?.egressFaults),
 ];
 
 /** Members of released versions apply these rules too, so they never change. */

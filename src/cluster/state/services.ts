@@ -131,6 +131,16 @@ export interface Forwarding {
   readonly impaired: readonly ImpairedMember[];
   /** Shared VIPs that their owner leaves to another cluster. Absent rather than empty. */
   readonly standingBy?: readonly string[];
+  /** Absent rather than empty. Since format 11. */
+  readonly egressFaults?: EgressFaults;
+}
+
+/** VIPs whose pods do not connect out from them, although they run on the holder. */
+export interface EgressFaults {
+  /** The holder's default route uses another interface. */
+  readonly bypassed: readonly string[];
+  /** The holder cannot install its rules. */
+  readonly untranslated: readonly string[];
 }
 
 /** Outlives the allocation and the member, until the owner is known to have released the VIP. */

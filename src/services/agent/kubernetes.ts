@@ -339,6 +339,7 @@ export class Kubernetes implements KubernetesOperations {
       hasFormat10: clusterFormatVersion(state) >= 10,
       hasFormat11: clusterFormatVersion(state) >= 11,
       standingBy: state.services?.forwarding?.standingBy,
+      egressFaults: state.services?.forwarding?.egressFaults,
       neededIds:
         connection.drainHoldImage === undefined
           ? undefined

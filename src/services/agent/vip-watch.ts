@@ -20,8 +20,8 @@ export interface VipWatchDeps {
   readonly clock: Clock;
   readonly node: Pick<ClusterNode, 'view' | 'raftStatus'>;
   readonly operationsOf: (id: string) => Pick<Operations, 'probeServices'>;
-  /** Whether this host's kube-proxy is in IPVS mode. */
-  readonly isIpvsMode: () => boolean;
+  /** Whether this host's kube-proxy is in IPVS mode; null if it may not have started yet. */
+  readonly isIpvsMode: () => boolean | null;
 }
 
 const keyOf = ({ address, port }: VipProbe): string => `${address} ${port}`;

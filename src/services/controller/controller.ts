@@ -31,7 +31,7 @@ import { Namespaces } from './namespaces.ts';
 import type { Outcome } from './outcome.ts';
 import { type Change, type ControllerConfig, startingReport } from './protocol.ts';
 import { Publisher } from './publisher.ts';
-import { type Observed, reconcile } from './reconcile.ts';
+import { type Observed, type Reconciled, reconcile } from './reconcile.ts';
 import { mirror } from './reflector.ts';
 import { ResourceSync } from './resources.ts';
 import { summarizeService } from './service.ts';
@@ -63,6 +63,8 @@ interface Session {
   readonly resources: ResourceSync;
   isOpen: boolean;
   observe?: () => Observed;
+  /** Of the last reconciliation. */
+  egress?: Reconciled['egress'];
 }
 
 export class Controller {
@@ -119,9 +121,13 @@ export class Controller {
 
   /** Null without a session. */
   describe(name: string): readonly ServiceDescription[] | null {
-    const { observe, publisher } = this.#session ?? {};
+    const { observe, publisher, egress } = this.#session ?? {};
     if (observe === undefined || publisher === undefined) return null;
-    return describeServices(name, observe(), publisher.problems(), this.#deps.config().members);
+    const { members } = this.#deps.config();
+    return describeServices(name, observe(), publisher.problems(), members).map((it) => {
+      const vips = egress?.get(it.key);
+      return vips === undefined ? it : { ...it, egress: vips };
+    });
   }
 
   async run(): Promise<never> {
@@ -181,7 +187,8 @@ export class Controller {
       const endpoints = new EgressEndpoints(api, clock, () => this.wake());
       const prepare = async (): Promise<void> => {
         await namespaces.prepare();
-        if ([...services.items.values()].some(wantsEgress)) await endpoints.start();
+        const users = [...services.items.values()].filter(wantsEgress);
+        await endpoints.follow(new Set(users.map(({ namespace }) => namespace)));
       };
       await resources.start();
       void this.#holderEvents.run(api, () => session.isOpen);
@@ -190,6 +197,7 @@ export class Controller {
         nodes: [...nodes.items.values()],
         slices: slices.items.values(),
         endpoints: endpoints.byService(),
+        pods: endpoints.pods(),
         owners: this.#deps.owners,
         namespaces: namespaces.labels(),
         refused: resources.refused(),
@@ -238,7 +246,7 @@ export class Controller {
       if (!session.isOpen) return;
       const startedAt = clock.now();
       const observed = { ...observe(), probes: this.#probes.results() };
-      const { changes, outcomes, unprobed } = reconcile(config(), allocations, observed);
+      const { changes, outcomes, unprobed, egress } = reconcile(config(), allocations, observed);
       this.#probes.request(
         unprobed,
         outcomes.some(({ problem }) => problem !== null),
@@ -246,6 +254,7 @@ export class Controller {
       const tookMs = clock.now() - startedAt;
       for (const change of changes) await commit(change);
       session.publisher.publish(this.#withConditions(outcomes));
+      session.egress = egress;
       session.resources.wake();
       this.#holderEvents.update(outcomes, observed.nodes.length);
       this.#session = session;

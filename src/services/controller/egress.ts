@@ -1,9 +1,11 @@
 /** Decides which pods connect out from their Service's VIP, and says why others do not. Pure. */
 import { nowhere } from '../../base/interface-selector.ts';
+import { ipFamily } from '../../base/ip.ts';
 import { abridged } from '../../base/words.ts';
+import type { EgressDescription, PodSource } from '../../cluster/service-probes.ts';
 import type { PoolSpec } from '../../cluster/spec/spec.ts';
-import type { Allocation } from '../../cluster/state/services.ts';
-import type { Endpoint } from './egress-endpoints.ts';
+import type { Allocation, Egress } from '../../cluster/state/services.ts';
+import type { Endpoint, PodsByNamespace } from './egress-endpoints.ts';
 import type { Outcome, Problem } from './outcome.ts';
 import type { ControllerConfig } from './protocol.ts';
 import { byAge, type Service } from './service.ts';
@@ -15,12 +17,16 @@ const MAX_DESTINATIONS = 2_048;
 const onControlPlaneVip = 'it needs an address from a pool, not a control-plane VIP';
 
 export interface EgressInput {
-  readonly config: Pick<ControllerConfig, 'members' | 'pools' | 'vips' | 'hasFormat10'>;
+  readonly config: Pick<
+    ControllerConfig,
+    'members' | 'pools' | 'vips' | 'hasFormat10' | 'hasFormat11' | 'egressFaults'
+  >;
   readonly outcomes: readonly Outcome[];
   readonly nodes: readonly KubeNode[];
   readonly topology: Topology;
   /** By Service key. */
   readonly endpoints: ReadonlyMap<string, readonly Endpoint[]> | undefined;
+  readonly pods: PodsByNamespace | undefined;
   /** The ID of the member that each Service VIP is assigned to, by address. */
   readonly owners: ReadonlyMap<string, string> | undefined;
 }
@@ -28,6 +34,8 @@ export interface EgressInput {
 export interface EgressPlan {
   readonly allocations: ReadonlyMap<string, Allocation>;
   readonly warnings: ReadonlyMap<Service, Problem>;
+  /** By Service key, one for each of its VIPs. */
+  readonly descriptions: ReadonlyMap<string, readonly EgressDescription[]>;
 }
 
 /** Why a Service that asks for egress cannot have it in this pool, or null. */
@@ -35,92 +43,192 @@ export function egressObstacle(service: Service, pool: PoolSpec | undefined): st
   if (service.egress?.invalid !== undefined) return service.egress.invalid;
   if (service.localPods === null) return 'it needs externalTrafficPolicy: Local';
   if (pool === undefined) return onControlPlaneVip;
+  if (pool.egress === false) return `the pool ${pool.name} has egress: false; use another pool`;
   if (pool.interface === nowhere) return `another tool announces the pool ${pool.name}`;
   if (pool.ecmp || (pool.shared && pool.announce))
     return `replies could reach any node that announces the pool ${pool.name}; use another pool`;
   return null;
 }
 
-export function withEgress(owned: ReadonlyMap<string, Allocation>, input: EgressInput): EgressPlan {
-  const { config, outcomes, nodes, topology, endpoints, owners } = input;
-  const warnings = new Map<Service, Problem>();
-  const users = outcomes
-    .filter(({ service }) => wantsEgress(service))
-    .sort((a, b) => byAge(a.service, b.service));
-  if (users.length === 0) return { allocations: owned, warnings };
-  const allocations = new Map(owned);
-  const hosts = [
-    ...nodes.flatMap(({ addresses }) => addresses),
-    ...config.members.map(({ address }) => address),
-    ...config.vips,
-  ];
-  const podNetworks = nodes.flatMap((node) => node.podNetworks ?? []);
-  /** By pod address. */
-  const vipOf = new Map<string, string>();
-
-  const cover = (service: Service, vip: Allocation): Problem | null => {
-    const { address } = vip;
-    const isOfFamily = (text: string): boolean => text.includes(':') === address.includes(':');
-    const ofFamily = (all: readonly string[]): string[] =>
-      [...new Set(all.filter(isOfFamily))].sort();
-    const [ownHosts, networks] = [
-      ofFamily(hosts),
-      ofFamily([
-        ...podNetworks,
-        ...(vip.egress?.networks ?? []),
-        ...(service.egress?.except ?? []),
-      ]),
-    ];
-    const pool = config.pools.find(({ name }) => name === vip.pool);
-    const why =
-      egressObstacle(service, pool) ??
-      clusterObstacle(vip, config, ownHosts.length + networks.length);
-    if (why !== null) return notApplied(address, why);
-
-    const pods = new Set(vip.egress?.pods);
-    const holder = config.members.find(({ id }) => id === owners?.get(address));
-    const holderNode = holder && topology.nodeOf(holder.name);
-    const uncovered: string[] = [];
-    for (const pod of endpoints?.get(service.key) ?? []) {
-      if (!isOfFamily(pod.address)) continue;
-      const other = vipOf.get(pod.address) ?? address;
-      let reason: string | null = null;
-      if (ownHosts.includes(pod.address)) reason = 'on the host network';
-      else if (other !== address) reason = `uses ${other}`;
-      else if (!topology.runsMember(pod.node)) reason = "not on a member's node";
-      else if (pods.size >= MAX_PODS) reason = `over the limit of ${MAX_PODS} pods`;
-      else {
-        pods.add(pod.address);
-        vipOf.set(pod.address, address);
-        if (holderNode !== undefined && pod.node !== holderNode) reason = `on ${pod.node}`;
-      }
-      if (reason !== null && !pod.isTerminating) uncovered.push(`${pod.name} (${reason})`);
-    }
-    const egress = { pods: [...pods].sort(), hosts: ownHosts, networks };
-    allocations.set(address, { ...vip, egress });
-    if (uncovered.length === 0) return null;
-    const message =
-      `only pods on its holder connect out from ${address}; ` +
-      `not covered: ${abridged(uncovered.sort())}`;
-    return { reason: 'EgressPodsNotCovered', message };
-  };
-
-  for (const { service, addresses } of users) {
-    const [problem] = addresses.flatMap((address) => {
-      const vip = allocations.get(address);
-      return (vip ? cover(service, vip) : notApplied(address, onControlPlaneVip)) ?? [];
-    });
-    if (problem !== undefined) warnings.set(service, problem);
-  }
-  return { allocations, warnings };
-}
-
 export function wantsEgress({ isManaged, egress }: Service): boolean {
   return isManaged && egress !== undefined;
 }
 
-function notApplied(address: string, why: string): Problem {
-  return { reason: 'EgressNotApplied', message: `egress from ${address} is off: ${why}` };
+export function withEgress(owned: ReadonlyMap<string, Allocation>, input: EgressInput): EgressPlan {
+  const warnings = new Map<Service, Problem>();
+  const descriptions = new Map<string, readonly EgressDescription[]>();
+  const users = input.outcomes
+    .filter(({ service }) => wantsEgress(service))
+    .sort((a, b) => byAge(a.service, b.service));
+  if (users.length === 0) return { allocations: owned, warnings, descriptions };
+  const planner = new Planner(owned, input);
+  for (const { service, addresses } of users) {
+    const vips = addresses.map((address) => planner.cover(service, address));
+    planner.pair(addresses);
+    descriptions.set(service.key, vips);
+    const [problem] = vips.flatMap((it) => it.problem ?? []);
+    if (problem !== undefined) warnings.set(service, problem);
+  }
+  return { allocations: planner.allocations, warnings, descriptions };
+}
+
+/** A pod's source, and whether it deserves an Event if that is not the VIP. */
+type Judged = PodSource & { readonly isTransient: boolean };
+
+class Planner {
+  readonly allocations: Map<string, Allocation>;
+  readonly #input: EgressInput;
+  readonly #hosts: readonly string[];
+  /** By pod address, for the pods that a rule names. */
+  readonly #covered = new Map<string, { readonly vip: string; readonly node: string }>();
+
+  constructor(owned: ReadonlyMap<string, Allocation>, input: EgressInput) {
+    const { nodes, config } = input;
+    this.allocations = new Map(owned);
+    this.#input = input;
+    this.#hosts = [
+      ...nodes.flatMap(({ addresses }) => addresses),
+      ...config.members.map(({ address }) => address),
+      ...config.vips,
+    ];
+  }
+
+  cover(service: Service, address: string): EgressDescription {
+    const { config, nodes, endpoints } = this.#input;
+    const vip = this.allocations.get(address);
+    if (vip === undefined) return notApplied(address, onControlPlaneVip);
+    const isOfFamily = (text: string): boolean => text.includes(':') === address.includes(':');
+    const ofFamily = (all: readonly string[]): string[] =>
+      [...new Set(all.filter(isOfFamily))].sort();
+    const hosts = ofFamily(this.#hosts);
+    const networks = ofFamily([
+      ...nodes.flatMap((node) => node.podNetworks ?? []),
+      ...(vip.egress?.networks ?? []),
+      ...(service.egress?.except ?? []),
+    ]);
+    const pool = config.pools.find(({ name }) => name === vip.pool);
+    const why =
+      egressObstacle(service, pool) ?? clusterObstacle(vip, config, hosts.length + networks.length);
+    if (why !== null) return notApplied(address, why);
+
+    const pods = new Set(vip.egress?.pods);
+    const sources = (endpoints?.get(service.key) ?? [])
+      .filter((it) => isOfFamily(it.address))
+      .map((it) => this.#judge(it, service.namespace, address, pods));
+    const egress = { pods: [...pods].sort(), hosts, networks };
+    const later = config.hasFormat11 && this.#laterFields(vip, egress.pods, pool);
+    this.allocations.set(address, { ...vip, egress: { ...egress, ...later } });
+    return {
+      address,
+      problem: this.#problemOf(service, vip, sources),
+      pods: sources
+        .slice(0, MAX_PODS)
+        .map(({ name, source, reason }) => ({ name, source, reason })),
+    };
+  }
+
+  /** Gives both families one holder, because only the pods on a VIP's holder are covered. */
+  pair(addresses: readonly string[]): void {
+    const [first, second] = [4, 6].map((family) =>
+      this.allocations.get(addresses.find((it) => ipFamily(it) === family) ?? ''),
+    );
+    if (!this.#input.config.hasFormat11 || !first?.egress || !second?.egress) return;
+    const egress = { follows: first.address, ...second.egress };
+    this.allocations.set(second.address, { ...second, egress });
+  }
+
+  /** Adds the endpoint to `pods` if the VIP's rule may name it. */
+  #judge(endpoint: Endpoint, namespace: string, vip: string, pods: Set<string>): Judged {
+    const { topology } = this.#input;
+    const { address, isGenerated, isTerminating } = endpoint;
+    const known = this.#input.pods?.get(namespace);
+    const pod = known?.get(address);
+    const { name, node } = pod ?? endpoint;
+    const usual = (reason: string, isTransient = isTerminating): Judged => {
+      return { name, source: null, reason, isTransient };
+    };
+    if (pod?.usesHostNetwork || this.#hosts.includes(address)) return usual('on the host network');
+    // The watch of the pods can be a moment ahead of the slices, or behind them.
+    if (pod === undefined && !(known === null && isGenerated))
+      return usual(`not a pod of the namespace ${namespace}`, isGenerated || known === undefined);
+    const other = this.#covered.get(address)?.vip ?? vip;
+    if (other !== vip) {
+      const source = this.#holderNode(other) === node ? other : null;
+      return { ...usual(`uses ${other}`), source };
+    }
+    if (!topology.runsMember(node)) return usual("not on a member's node");
+    if (pods.size >= MAX_PODS && !pods.has(address))
+      return usual(`over the limit of ${MAX_PODS} pods`);
+    pods.add(address);
+    this.#covered.set(address, { vip, node });
+    const holder = this.#holderNode(vip);
+    if (holder === undefined) return usual('the VIP has no holder', true);
+    if (holder !== node) return usual(`on ${node}`);
+    return { name, source: vip, reason: `on the holder, ${node}`, isTransient: false };
+  }
+
+  #holderNode(address: string): string | undefined {
+    const { config, owners, topology } = this.#input;
+    const holder = config.members.find(({ id }) => id === owners?.get(address));
+    return holder && topology.nodeOf(holder.name);
+  }
+
+  /** The fields of state format 11. */
+  #laterFields(
+    vip: Allocation,
+    pods: readonly string[],
+    pool: PoolSpec | undefined,
+  ): Pick<Egress, 'singlePods' | 'members' | 'follows'> {
+    const byNode = Map.groupBy(pods, (it) => this.#covered.get(it)?.node ?? '');
+    const singlePods = [...byNode.values()].filter((it) => it.length === 1).flat();
+    // Without a ready pod, a shared pool's address belongs to the other cluster.
+    const isUnserved = vip.localMembers?.length === 0 && pool?.shared === undefined;
+    const members = isUnserved ? this.#input.topology.idsOn([...byNode.keys()]) : [];
+    const { follows } = vip.egress ?? {};
+    return {
+      ...(singlePods.length > 0 && { singlePods }),
+      ...(members.length > 0 && { members }),
+      ...(follows !== undefined && { follows }),
+    };
+  }
+
+  #problemOf(service: Service, vip: Allocation, sources: readonly Judged[]): EgressProblem | null {
+    const { address, pool } = vip;
+    const { bypassed = [], untranslated = [] } = this.#input.config.egressFaults ?? {};
+    const holder = this.#holderNode(address) ?? 'its holder';
+    if (untranslated.includes(address)) {
+      const why = `${holder} cannot install its rules; run \`holdfast status\` there`;
+      return notApplied(address, why).problem;
+    }
+    if (bypassed.includes(address)) {
+      const message =
+        `the default route of ${holder} does not use the interface of ${address}, so ` +
+        `connections that follow it keep the node's address; give the pool ${pool} a gateway, ` +
+        'or route the partner through that interface';
+      return { reason: 'EgressBypassed', message };
+    }
+    const uncovered = sources
+      .filter(({ source, isTransient }) => source !== address && !isTransient)
+      .map(({ name, reason }) => `${name} (${reason})`);
+    if (uncovered.length > 0) {
+      const message =
+        `only pods on its holder connect out from ${address}; ` +
+        `not covered: ${abridged(uncovered.sort())}`;
+      return { reason: 'EgressPodsNotCovered', message };
+    }
+    if (this.#input.pods?.get(service.namespace) !== null) return null;
+    const message =
+      "Holdfast may not list this namespace's pods, so egress trusts its EndpointSlices; " +
+      'an administrator should run `holdfast kubernetes connect` again, or upgrade the chart';
+    return { reason: 'EgressUnverified', message };
+  }
+}
+
+type EgressProblem = NonNullable<EgressDescription['problem']>;
+
+function notApplied(address: string, why: string): EgressDescription {
+  const message = `egress from ${address} is off: ${why}`;
+  return { address, problem: { reason: 'EgressNotApplied', message }, pods: [] };
 }
 
 function clusterObstacle(

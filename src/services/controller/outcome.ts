@@ -1,6 +1,7 @@
 /** What the allocator has decided for one Service, and what to tell its owner. Pure. */
 import { nowhere } from '../../base/interface-selector.ts';
 import type { IpFamily } from '../../base/ip.ts';
+import type { EgressReason } from '../../cluster/service-probes.ts';
 import type { PoolSpec } from '../../cluster/spec/spec.ts';
 import { type Allocation, selectionProblem } from '../../cluster/state/services.ts';
 import type { DhcpProblem } from './dhcp-pools.ts';
@@ -23,8 +24,7 @@ export interface Problem {
     | 'PoolDeleted'
     | 'InterfaceNotInPool'
     | 'ExternalIPNotAssigned'
-    | 'EgressNotApplied'
-    | 'EgressPodsNotCovered'
+    | EgressReason
     | DhcpProblem['reason']
     | 'UpnpFailed'
     | 'NoLocalEndpoint';

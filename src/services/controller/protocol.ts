@@ -13,7 +13,12 @@ import type {
   MemberNode,
 } from '../../cluster/state/kubernetes.ts';
 import type { LanRequests, PortMapping } from '../../cluster/state/lan.ts';
-import type { Allocation, ServicePort, SetAllocations } from '../../cluster/state/services.ts';
+import type {
+  Allocation,
+  EgressFaults,
+  ServicePort,
+  SetAllocations,
+} from '../../cluster/state/services.ts';
 import type { PeerSessions } from '../resources/status.ts';
 import type { KnownLease } from './dhcp-pools.ts';
 
@@ -76,8 +81,8 @@ export interface OpenVip {
 export interface OpenVips {
   readonly vips: readonly OpenVip[];
   readonly holderId: string;
-  /** Of the holder's kube-proxy. */
-  readonly isIpvsMode: boolean;
+  /** Of the holder's kube-proxy; null while that is not known to have synchronized. */
+  readonly isIpvsMode: boolean | null;
   /** The Service ports at which other members cannot connect. */
   readonly failing: readonly { readonly address: string; readonly port: number }[];
 }
@@ -115,6 +120,8 @@ export interface ControllerConfig {
   readonly hasFormat11?: boolean | undefined;
   /** Shared VIPs that their owner leaves to another cluster. */
   readonly standingBy?: readonly string[] | undefined;
+  /** What the holders report about egress. */
+  readonly egressFaults?: EgressFaults | undefined;
   /** The members that the VIP depends on. Absent without `--hold-drain`. */
   readonly neededIds?: readonly string[] | undefined;
   /** Absent unless DHCP or UPnP is used. */

@@ -6,7 +6,8 @@ import type { FormerAddress } from '../../cluster/state/former-addresses.ts';
 import type { Allocation } from '../../cluster/state/services.ts';
 import { AddressMemory, departures } from './address-memory.ts';
 import type { Plan, ProbeResults } from './allocator.ts';
-import { type EgressInput, withEgress } from './egress.ts';
+import { withoutReservedHostnames } from './dhcp-hostnames.ts';
+import { type EgressInput, type EgressPlan, withEgress } from './egress.ts';
 import { withExternalPorts, withWarnings } from './external-ips.ts';
 import { findingsOf, nodeFindings } from './findings.ts';
 import { memberNodesOf } from './member-nodes.ts';
@@ -21,6 +22,7 @@ import { withSpread } from './spread.ts';
 import { type KubeNode, type Slice, Topology } from './topology.ts';
 import {
   allocateWithVips,
+  isIpvsMode,
   vipServicesOf,
   vipTermsOf,
   withEndpointWarnings,
@@ -30,7 +32,7 @@ import {
 const BATCH_CHARS = 16 * 1024;
 const BATCH_ITEMS = 256;
 
-export interface Observed extends Partial<Pick<EgressInput, 'endpoints' | 'owners'>> {
+export interface Observed extends Partial<Pick<EgressInput, 'endpoints' | 'pods' | 'owners'>> {
   readonly services: readonly Service[];
   readonly nodes: readonly KubeNode[];
   readonly slices: Iterable<Slice>;
@@ -46,6 +48,7 @@ export interface Reconciled extends Pick<Plan, 'unprobed'> {
   readonly changes: readonly Change[];
   /** Valid once the changes are committed. */
   readonly outcomes: readonly Outcome[];
+  readonly egress: EgressPlan['descriptions'];
 }
 
 export function reconcile(
@@ -53,7 +56,9 @@ export function reconcile(
   allocations: ReadonlyMap<string, Allocation>,
   observed: Observed,
 ): Reconciled {
-  const { services, nodes, slices, namespaces, probes, refused, endpoints, owners } = observed;
+  const { nodes, slices, namespaces, probes, refused, endpoints, pods, owners } = observed;
+  const hostNames = [...nodes, ...config.members].map(({ name }) => name);
+  const { services, warnings: renamed } = withoutReservedHostnames(observed.services, hostNames);
   const { former = [], wallNowMs = 0 } = observed;
   const { apiServers, nonMemberNodes, peerHosts } = config.connection;
   const topology = new Topology(config.members, nodes, slices);
@@ -129,6 +134,7 @@ export function reconcile(
     nodes,
     topology,
     endpoints,
+    pods,
     owners,
   });
   const withFacts = config.findings && placementFacts(config.pools, services, topology);
@@ -153,6 +159,7 @@ export function reconcile(
       ...findingsOf({ ...plan, before, memory, refused, pools, reserved }),
       ...(config.hasFormat10 && nodeFindings(topology, served, seen)),
       ...(vipServices && { vipServices }),
+      ...(config.hasFormat11 && isIpvsMode(config) && { ipvsSeenBy: config.connection.id }),
     };
     if (!isDeepStrictEqual(findings, before)) changes.push({ ...empty, findings });
   }
@@ -171,11 +178,14 @@ export function reconcile(
   const requests = { leases: plan.leases, mappings };
   if (config.lan !== undefined && !isDeepStrictEqual(requests, config.lan.requests))
     changes.push({ type: 'lan-requests', requests });
+  const unnamed = [...renamed].filter(
+    ([{ key, isManaged }]) => isManaged && plan.leases.some(({ service }) => service === key),
+  );
   const all = withCleanups(
-    withWarnings(outcomes, new Map([...egress.warnings, ...wanted.warnings])),
+    withWarnings(outcomes, new Map([...unnamed, ...egress.warnings, ...wanted.warnings])),
     services,
   );
-  return { changes, outcomes: all, unprobed: plan.unprobed };
+  return { changes, outcomes: all, unprobed: plan.unprobed, egress: egress.descriptions };
 }
 
 function* batches<T>(items: readonly T[] = []): Generator<readonly T[]> {

@@ -28,8 +28,8 @@ interface WatchEvent<Raw> {
 export interface Mirror<Summary> {
   /** By UID. */
   readonly items: ReadonlyMap<string, Summary>;
-  /** Keeps `items` current until the watch fails. */
-  follow(clock: Clock, onChange: () => void): Promise<never>;
+  /** Keeps `items` current until the watch fails, or is due for renewal after `end`. */
+  follow(clock: Clock, onChange: () => void, end?: AbortSignal): Promise<never>;
 }
 
 /** Resolves only with a complete, consistent list: a missing Service would lose its address. */
@@ -73,8 +73,9 @@ export async function mirror<Raw extends KubernetesObject, Summary>(
     }
   }
 
-  async function follow(clock: Clock, onChange: () => void): Promise<never> {
+  async function follow(clock: Clock, onChange: () => void, end?: AbortSignal): Promise<never> {
     for (let rejections = 0; ; ) {
+      end?.throwIfAborted();
       try {
         await watch(onChange);
         rejections = 0;

@@ -168,9 +168,9 @@ export class Topology {
   /** Like kube-proxy, falls back to terminating endpoints while none is ready. */
   membersWithEndpoint(service: string, address: string): readonly string[] {
     const slices = this.#slicesOf(service, address);
-    const ready = this.#ids(slices.flatMap(({ readyNodes }) => readyNodes));
+    const ready = this.idsOn(slices.flatMap(({ readyNodes }) => readyNodes));
     if (ready.length > 0) return ready;
-    const terminating = this.#ids(slices.flatMap(({ terminatingNodes }) => terminatingNodes));
+    const terminating = this.idsOn(slices.flatMap(({ terminatingNodes }) => terminatingNodes));
     if (terminating.length > 0) return terminating;
     return slices.some(({ readyNodes }) => readyNodes.length > 0) ? [nonMember] : [];
   }
@@ -209,20 +209,20 @@ export class Topology {
   }
 
   notReadyIds(): readonly string[] {
-    return this.#ids(this.#nodes.filter(({ isNotReady }) => isNotReady).map(({ name }) => name));
+    return this.idsOn(this.#nodes.filter(({ isNotReady }) => isNotReady).map(({ name }) => name));
   }
 
   nodeIds(): readonly string[] {
-    return this.#ids(this.#nodes.map(({ name }) => name));
+    return this.idsOn(this.#nodes.map(({ name }) => name));
   }
 
   selectedIds(selectors: readonly LabelSelector[]): readonly string[] {
     const selected = this.#nodes.filter(({ labels = {} }) => matchesAny(selectors, labels));
-    return this.#ids(selected.map(({ name }) => name));
+    return this.idsOn(selected.map(({ name }) => name));
   }
 
   excludedIds(): readonly string[] {
-    return this.#ids(this.#nodes.filter(({ isExcluded }) => isExcluded).map(({ name }) => name));
+    return this.idsOn(this.#nodes.filter(({ isExcluded }) => isExcluded).map(({ name }) => name));
   }
 
   discover(former: readonly DiscoveredServer[], vips: readonly string[]): Discovery {
@@ -268,7 +268,8 @@ export class Topology {
     return this.#nodes.find(({ addresses }) => addresses.includes(address));
   }
 
-  #ids(nodeNames: readonly string[]): string[] {
+  /** The members on these nodes. */
+  idsOn(nodeNames: readonly string[]): string[] {
     return [...new Set(nodeNames.flatMap((name) => this.#memberByNode.get(name)?.id ?? []))].sort();
   }
 }

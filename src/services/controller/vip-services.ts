@@ -24,6 +24,8 @@ export interface VipTerms {
   readonly refusal?: string | undefined;
   /** Why no further Service can. One that already has the address keeps it, and gets a warning. */
   readonly obstacle?: string | undefined;
+  /** The Services that had the VIPs at the last reconciliation, with their ports. */
+  readonly recorded?: VipServices['vips'] | undefined;
 }
 
 export interface VipPlan extends Plan {
@@ -53,17 +55,25 @@ export function openVipsOf(
   });
 }
 
-export function vipTermsOf(
-  { openVips, members, servers }: ControllerConfig,
-  topology: Topology,
-): VipTerms {
+/** After a reboot, nothing shows kube-proxy's mode for a while, so the recorded one counts. */
+export function isIpvsMode({ openVips, findings, connection }: ControllerConfig): boolean {
+  const wasSeen = findings?.ipvsSeenBy !== undefined && findings.ipvsSeenBy === connection.id;
+  return openVips?.isIpvsMode ?? wasSeen;
+}
+
+export function vipTermsOf(config: ControllerConfig, topology: Topology): VipTerms {
+  const { openVips, members, servers, findings } = config;
   if (openVips === undefined) return { vips: [] };
+  const recorded = findings?.vipServices?.vips;
   const api = servers.map(({ port }) => ({ port, protocol: 'tcp', user: 'the API server' }));
   const vips = openVips.vips.map((vip) => ({ ...vip, taken: [...vip.taken, ...api] }));
-  if (openVips.isIpvsMode) {
+  if (isIpvsMode(config)) {
+    const remedy = openVips.isIpvsMode
+      ? 'change its mode and delete the interface kube-ipvs0'
+      : 'if its mode has changed, run `holdfast kubernetes connect` again';
     const refusal =
       'kube-proxy is in IPVS mode, and would add the address to every node, which cuts them off ' +
-      'from the API; change its mode and delete the interface kube-ipvs0, or use a pool';
+      `from the API; ${remedy}, or use a pool`;
     return { vips, refusal };
   }
   const nodeIds = topology.nodeIds();
@@ -72,12 +82,12 @@ export function vipTermsOf(
     const obstacle =
       `it can move to ${abridged(nonNodes.map(({ name }) => name))}, which matches no ` +
       'Kubernetes Node and so cannot forward to pods; run a kubelet and kube-proxy on every voter';
-    return { vips, obstacle };
+    return { vips, obstacle, recorded };
   }
   // Until then kube-proxy may not have started, so its mode is unknown.
   if (topology.notReadyIds().includes(openVips.holderId))
-    return { vips, obstacle: "its holder's Node is not ready" };
-  return { vips };
+    return { vips, obstacle: "its holder's Node is not ready", recorded };
+  return { vips, recorded };
 }
 
 /** The allocator serves the families that no control-plane VIP does. */
@@ -88,10 +98,13 @@ export function allocateWithVips(input: AllocatorInput, terms: VipTerms): VipPla
   const named = input.services
     .map((service) => ({ service, vips: vipsFor(service, terms.vips) }))
     .filter(({ vips }) => vips.length > 0);
-  const isNew = ({ service, vips }: (typeof named)[number]): number =>
-    Number(vips.some(({ address }) => !service.ingress.includes(address)));
+  // As in a pool, an edit that causes a conflict costs the edited Service the address.
+  const turn = ({ service, vips }: (typeof named)[number]): number => {
+    if (vips.some(({ address }) => !service.ingress.includes(address))) return 2;
+    return vips.every(({ address }) => addsNoPort(service, address, terms)) ? 0 : 1;
+  };
   for (const { service, vips } of named.sort(
-    (a, b) => isNew(a) - isNew(b) || byAge(a.service, b.service),
+    (a, b) => turn(a) - turn(b) || byAge(a.service, b.service),
   )) {
     const [refusal = null] = vips.flatMap(
       (vip) => refusalOf(service, vip, vipUsers.get(vip.address) ?? [], terms) ?? [],
@@ -118,6 +131,12 @@ export function allocateWithVips(input: AllocatorInput, terms: VipTerms): VipPla
     };
   });
   return { ...plan, outcomes, vipUsers };
+}
+
+function addsNoPort({ uid, ports }: Service, address: string, { recorded }: VipTerms): boolean {
+  const use = recorded?.find((it) => it.address === address)?.services.find((it) => it.uid === uid);
+  const before = new Set(use?.ports.map(portName));
+  return ports.every((it) => before.has(portName(it)));
 }
 
 /** A Service that requests another address of the family keeps that choice. */

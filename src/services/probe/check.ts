@@ -1,7 +1,14 @@
 /** The steps of `holdfast service check`, from the evidence that the leader has gathered. Pure. */
 import { ipFamily } from '../../base/ip.ts';
 import { abridged } from '../../base/words.ts';
-import type { CheckStep, ServiceCheck, ServiceDescription } from '../../cluster/service-probes.ts';
+import {
+  type CheckStep,
+  type EgressDescription,
+  type EgressReason,
+  egressReasons,
+  type ServiceCheck,
+  type ServiceDescription,
+} from '../../cluster/service-probes.ts';
 import { type ClusterState, memberById } from '../../cluster/state/state.ts';
 import { controlPlanePool } from '../../cluster/state/vip-services.ts';
 import type { ReversePathProblem, ServiceVipStatus } from '../../cluster/status/document.ts';
@@ -60,7 +67,14 @@ const addressRemedies: Readonly<Record<string, string>> = {
   UpdateFailed: 'check the admission webhooks for Services',
 };
 /** Later steps report these. */
-const holderReasons = ['NoLocalEndpoint', 'NoSelectedNode'];
+const holderReasons = ['NoLocalEndpoint', 'NoSelectedNode', ...egressReasons];
+const egressRemedies: Readonly<Record<EgressReason, string>> = {
+  EgressNotApplied: 'correct that, or remove the annotation holdfast/egress',
+  EgressBypassed: "set the pool's `gateway`, unless all partners are reached through its interface",
+  EgressPodsNotCovered: 'run one replica, or keep the replicas on one node, on the pod network',
+  EgressUnverified: 'run `holdfast kubernetes connect` again, or upgrade the chart',
+};
+const MAX_EGRESS_PODS = 16;
 
 const vipSteps = [
   ['holder', holderStep],
@@ -91,6 +105,9 @@ export function checkOf(evidence: Evidence): ServiceCheck {
     const allocation = evidence.state.services?.allocations.get(address);
     for (const { message, hint } of networkProblems(evidence.state, allocation ? [allocation] : []))
       steps.push({ step: 'network', address, ...warn(message, hint) });
+    const egress = evidence.description?.egress?.find((it) => it.address === address);
+    for (const finding of egress ? egressSteps(egress) : [])
+      steps.push({ step: 'egress', address, ...finding });
   }
   const firstFailure = steps.find(({ status }) => status === 'fail') ?? null;
   const verdict = firstFailure
@@ -276,6 +293,27 @@ function nodesStep({ status }: VipEvidence, { state, description }: Evidence): F
   }
   const names = status.spread.filter(({ reason }) => reason === '').map(({ name }) => name);
   return names.length === 0 ? null : ok(`spread over ${abridged(names)}`);
+}
+
+/** What concerns the whole VIP, and then the source of each pod. */
+function egressSteps({ address, problem, pods }: EgressDescription): Finding[] {
+  const sorted = pods.toSorted(
+    (a, b) =>
+      Number(a.source === address) - Number(b.source === address) || a.name.localeCompare(b.name),
+  );
+  const only = problem?.reason === 'EgressBypassed' ? ", but only through the VIP's interface" : '';
+  const ofPods = sorted.slice(0, MAX_EGRESS_PODS).map(({ name, source, reason }) => {
+    const from = source === null ? 'keeps its usual source' : `connects out from ${source}${only}`;
+    const message = `${name} ${from}: ${reason}`;
+    return source === address ? ok(message) : warn(message, egressRemedies.EgressPodsNotCovered);
+  });
+  if (pods.length > MAX_EGRESS_PODS)
+    ofPods.push(skipped(`${pods.length - MAX_EGRESS_PODS} more pods`));
+  if (problem === null || problem.reason === 'EgressPodsNotCovered')
+    return pods.length > 0 ? ofPods : [skipped('no pod has an address')];
+  const hint = egressRemedies[problem.reason];
+  if (problem.reason === 'EgressNotApplied') return [fail(problem.message, hint)];
+  return [warn(problem.message, hint), ...ofPods];
 }
 
 function returnRouteStep({ status, holder, host }: VipEvidence, { state }: Evidence): Finding {

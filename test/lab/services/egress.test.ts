@@ -9,6 +9,7 @@ import { masquerading } from '../harness/cni-rules.ts';
 import type { Host } from '../harness/host.ts';
 import { createLab, type Lab, logTails } from '../harness/lab.ts';
 import { inNamespace } from '../harness/namespace.ts';
+import { addPodObject } from '../harness/partner.ts';
 import { ProxiedCluster, shell } from '../harness/proxied-cluster.ts';
 import { must } from '../harness/shell.ts';
 import { podOf } from '../harness/spread-cluster.ts';
@@ -75,6 +76,12 @@ before(async () => {
     metadata: { name: 'n4' },
     spec: { podCIDRs: ['10.244.4.0/24', 'fd44:4::/64'] },
   });
+  for (const at of [2, 3])
+    await addPodObject(cluster.api, {
+      name: `out-${at}`,
+      node: `n${at}`,
+      addresses: podAddresses(at),
+    });
   await cluster.expose('out', [2], {
     spec: { externalTrafficPolicy: 'Local' },
     annotations: { 'holdfast/addresses': vips.join() },

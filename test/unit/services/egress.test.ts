@@ -1,11 +1,16 @@
 /** Which pods the controller lets connect out from a VIP, and what it says about the others. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import type { V1Pod } from '@kubernetes/client-node';
 import { defined } from '../../../src/base/assert.ts';
 import { decodeCommand, encodeCommand } from '../../../src/cluster/state/codec.ts';
 import { commandFormat } from '../../../src/cluster/state/command-format.ts';
 import { noFindings } from '../../../src/cluster/state/controller-findings.ts';
-import { endpointsOf } from '../../../src/services/controller/egress-endpoints.ts';
+import {
+  byAddress,
+  endpointsOf,
+  summarizePod,
+} from '../../../src/services/controller/egress-endpoints.ts';
 import type { ControllerConfig } from '../../../src/services/controller/protocol.ts';
 import { reconcile } from '../../../src/services/controller/reconcile.ts';
 import { summarizeService } from '../../../src/services/controller/service.ts';
@@ -19,28 +24,48 @@ interface Case {
   readonly annotations?: Record<string, string>;
   readonly policy?: string;
   readonly pool?: object;
-  readonly hasFormat10?: boolean;
   /** The node of each address. */
   readonly pods?: Record<string, string>;
+  /** Changes the Pod objects; null if the controller may not list them. */
+  readonly objects?: ((pod: V1Pod) => V1Pod[]) | null;
+  readonly isReady?: boolean;
+  /** The slices look like those that Kubernetes writes. */
+  readonly isGenerated?: boolean;
+  readonly config?: Partial<ControllerConfig>;
 }
 
 /** n1 holds the VIP, n2 is another member, and n3 is none. */
 function plan(given: Case = {}) {
-  const { names = ['a'], annotations = on, policy = 'Local', hasFormat10 = true } = given;
+  const { names = ['a'], annotations = on, policy = 'Local' } = given;
   const pool = { name: 'p', addresses: ['10.0.0.200/30'], namespaces: [], autoAssign: true };
   const config = {
     connection: { apiServers: [], nonMemberNodes: [] },
     members: [1, 2].map((i) => ({ id: `m${i}`, name: `n${i}`, address: `10.0.0.${i}` })),
     pools: [{ ...pool, interface: null, ...given.pool }],
-    ...{ vips: ['10.0.0.100'], backends: [], nodeIds: [], findings: noFindings, hasFormat10 },
+    ...{ vips: ['10.0.0.100'], backends: [], nodeIds: [], findings: noFindings, hasFormat10: true },
+    ...given.config,
   } as unknown as ControllerConfig;
   const spec = { type: 'LoadBalancer', ports: [{ port: 80 }], externalTrafficPolicy: policy };
+  const pods = Object.entries(given.pods ?? { '10.1.1.2': 'n1' });
+  const { objects = (pod) => [pod], isGenerated } = given;
+  const podObjects = pods
+    .map(([ip, nodeName]) => ({
+      metadata: { name: ip },
+      spec: { nodeName, containers: [] },
+      status: { podIPs: [{ ip }] },
+    }))
+    .flatMap((pod) => objects?.(pod) ?? []);
+  const managedBy = isGenerated && {
+    'endpointslice.kubernetes.io/managed-by': 'endpointslice-controller.k8s.io',
+  };
   const slices = names.map((name) => ({
-    metadata: { namespace: 'x', labels: { 'kubernetes.io/service-name': name } },
+    metadata: { namespace: 'x', labels: { 'kubernetes.io/service-name': name, ...managedBy } },
     addressType: 'IPv4',
-    endpoints: Object.entries(given.pods ?? { '10.1.1.2': 'n1' }).map(([address, nodeName]) => ({
+    endpoints: pods.map(([address, nodeName]) => ({
       addresses: [address],
       nodeName,
+      conditions: { ready: given.isReady ?? true },
+      targetRef: { kind: 'Pod', namespace: 'x', name: address },
     })),
   }));
   const { changes, outcomes } = reconcile(config, new Map(), {
@@ -58,6 +83,9 @@ function plan(given: Case = {}) {
     ),
     slices: slices.flatMap((it) => summarizeSlice(it) ?? []),
     endpoints: Map.groupBy(slices.flatMap(endpointsOf), ({ service }) => service),
+    pods: new Map([
+      ['x', objects && byAddress(podObjects.flatMap((it) => summarizePod(it) ?? []))],
+    ]),
     owners: new Map([[VIP, 'm1']]),
   });
   const commands = changes.filter((it) => it.type === 'set-allocations');
@@ -111,7 +139,8 @@ test('where egress cannot work, the Service keeps its address and learns why', (
     [{ pool: { spread: true } }, /holdfast\/spread: "false"/],
     [{ pool: { announce: 'bgp', ecmp: true } }, /could reach any node/],
     [{ pool: { interface: 'none' } }, /another tool/],
-    [{ hasFormat10: false }, /once all members/],
+    [{ pool: { egress: false } }, /the pool p has egress: false/],
+    [{ config: { hasFormat10: false } }, /once all members/],
     [{ annotations: { ...on, 'holdfast/egress-except': '10.0.0.0/33' } }, /is not a CIDR/],
   ];
   for (const [given, reason] of cases) {
@@ -119,4 +148,49 @@ test('where egress cannot work, the Service keeps its address and learns why', (
     assert.deepEqual([vips[0]?.address, vips[0]?.egress], [VIP, undefined]);
     assert.match(`${problems[0]}`, reason);
   }
+});
+
+test('an endpoint counts only if a running pod of the namespace has its address', () => {
+  const changes: readonly (readonly [NonNullable<Case['objects']>, RegExp])[] = [
+    [() => [], /not a pod of the namespace x/],
+    [(pod) => [{ ...pod, status: { ...pod.status, phase: 'Succeeded' } }], /not a pod of/],
+    [(pod) => [{ ...pod, spec: { containers: [], hostNetwork: true } }], /on the host network/],
+    [(pod) => [{ ...pod, spec: { containers: [], nodeName: 'n3' } }], /not on a member's node/],
+  ];
+  for (const [objects, reason] of changes) {
+    const { vips, problems } = plan({ objects });
+    assert.deepEqual(vips[0]?.egress?.pods, []);
+    assert.match(`${problems[0]}`, reason);
+  }
+  // The label is no proof, but the Pod is probably about to appear.
+  const { vips, problems } = plan({ objects: () => [], isGenerated: true });
+  assert.deepEqual([vips[0]?.egress?.pods, problems], [[], [undefined]]);
+});
+
+test('without the permission to list pods, egress goes on for generated slices, and warns', () => {
+  const { vips, problems } = plan({ objects: null, isGenerated: true });
+  assert.deepEqual(vips[0]?.egress?.pods, ['10.1.1.2']);
+  assert.match(`${problems[0]}`, /may not list .* `holdfast kubernetes connect` again/);
+  assert.deepEqual(plan({ objects: null }).vips[0]?.egress?.pods, []);
+});
+
+test('with format 11, unready pods get a holder, and single pods keep their ports', () => {
+  const pods = { '10.1.1.2': 'n1', '10.1.2.2': 'n2', '10.1.2.3': 'n2' };
+  const config = { hasFormat11: true };
+  const { command, vips } = plan({ pods, config, isReady: false });
+  const { singlePods, members } = vips[0]?.egress ?? {};
+  assert.deepEqual([singlePods, members], [['10.1.1.2'], ['m1', 'm2']]);
+  assert.deepEqual(decodeCommand(encodeCommand(command)), command);
+  assert.equal(commandFormat(command), 11);
+  const annotations = { ...on, 'holdfast/addresses': VIP };
+  for (const given of [{}, { isReady: false, annotations, pool: { shared: 'primary' } }])
+    assert.equal(plan({ pods, config, ...given }).vips[0]?.egress?.members, undefined);
+  assert.equal(commandFormat(plan({ pods, isReady: false }).command), 10);
+});
+
+test("the holder's reports become Events", () => {
+  const problemOf = (bypassed: string[], untranslated: string[]): string =>
+    `${plan({ config: { egressFaults: { bypassed, untranslated } } }).problems}`;
+  assert.match(problemOf([VIP], []), /default route of n1 .* give the pool p a gateway/);
+  assert.match(problemOf([], [VIP]), /is off: n1 cannot install its rules/);
 });

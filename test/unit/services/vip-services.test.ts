@@ -8,7 +8,10 @@ import { parseSpecDocument } from '../../../src/cluster/spec/parse.ts';
 import type { Spec } from '../../../src/cluster/spec/spec.ts';
 import { decodeCommand, encodeCommand } from '../../../src/cluster/state/codec.ts';
 import { commandFormat } from '../../../src/cluster/state/command-format.ts';
-import { noFindings } from '../../../src/cluster/state/controller-findings.ts';
+import {
+  type ControllerFindings,
+  noFindings,
+} from '../../../src/cluster/state/controller-findings.ts';
 import type { Allocation } from '../../../src/cluster/state/services.ts';
 import type { ControllerConfig } from '../../../src/services/controller/protocol.ts';
 import { reconcile } from '../../../src/services/controller/reconcile.ts';
@@ -39,14 +42,22 @@ function service(name: string, more: V1ServiceSpec = {}, ip?: string): Service {
   return defined(summarizeService(object, { loadBalancerClass: '', isDefault: true }), name);
 }
 
-function run(services: readonly Service[], { nodes = [1, 2], isIpvsMode = false } = {}) {
+interface Given {
+  readonly nodes?: readonly number[];
+  readonly isIpvsMode?: boolean | null;
+  readonly findings?: ControllerFindings;
+  readonly connectionId?: string;
+}
+
+function run(services: readonly Service[], given: Given = {}) {
+  const { nodes = [1, 2], isIpvsMode = false, findings = noFindings, connectionId = 'k' } = given;
   const config = {
-    connection: { apiServers: [], nonMemberNodes: [] },
+    connection: { id: connectionId, apiServers: [], nonMemberNodes: [] },
     members: [1, 2].map((i) => {
       return { id: `m${i}`, name: `n${i}`, address: `10.0.0.${i}`, isBackend: true };
     }),
     ...{ pools: spec.pools, vips: [vip], backends: [], nodeIds: [], servers: [] },
-    ...{ findings: noFindings, hasFormat10: true },
+    ...{ findings, hasFormat10: true, hasFormat11: true },
     openVips: { vips: openVipsOf(spec, [7443]), holderId: 'm1', isIpvsMode, failing: [] },
   } as unknown as ControllerConfig;
   const { changes, outcomes } = reconcile(config, new Map<string, Allocation>(), {
@@ -57,6 +68,7 @@ function run(services: readonly Service[], { nodes = [1, 2], isIpvsMode = false 
   const commands = changes.filter((it) => it.type === 'set-allocations');
   return {
     commands,
+    findings: commands.findLast((it) => it.findings)?.findings ?? findings,
     addresses: outcomes.map((it) => it.addresses.join()),
     problems: outcomes.map((it) => it.problem?.message ?? ''),
   };
@@ -115,4 +127,31 @@ test('a voter that joins before its kubelet takes the address from no Service', 
   assert.deepEqual(addresses, [vip, '']);
   assert.match(`${problems[0]}`, /is at risk: it can move to n2/);
   assert.deepEqual(run(services, { isIpvsMode: true }).addresses, ['', '']);
+});
+
+test("the Service that is edited to use another's port loses the address, even if older", () => {
+  const b = service('b', { ports: [{ port: 81 }] }, vip);
+  const { findings } = run([service('a', {}, vip), b]);
+  const edited = [service('a', { ports: [{ port: 80 }, { port: 81 }] }, vip), b];
+  const first = run(edited, { findings });
+  assert.deepEqual(first.addresses, ['', vip]);
+  assert.match(`${first.problems[0]}`, /the Service x\/b has its port 81/);
+  // Its status still has the address for a moment.
+  assert.deepEqual(run(edited, { findings: first.findings }).addresses, ['', vip]);
+});
+
+test('IPVS mode is remembered until kube-proxy shows another, or the cluster is connected again', () => {
+  const services = [service('a')];
+  const { findings, commands } = run(services, { isIpvsMode: true });
+  const record = defined(commands.at(-1), 'the record');
+  assert.equal(commandFormat(record), 11);
+  assert.deepEqual(decodeCommand(encodeCommand(record)), record);
+
+  const rebooted = run(services, { findings, isIpvsMode: null });
+  assert.deepEqual([rebooted.addresses, rebooted.findings.ipvsSeenBy], [[''], 'k']);
+  assert.match(`${rebooted.problems}`, /IPVS mode.*connect` again/);
+  for (const given of [{ isIpvsMode: false }, { isIpvsMode: null, connectionId: 'new' }]) {
+    const after = run(services, { findings, ...given });
+    assert.deepEqual([after.addresses, after.findings.ipvsSeenBy], [[vip], undefined]);
+  }
 });

@@ -1,0 +1,41 @@
+/**
+ * Withholds the DHCP host names that a Service must not have. DHCP servers publish a client's name
+ * in DNS, where these would attract the traffic of other hosts. Pure.
+ */
+import type { Problem } from './outcome.ts';
+import type { Service } from './service.ts';
+
+/** Clients look these up to find a web proxy, an IPv6 tunnel router and themselves. */
+const specialNames = ['wpad', 'isatap', 'localhost'];
+
+export interface CheckedHostnames {
+  readonly services: readonly Service[];
+  /** For those of `services` that have lost their name. */
+  readonly warnings: ReadonlyMap<Service, Problem>;
+}
+
+/** @param hosts the names of Nodes and members */
+export function withoutReservedHostnames(
+  all: readonly Service[],
+  hosts: readonly string[],
+): CheckedHostnames {
+  const warnings = new Map<Service, Problem>();
+  if (!all.some(({ dhcpHostname }) => dhcpHostname)) return { services: all, warnings };
+  const taken = new Set(hosts.map(firstLabel));
+  const services = all.map((original) => {
+    const { dhcpHostname, ...service } = original;
+    if (dhcpHostname === undefined) return original;
+    const label = firstLabel(dhcpHostname);
+    if (!specialNames.includes(label) && !taken.has(label)) return original;
+    const why = taken.has(label) ? 'a node has that name' : 'clients give it a special meaning';
+    const message = `the DHCP host name ${dhcpHostname} is not sent: ${why}; choose another`;
+    warnings.set(service, { reason: 'InvalidRequest', message });
+    return service;
+  });
+  return { services, warnings };
+}
+
+/** Servers replace or remove the domain. */
+function firstLabel(name: string): string {
+  return name.toLowerCase().replace(/\..*/, '');
+}
