@@ -1,19 +1,29 @@
 /** Formats what `cleanup` and `reset` have done, one line per item. */
+import { abridged } from '../base/words.ts';
 
 export function sweptText(done: {
   readonly removed: readonly string[];
   readonly restored?: readonly string[];
   readonly failed?: readonly string[];
   readonly mute?: readonly string[];
+  readonly kept?: readonly string[];
 }): string {
-  const { removed, restored = [], failed = [], mute = [] } = done;
+  const { removed, restored = [], failed = [], mute = [], kept = [] } = done;
   const lines = [
     ...removed.map((what) => `removed ${what}`),
     ...restored.map((what) => `restored ${what}`),
     ...failed.map((what) => `could not restore ${what}: run \`sysctl -w ${what}\``),
     ...(mute.length > 0 ? [keptText(mute)] : []),
+    ...(kept.length > 0 ? [soleText(kept)] : []),
   ];
   return lines.map((line) => `${line}\n`).join('');
+}
+
+function soleText(kept: readonly string[]): string {
+  return (
+    `kept the Service VIPs that no other member can hold: ${abridged(kept)}; ` +
+    '`holdfast cleanup --host` removes them'
+  );
 }
 
 function keptText(mute: readonly string[]): string {

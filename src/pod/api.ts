@@ -91,6 +91,14 @@ export function isAccountDeleted(api: PodApi): Promise<boolean> {
   return api.call('GET', '/api').then(() => false, onStatus(401, true));
 }
 
+/** An uninstall deletes the pod's role at once, while its token may work for 10 s more. */
+export function hasLostRole(api: PodApi, joinSecret: string): Promise<boolean> {
+  return api
+    .get('secrets', joinSecret)
+    .then(() => false, onStatus(401, true))
+    .catch(onStatus(403, true));
+}
+
 function onStatus<T>(status: number, result: T): (error: unknown) => T {
   return (error) => {
     const cause = error instanceof Error ? error.cause : null;

@@ -9,7 +9,7 @@ import type { Operations } from '../cluster/operations.ts';
 import type { StatusDocument } from '../cluster/status/document.ts';
 import { noteLeft } from '../prepare/node-dir.ts';
 import { connectAdmin } from '../rpc/admin/client.ts';
-import { podApi } from './api.ts';
+import { hasLostRole, podApi } from './api.ts';
 import { readInvitation } from './objects.ts';
 import { isSpeakerRemoved, isVoterRemoved } from './removal.ts';
 import { type DutyDeps, VoterDuties } from './voter-duties.ts';
@@ -19,6 +19,7 @@ const STEADY_MS: Millis = 5_000;
 /** How long a member is without a quorum before it asks whether it was removed. */
 const ISOLATION_MS: Millis = 10_000;
 const REPEAT_MS: Millis = 60_000;
+const UNINSTALL_CHECK_MS: Millis = 2_000;
 
 export class Companion {
   readonly #deps: DutyDeps;
@@ -46,6 +47,13 @@ export class Companion {
       // The agent hands over and exits, and the kubelet starts the container again.
       process.emit('SIGTERM');
     });
+  }
+
+  /** Whether no pod will follow this one. False if the Kubernetes API does not answer. */
+  isUninstalled(): Promise<boolean> {
+    const { settings } = this.#deps;
+    const api = podApi(settings, { timeoutMs: UNINSTALL_CHECK_MS });
+    return hasLostRole(api, settings.joinSecret).catch(() => false);
   }
 
   /** Resolves with the reason why the container must restart and look at its data again. */

@@ -23,6 +23,7 @@ import {
 } from '../config/paths.ts';
 import { programIdsPath } from '../linux/bpf/program-ids.ts';
 import { unmanagedNotePath } from '../linux/host/unmanaged-vips.ts';
+import { soleRecordPath } from '../linux/responder/sole-record.ts';
 import { spreadMarkerPath } from '../linux/responder/spread-marker.ts';
 import { writeWhole } from '../pki/files.ts';
 import { asideFiles } from '../storage/aside.ts';
@@ -169,6 +170,7 @@ function nodeFiles(paths: Paths): readonly string[] {
     unmanagedNotePath(paths.dataDir),
     programIdsPath(paths.dataDir),
     spreadMarkerPath(paths.dataDir),
+    soleRecordPath(paths.dataDir),
   );
   return own;
 }

@@ -10,6 +10,8 @@ export interface ResponderTableDeps extends Pick<AddressTable, 'links' | 'defaul
   readonly isSilent?: (address: string) => boolean;
   /** The links on which it answers in addition to the VIP's own. */
   readonly otherLinks?: (address: string) => readonly Link[];
+  /** Whether the kernel must go on answering for a VIP that the controller releases. */
+  readonly stays?: (address: string) => boolean;
   readonly onFailure: (address: string, error: unknown) => void;
 }
 
@@ -45,7 +47,7 @@ export function responderTable(deps: ResponderTableDeps): AddressTable {
     },
     remove(addresses) {
       for (const address of addresses) {
-        responder.silence(address);
+        if (deps.stays?.(address) !== true) responder.silence(address);
         answered.delete(address);
       }
     },

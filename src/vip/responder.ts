@@ -5,7 +5,7 @@
 import type { Millis } from '../base/clock.ts';
 import type { Logger } from '../base/log.ts';
 import type { Work } from '../base/slices.ts';
-import type { Claim, Fence, Link } from './ports.ts';
+import type { Claim, Fence, Link, VipPlacement } from './ports.ts';
 
 export interface OpenPort {
   /** `tcp`, `udp` or `sctp`. */
@@ -94,10 +94,23 @@ export interface SpreadMarker {
   isLeftSpreading(): boolean;
 }
 
+/** How long a sole VIP outlasts its agent, which covers an upgrade that has to pull an image. */
+export const SOLE_MS: Millis = 600_000;
+
+/** The sole VIPs, which no other member can hold. Outlives the agent. */
+export interface SoleRecord {
+  /** Does nothing if given the same array again. Resolves once it is written, or has failed. */
+  set(addresses: readonly string[]): Promise<void>;
+  /** Those that a previous agent's responder may still serve. */
+  left(): readonly string[];
+}
+
 /** Source NAT from pods to a VIP that this host holds. Addresses are of the VIP's family. */
 export interface EgressRule {
   readonly address: string;
   readonly pods: readonly string[];
+  /** Those that keep a source port from `ports`. Two pods on one host would collide there. */
+  readonly singlePods?: readonly string[];
   /** Only what leaves through these is translated. The responder must fence them. */
   readonly interfaces: readonly string[];
   /** What is sent to or through these addresses is not translated. */
@@ -111,6 +124,8 @@ export interface EgressRule {
 export interface EgressTable {
   /** Takes effect in the background. Must be repeated, so that a lost table is restored. */
   set(rules: readonly EgressRule[]): void;
+  /** Whether a change is under way. */
+  isBusy(): boolean;
   /** Why the rules are not in effect, or null. */
   problem(): string | null;
 }
@@ -122,8 +137,14 @@ export interface Responder extends Fence {
   readonly handovers: HandoverTable;
   /** Exclusive VIPs need this deadline in addition to that of {@link open}. */
   grant(deadline: Millis): void;
-  /** VIPs are exclusive by default. */
-  setTenure(address: string, tenure: Tenure): void;
+  /** Sole VIPs last until this deadline, even after {@link shut}, unless they are yielded. */
+  extendSole(deadline: Millis): void;
+  /** VIPs are exclusive by default. Only the others can be sole. */
+  setTenure(address: string, tenure: Tenure, isSole?: boolean): void;
+  /** Attaches a staged responder, and removes what remains of the previous agent's. */
+  activate(): void;
+  /** Like {@link disarm}, but leaves these sole VIPs and their egress in the kernel. */
+  leave(vips: readonly VipPlacement[]): void;
   /** The MACs whose claims do not make this host yield. */
   setOwnMacs(macs: ReadonlySet<string>): void;
   /** Whether {@link answer} is in effect, regardless of the deadlines. False after a yield. */
@@ -148,8 +169,13 @@ export interface Responder extends Fence {
 
 export interface ResponderHost {
   readonly marker?: SpreadMarker;
-  /** Throws if this host cannot have a responder. */
-  create(log?: Logger): Responder;
+  readonly soleRecord?: SoleRecord;
+  /**
+   * Throws if this host cannot have a responder.
+   *
+   * @param isStaged the previous agent's stays attached until {@link Responder.activate}
+   */
+  create(log?: Logger, isStaged?: boolean): Responder;
   /** Removes the responder of a previous agent. */
   sweep(): void;
 }

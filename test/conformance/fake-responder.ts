@@ -93,6 +93,9 @@ export class FakeResponder implements Responder {
   readonly handovers = new FakeHandovers();
   readonly spreads = new FakeSpreads();
   readonly tenures = new Map<string, Tenure>();
+  readonly sole = new Set<string>();
+  soleDeadline: Millis = 0;
+  isActive = false;
   ownMacs: ReadonlySet<string> = new Set();
   grantDeadline: Millis = 0;
   armed: ReadonlySet<string> = new Set();
@@ -123,7 +126,9 @@ export class FakeResponder implements Responder {
     return this.replies.has(address);
   }
 
-  setTenure(address: string, tenure: Tenure): void {
+  setTenure(address: string, tenure: Tenure, isSole = false): void {
+    if (isSole) this.sole.add(address);
+    else this.sole.delete(address);
     if (tenure === 'exclusive') this.tenures.delete(address);
     else this.tenures.set(address, tenure);
     this.onChange();
@@ -138,10 +143,26 @@ export class FakeResponder implements Responder {
     this.onChange();
   }
 
+  extendSole(deadline: Millis): void {
+    this.soleDeadline = deadline;
+    this.onChange();
+  }
+
+  activate(): void {
+    this.isActive = true;
+  }
+
+  leave(vips: readonly VipPlacement[]): void {
+    this.shut();
+    this.grant(0);
+    this.arm(vips);
+  }
+
   /** Whether the kernel would answer at `now`. */
   answers(address: string, now: Millis): boolean {
     const isCovered = now < this.grantDeadline || this.tenures.has(address);
-    return this.replies.has(address) && now < this.deadline && isCovered;
+    const isSole = this.sole.has(address) && now < this.soleDeadline;
+    return this.replies.has(address) && (isSole || (now < this.deadline && isCovered));
   }
 
   /** What the kernel does with another host's claim at `now`. */

@@ -126,6 +126,24 @@ for (const { vip, host, type } of families) {
     assert.deepEqual([echoes, announces], [['kept'], false]);
   });
 
+  test(`a sole ${vip} lasts until its own deadline, or until another host claims it`, async (t) => {
+    t.after(() => responder.setTenure(vip, 'exclusive'));
+    hold([vip]);
+    responder.extendSole(rawNow() + HOUR_MS);
+    responder.leave([{ address: vip, interface: 'eth0' }]);
+    responder.setTenure(vip, 'kept');
+    assert.equal(await answers(vip), false);
+    responder.setTenure(vip, 'kept', true);
+    assert.equal(await answers(vip), true);
+    responder.extendSole(0);
+    assert.equal(await answers(vip), false);
+    responder.extendSole(rawNow() + HOUR_MS);
+    for (const frame of announcement(vip, peerMac)) wire.send(frame);
+    await until(() => !responder.isAnswering(vip), { what: 'the yield' });
+    assert.equal(await answers(vip), false);
+    responder.claims();
+  });
+
   test(`${vip} is held without answers if it has no link`, async () => {
     const own = new Wire('eth0');
     hold([vip]);
@@ -244,6 +262,23 @@ test('it coexists with the control-plane fence, and is removed without any state
   assert.deepEqual([fence.intact(), responder.intact(), await answers(vip)], [true, false, false]);
   hold([vip]);
   assert.deepEqual([fence.intact(), responder.intact(), await answers(vip)], [true, true, true]);
+});
+
+test('a staged responder replaces the previous one only when it is activated', async () => {
+  const [{ vip: previous }, { vip: next }] = families;
+  hold([previous]);
+  const staged = withRights(UNIT_RIGHTS, () => ebpfResponders.create(undefined, true));
+  staged.arm([{ address: next, interface: 'eth0' }]);
+  const reply = defined(announcement(next, mac).at(-1), next);
+  staged.answer(next, { index: interfaceIndex('eth0') }, reply);
+  staged.setTenure(next, 'adopted', true);
+  staged.extendSole(rawNow() + HOUR_MS);
+  withRights(UNIT_RIGHTS, () => staged.arm([{ address: next, interface: 'eth0' }]));
+  assert.deepEqual([responder.intact(), await answers(previous)], [true, true]);
+  withRights(UNIT_RIGHTS, () => staged.activate());
+  assert.deepEqual([responder.intact(), staged.intact()], [false, true]);
+  assert.equal(await answers(next, families[1].host), true);
+  staged.disarm();
 });
 
 test('the uplink of a bridge gets a program that is removed with the others', () => {

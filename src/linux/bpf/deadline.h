@@ -15,6 +15,8 @@ enum cell {
   CELL_GRANT_DEADLINE = 2,
   /* End of all Service VIPs. Later than the grant only while the agent keeps some without one. */
   CELL_HOLD_DEADLINE = 3,
+  /* End of the Service VIPs that no other member can hold, which outlast the agent. */
+  CELL_SOLE_DEADLINE = 4,
 };
 
 /* Whether the deadline in `cell` is in the future. A missing deadline counts as expired. */

@@ -17,8 +17,14 @@ export interface FenceMaps {
 export const Vip = { held: 1, relayed: 2 } as const;
 
 /** `enum cell` in deadline.h. */
-export const Cell = { deadline: 0, drops: 1, grantDeadline: 2, holdDeadline: 3 } as const;
-export const CELL_COUNT = 4;
+export const Cell = {
+  deadline: 0,
+  drops: 1,
+  grantDeadline: 2,
+  holdDeadline: 3,
+  soleDeadline: 4,
+} as const;
+export const CELL_COUNT = 5;
 export const KEY_BYTES = 16;
 export const MEMBER_KEY_BYTES = 8;
 

@@ -62,6 +62,10 @@ export class BridgeUplinks {
     for (const uplink of uplinks) this.#attach(uplink, index);
   }
 
+  has(index: number): boolean {
+    return this.#uplinks.has(index);
+  }
+
   detachAll(): void {
     for (const port of this.#uplinks.keys()) this.#detach(port);
     this.#listAt.clear();

@@ -1,4 +1,5 @@
 /** The nftables table that gives pods their Service's VIP as source address. Pure. */
+import type { Millis } from '../../base/clock.ts';
 import { canonicalIp } from '../../base/ip.ts';
 import type { EgressRule } from '../../vip/responder.ts';
 import { nftInterface, oneOf, removeTable, replaceTable, TABLE } from '../nftables/nft.ts';
@@ -11,6 +12,10 @@ const SNAT_PRIORITY = 90;
 const FILTER_PRIORITY = -150;
 const REPLY_PORTS = `${FIRST_REPLY_PORT}-65535`;
 const CHAIN_PREFIX = 'vip_';
+/** The pods expire unless the table is rewritten this often: their addresses may be reused. */
+export const REFRESH_MS: Millis = 120_000;
+/** Without an agent, they last at least as long as the VIP (`SOLE_MS` in vip/responder.ts). */
+const POD_SECONDS = 720;
 
 export interface EgressScript {
   readonly text: string;
@@ -27,19 +32,27 @@ export function egressScript(rules: readonly EgressRule[]): EgressScript {
       `type filter hook prerouting priority ${FILTER_PRIORITY};`,
       rules.flatMap(filter),
     ],
-    [
-      'postrouting',
-      `type nat hook postrouting priority ${SNAT_PRIORITY};`,
-      ['ct status dnat accept', ...rules.map(selection)],
-    ],
+    ['postrouting', `type nat hook postrouting priority ${SNAT_PRIORITY};`, rules.map(selection)],
   ];
   const body = chains.map(([name, hook, lines]) => {
     return `  chain ${name} {\n${[hook, ...lines].map((line) => `    ${line}\n`).join('')}  }\n`;
   });
   return {
-    text: replaceTable('inet', body.join(''), EGRESS_TABLE),
+    text: replaceTable('inet', [...rules.map(podSet), ...body].join(''), EGRESS_TABLE),
     ruleCount: chains.reduce((sum, [, , lines]) => sum + lines.length, 0),
   };
+}
+
+/** Empties the chains of these VIPs, so that their pods get their usual source. */
+export function disablingScript(addresses: readonly string[]): string {
+  return addresses.map((it) => `flush chain inet ${EGRESS_TABLE} ${chainOf(it)}\n`).join('');
+}
+
+function podSet({ address, pods }: EgressRule): string {
+  const type = familyOf(address) === 'ip6' ? 'ipv6_addr' : 'ipv4_addr';
+  const settings = `type ${type}; flags timeout; timeout ${POD_SECONDS}s`;
+  const elements = `elements = { ${pods.join(', ')} }`;
+  return `  set ${chainOf(address)}_pods {\n    ${settings}\n    ${elements}\n  }\n`;
 }
 
 /** The name records the VIP for the cleanup after a killed agent. */
@@ -57,20 +70,32 @@ function familyOf(address: string): 'ip' | 'ip6' {
 }
 
 /** Overlay networks and local pods are behind other interfaces, which also have no fence. */
-function selection({ address, pods, interfaces }: EgressRule): string {
+function selection({ address, interfaces }: EgressRule): string {
   const links = oneOf(interfaces.map(nftInterface));
-  return `${familyOf(address)} saddr ${oneOf(pods)} oifname ${links} jump ${chainOf(address)}`;
+  const chain = chainOf(address);
+  return `${familyOf(address)} saddr @${chain}_pods oifname ${links} jump ${chain}`;
 }
 
-/** The next hop identifies nodes, and also the pods behind them, whichever IPAM the CNI uses. */
-function translation({ address, hosts, networks }: EgressRule): string[] {
+/**
+ * The next hop identifies nodes, and also the pods behind them, whichever IPAM the CNI uses. For
+ * traffic to a Service, the destination is the endpoint that kube-proxy has chosen.
+ */
+function translation({ address, hosts, networks, ports, singlePods = [] }: EgressRule): string[] {
   const ip = familyOf(address);
-  const source = `${ip === 'ip6' ? `[${address}]` : address}:${REPLY_PORTS}`;
+  const snat = `snat ${ip} to ${ip === 'ip6' ? `[${address}]` : address}`;
   const internal = [...hosts, ...networks];
+  const keepingPort = (protocol: string): string[] => {
+    const served = ports.filter((it) => it.protocol === protocol).map(({ port }) => `${port}`);
+    if (served.length === 0 || singlePods.length === 0) return [];
+    const match = `${ip} saddr ${oneOf(singlePods)} ${protocol} sport ${oneOf(served)}`;
+    return [`${match} ${snat}:${protocol} sport`];
+  };
   return [
+    'fib saddr type local accept',
     ...(hosts.length > 0 ? [`rt ${ip} nexthop ${oneOf(hosts)} accept`] : []),
     ...(internal.length > 0 ? [`${ip} daddr ${oneOf(internal)} accept`] : []),
-    ...REPLY_PROTOCOLS.map((protocol) => `meta l4proto ${protocol} snat ${ip} to ${source}`),
+    ...REPLY_PROTOCOLS.flatMap(keepingPort),
+    ...REPLY_PROTOCOLS.map((protocol) => `meta l4proto ${protocol} ${snat}:${REPLY_PORTS}`),
   ];
 }
 

@@ -1,7 +1,7 @@
 /**
  * Keeps the egress table, the responder's reply ports and conntrack in step. A VIP's reply ports
- * are open only while the table filters them. Its connections are deleted once it has left the
- * table, because conntrack would go on translating them.
+ * are open only while the table filters them. After each change, the flows that contradict the
+ * rules are deleted, because conntrack would go on giving them their former source.
  */
 import type { Millis } from '../../base/clock.ts';
 import { describeError } from '../../base/errors.ts';
@@ -19,7 +19,13 @@ import {
   tableExists,
 } from '../nftables/nft.ts';
 import { rawNow } from '../process/clock.ts';
-import { EGRESS_TABLE, egressScript, vipOfChain } from './egress-rules.ts';
+import {
+  disablingScript,
+  EGRESS_TABLE,
+  egressScript,
+  REFRESH_MS,
+  vipOfChain,
+} from './egress-rules.ts';
 import type { OpenPorts } from './open-ports.ts';
 
 /** How soon it is noticed that another program has flushed the table. */
@@ -29,11 +35,25 @@ const RETRY_MS: Millis = 5_000;
 /** Removes any agent's table and connections, and those of `known`. Returns what was removed. */
 export function removeEgress(known: Iterable<string> = []): string[] {
   const exists = tableExists('inet', EGRESS_TABLE);
-  const chains = exists ? [...listChains(querySocket(), 'inet', EGRESS_TABLE)] : [];
+  const addresses = new Set([...known, ...vipsInTable()]);
   if (exists) nftSync(removeTable('inet', EGRESS_TABLE));
-  const addresses = new Set([...known, ...chains.flatMap((name) => vipOfChain(name) ?? [])]);
-  if (addresses.size > 0) endSourceNatSync(querySocket(), addresses);
+  endSourceNatSync(querySocket(), addresses);
   return exists ? [`nft table inet ${EGRESS_TABLE}`] : [];
+}
+
+/** Ends the translations of a killed agent, except those of `kept`. Returns what was removed. */
+export function limitEgress(kept: readonly string[]): string[] {
+  const others = vipsInTable().filter((address) => !kept.includes(address));
+  if (others.length > 0) nftSync(disablingScript(others));
+  const addresses = new Set(others);
+  endSourceNatSync(querySocket(), addresses);
+  return others.map((address) => `egress from ${address}`);
+}
+
+function vipsInTable(): string[] {
+  if (!tableExists('inet', EGRESS_TABLE)) return [];
+  const chains = [...listChains(querySocket(), 'inet', EGRESS_TABLE)];
+  return chains.flatMap((name) => vipOfChain(name) ?? []);
 }
 
 export class NftEgress implements EgressTable {
@@ -48,6 +68,7 @@ export class NftEgress implements EgressTable {
   #conntrack: Conntrack | null = null;
   #running: AbortController | null = null;
   #checkAt: Millis = 0;
+  #refreshAt: Millis = 0;
   #failure: { readonly reason: string; readonly retryAt: Millis } | null = null;
 
   constructor(ports: Pick<OpenPorts, 'setReplies'>, log?: Logger) {
@@ -55,9 +76,18 @@ export class NftEgress implements EgressTable {
     this.#log = log;
   }
 
+  /** The next {@link set} replaces a previous agent's table, and spares the flows that fit. */
+  inherit(): void {
+    for (const address of vipsInTable()) this.#translated.add(address);
+    if (this.#translated.size > 0) this.#written = null;
+  }
+
   set(rules: readonly EgressRule[]): void {
     if (rules.length === 0 && this.#translated.size === 0) return;
-    if (!sameData(rules, this.#wanted)) this.#wanted = rules;
+    if (rawNow() >= this.#refreshAt || !sameData(rules, this.#wanted)) {
+      this.#wanted = [...rules];
+      this.#refreshAt = rawNow() + REFRESH_MS;
+    }
     if (this.#running === null && rawNow() >= this.#checkAt) {
       this.#checkAt = rawNow() + CHECK_MS;
       if (!this.#isIntact()) this.#written = null;
@@ -66,8 +96,25 @@ export class NftEgress implements EgressTable {
     if (this.#running === null && rawNow() >= (this.#failure?.retryAt ?? 0)) void this.#converge();
   }
 
+  isBusy(): boolean {
+    return this.#running !== null;
+  }
+
   problem(): string | null {
     return this.#failure?.reason ?? null;
+  }
+
+  /** Leaves only the rules of these VIPs, for the next agent. */
+  leave(addresses: ReadonlySet<string>): void {
+    const rules = this.#wanted.filter(({ address }) => addresses.has(address));
+    if (rules.length === 0) {
+      this.close();
+      return;
+    }
+    this.#running?.abort();
+    nftSync(egressScript(rules).text);
+    this.#ports.setReplies(vipsOf(rules));
+    endSourceNatSync(querySocket(), this.#translated.difference(addresses));
   }
 
   /** Removes everything before it returns, because the fence goes next. */
@@ -124,11 +171,10 @@ export class NftEgress implements EgressTable {
     signal.throwIfAborted();
     [this.#written, this.#ruleCount] = [rules, ruleCount];
     this.#openPorts();
-    const released = this.#translated.difference(vips);
-    if (released.size === 0) return;
+    if (this.#translated.size === vips.size) return;
     this.#conntrack ??= new Conntrack();
-    await this.#conntrack.endSourceNat(released);
-    for (const address of released) this.#translated.delete(address);
+    await this.#conntrack.endSourceNat(this.#translated.difference(vips));
+    for (const address of this.#translated.difference(vips)) this.#translated.delete(address);
   }
 }
 

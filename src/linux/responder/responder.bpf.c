@@ -26,8 +26,9 @@
 #define ARP_FRAME_SIZE 42
 #define NA_FRAME_SIZE 86
 
-/* Mirrored in responder.ts. */
+/* Flags, mirrored in responder.ts. */
 #define TENURE_ADOPTED 2
+#define TENURE_SOLE 4
 
 /* Mirrored in responder.ts. */
 struct service_vip {
@@ -70,8 +71,13 @@ static __always_inline struct service_vip *find(struct ip_address address) {
 }
 
 static __always_inline bool is_held(struct ip_address address, const struct service_vip *vip) {
-  return vip->ifindex != 0 && deadline_is_valid(CELL_HOLD_DEADLINE) &&
-         (deadline_is_valid(CELL_GRANT_DEADLINE) || bpf_map_lookup_elem(&tenures, &address));
+  if (vip->ifindex == 0)
+    return false;
+  bool is_renewed = deadline_is_valid(CELL_HOLD_DEADLINE);
+  if (is_renewed && deadline_is_valid(CELL_GRANT_DEADLINE))
+    return true;
+  const __u32 *tenure = bpf_map_lookup_elem(&tenures, &address);
+  return tenure && (is_renewed || (*tenure & TENURE_SOLE && deadline_is_valid(CELL_SOLE_DEADLINE)));
 }
 
 /* The fence of a VIP that may be held without a grant only stops it from attracting traffic. */
@@ -103,7 +109,7 @@ static __always_inline void note_claim(struct ip_address address, __u64 mac) {
   const __u32 *tenure = bpf_map_lookup_elem(&tenures, &address);
   if (!tenure || bpf_map_lookup_elem(&own_macs, &mac))
     return;
-  if (*tenure == TENURE_ADOPTED || !deadline_is_valid(CELL_GRANT_DEADLINE))
+  if (*tenure & TENURE_ADOPTED || !deadline_is_valid(CELL_GRANT_DEADLINE))
     vip->ifindex = 0;
 }
 

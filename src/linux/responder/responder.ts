@@ -59,23 +59,28 @@ const NOT_HELD = Buffer.alloc(VIPS.valueBytes);
 /** Counts as held, but equals no interface index, because those are positive as signed integers. */
 const NO_INTERFACE = 0xffff_ffff;
 const TENURE_VALUES = { kept: 1, adopted: 2 } as const;
+const TENURE_SOLE = 4;
 
 export const ebpfResponders: ResponderHost = {
-  create: (log) => new EbpfResponder(log),
+  create: (log, isStaged) => new EbpfResponder(log, isStaged),
   sweep: () => void removeResponder(),
 };
 
 /** Detaches any agent's responder. Returns descriptions of what was removed. */
 export function removeResponder(): string[] {
   // First, because only the responder keeps translated packets from leaving.
-  const egress = removeEgress();
+  return [...removeEgress(), ...detachResponders(() => true)];
+}
+
+function detachResponders(isStale: (index: number) => boolean): string[] {
   const socket = new NetlinkSocket(NETLINK_ROUTE);
   try {
-    const responders = linksWithProgram(socket, RESPONDER_FILTER).map((index) => {
-      removeProgram(socket, index, RESPONDER_FILTER);
-      return `Service VIP responder on ${interfaceName(index)}`;
-    });
-    return [...egress, ...responders];
+    return linksWithProgram(socket, RESPONDER_FILTER)
+      .filter(isStale)
+      .map((index) => {
+        removeProgram(socket, index, RESPONDER_FILTER);
+        return `Service VIP responder on ${interfaceName(index)}`;
+      });
   } finally {
     socket.close();
   }
@@ -110,6 +115,7 @@ class EbpfResponder implements Responder {
   };
   readonly #deadline = new KernelDeadline(this.#maps.cells, Cell.holdDeadline);
   readonly #grant = new KernelDeadline(this.#maps.cells, Cell.grantDeadline);
+  readonly #sole = new KernelDeadline(this.#maps.cells, Cell.soleDeadline);
   readonly #attachments = DIRECTIONS.map((direction) => {
     const code =
       direction === 'ingress'
@@ -124,10 +130,20 @@ class EbpfResponder implements Responder {
   /** The map key of each armed VIP. */
   readonly #armed = new Map<string, Uint8Array>();
   #ownMacs: ReadonlySet<string> = new Set();
+  /** While it is staged, `#attached` lists where it will be attached. */
+  #isStaged: boolean;
 
-  constructor(log?: Logger) {
+  constructor(log?: Logger, isStaged = false) {
+    this.#isStaged = isStaged;
     this.#uplinks = new BridgeUplinks(this.#maps.handovers, this.#attached, log);
     this.egress = new NftEgress(this.#ports, log);
+    if (isStaged) this.egress.inherit();
+  }
+
+  activate(): void {
+    this.#isStaged = false;
+    for (const index of this.#attached) for (const each of this.#attachments) each.attach(index);
+    detachResponders((index) => !this.#attached.has(index) && !this.#uplinks.has(index));
   }
 
   arm(vips: readonly VipPlacement[], elsewhere: readonly VipPlacement[] = []): void {
@@ -158,7 +174,7 @@ class EbpfResponder implements Responder {
 
   #restore(index: number): void {
     if (!this.#attached.has(index)) this.#attach(index);
-    else {
+    else if (!this.#isStaged) {
       for (const each of this.#attachments) {
         if (!each.runsFirst(index) || !each.isFirstInClsact(index)) each.attach(index);
       }
@@ -169,7 +185,7 @@ class EbpfResponder implements Responder {
   #attach(index: number): void {
     if (this.#attached.has(index)) return;
     this.#attached.add(index);
-    for (const each of this.#attachments) each.attach(index);
+    if (!this.#isStaged) for (const each of this.#attachments) each.attach(index);
   }
 
   answer(
@@ -199,10 +215,10 @@ class EbpfResponder implements Responder {
     return value.readUInt32LE(0) !== 0;
   }
 
-  setTenure(address: string, tenure: Tenure): void {
+  setTenure(address: string, tenure: Tenure, isSole = false): void {
     const [{ tenures }, key] = [this.#maps, keyOf(address)];
     if (tenure === 'exclusive') unless([Errno.ENOENT], () => deleteFromMap(tenures, key));
-    else updateMap(tenures, key, u32(TENURE_VALUES[tenure]));
+    else updateMap(tenures, key, u32(TENURE_VALUES[tenure] | (isSole ? TENURE_SOLE : 0)));
   }
 
   setOwnMacs(macs: ReadonlySet<string>): void {
@@ -214,6 +230,10 @@ class EbpfResponder implements Responder {
 
   grant(deadline: Millis): void {
     this.#grant.set(deadline);
+  }
+
+  extendSole(deadline: Millis): void {
+    this.#sole.set(deadline);
   }
 
   allow(address: string, ports: readonly OpenPort[]): void {
@@ -239,10 +259,20 @@ class EbpfResponder implements Responder {
   }
 
   intact(): boolean {
+    if (this.#isStaged) return true;
     return this.#inUse.every(
       (index) =>
         this.#attachments.every((each) => each.runsFirst(index)) || interfaceName(index) === null,
     );
+  }
+
+  leave(vips: readonly VipPlacement[]): void {
+    this.shut();
+    // Only a VIP without a grant is yielded to another host's claim.
+    this.#grant.clear();
+    this.egress.leave(new Set(vips.map(({ address }) => address)));
+    this.arm(vips);
+    this.#uplinks.detachAll();
   }
 
   disarm(): void {

@@ -1,6 +1,8 @@
 /** Derives the source NAT of the Service VIPs that this host holds. Pure. */
+import { gatewaysOf } from '../../cluster/spec/pool-gateway.ts';
 import type { Allocation } from '../../cluster/state/services.ts';
 import type { ClusterState } from '../../cluster/state/state.ts';
+import type { Link } from '../../vip/ports.ts';
 import type { EgressRule } from '../../vip/responder.ts';
 import type { PoolPlaces } from './pool-places.ts';
 
@@ -29,4 +31,21 @@ export class EgressVips {
       return { ...egress, address, interfaces, ports: uses.flatMap(({ ports }) => ports) };
     });
   }
+}
+
+/** The VIPs whose pods' connections would leave untranslated if they followed the default route. */
+export function bypassedVips(
+  rules: readonly EgressRule[],
+  { spec, services }: ClusterState,
+  links: readonly Link[],
+): string[] {
+  return rules.flatMap(({ address, interfaces }) => {
+    const family = address.includes(':') ? 6 : 4;
+    const name = services?.allocations.get(address)?.pool;
+    const gateways = gatewaysOf(spec.pools?.find((pool) => pool.name === name) ?? {});
+    if (gateways.some((gateway) => gateway.family === family)) return [];
+    const routed = links.filter(({ defaultRouteOf }) => defaultRouteOf.includes(family));
+    const isBypassed = routed.length > 0 && !routed.some(({ name }) => interfaces.includes(name));
+    return isBypassed ? address : [];
+  });
 }

@@ -26,7 +26,7 @@ import type {
   VipPlacement,
 } from '../../vip/ports.ts';
 import { quiet } from '../../vip/quiet-log.ts';
-import type { Responder, Tenure } from '../../vip/responder.ts';
+import { type Responder, SOLE_MS, type Tenure } from '../../vip/responder.ts';
 import { responderTable } from '../../vip/responder-table.ts';
 import { adoptionOrder } from './adoption.ts';
 import { ArpOwners, arpRolesOf } from './arp-owners.ts';
@@ -35,6 +35,7 @@ import type { LinkMembers } from './link-members.ts';
 import { OtherLinks } from './other-links.ts';
 import type { PoolPlaces } from './pool-places.ts';
 import { ROUND_MS, SharedClaim } from './shared-claim.ts';
+import { soleVipsOf } from './sole-vips.ts';
 import { Entry, VipEntries } from './vip-entries.ts';
 import { isRefused, type VipEvent, type VipState } from './vip-state.ts';
 
@@ -99,6 +100,10 @@ export class GrantedVips {
   #formerOwners: FormerOwners | undefined;
   /** VIPs that another cluster serves too, in the order of their next round. */
   readonly #sharedClaims = new Map<Entry, SharedClaim>();
+  /** The held VIPs that the kernel keeps by itself (rule K8), and a cached list of them. */
+  readonly #sole = new Set<Entry>();
+  #isSole: (vip: Allocation) => boolean = () => false;
+  #soleList: readonly string[] | null = null;
   #roundTimer: Timer | null = null;
   #timer: Timer | null = null;
 
@@ -111,6 +116,7 @@ export class GrantedVips {
       responder,
       isSilent: (address) => this.#arpOwners.isSilent(address),
       otherLinks: (address) => this.#otherLinks.of(address),
+      stays: (address) => this.isSole(address),
       links: () => this.#links,
       defaultRoute: (family, name) => deps.table.defaultRoute(family, name),
       onFailure: (address, error) => this.#block(address, describeError(error)),
@@ -131,6 +137,12 @@ export class GrantedVips {
       passEveryMs: Number.POSITIVE_INFINITY,
     });
     responder.setOwnMacs(places.ownMacs);
+    this.controller.onChange(({ address, held }) => {
+      const entry = held ? this.#entries.get(address) : undefined;
+      if (entry === undefined) return;
+      entry.wasClaimed = true;
+      this.#setTenure(entry, entry.tenure);
+    });
     this.controller.start();
   }
 
@@ -141,6 +153,7 @@ export class GrantedVips {
     this.#keptPools = keptPools;
     this.#formerOwners = state.services?.formerOwners;
     const assigned = new Set(vips.map(({ address }) => address));
+    this.#isSole = soleVipsOf(state, selfId);
     for (const entry of this.#entries.all()) {
       if (assigned.has(entry.address)) continue;
       const vip = state.services?.allocations.get(entry.address);
@@ -149,7 +162,9 @@ export class GrantedVips {
         entry.state?.basis === 'adopted' &&
         keptPools.has(vip.pool) &&
         adoptionOrder(state, vip).includes(selfId);
-      if (staysAdopted) this.#want(vip, 'adopted');
+      // The leader revokes a sole VIP when this agent stops or stalls, but can give it to no other.
+      const stays = staysAdopted || (vip !== undefined && entry.wasClaimed && this.#isSole(vip));
+      if (stays) this.#want(vip, 'adopted');
       else this.#on(entry, vip === undefined ? 'freed' : 'revoked');
     }
     for (const vip of vips)
@@ -184,13 +199,14 @@ export class GrantedVips {
     const { clock, log, responder } = this.#deps;
     const lost = [...this.#entries.all()].filter(({ address, state, tenure, adoptedAt }) => {
       if (tenure === 'exclusive') return false;
-      const isClaimed = this.controller.holds(address);
+      const isSole = this.isSole(address);
+      const isClaimed = isSole || this.controller.holds(address);
       if (isClaimed && !responder.isAnswering(address)) {
         log.info('services.vip-yielded', { address });
         return true;
       }
       const isUnclaimed = !isClaimed && clock.now() - adoptedAt > CLAIM_WITHIN_MS;
-      return state?.basis !== 'granted' && (isUnclaimed || isOver(address));
+      return !isSole && state?.basis !== 'granted' && (isUnclaimed || isOver(address));
     });
     for (const entry of lost) this.#on(entry, 'revoked');
     if (this.#isOutdated) this.#apply();
@@ -210,6 +226,7 @@ export class GrantedVips {
     }
     if (now >= this.#recheckAt) {
       this.#recheckAt = now + RECHECK_MS;
+      if (this.#sole.size > 0) this.#deps.responder.extendSole(now + SOLE_MS);
       for (const entry of this.#entries.in('refused')) this.#queue.add(entry);
     }
     this.#schedule(0);
@@ -233,6 +250,25 @@ export class GrantedVips {
 
   held(): readonly string[] {
     return [...this.#entries.all()].map(addressOf).filter((it) => this.controller.holds(it));
+  }
+
+  /** Whether the kernel keeps this VIP even while the controller has no valid deadline. */
+  isSole(address: string): boolean {
+    const entry = this.#entries.get(address);
+    return entry !== undefined && this.#sole.has(entry);
+  }
+
+  /** The same array until they change. */
+  soleVips(): readonly string[] {
+    this.#soleList ??= [...this.#sole].map(addressOf);
+    return this.#soleList;
+  }
+
+  /** Whether a VIP is on its way to being held. */
+  isClaiming(): boolean {
+    return [...this.#entries.all()].some(
+      (entry) => isWanted(entry) && !isRefused(entry.state) && !entry.wasClaimed,
+    );
   }
 
   /** The VIPs that this host wants although no grant covers them. */
@@ -263,12 +299,15 @@ export class GrantedVips {
     );
   }
 
-  stop(): void {
+  /** Returns the VIPs that stay in the kernel: the sole ones, if `leavesSole`. */
+  stop(leavesSole = false): readonly VipPlacement[] {
     this.#timer?.cancel();
     this.#roundTimer?.cancel();
+    if (!leavesSole) this.#sole.clear();
     this.controller.stop({ fenceStays: true });
-    for (const entry of this.#entries.all()) this.#on(entry, 'freed');
+    for (const entry of this.#entries.all()) if (!this.#sole.has(entry)) this.#on(entry, 'freed');
     this.#closeGone();
+    return [...this.#sole].flatMap(({ vip }) => vip ?? []);
   }
 
   /** Applies an event that decides whether this host wants the VIP. */
@@ -277,6 +316,7 @@ export class GrantedVips {
     const { services, pool } = entry.allocation;
     const wasWanted = isWanted(entry);
     entry.allocation = allocation;
+    entry.isSole = this.#isSole(allocation);
     this.#on(entry, event);
     const isSame = wasWanted && services === allocation.services && pool === allocation.pool;
     if (isWanted(entry) && !isSame) this.#queue.add(entry);
@@ -291,14 +331,26 @@ export class GrantedVips {
       for (const each of [this.#queue, this.#sharedClaims]) each.delete(entry);
     }
     this.#isOutdated ||= this.#gone.size > 0 || (before?.phase === 'held' && !isHeld(entry));
-    if (state === null) return;
+    entry.wasClaimed &&= isHeld(entry);
+    if (state === null) {
+      this.#setTenure(entry, entry.tenure);
+      return;
+    }
     const isKept = isWanted(entry) && this.#keptPools.has(entry.allocation.pool);
     this.#setTenure(entry, isKept ? (state.basis === 'adopted' ? 'adopted' : 'kept') : 'exclusive');
   }
 
   #setTenure(entry: Entry, tenure: Tenure): void {
-    if (entry.tenure !== tenure) this.#deps.responder.setTenure(entry.address, tenure);
+    const { clock, responder } = this.#deps;
+    const isSole = entry.isSole && entry.wasClaimed && tenure !== 'exclusive';
+    const hasChanged = isSole !== this.#sole.has(entry);
+    if (isSole && this.#sole.size === 0) responder.extendSole(clock.now() + SOLE_MS);
+    if (hasChanged || entry.tenure !== tenure) responder.setTenure(entry.address, tenure, isSole);
     entry.tenure = tenure;
+    if (!hasChanged) return;
+    if (isSole) this.#sole.add(entry);
+    else this.#sole.delete(entry);
+    this.#soleList = null;
   }
 
   /** Clients still send to this host, so the ports close only once the responder ignores a VIP. */

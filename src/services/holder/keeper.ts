@@ -1,7 +1,7 @@
 /**
  * Decides until when this host holds Service VIPs. Without a grant, it keeps and adopts those of
  * `onQuorumLoss: keep` pools.
- * Rules K1 to K7 in docs/design/grants.md.
+ * Rules K1 to K8 in docs/design/grants.md.
  */
 import type { Clock, Millis, Timer } from '../../base/clock.ts';
 import type { Logger } from '../../base/log.ts';
@@ -60,6 +60,7 @@ export class Keeper {
   #grantDeadline: Millis = 0;
   #deadline: Millis = 0;
   #renewFrom: Millis = 0;
+  #adoptFrom: Millis = 0;
   #regainedAt: Millis = 0;
   #unannounced: string[] = [];
   #announcedAt: Millis = 0;
@@ -81,10 +82,23 @@ export class Keeper {
     this.#assigned = vips;
     this.#state = state;
     this.#publish();
-    if (this.#grantDeadline === 0 && this.#timer === null) {
+    if (this.#grantDeadline === 0 && this.#timer === null && !this.#lacksGrant) {
       this.#renewFrom = clock.now() + FIRST_GRANT_MS;
     }
     if (this.#timer === null) this.#schedule();
+  }
+
+  /** Rule K8: holds the sole VIPs of the previous agent, before the first grant. */
+  inherit(vips: readonly Allocation[]): void {
+    const { clock, target } = this.#deps;
+    const now = clock.now();
+    this.#lacksGrant = true;
+    this.#renewFrom = now;
+    this.#adoptFrom = now + FIRST_GRANT_MS;
+    this.#renew(now + (this.#state.services?.grantMs ?? DEFAULT_GRANT_MS));
+    for (const vip of vips) target.withVips((granted) => granted.adopt(vip));
+    this.#publish();
+    this.#schedule();
   }
 
   extend(grantDeadline: Millis): void {
@@ -177,7 +191,7 @@ export class Keeper {
     }
     this.#dropLost(now);
     if (isLate) this.#renew(now + (this.#state.services?.grantMs ?? DEFAULT_GRANT_MS));
-    if (this.#lacksGrant || now < this.#stalledUntil)
+    if ((this.#lacksGrant && now >= this.#adoptFrom) || now < this.#stalledUntil)
       this.#deps.target.withVips((vips) => this.#adopt(vips));
     this.#announce(now);
   }

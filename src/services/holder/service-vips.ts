@@ -14,10 +14,10 @@ import { type ClusterState, emptyState } from '../../cluster/state/state.ts';
 import type { AgentConfig } from '../../config/agent-config.ts';
 import { type GrantNotice, MAX_REFUSALS, type VipReport } from '../../raft/message.ts';
 import type { VipRouting } from '../../routing/agent/routing.ts';
-import type { VipTransition } from '../../vip/ports.ts';
-import type { Responder, ResponderHost } from '../../vip/responder.ts';
+import type { VipPlacement, VipTransition } from '../../vip/ports.ts';
+import type { EgressRule, Responder, ResponderHost } from '../../vip/responder.ts';
 import { Adoption, type AdoptionDeps } from './adoption.ts';
-import { EgressVips } from './egress.ts';
+import { bypassedVips, EgressVips } from './egress.ts';
 import { GrantedVips, type GrantedVipsDeps } from './granted-vips.ts';
 import { Handover } from './handover.ts';
 import { Keeper } from './keeper.ts';
@@ -26,6 +26,7 @@ import { OpenConnections } from './open-connections.ts';
 import { withOwnerPings } from './owner-pings.ts';
 import { PoolPlaces } from './pool-places.ts';
 import { Spreader } from './spreader.ts';
+import { Takeover } from './takeover.ts';
 import { stateName } from './vip-state.ts';
 
 const RETRY_MS: Millis = 10_000;
@@ -33,6 +34,7 @@ const RETRY_MS: Millis = 10_000;
 const TAKEOVER_MS: Millis = 2_000;
 const RENEWALS_AT_ONCE = 64;
 const MAX_ALARMS = 5;
+const noVips: readonly string[] = [];
 
 export interface ServiceVipsDeps
   extends Omit<GrantedVipsDeps, 'responder' | 'handover' | 'membersOn'>,
@@ -66,6 +68,11 @@ export class ServiceVips implements GrantHolder {
   #handover: Handover | null = null;
   #spreader: Spreader | null = null;
   #pendingSweep: Timer | null = null;
+  /** Set while the previous agent's responder still serves its sole VIPs. */
+  #takeover: Takeover | null = null;
+  #isStaging = false;
+  #isStopped = false;
+  #egressRules: readonly EgressRule[] = [];
   #granted: GrantedVips | null = null;
   #places: PoolPlaces | null = null;
   #assigned: readonly Allocation[] = [];
@@ -92,11 +99,13 @@ export class ServiceVips implements GrantHolder {
     });
   }
 
-  /** Removes a previous agent's responder, whose grant may still be valid (rule G4). */
+  /** Removes or replaces a previous agent's responder, whose grant may still be valid (rule G4). */
   start(): void {
     const { clock, responders } = this.#deps;
     this.#trySweep(() => {
-      if (responders?.marker?.isLeftSpreading() !== true) responders?.sweep();
+      const left = responders?.soleRecord?.left() ?? [];
+      if (left.length > 0) this.#takeover = this.#newTakeover(left);
+      if (responders?.marker?.isLeftSpreading() !== true) this.#replacePrevious();
       // Without it, kube-proxy would reset the other nodes' connections. So it stays, and this
       // host requests no grant, until its VIPs have moved.
       else {
@@ -113,7 +122,36 @@ export class ServiceVips implements GrantHolder {
     this.#pendingSweep.cancel();
     this.#pendingSweep = null;
     this.#deps.responders?.marker?.set(false);
-    this.#trySweep(() => this.#deps.responders?.sweep());
+    this.#trySweep(() => this.#replacePrevious());
+  }
+
+  #replacePrevious(): void {
+    if (this.#takeover === null) this.#deps.responders?.sweep();
+    else this.#takeover.start();
+  }
+
+  #newTakeover(left: readonly string[]): Takeover {
+    const stage = (vips: readonly Allocation[]): void => {
+      this.#isStaging = true;
+      this.#keeper.inherit(vips);
+    };
+    // The egress table is written only with all VIPs, because it would end the others' flows.
+    const isStaged = (): boolean => {
+      if (this.#granted?.isClaiming() === true) return false;
+      this.#contain(() => this.#writeEgress());
+      return this.#responder?.egress?.isBusy() !== true;
+    };
+    const finish = (): void => {
+      this.#takeover = null;
+      this.#isStaging = false;
+      if (this.#granted === null) this.#trySweep(() => this.#deps.responders?.sweep());
+      this.#trySweep(() => this.#responder?.activate());
+      // The previous responder may have dropped the first announcements.
+      for (const address of this.held()) this.#granted?.controller.defend(address);
+      this.#deps.log.info('services.taken-over', { left: left.length, held: this.held().length });
+    };
+    const [state, places] = [() => this.#state, () => this.places()];
+    return new Takeover({ ...this.#deps, state, places, stage, isStaged, finish }, left);
   }
 
   #trySweep(sweep: () => void): void {
@@ -125,7 +163,7 @@ export class ServiceVips implements GrantHolder {
   }
 
   controlsKernel(): boolean {
-    return this.#pendingSweep === null && this.#sweepFailure === null;
+    return this.#pendingSweep === null && this.#takeover === null && this.#sweepFailure === null;
   }
 
   assign(vips: readonly GrantedVip[], state: ClusterState): void {
@@ -146,7 +184,17 @@ export class ServiceVips implements GrantHolder {
     const connected = this.#connections
       .poll(this.#state, this.#responder.handovers)
       .slice(0, RENEWALS_AT_ONCE);
-    return standingBy.length + connected.length > 0 ? { standingBy, connected } : undefined;
+    const rules = this.#egressRules;
+    const bypassed = bypassedVips(rules, this.#state, this.places().links).slice(0, MAX_REFUSALS);
+    const failing = this.#responder.egress?.problem() ? rules.slice(0, MAX_REFUSALS) : [];
+    if (standingBy.length + connected.length + bypassed.length + failing.length === 0)
+      return undefined;
+    return {
+      standingBy,
+      connected,
+      ...(bypassed.length > 0 && { bypassed }),
+      ...(failing.length > 0 && { untranslated: failing.map(({ address }) => address) }),
+    };
   }
 
   #assign(vips: readonly Allocation[], state: ClusterState, hasGrant: boolean): void {
@@ -173,12 +221,24 @@ export class ServiceVips implements GrantHolder {
       this.#responder?.grant(grantDeadline);
       granted?.extend(deadline);
       this.#followEgress();
+      if (granted !== null) void this.#record(granted.soleVips());
     });
   }
 
+  #record(sole: readonly string[]): Promise<void> | undefined {
+    return this.#takeover === null ? this.#deps.responders?.soleRecord?.set(sole) : undefined;
+  }
+
   #followEgress(): void {
-    const holds = (address: string): boolean => this.#granted?.controller.holds(address) === true;
-    this.#responder?.egress?.set(this.#egressVips.rules(this.#state, this.#places, holds));
+    if (this.#takeover === null && !this.#isStopped) this.#writeEgress();
+  }
+
+  #writeEgress(): void {
+    const granted = this.#granted;
+    const holds = (address: string): boolean =>
+      granted !== null && (granted.controller.holds(address) || granted.isSole(address));
+    this.#egressRules = this.#egressVips.rules(this.#state, this.#places, holds);
+    this.#responder?.egress?.set(this.#egressRules);
   }
 
   #followMoves(): void {
@@ -304,19 +364,26 @@ export class ServiceVips implements GrantHolder {
     await Promise.all([this.#handover?.linger(), this.#spreader?.linger()]);
   }
 
-  /** Releases all Service VIPs permanently and removes the responder. */
-  stop(): void {
+  /** Releases all Service VIPs permanently and removes the responder, except for sole VIPs. */
+  async stop(): Promise<void> {
+    this.#isStopped = true;
     this.#failure = { reason: 'the agent is stopping', retryAt: Number.POSITIVE_INFINITY };
     this.#keeper.stop();
+    this.#takeover?.cancel();
     this.#finishSweep();
-    this.#detach();
+    const sole = this.#release(this.#deps.responders?.soleRecord !== undefined);
+    // The previous agent's responder is still attached, and stays.
+    if (this.#takeover !== null) return;
+    if (sole.length > 0) this.#responder?.leave(sole);
+    else this.#responder?.disarm();
+    await this.#record(sole.map(({ address }) => address));
   }
 
   #begin(): GrantedVips | null {
     const { clock } = this.#deps;
     if (this.#state.spec.pools === undefined && this.#assigned.length === 0) return null;
     if (this.#failure !== null && clock.now() < this.#failure.retryAt) return null;
-    if (this.#pendingSweep !== null) return null;
+    if (this.#pendingSweep !== null || (this.#takeover !== null && !this.#isStaging)) return null;
     this.#responder ??= this.#load();
     const responder = this.#responder;
     if (responder === null) return null;
@@ -363,7 +430,7 @@ export class ServiceVips implements GrantHolder {
 
   #load(): Responder | null {
     try {
-      return this.#deps.responders?.create(this.#deps.log) ?? null;
+      return this.#deps.responders?.create(this.#deps.log, this.#isStaging) ?? null;
     } catch (error) {
       this.#fail(needsEbpf(error), Number.POSITIVE_INFINITY);
       return null;
@@ -398,6 +465,8 @@ export class ServiceVips implements GrantHolder {
     const { clock, log } = this.#deps;
     // Not caught: an agent that cannot close the fence must not report a revocation as applied.
     this.#responder?.shut();
+    this.#responder?.extendSole(0);
+    void this.#record(noVips);
     this.#failure = { reason, retryAt: clock.now() + retryMs };
     log.error('services.holder-failed', { reason });
     try {
@@ -407,19 +476,22 @@ export class ServiceVips implements GrantHolder {
     }
   }
 
-  #release(): void {
+  /** Returns the VIPs that stay in the kernel. */
+  #release(leavesSole = false): readonly VipPlacement[] {
     const [granted, handover, spreader] = [this.#granted, this.#handover, this.#spreader];
     this.#spreader = null;
     this.#granted = null;
     this.#handover = null;
     this.#places = null;
-    granted?.stop();
+    const sole = granted?.stop(leavesSole) ?? [];
     handover?.stop();
     spreader?.stop();
+    return sole;
   }
 
   #detach(): void {
     this.#release();
     this.#responder?.disarm();
+    void this.#record(noVips);
   }
 }

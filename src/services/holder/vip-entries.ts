@@ -12,6 +12,10 @@ export class Entry {
   state: VipState | null = null;
   /** As the responder knows it. */
   tenure: Tenure = 'exclusive';
+  /** No other member can hold it (`sole-vips.ts`). */
+  isSole = false;
+  /** The controller has claimed it since it entered the phase `held`. */
+  wasClaimed = false;
   /** Null until it is placed. */
   vip: VipPlacement | null = null;
   /** A routed VIP is not probed: a router with proxy ARP would answer for it. */

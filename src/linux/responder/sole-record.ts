@@ -1,0 +1,58 @@
+/** A file that tells the next agent, and `cleanup`, which VIPs the responder keeps by itself. */
+import { readFileSync } from 'node:fs';
+import { rm } from 'node:fs/promises';
+import { join } from 'node:path';
+import { writeAtomically } from '../../base/atomic-file.ts';
+import { canonicalIp } from '../../base/ip.ts';
+import type { SoleRecord } from '../../vip/responder.ts';
+import { linksWithProgram } from '../bpf/attachment.ts';
+import { NETLINK_ROUTE } from '../netlink/rtnetlink.ts';
+import { NetlinkSocket } from '../netlink/socket.ts';
+import { RESPONDER_FILTER } from '../netlink/traffic-control.ts';
+
+export function soleRecordPath(dataDir: string): string {
+  return join(dataDir, 'sole-vips');
+}
+
+export function soleRecord(dataDir: string): SoleRecord {
+  const path = soleRecordPath(dataDir);
+  let writes: Promise<void> = Promise.resolve();
+  let latest: readonly string[] | null = null;
+  const write = (addresses: readonly string[]): Promise<void> | undefined => {
+    if (addresses !== latest) return undefined;
+    return addresses.length === 0
+      ? rm(path, { force: true })
+      : writeAtomically(path, addresses.join('\n'), { sync: 'nothing' });
+  };
+  return {
+    set(addresses) {
+      if (addresses === latest) return writes;
+      latest = addresses;
+      // In the background, because this thread renews the lease. A failure costs one interruption.
+      writes = writes.then(() => write(addresses)).catch(() => undefined);
+      return writes;
+    },
+    left() {
+      const addresses = readLines(path).flatMap((line) => canonicalIp(line) ?? []);
+      return addresses.length > 0 && hasResponder() ? addresses : [];
+    },
+  };
+}
+
+function readLines(path: string): readonly string[] {
+  try {
+    return readFileSync(path, 'utf8').split('\n');
+  } catch {
+    return [];
+  }
+}
+
+/** False after a reboot. */
+export function hasResponder(): boolean {
+  const socket = new NetlinkSocket(NETLINK_ROUTE);
+  try {
+    return linksWithProgram(socket, RESPONDER_FILTER).length > 0;
+  } finally {
+    socket.close();
+  }
+}
