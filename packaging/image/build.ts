@@ -19,8 +19,6 @@ export interface ImageOptions {
   readonly target: string;
   /** For tests: no compression, and Debian's packages from an earlier build. */
   readonly quick: boolean;
-  /** The repository and tag, if not the default. */
-  readonly name?: string;
 }
 
 export const imageFile: string = `holdfast-${release.version}.oci.tar`;
@@ -39,7 +37,10 @@ const config = {
   },
 };
 
-/** Returns the path of the archive. */
+/**
+ * Returns the path of the archive. The image in it always has the default name, because k3s, RKE2
+ * and k0s import an archive under that name, and a push can give it any other.
+ */
 export async function buildOciImage(options: ImageOptions): Promise<string> {
   const { architectures, target, quick } = options;
   await using scratch = await mkdtempDisposable(join(tmpdir(), 'holdfast-image-'));
@@ -52,7 +53,7 @@ export async function buildOciImage(options: ImageOptions): Promise<string> {
   }
   await mkdir(target, { recursive: true });
   const path = join(target, imageFile);
-  const image = { name: options.name ?? defaultImage, config, platforms, gzipLevel: quick ? 0 : 6 };
+  const image = { name: defaultImage, config, platforms, gzipLevel: quick ? 0 : 6 };
   await writeOciArchive(image, join(scratch.path, 'layout'), path);
   return path;
 }

@@ -14,7 +14,7 @@ import { billOfMaterials } from './sbom.ts';
 export interface ReleaseOptions {
   /** A new or empty directory. */
   readonly target: string;
-  /** The image's repository, without a tag. */
+  /** The repository that the chart names and the image is pushed to, without a tag. */
   readonly image: string;
   /** Where the release's files will be published, for the krew manifest. */
   readonly downloadUrl?: string;
@@ -61,9 +61,8 @@ export async function buildRelease(options: ReleaseOptions): Promise<ReleaseFile
     onProgress?.(`building the packages for ${architecture}`);
     await pack({ architecture, formats, target, quick });
   }
-  const name = `${image}:${release.version}`;
-  onProgress?.(`building the image ${name}, the chart, the kubectl plugin and the SBOM`);
-  await buildOciImage({ architectures, target, quick, name });
+  onProgress?.(`building the image, the chart for ${image}, the kubectl plugin and the SBOM`);
+  await buildOciImage({ architectures, target, quick });
   await writeChartArchive(files.chart, image);
   await writePlugin(files, options.downloadUrl ?? 'https://holdfast.invalid');
   const bom = billOfMaterials(architectures.map(baseLayerPath));

@@ -17,7 +17,8 @@ import {
 import { publish } from '../../packaging/release/publish.ts';
 import type { Bom } from '../../packaging/release/sbom.ts';
 import { release } from '../../packaging/release.ts';
-import { binary } from '../kubernetes/binaries.ts';
+import { defaultImage } from '../../src/cli/manifest/image.ts';
+import { binary, debianLayer } from '../kubernetes/binaries.ts';
 import { until } from '../lab/harness/clock.ts';
 import { must } from '../lab/harness/shell.ts';
 
@@ -99,6 +100,30 @@ test("the SBOM lists every bundled package, Node.js and the image's packages", (
   const expected = [...bundled, `node ${process.versions.node}`];
   assert.deepEqual(new Set(expected).difference(new Set(listed)), new Set());
   assert.ok(components.some(({ purl }) => /^pkg:deb\/debian\/nftables@\d.*amd64/.test(purl)));
+});
+
+test('containerd imports the archive under the default name, as k3s, RKE2 and k0s ask', async () => {
+  const directory = join(home.path, 'containerd');
+  const socket = join(directory, 'socket');
+  const config = `version = 2
+root = "${directory}/root"
+state = "${directory}/state"
+disabled_plugins = ["io.containerd.grpc.v1.cri", "io.containerd.internal.v1.opt"]
+grpc.address = "${socket}"`;
+  const program = (name: string): string => join(debianLayer, 'usr/bin', name);
+  const daemon = [program('containerd'), '--config', write('containerd.toml', config)];
+  using _containerd = spawn('unshare', ['--net', '--mount', ...daemon], { stdio: 'ignore' });
+  const ctr = (...args: readonly string[]): Promise<string> =>
+    must([program('ctr'), '--address', socket, '--namespace', 'k8s.io', ...args]);
+  await until(() => ctr('version'), { what: 'containerd' });
+
+  // k3s and RKE2 import all platforms, and k0s only the node's. None of them unpacks.
+  for (const platforms of [['--all-platforms'], []]) {
+    await ctr('images', 'import', '--no-unpack', ...platforms, files.image);
+    assert.equal(await ctr('images', 'list', '--quiet'), `${defaultImage}\n`);
+    assert.match(await ctr('images', 'check'), /\scomplete \(3\/3\)/);
+    await ctr('images', 'remove', '--sync', defaultImage);
+  }
 });
 
 test('wrong settings are refused with their name', async () => {
