@@ -26,6 +26,8 @@ export interface Distribution {
   readonly first: (api: ApiEndpoint) => readonly string[];
   /** The commands for the others. `…` stands for a secret that the first host has printed. */
   readonly others: (api: ApiEndpoint) => readonly string[];
+  /** How to turn off a load balancer that it runs by default, which only Services need. */
+  readonly beforeServices?: string;
 }
 
 const RKE2_SUPERVISOR_PORT = 9345;
@@ -54,25 +56,23 @@ const kubeadm: Distribution = {
   ],
 };
 
-/** ServiceLB would overwrite the addresses of Services. */
-function k3sFlags({ host }: ApiEndpoint): string {
-  return `--tls-san ${host} --disable servicelb`;
-}
-
 const k3s: Distribution = {
   name: 'k3s',
   title: 'k3s',
   ports: [],
   kubeconfig: '/etc/rancher/k3s/k3s.yaml',
-  summary: (api) => `install k3s with \`server --cluster-init ${k3sFlags(api)}\``,
+  summary: (api) => `install k3s with \`server --cluster-init --tls-san ${api.host}\``,
   first: (api) => [
-    `curl -sfL https://get.k3s.io | sh -s - server --cluster-init ${k3sFlags(api)}`,
+    `curl -sfL https://get.k3s.io | sh -s - server --cluster-init --tls-san ${api.host}`,
     'cat /var/lib/rancher/k3s/server/token',
   ],
   others: (api) => [
     'curl -sfL https://get.k3s.io | K3S_TOKEN=… sh -s - server ' +
-      `--server https://${hostPort(api)} ${k3sFlags(api)}`,
+      `--server https://${hostPort(api)} --tls-san ${api.host}`,
   ],
+  beforeServices:
+    "Only if Holdfast is to serve Services too, turn off k3s's ServiceLB on every server: put\n" +
+    '`disable: [servicelb]` in /etc/rancher/k3s/config.yaml before k3s starts or restarts.',
 };
 
 function rke2Steps({ host }: ApiEndpoint, settings: readonly string[]): readonly string[] {

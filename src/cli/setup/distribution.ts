@@ -76,18 +76,22 @@ export function nextStepsText(
   isFirst: boolean,
   exists: Exists = existsSync,
 ): string {
-  const { name, title, kubeconfig } = distribution;
-  const connect = 'holdfast kubernetes connect --pool FIRST-LAST';
-  const last = `for Services and the health check's credentials:\n  ${connect}\n`;
+  const { name, title, kubeconfig, beforeServices } = distribution;
+  const note = beforeServices === undefined ? '' : `${beforeServices}\n`;
+  const last =
+    "for Services and the health check's credentials:\n" +
+    '  holdfast kubernetes connect --pool FIRST-LAST\n' +
+    'For the control plane alone, use --class-only in place of --pool.\n';
   if (exists(kubeconfig)) {
     return (
       `${title} already runs on this host. Its API server's certificate must include ` +
-      `${api.host}: see docs/recipes/${name}.md.\nThen, once per cluster, ${last}`
+      `${api.host}: see docs/recipes/${name}.md.\n${note}Then, once per cluster, ${last}`
     );
   }
   const steps = (isFirst ? distribution.first(api) : distribution.others(api))
     .map((line) => `  ${line}\n`)
     .join('');
-  if (isFirst) return `Next, set up ${title} on this host:\n${steps}\nOnce it runs, ${last}`;
-  return `Once ${title} runs on the first host, join this one with the token from there:\n${steps}`;
+  if (isFirst) return `Next, set up ${title} on this host:\n${steps}${note}\nOnce it runs, ${last}`;
+  const join = `Once ${title} runs on the first host, join this one with the token from there:`;
+  return `${join}\n${steps}${note}`;
 }

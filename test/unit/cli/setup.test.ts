@@ -51,6 +51,17 @@ test('the next steps name the VIP, and do not install a distribution that runs',
   assert.doesNotMatch(running, /curl/);
 });
 
+test('the steps for k3s leave ServiceLB on, and say when to turn it off', () => {
+  const k3s = defined(distributionNamed('k3s'), 'k3s');
+  const api = { host: '10.0.0.100', port: 6443 };
+  assert.doesNotMatch(k3s.summary(api), /servicelb/);
+  for (const isFirst of [true, false]) {
+    const text = nextStepsText(k3s, api, isFirst, having());
+    assert.doesNotMatch(text, /^ {2}.*servicelb/m);
+    assert.match(text, /^Only if Holdfast is to serve Services too/m);
+  }
+});
+
 test('flags that contradict each other are refused', async () => {
   const cases = {
     'init --vip 10.0.0.100 --now --data-dir /nonexistent': /--now cannot be combined with --data/,
