@@ -11,6 +11,7 @@
  * IPv6 does neither. Its VIPs get an empty chain, so that a first IPv4 VIP is an update in the
  * background too.
  */
+import { Backoff } from '../../base/backoff.ts';
 import type { Millis } from '../../base/clock.ts';
 import { OperatingError } from '../../base/errors.ts';
 import { sameData } from '../../base/same-data.ts';
@@ -37,8 +38,12 @@ import {
 const ARP_ANNOUNCE = 'net/ipv4/conf/all/arp_announce';
 /** "Always use the best local address for this target" (ip-sysctl of the kernel). */
 const BEST_LOCAL_ADDRESS = 2;
-/** The retry delay for a rejected rule. Each attempt spawns a process. */
-const RETRY_MS: Millis = 10_000;
+const ARP_IGNORE = 'net/ipv4/conf/all/arp_ignore';
+/** With these values the kernel answers only for the addresses of the receiving interface. */
+const ownInterfaceOnly: readonly number[] = [1, 2];
+/** For a rejected rule. Each attempt spawns a process, and fails again without NF_TABLES_ARP. */
+const FIRST_RETRY_MS: Millis = 10_000;
+const MAX_RETRY_MS: Millis = 10 * 60_000;
 
 export class WeakHostRule {
   /** Kept open: closing a netfilter socket waits for any nftables commit in progress. */
@@ -47,6 +52,7 @@ export class WeakHostRule {
   /** The rules that this process installed; valid while the table exists. */
   #body: string | null = null;
   #refused: { readonly body: string; readonly gap: Gap; readonly retryAt: Millis } | null = null;
+  readonly #retry = new Backoff({ firstMs: FIRST_RETRY_MS, maxMs: MAX_RETRY_MS });
   #announces: Gap | null = null;
   #isNeeded = false;
   #wanted: { readonly vips: readonly VipPlacement[]; readonly body: string } = {
@@ -156,7 +162,8 @@ export class WeakHostRule {
 
   gaps(): readonly Gap[] {
     if (!this.#isNeeded) return [];
-    return [this.#refused?.gap, this.#announces].filter((gap) => gap != null);
+    const isAnswering = this.#refused !== null && !ignoresOtherInterfaces();
+    return [isAnswering ? this.#refused?.gap : null, this.#announces].filter((gap) => gap != null);
   }
 
   #refuse(body: string, error: unknown): void {
@@ -164,8 +171,18 @@ export class WeakHostRule {
     this.#creation = null;
     if (!(error instanceof OperatingError)) throw error;
     const follows = 'this host answers ARP for its VIPs on every interface';
-    const gap = gapOf('fence-arp', follows, error, 'use Debian 12 or a newer kernel and nftables');
-    this.#refused = { body, gap, retryAt: rawNow() + RETRY_MS };
+    const remedy = 'set net.ipv4.conf.all.arp_ignore to 1, or use a kernel with NF_TABLES_ARP';
+    const gap = gapOf('fence-arp', follows, error, remedy);
+    if (this.#refused === null) this.#retry.reset();
+    this.#refused = { body, gap, retryAt: rawNow() + this.#retry.next() };
+  }
+}
+
+function ignoresOtherInterfaces(): boolean {
+  try {
+    return ownInterfaceOnly.includes(Number(readSetting(ARP_IGNORE)));
+  } catch {
+    return false;
   }
 }
 
