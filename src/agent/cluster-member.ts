@@ -24,7 +24,7 @@ export interface ClusterMemberDeps
   extends Omit<NodePorts, 'sink'>,
     Omit<LocalVipsDeps, 'view' | 'onChange' | 'placeLater' | 'extender'>,
     Pick<ServiceVipsDeps, 'responders' | 'ipOf' | 'openClaimSource'>,
-    Pick<ProxyWatchDeps, 'httpGet'>,
+    Pick<ProxyWatchDeps, 'httpGet' | 'hasInterface'>,
     Pick<DutiesDeps, 'balance'> {
   readonly options: NodeOptions;
   /** Replaces {@link ClusterMember.serviceVips} as the holder of grants, for simulations. */

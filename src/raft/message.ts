@@ -82,7 +82,7 @@ export interface GrantRequest {
   readonly proxy?: ProxyReport | undefined;
   /** Omits the pools for which the member has the best rank. */
   readonly poolRanks?: readonly PoolRank[];
-  /** Its service proxy is known to keep connections in netfilter's table. */
+  /** Whether its service proxy keeps connections in netfilter's table, if that is known. */
   readonly usesConntrack?: boolean | undefined;
   readonly vips?: VipReport | undefined;
 }

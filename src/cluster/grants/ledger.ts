@@ -22,7 +22,7 @@ interface Account {
   proxy: ProxyReport | undefined;
   poolRanks: readonly PoolRank[] | undefined;
   vips: VipReport | undefined;
-  usesConntrack?: boolean;
+  usesConntrack?: boolean | undefined;
   fault: ForwardingFault | null;
   faultChangedAt: Millis;
   /** A member is live while it keeps up with the log; heartbeats go on when its disk hangs. */
@@ -62,7 +62,7 @@ export class GrantLedger {
     account.refuses = request.refuses;
     account.proxy = request.proxy;
     account.vips = request.vips;
-    account.usesConntrack = request.usesConntrack === true;
+    account.usesConntrack = request.usesConntrack;
     account.poolRanks = request.poolRanks;
     if (request.applied >= account.mustReach) {
       if (account.liveSince === null || now >= account.liveUntil) account.liveSince = now;
@@ -158,7 +158,7 @@ export class GrantLedger {
   }
 
   details(id: NodeId): Pick<Host, 'vips' | 'usesConntrack'> {
-    const { vips, usesConntrack = false } = this.#account(id);
+    const { vips, usesConntrack } = this.#account(id);
     return { vips, usesConntrack };
   }
 

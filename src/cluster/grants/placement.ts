@@ -37,8 +37,8 @@ export interface Host extends Marks {
   readonly fault: ForwardingFault | null;
   /** VIPs with a local endpoint for which its service proxy has none. */
   readonly unserved: ReadonlySet<string>;
-  /** Whether it can list its connections, without which a handover may lose some. */
-  readonly usesConntrack?: boolean;
+  /** Whether it can list its connections, without which a handover may lose some; if known. */
+  readonly usesConntrack?: boolean | undefined;
   /** Whether its path to a member has passed the link self-test. Absent before the first. */
   readonly forwardsTo?: (id: NodeId, vip: PathVip) => boolean;
   readonly vips?: VipReport | undefined;
@@ -74,9 +74,23 @@ export function place(
   const assign: Reassignment[] = [];
   let moving = 0;
 
+  // A former owner that cannot list its connections would pass them on, and so reset them.
+  const losesConnections = (id: NodeId): boolean => hosts.get(id)?.usesConntrack === false;
+  const sparingFormers = (best: NodeId | null, vip: Allocation): NodeId | null => {
+    if (best === null || !losesConnections(best)) return best;
+    const formers = recentOwners(services, vip.address, nowWallMs);
+    if (!formers.includes(best)) return best;
+    const other = candidates.best(vip, [], (id) => !formers.includes(id));
+    const apartFromLoad = (id: NodeId): Candidate => ({
+      ...candidates.candidate(id, vip),
+      load: 0,
+    });
+    return other === null || isBetter(apartFromLoad(best), apartFromLoad(other)) ? best : other;
+  };
   // A handover ring of two needs no agent on the host that is leaving, unlike a longer one.
   const preferredFor = (vip: Allocation, released?: Assignment): readonly NodeId[] => {
-    const formers = (): readonly NodeId[] => recentOwners(services, vip.address, nowWallMs);
+    const formers = (): readonly NodeId[] =>
+      recentOwners(services, vip.address, nowWallMs).filter((id) => !losesConnections(id));
     if (released && !candidates.canHold(released.owner, vip)) return formers();
     if (released && hosts.get(released.owner)?.markedAt !== undefined)
       return formers().filter((id) => candidates.avoidance(id) === 0);
@@ -85,8 +99,11 @@ export function place(
   const successorOf = (vip: Allocation, released?: Assignment): NodeId | null => {
     const preferred = preferredFor(vip, released);
     const isVacated = released && hosts.get(released.owner)?.markedAt !== undefined;
-    const successor = isVacated ? candidates.bestSuccessor(released.owner, vip, preferred) : null;
-    const best = candidates.best(vip, preferred);
+    const heir = isVacated ? candidates.bestSuccessor(released.owner, vip, preferred) : null;
+    const successor = sparingFormers(heir, vip) === heir ? heir : null;
+    const first = candidates.best(vip, preferred);
+    const mustLeave = isVacated || !released || !candidates.canHold(released.owner, vip);
+    const best = mustLeave ? sparingFormers(first, vip) : first;
     if (successor === null || best === null) return best;
     const isAsGood =
       candidates.rank(successor, vip) === Rank.forwards &&
@@ -216,9 +233,13 @@ export function placementReason(
   const [holder, other] = [candidates.asHolder(owner, vip), candidates.candidate(next, vip)];
   const advantage = decidingCriterion(holder, other)?.advantage;
   if (advantage === undefined) return `no other member is better; ${nameOf(next)} is next`;
-  return isBetter(holder, other)
-    ? `it comes before ${nameOf(next)} because it ${advantage}`
-    : `it has not been moved to ${nameOf(next)}, which ${advantage}`;
+  if (isBetter(holder, other)) return `it comes before ${nameOf(next)} because it ${advantage}`;
+  const why =
+    hosts.get(owner)?.usesConntrack === true
+      ? ''
+      : ": the holder's service proxy is not known to use conntrack, so a move might reset " +
+        'connections, and only `holdfast service rebalance` or `member drain` makes one';
+  return `it has not been moved to ${nameOf(next)}, which ${advantage}${why}`;
 }
 
 /** Whether a planned move away from this holder interrupts none of the VIP's traffic. */

@@ -269,7 +269,7 @@ function withoutEmptyFields({
     ...request,
     ...(poolRanks.length > 0 && { poolRanks }),
     ...(vips && { vips: withoutEmptyLists(vips) }),
-    ...(usesConntrack && { usesConntrack }),
+    ...(usesConntrack !== undefined && { usesConntrack }),
   };
 }
 

@@ -3,6 +3,8 @@ import { get } from 'node:http';
 import type { Millis } from '../../base/clock.ts';
 
 const LOOPBACK = '127.0.0.1';
+/** k3s and RKE2 bind the health endpoint to it on a node whose first address is IPv6. */
+const LOOPBACK_V6 = '::1';
 const HEALTH_PORT = 10_256;
 const METRICS_PORT = 10_249;
 const TIMEOUT_MS: Millis = 3_000;
@@ -68,11 +70,15 @@ export async function probeProxy(
   wasReady: boolean,
   onMetrics?: (isKubeProxy: boolean) => void,
 ): Promise<'absent' | 'starting' | 'ready'> {
-  const answer = await get(LOOPBACK, HEALTH_PORT, '/healthz');
+  const answer =
+    (await get(LOOPBACK, HEALTH_PORT, '/healthz')) ??
+    (await get(LOOPBACK_V6, HEALTH_PORT, '/healthz'));
   if (answer === null) return 'absent';
   if (answer.status !== 200) return 'starting';
   if (wasReady) return 'ready';
-  const metrics = (await get(LOOPBACK, METRICS_PORT, '/metrics', metricPrefix))?.body ?? '';
+  const metricsAt = (host: string): Promise<HttpAnswer | null> =>
+    get(host, METRICS_PORT, '/metrics', metricPrefix);
+  const metrics = ((await metricsAt(LOOPBACK)) ?? (await metricsAt(LOOPBACK_V6)))?.body ?? '';
   const isKubeProxy = metrics.includes(metricPrefix);
   onMetrics?.(isKubeProxy);
   return isKubeProxy && !hasSynced.test(metrics) ? 'starting' : 'ready';

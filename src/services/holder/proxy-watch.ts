@@ -20,13 +20,17 @@ const RECHECK_MS: Millis = 30_000;
 const MAX_PORTS_PER_ROUND = 16;
 /** The proxy and the controller learn of an endpoint at different moments. */
 const MISSES_TO_REPORT = 2;
+const ciliumInterface = 'cilium_host';
 
 export interface ProxyWatchDeps {
   readonly clock: Clock;
   readonly log: Logger;
   /** Without it, as in simulations, nothing is probed or reported. */
   readonly httpGet?: HttpGet;
+  readonly hasInterface?: (name: string) => boolean;
 }
+
+export type ProxyKind = 'kube-proxy' | 'cilium' | 'unknown';
 
 interface PortCheck {
   readonly port: number;
@@ -45,6 +49,7 @@ interface Evidence {
   /** Until one has answered, the proxy may serve these ports on another address, or not at all. */
   servesPorts: boolean;
   isKubeProxy?: boolean;
+  kind?: ProxyKind;
   timer: Timer | null;
 }
 
@@ -99,9 +104,14 @@ export class ProxyWatch {
     return faultOf(report.health, hasSeenProxy(this.#state), true) !== 'proxy-not-synced';
   }
 
+  /** Undefined until the first probe. */
+  kind(): ProxyKind | undefined {
+    return this.#evidence?.kind;
+  }
+
   /** eBPF proxies keep their connections in tables of their own, which the handover cannot read. */
-  usesConntrack(): boolean {
-    return this.#evidence?.isKubeProxy === true;
+  usesConntrack(): boolean | undefined {
+    return { 'kube-proxy': true, cilium: false, unknown: undefined }[this.kind() ?? 'unknown'];
   }
 
   /** The last report stays, so that a stopping member does not appear to have recovered. */
@@ -124,6 +134,8 @@ export class ProxyWatch {
     const seen = await probeProxy(get, before === 'ready', (isKubeProxy) => {
       evidence.isKubeProxy = isKubeProxy;
     });
+    if (evidence.isKubeProxy) evidence.kind = 'kube-proxy';
+    else evidence.kind = this.#deps.hasInterface?.(ciliumInterface) ? 'cilium' : 'unknown';
     const hasRules = before === 'ready' || before === 'failing';
     const health = seen !== 'ready' && hasRules ? 'failing' : seen;
     if (health === before) return;

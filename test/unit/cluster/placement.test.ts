@@ -191,6 +191,29 @@ test('the spec cannot take an address that a member may still hold for a Service
   assert.equal(result.ok ? null : result.code, 'address-in-use');
 });
 
+test('with Cilium, a VIP returns to a former owner only if no other member is as good', () => {
+  const cilium: Host = { ...steady, usesConntrack: false };
+  const leaving: Host = { ...cilium, refuses: new Set([allVips]) };
+  const [address = ''] = allocated(1).allocations.keys();
+  const formerOwners = new Map([[address, [{ id: 'n1', releasedWallMs: 0 }]]]);
+  const services = { ...settled(allocated(1), hostsOf(1)), formerOwners };
+  const ownerAmong = (others: Record<string, Host>): string | undefined => {
+    const hosts = new Map(Object.entries({ n0: leaving, ...others }));
+    return settled(services, hosts).assignments.get(address)?.owner;
+  };
+  assert.equal(ownerAmong({ n1: cilium, n2: cilium }), 'n2');
+  assert.equal(ownerAmong({ n1: cilium }), 'n1');
+  assert.equal(ownerAmong({ n1: cilium, n2: { ...cilium, isCordoned: true } }), 'n1');
+  assert.equal(ownerAmong({ n2: cilium, n1: { ...steady, usesConntrack: undefined } }), 'n1');
+
+  const cordoned = new Map(Object.entries({ n0: { ...cilium, isCordoned: true }, n2: cilium }));
+  const [vip = assert.fail()] = services.allocations.values();
+  assert.match(
+    placementReason(services, cordoned, vip, String) ?? '',
+    /not been moved to n2, which is not cordoned: .* might reset connections/,
+  );
+});
+
 test('a VIP that must leave its holder returns to a recent former owner', () => {
   const hosts = hostsOf(4);
   const [address = ''] = allocated(1).allocations.keys();

@@ -207,3 +207,16 @@ test('megabytes of other metrics, as on k3s, do not hide the first synchronizati
   own = synced;
   assert.equal(await probeProxy(get, false), 'ready');
 });
+
+test('kube-proxy is found on ::1, as on IPv6-only k3s, wherever its metrics are', async () => {
+  for (const metricsHost of ['127.0.0.1', '::1']) {
+    const answers = new Map([
+      [`::1 ${healthPort}`, healthy],
+      [`${metricsHost} ${metricsPort}`, unsynced],
+    ]);
+    const get: HttpGet = async (host, port) => answers.get(`${host} ${port}`) ?? null;
+    assert.equal(await probeProxy(get, false), 'starting');
+    answers.set(`${metricsHost} ${metricsPort}`, synced);
+    assert.equal(await probeProxy(get, false), 'ready');
+  }
+});
