@@ -99,8 +99,8 @@ export function place(
   const successorOf = (vip: Allocation, released?: Assignment): NodeId | null => {
     const preferred = preferredFor(vip, released);
     const isVacated = released && hosts.get(released.owner)?.markedAt !== undefined;
-    const heir = isVacated ? candidates.bestSuccessor(released.owner, vip, preferred) : null;
-    const successor = sparingFormers(heir, vip) === heir ? heir : null;
+    const inheritor = isVacated ? candidates.bestSuccessor(released.owner, vip, preferred) : null;
+    const successor = sparingFormers(inheritor, vip) === inheritor ? inheritor : null;
     const first = candidates.best(vip, preferred);
     const mustLeave = isVacated || !released || !candidates.canHold(released.owner, vip);
     const best = mustLeave ? sparingFormers(first, vip) : first;
