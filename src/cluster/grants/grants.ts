@@ -66,7 +66,7 @@ export interface GrantsDeps extends GrantorDeps {
   readonly proxy?: {
     follow(state: ClusterState, selfId: NodeId): void;
     report(): ProxyReport | undefined;
-    usesConntrack?(): boolean | undefined;
+    knownConntrackUse?(): boolean | undefined;
   };
   readonly onGrant?: (deadline: Millis) => void;
   readonly send: (message: Message) => void;
@@ -203,7 +203,7 @@ export class Grants {
     this.#incarnation ??= rng() + rng() / 2 ** 32;
     const refusals = holder.refusals();
     const vips = holder.report?.();
-    const usesConntrack = this.#deps.proxy?.usesConntrack?.();
+    const usesConntrack = this.#deps.proxy?.knownConntrackUse?.();
     const poolRanks = this.#deps.poolRanks?.().slice(0, MAX_REFUSALS) ?? [];
     return {
       incarnation: this.#incarnation,

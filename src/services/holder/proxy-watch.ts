@@ -110,7 +110,12 @@ export class ProxyWatch {
   }
 
   /** eBPF proxies keep their connections in tables of their own, which the handover cannot read. */
-  usesConntrack(): boolean | undefined {
+  usesConntrack(): boolean {
+    return this.kind() === 'kube-proxy';
+  }
+
+  /** Like {@link usesConntrack}, but undefined for a proxy that is not recognized. */
+  knownConntrackUse(): boolean | undefined {
     return { 'kube-proxy': true, cilium: false, unknown: undefined }[this.kind() ?? 'unknown'];
   }
 
