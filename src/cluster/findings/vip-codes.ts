@@ -125,6 +125,13 @@ export const vipCodes = {
     meaning: "An API server's certificate expires within 30 days.",
     remedy: anywhere('renew it there, as with `kubeadm certs renew apiserver`'),
   },
+  'api-certificate-name': {
+    severity: 'advice',
+    scope: 'cluster',
+    sharedBy: 'leader',
+    meaning: "Only a minority of the API servers' certificates have the VIP or its DNS name.",
+    remedy: anywhere('if clients use that name, add it to the certificate of every API server'),
+  },
   'data-path-failing': {
     severity: 'degraded',
     scope: 'host',

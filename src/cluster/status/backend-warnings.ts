@@ -100,6 +100,15 @@ export function backendAdvice(local: LocalFacts, wallNowMs: number): Detection[]
     };
     return [
       ...(blind.length > 0 ? [unseen] : []),
+      ...serving
+        .filter(({ badCertificate }) => badCertificate === true)
+        .map(
+          ({ name, reason }): Detection => ({
+            code: 'api-certificate-name',
+            subject: name,
+            message: `the API server ${name} stays in service, but ${reason}`,
+          }),
+        ),
       ...expiring.map(
         ({ name, certExpires }): Detection => ({
           code: 'api-certificate-expiring',

@@ -19,6 +19,8 @@ export interface CertificateProblem {
   readonly reason: string;
   /** False if the other servers may be the wrong ones. */
   readonly isCertain: boolean;
+  /** At least half of the servers have it, so clients probably use another name. */
+  readonly isUsual?: boolean;
 }
 
 export interface Inspection {
@@ -82,11 +84,20 @@ export function certificateProblems(servers: readonly Server[]): (CertificatePro
       return { reason: 'its certificate is from another CA than most', isCertain: true };
     }
     const peers = running.filter(({ authority }) => authority === own.authority);
-    const name = own.lacks.find((it) => peers.some(({ lacks }) => !lacks.includes(it)));
-    if (name !== undefined) {
-      return { reason: `its certificate lacks ${name}, unlike another server's`, isCertain: true };
+    const family = known.filter(({ authority }) => authority === own.authority);
+    const names = own.lacks.filter((it) => peers.some(({ lacks }) => !lacks.includes(it)));
+    const name = names.find(
+      (it) => 2 * family.filter(({ lacks }) => !lacks.includes(it)).length > family.length,
+    );
+    if (name !== undefined)
+      return { reason: `its certificate lacks ${name}, unlike most others`, isCertain: true };
+    if (foreign.length > 0 && !hasMajority(own)) {
+      const reason = "its certificate is from another CA than another server's";
+      return { reason, isCertain: false };
     }
-    if (foreign.length === 0 || hasMajority(own)) return null;
-    return { reason: "its certificate is from another CA than another server's", isCertain: false };
+    if (names.length === 0) return null;
+    // For example, k0s adds the VIP only to the certificate of the host that holds it.
+    const reason = `its certificate lacks ${names[0]}, unlike another server's`;
+    return { reason, isCertain: false, isUsual: true };
   });
 }

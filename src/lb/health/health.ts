@@ -243,7 +243,11 @@ export function healthStates(members: readonly Member[]): HealthState[] {
     if (reason === undefined || members[at]?.draining) return healthState;
     if (isOut(at)) return { ...idle('down', reason), badCertificate: true };
     if (!healthState.usable) return healthState;
-    return { ...healthState, state: 'degraded', reason, badCertificate: true };
+    if (problems[at]?.isUsual !== true)
+      return { ...healthState, state: 'degraded', reason, badCertificate: true };
+    return healthState.state === 'up'
+      ? { ...healthState, reason, badCertificate: true }
+      : healthState;
   });
 }
 
