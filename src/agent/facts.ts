@@ -71,6 +71,7 @@ export interface FactSources {
   readonly isContested: () => boolean;
   /** The expiry of this node's certificate, in wall-clock ms. */
   readonly certificateEnds: () => Millis;
+  readonly caEnds?: () => Millis | undefined;
 }
 
 /** The sources of {@link localFacts}. */
@@ -85,6 +86,7 @@ export interface LocalSources
     | 'placed'
     | 'eligibility'
     | 'alarms'
+    | 'caEnds'
     | 'observed'
     | 'unreached'
     | 'serviceVips'
@@ -144,6 +146,7 @@ export function localFacts(
     awaitsFirstServer: from.awaitsFirstServer?.() ?? false,
     distribution: from.distribution,
     unreached: from.unreached?.() ?? null,
+    caEndsWallMs: from.caEnds?.(),
     alarms: from.alarms(),
   };
 }

@@ -10,6 +10,8 @@ export interface OperatingErrorInit {
   readonly message: string;
   /** What the user can do next, in one line. */
   readonly hint?: string;
+  /** Replaces `hint` where the agent runs in a pod. */
+  readonly podHint?: string;
   /** The facts of this failure, by name. */
   readonly facts?: Readonly<Record<string, unknown>>;
   readonly cause?: unknown;
@@ -19,12 +21,14 @@ export class OperatingError extends Error {
   override readonly name = 'OperatingError';
   readonly code: string;
   readonly hint: string | undefined;
+  readonly podHint: string | undefined;
   readonly facts: Readonly<Record<string, unknown>>;
 
   constructor(init: OperatingErrorInit) {
     super(init.message, init.cause === undefined ? undefined : { cause: init.cause });
     this.code = init.code;
     this.hint = init.hint;
+    this.podHint = init.podHint;
     this.facts = init.facts ?? {};
   }
 

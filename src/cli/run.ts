@@ -6,7 +6,6 @@ import { Command, CommanderError } from 'commander';
 import { InvariantViolation } from '../base/assert.ts';
 import { describeError, OperatingError } from '../base/errors.ts';
 import type { Context, Done, ExitCode } from '../command/context.ts';
-import { adviceFor } from '../command/pod-advice.ts';
 import { UsageError } from '../command/usage.ts';
 import { catalog } from './catalog.ts';
 import { addHelp, others } from './help.ts';
@@ -29,7 +28,7 @@ export async function run(args: readonly string[], context: Context): Promise<nu
     await terminal.drain?.();
     return exitCode;
   } catch (error) {
-    terminal.err(`holdfast: ${failureLine(error)}\n`);
+    terminal.err(`holdfast: ${failureLine(error, context)}\n`);
     return exitCode === DONE ? FAILED : exitCode;
   }
 }
@@ -60,7 +59,7 @@ async function runCommand(args: readonly string[], context: Context): Promise<nu
       terminal.err(`holdfast: ${usageLine(error)}; see ${helpFor(args)}\n`);
       return MISUSED;
     }
-    terminal.err(`holdfast: ${adviceFor(context.environment, failureLine(error))}\n`);
+    terminal.err(`holdfast: ${failureLine(error, context)}\n`);
     return FAILED;
   }
 }
@@ -108,8 +107,11 @@ function helpFor(args: readonly string[]): string {
   return `holdfast${called} --help`;
 }
 
-function failureLine(error: unknown): string {
-  const line = describeError(error).replaceAll(/\s*\n\s*/g, ' ');
+function failureLine(error: unknown, { environment }: Context): string {
+  const isPod = environment.watchdogFile !== undefined;
+  const hasPodHint = isPod && error instanceof OperatingError && error.podHint !== undefined;
+  const text = hasPodHint ? `${error.message}; ${error.podHint}` : describeError(error);
+  const line = text.replaceAll(/\s*\n\s*/g, ' ');
   if (error instanceof OperatingError) return line;
   if (error instanceof InvariantViolation) return `this is a bug: ${line}; please report it`;
   return line;

@@ -25,7 +25,7 @@ export function explainRollback(error: unknown, host: RolledBackHost): unknown {
       'of a VM snapshot or a backup: its agent stops, and the other members continue',
     hint: isChartPod
       ? `run \`holdfast member remove ${name}\` in another voter's pod, and this pod joins again`
-      : 'run `systemctl stop holdfast` and `holdfast reset --yes` here, then join again with ' +
+      : 'stop the agent and run `holdfast reset --yes` here, then join again with ' +
         `\`--replace ${name}\``,
     cause: error,
   });

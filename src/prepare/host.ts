@@ -138,6 +138,9 @@ export async function freeListenHost(port: number): Promise<string> {
       code: code === 'EADDRINUSE' ? 'port-in-use' : 'port-not-usable',
       message: `cannot listen on port ${port} (${code})`,
       hint: `find the process with \`ss -ltnp sport = :${port}\`, or use --advertise HOST:PORT`,
+      podHint:
+        `find the process with \`ss -ltnp sport = :${port}\`, or change ` +
+        `the pod's port (the chart's value \`port\`)`,
       facts: { port },
     });
   }

@@ -2,7 +2,9 @@
  * Implements `recover` on a stopped node: checks that the other members are down, and rewrites the
  * log with this node as the only member.
  */
+
 import { existsSync } from 'node:fs';
+import { agentHints } from '../base/agent-hints.ts';
 import { OperatingError } from '../base/errors.ts';
 import { checkFenced, newEpoch, type Survivor, survivorOf } from '../cluster/state/epoch.ts';
 import { CLOCK_DRIFT } from '../cluster/timing/timing.ts';
@@ -95,7 +97,7 @@ function running(paths: Paths): OperatingError {
   return new OperatingError({
     code: 'agent-running',
     message: `an agent runs on ${paths.dataDir}`,
-    hint: 'stop it first (systemctl stop holdfast)',
+    ...agentHints.stop,
     facts: { dir: paths.dataDir },
   });
 }
@@ -113,7 +115,7 @@ function alone(name: string): OperatingError {
   return new OperatingError({
     code: 'nothing-to-recover',
     message: `${name} is the only member of its cluster and needs no recovery`,
-    hint: 'start it: `systemctl start holdfast`',
+    ...agentHints.start,
   });
 }
 

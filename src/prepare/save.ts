@@ -1,4 +1,5 @@
 /** The replicated state as text for a file: from the agent, or from the disk while it is down. */
+import { agentHints } from '../base/agent-hints.ts';
 import { writeAtomically } from '../base/atomic-file.ts';
 import { errorCode, OperatingError } from '../base/errors.ts';
 import type { SavedSnapshot } from '../cluster/operations.ts';
@@ -19,7 +20,7 @@ export async function savedAtRest(paths: Paths): Promise<SavedSnapshot> {
     throw new OperatingError({
       code: 'agent-down',
       message: 'the agent is running but does not answer',
-      hint: 'see its log (journalctl -u holdfast)',
+      ...agentHints.readLog,
     });
   }
   const { snapshot, committed } = view;

@@ -3,7 +3,9 @@
  * trailer; the gRPC status is set for third-party tools. Any other error is a bug in the server,
  * and arrives as `internal`.
  */
+
 import { Metadata, type ServiceError, type StatusObject, status } from '@grpc/grpc-js';
+import { agentHints } from '../base/agent-hints.ts';
 import { describeError, OperatingError } from '../base/errors.ts';
 import { MAX_ERROR_BYTES } from './limits.ts';
 
@@ -30,6 +32,7 @@ export function fromStatus(error: ServiceError): OperatingError | null {
     code,
     message,
     ...(typeof hint === 'string' ? { hint } : {}),
+    ...(code === 'internal' && { podHint: agentHints.readLog.podHint }),
     ...(typeof facts === 'object' && facts !== null && !Array.isArray(facts)
       ? { facts: facts as Record<string, unknown> }
       : {}),
@@ -41,7 +44,7 @@ function asOperating(error: unknown): OperatingError {
   return new OperatingError({
     code: 'internal',
     message: `the request failed in the agent: ${describeError(error)}`,
-    hint: 'see its log (journalctl -u holdfast)',
+    ...agentHints.readLog,
   });
 }
 

@@ -57,6 +57,7 @@ export function openFailure(dir: string, error: unknown): OperatingError {
       code: 'data-locked',
       message: `another process uses ${dir}`,
       hint: 'an agent may be running already: see `systemctl status holdfast`',
+      podHint: 'an agent may be running already: see `kubectl logs POD`',
       facts: { dir },
       cause: error,
     });

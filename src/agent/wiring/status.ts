@@ -2,6 +2,7 @@
 
 import { catchAndLog } from '../../base/catch-and-log.ts';
 import { describeError, errorCode } from '../../base/errors.ts';
+import { hostSettingFaults } from '../../cluster/findings/host-settings.ts';
 import { FindingsSender } from '../../cluster/findings/sender.ts';
 import { diskAlarms } from '../../cluster/node/disk-problem.ts';
 import type { GuardStatus } from '../../cluster/status/document.ts';
@@ -13,12 +14,11 @@ import { Monitors } from '../../events/agent/monitors.ts';
 import { HttpServer } from '../../http/server.ts';
 import { rollbackAlarms } from '../../identity/rollback.ts';
 import { awaitedDistribution, awaitFirstServer } from '../../lb/agent/first-server.ts';
-import { linkSysctl } from '../../linux/host/inspection.ts';
 import { returnPathProblems } from '../../services/gateway/return-path.ts';
-import { reversePathProblems } from '../../services/probe/reverse-path.ts';
 import { type FactSources, frontendFacts, httpFacts, livez, readyz } from '../facts.ts';
 import { listenAt } from '../start-stop.ts';
 import type { Components } from './components.ts';
+import { wireHostSettings } from './host-settings.ts';
 
 /** Long enough to connect to every peer that is up, and for an election. */
 const STARTING_MS = 4_000;
@@ -28,6 +28,7 @@ const AFTER_ELECTION_MS = 200;
 export function wireSources(c: Components): FactSources {
   const { clock, log, paths } = c.deps;
   const rollback = rollbackAlarms(paths.dataDir, c.node);
+  const settings = wireHostSettings(c);
   return {
     clock,
     version,
@@ -45,16 +46,14 @@ export function wireSources(c: Components): FactSources {
     bgpSessions: () => c.routing.sessions(),
     serviceVips: c.member.serviceVips,
     proxyWatch: c.member.proxyWatch,
-    reversePath: () =>
-      reversePathProblems(c.node.view().state, c.member.serviceVips.places(), (link) =>
-        linkSysctl('ipv4', link, 'rp_filter'),
-      ),
+    reversePath: settings.reversePath,
     returnPath: () => returnPathProblems(c.node.view().state, c.member.serviceVips.places()),
     observed: (address) => c.reachability.seen(address),
     unreached: () => c.member.unreached.reason,
     conflicts: () => c.vips.conflicts(),
     isContested: () => c.vips.alarms().length > 0,
     certificateEnds: () => c.credentials.renewal.certificate.notAfterMs,
+    caEnds: () => c.credentials.caEnds(),
     availability: () => c.monitors.availability,
     guards: () => c.guards.list(),
     eligibility: () => c.node.eligibility(),
@@ -84,6 +83,7 @@ export function wireSources(c: Components): FactSources {
       ...c.routing.alarms(),
       ...c.member.serviceVips.alarms(),
       ...c.gateways.alarms(),
+      ...hostSettingFaults(c.node.view(), settings),
       ...diskAlarms(c.node.diskProblem()),
       ...c.http.alarms(),
     ],

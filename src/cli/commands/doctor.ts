@@ -10,7 +10,6 @@ import {
   type Register,
   withOutput,
 } from '../../command/context.ts';
-import { adviceFor } from '../../command/pod-advice.ts';
 
 export const registerDoctor: Register = (program, context, done) => {
   withOutput(program.command('doctor').description('check this host and suggest fixes')).action(
@@ -20,12 +19,7 @@ export const registerDoctor: Register = (program, context, done) => {
       const { hostChecks } = await import('../doctor/host-checks.ts');
       const { nodeChecks } = await import('../doctor/node-checks.ts');
       const facts = await gather(context, pathsOf(options));
-      const document = documentOf(
-        [...nodeChecks(facts), ...hostChecks(facts)].map((check) => ({
-          ...check,
-          hint: check.hint && adviceFor(context.environment, check.hint),
-        })),
-      );
+      const document = documentOf([...nodeChecks(facts), ...hostChecks(facts)]);
       print(context, options, document, doctorText(document));
       return document.verdict === 'fail' ? 1 : 0;
     }),

@@ -12,7 +12,6 @@ import {
   withAgent,
   withOutput,
 } from '../../command/context.ts';
-import { adviceFor } from '../../command/pod-advice.ts';
 
 /** How many times, and at what interval, the agent is polled for its removal. */
 const MAX_ATTEMPTS = 20;
@@ -37,7 +36,9 @@ export const registerLeave: Register = (program, context, done) => {
           options,
           { left: cluster.name, clusterId: cluster.id, nodeName: self.name },
           `${self.name} has left ${cluster.name}. Next:\n` +
-            adviceFor(context.environment, `  systemctl disable --now holdfast && ${wipe}\n`),
+            (context.environment.watchdogFile === undefined
+              ? `  systemctl disable --now holdfast && ${wipe}\n`
+              : '  remove its pod from this node\n'),
         );
         return 0;
       }),

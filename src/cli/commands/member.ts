@@ -12,7 +12,6 @@ import {
   withAgent,
   withOutput,
 } from '../../command/context.ts';
-import { adviceFor } from '../../command/pod-advice.ts';
 import { UsageError } from '../../command/usage.ts';
 import { endpointValue, integerValue } from '../../command/values.ts';
 import { DEFAULT_GRPC_PORT, formatEndpoint } from '../../config/endpoint.ts';
@@ -156,8 +155,10 @@ function registerRenumber(member: Command, context: Context, done: Done): void {
         const cluster = await readStatus(context, options);
         const members = await renumber(pathsOf(options), cluster, assignments);
         const lines = members.map(({ name, from, to }) => `${name}: ${from} -> ${to}\n`);
-        const next = 'Next: `systemctl restart holdfast`, and repeat both steps on every member.\n';
-        print(context, options, { members }, lines.join('') + adviceFor(context.environment, next));
+        const isPod = context.environment.watchdogFile !== undefined;
+        const restart = isPod ? 'restart this pod' : '`systemctl restart holdfast`';
+        const next = `Next: ${restart}, and repeat both steps on every member.\n`;
+        print(context, options, { members }, lines.join('') + next);
         return 0;
       }),
     );

@@ -64,11 +64,13 @@ async function silent(context: Context, paths: Paths, why: string): Promise<Agen
 
 /** The status from the disk and the kernel; `value: null` if this host is not a node yet. */
 async function away(
-  { clock }: Context,
+  { clock, environment }: Context,
   paths: Paths,
 ): Promise<Pick<AgentFacts, 'status' | 'agentError'>> {
   try {
-    return { status: { value: await readStatusOffline(paths, clock, false) }, agentError: null };
+    const isPod = environment.watchdogFile !== undefined;
+    const value = await readStatusOffline(paths, clock, false, isPod);
+    return { status: { value }, agentError: null };
   } catch (error) {
     if (errorCode(error) === 'data-missing') return { status: { value: null }, agentError: null };
     return { status: { unknown: describeError(error) }, agentError: null };

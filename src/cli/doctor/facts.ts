@@ -114,6 +114,7 @@ export interface DiskFacts {
 }
 
 export interface CertificateFacts {
+  readonly isCa?: boolean;
   readonly what: string;
   readonly notBeforeMs: number;
   readonly notAfterMs: number;

@@ -359,13 +359,15 @@ function ports(document: StatusDocument | null, config: AgentConfig | null): Doc
 function certificates(paths: Paths): readonly CertificateFacts[] {
   const { certificate, ca } = readPki(paths.pki);
   return [
-    ["this node's certificate", certificate] as const,
-    ["the cluster's CA", ca.certificate] as const,
-  ].flatMap(([what, pem]) => {
+    ["this node's certificate", certificate, false] as const,
+    ["the cluster's CA", ca.certificate, true] as const,
+  ].flatMap(([what, pem, isCa]) => {
     const [leaf] = parseCertificates(pem) ?? [];
     if (leaf === undefined) return [];
     const { validFromDate, validToDate } = leaf;
-    return [{ what, notBeforeMs: validFromDate.getTime(), notAfterMs: validToDate.getTime() }];
+    return [
+      { what, isCa, notBeforeMs: validFromDate.getTime(), notAfterMs: validToDate.getTime() },
+    ];
   });
 }
 

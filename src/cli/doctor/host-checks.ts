@@ -1,4 +1,5 @@
 /** Evaluates the host's facts: fences, capabilities, kernel, clock and disk. Pure. */
+import { agentHints } from '../../base/agent-hints.ts';
 import { type Check, fail, ok, warn } from './check.ts';
 import type { DoctorFacts, Found } from './facts.ts';
 
@@ -57,7 +58,7 @@ function guardChecks(facts: DoctorFacts): readonly Check[] {
       return [warn(name, problem, withLoadHint(load, remedy ?? 'run doctor again'))];
     const asRoot = isRoot || guards.from === 'agent' ? '' : 'run doctor as root to be sure; ';
     const judge = CRITICAL.has(name) ? fail : warn;
-    return [judge(name, problem, `${asRoot}${remedy ?? 'see journalctl -u holdfast'}`)];
+    return [judge(name, problem, `${asRoot}${remedy ?? agentHint(facts, 'readLog')}`)];
   });
   return [
     ...checks,
@@ -175,6 +176,10 @@ function disk({ disk: found, isRoot, load }: DoctorFacts): readonly Check[] {
         ? warn('disk-sync', took, slow)
         : ok('disk-sync', took);
   return [space, sync];
+}
+
+export function agentHint({ inPod }: DoctorFacts, name: keyof typeof agentHints): string {
+  return agentHints[name][inPod === true ? 'podHint' : 'hint'];
 }
 
 /** The hint for a slow operation. If the whole host is overloaded, mentions that first. */

@@ -2,21 +2,23 @@
 
 import { ipFamily } from '../../base/ip.ts';
 import type { FrontendStatus } from '../../cluster/status/document.ts';
+import { YEAR_AHEAD_MS } from '../../cluster/status/expiry.ts';
 import { apiServerChecks } from './api-server.ts';
 import { bgpChecks, redirectChecks } from './bgp.ts';
 import { type Check, fail, ok, warn } from './check.ts';
 import type { DoctorFacts, ForeignChain, VipFacts } from './facts.ts';
+import { findingChecks } from './findings.ts';
 import { credentialChecks } from './health-checks.ts';
-import { known, withLoadHint } from './host-checks.ts';
+import { agentHint, known, withLoadHint } from './host-checks.ts';
 import { lanChecks } from './lan.ts';
 import { serviceChecks, servicesOnlyChecks } from './services.ts';
 
 const DAY_MS = 86_400_000;
 /** Certificates are renewed at two thirds of their lifetime, so by now renewal is overdue. */
 const RENEWAL_OVERDUE_SHARE = 0.75;
-/** Above this utilization, the conntrack table is close to rejecting connections. */
 /** A watch may be idle for an hour, and Linux sends its first TCP keepalive after two. */
 const IDLE_WANTED_SECONDS = 7_800;
+/** Above this utilization, the conntrack table is close to rejecting connections. */
 const CONNTRACK_SHARE = 0.8;
 /** With higher values of arp_ignore, the kernel does not reply for a host-scope address. */
 const ARP_IGNORE_MAX = 1;
@@ -61,6 +63,7 @@ export function nodeChecks(facts: DoctorFacts): readonly Check[] {
     ...certificates(facts),
     unit(facts),
     ...foreign(facts),
+    ...findingChecks(facts),
   ];
 }
 
@@ -74,15 +77,16 @@ function node(facts: DoctorFacts): Check {
     return warn('agent', agentError, 'run doctor as root');
   }
   if (agentError !== null) {
-    const hint = 'see journalctl -u holdfast; systemd restarts a hung agent';
+    const supervisor = facts.inPod === true ? 'the kubelet' : 'systemd';
+    const hint = `${agentHint(facts, 'readLog')}; ${supervisor} restarts a hung agent`;
     return fail('agent', `the agent is slow: ${agentError}`, withLoadHint(load, hint));
   }
-  if ('unknown' in status) return fail('agent', status.unknown, 'see journalctl -u holdfast');
+  if ('unknown' in status) return fail('agent', status.unknown, agentHint(facts, 'readLog'));
   if (status.value === null) {
     return ok('agent', 'this host is not a member yet: run `holdfast init` or `holdfast join`');
   }
   if (agentRuns) return ok('agent', `${status.value.self.name} runs`);
-  return fail('agent', 'the agent does not answer', 'systemctl start holdfast');
+  return fail('agent', 'the agent does not answer', agentHint(facts, 'start'));
 }
 
 function vipChecks(vip: VipFacts, facts: DoctorFacts): readonly Check[] {
@@ -166,12 +170,15 @@ function arpChecks(vip: VipFacts, { agentRuns }: DoctorFacts): readonly Check[] 
             "links may ignore this host's ARP requests",
           `set net.ipv4.conf.all.arp_announce to ${ARP_ANNOUNCE_WANTED}`,
         ),
-    wayBack(vip, agentRuns),
+    reversePathCheck(vip, agentRuns),
   ];
 }
 
 /** A running agent relaxes rp_filter itself, if it is permitted to. */
-function wayBack({ interface: link, sysctls, otherWays = [] }: VipFacts, agentRuns: boolean) {
+function reversePathCheck(
+  { interface: link, sysctls, otherWays = [] }: VipFacts,
+  agentRuns: boolean,
+) {
   const name = 'sysctl-rp-filter';
   const filter = sysctls.rp_filter ?? 0;
   const message = `rp_filter is ${filter} on ${link}`;
@@ -260,7 +267,7 @@ function portCheck({ port, what, listeners }: DoctorFacts['ports'][number], fact
     if (!facts.agentRuns || what === 'vip') return ok(name, `${port} is free (${what})`);
     if ((facts.agentError ?? facts.aside ?? null) !== null)
       return ok(name, `no process listens on ${port} yet (${what})`);
-    return fail(name, `no process listens on ${port} (${what})`, 'see journalctl -u holdfast');
+    return fail(name, `no process listens on ${port} (${what})`, agentHint(facts, 'readLog'));
   }
   const described = listeners.map(
     ({ address, program }) => `${program ?? 'somebody'} on ${address}`,
@@ -292,17 +299,23 @@ function certificates(facts: DoctorFacts): readonly Check[] {
     if (!isRoot) return [warn('certificate', found.unknown, 'run doctor as root')];
     return [fail('certificate', found.unknown, 'restore the files, or reset and rejoin')];
   }
-  return found.value.map(({ what, notBeforeMs, notAfterMs }) => {
+  const caEnds = found.value.find(({ isCa }) => isCa)?.notAfterMs ?? Number.POSITIVE_INFINITY;
+  return found.value.map(({ what, isCa, notBeforeMs, notAfterMs }) => {
+    // No certificate outlasts the CA.
+    const remedy = notAfterMs >= caEnds ? 'holdfast cert rotate-ca' : 'holdfast cert renew';
     const days = Math.floor((notAfterMs - wallNowMs) / DAY_MS);
     const until = `${what} is valid until ${new Date(notAfterMs).toISOString()}, ${days} days`;
-    if (wallNowMs > notAfterMs)
-      return fail('certificate', `${what} has expired`, 'holdfast cert renew');
+    if (wallNowMs > notAfterMs) return fail('certificate', `${what} has expired`, remedy);
     if (wallNowMs < notBeforeMs) {
       return fail('certificate', `${what} is not valid yet`, 'set the clock of this host');
     }
+    if (isCa === true) {
+      const isDue = notAfterMs - wallNowMs <= YEAR_AHEAD_MS;
+      return isDue ? warn('certificate', until, remedy) : ok('certificate', until);
+    }
     const used = (wallNowMs - notBeforeMs) / (notAfterMs - notBeforeMs);
     return used > RENEWAL_OVERDUE_SHARE
-      ? warn('certificate', `${until}, and was not renewed in time`, 'holdfast cert renew')
+      ? warn('certificate', `${until}, and was not renewed in time`, remedy)
       : ok('certificate', until);
   });
 }

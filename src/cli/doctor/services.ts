@@ -1,5 +1,7 @@
 /** Checks for Service VIPs: whether this host can hold and forward them, and `strictARP`. Pure. */
+
 import { abridged } from '../../base/words.ts';
+import { isStrictArp } from '../../cluster/findings/host-settings.ts';
 import { votes } from '../../cluster/state/roles.ts';
 import type { MemberStatus, ServicesStatus } from '../../cluster/status/document.ts';
 import { addressFaults } from '../../cluster/status/service-addresses.ts';
@@ -8,9 +10,6 @@ import { noVipPhrase } from '../../cluster/status/words.ts';
 import { type Check, fail, ok, warn } from './check.ts';
 import type { DoctorFacts } from './facts.ts';
 import { known } from './host-checks.ts';
-
-/** With other values of arp_ignore, the kernel answers for addresses of other interfaces. */
-const strictArpIgnore: ReadonlySet<number> = new Set([1, 2, 8]);
 
 /** Takes the place of the VIP checks in a cluster without a control-plane VIP. */
 export function servicesOnlyChecks(facts: Pick<DoctorFacts, 'status'>): readonly Check[] {
@@ -75,7 +74,7 @@ export function serviceChecks(
   if (facts.kubeIpvsArp === undefined) return checks;
   const name = 'kube-proxy-strict-arp';
   const { ignore, announce } = facts.kubeIpvsArp;
-  if (strictArpIgnore.has(ignore) && announce === 2) {
+  if (isStrictArp(ignore, announce)) {
     return [...checks, ok(name, 'kube-proxy is in IPVS mode with strictARP')];
   }
   const message =

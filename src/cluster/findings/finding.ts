@@ -23,6 +23,8 @@ export interface Finding {
 export interface Detection extends Alarm<FindingCode> {
   /** Replaces the catalog's severity. */
   readonly severity?: Severity;
+  /** The other members need this one, although the catalog does not share its code. */
+  readonly isShared?: boolean;
 }
 
 /** The member that has detected something. */
@@ -48,7 +50,10 @@ export function findingOf(detection: Detection, reporter: Reporter): Finding {
     severity: detection.severity ?? severity,
     scope,
     host: reporter.name,
-    shared: sharedBy === 'any' || (sharedBy === 'leader' && reporter.isLeader === true),
+    shared:
+      detection.isShared === true ||
+      sharedBy === 'any' ||
+      (sharedBy === 'leader' && reporter.isLeader === true),
     message,
     remedy: detection.remedy ?? standard,
   };

@@ -15,6 +15,37 @@ export const hostCodes = {
     meaning: 'A safety mechanism, such as one of the two fences, is not active.',
     remedy: readLog,
   },
+  'kube-proxy-strict-arp': {
+    severity: 'degraded',
+    scope: 'host',
+    sharedBy: 'any',
+    meaning: 'In IPVS mode, kube-proxy makes this node answer ARP for every Service VIP.',
+    remedy: anywhere(
+      'set ipvs.strictARP to true in the kube-proxy ConfigMap and restart kube-proxy',
+    ),
+  },
+  'conntrack-full': {
+    severity: 'degraded',
+    scope: 'host',
+    sharedBy: 'any',
+    meaning: "A holder's conntrack table is full.",
+    remedy: anywhere('raise net.netfilter.nf_conntrack_max on {host}'),
+  },
+  'service-rp-filter': {
+    severity: 'degraded',
+    scope: 'host',
+    sharedBy: 'any',
+    meaning: "A holder's `rp_filter` drops the routed clients of a pool.",
+    remedy: anywhere("relax rp_filter, or set the pool's `gateway`"),
+  },
+  'service-bridge': {
+    severity: 'advice',
+    scope: 'host',
+    sharedBy: 'any',
+    meaning:
+      "A holder's bridge drops the clients of a `Cluster` Service whose pods are on other nodes.",
+    remedy: anywhere('use `externalTrafficPolicy: Local`, or take the NIC out of the bridge'),
+  },
   'disk-unwritable': {
     severity: 'degraded',
     scope: 'host',

@@ -131,6 +131,27 @@ export const memberCodes = {
     meaning: "A member's certificate was not renewed, and expires within 30 days.",
     remedy: anywhere('run `holdfast cert renew` there'),
   },
+  'ca-expiring': {
+    severity: 'advice',
+    scope: 'cluster',
+    meaning: "The cluster's CA expires within a year, and with it every member's certificate.",
+    remedy: anywhere('replace it with `holdfast cert rotate-ca`'),
+  },
+  'worker-token-expiring': {
+    severity: 'advice',
+    scope: 'cluster',
+    meaning: 'A token of `holdfast local` expires within a year.',
+    remedy: anywhere(
+      'create another with `holdfast token create --local`, run `holdfast local join` with it on ' +
+        'the workers, then `holdfast token revoke {subject}`',
+    ),
+  },
+  'speaker-token-expiring': {
+    severity: 'advice',
+    scope: 'cluster',
+    meaning: 'The join token of `kubernetes add-speakers` expires within 30 days.',
+    remedy: anywhere('repeat `holdfast kubernetes add-speakers`'),
+  },
   'certificate-invalid': {
     severity: 'degraded',
     scope: 'cluster',

@@ -281,7 +281,7 @@ export function memberConflict(
   if (neighbor !== undefined) {
     return {
       ...addressTaken(neighbor),
-      hint: `choose another --advertise, or replace that member with --replace ${neighbor.name}`,
+      hint: `replace that member with --replace ${neighbor.name}, or advertise another address`,
     };
   }
   if (memberById(state, joiner.id) !== undefined || state.removedIds.includes(joiner.id)) {

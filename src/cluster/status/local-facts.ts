@@ -109,6 +109,8 @@ export interface LocalFacts {
   readonly distribution?: string | undefined;
   /** Why this host gave the VIPs up when it last led; see unreached-holder.ts. */
   readonly unreached?: string | null;
+  /** When the cluster's CA expires. */
+  readonly caEndsWallMs?: number | undefined;
   /** What this host's components have detected, such as a wrong clock or an address conflict. */
   readonly alarms: readonly Detection[];
 }

@@ -4,12 +4,12 @@ import { apiEndpointOf, distributionNamed, distributionOf } from '../distributio
 import { type Detection, type Finding, findingsOf } from '../findings/finding.ts';
 import { judge, warningsOf } from '../findings/verdict.ts';
 import { hasCode } from '../reasons.ts';
-import { isoTime } from '../spec/duration.ts';
 import { memberById } from '../state/state.ts';
 import { backendAdvice, backendFaults, healthCheckFaults } from './backend-warnings.ts';
 import { bgpFaults, bgpStatus } from './bgp.ts';
 import { dataPathFaults } from './counts.ts';
 import type { MemberStatus, ServicesStatus, StatusDocument } from './document.ts';
+import { expiryAdvice } from './expiry.ts';
 import type { StatusFacts } from './facts.ts';
 import { lanFaults } from './lan.ts';
 import type { LocalFacts } from './local-facts.ts';
@@ -26,9 +26,6 @@ import {
 import { addressAdvice, addressFaults } from './service-addresses.ts';
 import { serviceAdvice, serviceFaults } from './services.ts';
 import { areOnlyServicesDown, outlivesQuorum, setupAdvice } from './services-only.ts';
-
-/** Certificates are renewed at two thirds of their lifetime, so renewal has failed by now. */
-const CERTIFICATE_WARNING_MS = 30 * 24 * 3600 * 1000;
 
 /** A single refusal may date from before a backend came up. */
 const PERSISTENT_REFUSALS = 3;
@@ -117,7 +114,7 @@ function detect(
     ...serviceAdvice(services),
     ...speakerAdvice(members),
     ...voterAdvice(facts, members, failuresLeft, isKept),
-    ...certificateAdvice(members, facts.wallNowMs),
+    ...expiryAdvice(view.state, facts.wallNowMs, local.caEndsWallMs),
     ...nonMemberAdvice(facts),
   ];
 }
@@ -205,20 +202,6 @@ function missingGuards({ guards = [] }: Pick<LocalFacts, 'guards'>): Detection[]
       subject: nth === 0 ? name : `${name} ${nth + 1}`,
       message: problem,
       remedy: remedy ?? undefined,
-    };
-  });
-}
-
-function certificateAdvice(members: readonly MemberStatus[], wallNowMs: number): Detection[] {
-  return members.flatMap(({ name, certExpires }) => {
-    const expires = certExpires === null ? Number.NaN : Date.parse(certExpires);
-    if (Number.isNaN(expires) || expires - wallNowMs > CERTIFICATE_WARNING_MS) return [];
-    const when = isoTime(expires);
-    const what = expires <= wallNowMs ? `expired at ${when}` : `expires at ${when}`;
-    return {
-      code: 'certificate-expiring',
-      subject: name,
-      message: `the certificate of ${name} ${what}`,
     };
   });
 }

@@ -187,6 +187,15 @@ export class Attachment {
     );
   }
 
+  /** Whether a foreign filter has the first priority, and is of a kind that cannot share it. */
+  isOutranked(index: number): boolean {
+    const filters = listFilters(this.#socket, { index, direction: this.#options.direction });
+    const own = filters.find(({ id }) => this.#isCopy(id));
+    return (
+      own !== undefined && filters.some((it) => it.owner === null && it.priority < own.priority)
+    );
+  }
+
   #isPreceded(index: number, chain: readonly number[]): boolean {
     const hook = { index, direction: this.#options.direction };
     const ahead = leading(chain, (id) => !this.#isCopy(id));
@@ -209,6 +218,9 @@ export class Attachment {
     return program;
   }
 }
+
+export const OUTRANKED_REMEDY =
+  'give the filter with priority 1 in `tc filter show` priority 3 or more';
 
 /** Whether a TCX program belongs to this agent or a previous one. */
 export function isOurProgram(socket: NetlinkSocket, hook: Hook, id: number): boolean {

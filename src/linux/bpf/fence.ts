@@ -19,7 +19,7 @@ import { hasAnyAddress, listLinks, NETLINK_ROUTE } from '../netlink/rtnetlink.ts
 import { NetlinkSocket } from '../netlink/socket.ts';
 import { DIRECTIONS, FENCE_FILTER } from '../netlink/traffic-control.ts';
 import { WeakHostRule } from '../nftables/arp-rule.ts';
-import { Attachment } from './attachment.ts';
+import { Attachment, OUTRANKED_REMEDY } from './attachment.ts';
 import { KernelDeadline } from './deadline.ts';
 import {
   CELL_COUNT,
@@ -212,6 +212,10 @@ export class EbpfFence implements HostFence {
     if (installed === places) return rule;
     const follows =
       installed === 0 ? 'the eBPF fence is not attached' : 'half of the eBPF fence is missing';
+    if (!this.#everywhere((each, index) => !each.isOutranked(index))) {
+      const why = 'a tc filter of another kind runs before it';
+      return [gapOf('fence-ebpf', follows, why, OUTRANKED_REMEDY), ...rule];
+    }
     const why =
       this.#clsactRefusal ?? 'another process removed it, or attached a program before it';
     const remedy =

@@ -7,8 +7,10 @@
  * name, the lock adds a random suffix. Each process binds first and then looks for other lock
  * sockets, so of two contenders at least one sees the other.
  */
+
 import { fchownSync, readFileSync } from 'node:fs';
 import { createServer, type Server } from 'node:net';
+import { agentHints } from '../../base/agent-hints.ts';
 import { errorCode, OperatingError } from '../../base/errors.ts';
 import { KernelError } from '../libc.ts';
 import { listBoundUnixSockets } from '../netlink/unix-diag.ts';
@@ -73,7 +75,7 @@ function alreadyRunning(cause?: unknown): OperatingError {
   return new OperatingError({
     code: 'agent-running',
     message: 'an agent runs in this network namespace',
-    hint: 'stop it first (systemctl stop holdfast)',
+    ...agentHints.stop,
     cause,
   });
 }

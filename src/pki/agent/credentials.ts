@@ -88,6 +88,11 @@ export class Credentials {
     this.#issuer.stop();
   }
 
+  /** When the signing certificate of the CA expires, in wall-clock ms. */
+  caEnds(): number | undefined {
+    return this.#ca.authorities[0]?.validToDate.getTime();
+  }
+
   /** Warnings for `status`. */
   alarms(): readonly Alarm<'clock-behind' | 'ca-not-installed'>[] {
     const { certificate } = this.renewal;

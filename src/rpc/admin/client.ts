@@ -2,8 +2,10 @@
  * The client of the local agent's Unix socket, used by nearly every command. Loading gRPC takes
  * longer than the rest of a command, so it is loaded only if an agent is listening.
  */
+
 import { lstatSync } from 'node:fs';
 import { connect } from 'node:net';
+import { agentHints } from '../../base/agent-hints.ts';
 import { errorCode, OperatingError } from '../../base/errors.ts';
 import { type AdminConnection, type AdminOptions, agentDown } from './connection.ts';
 
@@ -63,7 +65,7 @@ function connectError(error: Error, socketPath: string): OperatingError {
     return new OperatingError({
       code: 'timeout',
       message: `the agent is not accepting connections (${socketPath})`,
-      hint: 'see `journalctl -u holdfast`',
+      ...agentHints.readLog,
       facts: { socketPath },
       cause: error,
     });

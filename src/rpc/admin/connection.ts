@@ -1,4 +1,5 @@
 /** The types and errors of a connection to the local agent. Does not load gRPC. */
+import { agentHints } from '../../base/agent-hints.ts';
 import type { Clock, Millis } from '../../base/clock.ts';
 import { OperatingError } from '../../base/errors.ts';
 import type { Operations } from '../../cluster/operations.ts';
@@ -18,7 +19,7 @@ export function agentDown(socketPath: string, cause: unknown): OperatingError {
   return new OperatingError({
     code: 'agent-down',
     message: `the agent is not running on this host (nothing is listening on ${socketPath})`,
-    hint: 'start it with `systemctl start holdfast`',
+    ...agentHints.start,
     facts: { socketPath },
     cause,
   });

@@ -118,6 +118,7 @@ async function removeStale(path: string): Promise<void> {
     code: 'agent-running',
     message: `another agent already answers on ${path}`,
     hint: 'stop it (`systemctl stop holdfast`), or give this one another --data-dir',
+    podHint: 'remove its pod from this node, or give this one another --data-dir',
     facts: { path },
   });
 }

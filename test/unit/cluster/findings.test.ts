@@ -1,4 +1,5 @@
 /** The catalog of findings, the verdict that follows from them, and their way to every member. */
+
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { setImmediate as settled } from 'node:timers/promises';
@@ -7,6 +8,8 @@ import { type Detection, findingOf, findingsOf } from '../../../src/cluster/find
 import { type FindingsReport, HostReports } from '../../../src/cluster/findings/host-reports.ts';
 import { FindingsSender } from '../../../src/cluster/findings/sender.ts';
 import { judge } from '../../../src/cluster/findings/verdict.ts';
+import { SPEAKER_TOKEN_DESCRIPTION } from '../../../src/cluster/state/tokens.ts';
+import { expiryAdvice } from '../../../src/cluster/status/expiry.ts';
 import { sharedFindings, withFindings } from '../../../src/cluster/status/peer-findings.ts';
 import { buildStatus } from '../../../src/cluster/status/status.ts';
 import { facts, founded, local, member, view, withMembers } from './status-facts.ts';
@@ -150,4 +153,25 @@ test('a member sends its shared findings only when they or the leader change', a
   assert.deepEqual(await checked(), [0, 0]);
   isFailing = false;
   assert.deepEqual(await checked(), [0]);
+});
+
+test('what takes work on every host to replace is reported a year ahead', () => {
+  const inDays = (days: number): number => days * 86_400_000;
+  const codesAt = (days: number, caDays: number): string[] => {
+    const token = { secretHash: '', usesLeft: null, description: '', revoked: false };
+    const expiresWallMs = inDays(days);
+    const tokens = [
+      { ...token, id: 'local-abcdef', expiresWallMs },
+      { ...token, id: 'local-revoke', expiresWallMs, revoked: true },
+      { ...token, id: 'abcdef', expiresWallMs },
+      { ...token, id: 'speaker-abcdef', expiresWallMs, description: SPEAKER_TOKEN_DESCRIPTION },
+    ];
+    const members = [member('n1', { certExpires: new Date(expiresWallMs).toISOString() })];
+    const advice = expiryAdvice({ ...founded, members, tokens }, 0, inDays(caDays));
+    return advice.map(({ code }) => code.replace('-expiring', ''));
+  };
+  assert.deepEqual(codesAt(366, 366), []);
+  assert.deepEqual(codesAt(365, 365), ['ca', 'worker-token']);
+  assert.deepEqual(codesAt(30, 999), ['certificate', 'worker-token', 'speaker-token']);
+  assert.deepEqual(codesAt(30, 30), ['ca', 'worker-token', 'speaker-token']);
 });

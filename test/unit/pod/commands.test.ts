@@ -1,6 +1,8 @@
 /** Commands as they behave in a pod. */
+
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { agentHints } from '../../../src/base/agent-hints.ts';
 import { OperatingError } from '../../../src/base/errors.ts';
 import type { StatusDocument } from '../../../src/cluster/status/document.ts';
 import { command } from '../cli/world.ts';
@@ -10,8 +12,11 @@ function statusWith(reachable: boolean): StatusDocument {
 }
 
 test('an error recommends kubectl in a pod, and journalctl elsewhere', async () => {
-  const hint = 'see `journalctl -u holdfast`';
-  const error = new OperatingError({ code: 'timeout', message: 'no answer', hint });
+  const error = new OperatingError({
+    code: 'timeout',
+    message: 'no answer',
+    ...agentHints.readLog,
+  });
   const agent = { listTokens: () => Promise.reject(error) };
   const variables = { HOLDFAST_WATCHDOG_FILE: '/dev/shm/holdfast-alive' };
   assert.match((await command(['token', 'list'], { agent, variables })).err, /`kubectl logs POD`/);

@@ -1,0 +1,41 @@
+/** Connects the periodic check of this host's settings to the kernel. */
+import { hostOf } from '../../cluster/assign.ts';
+import type { HostSettings } from '../../cluster/findings/host-settings.ts';
+import { bridgeBeforePods } from '../../linux/host/bridge-filter.ts';
+import { linkSysctl, sysctl } from '../../linux/host/inspection.ts';
+import { hasKubeIpvsDevice } from '../../linux/ipvs/kube-proxy.ts';
+import { reversePathProblems } from '../../services/probe/reverse-path.ts';
+import type { Components } from './components.ts';
+
+export function wireHostSettings(c: Components): HostSettings {
+  const state = () => c.node.view().state;
+  const places = () => c.member.serviceVips.places();
+  return {
+    holdsControlPlaneVip: () => state().spec.vips.some(({ address }) => c.vips.holds(address)),
+    heldServiceVips: () => c.member.serviceVips.held(),
+    linkOf: ({ address, pool }) => {
+      const place = places().place(address, pool);
+      return place.isRouted ? null : place.interface;
+    },
+    serviceProblems: () => c.member.serviceVips.problems(),
+    hasKubeIpvsDevice,
+    sysctl: (link, name) => linkSysctl('ipv4', link, name),
+    conntrack: () => {
+      const [count, max] = ['count', 'max'].map((it) =>
+        sysctl([`net/netfilter/nf_conntrack_${it}`]),
+      );
+      return count == null || max == null ? null : { count, max };
+    },
+    reversePath: () =>
+      reversePathProblems(state(), places(), (link) => linkSysctl('ipv4', link, 'rp_filter')),
+    podBridge: () => {
+      // The routing table is large on a node, so it is read only where a member's link has ports.
+      const nodes = state().members.map(({ address }) => hostOf(address));
+      const mayBeBridged = places().links.some(
+        ({ carriers, addresses }) =>
+          carriers.length > 0 && addresses.some(({ address }) => nodes.includes(address)),
+      );
+      return mayBeBridged ? bridgeBeforePods(nodes) : null;
+    },
+  };
+}

@@ -1,0 +1,31 @@
+/** Shows the agent's findings about hosts that no other check covers. Pure. */
+import type { FindingCode } from '../../cluster/findings/catalog.ts';
+import { type Check, warn } from './check.ts';
+import type { DoctorFacts } from './facts.ts';
+import { known } from './host-checks.ts';
+
+/** For its own host, `doctor` checks these itself, which also works without an agent. */
+const checkedHere: ReadonlySet<string> = new Set<FindingCode>([
+  'bgp-session',
+  'cannot-hold-services',
+  'conntrack-full',
+  'data-path-failing',
+  'fence-failed',
+  'guard-missing',
+  'kube-proxy-strict-arp',
+  'service-bridge',
+  'service-rp-filter',
+  'vip-in-network-file',
+  'vip-unmanaged',
+]);
+
+/** Each is named by its code. They are warnings, because `status` gives the verdict on them. */
+export function findingChecks(facts: Pick<DoctorFacts, 'status'>): readonly Check[] {
+  const { findings = [], self } = known(facts.status) ?? {};
+  return findings
+    .filter(({ scope, severity }) => scope === 'host' && severity === 'degraded')
+    .filter(({ code, host }) => host !== self?.name || !checkedHere.has(code))
+    .map(({ code, host, message, remedy }) =>
+      warn(code, host === self?.name ? message : `on ${host}: ${message}`, remedy),
+    );
+}

@@ -1,0 +1,123 @@
+/**
+ * Finds the kernel settings of this host that fail its clients now. `doctor` checks the same ones
+ * ahead of need. A setting is read only while a VIP depends on it, because this runs periodically.
+ */
+
+import { ipFamily } from '../../base/ip.ts';
+import { abridged } from '../../base/words.ts';
+import { type Allocation, isEligible, noServices } from '../state/services.ts';
+import type { ReversePathProblem, ServicesStatus } from '../status/document.ts';
+import { assignOnlyPools } from '../status/service-holders.ts';
+import { problemText } from '../status/services.ts';
+import type { ClusterView } from '../view.ts';
+import type { Detection } from './finding.ts';
+
+/** With other values of arp_ignore, the kernel answers for the addresses of other interfaces. */
+const STRICT_ARP_IGNORE: readonly number[] = [1, 2, 8];
+const STRICT_ARP_ANNOUNCE = 2;
+/** The kernel evicts entries to make room, so a full table rarely shows its exact limit. */
+const CONNTRACK_FULL_RATIO = 0.99;
+const MAX_NAMED_VIPS = 10;
+const MAX_PROBLEMS = 3;
+
+export interface HostSettings {
+  readonly holdsControlPlaneVip: () => boolean;
+  readonly heldServiceVips: () => readonly string[];
+  /** The interface on which clients resolve a Service VIP; null if it is routed or has none. */
+  readonly linkOf: (vip: Allocation) => string | null;
+  readonly serviceProblems: () => ServicesStatus['problems'];
+  readonly hasKubeIpvsDevice: () => boolean;
+  /** The IPv4 setting that is in effect on a link. */
+  readonly sysctl: (link: string, name: 'arp_ignore' | 'arp_announce') => number;
+  readonly conntrack: () => { readonly count: number; readonly max: number } | null;
+  readonly reversePath: () => readonly ReversePathProblem[];
+  /** Why this host cannot forward outside clients to the pods of other nodes, or null. */
+  readonly podBridge: () => string | null;
+}
+
+type View = Pick<ClusterView, 'state' | 'selfId'>;
+
+export function isStrictArp(ignore: number, announce: number): boolean {
+  return STRICT_ARP_IGNORE.includes(ignore) && announce === STRICT_ARP_ANNOUNCE;
+}
+
+export function hostSettingFaults(view: View, host: HostSettings): Detection[] {
+  const { allocations } = view.state.services ?? noServices;
+  const served = host.heldServiceVips().flatMap((address) => allocations.get(address) ?? []);
+  return [
+    ...kubeProxyArp(view, host),
+    ...(served.length > 0 || host.holdsControlPlaneVip() ? fullConntrack(host) : []),
+    ...reversePath(served, host),
+    ...bridge(served, host),
+    ...missedVips(view, host),
+  ];
+}
+
+function affected(vips: readonly Allocation[]): string {
+  const addresses = vips.map(({ address }) => address).sort();
+  return `this affects Service VIP ${abridged(addresses, MAX_NAMED_VIPS)}`;
+}
+
+const isV4 = ({ address }: { readonly address: string }): boolean => ipFamily(address) === 4;
+
+/** kube-proxy binds every Service VIP to kube-ipvs0. NDP ignores the addresses of other links. */
+function kubeProxyArp({ state }: View, host: HostSettings): Detection[] {
+  const { allocations } = state.services ?? noServices;
+  if (allocations.size === 0 || !host.hasKubeIpvsDevice()) return [];
+  const isStrict = (link: string): boolean =>
+    isStrictArp(host.sysctl(link, 'arp_ignore'), host.sysctl(link, 'arp_announce'));
+  // It covers every link, and is what strictARP sets.
+  if (isStrict('all')) return [];
+  const byLink = Map.groupBy([...allocations.values()].filter(isV4), host.linkOf);
+  const vips = [...byLink].flatMap(([link, some]) => (link === null || isStrict(link) ? [] : some));
+  if (vips.length === 0) return [];
+  const cause = 'kube-proxy is in IPVS mode without strictARP';
+  const message = `${cause}, so this node answers ARP for VIPs that it does not hold`;
+  return [{ code: 'kube-proxy-strict-arp', message: `${message}; ${affected(vips)}` }];
+}
+
+function fullConntrack(host: HostSettings): Detection[] {
+  const { count = 0, max = 0 } = host.conntrack() ?? {};
+  if (max === 0 || count < max * CONNTRACK_FULL_RATIO) return [];
+  const message = `the conntrack table is full at ${max} entries, so new connections are dropped`;
+  return [{ code: 'conntrack-full', message }];
+}
+
+function reversePath(served: readonly Allocation[], host: HostSettings): Detection[] {
+  if (!served.some(isV4)) return [];
+  return host.reversePath().flatMap(({ pool, interface: link, message, hint }) => {
+    const vips = served.filter((vip) => vip.pool === pool && isV4(vip));
+    if (vips.length === 0) return [];
+    const about = { code: 'service-rp-filter', subject: `${link} of ${pool}` } as const;
+    return { ...about, message: `${message}; ${affected(vips)}`, remedy: hint };
+  });
+}
+
+function bridge(served: readonly Allocation[], host: HostSettings): Detection[] {
+  const vips = served.filter(({ localMembers }) => localMembers === null);
+  const cause = vips.length === 0 ? null : host.podBridge();
+  if (cause === null) return [];
+  const effect = "so outside clients cannot reach other nodes' pods through this host";
+  return [{ code: 'service-bridge', message: `${cause}, ${effect}; ${affected(vips)}` }];
+}
+
+/** The other members need the reasons that leave a VIP without a holder, or this host useless. */
+function missedVips({ state, selfId }: View, host: HostSettings): Detection[] {
+  const problems = host.serviceProblems();
+  if (problems.length === 0) return [];
+  const { allocations, assignments } = state.services ?? noServices;
+  const unheld = [...allocations.values()].filter(
+    (vip) => !vip.isIdle && !assignments.has(vip.address) && isEligible(selfId, vip),
+  );
+  const subjects = new Set(['*', ...unheld.flatMap(({ address, pool }) => [address, pool])]);
+  const assigning = assignOnlyPools(state.spec);
+  return problems
+    .filter(({ subject }) => subjects.has(subject) && !assigning.has(subject))
+    .slice(0, MAX_PROBLEMS)
+    .map((problem) => ({
+      code: 'cannot-hold-services',
+      subject: problem.subject,
+      message: problemText(problem),
+      isShared: true,
+    }));
+}

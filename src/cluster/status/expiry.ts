@@ -1,0 +1,55 @@
+/** Findings about certificates and tokens that expire, early enough to replace them. Pure. */
+import type { Detection } from '../findings/finding.ts';
+import { isoTime } from '../spec/duration.ts';
+import type { ClusterState } from '../state/state.ts';
+import { SPEAKER_TOKEN_DESCRIPTION, tokenUse } from '../state/tokens.ts';
+
+const DAY_MS = 86_400_000;
+/** For what takes work on every host to replace. */
+export const YEAR_AHEAD_MS = 365 * DAY_MS;
+/** For what lasts a year. Certificates are renewed at two thirds of that, so renewal has failed. */
+const MONTH_AHEAD_MS = 30 * DAY_MS;
+const MAX_TOKENS = 3;
+
+/** @param caEndsWallMs no certificate lasts longer, so renewing such a one gains nothing */
+export function expiryAdvice(
+  { members, tokens }: ClusterState,
+  wallNowMs: number,
+  caEndsWallMs = Number.POSITIVE_INFINITY,
+): Detection[] {
+  const expiring = (
+    code: Detection['code'],
+    subject: string,
+    what: string,
+    endsWallMs: number,
+    aheadMs: number,
+  ): Detection[] => {
+    if (!(endsWallMs - wallNowMs <= aheadMs)) return [];
+    const verb = endsWallMs <= wallNowMs ? 'expired' : 'expires';
+    return [{ code, subject, message: `${what} ${verb} at ${isoTime(endsWallMs)}` }];
+  };
+  const ofMembers = members.flatMap(({ name, certExpires }) => {
+    const ends = Date.parse(certExpires);
+    if (ends >= caEndsWallMs) return [];
+    return expiring(
+      'certificate-expiring',
+      name,
+      `the certificate of ${name}`,
+      ends,
+      MONTH_AHEAD_MS,
+    );
+  });
+  const ofTokens = tokens.flatMap(({ id, revoked, description, expiresWallMs: ends }) => {
+    if (revoked) return [];
+    if (tokenUse(id) === 'local')
+      return expiring('worker-token-expiring', id, `the workers' token ${id}`, ends, YEAR_AHEAD_MS);
+    if (description !== SPEAKER_TOKEN_DESCRIPTION) return [];
+    const what = 'the token with which new workers join as speakers';
+    return expiring('speaker-token-expiring', id, what, ends, MONTH_AHEAD_MS);
+  });
+  return [
+    ...expiring('ca-expiring', '', "the cluster's CA", caEndsWallMs, YEAR_AHEAD_MS),
+    ...ofMembers,
+    ...ofTokens.slice(0, MAX_TOKENS),
+  ];
+}
