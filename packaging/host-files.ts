@@ -1,5 +1,5 @@
-/** The files installed in addition to the program: unit, man page, completions and an example. */
-import { mkdir, readFile, writeFile } from 'node:fs/promises';
+/** The files installed in addition to the program: unit, kubectl plugin, man page and so on. */
+import { chmod, mkdir, readFile, writeFile } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { gzipSync } from 'node:zlib';
 import type { Command } from 'commander';
@@ -19,6 +19,7 @@ const completions = {
   zsh: 'usr/share/zsh/site-functions/_holdfast',
   fish: 'usr/share/fish/vendor_completions.d/holdfast.fish',
 } as const;
+const plugin = 'usr/bin/kubectl-holdfast';
 const manual = 'usr/share/man/man8/holdfast.8.gz';
 
 /** Writes them below `target`, at their paths relative to the host's root. */
@@ -35,6 +36,7 @@ export async function writeHostFiles(target: string): Promise<void> {
   for (const [from, path] of [
     ['systemd/holdfast.service', 'usr/lib/systemd/system/holdfast.service'],
     ['systemd/holdfast-local.service', 'usr/lib/systemd/system/holdfast-local.service'],
+    ['bin/kubectl-holdfast', plugin],
     ['packaging/example.yaml', 'usr/share/doc/holdfast/examples/cluster.yaml'],
     ['packaging/monitoring/alerts.yaml', 'usr/share/doc/holdfast/examples/alerts.yaml'],
     ['packaging/monitoring/dashboard.json', 'usr/share/doc/holdfast/examples/dashboard.json'],
@@ -50,6 +52,7 @@ export async function writeHostFiles(target: string): Promise<void> {
   ] as const) {
     await put(path, await readFile(join(root, from)));
   }
+  await chmod(join(target, plugin), 0o755);
 }
 
 /** The whole command tree, for generating documentation and completions. */

@@ -23,6 +23,7 @@ cp -a %{staged}/. %{buildroot}
 
 %files
 /usr/bin/holdfast
+/usr/bin/kubectl-holdfast
 /usr/lib/holdfast
 /usr/lib/systemd/system/holdfast.service
 /usr/lib/systemd/system/holdfast-local.service

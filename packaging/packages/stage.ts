@@ -9,11 +9,10 @@ export async function stage(program: string, target: string): Promise<void> {
   const home = join(target, 'usr/lib/holdfast/package');
   await mkdir(join(target, 'usr/lib/holdfast'), { recursive: true });
   await cp(program, home, { recursive: true });
-  for (const name of ['lib/systemd', 'share']) {
+  for (const name of ['bin', 'lib/systemd', 'share']) {
     await rename(join(home, 'usr', name), join(target, 'usr', name));
   }
   await rm(join(home, 'usr'), { recursive: true });
-  await mkdir(join(target, 'usr/bin'));
   // Where `install` will have put it.
   await symlink('../lib/holdfast/current/bin/holdfast', join(target, 'usr/bin/holdfast'));
   await settleTimes(target);

@@ -32,6 +32,8 @@ export interface Caller {
   readonly identity: () => { readonly role: Role; readonly name?: string };
   /** Absent for a local user. */
   readonly nodeId?: string;
+  /** The names of the members on which every command works. */
+  readonly voterNames?: () => readonly string[];
   /** Reports the host on which a copy of this member's disk has made a request. */
   readonly onCopy?: (where: string) => void;
 }
@@ -109,7 +111,7 @@ function noteCopy(caller: Caller, where: unknown): void {
   caller.onCopy?.(where.replaceAll(/[^\w.:, ]/g, '').slice(0, MAX_COPY_CHARS));
 }
 
-function notPermitted({ nodeId }: Caller, role: Role, access: Access): OperatingError {
+function notPermitted({ nodeId, voterNames }: Caller, role: Role, access: Access): OperatingError {
   if (role === 'nobody') {
     return nodeId === undefined
       ? denied('permission denied to connect to the agent', rightsHint)
@@ -121,9 +123,10 @@ function notPermitted({ nodeId }: Caller, role: Role, access: Access): Operating
   if (role === 'reader') {
     return denied('the group holdfast has read-only access', 'repeat it with `sudo`');
   }
+  const voters = voterNames?.() ?? [];
   return denied(
     'a speaker or a member that joined with a witness token cannot change the cluster',
-    'run the command on a voter',
+    `run the command on a voter${voters.length === 0 ? '' : `: ${voters.join(', ')}`}`,
   );
 }
 

@@ -6,8 +6,10 @@ import { mkdtempDisposableSync, readdirSync, readFileSync, writeFileSync } from 
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { test } from 'node:test';
+import type { Command } from 'commander';
 import { parse } from 'yaml';
 import { root } from '../../../packaging/bundle.ts';
+import { describedProgram } from '../../../packaging/host-files.ts';
 import { writePlugin } from '../../../packaging/release/plugin.ts';
 
 /** Pods named `dead…` cannot be reached. A command prints its arguments and exits with 3. */
@@ -33,10 +35,12 @@ const chart = [
 function run(args: readonly string[], pods = chart, env: object = {}): string {
   using home = mkdtempDisposableSync(join(tmpdir(), 'holdfast-plugin-'));
   writeFileSync(join(home.path, 'kubectl'), kubectl, { mode: 0o755 });
+  // Unless a row says otherwise, its pod has the host network and belongs to a DaemonSet.
+  const rows = pods.map((row) => (row.split(' ').length > 6 ? row : `${row} true DaemonSet`));
   const { status, stdout, stderr } = spawnSync(join(root, 'bin/kubectl-holdfast'), args, {
     cwd: home.path,
     encoding: 'utf8',
-    env: { PATH: `${home.path}:/usr/bin:/bin`, PODS: pods.join('\n'), ...env },
+    env: { PATH: `${home.path}:/usr/bin:/bin`, PODS: rows.join('\n'), ...env },
   });
   assert.deepEqual(readdirSync(home.path), ['kubectl']);
   return `${status} ${stdout}${stderr}`;
@@ -60,6 +64,42 @@ test('the release is found in any one namespace, and without cluster-wide permis
   assert.match(run(['status'], [one, other]), /^1 .*found pods in lb, other; choose one/);
   assert.match(run(['status', '-n', 'other'], [one, other]), /=other].*\[status]$/);
   assert.match(run(['status'], chart, { RESTRICTED: '1' }), /^3 .*\[voter]/);
+});
+
+test('a pod that only has the label is never used', () => {
+  const foreign = [
+    'tenant a n1 voter True <none> <none> DaemonSet',
+    'b b n1 voter True - true Job',
+  ];
+  assert.match(run(['status'], foreign), /^1 .*no Holdfast pod is running/);
+  assert.match(run(['status'], [...foreign, 'lb voter n1 voter True <none>']), /--namespace=lb]/);
+  assert.match(run(['status'], ['kube-system static n1 <none> True <none> true Node']), /^3 /);
+});
+
+test('with voters outside Kubernetes, a speaker is drained in its own pod', () => {
+  const speakers = ['n4', 'n5'].map(
+    (node) => `holdfast-system on-${node} ${node} speaker True <none>`,
+  );
+  assert.match(run(['member', 'drain', 'n5'], speakers), /\[on-n5].*\[drain]\[n5]$/);
+  assert.match(run(['member', 'undrain', '-o', 'json', 'n5'], speakers), /\[on-n5]/);
+  assert.match(run(['member', 'drain', 'n1'], speakers), /\[on-n4]/);
+  assert.match(run(['member', 'drain', 'n4']), /\[voter]/);
+});
+
+test("the plugin's options are not taken from values, nor from a command after --", () => {
+  const description = ['token', 'create', '--description', '-n', '--node', 'n4'];
+  assert.match(run(description), /\[a-speaker].*\[create]\[--description]\[-n]$/);
+  assert.match(run(['maintain', 'n3', '--', 'echo', '-n', 'x']), /\[--]\[echo]\[-n]\[x]$/);
+});
+
+test('every flag without a value may precede an option of the plugin', async () => {
+  const flagsOf = ({ options, commands }: Command): string[] => [
+    ...options.flatMap(({ long, required }) => (required || long === undefined ? [] : long)),
+    ...commands.flatMap(flagsOf),
+  ];
+  const flags = [...new Set(flagsOf(await describedProgram()))];
+  const printed = run(['status', ...flags.flatMap((flag) => [flag, '--node=n4'])]);
+  assert.deepEqual(printed.match(/\[[^\]]*]\[--node=n4]/g), null, 'add it to takes_value');
 });
 
 test('errors name their cause, and leave no file', () => {
