@@ -17,6 +17,8 @@ const worker = join(destination, 'etc/holdfast/local.json');
 const data = ['var/lib/holdfast/raft', 'var/lib/holdfast/pki', 'etc/holdfast/agent.yaml'].map(
   (path) => join(destination, path),
 );
+/** What `holdfast leave` has written. */
+const leftMark = join(destination, 'var/lib/holdfast/left');
 const keepsData = options.keepData;
 const isHost = destination === '/';
 
@@ -77,8 +79,9 @@ if (node === undefined && !isThere(worker)) {
   console.log('holdfast: the settings of `holdfast local` stay in /etc/holdfast');
 } else {
   console.log(
-    "holdfast: the node's data stays in /var/lib/holdfast and /etc/holdfast, and its cluster " +
-      'still lists it: run `holdfast member remove NAME` on another member',
+    "holdfast: the node's data stays in /var/lib/holdfast and /etc/holdfast, unless purged",
   );
+  if (!isThere(leftMark))
+    console.log('holdfast: if its cluster still lists it, run `holdfast member remove NAME` there');
 }
 if (underSystemd) run('systemctl', 'daemon-reload');

@@ -50,7 +50,7 @@ function answers(path: string): Promise<boolean> {
 }
 
 function unconfirmed(paths: Paths, left: boolean): OperatingError {
-  const hint = 'remove it from its cluster first with `holdfast leave`, then repeat with --yes';
+  const hint = 'unless it is the last voter, run `holdfast leave` first; then repeat with --yes';
   return new OperatingError({
     code: 'unconfirmed',
     message: `this would wipe the node in ${paths.dataDir}; nothing was changed`,

@@ -36,7 +36,9 @@ export async function removeMember(
   const { state } = node.view();
   const member = memberNamed(state, request.name);
   const status = node.raftStatus();
-  if (votes(member) && !request.force && !quorumWithout(status, member.id, true)) {
+  // The state machine refuses to remove the last voter, and gives the right advice for that.
+  const isOneOfSeveral = votes(member) && state.members.filter(votes).length > 1;
+  if (isOneOfSeveral && !request.force && !quorumWithout(status, member.id, true)) {
     const hint =
       'start the voters that are down first, or repeat it with --force if they never come back';
     throw wouldLoseQuorum(member.name, hint);
