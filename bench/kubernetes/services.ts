@@ -1,17 +1,17 @@
 /**
  * What an outside client of LoadBalancer Services sees during faults. All four nodes are members
  * and run a pod. The Service `cluster` has only the pod on n2, which stays up; `local` has all pods
- * and the Local policy; `spread` has all pods.
+ * and the Local policy.
  */
 import { loadavg } from 'node:os';
 import type { KubernetesCluster } from '../../test/kubernetes/cluster.ts';
-import { ExposedPods, localPolicy } from '../../test/kubernetes/exposed-pods.ts';
-import { ServiceOperator } from '../../test/kubernetes/service-operator.ts';
+import { type ExposedPods, localPolicy } from '../../test/kubernetes/exposed-pods.ts';
+import type { ServiceOperator } from '../../test/kubernetes/service-operator.ts';
 import { harm, ServiceTraffic, type TrafficReport } from '../../test/kubernetes/service-traffic.ts';
 import { lasting, monotonicMs } from '../../test/lab/harness/clock.ts';
 import { duration, table } from '../../test/lab/harness/story.ts';
 
-type Service = 'cluster' | 'local' | 'spread';
+type Service = 'cluster' | 'local';
 
 interface Setup {
   readonly cluster: KubernetesCluster;
@@ -42,7 +42,6 @@ interface Scenario {
   prepare(setup: Setup): Promise<unknown>;
   /** The traffic is measured until this resolves. */
   run(setup: Setup): Promise<void>;
-  restore?(setup: Setup): Promise<void>;
 }
 
 const CONNECT_TIMEOUT_MS = 3_000;
@@ -78,22 +77,6 @@ export const serviceScenarios: readonly Scenario[] = [
       await worker.startKubelet();
       await operator.untilComplete();
       await lasting(12_000);
-    },
-  },
-  {
-    name: 'Services: dead worker',
-    rows: [{ label: '', service: 'spread', isMet: ({ disturbedMs }) => disturbedMs <= 3_000 }],
-    async prepare({ operator, vips }) {
-      await operator.connect('--mark-dead-pods');
-      await operator.move(vips.spread, ['n1', 'n2', 'n3']);
-    },
-    async run({ cluster }) {
-      await cluster.worker.powerOff();
-      await lasting(15_000);
-    },
-    async restore({ cluster, operator }) {
-      await cluster.worker.powerOn();
-      await operator.connect();
     },
   },
   // Last, because it leaves two nodes off.
@@ -165,27 +148,20 @@ async function measure(setup: Setup, scenario: Scenario): Promise<readonly (read
       isMet(result) ? 'met' : 'MISSED',
     ];
   });
-  const finished = await Promise.all(rows);
-  await scenario.restore?.(setup);
-  return finished;
+  return await Promise.all(rows);
 }
 
 /** Returns the table of results. */
 export async function measureServices(
   cluster: KubernetesCluster,
+  { pods, operator }: { readonly pods: ExposedPods; readonly operator: ServiceOperator },
   chosen: readonly Scenario[],
 ): Promise<string> {
-  const operator = new ServiceOperator(cluster);
-  const pods = await ExposedPods.start(cluster);
   await pods.observer.stop();
-  await Promise.all(cluster.nodes.map((node) => pods.run('web', node)));
-  await operator.addPool();
-  await operator.connect();
   await operator.joinSpeaker();
   const vips = {
     cluster: await pods.expose('cluster', 'pod=web-n2'),
     local: await pods.expose('local', 'app=web', localPolicy),
-    spread: await pods.expose('spread', 'app=web'),
   };
   const columns = ['new: failed', 'reused port', 'delayed', 'until', 'gaps', 'longest'];
   const rows: (readonly string[])[] = [['', ...columns, 'established: lost', 'load', 'target']];

@@ -72,6 +72,7 @@ export interface ConnectKubernetesRequest {
   marksDeadPods?: boolean | undefined;
   drainHoldImage?: string | undefined;
   probeToken?: string | undefined;
+  ignoresDeadNodes?: boolean | undefined;
 }
 
 export interface ReleasePoolRequest {
@@ -86,6 +87,45 @@ export interface ProbeKubeletRequest {
 
 export interface ProbeKubeletReply {
   reached: boolean;
+}
+
+/** src/cluster/avoidance.ts explains the fields of this message and the next five. */
+export interface SharedEndpoints {
+  nodeId: string;
+  kubelets: MemberKubelet[];
+  map: Uint8Array;
+}
+
+export interface MemberKubelet {
+  id: string;
+  node: string;
+  address: string;
+  port: number;
+}
+
+export interface AvoidNodesRequest {
+  nodeId: string;
+  plans: NodePlan[];
+}
+
+export interface NodePlan {
+  node: string;
+  address: string;
+  port: number;
+  avoided: Translation[];
+  resetPods: string[];
+  resetHosts: string[];
+}
+
+export interface Translation {
+  address: string;
+  protocol: string;
+  port: number;
+  endpoint: string;
+}
+
+export interface AvoidNodesReply {
+  problem: string;
 }
 
 /** src/cluster/service-probes.ts explains the fields. */
@@ -740,6 +780,7 @@ function createBaseConnectKubernetesRequest(): ConnectKubernetesRequest {
     marksDeadPods: undefined,
     drainHoldImage: undefined,
     probeToken: undefined,
+    ignoresDeadNodes: undefined,
   };
 }
 
@@ -774,6 +815,9 @@ export const ConnectKubernetesRequest: MessageFns<ConnectKubernetesRequest> = {
     }
     if (message.probeToken !== undefined) {
       writer.uint32(178).string(message.probeToken);
+    }
+    if (message.ignoresDeadNodes !== undefined) {
+      writer.uint32(184).bool(message.ignoresDeadNodes);
     }
     return writer;
   },
@@ -869,6 +913,14 @@ export const ConnectKubernetesRequest: MessageFns<ConnectKubernetesRequest> = {
             }
 
             message.probeToken = reader.string();
+            continue;
+          }
+          case 23: {
+            if (tag !== 184) {
+              break;
+            }
+
+            message.ignoresDeadNodes = reader.bool();
             continue;
           }
         }
@@ -1029,6 +1081,436 @@ export const ProbeKubeletReply: MessageFns<ProbeKubeletReply> = {
             }
 
             message.reached = reader.bool();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseSharedEndpoints(): SharedEndpoints {
+  return { nodeId: "", kubelets: [], map: new Uint8Array(0) };
+}
+
+export const SharedEndpoints: MessageFns<SharedEndpoints> = {
+  encode(message: SharedEndpoints, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.nodeId !== "") {
+      writer.uint32(10).string(message.nodeId);
+    }
+    for (const v of message.kubelets) {
+      MemberKubelet.encode(v!, writer.uint32(18).fork()).join();
+    }
+    if (message.map.length !== 0) {
+      writer.uint32(26).bytes(message.map);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): SharedEndpoints {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseSharedEndpoints();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.nodeId = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.kubelets.push(MemberKubelet.decode(reader, reader.uint32()));
+            continue;
+          }
+          case 3: {
+            if (tag !== 26) {
+              break;
+            }
+
+            message.map = reader.bytes();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseMemberKubelet(): MemberKubelet {
+  return { id: "", node: "", address: "", port: 0 };
+}
+
+export const MemberKubelet: MessageFns<MemberKubelet> = {
+  encode(message: MemberKubelet, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.id !== "") {
+      writer.uint32(10).string(message.id);
+    }
+    if (message.node !== "") {
+      writer.uint32(18).string(message.node);
+    }
+    if (message.address !== "") {
+      writer.uint32(26).string(message.address);
+    }
+    if (message.port !== 0) {
+      writer.uint32(32).uint32(message.port);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): MemberKubelet {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseMemberKubelet();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.id = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.node = reader.string();
+            continue;
+          }
+          case 3: {
+            if (tag !== 26) {
+              break;
+            }
+
+            message.address = reader.string();
+            continue;
+          }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.port = reader.uint32();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseAvoidNodesRequest(): AvoidNodesRequest {
+  return { nodeId: "", plans: [] };
+}
+
+export const AvoidNodesRequest: MessageFns<AvoidNodesRequest> = {
+  encode(message: AvoidNodesRequest, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.nodeId !== "") {
+      writer.uint32(10).string(message.nodeId);
+    }
+    for (const v of message.plans) {
+      NodePlan.encode(v!, writer.uint32(18).fork()).join();
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): AvoidNodesRequest {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseAvoidNodesRequest();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.nodeId = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.plans.push(NodePlan.decode(reader, reader.uint32()));
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseNodePlan(): NodePlan {
+  return { node: "", address: "", port: 0, avoided: [], resetPods: [], resetHosts: [] };
+}
+
+export const NodePlan: MessageFns<NodePlan> = {
+  encode(message: NodePlan, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.node !== "") {
+      writer.uint32(10).string(message.node);
+    }
+    if (message.address !== "") {
+      writer.uint32(18).string(message.address);
+    }
+    if (message.port !== 0) {
+      writer.uint32(24).uint32(message.port);
+    }
+    for (const v of message.avoided) {
+      Translation.encode(v!, writer.uint32(34).fork()).join();
+    }
+    for (const v of message.resetPods) {
+      writer.uint32(42).string(v!);
+    }
+    for (const v of message.resetHosts) {
+      writer.uint32(50).string(v!);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): NodePlan {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseNodePlan();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.node = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.address = reader.string();
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.port = reader.uint32();
+            continue;
+          }
+          case 4: {
+            if (tag !== 34) {
+              break;
+            }
+
+            message.avoided.push(Translation.decode(reader, reader.uint32()));
+            continue;
+          }
+          case 5: {
+            if (tag !== 42) {
+              break;
+            }
+
+            message.resetPods.push(reader.string());
+            continue;
+          }
+          case 6: {
+            if (tag !== 50) {
+              break;
+            }
+
+            message.resetHosts.push(reader.string());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseTranslation(): Translation {
+  return { address: "", protocol: "", port: 0, endpoint: "" };
+}
+
+export const Translation: MessageFns<Translation> = {
+  encode(message: Translation, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.address !== "") {
+      writer.uint32(10).string(message.address);
+    }
+    if (message.protocol !== "") {
+      writer.uint32(18).string(message.protocol);
+    }
+    if (message.port !== 0) {
+      writer.uint32(24).uint32(message.port);
+    }
+    if (message.endpoint !== "") {
+      writer.uint32(34).string(message.endpoint);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): Translation {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseTranslation();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.address = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.protocol = reader.string();
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.port = reader.uint32();
+            continue;
+          }
+          case 4: {
+            if (tag !== 34) {
+              break;
+            }
+
+            message.endpoint = reader.string();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseAvoidNodesReply(): AvoidNodesReply {
+  return { problem: "" };
+}
+
+export const AvoidNodesReply: MessageFns<AvoidNodesReply> = {
+  encode(message: AvoidNodesReply, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.problem !== "") {
+      writer.uint32(10).string(message.problem);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): AvoidNodesReply {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseAvoidNodesReply();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.problem = reader.string();
             continue;
           }
         }
@@ -4524,6 +5006,24 @@ export const AdminService = {
     responseSerialize: (value: ProbeKubeletReply): Buffer => Buffer.from(ProbeKubeletReply.encode(value).finish()),
     responseDeserialize: (value: Buffer): ProbeKubeletReply => ProbeKubeletReply.decode(value),
   },
+  shareEndpoints: {
+    path: "/holdfast.admin.Admin/ShareEndpoints" as const,
+    requestStream: false as const,
+    responseStream: false as const,
+    requestSerialize: (value: SharedEndpoints): Buffer => Buffer.from(SharedEndpoints.encode(value).finish()),
+    requestDeserialize: (value: Buffer): SharedEndpoints => SharedEndpoints.decode(value),
+    responseSerialize: (value: Empty): Buffer => Buffer.from(Empty.encode(value).finish()),
+    responseDeserialize: (value: Buffer): Empty => Empty.decode(value),
+  },
+  avoidNodes: {
+    path: "/holdfast.admin.Admin/AvoidNodes" as const,
+    requestStream: false as const,
+    responseStream: false as const,
+    requestSerialize: (value: AvoidNodesRequest): Buffer => Buffer.from(AvoidNodesRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer): AvoidNodesRequest => AvoidNodesRequest.decode(value),
+    responseSerialize: (value: AvoidNodesReply): Buffer => Buffer.from(AvoidNodesReply.encode(value).finish()),
+    responseDeserialize: (value: Buffer): AvoidNodesReply => AvoidNodesReply.decode(value),
+  },
   probeServices: {
     path: "/holdfast.admin.Admin/ProbeServices" as const,
     requestStream: false as const,
@@ -4585,6 +5085,8 @@ export interface AdminServer extends UntypedServiceImplementation {
   fetchKubernetesToken: handleUnaryCall<KubernetesTokenRequest, KubernetesTokenReply>;
   fetchBgpPassword: handleUnaryCall<BgpPasswordRequest, BgpPasswordReply>;
   probeKubelet: handleUnaryCall<ProbeKubeletRequest, ProbeKubeletReply>;
+  shareEndpoints: handleUnaryCall<SharedEndpoints, Empty>;
+  avoidNodes: handleUnaryCall<AvoidNodesRequest, AvoidNodesReply>;
   probeServices: handleUnaryCall<ProbeServicesRequest, ProbeServicesReply>;
   testLink: handleUnaryCall<TestLinkRequest, TestLinkReply>;
 }
@@ -5089,6 +5591,36 @@ export interface AdminClient extends Client {
     metadata: Metadata,
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: ProbeKubeletReply) => void,
+  ): ClientUnaryCall;
+  shareEndpoints(
+    request: SharedEndpoints,
+    callback: (error: ServiceError | null, response: Empty) => void,
+  ): ClientUnaryCall;
+  shareEndpoints(
+    request: SharedEndpoints,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: Empty) => void,
+  ): ClientUnaryCall;
+  shareEndpoints(
+    request: SharedEndpoints,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: Empty) => void,
+  ): ClientUnaryCall;
+  avoidNodes(
+    request: AvoidNodesRequest,
+    callback: (error: ServiceError | null, response: AvoidNodesReply) => void,
+  ): ClientUnaryCall;
+  avoidNodes(
+    request: AvoidNodesRequest,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: AvoidNodesReply) => void,
+  ): ClientUnaryCall;
+  avoidNodes(
+    request: AvoidNodesRequest,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: AvoidNodesReply) => void,
   ): ClientUnaryCall;
   probeServices(
     request: ProbeServicesRequest,

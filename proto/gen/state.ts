@@ -287,6 +287,8 @@ export interface AddMember {
   replaces: string;
   /** The replaced member ran on the same host. Since format 10. */
   isSameHost: boolean;
+  /** Becomes that field of the member. Since format 11. */
+  hostId: string;
 }
 
 export interface PromoteMembers {
@@ -417,6 +419,8 @@ export interface Member {
   restricted: boolean;
   /** The member that took this learner's vote; empty for none. Since format 8. */
   replacedBy: string;
+  /** The ID of the first member on this host; empty for this one. Since format 11. */
+  hostId: string;
 }
 
 export interface Token {
@@ -658,6 +662,8 @@ export interface KubernetesConnection {
     | undefined;
   /** Since format 10. */
   peerHosts: SelectedHosts[];
+  /** Since format 11. */
+  ignoresDeadNodes?: boolean | undefined;
 }
 
 /** The members whose Node matches a selector of a BGP peer. */
@@ -895,6 +901,14 @@ export interface DeadEndpoints {
   node: string;
   count: number;
   addresses: string[];
+  /** Since format 11. */
+  avoidance: Avoidance | undefined;
+}
+
+export interface Avoidance {
+  problem: string;
+  keptServices: number;
+  isChart: boolean;
 }
 
 export interface FindingList {
@@ -1882,6 +1896,7 @@ function createBaseAddMember(): AddMember {
     nowWallMs: 0,
     replaces: "",
     isSameHost: false,
+    hostId: "",
   };
 }
 
@@ -1922,6 +1937,9 @@ export const AddMember: MessageFns<AddMember> = {
     }
     if (message.isSameHost !== false) {
       writer.uint32(96).bool(message.isSameHost);
+    }
+    if (message.hostId !== "") {
+      writer.uint32(106).string(message.hostId);
     }
     return writer;
   },
@@ -2033,6 +2051,14 @@ export const AddMember: MessageFns<AddMember> = {
             }
 
             message.isSameHost = reader.bool();
+            continue;
+          }
+          case 13: {
+            if (tag !== 106) {
+              break;
+            }
+
+            message.hostId = reader.string();
             continue;
           }
         }
@@ -3045,6 +3071,7 @@ function createBaseMember(): Member {
     joinedIndex: 0,
     restricted: false,
     replacedBy: "",
+    hostId: "",
   };
 }
 
@@ -3097,6 +3124,9 @@ export const Member: MessageFns<Member> = {
     }
     if (message.replacedBy !== "") {
       writer.uint32(362).string(message.replacedBy);
+    }
+    if (message.hostId !== "") {
+      writer.uint32(370).string(message.hostId);
     }
     return writer;
   },
@@ -3240,6 +3270,14 @@ export const Member: MessageFns<Member> = {
             }
 
             message.replacedBy = reader.string();
+            continue;
+          }
+          case 46: {
+            if (tag !== 370) {
+              break;
+            }
+
+            message.hostId = reader.string();
             continue;
           }
         }
@@ -5087,6 +5125,7 @@ function createBaseKubernetesConnection(): KubernetesConnection {
     drainHoldImage: "",
     marksDeadPods: undefined,
     peerHosts: [],
+    ignoresDeadNodes: undefined,
   };
 }
 
@@ -5133,6 +5172,9 @@ export const KubernetesConnection: MessageFns<KubernetesConnection> = {
     }
     for (const v of message.peerHosts) {
       SelectedHosts.encode(v!, writer.uint32(378).fork()).join();
+    }
+    if (message.ignoresDeadNodes !== undefined) {
+      writer.uint32(480).bool(message.ignoresDeadNodes);
     }
     return writer;
   },
@@ -5260,6 +5302,14 @@ export const KubernetesConnection: MessageFns<KubernetesConnection> = {
             }
 
             message.peerHosts.push(SelectedHosts.decode(reader, reader.uint32()));
+            continue;
+          }
+          case 60: {
+            if (tag !== 480) {
+              break;
+            }
+
+            message.ignoresDeadNodes = reader.bool();
             continue;
           }
         }
@@ -7467,7 +7517,7 @@ export const VipProbe: MessageFns<VipProbe> = {
 };
 
 function createBaseDeadEndpoints(): DeadEndpoints {
-  return { node: "", count: 0, addresses: [] };
+  return { node: "", count: 0, addresses: [], avoidance: undefined };
 }
 
 export const DeadEndpoints: MessageFns<DeadEndpoints> = {
@@ -7480,6 +7530,9 @@ export const DeadEndpoints: MessageFns<DeadEndpoints> = {
     }
     for (const v of message.addresses) {
       writer.uint32(26).string(v!);
+    }
+    if (message.avoidance !== undefined) {
+      Avoidance.encode(message.avoidance, writer.uint32(34).fork()).join();
     }
     return writer;
   },
@@ -7519,6 +7572,82 @@ export const DeadEndpoints: MessageFns<DeadEndpoints> = {
             }
 
             message.addresses.push(reader.string());
+            continue;
+          }
+          case 4: {
+            if (tag !== 34) {
+              break;
+            }
+
+            message.avoidance = Avoidance.decode(reader, reader.uint32());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseAvoidance(): Avoidance {
+  return { problem: "", keptServices: 0, isChart: false };
+}
+
+export const Avoidance: MessageFns<Avoidance> = {
+  encode(message: Avoidance, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.problem !== "") {
+      writer.uint32(10).string(message.problem);
+    }
+    if (message.keptServices !== 0) {
+      writer.uint32(16).uint32(message.keptServices);
+    }
+    if (message.isChart !== false) {
+      writer.uint32(24).bool(message.isChart);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): Avoidance {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseAvoidance();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.problem = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.keptServices = reader.uint32();
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.isChart = reader.bool();
             continue;
           }
         }

@@ -10,6 +10,7 @@ import { isHostName } from '../base/host-name.ts';
 import { inSlices } from '../base/slices.ts';
 import type { NodeId } from '../raft/types.ts';
 import { hostOf } from './assign.ts';
+import type { AvoidNodesReply, AvoidNodesRequest, SharedEndpoints } from './avoidance.ts';
 import { findingOf } from './findings/finding.ts';
 import type { FindingsReport, HostReports } from './findings/host-reports.ts';
 import { judge } from './findings/verdict.ts';
@@ -445,6 +446,14 @@ export class Control implements Operations {
 
   async probeKubelet(kubelet: Kubelet): Promise<{ readonly reached: boolean }> {
     return this.#kubernetes.probeKubelet(kubelet);
+  }
+
+  async shareEndpoints(request: SharedEndpoints): Promise<void> {
+    return this.#kubernetes.shareEndpoints(request);
+  }
+
+  async avoidNodes(request: AvoidNodesRequest): Promise<AvoidNodesReply> {
+    return this.#kubernetes.avoidNodes(request);
   }
 
   async probeServices(request: ProbeRequest): Promise<ProbeReply> {

@@ -1,4 +1,5 @@
 /** The operations behind `holdfast kubernetes`. */
+import type { AvoidanceOperations, Kubelet } from './avoidance.ts';
 import type { Discovery, KubernetesSettings } from './state/kubernetes.ts';
 
 /** They are issued, renewed and fetched together. */
@@ -39,10 +40,7 @@ export interface ServiceProblem {
   readonly message: string;
 }
 
-export interface Kubelet {
-  readonly address: string;
-  readonly port: number;
-}
+export type { Kubelet };
 
 export interface DeadNodeReport {
   readonly name: string;
@@ -76,6 +74,8 @@ export interface ConnectedStatus extends Discovery {
   /** Absent if the leader is an older version, as is the next. */
   readonly marksDeadPods?: boolean;
   readonly holdsDrains?: boolean;
+  /** Absent if the leader is older than 0.7.0. */
+  readonly avoidsDeadNodes?: boolean;
   /** The health checks have a token. Absent if the leader is an older version. */
   readonly hasProbeToken?: boolean;
   readonly addresses: number;
@@ -84,7 +84,7 @@ export interface ConnectedStatus extends Discovery {
 
 export type KubernetesStatus = { readonly connected: false } | ConnectedStatus;
 
-export interface KubernetesOperations {
+export interface KubernetesOperations extends AvoidanceOperations {
   connectKubernetes(request: ConnectKubernetesRequest): Promise<void>;
   /** Also frees all Service VIPs. */
   disconnectKubernetes(): Promise<void>;

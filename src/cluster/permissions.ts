@@ -16,6 +16,8 @@ export type Access =
   | 'agent'
   /** An agent's report on the VIPs' reachability, or its request to probe a kubelet or Services. */
   | 'observe'
+  /** A leader's instruction that changes how a member forwards traffic. */
+  | 'voter'
   | 'secrets';
 
 interface Permissions {
@@ -30,7 +32,7 @@ const table = {
   voter: {
     raft: 'all',
     standby: true,
-    admin: ['read', 'change', 'change-member', 'agent', 'observe', 'secrets'],
+    admin: ['read', 'change', 'change-member', 'agent', 'observe', 'voter', 'secrets'],
   },
   witness: {
     raft: 'all',

@@ -6,6 +6,7 @@
 
 import { existsSync, rmSync } from 'node:fs';
 import { atOnce } from '../base/slices.ts';
+import { removeAvoidance } from './avoidance/host.ts';
 import { loadProgramIds } from './bpf/program-ids.ts';
 import { fencedLinks, removeFence, removeNftFence, removeTables } from './fence/fence-removal.ts';
 import { removeGateways } from './gateway/gateway.ts';
@@ -44,6 +45,7 @@ export function sweep({ fencesStay = false }: SweepOptions = {}): string[] {
       // The static rule against ARP requests on other links counts as a fence.
       ...removeTables(fencesStay ? ['inet'] : ['inet', 'arp']),
       ...removeForwarding(),
+      ...removeAvoidance(),
       ...removeVirtualServers(),
     ];
   } finally {

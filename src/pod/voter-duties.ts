@@ -121,6 +121,7 @@ export class VoterDuties {
       active.isDefault === wanted.isDefault &&
       active.addsBackends === wanted.addsBackends &&
       (active.marksDeadPods === true) === (wanted.marksDeadPods === true) &&
+      (active.ignoresDeadNodes === true) === (wanted.ignoresDeadNodes === true) &&
       active.drainHoldImage === wanted.drainHoldImage
     );
   }

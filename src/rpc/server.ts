@@ -49,6 +49,7 @@ export interface RpcOptions {
   readonly log: Logger;
   /** Looks up a node ID in the current replicated state. */
   readonly membershipOf: MembershipLookup;
+  readonly voterNames?: () => readonly string[];
   /** The local handlers. A request that fails with `not-leader` is forwarded. */
   readonly operations: Handlers;
   /** The same for what another member forwarded; see {@link Forwarder}. */
@@ -118,6 +119,7 @@ export class Rpc {
         { definition: raftService, implementation: this.#raft.implementationFor(peer) },
         adminService(this.#forwarder, {
           nodeId: peer.nodeId,
+          voterNames: () => this.#options.voterNames?.() ?? [],
           identity: () => {
             const membership = this.#options.membershipOf(peer.nodeId);
             const isMember = membership.kind === 'member' && this.#isAdmitted(peer);

@@ -631,6 +631,16 @@ export const rules: readonly Rule[] = [
     why: 'runs the Service controller on the leader and commits its results',
   },
   {
+    path: 'services/avoidance',
+    may: ['base', 'cluster', 'node:zlib', 'type @kubernetes/client-node'],
+    why: 'decides which endpoints of a dead node to avoid, for the controller and the agent',
+  },
+  {
+    path: 'linux/avoidance',
+    may: ['type cluster/avoidance.ts'],
+    why: "installs the leader's plan for a dead node",
+  },
+  {
     path: 'services/probe',
     adapter: true,
     may: ['base', 'cluster', 'vip', 'linux/packets', 'type raft', 'type services/holder'],

@@ -96,7 +96,10 @@ export function wireMember(c: Components, link: AnnounceLink): ClusterMember {
       setPeers: (peers) => c.addresses.setPeers(peers),
     },
     balance: (frontends) => c.frontends.set(frontends, c.startedAt === null),
-    onLease: () => c.unreachableMembers.check(),
+    onLease: () => {
+      c.unreachableMembers.check();
+      c.kubernetes.checkMembers();
+    },
     afterTurn: (callback) => void setImmediate(callback),
     // The first turn reads what has arrived, the second runs after it.
     yieldToIo: (callback) => void setImmediate(() => setImmediate(callback)),

@@ -83,6 +83,8 @@ export function wireRpc(c: Components): Rpc {
     random: c.random,
     log,
     membershipOf: (id) => membershipOf(c.node.view().state, id),
+    voterNames: () =>
+      c.node.view().state.members.flatMap(({ name, joinsAs }) => (joinsAs === 'voter' ? name : [])),
     operations: new Control(ports),
     forwarded: new Control({ ...ports, peer: null }),
     apiServers: (token, onlyPorts) =>

@@ -1,11 +1,15 @@
 /** Wires the Service controller, the Service probe and the LAN client. */
 
 import { kernelAnswers } from '../../base/tcp-probe.ts';
+import { generateToken } from '../../cluster/state/tokens.ts';
 import { Lan } from '../../lan/agent/lan.ts';
+import { proxyProblem } from '../../linux/avoidance/host.ts';
 import { hasKubeIpvsDevice } from '../../linux/ipvs/kube-proxy.ts';
 import { openProbeSocket } from '../../linux/packets/probe-socket.ts';
+import { systemCrypto } from '../../pki/crypto.ts';
 import { findAddressesInUse } from '../../services/agent/address-check.ts';
 import { Kubernetes } from '../../services/agent/kubernetes.ts';
+import type { AvoidanceKernel } from '../../services/avoidance/enforcer.ts';
 import { ServiceProbes } from '../../services/probe/service-probes.ts';
 import type { AnnounceLink } from '../../vip/ports.ts';
 import type { Components } from './components.ts';
@@ -39,7 +43,18 @@ export function wireKubernetes(c: Components, link: AnnounceLink): Kubernetes {
   // Only kube-proxy's own metrics show the first synchronization, which creates its IPVS device.
   const hasSynchronized = (): boolean =>
     c.member.proxyWatch.usesConntrack() && c.member.proxyWatch.report()?.health === 'ready';
+  let avoidance: Promise<AvoidanceKernel> | undefined;
   return new Kubernetes({
+    caHash: () => c.credentials.signer.caHash,
+    newSpeakerToken: () => generateToken(systemCrypto(), 'speaker'),
+    ownOperations: () => c.rpc.operations,
+    proxyProblem,
+    kernel: () => {
+      avoidance ??= import('../../linux/avoidance/avoidance.ts').then(
+        (it) => new it.Avoidance(log),
+      );
+      return avoidance;
+    },
     lan: c.lan,
     clock,
     log,

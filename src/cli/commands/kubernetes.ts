@@ -1,7 +1,7 @@
-/** `holdfast kubernetes connect|add-speakers|status|disconnect`: LoadBalancer Services. */
+/** `holdfast kubernetes connect|set|status` and their siblings: LoadBalancer Services. */
 import { sleep } from '../../base/clock.ts';
 import { OperatingError } from '../../base/errors.ts';
-import { abridged, count } from '../../base/words.ts';
+import { count } from '../../base/words.ts';
 import type { DeadNodeReport, KubernetesStatus } from '../../cluster/kubernetes.ts';
 import type { Operations } from '../../cluster/operations.ts';
 import type { PoolSpec } from '../../cluster/spec/spec.ts';
@@ -25,10 +25,16 @@ import { accountObjects } from '../../services/controller/account.ts';
 import {
   type ControllerFlags,
   controllerOptions,
+  droppedFlags,
+  flagsOf,
+  withChangeFlags,
   withControllerFlags,
 } from '../controller-flags.ts';
 import type { Conflict } from '../kubernetes/competitors.ts';
+import type { ActiveConnection } from '../kubernetes/connection.ts';
+import type { DisconnectOptions } from '../kubernetes/disconnect.ts';
 import { findKubeconfig, kubeconfigFlag } from '../kubernetes/kubeconfig.ts';
+import type { SpeakerPlace } from '../kubernetes/speaker-objects.ts';
 import type { SpeakerOptions } from '../kubernetes/speakers.ts';
 import { gatewayFlag, poolFrom, warnIfOutsideSubnets } from './pool.ts';
 
@@ -43,10 +49,7 @@ interface ConnectOptions extends OutputOptions, ControllerFlags {
   readonly timeout: string;
 }
 
-interface DisconnectOptions extends OutputOptions {
-  readonly kubeconfig?: string;
-  readonly yes?: boolean;
-}
+type SetOptions = Partial<ControllerFlags> & Omit<ConnectOptions, keyof ControllerFlags>;
 
 export const registerKubernetes: Register = (program, context, done) => {
   const kubernetes = program
@@ -67,15 +70,41 @@ export const registerKubernetes: Register = (program, context, done) => {
     .option('--timeout <duration>', 'how long to wait for the controller', '1m')
     .action(done((options: ConnectOptions) => connect(context, options)));
 
+  withChangeFlags(
+    withOutput(
+      kubernetes.command('set').description('change options of connect, and keep the rest'),
+    ),
+  )
+    .option(...kubeconfigFlag)
+    .option('--timeout <duration>', 'how long to wait for the controller', '1m')
+    .action(done((options: SetOptions) => set(context, options)));
+
   withOutput(kubernetes.command('add-speakers').description('run a speaker pod on every worker'))
-    .option('--image <name>', "the image that you pushed (default tag: this program's version)")
+    .option(
+      '--image <name>',
+      "default: this version, from the running speakers' repository or imported",
+    )
     .option('-f, --values <file>', "a file with the Helm chart's values")
     .option('-n, --namespace <name>', 'created if it is missing', 'holdfast-system')
     .option(...kubeconfigFlag)
+    .option('--yes', 'make an existing namespace privileged')
     .option('--timeout <duration>', 'how long to wait for the pods', '5m')
     .action(
       done(async (options: SpeakerOptions) =>
         (await import('../kubernetes/speakers.ts')).addSpeakers(context, options),
+      ),
+    );
+
+  withOutput(
+    kubernetes.command('remove-speakers').description('delete those pods, and their keys and data'),
+  )
+    .option('-n, --namespace <name>', 'where they run', 'holdfast-system')
+    .option(...kubeconfigFlag)
+    .option('--yes', 'confirm the removal')
+    .option('--timeout <duration>', 'how long to wait for the workers', '5m')
+    .action(
+      done(async (options: SpeakerPlace) =>
+        (await import('../kubernetes/remove-speakers.ts')).removeSpeakers(context, options),
       ),
     );
 
@@ -96,12 +125,52 @@ export const registerKubernetes: Register = (program, context, done) => {
       .command('disconnect')
       .description('stop the controller and release all Service VIPs'),
   )
-    .option('--kubeconfig <file>', 'also delete the ServiceAccount and its RBAC objects')
+    .option('--kubeconfig <file>', 'to delete the ServiceAccount with (default: found here)')
+    .option('--keep-account', 'leave the ServiceAccount and its RBAC objects')
     .option('--yes', 'confirm the release of Service VIPs')
-    .action(done((options: DisconnectOptions) => disconnect(context, options)));
+    .action(
+      done(async (options: DisconnectOptions) =>
+        (await import('../kubernetes/disconnect.ts')).disconnect(context, options),
+      ),
+    );
 };
 
-async function connect(context: Context, options: ConnectOptions): Promise<ExitCode> {
+/** Connects again with the active options, of which the given ones are replaced. */
+async function set(context: Context, options: SetOptions): Promise<ExitCode> {
+  const { kubeconfig: given, output, dataDir, timeout, ...changes } = options;
+  if (Object.keys(changes).length === 0)
+    throw new UsageError('name an option to change, such as --mark-dead-pods');
+  const { activeConnection } = await import('../kubernetes/connection.ts');
+  const { refuseOtherCluster } = await import('../kubernetes/speaker-objects.ts');
+  const active = await withAgent(context, options, activeConnection);
+  if (active === null) throw notConnected();
+  if (active.isOfChart) throw setByChart();
+  const kubeconfig = given ?? findKubeconfig(context);
+  await withAgent(context, options, (agent) => refuseOtherCluster(agent, kubeconfig));
+  return connect(context, { ...flagsOf(active), ...options, kubeconfig }, 'set');
+}
+
+function notConnected(): OperatingError {
+  return new OperatingError({
+    code: 'not-connected',
+    message: 'there are no options to change, because Holdfast is not connected to Kubernetes',
+    hint: 'run `holdfast kubernetes connect`, which takes the same options',
+  });
+}
+
+function setByChart(): OperatingError {
+  return new OperatingError({
+    code: 'owned-by-helm',
+    message: 'the voter pods set these options, and would undo a change; nothing was changed',
+    hint: "change the chart's values under `services` with `helm upgrade`",
+  });
+}
+
+async function connect(
+  context: Context,
+  options: ConnectOptions,
+  command: 'connect' | 'set' = 'connect',
+): Promise<ExitCode> {
   const account = controllerOptions(options);
   const pool = defaultPool(options);
   const definitions = options.crds
@@ -123,8 +192,15 @@ async function connect(context: Context, options: ConnectOptions): Promise<ExitC
   return withAgent(context, options, async (agent) => {
     // Fails without a leader, before anything is created in Kubernetes.
     const before = await agent.kubernetesStatus();
-    if (before.connected && before.addresses > 0 && !options.yes)
-      await refuseOtherCluster(agent, kubeconfig);
+    const active = await (await import('../kubernetes/connection.ts')).activeConnection(agent);
+    if (active !== null && !options.yes) await refuseToLoseVips(active, kubeconfig);
+    const dropped = active !== null && command === 'connect' ? droppedFlags(active, account) : [];
+    if (dropped.length > 0) {
+      context.terminal.err(
+        `warning: this drops ${dropped.join(', ')} of the previous connect; ` +
+          '`holdfast kubernetes set` changes one option and keeps the others\n',
+      );
+    }
     const { nodes, competitors } = await surveyCluster(kubeconfig);
     const conflicts = conflictsWith(account, competitors);
     reportConflicts(context, conflicts, pool !== null && !options.yes);
@@ -203,6 +279,8 @@ async function untilRunning(
     const status = await agent.kubernetesStatus();
     if (options.markDeadPods && status.connected && !status.marksDeadPods)
       throw olderLeader('--mark-dead-pods');
+    if (!options.avoidDeadNodes && status.connected && status.avoidsDeadNodes === undefined)
+      throw olderLeader('--no-avoid-dead-nodes');
     if (options.holdDrain && status.connected && !status.holdsDrains)
       throw olderLeader('--hold-drain');
     if (isRunning(status) || clock.now() >= deadline) return status;
@@ -210,18 +288,10 @@ async function untilRunning(
   }
 }
 
-/** A cluster's URL and CA can change, but the UIDs of its Services identify it. */
-async function refuseOtherCluster(agent: Operations, kubeconfig: string): Promise<void> {
-  const { decodeState } = await import('../../cluster/state/codec.ts');
-  const { listServiceUids } = await import('../../services/controller/setup.ts');
-  const { services } = decodeState((await agent.saveSnapshot()).state);
-  const { vips = [] } = services?.findings?.vipServices ?? {};
-  const served = [...(services?.allocations.values() ?? []), ...vips].flatMap(
-    (vip) => vip.services,
-  );
-  const uids = await listServiceUids(kubeconfig);
-  if (served.length === 0 || served.some(({ uid }) => uids.has(uid))) return;
-  const names = abridged([...new Set(served.map(({ key }) => key))]);
+async function refuseToLoseVips(active: ActiveConnection, kubeconfig: string): Promise<void> {
+  const { missingServices } = await import('../kubernetes/connection.ts');
+  const names = await missingServices(active, kubeconfig);
+  if (names === null) return;
   throw new OperatingError({
     code: 'needs-confirmation',
     message:
@@ -241,40 +311,6 @@ function olderLeader(flag: string): OperatingError {
     message: `connected, but the leader runs an older version that ignores ${flag}`,
     hint: 'upgrade all members, then connect again',
   });
-}
-
-async function disconnect(context: Context, options: DisconnectOptions): Promise<ExitCode> {
-  const { kubeconfig } = options;
-  const released = await withAgent(context, options, async (agent) => {
-    const status = await agent.kubernetesStatus();
-    const addresses = status.connected ? status.addresses : 0;
-    if (addresses > 0 && !options.yes) {
-      throw new OperatingError({
-        code: 'needs-confirmation',
-        message: `all Service VIPs (${addresses}) would become unreachable; nothing was changed`,
-        hint: 'repeat it with --yes to confirm',
-      });
-    }
-    if (holdsDrains(status) && kubeconfig === undefined && !options.yes) {
-      throw new OperatingError({
-        code: 'needs-confirmation',
-        message: 'the pods of --hold-drain would block every drain; nothing was changed',
-        hint: 'repeat it with --kubeconfig to delete them, or with --yes to leave them',
-      });
-    }
-    await agent.disconnectKubernetes();
-    return addresses;
-  });
-  if (kubeconfig !== undefined) {
-    const { deleteAccount, deleteDrainHold } = await import('../../services/controller/setup.ts');
-    await deleteAccount(kubeconfig);
-    await deleteDrainHold(kubeconfig);
-  }
-  const accountDeleted = kubeconfig !== undefined;
-  const account = accountDeleted ? 'was deleted' : 'remains; repeat with --kubeconfig to delete it';
-  const text = `disconnected; Service VIPs released: ${released}\nthe ServiceAccount ${account}\n`;
-  print(context, options, { connected: false, released, accountDeleted }, text);
-  return 0;
 }
 
 function isRunning(status: KubernetesStatus): boolean {
@@ -309,6 +345,7 @@ function statusText(status: KubernetesStatus): string {
     Checks: status.hasProbeToken ? 'use a token without a role, renewed automatically' : '',
     Services: server && `${services}`,
     VIPs: `${status.addresses}`,
+    Avoidance: status.avoidsDeadNodes === false ? 'off: dead nodes get new connections' : '',
     'Dead nodes': deadNodes && (deadNodes.map(deadNodeText).join('; ') || 'none'),
     Drains: heldDrains && `waiting: ${heldDrains.join(', ') || 'none'}`,
   });

@@ -1,42 +1,46 @@
 /** `holdfast kubernetes add-speakers`: the chart's speaker pods, for a cluster under systemd. */
-import type { V1DaemonSet, V1PodList } from '@kubernetes/client-node';
-import { type Millis, sleep } from '../../base/clock.ts';
+import type { V1DaemonSet, V1Namespace } from '@kubernetes/client-node';
 import { OperatingError } from '../../base/errors.ts';
-import { count, printable, shortTime } from '../../base/words.ts';
+import { count } from '../../base/words.ts';
 import type { Operations } from '../../cluster/operations.ts';
 import { tokenTtlMs } from '../../cluster/requests.ts';
-import { generateToken } from '../../cluster/state/tokens.ts';
 import {
-  type Context,
-  type ExitCode,
-  type OutputOptions,
-  print,
-  withAgent,
-} from '../../command/context.ts';
+  invitationDescription,
+  isInvitation,
+  type SecretName,
+} from '../../cluster/state/invitation.ts';
+import { generateToken } from '../../cluster/state/tokens.ts';
+import { type Context, type ExitCode, print, withAgent } from '../../command/context.ts';
 import { UsageError } from '../../command/usage.ts';
-import { durationValue, matchingValue } from '../../command/values.ts';
+import { durationValue } from '../../command/values.ts';
 import { systemCrypto } from '../../pki/crypto.ts';
 import { type AccountObject, collectionPath } from '../../services/controller/account.ts';
 import { type Api, ApiError } from '../../services/controller/client.ts';
 import { withKubeconfig } from '../../services/controller/setup.ts';
 import { readValues } from '../manifest/documents.ts';
 import { installation } from '../manifest/installation.ts';
-import { type Release, render } from '../manifest/template.ts';
+import { render } from '../manifest/template.ts';
 import type { Values } from '../manifest/values.ts';
 import { findKubeconfig } from './kubeconfig.ts';
+import {
+  find,
+  findDaemonSet,
+  namespaceValue,
+  refuseOtherCluster,
+  renewalGrant,
+  type SpeakerPlace,
+  speakerName,
+  untilRolledOut,
+  waitingReason,
+} from './speaker-objects.ts';
 
-export interface SpeakerOptions extends OutputOptions {
+export interface SpeakerOptions extends SpeakerPlace {
   readonly image?: string;
   readonly values?: string;
-  readonly namespace: string;
-  readonly kubeconfig?: string;
-  readonly timeout: string;
 }
 
-const name = 'holdfast-speaker';
-const tokenDescription = 'made by add-speakers';
-const POLL_MS: Millis = 1_000;
-const namespacePattern = /^[a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?$/;
+const enforceLabel = 'pod-security.kubernetes.io/enforce';
+const hasValuesKey = 'holdfast.io/has-values';
 const imagePattern = /^([\w.:/[\]-]{1,400}?)(?::(\w[\w.-]*))?(?:@(sha256:[0-9a-f]{64}))?$/;
 
 /** Without a tag or digest, the image is that of this version. */
@@ -47,59 +51,72 @@ export function imageValues(text: string): Pick<Values['image'], 'repository' | 
   return { repository, tag, digest };
 }
 
-async function releaseOf(options: SpeakerOptions): Promise<Release & { readonly values: Values }> {
-  const { image, values: file, namespace } = options;
-  // A default would replace the image of running speakers when the command is repeated.
-  if (image === undefined && file === undefined)
-    throw new UsageError('--image is required, unless a file of values names the image');
-  const values = await readValues(file);
-  return {
-    namespace: matchingValue('--namespace', namespace, namespacePattern, 'a namespace name'),
-    values: {
-      ...values,
-      enabled: true,
-      image: { ...values.image, ...(image !== undefined && imageValues(image)) },
-      voters: { ...values.voters, enabled: false },
-      speakers: { ...values.speakers, enabled: true },
-    },
-  };
+/** Without an image or a file of values, running speakers stay with their repository. */
+function imageOf({ image, values }: SpeakerOptions, running: V1DaemonSet | null): object {
+  if (image !== undefined) return imageValues(image);
+  const current = running?.spec?.template.spec?.containers[0]?.image;
+  if (values !== undefined || current === undefined) return {};
+  return { repository: imageValues(current).repository };
 }
 
 export async function addSpeakers(context: Context, options: SpeakerOptions): Promise<ExitCode> {
-  const release = await releaseOf(options);
-  const { namespace, values } = release;
+  if (options.image !== undefined) imageValues(options.image);
+  const given = await readValues(options.values);
+  const namespace = namespaceValue(options.namespace);
   const timeoutMs = durationValue('--timeout', options.timeout);
   const kubeconfig = options.kubeconfig ?? findKubeconfig(context);
-  const path = `/apis/apps/v1/namespaces/${namespace}/daemonsets/${name}`;
   return withKubeconfig(kubeconfig, 'add the speakers', async (api): Promise<ExitCode> => {
-    const tokenExpires = await withAgent(context, options, async (agent) => {
-      if (!(await agent.kubernetesStatus()).connected) throw notConnected();
-      await refuseHelmRelease(api, path);
-      // The pods use the host network, host paths and capabilities.
-      const labels = { 'pod-security.kubernetes.io/enforce': 'privileged' };
-      await apply(api, {
-        apiVersion: 'v1',
-        kind: 'Namespace',
-        metadata: { name: namespace, labels },
-      });
-      return invite(api, agent, { namespace, name: values.speakers.joinSecret });
+    const secret = { namespace, name: given.speakers.joinSecret };
+    const [running, tokenExpires] = await withAgent(context, options, async (agent) => {
+      if (!(await refuseOtherCluster(agent, kubeconfig))) throw notConnected();
+      const running = await findDaemonSet(api, namespace);
+      refuseToDropValues(running, options);
+      await prepareNamespace(api, namespace, options.yes === true);
+      for (const object of renewalGrant(secret)) await apply(api, object);
+      return [running, await invite(api, agent, secret)] as const;
     });
-    for (const object of render(installation({}).speakers, release) as readonly AccountObject[])
-      await apply(api, object);
+    const values = {
+      ...given,
+      enabled: true,
+      wipe: false,
+      image: { ...given.image, ...imageOf(options, running) },
+      voters: { ...given.voters, enabled: false },
+      speakers: { ...given.speakers, enabled: true },
+    };
+    const objects = render(installation({}).speakers, { namespace, values });
+    const annotations = options.values === undefined ? {} : { [hasValuesKey]: 'true' };
+    for (const object of objects as readonly AccountObject[])
+      await apply(api, object.kind === 'DaemonSet' ? annotated(object, annotations) : object);
 
-    const { ready, desired, isDone } = await untilRolledOut(context, api, path, timeoutMs);
+    const { ready, desired, isDone } = await untilRolledOut(
+      context,
+      api,
+      { namespace, timeoutMs },
+      (done, all) => `waiting for the speakers: ${done} of ${all} ready`,
+    );
     const text =
       `${ready} of ${count(desired, 'speaker')} ready, in the namespace ${namespace}.\n` +
-      `New workers get one by themselves until ${shortTime(tokenExpires)}. Repeat this command ` +
-      'before then, and after an upgrade.\n';
+      'New workers get one by themselves. Repeat this command after an upgrade.\n';
     print(context, options, { namespace, ready, desired, tokenExpires }, text);
     if (isDone) return 0;
     throw new OperatingError({
       code: 'not-ready',
       message: `not all speakers are ready and updated yet${await waitingReason(api, namespace)}`,
-      hint: `Kubernetes keeps trying; see \`kubectl -n ${namespace} logs daemonset/${name}\``,
+      hint: `Kubernetes retries; see \`kubectl -n ${namespace} logs daemonset/${speakerName}\``,
     });
   });
+}
+
+function annotated(object: AccountObject, more: object): AccountObject {
+  const { annotations } = object.metadata as { readonly annotations?: object };
+  const metadata = { ...object.metadata, annotations: { ...annotations, ...more } };
+  return { ...object, metadata };
+}
+
+/** `status` advises the bare command for an upgrade, which must not reset the pods' settings. */
+function refuseToDropValues(running: V1DaemonSet | null, { image, values }: SpeakerOptions): void {
+  if ((image ?? values) !== undefined || !running?.metadata?.annotations?.[hasValuesKey]) return;
+  throw new UsageError('the speakers were added with --values, so pass that file again');
 }
 
 function notConnected(): OperatingError {
@@ -110,17 +127,30 @@ function notConnected(): OperatingError {
   });
 }
 
-async function refuseHelmRelease(api: Api, path: string): Promise<void> {
-  const existing = await api.call<V1DaemonSet>('GET', path).catch((error: unknown) => {
-    if (error instanceof ApiError && error.status === 404) return null;
-    throw error;
-  });
-  if (existing?.metadata?.annotations?.['meta.helm.sh/release-name'] === undefined) return;
-  throw new OperatingError({
-    code: 'owned-by-helm',
-    message: `the DaemonSet ${name} belongs to a Helm release; nothing was changed`,
-    hint: 'change it with `helm upgrade`',
-  });
+/** The pods use the host network, host paths and capabilities. */
+async function prepareNamespace(api: Api, name: string, mayRelax: boolean): Promise<void> {
+  const existing = await find<V1Namespace>(api, `/api/v1/namespaces/${name}`);
+  if (existing !== null && (await admitsHostPods(api, name))) return;
+  if (existing !== null && !mayRelax) {
+    throw new OperatingError({
+      code: 'needs-confirmation',
+      message:
+        `the Pod Security level of the namespace ${name} forbids the speakers, and relaxing it ` +
+        'would affect all of its pods; nothing was changed',
+      hint: 'choose a new --namespace, or repeat it with --yes to make this one privileged',
+    });
+  }
+  const metadata = { name, labels: { [enforceLabel]: 'privileged' } };
+  await apply(api, { apiVersion: 'v1', kind: 'Namespace', metadata });
+}
+
+/** The level may be the cluster's default, which only a dry run reveals. */
+async function admitsHostPods(api: Api, namespace: string): Promise<boolean> {
+  const spec = { hostNetwork: true, containers: [{ name: 'holdfast', image: 'holdfast' }] };
+  const pod = { metadata: { generateName: `${speakerName}-` }, spec };
+  const path = `/api/v1/namespaces/${namespace}/pods?dryRun=All`;
+  const failure = await api.call('POST', path, pod).catch((error: unknown) => error);
+  return !(failure instanceof ApiError && failure.message.includes('violates PodSecurity'));
 }
 
 async function apply(api: Api, object: AccountObject): Promise<void> {
@@ -129,13 +159,9 @@ async function apply(api: Api, object: AccountObject): Promise<void> {
 }
 
 /** Replaces the token with which the pods join, and returns its expiry. */
-async function invite(
-  api: Api,
-  agent: Operations,
-  metadata: AccountObject['metadata'],
-): Promise<string> {
+async function invite(api: Api, agent: Operations, metadata: SecretName): Promise<string> {
   const { cluster, members } = await agent.status({ linearizable: true });
-  const former = (await agent.listTokens()).filter((it) => it.description === tokenDescription);
+  const former = (await agent.listTokens()).filter(isInvitation);
   const voters = members.filter(({ role }) => role === 'voter' || role === 'learner');
   const token = generateToken(systemCrypto(), 'speaker');
   const { caHash } = await agent.caStatus();
@@ -148,48 +174,9 @@ async function invite(
   );
   // The Secret comes first, so that failing writes cannot fill the token table.
   await apply(api, { apiVersion: 'v1', kind: 'Secret', metadata, data });
-  const request = { token, ttlMs: tokenTtlMs.high, uses: null, description: tokenDescription };
+  const description = invitationDescription(metadata);
+  const request = { token, ttlMs: tokenTtlMs.high, uses: null, description };
   const { expires } = await agent.createToken(request);
   for (const { id } of former) await agent.revokeToken(id);
   return expires;
-}
-
-interface Rollout {
-  readonly ready: number;
-  readonly desired: number;
-  readonly isDone: boolean;
-}
-
-async function untilRolledOut(
-  { clock, terminal }: Context,
-  api: Api,
-  path: string,
-  timeoutMs: Millis,
-): Promise<Rollout> {
-  const deadline = clock.now() + timeoutMs;
-  for (let shown = ''; ; await sleep(clock, POLL_MS)) {
-    const { metadata, status } = await api.call<V1DaemonSet>('GET', path);
-    const [ready, desired] = [status?.numberReady ?? 0, status?.desiredNumberScheduled ?? 0];
-    const updated = status?.updatedNumberScheduled ?? 0;
-    const isCurrent = status?.observedGeneration === metadata?.generation;
-    const isDone = isCurrent && ready === desired && updated === desired;
-    if (isDone || clock.now() >= deadline) return { ready, desired, isDone };
-    const line = `waiting for the speakers: ${Math.min(ready, updated)} of ${desired} ready …\n`;
-    if (isCurrent && line !== shown) terminal.err(line);
-    if (isCurrent) shown = line;
-  }
-}
-
-/** Why the first waiting container does not run, such as a failed image pull. */
-async function waitingReason(api: Api, namespace: string): Promise<string> {
-  const query = new URLSearchParams({ labelSelector: 'app.kubernetes.io/component=speaker' });
-  const { items } = await api.call<V1PodList>(
-    'GET',
-    `/api/v1/namespaces/${namespace}/pods?${query}`,
-  );
-  for (const { spec, status } of items) {
-    const { reason, message = '' } = status?.containerStatuses?.[0]?.state?.waiting ?? {};
-    if (reason !== undefined) return printable(`; on ${spec?.nodeName}: ${reason} ${message}`, 300);
-  }
-  return '';
 }

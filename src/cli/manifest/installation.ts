@@ -16,6 +16,7 @@ import {
   linuxNodes,
   type Mount,
   podWith,
+  wiping,
 } from './resources.ts';
 import {
   and,
@@ -105,7 +106,7 @@ function affinity(hasLabel: boolean): object {
   };
 }
 
-function container(role: Role, flags: readonly unknown[]): object {
+function container(role: Role, flags: readonly unknown[]): Readonly<Record<string, unknown>> {
   const port = value('metrics.port');
   const apiHost = value('apiServer.host');
   const digest = value('image.digest');
@@ -174,16 +175,41 @@ function rollingUpdate(maxUnavailable: number | string): object {
   return { rollingUpdate: { maxUnavailable, maxSurge: 0 } };
 }
 
-function daemonSet(role: Role, flags: readonly unknown[], placement: object): object {
+function placementOf(role: Role): object {
+  const isVoter = role === 'voter';
+  return {
+    securityContext: when(value('podSecurityContext'), value('podSecurityContext')),
+    tolerations: value(`${role}s.tolerations`),
+    imagePullSecrets: when(value('image.pullSecrets'), value('image.pullSecrets')),
+    affinity: affinity(isVoter),
+    nodeSelector: isVoter ? linuxNodes : merged(linuxNodes, value('speakers.nodeSelector')),
+  };
+}
+
+/** Has the name of the agents' DaemonSet, so that each of its pods replaces an agent. */
+function wipingDaemonSet(role: Role): object {
+  const { name, image, imagePullPolicy, securityContext, ports } = container(role, []);
+  const own = { name, image, imagePullPolicy, securityContext, ports, ...wiping.container };
+  const spec = { ...podWith(own, mounts()), ...wiping.pod, ...placementOf(role) };
+  return {
+    apiVersion: 'apps/v1',
+    kind: 'DaemonSet',
+    metadata: metadataOf(role),
+    spec: {
+      selector: { matchLabels: labelsOf(role) },
+      ...wiping.daemonSet,
+      template: { metadata: { labels: labelsOf(role) }, spec },
+    },
+  };
+}
+
+function daemonSet(role: Role, flags: readonly unknown[]): object {
   const spec = {
     ...podWith(container(role, flags), mounts()),
     serviceAccountName: `holdfast-${role}`,
     automountServiceAccountToken: true,
     terminationGracePeriodSeconds: PRE_STOP_SECONDS + STOP_SECONDS,
-    securityContext: when(value('podSecurityContext'), value('podSecurityContext')),
-    tolerations: value(`${role}s.tolerations`),
-    imagePullSecrets: when(value('image.pullSecrets'), value('image.pullSecrets')),
-    ...placement,
+    ...placementOf(role),
   };
   // Unlike a ConfigMap, a changed annotation restarts the pods.
   const annotations = merged(
@@ -217,6 +243,7 @@ function voters(): readonly object[] {
   const flags = [
     text`--class=${value('services.loadBalancerClass')}`,
     when(value('services.classOnly'), '--class-only'),
+    when(not(value('services.avoidDeadNodes')), '--no-avoid-dead-nodes'),
     when(marksDeadPods, '--mark-dead-pods'),
   ];
   return [
@@ -234,7 +261,7 @@ function voters(): readonly object[] {
         verbs: ['get'],
       }),
     ]),
-    daemonSet('voter', flags, { affinity: affinity(true), nodeSelector: linuxNodes }),
+    daemonSet('voter', flags),
   ];
 }
 
@@ -245,10 +272,7 @@ function speakers(): readonly object[] {
     ...grant('speaker', 'Role', [
       { apiGroups: [''], resources: ['secrets'], resourceNames: [secret], verbs: ['get'] },
     ]),
-    daemonSet('speaker', [text`--join-secret=${secret}`], {
-      affinity: affinity(false),
-      nodeSelector: merged(linuxNodes, value('speakers.nodeSelector')),
-    }),
+    daemonSet('speaker', [text`--join-secret=${secret}`]),
   ];
 }
 
@@ -278,8 +302,12 @@ const podMonitor = {
 /** The objects by template file. `alertRules` is the content of alerts.yaml. */
 export function installation(alertRules: object): Readonly<Record<string, Conditional>> {
   const prometheusRule = { ...podMonitor, kind: 'PrometheusRule', spec: alertRules };
-  const enabled = value('enabled');
+  const enabled = and(value('enabled'), not(value('wipe')));
+  const wiped = (['voter', 'speaker'] as const).map((role) =>
+    when(value(`${role}s.enabled`), wipingDaemonSet(role)),
+  );
   return {
+    wipe: when(and(value('enabled'), value('wipe')), wiped),
     voters: when(and(enabled, value('voters.enabled')), voters()),
     speakers: when(and(enabled, value('speakers.enabled')), speakers()),
     pool: when(and(enabled, pool.spec.addresses), [pool]),

@@ -151,6 +151,33 @@ export const agentContainer = {
   terminationMessagePolicy: 'FallbackToLogsOnError',
 };
 
+/**
+ * What turns the agents' DaemonSet into one that deletes each node's keys and data. Its rollout
+ * stops each agent first, and is complete once every node has been reset.
+ */
+export const wiping = {
+  daemonSet: {
+    minReadySeconds: 0,
+    updateStrategy: {
+      type: 'RollingUpdate',
+      rollingUpdate: { maxUnavailable: '100%', maxSurge: 0 },
+    },
+  },
+  pod: {
+    serviceAccountName: 'default',
+    automountServiceAccountToken: false,
+    terminationGracePeriodSeconds: 1,
+  },
+  container: {
+    command: ['sh', '-c', 'holdfast reset --yes && : >/tmp/wiped && exec sleep infinity'],
+    readinessProbe: {
+      exec: { command: ['ls', '/tmp/wiped'] },
+      periodSeconds: 2,
+      timeoutSeconds: 10,
+    },
+  },
+};
+
 /** The container always uses the default paths, so commands in it need no `--data-dir`. */
 function mountsOf({ hostPaths, secret, agentConfig }: Workload): readonly Mount[] {
   const directory = (name: string, select: (paths: Paths) => string): Mount => ({

@@ -55,6 +55,7 @@ export const agentSettingsSchema = agentSchema
 
 export const valuesSchema = z.strictObject({
   enabled: flag(true, 'False renders no objects, for the `condition` of an umbrella chart.'),
+  wipe: flag(false, "Before an uninstall: stop all agents, and delete each node's keys and data."),
   addressRange: z
     .string()
     .max(4_096)
@@ -112,6 +113,7 @@ export const valuesSchema = z.strictObject({
   services: group({
     loadBalancerClass: string(/^[\w./-]+$/, 'holdfast', 'The class of the Services to serve.'),
     classOnly: flag(false, 'Leave Services without a class to another load balancer.'),
+    avoidDeadNodes: flag(true, 'Keep new connections away from the pods of a dead node.'),
     markDeadPods: flag(false, 'Mark the pods of a dead node as not ready before Kubernetes does.'),
   }),
   bgp: group({

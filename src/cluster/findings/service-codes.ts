@@ -81,8 +81,23 @@ export const serviceCodes = {
   'service-at-risk': {
     severity: 'degraded',
     scope: 'cluster',
-    meaning: 'Some connections to a Service fail or may fail, such as those to a dead node.',
+    meaning: 'Some connections to a Service fail or may fail.',
     remedy: checkNode,
+  },
+  'speakers-older': {
+    severity: 'advice',
+    scope: 'cluster',
+    meaning: 'Some speakers run an older version than all voters, which keeps new features off.',
+    remedy: {
+      systemd: 'upgrade the package on those hosts, or the image of their pods',
+      pod: 'see `kubectl rollout status daemonset/holdfast-speaker` in its namespace',
+    },
+  },
+  'node-unreachable': {
+    severity: 'degraded',
+    scope: 'cluster',
+    meaning: 'The pods of an unreachable node still count as ready endpoints of Services.',
+    remedy: anywhere('restore {subject}, or wait until Kubernetes marks it as not ready'),
   },
   'service-silent': {
     severity: 'advice',

@@ -85,6 +85,7 @@ export function encodeState(state: ClusterState): Uint8Array {
       poolMacs: [...(member.poolMacs ?? [])],
       restricted: member.restricted === true,
       replacedBy: member.replacedBy ?? '',
+      hostId: member.hostId ?? '',
     })),
     removedIds: [...state.removedIds],
     removedMacs: [...state.removedMacs],
@@ -107,11 +108,12 @@ export function decodeState(bytes: Uint8Array): ClusterState {
       clusterName: state.clusterName,
       spec: specFromProto(defined(state.spec, 'spec')),
       specRevision: state.specRevision,
-      members: state.members.map(({ restricted, replacedBy, poolMacs, ...member }) => ({
+      members: state.members.map(({ restricted, replacedBy, hostId, poolMacs, ...member }) => ({
         ...member,
         ...(poolMacs.length > 0 && { poolMacs }),
         ...(restricted ? { restricted } : {}),
         ...(replacedBy === '' ? {} : { replacedBy }),
+        ...(hostId === '' ? {} : { hostId }),
         role: wordOf(roles, member.role, 'member role'),
         joinsAs: wordOf(joinRoles, member.joinsAs, 'joining role'),
       })),
@@ -164,7 +166,8 @@ function connectionToProto(connection: KubernetesConnection): pb.KubernetesConne
 }
 
 function connectionFromProto(connection: pb.KubernetesConnection): KubernetesConnection {
-  const { memberNodes, drainHoldImage, marksDeadPods, peerHosts, ...rest } = connection;
+  const { memberNodes, drainHoldImage, marksDeadPods, ignoresDeadNodes, peerHosts, ...rest } =
+    connection;
   return {
     ...rest,
     ...(peerHosts.length > 0 && { peerHosts }),
@@ -176,6 +179,7 @@ function connectionFromProto(connection: pb.KubernetesConnection): KubernetesCon
     }),
     ...(drainHoldImage !== '' && { drainHoldImage }),
     ...(marksDeadPods && { marksDeadPods }),
+    ...(ignoresDeadNodes && { ignoresDeadNodes }),
   };
 }
 
@@ -227,7 +231,8 @@ function kindOf(command: Command): Kind {
       const { type: _type, formatVersion: memberFormatVersion, joinsAs, ...rest } = command;
       const replaces = command.replaces ?? '';
       const value = { ...rest, memberFormatVersion, joinsAs: joinRoles[joinsAs], replaces };
-      return { $case: 'addMember', value: { ...value, isSameHost: command.isSameHost === true } };
+      const host = { isSameHost: command.isSameHost === true, hostId: command.hostId ?? '' };
+      return { $case: 'addMember', value: { ...value, ...host } };
     }
     case 'promote-members':
       return { $case: 'promoteMembers', value: { ids: [...command.ids] } };
@@ -293,7 +298,7 @@ function commandFrom(kind: Kind): Command {
       return { type: 'set-spec', spec, expectedRevision: kind.value.expectedRevision ?? null };
     }
     case 'addMember': {
-      const { memberFormatVersion, joinsAs, replaces, isSameHost, ...rest } = kind.value;
+      const { memberFormatVersion, joinsAs, replaces, isSameHost, hostId, ...rest } = kind.value;
       return {
         type: 'add-member',
         ...rest,
@@ -301,6 +306,7 @@ function commandFrom(kind: Kind): Command {
         joinsAs: wordOf(joinRoles, joinsAs, 'joining role'),
         ...(replaces === '' ? {} : { replaces }),
         ...(isSameHost && { isSameHost }),
+        ...(hostId === '' ? {} : { hostId }),
       };
     }
     case 'promoteMembers':

@@ -48,6 +48,11 @@ function poolRules(format: number): readonly Rule[] {
 /** The rules of the format that no release has yet. Add new fields here. */
 const unreleased: readonly Rule[] = [
   ...poolRules(11),
+  rule(11, 'add-member', ({ hostId }) => hostId),
+  rule(11, 'set-kubernetes', ({ connection }) => connection?.ignoresDeadNodes),
+  rule(11, 'set-allocations', ({ findings }) =>
+    findings?.deadEndpoints?.some((it) => it.avoidance),
+  ),
   rule(11, 'set-allocations', ({ put }) => put.some(allocationNeedsFormat11)),
   rule(11, 'set-allocations', ({ findings }) => findings?.ipvsSeenBy !== undefined),
   rule(11, 'place-vips', ({ forwarding }) => forwarding?.egressFaults),

@@ -68,6 +68,8 @@ export interface AddMember {
   readonly replaces?: NodeId;
   /** The replaced member ran on the same host, which may still serve its connections. */
   readonly isSameHost?: true;
+  /** With `isSameHost`, since format 11: the joiner also inherits the facts about the host. */
+  readonly hostId?: NodeId;
 }
 
 /** An operator's settings for a member; null leaves a field unchanged. */

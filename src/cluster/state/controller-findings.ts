@@ -19,6 +19,15 @@ export interface DeadEndpoints {
   readonly count: number;
   /** The first few. */
   readonly addresses: readonly string[];
+  /** Whether new connections avoid them. Since format 11. */
+  readonly avoidance?: {
+    /** Why they do not on every node; empty if they do. */
+    readonly problem: string;
+    /** The Services that have session affinity or no other endpoint. */
+    readonly keptServices: number;
+    /** The Helm chart sets the controller's options. */
+    readonly isChart: boolean;
+  };
 }
 
 /** A port at which a Service should accept a connection from another member. */
@@ -66,7 +75,7 @@ export interface ControllerFindings {
   readonly noMemberIsNode?: true;
   /** Absent rather than empty. Since format 10. */
   readonly vipServices?: VipServices;
-  /** The ID of the Kubernetes connection under which kube-proxy is in IPVS mode. Since format 11. */
+  /** The ID of the connection under which kube-proxy is in IPVS mode. Since format 11. */
   readonly ipvsSeenBy?: string;
 }
 

@@ -21,6 +21,8 @@ export interface KubernetesSettings {
   readonly addsBackends: boolean;
   /** Marks the pods on dead nodes as not ready. Since format 8. */
   readonly marksDeadPods?: boolean | undefined;
+  /** Lets new connections go to the endpoints of dead nodes. Since format 11. */
+  readonly ignoresDeadNodes?: boolean | undefined;
   /** The image of the pods that hold drains; absent unless drains are held. */
   readonly drainHoldImage?: string | undefined;
 }

@@ -133,7 +133,11 @@ function findingsToProto({
     lost: list(lost),
     refused: list(refused),
     reserved: [...reserved],
-    deadEndpoints: deadEndpoints.map((it) => ({ ...it, addresses: [...it.addresses] })),
+    deadEndpoints: deadEndpoints.map((it) => ({
+      ...it,
+      addresses: [...it.addresses],
+      avoidance: it.avoidance,
+    })),
     noMemberIsNode: noMemberIsNode === true,
     ipvsSeenBy,
     vipServices: vipServices && {
@@ -158,7 +162,12 @@ function findingsFromProto(message: pb.ControllerFindings): ControllerFindings {
     lost,
     refused,
     reserved: message.reserved,
-    ...(deadEndpoints.length > 0 && { deadEndpoints }),
+    ...(deadEndpoints.length > 0 && {
+      deadEndpoints: deadEndpoints.map(({ avoidance, ...it }) => ({
+        ...it,
+        ...(avoidance && { avoidance }),
+      })),
+    }),
     ...(noMemberIsNode && { noMemberIsNode }),
     ...(ipvsSeenBy !== undefined && { ipvsSeenBy }),
     ...(vipServices && {

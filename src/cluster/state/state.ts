@@ -54,6 +54,8 @@ export interface Member {
   readonly restricted?: true;
   /** On a demoted member: the member that took its vote, and is to return it. */
   readonly replacedBy?: NodeId;
+  /** If it has succeeded a speaker on the same host: the ID of the first member there. */
+  readonly hostId?: NodeId;
 }
 
 export interface JoinToken {

@@ -212,6 +212,9 @@ export interface ServicesStatus {
     readonly count: number;
     /** The first few, as `address (namespace/name)`. */
     readonly vips: readonly string[];
+    /** The unreachable Node, if that is the cause. */
+    readonly node?: string;
+    readonly remedy?: string;
   }[];
   /** Services that cannot get their first address. Absent if there are none, like the next two. */
   readonly pending?: FindingList;

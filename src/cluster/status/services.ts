@@ -10,6 +10,7 @@ import { MAX_DHCP_LEASES } from '../state/lan.ts';
 import { probeReason } from '../state/probes.ts';
 import { type Allocation, noServices } from '../state/services.ts';
 import { allocationAt, vipsWithServices } from '../state/vip-services.ts';
+import { deadNodeRisk } from './dead-nodes.ts';
 import type { ServicesStatus, ServiceVipStatus } from './document.ts';
 import type { StatusFacts } from './facts.ts';
 import { networkProblems } from './paths.ts';
@@ -150,14 +151,10 @@ function risks(
       const services = allocationAt(state, address)?.services.map(({ key }) => key) ?? [];
       return labelOf({ address, services });
     });
-  const option = local.isChartPod
-    ? "the chart's services.markDeadPods"
-    : '`holdfast kubernetes connect --mark-dead-pods`';
-  const remedy = state.kubernetes?.marksDeadPods ? '' : ` (${option} shortens this)`;
-  const dead = (findings?.deadEndpoints ?? []).map(({ node, count, addresses }) => ({
-    cause: `the node ${node} is unreachable, but its pods still count as ready${remedy}`,
-    count,
-    vips: labels(addresses),
+  const dead = (findings?.deadEndpoints ?? []).map((each) => ({
+    ...deadNodeRisk(each, state.kubernetes?.marksDeadPods === true, local.isChartPod === true),
+    count: each.count,
+    vips: labels(each.addresses),
   }));
   const byCause = Map.groupBy(served, ({ holding }) => holding.risk);
   const doubtful = [...byCause].flatMap(([cause, all]) =>
@@ -203,9 +200,10 @@ export function serviceFaults(status: ServicesStatus | undefined, isDown = false
     ];
   });
   const risks = (status.atRisk ?? []).map(
-    ({ cause, count, vips }): Detection => ({
-      code: 'service-at-risk',
-      subject: cause,
+    ({ cause, count, vips, node, remedy }): Detection => ({
+      code: node === undefined ? 'service-at-risk' : 'node-unreachable',
+      subject: node ?? cause,
+      ...(remedy && { remedy }),
       message: `${cause}; this affects Service VIP ${vipList(vips, count)}`,
     }),
   );

@@ -4,7 +4,7 @@
  * lease.
  */
 
-import { formatIp, ipFamily, parseIp } from '../../base/ip.ts';
+import { formatIp, type IpFamily, ipFamily, parseIp } from '../../base/ip.ts';
 import { inOwnTurn, nextTurn } from '../../base/slices.ts';
 import type { Protocol } from '../../lb/ports.ts';
 import { NLA_F_NESTED } from '../constants.ts';
@@ -23,6 +23,7 @@ const CTA_PROTOINFO = 4;
 const CTA_TIMEOUT = 7;
 const CTA_ID = 12;
 const CTA_FILTER = 25;
+const CTA_STATUS_MASK = 26;
 const CTA_TUPLE_IP = 1;
 const CTA_TUPLE_PROTO = 2;
 const CTA_IP_V4_SRC = 1;
@@ -140,6 +141,34 @@ export class Conntrack {
         );
         await this.#drop(found);
       }
+    });
+  }
+
+  /** The matching TCP and UDP connections among those that have, or have not, seen a reply. */
+  find(
+    family: IpFamily,
+    among: 'answered' | 'unanswered',
+    fits: (connection: Connection, protocol: Protocol) => boolean,
+  ): Promise<readonly Connection[]> {
+    const isAnswered = among === 'answered';
+    const payload = Buffer.concat([
+      header(family === 6 ? AF_INET6 : AF_INET),
+      attribute(CTA_STATUS, Uint8Array.of(0, 0, 0, isAnswered ? SEEN_REPLY : 0)),
+      attribute(CTA_STATUS_MASK, Uint8Array.of(0, 0, 0, SEEN_REPLY)),
+    ]);
+    const request = { type: IPCTNL_MSG_CT_GET, payload, what: `list ${among} connections` };
+    return this.#inTurn(async () => {
+      const found: Connection[] = [];
+      await inOwnTurn(() =>
+        this.#socket.dumpInTurns(request, (message) => {
+          for (const protocol of ['tcp', 'udp'] as const) {
+            const it = decodeConnection(message.payload, PROTOCOL_NUMBERS[protocol]);
+            // Kernels before 5.15 ignore the filter.
+            if (it?.isAnswered === isAnswered && fits(it, protocol)) found.push(it);
+          }
+        }),
+      );
+      return found;
     });
   }
 

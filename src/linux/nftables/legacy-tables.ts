@@ -49,6 +49,11 @@ export function legacyChains(family: IpFamily, hook: number): readonly LegacyCha
   }
 }
 
+/** Whether a program has used this table of iptables-legacy, in either family. */
+export function hasLegacyTable(name: string): boolean {
+  return loadedTables(4).includes(name) || loadedTables(6).includes(name);
+}
+
 function loadedTables(family: IpFamily): readonly string[] {
   try {
     return readFileSync(`/proc/thread-self/net/${FAMILIES[family].names}`, 'latin1').split('\n');

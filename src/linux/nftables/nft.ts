@@ -49,7 +49,7 @@ const NFTA_LIST_TABLE = 1;
 const NFTA_LIST_SET = 2;
 const NFTA_LIST_ELEMENTS = 3;
 /** linux/netfilter.h */
-export const NftFamily = { inet: 1, ip: 2, arp: 3, netdev: 5 } as const;
+export const NftFamily = { inet: 1, ip: 2, arp: 3, netdev: 5, ip6: 10 } as const;
 export type NftFamily = keyof typeof NftFamily;
 
 export const MFD_CLOEXEC = 1;

@@ -1,15 +1,15 @@
 /**
  * Finds the dead nodes, on the leader. A node is unreachable while its member is silent and no
- * probe reaches its kubelet, which `status` reports. It is dead, and `connect --mark-dead-pods`
- * acts, once two members have failed to reach it. A silent member alone proves nothing: its agent
- * may be stopped while the pods serve.
+ * probe reaches its kubelet. `status` reports that, and new connections avoid its endpoints. It is
+ * dead, and `--mark-dead-pods` acts, once two members have failed to reach it. A silent member
+ * alone proves nothing: its agent may be stopped while the pods serve.
  */
 import { Backoff } from '../../base/backoff.ts';
 import { type Clock, type Millis, sleep, type Timer, within } from '../../base/clock.ts';
 import type { Logger } from '../../base/log.ts';
-import type { Kubelet } from '../../cluster/kubernetes.ts';
-import type { DeadNodesView, MemberKubelet } from '../controller/protocol.ts';
+import type { DeadNodesView, Kubelet, MemberKubelet } from '../../cluster/avoidance.ts';
 
+/** The caller of `check` provides prompter checks, which need no timer. */
 const checkEveryMs = { marking: 100, reporting: 1_000 };
 /** Speakers that stand in for a second voter; two, in case one gives no answer. */
 const MAX_SPEAKERS = 2;
@@ -83,13 +83,22 @@ export class DeadNodes {
   watch(kubelets: readonly MemberKubelet[]): void {
     this.#kubelets = kubelets;
     this.#timer?.cancel();
-    this.#check();
+    this.#checkRegularly();
   }
 
-  #check(): void {
-    const { clock, silentIds, marksPods, onChange } = this.#deps;
-    const silent = silentIds();
-    const suspects = this.#kubelets.filter(({ id }) => silent.has(id));
+  #checkRegularly(): void {
+    const { clock, silentIds, marksPods } = this.#deps;
+    this.check(silentIds());
+    const delayMs = marksPods() ? checkEveryMs.marking : checkEveryMs.reporting;
+    if (this.#kubelets.length > 0) this.#timer = clock.after(delayMs, () => this.#checkRegularly());
+  }
+
+  /** @param silent the members that the leader does not hear */
+  check(silent: ReadonlySet<string>): void {
+    const { voterIds, speakerIds, onChange } = this.#deps;
+    // The pods of a dead node outlast its member, if that is removed.
+    const members = new Set([...voterIds(), ...speakerIds()]);
+    const suspects = this.#kubelets.filter(({ id }) => silent.has(id) || !members.has(id));
     for (const [id, { kubelet }] of this.#silences) {
       if (suspects.some((each) => sameKubelet(each, kubelet))) continue;
       this.#silences.delete(id);
@@ -98,8 +107,6 @@ export class DeadNodes {
     for (const kubelet of suspects) {
       if (!this.#silences.has(kubelet.id)) void this.#investigate({ kubelet, failures: 0 });
     }
-    const delayMs = marksPods() ? checkEveryMs.marking : checkEveryMs.reporting;
-    if (this.#kubelets.length > 0) this.#timer = clock.after(delayMs, () => this.#check());
   }
 
   async #investigate(silence: Silence): Promise<void> {

@@ -7,6 +7,11 @@ import { OperatingError } from '../../base/errors.ts';
 import { ipFamily } from '../../base/ip.ts';
 import { hostOf } from '../../cluster/assign.ts';
 import type {
+  AvoidNodesReply,
+  AvoidNodesRequest,
+  SharedEndpoints,
+} from '../../cluster/avoidance.ts';
+import type {
   BgpPasswordRequest,
   ConnectKubernetesRequest,
   Kubelet,
@@ -32,8 +37,10 @@ import type { Lan } from '../../lan/agent/lan.ts';
 import { apiServerName } from '../controller/account.ts';
 import type { AddressProbesDeps } from '../controller/address-probes.ts';
 import { type Change, type ControllerConfig, startingReport } from '../controller/protocol.ts';
+import { NodeAvoidance, type NodeAvoidanceDeps } from './avoidance.ts';
 import { ControllerProcess } from './controller-process.ts';
 import { DeadNodes, type KernelProbe, reachesKubelet } from './dead-nodes.ts';
+import { Invitation, type InvitationDeps } from './invitation.ts';
 import { KubernetesResources } from './resources.ts';
 import { hashToken, TokenStore, type TokenStoreDeps } from './token-store.ts';
 import { VipWatch, type VipWatchDeps } from './vip-watch.ts';
@@ -41,18 +48,27 @@ import { VipWatch, type VipWatchDeps } from './vip-watch.ts';
 const MAX_REQUEST_CHARS = 64 * 1024;
 /** Which members the VIP needs depends on their reachability, which changes no view. */
 const NEEDED_REFRESH_MS = 500;
+const MEMBER_CHECK_MS = 100;
 const noToken = 'the leader has no token; start the other voters, or connect again';
 
 export interface KubernetesDeps
   extends TokenStoreDeps,
     AddressProbesDeps,
+    InvitationDeps,
+    Pick<NodeAvoidanceDeps, 'kernel' | 'proxyProblem'>,
     Pick<VipWatchDeps, 'isIpvsMode'> {
   readonly node: Pick<ClusterNode, 'view' | 'onView' | 'propose' | 'raftStatus'>;
   readonly operationsOf: (
     id: string,
   ) => Pick<
     Operations,
-    'fetchKubernetesToken' | 'fetchBgpPassword' | 'probeKubelet' | 'probeServices' | 'status'
+    | 'fetchKubernetesToken'
+    | 'fetchBgpPassword'
+    | 'probeKubelet'
+    | 'shareEndpoints'
+    | 'avoidNodes'
+    | 'probeServices'
+    | 'status'
   >;
   readonly accountDir?: string | undefined;
   readonly kernelAnswers: KernelProbe;
@@ -65,6 +81,9 @@ export class Kubernetes implements KubernetesOperations {
   readonly #deps: KubernetesDeps;
   readonly #tokens: TokenStore;
   readonly #deadNodes: DeadNodes;
+  readonly #invitation: Invitation;
+  readonly #avoidance: NodeAvoidance;
+  #checkedAt = Number.NEGATIVE_INFINITY;
   readonly #vipWatch: VipWatch;
   readonly #resources: KubernetesResources;
   #controller: { readonly tenure: string; readonly process: ControllerProcess } | null = null;
@@ -79,16 +98,15 @@ export class Kubernetes implements KubernetesOperations {
     this.#tokens = new TokenStore(deps, () => this.#schedule());
     this.#resources = new KubernetesResources(deps, () => this.#schedule());
     this.#vipWatch = new VipWatch(deps, () => this.#schedule());
+    this.#invitation = new Invitation(deps);
+    this.#avoidance = new NodeAvoidance(deps, () => this.#schedule());
     const { clock, log, node, operationsOf, kernelAnswers } = deps;
     const idsOf = (voting: boolean): string[] =>
       node.view().state.members.flatMap((it) => (votes(it) === voting ? it.id : []));
     this.#deadNodes = new DeadNodes({
       clock,
       log,
-      silentIds: () =>
-        new Set(
-          node.raftStatus().peers.flatMap(({ id, recentlyActive }) => (recentlyActive ? [] : id)),
-        ),
+      silentIds: () => this.#silentIds(),
       voterIds: () => idsOf(true),
       speakerIds: () => idsOf(false),
       selfId: () => node.view().selfId,
@@ -112,7 +130,38 @@ export class Kubernetes implements KubernetesOperations {
     this.#timer?.cancel();
     this.#tokens.stop();
     this.#resources.stop();
+    this.#avoidance.stop();
     this.#update();
+  }
+
+  /** Call at each renewal of the lease. Notices a dead node promptly, without further wakeups. */
+  checkMembers(): void {
+    const now = this.#deps.clock.now();
+    if (this.#controller === null || now - this.#checkedAt < MEMBER_CHECK_MS) return;
+    this.#checkedAt = now;
+    const silentIds = this.#silentIds();
+    this.#deadNodes.check(silentIds);
+    // Planning takes too long for this turn.
+    if (this.#deadNodes.view().unreachable.length > 0) this.#schedule();
+    else this.#leadAvoidance(silentIds);
+  }
+
+  shareEndpoints(request: SharedEndpoints): Promise<void> {
+    return this.#avoidance.shareEndpoints(request);
+  }
+
+  avoidNodes(request: AvoidNodesRequest): Promise<AvoidNodesReply> {
+    return this.#avoidance.avoidNodes(request);
+  }
+
+  #silentIds(): ReadonlySet<string> {
+    const { peers } = this.#deps.node.raftStatus();
+    return new Set(peers.flatMap(({ id, recentlyActive }) => (recentlyActive ? [] : id)));
+  }
+
+  #leadAvoidance(silentIds = this.#silentIds()): void {
+    const isControllerRunning = this.#controller?.process.report.server != null;
+    this.#avoidance.lead({ nodes: this.#deadNodes.view(), silentIds, isControllerRunning });
   }
 
   alarms(): readonly Alarm<'controller-failing' | 'service-status-conflict'>[] {
@@ -188,6 +237,7 @@ export class Kubernetes implements KubernetesOperations {
       apiServers,
       nonMemberNodes,
       marksDeadPods: state.kubernetes.marksDeadPods === true,
+      avoidsDeadNodes: state.kubernetes.ignoresDeadNodes !== true,
       holdsDrains: state.kubernetes.drainHoldImage !== undefined,
       hasProbeToken: this.#tokens.hasProbeToken(state.kubernetes),
       addresses: state.services?.allocations.size ?? 0,
@@ -274,12 +324,14 @@ export class Kubernetes implements KubernetesOperations {
       this.#refreshTimer = clock.after(NEEDED_REFRESH_MS, () => this.#update());
     }
     if (this.#controller?.tenure === tenure) {
+      this.#leadAvoidance();
       this.#controller.process.sync();
       return;
     }
     this.#controller?.process.stop();
-    this.#deadNodes.watch([]);
     this.#controller = null;
+    this.#deadNodes.watch(tenure === null ? [] : this.#avoidance.kubelets);
+    this.#avoidance.lead(null);
     if (tenure === null) return;
     const process = new ControllerProcess({
       clock,
@@ -347,6 +399,8 @@ export class Kubernetes implements KubernetesOperations {
       resources: this.#resources.view(),
       lan: this.#deps.lan?.view(),
       deadNodes: this.#deadNodes.view(),
+      avoidance: this.#avoidance.report(),
+      invitation: this.#invitation.view(state),
     };
   }
 
@@ -358,7 +412,15 @@ export class Kubernetes implements KubernetesOperations {
     if (change.type === 'set-allocations') await node.propose(change);
     else if (change.type === 'resources') await this.#resources.commit(change);
     else if (change.type === 'lan-requests') this.#deps.lan?.request(change.requests);
-    else if (change.type === 'kubelets') this.#deadNodes.watch(change.kubelets);
+    else if (change.type === 'kubelets') {
+      this.#deadNodes.watch(change.kubelets);
+      this.#avoidance.setKubelets(change.kubelets);
+    } else if (change.type === 'endpoint-map') {
+      const map = change.map === null ? null : Buffer.from(change.map, 'base64');
+      this.#avoidance.setMap(map, this.#deadNodes.view().kubelets);
+      this.#schedule();
+    } else if (change.type === 'speaker-token')
+      await this.#invitation.register(node.view().state, change.token);
     else if (change.type === 'member-nodes')
       await this.#propose({ ...kubernetes, memberNodes: change.memberNodes }, kubernetes.id);
     else if (change.type === 'discovery')

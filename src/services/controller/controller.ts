@@ -26,7 +26,9 @@ import { describeServices } from './describe.ts';
 import { DrainHold } from './drain-hold.ts';
 import { wantsEgress } from './egress.ts';
 import { EgressEndpoints } from './egress-endpoints.ts';
+import { EndpointFeed } from './endpoint-feed.ts';
 import { HolderEvents } from './holder-events.ts';
+import { InvitationKeeper } from './invitation.ts';
 import { Namespaces } from './namespaces.ts';
 import type { Outcome } from './outcome.ts';
 import { type Change, type ControllerConfig, startingReport } from './protocol.ts';
@@ -72,9 +74,11 @@ export class Controller {
   readonly #deadPods: DeadPods;
   readonly #drainHold: DrainHold;
   readonly #holderEvents: HolderEvents;
+  readonly #invitation: InvitationKeeper;
   readonly #probes: AddressProbes;
   /** Set once a session has reconciled. */
   #session: Session | null = null;
+  #feed: EndpointFeed | null = null;
   #changed = Promise.withResolvers<void>();
   #error: string | null = null;
   #renewalError: string | null = null;
@@ -86,6 +90,7 @@ export class Controller {
     this.#deps = deps;
     this.#probes = new AddressProbes(deps, () => this.wake());
     this.#deadPods = new DeadPods(deps);
+    this.#invitation = new InvitationKeeper(deps);
     this.#holderEvents = new HolderEvents(deps);
     this.#drainHold = new DrainHold(deps.clock, deps.config);
   }
@@ -94,6 +99,7 @@ export class Controller {
   wake(): void {
     this.#changed.resolve();
     this.#deadPods.wake();
+    this.#feed?.wake();
   }
 
   report(): ControllerReport {
@@ -176,14 +182,23 @@ export class Controller {
       server: target.server,
       isOpen: true,
     };
+    const feed = new EndpointFeed(this.#deps);
+    this.#feed = feed;
     let reconciling: Promise<void> = Promise.resolve();
     try {
       const services = await mirror(api, {
         path: servicesPath,
         summarize: (service: V1Service) => summarizeService(service, config().connection),
+        onObject: (uid, service) => feed.noteService(uid, service),
       });
       const nodes = await mirror(api, { path: '/api/v1/nodes', summarize: summarizeNode });
-      const slices = await mirror(api, { ...sliceResource, summarize: summarizeSlice });
+      const slices = await mirror(api, {
+        ...sliceResource,
+        // Connections to the pods of headless Services are reset too.
+        ...(config().connection.marksDeadPods && { query: {} }),
+        summarize: summarizeSlice,
+        onObject: (uid, slice) => feed.noteSlice(uid, slice),
+      });
       const endpoints = new EgressEndpoints(api, clock, () => this.wake());
       const prepare = async (): Promise<void> => {
         await namespaces.prepare();
@@ -219,6 +234,10 @@ export class Controller {
         ...watches,
         endpoints.watch,
         ...marking,
+        feed.run(
+          () => nodes.items.values(),
+          () => session.isOpen,
+        ),
         reconciling,
         this.#maintain(session),
       ]);
@@ -280,6 +299,7 @@ export class Controller {
     const { clock } = this.#deps;
     while (session.isOpen) {
       if (clock.now() >= this.#renewAt) await this.#renewToken(session.api);
+      await this.#invitation.check(session.api);
       await sleep(clock, PROBE_MS);
       // A watch stays silent when its server hangs or loses etcd. A consistent read fails.
       await session.api.call('GET', `${servicesPath}?limit=1`);

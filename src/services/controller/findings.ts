@@ -1,15 +1,18 @@
 /** Summarizes a reconciliation for the status of all members. Pure. */
 import { ipFamily } from '../../base/ip.ts';
+import { printable } from '../../base/words.ts';
 import { poolContains, poolSize } from '../../cluster/spec/pools.ts';
 import type { PoolSpec } from '../../cluster/spec/spec.ts';
 import type {
   ControllerFindings,
+  DeadEndpoints,
   Finding,
   FindingList,
 } from '../../cluster/state/controller-findings.ts';
 import type { Allocation } from '../../cluster/state/services.ts';
 import type { AddressMemory } from './address-memory.ts';
 import type { Outcome } from './outcome.ts';
+import type { ControllerConfig } from './protocol.ts';
 import type { Topology } from './topology.ts';
 
 const MAX_LISTED = 3;
@@ -62,14 +65,31 @@ export function findingsOf(input: FindingsInput): ControllerFindings {
   };
 }
 
+export interface NodeEvidence {
+  readonly hasNodes: boolean;
+  readonly unreachable: readonly string[];
+  readonly config: Pick<ControllerConfig, 'avoidance' | 'connection' | 'hasFormat11' | 'pod'>;
+}
+
+function avoidanceOf(node: string, config: NodeEvidence['config']): Partial<DeadEndpoints> {
+  if (!config.hasFormat11 || config.avoidance === undefined) return {};
+  const { problem, keptServices } = config.avoidance;
+  return {
+    avoidance: {
+      problem: config.connection.ignoresDeadNodes
+        ? '--no-avoid-dead-nodes is set'
+        : printable(problem, MAX_MESSAGE_CHARS),
+      keptServices: keptServices[node] ?? 0,
+      isChart: config.pod !== undefined,
+    },
+  };
+}
+
 /** What the Nodes show about clients that fail although their VIP has a holder. */
 export function nodeFindings(
   topology: Topology,
   allocations: ReadonlyMap<string, Allocation>,
-  {
-    hasNodes,
-    unreachable,
-  }: { readonly hasNodes: boolean; readonly unreachable: readonly string[] },
+  { hasNodes, unreachable, config }: NodeEvidence,
 ): Pick<ControllerFindings, 'deadEndpoints' | 'noMemberIsNode'> {
   const deadEndpoints = unreachable.flatMap((node) => {
     // With the policy Local too: kube-proxy sends clients inside the cluster to any endpoint.
@@ -77,7 +97,8 @@ export function nodeFindings(
       services.some(({ key }) => topology.hasReadyEndpointOn(node, key, address)),
     );
     const addresses = affected.slice(0, MAX_ADDRESSES_PER_NODE).map(({ address }) => address);
-    return affected.length === 0 ? [] : [{ node, count: affected.length, addresses }];
+    if (affected.length === 0) return [];
+    return [{ node, count: affected.length, addresses, ...avoidanceOf(node, config) }];
   });
   return {
     ...(deadEndpoints.length > 0 && { deadEndpoints: deadEndpoints.slice(0, MAX_DEAD_NODES) }),

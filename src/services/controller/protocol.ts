@@ -1,6 +1,7 @@
 /** Messages between the leader's agent and its controller process. */
 
-import type { ControllerReport, Kubelet, KubernetesTokens } from '../../cluster/kubernetes.ts';
+import type { AvoidanceReport, DeadNodesView, MemberKubelet } from '../../cluster/avoidance.ts';
+import type { ControllerReport, KubernetesTokens } from '../../cluster/kubernetes.ts';
 import type { ServiceDescription } from '../../cluster/service-probes.ts';
 import type { Resources } from '../../cluster/spec/ownership.ts';
 import type { BgpPeerSpec } from '../../cluster/spec/routing.ts';
@@ -38,23 +39,6 @@ export interface LanView {
   readonly requests: LanRequests | null;
 }
 
-export interface MemberKubelet extends Kubelet {
-  /** Of the member. */
-  readonly id: string;
-  readonly node: string;
-}
-
-export interface DeadNodesView {
-  /** What the controller last reported. */
-  readonly kubelets: readonly MemberKubelet[];
-  /** The nodes among them whose member the leader does not hear. */
-  readonly silent: readonly string[];
-  /** The silent nodes whose host no probe reaches. */
-  readonly unreachable: readonly string[];
-  /** The unreachable nodes that two members have confirmed, so that their pods may be marked. */
-  readonly dead: readonly string[];
-}
-
 export interface ResourcesView {
   /** Of both owners. */
   readonly peers: readonly BgpPeerSpec[];
@@ -85,6 +69,16 @@ export interface OpenVips {
   readonly isIpvsMode: boolean | null;
   /** The Service ports at which other members cannot connect. */
   readonly failing: readonly { readonly address: string; readonly port: number }[];
+}
+
+/** The Secret of `kubernetes add-speakers`, and what belongs in it. */
+export interface InvitationView {
+  readonly namespace: string;
+  readonly name: string;
+  readonly facts: { readonly peers: string; readonly caHash: string };
+  readonly renewAtWallMs: number;
+  /** The token to store from then on. */
+  readonly nextToken: string;
 }
 
 export interface ControllerConfig {
@@ -129,6 +123,8 @@ export interface ControllerConfig {
   /** Absent until all members understand custom resources (state format 8). */
   readonly resources?: ResourcesView | undefined;
   readonly deadNodes?: DeadNodesView | undefined;
+  readonly avoidance?: AvoidanceReport | undefined;
+  readonly invitation?: InvitationView | undefined;
 }
 
 export interface PoolAddress {
@@ -148,6 +144,9 @@ export type Change =
   | { readonly type: 'lan-requests'; readonly requests: LanRequests }
   | { readonly type: 'discovery'; readonly discovery: Discovery }
   | { readonly type: 'kubelets'; readonly kubelets: readonly MemberKubelet[] }
+  /** In base64; null if it is too large. */
+  | { readonly type: 'endpoint-map'; readonly map: string | null }
+  | { readonly type: 'speaker-token'; readonly token: string }
   | { readonly type: 'member-nodes'; readonly memberNodes: readonly MemberNode[] }
   | ({ readonly type: 'token' } & KubernetesTokens);
 

@@ -27,6 +27,7 @@ import {
   vipTermsOf,
   withEndpointWarnings,
 } from './vip-services.ts';
+import { watchedKubelets } from './watched-kubelets.ts';
 
 /** The agent handles each change in one turn of the thread that renews the lease. */
 const BATCH_CHARS = 16 * 1024;
@@ -152,7 +153,11 @@ export function reconcile(
     changes.push({ ...empty, former: { put: [], remove } });
   if (config.findings !== undefined) {
     const { findings: before, pools } = config;
-    const seen = { hasNodes: nodes.length > 0, unreachable: config.deadNodes?.unreachable ?? [] };
+    const seen = {
+      hasNodes: nodes.length > 0,
+      unreachable: config.deadNodes?.unreachable ?? [],
+      config,
+    };
     const served = new Map(plan.allocations);
     for (const vip of vipServices?.vips ?? []) served.set(vip.address, vip);
     const findings = {
@@ -164,9 +169,8 @@ export function reconcile(
     if (!isDeepStrictEqual(findings, before)) changes.push({ ...empty, findings });
   }
   if (config.deadNodes !== undefined) {
-    const isWatched =
-      config.connection.marksDeadPods === true || plan.allocations.size + plan.vipUsers.size > 0;
-    const kubelets = isWatched ? topology.kubelets() : [];
+    const hasServices = plan.allocations.size + plan.vipUsers.size > 0;
+    const kubelets = watchedKubelets(config, topology, nodes, hasServices);
     if (!isDeepStrictEqual(kubelets, config.deadNodes.kubelets))
       changes.push({ type: 'kubelets', kubelets });
   }

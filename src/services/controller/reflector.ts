@@ -13,6 +13,8 @@ export interface Resource<Raw, Summary> {
   readonly query?: Readonly<Record<string, string>>;
   /** Null for an object that is of no interest. */
   readonly summarize: (object: Raw) => Summary | null;
+  /** Sees every object too, and null for one that was deleted. */
+  readonly onObject?: (uid: string, object: Raw | null) => void;
 }
 
 interface WatchEvent<Raw> {
@@ -35,11 +37,13 @@ export interface Mirror<Summary> {
 /** Resolves only with a complete, consistent list: a missing Service would lose its address. */
 export async function mirror<Raw extends KubernetesObject, Summary>(
   api: Api,
-  { path, query, summarize }: Resource<Raw, Summary>,
+  { path, query, summarize, onObject }: Resource<Raw, Summary>,
 ): Promise<Mirror<Summary>> {
   const items = new Map<string, Summary>();
-  const store = (object: Raw, summary: Summary | null): boolean => {
+  const store = (object: Raw, isDeleted = false): boolean => {
     const uid = object.metadata?.uid ?? '';
+    onObject?.(uid, isDeleted ? null : object);
+    const summary = isDeleted ? null : summarize(object);
     if (summary === null) return items.delete(uid);
     if (isDeepStrictEqual(items.get(uid), summary)) return false;
     items.set(uid, summary);
@@ -54,7 +58,7 @@ export async function mirror<Raw extends KubernetesObject, Summary>(
     if (!Array.isArray(page.items) || !page.metadata?.resourceVersion) {
       throw new Error(`the response for ${path} is not a list`);
     }
-    for (const object of page.items) store(object, summarize(object));
+    for (const object of page.items) store(object);
     resourceVersion = page.metadata.resourceVersion;
     next = page.metadata.continue ?? '';
   } while (next !== '');
@@ -69,7 +73,7 @@ export async function mirror<Raw extends KubernetesObject, Summary>(
       }
       resourceVersion = object.metadata?.resourceVersion ?? resourceVersion;
       if (type === 'BOOKMARK') continue;
-      if (store(object, type === 'DELETED' ? null : summarize(object))) onChange();
+      if (store(object, type === 'DELETED')) onChange();
     }
   }
 

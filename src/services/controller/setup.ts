@@ -55,7 +55,7 @@ export function deleteDrainHold(kubeconfig: string): Promise<void> {
   });
 }
 
-async function deleteObjects(api: Api, objects: readonly AccountObject[]): Promise<void> {
+export async function deleteObjects(api: Api, objects: readonly AccountObject[]): Promise<void> {
   for (const object of objects) {
     const path = `${collectionPath(object)}/${object.metadata.name}`;
     await api.call('DELETE', path).catch((error: unknown) => {
@@ -103,7 +103,7 @@ function unusable(file: string, why: string, code = 'bad-kubeconfig'): Operating
   return new OperatingError({
     code,
     message: `cannot use the kubeconfig ${file}: ${why}`,
-    hint: 'pass an administrator kubeconfig with --kubeconfig, such as /etc/kubernetes/admin.conf',
+    hint: 'pass the administrator kubeconfig of this cluster with --kubeconfig',
   });
 }
 

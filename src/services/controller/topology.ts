@@ -2,11 +2,11 @@
 import type { V1EndpointSlice, V1Node } from '@kubernetes/client-node';
 import { canonicalIp, ipFamily } from '../../base/ip.ts';
 import { canonicalSubnet } from '../../base/subnet.ts';
-import type { Kubelet } from '../../cluster/kubernetes.ts';
+import type { Kubelet, MemberKubelet } from '../../cluster/avoidance.ts';
 import { type LabelSelector, type Labels, matchesAny } from '../../cluster/spec/label-selector.ts';
 import type { NodePreference } from '../../cluster/spec/pool-selection.ts';
 import type { DiscoveredServer, Discovery } from '../../cluster/state/kubernetes.ts';
-import type { MemberHost, MemberKubelet } from './protocol.ts';
+import type { MemberHost } from './protocol.ts';
 
 /** Stands in `localMembers` for ready endpoints on other nodes, which `status` reports. */
 export const nonMember = 'non-member';
@@ -150,6 +150,11 @@ export class Topology {
       const id = this.#memberByNode.get(node)?.id;
       return id === undefined || kubelet === undefined ? [] : [{ id, node, ...kubelet }];
     });
+  }
+
+  /** Whether any Service has a ready endpoint on this node, which need not exist anymore. */
+  isServedBy(node: string): boolean {
+    return [...this.#slices.values()].flat().some(({ readyNodes }) => readyNodes.includes(node));
   }
 
   hasReadyEndpointOn(node: string, service: string, address: string): boolean {

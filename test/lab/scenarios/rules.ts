@@ -2,6 +2,7 @@
  * The six rules, over a history. Pure. A verdict may lag and a client may miss a short outage, so
  * only what persists counts.
  */
+import { connectionsToDeadPods } from './dead-node-rule.ts';
 import { exceptions } from './exceptions.ts';
 import {
   type Attempt,
@@ -17,7 +18,7 @@ import {
 import { type Client, isFault, membersOf } from './scenario.ts';
 
 export interface Violation extends Span {
-  readonly rule: 1 | 2 | 3 | 4 | 5 | 6;
+  readonly rule: 1 | 2 | 3 | 4 | 5 | 6 | 7;
   readonly message: string;
   readonly client?: Client;
   readonly member?: string;
@@ -59,6 +60,7 @@ export function findings(history: History): Violation[] {
     failedRecovery,
     twoHolders,
     failedConnects,
+    connectionsToDeadPods,
   ];
   return unexcused(
     history,

@@ -1,6 +1,8 @@
-/** What `kubernetes connect` and `add-speakers` refuse and report, against a real API server. */
+/** What the `kubernetes` commands refuse and report, against real API servers. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import type { V1Namespace } from '@kubernetes/client-node';
+import type { ConnectedStatus } from '../../../src/cluster/kubernetes.ts';
 import { Cluster } from '../harness/cluster.ts';
 import { KubeApi } from '../harness/kube-api.ts';
 import { createLab } from '../harness/lab.ts';
@@ -40,6 +42,54 @@ test('connect and add-speakers', async (t) => {
   await t.test('another --pool does not replace the addresses', async () => {
     const { stderr } = await run('connect --class-only --pool 10.77.0.210');
     assert.match(stderr, /the pool default has other addresses/);
+  });
+
+  await t.test('set changes one option, and connect says what it drops', async () => {
+    const options = async (): Promise<unknown> => {
+      const status = (await n1.json(['kubernetes', 'status'])) as ConnectedStatus;
+      return [status.isDefault, status.marksDeadPods, status.avoidsDeadNodes];
+    };
+    assert.equal((await run('set --mark-dead-pods')).code, 0);
+    assert.deepEqual(await options(), [false, true, true]);
+    assert.equal((await run('set --no-avoid-dead-nodes --no-mark-dead-pods')).code, 0);
+    assert.deepEqual(await options(), [false, false, false]);
+    assert.match((await run('set')).stderr, /name an option to change/);
+
+    const { code, stderr } = await run('connect --class-only');
+    assert.match(stderr, /^warning: this drops --no-avoid-dead-nodes of .*kubernetes set/);
+    assert.deepEqual([code, await options()], [0, [false, false, true]]);
+  });
+
+  await t.test("another cluster's kubeconfig gets no token, and changes nothing", async () => {
+    const other = await KubeApi.start(lab.client);
+    for (const line of [
+      addSpeakers,
+      'set --no-class-only',
+      'remove-speakers',
+      'disconnect --yes',
+    ]) {
+      const args = ['kubernetes', ...line.split(' '), '--kubeconfig', other.kubeconfig];
+      assert.match((await n1.cli(args)).stderr, /another cluster .*nothing was changed/, line);
+    }
+    const missing = await n1.cli(['kubernetes', 'disconnect', '--yes', '--kubeconfig', '/missing']);
+    assert.match(missing.stderr, /cannot use the kubeconfig \/missing/);
+    assert.doesNotMatch(missing.stderr, /admin\.conf/);
+    assert.partialDeepStrictEqual(await n1.json(['kubernetes', 'status']), { isDefault: false });
+    assert.doesNotMatch(await n1.must(['token', 'list']), /add-speakers/);
+  });
+
+  await t.test('an existing namespace becomes privileged only with --yes', async () => {
+    const label = 'pod-security.kubernetes.io/enforce';
+    const path = '/api/v1/namespaces/shop';
+    const level = async (): Promise<string | undefined> =>
+      (await api.call<V1Namespace>('GET', path)).metadata?.labels?.[label];
+    const metadata = { name: 'shop', labels: { [label]: 'baseline' } };
+    await api.call('POST', '/api/v1/namespaces', { metadata });
+    await api.call('POST', `${path}/serviceaccounts`, { metadata: { name: 'default' } });
+    assert.match((await run(`${addSpeakers} -n shop`)).stderr, /forbids the speakers.*--yes/s);
+    assert.equal(await level(), 'baseline');
+    await run(`${addSpeakers} -n shop --yes`);
+    assert.equal(await level(), 'privileged');
   });
 
   await t.test(

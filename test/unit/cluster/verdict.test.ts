@@ -65,7 +65,7 @@ const serviceCases: Readonly<Record<string, readonly [Changes, RegExp]>> = {
   ],
   'a dead node has ready pods': [
     { services: { findings: { ...noFindings, deadEndpoints } } },
-    /^DEGRADED.*! the node w3 is unreachable.*mark-dead-pods.* VIP 10.0.0.200 \(x\/dns\)/s,
+    /^DEGRADED.*! the node w3 is unreachable.* VIP 10.0.0.200 \(x\/dns\).*set --mark-dead-pods/s,
   ],
   'kube-proxy restarts': [{ services: { forwarding: restarting } }, /^HEALTHY/],
   'kube-proxy has stopped, and no probe is answered': [

@@ -442,3 +442,22 @@ test('the timeline shows each change once, with those that saw it', () => {
     '  18.0 s  status: HEALTHY  [n1]',
   ]);
 });
+
+test('rule 7: new connections avoid a dead node, where Holdfast can see to that', () => {
+  const both: ServicePlan = { ...web, policy: 'Cluster', pods: ['n1', 'n2'] };
+  const script = (change: Partial<State>, failsUntil: number, holder = 'n1'): Script => ({
+    states: [[{ services: [both], ...change }, 1]],
+    steps: [[power, 10, 25]],
+    holders: () => [holder],
+    fails: (at) => between(10, failsUntil)(at) && at % 2 === 0,
+    n2: () => named,
+  });
+  const breaks = (...args: Parameters<typeof script>): boolean =>
+    broken(script(...args)).includes(`7 ${service.id}`);
+  assert.equal(breaks({}, 20), true);
+  assert.equal(breaks({}, 15), false);
+  assert.equal(breaks({}, 20, 'n2'), false, 'the holder has died');
+  assert.equal(breaks({ services: [{ ...both, pods: ['n2'] }] }, 20), false, 'no other pod');
+  const hosts = state.hosts.map((it) => (it.name === 'n2' ? { ...it, role: null } : it));
+  assert.equal(breaks({ hosts }, 20), false, 'no member runs there');
+});

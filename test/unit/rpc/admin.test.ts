@@ -188,6 +188,7 @@ const samples: {
         isDefault: true,
         addsBackends: true,
         marksDeadPods: true,
+        ignoresDeadNodes: true,
         probeToken: 'p',
         drainHoldImage: 'pause',
       },
@@ -229,6 +230,32 @@ const samples: {
     },
   },
   probeKubelet: { args: [{ address: '10.0.0.4', port: 10_250 }], result: { reached: true } },
+  shareEndpoints: {
+    args: [
+      {
+        nodeId: 'b',
+        kubelets: [{ id: 'c', node: 'n3', address: '10.0.0.3', port: 10_250 }],
+        map: Buffer.from('map'),
+      },
+    ],
+    result: undefined,
+  },
+  avoidNodes: {
+    args: [
+      {
+        nodeId: 'b',
+        plans: [
+          {
+            ...{ node: 'n3', address: '10.0.0.3', port: 10_250 },
+            avoided: [{ address: '10.96.0.9', protocol: 'udp', port: 53, endpoint: '10.244.3.2' }],
+            resetPods: ['10.244.3.2'],
+            resetHosts: ['10.0.0.3'],
+          },
+        ],
+      },
+    ],
+    result: { problem: 'the service proxy uses IPVS' },
+  },
   fetchKubernetesToken: {
     args: [{ nodeId: 'b', hash: 'h' }],
     result: { token: 't', probeToken: 'p' },
@@ -297,6 +324,8 @@ test('the local socket offers all operations except those between members', pati
     'fetchKubernetesToken',
     'fetchBgpPassword',
     'probeKubelet',
+    'shareEndpoints',
+    'avoidNodes',
     'probeServices',
     'testLink',
   ];

@@ -2,13 +2,13 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { V1Endpoint, V1EndpointSlice } from '@kubernetes/client-node';
+import type { DeadNodesView } from '../../../src/cluster/avoidance.ts';
 import { decodeCommand, encodeCommand } from '../../../src/cluster/state/codec.ts';
 import { commandFormat } from '../../../src/cluster/state/command-format.ts';
 import { accountObjects } from '../../../src/services/controller/account.ts';
 import { type Api, ApiError, type Method } from '../../../src/services/controller/client.ts';
 import { planDeadPods, summarizePodSlice } from '../../../src/services/controller/dead-pod-plan.ts';
 import { DeadPods } from '../../../src/services/controller/dead-pods.ts';
-import type { DeadNodesView } from '../../../src/services/controller/protocol.ts';
 import { ManualClock } from '../lb/manual-clock.ts';
 
 /** @param pod `NAME@NODE` */
@@ -73,13 +73,15 @@ test('a slice that Kubernetes does not derive from pods marks none', () => {
   assert.deepEqual(planned(['n4'], slice('web', ['a@n1', 'b@n4'], { manager: 'other' })), []);
 });
 
-test('only the option adds a permission, and it allows no deletion or eviction', () => {
+test('only the option lets it change pods, and it allows no deletion or eviction', () => {
   const onPods = (marksDeadPods: boolean): unknown[] =>
     accountObjects({ marksDeadPods })
       .flatMap(({ rules = [] }) => rules as { resources: string[] }[])
       .filter(({ resources }) => resources.some((resource) => resource.startsWith('pods')));
-  assert.deepEqual(onPods(false), []);
+  const reading = { apiGroups: [''], resources: ['pods'], verbs: ['list', 'watch'] };
+  assert.deepEqual(onPods(false), [reading]);
   assert.deepEqual(onPods(true), [
+    reading,
     { apiGroups: [''], resources: ['pods/status'], verbs: ['patch'] },
   ]);
 });

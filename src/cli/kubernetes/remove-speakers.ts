@@ -1,0 +1,123 @@
+/**
+ * `holdfast kubernetes remove-speakers`: undoes `add-speakers`, including the keys on the workers.
+ * The DaemonSet first replaces each agent with a pod that resets its node. The command can be
+ * repeated after any failure, because it deletes that DaemonSet last.
+ */
+import type { V1DaemonSet } from '@kubernetes/client-node';
+import { OperatingError } from '../../base/errors.ts';
+import { count } from '../../base/words.ts';
+import type { Operations } from '../../cluster/operations.ts';
+import { isInvitation } from '../../cluster/state/invitation.ts';
+import { type Context, type ExitCode, print, withAgent } from '../../command/context.ts';
+import { durationValue } from '../../command/values.ts';
+import type { AccountObject } from '../../services/controller/account.ts';
+import type { Api } from '../../services/controller/client.ts';
+import { deleteObjects, withKubeconfig } from '../../services/controller/setup.ts';
+import { installation } from '../manifest/installation.ts';
+import { wiping } from '../manifest/resources.ts';
+import { render } from '../manifest/template.ts';
+import { valuesSchema } from '../manifest/values.ts';
+import { findKubeconfig } from './kubeconfig.ts';
+import {
+  daemonSetPath,
+  findDaemonSet,
+  namespaceValue,
+  refuseOtherCluster,
+  renewalGrant,
+  type SpeakerPlace,
+  speakerName,
+  speakerPods,
+  untilRolledOut,
+  waitingReason,
+} from './speaker-objects.ts';
+
+const secretFlag = '--join-secret=';
+/** Outlasts the flag, which the wiping pods do not have. */
+const secretKey = 'holdfast.io/join-secret';
+
+export async function removeSpeakers(context: Context, options: SpeakerPlace): Promise<ExitCode> {
+  const namespace = namespaceValue(options.namespace);
+  const timeoutMs = durationValue('--timeout', options.timeout);
+  const kubeconfig = options.kubeconfig ?? findKubeconfig(context);
+  const removed = await withKubeconfig(kubeconfig, 'remove the speakers', async (api) => {
+    await withAgent(context, options, (agent) => refuseOtherCluster(agent, kubeconfig));
+    const daemonSet = await findDaemonSet(api, namespace);
+    if (daemonSet === null) return null;
+    if (!options.yes) throw unconfirmed(daemonSet);
+
+    const secret = { namespace, name: secretOf(daemonSet) };
+    const release = { namespace, values: valuesSchema.parse({}) };
+    const objects = render(installation({}).speakers, release) as readonly AccountObject[];
+    const { workloads = [], grants = [] } = Object.groupBy(objects, ({ kind }) =>
+      kind === 'DaemonSet' ? 'workloads' : 'grants',
+    );
+    // Without its account, a pod does not wait for its turn to stop.
+    const stored = { apiVersion: 'v1', kind: 'Secret', metadata: secret };
+    await deleteObjects(api, [...renewalGrant(secret), ...grants, stored]);
+    await startWiping(api, namespace, daemonSet, secret.name);
+    const progress = (done: number, all: number): string => `resetting workers: ${done} of ${all}`;
+    const { isDone } = await untilRolledOut(context, api, { namespace, timeoutMs }, progress);
+    if (!isDone) throw notWiped(await waitingReason(api, namespace));
+
+    const nodes = (await speakerPods(api, namespace)).map(({ spec }) => spec?.nodeName);
+    const names = await withAgent(context, options, (agent) => removeMembers(agent, nodes));
+    await deleteObjects(api, workloads);
+    return names;
+  });
+  const text =
+    removed === null
+      ? `there is no DaemonSet ${speakerName} in the namespace ${namespace}\n`
+      : `removed ${count(removed.length, 'speaker')}, with their keys and data.\n` +
+        `If you keep nothing else there: kubectl delete namespace ${namespace}\n`;
+  print(context, options, { namespace, removed: removed ?? [] }, text);
+  return 0;
+}
+
+function secretOf({ metadata, spec }: V1DaemonSet): string {
+  const flag = spec?.template.spec?.containers[0]?.args?.find((it) => it.startsWith(secretFlag));
+  return flag?.slice(secretFlag.length) ?? metadata?.annotations?.[secretKey] ?? speakerName;
+}
+
+/** Keeps the image, the volumes and the choice of nodes. In a merge patch, null deletes a field. */
+async function startWiping(
+  api: Api,
+  namespace: string,
+  { spec }: V1DaemonSet,
+  secretName: string,
+): Promise<void> {
+  const { args, startupProbe, livenessProbe, lifecycle, ...kept } =
+    spec?.template.spec?.containers[0] ?? {};
+  const pod = { ...wiping.pod, containers: [{ ...kept, ...wiping.container }] };
+  await api.call('PATCH', daemonSetPath(namespace), {
+    metadata: { annotations: { [secretKey]: secretName } },
+    spec: { ...wiping.daemonSet, template: { spec: pod } },
+  });
+}
+
+/** Speakers under systemd stay. A pod's member has the name of its Node. */
+async function removeMembers(agent: Operations, nodes: readonly unknown[]): Promise<string[]> {
+  for (const { id } of (await agent.listTokens()).filter(isInvitation)) await agent.revokeToken(id);
+  const { members } = await agent.status({ linearizable: true });
+  const names = members.flatMap(({ name, role }) =>
+    role === 'speaker' && nodes.includes(name) ? name : [],
+  );
+  for (const name of names) await agent.removeMember({ name, force: false });
+  return names;
+}
+
+function unconfirmed({ status }: V1DaemonSet): OperatingError {
+  const speakers = count(status?.desiredNumberScheduled ?? 0, 'speaker');
+  return new OperatingError({
+    code: 'needs-confirmation',
+    message: `${speakers} would release their VIPs and lose their keys; nothing was changed`,
+    hint: 'repeat it with --yes to confirm',
+  });
+}
+
+function notWiped(reason: string): OperatingError {
+  return new OperatingError({
+    code: 'not-ready',
+    message: `not all workers are reset yet${reason}`,
+    hint: 'start the workers that are off, or delete their Nodes, and then repeat this command',
+  });
+}

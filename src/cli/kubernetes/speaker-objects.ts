@@ -1,0 +1,124 @@
+/** What `add-speakers` and `remove-speakers` share: the objects, and waiting for a rollout. */
+import type { V1DaemonSet, V1PodList } from '@kubernetes/client-node';
+import { type Millis, sleep } from '../../base/clock.ts';
+import { OperatingError } from '../../base/errors.ts';
+import { printable } from '../../base/words.ts';
+import type { Operations } from '../../cluster/operations.ts';
+import type { SecretName } from '../../cluster/state/invitation.ts';
+import type { Context, OutputOptions } from '../../command/context.ts';
+import { matchingValue } from '../../command/values.ts';
+import { type AccountObject, accountOf } from '../../services/controller/account.ts';
+import { type Api, ApiError } from '../../services/controller/client.ts';
+import { activeConnection, isSameCluster, otherClusterText } from './connection.ts';
+
+export interface SpeakerPlace extends OutputOptions {
+  readonly namespace: string;
+  readonly kubeconfig?: string;
+  readonly yes?: boolean;
+  readonly timeout: string;
+}
+
+export interface Rollout {
+  readonly ready: number;
+  readonly desired: number;
+  readonly isDone: boolean;
+}
+
+export const speakerName = 'holdfast-speaker';
+const POLL_MS: Millis = 1_000;
+const namespacePattern = /^[a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?$/;
+
+export function namespaceValue(text: string): string {
+  return matchingValue('--namespace', text, namespacePattern, 'a namespace name');
+}
+
+export function daemonSetPath(namespace: string): string {
+  return `/apis/apps/v1/namespaces/${namespace}/daemonsets/${speakerName}`;
+}
+
+/** Lets the controller renew the token. */
+export function renewalGrant({ namespace, name }: SecretName): readonly AccountObject[] {
+  const rule = { apiGroups: [''], resources: ['secrets'], resourceNames: [name], verbs: ['patch'] };
+  const apiGroup = 'rbac.authorization.k8s.io';
+  const common = {
+    apiVersion: `${apiGroup}/v1`,
+    metadata: { name: 'holdfast-renewal', namespace },
+  };
+  const roleRef = { apiGroup, kind: 'Role', name: common.metadata.name };
+  const subjects = [{ kind: 'ServiceAccount', ...accountOf('') }];
+  return [
+    { ...common, kind: 'Role', rules: [rule] },
+    { ...common, kind: 'RoleBinding', roleRef, subjects },
+  ];
+}
+
+/** Null if it does not exist. */
+export function find<T>(api: Api, path: string): Promise<T | null> {
+  return api.call<T>('GET', path).catch((error: unknown) => {
+    if (error instanceof ApiError && error.status === 404) return null;
+    throw error;
+  });
+}
+
+/** @throws OperatingError if Helm has installed it */
+export async function findDaemonSet(api: Api, namespace: string): Promise<V1DaemonSet | null> {
+  const existing = await find<V1DaemonSet>(api, daemonSetPath(namespace));
+  if (existing?.metadata?.annotations?.['meta.helm.sh/release-name'] === undefined) return existing;
+  throw new OperatingError({
+    code: 'owned-by-helm',
+    message: `the DaemonSet ${speakerName} belongs to a Helm release; nothing was changed`,
+    hint: 'change it with `helm upgrade`',
+  });
+}
+
+/** Returns whether Holdfast is connected at all. */
+export async function refuseOtherCluster(agent: Operations, kubeconfig: string): Promise<boolean> {
+  const active = await activeConnection(agent);
+  if (active === null || (await isSameCluster(active, kubeconfig))) return active !== null;
+  throw new OperatingError({
+    code: 'other-cluster',
+    message: `${otherClusterText(active, kubeconfig)}; nothing was changed`,
+    hint: 'check its current context, or pass the one that you connected with as --kubeconfig',
+  });
+}
+
+/** A failed poll is repeated, because Kubernetes goes on with the rollout regardless. */
+export async function untilRolledOut(
+  { clock, terminal }: Context,
+  api: Api,
+  { namespace, timeoutMs }: { readonly namespace: string; readonly timeoutMs: Millis },
+  progress: (done: number, desired: number) => string,
+): Promise<Rollout> {
+  const deadline = clock.now() + timeoutMs;
+  for (let shown = ''; ; await sleep(clock, POLL_MS)) {
+    const found = await api.call<V1DaemonSet>('GET', daemonSetPath(namespace)).catch((error) => {
+      if (clock.now() >= deadline) throw error;
+      return null;
+    });
+    if (found === null) continue;
+    const { metadata, status } = found;
+    const [ready, desired] = [status?.numberReady ?? 0, status?.desiredNumberScheduled ?? 0];
+    const updated = status?.updatedNumberScheduled ?? 0;
+    const isCurrent = status?.observedGeneration === metadata?.generation;
+    const isDone = isCurrent && ready === desired && updated === desired;
+    if (isDone || clock.now() >= deadline) return { ready, desired, isDone };
+    const line = `${progress(Math.min(ready, updated), desired)} …\n`;
+    if (isCurrent && line !== shown) terminal.err(line);
+    if (isCurrent) shown = line;
+  }
+}
+
+export async function speakerPods(api: Api, namespace: string): Promise<V1PodList['items']> {
+  const labelSelector = 'app.kubernetes.io/name=holdfast,app.kubernetes.io/component=speaker';
+  const path = `/api/v1/namespaces/${namespace}/pods?${new URLSearchParams({ labelSelector })}`;
+  return (await api.call<V1PodList>('GET', path)).items;
+}
+
+/** Why the first waiting container does not run, such as a failed image pull. */
+export async function waitingReason(api: Api, namespace: string): Promise<string> {
+  for (const { spec, status } of await speakerPods(api, namespace)) {
+    const { reason, message = '' } = status?.containerStatuses?.[0]?.state?.waiting ?? {};
+    if (reason !== undefined) return printable(`; on ${spec?.nodeName}: ${reason} ${message}`, 300);
+  }
+  return '';
+}

@@ -1,0 +1,36 @@
+/**
+ * The token with which the speaker pods of `kubernetes add-speakers` join. Its description names
+ * the Secret that holds it, so that any leader can replace it there. Pure.
+ */
+import { tokenTtlMs } from '../requests.ts';
+import type { ClusterState, JoinToken } from './state.ts';
+
+/** Before 0.7.0 this was the whole description, and the token was not renewed. */
+const prefix = 'made by add-speakers';
+const withSecret = new RegExp(`^${prefix} for ([a-z0-9-]+)/([a-z0-9.-]+)$`);
+/** The token lasts much longer, so that workers can still join if renewals fail for a while. */
+const RENEW_AFTER_MS = 15 * 24 * 3_600_000;
+
+export interface SecretName {
+  readonly namespace: string;
+  readonly name: string;
+}
+
+export function invitationDescription({ namespace, name }: SecretName): string {
+  return `${prefix} for ${namespace}/${name}`;
+}
+
+export function isInvitation({ description }: Pick<JoinToken, 'description'>): boolean {
+  return description.startsWith(prefix);
+}
+
+/** The Secret of the newest token, and when to replace that. A revoked one is replaced at once. */
+export function invitationOf({
+  tokens,
+}: Pick<ClusterState, 'tokens'>): (SecretName & { readonly renewAtWallMs: number }) | undefined {
+  const newest = tokens.findLast(isInvitation);
+  const [, namespace, name] = withSecret.exec(newest?.description ?? '') ?? [];
+  if (newest === undefined || namespace === undefined || name === undefined) return undefined;
+  const createdWallMs = newest.expiresWallMs - tokenTtlMs.high;
+  return { namespace, name, renewAtWallMs: newest.revoked ? 0 : createdWallMs + RENEW_AFTER_MS };
+}

@@ -1,0 +1,49 @@
+/** The leader's side of renewing the speakers' Secret: the controller writes what it prepares. */
+import type { Operations } from '../../cluster/operations.ts';
+import { tokenTtlMs } from '../../cluster/requests.ts';
+import {
+  invitationDescription,
+  invitationOf,
+  isInvitation,
+} from '../../cluster/state/invitation.ts';
+import type { ClusterState } from '../../cluster/state/state.ts';
+import type { InvitationView } from '../controller/protocol.ts';
+
+export interface InvitationDeps {
+  readonly caHash: () => string;
+  readonly newSpeakerToken: () => string;
+  readonly ownOperations: () => Pick<Operations, 'createToken' | 'revokeToken'>;
+}
+
+export class Invitation {
+  readonly #deps: InvitationDeps;
+  /** It becomes valid once the controller has stored it. */
+  #next: string | null = null;
+
+  constructor(deps: InvitationDeps) {
+    this.#deps = deps;
+  }
+
+  /** Undefined unless `kubernetes add-speakers` has run. */
+  view(state: ClusterState): InvitationView | undefined {
+    const invitation = invitationOf(state);
+    if (invitation === undefined) return undefined;
+    this.#next ??= this.#deps.newSpeakerToken();
+    const voters = state.members.filter(({ role }) => role === 'voter' || role === 'learner');
+    const peers = voters.map(({ address }) => address).join();
+    const caHash = state.ca?.hash ?? this.#deps.caHash();
+    return { ...invitation, facts: { peers, caHash }, nextToken: this.#next };
+  }
+
+  /** Makes the stored token valid, and revokes its predecessors. */
+  async register(state: ClusterState, token: string): Promise<void> {
+    const invitation = invitationOf(state);
+    if (invitation === undefined || token !== this.#next) throw new Error('the token is outdated');
+    this.#next = null;
+    const agent = this.#deps.ownOperations();
+    const description = invitationDescription(invitation);
+    await agent.createToken({ token, ttlMs: tokenTtlMs.high, uses: null, description });
+    const former = state.tokens.filter((it) => isInvitation(it) && !it.revoked);
+    for (const { id } of former) await agent.revokeToken(id);
+  }
+}

@@ -1,0 +1,109 @@
+/**
+ * Keeps the leader's agent supplied with the endpoint map. It reads the Services and EndpointSlices
+ * that the controller watches anyway, so it costs the API server nothing.
+ */
+import { isDeepStrictEqual } from 'node:util';
+import type { V1EndpointSlice, V1Service } from '@kubernetes/client-node';
+import { type Clock, type Millis, sleep } from '../../base/clock.ts';
+import { ipFamily } from '../../base/ip.ts';
+import {
+  endpointMap,
+  type ServiceSummary,
+  type SliceSummary,
+  serviceSummary,
+  sliceSummary,
+} from '../avoidance/endpoint-map.ts';
+import { encodeMap } from '../avoidance/map-codec.ts';
+import type { Change, ControllerConfig } from './protocol.ts';
+import type { KubeNode } from './topology.ts';
+
+const MIN_PAUSE_MS: Millis = 100;
+/** The pause after building a map, as a multiple of the time that this took. */
+const PAUSE_FACTOR = 20;
+
+export interface EndpointFeedDeps {
+  readonly clock: Clock;
+  readonly config: () => ControllerConfig;
+  readonly commit: (change: Change) => Promise<void>;
+}
+
+/** For one session with an API server. */
+export class EndpointFeed {
+  readonly #deps: EndpointFeedDeps;
+  readonly #services = new Map<string, ServiceSummary>();
+  readonly #slices = new Map<string, SliceSummary>();
+  #changed = Promise.withResolvers<void>();
+  #isOutdated = true;
+
+  constructor(deps: EndpointFeedDeps) {
+    this.#deps = deps;
+  }
+
+  /** Whether the options need the map at all. They do not change while a controller runs. */
+  get #isUsed(): boolean {
+    const { ignoresDeadNodes, marksDeadPods } = this.#deps.config().connection;
+    return ignoresDeadNodes !== true || marksDeadPods === true;
+  }
+
+  /** @param service null if it was deleted */
+  noteService(uid: string, service: V1Service | null): void {
+    if (this.#isUsed) this.#note(this.#services, uid, service && serviceSummary(service));
+  }
+
+  noteSlice(uid: string, slice: V1EndpointSlice | null): void {
+    if (this.#isUsed) this.#note(this.#slices, uid, slice && sliceSummary(slice));
+  }
+
+  /** To be called when the Nodes or the configuration have changed, or the session has closed. */
+  wake(): void {
+    this.#changed.resolve();
+  }
+
+  /** Call once the lists are complete. Runs until the session closes. */
+  async run(nodes: () => Iterable<KubeNode>, isOpen: () => boolean): Promise<void> {
+    const { clock, config, commit } = this.#deps;
+    let hosts = new Map<string, string>();
+    while (isOpen()) {
+      this.#changed = Promise.withResolvers();
+      const startedAt = clock.now();
+      const current = this.#isUsed && config().hasFormat11 ? hostsOf(nodes(), config()) : null;
+      if (current !== null && (this.#isOutdated || !isDeepStrictEqual(current, hosts))) {
+        [hosts, this.#isOutdated] = [current, false];
+        const map = endpointMap({
+          services: this.#services.values(),
+          slices: this.#slices.values(),
+          hosts,
+          listsPods: config().connection.marksDeadPods === true,
+        });
+        const encoded = encodeMap(map)?.toString('base64') ?? null;
+        const tookMs = clock.now() - startedAt;
+        await commit({ type: 'endpoint-map', map: encoded });
+        await sleep(clock, Math.max(MIN_PAUSE_MS, PAUSE_FACTOR * tookMs));
+      }
+      await this.#changed.promise;
+    }
+  }
+
+  #note<T>(items: Map<string, T>, uid: string, summary: T | null): void {
+    if (isDeepStrictEqual(items.get(uid) ?? null, summary)) return;
+    if (summary === null) items.delete(uid);
+    else items.set(uid, summary);
+    this.#isOutdated = true;
+    this.wake();
+  }
+}
+
+/** The node of each host address. The watched kubelets include those of deleted Nodes. */
+function hostsOf(nodes: Iterable<KubeNode>, config: ControllerConfig): Map<string, string> {
+  const hosts = new Map<string, string>();
+  for (const { id, node, address } of config.deadNodes?.kubelets ?? []) {
+    hosts.set(address, node);
+    const member = config.members.find((it) => it.id === id);
+    if (member !== undefined && ipFamily(member.address) !== null) hosts.set(member.address, node);
+  }
+  for (const { name, addresses } of nodes)
+    for (const address of addresses) hosts.set(address, name);
+  // A kubelet may list the VIP that its node holds, or once held.
+  for (const vip of config.vips) hosts.delete(vip);
+  return hosts;
+}

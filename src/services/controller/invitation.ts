@@ -1,0 +1,54 @@
+/**
+ * Keeps the Secret of `kubernetes add-speakers` usable: the voters' addresses, the CA hash and a
+ * recent token. A failure is only retried. The token stays valid for months, and `status` warns
+ * before it expires.
+ */
+import { isDeepStrictEqual } from 'node:util';
+import { Backoff } from '../../base/backoff.ts';
+import type { Clock, Millis } from '../../base/clock.ts';
+import type { Api } from './client.ts';
+import type { Change, ControllerConfig } from './protocol.ts';
+
+export interface InvitationKeeperDeps {
+  readonly clock: Clock;
+  readonly config: () => Pick<ControllerConfig, 'invitation'>;
+  readonly commit: (change: Change) => Promise<void>;
+}
+
+export class InvitationKeeper {
+  readonly #deps: InvitationKeeperDeps;
+  /** `kubernetes remove-speakers` leaves a revoked token, for which every attempt fails. */
+  readonly #retry = new Backoff({ firstMs: 5_000, maxMs: 3_600_000 });
+  #retryAt: Millis = 0;
+  /** What the last attempt was about, apart from the token. */
+  #attempted: unknown = null;
+  #isStored = false;
+
+  constructor(deps: InvitationKeeperDeps) {
+    this.#deps = deps;
+  }
+
+  /** Call every few seconds. Usually does nothing. */
+  async check(api: Pick<Api, 'call'>): Promise<void> {
+    const { clock, config, commit } = this.#deps;
+    const { invitation } = config();
+    if (invitation === undefined) return;
+    const { nextToken: token, ...subject } = invitation;
+    if (!isDeepStrictEqual(subject, this.#attempted)) {
+      [this.#attempted, this.#isStored, this.#retryAt] = [subject, false, 0];
+      this.#retry.reset();
+    }
+    const { namespace, name, facts, renewAtWallMs } = subject;
+    const isDue = clock.wallNow() >= renewAtWallMs;
+    if ((this.#isStored && !isDue) || clock.now() < this.#retryAt) return;
+    try {
+      // The Secret comes first, so that failing writes cannot fill the token table.
+      const stringData = { ...facts, ...(isDue && { token }) };
+      await api.call('PATCH', `/api/v1/namespaces/${namespace}/secrets/${name}`, { stringData });
+      if (isDue) await commit({ type: 'speaker-token', token });
+      this.#isStored = true;
+    } catch {
+      this.#retryAt = clock.now() + this.#retry.next();
+    }
+  }
+}
