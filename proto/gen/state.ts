@@ -733,6 +733,14 @@ export interface Forwarding {
   impaired: ImpairedMember[];
   /** Since format 9. */
   standingBy: string[];
+  /** Since format 11. */
+  egressFaults: EgressFaults | undefined;
+  unattendedIds: string[];
+}
+
+export interface EgressFaults {
+  bypassed: string[];
+  untranslated: string[];
 }
 
 export interface ImpairedMember {
@@ -5927,7 +5935,7 @@ export const PlannedMoves: MessageFns<PlannedMoves> = {
 };
 
 function createBaseForwarding(): Forwarding {
-  return { proxySeenBy: "", impaired: [], standingBy: [] };
+  return { proxySeenBy: "", impaired: [], standingBy: [], egressFaults: undefined, unattendedIds: [] };
 }
 
 export const Forwarding: MessageFns<Forwarding> = {
@@ -5940,6 +5948,12 @@ export const Forwarding: MessageFns<Forwarding> = {
     }
     for (const v of message.standingBy) {
       writer.uint32(722).string(v!);
+    }
+    if (message.egressFaults !== undefined) {
+      EgressFaults.encode(message.egressFaults, writer.uint32(730).fork()).join();
+    }
+    for (const v of message.unattendedIds) {
+      writer.uint32(738).string(v!);
     }
     return writer;
   },
@@ -5979,6 +5993,79 @@ export const Forwarding: MessageFns<Forwarding> = {
             }
 
             message.standingBy.push(reader.string());
+            continue;
+          }
+          case 91: {
+            if (tag !== 730) {
+              break;
+            }
+
+            message.egressFaults = EgressFaults.decode(reader, reader.uint32());
+            continue;
+          }
+          case 92: {
+            if (tag !== 738) {
+              break;
+            }
+
+            message.unattendedIds.push(reader.string());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseEgressFaults(): EgressFaults {
+  return { bypassed: [], untranslated: [] };
+}
+
+export const EgressFaults: MessageFns<EgressFaults> = {
+  encode(message: EgressFaults, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    for (const v of message.bypassed) {
+      writer.uint32(10).string(v!);
+    }
+    for (const v of message.untranslated) {
+      writer.uint32(18).string(v!);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): EgressFaults {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseEgressFaults();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.bypassed.push(reader.string());
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.untranslated.push(reader.string());
             continue;
           }
         }

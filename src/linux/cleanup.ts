@@ -26,21 +26,25 @@ import { removeLinkTestRoutes } from './packets/link-test-socket.ts';
 import { SELF_TEST_TABLE } from './packets/self-test.ts';
 import { removeRelay } from './relay/relay.ts';
 import { RELAY_TABLE } from './relay/rules.ts';
+import { limitEgress } from './responder/egress.ts';
 import { removeResponder } from './responder/responder.ts';
+import { soleRecord } from './responder/sole-record.ts';
 
 export interface SweepOptions {
   /** Keeps the fences, because they alone block a VIP that another program has configured here. */
   readonly fencesStay?: boolean;
+  /** Service VIPs that no other member can hold. If there are any, the responder stays. */
+  readonly kept?: readonly string[];
 }
 
 /** Returns descriptions of what was removed. Addresses are removed before their fence. */
-export function sweep({ fencesStay = false }: SweepOptions = {}): string[] {
+export function sweep({ fencesStay = false, kept = [] }: SweepOptions = {}): string[] {
   const socket = new NetlinkSocket(NETLINK_ROUTE);
   try {
     removeLinkTestRoutes();
     return [
       ...sweepAddresses(socket),
-      ...removeResponder(),
+      ...(kept.length > 0 ? limitEgress(kept) : removeResponder()),
       ...(fencesStay ? [] : [...sweepFences(socket), ...removeNftFence()]),
       // The static rule against ARP requests on other links counts as a fence.
       ...removeTables(fencesStay ? ['inet'] : ['inet', 'arp']),
@@ -61,6 +65,8 @@ export interface Swept {
   readonly failed?: readonly string[];
   /** VIPs that another program configured on this host, and that remain fenced. */
   readonly mute?: readonly string[];
+  /** Service VIPs that no other member can hold, and that the kernel still serves. */
+  readonly kept?: readonly string[];
 }
 
 /**
@@ -71,8 +77,17 @@ export function sweepAfterAgent(dataDir: string): Swept {
   loadProgramIds(dataDir);
   const vips = sweepVips();
   const mute = recordedUnmanaged(dataDir);
-  const removed = [...vips, ...sweep({ fencesStay: mute.length > 0 })];
-  return mute.length > 0 ? { removed, mute } : { removed };
+  const kept = soleRecord(dataDir).left();
+  const removed = [...vips, ...sweep({ fencesStay: mute.length > 0, kept })];
+  return { removed, ...(mute.length > 0 && { mute }), ...(kept.length > 0 && { kept }) };
+}
+
+/** Removes the Service VIPs that an agent has left for its successor, if there will be none. */
+export async function sweepAfterLastAgent(
+  dataDir: string,
+  isLast: () => Promise<boolean>,
+): Promise<void> {
+  if (soleRecord(dataDir).left().length > 0 && (await isLast())) removeResponder();
 }
 
 /** Undoes all of the agent's changes to this host, except for the node's data. */

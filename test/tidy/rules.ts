@@ -453,8 +453,8 @@ export const rules: readonly Rule[] = [
   },
   {
     path: 'cli/commands/agent.ts',
-    may: ['agent.ts', 'pod/companion.ts'],
-    why: 'the command that runs the daemon',
+    may: ['agent.ts', 'pod/companion.ts', 'linux/cleanup.ts'],
+    why: 'the command that runs the daemon, and cleans up after the last pod',
   },
   {
     path: 'process',

@@ -53,6 +53,10 @@ export const registerAgent: Register = (program, context, done) => {
             accountDir: settings?.accountDir,
           },
         );
+        if (companion) {
+          const { sweepAfterLastAgent } = await import('../../linux/cleanup.ts');
+          await sweepAfterLastAgent(paths.dataDir, () => companion.isUninstalled());
+        }
         return exitCode === 0 ? 0 : 1;
       }),
     );

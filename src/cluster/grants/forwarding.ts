@@ -41,6 +41,7 @@ export function nextForwarding(
   state: ClusterState,
   hosts: ReadonlyMap<NodeId, Host>,
   seesProxy: boolean,
+  unattendedIds: readonly NodeId[],
 ): Forwarding | null {
   const services = state.services ?? noServices;
   const recorded = services.forwarding ?? { proxySeenBy: '', impaired: [] };
@@ -56,15 +57,21 @@ export function nextForwarding(
     const isRecent = fault === 'proxy-failing' && !hasLasted && clusterFormatVersion(state) >= 10;
     impaired.push({ id, fault, unserved: [...unserved], isAvoided, ...(isRecent && { isRecent }) });
   }
-  const standingBy = [...hosts].flatMap(([id, { stability, vips }]) => {
-    const reported =
-      stability === 'unconfirmed' ? services.forwarding?.standingBy : vips?.standingBy;
-    return reported?.filter((address) => services.assignments.get(address)?.owner === id) ?? [];
-  });
+  const lists = { standingBy: recorded.standingBy, ...recorded.egressFaults };
+  const owned = (list: 'standingBy' | 'bypassed' | 'untranslated'): string[] =>
+    [...hosts].flatMap(([id, { stability, vips }]) => {
+      const reported = (stability === 'unconfirmed' ? lists : vips)?.[list];
+      return reported?.filter((address) => services.assignments.get(address)?.owner === id) ?? [];
+    });
+  const standingBy = owned('standingBy');
+  const egressFaults = { bypassed: owned('bypassed'), untranslated: owned('untranslated') };
+  const hasEgressFault = egressFaults.bypassed.length + egressFaults.untranslated.length > 0;
   const next = {
     proxySeenBy: seesProxy || hasSeenProxy(state) ? (state.kubernetes?.id ?? '') : '',
     impaired,
     ...(standingBy.length > 0 && clusterFormatVersion(state) >= 9 && { standingBy }),
+    ...(hasEgressFault && clusterFormatVersion(state) >= 11 && { egressFaults }),
+    ...(unattendedIds.length > 0 && { unattendedIds }),
   };
   return JSON.stringify(next) === JSON.stringify(recorded) ? null : next;
 }

@@ -22,6 +22,7 @@ import { Maintenance } from './maintenance.ts';
 import { MoveReasons } from './move-reasons.ts';
 import { Notices } from './notices.ts';
 import { allVips, type Host, MAX_PLANNED_MOVES, place } from './placement.ts';
+import { Unattended } from './unattended.ts';
 
 const RETRY_MS: Millis = 250;
 /** A heartbeat interval of `lan`: the next check would notice the lapse late. */
@@ -52,6 +53,7 @@ export class Grantor {
   #notices = new Notices();
   #rebalance = new AutoRebalance();
   #maintenance = new Maintenance();
+  #unattended = new Unattended();
   #isProposing = false;
   #hasMany = false;
 
@@ -94,6 +96,7 @@ export class Grantor {
     this.#hasMany = (view.state.services?.allocations.size ?? 0) > MANY_SERVICE_VIPS;
     const isCurrent =
       !this.#rebalance.isDue(view.atMs) &&
+      !this.#unattended.isDue(view.atMs) &&
       this.#placed?.state === view.state &&
       this.#placed.fingerprint === ledger.fingerprint(view.atMs);
     const lapseInMs = ledger.nextLapse(view.atMs) - view.atMs;
@@ -173,6 +176,7 @@ export class Grantor {
       this.#notices = new Notices();
       this.#rebalance = new AutoRebalance();
       this.#maintenance = new Maintenance();
+      this.#unattended = new Unattended();
     }
     this.#current.ledger.provenAt = lease.provenAt;
     return this.#current.ledger;
@@ -237,8 +241,9 @@ export class Grantor {
     const grantMs = this.#nextGrantMs(ledger, view);
     this.#placed = { state, fingerprint: ledger.fingerprint(atMs) };
     const seesProxy = ledger.anyProxyIs(['starting', 'ready'], atMs);
+    const unattended = this.#unattended.ids(state, hosts, atMs);
     const forwarding =
-      clusterFormatVersion(state) < 8 ? null : nextForwarding(state, hosts, seesProxy);
+      clusterFormatVersion(state) < 8 ? null : nextForwarding(state, hosts, seesProxy, unattended);
     if (
       steps.revoke.length + steps.assign.length === 0 &&
       !steps.renewed &&

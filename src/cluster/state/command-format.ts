@@ -55,7 +55,7 @@ const unreleased: readonly Rule[] = [
   ),
   rule(11, 'set-allocations', ({ put }) => put.some(allocationNeedsFormat11)),
   rule(11, 'set-allocations', ({ findings }) => findings?.ipvsSeenBy !== undefined),
-  rule(11, 'place-vips', ({ forwarding }) => forwarding?.egressFaults),
+  rule(11, 'place-vips', ({ forwarding }) => forwarding?.egressFaults ?? forwarding?.unattendedIds),
 ];
 
 /** Members of released versions apply these rules too, so they never change. */

@@ -176,8 +176,14 @@ function findingsFromProto(message: pb.ControllerFindings): ControllerFindings {
   };
 }
 
-function forwardingToProto({ proxySeenBy, impaired, standingBy = [] }: Forwarding): pb.Forwarding {
+function forwardingToProto(forwarding: Forwarding): pb.Forwarding {
+  const { proxySeenBy, impaired, standingBy = [], egressFaults, unattendedIds = [] } = forwarding;
   return {
+    egressFaults: egressFaults && {
+      bypassed: [...egressFaults.bypassed],
+      untranslated: [...egressFaults.untranslated],
+    },
+    unattendedIds: [...unattendedIds],
     standingBy: [...standingBy],
     proxySeenBy,
     impaired: impaired.map((it) => ({
@@ -189,7 +195,8 @@ function forwardingToProto({ proxySeenBy, impaired, standingBy = [] }: Forwardin
   };
 }
 
-function forwardingFromProto({ proxySeenBy, impaired, standingBy }: pb.Forwarding): Forwarding {
+function forwardingFromProto(message: pb.Forwarding): Forwarding {
+  const { proxySeenBy, impaired, standingBy, egressFaults, unattendedIds } = message;
   return {
     proxySeenBy,
     impaired: impaired.map(({ id, fault = null, unserved, isAvoided, isRecent }) => ({
@@ -200,6 +207,8 @@ function forwardingFromProto({ proxySeenBy, impaired, standingBy }: pb.Forwardin
       ...(isRecent && { isRecent }),
     })),
     ...(standingBy.length > 0 && { standingBy }),
+    ...(egressFaults && { egressFaults }),
+    ...(unattendedIds.length > 0 && { unattendedIds }),
   };
 }
 

@@ -15,6 +15,7 @@ import {
   noServices,
   selectionProblem,
 } from '../state/services.ts';
+import { SOLE_MS, soleHolders } from '../state/sole-vips.ts';
 import { controlPlanePool } from '../state/vip-services.ts';
 import type { ServiceVipStatus } from './document.ts';
 import type { StatusFacts } from './facts.ts';
@@ -23,7 +24,7 @@ type Facts = Pick<StatusFacts, 'view' | 'local'>;
 
 export interface Holding extends Pick<ServiceVipStatus, 'state' | 'holder' | 'reason'> {
   readonly isMoving?: true;
-  /** Why a VIP that is held and forwarded may still fail. */
+  /** Why a VIP may fail although it is not known to. */
   readonly risk?: string;
 }
 
@@ -84,6 +85,20 @@ export function holdings(facts: Facts): (vip: Allocation) => Holding {
     if (!mayBeKept && !mayBeGranted) return unheld('no quorum');
     return { state: 'unknown', holder: null, reason: 'no quorum, so this host cannot tell' };
   };
+  const soleHolderOf = soleHolders(view.state);
+  const dead = new Set(services.findings?.deadEndpoints?.map(({ node }) => node));
+  /** Null unless the VIP's host may be serving it without an agent. */
+  const unattended = (vip: Allocation): Holding | null => {
+    const { unattendedIds = [] } = services.forwarding ?? {};
+    const id = unattendedIds.length > 0 ? soleHolderOf(vip) : null;
+    if (id === null || id === view.selfId || !unattendedIds.includes(id)) return null;
+    const node = view.state.kubernetes?.memberNodes?.find((it) => it.id === id)?.node;
+    if (node !== undefined && dead.has(node)) return null;
+    const risk =
+      `the agent on ${names.get(id)} is down, and no other member can take over; ` +
+      `if that host is up, it serves clients by itself for ${SOLE_MS / 60_000} minutes`;
+    return { state: 'unknown', holder: null, reason: risk, risk };
+  };
   const assigning = assignOnlyPools(spec);
   return (vip) => {
     if (vip.pool === controlPlanePool) return leaderHolding(facts, vip, heldBy);
@@ -98,6 +113,8 @@ export function holdings(facts: Facts): (vip: Allocation) => Holding {
       return heldBy(owner ?? view.selfId, vip);
     }
     if (!view.quorum) return withoutQuorum(vip);
+    const withoutAgent = unattended(vip);
+    if (withoutAgent !== null) return withoutAgent;
     if (assignment === undefined) return unheld(whyUnassigned(vip));
     const holder = names.get(assignment.owner);
     if (holder === undefined) return moving('moving from a removed member');

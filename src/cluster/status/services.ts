@@ -52,7 +52,7 @@ export function servicesStatus(facts: Facts): ServicesStatus | undefined {
   const unannounced = inState('unannounced');
   const assigning = assignOnlyPools(spec);
   const moving = unheld.filter(({ holding }) => holding.isMoving).length;
-  const atRisk = risks(facts, served);
+  const atRisk = risks(facts, [...served, ...unknown]);
   const silent = [
     ...new Set(services.probes?.silent).intersection(new Set(served.map(({ vip }) => vip.address))),
   ];

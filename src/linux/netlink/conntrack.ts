@@ -83,6 +83,8 @@ export interface Connection {
 /** Up to this many addresses get a filtered dump each; more share one dump of the whole table. */
 const MAX_FILTERED = 8;
 
+type ConnectionTest = (connection: Connection, protocol: Protocol) => boolean;
+
 /** Returns whether the connection is to be deleted. */
 type Visitor = (connection: Connection) => boolean;
 
@@ -131,10 +133,10 @@ export class Conntrack {
     return found;
   }
 
-  /** Deletes the TCP and UDP connections whose source is translated to one of `addresses`. */
-  endSourceNat(addresses: ReadonlySet<string>): Promise<void> {
+  /** Deletes the matching TCP and UDP connections in the families of `addresses`. */
+  endMatching(addresses: ReadonlySet<string>, fits: ConnectionTest): Promise<void> {
     return this.#inTurn(async () => {
-      for (const { request, match } of sourceNatListings(addresses)) {
+      for (const { request, match } of familyListings(addresses, fits)) {
         const found: Connection[] = [];
         await inOwnTurn(() =>
           this.#socket.dumpInTurns(request, ({ payload }) => void found.push(...match(payload))),
@@ -244,28 +246,30 @@ export class Conntrack {
   }
 }
 
-/** Like {@link Conntrack.endSourceNat}, for the start and the end of an agent. */
-export function endSourceNatSync(socket: NetlinkSocket, addresses: ReadonlySet<string>): void {
-  for (const { request, match } of sourceNatListings(addresses)) {
+/** Like {@link Conntrack.endMatching}, for the start and the end of an agent. */
+export function endMatchingSync(
+  socket: NetlinkSocket,
+  addresses: ReadonlySet<string>,
+  fits: ConnectionTest,
+): void {
+  for (const { request, match } of familyListings(addresses, fits)) {
     for (const { key } of socket.dump(request).flatMap(({ payload }) => match(payload)))
       deleteEntry(socket, key);
   }
 }
 
-interface SourceNatListing {
+interface FamilyListing {
   readonly request: NetlinkRequest;
   readonly match: (payload: Buffer) => Connection[];
 }
 
-function sourceNatListings(addresses: ReadonlySet<string>): SourceNatListing[] {
+function familyListings(addresses: ReadonlySet<string>, fits: ConnectionTest): FamilyListing[] {
   const families = new Set([...addresses].map((it) => (ipFamily(it) === 6 ? AF_INET6 : AF_INET)));
   const match = (payload: Buffer): Connection[] =>
-    Object.values(PROTOCOL_NUMBERS)
-      .flatMap((protocol) => decodeConnection(payload, protocol) ?? [])
-      .filter(
-        ({ client, returnsTo: { address } }) =>
-          addresses.has(address) && client.address !== address,
-      );
+    (['tcp', 'udp'] as const).flatMap((protocol) => {
+      const connection = decodeConnection(payload, PROTOCOL_NUMBERS[protocol]);
+      return connection !== null && fits(connection, protocol) ? connection : [];
+    });
   return [...families].map((family) => ({
     request: { type: IPCTNL_MSG_CT_GET, payload: header(family), what: 'list egress connections' },
     match,

@@ -8,7 +8,7 @@ import { describeError } from '../../base/errors.ts';
 import type { Logger } from '../../base/log.ts';
 import { sameData } from '../../base/same-data.ts';
 import type { EgressRule, EgressTable } from '../../vip/responder.ts';
-import { Conntrack, endSourceNatSync } from '../netlink/conntrack.ts';
+import { Conntrack, endMatchingSync } from '../netlink/conntrack.ts';
 import {
   countRules,
   listChains,
@@ -19,6 +19,7 @@ import {
   tableExists,
 } from '../nftables/nft.ts';
 import { rawNow } from '../process/clock.ts';
+import { outdatedFlows, uncoveredFlows } from './egress-flows.ts';
 import {
   disablingScript,
   EGRESS_TABLE,
@@ -37,7 +38,7 @@ export function removeEgress(known: Iterable<string> = []): string[] {
   const exists = tableExists('inet', EGRESS_TABLE);
   const addresses = new Set([...known, ...vipsInTable()]);
   if (exists) nftSync(removeTable('inet', EGRESS_TABLE));
-  endSourceNatSync(querySocket(), addresses);
+  endMatchingSync(querySocket(), addresses, uncoveredFlows(addresses, []));
   return exists ? [`nft table inet ${EGRESS_TABLE}`] : [];
 }
 
@@ -46,7 +47,7 @@ export function limitEgress(kept: readonly string[]): string[] {
   const others = vipsInTable().filter((address) => !kept.includes(address));
   if (others.length > 0) nftSync(disablingScript(others));
   const addresses = new Set(others);
-  endSourceNatSync(querySocket(), addresses);
+  endMatchingSync(querySocket(), addresses, uncoveredFlows(addresses, []));
   return others.map((address) => `egress from ${address}`);
 }
 
@@ -114,7 +115,7 @@ export class NftEgress implements EgressTable {
     this.#running?.abort();
     nftSync(egressScript(rules).text);
     this.#ports.setReplies(vipsOf(rules));
-    endSourceNatSync(querySocket(), this.#translated.difference(addresses));
+    endMatchingSync(querySocket(), this.#translated, uncoveredFlows(this.#translated, rules));
   }
 
   /** Removes everything before it returns, because the fence goes next. */
@@ -164,6 +165,7 @@ export class NftEgress implements EgressTable {
   async #write(rules: readonly EgressRule[], signal: AbortSignal): Promise<void> {
     const vips = vipsOf(rules);
     for (const address of vips) this.#translated.add(address);
+    const isOutdated = outdatedFlows(this.#written, rules, this.#translated);
     // A VIP that this script removes must not get its ports back while the script runs.
     this.#written = this.#written?.filter(({ address }) => vips.has(address)) ?? null;
     const { text, ruleCount } = egressScript(rules);
@@ -171,9 +173,9 @@ export class NftEgress implements EgressTable {
     signal.throwIfAborted();
     [this.#written, this.#ruleCount] = [rules, ruleCount];
     this.#openPorts();
-    if (this.#translated.size === vips.size) return;
+    if (isOutdated === null) return;
     this.#conntrack ??= new Conntrack();
-    await this.#conntrack.endSourceNat(this.#translated.difference(vips));
+    await this.#conntrack.endMatching(this.#translated, isOutdated);
     for (const address of this.#translated.difference(vips)) this.#translated.delete(address);
   }
 }

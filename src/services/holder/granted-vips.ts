@@ -10,6 +10,7 @@ import { queueLater } from '../../base/slices.ts';
 import { MANY_SERVICE_VIPS } from '../../base/thresholds.ts';
 import type { FormerOwners } from '../../cluster/state/former-owners.ts';
 import type { Allocation } from '../../cluster/state/services.ts';
+import { SOLE_MS, soleHolders } from '../../cluster/state/sole-vips.ts';
 import type { ClusterState } from '../../cluster/state/state.ts';
 import { AGENT_MARGIN_MS } from '../../cluster/timing/timing.ts';
 import type { NodeId } from '../../raft/types.ts';
@@ -26,7 +27,7 @@ import type {
   VipPlacement,
 } from '../../vip/ports.ts';
 import { quiet } from '../../vip/quiet-log.ts';
-import { type Responder, SOLE_MS, type Tenure } from '../../vip/responder.ts';
+import type { Responder, Tenure } from '../../vip/responder.ts';
 import { responderTable } from '../../vip/responder-table.ts';
 import { adoptionOrder } from './adoption.ts';
 import { ArpOwners, arpRolesOf } from './arp-owners.ts';
@@ -35,7 +36,6 @@ import type { LinkMembers } from './link-members.ts';
 import { OtherLinks } from './other-links.ts';
 import type { PoolPlaces } from './pool-places.ts';
 import { ROUND_MS, SharedClaim } from './shared-claim.ts';
-import { soleVipsOf } from './sole-vips.ts';
 import { Entry, VipEntries } from './vip-entries.ts';
 import { isRefused, type VipEvent, type VipState } from './vip-state.ts';
 
@@ -153,7 +153,8 @@ export class GrantedVips {
     this.#keptPools = keptPools;
     this.#formerOwners = state.services?.formerOwners;
     const assigned = new Set(vips.map(({ address }) => address));
-    this.#isSole = soleVipsOf(state, selfId);
+    const holderOf = soleHolders(state);
+    this.#isSole = (vip) => holderOf(vip) === selfId;
     for (const entry of this.#entries.all()) {
       if (assigned.has(entry.address)) continue;
       const vip = state.services?.allocations.get(entry.address);

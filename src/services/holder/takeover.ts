@@ -1,15 +1,15 @@
 /**
- * Takes over the sole VIPs (`sole-vips.ts`) that the previous agent has left in the kernel. The
- * maps of its responder cannot be opened without CAP_SYS_ADMIN. So it goes on serving while a new
- * one is filled, which then replaces it without a gap.
+ * Takes over the sole VIPs (rule K8 in docs/design/grants.md) that the previous agent has left in
+ * the kernel. The maps of its responder cannot be opened without CAP_SYS_ADMIN. So it goes on
+ * serving while a new one is filled, which then replaces it without a gap.
  */
 import { type Clock, type Millis, type Timer, within } from '../../base/clock.ts';
 import type { Allocation } from '../../cluster/state/services.ts';
+import { soleHolders } from '../../cluster/state/sole-vips.ts';
 import { type ClusterState, emptyState } from '../../cluster/state/state.ts';
 import type { NodeId } from '../../raft/types.ts';
 import type { AnnounceLink } from '../../vip/ports.ts';
 import type { PoolPlaces } from './pool-places.ts';
-import { soleVipsOf } from './sole-vips.ts';
 
 const POLL_MS: Millis = 20;
 /** How long a state that lacks some of the VIPs may take to catch up with the previous agent's. */
@@ -69,9 +69,10 @@ export class Takeover {
 
   #stillSole(): Allocation[] {
     const state = this.#deps.state();
+    const holderOf = soleHolders(state);
     return this.#left
       .flatMap((address) => state.services?.allocations.get(address) ?? [])
-      .filter(soleVipsOf(state, this.#deps.selfId));
+      .filter((vip) => holderOf(vip) === this.#deps.selfId);
   }
 
   async #claim(): Promise<void> {

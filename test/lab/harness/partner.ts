@@ -72,23 +72,29 @@ export class Partner {
     );
   }
 
+  /** Ends the TCP connections from other addresses, as a firewall would. Callers reconnect. */
+  async refuseOthers(sources: readonly string[]): Promise<void> {
+    await this.#station.request('refuse-others', sources);
+  }
+
   /** Asserts that `act` changes no flow's address or port, and costs no message or reply. */
-  async assertUndisturbed(
+  async assertUndisturbed<T>(
     caller: string,
     sources: readonly string[],
-    act: () => Promise<unknown>,
-  ): Promise<void> {
+    act: () => Promise<T>,
+  ): Promise<T> {
     const summary = ({ protocol, to, sources, unanswered }: Flow): object => {
       return { protocol, to, sources, lost: Math.min(...unanswered) };
     };
     const before = await this.untilFrom(caller, sources);
-    await act();
+    const result = await act();
     const changed = (await this.flows(caller)).map(({ sources }) => sources);
     assert.deepEqual(
       changed,
       before.map(({ sources }) => sources),
     );
     assert.deepEqual((await this.untilFrom(caller, sources)).map(summary), before.map(summary));
+    return result;
   }
 }
 

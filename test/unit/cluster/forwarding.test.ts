@@ -19,6 +19,7 @@ import {
 import type { Command } from '../../../src/cluster/state/command.ts';
 import { commandFormat } from '../../../src/cluster/state/command-format.ts';
 import { noServices } from '../../../src/cluster/state/services.ts';
+import { SOLE_MS } from '../../../src/cluster/state/sole-vips.ts';
 import {
   type ClusterState,
   clusterFormatVersion,
@@ -283,4 +284,32 @@ test('a node stops announcing ECMP VIPs only while better nodes have taken over'
   assert.deepEqual(announced(), [6, 6, 6]);
   assert.equal(leader.statusOn('a')?.atRisk?.[0]?.count, 6);
   assert.match(leader.faults(), /rules of c may be outdated/);
+});
+
+test('a VIP that may be served without its agent is unknown, and later has no holder', async () => {
+  const leader = await Leader.withSixVips('ready', { formatVersion: 11 });
+  const kept = { ...pool, onQuorumLoss: 'keep' } as const;
+  leader.state = { ...leader.state, spec: { ...leader.state.spec, pools: [kept] } };
+  const services = [{ key: 'default/dns', uid: 'dns', ports: [] }];
+  const vip = { address: '10.0.0.210', pool: pool.name, services, sharingKey: '' };
+  const put = [{ ...vip, localMembers: ['a'] }];
+  leader.commit({ type: 'set-allocations', put, remove: [], excludedIds: null });
+  const stateOnB = (): string | undefined =>
+    leader.statusOn('b')?.vips.find(({ address }) => address === vip.address)?.state;
+  const silence = async (ms: number): Promise<void> => {
+    leader.health.delete('a');
+    await leader.run({}, ms);
+  };
+  await leader.run({});
+  await silence(4_000);
+  assert.equal(stateOnB(), 'unknown');
+  const faults = linesOf(serviceFaults(leader.statusOn('b')));
+  assert.match(`${faults}`, /^the agent on a is down.* 10\.0\.0\.210 \(default\/dns\)/);
+  leader.reelect();
+  await silence(4_000);
+  assert.equal(stateOnB(), 'unknown');
+  await leader.run({ a: 'ready' });
+  assert.deepEqual([stateOnB(), leader.faults()], ['held', '']);
+  await silence(SOLE_MS + 10_000);
+  assert.equal(stateOnB(), 'no-holder');
 });

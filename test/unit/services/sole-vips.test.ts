@@ -5,9 +5,9 @@ import { setImmediate as turn } from 'node:timers/promises';
 import { silentLogger } from '../../../src/base/log.ts';
 import type { PoolSpec } from '../../../src/cluster/spec/spec.ts';
 import { noServices } from '../../../src/cluster/state/services.ts';
+import { SOLE_MS } from '../../../src/cluster/state/sole-vips.ts';
 import { emptyState, type Member } from '../../../src/cluster/state/state.ts';
 import { ServiceVips } from '../../../src/services/holder/service-vips.ts';
-import { SOLE_MS } from '../../../src/vip/responder.ts';
 import { FakeResponder } from '../../conformance/fake-responder.ts';
 import { FakeClock, FakeKernel } from '../../conformance/fakes.ts';
 

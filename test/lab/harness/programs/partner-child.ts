@@ -1,7 +1,7 @@
 /** The server of partner.ts: answers caller-child.ts, and records the source of what it sends. */
 import { createSocket } from 'node:dgram';
 import { once } from 'node:events';
-import { createServer } from 'node:net';
+import { createServer, type Socket } from 'node:net';
 import { createInterface } from 'node:readline';
 import { serveStation, stationConfig } from './station-child.ts';
 
@@ -32,6 +32,7 @@ const RECENT_MESSAGES = 25;
 
 const { addresses, port } = stationConfig<PartnerConfig>();
 const flows = new Map<string, Flow>();
+const sockets = new Set<Socket>();
 
 function record(protocol: Flow['protocol'], to: string, source: Source, message: string): void {
   const [caller = '', sent, replies] = message.split(' ');
@@ -53,6 +54,7 @@ for (const to of addresses) {
   await once(udp.bind(port, to), 'listening');
   const tcp = createServer({ noDelay: true }, (socket) => {
     const source = { address: `${socket.remoteAddress}`, port: socket.remotePort ?? 0 };
+    sockets.add(socket.on('close', () => sockets.delete(socket)));
     createInterface(socket)
       .on('error', () => undefined)
       .on('line', (line) => {
@@ -63,4 +65,11 @@ for (const to of addresses) {
   await once(tcp.listen(port, to), 'listening');
 }
 
-serveStation({ flows: () => [...flows.values()] });
+serveStation({
+  flows: () => [...flows.values()],
+  'refuse-others': (sources) => {
+    for (const socket of sockets) {
+      if (!(sources as readonly string[]).includes(`${socket.remoteAddress}`)) socket.destroy();
+    }
+  },
+});
