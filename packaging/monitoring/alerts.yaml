@@ -205,9 +205,9 @@ groups:
             Check power, network and `systemctl status holdfast` on that host. If it is
             permanently lost, run `holdfast member remove {{ $labels.member }}`.
 
-      # The excluded guards do not affect fencing.
+      # The excluded guards do not affect fencing. Without eBPF, fence-ebpf fires for fence-arp.
       - alert: HoldfastGuardMissing
-        expr: holdfast_guard_up{guard!~"arp-announce|real-time|fence-watchdog"} == 0
+        expr: holdfast_guard_up{guard!~"fence-arp|arp-announce|real-time|fence-watchdog"} == 0
         for: 10m
         labels:
           severity: warning

@@ -3,8 +3,12 @@
  * is restored. With one, they are released. Needs root.
  */
 import assert from 'node:assert/strict';
+import { mkdtempDisposableSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
 import { after, afterEach, beforeEach, test } from 'node:test';
 import { setTimeout as pause } from 'node:timers/promises';
+import { hostFindings } from '../../src/cluster/status/warnings.ts';
 import { attachTcxFirst, detachTcxById, programId, Tcx } from '../../src/linux/bpf/syscall.ts';
 import { createFence } from '../../src/linux/fence/create-fence.ts';
 import { interfaceIndex } from '../../src/linux/libc.ts';
@@ -304,6 +308,45 @@ test('with one eBPF line, the retry after a firewall is in the background too', 
   fence.open(rawNow() + 60_000);
   assert.deepEqual(fence.installed(), ['ebpf', 'nft']);
   assert.deepEqual(await answers(), EVERY_ANSWER);
+});
+
+test('without NF_TABLES_ARP both fences hold, and only doctor mentions the ARP rule', async () => {
+  fence.disarm();
+  using bin = mkdtempDisposableSync(join(tmpdir(), 'holdfast-nft-'));
+  const { PATH = '' } = process.env;
+  const refusing = `#!/bin/sh
+script=$(cat)
+case "$script" in *'table arp '*)
+  echo 'Error: Could not process rule: Operation not supported' >&2; exit 1;;
+esac
+echo "$script" | PATH='${PATH}' nft "$@"
+`;
+  writeFileSync(join(bin.path, 'nft'), refusing, { mode: 0o755 });
+  process.env.PATH = `${bin.path}:${PATH}`;
+  try {
+    fence.arm(VIPS);
+    fence.open(rawNow() + 60_000);
+  } finally {
+    process.env.PATH = PATH;
+  }
+
+  assert.deepEqual(fence.installed(), ['ebpf', 'nft']);
+  assert.deepEqual(await answers(), EVERY_ANSWER);
+  assert.match(named().join(), /^fence-arp: .*Operation not supported$/);
+  const findings = (ebpfProblem: string | null): string[] => {
+    const guards = [
+      { name: 'fence-ebpf', problem: ebpfProblem, cure: null },
+      ...fence.gaps().map(({ guard, problem }) => ({ name: guard, problem, cure: null })),
+    ];
+    return hostFindings({ name: 'n1', alarms: [], guards }).map(({ subject }) => String(subject));
+  };
+  assert.deepEqual(findings(null), []);
+  assert.deepEqual(findings('not attached'), ['fence-ebpf', 'fence-arp']);
+
+  run('sysctl -qw net.ipv4.conf.all.arp_ignore=1');
+  const withSysctl = named();
+  run('sysctl -qw net.ipv4.conf.all.arp_ignore=0');
+  assert.deepEqual(withSysctl, []);
 });
 
 test('a host without nft holds its VIPs behind eBPF alone, and says what is missing', async () => {

@@ -126,7 +126,7 @@ spec:
             summary: "Member {{ "{{" }} $labels.member }} is unreachable from the leader"
             runbook: "Check power, network and `systemctl status holdfast` on that host. If it is permanently lost, run `holdfast member remove {{ "{{" }} $labels.member }}`."
         - alert: HoldfastGuardMissing
-          expr: "holdfast_guard_up{guard!~\"arp-announce|real-time|fence-watchdog\"} == 0"
+          expr: "holdfast_guard_up{guard!~\"fence-arp|arp-announce|real-time|fence-watchdog\"} == 0"
           for: "10m"
           labels:
             severity: warning

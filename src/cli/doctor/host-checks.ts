@@ -1,5 +1,6 @@
 /** Evaluates the host's facts: fences, capabilities, kernel, clock and disk. Pure. */
 import { agentHints } from '../../base/agent-hints.ts';
+import { isDispensable } from '../../cluster/status/warnings.ts';
 import { type Check, fail, ok, warn } from './check.ts';
 import type { DoctorFacts, Found } from './facts.ts';
 
@@ -53,6 +54,8 @@ function guardChecks(facts: DoctorFacts): readonly Check[] {
   const checks = guards.list.flatMap(({ name, problem, cure: remedy, slow }): readonly Check[] => {
     const healthy = name === 'fence-ebpf' ? healthyEbpfText(facts) : HEALTHY_GUARD_TEXT[name];
     if (problem === null) return healthy === undefined ? [] : [ok(name, `${healthy}${where}`)];
+    if (isDispensable(name, guards.list))
+      return [ok(name, `${problem}; if two of them are on the VIP's link, ${remedy}`)];
     // A program that timed out is installed, so this is only a warning.
     if (slow === true)
       return [warn(name, problem, withLoadHint(load, remedy ?? 'run doctor again'))];

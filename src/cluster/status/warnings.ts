@@ -8,7 +8,7 @@ import { memberById } from '../state/state.ts';
 import { backendAdvice, backendFaults, healthCheckFaults } from './backend-warnings.ts';
 import { bgpFaults, bgpStatus } from './bgp.ts';
 import { dataPathFaults } from './counts.ts';
-import type { MemberStatus, ServicesStatus, StatusDocument } from './document.ts';
+import type { GuardStatus, MemberStatus, ServicesStatus, StatusDocument } from './document.ts';
 import { expiryAdvice } from './expiry.ts';
 import type { StatusFacts } from './facts.ts';
 import { lanFaults } from './lan.ts';
@@ -192,9 +192,16 @@ function unreachedAdvice({ view, local: { unreached } }: StatusFacts): Detection
   return [{ code: 'vip-given-up', message: `this host gave up the VIP because ${unreached}` }];
 }
 
+/** Some kernels, such as Talos's, cannot have the ARP rule, and the eBPF fence holds without it. */
+export function isDispensable(name: string, guards: readonly GuardStatus[]): boolean {
+  return (
+    name === 'fence-arp' && guards.some((it) => it.name === 'fence-ebpf' && it.problem === null)
+  );
+}
+
 function missingGuards({ guards = [] }: Pick<LocalFacts, 'guards'>): Detection[] {
   return guards.flatMap(({ name, problem, cure: remedy }, at) => {
-    if (problem === null || advisoryGuards.has(name)) return [];
+    if (problem === null || advisoryGuards.has(name) || isDispensable(name, guards)) return [];
     // A guard can have several gaps, such as one on each interface.
     const nth = guards.slice(0, at).filter((it) => it.name === name).length;
     return {

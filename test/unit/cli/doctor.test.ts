@@ -97,6 +97,13 @@ const space = (freeBytes: number): Partial<DoctorFacts> => ({
   disk: { value: { path: '/var', freeBytes, fsyncMs: { median: 1, max: 1 } } },
 });
 
+test('a missing ARP rule is no warning while the eBPF fence holds', () => {
+  const list = WELL.guards.list.map((it) =>
+    it.name === 'fence-arp' ? { ...it, problem: 'x' } : it,
+  );
+  assert.deepEqual(worse({ guards: { from: 'agent', list } }), []);
+});
+
 test('a healthy host passes every check', () => {
   assert.deepEqual(worse({}), []);
   assert.equal(documentOf(examine({})).verdict, 'ok');
