@@ -20,6 +20,7 @@ import { createSteering } from '../../src/linux/create-steering.ts';
 import { createFence } from '../../src/linux/fence/create-fence.ts';
 import { probeGuards } from '../../src/linux/fence/guard-probe.ts';
 import type { HostFence } from '../../src/linux/fence/host-fence.ts';
+import { hasForeignProgram } from '../../src/linux/host/link-programs.ts';
 import { interfaceIndex } from '../../src/linux/libc.ts';
 import { NETLINK_ROUTE } from '../../src/linux/netlink/rtnetlink.ts';
 import { NetlinkSocket } from '../../src/linux/netlink/socket.ts';
@@ -91,6 +92,15 @@ function assertOrder(...expected: readonly string[]): void {
       expected,
     );
 }
+
+test("a CNI's eBPF program is told apart from the fence", () => {
+  fence.arm(VIPS);
+  assert.equal(hasForeignProgram('eth0'), false);
+  const program = loadForeignProgram();
+  if (hasTcx) attachTcxFirst(eth0, program, Tcx.ingress);
+  else putFilter(socket, ingress, program, { ...RELAY_FILTER, name: 'cil_from_netdev' });
+  assert.equal(hasForeignProgram('eth0'), true);
+});
 
 test('both fences and steering are available, and the host is not degraded', async () => {
   fence.arm(VIPS);

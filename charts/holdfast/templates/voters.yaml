@@ -45,6 +45,15 @@ rules:
   - apiGroups:
       - ""
     resources:
+      - configmaps
+    resourceNames:
+      - cilium-config
+    verbs:
+      - list
+      - watch
+  - apiGroups:
+      - ""
+    resources:
       - services/status
     verbs:
       - patch

@@ -14,7 +14,9 @@ import { Monitors } from '../../events/agent/monitors.ts';
 import { HttpServer } from '../../http/server.ts';
 import { rollbackAlarms } from '../../identity/rollback.ts';
 import { awaitedDistribution, awaitFirstServer } from '../../lb/agent/first-server.ts';
+import { hasForeignProgram } from '../../linux/host/link-programs.ts';
 import { returnPathProblems } from '../../services/gateway/return-path.ts';
+import { proxyAlarms } from '../../services/holder/proxy-alarms.ts';
 import { type FactSources, frontendFacts, httpFacts, livez, readyz } from '../facts.ts';
 import { listenAt } from '../start-stop.ts';
 import type { Components } from './components.ts';
@@ -82,6 +84,12 @@ export function wireSources(c: Components): FactSources {
       ...c.vips.alarms(),
       ...c.routing.alarms(),
       ...c.member.serviceVips.alarms(),
+      ...proxyAlarms({
+        ...c.node.view(),
+        kind: c.member.proxyWatch.kind(),
+        places: () => c.member.serviceVips.places(),
+        hasForeignProgram,
+      }),
       ...c.gateways.alarms(),
       ...hostSettingFaults(c.node.view(), settings),
       ...diskAlarms(c.node.diskProblem()),

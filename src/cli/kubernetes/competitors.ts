@@ -1,4 +1,4 @@
-/** Recognizes other implementations of LoadBalancer Services, by their pods and Nodes. Pure. */
+/** Recognizes other implementations of LoadBalancer Services, by their objects. Pure. */
 import type { V1Node, V1Pod } from '@kubernetes/client-node';
 import { printable } from '../../base/words.ts';
 import type { KubernetesSettings } from '../../cluster/state/kubernetes.ts';
@@ -9,12 +9,20 @@ import {
   Settings,
 } from '../../migration/kubernetes/kube-vip-settings.ts';
 import { Field } from '../../migration/kubernetes/manifest.ts';
+import {
+  type CiliumConfig,
+  ciliumClasses,
+  lbIpamName,
+  lbIpamRemedy,
+} from '../../services/controller/cilium.ts';
+import { runsServiceLb } from '../../services/controller/node-args.ts';
+import { serviceLbRemedy } from '../../services/controller/service-lb.ts';
 
 type Scope = Pick<KubernetesSettings, 'loadBalancerClass' | 'isDefault'>;
 
 export interface Competitor extends Scope {
-  readonly name: 'ServiceLB' | 'MetalLB' | 'kube-vip';
-  /** Where it was found, as `the pod NAMESPACE/NAME` or `the Node NAME`. */
+  readonly name: 'ServiceLB' | 'MetalLB' | 'kube-vip' | typeof lbIpamName;
+  /** Where it was found, such as `the pod NAMESPACE/NAME`. */
   readonly evidence: string;
 }
 
@@ -24,33 +32,33 @@ const metalLbImage = /(?:^|\/)metallb[/-](?:.*[/-])?controller(?:[:@]|$)/;
 const takeOver = 'to take over its addresses, use `holdfast migrate`';
 
 const remedies: Readonly<Record<Competitor['name'], string>> = {
-  ServiceLB:
-    'on every server, add `disable: [servicelb]` to /etc/rancher/k3s/config.yaml and restart ' +
-    'k3s (on RKE2, remove `enable-servicelb`)',
+  ServiceLB: serviceLbRemedy,
+  [lbIpamName]: `delete its pools, or ${lbIpamRemedy}`,
   MetalLB: takeOver,
   'kube-vip': takeOver,
 };
 
 /** ServiceLB has no pods until a Service exists, but a server's Node lists its arguments. */
-export function competitorOnNode({ metadata }: V1Node): Competitor | null {
-  const [k3s, rke2] = ['k3s', 'rke2'].map((program) =>
-    wordsOf(metadata?.annotations?.[`${program}.io/node-args`]),
-  ) as [string[], string[]];
-  const disabled = k3s.flatMap((word, at) => (k3s[at - 1] === '--disable' ? word.split(',') : []));
-  const isOnK3s = k3s.includes('server') && !disabled.some((name) => name.trim() === 'servicelb');
-  const isOnRke2 = rke2.some(
-    (word, at) => word === '--enable-servicelb' && rke2[at + 1] !== 'false',
-  );
-  return isOnK3s || isOnRke2 ? { ...serviceLb, evidence: `the Node ${metadata?.name}` } : null;
+export function competitorOnNode(node: V1Node): Competitor | null {
+  return runsServiceLb(node) ? { ...serviceLb, evidence: `the Node ${node.metadata?.name}` } : null;
 }
 
-function wordsOf(json = '[]'): string[] {
-  try {
-    const words: unknown = JSON.parse(json);
-    return Array.isArray(words) ? words.map(String) : [];
-  } catch {
-    return [];
-  }
+/** LB-IPAM is dormant until it has a pool. One competitor for each class that it serves. */
+export function lbIpamCompetitors(
+  pools: readonly string[],
+  configs: readonly CiliumConfig[],
+): Competitor[] {
+  const [pool] = pools;
+  const { hasLbIpam = true, isDefaultIpam: isDefault = true } =
+    configs.find(({ namespace }) => namespace === 'kube-system') ?? configs[0] ?? {};
+  if (pool === undefined || !hasLbIpam) return [];
+  const evidence = `the CiliumLoadBalancerIPPool ${pool}`;
+  return ciliumClasses.map((it) => ({
+    name: lbIpamName,
+    evidence,
+    loadBalancerClass: it,
+    isDefault,
+  }));
 }
 
 export function competitorInPod(pod: V1Pod): Competitor | null {

@@ -3,11 +3,17 @@ import type { KubernetesObject, V1Node } from '@kubernetes/client-node';
 import { abridged, count } from '../../base/words.ts';
 import { hostOf } from '../../cluster/assign.ts';
 import type { MemberStatus } from '../../cluster/status/document.ts';
+import { ciliumConfigs } from '../../services/controller/cilium-watch.ts';
 import { type Api, ApiError } from '../../services/controller/client.ts';
 import { mirror, type Resource } from '../../services/controller/reflector.ts';
 import { withKubeconfig } from '../../services/controller/setup.ts';
 import { type KubeNode, summarizeNode, Topology } from '../../services/controller/topology.ts';
-import { type Competitor, competitorInPod, competitorOnNode } from './competitors.ts';
+import {
+  type Competitor,
+  competitorInPod,
+  competitorOnNode,
+  lbIpamCompetitors,
+} from './competitors.ts';
 
 export interface Survey {
   readonly nodes: readonly KubeNode[];
@@ -20,17 +26,38 @@ export function surveyCluster(kubeconfig: string): Promise<Survey> {
       path: '/api/v1/nodes',
       summarize: (node: V1Node) => [summarizeNode(node), competitorOnNode(node)] as const,
     });
-    // Connecting itself needs no permission on pods.
-    const inPods = await list(api, { path: '/api/v1/pods', summarize: competitorInPod }).catch(
-      (error: unknown) => {
-        if (error instanceof ApiError && error.status === 403) return [];
-        throw error;
-      },
-    );
+    const inPods = await listIfAllowed(api, { path: '/api/v1/pods', summarize: competitorInPod });
     return {
       nodes: nodes.map(([node]) => node),
-      competitors: [...nodes.flatMap(([, found]) => found ?? []), ...inPods],
+      competitors: [
+        ...nodes.flatMap(([, found]) => found ?? []),
+        ...inPods,
+        ...(await lbIpam(api)),
+      ],
     };
+  });
+}
+
+/** Cilium serves its pools as v2 from 1.18. */
+async function lbIpam(api: Api): Promise<Competitor[]> {
+  for (const version of ['v2', 'v2alpha1']) {
+    const pools = await listIfAllowed(api, {
+      path: `/apis/cilium.io/${version}/ciliumloadbalancerippools`,
+      summarize: ({ metadata }: KubernetesObject) => metadata?.name ?? '',
+    });
+    if (pools.length > 0) return lbIpamCompetitors(pools, await listIfAllowed(api, ciliumConfigs));
+  }
+  return [];
+}
+
+/** For kinds that the cluster may lack, and that connecting itself needs no permission on. */
+function listIfAllowed<Raw extends KubernetesObject, Summary>(
+  api: Api,
+  resource: Resource<Raw, Summary>,
+): Promise<Summary[]> {
+  return list(api, resource).catch((error: unknown) => {
+    if (error instanceof ApiError && [403, 404].includes(error.status)) return [];
+    throw error;
   });
 }
 
@@ -73,7 +100,8 @@ export function speakerText({ need, nodes }: SpeakerNeed, dataDirSuffix: string)
       : `No member runs on ${count(nodes.length, 'worker')} (${abridged(nodes)}), so \`Local\` ` +
         'Services with pods there need speakers.';
   return (
-    `${why}\nPush the Holdfast image to your registry, then add them to all workers:\n` +
-    `  holdfast kubernetes add-speakers --image REGISTRY/holdfast${dataDirSuffix}\n`
+    `${why}\nImport the release's image archive on every worker (see docs/recipes), or\n` +
+    'push it to your registry and add --image REGISTRY/holdfast. Then run:\n' +
+    `  holdfast kubernetes add-speakers${dataDirSuffix}\n`
   );
 }

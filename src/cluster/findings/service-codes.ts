@@ -161,6 +161,20 @@ export const serviceCodes = {
     meaning: 'A member has an endpoint of a spread Service, but gets no connections.',
     remedy: checkService,
   },
+  'cordon-keeps-vips': {
+    severity: 'advice',
+    scope: 'host',
+    sharedBy: 'any',
+    meaning: 'A cordoned Node keeps its Service VIPs, because its service proxy is not kube-proxy.',
+    remedy: anywhere('run `holdfast member drain {subject}` before you stop it'),
+  },
+  'cilium-device-missing': {
+    severity: 'advice',
+    scope: 'host',
+    sharedBy: 'any',
+    meaning: "Cilium is not attached to a pool's interface.",
+    remedy: anywhere("list {subject} and all other interfaces in Cilium's `devices`"),
+  },
   'cannot-hold-services': {
     severity: 'advice',
     scope: 'host',

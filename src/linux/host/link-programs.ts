@@ -1,11 +1,12 @@
-/** Lists the TCX programs of interfaces for display, because tc(8) does not show them. */
+/** The eBPF programs of interfaces, including those in TCX, which tc(8) does not show. */
+import { OperatingError } from '../../base/errors.ts';
 import type { Direction } from '../bpf/fence-program.ts';
 import { programName, queryTcx, Tcx } from '../bpf/syscall.ts';
 import { isOurProgram } from '../fence/fence-removal.ts';
 import { interfaceIndex } from '../libc.ts';
 import { NETLINK_ROUTE } from '../netlink/rtnetlink.ts';
 import { NetlinkSocket } from '../netlink/socket.ts';
-import { DIRECTIONS } from '../netlink/traffic-control.ts';
+import { DIRECTIONS, listFilters } from '../netlink/traffic-control.ts';
 
 /** A line for each, in the order in which they run. */
 export function programsOn(links: readonly string[]): readonly string[] {
@@ -19,6 +20,24 @@ export function programsOn(links: readonly string[]): readonly string[] {
   };
   try {
     return links.flatMap((link) => DIRECTIONS.flatMap((direction) => lines(link, direction)));
+  } finally {
+    socket.close();
+  }
+}
+
+/** Whether another program than Holdfast's runs at the ingress. True if that cannot be read. */
+export function hasForeignProgram(link: string): boolean {
+  const socket = new NetlinkSocket(NETLINK_ROUTE);
+  try {
+    const hook = { index: interfaceIndex(link), direction: 'ingress' } as const;
+    const inTcx = queryTcx(hook.index, Tcx.ingress)?.ids ?? [];
+    return (
+      inTcx.some((id) => !isOurProgram(socket, hook, id)) ||
+      listFilters(socket, hook).some(({ owner, id }) => owner === null && id !== null)
+    );
+  } catch (error) {
+    if (error instanceof OperatingError) return true;
+    throw error;
   } finally {
     socket.close();
   }

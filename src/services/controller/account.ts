@@ -2,6 +2,7 @@
 import type { AuthenticationV1TokenRequest, V1PolicyRule } from '@kubernetes/client-node';
 import type { KubernetesSettings } from '../../cluster/state/kubernetes.ts';
 import { resourceRules } from '../resources/kinds.ts';
+import { ciliumConfigName } from './cilium.ts';
 import type { Api } from './client.ts';
 
 const name = 'holdfast';
@@ -84,8 +85,14 @@ export function accountObjects({
     ...grant('ClusterRole', [
       { apiGroups: [''], resources: ['services', 'nodes', 'namespaces'], verbs: ['list', 'watch'] },
       { apiGroups: ['discovery.k8s.io'], resources: ['endpointslices'], verbs: ['list', 'watch'] },
-      // Only in namespaces that use egress, to verify their endpoints.
+      // Only Cilium's, and in namespaces that use egress, to verify their endpoints.
       { apiGroups: [''], resources: ['pods'], verbs: ['list', 'watch'] },
+      {
+        apiGroups: [''],
+        resources: ['configmaps'],
+        resourceNames: [ciliumConfigName],
+        verbs: ['list', 'watch'],
+      },
       { apiGroups: [''], resources: ['services/status'], verbs: ['patch'] },
       { apiGroups: [''], resources: ['events'], verbs: ['create'] },
       ...resourceRules,

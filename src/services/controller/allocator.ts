@@ -235,14 +235,18 @@ class Allocator {
   }
 
   #obstacle({ service, held }: Claim): Problem | null {
-    const { invalid, ingress, wroteIngress, otherWriter, requested, pool } = service;
+    const { invalid, ingress, wroteIngress, otherWriter, competitor, requested, pool } = service;
     if (invalid !== null) return { reason: 'InvalidRequest', message: invalid };
     if (held.size > 0 || wroteIngress || requested.length > 0 || pool !== '') return null;
-    if (service.wantsDhcp) return null;
+    if (service.wantsDhcp || service.hasStaleIngress) return null;
     // Clients know the address that another load balancer assigned, so it is not replaced unasked.
     const [address] = ingress;
     if (address === undefined || ingress.some((each) => this.#users.has(each))) return null;
     const refusal = this.#refusal(service, address);
+    if (refusal !== null && competitor !== undefined) {
+      const message = `${competitor.name} has given it ${address}; ${competitor.remedy}`;
+      return { ...refusal, message };
+    }
     if (refusal === null || otherWriter === undefined) return refusal;
     return { ...refusal, message: `${refusal.message} (${otherWriter} put it in the status)` };
   }

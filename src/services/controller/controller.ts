@@ -19,6 +19,7 @@ import {
   requestToken,
 } from './account.ts';
 import { AddressProbes, type AddressProbesDeps } from './address-probes.ts';
+import { CiliumWatch } from './cilium-watch.ts';
 import { type Api, ApiError, type Target } from './client.ts';
 import { conditionsOf } from './conditions.ts';
 import { DeadPods } from './dead-pods.ts';
@@ -200,9 +201,16 @@ export class Controller {
         onObject: (uid, slice) => feed.noteSlice(uid, slice),
       });
       const endpoints = new EgressEndpoints(api, clock, () => this.wake());
+      const cilium = new CiliumWatch({
+        clock,
+        api,
+        isOpen: () => session.isOpen,
+        onChange: () => this.wake(),
+      });
       const prepare = async (): Promise<void> => {
         await namespaces.prepare();
         const users = [...services.items.values()].filter(wantsEgress);
+        if (users.length > 0 || config().openVips?.vips.length) await cilium.start();
         await endpoints.follow(new Set(users.map(({ namespace }) => namespace)));
       };
       await resources.start();
@@ -213,6 +221,7 @@ export class Controller {
         slices: slices.items.values(),
         endpoints: endpoints.byService(),
         pods: endpoints.pods(),
+        cilium: cilium.view(),
         owners: this.#deps.owners,
         namespaces: namespaces.labels(),
         refused: resources.refused(),

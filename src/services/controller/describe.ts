@@ -1,6 +1,7 @@
 /** What the controller knows about the Services of one name, for diagnosis. Pure. */
 import type { ServiceProblem } from '../../cluster/kubernetes.ts';
 import type { ServiceDescription } from '../../cluster/service-probes.ts';
+import { withEnvoyServices } from './cilium.ts';
 import type { MemberHost } from './protocol.ts';
 import type { Observed } from './reconcile.ts';
 import { Topology } from './topology.ts';
@@ -14,7 +15,9 @@ export function describeServices(
   problems: readonly ServiceProblem[],
   members: readonly MemberHost[],
 ): ServiceDescription[] {
-  const ready = [...slices].filter((it) => it.readyNodes.length > 0 || it.hasExternalEndpoint);
+  const ready = withEnvoyServices(services, [...slices]).slices.filter(
+    (it) => it.readyNodes.length > 0 || it.hasExternalEndpoint,
+  );
   const topology = new Topology(members, nodes, ready);
   return services
     .filter((service) => service.key === name || service.name === name)

@@ -108,7 +108,9 @@ class Planner {
     ]);
     const pool = config.pools.find(({ name }) => name === vip.pool);
     const why =
-      egressObstacle(service, pool) ?? clusterObstacle(vip, config, hosts.length + networks.length);
+      egressObstacle(service, pool) ??
+      clusterObstacle(vip, config, hosts.length + networks.length) ??
+      this.#dropObstacle(service, address);
     if (why !== null) return notApplied(address, why);
 
     const pods = new Set(vip.egress?.pods);
@@ -125,6 +127,17 @@ class Planner {
         .slice(0, MAX_PODS)
         .map(({ name, source, reason }) => ({ name, source, reason })),
     };
+  }
+
+  /** Any Service that has the address makes Cilium drop its other ports. */
+  #dropObstacle(own: Service, address: string): string | null {
+    const { service } =
+      this.#input.outcomes.find(
+        (it) => it.service.portDrop?.isCertain && it.addresses.includes(address),
+      ) ?? {};
+    if (service?.portDrop === undefined) return null;
+    const which = service.uid === own.uid ? '' : `for ${service.key}, `;
+    return `replies would be lost, as ${which}${service.portDrop.message}`;
   }
 
   /** Gives both families one holder, because only the pods on a VIP's holder are covered. */

@@ -27,6 +27,7 @@ export interface Problem {
     | EgressReason
     | DhcpProblem['reason']
     | 'UpnpFailed'
+    | 'StaleFinalizer'
     | 'NoLocalEndpoint';
   readonly message: string;
 }

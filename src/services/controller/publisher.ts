@@ -179,9 +179,11 @@ export class Publisher {
     }
     const repeats = written?.addresses === addresses.join() ? written.repeats + 1 : 0;
     if (written !== undefined && repeats > 1) {
+      const { name = service.otherWriter, remedy = 'disable that load balancer' } =
+        service.competitor ?? {};
       progress.conflict ??=
-        `${service.otherWriter ?? 'another controller'} keeps overwriting its address; disable ` +
-        'that load balancer, or use `holdfast kubernetes connect --class-only`';
+        `${name ?? 'another controller'} keeps overwriting its address; ${remedy}, or use ` +
+        "`holdfast kubernetes set --class-only` (the chart's services.classOnly)";
       const backoffMs = Math.min(FIRST_BACKOFF_MS * 2 ** (repeats - 2), MAX_BACKOFF_MS);
       if (now < written.at + backoffMs) return null;
     }

@@ -6,6 +6,7 @@ import type { FormerAddress } from '../../cluster/state/former-addresses.ts';
 import type { Allocation } from '../../cluster/state/services.ts';
 import { AddressMemory, departures } from './address-memory.ts';
 import type { Plan, ProbeResults } from './allocator.ts';
+import { type CiliumView, withCilium, withEnvoyServices } from './cilium.ts';
 import { withoutReservedHostnames } from './dhcp-hostnames.ts';
 import { type EgressInput, type EgressPlan, withEgress } from './egress.ts';
 import { withExternalPorts, withWarnings } from './external-ips.ts';
@@ -18,6 +19,7 @@ import type { NamespaceLabels } from './pool-choice.ts';
 import { planMappings } from './port-mappings.ts';
 import type { Change, ControllerConfig } from './protocol.ts';
 import type { Service } from './service.ts';
+import { finalizerWarnings, withServiceLb } from './service-lb.ts';
 import { withSpread } from './spread.ts';
 import { type KubeNode, type Slice, Topology } from './topology.ts';
 import {
@@ -37,6 +39,8 @@ export interface Observed extends Partial<Pick<EgressInput, 'endpoints' | 'pods'
   readonly services: readonly Service[];
   readonly nodes: readonly KubeNode[];
   readonly slices: Iterable<Slice>;
+  /** Absent while no Service depends on it, and null if it cannot be read. */
+  readonly cilium?: CiliumView | null | undefined;
   readonly namespaces?: NamespaceLabels;
   readonly probes?: ProbeResults;
   readonly former?: readonly FormerAddress[] | undefined;
@@ -57,9 +61,14 @@ export function reconcile(
   allocations: ReadonlyMap<string, Allocation>,
   observed: Observed,
 ): Reconciled {
-  const { nodes, slices, namespaces, probes, refused, endpoints, pods, owners } = observed;
+  const { nodes, namespaces, probes, refused, endpoints, pods, owners } = observed;
   const hostNames = [...nodes, ...config.members].map(({ name }) => name);
-  const { services, warnings: renamed } = withoutReservedHostnames(observed.services, hostNames);
+  const hasCilium = nodes.some((it) => it.hasCilium);
+  const { services: marked, slices } = withEnvoyServices(
+    withCilium(withServiceLb(observed.services, nodes), observed.cilium, hasCilium),
+    [...observed.slices],
+  );
+  const { services, warnings: renamed } = withoutReservedHostnames(marked, hostNames);
   const { former = [], wallNowMs = 0 } = observed;
   const { apiServers, nonMemberNodes, peerHosts } = config.connection;
   const topology = new Topology(config.members, nodes, slices);
@@ -185,8 +194,12 @@ export function reconcile(
   const unnamed = [...renamed].filter(
     ([{ key, isManaged }]) => isManaged && plan.leases.some(({ service }) => service === key),
   );
+  const finalizers = finalizerWarnings(outcomes.map(({ service }) => service));
   const all = withCleanups(
-    withWarnings(outcomes, new Map([...unnamed, ...egress.warnings, ...wanted.warnings])),
+    withWarnings(
+      outcomes,
+      new Map([...finalizers, ...unnamed, ...egress.warnings, ...wanted.warnings]),
+    ),
     services,
   );
   return { changes, outcomes: all, unprobed: plan.unprobed, egress: egress.descriptions };

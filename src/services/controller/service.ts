@@ -19,6 +19,9 @@ const sourceRangesAnnotation = 'service.beta.kubernetes.io/load-balancer-source-
 /** As in kube-vip, requesting this address requests one from DHCP. */
 const dhcpAddress = '0.0.0.0';
 
+/** Kubernetes' own controller for load balancers adds it, on behalf of ServiceLB. */
+export const cleanupFinalizer = 'service.kubernetes.io/load-balancer-cleanup';
+
 const MAX_ANNOTATION_CHARS = 253;
 export const MAX_PORTS_PER_ADDRESS = 1_024;
 
@@ -29,12 +32,31 @@ export interface EgressRequest {
   readonly invalid?: string;
 }
 
-export interface Service extends ServiceUse, Ingress {
+/** Cilium drops, or may drop, packets to a Service's address on any port that no Service has. */
+export interface PortDrop {
+  readonly isCertain: boolean;
+  /** With the remedy. */
+  readonly message: string;
+}
+
+/** What other software in the cluster means for a Service (`cilium.ts`, `service-lb.ts`). */
+interface Surroundings {
+  /** Another load balancer that serves it too. */
+  readonly competitor?: { readonly name: string; readonly remedy: string };
+  /** Its status has the addresses of a load balancer that no longer runs. */
+  readonly hasStaleIngress?: boolean;
+  readonly hasStaleFinalizer?: boolean;
+  readonly portDrop?: PortDrop;
+}
+
+export interface Service extends ServiceUse, Ingress, Surroundings {
   readonly namespace: string;
   readonly name: string;
   readonly resourceVersion: string;
   readonly created: string;
   readonly labels?: Labels;
+  readonly loadBalancerClass?: string;
+  readonly hasCleanupFinalizer?: boolean;
   /** False if it belongs to another load balancer, only has external IPs, or is ignored. */
   readonly isManaged: boolean;
   /** It is of Holdfast's class, but has opted out by annotation. */
@@ -127,6 +149,8 @@ export function summarizeService(
     resourceVersion: metadata.resourceVersion ?? '',
     created: String(metadata.creationTimestamp ?? ''),
     ...(metadata.labels && { labels: metadata.labels }),
+    ...(loadBalancerClass && { loadBalancerClass }),
+    ...(metadata.finalizers?.includes(cleanupFinalizer) && { hasCleanupFinalizer: true }),
     isManaged,
     ...(isIgnored && { isIgnored }),
     ...((isIgnored || !isBalanced) && hasLeftovers && { needsCleanup: true as const }),

@@ -6,6 +6,7 @@ import type { Kubelet, MemberKubelet } from '../../cluster/avoidance.ts';
 import { type LabelSelector, type Labels, matchesAny } from '../../cluster/spec/label-selector.ts';
 import type { NodePreference } from '../../cluster/spec/pool-selection.ts';
 import type { DiscoveredServer, Discovery } from '../../cluster/state/kubernetes.ts';
+import { runsServiceLb } from './node-args.ts';
 import type { MemberHost } from './protocol.ts';
 
 /** Stands in `localMembers` for ready endpoints on other nodes, which `status` reports. */
@@ -14,6 +15,7 @@ export const nonMember = 'non-member';
 const MAX_DISCOVERED = 32;
 const KUBELET_PORT = 10_250;
 const apiService = 'default/kubernetes';
+const ciliumPlaceholder = '192.192.192.192';
 
 export interface KubeNode {
   readonly name: string;
@@ -27,6 +29,10 @@ export interface KubeNode {
   readonly isCordoned: boolean;
   /** Its kubelet is not ready or does not report, or its network is unavailable. */
   readonly isNotReady: boolean;
+  /** Absent unless it is a server of k3s or RKE2. */
+  readonly runsServiceLb?: boolean;
+  /** Cilium has run on it. */
+  readonly hasCilium?: true;
   /** Absent while the Node has no address. */
   readonly kubelet?: Kubelet;
 }
@@ -43,10 +49,14 @@ export interface Slice {
   readonly terminatingNodes: readonly string[];
   /** It has a ready endpoint that is on no node, such as a server outside the cluster. */
   readonly hasExternal?: true;
+  /** Its endpoint stands for Cilium's Envoy on every node. */
+  readonly isPlaceholder?: true;
   readonly apiServers: readonly Omit<DiscoveredServer, 'isExternal'>[];
 }
 
-export function summarizeNode({ metadata, spec, status }: V1Node): KubeNode {
+export function summarizeNode(node: V1Node): KubeNode {
+  const { metadata, spec, status } = node;
+  const serviceLb = runsServiceLb(node);
   const labels = metadata?.labels ?? {};
   const ofType = (wanted: string): string | undefined =>
     status?.addresses?.find(({ type }) => type === wanted)?.address;
@@ -64,6 +74,8 @@ export function summarizeNode({ metadata, spec, status }: V1Node): KubeNode {
     }),
     isControlPlane: 'node-role.kubernetes.io/control-plane' in labels,
     isExcluded: 'node.kubernetes.io/exclude-from-external-load-balancers' in labels,
+    ...(serviceLb !== undefined && { runsServiceLb: serviceLb }),
+    ...(status?.conditions?.some(({ reason }) => reason === 'CiliumIsUp') && { hasCilium: true }),
     isCordoned: spec?.unschedulable === true,
     isNotReady: (status?.conditions ?? []).some(({ type, status }) =>
       type === 'Ready' ? status !== 'True' : type === 'NetworkUnavailable' && status === 'True',
@@ -99,6 +111,11 @@ export function summarizeSlice(slice: V1EndpointSlice): Slice | null {
     readyNodes: nodesOf(ready),
     ...(ready.some(({ nodeName }) => !nodeName) && { hasExternal: true as const }),
     ...(ready.some(({ nodeName }) => !nodeName) && { hasExternalEndpoint: true }),
+    ...(ready.some(
+      ({ addresses, nodeName }) => !nodeName && addresses[0] === ciliumPlaceholder,
+    ) && {
+      isPlaceholder: true,
+    }),
     terminatingNodes: nodesOf(
       endpoints.filter(({ conditions }) => conditions?.terminating && conditions.serving !== false),
     ),

@@ -162,8 +162,15 @@ function refusalOf(
   const why =
     terms.refusal ??
     portProblem(service.ports, vip, users) ??
+    dropProblem(service, isPublished) ??
     (isPublished ? undefined : (service.invalid ?? terms.obstacle));
   return why === undefined ? null : unusable([vip], 'cannot be used', why);
+}
+
+/** Mere doubt does not take the address away: had it been justified, the API would be down. */
+function dropProblem({ portDrop }: Service, isPublished: boolean): string | undefined {
+  if (portDrop === undefined || (isPublished && !portDrop.isCertain)) return undefined;
+  return `the API could become unreachable, as ${portDrop.message}`;
 }
 
 function portProblem(

@@ -8,6 +8,7 @@ import { setImmediate } from 'node:timers/promises';
 import { silentLogger } from '../../../src/base/log.ts';
 import { noServices } from '../../../src/cluster/state/services.ts';
 import { type ClusterState, emptyState } from '../../../src/cluster/state/state.ts';
+import { type ProxyFacts, proxyAlarms } from '../../../src/services/holder/proxy-alarms.ts';
 import {
   type HttpAnswer,
   type HttpGet,
@@ -219,4 +220,23 @@ test('kube-proxy is found on ::1, as on IPv6-only k3s, wherever its metrics are'
     answers.set(`${metricsHost} ${metricsPort}`, synced);
     assert.equal(await probeProxy(get, false), 'ready');
   }
+});
+
+test("a pool's interface without Cilium's program is reported, once the uplink has one", () => {
+  const places = {
+    links: [{ name: 'eth0', defaultRouteOf: [4] }],
+    place: () => ({ problem: null, isRouted: false, interface: 'vlan30' }),
+  } as unknown as ReturnType<ProxyFacts['places']>;
+  const subjects = (kind: ProxyFacts['kind'], ...attached: readonly string[]): unknown[] =>
+    proxyAlarms({
+      state: connected(),
+      selfId: 'a',
+      kind,
+      places: () => places,
+      hasForeignProgram: (link) => attached.includes(link),
+    }).map(({ subject }) => subject);
+  assert.deepEqual(subjects('cilium', 'eth0'), ['vlan30']);
+  assert.deepEqual(subjects('cilium', 'eth0', 'vlan30'), []);
+  assert.deepEqual(subjects('cilium'), []);
+  assert.deepEqual(subjects('kube-proxy', 'eth0'), []);
 });

@@ -1,0 +1,165 @@
+/**
+ * What Cilium means for Services: those of its Gateway and Ingress have no pods, its LB-IPAM
+ * competes for addresses, and from 1.19 it can drop all other ports of a Service's address. Pure.
+ */
+import type { V1ConfigMap, V1Pod } from '@kubernetes/client-node';
+import type { PortDrop, Service } from './service.ts';
+import type { Slice } from './topology.ts';
+
+export const ciliumConfigName = 'cilium-config';
+export const lbIpamName = "Cilium's LB-IPAM";
+export const lbIpamRemedy = "set Cilium's `defaultLBServiceIPAM=none` and restart its pods";
+/** Cilium treats Services of these classes as its own, whatever its default is. */
+export const ciliumClasses: readonly string[] = [
+  'io.cilium/l2-announcer',
+  'io.cilium/bgp-control-plane',
+];
+
+const lbIpamManager = 'cilium-operator-lb-ipam';
+const envoyLabels = ['cilium.io/ingress', 'io.cilium.gateway/owning-gateway'];
+const FIRST_DROPPING_MINOR = 19;
+
+export interface CiliumConfig {
+  readonly namespace: string;
+  /** RFC 3339. */
+  readonly changed: string;
+  readonly replacesKubeProxy: boolean;
+  /** LB-IPAM is responsible for Services without a class. */
+  readonly isDefaultIpam: boolean;
+  readonly hasLbIpam: boolean;
+  /** False if the drop of other ports is turned off altogether. */
+  readonly hasWildcards: boolean;
+}
+
+export interface CiliumAgent {
+  readonly namespace: string;
+  /** RFC 3339. A pod reads the configuration only when it starts. */
+  readonly created: string;
+  /** Whether its version can drop other ports; null if the image's tag does not say. */
+  readonly canDrop: boolean | null;
+}
+
+export interface CiliumView {
+  readonly configs: readonly CiliumConfig[];
+  readonly agents: readonly CiliumAgent[];
+}
+
+export function summarizeCiliumConfig({ metadata, data = {} }: V1ConfigMap): CiliumConfig {
+  const times = (metadata?.managedFields ?? []).map(({ time }) => String(time ?? ''));
+  return {
+    namespace: metadata?.namespace ?? '',
+    changed: times.sort().at(-1) ?? '',
+    replacesKubeProxy: data['kube-proxy-replacement'] === 'true',
+    isDefaultIpam: (data['default-lb-service-ipam'] ?? 'lbipam') === 'lbipam',
+    hasLbIpam: data['enable-lb-ipam'] !== 'false',
+    hasWildcards: data['bpf-lb-enable-wildcard-entries'] !== 'false',
+  };
+}
+
+/** Any tenant can give a pod Cilium's label, but not the host network. */
+export function summarizeCiliumAgent({ metadata, spec, status }: V1Pod): CiliumAgent | null {
+  const agent = spec?.containers.find(({ name }) => name === 'cilium-agent');
+  const hasEnded = ['Succeeded', 'Failed'].includes(status?.phase ?? '');
+  if (agent === undefined || !spec?.hostNetwork || hasEnded) return null;
+  const [, major, minor] = /:v?(\d+)\.(\d+)[^/]*$/.exec(agent.image ?? '') ?? [];
+  return {
+    namespace: metadata?.namespace ?? '',
+    created: String(metadata?.creationTimestamp ?? ''),
+    canDrop: major === undefined ? null : major !== '1' || Number(minor) >= FIRST_DROPPING_MINOR,
+  };
+}
+
+/**
+ * @param view null if it cannot be read
+ * @param isOnNodes a Node's conditions show that Cilium has run there
+ */
+export function portDropOf(
+  view: CiliumView | null,
+  isOnNodes: boolean,
+  loadBalancerClass: string | undefined,
+): PortDrop | null {
+  if (loadBalancerClass !== undefined && !ciliumClasses.includes(loadBalancerClass)) return null;
+  const doubt = (why: string): PortDrop => ({
+    isCertain: false,
+    message: `Cilium may drop the address's other ports, ${why}`,
+  });
+  if (view === null) {
+    const remedy = 'run `holdfast kubernetes connect` again, or upgrade the chart';
+    return isOnNodes ? doubt(`and Holdfast cannot read its settings; ${remedy}`) : null;
+  }
+  const drops = (it: CiliumConfig): boolean =>
+    it.replacesKubeProxy &&
+    it.hasWildcards &&
+    (it.isDefaultIpam || loadBalancerClass !== undefined);
+  const giveClass = "give this Service Holdfast's loadBalancerClass";
+  const remedy =
+    loadBalancerClass === undefined
+      ? `${lbIpamRemedy}, or ${giveClass}`
+      : "use a loadBalancerClass that is not Cilium's";
+  if (view.agents.length === 0 && isOnNodes && view.configs.some(drops))
+    return doubt(`and none of its pods runs; wait for them, or ${giveClass}`);
+
+  let found: PortDrop | null = null;
+  for (const { namespace, created, canDrop } of view.agents) {
+    const config = view.configs.find((it) => it.namespace === namespace);
+    if (canDrop === false || !config?.replacesKubeProxy) continue;
+    if (drops(config) && canDrop)
+      return { isCertain: true, message: `Cilium drops the address's other ports; ${remedy}` };
+    if (drops(config)) found ??= doubt(`and its image shows no version; ${remedy}`);
+    else if (created < config.changed) {
+      const restart = `kubectl -n ${namespace} rollout restart daemonset/cilium`;
+      found ??= doubt(`because a pod predates its settings; run \`${restart}\``);
+    }
+  }
+  return found;
+}
+
+/** Marks the Services that LB-IPAM competes for, and those whose other ports Cilium drops. */
+export function withCilium(
+  services: readonly Service[],
+  view: CiliumView | null | undefined,
+  isOnNodes: boolean,
+): readonly Service[] {
+  const byClass = new Map<string | undefined, PortDrop | null>();
+  return services.map((service) => {
+    const { isManaged, loadBalancerClass: name, otherWriter } = service;
+    if (!isManaged) return service;
+    if (view !== undefined && !byClass.has(name))
+      byClass.set(name, portDropOf(view, isOnNodes, name));
+    const portDrop = byClass.get(name);
+    const isContested = otherWriter === lbIpamManager;
+    if (!portDrop && !isContested) return service;
+    const remedy = name === undefined ? lbIpamRemedy : "delete Cilium's pools";
+    return {
+      ...service,
+      ...(portDrop && { portDrop }),
+      ...(isContested && { competitor: { name: lbIpamName, remedy } }),
+    };
+  });
+}
+
+/**
+ * Envoy on every node serves a Gateway or Ingress, whatever its `externalTrafficPolicy` is. Its
+ * only endpoint is an IPv4 placeholder, and some versions create none.
+ */
+export function withEnvoyServices(
+  services: readonly Service[],
+  slices: readonly Slice[],
+): { readonly services: readonly Service[]; readonly slices: readonly Slice[] } {
+  const hasLabel = ({ labels = {} }: Service): boolean => envoyLabels.some((it) => it in labels);
+  const keys = new Set(services.filter(hasLabel).map(({ key }) => key));
+  // A Gateway with TCP or UDP routes has real endpoints.
+  for (const { service } of slices) keys.delete(service);
+  for (const { service, isPlaceholder } of slices) if (isPlaceholder) keys.add(service);
+  if (keys.size === 0) return { services, slices };
+  const everywhere = [...keys].flatMap((service) =>
+    ['IPv4', 'IPv6'].map((addressType): Slice => {
+      const none = { readyNodes: [], terminatingNodes: [], apiServers: [] };
+      return { service, addressType, ...none, hasExternal: true, hasExternalEndpoint: true };
+    }),
+  );
+  return {
+    services: services.map((it) => (keys.has(it.key) ? { ...it, localPods: null } : it)),
+    slices: [...slices, ...everywhere],
+  };
+}

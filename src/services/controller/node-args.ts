@@ -1,0 +1,28 @@
+/** Reads the arguments that a server of k3s or RKE2 lists on its Node. Pure. */
+import type { V1Node } from '@kubernetes/client-node';
+
+/** Undefined for a Node that is no such server. */
+export function runsServiceLb({ metadata }: V1Node): boolean | undefined {
+  const { annotations = {} } = metadata ?? {};
+  const k3s = wordsOf(annotations['k3s.io/node-args']);
+  if (k3s.includes('server')) {
+    const disabled = k3s.flatMap((word, at) =>
+      k3s[at - 1] === '--disable' ? word.split(',') : [],
+    );
+    return !disabled.some((name) => name.trim() === 'servicelb');
+  }
+  const rke2 = wordsOf(annotations['rke2.io/node-args']);
+  if (!rke2.includes('server')) return undefined;
+  const at = rke2.lastIndexOf('--enable-servicelb');
+  if (at >= 0) return rke2[at + 1] !== 'false';
+  return /"RKE2_ENABLE_SERVICELB":"[1tT]/.test(annotations['rke2.io/node-env'] ?? '');
+}
+
+function wordsOf(json = '[]'): string[] {
+  try {
+    const words: unknown = JSON.parse(json);
+    return Array.isArray(words) ? words.map(String) : [];
+  } catch {
+    return [];
+  }
+}
