@@ -8,6 +8,7 @@ import type { Clock, Millis } from '../../base/clock.ts';
 import { hostOf, ipFamily } from '../../base/ip.ts';
 import type { Member } from '../../cluster/state/state.ts';
 import type { NodeId } from '../../raft/types.ts';
+import { isNear } from '../../vip/placement.ts';
 import type {
   AddressTable,
   AnnounceLink,
@@ -161,7 +162,10 @@ export class LinkMembers {
 
   /** Probes members of which nothing is known, for a claim that waits for the result. */
   async probe(members: readonly Member[]): Promise<void> {
-    await this.#request(this.#peersOf(members), 'claim');
+    const peers = this.#peersOf(members);
+    // With `arp_ignore`, a host answers ARP only for the addresses that it has on this link.
+    const elsewhere = peers.filter((peer) => !isNear(this.#ipOf(peer), this.link));
+    await Promise.all([this.#ping(elsewhere), this.#request(peers, 'claim')]);
   }
 
   /**
@@ -254,13 +258,15 @@ export class LinkMembers {
     const { clock, memberCount } = this.#deps;
     const oldestFirst = peers.toSorted((a, b) => a.nextRequestAt - b.nextRequestAt);
     const addresses = oldestFirst.map((peer) => this.#ipOf(peer));
-    const nextRequestAt = clock.now() + (memberCount() - 1) * REQUEST_SPACING_MS;
+    const sentAt = clock.now();
+    const nextRequestAt = sentAt + (memberCount() - 1) * REQUEST_SPACING_MS;
     const answers = await this.#resolve(addresses, urgency);
     // A router with proxy ARP answers for members on other links.
     const heard = new Set([...answers.values()].flat());
     for (const peer of peers) {
       if (urgency !== 'claim' && !answers.has(this.#ipOf(peer))) continue;
       const mac = peer.member.macs.find((it) => heard.has(it));
+      if (mac === undefined && urgency === 'claim' && peer.heardAt >= sentAt) continue;
       if (mac === undefined) this.#miss(peer);
       else {
         this.#hear(peer, mac);
