@@ -18,6 +18,7 @@ import { inSubnet, ipFamily } from '../../base/ip.ts';
 import type { Prng } from '../../base/prng.ts';
 import type { Declined, Path, SelfTest } from '../../lb/ports.ts';
 import { IPPROTO_TCP } from '../constants.ts';
+import { BOND_REMEDY, bondWithPortMacs } from '../host/bonds.ts';
 import { mtuMismatch } from '../host/mtu.ts';
 import { interfaceIndex } from '../libc.ts';
 import { neighborMac } from '../netlink/neighbors.ts';
@@ -56,6 +57,10 @@ const FAST_POLL_WINDOW_MS: Millis = 50;
 const FIRST_PORT = 20_000;
 const PORTS = 10_000;
 const ETHERNET_BYTES = 14;
+const ETH_P_ALL = 3;
+
+/** With the source MAC of its frame. */
+type Received = Segment & { readonly mac: string };
 
 type Outcome = string | null | Declined;
 
@@ -87,12 +92,16 @@ async function probeMember(
   { vip = '', link = '', macs = [], port }: Path,
 ): Promise<Outcome> {
   const index = interfaceIndex(link);
-  const from = listLinks(route).find(({ name }) => name === link)?.mac;
+  const links = listLinks(route);
+  const bond = bondWithPortMacs(link, links);
+  // Members recognize each other's packets by the source MAC.
+  if (bond !== null) return `${bond}, which sends from its ports' MAC addresses (${BOND_REMEDY})`;
+  const from = links.find(({ name }) => name === link)?.mac;
   const own = ownAddress(route, link, address);
   if (from == null || own === null) return `${address} is not on the same link as ${vip}`;
   const to = await resolveMac(clock, route, index, address);
   if (to === null) return `${address} has no neighbour entry on ${link}`;
-  if (!macs.includes(to)) return `${address} is on a different NIC than the one used for ${vip}`;
+  if (!macs.includes(to)) return otherMac(address, to, vip);
   const probe: Segment = {
     from: own,
     to: vip,
@@ -114,13 +123,44 @@ async function probeMember(
       portFilter(probe),
     );
     const last = await exchange(clock, socket, probe, send);
-    if (last === null || !isSynAck(last, probe))
-      return diagnose(address, probe, last, relay?.probeCounts());
+    if (last === null || !isSynAck(last, probe)) {
+      const counts = relay?.probeCounts();
+      const isLost = last === null && counts?.forwarded === 0 && counts.declined === 0;
+      const returned = isLost ? await returnedProbe(clock, index, probe, send) : last;
+      if (returned && !macs.includes(returned.mac)) return otherMac(address, returned.mac, vip);
+      return diagnose(address, probe, last, counts);
+    }
     send({ ...probe, sequence: last.acknowledges, flags: TcpFlag.rst });
     return mtuMismatch(route, address, last.mss);
   } finally {
     closePacketSocket(socket);
   }
+}
+
+/** Repeats a lost probe, and looks for it ahead of tc, where a non-member's frame is dropped. */
+async function returnedProbe(
+  clock: Clock,
+  index: number,
+  probe: Segment,
+  send: (segment: Segment) => void,
+): Promise<Received | null> {
+  const socket = openPacketSocket();
+  try {
+    listenOn(socket, index, ETH_P_ALL, portFilter(probe));
+    send(probe);
+    await sleep(clock, FAST_POLL_WINDOW_MS);
+    const [returned = null] = segmentsOf(socket, probe);
+    return returned;
+  } finally {
+    closePacketSocket(socket);
+  }
+}
+
+function otherMac(member: string, mac: string, vip: string): string {
+  return (
+    `${member} answers from ${mac}, not from its NIC for ${vip} (it has a second NIC in the ` +
+    `subnet, or a balance-alb or balance-tlb bond: ${BOND_REMEDY})`
+  );
 }
 
 /** Determines at which step a probe was lost. */
@@ -168,10 +208,10 @@ async function exchange(
   socket: number,
   probe: Segment,
   send: (segment: Segment) => void,
-): Promise<Segment | null> {
+): Promise<Received | null> {
   const began = clock.now();
   const due = [...SEND_AFTER_MS];
-  let last: Segment | null = null;
+  let last: Received | null = null;
   for (let elapsed = 0; elapsed < PATIENCE_MS; elapsed = clock.now() - began) {
     if (elapsed >= (due[0] ?? PATIENCE_MS)) {
       due.shift();
@@ -184,12 +224,14 @@ async function exchange(
 }
 
 /** Waiting segments between the probe's two addresses, in either direction. */
-function* segmentsOf(socket: number, probe: Segment): Generator<Segment> {
+function* segmentsOf(socket: number, probe: Segment): Generator<Received> {
   const ends = [probe.from, probe.to];
   for (const frame of received(socket)) {
     const segment = decodePacket(Buffer.from(frame.subarray(ETHERNET_BYTES)));
     if (segment === null || segment === 'unreachable') continue;
-    if (ends.includes(segment.from) && ends.includes(segment.to)) yield segment;
+    if (!ends.includes(segment.from) || !ends.includes(segment.to)) continue;
+    const bytes = Array.from(frame.subarray(6, 12), (byte) => byte.toString(16).padStart(2, '0'));
+    yield { ...segment, mac: bytes.join(':') };
   }
 }
 

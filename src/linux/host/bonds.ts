@@ -1,0 +1,23 @@
+/** Finds a bond that sends from its ports' MACs instead of its own. Pure. */
+import type { LinkRow } from '../netlink/rtnetlink.ts';
+
+/** BOND_MODE_TLB and BOND_MODE_ALB of linux/if_bonding.h. */
+const modeNames: Readonly<Record<number, string>> = { 5: 'balance-tlb', 6: 'balance-alb' };
+/** A bridge on a VLAN of a bond is three deep. */
+const MAX_DEPTH = 4;
+
+export const BOND_REMEDY = 'use the bond mode 802.3ad or active-backup';
+
+/** Describes such a bond if it is this interface or lies below it. Otherwise null. */
+export function bondWithPortMacs(name: string, links: readonly LinkRow[]): string | null {
+  let level = links.filter((link) => link.name === name);
+  for (let depth = 0; depth < MAX_DEPTH; depth++) {
+    const bond = level.find(({ bondMode = 0 }) => bondMode in modeNames);
+    if (bond !== undefined) return `${bond.name} is a ${modeNames[bond.bondMode ?? 0]} bond`;
+    const above = level;
+    level = links.filter(({ index, master }) =>
+      above.some((it) => master === it.index || (!it.isPair && index === it.parent)),
+    );
+  }
+  return null;
+}
