@@ -96,7 +96,7 @@ async function plan(context: Context, options: PlanOptions): Promise<ExitCode> {
   );
   const { formatYaml } = await import('../yaml.ts');
   const { apiVersion } = await import('../../cluster/spec/schema.ts');
-  const found = validPlan(await readOldTools(context.terminal, options));
+  const found = validPlan(await readOldTools(context, options));
   const document = { apiVersion, kind: 'Cluster', spec: specBody(found.spec) };
   const { remarks, left } = found;
   const notes = commented(`${remarksText(found)}${acceptText(found)}\n${stepsText(found)}`);
@@ -112,7 +112,7 @@ async function planResources(context: Context, options: PlanOptions): Promise<Ex
   const { resourcePlanOf } = await import('../../migration/cli/kubernetes/resources.ts');
   const { commented, remarksText } = await import('../../migration/cli/plan-text.ts');
   const { formatKubernetesYaml } = await import('../yaml.ts');
-  const tools = await readOldTools(context.terminal, options);
+  const tools = await readOldTools(context, options);
   const planned = validPlan(tools);
   const tool = tools.kubeVip ?? tools.metalLb ?? tools.cilium;
   const found = resourcePlanOf(planned, tool?.passwords, tool?.services);
@@ -140,7 +140,7 @@ async function run(context: Context, options: RunOptions): Promise<ExitCode> {
   const { requireAccepted, validPlan } = await import('../../migration/cli/review.ts');
   const { remarksText, servicesText } = await import('../../migration/cli/plan-text.ts');
   const { takeOver } = await import('../../migration/cli/run.ts');
-  const tools = await readOldTools(context.terminal, options);
+  const tools = await readOldTools(context, options);
   const planned = validPlan(tools);
   const accepted = options.accept?.split(',').map((each) => each.trim()) ?? [];
   const ignoredPorts = (options.ignorePort?.split(',') ?? []).map((each) =>

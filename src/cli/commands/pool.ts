@@ -14,7 +14,12 @@ import {
   type PoolSelection,
   selectionOf,
 } from '../../cluster/spec/pool-selection.ts';
-import { rangeProblem, rangesOutside, splitRanges, subnetOf } from '../../cluster/spec/pools.ts';
+import {
+  rangeProblem,
+  rangesOutside,
+  splitRanges,
+  subnetsAround,
+} from '../../cluster/spec/pools.ts';
 import { type AnnouncementDraft, announcementOf } from '../../cluster/spec/routing.ts';
 import {
   type PoolSpec,
@@ -205,11 +210,7 @@ export const registerPool: Register = (program, context, done) => {
 };
 
 export function warnIfOutsideSubnets({ terminal, hostAddresses }: Context, pool: PoolSpec): void {
-  const subnets = hostAddresses().flatMap((cidr) => {
-    const [address = '', prefixLength] = cidr.split('/');
-    return subnetOf(address, Number(prefixLength)) ?? [];
-  });
-  const outside = rangesOutside(pool, subnets);
+  const outside = rangesOutside(pool, subnetsAround(hostAddresses()));
   if (outside.length === 0) return;
   terminal.err(
     `warning: no subnet of this host contains ${abridged(outside)}. Only members with such a ` +

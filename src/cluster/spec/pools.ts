@@ -101,6 +101,14 @@ export function subnetOf(address: string, prefixLength: number): string | null {
   return `${addressOf(host.family, (host.first >> hostBits) << hostBits)}/${prefixLength}`;
 }
 
+/** The subnets of a host's addresses, which are given with their prefix lengths. */
+export function subnetsAround(cidrs: readonly string[]): string[] {
+  return cidrs.flatMap((cidr) => {
+    const [address = '', prefixLength] = cidr.split('/');
+    return subnetOf(address, Number(prefixLength)) ?? [];
+  });
+}
+
 /** The addresses of a subnet that no host can have. A /31 or /127 has none. */
 export function subnetBounds(subnet: string): readonly string[] {
   const range = parseRange(subnet);

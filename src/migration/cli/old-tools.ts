@@ -2,8 +2,8 @@
 import { existsSync, globSync, readFileSync, statSync } from 'node:fs';
 import { dirname, isAbsolute, join, resolve } from 'node:path';
 import { OperatingError } from '../../base/errors.ts';
+import type { Context } from '../../command/context.ts';
 import { nameOf, readInput } from '../../command/input.ts';
-import type { Terminal } from '../../command/terminal.ts';
 import { UsageError } from '../../command/usage.ts';
 import { decodeText } from '../../config/text.ts';
 import { parseHaproxy } from '../haproxy.ts';
@@ -38,6 +38,8 @@ export interface FoundTools extends OldTools {
   };
 }
 
+type Host = Pick<Context, 'terminal' | 'hostAddresses'>;
+
 const defaultPaths = {
   keepalived: ['/etc/keepalived/keepalived.conf'],
   haproxy: ['/etc/haproxy/haproxy.cfg'],
@@ -48,12 +50,10 @@ const defaultPaths = {
 const MAX_FILE_BYTES = 4 * 1024 * 1024;
 const MAX_INCLUDED = 1_024;
 
-export async function readOldTools(
-  terminal: Terminal,
-  options: OldToolOptions,
-): Promise<FoundTools> {
+export async function readOldTools(context: Host, options: OldToolOptions): Promise<FoundTools> {
   const resources = options.metallb ?? options.cilium;
-  if (resources !== undefined) return poolsIn(terminal, resources, options);
+  if (resources !== undefined) return poolsIn(context, resources, options);
+  const { terminal } = context;
   const isNamed = [options.keepalived, options.haproxy, options.kubeVip].some((each) => each);
   const place = (tool: keyof typeof defaultPaths): string | null => {
     const usual = isNamed ? undefined : defaultPaths[tool].find((path) => existsSync(path));
@@ -153,7 +153,7 @@ function included(pattern: string, from: string): readonly IncludedFile[] {
 
 /** MetalLB's or Cilium's resources. */
 async function poolsIn(
-  terminal: Terminal,
+  { terminal, hostAddresses }: Host,
   path: string,
   options: OldToolOptions,
 ): Promise<FoundTools> {
@@ -166,6 +166,7 @@ async function poolsIn(
     throw new UsageError('--cilium needs --resources');
   const { documentsIn, inspectCilium, inspectMetalLb } = await import('./kubernetes/inspect.ts');
   const { ciliumObjectIn } = await import('../kubernetes/cilium.ts');
+  const { withLinkFindings } = await import('../kubernetes/advertisements.ts');
   const [text, file] = [await readInput(terminal, path), nameOf(path)];
   const none = { keepalived: null, haproxy: null, kubeVip: null };
   const found = text.includes('Cilium') ? ciliumObjectIn(documentsIn(text, file)) : undefined;
@@ -176,8 +177,10 @@ async function poolsIn(
       'see "Replace another load balancer" in docs/guides/services.md',
     );
   }
-  if (cilium ?? found)
-    return { ...none, files: none, cilium: (await inspectCilium(text, file, kubeconfig)).tool };
+  if (cilium ?? found) {
+    const { tool } = await inspectCilium(text, file, kubeconfig);
+    return { ...none, files: none, cilium: withLinkFindings(tool, hostAddresses()) };
+  }
   const { tool, inventory } = await inspectMetalLb(text, file, kubeconfig);
-  return { ...none, files: none, metalLb: tool, inventory };
+  return { ...none, files: none, metalLb: withLinkFindings(tool, hostAddresses()), inventory };
 }

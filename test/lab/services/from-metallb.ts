@@ -15,6 +15,7 @@ export async function applyTranslated(
   host: Host,
   api: KubeApi,
   objects: readonly (readonly [kind: string, name: string, spec: object])[],
+  expectedBlockers: readonly string[] = [],
 ): Promise<void> {
   const file = join(host.directory, 'metallb.json');
   const items = objects.map(([kind, name, spec]) => ({ kind, metadata: { name }, spec }));
@@ -27,8 +28,8 @@ export async function applyTranslated(
     file,
   ])) as ResourcePlan;
   assert.deepEqual(
-    plan.remarks.filter(({ blocking }) => blocking),
-    [],
+    plan.remarks.filter(({ blocking }) => blocking).map(({ what }) => what),
+    expectedBlockers,
   );
   for (const resource of plan.resources) {
     const path = `/apis/holdfast.io/v1/${resource.kind.toLowerCase()}s?fieldValidation=Strict`;

@@ -59,12 +59,21 @@ test('layer 2 pools from MetalLB', async (t) => {
   await n1.startAgent();
   await Cluster.of(lab, init, [n1]).join(n2, n1, ['--role', 'speaker']);
   await n1.must(['kubernetes', 'connect', '--crds', '--kubeconfig', api.kubeconfig]);
-  await applyTranslated(n1, api, [
-    ['IPAddressPool', 'both', { addresses: both }],
-    ['IPAddressPool', 'outside', { addresses: outside }],
-    ['L2Advertisement', 'both', { ipAddressPools: ['both'], interfaces: ['eth0', 'eth1', 'ens9'] }],
-    ['L2Advertisement', 'outside', { ipAddressPools: ['outside'] }],
-  ]);
+  await applyTranslated(
+    n1,
+    api,
+    [
+      ['IPAddressPool', 'both', { addresses: both }],
+      ['IPAddressPool', 'outside', { addresses: outside }],
+      [
+        'L2Advertisement',
+        'both',
+        { ipAddressPools: ['both'], interfaces: ['eth0', 'eth1', 'ens9'] },
+      ],
+      ['L2Advertisement', 'outside', { ipAddressPools: ['outside'] }],
+    ],
+    ['pool outside'],
+  );
   for (const name of ['both', 'outside'])
     await api.createService(
       name,

@@ -13,7 +13,7 @@ import {
   removeMigration,
   writeMigration,
 } from '../../../src/migration/record.ts';
-import { blocker } from '../../../src/migration/source.ts';
+import { blocker, type Remark } from '../../../src/migration/source.ts';
 import { command } from './world.ts';
 
 const folder = mkdtempSync(join(tmpdir(), 'holdfast-migrate-'));
@@ -128,4 +128,22 @@ test('a migration is recorded, and the contents of a corrupt record are not prin
   );
   removeMigration(paths);
   assert.equal(readMigration(paths), null);
+});
+
+test("a MetalLB pool outside this host's subnets asks for its interface", async () => {
+  const blockers = async (range: string, advertisement: object): Promise<string[]> => {
+    const items = [
+      { kind: 'IPAddressPool', metadata: { name: 'dmz' }, spec: { addresses: [range] } },
+      { kind: 'L2Advertisement', metadata: { name: 'all' }, spec: advertisement },
+    ];
+    const path = file('metallb.json', JSON.stringify({ kind: 'List', items }));
+    const { out } = await command(['migrate', 'plan', '--metallb', path, '-o', 'json']);
+    const { remarks } = JSON.parse(out) as { remarks: Remark[] };
+    return remarks.filter(({ blocking }) => blocking).map(({ what, why }) => `${what}: ${why}`);
+  };
+  for (const range of ['10.0.50.0/28', 'fd50::200/120']) {
+    assert.match((await blockers(range, {})).join(), /^pool dmz: no subnet .*`interfaces`/);
+    assert.deepEqual(await blockers(range, { interfaces: ['bond0.50'] }), []);
+  }
+  assert.deepEqual(await blockers('10.0.0.200/29', {}), []);
 });
