@@ -39,7 +39,10 @@ export function generate(seed: number): Scenario {
 }
 
 function withLaterShapes(random: Prng, scenario: Scenario): Scenario {
-  return [withShortGrants, withDeletedNode].reduce((it, shape) => shape(random, it), scenario);
+  return [withShortGrants, withDeletedNode, withSecondLink, withStrictArp].reduce(
+    (it, shape) => shape(random, it),
+    scenario,
+  );
 }
 
 function withShortGrants(random: Prng, scenario: Scenario): Scenario {
@@ -52,6 +55,31 @@ function withDeletedNode(random: Prng, scenario: Scenario): Scenario {
   if (random() >= 0.2) return scenario;
   const host = pick(random, ['holder', pick(random, nodesOf(configuration.hosts))]);
   return { ...scenario, steps: [...steps, { kind: 'deleted-node', host, overlaps: false }] };
+}
+
+/** The other networks are features of the first link, and the latest release has no gateway. */
+function withSecondLink(random: Prng, scenario: Scenario): Scenario {
+  const { network, configuration, steps } = scenario;
+  const fits = ['plain', 'strict-rp-filter', 'small-path-mtu'].includes(network);
+  if (random() >= 0.5 || !fits || steps.some(({ kind }) => kind === 'upgrade')) return scenario;
+  const secondLink = pick(random, ['with-addresses', 'without-addresses'] as const);
+  const services = configuration.services.map((it) => ({ ...it, isOnSecondLink: true as const }));
+  const fault: Fault = {
+    kind: 'recreated-link',
+    host: targetOf(random, configuration),
+    overlaps: false,
+  };
+  const at = intBetween(random, 0, steps.length);
+  return {
+    ...scenario,
+    configuration: { ...configuration, secondLink, services },
+    steps: random() < 0.5 ? steps.toSpliced(at, 0, fault) : steps,
+  };
+}
+
+function withStrictArp(random: Prng, scenario: Scenario): Scenario {
+  if (random() >= (scenario.configuration.secondLink ? 0.6 : 0.15)) return scenario;
+  return { ...scenario, configuration: { ...scenario.configuration, strictArp: true } };
 }
 
 function configurationOf(random: Prng): Configuration {

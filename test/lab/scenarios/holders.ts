@@ -1,9 +1,12 @@
 /** Records which hosts answer ARP or NDP for each VIP, by sending requests from the switch. */
+import { interfaceIndex } from '../../../src/linux/libc.ts';
 import { inNamespace } from '../../conformance/netns.ts';
 import type { Lab, ObservationPost } from '../harness/lab.ts';
 import { PacketTap } from '../harness/packet-tap.ts';
+import { SECOND_BRIDGE, secondMacFor } from '../harness/second-network.ts';
 import { claimOf, question } from '../harness/wire.ts';
 import type { History } from './history.ts';
+import { prefixOf } from './scenario.ts';
 
 export class Holders implements Disposable {
   readonly #history: History;
@@ -11,6 +14,7 @@ export class Holders implements Disposable {
   readonly #post: ObservationPost;
   readonly #tap: PacketTap;
   readonly #hostOfMac: ReadonlyMap<string, string>;
+  readonly #secondBridge: number;
   #askedAt: number | null = null;
 
   constructor(lab: Lab, post: ObservationPost, history: History, vips: Iterable<string>) {
@@ -18,7 +22,10 @@ export class Holders implements Disposable {
     this.#vips = new Set(vips);
     this.#post = post;
     this.#tap = inNamespace(lab.switchNamespace, () => new PacketTap());
-    this.#hostOfMac = new Map(lab.hosts.map(({ mac, name }) => [mac, name]));
+    this.#secondBridge = inNamespace(lab.switchNamespace, () => interfaceIndex(SECOND_BRIDGE));
+    this.#hostOfMac = new Map(
+      lab.hosts.flatMap((host) => [host.mac, secondMacFor(host)].map((mac) => [mac, host.name])),
+    );
   }
 
   /** Records the replies to the previous requests, and sends the next. */
@@ -28,7 +35,9 @@ export class Holders implements Disposable {
     for (const vip of this.#vips) {
       const hosts = [...new Set(replies.get(vip)?.map(({ host }) => host))].sort();
       if (this.#askedAt !== null) answers.push({ at: this.#askedAt, vip, hosts });
-      this.#tap.send(this.#post.bridgeIndex, question(this.#post.self, vip));
+      const isSecond = ([4, 6] as const).some((it) => vip.startsWith(prefixOf(it, true)));
+      const bridge = isSecond ? this.#secondBridge : this.#post.bridgeIndex;
+      this.#tap.send(bridge, question(this.#post.self, vip));
     }
     this.#askedAt = now;
   }

@@ -17,10 +17,11 @@ const labels = { scenario: 'true' };
 const HOST_NUMBER = 9;
 
 export const podNetworks = ['10.244.0.0/16', 'fd44::/16'];
+const linkNetworks = ['10.77.0.0/24', 'fd77::/64', '10.78.0.0/24', 'fd78::/64'];
 const routerNetworks = ['10.79.0.0/16', 'fd79::/16'];
 const sourceRanges: Readonly<Record<ServicePlan['sourceRanges'], readonly string[]>> = {
   none: [],
-  'all-clients': ['10.77.0.0/24', 'fd77::/64', ...podNetworks, ...routerNetworks],
+  'all-clients': [...linkNetworks, ...podNetworks, ...routerNetworks],
   router: routerNetworks,
 };
 

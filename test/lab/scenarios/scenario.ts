@@ -24,6 +24,8 @@ export interface ServicePlan {
   readonly name: string;
   /** Decides its addresses. */
   readonly number: number;
+  /** Its addresses are in the subnets of the configuration's `secondLink`. */
+  readonly isOnSecondLink?: true;
   /** `spread` is a `Local` Service that is spread. */
   readonly policy: 'Cluster' | 'Local' | 'spread';
   readonly families: readonly Family[];
@@ -43,6 +45,10 @@ export interface Configuration {
   readonly probe: boolean;
   /** `lan` has short grants. Without it, the lab's timing tolerates stalls of the machine. */
   readonly timing?: 'lan';
+  /** The pool is on `eth1`, with a gateway that drops replies from the wrong link. */
+  readonly secondLink?: 'with-addresses' | 'without-addresses';
+  /** The hosts have the sysctls of kube-proxy's `strictARP`. */
+  readonly strictArp?: true;
   readonly services: readonly ServicePlan[];
   /** The Node of the clients on a node and in a pod. */
   readonly clientNode: string;
@@ -76,6 +82,8 @@ export const faultKinds = [
   'lost-quorum',
   'dead-pod',
   'deleted-node',
+  /** The second link is deleted, and heals as a new interface. */
+  'recreated-link',
 ] as const;
 
 export interface Fault {
@@ -101,8 +109,14 @@ export function isFault(step: Step): step is Fault {
 
 export const controlPlaneVips = { 4: '10.77.0.100', 6: 'fd77::100' } as const;
 
-export function vipsOf({ number, families }: ServicePlan): readonly string[] {
-  return families.map((family) => `${family === 4 ? '10.77.0.' : 'fd77::'}${200 + number}`);
+/** What the addresses on a link begin with. */
+export function prefixOf(family: Family, isSecondLink: boolean): string {
+  const number = isSecondLink ? 78 : 77;
+  return family === 4 ? `10.${number}.0.` : `fd${number}::`;
+}
+
+export function vipsOf({ number, families, isOnSecondLink }: ServicePlan): readonly string[] {
+  return families.map((family) => `${prefixOf(family, isOnSecondLink === true)}${200 + number}`);
 }
 
 export function membersOf({ hosts }: Configuration): readonly string[] {
@@ -152,7 +166,7 @@ export function describeStep(step: Step): string {
 
 export function describeScenario({ seed, network, configuration, steps }: Scenario): string {
   const { hosts, controlPlane, proxyMode, onQuorumLoss, probe, services } = configuration;
-  const { timing = 'steady' } = configuration;
+  const { timing = 'steady', secondLink, strictArp } = configuration;
   const roles = hosts.map(
     ({ name, role, isNode }) => `${name} ${role ?? 'no member'}${isNode ? '' : ' (no Node)'}`,
   );
@@ -161,6 +175,7 @@ export function describeScenario({ seed, network, configuration, steps }: Scenar
     `hosts: ${roles.join(', ')}; node and pod clients on ${configuration.clientNode}`,
     `control-plane VIP: ${controlPlane === null ? 'none' : controlPlaneVips[controlPlane]}`,
     `pool: onQuorumLoss ${onQuorumLoss}, probe ${probe}`,
+    `second link: ${secondLink ?? 'none'}; strict ARP: ${strictArp === true}`,
     ...services.map(
       (it) =>
         `Service ${it.name}: ${it.policy}, ${it.protocols} on ${vipsOf(it)}, ` +

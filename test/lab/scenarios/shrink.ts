@@ -38,6 +38,8 @@ function simplifications({ steps, configuration }: Scenario): Simplification[] {
     }),
     (it) => ({ ...it, network: 'plain' }),
     ({ configuration: { timing: _, ...configuration }, ...it }) => ({ ...it, configuration }),
+    ({ configuration: { strictArp: _, ...configuration }, ...it }) => ({ ...it, configuration }),
+    withoutSecondLink,
     ...withoutServices,
     configuring(({ services, controlPlane }) => ({
       controlPlane: services.length > 0 ? null : controlPlane,
@@ -48,6 +50,13 @@ function simplifications({ steps, configuration }: Scenario): Simplification[] {
 
 function configuring(change: (before: Configuration) => Partial<Configuration>): Simplification {
   return (it) => ({ ...it, configuration: { ...it.configuration, ...change(it.configuration) } });
+}
+
+function withoutSecondLink(scenario: Scenario): Scenario {
+  const { secondLink: _, ...configuration } = scenario.configuration;
+  const services = configuration.services.map(({ isOnSecondLink: _, ...service }) => service);
+  const steps = scenario.steps.filter(({ kind }) => kind !== 'recreated-link');
+  return { ...scenario, configuration: { ...configuration, services }, steps };
 }
 
 /** Also drops the steps that edit it. Keeps it if no client would remain. */

@@ -12,6 +12,16 @@ import { replaceNetworkStack } from '../harness/network-stack.ts';
 import { Networks } from '../harness/networks.ts';
 import { addPod, routeToPod } from '../harness/pods.ts';
 import { addRouter, defaultRoute, type Router } from '../harness/router.ts';
+import {
+  addSecondSwitch,
+  filterAtRouter,
+  plugSecondLink,
+  secondGateway,
+  secondMacFor,
+  setSecondCable,
+  setStrictArp,
+  unplugSecondLink,
+} from '../harness/second-network.ts';
 import { must, run } from '../harness/shell.ts';
 import { podOf } from '../harness/spread-cluster.ts';
 import { type Kubernetes, podNetworks } from './kubernetes.ts';
@@ -19,6 +29,11 @@ import { controlPlaneVips, type HostPlan, type Place, type Scenario } from './sc
 import { servePod } from './sockets.ts';
 
 const poolRanges = ['10.77.0.200-10.77.0.209', 'fd77::200-fd77::209'];
+const secondPool = {
+  addresses: ['10.78.0.200-10.78.0.209', 'fd78::200-fd78::209'],
+  interface: 'eth1',
+  gateway: [`${secondGateway[4]}/24`, `${secondGateway[6]}/64`],
+};
 const PATH_MTU = 1_300;
 const LOSS_PERCENT = 1;
 
@@ -151,7 +166,13 @@ export class Site {
   async setCable(host: Host, state: 'up' | 'down'): Promise<void> {
     if (state === 'down') this.#offline.add(host.name);
     await must(['ip', '-n', this.#networks.portNamespace(host), 'link', 'set', host.name, state]);
+    if (this.#hasSecondLink) await setSecondCable(this.lab, host, state);
     if (state === 'up') this.#offline.delete(host.name);
+  }
+
+  plugSecondLink(host: Host): Promise<void> {
+    const hasAddresses = this.#scenario.configuration.secondLink === 'with-addresses';
+    return plugSecondLink(this.lab, host, { hasAddresses, mac: secondMacFor(host) });
   }
 
   /** The host and its agent keep running. Its clients stop before this returns its promise. */
@@ -173,6 +194,7 @@ export class Site {
     this.killPod(host);
     await host.stop();
     if (this.#nodes.includes(host)) await must(['ip', 'netns', 'del', podOf(host).namespace]);
+    if (this.#hasSecondLink) await unplugSecondLink(this.lab, host);
     await replaceNetworkStack(this.lab, host, this.#networks.portNamespace(host));
   }
 
@@ -197,6 +219,10 @@ export class Site {
     for (const host of this.lab.hosts) this.killPod(host);
   }
 
+  get #hasSecondLink(): boolean {
+    return this.#scenario.configuration.secondLink !== undefined;
+  }
+
   get #nodes(): readonly Host[] {
     const { hosts } = this.#scenario.configuration;
     return hosts.filter(({ isNode }) => isNode).map(({ name }) => this.lab.host(name));
@@ -206,6 +232,11 @@ export class Site {
   async #wireNetwork(): Promise<void> {
     const { network } = this.#scenario;
     const { hosts } = this.lab;
+    if (this.#hasSecondLink) {
+      await addSecondSwitch(this.lab, this.#router);
+      await plugSecondLink(this.lab, this.lab.client, {});
+      await filterAtRouter(this.#router);
+    }
     if (network === 'stateful-firewall') {
       await this.#networks.addHypervisors();
       await this.#networks.statefulFirewall(hosts);
@@ -227,6 +258,8 @@ export class Site {
     const { network } = this.#scenario;
     if (network === 'bridged-nics') await this.#networks.bridgeNics([host]);
     if (network === 'strict-rp-filter') await this.#networks.strictReversePath(this.lab.hosts);
+    if (this.#scenario.configuration.strictArp) await setStrictArp([host]);
+    if (this.#hasSecondLink) await this.plugSecondLink(host);
     await defaultRoute(host, this.#router);
   }
 
@@ -249,7 +282,7 @@ export class Site {
     await settleAll(others.map(({ name, role }) => this.join(this.lab.host(name), role)));
     if (timing !== undefined) await setTiming(first, timing);
     await this.editPool(first, () => ({
-      addresses: poolRanges,
+      ...(this.#hasSecondLink ? secondPool : { addresses: poolRanges }),
       onQuorumLoss,
       ...(!probe && { probe }),
     }));

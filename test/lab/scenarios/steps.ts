@@ -2,6 +2,7 @@
 import { askStatus, withAgentOf } from '../harness/agent-view.ts';
 import { lasting, until } from '../harness/clock.ts';
 import type { Host } from '../harness/host.ts';
+import { unplugSecondLink } from '../harness/second-network.ts';
 import { currentState, type History } from './history.ts';
 import {
   type Fault,
@@ -115,6 +116,12 @@ export class Steps {
         const heal = () => site.setCable(host, 'up');
         return { hosts, run: () => disconnecting(site.setCable(host, 'down')), heal };
       }
+      case 'recreated-link':
+        return {
+          hosts,
+          run: () => unplugSecondLink(site.lab, host),
+          heal: () => site.plugSecondLink(host),
+        };
       case 'hung-agent':
         return { hosts, run: async () => host.pauseAgent(), heal: async () => host.resumeAgent() };
       case 'dead-pod':

@@ -52,6 +52,13 @@ test('150 seeds cover every network, configuration, client, operation and fault'
     'keep',
     'release',
   );
+  expect(
+    seen(({ configuration: it }) => `${it.secondLink ?? 'none'} ${it.strictArp === true}`),
+    ...['none', 'with-addresses', 'without-addresses'].flatMap((it) => [
+      `${it} true`,
+      `${it} false`,
+    ]),
+  );
   expect(ofServices('policy'), 'Cluster', 'Local', 'spread');
   expect(ofServices('families'), '4', '6', '4,6');
   expect(ofServices('protocols'), 'tcp', 'udp', 'tcp,udp');
