@@ -119,6 +119,8 @@ export interface EgressRule {
   readonly networks: readonly string[];
   /** The VIP's Service ports. */
   readonly ports: readonly OpenPort[];
+  /** Of the pool's gateway (gateway.ts), which then replaces the host's default route. */
+  readonly gatewaySlot?: number;
 }
 
 export interface EgressTable {

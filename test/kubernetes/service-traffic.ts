@@ -2,6 +2,7 @@
 import { monotonicMs, patienceMs, until } from '../lab/harness/clock.ts';
 import { longestGap, tally } from '../lab/harness/gaps.ts';
 import type { Lab } from '../lab/harness/lab.ts';
+import type { Pod } from '../lab/harness/pods.ts';
 import { Station } from '../lab/harness/station.ts';
 import { ports } from './exposed-pods.ts';
 import type { Attempt, Established, TrafficConfig, VipTraffic } from './service-traffic-child.ts';
@@ -36,7 +37,7 @@ export class ServiceTraffic implements AsyncDisposable {
 
   /** Resolves once every VIP is served. The default timeouts are beyond a slow machine's delays. */
   static async start(
-    lab: Lab,
+    lab: Pick<Lab, 'logFile'> & { readonly client: Pod },
     vips: readonly string[],
     options: Partial<TrafficConfig> = {},
   ): Promise<ServiceTraffic> {

@@ -2,6 +2,7 @@
 import { nowhere } from '../../base/interface-selector.ts';
 import { canonicalIp, type IpFamily, ipFamily, isLinkLocal6 } from '../../base/ip.ts';
 import { firstAddresses, poolContains } from './pools.ts';
+import type { PoolSpec } from './spec.ts';
 import { vipProblem } from './vip-address.ts';
 
 export interface Gateway {
@@ -30,6 +31,24 @@ export function gatewayProblem(text: string): string | null {
 
 export function gatewaysOf(pool: { readonly gateway?: readonly string[] | undefined }): Gateway[] {
   return (pool.gateway ?? []).flatMap((text) => parseGateway(text) ?? []);
+}
+
+export const MAX_SLOTS = 63;
+
+/**
+ * By pool name, the number that selects its packet mark and routing table. It is a hash of the
+ * name, so that it lasts through a restart and through the changes of other pools.
+ */
+export function gatewaySlots(pools: readonly PoolSpec[] = []): ReadonlyMap<string, number> {
+  const slots = new Map<string, number>();
+  const names = pools.filter(({ gateway }) => gateway !== undefined).map(({ name }) => name);
+  for (const name of names.slice(0, MAX_SLOTS)) {
+    const taken = new Set(slots.values());
+    let slot = [...name].reduce((sum, it) => (sum * 31 + it.charCodeAt(0)) % MAX_SLOTS, 0) + 1;
+    while (taken.has(slot)) slot = (slot % MAX_SLOTS) + 1;
+    slots.set(name, slot);
+  }
+  return slots;
 }
 
 interface Draft {

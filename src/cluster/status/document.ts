@@ -273,9 +273,11 @@ export interface ReversePathProblem {
   readonly hint: string;
 }
 
-/** A pool without a gateway, whose replies to routed clients leave this host on another link. */
+/** A pool whose replies to routed clients leave this host on another link, or not at all. */
 export interface ReturnPathProblem extends ReversePathProblem {
   readonly family: 4 | 6;
+  /** The pool has a gateway, which does not work. Without one, all clients may be on the link. */
+  readonly isFault: boolean;
 }
 
 export interface ServiceVipStatus {

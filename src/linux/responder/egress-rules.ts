@@ -2,6 +2,7 @@
 import type { Millis } from '../../base/clock.ts';
 import { canonicalIp } from '../../base/ip.ts';
 import type { EgressRule } from '../../vip/responder.ts';
+import { setMark } from '../gateway/marks.ts';
 import { nftInterface, oneOf, removeTable, replaceTable, TABLE } from '../nftables/nft.ts';
 import { FIRST_REPLY_PORT, REPLY_PROTOCOLS } from './open-ports.ts';
 
@@ -10,6 +11,8 @@ export const EGRESS_TABLE = `${TABLE}_egress`;
 const SNAT_PRIORITY = 90;
 /** After conntrack (-200), and before replies get their pod's address back (dstnat, -100). */
 const FILTER_PRIORITY = -150;
+/** After DNAT, which decides the destination, and after the reverse-path checks of firewalls. */
+const ROUTING_PRIORITY = 990;
 const REPLY_PORTS = `${FIRST_REPLY_PORT}-65535`;
 const CHAIN_PREFIX = 'vip_';
 /** The pods expire unless the table is rewritten this often: their addresses may be reused. */
@@ -24,8 +27,12 @@ export interface EgressScript {
 
 export function egressScript(rules: readonly EgressRule[]): EgressScript {
   if (rules.length === 0) return { text: removeTable('inet', EGRESS_TABLE), ruleCount: 0 };
+  const routed = rules.filter(({ gatewaySlot }) => gatewaySlot !== undefined);
+  const routingHook = `type filter hook prerouting priority ${ROUTING_PRIORITY};`;
   const chains: readonly (readonly [name: string, hook: string, rules: readonly string[]])[] = [
     ...rules.map((rule) => [chainOf(rule.address), '', translation(rule)] as const),
+    ...routed.map((rule) => [routingChainOf(rule.address), '', marking(rule)] as const),
+    ...(routed.length > 0 ? [['routing', routingHook, routed.map(routing)] as const] : []),
     ['only_replies', '', ['ct direction reply accept', 'drop']],
     [
       'prerouting',
@@ -45,7 +52,12 @@ export function egressScript(rules: readonly EgressRule[]): EgressScript {
 
 /** Empties the chains of these VIPs, so that their pods get their usual source. */
 export function disablingScript(addresses: readonly string[]): string {
-  return addresses.map((it) => `flush chain inet ${EGRESS_TABLE} ${chainOf(it)}\n`).join('');
+  return addresses
+    .flatMap((address) => [chainOf(address), routingChainOf(address)])
+    .flatMap((chain) =>
+      ['add', 'flush'].map((verb) => `${verb} chain inet ${EGRESS_TABLE} ${chain}\n`),
+    )
+    .join('');
 }
 
 function podSet({ address, pods }: EgressRule): string {
@@ -60,6 +72,10 @@ function chainOf(address: string): string {
   return CHAIN_PREFIX + address.replaceAll(':', '_');
 }
 
+function routingChainOf(address: string): string {
+  return `route_${chainOf(address)}`;
+}
+
 export function vipOfChain(name: string): string | null {
   if (!name.startsWith(CHAIN_PREFIX)) return null;
   return canonicalIp(name.slice(CHAIN_PREFIX.length).replaceAll('_', ':'));
@@ -67,6 +83,21 @@ export function vipOfChain(name: string): string | null {
 
 function familyOf(address: string): 'ip' | 'ip6' {
   return address.includes(':') ? 'ip6' : 'ip';
+}
+
+/** Only a connection's first packet: the gateway's own table knows the others by their VIP. */
+function routing({ address }: EgressRule): string {
+  const pods = `${familyOf(address)} saddr @${chainOf(address)}_pods`;
+  return `ct status & confirmed == 0 ${pods} jump ${routingChainOf(address)}`;
+}
+
+/** Sends what {@link translation} would translate through the pool's gateway. */
+function marking({ address, hosts, networks, gatewaySlot = 0 }: EgressRule): string[] {
+  const internal = [...hosts, ...networks];
+  return [
+    ...(internal.length > 0 ? [`${familyOf(address)} daddr ${oneOf(internal)} accept`] : []),
+    `meta l4proto ${oneOf(REPLY_PROTOCOLS)} ${setMark('egress', gatewaySlot)}`,
+  ];
 }
 
 /** Overlay networks and local pods are behind other interfaces, which also have no fence. */

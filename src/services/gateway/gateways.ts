@@ -8,11 +8,13 @@ import type { Clock, Millis, Timer } from '../../base/clock.ts';
 import { describeError } from '../../base/errors.ts';
 import { hostOf } from '../../base/ip.ts';
 import type { Logger } from '../../base/log.ts';
+import { gatewaySlots, MAX_SLOTS } from '../../cluster/spec/pool-gateway.ts';
 import { type ClusterState, memberById } from '../../cluster/state/state.ts';
+import type { ReturnPathProblem } from '../../cluster/status/document.ts';
 import type { NodeId } from '../../raft/types.ts';
 import type { GatewayKernel, GatewayRoute } from '../../vip/gateway.ts';
 import type { PoolPlaces } from '../holder/pool-places.ts';
-import { gatewayRoutes, gatewaySlots, MAX_SLOTS } from './plan.ts';
+import { gatewayRoutes } from './plan.ts';
 
 const CHECK_MS: Millis = 500;
 const RETRY_MS: Millis = 5_000;
@@ -67,20 +69,33 @@ export class Gateways {
   }
 
   alarms(): readonly Alarm<'service-gateway-failing' | 'service-gateway-silent'>[] {
-    if (this.#failure !== null) {
-      const message = `replies may not take their pool's gateway: ${this.#failure}`;
-      return [{ code: 'service-gateway-failing', message }];
-    }
-    return this.#routes
-      .filter((route) => (this.#failedResolutions.get(keyOf(route)) ?? 0) >= FAILED_RESOLUTIONS)
+    if (this.#failure !== null)
+      return [{ code: 'service-gateway-failing', message: failureText(this.#failure) }];
+    return this.#silent()
       .slice(0, MAX_ALARMS)
-      .map(({ pool, gateway, family, interface: link }) => ({
+      .map((route) => ({
         code: 'service-gateway-silent',
-        subject: `${gateway} of ${pool}`,
-        message:
-          `gateway ${gateway} does not answer ${family === 4 ? 'ARP' : 'NDP'} on ${link}, ` +
-          `so routed clients of pool ${pool} get no reply from this host`,
+        subject: `${route.gateway} of ${route.pool}`,
+        message: silenceText(route),
       }));
+  }
+
+  /** The same faults by pool, for `service check` and `doctor`. */
+  problems(): readonly ReturnPathProblem[] {
+    const failure = this.#failure;
+    return (failure === null ? this.#silent() : this.#routes).map((route) => ({
+      ...{ pool: route.pool, family: route.family, interface: route.interface, isFault: true },
+      message: failure === null ? silenceText(route) : failureText(failure),
+      hint:
+        failure === null
+          ? "check the pool's `gateway`, and the VLAN of the switch port"
+          : "see the agent's log",
+    }));
+  }
+
+  #silent(): readonly GatewayRoute[] {
+    const counts = this.#failedResolutions;
+    return this.#routes.filter((route) => (counts.get(keyOf(route)) ?? 0) >= FAILED_RESOLUTIONS);
   }
 
   async #check(): Promise<void> {
@@ -153,3 +168,13 @@ export class Gateways {
 }
 
 const keyOf = ({ gateway, index }: GatewayRoute): string => `${gateway}%${index}`;
+
+const failureText = (reason: string): string =>
+  `replies may not take their pool's gateway: ${reason}`;
+
+function silenceText({ pool, gateway, family, interface: link }: GatewayRoute): string {
+  return (
+    `gateway ${gateway} does not answer ${family === 4 ? 'ARP' : 'NDP'} on ${link}, ` +
+    `so routed clients of pool ${pool} get no reply from this host`
+  );
+}

@@ -1,6 +1,6 @@
 /** Derives the routes through the pools' gateways from the spec and this host's links. Pure. */
 import { ipFamily } from '../../base/ip.ts';
-import { type Gateway, gatewaysOf } from '../../cluster/spec/pool-gateway.ts';
+import { type Gateway, gatewaySlots, gatewaysOf } from '../../cluster/spec/pool-gateway.ts';
 import { formatRange, parseRange } from '../../cluster/spec/pools.ts';
 import type { PoolSpec } from '../../cluster/spec/spec.ts';
 import type { ClusterState } from '../../cluster/state/state.ts';
@@ -9,26 +9,9 @@ import { isNear } from '../../vip/placement.ts';
 import type { Link } from '../../vip/ports.ts';
 import type { PoolPlaces } from '../holder/pool-places.ts';
 
-export const MAX_SLOTS = 63;
 const MAX_SUBNETS = 16;
 
 type Places = Pick<PoolPlaces, 'place' | 'links'>;
-
-/**
- * By pool name. A slot is a hash of the name, so that it lasts through a restart and through the
- * changes of other pools.
- */
-export function gatewaySlots(pools: readonly PoolSpec[] = []): ReadonlyMap<string, number> {
-  const slots = new Map<string, number>();
-  const names = pools.filter(({ gateway }) => gateway !== undefined).map(({ name }) => name);
-  for (const name of names.slice(0, MAX_SLOTS)) {
-    const taken = new Set(slots.values());
-    let slot = [...name].reduce((sum, it) => (sum * 31 + it.charCodeAt(0)) % MAX_SLOTS, 0) + 1;
-    while (taken.has(slot)) slot = (slot % MAX_SLOTS) + 1;
-    slots.set(name, slot);
-  }
-  return slots;
-}
 
 /** @param ownAddress the one at which the other members reach this host */
 export function gatewayRoutes(

@@ -31,6 +31,7 @@ export function returnPathProblems(
         pool: pool.name,
         family,
         interface: link,
+        isFault: false,
         message:
           `pool ${pool.name} is on ${link}, but replies to its routed IPv${family} clients ` +
           `leave through ${uplink.name}, where a firewall may drop them`,

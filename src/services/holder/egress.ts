@@ -1,5 +1,6 @@
 /** Derives the source NAT of the Service VIPs that this host holds. Pure. */
-import { gatewaysOf } from '../../cluster/spec/pool-gateway.ts';
+import { ipFamily } from '../../base/ip.ts';
+import { gatewaySlots, gatewaysOf } from '../../cluster/spec/pool-gateway.ts';
 import type { Allocation } from '../../cluster/state/services.ts';
 import type { ClusterState } from '../../cluster/state/state.ts';
 import type { Link } from '../../vip/ports.ts';
@@ -12,7 +13,7 @@ export class EgressVips {
   #vips: readonly Allocation[] = [];
 
   rules(
-    { services }: ClusterState,
+    { spec, services }: ClusterState,
     places: PoolPlaces | null,
     holds: (address: string) => boolean,
   ): EgressRule[] {
@@ -28,9 +29,22 @@ export class EgressVips {
         ? places.links.filter(({ isUplink }) => isUplink)
         : places.otherLinks(address, pool);
       const interfaces = [...new Set([own, ...others.map(({ name }) => name)])];
-      return { ...egress, address, interfaces, ports: uses.flatMap(({ ports }) => ports) };
+      const rule = { ...egress, address, interfaces, ports: uses.flatMap(({ ports }) => ports) };
+      const gatewaySlot = slotOf(spec.pools, pool, address);
+      return gatewaySlot === undefined ? rule : { ...rule, gatewaySlot };
     });
   }
+}
+
+/** Undefined unless the pool has a gateway in the address's family. */
+function slotOf(
+  pools: ClusterState['spec']['pools'],
+  name: string,
+  address: string,
+): number | undefined {
+  const gateways = gatewaysOf(pools?.find((pool) => pool.name === name) ?? {});
+  const hasGateway = gateways.some(({ family }) => family === ipFamily(address));
+  return hasGateway ? gatewaySlots(pools).get(name) : undefined;
 }
 
 /** The VIPs whose pods' connections would leave untranslated if they followed the default route. */

@@ -9,9 +9,14 @@ import {
   type ServiceCheck,
   type ServiceDescription,
 } from '../../cluster/service-probes.ts';
+import { gatewaysOf } from '../../cluster/spec/pool-gateway.ts';
 import { type ClusterState, memberById } from '../../cluster/state/state.ts';
 import { controlPlanePool } from '../../cluster/state/vip-services.ts';
-import type { ReversePathProblem, ServiceVipStatus } from '../../cluster/status/document.ts';
+import type {
+  ReturnPathProblem,
+  ReversePathProblem,
+  ServiceVipStatus,
+} from '../../cluster/status/document.ts';
 import { networkProblems } from '../../cluster/status/paths.ts';
 import { impairmentReason } from '../../cluster/status/service-holders.ts';
 import type { NodeId } from '../../raft/types.ts';
@@ -32,6 +37,7 @@ export interface VipEvidence {
     readonly state?: string;
     /** Undefined if its version does not check this. */
     readonly reversePath: readonly Omit<ReversePathProblem, 'interface'>[] | undefined;
+    readonly returnPath?: Pick<ReturnPathProblem, 'message' | 'hint' | 'isFault'>;
   } | null;
 }
 
@@ -318,13 +324,20 @@ function egressSteps({ address, problem, pods }: EgressDescription): Finding[] {
 
 function returnRouteStep({ status, holder, host }: VipEvidence, { state }: Evidence): Finding {
   const name = namesOf(state, [holder]);
-  if (ipFamily(status.address) === 6) return skipped('IPv6 has no rp_filter');
+  const family = ipFamily(status.address);
+  const [dropped] = host?.reversePath ?? [];
+  if (dropped) return fail(dropped.message, `on ${name} and the other nodes, ${dropped.hint}`);
+  if (host?.returnPath) {
+    const { message, hint, isFault } = host.returnPath;
+    return (isFault ? fail : warn)(`on ${name}, ${message}`, hint);
+  }
+  const pool = state.spec.pools?.find((it) => it.name === status.pool);
+  const gateway = gatewaysOf(pool ?? {}).find((it) => it.family === family);
+  if (gateway && host) return ok(`replies to routed clients leave through ${gateway.address}`);
+  if (family === 6) return skipped('IPv6 has no rp_filter');
   if (status.pool === controlPlanePool) return skipped('checked for pools only');
   if (host?.reversePath === undefined) return skipped(`${name} did not report its routes`);
-  const [problem] = host.reversePath;
-  return problem
-    ? fail(problem.message, `on ${name} and the other nodes, ${problem.hint}`)
-    : ok(`no rp_filter conflict on ${name}`);
+  return ok(`no rp_filter conflict on ${name}`);
 }
 
 function synsTo(id: NodeId | null, results: readonly Result[]): Result[] {

@@ -141,7 +141,7 @@ function repeated<T>(items: readonly T[], length: number): T[] {
 
 /** The reply may come from a speaker, so its text is bounded and cleaned. */
 function hostFacts(
-  { proxy, reversePath, vips }: ServicesStatus,
+  { proxy, reversePath, returnPath, vips }: ServicesStatus,
   { address, pool }: Allocation,
 ): VipEvidence['host'] {
   const text = (value: unknown): string => printable(String(value), MAX_TEXT_CHARS);
@@ -149,8 +149,18 @@ function hostFacts(
   const known = { proxy, ...(own?.holderState && { state: text(own.holderState) }) };
   if (!Array.isArray(reversePath)) return { ...known, reversePath: undefined };
   const found = ipFamily(address) === 4 && reversePath.find((it) => it?.pool === pool);
+  const detour = (Array.isArray(returnPath) ? returnPath : []).find(
+    (it) => it?.pool === pool && it.family === ipFamily(address),
+  );
   return {
     ...known,
+    ...(detour && {
+      returnPath: {
+        message: text(detour.message),
+        hint: text(detour.hint),
+        isFault: detour.isFault === true,
+      },
+    }),
     reversePath: found ? [{ pool, message: text(found.message), hint: text(found.hint) }] : [],
   };
 }

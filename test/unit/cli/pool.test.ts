@@ -74,6 +74,31 @@ test('pool add takes several interfaces and a prefix length', async () => {
   assert.equal((await add([...bgp, '--aggregation-length-v6', '129'], 10)).code, 2);
 });
 
+test('pool add takes a gateway for each family, once all members understand it', async () => {
+  const errorOf = async (...args: string[]): Promise<string> => (await add(args, 11)).err;
+  const both = [
+    'fd00::200',
+    '--interface',
+    'dmz',
+    '--gateway',
+    '10.0.0.1/24',
+    '--gateway',
+    'fe80::1',
+  ];
+  assert.equal(await errorOf(...both), '');
+  assert.match((await add(both, 10)).err, /too old/);
+  for (const text of ['router', '10.0.0.1/33', '10.0.0.1/0', '224.0.0.1', ''])
+    assert.equal((await add(['--gateway', text], 11)).code, 2, text);
+  assert.match(await errorOf('--gateway', '10.0.0.200'), /is one of the pool's addresses/);
+  assert.match(await errorOf('--gateway', '10.0.0.1,10.0.0.2'), /one address for each IP family/);
+  assert.match(await errorOf('--gateway', 'fd00::1'), /has no IPv6 addresses/);
+  const gateway = ['--gateway', '10.0.0.1'];
+  assert.match(await errorOf(...gateway, '--interface', 'none'), /needs an interface/);
+  assert.match(await errorOf(...gateway, '--interface', 'a', '--interface', 'b'), /name one/);
+  const bgp = ['--bgp-peer', 'gateway', '--bgp-as', '1', '--bgp-peer-as', '2'];
+  assert.match(await errorOf(...gateway, ...bgp), /gateway: contradicts .*announce/);
+});
+
 test('repeating pool add leaves an existing pool as it is', async () => {
   assert.deepEqual(await add([], 8, [pool]), { policy: undefined, code: 0, err: '' });
   const released = { ...pool, onQuorumLoss: 'release' } as const;

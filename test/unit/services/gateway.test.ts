@@ -1,0 +1,111 @@
+/** The routes through a pool's gateway, and the warning for a pool without one. */
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { gatewaySlots } from '../../../src/cluster/spec/pool-gateway.ts';
+import type { PoolSpec } from '../../../src/cluster/spec/spec.ts';
+import { noServices } from '../../../src/cluster/state/services.ts';
+import { type ClusterState, emptyState } from '../../../src/cluster/state/state.ts';
+import { gatewayRoutes } from '../../../src/services/gateway/plan.ts';
+import { returnPathProblems } from '../../../src/services/gateway/return-path.ts';
+import { PoolPlaces } from '../../../src/services/holder/pool-places.ts';
+import type { Link } from '../../../src/vip/ports.ts';
+
+const link = (index: number, name: string, cidrs: readonly string[]): Link => ({
+  ...{ index, name, mac: `02:00:00:00:00:0${index}`, up: true, loopback: false },
+  ...{ carrierChanges: 0, carriers: [], defaultRouteOf: index === 1 ? [4, 6] : [] },
+  addresses: cidrs.map((cidr) => {
+    const [address = '', length] = cidr.split('/');
+    return { address, prefixLength: Number(length) };
+  }),
+});
+const links = [
+  link(1, 'mgmt', ['10.0.0.1/24', 'fd00::1/64']),
+  link(2, 'lan', ['10.0.1.1/24']),
+  link(3, 'dmz', ['fe80::3/64']),
+];
+
+const pool = (fields: Partial<PoolSpec>): PoolSpec => ({
+  ...{ name: 'dmz', namespaces: [], interface: 'dmz', autoAssign: true },
+  addresses: ['10.0.50.16/28', 'fd50::200-fd50::220'],
+  ...fields,
+});
+
+function stateOf(pools: readonly PoolSpec[], leased: readonly string[] = []): ClusterState {
+  const common = { pool: 'dmz', services: [], sharingKey: '', localMembers: null };
+  const allocations = new Map(leased.map((address) => [address, { ...common, address }]));
+  return {
+    ...emptyState,
+    spec: { ...emptyState.spec, pools },
+    services: { ...noServices, allocations },
+  };
+}
+
+const placesOf = (state: ClusterState): PoolPlaces =>
+  new PoolPlaces(state, links, { interface: null, interfaces: {} });
+
+function routesOf(state: ClusterState, ownAddress = '10.0.0.1'): string[] {
+  return gatewayRoutes(state, placesOf(state), ownAddress).map((route) => {
+    const subnets = route.subnets.map((it) => `${it.address}/${it.prefixLength}`);
+    const flags = `${route.hasAddress ? ' addressed' : ''}${route.isNodeLink ? ' node' : ''}`;
+    return `${route.ranges} via ${route.gateway} on ${route.interface} [${subnets}]${flags}`;
+  });
+}
+
+test('each family with a gateway gets a route on the interface of the pool', () => {
+  assert.deepEqual(routesOf(stateOf([pool({ gateway: ['10.0.50.1/24', 'fe80::1'] })])), [
+    '10.0.50.16-10.0.50.31 via 10.0.50.1 on dmz [10.0.50.1/24]',
+    'fd50::200-fd50::220 via fe80::1 on dmz []',
+  ]);
+  assert.deepEqual(routesOf(stateOf([pool({})])), []);
+  assert.deepEqual(routesOf(stateOf([pool({ gateway: ['10.0.50.1'], interface: 'absent' })])), []);
+});
+
+test("without an interface, it is the one in the gateway's subnet", () => {
+  const addresses = ['10.0.0.200', '10.0.1.1-10.0.1.9'];
+  const state = stateOf([pool({ addresses, interface: null, gateway: ['10.0.1.254'] })]);
+  const expected = `${addresses} via 10.0.1.254 on lan [10.0.1.1/24] addressed`;
+  assert.deepEqual(routesOf(state), [expected]);
+  assert.deepEqual(routesOf(state, '10.0.1.1'), [`${expected} node`]);
+});
+
+test('a DHCP pool and a deleted one route only the addresses in use', () => {
+  for (const fields of [{ dhcp: true, addresses: [] }, { deleted: true }] as const) {
+    const pools = [pool({ ...fields, gateway: ['10.0.50.1'] })];
+    assert.deepEqual(routesOf(stateOf(pools)), []);
+    assert.deepEqual(routesOf(stateOf(pools, ['10.0.50.17'])), [
+      '10.0.50.17 via 10.0.50.1 on dmz []',
+    ]);
+  }
+});
+
+test('slots are distinct, and do not depend on the position of a pool', () => {
+  const pools = Array.from({ length: 64 }, (_, at) =>
+    pool({ name: `p${at}`, gateway: ['10.0.50.1'] }),
+  );
+  const slots = [...gatewaySlots(pools).values()].sort((a, b) => a - b);
+  assert.deepEqual(
+    slots,
+    Array.from({ length: 63 }, (_, at) => at + 1),
+  );
+  assert.equal(
+    gatewaySlots(pools.slice(2, 3)).get('p2'),
+    gatewaySlots(pools.slice(0, 3)).get('p2'),
+  );
+});
+
+test('a pool is pointed out for each family whose replies take another link', () => {
+  const familiesOf = (fields: Partial<PoolSpec>): number[] => {
+    const state = stateOf([pool(fields)]);
+    return returnPathProblems(state, placesOf(state)).map(({ family }) => family);
+  };
+  assert.deepEqual(familiesOf({}), [4, 6]);
+  assert.deepEqual(familiesOf({ gateway: ['10.0.50.1'] }), [6]);
+  for (const fields of [
+    { interface: 'mgmt' },
+    { interface: 'none' },
+    { interface: 'absent' },
+    { interface: null, interfaces: ['dmz', 'mgmt'] },
+    { announce: 'route' },
+  ] as const)
+    assert.deepEqual(familiesOf(fields), [], JSON.stringify(fields));
+});
