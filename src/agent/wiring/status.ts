@@ -49,7 +49,10 @@ export function wireSources(c: Components): FactSources {
     serviceVips: c.member.serviceVips,
     proxyWatch: c.member.proxyWatch,
     reversePath: settings.reversePath,
-    returnPath: () => returnPathProblems(c.node.view().state, c.member.serviceVips.places()),
+    returnPath: () => [
+      ...c.gateways.problems(),
+      ...returnPathProblems(c.node.view().state, c.member.serviceVips.places()),
+    ],
     observed: (address) => c.reachability.seen(address),
     unreached: () => c.member.unreached.reason,
     conflicts: () => c.vips.conflicts(),

@@ -48,6 +48,7 @@ function poolRules(format: number): readonly Rule[] {
 /** The rules of the format that no release has yet. Add new fields here. */
 const unreleased: readonly Rule[] = [
   ...poolRules(11),
+  rule(11, 'update-member', ({ poolMacs }) => poolMacs),
   rule(11, 'add-member', ({ hostId }) => hostId),
   rule(11, 'set-kubernetes', ({ connection }) => connection?.ignoresDeadNodes),
   rule(11, 'set-allocations', ({ findings }) =>

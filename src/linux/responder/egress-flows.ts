@@ -52,6 +52,7 @@ function coversMore(old: EgressRule, rule: EgressRule, pod: string): boolean {
   const keptPorts = (it: EgressRule): unknown => (it.singlePods?.includes(pod) ? it.ports : []);
   return (
     !old.pods.includes(pod) ||
+    old.gatewaySlot !== rule.gatewaySlot ||
     !sameData([old.interfaces, keptPorts(old)], [rule.interfaces, keptPorts(rule)]) ||
     old.networks.some((network) => !rule.networks.includes(network))
   );
