@@ -18,6 +18,7 @@ import {
   type Member,
   memberByName,
 } from '../state/state.ts';
+import { hostIdOf } from '../state/succession.ts';
 import { authenticateToken, tokenRole } from '../state/tokens.ts';
 import type { LocalFacts } from '../status/local-facts.ts';
 import { isSameHost, refuseForeignHost } from './member-hosts.ts';
@@ -78,6 +79,7 @@ export async function admit(ports: AdmissionPorts, request: AdmitRequest): Promi
     nowWallMs: clock.wallNow(),
     ...(replaced === null ? {} : { replaces: replaced.id }),
     ...(staysOnHost && { isSameHost: true }),
+    ...(staysOnHost && clusterFormatVersion(view.state) >= 11 && { hostId: hostIdOf(replaced) }),
   };
   await freeCapacity(node, request, joiner);
   if (replaced !== null && commandFormat(joiner) > clusterFormatVersion(view.state)) {

@@ -44,6 +44,7 @@ import {
   memberByName,
   withoutDrainMarks,
 } from './state.ts';
+import { withHostFacts } from './succession.ts';
 import { checkToken, tokenRole } from './tokens.ts';
 import { frontendCollision } from './vip-services.ts';
 
@@ -238,11 +239,14 @@ function addMember(state: ClusterState, command: AddMember, index: number): Appl
     priority: replaced?.priority ?? 0,
     draining: false,
     macs: predecessor?.macs ?? [],
+    ...(predecessor?.poolMacs && { poolMacs: predecessor.poolMacs }),
     joinedIndex: index,
     ...(tokenRole(command.tokenId) === 'witness' ? { restricted: true } : {}),
   };
   const tokens = state.tokens.map((each) => (each === token ? oneUseLess(each) : each));
-  const next = { ...base, members: [...base.members, member], tokens };
+  const joined = { ...base, members: [...base.members, member], tokens };
+  const next =
+    predecessor && member.hostId ? withHostFacts(joined, predecessor.id, member.id) : joined;
   const { services } = next;
   if (predecessor === undefined || services?.formerOwners === undefined) return done(next, index);
   const formerOwners = withSuccessor(services.formerOwners, predecessor.id, member.id);

@@ -7,6 +7,7 @@
 import type { Clock, Millis } from '../../base/clock.ts';
 import { hostOf, ipFamily } from '../../base/ip.ts';
 import type { Member } from '../../cluster/state/state.ts';
+import { hostIdOf } from '../../cluster/state/succession.ts';
 import type { NodeId } from '../../raft/types.ts';
 import { isNear } from '../../vip/placement.ts';
 import type {
@@ -104,6 +105,17 @@ export class LinkMembers {
     const peer = this.#peers.get(id);
     if (peer === undefined || this.#deps.clock.now() - peer.usedAt > FORGET_MS) return undefined;
     return peer.isSilent(silentMs) ? null : peer.mac;
+  }
+
+  /** Keeps what is known about a host whose member has been replaced by a successor. */
+  followSuccessors(members: readonly Member[]): void {
+    for (const member of members) {
+      if (member.hostId === undefined || this.#peers.has(member.id)) continue;
+      const peer = [...this.#peers.values()].find((it) => hostIdOf(it.member) === member.hostId);
+      if (peer === undefined) continue;
+      this.#peers.delete(peer.member.id);
+      this.#peers.set(member.id, Object.assign(peer, { member }));
+    }
   }
 
   /** After a reboot, the kernel answers probes long before the node can serve a client. */

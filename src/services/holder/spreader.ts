@@ -9,7 +9,13 @@ import { startSlices, type Work } from '../../base/slices.ts';
 import { pathBetween, subjectOf } from '../../cluster/state/paths.ts';
 import type { Allocation } from '../../cluster/state/services.ts';
 import { spreadNodes } from '../../cluster/state/spread.ts';
-import { type ClusterState, emptyState, type Member } from '../../cluster/state/state.ts';
+import {
+  type ClusterState,
+  emptyState,
+  type Member,
+  memberById,
+} from '../../cluster/state/state.ts';
+import { hostIdOf } from '../../cluster/state/succession.ts';
 import type { NodeId } from '../../raft/types.ts';
 import type { AnnounceLink, Link } from '../../vip/ports.ts';
 import type {
@@ -64,7 +70,7 @@ interface Entry {
   readonly startedAt: Millis;
   /** Whether the kernel knows the connections that this host accepted earlier. */
   existing: 'unknown' | 'loading' | 'known';
-  /** By member, when it may get connections. */
+  /** By host, when it may get connections. */
   warmAt: ReadonlyMap<NodeId, Millis>;
   /** Identifies the plan in the kernel; empty for none. */
   plan: string;
@@ -97,6 +103,7 @@ export class Spreader {
   follow(state: ClusterState, places: PoolPlaces): void {
     this.#state = state;
     this.#places = places;
+    for (const { members } of this.#links.values()) members.followSuccessors(state.members);
     this.#update();
   }
 
@@ -189,7 +196,7 @@ export class Spreader {
     let entry = this.#entries.get(address);
     if (entry === undefined) {
       table.track(address, { index: link.index, mac: link.mac });
-      const warmAt = new Map(vip.spread?.nodes.map(({ id }) => [id, 0]));
+      const warmAt = new Map(vip.spread?.nodes.map(({ id }) => [this.#hostOf(id), 0]));
       const fixed = { peers, startedAt: clock.now(), routes: new RouteEpoch() };
       entry = { ...fixed, warmAt, existing: 'unknown', plan: '', hasOtherNodes: false };
       this.#entries.set(address, entry);
@@ -214,12 +221,13 @@ export class Spreader {
     const { clock, selfId, table } = this.#deps;
     const now = clock.now();
     const all = spreadNodes(this.#state, vip, (id) => this.isSilent(vip.address, id), selfId);
-    entry.warmAt = new Map(all.map(({ id }) => [id, entry.warmAt.get(id) ?? now + WARM_UP_MS]));
+    const hosts = all.map(({ id }) => this.#hostOf(id));
+    entry.warmAt = new Map(hosts.map((id) => [id, entry.warmAt.get(id) ?? now + WARM_UP_MS]));
     for (const at of entry.warmAt.values()) {
       if (at > now) this.#updateAt = Math.min(this.#updateAt, at);
     }
     const usable = all.filter(({ reason }) => reason === '');
-    const warm = usable.filter(({ id }) => (entry.warmAt.get(id) ?? 0) <= now);
+    const warm = usable.filter(({ id }) => (entry.warmAt.get(this.#hostOf(id)) ?? 0) <= now);
     const nodes = [warm, usable].find((it) => it.length > 0) ?? [{ id: selfId, endpoints: 1 }];
     const plan = {
       epoch: entry.routes.at(this.#state.services?.assignments.get(vip.address)?.index ?? 0),
@@ -228,9 +236,18 @@ export class Spreader {
     };
     const text = JSON.stringify([plan, nodes.map(({ endpoints }) => endpoints)]);
     if (text === entry.plan) return;
-    table.setPlan(vip.address, { ...plan, slots: this.#slots.of(nodes) });
+    const slots = this.#slots.of(nodes.map((node) => ({ ...node, id: this.#hostOf(node.id) })));
+    table.setPlan(vip.address, { ...plan, slots });
     entry.plan = text;
     entry.hasOtherNodes = nodes.some(({ id }) => id !== selfId);
+  }
+
+  /**
+   * While several hosts have no responder, only an unchanged hash finds their connections. So a
+   * promotion, which gives the member a new ID, must not change it.
+   */
+  #hostOf(id: NodeId): NodeId {
+    return hostIdOf(memberById(this.#state, id) ?? { id });
   }
 
   #remove(address: string): void {

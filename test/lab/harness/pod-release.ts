@@ -30,6 +30,11 @@ const rules: Readonly<Record<PodRole, V1PolicyRule[]>> = {
   speaker: [rule('secrets', ['get'], ['holdfast-speaker'])],
 };
 
+function argvOf({ program, name, dataDir, directory }: Host, role: PodRole): readonly string[] {
+  const paths = [`--data-dir=${dataDir}`, `--account-dir=${directory}/account`];
+  return [program, 'bootstrap', `--kubernetes=${role}`, `--name=${name}`, ...paths];
+}
+
 export class PodRelease {
   readonly #api: KubeApi;
   readonly #pods = new Map<Host, Child>();
@@ -81,25 +86,36 @@ export class PodRelease {
   /** Replaces the host's pod. */
   async start(host: Host, role: PodRole, flags: readonly string[] = []): Promise<void> {
     await this.stop(host);
+    await this.#mountAccount(host, role);
+    this.restart(host, role, flags);
+  }
+
+  /** Does what a new pod does before its agent starts. */
+  async join(host: Host, role: PodRole): Promise<void> {
+    await this.#mountAccount(host, role);
+    const child = host.spawn(argvOf(host, role), { log: 'agent', env: this.#environment() });
+    if ((await child.ended).code !== 0) throw new Error(`bootstrap failed:\n${child.log()}`);
+  }
+
+  #environment(): Record<string, string> {
+    return {
+      KUBERNETES_SERVICE_HOST: this.#api.host.address,
+      KUBERNETES_SERVICE_PORT: `${this.#api.port}`,
+    };
+  }
+
+  async #mountAccount(host: Host, role: PodRole): Promise<void> {
     const folder = join(host.directory, 'account');
     const path = `${podObjects}/serviceaccounts/${role}/token`;
     const { status } = await this.#api.call<AuthenticationV1TokenRequest>('POST', path, {});
     mkdirSync(folder, { recursive: true, mode: 0o700 });
     writeFileSync(join(folder, 'token'), status?.token ?? '', { mode: 0o600 });
     copyFileSync(join(this.#api.host.directory, 'kube/apiserver.crt'), join(folder, 'ca.crt'));
-    this.restart(host, role, flags);
   }
 
   /** Starts a stopped container again, which needs no API. */
   restart(host: Host, role: PodRole, flags: readonly string[] = []): void {
-    const argv = [
-      ...[host.program, 'bootstrap', '--run', `--kubernetes=${role}`, `--name=${host.name}`],
-      ...[`--data-dir=${host.dataDir}`, `--account-dir=${host.directory}/account`, ...flags],
-    ];
-    const env = {
-      KUBERNETES_SERVICE_HOST: this.#api.host.address,
-      KUBERNETES_SERVICE_PORT: `${this.#api.port}`,
-    };
+    const [argv, env] = [[...argvOf(host, role), '--run', ...flags], this.#environment()];
     const spawn = (): Child => {
       const child = host.spawn(argv, { log: 'agent', env });
       this.#pods.set(host, child);

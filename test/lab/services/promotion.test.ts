@@ -1,6 +1,6 @@
 /**
- * A worker gets the voter label, so the chart replaces its speaker pod with a voter pod, which
- * joins as a new member. Its connections continue, spread or handed over, in both families.
+ * Workers get the voter label, so the chart replaces their speaker pods with voter pods, which
+ * join as new members. Their connections continue, spread or handed over, in both families.
  */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
@@ -12,6 +12,7 @@ import type { Host } from '../harness/host.ts';
 import { KubeApi } from '../harness/kube-api.ts';
 import { addNode, startKubeProxy } from '../harness/kube-node.ts';
 import { createLab } from '../harness/lab.ts';
+import { PatientClient } from '../harness/patient-client.ts';
 import { PodRelease } from '../harness/pod-release.ts';
 import { addPod } from '../harness/pods.ts';
 import { shell } from '../harness/proxied-cluster.ts';
@@ -27,7 +28,7 @@ async function expose(api: KubeApi, addresses: readonly string[], policy: string
     await api.call('POST', '/apis/discovery.k8s.io/v1/namespaces/default/endpointslices', {
       metadata: { name: `${name}-${family}`, labels: { 'kubernetes.io/service-name': name } },
       addressType: `IPv${family}`,
-      endpoints: [2, 3].map((at) => ({
+      endpoints: [2, 3, 4].map((at) => ({
         addresses: [family === 4 ? `10.244.${at}.2` : `fd44:${at}::2`],
         nodeName: `n${at}`,
       })),
@@ -60,9 +61,9 @@ function untilRoles(host: Host, expected: RegExp): Promise<unknown> {
   );
 }
 
-test('a speaker that becomes a voter keeps its connections', async () => {
-  await using lab = await createLab({ hosts: 3, ipv6: true });
-  const [n1, n2, n3] = [lab.host('n1'), lab.host('n2'), lab.host('n3')];
+test('speakers that become voters keep their connections', async () => {
+  await using lab = await createLab({ hosts: 4, ipv6: true });
+  const [n1, n2, n3, n4] = lab.hosts as [Host, Host, Host, Host];
   const api = await KubeApi.start(lab.client);
   const release = await PodRelease.install(api);
   for (const [at, host] of lab.hosts.entries()) {
@@ -73,7 +74,7 @@ test('a speaker that becomes a voter keeps its connections', async () => {
     startKubeProxy(api, host, ['--proxy-mode=nftables']);
     await release.start(host, role);
   }
-  await untilRoles(n1, /n1 voter,n2 speaker,n3 speaker/);
+  await untilRoles(n1, /n1 voter,n2 speaker,n3 speaker,n4 speaker/);
   const document = (await n1.json(['get', 'spec'])) as { readonly spec: object };
   const timing = { heartbeat: '100ms', promise: '2500ms', jitter: '400ms' };
   const pools = [{ name: 'main', addresses: vips, spread: true, rebalance: false }];
@@ -91,19 +92,19 @@ test('a speaker that becomes a voter keeps its connections', async () => {
       },
       { everyMs: 500, what: `all VIPs to be held by ${holders}` },
     );
-  for (const { name } of [n1, n2]) await n1.must(['member', 'drain', name]);
+  for (const { name } of [n1, n2, n4]) await n1.must(['member', 'drain', name]);
   await expose(api, spread, 'Local');
   await expose(api, plain, 'Cluster');
   await untilHeldBy(/n3/);
-  await n1.must(['member', 'undrain', 'n2']);
-  for (const host of [n2, n3]) {
+  for (const { name } of [n2, n4]) await n1.must(['member', 'undrain', name]);
+  for (const host of [n2, n3, n4]) {
     const hasRules = async (): Promise<boolean> => {
       const rules = await shell(host, 'nft list ruleset');
       return vips.every((vip) => rules.includes(vip));
     };
     await until(hasRules, { everyMs: 200, what: `kube-proxy's rules on ${host.name}` });
   }
-  await (await Sampler.start(lab.client)).untilNodes(vips, 'n2,n3');
+  await (await Sampler.start(lab.client)).untilNodes(vips, 'n2,n3,n4');
   const options = { keptAtOnce: 20, silenceTimeoutMs: patienceMs };
   await using traffic = await ServiceTraffic.start(lab, vips, options);
   const assertUnharmed = async (when: string): Promise<void> => {
@@ -112,12 +113,27 @@ test('a speaker that becomes a voter keeps its connections', async () => {
     for (const vip of vips) assert.deepEqual(harm(await traffic.report(vip)), {}, `${vip} ${when}`);
   };
 
-  await release.label('n3', 'voter');
-  await release.start(n3, 'voter');
-  await untilRoles(n3, /n3 (learner|voter)/);
+  // Idle connections are in no holder's cache after the VIP has moved.
+  await using idle = await PatientClient.create(lab.client, { everyMs: 0, timeoutMs: 0 });
+  for (const address of spread) {
+    for (const { name } of Array<readonly Host[]>(8).fill([n2, n3]).flat())
+      await idle.keep({ address, port: SAMPLE_PORT, protocol: 'tcp' }, name);
+  }
+  for (const host of [n2, n3]) await release.label(host.name, 'voter');
+  await release.stop(n2);
+  await release.stop(n3);
+  await untilHeldBy(/n4/);
+
+  // Both have joined again, and neither has a responder yet.
+  for (const host of [n2, n3]) await release.join(host, 'voter');
+  await untilRoles(n1, /n2 learner,n3 learner/);
+  const ended = (await idle.echo()).flatMap((connection) => connection.ended ?? []);
+  assert.deepEqual(ended, []);
+  for (const host of [n2, n3]) await release.start(host, 'voter');
+  await untilRoles(n3, /n2 voter,n3 voter/);
   await assertUnharmed('after the promotion');
 
-  await n1.must(['member', 'drain', 'n2']);
+  for (const { name } of [n2, n4]) await n1.must(['member', 'drain', name]);
   await untilHeldBy(/n3/);
   await assertUnharmed('after the VIPs have returned');
   await Promise.all(lab.hosts.map((host) => release.stop(host)));

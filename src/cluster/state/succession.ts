@@ -1,0 +1,42 @@
+/**
+ * A speaker becomes a voter by joining again under a new ID, while its host goes on serving. The
+ * new member takes over what is known about that host, so that no connection notices. Pure.
+ */
+import type { NodeId } from '../../raft/types.ts';
+import type { Allocation } from './services.ts';
+import type { ClusterState, Member } from './state.ts';
+
+/** Identifies a member's host across such changes. Spread connections are hashed to it. */
+export function hostIdOf({ id, hostId }: Pick<Member, 'id' | 'hostId'>): NodeId {
+  return hostId ?? id;
+}
+
+/** Replaces an ID in the facts about Nodes, endpoints and links. Since state format 11. */
+export function withHostFacts(state: ClusterState, from: NodeId, to: NodeId): ClusterState {
+  const renamed = (id: NodeId): NodeId => (id === from ? to : id);
+  const ids = (all: readonly NodeId[]): NodeId[] => all.map(renamed).sort();
+  const allocation = (vip: Allocation): Allocation => {
+    const { localMembers, selectedMembers, spread } = vip;
+    if (!localMembers?.includes(from) && !selectedMembers?.includes(from)) return vip;
+    const nodes = spread?.nodes.map((node) => ({ ...node, id: renamed(node.id) })) ?? [];
+    return {
+      ...vip,
+      localMembers: localMembers && ids(localMembers),
+      ...(selectedMembers && { selectedMembers: ids(selectedMembers) }),
+      ...(spread && { spread: { ...spread, nodes } }),
+    };
+  };
+  const { services, paths } = state;
+  return {
+    ...state,
+    ...(paths && { paths: paths.map((link) => ({ ...link, members: link.members.map(renamed) })) }),
+    ...(services && {
+      services: {
+        ...services,
+        allocations: new Map([...services.allocations].map(([at, vip]) => [at, allocation(vip)])),
+        nodeIds: ids(services.nodeIds),
+        excludedIds: ids(services.excludedIds),
+      },
+    }),
+  };
+}
