@@ -64,10 +64,7 @@ export async function measurePowerLoss(
   { pods, operator }: { readonly pods: ExposedPods; readonly operator: ServiceOperator },
   chosen: readonly PowerLossScenario[],
 ): Promise<string> {
-  const names = cluster.controlPlane.map(({ name }) => `web-${name}`);
-  await cluster.kubectl('label', 'pod', ...names, 'plane=control');
-  const vip = await pods.expose('power', 'plane=control');
-  const scene = new PowerLossCluster(cluster, pods, 'power', vip);
+  const scene = await PowerLossCluster.expose(cluster, pods);
   const columns = ['failed', 'accepted, then lost', 'retransmitted', 'over 3.5 s', 'slowest'];
   const rows = [['', ...columns, 'load', 'target']];
   for (const { name, kind, avoids } of chosen) {
@@ -79,13 +76,13 @@ export async function measurePowerLoss(
     const own = [
       row(`${name}: VIP`, lan, avoids ? 'vip' : null),
       row('  cluster IP, TCP', by('tcp'), avoids ? 'cluster' : null),
-      row('  cluster IP, UDP', by('udp'), avoids ? 'cluster' : null),
+      row('  cluster IP, DNS', by('udp'), avoids ? 'cluster' : null),
     ];
     console.error(table(own));
     rows.push(...own);
     await scene.restore(plan.victim);
     if (!avoids) await operator.connect();
   }
-  await cluster.kubectl('delete', 'service', 'power');
+  await scene.deleteServices();
   return table(rows);
 }

@@ -8,7 +8,11 @@ import { statusOn } from '../packages/debian.ts';
 import type { KubernetesCluster } from './cluster.ts';
 import { type ExposedPods, ports } from './exposed-pods.ts';
 import type { KubernetesNode } from './node.ts';
-import type { PowerLoss } from './power-loss.ts';
+import { exposeDns, type PowerLoss } from './power-loss.ts';
+
+type Addresses = Pick<PowerLoss, 'vip' | 'clusterIp' | 'dnsIp'>;
+
+const [service, selector] = ['power', 'plane=control'];
 
 /** What the node that loses power has, besides a pod. */
 export const victimKinds = {
@@ -22,15 +26,27 @@ export type VictimKind = keyof typeof victimKinds;
 export class PowerLossCluster {
   readonly #cluster: KubernetesCluster;
   readonly #pods: ExposedPods;
-  readonly #service: string;
-  readonly #vip: string;
+  readonly #addresses: Addresses;
 
-  /** @param service selects a pod on each control-plane node */
-  constructor(cluster: KubernetesCluster, pods: ExposedPods, service: string, vip: string) {
+  private constructor(cluster: KubernetesCluster, pods: ExposedPods, addresses: Addresses) {
     this.#cluster = cluster;
     this.#pods = pods;
-    this.#service = service;
-    this.#vip = vip;
+    this.#addresses = addresses;
+  }
+
+  /** Creates the Services. Needs a pool, and a pod `web-NODE` on each control-plane node. */
+  static async expose(cluster: KubernetesCluster, pods: ExposedPods): Promise<PowerLossCluster> {
+    const names = cluster.controlPlane.map(({ name }) => `web-${name}`);
+    await cluster.kubectl('label', 'pod', ...names, selector);
+    const dnsIp = await cluster.kubectl(...exposeDns('web-n2', selector));
+    const vip = await pods.expose(service, selector);
+    const output = '--output=jsonpath={.spec.clusterIP}';
+    const clusterIp = await cluster.kubectl('get', 'service', service, output);
+    return new PowerLossCluster(cluster, pods, { vip, clusterIp, dnsIp });
+  }
+
+  async deleteServices(): Promise<void> {
+    await this.#cluster.kubectl('delete', 'service', service, 'dns');
   }
 
   /** Arranges that one node is of this kind and of no other. */
@@ -49,7 +65,7 @@ export class PowerLossCluster {
       members.some((it) => it.name === name) ? name : [],
     );
     for (const name of names) await holdfast(`member drain ${name}`);
-    await this.#pods.observer.waitForHolder(this.#vip, (name) => name === holder.name);
+    await this.#pods.observer.waitForHolder(this.#addresses.vip, (name) => name === holder.name);
     for (const name of names) await holdfast(`member undrain ${name}`);
     await until(
       async () => {
@@ -59,12 +75,9 @@ export class PowerLossCluster {
       { everyMs: 500, what: `${leader.name} to be the leader` },
     );
     await this.#untilWhole();
-    const clusterIp = await this.#cluster.kubectl(
-      ...['get', 'service', this.#service, '--output=jsonpath={.spec.clusterIP}'],
-    );
     const victim = { holder, leader, other }[kind];
     const witness = kind === 'other' ? leader : other;
-    return { lab, victim, witness, vip: this.#vip, clusterIp };
+    return { lab, victim, witness, ...this.#addresses };
   }
 
   async restore(victim: KubernetesNode): Promise<void> {
@@ -79,14 +92,14 @@ export class PowerLossCluster {
   async #untilWhole(): Promise<void> {
     const { controlPlane } = this.#cluster;
     for (const node of controlPlane) {
-      await this.#pods.untilReply(this.#vip, new RegExp(`^${node.name} `));
+      await this.#pods.untilReply(this.#addresses.vip, new RegExp(`^${node.name} `));
       let seen: unknown;
       await until(
         async () => {
           const { verdict, warnings, services } = await statusOn(node.system);
           const rules = await node.system.sh('iptables-save -t nat');
           const endpoints = rules.match(
-            new RegExp(`default/${this.#service}\\b.*--to-destination \\S+:${ports.tcp}`, 'g'),
+            new RegExp(`default/${service}\\b.*--to-destination \\S+:${ports.tcp}`, 'g'),
           );
           seen = [warnings, endpoints];
           return (

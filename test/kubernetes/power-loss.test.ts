@@ -20,7 +20,7 @@ before(async () => {
     ...cluster.controlPlane.map((node) => pods.run('web', node)),
     operator.addPool().then(() => operator.connect()),
   ]);
-  scene = new PowerLossCluster(cluster, pods, 'web', await pods.expose('web', 'app=web'));
+  scene = await PowerLossCluster.expose(cluster, pods);
 });
 after(() => cluster?.[Symbol.asyncDispose]());
 

@@ -16,6 +16,8 @@ export interface PowerLoss {
   readonly witness: KubernetesNode;
   readonly vip: string;
   readonly clusterIp: string;
+  /** The cluster IP of a Service for the same pods, on UDP port 53. */
+  readonly dnsIp: string;
   /** How long each connection waits. */
   readonly timeoutMs: number;
   /** The clients go on until this resolves. */
@@ -24,6 +26,13 @@ export interface PowerLoss {
 
 /** The attempts that started after the power was cut, by where they came from. */
 export type PowerLossReport = Readonly<Record<'lan' | 'pod', readonly Attempt[]>>;
+
+/** The arguments of kubectl that create such a Service and print its address. */
+export function exposeDns(pod: string, selector: string): readonly string[] {
+  const port = ['--port=53', `--target-port=${ports.udp}`, '--protocol=UDP'];
+  const output = '--output=jsonpath={.spec.clusterIP}';
+  return ['expose', 'pod', pod, '--name=dns', `--selector=${selector}`, ...port, output];
+}
 
 /** A process of this machine that is in the network namespace of the node's pod. */
 async function pidInPod({ system, name }: KubernetesNode): Promise<string> {
@@ -41,7 +50,7 @@ async function pidInPod({ system, name }: KubernetesNode): Promise<string> {
 }
 
 export async function cutPower(plan: PowerLoss): Promise<PowerLossReport> {
-  const { lab, victim, witness, vip, clusterIp, timeoutMs } = plan;
+  const { lab, victim, witness, vip, clusterIp, dnsIp, timeoutMs } = plan;
   const { directory, namespace } = witness.host;
   const adopt = witness.host.adopt.bind(witness.host);
   const pod = { name: `a pod on ${witness.name}`, namespace: `${namespace}pod`, directory, adopt };
@@ -52,7 +61,7 @@ export async function cutPower(plan: PowerLoss): Promise<PowerLossReport> {
     await lan.start([{ address: vip, port: ports.tcp, protocol: 'tcp' }]);
     await inside.start([
       { address: clusterIp, port: ports.tcp, protocol: 'tcp' },
-      { address: clusterIp, port: ports.udp, protocol: 'udp' },
+      { address: dnsIp, port: 53, protocol: 'udp' },
     ]);
     for (const client of [lan, inside]) await client.untilReplies(40);
     const reached = (await lan.attempts()).some(({ node }) => node === victim.name);

@@ -1,6 +1,7 @@
 /**
  * Installs the tables of rules.ts, and deals with the connections that were already waiting for a
- * dead endpoint: the unanswered ones are forgotten, and the idle ones are made to notice a reset.
+ * dead endpoint: those that are not established are forgotten, and idle ones are made to notice a
+ * reset.
  */
 import type { Millis } from '../../base/clock.ts';
 import { describeError } from '../../base/errors.ts';
@@ -15,6 +16,7 @@ import { createCopyDevice, ingressLinks } from './copy-device.ts';
 import { AVOID_TABLE, avoidScript, copyScript, type Rules } from './rules.ts';
 
 const NUDGES_PER_TURN = 64;
+const DNS_PORT = 53;
 
 export class Avoidance {
   readonly #log: Logger;
@@ -37,7 +39,10 @@ export class Avoidance {
     // First the copies, so that a retransmitted packet gets them as soon as its entry is gone.
     await this.#copy(avoided, lifeMs);
     const isNew = (key: string): boolean => !this.#settled.has(key);
-    await this.#forgetUnanswered(avoided.filter((it) => isNew(keyOf(it))));
+    const added = avoided.filter((it) => isNew(keyOf(it)));
+    const ofUdp = added.filter(({ protocol }) => protocol === 'udp');
+    await this.#forget(added, 'unanswered');
+    await this.#forget(ofUdp, 'answered');
     await this.#nudgeIdle(resetPods.filter(isNew), resetHosts.filter(isNew));
     this.#settled = new Set([...avoided.map(keyOf), ...resetPods, ...resetHosts]);
   }
@@ -71,15 +76,18 @@ export class Avoidance {
     if (tableExists('netdev', AVOID_TABLE)) await nft(removeTable('netdev', AVOID_TABLE));
   }
 
-  /** Such an entry would send every retransmission to the dead endpoint. */
-  async #forgetUnanswered(avoided: readonly Translation[]): Promise<void> {
+  /**
+   * An unanswered entry would send every retransmission to the dead endpoint. That of a finished
+   * UDP query would do so for the next query from the same port. A UDP stream counts as an
+   * established connection, except for DNS, whose servers keep no state.
+   */
+  async #forget(avoided: readonly Translation[], among: 'answered' | 'unanswered'): Promise<void> {
     const keys = new Set(avoided.map(keyOf));
-    for (const family of familiesOf(avoided.map(({ address }) => address))) {
-      const stuck = await this.#conntrack.find(family, 'unanswered', ({ to, answers }, protocol) =>
-        keys.has(keyOf({ ...to, protocol, endpoint: answers.address })),
-      );
-      await this.#conntrack.drop(stuck);
-    }
+    const isStuck = ({ to, answers, isAssured }: Connection, protocol: string): boolean =>
+      keys.has(keyOf({ ...to, protocol, endpoint: answers.address })) &&
+      (!isAssured || to.port === DNS_PORT);
+    for (const family of familiesOf(avoided.map(({ address }) => address)))
+      await this.#conntrack.drop(await this.#conntrack.find(family, among, isStuck));
   }
 
   /** A client that waits for a response sends nothing, so the rules have nothing to reset. */

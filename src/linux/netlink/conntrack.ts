@@ -42,6 +42,7 @@ const FILTER_IP_DST = 1 << 1;
 const FILTER_PROTO_NUM = 1 << 3;
 /** IPS_SEEN_REPLY (linux/netfilter/nf_conntrack_common.h), in the last byte. */
 const SEEN_REPLY = 1 << 1;
+const ASSURED = 1 << 2;
 /** The TCP states of a closed connection (linux/netfilter/nf_conntrack_tcp.h). */
 const TCP_CONNTRACK_TIME_WAIT = 7;
 const TCP_CONNTRACK_CLOSE = 8;
@@ -72,6 +73,8 @@ export interface Connection {
   readonly state: ConnectionState;
   /** This host has seen a reply. */
   readonly isAnswered: boolean;
+  /** For UDP: packets have followed the first exchange, so this is a stream. */
+  readonly isAssured?: boolean;
   /** The time until the entry expires if it stays idle. */
   readonly secondsLeft: number;
   /** Identifies this entry to the kernel. */
@@ -336,6 +339,7 @@ function decodeConnection(bytes: Buffer, protocol: number): Connection | null {
     key,
     ends,
     isAnswered: ((attributes.get(CTA_STATUS)?.[3] ?? 0) & SEEN_REPLY) !== 0,
+    isAssured: ((attributes.get(CTA_STATUS)?.[3] ?? 0) & ASSURED) !== 0,
     secondsLeft: attributes.get(CTA_TIMEOUT)?.readUInt32BE(0) ?? 0,
   };
 }

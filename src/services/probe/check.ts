@@ -61,7 +61,7 @@ const poolRemedies: Readonly<Record<string, string>> = {
   NoPool: "add a pool for the Service's namespace, labels and IP family",
   PoolExhausted: 'add addresses to the pool, or add another pool',
   PoolDeleted: 'create the AddressPool again, or release its addresses',
-  NamespaceUnknown: 'run `holdfast kubernetes connect` again to grant access to namespaces',
+  NamespaceUnknown: 'run `holdfast kubernetes set` to grant access to namespaces',
 };
 const addressRemedies: Readonly<Record<string, string>> = {
   AddressNotAllowed: "request an address from one of the namespace's pools",
@@ -78,7 +78,7 @@ const egressRemedies: Readonly<Record<EgressReason, string>> = {
   EgressNotApplied: 'correct that, or remove the annotation holdfast/egress',
   EgressBypassed: "set the pool's `gateway`, unless all partners are reached through its interface",
   EgressPodsNotCovered: 'run one replica, or keep the replicas on one node, on the pod network',
-  EgressUnverified: 'run `holdfast kubernetes connect` again, or upgrade the chart',
+  EgressUnverified: 'run `holdfast kubernetes set` to grant that, or upgrade the chart',
 };
 const MAX_EGRESS_PODS = 16;
 
@@ -273,14 +273,15 @@ function endpointsStep(
 
 /** Whether all pods get their share of the traffic. Null for a healthy VIP that is not spread. */
 function nodesStep({ status }: VipEvidence, { state, description }: Evidence): Finding | null {
-  const dead = (state.services?.findings?.deadEndpoints ?? [])
-    .filter(({ node }) => description?.readyNodes?.includes(node))
-    .map(({ node }) => node);
+  const dead = (state.services?.findings?.deadEndpoints ?? []).filter(({ node }) =>
+    description?.readyNodes?.includes(node),
+  );
   if (dead.length > 0) {
-    return fail(
-      `pods on the unreachable node ${abridged(dead)} still count as ready`,
-      'restore the node, or wait until Kubernetes marks it as not ready',
-    );
+    const pods = `pods on the unreachable node ${abridged(dead.map(({ node }) => node))}`;
+    const remedy = 'restore the node, or wait until Kubernetes marks it as not ready';
+    return dead.every(({ avoidance }) => avoidance?.problem === '' && avoidance.keptServices === 0)
+      ? warn(`new connections avoid the ${pods}`, remedy)
+      : fail(`${pods} still count as ready`, remedy);
   }
   if (status.spread === undefined) return null;
   const { nonMemberNodes = [] } = description ?? {};

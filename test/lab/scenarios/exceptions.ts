@@ -69,7 +69,7 @@ export const exceptions: readonly Exception[] = [
   },
   {
     name: 'With `br_netfilter`, a bridged holder cannot forward to the pods of other nodes',
-    rules: [1, 4, 6],
+    rules: [1, 4, 6, 7],
     limit: 'docs/reference/limits.md#known-issues',
     applies: isDroppedByBridge,
   },
@@ -116,7 +116,7 @@ export const exceptions: readonly Exception[] = [
   },
   {
     name: 'A Service needs an undrained member on a Node, with `Local` on one of its pods',
-    rules: [3, 4, 6],
+    rules: [3, 4, 6, 7],
     limit: 'docs/guides/service-failover.md#which-member-holds-a-vip',
     applies: (violation, history) =>
       violation.client === undefined
@@ -319,7 +319,7 @@ function isDroppedByBridge(violation: Violation, history: History): boolean {
     const hasTarget = candidatesOf(service, state).some(
       (it) => pods.includes(it) && !state.deadPods.includes(it),
     );
-    return rule === 6 || !canProbe || !hasTarget;
+    return rule >= 6 || !canProbe || !hasTarget;
   };
   return (
     isOutside(client) &&

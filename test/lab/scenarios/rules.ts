@@ -1,5 +1,5 @@
 /**
- * The six rules, over a history. Pure. A verdict may lag and a client may miss a short outage, so
+ * The rules, over a history. Pure. A verdict may lag and a client may miss a short outage, so
  * only what persists counts.
  */
 import { connectionsToDeadPods } from './dead-node-rule.ts';

@@ -20,7 +20,8 @@ import { podOf } from '../harness/spread-cluster.ts';
 
 const slices = '/apis/discovery.k8s.io/v1/namespaces/default/endpointslices';
 const services = '/api/v1/namespaces/default/services';
-const PORT = 8090;
+/** As DNS, whose clients reuse their UDP ports. */
+const PORT = 53;
 const protocols = ['tcp', 'udp'] as const;
 const ports = protocols.map((name) => ({ name, protocol: name.toUpperCase(), port: PORT }));
 /** Several times what the leader needs to find a node unreachable. */

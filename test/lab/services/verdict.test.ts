@@ -148,6 +148,8 @@ test('neither a lost quorum nor a rolling restart is DOWN', async (t) => {
 
 test('a dead node is DEGRADED while its pods count as ready, and a speaker confirms it', async (t) => {
   const { api } = cluster;
+  const connect = ['kubernetes', 'connect', '--no-discovery', '--kubeconfig', api.kubeconfig];
+  await n1.must([...connect, '--crds', '--no-avoid-dead-nodes']);
   await n3.killAgent();
   await lab.switch.cut('n3');
   for (const host of [n1, n2]) {
@@ -160,8 +162,7 @@ test('a dead node is DEGRADED while its pods count as ready, and a speaker confi
   assert.equal(code, 1);
   assert.match(stdout, /^default\/dns fails at step nodes: pods on the unreachable node n3/m);
 
-  const connect = ['kubernetes', 'connect', '--no-discovery', '--kubeconfig', api.kubeconfig];
-  await n1.must([...connect, '--crds', '--mark-dead-pods']);
+  await n1.must(['kubernetes', 'set', '--kubeconfig', api.kubeconfig, '--mark-dead-pods']);
   const isMarked = async (name: string): Promise<boolean> => {
     const { status } = await api.call<Pod>('GET', `${inDefault}/pods/${name}`);
     return status.conditions?.some(({ reason }) => reason === 'NodeUnreachable') === true;
