@@ -50,7 +50,12 @@ const everything = {
     joinSecret: 'join',
     updateStrategy: { rollingUpdate: { maxUnavailable: 2 } },
   },
-  services: { loadBalancerClass: 'example.com/lb', classOnly: true, markDeadPods: true },
+  services: {
+    loadBalancerClass: 'example.com/lb',
+    classOnly: true,
+    markDeadPods: true,
+    avoidDeadNodes: false,
+  },
   bgp: { passwordSecrets: ['tor'] },
   metrics: {
     address: '[::]',
@@ -189,6 +194,16 @@ test('rebalancing and the probe can be turned off', async () => {
     rebalance: false,
     probe: false,
   });
+});
+
+test('wipe replaces the agents, and leaves nothing that depends on them', async () => {
+  const objects = await renderBothWays({ ...everything, wipe: true });
+  assert.deepEqual(Object.keys(objects).sort(), [
+    'DaemonSet/holdfast-speaker',
+    'DaemonSet/holdfast-voter',
+  ]);
+  for (const role of ['voter', 'speaker'])
+    assert.match(`${podOf(objects, role)?.containers[0]?.command}`, /holdfast reset --yes/);
 });
 
 test('interface accepts every selector', async () => {

@@ -303,11 +303,13 @@ const podMonitor = {
 export function installation(alertRules: object): Readonly<Record<string, Conditional>> {
   const prometheusRule = { ...podMonitor, kind: 'PrometheusRule', spec: alertRules };
   const enabled = and(value('enabled'), not(value('wipe')));
-  const wiped = (['voter', 'speaker'] as const).map((role) =>
-    when(value(`${role}s.enabled`), wipingDaemonSet(role)),
-  );
+  const wiping = (role: 'voter' | 'speaker'): Conditional =>
+    when(and(and(value('enabled'), value('wipe')), value(`${role}s.enabled`)), [
+      wipingDaemonSet(role),
+    ]);
   return {
-    wipe: when(and(value('enabled'), value('wipe')), wiped),
+    'wipe-voters': wiping('voter'),
+    'wipe-speakers': wiping('speaker'),
     voters: when(and(enabled, value('voters.enabled')), voters()),
     speakers: when(and(enabled, value('speakers.enabled')), speakers()),
     pool: when(and(enabled, pool.spec.addresses), [pool]),
