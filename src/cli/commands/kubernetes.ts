@@ -72,7 +72,7 @@ export const registerKubernetes: Register = (program, context, done) => {
 
   withChangeFlags(
     withOutput(
-      kubernetes.command('set').description('change options of connect, and keep the rest'),
+      kubernetes.command('set').description('change options of connect, or renew its account'),
     ),
   )
     .option(...kubeconfigFlag)
@@ -135,17 +135,14 @@ export const registerKubernetes: Register = (program, context, done) => {
     );
 };
 
-/** Connects again with the active options, of which the given ones are replaced. */
+/** Connects again with the active options, of which the given ones, if any, are replaced. */
 async function set(context: Context, options: SetOptions): Promise<ExitCode> {
-  const { kubeconfig: given, output, dataDir, timeout, ...changes } = options;
-  if (Object.keys(changes).length === 0)
-    throw new UsageError('name an option to change, such as --mark-dead-pods');
   const { activeConnection } = await import('../kubernetes/connection.ts');
   const { refuseOtherCluster } = await import('../kubernetes/speaker-objects.ts');
   const active = await withAgent(context, options, activeConnection);
   if (active === null) throw notConnected();
   if (active.isOfChart) throw setByChart();
-  const kubeconfig = given ?? findKubeconfig(context);
+  const kubeconfig = options.kubeconfig ?? findKubeconfig(context);
   await withAgent(context, options, (agent) => refuseOtherCluster(agent, kubeconfig));
   return connect(context, { ...flagsOf(active), ...options, kubeconfig }, 'set');
 }

@@ -106,7 +106,7 @@ function forwardingChecks(services: ServicesStatus, self: string): readonly Chec
   const name = 'service-forwarding';
   const hint =
     'check the kubelet, kube-proxy, CNI and VLAN of that node; if you have replaced kube-proxy, ' +
-    'run `holdfast kubernetes connect` again';
+    'run `holdfast kubernetes set` to detect that';
   const dropped = services.vips.find(({ state }) => state === 'not-forwarded');
   if (dropped !== undefined) {
     return [fail(name, `Service VIP ${dropped.address} is not forwarded: ${dropped.reason}`, hint)];

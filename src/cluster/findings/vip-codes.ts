@@ -115,7 +115,8 @@ export const vipCodes = {
     scope: 'cluster',
     meaning: 'API servers answer the health check with 401 or 403.',
     remedy: {
-      systemd: 'run `holdfast kubernetes connect`, which gives the check credentials',
+      systemd:
+        'to give the check credentials, run `holdfast kubernetes connect`, or `set` if connected',
       pod: "check that the chart's ServiceAccount and its ClusterRoleBinding exist",
     },
   },

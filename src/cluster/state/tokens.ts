@@ -18,9 +18,6 @@ export type JoinRole = Member['joinsAs'];
 
 export const joinRoles: readonly JoinRole[] = ['voter', 'witness', 'speaker'];
 
-/** Identifies the token of `kubernetes add-speakers`, which only that command renews. */
-export const SPEAKER_TOKEN_DESCRIPTION = 'made by add-speakers';
-
 const localPrefix = 'local-';
 const tokenPattern = /^(?:local-|voter-|witness-|speaker-)?[a-z0-9]{6}\.[a-z0-9]{16}$/;
 const alphabet = 'abcdefghijklmnopqrstuvwxyz0123456789';

@@ -1,8 +1,9 @@
 /** Findings about certificates and tokens that expire, early enough to replace them. Pure. */
 import type { Detection } from '../findings/finding.ts';
 import { isoTime } from '../spec/duration.ts';
+import { isInvitation } from '../state/invitation.ts';
 import type { ClusterState } from '../state/state.ts';
-import { SPEAKER_TOKEN_DESCRIPTION, tokenUse } from '../state/tokens.ts';
+import { tokenUse } from '../state/tokens.ts';
 
 const DAY_MS = 86_400_000;
 /** For what takes work on every host to replace. */
@@ -39,11 +40,12 @@ export function expiryAdvice(
       MONTH_AHEAD_MS,
     );
   });
-  const ofTokens = tokens.flatMap(({ id, revoked, description, expiresWallMs: ends }) => {
+  const invitation = tokens.findLast(isInvitation);
+  const ofTokens = tokens.flatMap(({ id, revoked, expiresWallMs: ends }) => {
     if (revoked) return [];
     if (tokenUse(id) === 'local')
       return expiring('worker-token-expiring', id, `the workers' token ${id}`, ends, YEAR_AHEAD_MS);
-    if (description !== SPEAKER_TOKEN_DESCRIPTION) return [];
+    if (id !== invitation?.id) return [];
     const what = 'the token with which new workers join as speakers';
     return expiring('speaker-token-expiring', id, what, ends, MONTH_AHEAD_MS);
   });

@@ -26,6 +26,7 @@ import {
 import { addressAdvice, addressFaults } from './service-addresses.ts';
 import { serviceAdvice, serviceFaults } from './services.ts';
 import { areOnlyServicesDown, outlivesQuorum, setupAdvice } from './services-only.ts';
+import { olderSpeakers } from './speaker-versions.ts';
 
 /** A single refusal may date from before a backend came up. */
 const PERSISTENT_REFUSALS = 3;
@@ -112,6 +113,7 @@ function detect(
     ...unreachedAdvice(facts),
     ...addressAdvice(services),
     ...serviceAdvice(services),
+    ...olderSpeakers(facts.view.state),
     ...speakerAdvice(members),
     ...voterAdvice(facts, members, failuresLeft, isKept),
     ...expiryAdvice(view.state, facts.wallNowMs, local.caEndsWallMs),

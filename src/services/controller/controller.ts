@@ -352,6 +352,6 @@ function targetsOf({ servers, connection }: ControllerConfig): Target[] {
 
 function explain({ server }: Target, error: unknown): string {
   const isDenied = error instanceof ApiError && [401, 403].includes(error.status);
-  const hint = isDenied ? '; run `holdfast kubernetes connect` again' : '';
+  const hint = isDenied ? '; run `holdfast kubernetes set` to renew its account' : '';
   return `${server}: ${describeError(error)}${hint}`;
 }

@@ -232,7 +232,7 @@ class Planner {
     if (this.#input.pods?.get(service.namespace) !== null) return null;
     const message =
       "Holdfast may not list this namespace's pods, so egress trusts its EndpointSlices; " +
-      'an administrator should run `holdfast kubernetes connect` again, or upgrade the chart';
+      'an administrator should run `holdfast kubernetes set` to grant that, or upgrade the chart';
     return { reason: 'EgressUnverified', message };
   }
 }

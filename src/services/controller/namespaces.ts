@@ -80,7 +80,7 @@ function explain(error: unknown): string {
   if (error instanceof ApiError && error.status === 403) {
     return (
       'namespaceSelectors need the permission to list and watch namespaces; ' +
-      'run `holdfast kubernetes connect` again, or upgrade the chart'
+      'run `holdfast kubernetes set` to grant it, or upgrade the chart'
     );
   }
   return `cannot watch namespaces: ${describeError(error)}`;

@@ -70,7 +70,7 @@ export function vipTermsOf(config: ControllerConfig, topology: Topology): VipTer
   if (isIpvsMode(config)) {
     const remedy = openVips.isIpvsMode
       ? 'change its mode and delete the interface kube-ipvs0'
-      : 'if its mode has changed, run `holdfast kubernetes connect` again';
+      : 'if its mode has changed, run `holdfast kubernetes set` to detect it again';
     const refusal =
       'kube-proxy is in IPVS mode, and would add the address to every node, which cuts them off ' +
       `from the API; ${remedy}, or use a pool`;

@@ -53,7 +53,7 @@ test('connect and add-speakers', async (t) => {
     assert.deepEqual(await options(), [false, true, true]);
     assert.equal((await run('set --no-avoid-dead-nodes --no-mark-dead-pods')).code, 0);
     assert.deepEqual(await options(), [false, false, false]);
-    assert.match((await run('set')).stderr, /name an option to change/);
+    assert.deepEqual([(await run('set')).code, await options()], [0, [false, false, false]]);
 
     const { code, stderr } = await run('connect --class-only');
     assert.match(stderr, /^warning: this drops --no-avoid-dead-nodes of .*kubernetes set/);

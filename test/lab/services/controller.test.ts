@@ -291,7 +291,7 @@ test('the Service controller', async (t) => {
 
     await eventually(
       'a refused list',
-      async () => /HTTP 403.*connect` again/.test((await controller()).error ?? ''),
+      async () => /HTTP 403.*kubernetes set`/.test((await controller()).error ?? ''),
       true,
     );
     assert.deepEqual(await allocated(), before);

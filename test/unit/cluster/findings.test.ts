@@ -8,7 +8,6 @@ import { type Detection, findingOf, findingsOf } from '../../../src/cluster/find
 import { type FindingsReport, HostReports } from '../../../src/cluster/findings/host-reports.ts';
 import { FindingsSender } from '../../../src/cluster/findings/sender.ts';
 import { judge } from '../../../src/cluster/findings/verdict.ts';
-import { SPEAKER_TOKEN_DESCRIPTION } from '../../../src/cluster/state/tokens.ts';
 import { expiryAdvice } from '../../../src/cluster/status/expiry.ts';
 import { sharedFindings, withFindings } from '../../../src/cluster/status/peer-findings.ts';
 import { buildStatus } from '../../../src/cluster/status/status.ts';
@@ -164,7 +163,13 @@ test('what takes work on every host to replace is reported a year ahead', () => 
       { ...token, id: 'local-abcdef', expiresWallMs },
       { ...token, id: 'local-revoke', expiresWallMs, revoked: true },
       { ...token, id: 'abcdef', expiresWallMs },
-      { ...token, id: 'speaker-abcdef', expiresWallMs, description: SPEAKER_TOKEN_DESCRIPTION },
+      { ...token, id: 'speaker-former', expiresWallMs: 0, description: 'made by add-speakers' },
+      {
+        ...token,
+        id: 'speaker-abcdef',
+        expiresWallMs,
+        description: 'made by add-speakers for a/b',
+      },
     ];
     const members = [member('n1', { certExpires: new Date(expiresWallMs).toISOString() })];
     const advice = expiryAdvice({ ...founded, members, tokens }, 0, inDays(caDays));

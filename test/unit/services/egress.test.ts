@@ -170,7 +170,7 @@ test('an endpoint counts only if a running pod of the namespace has its address'
 test('without the permission to list pods, egress goes on for generated slices, and warns', () => {
   const { vips, problems } = plan({ objects: null, isGenerated: true });
   assert.deepEqual(vips[0]?.egress?.pods, ['10.1.1.2']);
-  assert.match(`${problems[0]}`, /may not list .* `holdfast kubernetes connect` again/);
+  assert.match(`${problems[0]}`, /may not list .* `holdfast kubernetes set`/);
   assert.deepEqual(plan({ objects: null }).vips[0]?.egress?.pods, []);
 });
 

@@ -149,7 +149,7 @@ test('IPVS mode is remembered until kube-proxy shows another, or the cluster is 
 
   const rebooted = run(services, { findings, isIpvsMode: null });
   assert.deepEqual([rebooted.addresses, rebooted.findings.ipvsSeenBy], [[''], 'k']);
-  assert.match(`${rebooted.problems}`, /IPVS mode.*connect` again/);
+  assert.match(`${rebooted.problems}`, /IPVS mode.*kubernetes set`/);
   for (const given of [{ isIpvsMode: false }, { isIpvsMode: null, connectionId: 'new' }]) {
     const after = run(services, { findings, ...given });
     assert.deepEqual([after.addresses, after.findings.ipvsSeenBy], [[vip], undefined]);
