@@ -96,7 +96,7 @@ export const core: Suite = {
   ],
   only: {
     'kubernetes/kubeadm': ['the recipe gives', 'survive a transfer', 'kubectl expose gets a VIP'],
-    'lab/membership/upgrade-from-releases': ['from 0.5.0'],
+    'lab/membership/upgrade-from-releases': ['from 0.6.0'],
   },
 };
 

@@ -5,11 +5,11 @@ import { cp, mkdir, mkdtempDisposable, rm, symlink, writeFile } from 'node:fs/pr
 import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
 import { promisify } from 'node:util';
-import { defaultImage, supervisor } from '../../src/cli/manifest/image.ts';
+import { imageRepository, supervisor } from '../../src/cli/manifest/image.ts';
 import { root } from '../bundle.ts';
 import type { Architecture } from '../modules.ts';
 import { strips } from '../packages/pack.ts';
-import { assemble } from '../program.ts';
+import { assemble, type ProgramOptions } from '../program.ts';
 import { release } from '../release.ts';
 import { type Platform, writeOciArchive } from './oci.ts';
 
@@ -19,6 +19,8 @@ export interface ImageOptions {
   readonly target: string;
   /** For tests: no compression, and Debian's packages from an earlier build. */
   readonly quick: boolean;
+  /** For tests: another bundle, and its version. */
+  readonly other?: { readonly dist: string; readonly version: string };
 }
 
 export const imageFile: string = `holdfast-${release.version}.oci.tar`;
@@ -48,12 +50,13 @@ export async function buildOciImage(options: ImageOptions): Promise<string> {
   for (const architecture of architectures) {
     const name = platformNames[architecture];
     const program = join(scratch.path, name);
-    await writeProgramLayer(program, architecture);
+    await writeProgramLayer(program, { architecture, ...options.other });
     platforms.push({ architecture: name, layers: [await baseLayer(architecture, quick), program] });
   }
   await mkdir(target, { recursive: true });
   const path = join(target, imageFile);
-  const image = { name: defaultImage, config, platforms, gzipLevel: quick ? 0 : 6 };
+  const name = `${imageRepository}:${options.other?.version ?? release.version}`;
+  const image = { name, config, platforms, gzipLevel: quick ? 0 : 6 };
   await writeOciArchive(image, join(scratch.path, 'layout'), path);
   return path;
 }
@@ -74,9 +77,9 @@ async function baseLayer(architecture: Architecture, reuse: boolean): Promise<st
   return layer;
 }
 
-async function writeProgramLayer(layer: string, architecture: Architecture): Promise<void> {
+async function writeProgramLayer(layer: string, program: ProgramOptions): Promise<void> {
   const home = join(layer, 'usr/lib/holdfast');
-  await assemble(home, { architecture, strip: strips[architecture] });
+  await assemble(home, { ...program, strip: strips[program.architecture] });
   for (const name of ['install', 'uninstall', 'usr']) {
     await rm(join(home, name), { recursive: true });
   }

@@ -15,7 +15,7 @@ const members = 'n1=voter n2=voter n3=voter n4=speaker';
 const workers = ['n2', 'n3', 'n4'];
 
 /** A DaemonSet behind a spread Service, with a pool of its own. Returns the VIP. */
-async function exposeIngress(release: HelmRelease): Promise<string> {
+export async function exposeIngress(release: HelmRelease): Promise<string> {
   const { cluster } = release;
   const metadata = { name: 'ingress' };
   const objects = [

@@ -80,12 +80,21 @@ export class HelmRelease {
     });
   }
 
-  /** What docs/guides/helm.md says to delete after an uninstall, to start from scratch. */
-  async purge(): Promise<void> {
-    await this.cluster.kubectl(`delete namespace ${namespace}`);
-    for (const { system } of this.cluster.nodes.filter((node) => node.system.isOn)) {
-      await system.sh('rm -rf /var/lib/holdfast-kubernetes');
+  /** Follows docs/guides/upgrade.md#uninstall, and checks that nothing is left. */
+  async uninstallAll(): Promise<void> {
+    const { cluster } = this;
+    const target = `holdfast ${chartDirectory} -n ${namespace}`;
+    await cluster.helm(`upgrade ${target} --reset-then-reuse-values --set wipe=true`);
+    await this.kubectl('rollout status daemonset --timeout=4m');
+    await this.uninstall();
+    await cluster.kubectl(`delete namespace ${namespace}`);
+    await cluster.kubectl('delete crd addresspools.holdfast.io bgppeers.holdfast.io');
+    for (const { name, system } of cluster.nodes.filter((node) => node.system.isOn)) {
+      const files = await system.sh('find /var/lib -path "/var/lib/holdfast*/*"');
+      assert.equal(files, '', name);
     }
+    const objects = await cluster.kubectl('get clusterroles,clusterrolebindings,crd -o name');
+    assert.doesNotMatch(objects, /holdfast/);
   }
 
   /** Runs `kubectl expose` for all web pods, and returns the Service's address. */

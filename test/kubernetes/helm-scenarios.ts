@@ -5,10 +5,13 @@ import { join } from 'node:path';
 import { root } from '../../packaging/bundle.ts';
 import { monotonicMs, until } from '../lab/harness/clock.ts';
 import { assertNeverTwo } from '../lab/harness/observer.ts';
+import { PatientClient } from '../lab/harness/patient-client.ts';
 import { must } from '../lab/harness/shell.ts';
-import { pool } from './exposed-pods.ts';
+import { pool, ports } from './exposed-pods.ts';
+import { exposeIngress } from './helm-day-two.ts';
 import { type HelmRelease, namespace, secondsSince } from './helm-release.ts';
 import { dropRangeAndRollBack } from './helm-rollback.ts';
+import { assertNoneFails, exposeDns } from './power-loss.ts';
 import { harm, ServiceTraffic } from './service-traffic.ts';
 
 export type Steps = Readonly<Record<string, (release: HelmRelease) => Promise<string | undefined>>>;
@@ -74,10 +77,32 @@ export const withOneVoter: Steps = {
   'helm upgrade with one voter resets no connection': (release) =>
     upgradeUnderLoad(release, 'n1=voter n2=speaker n3=speaker'),
 
-  'after helm uninstall, no host answers': async (release) => {
-    await release.uninstall();
+  'going from one voter to three loses no connection to a spread Service': async (release) => {
+    const { cluster } = release;
+    const vip = await exposeIngress(release);
+    await release.untilReaches(vip, ['n2', 'n3']);
+    await using traffic = await ServiceTraffic.start(cluster.lab, [vip], { keptAtOnce: 20 });
+    // After the VIP has moved, only the hash or a search finds an idle connection.
+    await using idle = await PatientClient.create(cluster.lab.client, { everyMs: 0, timeoutMs: 0 });
+    for (const node of Array<string[]>(10).fill(['n2', 'n3']).flat())
+      await idle.keep({ address: vip, port: ports.tcp, protocol: 'tcp' }, node);
+
+    await cluster.kubectl('label node n2 n3 node-role.kubernetes.io/control-plane=');
+    await release.untilMembers(threeVoters);
+    await traffic.served();
+    await traffic.settled();
+    assert.deepEqual(harm(await traffic.report(vip)), {});
+    assert.deepEqual(
+      (await idle.echo()).flatMap(({ ended }) => ended ?? []),
+      [],
+    );
+    await cluster.kubectl('delete service,daemonset,addresspool ingress');
+    return undefined;
+  },
+
+  'the documented uninstall leaves nothing on the nodes or in the cluster': async (release) => {
     await release.cluster.kubectl('delete service web second');
-    await release.purge();
+    await release.uninstallAll();
     return undefined;
   },
 };
@@ -88,7 +113,7 @@ export const install: Steps = {
     const joined = await cluster.kubectl('get nodes -o name');
     await cluster.join(...['n2', 'n3', 'n4'].filter((name) => !joined.includes(`node/${name}`)));
     // The chart sees only the label, and two more API servers would take minutes.
-    await cluster.kubectl('label node n2 n3 node-role.kubernetes.io/control-plane=');
+    await cluster.kubectl('label --overwrite node n2 n3 node-role.kubernetes.io/control-plane=');
     await cluster.runWebPod('n4');
     const figures = await installAndExpose(release, everyPod);
     await release.untilMembers(`${threeVoters} n4=speaker`);
@@ -151,6 +176,20 @@ export const withThreeVoters: Steps = {
     return undefined;
   },
 
+  'no new connection fails when a worker loses power': async (release) => {
+    const { cluster } = release;
+    const [victim, witness] = [cluster.node('n4'), cluster.node('n1')];
+    const vip = await release.addressOf('web');
+    const clusterIp = await cluster.kubectl('get service web -o jsonpath={.spec.clusterIP}');
+    const dnsIp = await cluster.kubectl(exposeDns('web-n1', 'app=web').join(' '));
+    const addresses = { vip, clusterIp, dnsIp };
+    const figures = await assertNoneFails({ lab: cluster.lab, victim, witness, ...addresses });
+    await cluster.kubectl('delete service dns');
+    await victim.powerOn();
+    await release.untilMembers(`${threeVoters} n4=speaker`);
+    return figures;
+  },
+
   'a speaker leaves with its Node': async (release) => {
     const { cluster } = release;
     await cluster.kubectl('delete pod web-n4 --now');
@@ -170,8 +209,7 @@ export const withoutVoters: Steps = {
     const { cluster, observer } = release;
     const { host } = cluster.node('n1');
     const vip = await release.addressOf('web');
-    await release.uninstall();
-    await release.purge();
+    await release.uninstallAll();
     await cluster.kubectl('label node n2 n3 node-role.kubernetes.io/control-plane-');
 
     await host.must(['init', '--name', host.name, '--advertise', host.address]);

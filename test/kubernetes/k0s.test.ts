@@ -1,6 +1,7 @@
 /**
  * The Holdfast commands of docs/recipes/k0s.md, from the packages to a client's reply, on a cluster
- * in k0s's shape: three controllers that are not Nodes, and two workers.
+ * in k0s's shape: three controllers that are not Nodes, and two workers. Then those of
+ * docs/guides/upgrade.md, up to the uninstall.
  */
 import assert from 'node:assert/strict';
 import { join } from 'node:path';
@@ -10,9 +11,10 @@ import { deb } from '../../packaging/packages/formats.ts';
 import { pack } from '../../packaging/packages/pack.ts';
 import { defined } from '../../src/base/assert.ts';
 import { defaultImage } from '../../src/cli/manifest/image.ts';
-import type { FrontendStatus } from '../../src/cluster/status/document.ts';
+import type { FrontendStatus, StatusDocument } from '../../src/cluster/status/document.ts';
 import { patienceMs, until } from '../lab/harness/clock.ts';
 import { createLab, type Lab } from '../lab/harness/lab.ts';
+import { bundleAsVersion } from '../lab/harness/older-build.ts';
 import { Station } from '../lab/harness/station.ts';
 import { architecture, holderAmong, statusOn } from '../packages/debian.ts';
 import { type TypedLine, Typist, typedLines } from '../packages/typed.ts';
@@ -27,6 +29,8 @@ import { webPodSpec } from './plain-cluster.ts';
 type Backend = FrontendStatus['backends'][number];
 
 const recipe = typedLines('docs/recipes/k0s.md');
+const manual = typedLines('docs/guides/upgrade.md');
+const NEXT_VERSION = '99.0.0';
 const tokenFile = '/var/lib/holdfast/pki/kubernetes-probe.token';
 const slowly = { timeoutMs: 3 * patienceMs };
 
@@ -98,6 +102,25 @@ async function untilBackends(what: string, matches: (backend: Backend) => boolea
     },
     { everyMs: 2_000, what, saw: () => backends },
   );
+}
+
+/** Waits until an outside client gets a reply from the pod on n5. */
+async function untilServed(): Promise<void> {
+  const client = await Station.start({
+    namespace: lab.client.namespace,
+    program: new URL('service-client-child.ts', import.meta.url),
+    config: null,
+    logFile: lab.logFile('service-client'),
+  });
+  let reply: unknown;
+  await until(
+    async () => {
+      reply = await client.request('tcp', { host: pool[0], port: ports.tcp });
+      return reply === `n5 ${lab.client.address}`;
+    },
+    { everyMs: 500, what: "the pod's reply", saw: () => reply },
+  );
+  await client.stop();
 }
 
 const isReady = ({ state, reason }: Backend): boolean => state === 'up' && /200/.test(reason);
@@ -195,20 +218,7 @@ step('after add-speakers, an outside client gets a reply from a pod', async () =
   const ingress = 'get service web-n5 -o jsonpath={.status.loadBalancer.ingress[*].ip}';
   assert.equal(await kubernetes.untilKubectl(ingress), pool[0]);
 
-  const client = await Station.start({
-    namespace: lab.client.namespace,
-    program: new URL('service-client-child.ts', import.meta.url),
-    config: null,
-    logFile: lab.logFile('service-client'),
-  });
-  let reply: unknown;
-  await until(
-    async () => {
-      reply = await client.request('tcp', { host: pool[0], port: ports.tcp });
-      return reply === `n5 ${lab.client.address}`;
-    },
-    { everyMs: 500, what: "the pod's reply", saw: () => reply },
-  );
+  await untilServed();
   const check = (): Promise<string> => node('n1').system.sh('holdfast status --check');
   assert.match(await until(check, { everyMs: 2_000, what: 'no fault' }), /^HEALTHY/);
 });
@@ -262,8 +272,122 @@ step('clients leave the API server whose etcd hangs', async () => {
   await etcd.assertStillHung();
 });
 
-step('disconnect deletes the token, and the checks do without it', async () => {
-  await node('n1').system.sh('holdfast kubernetes disconnect --yes');
+step('set changes one option, and keeps the others', async () => {
+  const { system } = node('n2');
+  await system.sh('holdfast kubernetes set --class edge');
+  await system.sh('holdfast kubernetes set --mark-dead-pods');
+  assert.partialDeepStrictEqual(await system.json(['holdfast', 'kubernetes', 'status']), {
+    loadBalancerClass: 'edge',
+    marksDeadPods: true,
+    hasProbeToken: true,
+  });
+  await untilServed();
+});
+
+step("the leader renews the speakers' token, and a worker joins with the new one", async () => {
+  const { system } = node('n1');
+  const storedId = async (): Promise<string> => {
+    const line = '-n holdfast-system get secret holdfast-speaker -o jsonpath={.data.token}';
+    return String(Buffer.from(await kubernetes.kubectl(line), 'base64')).split('.')[0] ?? '';
+  };
+  const idOfWorker = async (): Promise<string | undefined> =>
+    (await statusOn(system)).members.find(({ name, reachable }) => name === 'n4' && reachable)?.id;
+  // A revoked token is due at once. The unit tests cover one that is due by its age.
+  const former = await storedId();
+  await system.sh(`holdfast token revoke ${former}`);
+  await until(
+    async () => {
+      const id = await storedId();
+      return id !== former && (await system.sh('holdfast token list')).includes(id);
+    },
+    { everyMs: 1_000, what: 'a new token in the Secret' },
+  );
+
+  const formerId = await until(idOfWorker, { what: 'the speaker on n4' });
+  await system.sh('holdfast member remove n4');
+  await until(async () => ((await idOfWorker()) ?? formerId) !== formerId, {
+    everyMs: 1_000,
+    what: 'the speaker on n4 to join again',
+  });
+});
+
+step('after an upgrade of the packages, status asks to upgrade the speakers', async () => {
+  const [install, addSpeakers] = manual as [TypedLine, TypedLine];
+  const other = { dist: join(lab.directory, 'next-dist'), version: NEXT_VERSION };
+  const target = join(lab.directory, 'packages/next');
+  await bundleAsVersion(other.dist, other.version);
+  await pack({ architecture, formats: [deb], target, quick: true, other });
+  const archive = await buildOciImage({
+    architectures: [architecture],
+    target,
+    quick: true,
+    other,
+  });
+  for (const { system } of nodes.slice(3))
+    await system.sh(`ctr -n k8s.io images import ${archive}`);
+
+  const upgrader = new Typist(
+    controllers.map(({ system }) => system),
+    target,
+  );
+  const untilVersions = (pattern: RegExp): Promise<StatusDocument> =>
+    until(
+      async () => {
+        const status = await statusOn(node('n1').system);
+        const upgraded = status.members.filter((it) => it.version === NEXT_VERSION && it.reachable);
+        const names = upgraded.map((it) => it.name).sort();
+        return pattern.test(names.join()) && status.verdict === 'healthy' && status;
+      },
+      { everyMs: 1_000, what: `${pattern} to be upgraded` },
+    );
+  for (const at of [1, 2, 3]) {
+    await upgrader.type({ ...install, host: `node${at}` }, slowly);
+    await untilVersions(new RegExp(`n${at}`));
+  }
+  const { warnings } = await untilVersions(/^n1,n2,n3$/);
+  assert.match(warnings.join('\n'), /speakers on n\d.* run .*holdfast kubernetes add-speakers/);
+
+  assert.match(await upgrader.type(addSpeakers, slowly), /^2 of 2 speakers ready/);
+  assert.doesNotMatch((await untilVersions(/^n1,n2,n3,n4,n5$/)).warnings.join(), /speakers on/);
+  await untilServed();
+});
+
+step('the documented uninstall leaves nothing behind', async () => {
+  const [removeSpeakers, disconnect, ...rest] = manual.slice(2) as [TypedLine, TypedLine];
+  await node('n1').system.sh('test -x /usr/bin/kubectl-holdfast');
+  assert.match(await type(removeSpeakers), /^removed 2 speakers/);
+  assert.match(await type(disconnect), /the ServiceAccount was deleted/);
   await untilBackends('401 from all', (it) => it.unauthorized === true);
   for (const { system } of controllers) await system.sh(`test ! -e ${tokenFile}`);
+  const kinds = 'daemonsets,serviceaccounts,secrets,roles,rolebindings,clusterroles';
+  const objects = await kubernetes.kubectl(`get ${kinds},clusterrolebindings -A -o name`);
+  assert.doesNotMatch(objects, /holdfast/);
+
+  const { node1: last = [], node2: others = [] } = Object.groupBy<string, TypedLine>(
+    rest,
+    ({ host }) => host,
+  );
+  for (const host of ['node3', 'node2']) {
+    for (const each of others) assert.doesNotMatch(await type({ ...each, host }), /still lists/);
+  }
+  const refused = await node('n1').system.exec(['holdfast', 'leave']);
+  assert.match(refused.stderr, /only voter.*holdfast reset/s);
+  for (const each of last) await type(each);
+
+  const inspect = `ps -eo args; ip -o address; nft list tables; tc filter show dev eth0 ingress
+    find /var/lib /var/cache /etc /usr -path '*holdfast*' ! -type d ! -path '*/containerd/*'`;
+  for (const { name, system } of nodes) {
+    let found = '';
+    const isClean = async (): Promise<boolean> => {
+      const lines = (await system.sh(inspect)).split('\n');
+      found = lines.filter((it) => /holdfast|10\.77\.0\.100\//.test(it) && !isOurs(it)).join('\n');
+      return found === '';
+    };
+    await until(isClean, { everyMs: 1_000, what: `no trace on ${name}`, saw: () => found });
+  }
 });
+
+/** The test's own command and its web pod, which runs on the Node.js of the image. */
+function isOurs(line: string): boolean {
+  return /service-pod|find \/var\/lib|holdfast-lab-/.test(line);
+}

@@ -66,6 +66,7 @@ test('rpm accepts the package, which starts nothing by itself', async () => {
   const examples = ['cluster.yaml', 'alerts.yaml', 'dashboard.json'];
   for (const path of [
     '/usr/bin/holdfast',
+    '/usr/bin/kubectl-holdfast',
     '/usr/lib/systemd/system/holdfast.service',
     '/usr/lib/systemd/system/holdfast-local.service',
     '/usr/share/doc/holdfast/NOTICE',

@@ -25,13 +25,19 @@ const changes: readonly Change[] = [
     what: /export const FORMAT_VERSION = \d+;/,
     by: `export const FORMAT_VERSION = ${OLDER_FORMAT};`,
   },
-  {
-    file: new RegExp(`^${root.replaceAll('.', '\\.')}package\\.json$`),
-    loader: 'json',
-    what: /"version": "[^"]+"/,
-    by: `"version": "${olderVersion}"`,
-  },
+  versionChange(olderVersion),
 ];
+
+function versionChange(version: string): Change {
+  const file = new RegExp(`^${root.replaceAll('.', '\\.')}package\\.json$`);
+  return { file, loader: 'json', what: /"version": "[^"]+"/, by: `"version": "${version}"` };
+}
+
+/** Bundles today's sources into `dist`, with nothing changed but the version. */
+export async function bundleAsVersion(dist: string, version: string): Promise<void> {
+  await bundle(dist, { plugins: [changing(versionChange(version))] });
+  await stop();
+}
 
 function changing({ file, loader, what, by }: Change): Plugin {
   return {

@@ -30,7 +30,7 @@ async function useNewFormat(host: Host): Promise<Outcome> {
   const document = (await host.json(['get', 'spec'])) as {
     readonly spec: { readonly pools?: readonly object[] };
   };
-  const fixed = { name: 'fixed', addresses: ['10.77.0.176/29'], rebalance: false };
+  const fixed = { name: 'fixed', addresses: ['10.77.0.176/29'], egress: false };
   const spec = { ...document.spec, pools: [...(document.spec.pools ?? []), fixed] };
   return host.cli(['apply', '-f', '-'], { input: JSON.stringify({ ...document, spec }) });
 }
