@@ -143,6 +143,8 @@ export interface Responder extends Fence {
   extendSole(deadline: Millis): void;
   /** VIPs are exclusive by default. Only the others can be sole. */
   setTenure(address: string, tenure: Tenure, isSole?: boolean): void;
+  /** Throws while the obstacle remains that has kept it from running first on an interface. */
+  retryBlocked?(): void;
   /** Attaches a staged responder, and removes what remains of the previous agent's. */
   activate(): void;
   /** Like {@link disarm}, but leaves these sole VIPs and their egress in the kernel. */

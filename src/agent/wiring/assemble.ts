@@ -1,6 +1,8 @@
 /** Creates the components in dependency order, without starting any. */
+
 import { randomInt } from 'node:crypto';
 import { prng } from '../../base/prng.ts';
+import { HostReports } from '../../cluster/findings/host-reports.ts';
 import { Copies } from '../../identity/copies.ts';
 import { LocalClients } from '../../linux/host/local-clients.ts';
 import { createAddressTable } from '../../linux/netlink/address-table.ts';
@@ -35,6 +37,7 @@ export function assemble(deps: AgentDeps): Components {
   c.random = prng(randomInt(2 ** 47));
   c.certificateAlarms = new CertificateAlarms(log);
   c.copies = new Copies(clock, log);
+  c.hostReports = new HostReports();
   c.localClients = new LocalClients(clock, log);
   c.table = createAddressTable(clock, c.localClients);
   const equipment = equip(log);

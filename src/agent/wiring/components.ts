@@ -2,11 +2,13 @@
  * The components of a running agent. Wiring functions receive all of them. A component that is
  * created later (see `assemble.ts`) may be used only in a callback.
  */
+
 import type { AddressBook } from '../../addresses/address-book.ts';
 import type { Clock } from '../../base/clock.ts';
 import type { Logger } from '../../base/log.ts';
 import type { Prng } from '../../base/prng.ts';
 import type { TimerDelays } from '../../base/timer-delays.ts';
+import type { HostReports } from '../../cluster/findings/host-reports.ts';
 import type { SelfReporter } from '../../cluster/membership/self-report.ts';
 import type { ClusterNode } from '../../cluster/node/node.ts';
 import type { AgentConfig } from '../../config/agent-config.ts';
@@ -94,6 +96,7 @@ export interface Components {
   readonly certificateAlarms: CertificateAlarms;
   readonly copies: Copies;
   readonly guards: Guards;
+  readonly hostReports: HostReports;
   readonly duplicateWatch: DuplicateWatch;
   readonly unreachableMembers: UnreachableMembers;
   readonly frontends: BalancedFrontends;

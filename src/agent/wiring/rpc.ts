@@ -4,7 +4,6 @@ import { resolveApiServers } from '../../addresses/resolve.ts';
 import { hasManyBackends } from '../../base/thresholds.ts';
 import { listApiServers } from '../../cluster/api-servers.ts';
 import { Control, type ControlPorts } from '../../cluster/control.ts';
-import { HostReports } from '../../cluster/findings/host-reports.ts';
 import { StopTurns } from '../../cluster/grants/stop-turns.ts';
 import { memberAddressProblem, subnetProblem } from '../../cluster/spec/vip-address.ts';
 import { memberById } from '../../cluster/state/state.ts';
@@ -64,7 +63,7 @@ export function wireRpc(c: Components): Rpc {
     observations: new Observations((report) =>
       c.member.unreached.note(report, () => vipsWithBackends(c)),
     ),
-    hostReports: new HostReports(),
+    hostReports: c.hostReports,
     renewCertificate: async () =>
       new Date((await c.credentials.renewal.renew()).notAfterMs).toISOString(),
     readEvents: (request) => c.deps.recorder.readPage(request),

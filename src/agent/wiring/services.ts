@@ -13,6 +13,7 @@ import type { AvoidanceKernel } from '../../services/avoidance/enforcer.ts';
 import { ServiceProbes } from '../../services/probe/service-probes.ts';
 import type { AnnounceLink } from '../../vip/ports.ts';
 import type { Components } from './components.ts';
+import { wireUnserved } from './unserved.ts';
 
 export function wireLan(c: Components): Lan {
   const { clock, log, config } = c.deps;
@@ -56,6 +57,7 @@ export function wireKubernetes(c: Components, link: AnnounceLink): Kubernetes {
       return avoidance;
     },
     lan: c.lan,
+    unserved: wireUnserved(c),
     clock,
     log,
     folder: paths.pki,

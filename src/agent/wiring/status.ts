@@ -24,8 +24,8 @@ import { wireHostSettings } from './host-settings.ts';
 
 /** Long enough to connect to every peer that is up, and for an election. */
 const STARTING_MS = 4_000;
-/** A new leader has claimed the VIPs by then, so reports do not delay that. */
-const AFTER_ELECTION_MS = 200;
+/** VIPs have been claimed by then, so reports do not delay that. */
+const AFTER_CHANGE_MS = 500;
 
 export function wireSources(c: Components): FactSources {
   const { clock, log, paths } = c.deps;
@@ -121,7 +121,7 @@ export function wireMonitors(c: Components): Monitors {
   });
 }
 
-/** Returns the periodic check. A new leader gets this host's findings without waiting for it. */
+/** Returns the periodic check. A new leader or a change of Service VIPs does not wait for it. */
 function wireFindingsSender(c: Components): (guards: readonly GuardStatus[]) => void {
   const { log } = c.deps;
   const sender = new FindingsSender({
@@ -136,11 +136,20 @@ function wireFindingsSender(c: Components): (guards: readonly GuardStatus[]) => 
   const check = catchAndLog(log)(() =>
     sender.check(() => hostFindings({ ...c.sources, alarms: c.sources.alarms(), guards })),
   );
-  let sentTerm = 0;
-  c.node.onView(({ quorum, term }) => {
-    if (!quorum || term === sentTerm) return;
-    sentTerm = term;
-    c.deps.clock.after(AFTER_ELECTION_MS, check);
+  let seen = c.node.view();
+  let isScheduled = false;
+  c.node.onView((view) => {
+    const isSame =
+      view.quorum === seen.quorum &&
+      view.term === seen.term &&
+      view.state.services === seen.state.services;
+    seen = view;
+    if (isSame || isScheduled) return;
+    isScheduled = true;
+    c.deps.clock.after(AFTER_CHANGE_MS, () => {
+      isScheduled = false;
+      check();
+    });
   });
   return (current) => {
     guards = current;

@@ -1,5 +1,7 @@
 /** `holdfast reset --yes`: returns this host to its state before `init` or `join`. */
+
 import { connect } from 'node:net';
+import { agentHints } from '../../base/agent-hints.ts';
 import { OperatingError } from '../../base/errors.ts';
 import {
   type OutputOptions,
@@ -63,7 +65,7 @@ function running(paths: Paths): OperatingError {
   return new OperatingError({
     code: 'agent-running',
     message: `an agent runs on ${paths.dataDir}`,
-    hint: 'stop it first (systemctl stop holdfast)',
+    ...agentHints.stop,
     facts: { dir: paths.dataDir },
   });
 }

@@ -54,6 +54,13 @@ export const serviceCodes = {
     meaning: "Another controller overwrites a Service's status.",
     remedy: anywhere('see `kubectl describe service`'),
   },
+  'spread-not-applied': {
+    severity: 'advice',
+    scope: 'cluster',
+    sharedBy: 'leader',
+    meaning: 'A Service has the annotation `holdfast/spread`, but cannot be spread.',
+    remedy: anywhere('see `kubectl describe service`'),
+  },
   'service-pending': {
     severity: 'advice',
     scope: 'cluster',

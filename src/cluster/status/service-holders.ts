@@ -1,4 +1,5 @@
 /** The state and the holder of each Service VIP, as far as this host can tell. Pure. */
+
 import { nowhere } from '../../base/interface-selector.ts';
 import { abridged } from '../../base/words.ts';
 import type { NodeId } from '../../raft/types.ts';
@@ -16,11 +17,14 @@ import {
   selectionProblem,
 } from '../state/services.ts';
 import { SOLE_MS, soleHolders } from '../state/sole-vips.ts';
+import type { ClusterState } from '../state/state.ts';
 import { controlPlanePool } from '../state/vip-services.ts';
 import type { ServiceVipStatus } from './document.ts';
 import type { StatusFacts } from './facts.ts';
 
-type Facts = Pick<StatusFacts, 'view' | 'local'>;
+interface Facts extends Pick<StatusFacts, 'view'> {
+  readonly local: Pick<StatusFacts['local'], 'name' | 'isChartPod' | 'serviceVips'>;
+}
 
 export interface Holding extends Pick<ServiceVipStatus, 'state' | 'holder' | 'reason'> {
   readonly isMoving?: true;
@@ -37,6 +41,11 @@ const faultReasons: Readonly<Record<ForwardingFault, string>> = {
 export function impairmentReason({ fault }: ImpairedMember, unserved: readonly string[]): string {
   if (fault !== null) return faultReasons[fault];
   return `its kube-proxy has no local endpoint for ${abridged(unserved)}`;
+}
+
+/** Where no member is a Node, a missing service proxy is expected, and not the cause. */
+export function isNoNode({ services }: ClusterState, { fault }: ImpairedMember): boolean {
+  return services?.findings?.noMemberIsNode === true && fault === 'proxy-not-synced';
 }
 
 /** Whether the member's forwarding rules are still in its kernel. */
@@ -182,13 +191,14 @@ function forwardingOf(
         it.unserved.includes(address) ||
         (it.fault !== null && (!hasRules(it) || silent.has(address))),
     );
+    const noNode = (id: NodeId): Holding =>
+      dropped(id, `it is not a Kubernetes node; ${speakerRemedy(local, 'the nodes')}`);
+    if (culprit !== undefined && isNoNode(state, culprit)) return noNode(culprit.id);
     if (culprit !== undefined) return dropped(culprit.id, impairmentReason(culprit, [address]));
     const failure = probeFailureOf(services, owner, vip);
     if (failure !== undefined) return dropped(owner, probeReason(failure));
     // On a node, a NetworkPolicy could explain the silence.
-    if (hasNoNode || (services.nodeIds.length === 0 && silent.has(address))) {
-      return dropped(owner, `it is not a Kubernetes node; ${speakerRemedy(local, 'the nodes')}`);
-    }
+    if (hasNoNode || (services.nodeIds.length === 0 && silent.has(address))) return noNode(owner);
     const doubtful = suspects.find((it) => hasRules(it) && !it.isRecent);
     if (doubtful === undefined) return { state: 'held', holder, reason: '' };
     const why = impairmentReason(doubtful, []);

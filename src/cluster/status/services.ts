@@ -20,6 +20,7 @@ import {
   hasRules,
   holdings,
   impairmentReason,
+  isNoNode,
 } from './service-holders.ts';
 import { spreadSummary, vipSpread } from './spread.ts';
 
@@ -97,6 +98,7 @@ export function servicesStatus(facts: Facts): ServicesStatus | undefined {
     impaired: members.flatMap(({ id, name }) => {
       const impaired = services.forwarding?.impaired.find((it) => it.id === id);
       const failure = services.probes?.failures.find((it) => it.id === id);
+      if (impaired && isNoNode(facts.view.state, impaired)) return [];
       if (impaired) {
         const reason = impairmentReason(impaired, impaired.unserved);
         return { name, reason, ...(hasRules(impaired) && !failure && { hasRules: true as const }) };

@@ -2,8 +2,10 @@
  * Loads and feeds responder.bpf.c. It shares no program and no map with the control-plane fence, so
  * it can fail alone, and a cluster without pools never loads it.
  */
+
 import { defined } from '../../base/assert.ts';
 import type { Millis } from '../../base/clock.ts';
+import { OperatingError } from '../../base/errors.ts';
 import { formatIp } from '../../base/ip.ts';
 import type { Logger } from '../../base/log.ts';
 import type { Claim, Link, VipPlacement } from '../../vip/ports.ts';
@@ -14,7 +16,12 @@ import type {
   ResponderHost,
   Tenure,
 } from '../../vip/responder.ts';
-import { Attachment, linksWithProgram, removeProgram } from '../bpf/attachment.ts';
+import {
+  Attachment,
+  linksWithProgram,
+  OUTRANKED_REMEDY,
+  removeProgram,
+} from '../bpf/attachment.ts';
 import { KernelDeadline } from '../bpf/deadline.ts';
 import { CELL_COUNT, Cell, KEY_BYTES, MEMBER_KEY_BYTES, macKey } from '../bpf/fence-program.ts';
 import { relocate } from '../bpf/loader.ts';
@@ -127,6 +134,8 @@ class EbpfResponder implements Responder {
   /** Attaching and detaching are slow, so an interface keeps the program until `disarm`. */
   readonly #attached = new Set<number>();
   #inUse: readonly number[] = [];
+  /** The interface on which the responder last could not run first. */
+  #blocked: number | null = null;
   /** The map key of each armed VIP. */
   readonly #armed = new Map<string, Uint8Array>();
   #ownMacs: ReadonlySet<string> = new Set();
@@ -170,6 +179,27 @@ class EbpfResponder implements Responder {
     }
     this.#inUse = interfaces.map((name) => interfaceIndex(name)).filter((index) => index !== 0);
     for (const index of this.#inUse) this.#restore(index);
+    for (const index of this.#inUse) this.#requireFirst(index);
+  }
+
+  retryBlocked(): void {
+    const index = this.#blocked;
+    this.#blocked = null;
+    if (index === null || interfaceName(index) === null) return;
+    this.#restore(index);
+    this.#requireFirst(index);
+  }
+
+  /** Without TCX, nothing gets ahead of some filters, which could hide packets from the fence. */
+  #requireFirst(index: number): void {
+    const isBlocked = (each: Attachment): boolean => !each.hasTcx && each.isOutranked(index);
+    if (this.#isStaged || !this.#attachments.some(isBlocked)) return;
+    this.#blocked = index;
+    throw new OperatingError({
+      code: 'responder-blocked',
+      message: `a tc filter of another kind runs before the responder on ${interfaceName(index)}`,
+      hint: OUTRANKED_REMEDY,
+    });
   }
 
   #restore(index: number): void {

@@ -21,6 +21,8 @@ import {
 } from '../controller/protocol.ts';
 
 const DESCRIBE_TIMEOUT_MS: Millis = 2_000;
+/** Enough for several hundred Services, and shorter than the timeout of a forwarded command. */
+const WITHDRAW_TIMEOUT_MS: Millis = 5_000;
 
 export interface ControllerProcessDeps extends AddressProbesDeps {
   readonly log: Logger;
@@ -40,6 +42,7 @@ export class ControllerProcess {
   #sentAssignments: ReadonlyMap<string, Assignment> = new Map();
   #sentFormer: readonly FormerAddress[] | undefined;
   #sentConfig = '';
+  #withdrawal: PromiseWithResolvers<void> | null = null;
   readonly #descriptions = new Requests<readonly ServiceDescription[] | null>();
 
   constructor(deps: ControllerProcessDeps) {
@@ -67,8 +70,9 @@ export class ControllerProcess {
 
   /** Sends what has changed since the last call. */
   sync(): void {
-    const config = this.#supervisor.child && this.#deps.config();
-    if (config === null) return;
+    const current = this.#supervisor.child && this.#deps.config();
+    if (current === null) return;
+    const config = this.#withdrawal === null ? current : { ...current, isDisconnecting: true };
     const [sent, allocations] = [this.#sentAllocations, this.#deps.allocations()];
     if (sent !== allocations) {
       const put = [...allocations.values()].filter((each) => sent.get(each.address) !== each);
@@ -98,6 +102,20 @@ export class ControllerProcess {
     return found;
   }
 
+  /** Makes the Services' conditions say that they are not announced, as far as it can in time. */
+  async withdraw(): Promise<void> {
+    this.#withdrawal ??= Promise.withResolvers();
+    this.sync();
+    if (this.#report.error === null || this.#report.server !== null)
+      await within(this.#deps.clock, WITHDRAW_TIMEOUT_MS, this.#withdrawal.promise);
+  }
+
+  /** Undoes {@link withdraw}. */
+  resume(): void {
+    this.#withdrawal = null;
+    this.sync();
+  }
+
   stop(): void {
     this.#supervisor.release()?.kill();
   }
@@ -118,6 +136,10 @@ export class ControllerProcess {
       if (message.report.state !== 'starting' || this.#report.error === null)
         this.#setReport(message.report);
       if (this.#sentConfig === '') this.sync();
+      return;
+    }
+    if (message.kind === 'withdrawn') {
+      this.#withdrawal?.resolve();
       return;
     }
     if (message.kind === 'described') {

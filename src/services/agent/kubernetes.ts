@@ -33,6 +33,7 @@ import type { KubernetesConnection } from '../../cluster/state/kubernetes.ts';
 import { votes } from '../../cluster/state/roles.ts';
 import { noServices } from '../../cluster/state/services.ts';
 import { clusterFormatVersion, memberById } from '../../cluster/state/state.ts';
+import type { UnservedVips } from '../../cluster/status/unserved.ts';
 import type { Lan } from '../../lan/agent/lan.ts';
 import { apiServerName } from '../controller/account.ts';
 import type { AddressProbesDeps } from '../controller/address-probes.ts';
@@ -73,6 +74,7 @@ export interface KubernetesDeps
   readonly accountDir?: string | undefined;
   readonly kernelAnswers: KernelProbe;
   readonly lan?: Pick<Lan, 'view' | 'request'>;
+  readonly unserved?: () => readonly UnservedVips[];
   /** Resolves a member's DNS name from the cache. */
   readonly ipOf: (host: string) => string | null;
 }
@@ -164,18 +166,27 @@ export class Kubernetes implements KubernetesOperations {
     this.#avoidance.lead({ nodes: this.#deadNodes.view(), silentIds, isControllerRunning });
   }
 
-  alarms(): readonly Alarm<'controller-failing' | 'service-status-conflict'>[] {
+  alarms(): readonly Alarm<
+    'controller-failing' | 'service-status-conflict' | 'spread-not-applied'
+  >[] {
     const error = this.#error();
     if (error !== null)
       return [
         { code: 'controller-failing', message: `the Kubernetes controller is failing: ${error}` },
       ];
     const { problems = [] } = this.#controller?.process.report ?? {};
-    const conflict = problems.find(({ reason }) => reason === 'StatusConflict');
-    if (conflict === undefined) return [];
-    const { service: subject, message } = conflict;
+    const first = <Code extends string>(code: Code, reason: string): Alarm<Code>[] =>
+      problems
+        .filter((it) => it.reason === reason)
+        .slice(0, 1)
+        .map(({ service, message }) => ({
+          code,
+          subject: service,
+          message: `Service ${service}: ${message}`,
+        }));
     return [
-      { code: 'service-status-conflict', subject, message: `Service ${subject}: ${message}` },
+      ...first('service-status-conflict', 'StatusConflict'),
+      ...first('spread-not-applied', 'SpreadNotApplied'),
     ];
   }
 
@@ -215,8 +226,14 @@ export class Kubernetes implements KubernetesOperations {
     });
   }
 
-  disconnectKubernetes(): Promise<void> {
-    return this.#write(() => this.#propose(null));
+  async disconnectKubernetes(): Promise<void> {
+    // Afterward no controller could correct the conditions, and `kubectl wait` would succeed.
+    const process = this.#controller?.process;
+    await process?.withdraw();
+    await this.#write(() => this.#propose(null)).catch((error: unknown) => {
+      process?.resume();
+      throw error;
+    });
   }
 
   releasePool(request: ReleasePoolRequest): Promise<ReleasedPool> {
@@ -390,6 +407,7 @@ export class Kubernetes implements KubernetesOperations {
         clusterFormatVersion(state) < 9 ? undefined : (state.services?.findings ?? noFindings),
       hasFormat10: clusterFormatVersion(state) >= 10,
       hasFormat11: clusterFormatVersion(state) >= 11,
+      unserved: this.#deps.unserved?.(),
       standingBy: state.services?.forwarding?.standingBy,
       egressFaults: state.services?.forwarding?.egressFaults,
       neededIds:

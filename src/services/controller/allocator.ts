@@ -17,7 +17,7 @@ import { type Allocation, MAX_ALLOCATIONS } from '../../cluster/state/services.t
 import { AddressMemory } from './address-memory.ts';
 import { DhcpPools } from './dhcp-pools.ts';
 import { chosenInterface } from './interface-choice.ts';
-import { type Claim, type Outcome, outcomeOf, type Problem } from './outcome.ts';
+import { type Claim, keptByFinalizer, type Outcome, outcomeOf, type Problem } from './outcome.ts';
 import {
   byPrecedence,
   candidatePools,
@@ -426,6 +426,10 @@ class Allocator {
       ? 'another load balancer manages it'
       : this.#sharingProblem(service, address);
     if (conflict === null) return null;
+    const deleted = this.#input.services.find(
+      (it) => it.keptBy && it !== service && it.ingress.includes(address),
+    );
+    if (deleted !== undefined) return keptByFinalizer(address, service, deleted);
     return {
       reason: 'AddressConflict',
       message: `${address} is used by another Service: ${conflict}`,

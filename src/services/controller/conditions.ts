@@ -2,9 +2,11 @@
  * The conditions that show a Service's pool and holder. They are in the status, because GitOps
  * tools report an added label or annotation as drift. Pure.
  */
+
 import { printable } from '../../base/words.ts';
 import type { Allocation } from '../../cluster/state/services.ts';
 import { controlPlanePool } from '../../cluster/state/vip-services.ts';
+import type { UnservedVips } from '../../cluster/status/unserved.ts';
 import { type Condition, conditionTypes } from './ingress.ts';
 import type { Outcome } from './outcome.ts';
 import type { ControllerConfig } from './protocol.ts';
@@ -17,7 +19,7 @@ const MAX_MESSAGE_CHARS = 400;
 export interface Holders {
   readonly config: Pick<
     ControllerConfig,
-    'members' | 'memberNodes' | 'pools' | 'standingBy' | 'openVips'
+    'members' | 'memberNodes' | 'pools' | 'standingBy' | 'openVips' | 'unserved' | 'isDisconnecting'
   >;
   readonly allocations: ReadonlyMap<string, Allocation>;
   /** The ID of the member that each Service VIP is assigned to, by address. */
@@ -62,11 +64,27 @@ export function leaderAt(
     : undefined;
 }
 
+/** Why `status` reports the VIP as failing, if it does. */
+export function faultAt(
+  address: string,
+  { unserved }: Pick<ControllerConfig, 'unserved'>,
+): UnservedVips | undefined {
+  return unserved?.find(({ addresses }) => addresses.includes(address));
+}
+
+export function isAnnounced({ conditions = [] }: Outcome['service']): boolean {
+  return conditions.some(({ type, status }) => type === announced && status === 'True');
+}
+
 function announcementOf(address: string, { config, allocations, owners }: Holders): Condition {
+  if (config.isDisconnecting) return unmet(announced, 'Disconnected', 'Holdfast was disconnected');
   const holderId = owners.get(address) ?? leaderAt(address, config);
   const holder = config.members.find(({ id }) => id === holderId);
   if (holder === undefined) return unmet(announced, 'NoHolder', 'no holder');
   if (config.standingBy?.includes(address)) return unmet(announced, 'Standby', 'another cluster');
+  const fault = faultAt(address, config);
+  if (fault?.state === 'not-forwarded')
+    return unmet(announced, 'NotForwarded', printable(fault.reason, MAX_MESSAGE_CHARS));
   const pool = config.pools.find(({ name }) => name === allocations.get(address)?.pool);
   const node = config.memberNodes?.find(({ id }) => id === holder.id)?.node ?? holder.name;
   return met(announced, 'Holder', [pool?.ecmp ? '(ECMP)' : node]);
@@ -82,7 +100,7 @@ function unmet(type: string, reason: string, message: string): Condition {
 
 /** A new Service passes through these within moments, which is not worth a write. */
 export function isTransient({ reason }: Condition): boolean {
-  return ['Pending', 'DhcpPending', 'NoHolder'].includes(reason);
+  return ['Pending', 'DhcpPending', 'NoHolder', 'NotForwarded'].includes(reason);
 }
 
 /** The entries of a strategic merge patch; none if nothing differs. */

@@ -21,7 +21,7 @@ import {
 import { AddressProbes, type AddressProbesDeps } from './address-probes.ts';
 import { CiliumWatch } from './cilium-watch.ts';
 import { type Api, ApiError, type Target } from './client.ts';
-import { conditionsOf } from './conditions.ts';
+import { conditionsOf, isAnnounced } from './conditions.ts';
 import { DeadPods } from './dead-pods.ts';
 import { describeServices } from './describe.ts';
 import { DrainHold } from './drain-hold.ts';
@@ -55,6 +55,8 @@ export interface ControllerDeps extends AddressProbesDeps {
   readonly former?: () => readonly FormerAddress[];
   /** Resolves once `config` and `allocations` include the change. */
   readonly commit: (change: Change) => Promise<void>;
+  /** Called while disconnecting, once no condition says that a Service is announced. */
+  readonly onWithdrawn?: () => void;
   readonly connect: (target: Target) => Api & { close(): void };
 }
 
@@ -283,6 +285,8 @@ export class Controller {
       for (const change of changes) await commit(change);
       session.publisher.publish(this.#withConditions(outcomes));
       session.egress = egress;
+      if (config().isDisconnecting && !outcomes.some(({ service }) => isAnnounced(service)))
+        this.#deps.onWithdrawn?.();
       session.resources.wake();
       this.#holderEvents.update(outcomes, observed.nodes.length);
       this.#session = session;

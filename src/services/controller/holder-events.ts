@@ -3,7 +3,7 @@ import { type Clock, type Millis, sleep } from '../../base/clock.ts';
 import { abridged } from '../../base/words.ts';
 import { type Allocation, isEligible, selectionProblem } from '../../cluster/state/services.ts';
 import type { Api } from './client.ts';
-import { leaderAt } from './conditions.ts';
+import { faultAt, leaderAt } from './conditions.ts';
 import type { Outcome } from './outcome.ts';
 import type { ControllerConfig } from './protocol.ts';
 
@@ -12,7 +12,7 @@ const PAUSE_MS: Millis = 500;
 /** Kubernetes deletes an Event after an hour. */
 const REPEAT_MS: Millis = 45 * 60_000;
 const CHECK_MS: Millis = 60_000;
-/** A new VIP has a holder long before this. */
+/** A new VIP has a holder long before this, and a restarted agent holds its VIPs again. */
 const GRACE_MS: Millis = 5_000;
 /** The longest wait for members that are starting, which includes the pull of their image. */
 const STARTUP_MS: Millis = 120_000;
@@ -23,7 +23,7 @@ export interface HolderEventsDeps {
   readonly clock: Clock;
   readonly config: () => Pick<
     ControllerConfig,
-    'members' | 'pools' | 'nodeIds' | 'pod' | 'deadNodes' | 'openVips'
+    'members' | 'pools' | 'nodeIds' | 'pod' | 'deadNodes' | 'openVips' | 'unserved'
   >;
   readonly allocations: ReadonlyMap<string, Allocation>;
   /** The ID of the member that each Service VIP is assigned to, by address. */
@@ -36,7 +36,7 @@ export class HolderEvents {
   #nodeCount = 0;
   /** By UID. */
   #sent = new Map<string, { readonly message: string; readonly at: Millis }>();
-  /** When each Service that has had no Event was first seen without a holder. */
+  /** When each Service that is not served was first seen so. */
   #unheldSince = new Map<string, Millis>();
   /** When the members that were last seen to be starting should be ready. */
   #settledAt: Millis = Number.NEGATIVE_INFINITY;
@@ -67,15 +67,21 @@ export class HolderEvents {
         const last = sent.get(service.uid);
         const isHeld = addresses.some((address) => this.#holderOf(address) !== undefined);
         if (!isOpen() || addresses.length === 0 || (isParked && !isHeld)) continue;
-        if (last === undefined && !isHeld) {
+        const isDropped = addresses.some((address) => this.#whyDropped(address) !== undefined);
+        const isServed = isHeld && !isDropped;
+        const mayPass =
+          last === undefined || addresses.some((it) => this.#whyNoCandidate(it) === null);
+        if (!isServed && mayPass) {
           const since = this.#unheldSince.get(service.uid) ?? clock.now();
           unheldSince.set(service.uid, since);
-          const from = Math.min(Math.max(since, this.#settledAt), since + STARTUP_MS);
+          const settledAt = last === undefined ? this.#settledAt : since;
+          const from = Math.min(Math.max(since, settledAt), since + STARTUP_MS);
           if (clock.now() < from + GRACE_MS) continue;
         }
+        const reason = isServed ? 'Holder' : isHeld ? 'NotForwarded' : 'NoHolder';
         const message = addresses.map((address) => this.#describe(address)).join('; ');
         if (last?.message === message && clock.now() < last.at + REPEAT_MS) continue;
-        await this.#write(api, service, message, isHeld).then(
+        await this.#write(api, service, message, reason).then(
           () => sent.set(service.uid, { message, at: clock.now() }),
           () => undefined,
         );
@@ -107,23 +113,40 @@ export class HolderEvents {
     return this.#deps.owners?.get(address) ?? leaderAt(address, this.#deps.config());
   }
 
+  #whyDropped(address: string): string | undefined {
+    const fault = faultAt(address, this.#deps.config());
+    return fault?.state === 'not-forwarded' ? fault.reason : undefined;
+  }
+
+  /** A cause that lies in Kubernetes, and so does not pass when an agent has restarted. */
+  #whyNoCandidate(address: string): string | null {
+    const { config, allocations } = this.#deps;
+    const vip = allocations.get(address);
+    if (vip?.isIdle) return 'no pod is ready';
+    const where = vip?.localMembers?.length ? " on a member's node" : '';
+    return vip?.localMembers?.every((id) => !config().members.some((member) => member.id === id))
+      ? `externalTrafficPolicy is Local, and no pod is ready${where}`
+      : selectionProblem(vip);
+  }
+
   #describe(address: string): string {
     const { config, allocations } = this.#deps;
     const { members, pools } = config();
     const holder = members.find(({ id }) => id === this.#holderOf(address));
-    const pool = pools.find(({ name }) => name === allocations.get(address)?.pool);
+    const vip = allocations.get(address);
+    const pool = pools.find(({ name }) => name === vip?.pool);
     if (holder === undefined) {
-      const vip = allocations.get(address);
-      if (vip?.isIdle) return `${address} has no holder: no pod is ready`;
-      const where = vip?.localMembers?.length ? " on a member's node" : '';
-      const why = vip?.localMembers?.every((id) => !members.some((member) => member.id === id))
-        ? `externalTrafficPolicy is Local, and no pod is ready${where}`
-        : (selectionProblem(vip) ?? this.#silenceOf(vip));
+      const why = this.#whyNoCandidate(address) ?? this.#silenceOf(vip);
       if (why !== null) return `${address} has no holder: ${why}`;
+      const fault = faultAt(address, config());
+      if (fault === undefined) return `${address} has no holder`;
       const isBySubnet = pool?.interface === null && !pool.announce && !pool.interfaces;
       const hint = `; if it is outside the nodes' subnets, give pool ${pool?.name} an interface`;
-      return `${address} has no holder${isBySubnet ? hint : ''}`;
+      const hasHint = isBySubnet && fault.state === 'refused';
+      return `${address} has no holder: ${fault.reason}${hasHint ? hint : ''}`;
     }
+    const dropped = this.#whyDropped(address);
+    if (dropped !== undefined) return `${address} is not forwarded: ${dropped}`;
     if (pool?.shared === 'standby') return `${holder.name} is the standby for ${address}`;
     return `${address} is held by ${pool?.ecmp ? 'all eligible members (ECMP)' : holder.name}`;
   }
@@ -132,7 +155,7 @@ export class HolderEvents {
     api: Api,
     service: Outcome['service'],
     message: string,
-    isHeld: boolean,
+    reason: 'Holder' | 'NoHolder' | 'NotForwarded',
   ): Promise<void> {
     const { namespace, name, uid } = service;
     const now = new Date(this.#deps.clock.wallNow()).toISOString();
@@ -140,8 +163,8 @@ export class HolderEvents {
       metadata: { generateName: `${name}-` },
       involvedObject: { apiVersion: 'v1', kind: 'Service', namespace, name, uid },
       source: { component: 'holdfast-holder' },
-      type: isHeld ? 'Normal' : 'Warning',
-      reason: isHeld ? 'Holder' : 'NoHolder',
+      type: reason === 'Holder' ? 'Normal' : 'Warning',
+      reason,
       message,
       count: 1,
       firstTimestamp: now,

@@ -35,6 +35,7 @@ function main(): void {
     allocations,
     owners,
     former: () => former,
+    onWithdrawn: () => parent.send({ kind: 'withdrawn' }),
     connect: (target) => new Client(tokenConfig(target, () => tokenOf(config()))),
     probe: (addresses) =>
       new Promise((resolve) => {

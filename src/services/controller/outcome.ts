@@ -1,6 +1,8 @@
 /** What the allocator has decided for one Service, and what to tell its owner. Pure. */
+
 import { nowhere } from '../../base/interface-selector.ts';
 import type { IpFamily } from '../../base/ip.ts';
+import { abridged } from '../../base/words.ts';
 import type { EgressReason } from '../../cluster/service-probes.ts';
 import type { PoolSpec } from '../../cluster/spec/spec.ts';
 import { type Allocation, selectionProblem } from '../../cluster/state/services.ts';
@@ -16,6 +18,7 @@ export interface Problem {
     | 'AddressNotAllowed'
     | 'AddressConflict'
     | 'AddressInUse'
+    | 'AddressNotReleased'
     | 'ControlPlaneVip'
     | 'NoPool'
     | 'NamespaceUnknown'
@@ -23,6 +26,7 @@ export interface Problem {
     | 'PoolExhausted'
     | 'PoolDeleted'
     | 'InterfaceNotInPool'
+    | 'SpreadNotApplied'
     | 'ExternalIPNotAssigned'
     | EgressReason
     | DhcpProblem['reason']
@@ -80,7 +84,11 @@ export function outcomeOf(
   return {
     service,
     addresses,
-    problem: problem ?? (isParked ? null : (unheld ?? unused)) ?? orphaned,
+    problem:
+      problem ??
+      (isParked ? null : (unheld ?? unused)) ??
+      orphaned ??
+      (isParked ? null : spreadProblem(service, own)),
     ...(isParked && { isParked }),
     ...(skipped !== undefined && problem === null && { skipped }),
   };
@@ -95,6 +103,34 @@ export function withCleanups(
     .filter((it) => it.needsCleanup && !outcomes.some(({ service }) => service === it))
     .map((service) => ({ service, addresses: [], problem: null }));
   return [...outcomes, ...cleanups];
+}
+
+/** A load balancer that has been removed no longer takes its finalizer off a deleted Service. */
+export function keptByFinalizer(address: string, claimant: Service, deleted: Service): Problem {
+  const { namespace, name, keptBy = [] } = deleted;
+  // The Event is readable in the claimant's namespace, which must not learn of another's Services.
+  const isNear = namespace === claimant.namespace;
+  const which = isNear ? `the deleted Service ${name}` : 'a deleted Service in another namespace';
+  const edit = isNear ? `kubectl edit service -n ${namespace} ${name}` : 'kubectl edit service';
+  const message =
+    `${address} still belongs to ${which}, which the finalizer ${abridged(keptBy)} keeps; ` +
+    `if its controller is gone, remove the finalizer with \`${edit}\``;
+  return { reason: 'AddressNotReleased', message };
+}
+
+/** Only for the annotation: a pool's `spread` is a default for those Services that it fits. */
+function spreadProblem(
+  { spread, localPods }: Service,
+  [pool]: readonly PoolSpec[],
+): Problem | null {
+  if (spread !== true || pool === undefined) return null;
+  const ignored = (why: string): Problem => ({
+    reason: 'SpreadNotApplied',
+    message: `holdfast/spread has no effect, because ${why}`,
+  });
+  if (localPods === null) return ignored('externalTrafficPolicy is Cluster; set it to Local');
+  if (pool.announce !== undefined) return ignored(`pool ${pool.name} is routed; use its \`ecmp\``);
+  return pool.interfaces === undefined ? null : ignored(`pool ${pool.name} has several interfaces`);
 }
 
 function poolDeleted({ name }: PoolSpec): Problem {

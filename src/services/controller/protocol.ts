@@ -20,6 +20,7 @@ import type {
   ServicePort,
   SetAllocations,
 } from '../../cluster/state/services.ts';
+import type { UnservedVips } from '../../cluster/status/unserved.ts';
 import type { PeerSessions } from '../resources/status.ts';
 import type { KnownLease } from './dhcp-pools.ts';
 
@@ -116,6 +117,10 @@ export interface ControllerConfig {
   readonly standingBy?: readonly string[] | undefined;
   /** What the holders report about egress. */
   readonly egressFaults?: EgressFaults | undefined;
+  /** The VIPs that `status` reports as failing. */
+  readonly unserved?: readonly UnservedVips[] | undefined;
+  /** All VIPs are about to be released, because Holdfast is being disconnected. */
+  readonly isDisconnecting?: boolean | undefined;
   /** The members that the VIP depends on. Absent without `--hold-drain`. */
   readonly neededIds?: readonly string[] | undefined;
   /** Absent unless DHCP or UPnP is used. */
@@ -174,6 +179,8 @@ export type FromController =
       readonly id: number;
       readonly found: readonly ServiceDescription[] | null;
     }
+  /** While it is disconnecting: no Service's condition says any longer that it is announced. */
+  | { readonly kind: 'withdrawn' }
   | { readonly kind: 'report'; readonly report: ControllerReport };
 
 export const startingReport: ControllerReport = {

@@ -22,6 +22,7 @@ const dhcpAddress = '0.0.0.0';
 /** Kubernetes' own controller for load balancers adds it, on behalf of ServiceLB. */
 export const cleanupFinalizer = 'service.kubernetes.io/load-balancer-cleanup';
 
+const MAX_FINALIZERS = 8;
 const MAX_ANNOTATION_CHARS = 253;
 export const MAX_PORTS_PER_ADDRESS = 1_024;
 
@@ -55,6 +56,8 @@ export interface Service extends ServiceUse, Ingress, Surroundings {
   readonly resourceVersion: string;
   readonly created: string;
   readonly labels?: Labels;
+  /** Set once it has been deleted: the finalizers that keep it. */
+  readonly keptBy?: readonly string[];
   readonly loadBalancerClass?: string;
   readonly hasCleanupFinalizer?: boolean;
   /** False if it belongs to another load balancer, only has external IPs, or is ignored. */
@@ -148,6 +151,9 @@ export function summarizeService(
     uid: metadata.uid ?? '',
     resourceVersion: metadata.resourceVersion ?? '',
     created: String(metadata.creationTimestamp ?? ''),
+    ...(metadata.deletionTimestamp && {
+      keptBy: (metadata.finalizers ?? []).slice(0, MAX_FINALIZERS),
+    }),
     ...(metadata.labels && { labels: metadata.labels }),
     ...(loadBalancerClass && { loadBalancerClass }),
     ...(metadata.finalizers?.includes(cleanupFinalizer) && { hasCleanupFinalizer: true }),

@@ -389,6 +389,8 @@ export class ServiceVips implements GrantHolder {
     if (responder === null) return null;
     // A failure may have left VIPs behind, which must go before the fence opens again.
     responder.arm([]);
+    // Otherwise this host would be given VIPs again, only to refuse them.
+    responder.retryBlocked?.();
     const contained = guardedClock(clock, (callback) => {
       if (this.#granted === granted) this.#contain(callback);
     });

@@ -1,6 +1,8 @@
 /** The steps of `holdfast service check`, from the evidence that the leader has gathered. Pure. */
+
 import { ipFamily } from '../../base/ip.ts';
 import { abridged } from '../../base/words.ts';
+import type { Finding as StatusFinding } from '../../cluster/findings/finding.ts';
 import {
   type CheckStep,
   type EgressDescription,
@@ -18,7 +20,7 @@ import type {
   ServiceVipStatus,
 } from '../../cluster/status/document.ts';
 import { networkProblems } from '../../cluster/status/paths.ts';
-import { impairmentReason } from '../../cluster/status/service-holders.ts';
+import { impairmentReason, isNoNode } from '../../cluster/status/service-holders.ts';
 import type { NodeId } from '../../raft/types.ts';
 import { passes, type Result } from './comparison.ts';
 
@@ -47,6 +49,8 @@ export interface Evidence {
   /** Null while the controller cannot reach the Kubernetes API. */
   readonly description: ServiceDescription | null;
   readonly vips: readonly VipEvidence[];
+  /** From the leader's status, which includes what the members have reported. */
+  readonly findings?: readonly StatusFinding[];
 }
 
 type Finding = Pick<CheckStep, 'status' | 'message' | 'hint'>;
@@ -66,6 +70,8 @@ const poolRemedies: Readonly<Record<string, string>> = {
 const addressRemedies: Readonly<Record<string, string>> = {
   AddressNotAllowed: "request an address from one of the namespace's pools",
   AddressConflict: 'request another address, or give both Services the same sharing key',
+  AddressNotReleased: 'or request another address',
+  SpreadNotApplied: 'or remove the annotation',
   ControlPlaneVip: "correct that, or remove the Service from the VIP's `services` in the spec",
   AddressInUse: 'remove the address from the pool or from the other device',
   InvalidRequest: "correct the Service's annotation",
@@ -176,8 +182,22 @@ function holderStep(
   );
 }
 
-function arpStep({ status, holder, usesArp, results }: VipEvidence, { state }: Evidence): Finding {
+function arpStep(vip: VipEvidence, { state, findings = [] }: Evidence): Finding {
+  const { status, holder, usesArp, results } = vip;
   if (!usesArp) return skipped('the VIP is routed; see `holdfast bgp`');
+  // A reply alone does not show that only the holder replies.
+  const others = findings.filter(
+    ({ code, subject, host }) =>
+      (code === 'service-vip-conflict' && subject === status.address) ||
+      (code === 'kube-proxy-strict-arp' &&
+        ipFamily(status.address) === 4 &&
+        host !== status.holder),
+  );
+  if (others[0] !== undefined) {
+    const { code, message, remedy } = others[0];
+    const hosts = others.filter((it) => it.code === code).map(({ host }) => host);
+    return fail(`on ${abridged(hosts.sort())}: ${message}`, remedy);
+  }
   const protocol = ipFamily(status.address) === 4 ? 'ARP' : 'NDP';
   const sent = results.filter(({ kind, outcome }) => kind === 'arp' && outcome !== 'unknown');
   const probers = (some: readonly Result[]): string =>
@@ -199,6 +219,7 @@ function proxyStep({ status, holder, results, host }: VipEvidence, { state }: Ev
   const name = namesOf(state, [holder]);
   const impaired = state.services?.forwarding?.impaired.find(({ id }) => id === holder);
   const own = synsTo(holder, results);
+  if (impaired && isNoNode(state, impaired)) return skipped(`${name} is not a Kubernetes node`);
   if (impaired && (impaired.fault !== null || impaired.unserved.includes(status.address))) {
     return (own.some(passes) ? warn : fail)(
       `${name} holds it, but ${impairmentReason(impaired, [status.address])}`,

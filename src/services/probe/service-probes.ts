@@ -83,7 +83,15 @@ export class ServiceProbes implements ServiceProbeOperations {
     };
     this.#checks++;
     try {
-      return checkOf(await gatherEvidence({ run: this.#run, describe, statusOf }, snapshot, name));
+      const [evidence, own] = await Promise.all([
+        gatherEvidence({ run: this.#run, describe, statusOf }, snapshot, name),
+        within(
+          clock,
+          STATUS_TIMEOUT_MS,
+          operationsOf(snapshot.selfId).status({ linearizable: false, brief: true }),
+        ),
+      ]);
+      return checkOf({ ...evidence, findings: own?.findings ?? [] });
     } finally {
       this.#checks--;
     }

@@ -105,10 +105,12 @@ test('a Service gets no Warning about its pool while members are starting', asyn
   const address = '10.0.0.200';
   const kubelets = [{ id: 'm2', node: 'n2', address: '', port: 0 }];
   const pod = { accountDir: '', keepsToken: false };
+  const unserved = [{ state: 'refused', reason: 'no link', addresses: [address] }] as const;
   const cases: readonly [Partial<ControllerConfig>, boolean, RegExp][] = [
-    [{ pod, nodeIds: ['m1'] }, true, /give pool p an interface/],
+    [{ pod, nodeIds: ['m1'], unserved }, true, /give pool p an interface/],
     [{ deadNodes: { ...allAlive, kubelets, silent: ['n2'] } }, true, /not running on n2$/],
-    [{ pod, nodeIds: ['m1', 'm2'] }, false, /give pool p an interface/],
+    [{ pod, nodeIds: ['m1', 'm2'], unserved }, false, /no link; .*give pool p an interface/],
+    [{ unserved: [{ ...unserved[0], state: 'no-holder' }] }, false, /has no holder: no link$/],
   ];
   for (const [more, waits, warning] of cases) {
     const clock = new ManualClock();
