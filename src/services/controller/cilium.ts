@@ -84,7 +84,7 @@ export function portDropOf(
     message: `Cilium may drop the address's other ports, ${why}`,
   });
   if (view === null) {
-    const remedy = 'run `holdfast kubernetes connect` again, or upgrade the chart';
+    const remedy = 'run `holdfast kubernetes set` to grant that, or upgrade the chart';
     return isOnNodes ? doubt(`and Holdfast cannot read its settings; ${remedy}`) : null;
   }
   const drops = (it: CiliumConfig): boolean =>

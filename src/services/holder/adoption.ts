@@ -1,6 +1,11 @@
 /**
  * Without a grant: watches the VIPs that this host could adopt, and reports those that no host has
  * answered for since it became this host's turn. Rules K3 and K4 in docs/design/grants.md.
+ *
+ * No leader decides, so all hosts compute the same order for each VIP, and take turns by counting
+ * rounds. Say the order is a, b, c, and the holder a has died. b finds no live host ahead of it, so
+ * it sends an ARP probe in each of the next two rounds, and adopts the VIP if both are unanswered.
+ * c finds b alive and waits two rounds first, by the end of which b answers.
  */
 import type { Clock, Millis } from '../../base/clock.ts';
 import { parseIp } from '../../base/ip.ts';
@@ -48,6 +53,14 @@ class Watch {
 
   hear(holder: string, heardRound: number, answersPing: boolean): void {
     Object.assign(this, { holder, heardRound, answersPing, silentRounds: 0, unansweredProbes: 0 });
+  }
+
+  /** Counts a silent round. Returns whether the live hosts ahead have had their turns. */
+  countSilence(liveHostsAhead: number): boolean {
+    const waitRounds = liveHostsAhead * ROUNDS_PER_RANK;
+    // The count stops at the turn, so that a host that is cut off does not get ahead of the others.
+    this.silentRounds = Math.min(this.silentRounds, waitRounds) + 1;
+    return this.silentRounds > waitRounds;
   }
 }
 
@@ -131,6 +144,7 @@ export class Adoption {
       watch?.hear(mac, this.#round + 1, false);
   }
 
+  /** One round: pings the VIPs, and probes the silent ones for which it is this host's turn. */
   async #probe(all: readonly Watched[], state: ClusterState): Promise<void> {
     const round = ++this.#round;
     const due = all
@@ -142,18 +156,9 @@ export class Adoption {
       const [members, since] = [this.#deps.membersOn(link), this.#deps.clock.now()];
       const silent = await this.#ping(members, group, state);
       if (silent.length === 0) continue;
-      // The nearest first, so that each host begins with another member.
-      const near = silent.filter((it) => it.ahead.length <= it.watch.silentRounds + PROMPT_RANKS);
-      const ahead = new Set(near.flatMap((it) => it.ahead.toReversed()));
-      await members.check([...ahead].flatMap((id) => memberById(state, id) ?? []));
-      const turns = silent.filter(({ watch, ahead }) => {
-        const rank = ahead.filter((id) => members.macOf(id, 0) !== null).length;
-        if (watch.silentRounds++ < rank * ROUNDS_PER_RANK) return false;
-        // A host that is cut off must not get ahead of the others.
-        watch.silentRounds = rank * ROUNDS_PER_RANK + 1;
-        return true;
-      });
+      const turns = await this.#ownTurns(members, silent, state);
       if (turns.length === 0) continue;
+      // Rule K4: a host that hears nothing at all is probably the one that is cut off.
       const others = state.members.filter(({ id }) => id !== this.#deps.selfId);
       const isConnected =
         all.some((it) => it.link === link && it.watch.heardRound >= round) ||
@@ -161,6 +166,24 @@ export class Adoption {
       if (isConnected) await this.#resolve(link, turns);
     }
     this.#isProbing = false;
+  }
+
+  /** Checks which hosts ahead of this one are alive, and returns the VIPs whose turn has come. */
+  async #ownTurns(
+    members: LinkMembers,
+    silent: readonly Watched[],
+    state: ClusterState,
+  ): Promise<readonly Watched[]> {
+    const near = silent.filter((it) => it.ahead.length <= it.watch.silentRounds + PROMPT_RANKS);
+    // The nearest first, so that each host begins with another member.
+    const ids = new Set(near.flatMap((it) => it.ahead.toReversed()));
+    await members.check([...ids].flatMap((id) => memberById(state, id) ?? []));
+    const turns: Watched[] = [];
+    for (const vip of silent) {
+      const live = vip.ahead.filter((id) => members.macOf(id, 0) !== null);
+      if (vip.watch.countSilence(live.length)) turns.push(vip);
+    }
+    return turns;
   }
 
   /** Returns the VIPs that show no sign of a holder. */
@@ -177,15 +200,18 @@ export class Adoption {
       }),
     );
     const round = this.#round;
-    return group.filter(({ address, ahead, watch }) => {
+    for (const { address, ahead, watch } of group) {
       const mac = answers.get(address);
       // Hosts that are late in the order ping less often, which bounds the total rate.
       watch.dueRound = round + (mac === undefined ? 1 : Math.max(1, ahead.length));
       if (mac !== undefined) watch.hear(mac, round, true);
-      return round - watch.heardRound >= (watch.answersPing ? 1 : ANNOUNCEMENT_ROUNDS);
-    });
+    }
+    return group.filter(
+      ({ watch }) => round - watch.heardRound >= (watch.answersPing ? 1 : ANNOUNCEMENT_ROUNDS),
+    );
   }
 
+  /** Asks by ARP or NDP, which every holder answers, even behind a firewall that drops pings. */
   async #resolve(link: Link, turns: readonly Watched[]): Promise<void> {
     const addresses = turns
       .toSorted((a, b) => b.watch.unansweredProbes - a.watch.unansweredProbes)

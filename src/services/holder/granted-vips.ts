@@ -35,11 +35,12 @@ import type { Handover } from './handover.ts';
 import type { LinkMembers } from './link-members.ts';
 import { OtherLinks } from './other-links.ts';
 import type { PoolPlaces } from './pool-places.ts';
-import { ROUND_MS, SharedClaim } from './shared-claim.ts';
-import { Entry, VipEntries } from './vip-entries.ts';
+import type { SharedClaim } from './shared-claim.ts';
+import { SharedRounds } from './shared-rounds.ts';
+import { Entry, isHeld, isWanted, VipEntries } from './vip-entries.ts';
 import { isRefused, type VipEvent, type VipState } from './vip-state.ts';
 
-/** A neighbour answers a probe within this time. A later answer only raises an alarm. */
+/** A neighbor answers a probe within this time. A later answer only raises an alarm. */
 const PROBE_MS: Millis = 5;
 /** Refused VIPs are examined again, and claims are read, this often. */
 const RECHECK_MS: Millis = 1_000;
@@ -54,7 +55,6 @@ const CLAIM_WITHIN_MS: Millis = 2_000;
 /** A VIP that a live member has served so recently is probed only if the budget allows. */
 const HANDED_OVER_MS: Millis = 10_000;
 const DEFEND_EVERY_MS: Millis = 10_000;
-const SHARED_PER_ROUND = 64;
 const ALARM_MS: Millis = 60_000;
 
 export interface GrantedVipsDeps {
@@ -98,13 +98,11 @@ export class GrantedVips {
   /** The pools whose VIPs another member may hold at the same time. */
   #keptPools: ReadonlySet<string> = new Set();
   #formerOwners: FormerOwners | undefined;
-  /** VIPs that another cluster serves too, in the order of their next round. */
-  readonly #sharedClaims = new Map<Entry, SharedClaim>();
+  readonly #shared: SharedRounds;
   /** The held VIPs that the kernel keeps by itself (rule K8), and a cached list of them. */
   readonly #sole = new Set<Entry>();
   #isSole: (vip: Allocation) => boolean = () => false;
   #soleList: readonly string[] | null = null;
-  #roundTimer: Timer | null = null;
   #timer: Timer | null = null;
 
   constructor(deps: GrantedVipsDeps, places: PoolPlaces) {
@@ -135,6 +133,17 @@ export class GrantedVips {
       log: quiet(log, 'services.holder-'),
       marginMs: AGENT_MARGIN_MS,
       passEveryMs: Number.POSITIVE_INFINITY,
+    });
+    this.#shared = new SharedRounds({
+      clock,
+      membersOn: deps.membersOn,
+      linkOf: (entry) => this.#linkOf(entry),
+      canForward: ({ address }) => deps.canForward?.(address) !== false,
+      readClaims: () => this.#readClaims(),
+      announce: ({ address }) => this.controller.defend(address),
+      probe: (entry, urgency) => this.#probe(entry, urgency),
+      queue: this.#queue,
+      onRoundEnd: () => this.#schedule(0),
     });
     responder.setOwnMacs(places.ownMacs);
     this.controller.onChange(({ address, held }) => {
@@ -286,10 +295,7 @@ export class GrantedVips {
 
   /** Shared VIPs that this host leaves to another cluster for now. */
   standingBy(): readonly string[] {
-    return [...this.#sharedClaims]
-      .filter(([entry, claim]) => isWaiting(entry) && claim.isServedElsewhere())
-      .map(([{ address }]) => address)
-      .sort();
+    return this.#shared.standingBy();
   }
 
   /** Held VIPs that another host has claimed recently. */
@@ -303,7 +309,7 @@ export class GrantedVips {
   /** Returns the VIPs that stay in the kernel: the sole ones, if `leavesSole`. */
   stop(leavesSole = false): readonly VipPlacement[] {
     this.#timer?.cancel();
-    this.#roundTimer?.cancel();
+    this.#shared.stop();
     if (!leavesSole) this.#sole.clear();
     this.controller.stop({ fenceStays: true });
     for (const entry of this.#entries.all()) if (!this.#sole.has(entry)) this.#on(entry, 'freed');
@@ -329,7 +335,7 @@ export class GrantedVips {
     const state = this.#entries.apply(entry, event);
     if (before !== null && state === null) {
       this.#gone.add(entry);
-      for (const each of [this.#queue, this.#sharedClaims]) each.delete(entry);
+      for (const each of [this.#queue, this.#shared]) each.delete(entry);
     }
     this.#isOutdated ||= this.#gone.size > 0 || (before?.phase === 'held' && !isHeld(entry));
     entry.wasClaimed &&= isHeld(entry);
@@ -392,7 +398,7 @@ export class GrantedVips {
       else if (entry.isProbed) this.#on(entry, 'probe-passed');
     }
     for (const entry of this.#entries.in('preparing')) {
-      if (!this.#isOwnTurn(entry)) this.#on(entry, 'other-cluster');
+      if (!this.#shared.isOwnTurn(entry)) this.#on(entry, 'other-cluster');
       else if (this.#mayClaim(entry)) this.#on(entry, 'ready');
     }
     for (const entry of [...this.#queue].slice(0, BATCH_SIZE)) {
@@ -409,7 +415,7 @@ export class GrantedVips {
   /** Returns false if the claim must wait for the link's budget. */
   #probeBeforeClaim(entry: Entry): boolean {
     if (isRefused(entry.state)) return this.#probe(entry, 'check');
-    if (this.#sharedClaims.has(entry)) return this.#probe(entry, 'claim');
+    if (this.#shared.claimOf(entry) !== undefined) return this.#probe(entry, 'claim');
     // The adoption has just probed it.
     if (entry.state?.basis === 'adopted') return true;
     const [former] = this.#formerOwners?.get(entry.address) ?? [];
@@ -427,70 +433,13 @@ export class GrantedVips {
     if (name === undefined || mac == null || entry.isRouted) return true;
     if (link.admit?.(name, entry.address, urgency) === false) return false;
     link.send(name, probeCodec.question(entry.address, mac));
-    const claim = this.#sharedClaims.get(entry);
+    const claim = this.#shared.claimOf(entry);
     if (claim !== undefined) claim.isProbed = true;
     return true;
   }
 
   #linkOf({ vip }: Entry): Link | undefined {
     return this.#places.links.find(({ name }) => name === vip?.interface);
-  }
-
-  #followRole(entry: Entry): void {
-    const role = this.#places.sharedRole(entry.allocation.pool);
-    const claim = this.#sharedClaims.get(entry);
-    if (role === undefined) this.#sharedClaims.delete(entry);
-    else if (claim !== undefined) claim.role = role;
-    else this.#sharedClaims.set(entry, new SharedClaim(role, this.#linkOf(entry)?.mac ?? '00'));
-    this.#scheduleRound();
-  }
-
-  /** Routers choose between two clusters' routes, so a route must only be one that works. */
-  #isOwnTurn(entry: Entry): boolean {
-    const claim = this.#sharedClaims.get(entry);
-    return claim === undefined || (entry.isRouted ? this.#canForward(entry) : claim.mayClaim());
-  }
-
-  #canForward({ address }: Entry): boolean {
-    return this.#deps.canForward?.(address) !== false;
-  }
-
-  #scheduleRound(): void {
-    if (this.#sharedClaims.size === 0) return;
-    this.#roundTimer ??= this.#deps.clock.after(ROUND_MS, () => {
-      this.#roundTimer = null;
-      this.#sharedRound();
-      this.#scheduleRound();
-    });
-  }
-
-  #sharedRound(): void {
-    this.#readClaims();
-    const pinged: [Entry, SharedClaim][] = [];
-    for (const [entry, claim] of [...this.#sharedClaims].slice(0, SHARED_PER_ROUND)) {
-      this.#sharedClaims.delete(entry);
-      this.#sharedClaims.set(entry, claim);
-      const frame = claim.round(isHeld(entry), this.#canForward(entry));
-      if (frame === 'announcement') this.controller.defend(entry.address);
-      if (entry.state?.phase !== 'standing-by') continue;
-      if (this.#isOwnTurn(entry)) this.#queue.add(entry);
-      else pinged.push([entry, claim]);
-      if (frame === 'probe' && !this.#queue.has(entry))
-        this.#probe(entry, claim.isProbed ? 'check' : 'failover');
-    }
-    for (const [link, group] of Map.groupBy(pinged, ([entry]) => this.#linkOf(entry))) {
-      if (link !== undefined) void this.#pingOtherCluster(link, group);
-    }
-    this.#schedule(0);
-  }
-
-  async #pingOtherCluster(link: Link, group: readonly [Entry, SharedClaim][]): Promise<void> {
-    const vips = group.flatMap(([{ address }, { holder: mac }]) => (mac ? { address, mac } : []));
-    const answers = await this.#deps.membersOn(link).pingVips(vips);
-    for (const [entry, claim] of group) {
-      const mac = answers.get(entry.address);
-      if (mac !== undefined && isWaiting(entry)) claim.hear(mac);
-    }
   }
 
   #hearOtherCluster(entry: Entry, claim: SharedClaim, mac: string): void {
@@ -525,7 +474,7 @@ export class GrantedVips {
     this.#otherLinks.set(address, this.#places.otherLinks(address, pool), () => {
       if (isHeld(entry)) this.#answerAgain([address]);
     });
-    this.#followRole(entry);
+    this.#shared.setRole(entry, this.#places.sharedRole(pool));
     try {
       const ports = services.flatMap((service) => service.ports);
       this.#deps.responder.allow(address, ports);
@@ -554,7 +503,7 @@ export class GrantedVips {
     for (const { address, mac } of responder.claims()) {
       const entry = this.#entries.get(address);
       if (entry === undefined || entry.isRouted || ownMacs.has(mac)) continue;
-      const claim = this.#sharedClaims.get(entry);
+      const claim = this.#shared.claimOf(entry);
       if (this.#places.isMember(mac, entry.allocation.pool)) {
         if (entry.tenure === 'exclusive') continue;
         // Rule K2. If this host has yielded instead, the fence drops the announcement.
@@ -595,18 +544,6 @@ export class GrantedVips {
 
 function addressOf({ address }: Entry): string {
   return address;
-}
-
-function isWanted({ state }: Entry): boolean {
-  return state !== null && state.basis !== 'revoked';
-}
-
-function isHeld({ state }: Entry): boolean {
-  return state?.phase === 'held';
-}
-
-function isWaiting(entry: Entry): boolean {
-  return isWanted(entry) && !isHeld(entry) && !isRefused(entry.state);
 }
 
 /**

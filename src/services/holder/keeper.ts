@@ -1,7 +1,7 @@
 /**
  * Decides until when this host holds Service VIPs. Without a grant, it keeps and adopts those of
  * `onQuorumLoss: keep` pools.
- * Rules K1 to K8 in docs/design/grants.md.
+ * It acts on the states of keeper-state.ts. Rules K1 to K8 in docs/design/grants.md.
  */
 import type { Clock, Millis, Timer } from '../../base/clock.ts';
 import type { Logger } from '../../base/log.ts';
@@ -13,19 +13,20 @@ import type { NodeId } from '../../raft/types.ts';
 import { BATCH_SIZE } from '../../vip/announcing.ts';
 import { type Adoption, adoptionOrder, type Candidate } from './adoption.ts';
 import type { GrantedVips } from './granted-vips.ts';
+import {
+  adoptionsHaveEnded,
+  isLeaderStalled,
+  type KeeperEvent,
+  type KeeperState,
+  mayAdopt,
+  starting,
+  transition,
+  usableMs,
+} from './keeper-state.ts';
 import type { PoolPlaces } from './pool-places.ts';
 
 const TICK_MS: Millis = 250;
-/** The agent renews its own deadline once this part of the grant has passed. */
-const RENEW_AFTER = 0.6;
-/** A starting agent waits this long for a grant. */
-const FIRST_GRANT_MS: Millis = 3_000;
 const ANNOUNCE_EVERY_MS: Millis = 1_000;
-/** Once there is a grant again, the leader has this long to assign an adopted VIP. */
-const REASSIGN_WITHIN_MS: Millis = 10_000;
-
-/** The leader repeats a notice in each heartbeat. */
-const NOTICE_MS: Millis = 1_000;
 
 /** What holds the VIPs in the kernel. */
 export interface KeeperTarget {
@@ -52,16 +53,9 @@ export class Keeper {
   #assigned: readonly Allocation[] = [];
   /** By name, the pools that keep their VIPs, and whether each is in ECMP mode. */
   #pools: ReadonlyMap<string, boolean> = new Map();
-  #lacksGrant = false;
-  /** Rule K6. */
-  #stalledUntil: Millis = 0;
-  /** Rule K7: the only routed VIPs that this host may keep; null without a notice. */
-  #irreplaceable: ReadonlySet<string> | null = null;
-  #grantDeadline: Millis = 0;
+  #grant: KeeperState = starting;
+  /** The latest deadline that the kernel has got, from a grant or from this agent itself. */
   #deadline: Millis = 0;
-  #renewFrom: Millis = 0;
-  #adoptFrom: Millis = 0;
-  #regainedAt: Millis = 0;
   #unannounced: string[] = [];
   #announcedAt: Millis = 0;
   #candidates: { readonly of: readonly unknown[]; readonly all: readonly Candidate[] } | null =
@@ -74,7 +68,6 @@ export class Keeper {
   }
 
   assign(vips: readonly Allocation[], state: ClusterState): void {
-    const { clock } = this.#deps;
     if (state.spec !== this.#state.spec) {
       const pools = state.spec.pools?.filter(({ onQuorumLoss }) => onQuorumLoss === 'keep') ?? [];
       this.#pools = new Map(pools.map(({ name, ecmp }) => [name, ecmp === true]));
@@ -82,20 +75,17 @@ export class Keeper {
     this.#assigned = vips;
     this.#state = state;
     this.#publish();
-    if (this.#grantDeadline === 0 && this.#timer === null && !this.#lacksGrant) {
-      this.#renewFrom = clock.now() + FIRST_GRANT_MS;
-    }
-    if (this.#timer === null) this.#schedule();
+    if (this.#timer !== null) return;
+    this.#on({ kind: 'started' }, this.#deps.clock.now());
+    this.#schedule();
   }
 
   /** Rule K8: holds the sole VIPs of the previous agent, before the first grant. */
   inherit(vips: readonly Allocation[]): void {
     const { clock, target } = this.#deps;
     const now = clock.now();
-    this.#lacksGrant = true;
-    this.#renewFrom = now;
-    this.#adoptFrom = now + FIRST_GRANT_MS;
-    this.#renew(now + (this.#state.services?.grantMs ?? DEFAULT_GRANT_MS));
+    this.#on({ kind: 'inherited' }, now);
+    this.#renewWithoutGrant(now);
     for (const vip of vips) target.withVips((granted) => granted.adopt(vip));
     this.#publish();
     this.#schedule();
@@ -104,42 +94,37 @@ export class Keeper {
   extend(grantDeadline: Millis): void {
     const { clock, log, adoption } = this.#deps;
     const now = clock.now();
-    const wasLate = this.#pools.size > 0 && now >= this.#renewFrom;
-    if (wasLate || this.#lacksGrant) this.#dropLost(now);
-    this.#grantDeadline = grantDeadline;
-    this.#renewFrom = now + (grantDeadline - now) * RENEW_AFTER;
-    if (this.#lacksGrant && now < grantDeadline - AGENT_MARGIN_MS) {
-      this.#lacksGrant = false;
-      this.#regainedAt = now;
-      this.#irreplaceable = null;
+    // After a stall of this process, the timer has not yet noticed that the grant was overdue.
+    const wasOverdue = this.#pools.size > 0 && now >= this.#grant.overdueAt;
+    if (wasOverdue || this.lacksGrant()) this.#dropLost(now);
+    const before = this.#on({ kind: 'grant', deadline: grantDeadline }, now);
+    if (before.phase === 'ungranted' && !this.lacksGrant()) {
       this.#publish();
       log.info('services.grant-regained', { adopted: this.#uncovered().length });
     }
-    if (!this.#lacksGrant && now >= this.#stalledUntil) adoption.reset();
+    if (!this.lacksGrant() && !isLeaderStalled(this.#grant, now)) adoption.reset();
     this.#renew(grantDeadline);
     if (!this.#isBusy(now) || this.#timer === null) this.#schedule();
   }
 
   notice({ kind, keep }: GrantNotice): void {
     const now = this.#deps.clock.now();
-    if (kind === 'behind' && this.#lacksGrant) this.#irreplaceable = new Set(keep);
+    if (kind === 'behind') this.#on({ kind, keep }, now);
     if (kind !== 'stalled') return;
-    const isNew = now >= this.#stalledUntil;
-    this.#stalledUntil = now + NOTICE_MS;
-    this.#regainedAt = now;
-    if (!isNew || this.#lacksGrant) return;
+    const before = this.#on({ kind }, now);
+    if (isLeaderStalled(before, now) || this.lacksGrant()) return;
     this.#deps.adoption.reset();
     this.#schedule();
   }
 
   /** Whether this host keeps and adopts VIPs because it has no grant. */
   lacksGrant(): boolean {
-    return this.#lacksGrant;
+    return this.#grant.phase === 'ungranted';
   }
 
   /** Whether this host's last grant is still valid. */
   isGranted(): boolean {
-    return this.#deps.clock.now() < this.#grantDeadline;
+    return this.#deps.clock.now() < this.#grant.grantDeadline;
   }
 
   stop(): void {
@@ -148,8 +133,15 @@ export class Keeper {
     this.#timer?.cancel();
   }
 
+  /** Returns the state before the event. */
+  #on(event: KeeperEvent, now: Millis): KeeperState {
+    const before = this.#grant;
+    this.#grant = transition(before, event, now);
+    return before;
+  }
+
   #isBusy(now: Millis): boolean {
-    return now < this.#stalledUntil || this.#uncovered().length > 0;
+    return isLeaderStalled(this.#grant, now) || this.#uncovered().length > 0;
   }
 
   #uncovered(): readonly string[] {
@@ -157,8 +149,9 @@ export class Keeper {
     return this.#deps.target.withVips((vips) => vips.uncovered()) ?? [];
   }
 
+  /** Rule K7: whether this is a routed VIP that the leader says another member has taken. */
   #isSuperseded(address: string): boolean {
-    if (this.#irreplaceable?.has(address) !== false) return false;
+    if (this.#grant.irreplaceable?.has(address) !== false) return false;
     const { spec, services } = this.#state;
     const name = services?.allocations.get(address)?.pool;
     return spec.pools?.some((pool) => pool.name === name && pool.announce !== undefined) === true;
@@ -170,10 +163,11 @@ export class Keeper {
     this.#timer = null;
     if (this.#pools.size === 0 || this.#isStopped) return;
     const now = clock.now();
-    const isIdle = !this.#isBusy(now) && now < this.#renewFrom;
-    const untilEndMs = this.#grantDeadline - AGENT_MARGIN_MS - now;
+    const { overdueAt } = this.#grant;
+    const isIdle = !this.#isBusy(now) && now < overdueAt;
+    const untilEndMs = usableMs(this.#grant, now);
     const tickMs = untilEndMs > 0 ? Math.min(TICK_MS, untilEndMs) : TICK_MS;
-    this.#timer = clock.after(isIdle ? this.#renewFrom - now : tickMs, () => {
+    this.#timer = clock.after(isIdle ? overdueAt - now : tickMs, () => {
       this.#tick();
       this.#schedule();
     });
@@ -183,25 +177,22 @@ export class Keeper {
     const { clock, log } = this.#deps;
     const now = clock.now();
     if (this.#pools.size === 0) return;
-    const isLate = now >= this.#renewFrom;
-    if (isLate && !this.#lacksGrant && now >= this.#grantDeadline - AGENT_MARGIN_MS) {
-      this.#lacksGrant = true;
+    const before = this.#on({ kind: 'tick' }, now);
+    if (before.phase !== 'ungranted' && this.lacksGrant()) {
       this.#publish();
       log.warn('services.grant-lost', { kept: this.#uncovered().length });
     }
     this.#dropLost(now);
-    if (isLate) this.#renew(now + (this.#state.services?.grantMs ?? DEFAULT_GRANT_MS));
-    if ((this.#lacksGrant && now >= this.#adoptFrom) || now < this.#stalledUntil)
-      this.#deps.target.withVips((vips) => this.#adopt(vips));
+    if (this.#grant.phase === 'overdue' || this.lacksGrant()) this.#renewWithoutGrant(now);
+    if (mayAdopt(this.#grant, now)) this.#deps.target.withVips((vips) => this.#adopt(vips));
     this.#announce(now);
   }
 
   /** Forgets the VIPs that the kernel has fenced or yielded: another host may hold them by now. */
   #dropLost(now: Millis): void {
     const hasLapsed = now >= this.#deadline - AGENT_MARGIN_MS;
-    const isOverdue = !this.#lacksGrant && now - this.#regainedAt > REASSIGN_WITHIN_MS;
-    const isOver = (address: string): boolean =>
-      hasLapsed || isOverdue || this.#isSuperseded(address);
+    const areAllOver = hasLapsed || adoptionsHaveEnded(this.#grant, now);
+    const isOver = (address: string): boolean => areAllOver || this.#isSuperseded(address);
     // One that is still granted is claimed afresh.
     if (this.#deps.target.withVips((vips) => vips.dropLost(isOver))) this.#publish();
   }
@@ -261,12 +252,17 @@ export class Keeper {
     }
   }
 
+  /** Rule K1. The kernel applies this deadline only to the VIPs of `keep` pools. */
+  #renewWithoutGrant(now: Millis): void {
+    this.#renew(now + (this.#state.services?.grantMs ?? DEFAULT_GRANT_MS));
+  }
+
   #renew(deadline: Millis): void {
     this.#deadline = Math.max(this.#deadline, deadline);
-    this.#deps.target.renew(this.#deadline, this.#grantDeadline);
+    this.#deps.target.renew(this.#deadline, this.#grant.grantDeadline);
   }
 
   #publish(): void {
-    this.#deps.target.assign(this.#assigned, this.#state, !this.#lacksGrant);
+    this.#deps.target.assign(this.#assigned, this.#state, !this.lacksGrant());
   }
 }

@@ -3,7 +3,7 @@ import type { Millis } from '../../base/clock.ts';
 import type { Allocation } from '../../cluster/state/services.ts';
 import type { VipPlacement } from '../../vip/ports.ts';
 import type { Tenure } from '../../vip/responder.ts';
-import { transition, type VipEvent, type VipState } from './vip-state.ts';
+import { isRefused, transition, type VipEvent, type VipState } from './vip-state.ts';
 
 export class Entry {
   readonly address: string;
@@ -76,4 +76,17 @@ export class VipEntries {
     else this.#byAddress.set(entry.address, entry);
     return state;
   }
+}
+
+export function isWanted({ state }: Entry): boolean {
+  return state !== null && state.basis !== 'revoked';
+}
+
+export function isHeld({ state }: Entry): boolean {
+  return state?.phase === 'held';
+}
+
+/** Whether this host wants the VIP and may still get it. */
+export function isWaiting(entry: Entry): boolean {
+  return isWanted(entry) && !isHeld(entry) && !isRefused(entry.state);
 }

@@ -205,7 +205,7 @@ test('in doubt about Cilium, a Service keeps the control-plane VIP but does not 
   const conditions = [{ type: 'NetworkUnavailable', status: 'False', reason: 'CiliumIsUp' }];
   const node = { status: { conditions } };
   const cases = [
-    [null, /cannot read its settings; run `holdfast kubernetes connect` again/],
+    [null, /cannot read its settings; run `holdfast kubernetes set`/],
     [ciliumOf(digest), /its image shows no version/],
     [ciliumOf(':v1.19.0', noDefault, { day: 1 }), /rollout restart daemonset\/cilium/],
     [{ configs: [configWith()], agents: [] }, /none of its pods runs/],

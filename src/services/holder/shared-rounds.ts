@@ -1,0 +1,116 @@
+/**
+ * Runs the rounds for the VIPs of shared pools, which another cluster on the link serves too. In
+ * each round a holder may announce its VIP, and a host that stands by checks whether the other
+ * cluster still answers. shared-claim.ts decides for each VIP. Without such VIPs there is no timer.
+ */
+import type { Clock, Timer } from '../../base/clock.ts';
+import type { SharedRole } from '../../cluster/spec/spec.ts';
+import type { Link, Urgency } from '../../vip/ports.ts';
+import type { LinkMembers } from './link-members.ts';
+import { ROUND_MS, SharedClaim } from './shared-claim.ts';
+import { type Entry, isHeld, isWaiting } from './vip-entries.ts';
+
+const VIPS_PER_ROUND = 64;
+
+/** What the rounds need from the owner of the entries. */
+export interface SharedRoundsDeps {
+  readonly clock: Clock;
+  readonly membersOn: (link: Link) => LinkMembers;
+  readonly linkOf: (entry: Entry) => Link | undefined;
+  readonly canForward: (entry: Entry) => boolean;
+  /** Reads the claims that other hosts have made since the last call. */
+  readonly readClaims: () => void;
+  readonly announce: (entry: Entry) => void;
+  readonly probe: (entry: Entry, urgency: Urgency) => void;
+  /** The entries whose claim begins at the next step. */
+  readonly queue: Set<Entry>;
+  /** Starts that step. */
+  readonly onRoundEnd: () => void;
+}
+
+export class SharedRounds {
+  readonly #deps: SharedRoundsDeps;
+  /** In the order of their next round. */
+  readonly #claims = new Map<Entry, SharedClaim>();
+  #timer: Timer | null = null;
+
+  constructor(deps: SharedRoundsDeps) {
+    this.#deps = deps;
+  }
+
+  /** Undefined unless the VIP is shared. */
+  claimOf(entry: Entry): SharedClaim | undefined {
+    return this.#claims.get(entry);
+  }
+
+  /** @param role this cluster's role in the VIP's pool; undefined if the pool is not shared */
+  setRole(entry: Entry, role: SharedRole | undefined): void {
+    const claim = this.#claims.get(entry);
+    if (role === undefined) this.delete(entry);
+    else if (claim !== undefined) claim.role = role;
+    else this.#claims.set(entry, new SharedClaim(role, this.#deps.linkOf(entry)?.mac ?? '00'));
+    this.#schedule();
+  }
+
+  delete(entry: Entry): void {
+    this.#claims.delete(entry);
+  }
+
+  /** Routers choose between two clusters' routes, so a route must only be one that works. */
+  isOwnTurn(entry: Entry): boolean {
+    const claim = this.#claims.get(entry);
+    if (claim === undefined) return true;
+    return entry.isRouted ? this.#deps.canForward(entry) : claim.mayClaim();
+  }
+
+  /** The VIPs that this host leaves to another cluster for now. */
+  standingBy(): readonly string[] {
+    return [...this.#claims]
+      .filter(([entry, claim]) => isWaiting(entry) && claim.isServedElsewhere())
+      .map(([{ address }]) => address)
+      .sort();
+  }
+
+  stop(): void {
+    this.#timer?.cancel();
+  }
+
+  #schedule(): void {
+    if (this.#claims.size === 0) return;
+    this.#timer ??= this.#deps.clock.after(ROUND_MS, () => {
+      this.#timer = null;
+      this.#round();
+      this.#schedule();
+    });
+  }
+
+  #round(): void {
+    const { readClaims, canForward, announce, probe, queue, linkOf, onRoundEnd } = this.#deps;
+    readClaims();
+    const pinged: [Entry, SharedClaim][] = [];
+    for (const [entry, claim] of [...this.#claims].slice(0, VIPS_PER_ROUND)) {
+      this.#claims.delete(entry);
+      this.#claims.set(entry, claim);
+      const frame = claim.round(isHeld(entry), canForward(entry));
+      if (frame === 'announcement') announce(entry);
+      if (entry.state?.phase !== 'standing-by') continue;
+      if (this.isOwnTurn(entry)) queue.add(entry);
+      else pinged.push([entry, claim]);
+      if (frame === 'probe' && !queue.has(entry))
+        probe(entry, claim.isProbed ? 'check' : 'failover');
+    }
+    for (const [link, group] of Map.groupBy(pinged, ([entry]) => linkOf(entry))) {
+      if (link !== undefined) void this.#pingOtherCluster(link, group);
+    }
+    onRoundEnd();
+  }
+
+  async #pingOtherCluster(link: Link, group: readonly [Entry, SharedClaim][]): Promise<void> {
+    const vips = group.flatMap(([{ address }, { holder: mac }]) => (mac ? { address, mac } : []));
+    const answers = await this.#deps.membersOn(link).pingVips(vips);
+    for (const [entry, claim] of group) {
+      const mac = answers.get(entry.address);
+      if (mac !== undefined && isWaiting(entry)) claim.hear(mac);
+    }
+  }
+}
