@@ -75,7 +75,8 @@ const addressRemedies: Readonly<Record<string, string>> = {
   ControlPlaneVip: "correct that, or remove the Service from the VIP's `services` in the spec",
   AddressInUse: 'remove the address from the pool or from the other device',
   InvalidRequest: "correct the Service's annotation",
-  StatusConflict: 'disable the other load balancer, or connect with `--class-only`',
+  StatusConflict: 'disable the other load balancer, or run `holdfast kubernetes set --class-only`',
+  StaleFinalizer: 'run that command',
   UpdateFailed: 'check the admission webhooks for Services',
 };
 /** Later steps report these. */
