@@ -31,7 +31,7 @@ export interface ViewInputs {
   /** Replaces the machine's state; see {@link stateAfterRemoval}. */
   readonly removedState?: ClusterState | null;
   readonly leaderHeardAt: Millis;
-  /** E. */
+  /** How long a follower promises not to vote after it has heard from the leader. */
   readonly promiseMs: Millis;
   readonly now: Millis;
 }

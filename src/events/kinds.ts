@@ -90,8 +90,8 @@ export const kinds: Readonly<Record<string, Kind>> = {
     return `${list(addresses)} was unavailable for ${facts.forMs} ms${own}: ${facts.reason}`;
   }),
   'vip.conflict': noticed(['address', 'mac'], ({ addresses, facts }) => {
-    const who = `${facts.member ?? 'a non-member host'} (${facts.mac})`;
-    return `${list(addresses)} was claimed by ${who}: ${facts.reason}`;
+    const claimant = `${facts.member ?? 'a non-member host'} (${facts.mac})`;
+    return `${list(addresses)} was claimed by ${claimant}: ${facts.reason}`;
   }),
   'vip.stranger': noticed(['address', 'mac'], ({ addresses, facts }) => {
     return `a non-member host (${facts.mac}) answers for ${list(addresses)}: ${facts.reason}`;

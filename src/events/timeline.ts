@@ -25,45 +25,48 @@ const TOGETHER_MS: Millis = 1_000;
 interface Holder {
   readonly member: string;
   /** Null while it holds the VIP, or if it recorded no release. */
-  letGoAt: number | null;
+  releasedAt: number | null;
 }
 
 export class Timeline {
-  #chapters: Chapter[] = [];
+  #events: MergedEvent[] = [];
   /** The latest event of each identity that several members may report. */
-  readonly #open = new Map<string, Chapter>();
+  readonly #open = new Map<string, MergedEvent>();
   readonly #holders = new Map<string, Holder>();
   /** Why a member handed over last. */
   readonly #reasons = new Map<string, string>();
 
-  hear(seen: Seen): void {
+  add(seen: Seen): void {
     const { member, record } = seen;
     if (record.event === 'node.hands-over') {
       this.#reasons.set(member, String(record.facts.why));
       return;
     }
-    const { event, facts } = this.#known(seen);
+    const { event, facts } = this.#withContext(seen);
     const kind = kinds[event] ?? unknownKind;
     const key = keyOf(member, { ...record, event, facts }, kind);
     const before = this.#open.get(key);
-    if (before?.takes(seen, kind) === true) return;
-    const chapter = new Chapter(seen, event, facts);
-    this.#open.set(key, chapter);
+    if (before?.merge(seen, kind) === true) return;
+    const merged = new MergedEvent(seen, event, facts);
+    this.#open.set(key, merged);
     const ended = opposites[event];
     if (ended !== undefined) this.#open.delete(keyOf(member, { ...record, event: ended }, kind));
-    this.#chapters.push(chapter);
+    this.#events.push(merged);
   }
 
   /** The entries that began before this instant and have not been returned yet. */
   flush(beforeWallMs: number = Number.POSITIVE_INFINITY): readonly TimelineEntry[] {
-    const isRipe = ({ atWallMs }: Chapter): boolean => atWallMs < beforeWallMs;
+    const isDue = ({ atWallMs }: MergedEvent): boolean => atWallMs < beforeWallMs;
     // The order is preserved even if timestamps contradict it.
-    const ripe = this.#chapters.findLastIndex(isRipe) + 1;
-    return this.#chapters.splice(0, ripe).map((chapter) => chapter.toEntry());
+    const due = this.#events.findLastIndex(isDue) + 1;
+    return this.#events.splice(0, due).map((merged) => merged.toEntry());
   }
 
   /** The record, with what the timeline so far adds to it. */
-  #known({ member, atWallMs, record }: Seen): { readonly event: string; readonly facts: Facts } {
+  #withContext({ member, atWallMs, record }: Seen): {
+    readonly event: string;
+    readonly facts: Facts;
+  } {
     const { event, facts } = record;
     const address = String(facts.address);
     if (event === 'leader.elected') {
@@ -71,17 +74,17 @@ export class Timeline {
       return { event, facts: { ...facts, why } };
     }
     const holder = this.#holders.get(address);
-    if (event === 'vip.withdrawn' && holder?.member === member) holder.letGoAt = atWallMs;
+    if (event === 'vip.withdrawn' && holder?.member === member) holder.releasedAt = atWallMs;
     if (event !== 'vip.claimed') return { event, facts };
-    this.#holders.set(address, { member, letGoAt: null });
+    this.#holders.set(address, { member, releasedAt: null });
     if (holder === undefined || holder.member === member) return { event, facts };
-    const gapMs = holder.letGoAt === null ? null : Math.max(0, atWallMs - holder.letGoAt);
+    const gapMs = holder.releasedAt === null ? null : Math.max(0, atWallMs - holder.releasedAt);
     return { event: 'vip.moved', facts: { ...facts, from: holder.member, gapMs } };
   }
 }
 
-/** One merged event. */
-class Chapter {
+/** One event, from the records of all members that saw it. */
+class MergedEvent {
   readonly atWallMs: number;
   readonly #event: string;
   readonly #term: number | null;
@@ -99,7 +102,7 @@ class Chapter {
   }
 
   /** Whether the record is this same event. If so, adds its observer or VIP. */
-  takes({ member, atWallMs, record }: Seen, { same, withinMs }: Kind): boolean {
+  merge({ member, atWallMs, record }: Seen, { same, withinMs }: Kind): boolean {
     const afterMs = atWallMs - this.atWallMs;
     const { address } = record.facts;
     if (same === null) {

@@ -299,7 +299,7 @@ export interface Forwarder {
   /** Installs exactly these plans. Established connections are unaffected. */
   set(plans: readonly ForwardPlan[]): Promise<void>;
   /** Ends the established connections to a backend that does not answer; returns how many. */
-  sever(
+  resetBackend(
     frontend: Pick<ForwardPlan, 'address' | 'port' | 'protocol'>,
     backend: Pick<ForwardBackend, 'address' | 'port'>,
   ): Promise<number>;

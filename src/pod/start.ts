@@ -14,7 +14,7 @@ import { lockNamespace } from '../linux/process/netns-lock.ts';
 import { deriveBootstrapKey, storeBootstrapKey } from '../pki/bootstrap-key.ts';
 import { Bootstrap } from '../prepare/bootstrap.ts';
 import { hostLinks } from '../prepare/host.ts';
-import type { InitRequest, World } from '../prepare/init.ts';
+import type { Deps, InitRequest } from '../prepare/init.ts';
 import { joinReplacing } from '../prepare/join.ts';
 import { existingNode, hasLeft, noteUnused, wipeNode } from '../prepare/node-dir.ts';
 import { withoutRepeats } from '../prepare/progress.ts';
@@ -38,18 +38,18 @@ const LOOKUP_MS = 3_000;
 export class PodStart {
   readonly #request: InitRequest;
   readonly #settings: PodSettings;
-  readonly #world: World;
+  readonly #deps: Deps;
   readonly #api: PodApi;
   readonly #election: FounderElection;
   #attempts = 0;
 
   /** @param request with `settings`, which replace those in an existing `agent.yaml` */
-  constructor(request: InitRequest, settings: PodSettings, world: World) {
+  constructor(request: InitRequest, settings: PodSettings, deps: Deps) {
     this.#request = request;
     this.#settings = settings;
-    this.#world = withoutRepeats(world);
+    this.#deps = withoutRepeats(deps);
     this.#api = podApi(settings);
-    this.#election = new FounderElection(this.#api, world.clock, request.name);
+    this.#election = new FounderElection(this.#api, deps.clock, request.name);
   }
 
   /** Waits rather than fails, so that an operator can run commands in the pod. */
@@ -60,15 +60,15 @@ export class PodStart {
         if (config !== null) return config;
       } catch (error) {
         if (!(error instanceof OperatingError)) throw error;
-        this.#world.printLine(`waiting: ${error.line}`);
-        await sleep(this.#world.clock, RETRY_MS);
+        this.#deps.printLine(`waiting: ${error.line}`);
+        await sleep(this.#deps.clock, RETRY_MS);
       }
     }
   }
 
   /** Returns the configuration once the agent may run. */
   async #step(): Promise<AgentConfig | null> {
-    const { paths, clock, printLine } = this.#world;
+    const { paths, clock, printLine } = this.#deps;
     const { config } = (await existingNode(paths)) ?? {};
     if (config === undefined) {
       await (this.#settings.role === 'voter' ? this.#enterAsVoter() : this.#enterAsSpeaker());
@@ -118,7 +118,7 @@ export class PodStart {
   }
 
   async #configure(stored: AgentConfig): Promise<AgentConfig> {
-    const { paths } = this.#world;
+    const { paths } = this.#deps;
     const { node, cluster, role, listen, advertise } = stored;
     const { settings = stored } = this.#request;
     const config = { ...settings, node, cluster, role, listen, advertise };
@@ -130,11 +130,11 @@ export class PodStart {
   /** The lock proves that no agent is using the data. */
   async #wipe(): Promise<void> {
     const lock = await lockNamespace();
-    await wipeNode(this.#world.paths).finally(() => lock.release());
+    await wipeNode(this.#deps.paths).finally(() => lock.release());
   }
 
   async #enterAsVoter(): Promise<void> {
-    const { paths } = this.#world;
+    const { paths } = this.#deps;
     const survey = () =>
       Promise.all([
         obtainVoterSecret(this.#api),
@@ -149,7 +149,7 @@ export class PodStart {
       throw new OperatingError({ code: 'peers-changed', message });
     };
     await noteUnused(paths);
-    await new Bootstrap({ ...this.#request, peers }, key, Infinity, this.#world, registry).run();
+    await new Bootstrap({ ...this.#request, peers }, key, Infinity, this.#deps, registry).run();
     await storeBootstrapKey(paths.pki, key);
   }
 
@@ -182,7 +182,7 @@ export class PodStart {
     const request = { ...this.#request, token, caHash, peer, advertise: null, replace: null };
     // An agent that is installed on this host must not be replaced by its namesake.
     const lock = await lockNamespace();
-    await joinReplacing({ ...request, port, role: 'speaker' }, this.#world).finally(() =>
+    await joinReplacing({ ...request, port, role: 'speaker' }, this.#deps).finally(() =>
       lock.release(),
     );
   }

@@ -27,7 +27,7 @@ import { systemCrypto } from '../pki/crypto.ts';
 import { callPeer } from '../rpc/bootstrap/client.ts';
 import { listenUnconfigured } from '../rpc/bootstrap/unconfigured-listener.ts';
 import { freeListenHost } from './host.ts';
-import { type InitRequest, initCluster, originOf, type World } from './init.ts';
+import { type Deps, type InitRequest, initCluster, originOf } from './init.ts';
 import { joinHost, joinReplacing, ownAddressTowards } from './join.ts';
 import { existingNode, hasCreatePermission, hasSeenVip, noteVipSeen } from './node-dir.ts';
 import { withoutRepeats } from './progress.ts';
@@ -42,7 +42,7 @@ type Registry = () => Promise<Registration>;
 export class Bootstrap {
   readonly #request: InitRequest;
   readonly #key: string;
-  readonly #world: World;
+  readonly #deps: Deps;
   readonly #deadline: Millis;
   readonly #peers: ReadonlyMap<string, Endpoint>;
   readonly #port: number;
@@ -55,14 +55,14 @@ export class Bootstrap {
     request: InitRequest,
     key: string,
     timeoutMs: Millis,
-    world: World,
+    deps: Deps,
     registry?: Registry,
   ) {
     this.#registry = registry;
     this.#request = request;
     this.#key = key;
-    this.#world = withoutRepeats(world);
-    this.#deadline = world.clock.now() + timeoutMs;
+    this.#deps = withoutRepeats(deps);
+    this.#deadline = deps.clock.now() + timeoutMs;
     this.#peers = new Map(request.peers.map((peer) => [formatEndpoint(peer), peer]));
     this.#port = request.peers[0]?.port ?? DEFAULT_GRPC_PORT;
   }
@@ -72,7 +72,7 @@ export class Bootstrap {
     const lock = await lockNamespace();
     try {
       for (;;) {
-        const node = await existingNode(this.#world.paths);
+        const node = await existingNode(this.#deps.paths);
         if (node !== null) return node.config;
         await this.#attempt(await this.#decide());
       }
@@ -85,7 +85,7 @@ export class Bootstrap {
   async #decide(): Promise<Action> {
     const self = this.#newSession();
     const at = { host: await freeListenHost(this.#port), port: this.#port };
-    const listener = await listenUnconfigured(at, self, this.#key, this.#world.clock);
+    const listener = await listenUnconfigured(at, self, this.#key, this.#deps.clock);
     try {
       for (let previous: Round = new Map(); ; ) {
         const now = await this.#observe();
@@ -93,7 +93,7 @@ export class Bootstrap {
         if (step.kind === 'join' || step.kind === 'create') return step;
         if (step.kind === 'wait') await this.#wait(step.reason);
         if (step.kind === 'forbidden')
-          await this.#wait(whyForbidden(step.because, this.#world.paths));
+          await this.#wait(whyForbidden(step.because, this.#deps.paths));
         previous = now.peers;
       }
     } finally {
@@ -114,7 +114,7 @@ export class Bootstrap {
   }
 
   async #observe(): Promise<Observation> {
-    const { paths } = this.#world;
+    const { paths } = this.#deps;
     const registration = await this.#registry?.();
     const recorded = registration?.kind === 'recorded' ? registration.peers : [];
     const [peers, formerPeers, answer] = await Promise.all([
@@ -140,7 +140,7 @@ export class Bootstrap {
 
   /** The first VIP that answers, in the order of `--vip`. */
   async #probeVips(): Promise<VipAnswer | null> {
-    const { clock, paths } = this.#world;
+    const { clock, paths } = this.#deps;
     const port = this.#port;
     const vips = this.#request.vips.filter((vip) => !isDhcpVip(vip));
     const sources = await Promise.all(
@@ -161,7 +161,7 @@ export class Bootstrap {
   }
 
   async #probe(peer: Endpoint): Promise<PeerState> {
-    const reply = await callPeer(peer, 'probe', this.#key, this.#world.clock);
+    const reply = await callPeer(peer, 'probe', this.#key, this.#deps.clock);
     return reply.kind === 'token' ? { kind: 'failed', reason: 'sent an invalid reply' } : reply;
   }
 
@@ -174,7 +174,7 @@ export class Bootstrap {
       if (!(error instanceof OperatingError)) throw error;
       if (/^(token|ca-hash)-/.test(error.code)) this.#credentials = null;
       // An ARP or NDP reply is an answer too: a firewall may hide the holder's port.
-      if (error.code === 'vip-in-use' && 'mac' in error.facts) await noteVipSeen(this.#world.paths);
+      if (error.code === 'vip-in-use' && 'mac' in error.facts) await noteVipSeen(this.#deps.paths);
       await this.#wait(explain(error));
     }
   }
@@ -183,17 +183,17 @@ export class Bootstrap {
     const advertise = address === null ? null : endpointOf(address);
     const grounds =
       address === null
-        ? `${createPermission(this.#world.paths)} exists`
+        ? `${createPermission(this.#deps.paths)} exists`
         : 'all peers are unconfigured';
-    this.#world.printLine(`${grounds}: creating the cluster`);
-    await initCluster({ ...this.#request, advertise, peers: [] }, this.#world);
+    this.#deps.printLine(`${grounds}: creating the cluster`);
+    await initCluster({ ...this.#request, advertise, peers: [] }, this.#deps);
   }
 
   async #join({ address, via, replace }: JoinStep): Promise<void> {
     const [advertise, peer] = [endpointOf(address), endpointOf(via)];
     if (replace !== null && replace.address !== address) await this.#refuseDuplicateName(replace);
     if (this.#credentials === null) {
-      const reply = await callPeer(peer, 'token', this.#key, this.#world.clock);
+      const reply = await callPeer(peer, 'token', this.#key, this.#deps.clock);
       if (reply.kind !== 'token') {
         const reason = reply.kind === 'failed' ? reply.reason : 'is no longer a member';
         throw new OperatingError({ code: 'peer-unreachable', message: `${via} ${reason}` });
@@ -201,18 +201,18 @@ export class Bootstrap {
       this.#credentials = reply;
     }
     if (replace !== null) {
-      this.#world.printLine(`replacing the member ${replace.name}, which had this address or name`);
+      this.#deps.printLine(`replacing the member ${replace.name}, which had this address or name`);
     }
     const request = { ...this.#request, ...this.#credentials, peer, advertise };
     const former = replace?.name ?? null;
     // Probes do not list speakers, and a pod's Node may have been one.
     const enter = this.#registry === undefined ? joinHost : joinReplacing;
-    await enter({ ...request, role: 'voter', replace: former }, this.#world);
+    await enter({ ...request, role: 'voter', replace: former }, this.#deps);
   }
 
   /** The leader takes a short stall for a failure, and retries would eventually hit one. */
   async #refuseDuplicateName({ name, address }: NonNullable<JoinStep['replace']>): Promise<void> {
-    const connecting = ownAddressTowards(endpointOf(address), this.#world.clock);
+    const connecting = ownAddressTowards(endpointOf(address), this.#deps.clock);
     if ((await connecting.catch(() => null)) === null) return;
     throw new OperatingError({
       code: 'member-alive',
@@ -221,7 +221,7 @@ export class Bootstrap {
   }
 
   async #wait(reason: string): Promise<void> {
-    const { clock, printLine } = this.#world;
+    const { clock, printLine } = this.#deps;
     if (clock.now() >= this.#deadline) {
       throw new OperatingError({ code: 'timeout', message: `bootstrap timed out: ${reason}` });
     }

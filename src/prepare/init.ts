@@ -74,7 +74,7 @@ export interface InitRequest {
   readonly settings?: AgentSettings;
 }
 
-export interface World {
+export interface Deps {
   readonly paths: Paths;
   readonly clock: Clock;
   /** Prints progress and warnings. */
@@ -96,13 +96,13 @@ const servicesOnlyNote =
 const TOKEN_LIFE_MS = 24 * 3_600_000;
 
 /** @throws OperatingError if a precondition fails, before anything is written */
-export async function initCluster(request: InitRequest, world: World): Promise<Initialized> {
-  const { clock } = world;
-  const vips = await obtainVips(request, world);
+export async function initCluster(request: InitRequest, deps: Deps): Promise<Initialized> {
+  const { clock } = deps;
+  const vips = await obtainVips(request, deps);
   const addresses = vips.map(({ address }) => address);
   const spec = withRouting(specOf(request, vips), request);
   const routed = request.routing?.announcement.announce === undefined ? [] : addresses;
-  const reach = await inspectHost({ ...request, vips: addresses }, world, routed);
+  const reach = await inspectHost({ ...request, vips: addresses }, deps, routed);
   const ca = await chosenCa(request, clock);
   const crypto = systemCrypto();
   const config: AgentConfig = {
@@ -127,9 +127,9 @@ export async function initCluster(request: InitRequest, world: World): Promise<I
   });
 
   for (const vip of vips) await vip.accept?.();
-  await beginNode(world.paths, originOf(request));
-  const founder = await writeKeys(config, { ca, key: createKey() }, world);
-  writeAgentConfig(world.paths.config, config);
+  await beginNode(deps.paths, originOf(request));
+  const founder = await writeKeys(config, { ca, key: createKey() }, deps);
+  writeAgentConfig(deps.paths.config, config);
   const { node, cluster } = config;
   const snapshot = bootstrapSnapshot({
     clusterId: cluster.id,
@@ -139,9 +139,9 @@ export async function initCluster(request: InitRequest, world: World): Promise<I
     tokens: [stored],
   });
   const identity = { clusterId: cluster.id, nodeId: node.id, name: node.name };
-  await createDataDir(world.paths.raft, identity, snapshot);
-  await finishNode(world.paths, true);
-  if (request.vips.length === 0) world.printLine(servicesOnlyNote);
+  await createDataDir(deps.paths.raft, identity, snapshot);
+  await finishNode(deps.paths, true);
+  if (request.vips.length === 0) deps.printLine(servicesOnlyNote);
   return { config, spec, token, tokenExpires: isoTime(expiresWallMs), caHash: ca.hash };
 }
 
@@ -149,13 +149,13 @@ export async function initCluster(request: InitRequest, world: World): Promise<I
 export async function inspectHost(
   request: Pick<InitRequest, 'vips' | 'interface' | 'advertise' | 'peers'> &
     Partial<Pick<InitRequest, 'isBeside'>>,
-  world: World,
+  deps: Deps,
   routed: readonly string[] = [],
 ): Promise<Pick<AgentConfig, 'listen' | 'advertise'>> {
-  const links = hostLinks(world.clock);
+  const links = hostLinks(deps.clock);
   const { isBeside = false } = request;
   const placements = request.vips.map((vip) =>
-    placed(vip, { ...request, isRouted: routed.includes(vip) }, links, world.printLine),
+    placed(vip, { ...request, isRouted: routed.includes(vip) }, links, deps.printLine),
   );
   const advertise = request.advertise ?? ownEndpoint(placements, links);
   const listenHost = await freeListenHost(advertise.port);
@@ -168,10 +168,10 @@ export async function inspectHost(
     const onLink = placements.filter(
       ({ address }) => !routed.includes(address) || links.some((link) => isNear(address, link)),
     );
-    if (onLink.length > 0) world.printLine('checking that the VIP is unused …');
-    await Promise.all(onLink.map((vip) => refuseTaken(vip, links, world)));
+    if (onLink.length > 0) deps.printLine('checking that the VIP is unused …');
+    await Promise.all(onLink.map((vip) => refuseTaken(vip, links, deps)));
   }
-  await refuseConflicts(request.peers, world);
+  await refuseConflicts(request.peers, deps);
   return {
     listen: formatEndpoint({ host: listenHost, port: advertise.port }),
     advertise: formatEndpoint(advertise),
@@ -182,11 +182,11 @@ export async function inspectHost(
 export async function writeKeys(
   config: AgentConfig,
   { ca, key }: { readonly ca: Ca; readonly key: string },
-  world: World,
+  deps: Deps,
 ): Promise<Founder> {
   const { node, cluster, advertise } = config;
   const csr = await createRequest({ key, name: node.name });
-  const signer = certificateSigner(ca, world.clock);
+  const signer = certificateSigner(ca, deps.clock);
   const certificate = await signer.sign({
     csr,
     clusterId: cluster.id,
@@ -194,7 +194,7 @@ export async function writeKeys(
     name: node.name,
     address: advertise,
   });
-  writePki(world.paths.pki, { caCertificate: ca.certificate, caKey: ca.key, certificate, key });
+  writePki(deps.paths.pki, { caCertificate: ca.certificate, caKey: ca.key, certificate, key });
   const [leaf] = parseCertificates(certificate) ?? [];
   return {
     ...node,
@@ -224,14 +224,14 @@ export function originOf(request: InitRequest): Origin {
 
 type ObtainedVip = Pick<VipOffer, 'address'> & Partial<VipOffer> & { readonly dnsName?: string };
 
-async function obtainVips(request: InitRequest, world: World): Promise<ObtainedVip[]> {
+async function obtainVips(request: InitRequest, deps: Deps): Promise<ObtainedVip[]> {
   const vips: ObtainedVip[] = [];
   for (const text of request.vips) {
-    if (isDhcpVip(text)) vips.push(await requestOffer(text, request.interface, world));
+    if (isDhcpVip(text)) vips.push(await requestOffer(text, request.interface, deps));
     else if (vipNameOf(text) === null) vips.push({ address: text });
     else {
       const addresses = await resolveVipName(text);
-      world.printLine(`${text} resolves to ${addresses.join(' and ')}`);
+      deps.printLine(`${text} resolves to ${addresses.join(' and ')}`);
       vips.push(...addresses.map((address) => ({ address, dnsName: text })));
     }
   }
@@ -275,7 +275,7 @@ function placed(
     readonly isRouted: boolean;
   },
   links: readonly Link[],
-  printLine: World['printLine'],
+  printLine: Deps['printLine'],
 ): VipPlacement {
   const [unmanaged] = unmanagedOf([address], links, []);
   if (unmanaged !== undefined && request.isBeside !== true) throw takenHere(unmanaged);
@@ -333,7 +333,7 @@ function takenHere(unmanaged: UnmanagedVip): OperatingError {
 async function refuseTaken(
   vip: VipPlacement,
   links: readonly Link[],
-  { clock, printLine }: World,
+  { clock, printLine }: Deps,
 ): Promise<void> {
   const use = await vipUse(vip, links, clock);
   if (use.by === 'unknown') {
@@ -353,7 +353,7 @@ async function refuseTaken(
 
 async function refuseConflicts(
   peers: readonly Endpoint[],
-  { clock, printLine }: World,
+  { clock, printLine }: Deps,
 ): Promise<void> {
   const conflict = await findConflict(peers, clock, (host) =>
     printLine(

@@ -29,7 +29,7 @@ import { unmanagedOf, unmanagedRemedy } from '../vip/unmanaged.ts';
 import type { AgentSettings } from './agent-settings.ts';
 import { isUnresolved } from './conflicts.ts';
 import { freeListenHost, hostLinks, readyLink } from './host.ts';
-import type { World } from './init.ts';
+import type { Deps } from './init.ts';
 import { checkMemberAddresses } from './member-addresses.ts';
 import { beginNode, finishNode, type Origin } from './node-dir.ts';
 
@@ -62,8 +62,8 @@ export interface Entered {
 const CONNECT_WITHIN_MS = 3000;
 
 /** @throws OperatingError if the host cannot join */
-export async function joinHost(request: JoinHostRequest, world: World): Promise<Entered> {
-  const { paths, clock, printLine } = world;
+export async function joinHost(request: JoinHostRequest, deps: Deps): Promise<Entered> {
+  const { paths, clock, printLine } = deps;
   const links = hostLinks(clock);
   if (request.interface !== null) refuseMissing(request.interface, links);
   const address = formatEndpoint(request.peer);
@@ -92,8 +92,8 @@ export async function joinHost(request: JoinHostRequest, world: World): Promise<
       replace: request.replace,
     },
   });
-  await checkMemberAddresses(admitted.members, request, links, world);
-  warnOfVips(admitted, request, world, links);
+  await checkMemberAddresses(admitted.members, request, links, deps);
+  warnOfVips(admitted, request, deps, links);
 
   const config: AgentConfig = {
     node: { id: admitted.nodeId, name: request.name },
@@ -123,15 +123,15 @@ export async function joinHost(request: JoinHostRequest, world: World): Promise<
 }
 
 /** Joins in place of an unreachable member that has this host's name or address, if any. */
-export async function joinReplacing(request: JoinHostRequest, world: World): Promise<Entered> {
+export async function joinReplacing(request: JoinHostRequest, deps: Deps): Promise<Entered> {
   try {
-    return await joinHost(request, world);
+    return await joinHost(request, deps);
   } catch (error) {
     const isTaken = error instanceof OperatingError && /^(name|address)-taken$/.test(error.code);
     const former = isTaken && request.replace === null ? error.facts.name : null;
     if (typeof former !== 'string') throw error;
-    world.printLine(`replacing the member ${former}, which had this address or name`);
-    return joinHost({ ...request, replace: former }, world);
+    deps.printLine(`replacing the member ${former}, which had this address or name`);
+    return joinHost({ ...request, replace: former }, deps);
   }
 }
 
@@ -174,7 +174,7 @@ function refuseMissing(wanted: string, links: readonly Link[]): void {
 function warnOfVips(
   admitted: AdmitResult,
   request: JoinHostRequest,
-  { printLine }: World,
+  { printLine }: Deps,
   links: readonly Link[],
 ): void {
   const vips = admitted.vips.map(({ address }) => address);

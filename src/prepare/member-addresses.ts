@@ -9,7 +9,7 @@ import {
   parseEndpoint,
 } from '../config/endpoint.ts';
 import type { Link } from '../vip/ports.ts';
-import type { World } from './init.ts';
+import type { Deps } from './init.ts';
 
 const TIMEOUT_MS: Millis = 1_500;
 const MAX_TESTED = 9;
@@ -23,7 +23,7 @@ export async function checkMemberAddresses(
   members: readonly { readonly name: string; readonly address: string }[],
   request: { readonly peer: Endpoint; readonly name: string; readonly replace: string | null },
   links: readonly Link[],
-  { clock, printLine }: Pick<World, 'clock' | 'printLine'>,
+  { clock, printLine }: Pick<Deps, 'clock' | 'printLine'>,
 ): Promise<void> {
   const untested = members.filter(
     ({ name, address }) =>

@@ -1,18 +1,18 @@
 /** Progress lines of commands that retry for a long time. */
 import type { Millis } from '../base/clock.ts';
-import type { World } from './init.ts';
+import type { Deps } from './init.ts';
 
 /** An unchanged line is printed again after this time. */
 const REPEAT_MS: Millis = 30_000;
 
-export function withoutRepeats(world: World): World {
+export function withoutRepeats(deps: Deps): Deps {
   const printedAt = new Map<string, Millis>();
   const printLine = (line: string): void => {
-    const now = world.clock.now();
+    const now = deps.clock.now();
     for (const [each, at] of printedAt) if (now - at >= REPEAT_MS) printedAt.delete(each);
     if (printedAt.has(line)) return;
     printedAt.set(line, now);
-    world.printLine(line);
+    deps.printLine(line);
   };
-  return { ...world, printLine };
+  return { ...deps, printLine };
 }

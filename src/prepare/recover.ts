@@ -15,7 +15,7 @@ import type { StoreContents } from '../storage/log-storage.ts';
 import { readOffline } from '../storage/read-offline.ts';
 import { rewriteLog } from '../storage/rewrite.ts';
 import { verifyMembersFenced } from './fencing.ts';
-import type { World } from './init.ts';
+import type { Deps } from './init.ts';
 import { existingNode, finishNode } from './node-dir.ts';
 
 export interface Recovered {
@@ -33,8 +33,8 @@ export interface Recovered {
 const LOCK_WAIT_MS = 2_000;
 
 /** @throws OperatingError if a precondition fails, before anything is written */
-export async function recoverNode(fenced: readonly string[], world: World): Promise<Recovered> {
-  const { paths, clock, printLine } = world;
+export async function recoverNode(fenced: readonly string[], deps: Deps): Promise<Recovered> {
+  const { paths, clock, printLine } = deps;
   const existing = await existingNode(paths);
   if (existing === null) throw noMemberHere(paths);
   const lock = await lockNamespace();

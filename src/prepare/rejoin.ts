@@ -15,7 +15,7 @@ import { lockNamespace } from '../linux/process/netns-lock.ts';
 import { readBootstrapKey } from '../pki/bootstrap-key.ts';
 import { writeWhole } from '../pki/files.ts';
 import { callPeer } from '../rpc/bootstrap/client.ts';
-import type { World } from './init.ts';
+import type { Deps } from './init.ts';
 import { joinHost } from './join.ts';
 import { leftMark } from './node-dir.ts';
 
@@ -28,7 +28,7 @@ const RETRY_MS: Millis = 5_000;
 export async function prepareRejoin(
   config: AgentConfig,
   peers: readonly string[],
-  { paths, clock }: World,
+  { paths, clock }: Deps,
 ): Promise<boolean> {
   for (; ; await sleep(clock, RETRY_MS)) {
     const key = await readBootstrapKey(paths.pki);
@@ -49,18 +49,18 @@ export async function prepareRejoin(
 /** Joins under a new ID, then executes `command`. A failure is slow, to pace the restarts. */
 export async function rejoin(
   config: AgentConfig,
-  world: World,
+  deps: Deps,
   command: readonly string[],
 ): Promise<never> {
-  const { clock } = world;
+  const { clock } = deps;
   const { node, cluster, role, advertise, ...settings } = config;
   const lock = await lockNamespace();
   try {
-    const invitation = await requestToken(config, world);
+    const invitation = await requestToken(config, deps);
     const self = { name: node.name, role, advertise: parseEndpoint(advertise, DEFAULT_GRPC_PORT) };
     const flags = { interface: settings.interface, httpListen: null, replace: null };
-    await joinHost({ ...invitation, ...self, ...flags, settings, replacesLog: true }, world);
-    world.printLine(`${node.name} has rejoined ${cluster.name}`);
+    await joinHost({ ...invitation, ...self, ...flags, settings, replacesLog: true }, deps);
+    deps.printLine(`${node.name} has rejoined ${cluster.name}`);
   } catch (error) {
     await sleep(clock, RETRY_MS);
     throw error;
@@ -72,7 +72,7 @@ export async function rejoin(
 
 async function requestToken(
   { cluster }: AgentConfig,
-  { paths, clock }: World,
+  { paths, clock }: Deps,
 ): Promise<{ readonly peer: Endpoint; readonly token: string; readonly caHash: string }> {
   const key = await readBootstrapKey(paths.pki);
   const peers = (await readFile(rejoinMark(paths), 'utf8')).split('\n');

@@ -21,7 +21,7 @@ import { createKey } from '../pki/issue.ts';
 import { createDataDir } from '../storage/data-dir.ts';
 import { decodeSnapshotFile, type SnapshotFile } from '../storage/snapshot-file.ts';
 import { verifyMembersFenced } from './fencing.ts';
-import { chosenCa, type InitRequest, inspectHost, type World, writeKeys } from './init.ts';
+import { chosenCa, type Deps, type InitRequest, inspectHost, writeKeys } from './init.ts';
 import { beginNode, existingNode, finishNode } from './node-dir.ts';
 import { cannotAdmit, owedMs, survivorAtRest } from './recover.ts';
 
@@ -52,8 +52,8 @@ interface Ground {
 }
 
 /** @throws OperatingError if a precondition fails, before anything is written */
-export async function restoreSnapshot(request: RestoreRequest, world: World): Promise<Restored> {
-  const { paths } = world;
+export async function restoreSnapshot(request: RestoreRequest, deps: Deps): Promise<Restored> {
+  const { paths } = deps;
   const file = decodeSnapshotFile(request.text);
   // The new cluster uses this host's CA, not the one that the saved cluster rotated to.
   const { ca: _, ...state } = decodeState(file.state);
@@ -62,13 +62,13 @@ export async function restoreSnapshot(request: RestoreRequest, world: World): Pr
     const existing = await existingNode(paths);
     const ground =
       existing === null
-        ? await emptyGround(request, state, world)
-        : await formerGround(existing.config, request, world);
+        ? await emptyGround(request, state, deps)
+        : await formerGround(existing.config, request, deps);
     const { config, ca, promiseMaxMs } = ground;
     await beginNode(paths, { command: 'restore', name: config.node.name });
     // From here on there is no node until the last file is written.
     await rm(paths.raft, { recursive: true, force: true });
-    const founder = await writeKeys(config, { ca, key: ground.key }, world);
+    const founder = await writeKeys(config, { ca, key: ground.key }, deps);
     writeAgentConfig(paths.config, config);
     const { cluster, node } = config;
     const identity = { clusterId: cluster.id, nodeId: node.id, name: node.name };
@@ -113,7 +113,7 @@ function firstSnapshot(
 async function formerGround(
   former: AgentConfig,
   request: RestoreRequest,
-  { paths, clock, printLine }: World,
+  { paths, clock, printLine }: Deps,
 ): Promise<Ground> {
   refuseFlags(request, former);
   const { ca, key } = readPki(paths.pki);
@@ -131,16 +131,16 @@ async function formerGround(
 async function emptyGround(
   request: RestoreRequest,
   state: ClusterState,
-  world: World,
+  deps: Deps,
 ): Promise<Ground> {
-  const { clock } = world;
+  const { clock } = deps;
   checkFenced(state.members, request.name, request.fenced);
   const local = { interface: request.interface, interfaces: {} };
   const others = state.members.filter(({ name }) => name !== request.name);
   await verifyMembersFenced(state, others, local, clock);
   const vips = state.spec.vips.map(({ address }) => address);
   const routed = state.spec.vips.flatMap(({ address, announce }) => (announce ? address : []));
-  const reach = await inspectHost({ ...request, vips, peers: [] }, world, routed);
+  const reach = await inspectHost({ ...request, vips, peers: [] }, deps, routed);
   const ca = await chosenCa({ ...request, clusterName: state.clusterName }, clock);
   const config: AgentConfig = {
     node: { id: '', name: request.name },

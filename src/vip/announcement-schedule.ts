@@ -6,7 +6,7 @@ import type { Millis } from '../base/clock.ts';
 
 /** Times after the claim. The later ones cover a switch port that is still coming up. */
 const BURST_MS: readonly Millis[] = [0, 100, 500, 1000, 2000];
-/** Below the shortest common neighbour cache lifetime (15–45 s on Linux). */
+/** Below the shortest common neighbor cache lifetime (15–45 s on Linux). */
 const REFRESH_MS: Millis = 10_000;
 
 export class AnnouncementSchedule {

@@ -1,5 +1,5 @@
 /**
- * Encodes and decodes neighbour solicitations and advertisements (RFC 4861). Decoding never throws.
+ * Encodes and decodes neighbor solicitations and advertisements (RFC 4861). Decoding never throws.
  * An unsolicited advertisement with the override flag corresponds to a gratuitous ARP, and a
  * solicitation from `::` to an ARP probe (RFC 4862).
  */

@@ -38,7 +38,7 @@ export class FakeForwarder implements Forwarder {
     this.#slots = new Map(plans.map((plan) => [plan, slotsOf(plan, 0)]));
   }
 
-  sever(
+  resetBackend(
     frontend: Pick<ForwardPlan, 'address' | 'port' | 'protocol'>,
     backend: Pick<ForwardBackend, 'address' | 'port'>,
   ): Promise<number> {

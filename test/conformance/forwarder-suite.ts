@@ -78,7 +78,7 @@ export interface ForwarderSubject {
   readonly name: string;
   readonly schedulers: readonly Scheduler[];
   readonly protocols: readonly Protocol[];
-  /** Whether idle clients are reset, too, when their backend is severed. */
+  /** Whether idle clients are reset, too, when their backend is reset. */
   readonly nudges?: boolean;
   /**
    * Whether backends are members that reply directly. There is then no rotation, connections
@@ -350,7 +350,7 @@ function shares(bench: Bench, { schedulers, many = MANY, relays }: ForwarderSubj
       // IPVS hashes over a backend that has left until its last connection expires, and then
       // rebuilds its table. So the one of earlier tests goes now, and these stay until the end.
       const open = await bench.openAll();
-      await world.forwarder.sever(bench.plan(world.remote), world.local);
+      await world.forwarder.resetBackend(bench.plan(world.remote), world.local);
       await bench.set(world.remote, { scheduler });
       const first = await steadyCrowd(world, clients);
       await bench.set(world.remote.slice(1), { scheduler });
@@ -502,13 +502,13 @@ function counting(bench: Bench, { countsLateMs: lateMs = 0, relays }: ForwarderS
 }
 
 function lettingGo(bench: Bench, relays: boolean): void {
-  test('sever() ends only the connections to one backend', async () => {
+  test('resetBackend() ends only the connections to one backend', async () => {
     const { world } = bench;
     const open = await bench.openAll();
     const gone = bench.remote(0);
     await bench.set(world.remote.slice(1));
 
-    const ended = await world.forwarder.sever(bench.plan([]), gone);
+    const ended = await world.forwarder.resetBackend(bench.plan([]), gone);
 
     if (!relays) assert.equal(ended, 1);
     for (const each of open) {
@@ -548,12 +548,12 @@ function releasing(bench: Bench): void {
 
 function nudging(bench: Bench): void {
   for (const place of ['client', 'holder', 'pod'] as const) {
-    test(`sever() also resets an idle ${place}`, async () => {
+    test(`resetBackend() also resets an idle ${place}`, async () => {
       await bench.set([bench.remote(1)]);
       const open = await bench.world.open(place);
       await bench.set([bench.remote(2)]);
 
-      await bench.world.forwarder.sever(bench.plan([]), bench.remote(1));
+      await bench.world.forwarder.resetBackend(bench.plan([]), bench.remote(1));
 
       assert.equal(await open.ended(), 'reset');
     });

@@ -50,9 +50,9 @@ export class HttpForwarder implements Forwarder {
     await this.#steering.set([...this.#frontends.values()].map((each) => each.redirect()));
   }
 
-  async sever(frontend: Endpoint, backend: Endpoint): Promise<number> {
+  async resetBackend(frontend: Endpoint, backend: Endpoint): Promise<number> {
     await sleep(COUNTS_MS);
-    return this.#at(frontend.address).reduce((sum, each) => sum + each.sever(backend), 0);
+    return this.#at(frontend.address).reduce((sum, each) => sum + each.resetBackend(backend), 0);
   }
 
   async endIdle(plan: ForwardPlan, backend: ForwardBackend, limit: IdleLimit): Promise<number> {
@@ -155,10 +155,10 @@ class HttpFrontend {
   }
 
   /** How many clients there were to reset. */
-  sever({ address, port }: Endpoint): number {
+  resetBackend({ address, port }: Endpoint): number {
     const name = this.#names.get(`${address} ${port}`) ?? '';
     const open = this.#openTo(name);
-    this.#proxy.sever(name);
+    this.#proxy.resetBackend(name);
     return open;
   }
 

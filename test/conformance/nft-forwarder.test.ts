@@ -212,7 +212,7 @@ suite('a relayed VIP', () => {
   });
 });
 
-suite('a severed backend', () => {
+suite('a backend that is reset', () => {
   test('lets a client reconnect immediately from the same port', async () => {
     const [vip, left, next] = ['10.1.0.11', '10.2.0.11', '10.2.1.11'];
     run('ip link set lo up');
@@ -232,7 +232,7 @@ suite('a severed backend', () => {
     await forwarder.set([{ ...both, backends: [stays] }]);
     const reset = assert.rejects(once(client, 'close'), { code: 'ECONNRESET' });
 
-    assert.equal(await forwarder.sever(one, gone), 1);
+    assert.equal(await forwarder.resetBackend(one, gone), 1);
 
     await reset;
     const again = connect(from);

@@ -68,9 +68,9 @@ export class ProxyForwarder implements Forwarder {
     await this.#steering.set(redirects);
   }
 
-  async sever(_frontend: Endpoint, { address, port }: Endpoint): Promise<number> {
+  async resetBackend(_frontend: Endpoint, { address, port }: Endpoint): Promise<number> {
     await sleep(COUNTS_MS);
-    return this.#engine.sever(address, port);
+    return this.#engine.resetBackend(address, port);
   }
 
   endIdle(plan: ForwardPlan, backend: ForwardBackend, limit: IdleLimit): Promise<number> {
@@ -214,12 +214,12 @@ class ProxyWatch {
   }
 
   /** How many clients there were to reset. */
-  sever(address: string, port: number): number {
+  resetBackend(address: string, port: number): number {
     let ended = 0;
     for (const [key, { proxy, name }] of this.#targets) {
       if (!key.endsWith(` ${address} ${port}`)) continue;
       ended += this.#counts.get(proxy)?.backends.get(name)?.open ?? 0;
-      this.#thread?.post({ kind: 'sever', proxy, backend: name });
+      this.#thread?.post({ kind: 'reset-backend', proxy, backend: name });
     }
     return ended;
   }

@@ -45,12 +45,12 @@ export class RelayCluster implements Forwarder {
   }
 
   /** An unresponsive server is no longer tried, even if it has connections. */
-  async sever(plan: ForwardPlan, backend: ForwardBackend): Promise<number> {
+  async resetBackend(plan: ForwardPlan, backend: ForwardBackend): Promise<number> {
     this.#gone.add(backend.name);
     await this.set(this.#plans);
     this.#gone.clear();
-    const others = await this.#all<number>({ what: 'sever', plan, backend });
-    return others.reduce((sum, each) => sum + each, await this.#holder.sever(plan, backend));
+    const others = await this.#all<number>({ what: 'resetBackend', plan, backend });
+    return others.reduce((sum, each) => sum + each, await this.#holder.resetBackend(plan, backend));
   }
 
   async endIdle(plan: ForwardPlan, backend: ForwardBackend, limit: IdleLimit): Promise<number> {

@@ -11,7 +11,7 @@ import { run } from './netns.ts';
 
 export type RelayRequest =
   | { readonly what: 'set'; readonly plans: readonly ForwardPlan[] }
-  | { readonly what: 'sever'; readonly plan: ForwardPlan; readonly backend: ForwardBackend }
+  | { readonly what: 'resetBackend'; readonly plan: ForwardPlan; readonly backend: ForwardBackend }
   | {
       readonly what: 'endIdle';
       readonly plan: ForwardPlan;
@@ -40,8 +40,8 @@ export function askRelay(request: RelayRequest): Promise<unknown> {
   switch (request.what) {
     case 'set':
       return forwarder.set(request.plans);
-    case 'sever':
-      return forwarder.sever(request.plan, request.backend);
+    case 'resetBackend':
+      return forwarder.resetBackend(request.plan, request.backend);
     case 'endIdle':
       return forwarder.endIdle(request.plan, request.backend, request.limit);
     case 'counts':

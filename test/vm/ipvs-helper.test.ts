@@ -86,7 +86,7 @@ test('the helper keeps, counts and ends connections from before the move', async
   assert.equal(await echo('moved'), 'moved');
 
   await forwarder.set(large(scene.plan(net, [b2])));
-  assert.equal(await forwarder.sever(api, b1), 1);
+  assert.equal(await forwarder.resetBackend(api, b1), 1);
   assert.equal(await echo('there?'), 'reset');
   assert.equal(await ask(), 'b2');
   assert.equal(helpers.length, 1);

@@ -142,7 +142,7 @@ for (const net of nets) {
       assert.equal(who(await scene.ask('client', net)), 'b3');
     });
 
-    test('sever() ends the connections to one backend and no other', async () => {
+    test('resetBackend() ends the connections to one backend and no other', async () => {
       const [first, second] = remote(net) as [ForwardBackend, ForwardBackend];
       const plan = scene.plan(net, [first, second]);
       await forwarder.set([plan]);
@@ -155,7 +155,7 @@ for (const net of nets) {
       );
 
       await forwarder.set([scene.plan(net, [second])]);
-      assert.equal(await forwarder.sever(plan, first), 1);
+      assert.equal(await forwarder.resetBackend(plan, first), 1);
 
       for (const { server, echo, close } of kept) {
         assert.equal(await echo('there?'), server === 'b1' ? 'reset' : 'there?');

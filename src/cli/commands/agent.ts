@@ -25,13 +25,13 @@ export const registerAgent: Register = (program, context, done) => {
         const { readAgentConfig } = await import('../../config/agent-file.ts');
         const config = await readAgentConfig(paths.config);
         const printLine = (line: string): void => context.terminal.err(`${line}\n`);
-        const world = { paths, clock: context.clock, printLine };
+        const deps = { paths, clock: context.clock, printLine };
         const loadRejoin = () => import('../../prepare/rejoin.ts');
         if (existsSync(rejoinMark(paths)))
-          await (await loadRejoin()).rejoin(config, world, program.args);
+          await (await loadRejoin()).rejoin(config, deps, program.args);
         // A pod rejoins through Kubernetes.
         const prepareRejoin = async (peers: readonly string[]): Promise<boolean> =>
-          options.pod === undefined && (await loadRejoin()).prepareRejoin(config, peers, world);
+          options.pod === undefined && (await loadRejoin()).prepareRejoin(config, peers, deps);
         const { logLevel = config.log.level, logFormat = config.log.format } = options;
         const log = {
           level: choiceValue('--log-level', logLevel, ['debug', 'info', 'warn', 'error']),

@@ -45,7 +45,7 @@ async function printTimeline(context: Context, options: EventsOptions): Promise<
   const timeline = new Timeline();
   const hear = async (): Promise<boolean> => {
     const memberLogs = await gather(context, options, reader, sinceWallMs);
-    for (const seen of inOneOrder(memberLogs)) timeline.hear(seen);
+    for (const seen of inOneOrder(memberLogs)) timeline.add(seen);
     return memberLogs.length > 0;
   };
   const isHeard = await hear();

@@ -15,8 +15,8 @@ import {
   withOutput,
 } from '../../command/context.ts';
 import { joined, listed, portValue, single } from '../../command/values.ts';
+import type { MigrationDeps } from '../../migration/cli/deps.ts';
 import type { OldToolOptions } from '../../migration/cli/old-tools.ts';
-import type { MigrationWorld } from '../../migration/cli/world.ts';
 import type { Plan } from '../../migration/plan.ts';
 import type { MigrationRecord } from '../../migration/record.ts';
 
@@ -154,8 +154,8 @@ async function run(context: Context, options: RunOptions): Promise<ExitCode> {
   const start =
     options.start ?? (options.stop === undefined ? startCommand(tools.files) : undefined);
   const { kubeconfig } = options;
-  const taken = await inWorld(context, options, (world) =>
-    takeOver(world, { tools, plan: planned, stop, start, accepted, ignoredPorts, kubeconfig }),
+  const taken = await withDeps(context, options, (deps) =>
+    takeOver(deps, { tools, plan: planned, stop, start, accepted, ignoredPorts, kubeconfig }),
   );
   const vips = taken.vips.join(', ');
   const text = taken.already
@@ -170,7 +170,7 @@ async function rollback(context: Context, options: RollbackOptions): Promise<Exi
   const { giveBack } = await import('../../migration/cli/rollback.ts');
   const { startCommand } = await import('../../migration/cli/services.ts');
   const start = options.start ?? startCommand(record.files);
-  const back = await inWorld(context, options, (world) => giveBack(world, record, start));
+  const back = await withDeps(context, options, (deps) => giveBack(deps, record, start));
   const text = back.moved
     ? `the old tool has ${back.vips.join(', ')} again; now run the same on each other host\n`
     : 'the old tool runs on this host again\n';
@@ -183,11 +183,11 @@ async function finish(context: Context, options: FinishOptions): Promise<ExitCod
   const { leftText } = await import('../../migration/cli/plan-text.ts');
   const { finish: conclude, withBalancersInUse } = await import('../../migration/cli/finish.ts');
   const { disableCommand } = await import('../../migration/cli/services.ts');
-  const finished = await inWorld(context, options, async (world) => {
-    const record = await withBalancersInUse(world, stored);
+  const finished = await withDeps(context, options, async (deps) => {
+    const record = await withBalancersInUse(deps, stored);
     const disable = options.disable ?? disableCommand(record.files);
     const left = { haproxy: record.left, nginx: record.leftWithNginx ?? [] };
-    return { ...(await conclude(world, record, disable)), left };
+    return { ...(await conclude(deps, record, disable)), left };
   });
   const lines = finished.kept.map(({ from, to }) => `${from} is kept as ${to}\n`);
   lines.push(leftText(finished.left));
@@ -206,10 +206,10 @@ async function recordOf(options: OutputOptions): Promise<MigrationRecord> {
   });
 }
 
-function inWorld<T>(
+function withDeps<T>(
   context: Context,
   options: OutputOptions,
-  act: (world: MigrationWorld) => Promise<T>,
+  act: (deps: MigrationDeps) => Promise<T>,
 ): Promise<T> {
   const printLine = (sentence: string): void => context.terminal.err(`${sentence}\n`);
   const { clock } = context;

@@ -238,8 +238,8 @@ function forwarding(
   const name = `sysctl-${what}`;
   if (isOn) return ok(name, `${sysctl} is on`);
   if (routed.length === 0) return ok(name, `${sysctl} is off, and nothing needs it`);
-  const who = routed.map((frontend) => frontend.name).join(', ');
-  return fail(name, `${sysctl} is off, and ${who} needs it`, `sysctl ${sysctl}=1`);
+  const names = routed.map((frontend) => frontend.name).join(', ');
+  return fail(name, `${sysctl} is off, and ${names} needs it`, `sysctl ${sysctl}=1`);
 }
 
 function conntrackChecks(conntrack: DoctorFacts['conntrack'], isUsed: boolean): readonly Check[] {
@@ -272,22 +272,22 @@ function portCheck({ port, what, listeners }: DoctorFacts['ports'][number], fact
   const described = listeners.map(
     ({ address, program }) => `${program ?? 'somebody'} on ${address}`,
   );
-  const who = [...new Set(described)].join(', ');
+  const names = [...new Set(described)].join(', ');
   const vips = new Set(facts.vips.map(({ address }) => address));
   if (what === 'vip') {
     const onVip = listeners.filter(({ address }) => vips.has(address));
     if (onVip.length === 0)
-      return ok(name, `${port} is also used by ${who}: the frontend takes precedence on the VIP`);
+      return ok(name, `${port} is also used by ${names}: the frontend takes precedence on the VIP`);
     return warn(
       name,
-      `${port} of a VIP is in use by ${who}`,
+      `${port} of a VIP is in use by ${names}`,
       'stop that process, or change the frontend port',
     );
   }
   if (facts.agentRuns) return ok(name, `${port} is used by the agent (${what})`);
   return fail(
     name,
-    `${port} (${what}) is in use by ${who}`,
+    `${port} (${what}) is in use by ${names}`,
     'stop that process, or change agent.yaml',
   );
 }

@@ -63,8 +63,8 @@ export function kernelDeps(places: Places, paths: Paths): readonly Part[] {
         ]),
     },
     {
-      name: 'neighbours.txt',
-      what: 'neighbour entries for the VIPs',
+      name: 'neighbors.txt',
+      what: 'neighbor entries for the VIPs',
       read: async () => {
         const vips = (await places()).map(({ address }) => address);
         if (vips.length === 0) throw noVips();

@@ -31,7 +31,7 @@ export interface StandbyMessage {
   readonly from: NodeId;
   readonly to: NodeId;
   readonly term: Term;
-  /** The leader's. Rounds are numbered anew for each of its mandates. */
+  /** The leader's. Round numbers restart with each of its mandates. */
   readonly mandateId: number;
   readonly round: number;
   readonly promiseMs: Millis;

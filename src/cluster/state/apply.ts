@@ -326,7 +326,7 @@ function promoteMembers(state: ClusterState, ids: readonly NodeId[], index: numb
   if (nonLearner !== undefined || ids.length === 0) {
     return refused(state, {
       code: 'not-a-learner',
-      message: `${nonLearner ?? 'nobody'} is not a learner, so it cannot be promoted`,
+      message: `${nonLearner ?? 'the member'} is not a learner, so it cannot be promoted`,
     });
   }
   const members = state.members.map((member) =>

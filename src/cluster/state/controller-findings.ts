@@ -8,7 +8,7 @@ export interface Finding {
 
 export interface FindingList {
   readonly count: number;
-  /** The first few. */
+  /** Only the first few of `count` are stored, which bounds the replicated state. */
   readonly first: readonly Finding[];
 }
 
@@ -17,7 +17,7 @@ export interface DeadEndpoints {
   readonly node: string;
   /** How many Service VIPs send traffic to them. */
   readonly count: number;
-  /** The first few. */
+  /** The first few of those VIPs. */
   readonly addresses: readonly string[];
   /** Whether new connections avoid them. Since format 11. */
   readonly avoidance?: {
@@ -36,7 +36,7 @@ export interface VipProbe {
   /** `namespace/name`. */
   readonly service: string;
   readonly port: number;
-  /** The ID of the leader through which it does not; empty while it does. */
+  /** The ID of the leader on which the probe fails, or empty if it passes. */
   readonly failsOn: string;
 }
 

@@ -111,7 +111,7 @@ export function checkFenced(
   throw new OperatingError({
     code: 'not-all-fenced',
     message:
-      `--fenced must name exactly the other members (${others.join(', ') || 'nobody'}): ` +
+      `--fenced must name exactly the other members (${others.join(', ') || 'none'}): ` +
       problems.join('; '),
     hint: 'shut all of them down permanently, then list them all; nothing was changed',
     facts: { members: others, missing, strange },

@@ -21,7 +21,7 @@ export const MAX_SPEAKERS = 100;
 export const MAX_TOKENS = 256;
 /** IDs are random 64-bit numbers, so the oldest can be forgotten without a risk of reuse. */
 export const MAX_REMOVED_IDS = 1024;
-/** MACs of former members stay known, because switches and neighbours may answer with them. */
+/** MACs of former members stay known, because switches and neighbors may answer with them. */
 export const MAX_REMOVED_MACS = 256;
 
 export type MemberRole = 'voter' | 'learner' | 'witness' | 'speaker';

@@ -90,7 +90,7 @@ export interface LocalFacts {
     readonly problems: ServicesStatus['problems'];
     /** Whether this host's last grant is still valid. */
     readonly isGranted?: boolean;
-    /** Without a quorum, who answered this host's last probe for a VIP. */
+    /** Without a quorum, the host that answered this host's last probe for a VIP. */
     readonly answeringMac?: (address: string) => string | null;
     readonly stateOf?: (address: string) => string | undefined;
     /** Whether a member does not answer on the link of a spread VIP. */

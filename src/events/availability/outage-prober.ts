@@ -30,7 +30,7 @@ const PROBE_TIMEOUT_MS: Millis = 250;
 const LATE_MS: Millis = 20;
 /**
  * Heartbeats must have resumed for this long before failed probes count as an outage, because the
- * kernel retries neighbour resolution only once a second.
+ * kernel retries neighbor resolution only once a second.
  */
 const RECOVERED_MS: Millis = 1_500;
 /** After this long, the other members' periodic probes cover the outage. */

@@ -71,8 +71,8 @@ async function perform(target: Target, call: Call): Promise<unknown> {
     }
     case 'installGuest':
       return target.installGuest?.(call.guest);
-    case 'sever':
-      return target.sever(...call.args);
+    case 'resetBackend':
+      return target.resetBackend(...call.args);
     case 'endIdle':
       return target.endIdle(...call.args);
     case 'release':

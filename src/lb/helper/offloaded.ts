@@ -84,8 +84,11 @@ export class OffloadedForwarder implements Forwarder, PlanHost {
     });
   }
 
-  sever(...args: Parameters<Forwarder['sever']>): Promise<number> {
-    return this.#running?.call({ method: 'sever', args }) ?? this.#deps.local.sever(...args);
+  resetBackend(...args: Parameters<Forwarder['resetBackend']>): Promise<number> {
+    return (
+      this.#running?.call({ method: 'resetBackend', args }) ??
+      this.#deps.local.resetBackend(...args)
+    );
   }
 
   endIdle(...args: Parameters<Forwarder['endIdle']>): Promise<number> {

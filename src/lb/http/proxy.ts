@@ -141,7 +141,7 @@ export class HttpProxy implements FrontendProxy {
     for (const client of [...this.#clients.values()]) client.reset();
   }
 
-  sever(backend: string): void {
+  resetBackend(backend: string): void {
     for (const client of [...this.#clients.values()]) {
       if (client.isServedBy(backend)) client.reset();
     }

@@ -26,7 +26,7 @@ export class KernelDirector {
   /** The VIPs that have ever been desired. */
   readonly #known = new Set<string>();
   /** The backends whose established connections have been ended. */
-  readonly #severed = new Set<string>();
+  readonly #resetBackends = new Set<string>();
 
   constructor(deps: KernelDirectorDeps) {
     this.#deps = deps;
@@ -133,12 +133,12 @@ export class KernelDirector {
   #severVanished(kind: Forwarder['kind'], plan: ForwardPlan): void {
     for (const backend of this.#deps.state.reports.get(plan.name)?.backends ?? []) {
       const isGone = hasVanished(backend, plan.protocol);
-      if (!isGone && this.#severed.size === 0) continue;
+      if (!isGone && this.#resetBackends.size === 0) continue;
       const key = `${plan.name} ${backend.name} ${backend.address} ${backend.port}`;
-      if (!isGone) this.#severed.delete(key);
-      if (!isGone || this.#severed.has(key)) continue;
-      this.#severed.add(key);
-      this.#deps.kernel.sever(kind, plan, { ...backend, mode: 'masquerade' });
+      if (!isGone) this.#resetBackends.delete(key);
+      if (!isGone || this.#resetBackends.has(key)) continue;
+      this.#resetBackends.add(key);
+      this.#deps.kernel.resetBackend(kind, plan, { ...backend, mode: 'masquerade' });
     }
   }
 }

@@ -51,9 +51,9 @@ export class Forwarding {
   #lastCountMs: Millis = 0;
   /** Serializes counts, so that an old reading cannot replace a newer one. */
   #counted: Promise<void> = Promise.resolve();
-  /** Large specs: the count that simultaneous calls of {@link sever} share, and their queue. */
+  /** Large specs: the count that simultaneous {@link resetBackend} calls share, and their queue. */
   #sharedCount: Promise<void> | null = null;
-  #severTurn: Promise<void> = Promise.resolve();
+  #resetTurn: Promise<void> = Promise.resolve();
   /** VIPs that wait for the update in progress. */
   readonly #arrived = new Set<string>();
   #receiving: Promise<void> = Promise.resolve();
@@ -134,11 +134,11 @@ export class Forwarding {
   }
 
   /** Ends the connections to a backend, once no plan that still has it can make new ones. */
-  async sever(frontend: ForwardPlan, backend: ForwardBackend): Promise<void> {
+  async resetBackend(frontend: ForwardPlan, backend: ForwardBackend): Promise<void> {
     await this.#reconciler.settled();
     if (this.#isLarge && !(await this.#awaitSeverTurn(frontend.name, backend.name))) return;
     await this.#end({ frontend: frontend.name, backend: backend.name }, () =>
-      this.#deps.forwarder.sever(frontend, backend),
+      this.#deps.forwarder.resetBackend(frontend, backend),
     );
   }
 
@@ -155,8 +155,8 @@ export class Forwarding {
     });
     await this.#sharedCount;
     if (this.connections(frontend, backend) === 0) return false;
-    this.#severTurn = this.#severTurn.then(pause);
-    await this.#severTurn;
+    this.#resetTurn = this.#resetTurn.then(pause);
+    await this.#resetTurn;
     const plan = this.#plans.find(({ name }) => name === frontend);
     return !this.#stopped && plan?.backends.some(({ name }) => name === backend) !== true;
   }

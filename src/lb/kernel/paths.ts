@@ -226,8 +226,8 @@ export class KernelPaths implements HostPaths {
   }
 
   /** Ends the connections to a backend that no longer responds. */
-  sever(kind: Kind, plan: ForwardPlan, backend: ForwardBackend): void {
-    void this.#forwardings.get(kind)?.sever(plan, backend);
+  resetBackend(kind: Kind, plan: ForwardPlan, backend: ForwardBackend): void {
+    void this.#forwardings.get(kind)?.resetBackend(plan, backend);
   }
 
   /** Ends idle connections that the kernel carries to a backend; resolves with how many. */

@@ -46,13 +46,13 @@ function main(port: MessagePort, { wakeup: ends, maxConnections }: ProxyThreadDa
       case 'reset':
         engine.reset(message.proxy);
         return;
-      case 'sever':
-        engine.sever(message.proxy, message.backend);
+      case 'reset-backend':
+        engine.resetBackend(message.proxy, message.backend);
         return;
       case 'end-idle': {
-        const { proxy, question } = message;
+        const { proxy, requestId } = message;
         const connections = engine.endIdle(proxy, message.backend, message.limit);
-        port.postMessage({ kind: 'ended', proxy, question, connections } satisfies FromProxy);
+        port.postMessage({ kind: 'ended', proxy, requestId, connections } satisfies FromProxy);
         return;
       }
       case 'leave':

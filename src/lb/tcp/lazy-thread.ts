@@ -30,7 +30,12 @@ export function lazyProxyThread(start: () => ProxyThread): ProxyThread {
         // Its frontend is waiting for the client count to reach zero.
         notify({ kind: 'counts', proxy: message.proxy, counts: NO_COUNTS });
       } else if (message.kind === 'end-idle') {
-        notify({ kind: 'ended', proxy: message.proxy, question: message.question, connections: 0 });
+        notify({
+          kind: 'ended',
+          proxy: message.proxy,
+          requestId: message.requestId,
+          connections: 0,
+        });
       }
     },
     onMessage(listener) {

@@ -36,14 +36,14 @@ export type ToProxy =
   /** Every client of the proxy is reset. */
   | { readonly kind: 'reset'; readonly proxy: number }
   /** Every client of this proxy that this backend serves is reset. */
-  | { readonly kind: 'sever'; readonly proxy: number; readonly backend: string }
+  | { readonly kind: 'reset-backend'; readonly proxy: number; readonly backend: string }
   /** Resets a backend's longest-idle clients. The reply carries the same request number. */
   | {
       readonly kind: 'end-idle';
       readonly proxy: number;
       readonly backend: string;
       readonly limit: IdleLimit;
-      readonly question: number;
+      readonly requestId: number;
     }
   /** The last message for a proxy, which is deleted when its last client disconnects. */
   | { readonly kind: 'leave'; readonly proxy: number }
@@ -62,7 +62,7 @@ export type FromProxy =
   | {
       readonly kind: 'ended';
       readonly proxy: number;
-      readonly question: number;
+      readonly requestId: number;
       readonly connections: number;
     }
   /** Some of a proxy's counts have changed. */

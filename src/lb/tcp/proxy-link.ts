@@ -26,7 +26,7 @@ export class ProxyLink {
   #lastId = 0;
   /** The callbacks of pending `end-idle` requests. */
   readonly #waiting = new Map<number, (connections: number) => void>();
-  #lastQuestion = 0;
+  #lastRequestId = 0;
 
   constructor(thread: ProxyThread) {
     this.#thread = thread;
@@ -50,12 +50,12 @@ export class ProxyLink {
       open: (listener) => post({ kind: 'open', proxy, listener }),
       shut: () => post({ kind: 'shut', proxy }),
       resetClients: () => post({ kind: 'reset', proxy }),
-      sever: (backend) => post({ kind: 'sever', proxy, backend }),
+      resetBackend: (backend) => post({ kind: 'reset-backend', proxy, backend }),
       endIdle: (backend, limit) =>
         new Promise((resolve) => {
-          const question = ++this.#lastQuestion;
-          this.#waiting.set(question, resolve);
-          post({ kind: 'end-idle', proxy, backend, limit, question });
+          const requestId = ++this.#lastRequestId;
+          this.#waiting.set(requestId, resolve);
+          post({ kind: 'end-idle', proxy, backend, limit, requestId });
         }),
       leave: () => {
         if (!isLeft) post({ kind: 'leave', proxy });
@@ -71,8 +71,8 @@ export class ProxyLink {
 
   #heard(message: FromProxy): void {
     if (message.kind === 'ended') {
-      this.#waiting.get(message.question)?.(message.connections);
-      this.#waiting.delete(message.question);
+      this.#waiting.get(message.requestId)?.(message.connections);
+      this.#waiting.delete(message.requestId);
       return;
     }
     const events = this.#proxies.get(message.proxy);

@@ -200,7 +200,7 @@ export class TcpProxyEngine {
   }
 
   /** Resets the clients of the proxy that are connected to this backend. */
-  sever(id: number, backend: string): void {
+  resetBackend(id: number, backend: string): void {
     for (const link of [...(this.#proxies.get(id)?.links ?? [])]) {
       if (link.connected && link.target?.name === backend) this.#end(link, 'failed');
     }

@@ -96,7 +96,7 @@ export class UdpProxy implements FrontendProxy {
     for (const flow of [...this.#flows.values()]) this.#end(flow);
   }
 
-  sever(backend: string): void {
+  resetBackend(backend: string): void {
     for (const flow of [...this.#flows.values()]) if (flow.backend === backend) this.#end(flow);
   }
 

@@ -384,7 +384,7 @@ export class Frontend {
     if (this.#backends.get(backend.name) !== backend) return;
     if (isLost || this.#closed || this.#deps.isLarge?.() !== true) this.#judge();
     else this.#deferredJudge ??= this.#deps.clock.after(REST_MS, () => this.#judge());
-    if (isLost) this.#proxy.sever(backend.name);
+    if (isLost) this.#proxy.resetBackend(backend.name);
   }
 
   #probeNow(backend: Backend): void {

@@ -115,7 +115,7 @@ export class Frontends {
   }
 
   /** Resets a backend's idle clients, also on draining frontends; resolves with how many. */
-  async endIdle({ frontend: name, backend, limit }: Omit<EndIdle, 'question'>): Promise<number> {
+  async endIdle({ frontend: name, backend, limit }: Omit<EndIdle, 'requestId'>): Promise<number> {
     let ended = 0;
     for (const frontend of this.#all()) {
       const connections = limit.connections - ended;

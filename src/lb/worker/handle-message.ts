@@ -31,7 +31,7 @@ export function handleMessage(
       return;
     case 'end-idle':
       void frontends.endIdle(message).then((connections) => {
-        answer({ kind: 'ended', question: message.question, connections });
+        answer({ kind: 'ended', requestId: message.requestId, connections });
       });
       return;
     case 'ping':

@@ -146,7 +146,7 @@ function withoutClients({ counted }: ProxyEvents): FrontendProxy {
     open: never,
     shut: nothing,
     resetClients: nothing,
-    sever: nothing,
+    resetBackend: nothing,
     endIdle: () => Promise.resolve(0),
     leave: () => counted(NO_COUNTS),
   };

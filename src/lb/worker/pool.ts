@@ -157,9 +157,9 @@ export class WorkerPool {
       if (!alive || connections === 0) continue;
       const what = { frontend, backend, limit: { ...limit, connections } };
       let timer: Timer | undefined;
-      ended += await this.#requests.request((question) => {
-        timer = this.#deps.clock.after(REPLY_LIMIT_MS, () => this.#requests.settle(question, 0));
-        link.send({ kind: 'end-idle', question, ...what });
+      ended += await this.#requests.request((requestId) => {
+        timer = this.#deps.clock.after(REPLY_LIMIT_MS, () => this.#requests.settle(requestId, 0));
+        link.send({ kind: 'end-idle', requestId, ...what });
       });
       timer?.cancel();
     }
@@ -298,7 +298,7 @@ export class WorkerPool {
         if (slot !== this.#leader) this.#leader?.link.send(message);
         return;
       case 'ended':
-        this.#requests.settle(message.question, message.connections);
+        this.#requests.settle(message.requestId, message.connections);
         return;
       default:
         return;

@@ -41,7 +41,7 @@ export type FromWorker =
   | Verdicts
   | Failed
   /** The number of idle clients that were reset. */
-  | { readonly kind: 'ended'; readonly question: number; readonly connections: number }
+  | { readonly kind: 'ended'; readonly requestId: number; readonly connections: number }
   | {
       readonly kind: 'log';
       readonly level: 'info' | 'warn';
@@ -52,7 +52,7 @@ export type FromWorker =
 
 /** Reset idle clients of a backend. The reply carries the same request number. */
 export interface EndIdle {
-  readonly question: number;
+  readonly requestId: number;
   readonly frontend: string;
   readonly backend: string;
   readonly limit: IdleLimit;
@@ -122,7 +122,7 @@ export function parseToWorker(message: unknown): ToWorker | { readonly invalid: 
       if (typeof message.address !== 'string') return { invalid: 'release: address' };
       return { kind: 'release', address: message.address };
     case 'end-idle':
-      return isEndIdle(message) ? message : { invalid: 'end-idle: question, whose, limit' };
+      return isEndIdle(message) ? message : { invalid: 'end-idle: requestId, whose, limit' };
     case 'drain':
       if (!isCount(message.graceMs)) return { invalid: 'drain: graceMs' };
       return { kind: 'drain', graceMs: message.graceMs };
@@ -149,9 +149,9 @@ export function parseFromWorker(message: unknown): FromWorker | { readonly inval
       return { kind: 'log', level, event, fields };
     }
     case 'ended': {
-      const { question, connections } = message;
-      if (!isCount(question) || !isCount(connections)) return { invalid: 'ended: how many' };
-      return { kind: 'ended', question, connections };
+      const { requestId, connections } = message;
+      if (!isCount(requestId) || !isCount(connections)) return { invalid: 'ended: how many' };
+      return { kind: 'ended', requestId, connections };
     }
     case 'pong':
       return { kind: 'pong' };
@@ -276,7 +276,7 @@ const isAssignment = isShape<Assignment>({
 
 const isEndIdle = isShape<{ readonly kind: 'end-idle' } & EndIdle>({
   kind: oneOf('end-idle'),
-  question: isCount,
+  requestId: isCount,
   frontend: isText,
   backend: isText,
   limit: isShape<IdleLimit>({ connections: isCount, silentMs: isCount }),

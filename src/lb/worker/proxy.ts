@@ -20,7 +20,7 @@ export interface FrontendProxy {
   shut(): void;
   resetClients(): void;
   /** Resets the clients of one backend. */
-  sever(backend: string): void;
+  resetBackend(backend: string): void;
   /** Resets one backend's longest-idle clients; resolves with how many. */
   endIdle(backend: string, limit: IdleLimit): Promise<number>;
   /** The final call. Counts are still reported until the last client disconnects. */

@@ -3,9 +3,9 @@
  * set; see rules.ts for why.
  *
  * A destination that leaves a plan is kept with weight 0 until its last connection has ended.
- * Removing it would break its connections at their next packet, which `sever` and `release` do on
- * purpose. Our services are read from the kernel each time. Those with marks that this process did
- * not assign belong to a previous agent, and are removed once their connections have ended.
+ * Removing it would break its connections at their next packet, which `resetBackend` and `release`
+ * do on purpose. Our services are read from the kernel each time. Those with marks that this
+ * process did not assign belong to a previous agent, and go once their connections have ended.
  */
 
 import { defined } from '../../base/assert.ts';
@@ -158,7 +158,7 @@ class IpvsForwarder implements VirtualServerForwarder {
     });
   }
 
-  sever(frontend: Frontend, backend: IpvsDestKey): Promise<number> {
+  resetBackend(frontend: Frontend, backend: IpvsDestKey): Promise<number> {
     return this.#inTurn(async () => {
       const servers = this.#open();
       const mark = this.#marks.get(keyOf(frontend));
@@ -194,7 +194,8 @@ class IpvsForwarder implements VirtualServerForwarder {
           await this.#inTurn(() => nft(resetRules(familyOf(frontend.address), connections)));
         },
       });
-      if (empties && ended < limit.connections && !isUsed()) await this.sever(frontend, backend);
+      if (empties && ended < limit.connections && !isUsed())
+        await this.resetBackend(frontend, backend);
       return ended;
     } finally {
       conntrack.close();

@@ -65,7 +65,7 @@ async function endElsewhere(
 ): Promise<void> {
   await conntrack.drop(connections);
   nudge(connections);
-  // As after sever(): else the same client's next connection would not be translated.
+  // As after resetBackend(): else the same client's next connection would not be translated.
   conntrack.forget(connections);
   // This conntrack entry is kept, so that a firewall accepts the server's reply.
   nudge(connections.map(({ answers, returnsTo }) => ({ to: returnsTo, client: answers })));

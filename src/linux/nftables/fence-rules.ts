@@ -34,7 +34,7 @@ export const KEPT_PRIORITY = -501;
 
 export const SET = 'lease';
 const MEMBERS = 'members';
-/** Checks neighbour messages against many VIPs. Old versions of nft have no named set for that. */
+/** Checks neighbor messages against many VIPs. Old versions of nft have no named set for that. */
 export const TARGETS_CHAIN = 'targets';
 /** The set's only key, as an expression that nft accepts where it wants one: always 1. */
 const KEY = 'numgen inc mod 1 offset 1';

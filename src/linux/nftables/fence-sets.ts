@@ -55,7 +55,7 @@ export function pairOf(address: string): string {
   return `${address} . ${address}`;
 }
 
-/** Matches the target of a neighbour message, 48 bytes into the packet. */
+/** Matches the target of a neighbor message, 48 bytes into the packet. */
 export function hasTarget(addresses: readonly string[]): string {
   const hexOf = (address: string): string =>
     `0x${Buffer.from(defined(parseIp(address), `address ${address}`)).toString('hex')}`;

@@ -99,7 +99,7 @@ export class NftForwarder implements Forwarder {
     return this.#inTurn(() => this.#set(plans));
   }
 
-  async sever(
+  async resetBackend(
     { address, port, protocol }: Pick<ForwardPlan, 'address' | 'port' | 'protocol'>,
     backend: { readonly address: string; readonly port: number },
   ): Promise<number> {

@@ -163,7 +163,7 @@ function arpFilter(addresses: readonly string[]): readonly FilterStep[] {
   return [[0x20, 0, 0, ARP_SENDER], ...takeOneOf(addresses.map((address) => word(address, 0)))];
 }
 
-/** Neighbour advertisements whose target ends as one of the addresses does. */
+/** Neighbor advertisements whose target ends as one of the addresses does. */
 function advertisementFilter(addresses: readonly string[]): readonly FilterStep[] {
   return [
     [0x30, 0, 0, 20], // load the byte "next header"

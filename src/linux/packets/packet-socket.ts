@@ -102,7 +102,7 @@ export function* received(fd: number): Generator<Uint8Array> {
 export const ARP_SENDER = 28;
 export const NA_TARGET = 62;
 
-/** The sender of an ARP frame, or the target of a neighbour advertisement. */
+/** The sender of an ARP frame, or the target of a neighbor advertisement. */
 export function claimedAddress(family: IpFamily, frame: Uint8Array): string {
   const [from, bytes] = family === 4 ? [ARP_SENDER, 4] : [NA_TARGET, 16];
   return formatIp(frame.subarray(from, from + bytes));

@@ -238,11 +238,11 @@ export class RelayForwarder implements Forwarder {
     return { address, port, members, orders, own: server, flags, allowedSources };
   }
 
-  sever(
+  resetBackend(
     frontend: Pick<ForwardPlan, 'address' | 'port' | 'protocol'>,
     backend: Pick<RelayMember, 'address' | 'port'>,
   ): Promise<number> {
-    return this.#rules.sever(frontend, backend);
+    return this.#rules.resetBackend(frontend, backend);
   }
 
   endIdle(...idle: Parameters<Forwarder['endIdle']>): Promise<number> {

@@ -10,7 +10,7 @@
  *   A holder that uses another data path (`standby`) leaves them to that path.
  * - `unknown` resets forwarded packets that were not translated. They belong to a connection that
  *   this host had on another data path. It drops those for the VIP's other ports: the fence
- *   admits members per VIP, and two hosts with stale neighbour entries would route them in a loop.
+ *   admits members per VIP, and two hosts with stale neighbor entries would route them in a loop.
  * - `bridged` postpones conntrack and NAT. br_netfilter runs the prerouting hooks at the bridge
  *   port, before the fence and the program see the frame on the bridge. The program reinjects the
  *   packets that stay here. This also works without br_netfilter, which may be enabled at any time.

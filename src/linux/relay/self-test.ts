@@ -100,7 +100,7 @@ async function probeMember(
   const own = ownAddress(route, link, address);
   if (from == null || own === null) return `${address} is not on the same link as ${vip}`;
   const to = await resolveMac(clock, route, index, address);
-  if (to === null) return `${address} has no neighbour entry on ${link}`;
+  if (to === null) return `${address} has no neighbor entry on ${link}`;
   if (!macs.includes(to)) return otherMac(address, to, vip);
   const probe: Segment = {
     from: own,
@@ -187,7 +187,7 @@ function diagnose(
   return `the relay program does not run on ${host} (${remedy})`;
 }
 
-/** Health checks keep the neighbour entry fresh, but the first one may still be resolving it. */
+/** Health checks keep the neighbor entry fresh, but the first one may still be resolving it. */
 async function resolveMac(
   clock: Clock,
   route: NetlinkSocket,

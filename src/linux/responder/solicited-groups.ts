@@ -1,6 +1,6 @@
 /**
  * Memberships in the solicited-node multicast groups of IPv6 VIPs. Without them, NICs and switches
- * with MLD snooping discard the neighbour solicitations. They end with the process.
+ * with MLD snooping discard the neighbor solicitations. They end with the process.
  */
 import { defined } from '../../base/assert.ts';
 import { parseIp } from '../../base/ip.ts';

@@ -7,8 +7,8 @@ import { openElectionSocket } from '../../linux/sockets/election-socket.ts';
 import { LeaseHolder, leasePath } from '../lease.ts';
 import type { MigrationRecord } from '../record.ts';
 import { FAST_ADVERT_MS, VrrpAdvertiser } from '../vrrp-advertiser.ts';
+import { type MigrationDeps, readStatus } from './deps.ts';
 import { ClusterApi } from './kubernetes/api.ts';
-import { type MigrationWorld, readStatus } from './world.ts';
 
 export interface Contest {
   /** Makes this host win the election, and keep winning it. */
@@ -22,14 +22,14 @@ export interface Contest {
 }
 
 export async function openContest(
-  world: MigrationWorld,
+  deps: MigrationDeps,
   { lease, elections }: Pick<MigrationRecord, 'lease' | 'elections'>,
 ): Promise<Contest> {
-  const { clock } = world;
+  const { clock } = deps;
   if (lease === null) return byVrrp(new VrrpAdvertiser(clock, elections, openElectionSocket));
   const { ask } = await ClusterApi.open(clock, lease.kubeconfig);
   const path = leasePath(lease);
-  const node = (await readStatus(world)).self.name;
+  const node = (await readStatus(deps)).self.name;
   const holder = new LeaseHolder(
     clock,
     (method, body) => ask(method, path, body),

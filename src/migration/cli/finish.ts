@@ -7,9 +7,9 @@ import { existsSync, renameSync } from 'node:fs';
 import { socketInodesOf, tcpSockets } from '../../linux/host/tcp-sockets.ts';
 import type { BalancerProgram } from '../plan.ts';
 import { type MigrationRecord, removeMigration } from '../record.ts';
+import { hasTaken, type MigrationDeps, readStatus, refusal, serve } from './deps.ts';
 import { finishInKubernetes } from './kubernetes/conclude.ts';
 import { keptAs } from './services.ts';
-import { hasTaken, type MigrationWorld, readStatus, refusal, serve } from './world.ts';
 
 export interface Finished {
   /** The new path of each file. */
@@ -21,11 +21,11 @@ export interface Finished {
  * of a wildcard listener, other configuration files, or changes since `migrate run`.
  */
 export async function withBalancersInUse(
-  world: MigrationWorld,
+  deps: MigrationDeps,
   record: MigrationRecord,
 ): Promise<MigrationRecord> {
   const { files, vips } = record;
-  const migrated = (await readStatus(world)).frontends.filter(({ address }) =>
+  const migrated = (await readStatus(deps)).frontends.filter(({ address }) =>
     vips.includes(address),
   );
   const usesOf = (program: BalancerProgram): readonly string[] => {
@@ -56,12 +56,12 @@ export async function withBalancersInUse(
 
 /** @param disable the command that keeps the old tool from starting at boot, if one is needed */
 export async function finish(
-  world: MigrationWorld,
+  deps: MigrationDeps,
   record: MigrationRecord,
   disable: string | null,
 ): Promise<Finished> {
-  const { paths, printLine } = world;
-  const status = await readStatus(world);
+  const { paths, printLine } = deps;
+  const status = await readStatus(deps);
   const isHeld = status.vips.every(({ holder }) => holder !== null);
   if (record.phase !== 'taken' || !isHeld || !hasTaken(status, record.vips)) {
     throw refusal(
@@ -69,7 +69,7 @@ export async function finish(
       'run `holdfast migrate run` first',
     );
   }
-  await finishInKubernetes(world, record);
+  await finishInKubernetes(deps, record);
   if (disable !== null) {
     printLine('disabling the old tool …');
     await serve(disable);

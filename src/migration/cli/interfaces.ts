@@ -10,7 +10,7 @@ import type { Link, VipPlacement } from '../../vip/ports.ts';
 import type { VrrpInstance } from '../keepalived.ts';
 import type { KubeVip } from '../kube-vip.ts';
 import { blocker, type Remark } from '../source.ts';
-import { type MigrationWorld, refusal } from './world.ts';
+import { type MigrationDeps, refusal } from './deps.ts';
 
 export interface Interfaces {
   readonly placements: readonly VipPlacement[];
@@ -18,7 +18,7 @@ export interface Interfaces {
 }
 
 export async function inspectInterfaces(
-  { clock, paths }: MigrationWorld,
+  { clock, paths }: MigrationDeps,
   { vips }: Spec,
   instances: readonly VrrpInstance[],
 ): Promise<Interfaces> {

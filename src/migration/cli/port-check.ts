@@ -15,7 +15,7 @@ import { type PortResponse, type PortTarget, probePort } from './port-probe.ts';
 /** Several connections, so that more than one backend responds. */
 const SAMPLES = 3;
 const CONCURRENT_PORTS = 64;
-/** A difference must persist, because data paths and neighbour caches settle after a change. */
+/** A difference must persist, because data paths and neighbor caches settle after a change. */
 const ROUNDS = 4;
 const ROUND_PAUSE_MS: Millis = 500;
 

@@ -9,19 +9,19 @@ import { applyEditBy } from '../../command/spec-change.ts';
 import { StandIn } from '../../linux/host/stand-in.ts';
 import { type MigrationRecord, removeMigration } from '../record.ts';
 import { openContest } from './contest.ts';
-import { returnToKubernetes } from './kubernetes/conclude.ts';
-import { returnRouted } from './kubernetes/routed-rollback.ts';
-import { joined, only, without } from './spec-edits.ts';
 import {
   hasTaken,
   leadHere,
-  type MigrationWorld,
+  type MigrationDeps,
   readStatus,
   refusal,
   serve,
   waitForHolder,
   waitUntil,
-} from './world.ts';
+} from './deps.ts';
+import { returnToKubernetes } from './kubernetes/conclude.ts';
+import { returnRouted } from './kubernetes/routed-rollback.ts';
+import { joined, only, without } from './spec-edits.ts';
 
 /** Enough for a keepalived with long advertisement intervals to become master. */
 const TAKEOVER_TIMEOUT_MS: Millis = 50_000;
@@ -37,43 +37,43 @@ export interface GivenBack {
 
 /** @param start the command that starts the old tool on this host */
 export async function giveBack(
-  world: MigrationWorld,
+  deps: MigrationDeps,
   record: MigrationRecord,
   start: string,
 ): Promise<GivenBack> {
   const { vips } = record;
-  const moved = vips.length > 0 && hasTaken(await readStatus(world), vips);
-  await returnToKubernetes(world, record, async () => {
+  const moved = vips.length > 0 && hasTaken(await readStatus(deps), vips);
+  await returnToKubernetes(deps, record, async () => {
     if (moved)
-      return (record.kubernetes?.isRouted ? returnRouted : returnHere)(world, record, start);
+      return (record.kubernetes?.isRouted ? returnRouted : returnHere)(deps, record, start);
     // An interrupted `run` may have left frontends for a VIP that was never claimed.
-    const isOurs = (await readStatus(world)).vips.some(({ address }) => vips.includes(address));
+    const isOurs = (await readStatus(deps)).vips.some(({ address }) => vips.includes(address));
     if (isOurs) {
-      await applyEditBy(world.agent, { yes: true }, (spec) => without(spec, new Set(vips)));
+      await applyEditBy(deps.agent, { yes: true }, (spec) => without(spec, new Set(vips)));
     }
-    world.printLine('starting the old tool …');
+    deps.printLine('starting the old tool …');
     await serve(start);
   });
-  removeMigration(world.paths);
+  removeMigration(deps.paths);
   return { vips, moved };
 }
 
 async function returnHere(
-  world: MigrationWorld,
+  deps: MigrationDeps,
   record: MigrationRecord,
   start: string,
 ): Promise<void> {
-  const { clock, printLine, agent } = world;
+  const { clock, printLine, agent } = deps;
   const { vips } = record;
-  await leadHere(world);
-  const contest = await openContest(world, record);
+  await leadHere(deps);
+  const contest = await openContest(deps, record);
   const standIn = new StandIn(vips, LOOPBACK_LIFETIME_SECONDS);
   const removed: Spec[] = [];
   try {
     // Keeps the other hosts' old tools from taking the VIP before this host's has started.
     await contest.begin();
     printLine('releasing the VIP …');
-    await keepingOnLoopback(world, standIn, async () => {
+    await keepingOnLoopback(deps, standIn, async () => {
       await applyEditBy(agent, { yes: true }, (spec) => {
         removed[0] = only(spec, new Set(vips));
         return without(spec, new Set(vips));
@@ -96,7 +96,7 @@ async function returnHere(
     if (former === undefined) throw error;
     printLine('the old tool has not taken over, so Holdfast keeps the VIP …');
     await applyEditBy(agent, { yes: true }, (spec) => joined(spec, former, null));
-    await waitForHolder(world, vips);
+    await waitForHolder(deps, vips);
     standIn.close();
     await contest.begin();
     await contest.leave();
@@ -108,7 +108,7 @@ async function returnHere(
 
 /** The agent removes the VIP from every interface, so keep restoring it while `act` runs. */
 async function keepingOnLoopback(
-  { clock }: MigrationWorld,
+  { clock }: MigrationDeps,
   standIn: StandIn,
   act: () => Promise<void>,
 ): Promise<void> {

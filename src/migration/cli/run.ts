@@ -20,6 +20,17 @@ import { type BalancerProgram, type Plan, withMembers } from '../plan.ts';
 import { type MigrationRecord, readMigration, removeMigration, writeMigration } from '../record.ts';
 import { electionsOf } from '../vrrp-advertiser.ts';
 import { type Contest, openContest } from './contest.ts';
+import {
+  hasTaken,
+  leadHere,
+  type MigrationDeps,
+  readStatus,
+  refusal,
+  requireHealthyCluster,
+  serve,
+  waitForHolder,
+  waitUntil,
+} from './deps.ts';
 import { inspectInterfaces, kubeVipFindings } from './interfaces.ts';
 import { returnToKubernetes } from './kubernetes/conclude.ts';
 import { KubernetesTakeover, type ServicesTaken, withOwnPeers } from './kubernetes/takeover.ts';
@@ -29,17 +40,6 @@ import { isClosed, type PortState, portTargets, recordPorts, verifyPorts } from 
 import { requireAccepted } from './review.ts';
 import { giveBack } from './rollback.ts';
 import { joined, without } from './spec-edits.ts';
-import {
-  hasTaken,
-  leadHere,
-  type MigrationWorld,
-  readStatus,
-  refusal,
-  requireHealthyCluster,
-  serve,
-  waitForHolder,
-  waitUntil,
-} from './world.ts';
 
 export { without };
 
@@ -91,15 +91,15 @@ interface Progress {
   step: 'balancing' | 'electing' | 'stopping' | 'stopped';
 }
 
-export async function takeOver(world: MigrationWorld, given: TakeOver): Promise<Taken> {
-  const move = await withOwnPeers(world, given);
-  const { printLine, paths, clock } = world;
+export async function takeOver(deps: MigrationDeps, given: TakeOver): Promise<Taken> {
+  const move = await withOwnPeers(deps, given);
+  const { printLine, paths, clock } = deps;
   const vips = move.plan.spec.vips.map(({ address }) => address);
-  const { already, placements } = await preflight(world, move, vips);
-  const cluster = await KubernetesTakeover.open(world, move);
-  const before = await baseline(world, move);
+  const { already, placements } = await preflight(deps, move, vips);
+  const cluster = await KubernetesTakeover.open(deps, move);
+  const before = await baseline(deps, move);
   const record = { ...recordOf(move, vips), ...cluster?.record };
-  const contest = await openContest(world, record);
+  const contest = await openContest(deps, record);
   const progress: Progress = { record, contest, cluster, already, step: 'balancing' };
   // A routed VIP gets its session only when the old tool has stopped.
   const isRouted = record.kubernetes?.isRouted === true;
@@ -108,13 +108,13 @@ export async function takeOver(world: MigrationWorld, given: TakeOver): Promise<
   try {
     if (already) await contest.begin();
     else {
-      const claim = await startBalancing(world, move, before);
+      const claim = await startBalancing(deps, move, before);
       printLine('taking over the VIP …');
       progress.step = 'electing';
       await contest.begin();
-      if (!isRouted) await waitForRelease(world, placements, contest);
+      if (!isRouted) await waitForRelease(deps, placements, contest);
       await claim();
-      if (!isRouted) await waitForHolder(world, vips);
+      if (!isRouted) await waitForHolder(deps, vips);
       // Otherwise the check after the stop suffices, and the old tool is stopped without delay.
       if (move.start === undefined && !isRouted) await verifyPorts(clock, before);
     }
@@ -124,32 +124,32 @@ export async function takeOver(world: MigrationWorld, given: TakeOver): Promise<
     await serve(move.stop);
     progress.step = 'stopped';
     services = await cluster?.afterStop();
-    await (isRouted ? waitForRoutes : removeLeftovers)(world, vips);
+    await (isRouted ? waitForRoutes : removeLeftovers)(deps, vips);
     await sleep(clock, AGENT_ADVERTISES_WITHIN_MS);
     await verifyPorts(clock, before);
     await cluster?.verify();
     writeMigration(paths, { ...record, phase: 'taken' });
   } catch (error) {
     printLine('rolling back …');
-    const outcome = await undo(world, move, progress).catch(
+    const outcome = await undo(deps, move, progress).catch(
       (failure: unknown) => `the rollback failed: ${describeError(failure)}`,
     );
     throw withOutcome(error, outcome);
   }
-  await leave(world, contest);
+  await leave(deps, contest);
   if (before.length > 0) printLine('all checked ports respond as before');
   const ports = before.map(({ address, port, responses }) => ({ address, port, responses }));
   return { vips, already, ports, services };
 }
 
 async function preflight(
-  world: MigrationWorld,
+  deps: MigrationDeps,
   { plan, tools, accepted = [] }: TakeOver,
   vips: readonly string[],
 ): Promise<{ readonly already: boolean; readonly placements: readonly VipPlacement[] }> {
-  const status = await readStatus(world);
+  const status = await readStatus(deps);
   requireHealthyCluster(status);
-  const earlier = readMigration(world.paths);
+  const earlier = readMigration(deps.paths);
   if (earlier !== null && (earlier.vips.length === 0) !== (vips.length === 0)) {
     throw refusal(
       'another migration is in progress on this host',
@@ -165,19 +165,19 @@ async function preflight(
     );
   }
   const instances = tools.keepalived?.instances ?? [];
-  const { placements, remarks: moved } = await inspectInterfaces(world, plan.spec, instances);
+  const { placements, remarks: moved } = await inspectInterfaces(deps, plan.spec, instances);
   const remarks = [...moved, ...kubeVipFindings(tools.kubeVip, placements)];
-  if (remarks.length > 0) world.printLine(remarksText({ remarks }));
+  if (remarks.length > 0) deps.printLine(remarksText({ remarks }));
   requireAccepted(remarks, accepted);
   // The frontends of an interrupted run would respond in place of the old tool.
   if (!already && status.vips.some(({ address }) => vips.includes(address))) {
-    await applyEditBy(world.agent, { yes: true }, (spec) => without(spec, new Set(vips)));
+    await applyEditBy(deps.agent, { yes: true }, (spec) => without(spec, new Set(vips)));
   }
   return { already, placements };
 }
 
 async function baseline(
-  { clock, printLine }: MigrationWorld,
+  { clock, printLine }: MigrationDeps,
   { plan, ignoredPorts = [] }: TakeOver,
 ): Promise<readonly PortState[]> {
   const targets = portTargets(clock, plan).filter(({ port }) => !ignoredPorts.includes(port));
@@ -191,34 +191,34 @@ async function baseline(
 
 /** Returns a description of the resulting state. */
 async function undo(
-  world: MigrationWorld,
+  deps: MigrationDeps,
   { start }: TakeOver,
   { record, contest, cluster, already, step }: Progress,
 ): Promise<string> {
   const { vips } = record;
   const rolledBack = 'the migration was rolled back';
   // The contest's timer would keep this process alive if the agent were unreachable.
-  const status = await readStatus(world).catch(async (error: unknown) => {
+  const status = await readStatus(deps).catch(async (error: unknown) => {
     await contest.handBack();
     throw error;
   });
   if (!hasTaken(status, vips)) {
     if (step !== 'balancing') await contest.handBack();
-    await applyEditBy(world.agent, { yes: true }, (spec) => without(spec, new Set(vips)));
-    removeMigration(world.paths);
+    await applyEditBy(deps.agent, { yes: true }, (spec) => without(spec, new Set(vips)));
+    removeMigration(deps.paths);
     return rolledBack;
   }
-  await leave(world, contest);
+  await leave(deps, contest);
   if (step === 'stopped' && start === undefined) {
     return 'Holdfast keeps the VIP until you run `holdfast migrate rollback --start COMMAND`';
   }
   const restart = (step === 'stopping' || step === 'stopped' ? start : undefined) ?? 'true';
   if (already && (vips.length > 0 || !cluster?.changesCluster)) {
     const run = (): Promise<void> => serve(restart);
-    await (cluster?.changesCluster ? returnToKubernetes(world, record, run) : run());
+    await (cluster?.changesCluster ? returnToKubernetes(deps, record, run) : run());
     return 'the old tool runs on this host, and Holdfast keeps the VIP';
   }
-  await giveBack(world, record, restart);
+  await giveBack(deps, record, restart);
   return rolledBack;
 }
 
@@ -233,7 +233,7 @@ function withOutcome(error: unknown, outcome: string): OperatingError {
   });
 }
 
-async function leave({ printLine }: MigrationWorld, contest: Contest): Promise<void> {
+async function leave({ printLine }: MigrationDeps, contest: Contest): Promise<void> {
   await contest.leave().catch((error: unknown) => printLine(`warning: ${describeError(error)}`));
 }
 
@@ -257,22 +257,22 @@ function recordOf({ tools, plan }: TakeOver, vips: readonly string[]): Migration
   };
 }
 
-function waitForRoutes(world: MigrationWorld, vips: readonly string[]): Promise<void> {
-  return waitForHolder(world, vips, 60_000);
+function waitForRoutes(deps: MigrationDeps, vips: readonly string[]): Promise<void> {
+  return waitForHolder(deps, vips, 60_000);
 }
 
 /** A stopped kube-vip may leave the VIP behind, without a lifetime. */
-async function removeLeftovers(world: MigrationWorld, vips: readonly string[]): Promise<void> {
-  const table = createAddressTable(world.clock);
+async function removeLeftovers(deps: MigrationDeps, vips: readonly string[]): Promise<void> {
+  const table = createAddressTable(deps.clock);
   try {
     const isGone = async (): Promise<boolean> => {
-      const { vips: held } = await readStatus(world);
+      const { vips: held } = await readStatus(deps);
       if (held.some(({ heldHere }) => heldHere)) return true;
       const here = table.links().flatMap(({ addresses }) => addresses);
       return !here.some(({ address }) => vips.includes(address));
     };
     const otherwise = (): OperatingError => refusal('the VIP is still on this host', '');
-    await waitUntil(world.clock, isGone, { withinMs: POD_STOPS_WITHIN_MS, otherwise }).catch(() =>
+    await waitUntil(deps.clock, isGone, { withinMs: POD_STOPS_WITHIN_MS, otherwise }).catch(() =>
       table.remove(vips),
     );
   } finally {
@@ -282,11 +282,11 @@ async function removeLeftovers(world: MigrationWorld, vips: readonly string[]): 
 
 /** Returns the prepared change that claims the VIPs. */
 async function startBalancing(
-  world: MigrationWorld,
+  deps: MigrationDeps,
   { plan, ignoredPorts = [] }: TakeOver,
   before: readonly PortState[],
 ): Promise<() => Promise<unknown>> {
-  const { printLine, agent, clock } = world;
+  const { printLine, agent, clock } = deps;
   const open = new Set(
     before.filter((each) => !isClosed(each)).map((each) => `${each.address} ${each.port}`),
   );
@@ -295,16 +295,16 @@ async function startBalancing(
     printLine(`port ${port} of ${vip} has not responded, so it gets no frontend`);
     return false;
   });
-  const wanted = withMembers({ ...plan.spec, frontends }, membersOf(await readStatus(world)));
+  const wanted = withMembers({ ...plan.spec, frontends }, membersOf(await readStatus(deps)));
   printLine('starting load balancing alongside the old tool …');
   await applyEditBy(agent, { yes: true }, (spec) => joined(spec, wanted, nowhere));
   await served(
-    world,
+    deps,
     frontends.filter(({ port }) => !ignoredPorts.includes(port)),
   );
-  await dataPathsInstalled(world);
+  await dataPathsInstalled(deps);
   await verifyPorts(clock, before);
-  await leadHere(world);
+  await leadHere(deps);
   return prepareEdit(agent, { yes: true }, (spec) => joined(spec, wanted, null));
 }
 
@@ -314,17 +314,17 @@ function membersOf({ members }: StatusDocument): ReadonlySet<string> {
 }
 
 /** Waits until this host sees a healthy backend for each frontend. */
-async function served(world: MigrationWorld, wanted: Spec['frontends']): Promise<void> {
+async function served(deps: MigrationDeps, wanted: Spec['frontends']): Promise<void> {
   const ports = new Set(wanted.map(({ vip, port }) => `${vip} ${port}`));
   let missing = '';
   const isServed = async (): Promise<boolean> => {
-    const all = (await readStatus(world)).frontends;
+    const all = (await readStatus(deps)).frontends;
     const ours = all.filter(({ address, port }) => ports.has(`${address} ${port}`));
     const bad = ours.find(({ backends }) => !backends.some(({ state }) => state === 'up'));
     missing = bad === undefined ? 'a frontend' : `${bad.name} (${bad.backends[0]?.reason ?? ''})`;
     return ours.length === wanted.length && bad === undefined;
   };
-  await waitUntil(world.clock, isServed, {
+  await waitUntil(deps.clock, isServed, {
     withinMs: SERVED_WITHIN_MS,
     otherwise: () =>
       refusal(
@@ -335,13 +335,13 @@ async function served(world: MigrationWorld, wanted: Spec['frontends']): Promise
 }
 
 /** Until then the old tool answers the port check in place of Holdfast. */
-function dataPathsInstalled(world: MigrationWorld): Promise<void> {
+function dataPathsInstalled(deps: MigrationDeps): Promise<void> {
   let pending: string | undefined;
   const isInstalled = async (): Promise<boolean> => {
-    pending = (await readStatus(world)).frontends.find((each) => each.dataPathPending)?.name;
+    pending = (await readStatus(deps)).frontends.find((each) => each.dataPathPending)?.name;
     return pending === undefined;
   };
-  return waitUntil(world.clock, isInstalled, {
+  return waitUntil(deps.clock, isInstalled, {
     withinMs: INSTALLED_WITHIN_MS,
     otherwise: () => refusal(`${pending} has no data path yet`, 'see `journalctl -u holdfast`'),
   });
@@ -349,11 +349,11 @@ function dataPathsInstalled(world: MigrationWorld): Promise<void> {
 
 /** Waits until no other host answers for the VIPs. Those on this host are taken over in place. */
 async function waitForRelease(
-  world: MigrationWorld,
+  deps: MigrationDeps,
   vips: readonly VipPlacement[],
   contest: Contest,
 ): Promise<void> {
-  const { clock } = world;
+  const { clock } = deps;
   let mac = '';
   const isSilent = async (): Promise<boolean> => {
     // In parallel: clients have no VIP from the release until the last probe ends.

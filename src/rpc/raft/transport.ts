@@ -133,10 +133,10 @@ export class RaftTransport implements Transport {
     const role = this.#roleOf(peer);
     servePlain(socket, {
       onGreeting: (address) => {
-        this.#arrive(peer, withoutDns(address, socket.remoteAddress));
+        this.#registerStream(peer, withoutDns(address, socket.remoteAddress));
         socket.once('close', () => this.#leave(peer.nodeId));
       },
-      onMessage: (bytes) => this.#take('control', peer, role, bytes),
+      onMessage: (bytes) => this.#receive('control', peer, role, bytes),
       onTooLong: () => this.#invalid.note('too-long', { peer: peer.nodeId }),
     });
   }
@@ -203,7 +203,7 @@ export class RaftTransport implements Transport {
   ): void {
     this.#begin(peer, call, done);
     const role = this.#roleOf(peer);
-    call.on('data', (bytes: Uint8Array) => this.#take(kind, peer, role, bytes));
+    call.on('data', (bytes: Uint8Array) => this.#receive(kind, peer, role, bytes));
     call.on('end', () => done(null, emptyAnswer));
   }
 
@@ -213,7 +213,7 @@ export class RaftTransport implements Transport {
     return membership.kind === 'member' ? membership.role : 'guest';
   }
 
-  #take(kind: 'control' | 'log', peer: PeerIdentity, role: Role, bytes: Uint8Array): void {
+  #receive(kind: 'control' | 'log', peer: PeerIdentity, role: Role, bytes: Uint8Array): void {
     this.#received(kind, bytes.length);
     if (kind === 'log' && !maySend(role, 'append')) {
       this.#invalid.note('not-permitted', { peer: peer.nodeId });
@@ -276,7 +276,7 @@ export class RaftTransport implements Transport {
       return;
     }
     const [address] = call.metadata.get(addressKey);
-    this.#arrive(peer, String(address ?? ''));
+    this.#registerStream(peer, String(address ?? ''));
     call.once('close', () => this.#leave(peer.nodeId));
     // The headers notify the peer that the stream was accepted.
     const headers = new Metadata();
@@ -285,14 +285,14 @@ export class RaftTransport implements Transport {
   }
 
   /** Registers a stream from `peer`, until {@link RaftTransport.#leave}. */
-  #arrive(peer: PeerIdentity, address: string): void {
-    this.#meet(peer, address);
+  #registerStream(peer: PeerIdentity, address: string): void {
+    this.#ensureReplyLink(peer, address);
     this.#linkTo(peer.nodeId)?.called();
     this.#inbound.set(peer.nodeId, (this.#inbound.get(peer.nodeId) ?? 0) + 1);
   }
 
   /** Makes sure that `peer` can be answered. */
-  #meet(peer: PeerIdentity, address: string): void {
+  #ensureReplyLink(peer: PeerIdentity, address: string): void {
     const id = peer.nodeId;
     if (id === this.#self || this.#peers.has(id) || parseHostPort(address) === null) return;
     const guest = { id, address, publicKeyHash: peer.publicKeyHash };

@@ -83,7 +83,7 @@ export function transition(state: KeeperState, event: KeeperEvent, now: Millis):
   }
 }
 
-/** How much longer the agent may rely on the grant. It lets go a little before the kernel does. */
+/** How much longer the agent may rely on the grant. The kernel's deadline is a little later. */
 export function usableMs({ grantDeadline }: KeeperState, now: Millis): Millis {
   return grantDeadline - AGENT_MARGIN_MS - now;
 }

@@ -24,7 +24,7 @@ export interface SharedRoundsDeps {
   readonly probe: (entry: Entry, urgency: Urgency) => void;
   /** The entries whose claim begins at the next step. */
   readonly queue: Set<Entry>;
-  /** Starts that step. */
+  /** Starts the claims of the queued entries. */
   readonly onRoundEnd: () => void;
 }
 

@@ -34,7 +34,7 @@ export type VipEvent =
   | 'revoked'
   | 'freed'
   | 'placed'
-  /** To another interface. */
+  /** The VIP now belongs on another interface. */
   | 'moved'
   | 'refused'
   | 'probe-passed'

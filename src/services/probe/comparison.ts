@@ -1,6 +1,10 @@
 /**
  * Decides whether a member is to blame for unanswered probes. Silence alone proves nothing: the
  * Service may admit only certain clients, its pods may be broken, or the prober may be cut off.
+ *
+ * So the same prober sends the same SYN to several members. Say n1 and n3 get no reply through n2,
+ * but n1 gets one through n4. Then n2 is a suspect, and n4 is its reference. n2 is blamed only if
+ * it stays silent for twelve more SYNs from each prober, while n4 answers all of n1's.
  */
 import type { Probe, ProbeOutcome } from '../../cluster/service-probes.ts';
 import type { NodeId } from '../../raft/types.ts';
@@ -27,6 +31,7 @@ export interface Probers {
   readonly run: RunProbes;
 }
 
+/** A reset passes too: it shows that the node has forwarded the SYN or has a rule for it. */
 export function passes({ outcome }: Result): boolean {
   return outcome === 'answered' || outcome === 'refused';
 }
@@ -99,7 +104,11 @@ export async function confirm(
   return left.map(({ failed }) => failed.target);
 }
 
-/** Whether the holder keeps ignoring ARP or NDP requests from probers on the VIP's link. */
+/**
+ * Whether the holder keeps ignoring ARP or NDP requests from probers on the VIP's link. Silence
+ * counts only while the holder confirms that it holds the VIP and some control probe is answered,
+ * which rules out a move and a prober that is cut off.
+ */
 export async function ignoresArp(
   probers: Probers,
   vip: ProbedVip,

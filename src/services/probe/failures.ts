@@ -1,4 +1,8 @@
-/** The members that fail the probes of one group, and the rules by which they recover. Pure. */
+/**
+ * The members that fail the probes of one pool and address family, and how they recover. A SYN can
+ * be sent to any member, so that failure ends with the first answer. A failure to answer ARP or NDP
+ * can only be tested on a holder, so it ends after a fixed time. Pure.
+ */
 import type { Millis } from '../../base/clock.ts';
 import type { ProbeFailure, ProbeGroup } from '../../cluster/state/probes.ts';
 import type { NodeId } from '../../raft/types.ts';
@@ -10,6 +14,7 @@ interface SynFailure {
   readonly addresses: Set<string>;
   /** Whether it has answered for another VIP since it last failed. */
   answersOthers: boolean;
+  /** Whether it counts for all VIPs of the group, and not only for `addresses`. */
   isGeneral: boolean;
 }
 

@@ -1,11 +1,18 @@
 /**
- * Decides whether a member that fails for some VIPs is taken to fail for all VIPs of their group.
- * A pod can drop SYNs on one node, so one namespace must not count against the others. Pure.
+ * Decides whether a member that fails the probes of some VIPs is taken to fail for all VIPs of
+ * their group, which is one pool and address family. Only a sample is probed, so a broken node
+ * would otherwise lose its VIPs one by one. But a pod or a NetworkPolicy can drop SYNs on one node,
+ * so the failures of one namespace, or tenant, must not move the VIPs of the others. Pure.
+ *
+ * Say the namespaces `shop` and `blog` each have a VIP, and n2 fails for that of `shop`:
+ * - If n2 answers for `blog`, it loses only the VIP of `shop`.
+ * - If it fails for `blog` too, it loses both, and gets no new ones.
+ * - If `blog` has not been probed on n2 yet, nothing more happens until it has.
  */
 import { tenantOf } from '../../cluster/state/probes.ts';
 import type { Allocation } from '../../cluster/state/services.ts';
 
-/** This many failures count against a member even if it answers for other VIPs. */
+/** This many failed tenants, or VIPs of the only tenant, count even if other VIPs answer. */
 const MANY_FAILURES = 8;
 /** Bounds the findings. Each namespace has its own share, so that none can crowd out another. */
 const MAX_FAILURES_PER_TENANT = 64;
@@ -16,19 +23,21 @@ export interface Evidence {
   readonly all: readonly Allocation[];
   /** Those that can be probed on the member, and are known to answer. */
   readonly testable: readonly Allocation[];
+  /** Those for which the member is silent while another member answers. */
   readonly failed: readonly Allocation[];
+  /** Whether the member has answered for another VIP since it last failed. */
   readonly answersOthers: boolean;
 }
 
 export function isGeneral({ all, testable, failed, answersOthers }: Evidence): boolean {
   const tenants = new Set(failed.map(tenantOf));
-  const isAccused = (vip: Allocation): boolean => tenants.has(tenantOf(vip));
-  const isOnlyTenant = tenants.size === 1 && all.every(isAccused);
+  const hasFailedTenant = (vip: Allocation): boolean => tenants.has(tenantOf(vip));
+  const isOnlyTenant = tenants.size === 1 && all.every(hasFailedTenant);
   if ((isOnlyTenant ? failed.length : tenants.size) >= MANY_FAILURES) return true;
   if (answersOthers) return false;
   // With the policy Cluster, the other nodes reach the same pods, so the node is the likely cause.
-  const isLikely = failed.some(({ localMembers }) => localMembers === null);
-  return isOnlyTenant || tenants.size > 1 || (isLikely && testable.every(isAccused));
+  const isNodeLikely = failed.some(({ localMembers }) => localMembers === null);
+  return isOnlyTenant || tenants.size > 1 || (isNodeLikely && testable.every(hasFailedTenant));
 }
 
 /** Whether a member's failure for this VIP may be recorded in addition to its others. */

@@ -1,6 +1,14 @@
 /**
- * Probes one group in rounds. A round sends each member one SYN for a VIP that is known to answer,
- * and tries a few VIPs that are new or did not answer. Only silence leads to more packets.
+ * On the leader, probes one group of VIPs, a pool and address family, in rounds. Probing every VIP
+ * on every member would cost too much, so only silence leads to more packets:
+ * 1. Sample: each member gets one SYN for a VIP that is known to answer. A few VIPs that are new or
+ *    did not answer are tried on their holders, and a few holders get an ARP or NDP request.
+ * 2. Compare: a VIP that was silent is probed on all members, to see whether the member or the
+ *    Service is at fault (comparison.ts).
+ * 3. Cross-check: a suspect is probed for other namespaces' VIPs, to see whether it fails for all
+ *    (generalization.ts).
+ *
+ * The confirmed failures (failures.ts) become replicated state, and placement avoids those members.
  */
 import type { Clock, Millis } from '../../base/clock.ts';
 import { hasSeenProxy } from '../../cluster/grants/forwarding.ts';
@@ -53,6 +61,7 @@ export interface SamplerDeps {
   readonly shouldAnswer: (vip: ProbedVip) => Promise<boolean | null>;
 }
 
+/** What the earlier rounds have shown about one VIP. */
 interface History {
   /** The assignment under which it was last probed. */
   readonly assignedAt: Index;
@@ -156,6 +165,7 @@ export class Sampler {
     return this.#failures.addressesOf(id).flatMap((address) => vips.get(address) ?? []);
   }
 
+  /** Forgets what concerns deleted VIPs and members, and failures that no probe could clear. */
   #prune({ vips }: Group, { state, hosts }: Snapshot): void {
     const now = this.#deps.clock.now();
     for (const address of this.#history.keys())
@@ -191,7 +201,10 @@ export class Sampler {
     return [...fresh, ...overdue];
   }
 
-  /** For each member one VIP, its own if possible, a spread one, and those that it failed. */
+  /**
+   * Each member is probed for one working VIP, which is one of its own if it holds any, for one
+   * spread VIP that it serves, and for those that it has failed, so that it can recover.
+   */
   #memberProbes({ group, snapshot, working }: Round): Probe[] {
     const byHolder = Map.groupBy(working, ({ holder }) => holder);
     const spread = inTurn(
@@ -212,7 +225,7 @@ export class Sampler {
     });
   }
 
-  /** Asks for the VIP that each holder has had longest. */
+  /** Uses the VIP that each holder has had longest, which is the least likely to be moving. */
   #arpProbes(held: readonly ProbedVip[]): Probe[] {
     const oldest = new Map<NodeId, ProbedVip>();
     for (const vip of held) oldest.set(vip.holder ?? '', vip);
@@ -262,6 +275,7 @@ export class Sampler {
     return fails && this.#stillHolds(holder, vip.address) ? [vip] : [];
   }
 
+  /** Steps 2 and 3. A verdict is dropped if its member or VIP has changed meanwhile. */
   async #investigate(round: Round, vips: readonly ProbedVip[]): Promise<void> {
     const first = await Promise.all(vips.map((vip) => this.#compare(round, vip)));
     const suspectIds = new Set(
@@ -331,6 +345,7 @@ export class Sampler {
     return { vip, suspects };
   }
 
+  /** No member has answered, so none is to blame. Retries with backoff, then reports the VIP. */
   async #noteMiss({ state }: Snapshot, vip: ProbedVip, results: readonly Result[]): Promise<void> {
     const { clock, shouldAnswer } = this.#deps;
     const { address, assignedAt } = vip;

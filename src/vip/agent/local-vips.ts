@@ -330,7 +330,7 @@ export class LocalVips implements VipHolder {
     return this.#exclusive;
   }
 
-  /** Of those, the ones that neighbours resolve by ARP or NDP. */
+  /** Of those, the ones that neighbors resolve by ARP or NDP. */
   onLink(): readonly VipPlacement[] {
     return carriedOf(this.#placed.filter(({ isRouted }) => !isRouted));
   }

@@ -4,9 +4,8 @@ import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { after, before, describe, test } from 'node:test';
 import { fileURLToPath } from 'node:url';
-import { isDeepStrictEqual } from 'node:util';
 import type { Child } from '../harness/children.ts';
-import { until } from '../harness/clock.ts';
+import { untilEqual } from '../harness/clock.ts';
 import { Cluster } from '../harness/cluster.ts';
 import type { Host } from '../harness/host.ts';
 import { createLab, type Lab } from '../harness/lab.ts';
@@ -37,15 +36,6 @@ ${binds.map((bind) => `  bind :::${bind} v4v6\n`).join('')}\
 async function run(host: Host, command: string): Promise<void> {
   const { code, stderr } = await host.exec(command.split(' '));
   assert.equal(code, 0, stderr);
-}
-
-async function becomes(what: string, read: () => Promise<unknown>, wanted: unknown): Promise<void> {
-  let seen: unknown;
-  const matches = async (): Promise<boolean> => {
-    seen = await read();
-    return isDeepStrictEqual(seen, wanted);
-  };
-  await until(matches, { what, everyMs: 300, saw: () => seen });
 }
 
 class Fixture {
@@ -126,7 +116,7 @@ class Fixture {
           ? (each.dataPathTrouble ?? each.dataPath)
           : each;
       });
-    return becomes('healthy frontends', read, paths);
+    return untilEqual('healthy frontends', read, paths);
   }
 
   restrict(allowedSources?: readonly string[]): Promise<void> {
@@ -159,7 +149,7 @@ async function proxyProtocol(it: Fixture): Promise<void> {
   const ports = frontends.map((_, index) => String(80 + index));
   const seen = async (): Promise<unknown> =>
     (await it.ask(it.listed, ports)).map((reply) => reply?.slice(3));
-  await becomes(
+  await untilEqual(
     'the addresses',
     seen,
     ports.map((port) => `${it.listed} ${it.vip} ${port}`),
@@ -188,20 +178,20 @@ async function backups(it: Fixture): Promise<void> {
     const names = replies.map((reply) => reply?.slice(0, 2) ?? 'none');
     return [0, 6, 12].map((at) => [...new Set(names.slice(at, at + 6))].sort().join());
   };
-  await becomes('the primary', used, ['n1', 'n1', 'n1']);
+  await untilEqual('the primary', used, ['n1', 'n1', 'n1']);
   await primary?.stop();
-  await becomes('the backups', used, ['n2', 'n2', 'n2,n3']);
+  await untilEqual('the backups', used, ['n2', 'n2', 'n2,n3']);
   await firstBackup?.stop();
-  await becomes('the second backup', used, ['n3', 'n3', 'n3']);
+  await untilEqual('the second backup', used, ['n3', 'n3', 'n3']);
   haproxy(it.lab.host('n1'), 'check', ['8003']);
-  await becomes('the primary again', used, ['n1', 'n1', 'n1']);
+  await untilEqual('the primary again', used, ['n1', 'n1', 'n1']);
 }
 
 async function allowList(it: Fixture): Promise<void> {
   await it.restrict([it.subnet, it.listed, it.isIpv6 ? '0.0.0.0/0' : '::/0']);
   // No member is listed, and `auto` still gets its self-test through.
   await it.serves(PATHS);
-  await becomes('the listed client', () => it.served(it.listed), PORTS);
+  await untilEqual('the listed client', () => it.served(it.listed), PORTS);
   const member = it.lab.host('n3');
   const others = [it.served(it.unlisted), it.served(it.addressOf(member), PORTS, member)];
   assert.deepEqual(await Promise.all(others), [[], []]);
@@ -220,21 +210,21 @@ async function flushedRuleset(it: Fixture): Promise<void> {
   } finally {
     holder.resumeAgent();
   }
-  await becomes('the listed client', () => it.served(it.listed), PORTS);
+  await untilEqual('the listed client', () => it.served(it.listed), PORTS);
   assert.deepEqual(await it.served(it.unlisted), []);
 }
 
 async function outdatedMember(it: Fixture): Promise<void> {
   await it.restrict();
   await it.serves(PATHS);
-  await becomes('every client', () => it.served(it.unlisted), PORTS);
+  await untilEqual('every client', () => it.served(it.unlisted), PORTS);
   await it.lab.host('n3').stopAgent();
   await it.restrict([it.subnet]);
   const relayed = Array(30).fill('100');
-  await becomes('the new list', () => it.served(it.unlisted, relayed), []);
+  await untilEqual('the new list', () => it.served(it.unlisted, relayed), []);
   const reachesIt = async (): Promise<boolean> =>
     (await it.ask(it.listed, relayed)).some((reply) => reply?.startsWith('n3'));
-  await becomes('the stopped member to serve', reachesIt, true);
+  await untilEqual('the stopped member to serve', reachesIt, true);
   assert.deepEqual(await it.served(it.unlisted, relayed), []);
 }
 

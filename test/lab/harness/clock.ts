@@ -2,6 +2,7 @@
  * The one clock of the lab: CLOCK_MONOTONIC in milliseconds, which every process of this machine
  * shares, so that instants taken in different processes may be compared.
  */
+import { isDeepStrictEqual } from 'node:util';
 
 /**
  * The minimum timeout of every wait, long enough that no test fails because the machine is slow. An
@@ -45,7 +46,7 @@ export async function until<T>(
       cause = error;
     }
     if (monotonicMs() >= deadline) {
-      const last = cause === undefined ? told(saw?.()) : String(cause);
+      const last = cause === undefined ? described(saw?.()) : String(cause);
       throw new Error(`waited ${patienceMs / 1_000} s in vain for ${what}${last && `: ${last}`}`, {
         cause,
       });
@@ -54,7 +55,30 @@ export async function until<T>(
   }
 }
 
-function told(seen: unknown): string {
+/** Polls `read` until it returns `expected`. An error counts as "not yet". */
+export async function untilEqual(
+  what: string,
+  read: () => Promise<unknown>,
+  expected: unknown,
+): Promise<void> {
+  let last: unknown;
+  const matches = async (): Promise<boolean> => {
+    last = await read();
+    return isDeepStrictEqual(last, expected);
+  };
+  await until(matches, { what, everyMs: 200, saw: () => last });
+}
+
+/** Repeats `check` until it does not throw. */
+export async function untilPasses(check: () => unknown): Promise<void> {
+  const passes = async (): Promise<boolean> => {
+    await check();
+    return true;
+  };
+  await until(passes, { what: String(check), everyMs: 250 });
+}
+
+function described(seen: unknown): string {
   if (seen === undefined) return '';
   return `last seen: ${typeof seen === 'string' ? seen : JSON.stringify(seen)}`;
 }

@@ -20,10 +20,10 @@ async function eventsOf(
 }
 
 /** Resolves with the last events of these names, once they are there in this order. */
-function eventually(
+function untilEvents(
   host: Host,
   names: readonly string[],
-  fits: (told: readonly TimelineEntry[]) => boolean = () => true,
+  fits: (entries: readonly TimelineEntry[]) => boolean = () => true,
 ): Promise<readonly TimelineEntry[]> {
   let last: readonly TimelineEntry[] = [];
   return until(
@@ -51,8 +51,8 @@ scenario('a requested handover is reported once, by any member', async (scene) =
   await cluster.settled();
 
   const names = ['vip.withdrawn', 'leader.elected', 'vip.moved'];
-  const fits = (told: readonly TimelineEntry[]) => told[1]?.seenBy.length === 3;
-  const [released, elected, moved] = await eventually(other, names, fits);
+  const fits = (entries: readonly TimelineEntry[]) => entries[1]?.seenBy.length === 3;
+  const [released, elected, moved] = await untilEvents(other, names, fits);
   assert.deepEqual(released?.seenBy, [holder.name]);
   assert.match(
     elected?.message ?? '',
@@ -73,16 +73,20 @@ scenario(
     assert.ok(other !== undefined);
 
     await holder.killAgent();
-    const [elected] = await eventually(other, ['leader.elected'], ([told]) => {
-      return told?.former === holder.name;
+    const [elected] = await untilEvents(other, ['leader.elected'], ([entries]) => {
+      return entries?.former === holder.name;
     });
-    await eventually(other, ['member.unreachable'], ([told]) => told?.name === holder.name);
+    await untilEvents(other, ['member.unreachable'], ([entries]) => entries?.name === holder.name);
     const gone = await other.cli(['events']);
     await holder.startAgent();
     await cluster.settled();
-    const [back] = await eventually(other, ['member.back'], ([told]) => told?.seenBy.length === 2);
-    const [started] = await eventually(other, ['agent.started'], ([told]) => {
-      return told?.seenBy[0] === holder.name;
+    const [back] = await untilEvents(
+      other,
+      ['member.back'],
+      ([entries]) => entries?.seenBy.length === 2,
+    );
+    const [started] = await untilEvents(other, ['agent.started'], ([entries]) => {
+      return entries?.seenBy[0] === holder.name;
     });
 
     assert.match(
@@ -106,9 +110,17 @@ scenario('a failing API server is reported once, with the reason', async (scene)
   await cluster.settled();
 
   await scene.server(host.name).setMode(500);
-  const [down] = await eventually(host, ['backend.down'], ([told]) => told?.seenBy.length === 3);
+  const [down] = await untilEvents(
+    host,
+    ['backend.down'],
+    ([entries]) => entries?.seenBy.length === 3,
+  );
   await scene.server(host.name).setMode('ok');
-  await eventually(host, ['backend.down', 'backend.up'], ([, told]) => told?.seenBy.length === 3);
+  await untilEvents(
+    host,
+    ['backend.down', 'backend.up'],
+    ([, entries]) => entries?.seenBy.length === 3,
+  );
 
   assert.equal(down?.backend, host.name);
   assert.match(String(down?.reason), /500/);
@@ -147,12 +159,12 @@ scenario('--follow streams new events', async (scene) => {
   await until(
     () => follower.log().includes(`${lab.vip} moved from ${holder.name} to ${next.name}`),
     {
-      what: 'the move to be told',
+      what: 'the move to be entries',
       saw: () => follower.log(),
     },
   );
   await follower.stop();
   await cluster.settled();
 
-  assert.equal(follower.log().match(/ became leader in term /g)?.length, 1, 'told once');
+  assert.equal(follower.log().match(/ became leader in term /g)?.length, 1, 'entries once');
 });

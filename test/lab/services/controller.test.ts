@@ -3,7 +3,6 @@ import assert from 'node:assert/strict';
 import { existsSync, readFileSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'node:test';
-import { isDeepStrictEqual } from 'node:util';
 import type { CoreV1EventList, V1Service, V1ServiceList } from '@kubernetes/client-node';
 import type { ConnectedStatus } from '../../../src/cluster/kubernetes.ts';
 import { decodeState } from '../../../src/cluster/state/codec.ts';
@@ -12,7 +11,7 @@ import { applyEditBy } from '../../../src/command/spec-change.ts';
 import { withoutPools, withPools } from '../../../src/migration/cli/kubernetes/pool-edits.ts';
 import { askStatus, withAgentOf } from '../harness/agent-view.ts';
 import { asUnit } from '../harness/as-unit.ts';
-import { until } from '../harness/clock.ts';
+import { until, untilEqual } from '../harness/clock.ts';
 import { Cluster } from '../harness/cluster.ts';
 import type { Host } from '../harness/host.ts';
 import { KubeApi } from '../harness/kube-api.ts';
@@ -21,15 +20,6 @@ import { must, run } from '../harness/shell.ts';
 import { selectByLabels } from './pool-selection.ts';
 
 const services = '/api/v1/namespaces/default/services';
-
-async function eventually<T>(what: string, read: () => Promise<T>, expected: T): Promise<void> {
-  let last: unknown;
-  const matches = async (): Promise<boolean> => {
-    last = await read().catch(String);
-    return isDeepStrictEqual(last, expected);
-  };
-  await until(matches, { what, everyMs: 200, saw: () => last });
-}
 
 async function stateOf(host: Host): Promise<ServiceState> {
   const { state } = await withAgentOf(host, (agent) => agent.saveSnapshot());
@@ -62,7 +52,7 @@ test('the Service controller', async (t) => {
     return status.controller;
   };
   const becomes = (state: string): Promise<void> =>
-    eventually(
+    untilEqual(
       `a ${state} controller`,
       async (): Promise<string> => (await controller()).state,
       state,
@@ -95,7 +85,7 @@ test('the Service controller', async (t) => {
     await api.createService('other', { loadBalancerClass: 'example.com/other' });
     await api.createService('dual', { ipFamilyPolicy: 'RequireDualStack' });
 
-    await eventually('addresses', published, [
+    await untilEqual('addresses', published, [
       'adopted 10.77.0.101',
       'dual 10.77.0.102',
       'dual fd77::200',
@@ -107,7 +97,7 @@ test('the Service controller', async (t) => {
       );
       return items.map(({ involvedObject, reason }) => `${involvedObject.name} ${reason}`).sort();
     };
-    await eventually('Events', events, [
+    await untilEqual('Events', events, [
       'bad InvalidRequest',
       'dual AddressAssigned',
       'vip AddressNotAllowed',
@@ -117,7 +107,7 @@ test('the Service controller', async (t) => {
   const ingressOf = async (name: string): Promise<unknown> =>
     (await api.call<V1Service>('GET', `${services}/${name}`)).status?.loadBalancer?.ingress;
   const has = (name: string, ip: string): Promise<void> =>
-    eventually(`${ip} in ${name}`, () => ingressOf(name), [{ ip, ipMode: 'VIP' }]);
+    untilEqual(`${ip} in ${name}`, () => ingressOf(name), [{ ip, ipMode: 'VIP' }]);
   const writeStatus = (name: string, entry: object): Promise<unknown> =>
     api.call('PATCH', `${services}/${name}/status?fieldManager=other`, {
       status: { loadBalancer: { ingress: [entry] } },
@@ -128,7 +118,7 @@ test('the Service controller', async (t) => {
     return list.items.map(({ message }) => message).join();
   };
   const hasEvent = (name: string, reason: string, pattern: RegExp): Promise<void> =>
-    eventually(reason, async () => pattern.test(await messagesOf(name, reason)), true);
+    untilEqual(reason, async () => pattern.test(await messagesOf(name, reason)), true);
   const setExtraPool = (addresses: string, link: string | null = null): Promise<unknown> =>
     withAgentOf(n1, (agent) =>
       applyEditBy(agent, { yes: true }, (spec) => {
@@ -150,7 +140,7 @@ test('the Service controller', async (t) => {
     await api.createService('external', { ...clusterIp, ports, externalIPs: ['10.77.0.243'] });
     const lastPorts = async (): Promise<unknown> =>
       (await stateOf(n1)).allocations.get('10.77.0.243')?.services.at(-1)?.ports;
-    await eventually('the external port', lastPorts, [{ protocol: 'tcp', port: 8080 }]);
+    await untilEqual('the external port', lastPorts, [{ protocol: 'tcp', port: 8080 }]);
     await api.call('DELETE', `${services}/external`);
   });
 
@@ -162,7 +152,7 @@ test('the Service controller', async (t) => {
     const leader = lab.host((await controller()).member);
     const warns = async (): Promise<boolean> =>
       /default.probed: other keeps/.test((await askStatus(leader)).warnings.join());
-    await eventually('the warning', warns, true);
+    await untilEqual('the warning', warns, true);
     await api.call('DELETE', `${services}/probed`);
   });
 
@@ -178,14 +168,14 @@ test('the Service controller', async (t) => {
       );
     for (const link of [null, 'none', null]) {
       await setExtraPool('10.77.0.245-10.77.0.246', link);
-      await eventually(`the owner with interface ${link}`, isOwned, link === null);
+      await untilEqual(`the owner with interface ${link}`, isOwned, link === null);
       await has('plain', '10.77.0.245');
     }
     await has('proxy', '10.77.0.246');
 
     await setExtraPool('10.77.0.247');
     for (const name of ['plain', 'proxy'])
-      await eventually('the dead address to go', () => ingressOf(name), undefined);
+      await untilEqual('the dead address to go', () => ingressOf(name), undefined);
     await api.call('PATCH', `${services}/plain`, { metadata: { annotations: inExtraPool } });
     await has('plain', '10.77.0.247');
     for (const name of ['plain', 'proxy']) await api.call('DELETE', `${services}/${name}`);
@@ -197,7 +187,7 @@ test('the Service controller', async (t) => {
   await step('keeps the renewed token in one private file on each voter', async () => {
     await until(async () => (await controller()).tokenExpires !== null, { what: 'a renewal' });
     const tokenOf = (host: Host): string => JSON.parse(readFileSync(tokenFile(host), 'utf8')).token;
-    await eventually(
+    await untilEqual(
       'both voters to have the token',
       async () => tokenOf(n1) === tokenOf(n2),
       true,
@@ -230,17 +220,17 @@ test('the Service controller', async (t) => {
       endpoints: [{ addresses: ['10.244.0.2'], nodeName: 'second' }],
     });
 
-    await eventually(
+    await untilEqual(
       'the holder',
       async () => (await stateOf(n1)).assignments.get('10.77.0.240')?.owner,
       idOf(n2),
     );
-    await eventually('the exclusion', async () => (await stateOf(n1)).excludedIds, [idOf(n2)]);
+    await untilEqual('the exclusion', async () => (await stateOf(n1)).excludedIds, [idOf(n2)]);
     const hasBackend = async (): Promise<boolean> =>
       (await askStatus(n1)).frontends.some(({ backends }) =>
         backends.some(({ name }) => name === `${lab.client.address}:6443`),
       );
-    await eventually('the discovered backend', hasBackend, true);
+    await untilEqual('the discovered backend', hasBackend, true);
     assert.match((await askStatus(n1)).warnings.join('\n'), /node outsider is not a member/);
   });
 
@@ -266,9 +256,9 @@ test('the Service controller', async (t) => {
       );
       await api.call('DELETE', `${services}/adopted`);
 
-      await eventually('all addresses', async () => (await published()).length, before + 109);
+      await untilEqual('all addresses', async () => (await published()).length, before + 109);
       const after = await published();
-      await eventually('the same allocations', allocated, after);
+      await untilEqual('the same allocations', allocated, after);
       assert.equal(new Set(after.map((pair) => pair.split(' ')[1])).size, after.length);
       assert.deepEqual(
         committed.filter((pair) => !after.includes(pair)),
@@ -289,7 +279,7 @@ test('the Service controller', async (t) => {
     await api.call('DELETE', '/apis/rbac.authorization.k8s.io/v1/clusterrolebindings/holdfast');
     process.kill(pid, 'SIGKILL');
 
-    await eventually(
+    await untilEqual(
       'a refused list',
       async () => /HTTP 403.*kubernetes set`/.test((await controller()).error ?? ''),
       true,
@@ -305,7 +295,7 @@ test('the Service controller', async (t) => {
   await step('clears the status that it wrote when the pool is removed', async () => {
     await n1.must(['pool', 'add', 'spare', '10.77.0.241']);
     await n1.must(['pool', 'remove', 'main', '--yes']);
-    await eventually(
+    await untilEqual(
       'one address',
       async () => (await published()).map((pair) => pair.split(' ')[1]),
       ['10.77.0.241'],
@@ -317,8 +307,8 @@ test('the Service controller', async (t) => {
     assert.match((await n1.cli(['kubernetes', 'disconnect'])).stderr, /--yes/);
     await n1.must(['kubernetes', 'disconnect', '--yes', '--kubeconfig', api.kubeconfig]);
 
-    await eventually('the release', async () => (await stateOf(n1)).assignments.size, 0);
-    await eventually(
+    await untilEqual('the release', async () => (await stateOf(n1)).assignments.size, 0);
+    await untilEqual(
       'the cleanup',
       async () => [`/proc/${pid}`, ...lab.hosts.map(tokenFile)].filter(existsSync),
       [],

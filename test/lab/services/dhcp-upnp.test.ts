@@ -7,7 +7,7 @@ import { defaultHttpListen } from '../../../src/config/endpoint.ts';
 import { clientMac } from '../../../src/lan/dhcp/identity.ts';
 import { askStatus } from '../harness/agent-view.ts';
 import { asUnit } from '../harness/as-unit.ts';
-import { until } from '../harness/clock.ts';
+import { until, untilPasses } from '../harness/clock.ts';
 import { Cluster } from '../harness/cluster.ts';
 import { externalAddress, HomeRouter } from '../harness/home-router.ts';
 import type { Host } from '../harness/host.ts';
@@ -20,14 +20,6 @@ import { must } from '../harness/shell.ts';
 
 const services = '/api/v1/namespaces/default/services';
 const upnp = { 'holdfast/upnp': 'true' };
-
-async function eventually(check: () => unknown): Promise<void> {
-  const passes = async (): Promise<boolean> => {
-    await check();
-    return true;
-  };
-  await until(passes, { what: String(check), everyMs: 250 });
-}
 
 function lanClientsOf(host: Host): readonly number[] {
   return childrenOf(host, /\/lan\.js/);
@@ -74,35 +66,35 @@ test('DHCP and UPnP', async (t) => {
   const addressOf = (name: string): Promise<string> =>
     until(() => published(name), { what: `the address of ${name}`, everyMs: 250 });
   const expectEvent = (pattern: RegExp): Promise<void> =>
-    eventually(async () => {
+    untilPasses(async () => {
       const { items } = await api.call<CoreV1EventList>('GET', '/api/v1/events');
       const lines = items.map((it) => `${it.involvedObject.name} ${it.reason} ${it.message}`);
       assert.match(lines.join('\n'), pattern);
     });
   const expectStatus = (pattern: RegExp): Promise<void> =>
-    eventually(async () => {
+    untilPasses(async () => {
       for (const host of cluster.running()) {
         const { verdict, warnings } = await askStatus(host);
         assert.match([verdict, ...warnings].join('; '), pattern);
       }
     });
   const expectHolders = (addresses: string[], pattern: RegExp): Promise<void> =>
-    eventually(async () => {
+    untilPasses(async () => {
       const holders = await scan(lab, addresses);
       for (const address of addresses) assert.match(holders.get(address) ?? '', pattern);
     });
   const expectRenewals = (addresses: string[]): Promise<void> => {
     const from = router.dhcpLog.length;
-    return eventually(() => {
+    return untilPasses(() => {
       for (const address of addresses)
         assert.ok(router.dhcpLog.slice(from).split(`DHCPACK(eth0) ${address} `).length > 2);
     });
   };
   const expectForwarded = (...targets: string[]): Promise<void> =>
-    eventually(async () => assert.deepEqual(await router.forwarded(), targets));
+    untilPasses(async () => assert.deepEqual(await router.forwarded(), targets));
   const connectFromOutside = (): Promise<void> => {
     const argv = ['timeout', '2', 'bash', '-c', `: </dev/tcp/${externalAddress}/80`];
-    return eventually(() => must(inNamespace(outsider.namespace, argv)));
+    return untilPasses(() => must(inNamespace(outsider.namespace, argv)));
   };
   let [web, game, second] = ['', '', ''];
 
@@ -137,7 +129,7 @@ test('DHCP and UPnP', async (t) => {
     assert.ok(isNamed('shop'));
     const annotations = { 'holdfast/dhcp-hostname': 'store' };
     await api.call('PATCH', `${services}/web`, { metadata: { annotations } });
-    await eventually(() => assert.ok(isNamed('store')));
+    await untilPasses(() => assert.ok(isNamed('store')));
     assert.equal(await published('web'), web);
   });
 
@@ -153,7 +145,7 @@ test('DHCP and UPnP', async (t) => {
     const [dhcpFrom, upnpFrom] = [router.dhcpLog.length, router.upnpLog.length];
 
     await expectRenewals([vip, second, web, game]);
-    await eventually(() => assert.ok(router.upnpLog.includes(`port 80 to ${web}:80`, upnpFrom)));
+    await untilPasses(() => assert.ok(router.upnpLog.includes(`port 80 to ${web}:80`, upnpFrom)));
     assert.doesNotMatch(router.dhcpLog.slice(dhcpFrom), /DHCPDISCOVER/);
     await expectHolders([vip, second, web, game], /^n\d$/);
     await connectFromOutside();
@@ -163,7 +155,7 @@ test('DHCP and UPnP', async (t) => {
     await api.call('DELETE', `${services}/game`);
     await cli('vip', 'remove', second, '--yes');
 
-    await eventually(() => assert.deepEqual(router.leases(), [vip, web]));
+    await untilPasses(() => assert.deepEqual(router.leases(), [vip, web]));
     for (const address of [game, second])
       assert.ok(router.dhcpLog.includes(`DHCPRELEASE(eth0) ${address} `));
     assert.deepEqual(await router.forwarded(), [`${web}:80`]);
@@ -176,7 +168,7 @@ test('DHCP and UPnP', async (t) => {
     const { body } = await (await leader()).fetch(`http://${defaultHttpListen}/metrics`);
     assert.match(body, /^holdfast_vip_held\{.*\} 0$/m);
     assert.match((await (await leader()).cli(['doctor'])).stdout, /FAIL +dhcp-lease/);
-    await eventually(async () => assert.notEqual(await addressOf('web'), web));
+    await untilPasses(async () => assert.notEqual(await addressOf('web'), web));
     web = await addressOf('web');
     await router.startDhcp('10.77.0.140', '10.77.0.159', reservation);
 
@@ -196,7 +188,7 @@ test('DHCP and UPnP', async (t) => {
     await expectHolders([vip, web], /^$/);
     await expectForwarded();
     api.server.signal('SIGCONT');
-    await eventually(async () => assert.equal(await published('web'), undefined));
+    await untilPasses(async () => assert.equal(await published('web'), undefined));
     await expectEvent(/web DhcpFailed (the lease expired|no DHCP server)/);
   });
 
@@ -221,7 +213,9 @@ test('DHCP and UPnP', async (t) => {
     await router.startKea({ ...range, reservations, authoritative: true });
 
     for (const address of [vip, web])
-      await eventually(() => assert.ok(router.dhcpLog.includes(`lease ${address} has been alloc`)));
+      await untilPasses(() =>
+        assert.ok(router.dhcpLog.includes(`lease ${address} has been alloc`)),
+      );
     await expectHolders([vip, web], /^n\d$/);
     assert.equal(await naks(), naksBefore);
     await cli('vip', 'add', 'dhcp:api');
@@ -233,8 +227,8 @@ test('DHCP and UPnP', async (t) => {
     await cli('pool', 'remove', 'lan', '--yes');
     await cli('vip', 'remove', vip, '--yes');
 
-    await eventually(() => assert.deepEqual(router.leases(), []));
+    await untilPasses(() => assert.deepEqual(router.leases(), []));
     await expectForwarded();
-    await eventually(() => assert.deepEqual(cluster.running().flatMap(lanClientsOf), []));
+    await untilPasses(() => assert.deepEqual(cluster.running().flatMap(lanClientsOf), []));
   });
 });

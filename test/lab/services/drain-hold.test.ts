@@ -1,26 +1,16 @@
 /** Member repair and the drain hold against a real API server, with Nodes but no kubelets. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { isDeepStrictEqual } from 'node:util';
 import type { V1PodList } from '@kubernetes/client-node';
 import { pauseImage } from '../../kubernetes/image.ts';
 import { askStatus } from '../harness/agent-view.ts';
-import { until } from '../harness/clock.ts';
+import { until, untilEqual } from '../harness/clock.ts';
 import { Cluster } from '../harness/cluster.ts';
 import { KubeApi } from '../harness/kube-api.ts';
 import { createLab } from '../harness/lab.ts';
 import { changeSpec } from '../harness/spec.ts';
 
 const pods = '/api/v1/namespaces/holdfast-drain/pods';
-
-async function eventually(read: () => Promise<unknown>, expected: unknown): Promise<void> {
-  let last: unknown;
-  const matches = async (): Promise<boolean> => {
-    last = await read();
-    return isDeepStrictEqual(last, expected);
-  };
-  await until(matches, { what: JSON.stringify(expected), everyMs: 200, saw: () => last });
-}
 
 test('the drain of the only voter waits until the vote has moved', async () => {
   await using lab = await createLab({ hosts: 2 });
@@ -45,7 +35,7 @@ test('the drain of the only voter waits until the vote has moved', async () => {
   const kubeconfig = ['--kubeconfig', api.kubeconfig];
   const hold = ['--hold-drain', '--hold-drain-image', pauseImage];
   await n1.must(['kubernetes', 'connect', ...kubeconfig, ...hold]);
-  await eventually(podNames, ['n1', 'n2']);
+  await untilEqual('the pods', podNames, ['n1', 'n2']);
 
   await n2.stopAgent();
   await drain('n1');
@@ -55,12 +45,12 @@ test('the drain of the only voter waits until the vote has moved', async () => {
   assert.deepEqual(await podNames(), ['n1', 'n2']);
 
   await n2.startAgent();
-  await eventually(podNames, ['n2']);
+  await untilEqual('the pods', podNames, ['n2']);
   await n1.killAgent();
   assert.deepEqual(await roles(), ['n1 learner', 'n2 voter']);
 
   await api.call('DELETE', '/api/v1/nodes/n1');
-  await eventually(roles, ['n2 voter']);
+  await untilEqual('the roles', roles, ['n2 voter']);
   const events = await n2.must(['events']);
   assert.match(events, /n2 demotes n1: the Node of n1 is cordoned, and the VIP depends on it/);
   assert.match(events, /n2 removes n1: its Node was deleted/);

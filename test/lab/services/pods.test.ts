@@ -3,12 +3,11 @@ import assert from 'node:assert/strict';
 import { existsSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'node:test';
-import { isDeepStrictEqual } from 'node:util';
 import type { V1ConfigMap, V1Secret } from '@kubernetes/client-node';
 import type { CreatedToken } from '../../../src/cluster/operations.ts';
 import { secretValues } from '../../../src/pod/objects.ts';
 import { askStatus, withAgentOf } from '../harness/agent-view.ts';
-import { until } from '../harness/clock.ts';
+import { untilEqual } from '../harness/clock.ts';
 import type { Host } from '../harness/host.ts';
 import { KubeApi } from '../harness/kube-api.ts';
 import { createLab, logTails } from '../harness/lab.ts';
@@ -17,15 +16,6 @@ import { scan } from '../harness/seeded-services.ts';
 
 const record = `${podObjects}/configmaps/holdfast-cluster`;
 const vip = '10.78.0.1';
-
-async function eventually(read: () => Promise<unknown>, expected: unknown): Promise<void> {
-  let last: unknown;
-  const matches = async (): Promise<boolean> => {
-    last = await read().catch(String);
-    return isDeepStrictEqual(last, expected);
-  };
-  await until(matches, { what: JSON.stringify(expected), everyMs: 250, saw: () => last });
-}
 
 /** The members as a host with a quorum sees them. Learners count as voters. */
 async function rolesOn(host: Host): Promise<string> {
@@ -36,7 +26,7 @@ async function rolesOn(host: Host): Promise<string> {
 }
 
 async function untilRoles(hosts: readonly Host[], expected: string): Promise<void> {
-  for (const host of hosts) await eventually(() => rolesOn(host), expected);
+  for (const host of hosts) await untilEqual('the members', () => rolesOn(host), expected);
 }
 
 test('pods form a cluster and keep its identity', async (t) => {
@@ -56,7 +46,7 @@ test('pods form a cluster and keep its identity', async (t) => {
     assert.ifError(failure);
   };
   const logs = (host: Host, pattern: RegExp): Promise<unknown> =>
-    eventually(async () => pattern.test(release.log(host)), true);
+    untilEqual(`${pattern} in the log`, async () => pattern.test(release.log(host)), true);
   const recordedId = async (): Promise<unknown> =>
     (await api.call<V1ConfigMap>('GET', record)).data?.clusterId;
   const controller = async (): Promise<unknown> => {
@@ -82,10 +72,10 @@ test('pods form a cluster and keep its identity', async (t) => {
   });
 
   await step('the controller connects by itself, and a Service gets its VIP', async () => {
-    await eventually(controller, 'holdfast running');
+    await untilEqual('the controller', controller, 'holdfast running');
     await n1.must(['pool', 'add', 'main', `${vip}/32`, '--interface', 'eth0']);
     await api.createService('web');
-    await eventually(answers, true);
+    await untilEqual('the VIP', answers, true);
   });
 
   await step('the speakers’ credential admits no voter', async () => {
@@ -103,7 +93,7 @@ test('pods form a cluster and keep its identity', async (t) => {
     api.server.signalGroup('SIGSTOP');
     for (const host of lab.hosts) release.restart(host, host === n3 ? 'speaker' : 'voter');
     await untilRoles(lab.hosts, usual);
-    await eventually(answers, true);
+    await untilEqual('the VIP', answers, true);
     api.server.signalGroup('SIGCONT');
   });
 
@@ -120,12 +110,12 @@ test('pods form a cluster and keep its identity', async (t) => {
     await Promise.all([release.start(n1, 'voter'), release.start(n3, 'speaker')]);
     await untilRoles(lab.hosts, usual);
     assert.equal(await recordedId(), clusterId);
-    await eventually(controller, 'holdfast running');
+    await untilEqual('the controller', controller, 'holdfast running');
   });
 
   await step('new flags take effect', async () => {
     await release.start(n2, 'voter', ['--class=other', '--http-listen=127.0.0.1:7555']);
-    await eventually(controller, 'other running');
+    await untilEqual('the controller', controller, 'other running');
     await n2.must(['pre-stop']);
     assert.equal((await n2.fetch('http://127.0.0.1:7555/readyz')).body.trim(), 'ok');
   });
@@ -197,7 +187,8 @@ test('pods use another port, and do not wait for a Windows Node', async () => {
   await untilRoles(lab.hosts, 'n1 voter, n2 speaker');
 
   await release.start(n2, 'speaker', ['--port=7446']);
-  await eventually(
+  await untilEqual(
+    'the members',
     async () => (await askStatus(n2)).members.map(({ address }) => address).sort(),
     lab.hosts.map(({ address }) => `${address}:7446`),
   );

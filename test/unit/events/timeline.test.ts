@@ -23,10 +23,10 @@ function elected(ms: number, term: number, leader: string, facts: Facts = {}): E
   return at(ms, 'leader.elected', term, { leader, ...facts });
 }
 
-function timeline(testimonies: readonly MemberLog[]): readonly TimelineEntry[] {
-  const told = new Timeline();
-  for (const seen of inOneOrder(testimonies)) told.hear(seen);
-  return told.flush();
+function timeline(logs: readonly MemberLog[]): readonly TimelineEntry[] {
+  const merger = new Timeline();
+  for (const seen of inOneOrder(logs)) merger.add(seen);
+  return merger.flush();
 }
 
 const handOver = (aheadMs: number): MemberLog[] => {
@@ -56,10 +56,10 @@ const handOver = (aheadMs: number): MemberLog[] => {
 };
 
 test('a handover is shown once with its reason, for any number of observers', () => {
-  const told = timeline(handOver(0));
+  const entries = timeline(handOver(0));
 
   assert.deepEqual(
-    told.map(({ message }) => message),
+    entries.map(({ message }) => message),
     [
       'n1 became leader in term 7',
       'n1 holds 10.0.0.100',
@@ -68,7 +68,7 @@ test('a handover is shown once with its reason, for any number of observers', ()
       '10.0.0.100 moved from n1 to n2, after 17 ms without a holder',
     ],
   );
-  assert.deepEqual(told[3]?.seenBy, ['n2', 'n3', 'n1']);
+  assert.deepEqual(entries[3]?.seenBy, ['n2', 'n3', 'n1']);
 });
 
 for (const aheadMs of [-60_000, -20, 500, 60_000]) {
@@ -82,13 +82,13 @@ for (const aheadMs of [-60_000, -20, 500, 60_000]) {
 
 test('a known clock offset is corrected', () => {
   const [first, second] = [at(0, 'node.disk-trouble', 1), at(3_600_000, 'node.disk-well', 1)];
-  const told = timeline([
+  const entries = timeline([
     { member: 'n1', aheadMs: 3_600_500, records: [second] },
     { member: 'n2', aheadMs: 0, records: [first] },
   ]);
 
   assert.deepEqual(
-    told.map(({ at: time, seenBy }) => [time, seenBy]),
+    entries.map(({ at: time, seenBy }) => [time, seenBy]),
     [
       ['2026-01-01T11:59:59.500Z', ['n1']],
       ['2026-01-01T12:00:00.000Z', ['n2']],
@@ -98,7 +98,7 @@ test('a known clock offset is corrected', () => {
 
 test("a clock step corrects the same process's earlier events, and no others", () => {
   const hour = 3_600_000;
-  const told = timeline([
+  const entries = timeline([
     {
       member: 'n1',
       aheadMs: 0,
@@ -112,13 +112,13 @@ test("a clock step corrects the same process's earlier events, and no others", (
   ]);
 
   assert.deepEqual(
-    told.map(({ at: time }) => Date.parse(time) - noon),
+    entries.map(({ at: time }) => Date.parse(time) - noon),
     [-2 * hour, 0, 1_000, 2_000],
   );
 });
 
 test('an event with a duration is placed at its start', () => {
-  const told = timeline([
+  const entries = timeline([
     {
       member: 'n1',
       aheadMs: 0,
@@ -132,20 +132,20 @@ test('an event with a duration is placed at its start', () => {
   ]);
 
   assert.deepEqual(
-    told.map(({ event }) => event),
+    entries.map(({ event }) => event),
     ['node.disk-trouble', 'vip.unanswered', 'leader.elected', 'node.disk-well'],
   );
 });
 
 test('restarted terms do not mix a previous cluster into the current one', () => {
   const day = 24 * 3_600_000;
-  const told = timeline([
+  const entries = timeline([
     { member: 'n1', aheadMs: 0, records: [at(-day, 'node.disk-trouble', 50)] },
     { member: 'n2', aheadMs: 0, records: [elected(0, 2, 'n2')] },
   ]);
 
   assert.deepEqual(
-    told.map(({ seenBy }) => seenBy[0]),
+    entries.map(({ seenBy }) => seenBy[0]),
     ['n1', 'n2'],
   );
 });
@@ -159,11 +159,11 @@ test('any records come out in each member’s own order, all of them', () => {
   });
   fc.assert(
     fc.property(fc.tuple(...['a', 'b', 'c'].map(() => fc.array(record))), (records) => {
-      const testimonies = records.map((each, index) => {
+      const logs = records.map((each, index) => {
         return { member: 'abc'.charAt(index), aheadMs: 0, records: each };
       });
-      const ordered = inOneOrder(testimonies);
-      for (const { member, records: own } of testimonies) {
+      const ordered = inOneOrder(logs);
+      for (const { member, records: own } of logs) {
         const seen = ordered.filter((each) => each.member === member);
         assert.deepEqual(
           seen.map((each) => each.record),
@@ -178,17 +178,17 @@ test('a backend failure seen by three members is shown once per failure', () => 
   const down = (ms: number) => {
     return at(ms, 'backend.down', 3, { frontend: 'api', backend: 'n3', reason: 'refused' });
   };
-  const told = timeline([
+  const entries = timeline([
     { member: 'n1', aheadMs: 0, records: [down(0), down(9_000)] },
     { member: 'n2', aheadMs: 0, records: [down(1_500)] },
     { member: 'n3', aheadMs: 0, records: [down(700)] },
   ]);
 
   assert.deepEqual(
-    told.map(({ seenBy }) => seenBy),
+    entries.map(({ seenBy }) => seenBy),
     [['n1', 'n3', 'n2'], ['n1']],
   );
-  assert.equal(told[0]?.message, 'n3 of api is down: refused');
+  assert.equal(entries[0]?.message, 'n3 of api is down: refused');
 });
 
 for (const [gone, back, facts] of [
@@ -201,13 +201,13 @@ for (const [gone, back, facts] of [
       at(to, back, 2, facts),
     ];
 
-    const told = timeline([
+    const entries = timeline([
       { member: 'n1', aheadMs: 0, records: [...outage(0, 1_000), ...outage(8_100, 28_100)] },
       { member: 'n3', aheadMs: 0, records: outage(8_000, 28_000) },
     ]);
 
     assert.deepEqual(
-      told.map(({ event, seenBy }) => `${event} ${seenBy}`),
+      entries.map(({ event, seenBy }) => `${event} ${seenBy}`),
       [`${gone} n1`, `${back} n1`, `${gone} n3,n1`, `${back} n3,n1`],
     );
   });
@@ -215,13 +215,13 @@ for (const [gone, back, facts] of [
 
 test('an event with its own ID is shown once, even if recorded again', () => {
   const joined = (ms: number) => at(ms, 'member.joined', 3, { id: 'x', name: 'n4', role: 'voter' });
-  const told = timeline([
+  const entries = timeline([
     { member: 'n1', aheadMs: 0, records: [joined(0), joined(3_600_000)] },
     { member: 'n2', aheadMs: 0, records: [joined(7_200_000)] },
   ]);
 
   assert.deepEqual(
-    told.map(({ seenBy }) => seenBy),
+    entries.map(({ seenBy }) => seenBy),
     [['n1', 'n2']],
   );
 });
@@ -238,18 +238,18 @@ test('VIPs that move together are shown together', () => {
 });
 
 test('a followed timeline repeats nothing, however late an observer is', () => {
-  const told = new Timeline();
+  const merger = new Timeline();
   const [first, second] = [at(0, 'member.unreachable', 3, { name: 'n3' }), at(900, 'x.y', 3)];
-  told.hear({ member: 'n1', atWallMs: noon, record: first });
-  told.hear({ member: 'n1', atWallMs: noon + 900, record: second });
+  merger.add({ member: 'n1', atWallMs: noon, record: first });
+  merger.add({ member: 'n1', atWallMs: noon + 900, record: second });
 
   assert.deepEqual(
-    told.flush(noon + 500).map(({ event }) => event),
+    merger.flush(noon + 500).map(({ event }) => event),
     ['member.unreachable'],
   );
-  told.hear({ member: 'n2', atWallMs: noon + 950, record: first });
+  merger.add({ member: 'n2', atWallMs: noon + 950, record: first });
   assert.deepEqual(
-    told.flush().map(({ event }) => event),
+    merger.flush().map(({ event }) => event),
     ['x.y'],
   );
 });

@@ -35,7 +35,7 @@ class Bench {
       open: (listener) => void this.open.add(listener),
       shut: () => undefined,
       resetClients: () => undefined,
-      sever: () => undefined,
+      resetBackend: () => undefined,
       endIdle: async () => 0,
       leave: () => undefined,
     }),

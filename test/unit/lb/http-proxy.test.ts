@@ -488,7 +488,7 @@ suite('a proxy for HTTP, with backends that fail', () => {
       }
       const [first, second] = [await open(), await open()];
       const cut = once(first.resume(), 'error');
-      world.proxy.sever('a');
+      world.proxy.resetBackend('a');
       const [error] = (await cut) as [NodeJS.ErrnoException];
 
       assert.equal(error.code, 'ECONNRESET');

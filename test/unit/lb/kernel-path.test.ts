@@ -59,8 +59,8 @@ class FakeForwarder implements Forwarder {
     return 1;
   }
 
-  async sever(_: unknown, backend: { readonly address: string }): Promise<number> {
-    this.log.push(`sever ${backend.address}`);
+  async resetBackend(_: unknown, backend: { readonly address: string }): Promise<number> {
+    this.log.push(`reset ${backend.address}`);
     return 1;
   }
 
@@ -238,14 +238,14 @@ suite('dataPath nftables', () => {
     await world.begin(ASKED);
     await world.report(ASKED, 'up', 'up', 'up');
     await world.report(ASKED, 'up', 'down', 'up');
-    assert.ok(!world.forwarder.log.some((line) => line.startsWith('sever')), 'down is not gone');
+    assert.ok(!world.forwarder.log.some((line) => line.startsWith('reset')), 'down is not gone');
     await world.report(ASKED, 'up', 'gone', 'up');
     await world.report(ASKED, 'up', 'gone', 'up');
 
-    const severed = world.forwarder.log.filter((line) => line.startsWith('sever'));
-    assert.deepEqual(severed, ['sever 10.0.0.12']);
+    const resets = world.forwarder.log.filter((line) => line.startsWith('reset'));
+    assert.deepEqual(resets, ['reset 10.0.0.12']);
     assert.ok(
-      world.forwarder.log.indexOf('set n1,n3') < world.forwarder.log.indexOf(severed[0] ?? ''),
+      world.forwarder.log.indexOf('set n1,n3') < world.forwarder.log.indexOf(resets[0] ?? ''),
     );
   });
 
@@ -571,7 +571,7 @@ suite('prefer: local', () => {
     await world.report(PREFERS, 'up', 'up', 'up');
 
     assert.equal(world.chosen, 'n2');
-    assert.ok(!world.forwarder.log.some((line) => line.startsWith('sever')), 'nobody is let go');
+    assert.ok(!world.forwarder.log.some((line) => line.startsWith('reset')), 'nobody is let go');
   });
 
   test('also applies to backends that only accept TCP while none is up', async () => {

@@ -48,7 +48,7 @@ class World {
         return this.#note('handOver', MARKS);
       },
       clear: async () => this.#note('clear', undefined),
-      sever: async () => this.#note('sever', 0),
+      resetBackend: async () => this.#note('resetBackend', 0),
       endIdle: async () => this.#note('endIdle', 0),
       release: async () => this.#note('release', 0),
       receive: async () => this.#note('receive', 0),

@@ -58,7 +58,7 @@ const TO_WORKER: readonly ToWorker[] = [
   { kind: 'ping' },
   {
     kind: 'end-idle',
-    question: 1,
+    requestId: 1,
     frontend: 'api',
     backend: 'n1',
     limit: { connections: 5, silentMs: 2_000 },
@@ -67,7 +67,7 @@ const TO_WORKER: readonly ToWorker[] = [
 ];
 
 const FROM_WORKER: readonly FromWorker[] = [
-  { kind: 'ended', question: 1, connections: 2 },
+  { kind: 'ended', requestId: 1, connections: 2 },
   {
     kind: 'report',
     frontends: [

@@ -60,7 +60,7 @@ class Fixture {
         open: nothing,
         shut: nothing,
         resetClients: nothing,
-        sever: (name) => void this.reset.add(name),
+        resetBackend: (name) => void this.reset.add(name),
         endIdle: async () => 0,
         leave: nothing,
       }),

@@ -257,12 +257,12 @@ suite('a proxy for datagrams', () => {
     });
   });
 
-  test('ends the flows of a backend that is severed, and no others', async () => {
+  test('ends the flows of a backend that is reset, and no others', async () => {
     await withProxy({}, async (world) => {
       const [first, second] = [world.client(), world.client()];
       await first.ask('1');
       const kept = await second.ask('1');
-      world.proxy.sever('a');
+      world.proxy.resetBackend('a');
       await world.counted(({ clients }) => clients === 1);
 
       assert.equal(await second.ask('1'), kept);

@@ -6,7 +6,7 @@ import { ManualClock } from './manual-clock.ts';
 
 test('a leader reports unreachable members after allowing time for their acks', async () => {
   const clock = new ManualClock();
-  const told: string[] = [];
+  const reported: string[] = [];
   let heard: ReadonlyMap<string, boolean> | null = null;
   const unreachableMembers = new UnreachableMembers({
     clock,
@@ -14,7 +14,7 @@ test('a leader reports unreachable members after allowing time for their acks', 
     answers: async () => true,
     onChange: ({ missed, dead }) => {
       const now = [...missed].join();
-      if (now !== (told.at(-1) ?? '')) told.push(now);
+      if (now !== (reported.at(-1) ?? '')) reported.push(now);
       assert.equal(dead.size, 0);
     },
   });
@@ -36,7 +36,7 @@ test('a leader reports unreachable members after allowing time for their acks', 
       ['n3', true],
     ]),
   );
-  assert.deepEqual(told, [], 'a new leader');
+  assert.deepEqual(reported, [], 'a new leader');
   await later(
     new Map([
       ['n2', false],
@@ -44,7 +44,7 @@ test('a leader reports unreachable members after allowing time for their acks', 
     ]),
   );
   await clock.advance(0);
-  assert.deepEqual(told, ['n2', ''], 'its kernel answers');
+  assert.deepEqual(reported, ['n2', ''], 'its kernel answers');
   await later(
     new Map([
       ['n2', true],
@@ -59,7 +59,7 @@ test('a leader reports unreachable members after allowing time for their acks', 
   );
   await later(null);
 
-  assert.deepEqual(told, ['n2', '', 'n3', ''], 'who does not lead knows of nobody');
+  assert.deepEqual(reported, ['n2', '', 'n3', ''], 'a follower reports no member');
 });
 
 test('a host is dead when it has not answered for a while, and alive when it does again', async () => {

@@ -3,7 +3,7 @@ import { describeError } from '../../../base/errors.ts';
 import { applyEditBy } from '../../../command/spec-change.ts';
 import type { SpecEdit } from '../../../command/spec-edit.ts';
 import type { MigrationRecord } from '../../record.ts';
-import { type MigrationWorld, refusal } from '../world.ts';
+import { type MigrationDeps, refusal } from '../deps.ts';
 import { ClusterApi } from './api.ts';
 import { parked, withoutIdleRouting, withoutPools, withPools } from './pool-edits.ts';
 import { currentSpec, servesPools, waitForSilence } from './service-takeover.ts';
@@ -11,36 +11,36 @@ import { deleteWorkloads, setSuspended } from './workloads.ts';
 
 /** Returns the Services to the old tool. If `restart` fails, Holdfast serves them again. */
 export async function returnToKubernetes(
-  world: MigrationWorld,
+  deps: MigrationDeps,
   { kubernetes, vips: migrated }: MigrationRecord,
   restart: () => Promise<void>,
 ): Promise<void> {
   if (kubernetes === undefined) return restart();
-  const { agent, clock, printLine } = world;
+  const { agent, clock, printLine } = deps;
   const { workloads, pools: names, isRouted, wasConnected } = kubernetes;
   const edit = (change: SpecEdit): Promise<unknown> => applyEditBy(agent, { yes: true }, change);
   const api = await ClusterApi.open(clock, kubernetes.kubeconfig);
-  const { pools: all = [], vips: held } = await currentSpec(world);
+  const { pools: all = [], vips: held } = await currentSpec(deps);
   const open = held.filter(({ services }) => services !== undefined);
   const pools = all.filter(({ name }) => names.includes(name));
-  const wasServing = pools.length > 0 && (await servesPools(world, kubernetes));
+  const wasServing = pools.length > 0 && (await servesPools(deps, kubernetes));
   if (pools.length > 0) {
     printLine('releasing the Services …');
     await edit((spec) => withPools(spec, pools.map(parked)));
   }
   try {
-    await setSuspended(world, api, workloads, false);
+    await setSuspended(deps, api, workloads, false);
     await restart();
   } catch (error) {
     if (!wasServing) throw error;
     printLine('Holdfast keeps the Services …');
-    await setSuspended(world, api, workloads, true).catch((cause: unknown) =>
+    await setSuspended(deps, api, workloads, true).catch((cause: unknown) =>
       printLine(`warning: ${describeError(cause)}`),
     );
     const { services } = await agent.status({ linearizable: false, allServices: true });
     const vips = services?.vips.filter(({ pool }) => names.includes(pool)) ?? [];
     await waitForSilence(
-      world,
+      deps,
       vips.map(({ address }) => address),
       pools,
       60_000,
@@ -57,16 +57,16 @@ export async function returnToKubernetes(
 }
 
 export async function finishInKubernetes(
-  world: MigrationWorld,
+  deps: MigrationDeps,
   { kubernetes }: MigrationRecord,
 ): Promise<void> {
   if (kubernetes === undefined) return;
   const { workloads, kubeconfig } = kubernetes;
-  if (!(await servesPools(world, kubernetes)))
+  if (!(await servesPools(deps, kubernetes)))
     throw refusal(
       'the old tool still serves the Services',
       'run `holdfast migrate run` on every host first',
     );
   if (workloads.length > 0)
-    await deleteWorkloads(world, await ClusterApi.open(world.clock, kubeconfig), workloads);
+    await deleteWorkloads(deps, await ClusterApi.open(deps.clock, kubeconfig), workloads);
 }

@@ -4,7 +4,7 @@ import type { Clock, Millis } from '../../../base/clock.ts';
 import { configuredNamespace, type Installation, type LeaseName, leaseOf } from '../../kube-vip.ts';
 import type { Field } from '../../kubernetes/manifest.ts';
 import { leasePath } from '../../lease.ts';
-import { refusal } from '../world.ts';
+import { refusal } from '../deps.ts';
 import type { ClusterApi } from './api.ts';
 
 const STALE_AFTER_MS: Millis = 5 * 60_000;

@@ -3,9 +3,9 @@ import { type Millis, sleep } from '../../../base/clock.ts';
 import { applyEditBy } from '../../../command/spec-change.ts';
 import type { MigrationRecord } from '../../record.ts';
 import { openContest } from '../contest.ts';
+import { type MigrationDeps, refusal, serve, waitUntil } from '../deps.ts';
 import { probePort } from '../port-probe.ts';
 import { joined, only, without } from '../spec-edits.ts';
-import { type MigrationWorld, refusal, serve, waitUntil } from '../world.ts';
 import { withoutIdleRouting } from './pool-edits.ts';
 import { currentSpec } from './service-takeover.ts';
 
@@ -14,14 +14,14 @@ const RELEASED_AFTER_MS: Millis = 1_000;
 const ANSWERS_WITHIN_MS: Millis = 50_000;
 
 export async function returnRouted(
-  world: MigrationWorld,
+  deps: MigrationDeps,
   record: MigrationRecord,
   start: string,
 ): Promise<void> {
-  const { agent, clock, printLine } = world;
+  const { agent, clock, printLine } = deps;
   const vips = new Set(record.vips);
-  const former = only(await currentSpec(world), vips);
-  const contest = await openContest(world, record);
+  const former = only(await currentSpec(deps), vips);
+  const contest = await openContest(deps, record);
   const answers = async (): Promise<boolean> => {
     const probes = former.frontends.map(({ vip, port }) =>
       probePort(clock, { address: vip, port, source: null, sendsData: false }),

@@ -20,7 +20,7 @@ import type { VipPlacement } from '../../../vip/ports.ts';
 import { staticPoolPrefix } from '../../kubernetes/kube-vip-pools.ts';
 import type { OldServices } from '../../kubernetes/services.ts';
 import type { MigratedPools } from '../../record.ts';
-import { type MigrationWorld, refusal, waitUntil } from '../world.ts';
+import { type MigrationDeps, refusal, waitUntil } from '../deps.ts';
 import type { KeptService } from './adoption.ts';
 import { parked, withPools, withRouting, withVipServices } from './pool-edits.ts';
 
@@ -34,7 +34,7 @@ export interface ServiceMove {
   readonly kubeconfig: string;
 }
 
-export async function currentSpec({ agent }: MigrationWorld): Promise<Spec> {
+export async function currentSpec({ agent }: MigrationDeps): Promise<Spec> {
   return parseSpecDocument(await agent.getSpec({ local: false }), {
     unsupportedDataPath: () => null,
   }).spec;
@@ -47,22 +47,22 @@ export function poolNames(pools: readonly PoolSpec[] = []): MigratedPools {
 
 /** Whether Holdfast has all of these pools, and announces those that it should. */
 export async function servesPools(
-  world: MigrationWorld,
+  deps: MigrationDeps,
   { pools: names, unannounced = [] }: MigratedPools,
 ): Promise<boolean> {
   if (names.length === 0) return true;
-  const active = (await currentSpec(world)).pools?.filter(
+  const active = (await currentSpec(deps)).pools?.filter(
     (pool) => pool.interface !== nowhere || unannounced.includes(pool.name),
   );
   return (
     names.every((name) => active?.some((pool) => pool.name === name)) &&
-    (await world.agent.kubernetesStatus()).connected
+    (await deps.agent.kubernetesStatus()).connected
   );
 }
 
 /** Whether Holdfast serves all of these Services that are on one of the control-plane VIPs. */
 export async function servesVipServices(
-  { agent }: MigrationWorld,
+  { agent }: MigrationDeps,
   services: readonly KeptService[],
   vips: readonly string[],
 ): Promise<boolean> {
@@ -74,10 +74,10 @@ export async function servesVipServices(
 
 /** Refuses what conflicts with the cluster's present configuration. */
 export async function checkServices(
-  world: MigrationWorld,
+  deps: MigrationDeps,
   { old, routing, services }: ServiceMove,
 ): Promise<void> {
-  const spec = await currentSpec(world);
+  const spec = await currentSpec(deps);
   for (const pool of old.pools.filter(({ name }) => !name.startsWith(staticPoolPrefix))) {
     const other = spec.pools?.find(({ name }) => name === pool.name);
     if (other !== undefined && !(poolCovers(other, pool) && poolCovers(pool, other)))
@@ -93,10 +93,10 @@ export async function checkServices(
       'Holdfast uses another routing table or protocol than kube-vip',
       'change spec.routes first',
     );
-  await applyEditBy(world.agent, { dryRun: true }, (each) =>
+  await applyEditBy(deps.agent, { dryRun: true }, (each) =>
     withRouting(withPools(each, old.pools), routing),
   );
-  const status = await world.agent.kubernetesStatus();
+  const status = await deps.agent.kubernetesStatus();
   if (!status.connected) return;
   const ignored = services.find(({ loadBalancerClass: name }) =>
     name === '' ? !status.isDefault : name !== status.loadBalancerClass,
@@ -111,8 +111,8 @@ export async function checkServices(
   );
 }
 
-export async function adoptServices(world: MigrationWorld, move: ServiceMove): Promise<void> {
-  const { agent, printLine } = world;
+export async function adoptServices(deps: MigrationDeps, move: ServiceMove): Promise<void> {
+  const { agent, printLine } = deps;
   const { pools, loadBalancerClass, isDefault } = move.old;
   printLine('adopting the addresses of the Services …');
   await applyEditBy(agent, { yes: true }, (spec) =>
@@ -127,26 +127,26 @@ export async function adoptServices(world: MigrationWorld, move: ServiceMove): P
       addsBackends: false,
     });
   }
-  await waitForServices(world, move, 'adopted', () => true);
+  await waitForServices(deps, move, 'adopted', () => true);
 }
 
-export async function announceServices(world: MigrationWorld, move: ServiceMove): Promise<void> {
+export async function announceServices(deps: MigrationDeps, move: ServiceMove): Promise<void> {
   const { old, routing } = move;
-  world.printLine('taking over the Services …');
-  await waitForSilence(world, await addressesOf(world, move), old.pools);
-  await applyEditBy(world.agent, { yes: true }, (spec) =>
+  deps.printLine('taking over the Services …');
+  await waitForSilence(deps, await addressesOf(deps, move), old.pools);
+  await applyEditBy(deps.agent, { yes: true }, (spec) =>
     withRouting(withPools(spec, old.pools), routing),
   );
   const { unannounced = [] } = poolNames(old.pools);
-  await waitForServices(world, move, 'announced', ({ state, pool }) =>
+  await waitForServices(deps, move, 'announced', ({ state, pool }) =>
     state === 'unannounced' ? unannounced.includes(pool) : state !== 'no-holder',
   );
 }
 
 /** A kube-vip that was killed leaves its addresses on the interface. */
-export async function removeLeftovers(world: MigrationWorld, move: ServiceMove): Promise<void> {
-  const addresses = await addressesOf(world, move);
-  const table = createAddressTable(world.clock);
+export async function removeLeftovers(deps: MigrationDeps, move: ServiceMove): Promise<void> {
+  const addresses = await addressesOf(deps, move);
+  const table = createAddressTable(deps.clock);
   try {
     table.remove(addresses);
   } finally {
@@ -155,14 +155,14 @@ export async function removeLeftovers(world: MigrationWorld, move: ServiceMove):
 }
 
 /** Without the control-plane VIPs, which Holdfast already holds. */
-async function addressesOf(world: MigrationWorld, { services }: ServiceMove): Promise<string[]> {
-  const vips = new Set((await currentSpec(world)).vips.map(({ address }) => address));
+async function addressesOf(deps: MigrationDeps, { services }: ServiceMove): Promise<string[]> {
+  const vips = new Set((await currentSpec(deps)).vips.map(({ address }) => address));
   return [...new Set(services.flatMap(({ ingress }) => ingress)).difference(vips)];
 }
 
 /** Waits until no other host answers ARP or NDP for the addresses. */
 export async function waitForSilence(
-  { clock }: MigrationWorld,
+  { clock }: MigrationDeps,
   addresses: readonly string[],
   pools: readonly PoolSpec[],
   silentWithinMs: Millis = 5_000,
@@ -195,7 +195,7 @@ export async function waitForSilence(
 }
 
 async function waitForServices(
-  { agent, clock }: MigrationWorld,
+  { agent, clock }: MigrationDeps,
   { services }: ServiceMove,
   verb: string,
   isReady: (vip: ServiceVipStatus) => boolean,

@@ -19,8 +19,8 @@ import type { Installation } from '../../kube-vip.ts';
 import { type Field, namespaceOf, objectName } from '../../kubernetes/manifest.ts';
 import type { Plan } from '../../plan.ts';
 import type { MigrationRecord } from '../../record.ts';
+import { hasTaken, type MigrationDeps, readStatus, refusal, waitUntil } from '../deps.ts';
 import type { FoundTools } from '../old-tools.ts';
-import { hasTaken, type MigrationWorld, readStatus, refusal, waitUntil } from '../world.ts';
 import type { KeptService } from './adoption.ts';
 import { ClusterApi } from './api.ts';
 import type { Inventory } from './inspect.ts';
@@ -76,31 +76,31 @@ export interface ServicesTaken {
 
 export class KubernetesTakeover {
   readonly record: Pick<MigrationRecord, 'lease' | 'kubernetes'>;
-  readonly #world: MigrationWorld;
+  readonly #deps: MigrationDeps;
   readonly #situation: Situation;
   #isAdopted = false;
 
   private constructor(
-    world: MigrationWorld,
+    deps: MigrationDeps,
     situation: Situation,
     record: KubernetesTakeover['record'],
   ) {
-    this.#world = world;
+    this.#deps = deps;
     this.#situation = situation;
     this.record = record;
   }
 
   /** Checks the cluster and changes nothing. Null for other old tools. */
-  static async open(world: MigrationWorld, request: Request): Promise<KubernetesTakeover | null> {
+  static async open(deps: MigrationDeps, request: Request): Promise<KubernetesTakeover | null> {
     const { tools, plan } = request;
     if (!tools.kubeVip?.installation && !tools.metalLb) return null;
-    const situation = await situationOf(world, request);
+    const situation = await situationOf(deps, request);
     const { api, installation, workloads, node, move, isServed } = situation;
     const kubeconfig = resolve(request.kubeconfig);
     const lease =
       installation && tools.kubeVip?.lease
         ? {
-            ...(await writableLease(world.clock, api, installation, workloads[0])),
+            ...(await writableLease(deps.clock, api, installation, workloads[0])),
             kubeconfig,
             identity: identityOf(installation, node),
           }
@@ -110,9 +110,9 @@ export class KubernetesTakeover {
       workloads: workloads.map(pathOf),
       ...poolNames(move?.old.pools),
       isRouted: usesRouting(plan.spec),
-      wasConnected: !isServed && (await world.agent.kubernetesStatus()).connected,
+      wasConnected: !isServed && (await deps.agent.kubernetesStatus()).connected,
     };
-    return new KubernetesTakeover(world, situation, { lease, kubernetes });
+    return new KubernetesTakeover(deps, situation, { lease, kubernetes });
   }
 
   /** Whether a failure of this run has to be undone in the cluster. */
@@ -131,15 +131,15 @@ export class KubernetesTakeover {
   async afterStop(): Promise<ServicesTaken | undefined> {
     const { api, workloads, move, isServed, installation, routing } = this.#situation;
     if (installation?.isStaticPod && routing.bgp)
-      await applyEditBy(this.#world.agent, { yes: true }, (spec) => withRouting(spec, routing));
-    await setSuspended(this.#world, api, workloads.map(pathOf), true);
+      await applyEditBy(this.#deps.agent, { yes: true }, (spec) => withRouting(spec, routing));
+    await setSuspended(this.#deps, api, workloads.map(pathOf), true);
     const waitingFor = await this.#waitForPods();
     if (move === null) return undefined;
-    await removeLeftovers(this.#world, move);
+    await removeLeftovers(this.#deps, move);
     if (!isServed) {
       if (waitingFor.length > 0) return { count: 0, waitingFor };
       await this.#adopt();
-      await announceServices(this.#world, move);
+      await announceServices(this.#deps, move);
     }
     return { count: move.services.length, waitingFor: [] };
   }
@@ -150,7 +150,7 @@ export class KubernetesTakeover {
 
   async #adopt(): Promise<void> {
     const { move } = this.#situation;
-    if (move !== null && !this.#isAdopted) await adoptServices(this.#world, move);
+    if (move !== null && !this.#isAdopted) await adoptServices(this.#deps, move);
     this.#isAdopted = true;
   }
 
@@ -172,7 +172,7 @@ export class KubernetesTakeover {
         return false;
       }
     };
-    await waitUntil(this.#world.clock, haveEnded, {
+    await waitUntil(this.#deps.clock, haveEnded, {
       withinMs: PODS_END_WITHIN_MS,
       everyMs: 200,
       otherwise: () => refusal(problem, 'check the kubelets, and whatever deploys the old tool'),
@@ -204,22 +204,19 @@ export class KubernetesTakeover {
 }
 
 /** A static pod's BGP peers are those of its host, so each host's run adds its own. */
-export async function withOwnPeers<T extends Request>(
-  world: MigrationWorld,
-  request: T,
-): Promise<T> {
+export async function withOwnPeers<T extends Request>(deps: MigrationDeps, request: T): Promise<T> {
   const { plan, tools } = request;
   if (plan.spec.bgp === undefined || !tools.kubeVip?.installation?.isStaticPod) return request;
-  const hosts = [(await readStatus(world)).self.name];
+  const hosts = [(await readStatus(deps)).self.name];
   const bgp = { peers: plan.spec.bgp.peers.map((peer) => ({ ...peer, hosts })) };
   return { ...request, plan: { ...plan, spec: { ...plan.spec, bgp } } };
 }
 
 async function situationOf(
-  world: MigrationWorld,
+  deps: MigrationDeps,
   { tools, plan, kubeconfig }: Request,
 ): Promise<Situation> {
-  const api = await ClusterApi.open(world.clock, kubeconfig);
+  const api = await ClusterApi.open(deps.clock, kubeconfig);
   const installation = tools.kubeVip?.installation;
   // For a static pod without Services, the kubeconfig needs access to the Lease only.
   const inventory = tools.inventory ?? {
@@ -240,9 +237,9 @@ async function situationOf(
       'check the file and --kubeconfig',
     );
   const isServed =
-    (await servesPools(world, poolNames(old?.pools))) &&
-    (await servesVipServices(world, services, vips));
-  const status = await readStatus(world);
+    (await servesPools(deps, poolNames(old?.pools))) &&
+    (await servesVipServices(deps, services, vips));
+  const status = await readStatus(deps);
   if (!installation?.isStaticPod && workloads.length === 0 && !(isServed && hasTaken(status, vips)))
     throw refusal(
       'the cluster has no DaemonSet of the old tool',
@@ -256,7 +253,7 @@ async function situationOf(
   if (move !== null && !isServed) {
     if (installation?.isStaticPod && node === undefined)
       throw refusal(`no Node has the name or address of ${status.self.name}`, 'check --kubeconfig');
-    await checkServices(world, move);
+    await checkServices(deps, move);
     await requireLocalEndpoints(api, services, members, nodes);
   }
   return { ...inventory, api, installation, move, isServed, node, routing: plan.spec };

@@ -12,7 +12,7 @@ import {
   podSpecOf,
   selects,
 } from '../../kubernetes/manifest.ts';
-import { type MigrationWorld, refusal, waitUntil } from '../world.ts';
+import { type MigrationDeps, refusal, waitUntil } from '../deps.ts';
 import type { ClusterApi } from './api.ts';
 
 /** A node selector that no node matches, or an annotation with a Deployment's former replicas. */
@@ -73,7 +73,7 @@ export function isSuspended(workload: Field): boolean {
 }
 
 export async function setSuspended(
-  { printLine }: MigrationWorld,
+  { printLine }: MigrationDeps,
   api: ClusterApi,
   paths: readonly string[],
   wanted: boolean,
@@ -109,7 +109,7 @@ export async function requireSuspended(api: ClusterApi, paths: readonly string[]
 }
 
 export async function deleteWorkloads(
-  { printLine, clock }: MigrationWorld,
+  { printLine, clock }: MigrationDeps,
   api: ClusterApi,
   paths: readonly string[],
 ): Promise<void> {

@@ -7,7 +7,7 @@ import type { StatusDocument } from '../../cluster/status/document.ts';
 import type { Paths } from '../../config/paths.ts';
 import { runTool } from '../../linux/process/tool.ts';
 
-export interface MigrationWorld {
+export interface MigrationDeps {
   readonly clock: Clock;
   readonly agent: Operations;
   readonly paths: Paths;
@@ -39,7 +39,7 @@ export async function waitUntil(
 }
 
 /** The agent's status. It needs no quorum. */
-export function readStatus({ agent }: MigrationWorld): Promise<StatusDocument> {
+export function readStatus({ agent }: MigrationDeps): Promise<StatusDocument> {
   return agent.status({ linearizable: false });
 }
 
@@ -52,28 +52,28 @@ export function hasTaken({ vips }: StatusDocument, addresses: readonly string[])
 
 /** Any member will do: this one may be busy, and have handed the VIPs over. */
 export async function waitForHolder(
-  world: MigrationWorld,
+  deps: MigrationDeps,
   vips: readonly string[],
   withinMs: Millis = 10_000,
 ): Promise<void> {
   const isHeld = async (): Promise<boolean> => {
-    const held = (await readStatus(world)).vips.filter(({ holder }) => holder !== null);
+    const held = (await readStatus(deps)).vips.filter(({ holder }) => holder !== null);
     const addresses = new Set(held.map(({ address }) => address));
     return vips.every((vip) => addresses.has(vip));
   };
-  await waitUntil(world.clock, isHeld, {
+  await waitUntil(deps.clock, isHeld, {
     withinMs,
     otherwise: () => refusal('no member could hold the VIP', 'see `holdfast status`'),
   });
 }
 
 /** Makes this host the leader, so that the next steps do not depend on another host. */
-export async function leadHere(world: MigrationWorld): Promise<void> {
-  const { self, cluster } = await readStatus(world);
+export async function leadHere(deps: MigrationDeps): Promise<void> {
+  const { self, cluster } = await readStatus(deps);
   if (cluster.leader === self.name) return;
-  world.printLine(`transferring leadership to ${self.name} …`);
-  await world.agent.transfer(self.name);
-  await waitUntil(world.clock, async () => (await readStatus(world)).cluster.leader === self.name, {
+  deps.printLine(`transferring leadership to ${self.name} …`);
+  await deps.agent.transfer(self.name);
+  await waitUntil(deps.clock, async () => (await readStatus(deps)).cluster.leader === self.name, {
     withinMs: 10_000,
     otherwise: () =>
       refusal(`${self.name} is not the leader`, 'see `holdfast status`, and try again'),
