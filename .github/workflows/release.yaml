@@ -12,8 +12,11 @@ jobs:
   test:
     uses: ./.github/workflows/test.yaml
 
+  test-all:
+    uses: ./.github/workflows/test-all.yaml
+
   release:
-    needs: test
+    needs: [test, test-all]
     runs-on: ubuntu-24.04
     timeout-minutes: 45
     container: node:22-bookworm

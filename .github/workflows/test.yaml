@@ -38,3 +38,13 @@ jobs:
         with:
           persist-credentials: false
       - run: make audit
+
+  site:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 15
+    container: node:22-bookworm
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - run: make site

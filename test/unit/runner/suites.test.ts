@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict';
 import { readdirSync, readFileSync } from 'node:fs';
 import { test } from 'node:test';
+import { parse } from 'yaml';
 import durations from '../../runner/durations.json' with { type: 'json' };
 import { estimatedSeconds, expand, planOf } from '../../runner/plan.ts';
 import { areas, CORE_BUDGET_SECONDS, core } from '../../suites.ts';
@@ -12,6 +13,14 @@ test('every test file belongs to exactly one area', () => {
     ...covers,
   ]);
   assert.deepEqual(expand(globs).toSorted(), expand(['**/*']).toSorted());
+});
+
+test('the scheduled workflow runs every area', () => {
+  const file = new URL('../../../.github/workflows/test-all.yaml', import.meta.url);
+  assert.deepEqual(
+    parse(readFileSync(file, 'utf8')).jobs.area.strategy.matrix.area,
+    Object.keys(areas),
+  );
 });
 
 test('areas run their files in full', () => {

@@ -1,0 +1,58 @@
+# Every test area, each on its own runner. The release workflow requires it.
+name: test-all
+
+on:
+  schedule:
+    - cron: "17 2 * * 1,4"
+  workflow_dispatch:
+  workflow_call:
+
+permissions:
+  contents: read
+
+jobs:
+  area:
+    strategy:
+      fail-fast: false
+      matrix:
+        # The areas of test/suites.ts. A unit test compares the two lists.
+        area:
+          - unit
+          - sim
+          - conformance
+          - balancing
+          - bgp
+          - campaign
+          - failover
+          - harness
+          - host
+          - membership
+          - migration
+          - observability
+          - scenarios
+          - services
+          - storage
+          - vip
+          - kubernetes
+          - packages
+          - windows
+          - vm
+    runs-on: ubuntu-24.04
+    timeout-minutes: 180
+    container:
+      image: node:22-bookworm
+      # The labs create namespaces and cgroups, and an overlay cannot write to another overlay.
+      options: --privileged --init --cgroupns=host --volume /tmp
+    env:
+      AREA: ${{ matrix.area }}
+      # The checkout belongs to the runner's user, and the tests run Git as root.
+      GIT_CONFIG_COUNT: 1
+      GIT_CONFIG_KEY_0: safe.directory
+      GIT_CONFIG_VALUE_0: "*"
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          # The upgrade tests build earlier releases from history.
+          fetch-depth: 0
+          persist-credentials: false
+      - run: make test
