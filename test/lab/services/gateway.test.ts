@@ -30,6 +30,7 @@ import { podOf, SpreadCluster } from '../harness/spread-cluster.ts';
 
 const vipsAt = (last: number): [string, string] => [`10.78.0.${last}`, `fd78::${last}`];
 const [spread, local, cluster] = [vipsAt(200), vipsAt(201), vipsAt(202)];
+const ranges = ['10.78.0.200-10.78.0.220', 'fd78::200-fd78::220'];
 const gateway = ['10.78.0.254/24', 'fd78::254/64'];
 const all = 'n2,n3,n4';
 
@@ -52,7 +53,6 @@ before(async () => {
   const labels = { 'node.kubernetes.io/exclude-from-external-load-balancers': '' };
   await scene.base.api.call('PATCH', '/api/v1/nodes/n1', { metadata: { labels } });
   client = await Sampler.start(router.client);
-  const ranges = ['10.78.0.200-10.78.0.220', 'fd78::200-fd78::220'];
   await n1.must(['pool', 'add', 'dmz', ...ranges, '--interface', 'eth1', '--spread']);
   await Promise.all([
     scene.expose('spread', spread),
@@ -117,7 +117,17 @@ test('without a gateway, `service check` and `doctor` name the setting', async (
 
 test('with it, routed clients are served with Cluster, Local and spread', async () => {
   await new Networks(lab).strictReversePath(lab.hosts);
-  await setGateway(gateway);
+  const { kubeconfig } = scene.base.api;
+  const pool = ['--pool', ranges.join(), '--interface', 'eth1', '--gateway', gateway.join()];
+  await n1.must([
+    'kubernetes',
+    'connect',
+    '--no-discovery',
+    '--crds',
+    '--kubeconfig',
+    kubeconfig,
+    ...pool,
+  ]);
   await untilServed();
   for (const vip of [...spread, ...local]) {
     for (const kind of [{}, { protocol: 'udp' }, { protocol: 'udp', bytes: 4_000 }] as const) {
@@ -242,4 +252,16 @@ test('the routing goes with `cleanup --host`, and with the pool', async () => {
   await n1.must(['pool', 'remove', 'dmz', '--yes']);
   for (const host of lab.hosts)
     await until(async () => (await rulesOn(host)) === '', { what: `no rules on ${host.name}` });
+});
+
+test('an AddressPool has a gateway too', async () => {
+  const resource = {
+    apiVersion: 'holdfast.io/v1',
+    kind: 'AddressPool',
+    metadata: { name: 'dmz' },
+    spec: { addresses: ranges, interface: 'eth1', gateway },
+  };
+  const path = '/apis/holdfast.io/v1/addresspools?fieldValidation=Strict';
+  await scene.base.api.call('POST', path, resource);
+  await client.untilNodes(cluster, all);
 });

@@ -293,7 +293,7 @@ for (const hasAddresses of [true, false]) {
     assert.match((await doctor()) ?? '', remedy);
     await set(passing);
     await cluster.served(['far'], router.client);
-    await untilCheck('far', /^ok/);
+    await untilCheck('far', /^warn return-route: .* leave through eth0/);
     assert.equal(await doctor(), undefined);
     await set(0);
   });

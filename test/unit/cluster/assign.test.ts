@@ -1,13 +1,20 @@
 /** How Raft state maps to VIP and balancer duties, and when learners are promoted. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { type AssignSelf, assign, eligibilityOf, hostOf } from '../../../src/cluster/assign.ts';
+import {
+  type AssignSelf,
+  assign,
+  eligibilityOf,
+  frontendDuty,
+  hostOf,
+} from '../../../src/cluster/assign.ts';
 import {
   bestSuccessor,
   learnersToPromote,
   quorumWithout,
 } from '../../../src/cluster/membership/promotion.ts';
 import { defaultSpec } from '../../../src/cluster/spec/document.ts';
+import { decodeState, encodeState } from '../../../src/cluster/state/codec.ts';
 import { emptyState, type Member } from '../../../src/cluster/state/state.ts';
 import { leaseMs, timingOf, timingProblems } from '../../../src/cluster/timing/timing.ts';
 import type { ClusterView } from '../../../src/cluster/view.ts';
@@ -348,4 +355,15 @@ test('the built-in timing profiles are valid and have the documented lease lengt
 
   assert.deepEqual(leases, [225, 392, 588]);
   assert.deepEqual(timingOf('auto'), timingOf('balanced'));
+});
+
+test('a NIC that carries only pools does not count against the relay', () => {
+  const [own, second] = ['02:00:00:00:00:01', '02:00:00:00:01:01'];
+  const relayWith = (fields: Partial<Member>): unknown[] => {
+    const members = [member('n1', { formatVersion: 11, macs: [own, second], ...fields })];
+    const restored = decodeState(encodeState({ ...state, members }));
+    return restored.spec.frontends.map((frontend) => frontendDuty(frontend, restored).relay);
+  };
+  assert.deepEqual(relayWith({ poolMacs: [second] }), [{ macs: [own], awaited: [] }]);
+  assert.deepEqual(relayWith({}), [{ problem: 'n1 has several NICs on the VIP networks' }]);
 });

@@ -30,6 +30,7 @@ function begin(macOf: () => string | undefined) {
   };
   let endDump = (): void => undefined;
   let next: string | null = null;
+  const tracked: unknown[] = [];
   const deps = {
     selfId: 'a',
     log: silentLogger,
@@ -44,7 +45,9 @@ function begin(macOf: () => string | undefined) {
       },
     },
     table: {
-      track: () => undefined,
+      track: (_address: string, link: unknown) => tracked.push(link),
+      untrack: () => tracked.pop(),
+      prune: () => [].values(),
       hasConnections: async () => false,
       addExisting: () =>
         new Promise<void>((resolve) => {
@@ -58,7 +61,7 @@ function begin(macOf: () => string | undefined) {
   } as unknown as HandoverDeps;
   const handover = new Handover(deps, places);
   handover.follow(state);
-  return { handover, runTimers, endDump: () => endDump(), next: () => next };
+  return { handover, tracked, runTimers, endDump: () => endDump(), next: () => next };
 }
 
 test('a VIP is not ready to be claimed before the kernel forwards its packets', async () => {
@@ -82,4 +85,18 @@ test('nor is it when the other host has answered, but the probes have not ended'
   runTimers();
   mac = otherMac;
   assert.deepEqual([handover.isReady(vip), next()], [false, null]);
+});
+
+test('a ring outlasts a missing interface, and follows one that is recreated', () => {
+  const { handover, tracked } = begin(() => otherMac);
+  const mac = '02:00:00:00:00:01';
+  const follow = (...links: object[]): unknown[] => {
+    handover.follow(state, { ...places, links } as unknown as PoolPlaces);
+    return tracked;
+  };
+  assert.deepEqual(follow(), [{ index: 2, mac }]);
+  assert.deepEqual(follow({ name: 'eth0', index: 9, mac }), [{ index: 9, mac }]);
+  assert.deepEqual(follow({ name: 'eth0', index: 9, mac: otherMac }), [
+    { index: 9, mac: otherMac },
+  ]);
 });
