@@ -1,6 +1,9 @@
 /**
  * The members that gave a Service VIP up in a planned move, and may still serve its connections.
- * A hint for connection handover: nothing about who may hold the VIP depends on it.
+ * A hint for connection handover: the right to hold the VIP does not depend on it.
+ *
+ * After a VIP has moved from a to b to c, the list is [b, a]. The holder c sends the packets of a
+ * connection that it does not know to b, which sends those that it does not know to a.
  */
 import type { Millis, NodeId } from '../../raft/types.ts';
 

@@ -1,6 +1,11 @@
 /**
  * Replicated state of Service VIPs. The Kubernetes controller writes allocations (which Services
  * use an address); the leader writes assignments (which member holds it). Neither is in the spec.
+ *
+ * A VIP moves in two entries. The first marks its assignment as revoked. The second names the new
+ * owner, once the old one has applied the first or its last grant has run out. A grant is the
+ * leader's time-limited permission to hold the assigned VIPs. Rules such as G4 are in
+ * docs/design/grants.md.
  */
 import type { Index, Millis, NodeId } from '../../raft/types.ts';
 import type { ControllerFindings } from './controller-findings.ts';
@@ -158,7 +163,7 @@ export interface ServiceState {
   readonly allocations: ReadonlyMap<string, Allocation>;
   /** By address. */
   readonly assignments: ReadonlyMap<string, Assignment>;
-  /** Each member's latest revocation (rule G4). */
+  /** The index of each member's latest revocation. It gets no grant until it has applied that. */
   readonly revokedAt: ReadonlyMap<NodeId, Index>;
   /** Members that hold a Service VIP only if no other member can. */
   readonly excludedIds: readonly NodeId[];

@@ -1,7 +1,7 @@
 /**
  * Decides until when this host holds Service VIPs. Without a grant, it keeps and adopts those of
- * `onQuorumLoss: keep` pools.
- * It acts on the states of keeper-state.ts. Rules K1 to K8 in docs/design/grants.md.
+ * `onQuorumLoss: keep` pools. keeper-state.ts has the states, and this file the timer and the
+ * actions. Rules K1 to K8 in docs/design/grants.md.
  */
 import type { Clock, Millis, Timer } from '../../base/clock.ts';
 import type { Logger } from '../../base/log.ts';

@@ -2,6 +2,10 @@
  * Decides when this cluster answers ARP and NDP for an address that it shares with another one.
  * It counts rounds instead of time, so that a stalled agent does not mistake its pause for silence.
  * Rules S1 to S3 in docs/design/grants.md. Pure.
+ *
+ * Say the primary cluster stops answering. The standby pings it for four rounds, then asks by ARP
+ * or NDP, and claims the address after ten or eleven silent rounds. The primary takes it back once
+ * it has been able to forward for five rounds, and the standby yields to its announcement.
  */
 import type { Millis } from '../../base/clock.ts';
 import type { SharedRole } from '../../cluster/spec/spec.ts';

@@ -1,4 +1,8 @@
-/** Divides the hash slots of a spread VIP among its nodes, alike on every member. Pure. */
+/**
+ * Divides the hash slots of a spread VIP among its nodes, alike on every member. Each node draws a
+ * score for each slot from its ID, times its number of endpoints, and the highest wins (rendezvous
+ * hashing). So when one of three nodes leaves, only its own third of the slots moves. Pure.
+ */
 import { hashOf, scoreOf } from '../../base/rendezvous.ts';
 import type { Spread } from '../../cluster/state/services.ts';
 

@@ -1,6 +1,9 @@
 /**
- * Keeps this host's responder ready to spread every spread VIP on its links, whether or not the
- * host holds the VIP or has an endpoint. See docs/design/spread.md.
+ * The holder of a spread VIP sends each connection to one of the nodes with an endpoint. This keeps
+ * the responder, the eBPF program that does so, supplied with each VIP's *plan* (which hash slot
+ * goes to which MAC) and with the state of the other members. Every member does that for every
+ * spread VIP on its links, so that it is ready before it becomes the holder. A *beacon* is the
+ * broadcast by which it shows that its responder runs. See docs/design/spread.md.
  */
 import { type Clock, type Millis, sleep, type Timer } from '../../base/clock.ts';
 import { describeError } from '../../base/errors.ts';
