@@ -32,4 +32,4 @@ if (power.length + services.length > 0) {
   if (power.length > 0) console.log(`\n${await measurePowerLoss(cluster, setup, power)}`);
   if (services.length > 0) console.log(`\n${await measureServices(cluster, setup, services)}`);
 }
-console.log('\nMethod and targets: docs/reference/benchmarks.md');
+console.log('\nMethods: docs/reference/benchmarks.md and bench/README.md');

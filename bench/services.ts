@@ -50,12 +50,16 @@ await lab
   .host('n1')
   .must(['kubernetes', 'connect', '--kubeconfig', api.kubeconfig, '--no-discovery']);
 
+/** Above this, grants last longer. */
+const MAX_SERVICES_WITH_TARGETS = 512;
 const rows = [['Services', 'measure', 'result', 'target', '']];
 let services = 0;
 
 function report(measure: string, result: string, target: string, isMet: boolean): void {
-  if (!isMet) process.exitCode = 1;
-  rows.push([`${services}`, measure, result, target, isMet ? 'met' : 'MISSED']);
+  const hasTarget = services <= MAX_SERVICES_WITH_TARGETS;
+  if (hasTarget && !isMet) process.exitCode = 1;
+  const verdict = hasTarget ? [target, isMet ? 'met' : 'MISSED'] : ['', ''];
+  rows.push([`${services}`, measure, result, ...verdict]);
   console.error(`${Math.round(process.uptime())} s  ${services} Services, ${measure}: ${result}`);
 }
 

@@ -123,7 +123,7 @@ process.stdout.write(
     ['figure', 'without', 'spread', 'ratio', 'target'],
     [
       ['download at 200 Mbit/s per node, MB/s', ...download, '2.7'],
-      ['requests per second', ...keepAlive, '0.9'],
+      ['requests per second', ...keepAlive, ''],
       ['responder, ns per packet', plainCost.packet, spreadCost.packet, '', ''],
       ['responder, ns per request', plainCost.request, spreadCost.request, '', ''],
       ['holder lost: surviving connections of 30', before.survived, after.survived, '', ''],
