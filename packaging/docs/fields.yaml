@@ -31,7 +31,7 @@ cluster:
   spec.pools[].name: Unique name of up to 63 letters, digits, dots, dashes and underscores.
   spec.pools[].addresses: CIDRs, ranges (`FIRST-LAST`) or single addresses, IPv4 or IPv6. IPv4 addresses ending in .0 or .255 are assigned only on request.
   spec.pools[].namespaces: Namespaces that may use the pool. Empty allows all, unless there are `namespaceSelectors`.
-  spec.pools[].namespaceSelectors: Namespaces whose labels match one of these [selectors](../guides/services.md) may use the pool, in addition to `namespaces`.
+  spec.pools[].namespaceSelectors: Namespaces whose labels match one of these [selectors](../guides/pools.md#select-by-labels) may use the pool, in addition to `namespaces`.
   spec.pools[].namespaceSelectors[].matchLabels: Labels that must all have these values.
   spec.pools[].namespaceSelectors[].matchExpressions: Requirements that must all be met.
   spec.pools[].namespaceSelectors[].matchExpressions[].key: The label's key.
@@ -67,7 +67,7 @@ cluster:
   spec.pools[].dhcp: Lease each address [by DHCP](../guides/dhcp.md), in place of `addresses`.
   spec.pools[].upnp: Allow annotated Services to have their ports [forwarded by the gateway](../guides/dhcp.md#port-forwarding-with-upnp).
   spec.pools[].onQuorumLoss: "`keep` serves the pool's VIPs [without a quorum](../guides/service-failover.md#without-a-quorum). `release` never has two holders, and applies if the field is absent. `pool add` and `migrate` write `keep`."
-  spec.pools[].interfaces: Instead of `interface`, [several selectors](../guides/services.md#interfaces). A holder answers on each of these interfaces that it has.
+  spec.pools[].interfaces: Instead of `interface`, [several selectors](../guides/pools.md#interfaces). A holder answers on each of these interfaces that it has.
   spec.pools[].gateway: "The router on the pool's interface for [replies to routed clients](../guides/second-network.md), one for each IP family. Add the prefix length if the nodes have no address there."
   spec.pools[].autoAssign: If false, only Services that request the pool or one of its addresses use it.
   spec.pools[].announce: How the network learns the address. `arp` uses ARP or NDP, `bgp` the peers in `spec.bgp`, and `route` a kernel route for the host's routing daemon.
@@ -127,7 +127,7 @@ cluster:
   spec.frontends[].backends.static[].mode: NAT (`masquerade`) or [direct server return](../guides/load-balancing.md#ipvs), which requires the `ipvs` data path and the frontend's port.
   spec.frontends[].backends.static[].backup: Makes this a [backup server](../guides/load-balancing.md#backup-servers), used only while no other backend is available.
   spec.frontends[].backends.allBackups: Balances across all healthy backup servers instead of using the first.
-  spec.frontends[].healthCheck: How each member [probes the backends](../guides/health-checks.md).
+  spec.frontends[].healthCheck: How each member [probes the backends](../guides/load-balancing.md#health-checks).
   spec.frontends[].healthCheck.type: Probe type. `tcp` only connects, and `none` treats all backends as up. Defaults to `https`, or to `none` for UDP frontends, which cannot use `http` or `https`.
   spec.frontends[].healthCheck.port: Port to probe instead of each backend's own.
   spec.frontends[].healthCheck.proxyProtocol: Whether probes send the frontend's PROXY protocol header. By default they do, unless `port` is set.

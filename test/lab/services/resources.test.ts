@@ -97,7 +97,7 @@ test('custom resources', async (t) => {
     await conditions('bgppeers/tor', /grant the controller.*SecretUnavailable/);
     await conditions('addresspools/routed', /bgp needs a BGPPeer; it has no effect/);
 
-    const commands = guideBlock('Create the Secret and grant access', 'resources.md');
+    const commands = guideBlock('Create the Secret and grant access');
     const file = writePassword(lab.directory);
     for (const [, line = ''] of commands.matchAll(/^kubectl (.* create .*)$/gm)) {
       await kubectl(line.replace('./password', file));
