@@ -1,4 +1,4 @@
-/** The chart archive and image of `make release` on kubeadm, upgraded from those of 0.5.0. */
+/** The chart archive and image of `make release` on kubeadm, upgraded from those of 0.6.0. */
 import assert from 'node:assert/strict';
 import { join } from 'node:path';
 import { after, before, test } from 'node:test';
@@ -6,8 +6,10 @@ import { buildRelease, type ReleaseFiles } from '../../packaging/release/build.t
 import { version } from '../../src/config/version.ts';
 import { projectedTokenMark } from '../../src/services/controller/account.ts';
 import { monotonicMs, until } from '../lab/harness/clock.ts';
+import { CALLER_PORT } from '../lab/harness/partner.ts';
 import { releases } from '../lab/harness/released-build.ts';
 import { architecture } from '../packages/debian.ts';
+import { EgressPod } from './egress-pod.ts';
 import { pool } from './exposed-pods.ts';
 import { HelmRelease, secondsSince } from './helm-release.ts';
 import { type Steps, upgradeUnderLoad } from './helm-scenarios.ts';
@@ -17,7 +19,8 @@ import { buildReleasedChart } from './released-chart.ts';
 const repository = 'registry.invalid/network/holdfast';
 const image = `${repository}:${version}`;
 const members = 'n1=voter n2=speaker n3=speaker n4=speaker';
-const values = `--set addressRange=${pool[0]}-${pool[2]},requests.cpu=50m,metrics.enabled=true`;
+const egressVip = '10.77.0.203';
+const values = `--set addressRange=${pool[0]}-${egressVip},requests.cpu=50m,metrics.enabled=true`;
 const speakersByHand = 'speakers.updateStrategy.type=OnDelete';
 const inVoter = 'exec daemonset/holdfast-voter --';
 
@@ -25,6 +28,7 @@ let cluster: PlainCluster;
 let release: HelmRelease;
 let files: ReleaseFiles;
 let oldChart: string;
+let sip: EgressPod;
 let hasFailed = false;
 
 before(async () => {
@@ -39,7 +43,7 @@ before(async () => {
     formats: [],
   } as const;
   files = await buildRelease({ ...options, quick: true });
-  const old = await buildReleasedChart(releases[4], join(shared, 'released'));
+  const old = await buildReleasedChart(releases[5], join(shared, 'released'));
   oldChart = old.chart;
   for (const archive of [files.image, old.image]) {
     const line = `ctr -n k8s.io images import ${archive}`;
@@ -59,13 +63,14 @@ const steps: Steps = {
     return undefined;
   },
 
-  'the chart of 0.5.0 serves Services': async () => {
+  'the chart of 0.6.0 serves Services': async () => {
     await release.install(values, oldChart);
     await release.kubectl('rollout status daemonset --timeout=4m');
     await release.untilMembers(members);
     for (const name of ['web', 'second']) {
       await release.untilReaches(await release.expose(name), ['n1']);
     }
+    sip = await EgressPod.start(cluster, 'n2', egressVip);
     return memory();
   },
 
@@ -81,16 +86,25 @@ const steps: Steps = {
     };
     const untilUpgraded = (...names: readonly string[]): Promise<boolean> => {
       const expected = cluster.nodes
-        .map(({ name }) => `${name}=${names.includes(name) ? version : releases[4].version}`)
+        .map(({ name }) => `${name}=${names.includes(name) ? version : releases[5].version}`)
         .join(' ');
       return until(async () => (await versions()) === expected, { everyMs: 1_000, what: expected });
     };
     return upgradeUnderLoad(release, members, async () => {
       const flags = `--reuse-values --set image.repository=${repository},${speakersByHand}`;
-      await cluster.helm(`upgrade holdfast ${files.chart} -n holdfast-system ${flags}`);
-      await untilUpgraded('n1');
-      await release.kubectl('delete pod --field-selector spec.nodeName=n2');
-      await untilUpgraded('n1', 'n2');
+      const replaceN2 = async (): Promise<void> => {
+        await release.kubectl('delete pod --field-selector spec.nodeName=n2');
+        await untilUpgraded('n1', 'n2');
+      };
+      await sip.untilTranslated();
+      await sip.undisturbedBy(async () => {
+        await cluster.helm(`upgrade holdfast ${files.chart} -n holdfast-system ${flags}`);
+        await untilUpgraded('n1');
+      });
+      // An agent of 0.6.0 ends its translations when it stops. Its successor brings the flow back.
+      await replaceN2();
+      await sip.untilTranslated();
+      await sip.undisturbedBy(replaceN2);
       await cluster.helm('rollback holdfast -n holdfast-system');
       await release.kubectl('rollout status daemonset --timeout=8m');
       await untilUpgraded();
@@ -101,6 +115,8 @@ const steps: Steps = {
     const flags = `--reuse-values --set image.repository=${repository}`;
     const upgrade = (): Promise<void> => release.upgradeTo(files.chart, flags, image);
     const figures = await upgradeUnderLoad(release, members, upgrade);
+    await sip.untilTranslated();
+    await until(async () => (await sip.port()) === CALLER_PORT, { what: 'the served port' });
     const fields = 'jsonpath={..maxUnavailable},{..requests.cpu}';
     assert.equal(await release.kubectl(`get daemonset holdfast-speaker -o ${fields}`), '25%,50m');
     return figures;
@@ -126,13 +142,15 @@ const steps: Steps = {
     return status + doctor;
   },
 
-  'an upgrade that stops all pods at once resets no connection': async () => {
-    const preview = `upgrade holdfast ${files.chart} -n holdfast-system --dry-run=server`;
-    assert.match(await cluster.helm(preview), /"maxUnavailable":"25%"/);
-    const strategy = 'speakers.updateStrategy.rollingUpdate.maxUnavailable=100%';
-    const flags = `--reset-values ${values},podLabels.round=two,${strategy}`;
-    return upgradeUnderLoad(release, members, () => release.upgradeTo(files.chart, flags, image));
-  },
+  'an upgrade that stops all pods at once resets no connection, and does not touch egress':
+    async () => {
+      const preview = `upgrade holdfast ${files.chart} -n holdfast-system --dry-run=server`;
+      assert.match(await cluster.helm(preview), /"maxUnavailable":"25%"/);
+      const strategy = 'speakers.updateStrategy.rollingUpdate.maxUnavailable=100%';
+      const flags = `--reset-values ${values},podLabels.round=two,${strategy}`;
+      const upgrade = (): Promise<void> => release.upgradeTo(files.chart, flags, image);
+      return sip.undisturbedBy(() => upgradeUnderLoad(release, members, upgrade));
+    },
 
   'recreating the ServiceAccount revokes its tokens, and the controller resumes': async () => {
     const token = (await release.kubectl('create token holdfast-voter')).trim();
@@ -156,7 +174,9 @@ const steps: Steps = {
   'helm uninstall removes the pods': async () => {
     const startedAt = monotonicMs();
     await release.uninstall();
-    return `took ${secondsSince(startedAt)}`;
+    const took = secondsSince(startedAt);
+    await sip.assertReleased('n2');
+    return `took ${took}`;
   },
 };
 

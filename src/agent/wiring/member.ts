@@ -18,6 +18,7 @@ import { noteUnmanaged } from '../../linux/host/unmanaged-vips.ts';
 import { createClaimSource } from '../../linux/packets/claim-source.ts';
 import { createPacketLink } from '../../linux/packets/packet-link.ts';
 import { ebpfResponders } from '../../linux/responder/responder.ts';
+import { soleRecord } from '../../linux/responder/sole-record.ts';
 import { spreadMarker } from '../../linux/responder/spread-marker.ts';
 import { openElectionSocket } from '../../linux/sockets/election-socket.ts';
 import { OldElection } from '../../migration/agent/old-election.ts';
@@ -85,7 +86,11 @@ export function wireMember(c: Components, link: AnnounceLink): ClusterMember {
       selfId: config.node.id,
       holdDown: { ...defaultHoldDown, holdMs: config.preemptDelaySeconds * 1_000 },
     },
-    responders: { ...ebpfResponders, marker: spreadMarker(paths.dataDir) },
+    responders: {
+      ...ebpfResponders,
+      marker: spreadMarker(paths.dataDir),
+      soleRecord: soleRecord(paths.dataDir),
+    },
     ipOf: (host) => c.addresses.ipOf(host),
     httpGet,
     source: createClaimSource(clock, unsolicitedClaimant),
