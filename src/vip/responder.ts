@@ -94,9 +94,6 @@ export interface SpreadMarker {
   isLeftSpreading(): boolean;
 }
 
-/** How long a sole VIP outlasts its agent, which covers an upgrade that has to pull an image. */
-export const SOLE_MS: Millis = 600_000;
-
 /** The sole VIPs, which no other member can hold. Outlives the agent. */
 export interface SoleRecord {
   /** Does nothing if given the same array again. Resolves once it is written, or has failed. */

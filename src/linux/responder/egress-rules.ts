@@ -17,7 +17,7 @@ const REPLY_PORTS = `${FIRST_REPLY_PORT}-65535`;
 const CHAIN_PREFIX = 'vip_';
 /** The pods expire unless the table is rewritten this often: their addresses may be reused. */
 export const REFRESH_MS: Millis = 120_000;
-/** Without an agent, they last at least as long as the VIP (`SOLE_MS` in vip/responder.ts). */
+/** Without an agent, they last at least as long as the VIP (`SOLE_MS` in sole-vips.ts). */
 const POD_SECONDS = 720;
 
 export interface EgressScript {

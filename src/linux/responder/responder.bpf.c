@@ -292,11 +292,27 @@ int responder_uplink(struct __sk_buff *skb) {
   return bpf_redirect(*bridge, BPF_F_INGRESS);
 }
 
+/*
+ * Without an agent, nothing ends the egress of a sole VIP that another host has claimed. Its UDP
+ * flows would mingle with those of the new holder's pod. TCP may still be handed over to this host.
+ */
+static __always_inline bool is_yielded_udp(struct __sk_buff *skb, struct ip_address address,
+                                           const struct service_vip *vip) {
+  const __u32 *tenure = bpf_map_lookup_elem(&tenures, &address);
+  if (vip->ifindex != 0 || !tenure || !(*tenure & TENURE_SOLE))
+    return false;
+  if (has_ipv6(skb))
+    return load_u8(skb, offsetof(struct ipv6hdr, nexthdr)) == IPPROTO_UDP;
+  return load_u8(skb, offsetof(struct iphdr, protocol)) == IPPROTO_UDP;
+}
+
 /* Whether a frame from a VIP that is not held may leave. ARP and NDP never may. */
 static __always_inline bool may_leave(struct __sk_buff *skb, struct ip_address address,
                                       const struct service_vip *vip) {
   if (has_ipv6(skb) ? icmpv6_type(skb) & ICMPV6_INFOMSG_MASK
                     : skb->protocol == bpf_htons(ETH_P_ARP))
+    return false;
+  if (is_yielded_udp(skb, address, vip))
     return false;
   const struct handover *handover = bpf_map_lookup_elem(&handovers, &address);
   return !drops_traffic(address, vip) || (handover && handover->is_spread);

@@ -18,6 +18,7 @@ import {
   Partner,
 } from '../harness/partner.ts';
 import { ProxiedCluster, shell } from '../harness/proxied-cluster.ts';
+import { must } from '../harness/shell.ts';
 import { podOf } from '../harness/spread-cluster.ts';
 
 const vips = ['10.77.0.210', 'fd77::210'];
@@ -171,7 +172,7 @@ test('a pod that sends before it is ready gets the VIP, with the port that it se
   );
 });
 
-test('a partner behind a Service without a selector sees the VIP', async () => {
+test('a partner behind a Service without a selector sees the VIP', async (t) => {
   const both = ['TCP', 'UDP'].map((protocol) => {
     return { name: protocol.toLowerCase(), protocol, port: PARTNER_PORT };
   });
@@ -189,14 +190,15 @@ test('a partner behind a Service without a selector sees the VIP', async () => {
     { metadata: { name: 'partner' }, spec: { ipFamilyPolicy: 'RequireDualStack', ports: both } },
   );
   await until(
-    async () =>
-      (await shell(n2, 'iptables-save; ip6tables-save')).match(/partner:udp cluster IP/g)
-        ?.length === 4,
+    async () => {
+      const rules = await shell(n2, 'iptables-save; ip6tables-save');
+      return spec.clusterIPs.every((address) => rules.includes(`-d ${address}/`));
+    },
     { everyMs: 200, what: "kube-proxy's rules" },
   );
   const indirect = call(podOf(n2), 'indirect', spec.clusterIPs, 0);
+  t.after(() => indirect.stop());
   await partner.untilFrom('indirect', vips);
-  await indirect.stop(1_000);
 });
 
 for (const [how, end] of [
@@ -255,7 +257,7 @@ test('a pod keeps the VIP while it is not ready, and while it terminates', async
   await untilStates('n2');
 });
 
-test("a hand-written slice takes neither another namespace's pod nor the host", async () => {
+test("a hand-written slice takes neither another namespace's pod nor the host", async (t) => {
   const [stolen, second] = [
     ['10.77.0.211', 'fd77::211'],
     ['10.79.0.12', 'fd79::12'],
@@ -263,10 +265,14 @@ test("a hand-written slice takes neither another namespace's pod nor the host", 
   await shell(
     n3,
     `ip link add other up type veth
-    ${second.map((it) => `ip addr add ${it} dev other`).join('\n')}`,
+    ip addr add ${second[0]} dev other
+    ip addr add ${second[1]} dev other nodad`,
   );
+  const routes = second.map((it, at) => `ip route add ${it} via ${addressesOf(n3)[at]}`);
+  await shell(lab.client, routes.join('\n'));
   await cluster.api.call('POST', '/api/v1/namespaces', { metadata: { name: 'thief' } });
   const victim = call(podOf(n3), 'victim');
+  t.after(() => victim.stop());
   await partner.assertUndisturbed('victim', addressesOf(n3), () =>
     partner.assertUndisturbed('sip', vips, async () => {
       const endpoints = [podAddresses(2), podAddresses(3), second].map((it) => ['n3', it] as const);
@@ -278,7 +284,6 @@ test("a hand-written slice takes neither another namespace's pod nor the host", 
       assert.doesNotMatch(await shell(n3, 'nft list tables'), /holdfast_egress/);
     }),
   );
-  await victim.stop(1_000);
 
   // Even a Pod object with the host's address does not get the host's traffic translated.
   await addPodObject(cluster.api, {
@@ -296,7 +301,7 @@ test("a hand-written slice takes neither another namespace's pod nor the host", 
   const pairs = second.map((from, at) => `${from} ${partner.addresses[at]}`);
   const flows = await until(
     async () => {
-      await n3.exec([process.execPath, '-e', send, ...pairs]);
+      await must(inNamespace(n3.namespace, [process.execPath, '-e', send, ...pairs]));
       const seen = await partner.flows('host');
       return seen.length === 2 && seen;
     },
@@ -307,21 +312,21 @@ test("a hand-written slice takes neither another namespace's pod nor the host", 
   await cluster.api.call('DELETE', '/api/v1/namespaces/thief/services/grab');
 });
 
-test('a pool can forbid egress', async () => {
+test('a pool can forbid egress', async (t) => {
   const closed = ['10.77.0.240', 'fd77::240'];
   await n1.must(['pool', 'add', 'closed', ...closed, '--no-egress']);
   const refused = call(podOf(n3), 'refused');
+  t.after(() => refused.stop());
   await partner.assertUndisturbed('refused', addressesOf(n3), async () => {
     await expose('default/closed', closed, [['n3', podAddresses(3)]]);
     await untilEvent('default', 'EgressNotApplied', /the pool closed has egress: false/);
     await cluster.served(['closed']);
   });
   assert.match(`${await egressSteps('closed')}`, /^fail: egress from 10.77.0.240 is off/);
-  await refused.stop(1_000);
   await cluster.remove('closed');
 });
 
-test("an Event and the check say when the default route bypasses the pool's link", async () => {
+test("an Event and the check say when the default route bypasses the pool's link", async (t) => {
   const dmz = ['10.80.0.200', 'fd80::200'];
   await shell(
     n3,
@@ -338,21 +343,23 @@ test("an Event and the check say when the default route bypasses the pool's link
     /default route of n3 .* give the pool dmz a gateway/,
   );
   const bypassing = call(podOf(n3), 'bypassing');
+  t.after(() => bypassing.stop());
   await partner.untilFrom('bypassing', addressesOf(n3));
   const warnings = (await egressSteps('dmz')).filter((it) =>
     it.startsWith('warn: the default route'),
   );
   assert.equal(warnings.length, 2);
-  await bypassing.stop(1_000);
   await cluster.remove('dmz');
 });
 
-test('a holder without an agent yields to the node of the next pod, and does not take it back', async () => {
+test('a holder without an agent yields to the node of the next pod, and does not take it back', async (t) => {
   await n2.stopAgent();
   await setPods({ 2: { ready: false }, 3: { ready: true } });
   await untilStates('n3');
   await until(async () => `${await servingMacs()}` === `${[n3.mac, n3.mac]}`, { what: 'n3' });
+  // Both pods send from the port that they serve, so n3's would get the replies to n2's.
   const next = call(podOf(n3), 'next');
+  t.after(() => next.stop());
   await partner.assertUndisturbed('next', vips, async () => {
     await n2.startAgent();
     await partner.untilFrom('sip', addressesOf(n2), ['udp']);
@@ -360,7 +367,6 @@ test('a holder without an agent yields to the node of the next pod, and does not
   });
   await setPods({});
   await partner.untilFrom('next', addressesOf(n3), ['udp']);
-  await next.stop(1_000);
 });
 
 test('two replicas have one holder for both families, and a cordon does not move it', async () => {
