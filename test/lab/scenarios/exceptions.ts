@@ -193,11 +193,15 @@ export const exceptions: readonly Exception[] = [
     },
   },
   {
-    name: 'While the agent of the only candidate restarts, nothing answers for its VIP',
+    name: 'In a pool with `release`, or from 0.6.0, a restart of the only candidate interrupts its VIP',
     rules: [6],
-    limit: 'docs/guides/service-failover.md#connections-in-a-planned-move',
+    limit: 'docs/guides/service-failover.md#when-only-one-member-can-hold-it',
     applies: (violation, history) => {
       const restarted = restartedAt(violation, history);
+      // A promotion resets the host, which leaves nothing behind either.
+      const kind = periodAt(history, violation.at)?.step?.kind;
+      const isKept = stateAt(history, violation.at).onQuorumLoss === 'keep';
+      if (isKept && kind !== 'upgrade' && kind !== 'promote') return false;
       return plansOf(violation, history).some(([service, state]) => {
         const candidates = candidatesOf(service, state);
         return candidates.length === 1 && restarted.includes(candidates[0] ?? '');

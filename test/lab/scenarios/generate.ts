@@ -39,7 +39,7 @@ export function generate(seed: number): Scenario {
 }
 
 function withLaterShapes(random: Prng, scenario: Scenario): Scenario {
-  return [withShortGrants, withDeletedNode, withSecondLink, withStrictArp].reduce(
+  return [withShortGrants, withDeletedNode, withSecondLink, withStrictArp, withEgress].reduce(
     (it, shape) => shape(random, it),
     scenario,
   );
@@ -80,6 +80,22 @@ function withSecondLink(random: Prng, scenario: Scenario): Scenario {
 function withStrictArp(random: Prng, scenario: Scenario): Scenario {
   if (random() >= (scenario.configuration.secondLink ? 0.6 : 0.15)) return scenario;
   return { ...scenario, configuration: { ...scenario.configuration, strictArp: true } };
+}
+
+/** For the first Service, because a pod has one source. The latest release loses it in a restart. */
+function withEgress(random: Prng, scenario: Scenario): Scenario {
+  const { configuration, steps } = scenario;
+  if (random() >= 0.35 || steps.some(({ kind }) => kind === 'upgrade')) return scenario;
+  const services = configuration.services.map((it, at): ServicePlan => {
+    if (at > 0) return it;
+    return {
+      ...it,
+      policy: 'Local',
+      egress: true,
+      pods: it.pods.slice(0, pick(random, [1, 1, 4])),
+    };
+  });
+  return { ...scenario, configuration: { ...configuration, services } };
 }
 
 function configurationOf(random: Prng): Configuration {

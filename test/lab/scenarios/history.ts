@@ -43,6 +43,13 @@ export interface Answer {
   readonly hosts: readonly string[];
 }
 
+/** A datagram that the partner has received from the pod of a node. */
+export interface Call {
+  readonly at: number;
+  readonly node: string;
+  readonly source: string;
+}
+
 /** One reply to `status`. */
 export interface Sample {
   readonly member: string;
@@ -69,10 +76,11 @@ export interface History {
   readonly breaks: Break[];
   readonly samples: Sample[];
   readonly answers: Answer[];
+  readonly calls: Call[];
 }
 
 export function emptyHistory(state: State): History {
-  const lists = { periods: [], attempts: [], breaks: [], samples: [], answers: [] };
+  const lists = { periods: [], attempts: [], breaks: [], samples: [], answers: [], calls: [] };
   return { now: 0, judgedFrom: 0, states: [{ at: 0, state }], ...lists };
 }
 

@@ -5,6 +5,7 @@
 import { Host } from '../harness/host.ts';
 import { KubeApi } from '../harness/kube-api.ts';
 import { createLab, type Lab } from '../harness/lab.ts';
+import { addPodObject } from '../harness/partner.ts';
 import { must } from '../harness/shell.ts';
 import { type ServicePlan, vipsOf } from './scenario.ts';
 import { POD_PORT } from './sockets.ts';
@@ -46,7 +47,12 @@ export class Kubernetes {
     const host = new Host(footprint, 'api', HOST_NUMBER, { ipv6: true });
     await must(['ip', 'netns', 'add', host.namespace]);
     await must(['ip', '-n', host.namespace, 'link', 'set', 'lo', 'up']);
-    return new Kubernetes(await KubeApi.start(host));
+    const api = await KubeApi.start(host);
+    for (const number of [1, 2, 3, 4]) {
+      const [node, addresses] = [`n${number}`, [`10.244.${number}.2`, `fd44:${number}::2`]];
+      await addPodObject(api, { name: `pod-${number}`, node, addresses });
+    }
+    return new Kubernetes(api);
   }
 
   /** Deletes the previous scenario's objects, and moves the server's cable to this lab. */
@@ -78,7 +84,11 @@ export class Kubernetes {
     }
     await this.setEndpoints(service, { terminating: [], dead: [] });
     const { metadata, spec } = policyOf(service);
-    const annotations = { ...metadata.annotations, 'holdfast/addresses': vipsOf(service).join() };
+    const annotations = {
+      ...metadata.annotations,
+      'holdfast/addresses': vipsOf(service).join(),
+      ...(service.egress && { 'holdfast/egress': 'true' }),
+    };
     await this.api.call('POST', services, {
       metadata: { name, labels, annotations },
       spec: {

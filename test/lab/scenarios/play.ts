@@ -18,6 +18,7 @@ import {
 } from './history.ts';
 import { Holders } from './holders.ts';
 import type { Kubernetes } from './kubernetes.ts';
+import { recordCalls } from './partner.ts';
 import { alarmOf, allServed, findings, unexcused, unrecovered, type Violation } from './rules.ts';
 import {
   clientsOf,
@@ -134,6 +135,7 @@ class Player {
     cleanup.defer(() => this.#site.killPods());
     await this.#site.start();
     cleanup.defer(() => this.#traffic.abandon(places));
+    cleanup.use(recordCalls(`${this.#site.namespaceOf('router')}`, this.#history));
     const { lab } = this.#site;
     const vips = clientsOf(this.#scenario.configuration).map(({ vip }) => vip);
     const holders = cleanup.use(new Holders(lab, await lab.observationPost(), this.#history, vips));

@@ -3,6 +3,7 @@
  * only what persists counts.
  */
 import { connectionsToDeadPods } from './dead-node-rule.ts';
+import { interruptedEgress, untranslatedPods } from './egress-rule.ts';
 import { exceptions } from './exceptions.ts';
 import {
   type Attempt,
@@ -18,7 +19,7 @@ import {
 import { type Client, isFault, membersOf } from './scenario.ts';
 
 export interface Violation extends Span {
-  readonly rule: 1 | 2 | 3 | 4 | 5 | 6 | 7;
+  readonly rule: 1 | 2 | 3 | 4 | 5 | 6 | 7 | 8;
   readonly message: string;
   readonly client?: Client;
   readonly member?: string;
@@ -61,6 +62,7 @@ export function findings(history: History): Violation[] {
     twoHolders,
     failedConnects,
     connectionsToDeadPods,
+    interruptedEgress,
   ];
   return unexcused(
     history,
@@ -246,5 +248,5 @@ export function unrecovered(history: History, quietSince: number): Violation[] {
     const message = `${member} ${reply ?? 'does not reply to status'}`;
     return [{ rule: 4, since: now, at: now, member, sample: last, message }];
   });
-  return [...ofClients, ...ofMembers];
+  return [...ofClients, ...ofMembers, ...untranslatedPods(history)];
 }

@@ -28,6 +28,8 @@ export interface ServicePlan {
   readonly isOnSecondLink?: true;
   /** `spread` is a `Local` Service that is spread. */
   readonly policy: 'Cluster' | 'Local' | 'spread';
+  /** While the policy is `Local`, the pod on its holder connects out from its VIPs. */
+  readonly egress?: true;
   readonly families: readonly Family[];
   readonly protocols: readonly ('tcp' | 'udp')[];
   /** `router` admits only the client behind the router, and so none of Holdfast's probes. */
@@ -178,7 +180,7 @@ export function describeScenario({ seed, network, configuration, steps }: Scenar
     `second link: ${secondLink ?? 'none'}; strict ARP: ${strictArp === true}`,
     ...services.map(
       (it) =>
-        `Service ${it.name}: ${it.policy}, ${it.protocols} on ${vipsOf(it)}, ` +
+        `Service ${it.name}: ${it.policy}${it.egress ? ' with egress' : ''}, ${it.protocols} on ${vipsOf(it)}, ` +
         `pods on ${it.pods}, source ranges ${it.sourceRanges}`,
     ),
     `steps: ${steps.map(describeStep).join('; ') || 'none'}`,

@@ -25,6 +25,7 @@ import {
 import { must, run } from '../harness/shell.ts';
 import { podOf } from '../harness/spread-cluster.ts';
 import { type Kubernetes, podNetworks } from './kubernetes.ts';
+import { callPartner } from './partner.ts';
 import { controlPlaneVips, type HostPlan, type Place, type Scenario } from './scenario.ts';
 import { servePod } from './sockets.ts';
 
@@ -154,7 +155,14 @@ export class Site {
   }
 
   startPod(host: Host): void {
-    this.#pods.set(host, servePod(podOf(host).namespace, host.name));
+    const { namespace } = podOf(host);
+    const hasEgress = this.#scenario.configuration.services.some(({ egress }) => egress);
+    const ends = [servePod, ...(hasEgress ? [callPartner] : [])].map((start) =>
+      start(namespace, host.name),
+    );
+    this.#pods.set(host, () => {
+      for (const end of ends) end();
+    });
   }
 
   killPod(host: Host): void {

@@ -246,10 +246,16 @@ test('rule 6: only an attempt that has met no fault must succeed in an operation
   assert.deepEqual(broken({ fails, steps: [[drain, 17, 18]] }), []);
 });
 
-test('rule 6 spares a Service while the agent of its only candidate restarts', () => {
-  const script = { fails: between(6, 8), steps: [[restart, 5, 7]] } as const;
+test('rule 6 spares a Service while its only candidate restarts, with `release`', () => {
+  const withPods = (...pods: string[]) =>
+    always({ onQuorumLoss: 'release', services: [{ ...web, pods }] });
+  const script = {
+    fails: between(6, 8),
+    steps: [[restart, 5, 7]],
+    states: withPods('n2'),
+  } as const;
   const failed = [`6 ${service.id}`];
-  const withPods = (...pods: string[]) => always({ services: [{ ...web, pods }] });
+  assert.deepEqual(broken({ ...script, states: [] }), failed);
   assert.deepEqual(broken(script), []);
   assert.deepEqual(broken({ ...script, fails: between(6, 10) }), failed);
   assert.deepEqual(broken({ ...script, states: withPods('n1', 'n2') }), failed);
@@ -422,7 +428,7 @@ test('the manual lists each exception with its rules and its limit', () => {
     ({ name, rules, limit }) =>
       `| [${name}](${limit.replace('docs/', '../')}) | ${rules.join(', ')} |`,
   );
-  assert.deepEqual(page.match(/^\| \[.*\) \| [1-6, ]+ \|$/gm), rows);
+  assert.deepEqual(page.match(/^\| \[.*\) \| [\d, ]+ \|$/gm), rows);
 });
 
 test('the timeline shows each change once, with those that saw it', () => {
@@ -460,4 +466,31 @@ test('rule 7: new connections avoid a dead node, where Holdfast can see to that'
   assert.equal(breaks({ services: [{ ...both, pods: ['n2'] }] }, 20), false, 'no other pod');
   const hosts = state.hosts.map((it) => (it.name === 'n2' ? { ...it, role: null } : it));
   assert.equal(breaks({ hosts }, 20), false, 'no member runs there');
+});
+
+test('rules 4 and 8: the pod on the holder gets the VIP as source, and keeps it', () => {
+  const rulesBroken = (
+    sourceAt: (second: number) => string | null,
+    script: Script = {},
+  ): number[] => {
+    const states = always({ services: [{ ...web, egress: true }] });
+    const history = historyOf({ seconds: 60, steps: [[restart, 5, 7]], states, ...script });
+    for (let second = 0; second <= 60; second += 0.25) {
+      const source = sourceAt(second);
+      if (source !== null) history.calls.push({ at: second * 1_000, node: 'n2', source });
+    }
+    return [...new Set(findings(history).map(({ rule }) => rule))];
+  };
+  const during = (other: string | null) => (at: number) =>
+    between(5, 7)(at) ? other : service.vip;
+  assert.deepEqual(rulesBroken(during(service.vip)), []);
+  assert.deepEqual(
+    rulesBroken(() => '10.77.0.12'),
+    [4],
+  );
+  for (const other of ['10.77.0.12', null]) {
+    assert.deepEqual(rulesBroken(during(other)), [8]);
+    const holders = (at: number, vip: string) => vip === service.vip && between(5, 7)(at) && ['n1'];
+    assert.deepEqual(rulesBroken(during(other), { holders }), []);
+  }
 });
