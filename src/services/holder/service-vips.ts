@@ -144,8 +144,8 @@ export class ServiceVips implements GrantHolder {
     const finish = (): void => {
       this.#takeover = null;
       this.#isStaging = false;
+      this.#contain(() => this.#responder?.activate());
       if (this.#granted === null) this.#trySweep(() => this.#deps.responders?.sweep());
-      this.#trySweep(() => this.#responder?.activate());
       // The previous responder may have dropped the first announcements.
       for (const address of this.held()) this.#granted?.controller.defend(address);
       this.#deps.log.info('services.taken-over', { left: left.length, held: this.held().length });

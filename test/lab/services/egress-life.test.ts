@@ -137,10 +137,10 @@ async function egressSteps(name: string): Promise<string[]> {
 }
 
 /** The MACs that answer a client with an empty neighbor cache, if the pod replies too. */
-async function servingMacs(): Promise<string[]> {
-  await shell(lab.client, vips.map((vip) => `ip neigh flush to ${vip}`).join('\n'));
+async function servingMacs(addresses: readonly string[] = vips): Promise<string[]> {
+  await shell(lab.client, addresses.map((vip) => `ip neigh flush to ${vip}`).join('\n'));
   const macs: string[] = [];
-  for (const vip of vips) {
+  for (const vip of addresses) {
     const reply = await cluster.get(vip, lab.client, 3);
     const entry = await shell(lab.client, `ip neigh show to ${vip}`);
     macs.push(reply === null ? 'none' : `${/lladdr (\S+)/.exec(entry)?.[1]}`);
@@ -241,6 +241,29 @@ test('it also does while its agent hangs, and restarts without a quorum', async 
     await untilStates('n2');
     await until(async () => (await egressSteps('sip')).length === 2, { what: 'the controller' });
   });
+});
+
+test('a spread Service with one pod serves every new client through a restart', async (t) => {
+  await cluster.expose('dns', [3], {
+    spec: { externalTrafficPolicy: 'Local' },
+    annotations: { 'holdfast/spread': 'true' },
+  });
+  t.after(() => cluster.remove('dns'));
+  const addresses = (await cluster.served(['dns'])).map(({ address }) => address);
+  let isRestarted = false;
+  const restart = async (): Promise<void> => {
+    await n3.stopAgent();
+    await n3.startAgent();
+    await untilStates('n3', 'dns');
+  };
+  const restarting = restart().finally(() => {
+    isRestarted = true;
+  });
+  const macs = new Set<string>();
+  while (!isRestarted) for (const mac of await servingMacs(addresses)) macs.add(mac);
+  await restarting;
+  assert.deepEqual([...macs], [n3.mac]);
+  assert.match(n3.agentLog, /services.taken-over .*left=2 held=2/);
 });
 
 test('a pod keeps the VIP while it is not ready, and while it terminates', async () => {

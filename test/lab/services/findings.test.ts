@@ -138,7 +138,7 @@ test('a restart causes no NoHolder Event, and a longer stop names the agent', as
 test('without TCX, a u32 filter at priority 1 moves the VIPs of its host once', async () => {
   await n2.stopAgent();
   n2.agentWrapper = [...n2.agentWrapper, process.execPath, withoutBpf, '--only-tcx'];
-  await n2.must(['cleanup']);
+  await n2.must(['cleanup', '--host']);
   await shell(
     n2,
     `tc qdisc del dev eth0 clsact || true
