@@ -24,7 +24,7 @@ export interface ClusterMemberDeps
   extends Omit<NodePorts, 'sink'>,
     Omit<LocalVipsDeps, 'view' | 'onChange' | 'placeLater' | 'extender'>,
     Pick<ServiceVipsDeps, 'responders' | 'ipOf' | 'openClaimSource'>,
-    Pick<ProxyWatchDeps, 'httpGet' | 'hasInterface'>,
+    Pick<ProxyWatchDeps, 'httpGet'>,
     Pick<DutiesDeps, 'balance'> {
   readonly options: NodeOptions;
   /** Replaces {@link ClusterMember.serviceVips} as the holder of grants, for simulations. */
@@ -94,7 +94,10 @@ export class ClusterMember {
       },
       onMessage: (message) => this.grants.received(message),
     });
-    this.proxyWatch = new ProxyWatch(deps);
+    this.proxyWatch = new ProxyWatch({
+      ...deps,
+      hasInterface: (name) => this.serviceVips.places().links.some((it) => it.name === name),
+    });
     this.serviceVips = new ServiceVips({
       ...deps,
       selfId: deps.options.selfId,
