@@ -116,9 +116,10 @@ export class Gateways {
     if (count > gatewaySlots(pools).size) failure ??= `at most ${MAX_SLOTS} pools can have one`;
     if (failure !== null && this.#failure === null)
       log.warn('services.gateway-failed', { reason: failure });
-    this.#failure = failure;
+    // A host that uses no gateway may lack nftables or routing rules, which is no fault.
+    this.#failure = count > 0 ? failure : null;
     this.#phase = 'waiting';
-    if (failure !== null) this.#checkAfter(RETRY_MS);
+    if (this.#failure !== null) this.#checkAfter(RETRY_MS);
     else if (count + this.#routes.length > 0) this.#checkAfter(CHECK_MS);
   }
 

@@ -1,10 +1,13 @@
 /** The routes through a pool's gateway, and the warning for a pool without one. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { setImmediate } from 'node:timers/promises';
+import { silentLogger } from '../../../src/base/log.ts';
 import { gatewaySlots } from '../../../src/cluster/spec/pool-gateway.ts';
 import type { PoolSpec } from '../../../src/cluster/spec/spec.ts';
 import { noServices } from '../../../src/cluster/state/services.ts';
 import { type ClusterState, emptyState } from '../../../src/cluster/state/state.ts';
+import { Gateways, type GatewaysDeps } from '../../../src/services/gateway/gateways.ts';
 import { gatewayRoutes } from '../../../src/services/gateway/plan.ts';
 import { returnPathProblems } from '../../../src/services/gateway/return-path.ts';
 import { PoolPlaces } from '../../../src/services/holder/pool-places.ts';
@@ -108,4 +111,33 @@ test('a pool is pointed out for each family whose replies take another link', ()
     { announce: 'route' },
   ] as const)
     assert.deepEqual(familiesOf(fields), [], JSON.stringify(fields));
+});
+
+test('a failure is reported and retried only while a pool has a gateway', async () => {
+  const members = [{ id: 'n1', address: '10.0.0.1:7443', joinsAs: 'voter', macs: [] }];
+  const withPool = (fields: Partial<PoolSpec>): ClusterState =>
+    ({ ...stateOf([pool(fields)]), members }) as unknown as ClusterState;
+  let state = withPool({});
+  const timers: (() => void)[] = [];
+  const gateways = new Gateways({
+    clock: { after: (_delayMs: number, step: () => void) => timers.push(step) },
+    kernel: { apply: () => Promise.reject(new Error('no nft')) },
+    log: silentLogger,
+    selfId: 'n1',
+    state: () => state,
+    places: () => placesOf(state),
+    ipOf: (host: string) => host,
+  } as unknown as GatewaysDeps);
+  const outcome = async (): Promise<unknown> => {
+    gateways.changed();
+    timers.shift()?.();
+    await setImmediate();
+    return [gateways.alarms().map(({ code }) => code), timers.length];
+  };
+  gateways.start();
+  assert.deepEqual(await outcome(), [[], 0]);
+  state = withPool({ gateway: ['10.0.50.1'] });
+  assert.deepEqual(await outcome(), [['service-gateway-failing'], 1]);
+  state = withPool({});
+  assert.deepEqual(await outcome(), [[], 0]);
 });
