@@ -19,13 +19,16 @@ const checkedHere: ReadonlySet<string> = new Set<FindingCode>([
   'vip-unmanaged',
 ]);
 
-/** Each is named by its code. They are warnings, because `status` gives the verdict on them. */
+/**
+ * They are warnings, because `status` gives the verdict on them. Those of other hosts share one
+ * name, so that a script that selects a check by its name still gets this host's result.
+ */
 export function findingChecks(facts: Pick<DoctorFacts, 'status'>): readonly Check[] {
   const { findings = [], self } = known(facts.status) ?? {};
   return findings
     .filter(({ scope, severity }) => scope === 'host' && severity === 'degraded')
     .filter(({ code, host }) => host !== self?.name || !checkedHere.has(code))
     .map(({ code, host, message, remedy }) =>
-      warn(code, host === self?.name ? message : `on ${host}: ${message}`, remedy),
+      host === self?.name ? warn(code, message, remedy) : warn('other-host', `on ${host}: ${message}`, remedy),
     );
 }

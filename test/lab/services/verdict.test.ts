@@ -153,7 +153,7 @@ test('a dead node is DEGRADED while its pods count as ready, and a speaker confi
   await n3.killAgent();
   await lab.switch.cut('n3');
   for (const host of [n1, n2]) {
-    const pattern = /^the node n3 is unreachable, but .* VIP 10.77.0.200 \(default\/dns\)$/;
+    const pattern = /^the node n3 is unreachable, but .* VIP 10.77.0.200 \(default\/dns\);/;
     assert.equal((await untilWarning(host, pattern)).verdict, 'degraded');
   }
   await untilReplies(/^(n2,(?!n3$).+|.+,n2)$/);
