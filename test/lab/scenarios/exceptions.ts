@@ -193,7 +193,9 @@ export const exceptions: readonly Exception[] = [
     },
   },
   {
-    name: 'In a pool with `release`, or from 0.6.0, a restart of the only candidate interrupts its VIP',
+    name:
+      'In a pool with `release`, or from 0.6.0, a restart of ' +
+      'the only candidate interrupts its VIP',
     rules: [6],
     limit: 'docs/guides/service-failover.md#when-only-one-member-can-hold-it',
     applies: (violation, history) => {
@@ -256,8 +258,10 @@ function hasMoved(violation: Violation, history: History): boolean {
   const { since } = sinceLastStep(violation, history);
   const span = { since: since - MOVE_SEEN_MS, at: violation.at + MOVE_SEEN_MS };
   const holders = holdersDuring(history, violation.client?.vip ?? '', span);
-  // A restart takes the VIP from its holder even if no other member gets it.
-  const isRestarted = restartedAt(violation, history).some((host) => holders.has(host));
+  // A restart takes the VIP from its holder even if no other member gets it. The reset then comes
+  // with the client's next retransmission, which can be seconds later.
+  const { step, hosts = [] } = periodAt(history, violation.at) ?? {};
+  const isRestarted = restarts.includes(step?.kind) && hosts.some((host) => holders.has(host));
   return span.at > history.now || holders.size > 1 || isRestarted;
 }
 

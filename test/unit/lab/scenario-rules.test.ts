@@ -387,7 +387,7 @@ test('without the relay, only a move of the control-plane VIP may reset its conn
   assert.deepEqual(broken({ ...script, holders, n2: pathAt(9) }), [ofApi]);
   const heldByN2 = { ...script, holders: () => ['n2'], n2: pathAt(2) };
   assert.deepEqual(broken(heldByN2), [ofApi]);
-  assert.deepEqual(broken({ ...heldByN2, steps: [[restart, 15, 16]] }), []);
+  assert.deepEqual(broken({ ...heldByN2, steps: [[restart, 10, 12]] }), []);
 });
 
 test('behind an anti-spoofing filter, only a required move may reset outside clients', () => {
