@@ -29,6 +29,8 @@ export function findingChecks(facts: Pick<DoctorFacts, 'status'>): readonly Chec
     .filter(({ scope, severity }) => scope === 'host' && severity === 'degraded')
     .filter(({ code, host }) => host !== self?.name || !checkedHere.has(code))
     .map(({ code, host, message, remedy }) =>
-      host === self?.name ? warn(code, message, remedy) : warn('other-host', `on ${host}: ${message}`, remedy),
+      host === self?.name
+        ? warn(code, message, remedy)
+        : warn('other-host', `on ${host}: ${message}`, remedy),
     );
 }

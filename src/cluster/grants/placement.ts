@@ -18,6 +18,8 @@ import { type Candidate, decidingCriterion, isBetter } from './placement-order.t
 
 /** In a list of refusals: every VIP. */
 export const allVips = '*';
+/** Accompanies {@link allVips} if the member's responder has failed, and so serves nothing. */
+export const responderFailed = '!';
 
 /** VIPs are down between the two entries of a move, so those that still work move in batches. */
 export const MAX_PLANNED_MOVES = 24;

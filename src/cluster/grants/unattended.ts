@@ -6,7 +6,7 @@ import type { Millis, NodeId } from '../../raft/types.ts';
 import { noServices } from '../state/services.ts';
 import { SOLE_MS, soleHolders } from '../state/sole-vips.ts';
 import { type ClusterState, clusterFormatVersion } from '../state/state.ts';
-import { allVips, type Host } from './placement.ts';
+import { allVips, type Host, responderFailed } from './placement.ts';
 
 export class Unattended {
   /** When each member was first seen without a working agent. */
@@ -24,6 +24,7 @@ export class Unattended {
     const recorded = forwarding?.unattendedIds ?? [];
     const absent = state.members.flatMap(({ id }) => {
       const host = hosts.get(id);
+      if (host?.refuses.has(responderFailed)) return [];
       const isStarting = host?.stability === 'unconfirmed' && recorded.includes(id);
       return host === undefined || host.refuses.has(allVips) || isStarting ? id : [];
     });

@@ -51,9 +51,10 @@ export function unservedVips({ view, local, problems, reports }: UnservedFacts):
     return { state, reason: other ? `on ${other.finding.host}: ${other.finding.message}` : reason };
   };
   const all = [...allocations.values(), ...vipsWithServices(state)].flatMap((vip) => {
-    const { state, reason, isMoving } = holdingOf(vip);
+    const { state, reason, isMoving, risk } = holdingOf(vip);
     const { address } = vip;
     if (state === 'not-forwarded') return [{ address, state, reason } as const];
+    if (state === 'unknown' && risk) return [{ address, state: 'no-holder', reason } as const];
     return state === 'no-holder' && !isMoving ? [{ address, ...whyUnheld(vip, reason) }] : [];
   });
   return [...Map.groupBy(all, (it) => `${it.state} ${it.reason}`).values()].flatMap((same) =>

@@ -8,7 +8,7 @@ import type { Millis, Timer } from '../../base/clock.ts';
 import { describeError } from '../../base/errors.ts';
 import { guardedClock } from '../../base/slices.ts';
 import type { GrantedVip, GrantHolder } from '../../cluster/grants/grants.ts';
-import { allVips } from '../../cluster/grants/placement.ts';
+import { allVips, responderFailed } from '../../cluster/grants/placement.ts';
 import { type Allocation, DEFAULT_GRANT_MS } from '../../cluster/state/services.ts';
 import { type ClusterState, emptyState } from '../../cluster/state/state.ts';
 import type { AgentConfig } from '../../config/agent-config.ts';
@@ -257,7 +257,8 @@ export class ServiceVips implements GrantHolder {
   }
 
   refusals(): readonly string[] {
-    if (this.#failure !== null || this.#deps.responders === undefined) return [allVips];
+    if (this.#isStopped || this.#deps.responders === undefined) return [allVips];
+    if (this.#failure !== null) return [allVips, responderFailed];
     const pools = [...(this.#places?.refusedPools.keys() ?? [])];
     const vips = this.#granted?.refused().filter(({ pool }) => !pools.includes(pool)) ?? [];
     if (pools.length + vips.length <= MAX_REFUSALS)

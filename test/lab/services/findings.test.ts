@@ -78,7 +78,10 @@ test('a speaker whose kube-proxy lacks strictARP makes every member DEGRADED', a
   await until(async () => !(await isServed(web)), { what: 'a client to resolve the VIP to n3' });
   const { firstFailure } = await cluster.check('web');
   assert.match(`${firstFailure?.step} ${firstFailure?.message}`, /^arp on n3: .*strictARP/);
-  assert.match((await n2.cli(['doctor'])).stdout, /^WARN +kube-proxy-strict-arp +on n3: /m);
+  assert.match(
+    (await n2.cli(['doctor'])).stdout,
+    /^WARN +other-host +on n3: kube-proxy is in IPVS mode/m,
+  );
   assert.match(
     await shell(n3, "curl -s --noproxy '*' http://127.0.0.1:7444/metrics"),
     /^holdfast_findings\{code="kube-proxy-strict-arp",severity="degraded"\} 1$/m,
@@ -208,7 +211,11 @@ test('after the last speaker has left, the voter is named as no Node', async () 
   const pattern = /n1 holds it, but it is not a Kubernetes node/;
   const [status] = await untilFinding([n1], 'down', 'service-not-forwarded', pattern);
   assert.doesNotMatch(status?.warnings.join('\n') ?? '', /kube-proxy/);
-  assert.equal(await isServed(shop), false);
+  const isReached = await isServed(shop);
+  const seen = [lab.client, n1].map((host) =>
+    shell(host, `ip neigh show ${shop}; nft list tables`),
+  );
+  assert.equal(isReached, false, (await Promise.all(seen)).join('\n'));
   await untilText(() => announced('next'), /^False NotForwarded .*not a Kubernetes node/);
   await untilText(() => eventsOf('next'), /^NotForwarded .*not a Kubernetes node/m);
 });

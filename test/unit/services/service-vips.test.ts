@@ -139,7 +139,7 @@ for (const method of ['amend', 'silence', 'allow', 'claims', 'intact'] as const)
     it.assign([B]);
     assert.ok(!it.answered().includes(A));
     it.run(100);
-    assert.deepEqual([it.answered(), it.holder.refusals()], [[], ['*']]);
+    assert.deepEqual([it.answered(), it.holder.refusals()], [[], ['*', '!']]);
     failing.mock.restore();
     it.run(10_200);
     assert.deepEqual([it.answered(), it.holder.refusals()], [[B], []]);
@@ -151,7 +151,7 @@ test('a failure to fence the VIPs after the grant has ended is not thrown, and h
   it.run(100);
   const failing = context.mock.method(it.responder, 'arm', fail);
   it.clock.advance(2_000);
-  assert.deepEqual([it.answered(), it.holder.refusals()], [[], ['*']]);
+  assert.deepEqual([it.answered(), it.holder.refusals()], [[], ['*', '!']]);
   failing.mock.restore();
   it.run(10_200);
   assert.deepEqual([it.answered(), it.holder.refusals()], [[A, B], []]);
@@ -161,7 +161,7 @@ test('a host without eBPF refuses all Service VIPs and says why', () => {
   const it = new Fixture([A]);
   it.responders.create = fail;
   it.run(100);
-  assert.deepEqual(it.holder.refusals(), ['*']);
+  assert.deepEqual(it.holder.refusals(), ['*', '!']);
   assert.match(it.holder.problems()[0]?.reason ?? '', /need eBPF.*no memory/);
 });
 
@@ -209,7 +209,7 @@ test('a failure in a queued batch closes the fence and is not thrown', (context)
   context.mock.method(it.responder, 'claims', fail);
   it.clock.advance(100);
 
-  assert.deepEqual([it.answered(), it.holder.refusals()], [[], ['*']]);
+  assert.deepEqual([it.answered(), it.holder.refusals()], [[], ['*', '!']]);
 });
 
 test('claiming or revoking some VIPs does not go through the others', (context) => {
