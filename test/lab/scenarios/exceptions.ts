@@ -38,6 +38,8 @@ const ANNOUNCEMENTS_MS = 2_000;
 const MOVE_SEEN_MS = 500;
 /** A restarted agent holds its VIPs again within this time. */
 const RETURN_MS = 2_500;
+/** TCP retransmits a SYN and a SYN-ACK after a second. */
+const HANDSHAKE_RETRY_MS = 1_500;
 /** A run of failures that is less likely than this is an outage, and not bad luck. */
 const LEAST_CHANCE = 1e-4;
 
@@ -176,6 +178,18 @@ export const exceptions: readonly Exception[] = [
       const isOnHolder = holders.size === 1 && holders.has(server ?? '');
       return isOutside(client) && !isOnHolder && plans.some(([it]) => it.policy === 'spread');
     },
+  },
+  {
+    name: 'A handshake that loses a packet just before its VIP moves can be reset',
+    rules: [3, 6],
+    limit: 'docs/reference/limits.md#known-issues',
+    applies: ({ client, since, error, server = null }, history) =>
+      currentState(history).network === 'packet-loss' &&
+      client?.service != null &&
+      isOutside(client) &&
+      error === 'ECONNRESET' &&
+      server === null &&
+      holdersDuring(history, client.vip, { since, at: since + HANDSHAKE_RETRY_MS }).size > 1,
   },
   {
     name: 'In a pool with `keep`, two hosts answer while they cannot hear each other',

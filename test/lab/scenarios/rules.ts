@@ -224,7 +224,8 @@ function failedConnects(history: History): Violation[] {
     if (history.breaks.some((it) => it.client === client && it.openedAt === at)) return [];
     const message =
       `${latest.step.kind} fails a new connection of client ` + `${client.id}: ${outcome?.error}`;
-    return [{ rule: 6, since: at, at: Math.max(at, latest.from), client, message }];
+    const error = outcome?.error ?? '';
+    return [{ rule: 6, since: at, at: Math.max(at, latest.from), client, error, message }];
   });
 }
 

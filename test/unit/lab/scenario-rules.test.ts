@@ -399,6 +399,22 @@ test('behind an anti-spoofing filter, only a required move may reset outside cli
   assert.deepEqual(broken({ ...script, steps: [[{ kind: 'undrain' }, 5, 6]] }), [ofApi, ofService]);
 });
 
+test('with packet loss, only a handshake that spans a move may be reset', () => {
+  const resetAt = (second: number, network: State['network'], error = 'ECONNRESET'): number => {
+    const script = { steps: [[drain, 3, 6]], holders: moving(service.vip) } as const;
+    const history = historyOf({ ...script, states: always({ network }) });
+    const attempt = history.attempts.find(
+      (it) => it.client === service && it.at === second * 1_000,
+    );
+    Object.assign(attempt ?? {}, { outcome: { at: (second + 1) * 1_000, error } });
+    return findings(history).length;
+  };
+  assert.equal(resetAt(5, 'packet-loss'), 0);
+  assert.equal(resetAt(5, 'plain'), 1);
+  assert.equal(resetAt(5, 'packet-loss', 'timeout'), 1);
+  assert.deepEqual([resetAt(4, 'packet-loss'), resetAt(6, 'packet-loss')], [1, 1]);
+});
+
 test('switching `spread` may reset only the connections that are not on the holder', () => {
   const step: Step = { kind: 'set-policy', service: 'web', to: 'spread' };
   const script = {
