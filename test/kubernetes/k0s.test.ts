@@ -10,7 +10,6 @@ import { buildOciImage } from '../../packaging/image/build.ts';
 import { deb } from '../../packaging/packages/formats.ts';
 import { pack } from '../../packaging/packages/pack.ts';
 import { defined } from '../../src/base/assert.ts';
-import { defaultImage } from '../../src/cli/manifest/image.ts';
 import type { FrontendStatus, StatusDocument } from '../../src/cluster/status/document.ts';
 import { patienceMs, until } from '../lab/harness/clock.ts';
 import { createLab, type Lab } from '../lab/harness/lab.ts';
@@ -55,14 +54,10 @@ before(async () => {
   await pack({ architecture, formats: [deb], target, quick: true });
   const archive = await buildOciImage({ architectures: [architecture], target, quick: true });
   controllers = nodes.slice(0, 3);
-  // In place of the push to a registry.
-  const pushed = defaultImage.replace('localhost', 'registry.example');
   for (const worker of nodes.slice(3)) {
     await worker.shareProgramsOnlyThrough('/root/patches');
-    const images = 'ctr -n k8s.io images';
-    await worker.system.sh(
-      `${images} import ${archive} && ${images} tag ${defaultImage} ${pushed}`,
-    );
+    // k0s does this for the archives in its directory `images`.
+    await worker.system.sh(`ctr -n k8s.io images import ${archive}`);
   }
   kubernetes = new K0sShape(lab, controllers, nodes.slice(3));
   const systems = controllers.map(({ system }) => system);
@@ -185,10 +180,7 @@ step('connect stops at another load balancer, before it changes anything', async
 
 step('connect gives every member a token without a role, and asks for speakers', async () => {
   const printed = await type(lineWith('kubernetes connect'));
-  assert.match(
-    printed,
-    /No member is a Kubernetes Node.*\n.*\n {2}holdfast kubernetes add-speakers/,
-  );
+  assert.match(printed, /No member is a Kubernetes Node.*\n {2}holdfast kubernetes add-speakers/s);
   await untilBackends('200 from all', isReady);
 
   const { system } = node('n3');

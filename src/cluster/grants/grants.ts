@@ -129,7 +129,9 @@ export class Grants {
   /** Asks the leader to move this member's VIPs, and waits for as long as that makes progress. */
   async #moveOwnVips(): Promise<void> {
     const { clock, node } = this.#deps;
-    if (this.#stepsLeft() === 0 || !node.isRunning()) return;
+    if (!this.#isActive || !node.isRunning()) return;
+    // Also without a VIP. Otherwise the leader takes this member for live until its grant ends, and
+    // could give it the VIPs of the next one that stops.
     this.#report(node.view());
     let before = Number.POSITIVE_INFINITY;
     for (let left = this.#stepsLeft(); left > 0 && left < before; left = this.#stepsLeft()) {

@@ -44,7 +44,7 @@ import {
   memberByName,
   withoutDrainMarks,
 } from './state.ts';
-import { withHostFacts } from './succession.ts';
+import { withHostFacts, withoutPredecessors } from './succession.ts';
 import { checkToken, tokenRole } from './tokens.ts';
 import { frontendCollision } from './vip-services.ts';
 
@@ -169,7 +169,8 @@ function setAllocations(state: ClusterState, command: SetAllocations, index: num
       hint: 'delete Services, or let them share addresses',
     });
   }
-  return unlessVipsOverlap(state, withoutUnleasedAllocations({ ...state, services }), index);
+  const next = withoutPredecessors(withoutUnleasedAllocations({ ...state, services }));
+  return unlessVipsOverlap(state, next, index);
 }
 
 function setKubernetes(state: ClusterState, command: SetKubernetes, index: number): Applied {

@@ -40,3 +40,20 @@ export function withHostFacts(state: ClusterState, from: NodeId, to: NodeId): Cl
     }),
   };
 }
+
+/**
+ * The controller may have computed a change just before it learned of a successor. Its IDs are
+ * corrected, because even a moment with another hash can reset an idle connection.
+ */
+export function withoutPredecessors(state: ClusterState): ClusterState {
+  let corrected = state;
+  for (const { id, hostId } of state.members) {
+    if (hostId === undefined || state.services === undefined) continue;
+    const { nodeIds, allocations } = state.services;
+    const isNamed =
+      nodeIds.includes(hostId) ||
+      [...allocations.values()].some(({ localMembers }) => localMembers?.includes(hostId));
+    if (isNamed) corrected = withHostFacts(corrected, hostId, id);
+  }
+  return corrected;
+}

@@ -9,6 +9,7 @@ import { Grantor, type GrantorDeps } from '../../../src/cluster/grants/grantor.t
 import { Grants, type GrantsDeps } from '../../../src/cluster/grants/grants.ts';
 import { GrantLedger } from '../../../src/cluster/grants/ledger.ts';
 import { hasShortGrants, mayShortenGrants } from '../../../src/cluster/grants/length.ts';
+import { allVips } from '../../../src/cluster/grants/placement.ts';
 import { decodeCommand, encodeCommand } from '../../../src/cluster/state/codec.ts';
 import { HANDOVER_MS } from '../../../src/cluster/state/former-owners.ts';
 import {
@@ -32,7 +33,7 @@ import { pool } from '../../sim/services.ts';
 function follower(
   seed: number,
   controlsKernel = true,
-): { request: GrantRequest; deadlineBy: (grant: Grant) => number } {
+): { request: GrantRequest; deadlineBy: (grant: Grant) => number; leave: () => Promise<unknown> } {
   const state = { ...emptyState, spec: { ...emptyState.spec, pools: [pool] } };
   const envelope = { from: 'a', to: 'b', term: 1, round: 1 };
   let request: GrantRequest | undefined;
@@ -42,7 +43,8 @@ function follower(
     log: silentLogger,
     rng: prng(seed),
     node: {
-      view: () => ({ state, role: 'follower', appliedIndex: 1 }),
+      view: () => ({ state, role: 'follower', appliedIndex: 1, term: 1 }),
+      isRunning: () => true,
     } as unknown as GrantsDeps['node'],
     holder: {
       assign: () => undefined,
@@ -64,6 +66,7 @@ function follower(
   });
   return {
     request: defined(request, 'the request'),
+    leave: () => grants.leave().then(() => request?.refuses),
     deadlineBy: (grant) => {
       grants.received({ ...envelope, type: 'heartbeat', promiseMs: 230, commit: 1, grant });
       return deadline;
@@ -142,6 +145,11 @@ test('a new leader counts from before its election only if the grants were short
 
 test('an agent that cannot remove the VIPs of its predecessor reports nothing', () => {
   assert.throws(() => follower(1, false), /the request is missing/);
+});
+
+test('a member without a VIP also reports that it stops, so that it gets none', async () => {
+  const { request, leave } = follower(1);
+  assert.deepEqual([request.refuses, await leave()], [[], [allVips]]);
 });
 
 test('a restarted agent ignores a grant for the previous process', () => {
