@@ -45,6 +45,7 @@ test('a new rule moves the UDP flows that leave the cluster, and no TCP connecti
     assert.deepEqual(deleted(before, [rule], 'tcp'), []);
   }
   assert.ok(deleted([rule], [{ ...rule, networks: [] }]).includes('excepted'));
+  assert.ok(deleted([rule], [{ ...rule, gatewaySlot: 0 }]).includes('masqueraded'));
 });
 
 test('a pod that is left alone on its node gets its port', () => {
