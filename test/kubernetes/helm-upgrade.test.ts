@@ -2,7 +2,9 @@
 import assert from 'node:assert/strict';
 import { join } from 'node:path';
 import { after, before, test } from 'node:test';
+import type { V1PodList } from '@kubernetes/client-node';
 import { buildRelease, type ReleaseFiles } from '../../packaging/release/build.ts';
+import { defaultImage } from '../../src/cli/manifest/image.ts';
 import { version } from '../../src/config/version.ts';
 import { projectedTokenMark } from '../../src/services/controller/account.ts';
 import { monotonicMs, until } from '../lab/harness/clock.ts';
@@ -45,9 +47,13 @@ before(async () => {
   files = await buildRelease({ ...options, quick: true });
   const old = await buildReleasedChart(releases[5], join(shared, 'released'));
   oldChart = old.chart;
-  for (const archive of [files.image, old.image]) {
-    const line = `ctr -n k8s.io images import ${archive}`;
-    await Promise.all(cluster.nodes.map(({ system }) => system.sh(line)));
+  // The tag stands for a push. It comes first, because both archives may have the same name.
+  for (const line of [
+    `import ${files.image}`,
+    `tag --force ${defaultImage} ${image}`,
+    `import ${old.image}`,
+  ]) {
+    await Promise.all(cluster.nodes.map(({ system }) => system.sh(`ctr -n k8s.io images ${line}`)));
   }
   await Promise.all([cluster.runWebPod('n1'), cluster.join('n2', 'n3', 'n4')]);
   release = await HelmRelease.prepare(cluster);
@@ -77,19 +83,6 @@ const steps: Steps = {
   'a rollback halfway through the upgrade resets no connection': async () => {
     const definitions = await cluster.helm(`show crds ${files.chart}`);
     await cluster.kubectl('apply --server-side --force-conflicts -f -', definitions);
-    const versions = async (): Promise<string> => {
-      const status = await release.untilMembers(members);
-      return status.members
-        .map((it) => `${it.name}=${it.version}`)
-        .sort()
-        .join(' ');
-    };
-    const untilUpgraded = (...names: readonly string[]): Promise<boolean> => {
-      const expected = cluster.nodes
-        .map(({ name }) => `${name}=${names.includes(name) ? version : releases[5].version}`)
-        .join(' ');
-      return until(async () => (await versions()) === expected, { everyMs: 1_000, what: expected });
-    };
     return upgradeUnderLoad(release, members, async () => {
       const flags = `--reuse-values --set image.repository=${repository},${speakersByHand}`;
       const replaceN2 = async (): Promise<void> => {
@@ -179,6 +172,26 @@ const steps: Steps = {
     return `took ${took}`;
   },
 };
+
+/** Waits until exactly these nodes run the new image, whose version may still be the old one's. */
+async function untilUpgraded(...names: readonly string[]): Promise<void> {
+  const expected = cluster.nodes.map(({ name }) => `${name}=${names.includes(name)}`).join();
+  let seen = '';
+  await until(
+    async () => {
+      const { items } = JSON.parse(await release.kubectl('get pods -o json')) as V1PodList;
+      seen = items
+        .filter((it) => !it.metadata?.deletionTimestamp && it.status?.containerStatuses?.[0]?.ready)
+        .map(({ spec }) => `${spec?.nodeName}=${spec?.containers[0]?.image === image}`)
+        .sort()
+        .join();
+      return seen === expected;
+    },
+    { everyMs: 1_000, what: expected, saw: () => seen },
+  );
+  for (const member of (await release.untilMembers(members)).members)
+    assert.equal(member.version, names.includes(member.name) ? version : releases[5].version);
+}
 
 /** The resident memory of each process, on the leader and a speaker. */
 async function memory(): Promise<string> {

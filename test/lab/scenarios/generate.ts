@@ -82,7 +82,7 @@ function withStrictArp(random: Prng, scenario: Scenario): Scenario {
   return { ...scenario, configuration: { ...scenario.configuration, strictArp: true } };
 }
 
-/** For the first Service, because a pod has one source. The latest release loses it in a restart. */
+/** For the first Service, because a pod has one source. The latest release loses it on restart. */
 function withEgress(random: Prng, scenario: Scenario): Scenario {
   const { configuration, steps } = scenario;
   if (random() >= 0.35 || steps.some(({ kind }) => kind === 'upgrade')) return scenario;

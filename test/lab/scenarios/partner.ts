@@ -1,4 +1,4 @@
-/** Egress in a scenario: each pod keeps sending on one UDP socket to a partner behind the router. */
+/** Egress in a scenario: each pod sends on one UDP socket to a partner behind the router. */
 import type { History } from './history.ts';
 import type { Family } from './scenario.ts';
 import { bindIn } from './sockets.ts';

@@ -180,7 +180,8 @@ export function describeScenario({ seed, network, configuration, steps }: Scenar
     `second link: ${secondLink ?? 'none'}; strict ARP: ${strictArp === true}`,
     ...services.map(
       (it) =>
-        `Service ${it.name}: ${it.policy}${it.egress ? ' with egress' : ''}, ${it.protocols} on ${vipsOf(it)}, ` +
+        `Service ${it.name}: ${it.policy}${it.egress ? ' with egress' : ''}, ` +
+        `${it.protocols} on ${vipsOf(it)}, ` +
         `pods on ${it.pods}, source ranges ${it.sourceRanges}`,
     ),
     `steps: ${steps.map(describeStep).join('; ') || 'none'}`,
