@@ -25,12 +25,13 @@ before(async () => {
   cluster = await ProxiedCluster.form(lab, 'voter');
   for (const [at, host] of cluster.members.entries()) {
     const dnat = `ip daddr 10.77.0.100-10.77.0.220 tcp dport 80 dnat to 10.244.${at + 1}.2:8080`;
+    const hook = 'type nat hook prerouting priority dstnat';
     await shell(
       host,
       `ip link add cilium_host type veth peer name cilium_net
       ip addr add 10.245.${at}.1/32 dev cilium_host
       ip link set cilium_net up; ip link set cilium_host up
-      nft 'table ip envoy { chain prerouting { type nat hook prerouting priority dstnat; ${dnat}; }; }'`,
+      nft 'table ip envoy { chain prerouting { ${hook}; ${dnat}; }; }'`,
     );
     const addresses = [{ type: 'InternalIP', address: host.address }];
     const labels = { 'node-role.kubernetes.io/control-plane': '' };
