@@ -53,7 +53,6 @@ function coversMore(old: EgressRule, rule: EgressRule, pod: string): boolean {
   return (
     !old.pods.includes(pod) ||
     old.gatewaySlot !== rule.gatewaySlot ||
-    old.gatewaySlot !== rule.gatewaySlot ||
     !sameData([old.interfaces, keptPorts(old)], [rule.interfaces, keptPorts(rule)]) ||
     old.networks.some((network) => !rule.networks.includes(network))
   );
