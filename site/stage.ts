@@ -7,6 +7,7 @@ import { cpSync, globSync, mkdirSync, readFileSync, rmSync, writeFileSync } from
 import { dirname, extname, join } from 'node:path';
 
 const root = join(import.meta.dirname, '..');
+const PAGES = ['*.md', 'docs/**/*.md', 'bench/README.md', 'test/sim/mutants/*.md'];
 const IMAGE_EXTENSIONS = ['.png', '.svg'];
 const highlighted: Readonly<Record<string, string>> = {
   '.json': 'json',
@@ -48,7 +49,7 @@ export function stage(directory: string): void {
 
   rmSync(directory, { recursive: true, force: true });
   cpSync(join(root, 'docs/images'), join(directory, 'docs/images'), { recursive: true });
-  for (const page of globSync(['*.md', 'docs/**/*.md', 'test/sim/mutants/*.md'], { cwd: root })) {
+  for (const page of globSync(PAGES, { cwd: root })) {
     const text = read(page)
       .replace(/(?<=\]\()(?![a-z]+:)[^\s)#]+/g, (target) => stageTarget(page, target))
       .replace(/(?<=<img src=")(?=\w+\/)/g, './');

@@ -6,7 +6,9 @@ import { test } from 'node:test';
 import { anchorOf } from '../../../packaging/docs/markdown.ts';
 
 const root = join(import.meta.dirname, '../../..');
-const pages = globSync(['*.md', 'docs/**/*.md', 'test/sim/mutants/*.md'], { cwd: root });
+const pages = globSync(['*.md', 'docs/**/*.md', 'bench/README.md', 'test/sim/mutants/*.md'], {
+  cwd: root,
+});
 
 function read(path: string): string {
   return readFileSync(join(root, path), 'utf8');
