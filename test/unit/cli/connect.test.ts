@@ -106,10 +106,10 @@ test('--image takes a registry with a port, a tag and a digest', () => {
   for (const text of ['a b', '', 'REGISTRY/holdfast']) assert.throws(() => parts(text), /--image/);
 });
 
-test('a bad pool and a missing image are usage errors', async () => {
+test('a bad pool and a bad image are usage errors', async () => {
   const connect = await command(['kubernetes', 'connect', '--pool', '10.0.0.9-10.0.0.1']);
-  const speakers = await command(['kubernetes', 'add-speakers']);
+  const speakers = await command(['kubernetes', 'add-speakers', '--image', 'a b']);
   assert.deepEqual([connect.code, speakers.code], [2, 2]);
   assert.match(connect.err, /"10.0.0.9-10.0.0.1"/);
-  assert.match(speakers.err, /--image is required/);
+  assert.match(speakers.err, /--image must be an image name/);
 });

@@ -14,5 +14,7 @@ test('the compatibility page lists each state format and the tested versions', (
   for (const row of [...rows, kubernetesVersion, helmVersion]) {
     assert.ok(page.includes(`| ${row} |`), row);
   }
-  assert.match(page, new RegExp(`^\\| ${version} \\|[^|]+\\| ${FORMAT_VERSION} \\|`, 'm'));
+  // The version is raised only for the release.
+  const name = releases.some((it) => it.version === version) ? 'unreleased' : version;
+  assert.match(page, new RegExp(`^\\| ${name} \\|[^|]+\\| ${FORMAT_VERSION} \\|`, 'm'));
 });

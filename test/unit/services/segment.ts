@@ -235,7 +235,7 @@ export class SegmentCluster {
   }
 
   kill(host: SegmentHost): void {
-    host.agent?.stop();
+    void host.agent?.stop();
     host.agent = null;
   }
 
