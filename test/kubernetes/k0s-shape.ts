@@ -157,7 +157,9 @@ export class K0sShape {
       `import net from 'node:net';
 for (const port of [${k0s.ports.join()}]) ${listen};`,
     );
-    await start(node, '/usr/lib/holdfast/current/bin/node /root/ports.mjs');
+    // A copy, because the package cannot be removed while its own Node.js runs.
+    await node.system.sh('cp /usr/lib/holdfast/current/bin/node /root/node');
+    await start(node, '/root/node /root/ports.mjs');
   }
 
   async #startWorker(node: KubernetesNode): Promise<void> {
