@@ -211,11 +211,9 @@ test('after the last speaker has left, the voter is named as no Node', async () 
   const pattern = /n1 holds it, but it is not a Kubernetes node/;
   const [status] = await untilFinding([n1], 'down', 'service-not-forwarded', pattern);
   assert.doesNotMatch(status?.warnings.join('\n') ?? '', /kube-proxy/);
-  const isReached = await isServed(shop);
-  const seen = [lab.client, n1].map((host) =>
-    shell(host, `ip neigh show ${shop}; nft list tables`),
-  );
-  assert.equal(isReached, false, (await Promise.all(seen)).join('\n'));
+  // A new holder that cannot forward waits a few seconds while the former one still answers.
+  await until(async () => !(await isServed(shop)), { what: 'the client to fail' });
+  await untilText(() => shell(lab.client, `ip neigh show ${shop}`), new RegExp(n1.mac));
   await untilText(() => announced('next'), /^False NotForwarded .*not a Kubernetes node/);
   await untilText(() => eventsOf('next'), /^NotForwarded .*not a Kubernetes node/m);
 });
