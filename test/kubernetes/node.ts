@@ -182,6 +182,8 @@ export class KubernetesNode {
     const bridge = {
       type: 'bridge',
       isDefaultGateway: true,
+      // As with real CNIs, a pod can reach itself through a Service.
+      hairpinMode: true,
       ipam: { type: 'host-local', subnet: this.#podSubnet(this.host) },
     };
     const network = { cniVersion: '0.4.0', name: 'lab', plugins: [bridge] };
