@@ -9,6 +9,7 @@ import type { ClusterNode } from '../node/node.ts';
 import type { MemberRemoveRequest, MemberSetRequest, PromotedMember } from '../operations.ts';
 import { notLeader, wouldLoseQuorum } from '../refusals.ts';
 import { badRequest } from '../requests.ts';
+import { isLastVoter, lastVoter } from '../state/apply.ts';
 import { isSpeaker, votes, withoutSpeakers } from '../state/roles.ts';
 import { type ClusterState, type Member, memberByName } from '../state/state.ts';
 import { addressProblem, refuseVipAsAddress } from './admission.ts';
@@ -28,7 +29,7 @@ export function memberNamed(state: ClusterState, name: string): Member {
   });
 }
 
-/** @throws OperatingError (as a rejection) would-lose-quorum, not-leader, and a proposal's */
+/** @throws OperatingError (as a rejection) last-voter, would-lose-quorum, not-leader and others */
 export async function removeMember(
   node: ClusterNode,
   request: MemberRemoveRequest,
@@ -36,9 +37,8 @@ export async function removeMember(
   const { state } = node.view();
   const member = memberNamed(state, request.name);
   const status = node.raftStatus();
-  // The state machine refuses to remove the last voter, and gives the right advice for that.
-  const isOneOfSeveral = votes(member) && state.members.filter(votes).length > 1;
-  if (isOneOfSeveral && !request.force && !quorumWithout(status, member.id, true)) {
+  if (isLastVoter(state, member)) throw new OperatingError(lastVoter(member));
+  if (votes(member) && !request.force && !quorumWithout(status, member.id, true)) {
     const hint =
       'start the voters that are down first, or repeat it with --force if they never come back';
     throw wouldLoseQuorum(member.name, hint);

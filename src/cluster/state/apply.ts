@@ -349,11 +349,11 @@ function removeMember(state: ClusterState, id: NodeId, index: number): Applied {
   return done(withoutMember(state, member, index), index);
 }
 
-function isLastVoter(state: ClusterState, member: Member): boolean {
+export function isLastVoter(state: ClusterState, member: Member): boolean {
   return state.members.every((each) => each === member || !votes(each));
 }
 
-function lastVoter(member: Member): Refusal {
+export function lastVoter(member: Member): Refusal {
   return {
     code: 'last-voter',
     message: `${member.name} is the only voter; without it there is no cluster`,

@@ -424,6 +424,17 @@ test('removeMember() removes a follower, and the leader after a transfer', async
   assert.equal(lab.cluster.node('n1').view().removed, true);
 });
 
+test('removeMember() refers the last voter to reset', async () => {
+  const lab = await grown();
+  for (const name of ['n3', 'n2'])
+    await lab.ask('n1', (operations) => operations.removeMember({ name, force: false }));
+
+  for (const force of [false, true]) {
+    const removal = lab.ask('n1', (operations) => operations.removeMember({ name: 'n1', force }));
+    await assert.rejects(removal, { code: 'last-voter', hint: /holdfast reset/ });
+  }
+});
+
 test('a new leader waits for acks before it counts reachable members', async () => {
   const lab = await grown();
   const transfer = lab.cluster.node('n1').transfer('n2');
