@@ -177,12 +177,10 @@ async function poolsIn(
       'see "Replace another load balancer" in docs/guides/services.md',
     );
   }
-  // Resources are often planned on a workstation, whose subnets say nothing about the nodes.
-  const addresses = options.resources ? null : hostAddresses();
   if (cilium ?? found) {
     const { tool } = await inspectCilium(text, file, kubeconfig);
-    return { ...none, files: none, cilium: withLinkFindings(tool, addresses) };
+    return { ...none, files: none, cilium: withLinkFindings(tool, hostAddresses()) };
   }
   const { tool, inventory } = await inspectMetalLb(text, file, kubeconfig);
-  return { ...none, files: none, metalLb: withLinkFindings(tool, addresses), inventory };
+  return { ...none, files: none, metalLb: withLinkFindings(tool, hostAddresses()), inventory };
 }

@@ -13,9 +13,6 @@ import { type Field, kindOf, objectName } from './manifest.ts';
 import type { KubernetesTool } from './services.ts';
 
 const MAX_PER_POOL = 64;
-const unknownLink =
-  "a node without an address in its subnet announces it only on the default route's interface; " +
-  'for another one, such as a VLAN, set `interface` in the AddressPool';
 
 /** Stands for ARP and NDP on every interface. */
 const allLinks = 'link';
@@ -92,19 +89,17 @@ export function interfacesOf(
  * Adds a finding for each pool whose link no subnet reveals. The old tool answered on all links,
  * and its clients may be on one where the nodes have no address.
  *
- * @param hostAddresses of this host, with their prefix lengths; null if it may not be a node
+ * @param hostAddresses of this host, with their prefix lengths
  */
 export function withLinkFindings<T extends KubernetesTool>(
   tool: T,
-  hostAddresses: readonly string[] | null,
+  hostAddresses: readonly string[],
 ): T {
   const { services } = tool;
   if (services === null) return tool;
   const findings = services.pools.flatMap(({ name, addresses, interface: link }) => {
-    if (link !== autoInterface) return [];
-    if (hostAddresses === null) return note(services, `pool ${name}`, unknownLink);
     const outside = rangesOutside({ addresses, interface: null }, subnetsAround(hostAddresses));
-    if (outside.length === 0) return [];
+    if (link !== autoInterface || outside.length === 0) return [];
     const why =
       `no subnet of this host contains ${abridged(outside)}, so it would be announced only on ` +
       "the default route's interface, not on all; for another one, such as a VLAN, list it under " +

@@ -45,7 +45,7 @@ const policy = (spec: object = {}): object =>
   object('CiliumL2AnnouncementPolicy', { loadBalancerIPs: true, ...spec });
 const metalLb = [
   object('IPAddressPool', { addresses: ['10.1.0.8/29'] }),
-  object('L2Advertisement', {}),
+  object('L2Advertisement', { interfaces: ['eth0'] }),
 ];
 
 test("translates Cilium's blocks, selectors and interface", async () => {
@@ -99,7 +99,8 @@ test("takes Cilium's interface patterns as names where they are", async () => {
 
 test("a policy for some of Cilium's Services announces no others", async () => {
   const serviceSelector = { matchLabels: { exposed: 'lan' } };
-  const result = await plan('--cilium', ciliumPool(), policy({ serviceSelector }));
+  const interfaces = ['^eth0$'];
+  const result = await plan('--cilium', ciliumPool(), policy({ serviceSelector, interfaces }));
   assert.deepEqual(blockers(result), ['serviceSelector']);
   assert.deepEqual(result.resources[0]?.spec.serviceSelectors, [serviceSelector]);
 });
