@@ -337,7 +337,7 @@ export class Kubernetes implements KubernetesOperations {
     const tenure = this.#tenure();
     this.#vipWatch.update(tenure !== null);
     this.#refreshTimer?.cancel();
-    if (tenure !== null && node.view().state.kubernetes?.drainHoldImage !== undefined) {
+    if (tenure !== null && this.#changesWithoutView()) {
       this.#refreshTimer = clock.after(NEEDED_REFRESH_MS, () => this.#update());
     }
     if (this.#controller?.tenure === tenure) {
@@ -361,6 +361,16 @@ export class Kubernetes implements KubernetesOperations {
       commit: (change) => this.#write(() => this.#commit(tenure, change)),
     });
     this.#controller = { tenure, process };
+  }
+
+  /**
+   * Whether the controller's configuration can change while the cluster view does not. The members
+   * that a drain must wait for, and the reason why a VIP has no holder, both come from replies.
+   */
+  #changesWithoutView(): boolean {
+    const { node, unserved } = this.#deps;
+    if (node.view().state.kubernetes?.drainHoldImage !== undefined) return true;
+    return unserved?.().some(({ state }) => state !== 'not-forwarded') ?? false;
   }
 
   #config(): ControllerConfig | null {
