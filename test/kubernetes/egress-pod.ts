@@ -2,13 +2,21 @@
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { defaultImage } from '../../src/cli/manifest/image.ts';
+import { EGRESS_TABLE } from '../../src/linux/responder/egress-rules.ts';
+import { until } from '../lab/harness/clock.ts';
 import { inNamespace } from '../lab/harness/namespace.ts';
 import { CALLER_PORT, callerProgram, Partner } from '../lab/harness/partner.ts';
 import { run } from '../lab/harness/shell.ts';
 import type { PlainCluster } from './plain-cluster.ts';
 
 const name = 'sip';
-const path = '/srv/caller.mts';
+const directory = '/srv/sip';
+const path = `${directory}/caller.mts`;
+const [gate, signal] = [`${directory}/gate.mjs`, `${directory}/go`];
+/** Version 0.6.0 covers only a ready pod, and never moves a flow that began before that. */
+const waitForSignal = `import { existsSync } from 'node:fs';
+import { setTimeout } from 'node:timers/promises';
+while (!existsSync('${signal}')) await setTimeout(100);`;
 
 export class EgressPod {
   readonly #cluster: PlainCluster;
@@ -23,13 +31,21 @@ export class EgressPod {
 
   static async start(cluster: PlainCluster, nodeName: string, vip: string): Promise<EgressPod> {
     const partner = await Partner.start(cluster.lab, [cluster.lab.client.address]);
-    await cluster.node(nodeName).write(path, readFileSync(callerProgram, 'utf8'));
+    const node = cluster.node(nodeName);
+    await node.write(path, readFileSync(callerProgram, 'utf8'));
+    await node.write(gate, waitForSignal);
     const labels = { app: name };
     const container = {
       name,
       image: defaultImage,
-      command: ['/usr/lib/holdfast/bin/node', path, ...partner.callerArguments(name)],
-      volumeMounts: [{ name: 'program', mountPath: path }],
+      command: [
+        '/usr/lib/holdfast/bin/node',
+        '--import',
+        gate,
+        path,
+        ...partner.callerArguments(name),
+      ],
+      volumeMounts: [{ name: 'program', mountPath: directory }],
     };
     const pod = {
       kind: 'Pod',
@@ -37,7 +53,7 @@ export class EgressPod {
       spec: {
         nodeName,
         containers: [container],
-        volumes: [{ name: 'program', hostPath: { path } }],
+        volumes: [{ name: 'program', hostPath: { path: directory } }],
       },
     };
     const service = {
@@ -53,6 +69,13 @@ export class EgressPod {
     for (const object of [service, pod])
       await cluster.apply(JSON.stringify({ apiVersion: 'v1', ...object }));
     await cluster.untilKubectl(`wait --for=condition=Ready pod/${name}`);
+    const listRules = ['nft', 'list', 'table', 'inet', EGRESS_TABLE];
+    const { namespace } = cluster.lab.host(nodeName);
+    await until(async () => (await run(inNamespace(namespace, listRules))).stdout.includes(vip), {
+      everyMs: 500,
+      what: 'the egress rule',
+    });
+    await node.write(signal, '');
     return new EgressPod(cluster, partner, vip);
   }
 
