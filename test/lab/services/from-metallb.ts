@@ -11,22 +11,22 @@ import { SERVICE_PORT } from '../harness/service-cluster.ts';
 
 const CONNECTIONS = 24;
 
-export async function applyTranslated(
-  host: Host,
-  api: KubeApi,
-  objects: readonly (readonly [kind: string, name: string, spec: object])[],
-  expectedBlockers: readonly string[] = [],
-): Promise<void> {
+type MetalLbObjects = readonly (readonly [kind: string, name: string, spec: object])[];
+
+export async function translate(host: Host, objects: MetalLbObjects): Promise<ResourcePlan> {
   const file = join(host.directory, 'metallb.json');
   const items = objects.map(([kind, name, spec]) => ({ kind, metadata: { name }, spec }));
   writeFileSync(file, JSON.stringify({ kind: 'List', items }));
-  const plan = (await host.json([
-    'migrate',
-    'plan',
-    '--resources',
-    '--metallb',
-    file,
-  ])) as ResourcePlan;
+  return (await host.json(['migrate', 'plan', '--resources', '--metallb', file])) as ResourcePlan;
+}
+
+export async function applyTranslated(
+  host: Host,
+  api: KubeApi,
+  objects: MetalLbObjects,
+  expectedBlockers: readonly string[] = [],
+): Promise<void> {
+  const plan = await translate(host, objects);
   assert.deepEqual(
     plan.remarks.filter(({ blocking }) => blocking).map(({ what }) => what),
     expectedBlockers,

@@ -8,15 +8,16 @@ import type { Host } from '../harness/host.ts';
 import { KubeApi } from '../harness/kube-api.ts';
 import { createLab, logTails } from '../harness/lab.ts';
 import { addRouter } from '../harness/router.ts';
-import { addSecondNetwork } from '../harness/second-network.ts';
+import { addSecondNetwork, recreateSecondLink } from '../harness/second-network.ts';
 import { scan } from '../harness/seeded-services.ts';
 import { untilStatus } from '../harness/service.ts';
 import { serveOnEachHost, untilAnswered } from '../harness/service-cluster.ts';
 import { must } from '../harness/shell.ts';
-import { applyTranslated, servedBy } from './from-metallb.ts';
+import { applyTranslated, servedBy, translate } from './from-metallb.ts';
 
 const both = ['10.77.0.200', 'fd77::200'];
 const outside = ['10.90.0.1', 'fd90::1'];
+const onVlan = ['10.78.0.200', 'fd78::200'];
 
 async function ip({ namespace }: Pick<Host, 'namespace'>, line: string): Promise<string> {
   return must(['ip', '-n', namespace, ...line.split(' ')]);
@@ -157,5 +158,36 @@ test('layer 2 pools from MetalLB', async (t) => {
     await api.call('PATCH', '/apis/holdfast.io/v1/addresspools/both', { spec });
     await answered(0);
     await untilAnswered(lab, both, /^n1$/);
+  });
+
+  await step('a pool on a link without node addresses is served once it is named', async () => {
+    for (const host of lab.hosts) await recreateSecondLink(lab, host, { hasAddresses: false });
+    const objects = (advertisement: object) =>
+      [
+        ['IPAddressPool', 'vlan', { addresses: onVlan }],
+        ['L2Advertisement', 'vlan', { ipAddressPools: ['vlan'], ...advertisement }],
+      ] as const;
+    const { remarks } = await translate(n1, objects({}));
+    const blockers = remarks.filter(({ blocking }) => blocking);
+    assert.deepEqual(
+      blockers.map(({ what }) => what),
+      ['pool vlan'],
+    );
+    assert.match(JSON.stringify(blockers), /such as a VLAN, list it under `interfaces`/);
+
+    await applyTranslated(n1, api, objects({ interfaces: ['eth1'] }));
+    // As with MetalLB, the replies need a route.
+    for (const host of lab.hosts)
+      for (const subnet of ['10.78.0.0/24', 'fd78::/64'])
+        await ip(host, `route add ${subnet} dev eth1`);
+    const spec = { ipFamilyPolicy: 'RequireDualStack' };
+    await api.createService('vlan', spec, { 'holdfast/pool': 'vlan' });
+    await until(async () => ![...(await scan(lab, onVlan, 'eth1')).values()].includes(''), {
+      what: 'answers on the link',
+    });
+    for (const vip of onVlan) assert.equal((await servedBy(second, vip)).length, 1);
+    assert.deepEqual([...(await scan(lab, onVlan, 'eth0')).values()], ['', '']);
+    for (const host of lab.hosts)
+      await untilStatus(host, 'HEALTHY', (it) => it.verdict === 'healthy');
   });
 });
