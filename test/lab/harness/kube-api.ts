@@ -87,6 +87,17 @@ export class KubeApi {
     return JSON.parse(await this.#send(method, path, body)) as T;
   }
 
+  /** Every version that the objects of a collection have had since that of an earlier list. */
+  async versionsSince<T>(path: string, resourceVersion: string): Promise<T[]> {
+    const query = `watch=1&timeoutSeconds=1&resourceVersion=${resourceVersion}`;
+    const lines = (await this.#send('GET', `${path}?${query}`)).split('\n').filter(Boolean);
+    return lines.map((line) => {
+      const { type, object } = JSON.parse(line) as { type: string; object: T };
+      if (type === 'ERROR') throw new Error(`watch ${path}: ${line}`);
+      return object;
+    });
+  }
+
   /** Creates a LoadBalancer Service in the namespace `default`, on port 80 by default. */
   async createService(name: string, spec: object = {}, annotations: object = {}): Promise<void> {
     await this.call('POST', '/api/v1/namespaces/default/services', {

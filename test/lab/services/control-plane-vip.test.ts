@@ -1,9 +1,10 @@
 /** Services on the control-plane VIPs, in a cluster without a pool. n2 uses iptables mode. */
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
+import type { V1Service, V1ServiceList } from '@kubernetes/client-node';
 import type { KubernetesStatus } from '../../../src/cluster/kubernetes.ts';
 import type { StatusDocument } from '../../../src/cluster/status/document.ts';
-import { until } from '../harness/clock.ts';
+import { until, untilPasses } from '../harness/clock.ts';
 import type { Host } from '../harness/host.ts';
 import { createLab, type Lab } from '../harness/lab.ts';
 import { ProxiedCluster, shell } from '../harness/proxied-cluster.ts';
@@ -48,19 +49,17 @@ async function untilRefused(name: string, reason: RegExp): Promise<void> {
   );
 }
 
-/** The client keeps its neighbor cache, so this depends on the new holder's announcement. */
-async function untilBothServed(holder: Host): Promise<void> {
+async function untilApiServed(): Promise<void> {
   for (const vip of lab.vips) {
     const api = `https://${vip.includes(':') ? `[${vip}]` : vip}:6443/readyz`;
-    const curl = `curl -gskf --noproxy '*' --max-time 1 '${api}'`;
-    await until(
-      () =>
-        shell(lab.client, curl).then(
-          () => true,
-          () => false,
-        ),
-      { what: api },
-    );
+    await untilPasses(() => shell(lab.client, `curl -gskf --noproxy '*' --max-time 1 '${api}'`));
+  }
+}
+
+/** The client keeps its neighbor cache, so this depends on the new holder's announcement. */
+async function untilBothServed(holder: Host): Promise<void> {
+  await untilApiServed();
+  for (const vip of lab.vips) {
     await until(async () => (await cluster.get(vip)) !== null, { what: `the Service at ${vip}` });
     for (const host of cluster.members) {
       const hasIt = (await shell(host, 'ip -o addr')).includes(` ${vip}/`);
@@ -79,7 +78,7 @@ before(async () => {
   cluster = await ProxiedCluster.form(lab, 'voter');
   const n1 = lab.host('n1');
   const document = (await n1.json(['get', 'spec'])) as { spec: { vips: object[] } };
-  const services = ['default/ingress', 'default/clash', 'default/local'];
+  const services = ['default/ingress', 'default/clash', 'default/local', 'default/later'];
   const vips = document.spec.vips.map((vip) => ({ ...vip, services }));
   const input = JSON.stringify({ ...document, spec: { ...document.spec, vips, pools: [] } });
   await n1.must(['apply', '-f', '-', '--yes'], { input });
@@ -154,12 +153,59 @@ test('a Local Service is served only while the leader has a pod', async () => {
   await cluster.remove('local');
 });
 
-test("kube-proxy's IPVS mode withdraws the address", async () => {
+test("an older Service that adds another's port loses the VIPs, and the other keeps them", async () => {
+  const later = { name: 'http', port: 82 };
+  const reachesLater = async (): Promise<void> => {
+    for (const host of [lab.vips[0], `[${lab.vips[1]}]`])
+      await shell(lab.client, `curl -gsf --noproxy '*' --max-time 5 'http://${host}:82/'`);
+  };
+  await cluster.expose('later', [4], { spec: { ports: [later] } });
+  await untilPasses(reachesLater);
+
+  const path = '/api/v1/namespaces/default/services/ingress';
+  const { spec } = await cluster.api.call<{ spec: { ports: object[] } }>('GET', path);
+  const setPorts = (ports: readonly object[]) =>
+    cluster.api.call('PATCH', path, { spec: { ports } });
+  await setPorts([...spec.ports, { ...later, name: 'clash' }]);
+  await untilRefused('ingress', /the Service default\/later has its port 82\/tcp/);
+  assert.deepEqual(await ingressOf('later'), lab.vips);
+  // Port 80 is closed once kube-proxy has removed the rules of the edited Service.
+  for (const vip of lab.vips)
+    await until(async () => (await cluster.get(vip)) === null, {
+      what: `port 80 of ${vip} to close`,
+    });
+  await reachesLater();
+
+  await setPorts(spec.ports);
+  await untilBothServed(lab.host('n1'));
+  await reachesLater();
+  await cluster.remove('later');
+});
+
+test("kube-proxy's IPVS mode withdraws the address, also after a reboot", async () => {
   const n1 = lab.host('n1');
   await shell(n1, 'ip link add kube-ipvs0 type bridge');
   await untilRefused('ingress', /IPVS mode/);
   await untilVerdict('degraded', /IPVS mode/);
+
+  // After a reboot, the agents run before kube-proxy has created its interface.
+  await Promise.all(cluster.members.map((host) => host.killAgent()));
+  await Promise.all([...cluster.proxies.values()].map((proxy) => proxy.stop()));
   await shell(n1, 'ip link del kube-ipvs0');
+  const path = '/api/v1/namespaces/default/services';
+  const { metadata } = await cluster.api.call<V1ServiceList>('GET', path);
+  await Promise.all(cluster.members.map((host) => host.startAgent()));
+  await untilRefused('ingress', /IPVS mode.*if its mode has changed/);
+  await n1.must(['transfer', 'n1']);
+  await untilRefused('ingress', /IPVS mode.*if its mode has changed/);
+  const written = await cluster.api.versionsSince<V1Service>(path, `${metadata?.resourceVersion}`);
+  assert.deepEqual(
+    written.flatMap(({ status }) => status?.loadBalancer?.ingress ?? []),
+    [],
+  );
+  await untilApiServed();
+
+  for (const host of cluster.members) cluster.startProxy(host);
   await until(async () => (await ingressOf('ingress')).length === 2, { what: 'the addresses' });
   await untilBothServed(n1);
 });

@@ -133,6 +133,26 @@ test('DHCP and UPnP', async (t) => {
     assert.equal(await published('web'), web);
   });
 
+  await step(
+    "sends neither a special name nor a node's, and still serves the Service",
+    async () => {
+      for (const [name, why] of [
+        ['wpad', 'clients give it a special meaning'],
+        ['n2', 'a node has that name'],
+      ]) {
+        const annotations = { 'holdfast/dhcp-hostname': name };
+        await api.call('PATCH', `${services}/web`, { metadata: { annotations } });
+        await expectEvent(new RegExp(`web InvalidRequest .*name ${name} is not sent: ${why}`));
+        await expectRenewals([web]);
+        assert.doesNotMatch(router.dhcpLog, new RegExp(`DHCPACK\\(eth0\\) \\S+ \\S+ ${name}\n`));
+        assert.equal(await published('web'), web);
+        await connectFromOutside();
+      }
+      const annotations = { 'holdfast/dhcp-hostname': 'store' };
+      await api.call('PATCH', `${services}/web`, { metadata: { annotations } });
+    },
+  );
+
   await step('leaves a forwarded port to its Service', async () => {
     await api.createService('late', {}, upnp);
     await expectEvent(new RegExp(`late UpnpFailed .*already forwards this port to ${web}`));
