@@ -39,7 +39,7 @@ export const hostCodes = {
     remedy: anywhere("relax rp_filter, or set the pool's `gateway`"),
   },
   'service-bridge': {
-    severity: 'advice',
+    severity: 'degraded',
     scope: 'host',
     sharedBy: 'any',
     meaning:

@@ -48,7 +48,7 @@ export function hostSettingFaults(view: View, host: HostSettings): Detection[] {
     ...kubeProxyArp(view, host),
     ...(served.length > 0 || host.holdsControlPlaneVip() ? fullConntrack(host) : []),
     ...reversePath(served, host),
-    ...bridge(served, host),
+    ...bridge(view, served, host),
     ...missedVips(view, host),
   ];
 }
@@ -93,8 +93,21 @@ function reversePath(served: readonly Allocation[], host: HostSettings): Detecti
   });
 }
 
-function bridge(served: readonly Allocation[], host: HostSettings): Detection[] {
-  const vips = served.filter(({ localMembers }) => localMembers === null);
+/**
+ * The state does not say where the pods of a `Cluster` Service run. But the probe fails a member
+ * only if another one answers every SYN, which behind such a bridge means that it has all the pods.
+ */
+function bridge(
+  { state, selfId }: View,
+  served: readonly Allocation[],
+  host: HostSettings,
+): Detection[] {
+  const { failures = [] } = state.services?.probes ?? {};
+  const hasAllPods = ({ address }: Allocation): boolean => {
+    const failing = failures.filter((it) => it.kind === 'syn' && it.addresses.includes(address));
+    return failing.length > 0 && failing.every(({ id }) => id !== selfId);
+  };
+  const vips = served.filter((vip) => vip.localMembers === null && !hasAllPods(vip));
   const cause = vips.length === 0 ? null : host.podBridge();
   if (cause === null) return [];
   const effect = "so outside clients cannot reach other nodes' pods through this host";

@@ -71,9 +71,11 @@ export const exceptions: readonly Exception[] = [
   },
   {
     name: 'With `br_netfilter`, a bridged holder cannot forward to the pods of other nodes',
-    rules: [1, 4, 6, 7],
+    rules: [2, 4, 6, 7],
     limit: 'docs/reference/limits.md#known-issues',
-    applies: isDroppedByBridge,
+    applies: (violation, history) =>
+      currentState(history).network === 'bridged-nics' &&
+      (reportsOnlyBridge(violation, history) || isDroppedByBridge(violation, history)),
   },
   {
     name: 'A member that is cut off reports its own view',
@@ -322,10 +324,23 @@ function reportsOnlyMissingCandidates({ sample }: Violation, history: History): 
   );
 }
 
+/** A member may be DEGRADED because of the bridge, as long as there is a `Cluster` Service. */
+function reportsOnlyBridge({ rule, sample }: Violation, history: History): boolean {
+  const { services } = currentState(history);
+  const vips = services.filter(({ policy }) => policy === 'Cluster').flatMap(vipsOf);
+  return (
+    sample?.verdict === 'degraded' &&
+    vips.length > 0 &&
+    sample.faults.includes('service-bridge') &&
+    sample.faults.every((code) => code === 'service-bridge' || code === 'service-not-forwarded') &&
+    sample.unserved.every((vip) => rule === 4 && vips.includes(vip))
+  );
+}
+
 /** Clients outside reach only the holder's own pods, so a holder with a pod serves its share. */
 function isDroppedByBridge(violation: Violation, history: History): boolean {
   const { client, rule, at } = violation;
-  if (currentState(history).network !== 'bridged-nics' || client === undefined) return false;
+  if (client === undefined) return false;
   const span = { since: violation.since - SAMPLE_AGE_MS, at };
   const holders = [...holdersDuring(history, client.vip, span)];
   const attempts = within(history.attempts, { since: 0, at }).filter(
@@ -336,11 +351,10 @@ function isDroppedByBridge(violation: Violation, history: History): boolean {
     const { pods, protocols, sourceRanges } = service;
     if (pods.includes(holder) && !state.deadPods.includes(holder))
       return pods.length > 1 && (1 - 1 / pods.length) ** failuresInRow >= LEAST_CHANCE;
-    // The probe moves the VIP to a member with a pod within seconds, where it can.
+    // The probe moves the VIP within seconds, but only to a member that answers every SYN.
     const canProbe = state.probe && protocols.includes('tcp') && sourceRanges !== 'router';
-    const hasTarget = candidatesOf(service, state).some(
-      (it) => pods.includes(it) && !state.deadPods.includes(it),
-    );
+    const live = pods.filter((it) => !state.deadPods.includes(it));
+    const hasTarget = live.length === 1 && candidatesOf(service, state).includes(live[0] ?? '');
     return rule >= 6 || !canProbe || !hasTarget;
   };
   return (

@@ -5,12 +5,14 @@
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { harm, ServiceTraffic } from '../../kubernetes/service-traffic.ts';
-import { patienceMs } from '../harness/clock.ts';
+import { patienceMs, until } from '../harness/clock.ts';
+import { untilFinding } from '../harness/findings.ts';
 import { createLab, type Lab } from '../harness/lab.ts';
 import { Networks } from '../harness/networks.ts';
+import { shell } from '../harness/proxied-cluster.ts';
 import { nodesIn, Sampler } from '../harness/sampler.ts';
 import { untilHealthy } from '../harness/service.ts';
-import { SpreadCluster } from '../harness/spread-cluster.ts';
+import { HTTP_PORT, SpreadCluster } from '../harness/spread-cluster.ts';
 
 const spread = ['10.77.0.230', 'fd77::230'];
 const plain = ['10.77.0.201', 'fd77::201'];
@@ -57,10 +59,15 @@ test('connections survive when spread and other VIPs move', async () => {
   for (const vip of vips) assert.deepEqual(harm(await traffic.report(vip)), {}, vip);
 });
 
-test("doctor warns that `Cluster` Services cannot reach other nodes' pods", async () => {
+test("status and doctor say that `Cluster` Services cannot reach other nodes' pods", async () => {
   const doctor = async (): Promise<string> => (await lab.host('n2').cli(['doctor'])).stdout;
   assert.doesNotMatch(await doctor(), /service-bridge/, 'all Services are `Local`');
   const spec = { externalTrafficPolicy: 'Cluster' };
   await cluster.expose('cluster', ['10.77.0.202', 'fd77::202'], { spec });
   assert.match(await doctor(), /service-bridge.*eth0 passes bridged frames through the firewall/);
+  await untilFinding(lab.hosts, 'degraded', 'service-bridge', /other nodes' pods.*10\.77\.0\.202/);
+  const attempt = `curl -s --noproxy '*' --max-time 1 -o /dev/null 10.77.0.202:${HTTP_PORT}; echo $?`;
+  await until(async () => (await shell(lab.client, `set +e; ${attempt}`)).trim() === '28', {
+    what: 'a connection to time out',
+  });
 });

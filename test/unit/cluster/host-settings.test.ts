@@ -64,6 +64,20 @@ test('the other settings count only on a host that holds a VIP which needs them'
   assert.equal(codesOf({ podBridge: () => 'br0' }, { ...web, localMembers: ['n1'] }), '');
 });
 
+test('a bridge is no fault while the probe shows that only the holder reaches the pods', () => {
+  const codesWith = (...ids: string[]): readonly string[] => {
+    const group = { pool: 'main', isIpv6: false, kind: 'syn', isGeneral: false } as const;
+    const failures = ids.map((id) => ({ ...group, id, addresses: [web.address] }));
+    const allocations = new Map([[web.address, web]]);
+    const services = { ...noServices, allocations, probes: { failures, silent: [] } };
+    const view = { selfId: 'n1', state: { ...founded, services } };
+    return hostSettingFaults(view, { ...healthy, podBridge: () => 'br0' }).map(({ code }) => code);
+  };
+  assert.deepEqual(codesWith(), ['service-bridge']);
+  assert.deepEqual(codesWith('n2'), []);
+  assert.deepEqual(codesWith('n1', 'n2'), ['service-bridge']);
+});
+
 test('a host that holds nothing reads no setting', () => {
   const [sysctl, conntrack, reversePath, podBridge] = Array(4).fill(assert.fail);
   const unread = { sysctl, conntrack, reversePath, podBridge };

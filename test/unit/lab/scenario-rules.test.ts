@@ -289,25 +289,39 @@ test('a Service without an endpoint is excused only until it has had one for 10 
   assert.deepEqual(broken({ fails: between(5, 19), states: states('n1') }), ['1 n2']);
 });
 
-test('a bridged holder may fail the share of the other pods, but not every connection', () => {
+test('a bridged holder may fail the share of the other pods, which every member must report', () => {
   const plan: ServicePlan = { ...web, policy: 'Cluster', pods: ['n1', 'n2'], sourceRanges: 'none' };
   const half = (at: number) => at % 1 === 0;
+  const bridge = {
+    verdict: 'degraded',
+    faults: ['service-bridge'],
+    warnings: [`outside clients cannot reach other nodes' pods; this affects ${service.vip}`],
+  } as const;
   const on = (script: Script, change: Partial<ServicePlan> = {}, more: Partial<State> = {}) => {
-    const services = [{ ...plan, ...change }];
-    return broken({ ...script, states: always({ network: 'bridged-nics', services, ...more }) });
+    const states = always({ network: 'bridged-nics', services: [{ ...plan, ...change }], ...more });
+    // In these histories, n1 reports a failing client without a code.
+    const all = broken({ n2: () => bridge, seconds: 45, ...script, states });
+    return all.filter((it) => it !== '4 n1');
   };
-  const outage = { fails: between(5, 25) };
+  const outage = { fails: between(5, 45) };
+  const unserved = `4 ${service.id}`;
   assert.deepEqual(on({ fails: half }), []);
-  assert.deepEqual(on(outage), ['1 n2']);
-  assert.deepEqual(on({ fails: half }, {}, { network: 'plain' }), ['1 n2']);
-  assert.deepEqual(on({ fails: half }, { policy: 'Local' }), ['1 n2']);
-  assert.deepEqual(on({ fails: half }, { pods: ['n2'] }), ['1 n2']);
-  assert.deepEqual(on({ fails: half, client: inPod }), ['1 n2']);
-  // A holder without a pod serves no client, and only the probe can move the VIP.
-  assert.deepEqual(on(outage, { pods: ['n1'] }), ['1 n2']);
+  assert.deepEqual(on({ fails: half, n2: () => false }), ['1 n2']);
+  assert.deepEqual(on(outage), [unserved]);
+  assert.deepEqual(on({ fails: half }, {}, { network: 'plain' }), [unserved, '4 n2']);
+  assert.deepEqual(on({ fails: half }, { policy: 'Local' }), [unserved, '4 n2']);
+  assert.deepEqual(on({ fails: half }, { pods: ['n2'] }), [unserved]);
+  assert.ok(on({ fails: half, client: inPod }).includes(`4 ${inPod.id}`));
+  // A holder without a pod serves no client. The probe can move the VIP only to a sole pod.
+  assert.deepEqual(on(outage, { pods: ['n1'] }), [unserved]);
+  assert.deepEqual(on(outage, { pods: ['n1', 'n3'] }), []);
   assert.deepEqual(on(outage, { pods: ['n1'] }, { probe: false }), []);
   assert.deepEqual(on(outage, { pods: ['n1'], protocols: ['udp'] }), []);
-  assert.deepEqual(on({ ...outage, holders: () => [] }, {}, { probe: false }), ['1 n2']);
+  assert.deepEqual(on({ ...outage, holders: () => [] }, {}, { probe: false }), [unserved]);
+  // The report may stand while the holder has all pods, but nothing more than that.
+  assert.deepEqual(on({}, { pods: ['n2'] }), []);
+  const also = () => ({ ...bridge, unserved: [service.vip] });
+  assert.deepEqual(on({ n2: also }, { pods: ['n2'] }), ['2 n2']);
 });
 
 test('a member may raise a false alarm only until it has had time to reconnect', () => {
