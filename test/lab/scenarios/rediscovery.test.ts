@@ -21,8 +21,8 @@ const knownFaults = [
   },
   {
     seed: 55,
-    fault: 'the pods of a dead node get connections, and no report names their Service',
-    finding: /^1 client \w+ \w+ \S+20\d fails for 10 s/m,
+    fault: 'the pods of a dead node get connections',
+    finding: /^7 client \w+ \w+ \S+20\d still fails 6 s after n\d has died$/m,
   },
   {
     seed: 50,
