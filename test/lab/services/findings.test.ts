@@ -11,6 +11,7 @@ import { addNode } from '../harness/kube-node.ts';
 import { createLab, type Lab } from '../harness/lab.ts';
 import { ProxiedCluster, shell } from '../harness/proxied-cluster.ts';
 import { untilHealthy, untilStatus } from '../harness/service.ts';
+import { untilAnswered } from '../harness/service-cluster.ts';
 
 const inDefault = '/api/v1/namespaces/default';
 const withoutBpf = fileURLToPath(new URL('../harness/programs/without-bpf.ts', import.meta.url));
@@ -212,7 +213,10 @@ test('after the last speaker has left, the voter is named as no Node', async () 
   const [status] = await untilFinding([n1], 'down', 'service-not-forwarded', pattern);
   assert.doesNotMatch(status?.warnings.join('\n') ?? '', /kube-proxy/);
   // A new holder that cannot forward waits a few seconds while the former one still answers.
-  await until(async () => !(await isServed(shop)), { what: 'the client to fail' });
+  await untilAnswered(lab, [shop], /^n1$/);
+  // Without rules, n1 routes a client to a former holder that is still in its neighbor cache.
+  await shell(n1, 'ip neigh flush all');
+  assert.equal(await isServed(shop), false);
   await untilText(() => shell(lab.client, `ip neigh show ${shop}`), new RegExp(n1.mac));
   await untilText(() => announced('next'), /^False NotForwarded .*not a Kubernetes node/);
   await untilText(() => eventsOf('next'), /^NotForwarded .*not a Kubernetes node/m);
