@@ -66,7 +66,7 @@ test("status and doctor say that `Cluster` Services cannot reach other nodes' po
   await cluster.expose('cluster', ['10.77.0.202', 'fd77::202'], { spec });
   assert.match(await doctor(), /service-bridge.*eth0 passes bridged frames through the firewall/);
   await untilFinding(lab.hosts, 'degraded', 'service-bridge', /other nodes' pods.*10\.77\.0\.202/);
-  const attempt = `curl -s --noproxy '*' --max-time 1 -o /dev/null 10.77.0.202:${HTTP_PORT}; echo $?`;
+  const attempt = `curl -s --noproxy '*' --max-time 1 10.77.0.202:${HTTP_PORT}; echo $?`;
   await until(async () => (await shell(lab.client, `set +e; ${attempt}`)).trim() === '28', {
     what: 'a connection to time out',
   });

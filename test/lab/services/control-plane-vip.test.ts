@@ -153,7 +153,7 @@ test('a Local Service is served only while the leader has a pod', async () => {
   await cluster.remove('local');
 });
 
-test("an older Service that adds another's port loses the VIPs, and the other keeps them", async () => {
+test("an older Service that adds another's port is the one that loses the VIPs", async () => {
   const later = { name: 'http', port: 82 };
   const reachesLater = async (): Promise<void> => {
     for (const host of [lab.vips[0], `[${lab.vips[1]}]`])
