@@ -63,7 +63,8 @@ export function kernelDeps(places: Places, paths: Paths): readonly Part[] {
         ]),
     },
     {
-      name: 'neighbors.txt',
+      // This spelling is released.
+      name: 'neighbours.txt',
       what: 'neighbor entries for the VIPs',
       read: async () => {
         const vips = (await places()).map(({ address }) => address);
