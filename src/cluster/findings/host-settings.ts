@@ -95,17 +95,23 @@ function reversePath(served: readonly Allocation[], host: HostSettings): Detecti
 
 /**
  * The state does not say where the pods of a `Cluster` Service run. But the probe fails a member
- * only if another one answers every SYN, which behind such a bridge means that it has all the pods.
+ * only if another one answers every SYN. If it has failed all other Nodes, that one is this host,
+ * which behind such a bridge means that it has all the pods.
  */
 function bridge(
   { state, selfId }: View,
   served: readonly Allocation[],
   host: HostSettings,
 ): Detection[] {
-  const { failures = [] } = state.services?.probes ?? {};
-  const hasAllPods = ({ address }: Allocation): boolean => {
-    const failing = failures.filter((it) => it.kind === 'syn' && it.addresses.includes(address));
-    return failing.length > 0 && failing.every(({ id }) => id !== selfId);
+  const { probes, nodeIds = [] } = state.services ?? noServices;
+  const hasAllPods = (vip: Allocation): boolean => {
+    const failing = (probes?.failures ?? [])
+      .filter(({ kind, addresses }) => kind === 'syn' && addresses.includes(vip.address))
+      .map(({ id }) => id);
+    const others = nodeIds.filter((id) => id !== selfId && isEligible(id, vip));
+    return (
+      others.length > 0 && !failing.includes(selfId) && others.every((id) => failing.includes(id))
+    );
   };
   const vips = served.filter((vip) => vip.localMembers === null && !hasAllPods(vip));
   const cause = vips.length === 0 ? null : host.podBridge();

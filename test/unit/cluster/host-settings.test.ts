@@ -69,13 +69,15 @@ test('a bridge is no fault while the probe shows that only the holder reaches th
     const group = { pool: 'main', isIpv6: false, kind: 'syn', isGeneral: false } as const;
     const failures = ids.map((id) => ({ ...group, id, addresses: [web.address] }));
     const allocations = new Map([[web.address, web]]);
-    const services = { ...noServices, allocations, probes: { failures, silent: [] } };
+    const nodeIds = ['n1', 'n2', 'n3'];
+    const services = { ...noServices, allocations, nodeIds, probes: { failures, silent: [] } };
     const view = { selfId: 'n1', state: { ...founded, services } };
     return hostSettingFaults(view, { ...healthy, podBridge: () => 'br0' }).map(({ code }) => code);
   };
   assert.deepEqual(codesWith(), ['service-bridge']);
-  assert.deepEqual(codesWith('n2'), []);
-  assert.deepEqual(codesWith('n1', 'n2'), ['service-bridge']);
+  assert.deepEqual(codesWith('n2', 'n3'), []);
+  assert.deepEqual(codesWith('n2'), ['service-bridge'], 'n3 may be the one that answers');
+  assert.deepEqual(codesWith('n1', 'n2', 'n3'), ['service-bridge']);
 });
 
 test('a host that holds nothing reads no setting', () => {
