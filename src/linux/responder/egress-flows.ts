@@ -11,11 +11,20 @@ import type { Connection } from '../netlink/conntrack.ts';
 export type Flow = Pick<Connection, 'client' | 'to' | 'answers' | 'returnsTo'>;
 export type FlowTest = (flow: Flow, protocol: string) => boolean;
 
-/** Matches what is translated to one of `vips`, although no rule covers its pod. */
+/**
+ * Matches the flows that give a pod one of `vips` as its source, although no rule covers it.
+ *
+ * That includes a UDP flow that the partner began. What the pod sends from the port that it serves
+ * counts as a reply in that flow, so it would keep the entry alive, and the VIP as its source, after
+ * the VIP has left this host.
+ */
 export function uncoveredFlows(vips: ReadonlySet<string>, rules: readonly EgressRule[]): FlowTest {
   const pods = new Map(rules.map(({ address, pods }) => [address, new Set(pods)]));
-  return ({ client, returnsTo: { address } }) =>
-    vips.has(address) && client.address !== address && !pods.get(address)?.has(client.address);
+  return ({ client, to, returnsTo: { address } }, protocol) => {
+    if (client.address !== address)
+      return vips.has(address) && !pods.get(address)?.has(client.address);
+    return protocol === 'udp' && vips.has(to.address) && !pods.has(to.address);
+  };
 }
 
 /**

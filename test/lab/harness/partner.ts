@@ -72,6 +72,14 @@ export class Partner {
     );
   }
 
+  /** Sends a datagram to the callers' port, so that the partner is the client of that flow. */
+  async greet(targets: readonly string[]): Promise<void> {
+    await this.#station.request(
+      'greet',
+      targets.map((address) => ({ address, port: CALLER_PORT })),
+    );
+  }
+
   /** Ends the TCP connections from other addresses, as a firewall would. Callers reconnect. */
   async refuseOthers(sources: readonly string[]): Promise<void> {
     await this.#station.request('refuse-others', sources);

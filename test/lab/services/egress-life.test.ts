@@ -380,7 +380,8 @@ test('a holder without an agent yields to the node of the next pod, and does not
   await setPods({ 2: { ready: false }, 3: { ready: true } });
   await untilStates('n3');
   await until(async () => `${await servingMacs()}` === `${[n3.mac, n3.mac]}`, { what: 'n3' });
-  // Both pods send from the port that they serve, so n3's would get the replies to n2's.
+  // The pod sends from the port that it serves, so conntrack takes its packets for replies.
+  await partner.greet(vips);
   const next = call(podOf(n3), 'next');
   t.after(() => next.stop());
   await partner.assertUndisturbed('next', vips, async () => {

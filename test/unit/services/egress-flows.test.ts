@@ -62,6 +62,18 @@ test('the translations of a pod or a VIP that has gone end', () => {
     assert.deepEqual(deleted([rule], rules, 'tcp'), ['translated', 'with its port']);
 });
 
+test('a UDP flow that the partner began ends with the VIP, and no sooner', () => {
+  const partner = { address: PARTNER, port: 9 };
+  const [to, answers] = [VIP, POD].map((address) => ({ address, port: 5060 }));
+  const inbound = { client: partner, to, answers, returnsTo: partner } as Flow;
+  const ends = (rules: EgressRule[], it = inbound, protocol = 'udp'): boolean =>
+    outdatedFlows(null, rules, new Set([VIP]))?.(it, protocol) === true;
+  assert.equal(ends([]), true);
+  assert.equal(ends([rule]), false);
+  assert.equal(ends([], inbound, 'tcp'), false);
+  assert.equal(ends([], { ...inbound, returnsTo: { address: NODE, port: 9 } }), false);
+});
+
 test('a refresh or a new node lists no connections', () => {
   const grown = {
     ...rule,

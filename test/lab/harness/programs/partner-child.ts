@@ -1,5 +1,5 @@
 /** The server of partner.ts: answers caller-child.ts, and records the source of what it sends. */
-import { createSocket } from 'node:dgram';
+import { createSocket, type Socket as UdpSocket } from 'node:dgram';
 import { once } from 'node:events';
 import { createServer, type Socket } from 'node:net';
 import { createInterface } from 'node:readline';
@@ -33,6 +33,7 @@ const RECENT_MESSAGES = 25;
 const { addresses, port } = stationConfig<PartnerConfig>();
 const flows = new Map<string, Flow>();
 const sockets = new Set<Socket>();
+const udpSockets: UdpSocket[] = [];
 
 function record(protocol: Flow['protocol'], to: string, source: Source, message: string): void {
   const [caller = '', sent, replies] = message.split(' ');
@@ -52,6 +53,7 @@ for (const to of addresses) {
     udp.send('.', from.port, from.address);
   });
   await once(udp.bind(port, to), 'listening');
+  udpSockets.push(udp);
   const tcp = createServer({ noDelay: true }, (socket) => {
     const source = { address: `${socket.remoteAddress}`, port: socket.remotePort ?? 0 };
     sockets.add(socket.on('close', () => sockets.delete(socket)));
@@ -67,6 +69,10 @@ for (const to of addresses) {
 
 serveStation({
   flows: () => [...flows.values()],
+  greet: (targets) => {
+    for (const [at, target] of (targets as readonly Source[]).entries())
+      udpSockets[at]?.send('.', target.port, target.address);
+  },
   'refuse-others': (sources) => {
     for (const socket of sockets) {
       if (!(sources as readonly string[]).includes(`${socket.remoteAddress}`)) socket.destroy();
