@@ -36,7 +36,7 @@ spec: {addresses: [${range}]}
 ---
 kind: L2Advertisement
 metadata: {name: all}
-spec: {ipAddressPools: [main]}
+spec: {ipAddressPools: [main], interfaces: [eth0]}
 ---
 kind: IPAddressPool
 metadata: {name: unannounced}

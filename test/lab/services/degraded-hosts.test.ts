@@ -96,8 +96,9 @@ test('a host with a /128 serves an IPv6 VIP, and its flows outlive a killed agen
   for (const address of [vip, vip6])
     await shell(lab.client, `ip neigh replace ${address} lladdr ${n1.mac} dev eth0`);
   await n1.killAgent();
-  await untilAnswered(lab, [vip, vip6], /^$/);
   await assertAlive();
+  // No other member could take these VIPs, so they stay.
+  await untilAnswered(lab, [vip, vip6], /^n1$/);
   await n1.startAgent();
   await untilAnswered(lab, [vip, vip6], /^n1$/);
   await assertAlive();

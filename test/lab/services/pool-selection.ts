@@ -53,12 +53,12 @@ export async function selectByLabels(lab: Lab, api: KubeApi): Promise<void> {
   });
   await addPool('edge', edgeVip, '--node-selector', 'edge');
   await addPool('gold', goldVip, '--namespace-selector', 'tier in (gold)', '--priority', '1');
-  await reports(/^degraded.*list and watch namespaces; run `holdfast kubernetes connect`/m);
+  await reports(/^degraded.*list and watch namespaces; run `holdfast kubernetes set`/m);
   await create('gold');
   await create('edge');
   await gets('edge', edgeVip);
   assert.equal(await addressOf('gold'), undefined);
-  await n1.must(['kubernetes', 'connect', '--kubeconfig', api.kubeconfig]);
+  await n1.must(['kubernetes', 'set', '--kubeconfig', api.kubeconfig]);
   await gets('gold', goldVip);
   await label('namespaces/shop', { tier: 'tin' });
   await until(async () => (await addressOf('gold')) !== goldVip, { what: 'another address' });
