@@ -109,7 +109,7 @@ export interface SelfReport {
   readonly certExpires: string;
   /** MACs of its VIP interfaces, so that peers can tell members from other hosts. */
   readonly macs: readonly string[];
-  /** Those of `macs` that carry only Service VIPs. */
+  /** Those of `macs` that the relay does not use: of pools' links and of bond ports. */
   readonly poolMacs?: readonly string[];
 }
 

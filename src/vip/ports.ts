@@ -72,6 +72,8 @@ export interface Link {
    * bridge, the parent of a VLAN.
    */
   readonly carriers: readonly string[];
+  /** The ports' MACs of a `balance-alb` or `balance-tlb` bond, which answers from any of them. */
+  readonly portMacs?: readonly string[];
   /** The families whose default route uses it. */
   readonly defaultRouteOf: readonly IpFamily[];
   /** Routed traffic can arrive on it. Set only while the cluster has routed VIPs. */

@@ -81,18 +81,22 @@ export async function transferTo({ lab, observer }: AgentsScene, host: Host): Pr
   await until(ask, { everyMs: 200, what });
 }
 
-/** An active-backup bond of two links. The kernel itself announces nothing on failover. */
-async function bond({ switchNamespace }: Lab, { name, namespace, mac, address }: Host) {
+/** A bond of two links. The kernel itself announces nothing on failover. */
+export async function bond(
+  { switchNamespace }: Lab,
+  host: Host,
+  mode = 'active-backup',
+): Promise<void> {
+  const { name, namespace, mac, address, address6 } = host;
   const second = secondPort(name);
   await ip(
     switchNamespace,
     `link add ${second} type veth peer name eth1 netns ${namespace}`,
     `link set ${second} master br0 up`,
   );
-  const mode = 'mode active-backup miimon 100 num_grat_arp 0';
   await ip(
     namespace,
-    `link add bond0 address ${mac} type bond ${mode}`,
+    `link add bond0 address ${mac} type bond mode ${mode} miimon 100 num_grat_arp 0`,
     'addr flush dev eth0',
     ...['eth0', 'eth1'].flatMap((slave) => [
       `link set ${slave} down`,
@@ -100,6 +104,7 @@ async function bond({ switchNamespace }: Lab, { name, namespace, mac, address }:
     ]),
     'link set bond0 up',
     `addr add ${address}/24 dev bond0`,
+    ...(address6 ? [`addr add ${address6}/64 dev bond0 nodad`] : []),
   );
 }
 

@@ -1,7 +1,6 @@
 /**
- * The data directories of a cluster of three, as `init` and two `join`s would have left them, made
- * on the machine outside: the commands, and the elections between them, take many minutes in the
- * test VM.
+ * The data directories of a cluster, as `init` and `join` would have left them. Those commands, and
+ * the elections between them, take many minutes in the test VM.
  */
 import { rm } from 'node:fs/promises';
 import { join } from 'node:path';
@@ -24,21 +23,31 @@ import { createDataDir } from '../../src/storage/data-dir.ts';
  * Heartbeats and promises are as slow as allowed, from the first one on, so that an agent may wait
  * seconds for a CPU. Nothing is balanced: that would be two more processes for each.
  */
-const spec: Spec = {
+export const slowSpec: Spec = {
   timing: { heartbeatMs: 1_000, promiseMs: 5_000, jitterMs: 2_000 },
   vips: [{ address: '10.77.0.100', interface: null, onConflict: 'defend' }],
   frontends: [],
 };
 
-/** The lab's hosts. A member with an unknown MAC would be treated as an address conflict. */
-const hosts = [1, 2, 3].map((number) => ({
+interface PreparedHost {
+  readonly name: string;
+  readonly address: string;
+  /** A member with an unknown MAC would be treated as an address conflict. */
+  readonly mac: string;
+}
+
+const labHosts = [1, 2, 3].map((number) => ({
   name: `n${number}`,
   address: `10.77.0.1${number}`,
   mac: `02:00:00:4d:00:0${number}`,
 }));
 
 /** Leaves the data directory of each host in `directory`, by the host's name. */
-export async function prepareCluster(directory: string): Promise<void> {
+export async function prepareCluster(
+  directory: string,
+  spec = slowSpec,
+  hosts: readonly PreparedHost[] = labHosts,
+): Promise<void> {
   await rm(directory, { recursive: true, force: true });
   const clock = systemClock();
   const crypto = systemCrypto();
@@ -48,7 +57,11 @@ export async function prepareCluster(directory: string): Promise<void> {
     hosts.map(async ({ name, address, mac }) => {
       const paths = pathsFor(join(directory, name));
       const node = { id: crypto.randomHex(8), name };
-      const config = configOf(node, cluster, `${address}:7443`);
+      const config = configOf(
+        node,
+        cluster,
+        `${address.includes(':') ? `[${address}]` : address}:7443`,
+      );
       await beginNode(paths, { command: 'init', name });
       const keys = { ca, key: createKey() };
       const founder = await writeKeys(config, keys, { paths, clock, printLine: () => undefined });

@@ -182,10 +182,13 @@ export function wireReporter(c: Components): SelfReporter {
 const POOL_MACS_FORMAT = 11;
 
 function ownMacs(c: Components): Pick<SelfReport, 'macs' | 'poolMacs'> {
-  const [forVips, forPools] = [new Set(c.vips.macs()), new Set(c.member.serviceVips.macs())];
-  const macs = [...forVips.union(forPools)].sort();
+  const links = c.table.links();
+  const forVips = new Set(c.vips.macs(links));
+  const ofLinks = forVips.union(new Set(c.member.serviceVips.macs()));
+  const ofPorts = links.flatMap(({ mac, portMacs }) => (ofLinks.has(mac ?? '') && portMacs) || []);
+  const macs = [...ofLinks.union(new Set(ofPorts))].sort();
   if (clusterFormatVersion(c.node.view().state) < POOL_MACS_FORMAT) return { macs };
-  return { macs, poolMacs: [...forPools.difference(forVips)].sort() };
+  return { macs, poolMacs: macs.filter((mac) => !forVips.has(mac)) };
 }
 
 export function wireReachability(c: Components, link: AnnounceLink): Reachability {

@@ -10,14 +10,30 @@ export const BOND_REMEDY = 'use the bond mode 802.3ad or active-backup';
 
 /** Describes such a bond if it is this interface or lies below it. Otherwise null. */
 export function bondWithPortMacs(name: string, links: readonly LinkRow[]): string | null {
+  const bond = findBond(name, links);
+  return bond && `${bond.name} is a ${modeNames[bond.bondMode ?? 0]} bond`;
+}
+
+/** The MACs of such a bond's ports. It answers ARP requests with any of them. */
+export function portMacsBelow(name: string, links: readonly LinkRow[]): string[] {
+  const bond = findBond(name, links);
+  return links.flatMap(({ master, mac }) => (master === bond?.index && mac) || []);
+}
+
+function findBond(name: string, links: readonly LinkRow[]): LinkRow | null {
   let level = links.filter((link) => link.name === name);
   for (let depth = 0; depth < MAX_DEPTH; depth++) {
     const bond = level.find(({ bondMode = 0 }) => bondMode in modeNames);
-    if (bond !== undefined) return `${bond.name} is a ${modeNames[bond.bondMode ?? 0]} bond`;
+    if (bond !== undefined) return bond;
     const above = level;
     level = links.filter(({ index, master }) =>
       above.some((it) => master === it.index || (!it.isPair && index === it.parent)),
     );
   }
   return null;
+}
+
+/** Whether the host has such a bond at all. */
+export function hasBondWithPortMacs(links: readonly LinkRow[]): boolean {
+  return links.some(({ bondMode = 0 }) => bondMode in modeNames);
 }

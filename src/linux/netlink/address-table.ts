@@ -14,6 +14,7 @@ import type { Clock } from '../../base/clock.ts';
 import { OperatingError } from '../../base/errors.ts';
 import { type IpFamily, parseIp } from '../../base/ip.ts';
 import type { AddressTable, DefaultRoute, Link, VipPlacement } from '../../vip/ports.ts';
+import { hasBondWithPortMacs, portMacsBelow } from '../host/bonds.ts';
 import { changeSettingAtOnce, readSetting } from '../host/settings.ts';
 import { Errno, interfaceIndex, interfaceName as nameOfInterface, unless } from '../libc.ts';
 import { watchKernel } from './kernel-events.ts';
@@ -82,6 +83,7 @@ export function createAddressTable(
 function links(socket: NetlinkSocket): Link[] {
   const addresses = listAddresses(socket);
   const rows = listLinks(socket);
+  const hasBond = hasBondWithPortMacs(rows);
   const families = [4, 6] as const;
   const routes = new Map(families.map((family) => [family, defaultRoute(socket, family)]));
   return rows.map((link) => ({
@@ -97,6 +99,7 @@ function links(socket: NetlinkSocket): Link[] {
     ),
     carrierChanges: link.carrierChanges,
     carriers: carriersOf(link, rows),
+    ...(hasBond && { portMacs: portMacsBelow(link.name, rows) }),
     defaultRouteOf: families.filter((each) => routes.get(each)?.interface === link.name),
   }));
 }

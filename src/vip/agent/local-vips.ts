@@ -344,12 +344,11 @@ export class LocalVips implements VipHolder {
   }
 
   /** The MACs of the VIPs' interfaces, and of other interfaces in their subnets. */
-  macs(): readonly string[] {
+  macs(links: readonly Link[] = this.#deps.table.links()): readonly string[] {
     const carriers = new Set([
       ...this.#placed.map((vip) => vip.interface),
       ...this.#awaited.map((vip) => vip.interface),
     ]);
-    const links = this.#deps.table.links();
     // Link-local addresses are in one subnet on every link.
     const own = links
       .filter(({ name }) => carriers.has(name))
