@@ -40,6 +40,8 @@ const MOVE_SEEN_MS = 500;
 const RETURN_MS = 2_500;
 /** TCP retransmits a SYN and a SYN-ACK after a second. */
 const HANDSHAKE_RETRY_MS = 1_500;
+/** The probe has compared all members by then. */
+const PROBED_MS = 30_000;
 /** A run of failures that is less likely than this is an outage, and not bad luck. */
 const LEAST_CHANCE = 1e-4;
 
@@ -324,17 +326,40 @@ function reportsOnlyMissingCandidates({ sample }: Violation, history: History): 
   );
 }
 
-/** A member may be DEGRADED because of the bridge, as long as there is a `Cluster` Service. */
-function reportsOnlyBridge({ rule, sample }: Violation, history: History): boolean {
-  const { services } = currentState(history);
-  const vips = services.filter(({ policy }) => policy === 'Cluster').flatMap(vipsOf);
+/**
+ * A member may be DEGRADED because of the bridge, until the probe has shown for each `Cluster`
+ * Service that its holder has all pods.
+ */
+function reportsOnlyBridge({ rule, sample, at }: Violation, history: History): boolean {
+  const state = currentState(history);
+  const services = state.services.filter(({ policy }) => policy === 'Cluster');
+  const vips = services.flatMap(vipsOf);
+  const isSettled = periodsDuring(history, { since: at - PROBED_MS, at }).length === 0;
   return (
     sample?.verdict === 'degraded' &&
-    vips.length > 0 &&
+    services.some((service) => !isSettled || !canShowAllPodsOnHolder(service, state)) &&
     sample.faults.includes('service-bridge') &&
     sample.faults.every((code) => code === 'service-bridge' || code === 'service-not-forwarded') &&
     sample.unserved.every((vip) => rule === 4 && vips.includes(vip))
   );
+}
+
+/** The probe must fail every other Node, and it leaves out a drained member. */
+function canShowAllPodsOnHolder(service: ServicePlan, state: State): boolean {
+  return (
+    service.pods.length === 1 &&
+    state.drained.length === 0 &&
+    candidatesOf(service, state).length > 1 &&
+    canProbeFindPod(service, state)
+  );
+}
+
+/** The probe moves a VIP within seconds, but only to a member that answers every SYN. */
+function canProbeFindPod(service: ServicePlan, state: State): boolean {
+  const { pods, protocols, sourceRanges } = service;
+  const canProbe = state.probe && protocols.includes('tcp') && sourceRanges !== 'router';
+  const live = pods.filter((it) => !state.deadPods.includes(it));
+  return canProbe && live.length === 1 && candidatesOf(service, state).includes(live[0] ?? '');
 }
 
 /** Clients outside reach only the holder's own pods, so a holder with a pod serves its share. */
@@ -348,14 +373,10 @@ function isDroppedByBridge(violation: Violation, history: History): boolean {
   );
   const failuresInRow = attempts.length - 1 - attempts.findLastIndex((it) => !hasFailed(it));
   const isExplained = (holder: string, service: ServicePlan, state: State): boolean => {
-    const { pods, protocols, sourceRanges } = service;
+    const { pods } = service;
     if (pods.includes(holder) && !state.deadPods.includes(holder))
       return pods.length > 1 && (1 - 1 / pods.length) ** failuresInRow >= LEAST_CHANCE;
-    // The probe moves the VIP within seconds, but only to a member that answers every SYN.
-    const canProbe = state.probe && protocols.includes('tcp') && sourceRanges !== 'router';
-    const live = pods.filter((it) => !state.deadPods.includes(it));
-    const hasTarget = live.length === 1 && candidatesOf(service, state).includes(live[0] ?? '');
-    return rule >= 6 || !canProbe || !hasTarget;
+    return rule >= 6 || !canProbeFindPod(service, state);
   };
   return (
     isOutside(client) &&

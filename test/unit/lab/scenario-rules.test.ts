@@ -299,7 +299,7 @@ test('a bridged holder may fail the share of the other pods, which every member 
   } as const;
   const on = (script: Script, change: Partial<ServicePlan> = {}, more: Partial<State> = {}) => {
     const states = always({ network: 'bridged-nics', services: [{ ...plan, ...change }], ...more });
-    // In these histories, n1 reports a failing client without a code.
+    // n1 reports a failing client without a code, so only n2's verdict is under test.
     const all = broken({ n2: () => bridge, seconds: 45, ...script, states });
     return all.filter((it) => it !== '4 n1');
   };
@@ -310,18 +310,20 @@ test('a bridged holder may fail the share of the other pods, which every member 
   assert.deepEqual(on(outage), [unserved]);
   assert.deepEqual(on({ fails: half }, {}, { network: 'plain' }), [unserved, '4 n2']);
   assert.deepEqual(on({ fails: half }, { policy: 'Local' }), [unserved, '4 n2']);
-  assert.deepEqual(on({ fails: half }, { pods: ['n2'] }), [unserved]);
+  assert.deepEqual(on({ fails: half }, { pods: ['n2'] }), [unserved, '4 n2']);
   assert.ok(on({ fails: half, client: inPod }).includes(`4 ${inPod.id}`));
   // A holder without a pod serves no client. The probe can move the VIP only to a sole pod.
-  assert.deepEqual(on(outage, { pods: ['n1'] }), [unserved]);
+  assert.deepEqual(on(outage, { pods: ['n1'] }), [unserved, '4 n2']);
   assert.deepEqual(on(outage, { pods: ['n1', 'n3'] }), []);
   assert.deepEqual(on(outage, { pods: ['n1'] }, { probe: false }), []);
   assert.deepEqual(on(outage, { pods: ['n1'], protocols: ['udp'] }), []);
   assert.deepEqual(on({ ...outage, holders: () => [] }, {}, { probe: false }), [unserved]);
-  // The report may stand while the holder has all pods, but nothing more than that.
-  assert.deepEqual(on({}, { pods: ['n2'] }), []);
+  // While the holder has all pods, the report may stand only until the probe can have shown that.
+  assert.deepEqual(on({ seconds: 29 }, { pods: ['n2'] }), []);
+  assert.deepEqual(on({}, { pods: ['n2'] }), ['2 n2', '4 n2']);
+  assert.deepEqual(on({}, { pods: ['n2'] }, { probe: false }), []);
   const also = () => ({ ...bridge, unserved: [service.vip] });
-  assert.deepEqual(on({ n2: also }, { pods: ['n2'] }), ['2 n2']);
+  assert.deepEqual(on({ n2: also }, { pods: ['n2'] }, { probe: false }), ['2 n2']);
 });
 
 test('a member may raise a false alarm only until it has had time to reconnect', () => {
