@@ -32,6 +32,12 @@ import type { OpenPorts } from './open-ports.ts';
 /** How soon it is noticed that another program has flushed the table. */
 const CHECK_MS: Millis = 500;
 const RETRY_MS: Millis = 5_000;
+/**
+ * A UDP reply that is on its way when a VIP leaves creates a new conntrack entry, through which the
+ * pod would keep the VIP as its source. So the flows are deleted again after this time. By then the
+ * replies go to the next holder, or kube-proxy has removed the endpoint.
+ */
+const SECOND_SWEEP_MS: Millis = 3_000;
 
 /** Removes any agent's table and connections, and those of `known`. Returns what was removed. */
 export function removeEgress(known: Iterable<string> = []): string[] {
@@ -66,6 +72,8 @@ export class NftEgress implements EgressTable {
   #ruleCount = 0;
   /** The VIPs that conntrack may still have as a source. */
   readonly #translated = new Set<string>();
+  /** Of those, the ones that have left, and when their second sweep is due. */
+  readonly #sweepAt = new Map<string, Millis>();
   #conntrack: Conntrack | null = null;
   #running: AbortController | null = null;
   #checkAt: Millis = 0;
@@ -125,6 +133,7 @@ export class NftEgress implements EgressTable {
     this.#ports.setReplies(new Set());
     removeEgress(this.#translated);
     this.#translated.clear();
+    this.#sweepAt.clear();
     this.#wanted = [];
     this.#written = this.#wanted;
     this.#ruleCount = 0;
@@ -164,7 +173,11 @@ export class NftEgress implements EgressTable {
 
   async #write(rules: readonly EgressRule[], signal: AbortSignal): Promise<void> {
     const vips = vipsOf(rules);
-    for (const address of vips) this.#translated.add(address);
+    const beganAt = rawNow();
+    for (const address of vips) {
+      this.#translated.add(address);
+      this.#sweepAt.delete(address);
+    }
     const isOutdated = outdatedFlows(this.#written, rules, this.#translated);
     // A VIP that this script removes must not get its ports back while the script runs.
     this.#written = this.#written?.filter(({ address }) => vips.has(address)) ?? null;
@@ -176,7 +189,19 @@ export class NftEgress implements EgressTable {
     if (isOutdated === null) return;
     this.#conntrack ??= new Conntrack();
     await this.#conntrack.endMatching(this.#translated, isOutdated);
-    for (const address of this.#translated.difference(vips)) this.#translated.delete(address);
+    for (const address of this.#translated.difference(vips)) this.#noteSweep(address, beganAt);
+  }
+
+  /** Schedules the second sweep of a VIP that has left, or forgets the VIP after that. */
+  #noteSweep(address: string, sweptAt: Millis): void {
+    const dueAt = this.#sweepAt.get(address) ?? rawNow() + SECOND_SWEEP_MS;
+    if (sweptAt >= dueAt) {
+      this.#sweepAt.delete(address);
+      this.#translated.delete(address);
+      return;
+    }
+    this.#sweepAt.set(address, dueAt);
+    this.#refreshAt = Math.min(this.#refreshAt, dueAt);
   }
 }
 
