@@ -9,6 +9,7 @@ import { type IpFamily, ipFamily, parseIp } from '../../base/ip.ts';
 import { listLinks, NETLINK_ROUTE, routeTo } from '../netlink/rtnetlink.ts';
 import { NetlinkSocket } from '../netlink/socket.ts';
 
+const ANY = '0.0.0.0';
 const SETTING: Readonly<Record<IpFamily, string>> = {
   4: 'bridge-nf-call-iptables',
   6: 'bridge-nf-call-ip6tables',
@@ -29,14 +30,23 @@ export function bridgeInTheWay(socket: NetlinkSocket, backend: string): string |
   );
 }
 
-/** The same for an IPv4 subnet that is routed through one of these nodes, as their pods' are. */
+/**
+ * The same for an IPv4 subnet that is routed through one of these nodes, as their pods' are. If the
+ * nodes are known only by IPv6 addresses, any gateway but that of a default route counts as a node.
+ */
 export function bridgeBeforePods(nodes: readonly string[]): string | null {
   const dotted = (hex = ''): string => Buffer.from(hex, 'hex').reverse().join('.');
-  const route = readFileSync('/proc/net/route', 'utf8')
+  const routes = readFileSync('/proc/net/route', 'utf8')
+    .trim()
     .split('\n')
+    .slice(1)
     .map((line) => line.split('\t'))
-    .map(([, subnet, gateway]) => ({ subnet: dotted(subnet), gateway: dotted(gateway) }))
-    .find(({ subnet, gateway }) => subnet !== '0.0.0.0' && nodes.includes(gateway));
+    .map(([, subnet, gateway]) => ({ subnet: dotted(subnet), gateway: dotted(gateway) }));
+  const routers = routes.filter(({ subnet }) => subnet === ANY).map(({ gateway }) => gateway);
+  const areIpv6 = nodes.length > 0 && nodes.every((node) => ipFamily(node) === 6);
+  const isNode = (gateway: string): boolean =>
+    areIpv6 ? gateway !== ANY && !routers.includes(gateway) : nodes.includes(gateway);
+  const route = routes.find(({ subnet, gateway }) => subnet !== ANY && isNode(gateway));
   if (route === undefined) return null;
   const socket = new NetlinkSocket(NETLINK_ROUTE);
   try {
