@@ -87,11 +87,11 @@ export const exceptions: readonly Exception[] = [
       faultsBefore(violation, history, 'cable', RECONNECT_MS).length > 0,
   },
   {
-    name: 'An agent that was killed while it spread a VIP does not see adopted VIPs at first',
+    name: 'An agent that was killed while a Service was spread does not see adopted VIPs at first',
     rules: [2],
     limit: 'docs/reference/limits.md#known-issues',
     applies: (violation, history) => {
-      const { member = '', sample, at } = violation;
+      const { sample, at } = violation;
       const { services, onQuorumLoss } = stateAt(history, at);
       const serviceVips = services.flatMap(vipsOf);
       const { unserved = [] } = sample ?? {};
@@ -100,7 +100,7 @@ export const exceptions: readonly Exception[] = [
         unserved.length > 0 &&
         unserved.every((vip) => serviceVips.includes(vip)) &&
         faultsBefore(violation, history, 'lost-quorum', firstGrantMs(history)).some((period) =>
-          wasSpreading(member, period, history),
+          wasSpreading(period, history),
         )
       );
     },
@@ -116,7 +116,7 @@ export const exceptions: readonly Exception[] = [
         (period) =>
           period.step?.kind === 'lost-quorum' &&
           period.hosts.includes(holder) &&
-          wasSpreading(holder, period, history),
+          heldSpreadVip(holder, period, history),
       );
     },
   },
@@ -178,9 +178,28 @@ export const exceptions: readonly Exception[] = [
       const { step, from = 0 } = periodAt(history, at) ?? {};
       if (step?.kind !== 'set-policy' || step.service !== client?.service) return false;
       const plans = plansOf(violation, history, { since: from - 1, at });
-      const holders = holdersDuring(history, client.vip, { since: from, at });
+      // A connection that a former holder has accepted passes through that host.
+      const holders = holdersDuring(history, client.vip, violation);
       const isOnHolder = holders.size === 1 && holders.has(server ?? '');
       return isOutside(client) && !isOnHolder && plans.some(([it]) => it.policy === 'spread');
+    },
+  },
+  {
+    name: 'A stopped agent does not pass connections on to a former holder that has lost its pod',
+    rules: [3],
+    limit: 'docs/guides/service-failover.md#connections-in-a-planned-move',
+    applies: (violation, history) => {
+      const { client, server, at } = violation;
+      if (client === undefined || !isOutside(client) || server == null) return false;
+      const holders = holdersDuring(history, client.vip, violation);
+      // The VIP returns to a former holder that is still a candidate, and then needs no agent.
+      const hasLostPod = plansOf(violation, history, { since: at, at }).some(
+        ([{ policy, pods }]) => policy === 'Local' && !pods.includes(server),
+      );
+      const isBehindStopped = restartedAt(violation, history).some(
+        (host) => host !== server && holders.has(host),
+      );
+      return holders.has(server) && hasLostPod && isBehindStopped;
     },
   },
   {
@@ -302,8 +321,13 @@ function firstGrantMs(history: History): number {
   return FIRST_GRANT_MS[currentState(history).timing ?? 'steady'];
 }
 
+/** Every member on the link takes part in spreading, not only the holder. */
+function wasSpreading({ from }: Period, history: History): boolean {
+  return stateAt(history, from).services.some(({ policy }) => policy === 'spread');
+}
+
 /** Whether the host held a spread VIP when the period began. */
-function wasSpreading(host: string, { from }: Period, history: History): boolean {
+function heldSpreadVip(host: string, { from }: Period, history: History): boolean {
   const span = { since: from - SAMPLE_AGE_MS, at: from };
   return stateAt(history, from)
     .services.filter(({ policy }) => policy === 'spread')

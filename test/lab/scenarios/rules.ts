@@ -218,6 +218,8 @@ function failedConnects(history: History): Violation[] {
     const endedAt = outcome?.at ?? at;
     const latest = periodAt(history, endedAt);
     if (latest?.step == null) return [];
+    // One that timed out in the tick in which the operation began had ended before it.
+    if (at < latest.from && endedAt === latest.from) return [];
     const periods = periodsDuring(history, { since: Math.min(at, latest.from), at: endedAt });
     if (periods.some(({ step }) => step !== null && isFault(step))) return [];
     // Rule 3 covers an attempt that had been established.

@@ -333,7 +333,7 @@ test('a member may raise a false alarm only until it has had time to reconnect',
   assert.deepEqual(broken({ n2: until(14), steps: [[lostQuorum, 8, 15]] }), ['2 n2']);
 });
 
-test('an agent that was killed while it spread a VIP may miss adopted VIPs for one grant', () => {
+test('an agent that was killed beside a spread Service may miss adopted VIPs for one grant', () => {
   const n2 = (at: number) => between(10, 14)(at) && named;
   const killed = {
     n2,
@@ -345,7 +345,8 @@ test('an agent that was killed while it spread a VIP may miss adopted VIPs for o
   assert.deepEqual(broken(killed), []);
   assert.deepEqual(broken({ ...killed, n2: (at) => at > 10 && named }), ['2 n2']);
   assert.deepEqual(broken({ ...killed, n2: ofBoth }), ['2 n2']);
-  assert.deepEqual(broken({ ...killed, holders: () => ['n1'] }), ['2 n2']);
+  assert.deepEqual(broken({ ...killed, holders: () => ['n1'] }), []);
+  assert.deepEqual(broken({ ...killed, states: [] }), ['2 n2']);
   assert.deepEqual(broken({ ...killed, states: withState({ timing: 'lan' }) }), ['2 n2']);
   assert.deepEqual(broken({ ...killed, states: withState({ onQuorumLoss: 'release' }) }), ['2 n2']);
 });
@@ -431,6 +432,33 @@ test('with packet loss, only a handshake that spans a move may be reset', () => 
   assert.deepEqual([resetAt(4, 'packet-loss'), resetAt(6, 'packet-loss')], [1, 1]);
 });
 
+test('a stopped agent may reset connections to the removed pod of an earlier holder', () => {
+  const found = (pods: string[], restarted: string, holder = 'n1'): number => {
+    const history = historyOf({
+      steps: [[restart, 6, 8]],
+      breaks: [[service, 2, 7]],
+      states: [[{ services: [{ ...web, pods }] }, 4]],
+      holders: (at) => [at < 4 ? 'n2' : holder],
+    });
+    const periods = history.periods.map((it) => ({ ...it, hosts: it.step ? [restarted] : [] }));
+    return findings({ ...history, periods }).length;
+  };
+  assert.equal(found(['n1'], 'n1'), 0);
+  assert.equal(found(['n1', 'n2'], 'n1'), 1);
+  assert.equal(found(['n1'], 'n2'), 1);
+  assert.equal(found(['n1'], 'n1', 'n2'), 1);
+});
+
+test('rule 6: an attempt that timed out as the operation began is not its fault', () => {
+  const found = (endedAt: number): number => {
+    const history = historyOf({ steps: [[drain, 5, 6]] });
+    const attempt = { client: service, at: 2_500, outcome: { at: endedAt, error: 'timeout' } };
+    const attempts = [...history.attempts, attempt].sort((a, b) => a.at - b.at);
+    return findings({ ...history, attempts }).length;
+  };
+  assert.deepEqual([found(5_000), found(5_100)], [0, 1]);
+});
+
 test('switching `spread` may reset only the connections that are not on the holder', () => {
   const step: Step = { kind: 'set-policy', service: 'web', to: 'spread' };
   const script = {
@@ -441,6 +469,7 @@ test('switching `spread` may reset only the connections that are not on the hold
   } as const;
   assert.deepEqual(broken(script), []);
   assert.deepEqual(broken({ ...script, holders: () => ['n2'] }), [ofService]);
+  assert.deepEqual(broken({ ...script, holders: (at) => [at < 3 ? 'n1' : 'n2'] }), []);
   assert.deepEqual(
     broken({
       ...script,
