@@ -15,8 +15,8 @@ export type FlowTest = (flow: Flow, protocol: string) => boolean;
  * Matches the flows that give a pod one of `vips` as its source, although no rule covers it.
  *
  * That includes a UDP flow that the partner began. What the pod sends from the port that it serves
- * counts as a reply in that flow, so it would keep the entry alive, and the VIP as its source, after
- * the VIP has left this host.
+ * counts as a reply in that flow, so it would keep the entry alive, and the VIP as its source,
+ * after the VIP has left this host.
  */
 export function uncoveredFlows(vips: ReadonlySet<string>, rules: readonly EgressRule[]): FlowTest {
   const pods = new Map(rules.map(({ address, pods }) => [address, new Set(pods)]));
