@@ -371,7 +371,7 @@ export interface ReportRequest {
   address: string;
   certExpires: string;
   macs: string[];
-  /** Those of `macs` that carry only Service VIPs. Empty before format 11. */
+  /** Those of `macs` that the relay does not use. Empty before format 11. */
   poolMacs: string[];
 }
 

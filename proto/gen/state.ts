@@ -412,7 +412,7 @@ export interface Member {
   formatVersion: number;
   certExpires: string;
   macs: string[];
-  /** Those of `macs` that carry only Service VIPs. Since format 11. */
+  /** Those of `macs` that the relay does not use. Since format 11. */
   poolMacs: string[];
   joinedIndex: number;
   /** Joined with a witness token. Since format 7. */
