@@ -25,6 +25,8 @@ export class KernelDirector {
   readonly #plans = new Map<string, ForwardPlan>();
   /** The VIPs that have ever been desired. */
   readonly #known = new Set<string>();
+  /** By VIP, the ports that have had a relay plan. The relay still serves their connections. */
+  readonly #relayedPorts = new Map<string, Set<number>>();
   /** The backends whose established connections have been ended. */
   readonly #resetBackends = new Set<string>();
 
@@ -61,7 +63,8 @@ export class KernelDirector {
     isRelayed = (frontend: DesiredFrontend): boolean => mayRelay(frontend, this.#deps.kernel),
   ): void {
     const relayed = this.#deps.state.frontendsAt(address).filter(isRelayed);
-    this.#deps.kernel.release(address, new Set(relayed.map(({ port }) => port)));
+    const ports = [...relayed.map(({ port }) => port), ...(this.#relayedPorts.get(address) ?? [])];
+    this.#deps.kernel.release(address, new Set(ports));
   }
 
   /** Requests self-tests of the kernel paths that each frontend may or must use. */
@@ -106,7 +109,11 @@ export class KernelDirector {
         continue;
       }
       this.#plans.set(name, plan);
-      if (relayed !== null) add('relay', relayed);
+      if (relayed !== null) {
+        add('relay', relayed);
+        const ports = this.#relayedPorts.get(relayed.address) ?? new Set();
+        this.#relayedPorts.set(relayed.address, ports.add(relayed.port));
+      }
       if (kind === null) continue;
       if (kind !== 'relay') add(kind, preferring(plan, preferredBackends(frontend, state.home)));
       active.push([kind, plan]);

@@ -8,6 +8,7 @@ import { join } from 'node:path';
 import { relaying, statusOf } from '../harness/agent-view.ts';
 import { apiServerPort } from '../harness/api-server.ts';
 import { lasting, monotonicMs, patienceMs, until } from '../harness/clock.ts';
+import { waitForPaths } from '../harness/data-paths.ts';
 import { moveTo } from '../harness/hand-over.ts';
 import { Held } from '../harness/held.ts';
 import type { Host } from '../harness/host.ts';
@@ -25,10 +26,14 @@ const STREAMS = 24;
 /** A few rounds of health checks and client requests. */
 const MOMENT_MS = 1_500;
 
-async function relay(scene: Scene): Promise<void> {
+async function setDataPath(scene: Scene, path: string): Promise<void> {
   await changeSpec(scene, (spec) => {
-    for (const frontend of spec.frontends as { dataPath: string }[]) frontend.dataPath = 'relay';
+    for (const frontend of spec.frontends as { dataPath: string }[]) frontend.dataPath = path;
   });
+}
+
+async function relay(scene: Scene): Promise<void> {
+  await setDataPath(scene, 'relay');
   await relaying(scene);
 }
 
@@ -79,6 +84,21 @@ scenario('a handover ends no long-lived connection', async (scene) => {
   await lasting(MOMENT_MS);
 
   const { streamEnds } = await traffic.stop();
+  assert.deepEqual(streamEnds, []);
+});
+
+scenario('relayed connections survive a handover after a change of data path', async (scene) => {
+  const traffic = await clients(scene);
+  await setDataPath(scene, 'nftables');
+  await waitForPaths(scene, { 'kube-apiserver': 'nftables' });
+  const former = await scene.holder();
+
+  await former.must(['transfer']);
+  await movedFrom(scene, former);
+  await lasting(MOMENT_MS);
+
+  const { streamEnds } = await traffic.stop();
+  await relay(scene);
   assert.deepEqual(streamEnds, []);
 });
 
