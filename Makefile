@@ -9,7 +9,7 @@ node := node_modules/.bin/node
 runner := $(node) test/runner/main.ts $(if $(RECORD),--record) $(if $(LANES),--lanes=$(LANES))
 
 .PHONY: help docs site ok test test-packages test-vm sim mutants conformance unit-file lab soak campaign scenarios demo pictures build install uninstall \
-  bench bench-failover bench-idle bench-stability bench-proposals bench-lb bench-relay bench-ipvs bench-storage cleanup setup \
+  bench bench-failover bench-idle bench-idle-services bench-stability bench-proposals bench-lb bench-relay bench-ipvs bench-storage cleanup setup \
   release release-tools publish audit \
   packages image tools root kubernetes test-all test-kubernetes test-kubernetes-vm demo-kubernetes bench-kubernetes bench-services bench-spread bench-service-probe bench-bgp bench-large-spec
 
@@ -58,6 +58,7 @@ help:
 	@echo '  make bench                a short run of the benchmarks, as one table of ratios (root)'
 	@echo '  make bench-failover       failover time compared with keepalived; RUNS=10 (root)'
 	@echo '  make bench-idle           idle CPU and memory compared with keepalived and HAProxy (root)'
+	@echo '  make bench-idle-services  idle CPU and memory with 20 Services, compared with the last release (root)'
 	@echo '  make bench-stability      unnecessary elections under stress; MINUTES=15 (root)'
 	@echo '  make bench-proposals      write throughput and latency compared with etcd; ROUNDS=5 (root)'
 	@echo '  make bench-lb             load balancing compared with HAProxy and nginx; ROUNDS=20 (root)'
@@ -203,6 +204,9 @@ bench-idle: root
 	@packaging/setup.sh balancers
 	@$(node) --run bundle
 	@$(node) bench/idle.ts
+
+bench-idle-services: kubernetes build
+	@$(node) bench/idle-services.ts
 
 bench-stability: tools build
 	@$(node) bench/stability.ts

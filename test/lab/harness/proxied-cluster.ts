@@ -38,12 +38,14 @@ export function shell({ namespace }: Place, script: string): Promise<string> {
 export class ProxiedCluster {
   readonly lab: Lab;
   readonly api: KubeApi;
+  readonly raft: Cluster;
   readonly members: readonly Host[];
   readonly proxies = new Map<Host, Child>();
 
-  private constructor(lab: Lab, api: KubeApi) {
+  private constructor(lab: Lab, api: KubeApi, raft: Cluster) {
     this.lab = lab;
     this.api = api;
+    this.raft = raft;
     this.members = lab.hosts.slice(0, 3);
   }
 
@@ -66,7 +68,7 @@ export class ProxiedCluster {
     if (role === 'voter') await cluster.settled();
     await n1.must(['pool', 'add', 'main', '10.77.0.200-10.77.0.220', 'fd77::200-fd77::220']);
     await n1.must(['kubernetes', 'connect', '--no-discovery', '--kubeconfig', api.kubeconfig]);
-    return new ProxiedCluster(lab, api);
+    return new ProxiedCluster(lab, api, cluster);
   }
 
   async addNodes(): Promise<void> {
