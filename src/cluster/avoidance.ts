@@ -55,6 +55,8 @@ export interface Steering extends Target {
   readonly sources: readonly string[] | null;
   /** The sources that are left out. */
   readonly except?: readonly string[];
+  /** Applies only to this host's own connections, and after all other rules. */
+  readonly isFromHost?: boolean;
   /** The mark that makes kube-proxy masquerade them, or 0. */
   readonly mark: number;
   readonly targets: readonly Target[];

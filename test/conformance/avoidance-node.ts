@@ -56,6 +56,9 @@ export const clients = {
   outside: neighbor('lan', '10.0.0', 'fd00'),
 };
 for (const via of ['10.0.0.2', 'fd00::2']) run(`ip route add default via ${via}`);
+// As on a second link, the host reaches a `Local` VIP from an address that its Node does not list.
+run('ip address add 10.1.0.1 dev lo');
+run('ip route add 10.78.0.4 via 10.0.0.2 src 10.1.0.1');
 const servers = pods.flatMap((pod, at) => {
   const udp = udpSocket(pod, TARGET_PORT);
   udp.on('message', (_, { address, port }) =>
@@ -150,7 +153,7 @@ const paths = [
   ...from(everybody, '10.0.0.1', NODE_PORT),
   ...from(['outside'], '10.78.0.2 fd78::2 10.78.0.3 fd78::3 10.78.0.4 fd78::4'),
   ...from(['pod'], '10.96.0.4 fd96::4 10.78.0.4 fd78::4 10.78.0.5 fd78::5'),
-  ...from(['host'], '10.78.0.4 10.78.0.5'),
+  ...from(['host'], '10.78.0.4 fd78::4 10.78.0.5'),
 ];
 
 async function survey(): Promise<Record<string, string[]>> {

@@ -70,7 +70,9 @@ function* steering({ steered, hairpins }: Rules): Work<string[]> {
     const marking = mark === 0 ? '' : ` meta mark set meta mark | ${mark}`;
     return `${ip} daddr ${address} ${protocol} dport ${port}${from}${marking} counter goto ${live}`;
   };
-  const rules = yield* mapping(steered, ruleOf);
+  const { any = [], host = [] } = Object.groupBy(steered, (it) => (it.isFromHost ? 'host' : 'any'));
+  const rules = yield* mapping(any, ruleOf);
+  const hostRules = yield* mapping(host, ruleOf);
   // A pod that reaches itself would otherwise reply without passing this host.
   const masquerades = families.flatMap(({ ip, has }) =>
     hairpins.filter(has).map((it) => `${ip} saddr ${it} ${ip} daddr ${it} masquerade`),
@@ -78,9 +80,10 @@ function* steering({ steered, hairpins }: Rules): Work<string[]> {
   return [
     ...definitions,
     chain('steering', rules),
+    chain('host_steering', ['jump steering', ...hostRules]),
     chain('hairpins', masquerades),
     baseChain('nat', 'prerouting', BEFORE_PROXY, [`${isActive} jump steering`]),
-    baseChain('nat', 'output', BEFORE_PROXY, [`${isActive} jump steering`]),
+    baseChain('nat', 'output', BEFORE_PROXY, [`${isActive} jump host_steering`]),
     baseChain('nat', 'postrouting', AFTER_SNAT, [`ct status dnat ${isActive} jump hairpins`]),
   ];
 }

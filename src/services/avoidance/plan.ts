@@ -64,7 +64,7 @@ interface Affected {
 export function* planAvoidance(input: PlanInput): Work<Plan> {
   const { map, self, proxy, steers } = input;
   const hosts = map.nodes.find(({ node }) => node === self?.node)?.hosts ?? [];
-  const here = { primary: self?.address ?? '', hosts };
+  const primary = self?.address ?? '';
   const affected = (yield* affectedRoutes(input)).flat();
   const costs = new Map<string, number>();
   for (const it of affected) {
@@ -84,7 +84,7 @@ export function* planAvoidance(input: PlanInput): Work<Plan> {
       continue;
     }
     const targets = live.flatMap(({ address, port }) => (port && steers ? { address, port } : []));
-    const own = proxy && targets.length > 0 ? steeringOf(route, targets, proxy, here) : [];
+    const own = proxy && targets.length > 0 ? steeringOf(route, targets, proxy, primary) : [];
     steered.push(...own);
     substitutes.set(routeKey(route), targets);
     const isSteered = (route.vips ? route.addresses : [route.clusterIp]).every(
@@ -158,13 +158,13 @@ function steeringOf(
   route: Route,
   targets: readonly Target[],
   proxy: ProxySettings,
-  { primary, hosts }: { readonly primary: string; readonly hosts: readonly string[] },
+  primary: string,
 ): Steering[] {
   const { protocol, port, nodePort, clusterIp, vips, sourceRanges: sources = null } = route;
   const masqueraded = { protocol, port, targets, sources: null, mark: proxy.mark };
   const rules = clusterIp ? clusterIpRules({ ...masqueraded, address: clusterIp }, proxy) : [];
   for (const address of route.localVips ?? [])
-    rules.push(...localVipRules({ ...masqueraded, address, sources }, proxy, hosts));
+    rules.push(...localVipRules({ ...masqueraded, address, sources }, proxy));
   if (vips === undefined) return rules;
   if (sources?.length !== 0)
     rules.push(...vips.map((address) => ({ ...masqueraded, address, sources })));
@@ -175,20 +175,17 @@ function steeringOf(
 }
 
 /** Except in IPVS mode, kube-proxy sends the cluster's own clients to the pods of all nodes. */
-function localVipRules(
-  masqueraded: Steering,
-  proxy: ProxySettings,
-  hosts: readonly string[],
-): Steering[] {
+function localVipRules(masqueraded: Steering, proxy: ProxySettings): Steering[] {
   if (proxy.isIpvs || proxy.podNetworks === null) return [];
   const ranges = masqueraded.sources ?? [
     ipFamily(masqueraded.address) === 4 ? '0.0.0.0/0' : '::/0',
   ];
-  const admitted = (clients: readonly string[]): string[] =>
-    clients.flatMap((client) => ranges.flatMap((range) => commonSubnet(client, range) ?? []));
+  const pods = proxy.podNetworks.flatMap((network) =>
+    ranges.flatMap((range) => commonSubnet(network, range) ?? []),
+  );
   return [
-    { ...masqueraded, mark: 0, sources: admitted(proxy.podNetworks) },
-    { ...masqueraded, sources: admitted(hosts) },
+    { ...masqueraded, mark: 0, sources: pods },
+    { ...masqueraded, sources: ranges, isFromHost: true },
   ].filter(({ sources }) => sources.length > 0);
 }
 
