@@ -26,6 +26,11 @@ const SETTLE_MS = 60_000;
 const ROUND_SECONDS = 30;
 const CURRENT = 'this build';
 const figures = ['CPU %', 'RSS MB'] as const;
+const pairs = Number(process.env.CLUSTERS ?? 2);
+const rounds = Number(process.env.ROUNDS ?? 4);
+if (![pairs, rounds].every((it) => Number.isInteger(it) && it > 0)) {
+  throw new Error('CLUSTERS and ROUNDS must be positive integers');
+}
 
 interface Member {
   readonly version: string;
@@ -66,7 +71,7 @@ async function measure(members: readonly Member[]): Promise<readonly Sample[]> {
   const rolesBefore = await roles();
   await lasting(SETTLE_MS);
   const samples: Sample[] = [];
-  for (let round = 1; round <= Number(process.env.ROUNDS ?? 4); round++) {
+  for (let round = 1; round <= rounds; round++) {
     console.error(`round ${round}`);
     const before = members.map(({ host }) => usageOf([host.agent]).cpuSeconds);
     await lasting(ROUND_SECONDS * 1_000);
@@ -95,7 +100,7 @@ await using copy = await mkdtempDisposable(join(root, '.cache/idle-'));
 const programs = Object.entries({ [release.version]: released, [CURRENT]: copyBuild(copy.path) });
 await using labs = new AsyncDisposableStack();
 const clusters = new Map<ProxiedCluster, string>();
-for (let pair = 1; pair <= Number(process.env.CLUSTERS ?? 2); pair++) {
+for (let pair = 1; pair <= pairs; pair++) {
   console.error(`starting pair ${pair}`);
   // Together, because memory use depends on an agent's age.
   await Promise.all(
