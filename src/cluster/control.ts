@@ -129,6 +129,7 @@ export class Control implements Operations {
       state: view.state,
       hosts: grantor?.hosts(view) ?? null,
       unreachableIds: unreachableIdsOf(node.raftStatus().peers),
+      isStopping: (id) => grantor?.isStopping(id) === true,
       nowMs: view.atMs,
       nowWallMs: clock.wallNow(),
     });

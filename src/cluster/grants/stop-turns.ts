@@ -21,6 +21,8 @@ export interface TurnFacts {
   /** The live members; null while the leader issues no grants. */
   readonly hosts: ReadonlyMap<NodeId, Host> | null;
   readonly unreachableIds: ReadonlySet<NodeId>;
+  /** Whether the member's last report said that its agent is stopping. */
+  readonly isStopping: (id: NodeId) => boolean;
   readonly nowMs: Millis;
   readonly nowWallMs: number;
 }
@@ -61,9 +63,13 @@ export class StopTurns {
   }
 }
 
-/** Placement takes a stopped member for live until its grant ends. */
-function hasStopped({ id }: Member, { hosts, unreachableIds }: TurnFacts): boolean {
-  return unreachableIds.has(id) && hosts?.get(id)?.refuses.has(allVips) !== false;
+/**
+ * Silence may be a stall of the member or of the leader. The next member would then stop at the
+ * same time, and could get this one's VIPs just before. Without VIPs, members may send no reports.
+ */
+function hasStopped({ id }: Member, { state, unreachableIds, isStopping }: TurnFacts): boolean {
+  const hasVips = (state.services ?? noServices).allocations.size > 0;
+  return unreachableIds.has(id) && (!hasVips || isStopping(id));
 }
 
 /** Whether the member is down, or stopping and no longer accepts VIPs. */

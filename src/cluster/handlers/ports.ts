@@ -53,5 +53,5 @@ export interface ControlPorts extends ParseOptions {
   readonly serviceProbes?: ServiceProbeOperations;
   readonly linkTester?: LinkTestOperations;
   readonly stopTurns?: StopTurns;
-  readonly grantor?: Pick<Grantor, 'hosts' | 'planned' | 'reasons'>;
+  readonly grantor?: Pick<Grantor, 'hosts' | 'isStopping' | 'planned' | 'reasons'>;
 }

@@ -1,15 +1,16 @@
 /**
- * A speaker claims another member's address, or keeps asking for its turn to stop. The other
- * members' clients notice nothing, in both families, with a real API server and kube-proxy.
+ * A speaker claims another member's address, stalls in its turn to stop, or keeps asking for one.
+ * Other members' clients notice nothing, in both families, with a real API server and kube-proxy.
  */
 import assert from 'node:assert/strict';
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { after, before, test } from 'node:test';
 import { parse, stringify } from 'yaml';
+import { TURN_MS } from '../../../src/cluster/grants/stop-turns.ts';
 import { harm, ServiceTraffic } from '../../kubernetes/service-traffic.ts';
 import { statusOf, withAgentOf } from '../harness/agent-view.ts';
-import { patienceMs, until } from '../harness/clock.ts';
+import { monotonicMs, patienceMs, until } from '../harness/clock.ts';
 import type { Host } from '../harness/host.ts';
 import { createLab, type Lab } from '../harness/lab.ts';
 import { Sampler } from '../harness/sampler.ts';
@@ -65,6 +66,25 @@ test("a speaker cannot report another member's IP address with another port", ()
     }
     await restartWith(rogue, { advertise: own });
   }));
+
+test('a speaker that stalls keeps its turn to stop', async () => {
+  const stalled = lab.host('n3');
+  let askedAt = 0;
+  await until(
+    () => {
+      askedAt = monotonicMs();
+      return hasTurn(stalled);
+    },
+    { everyMs: 200, what: 'the first turn' },
+  );
+  stalled.pauseAgent();
+  try {
+    await until(() => hasTurn(rogue), { everyMs: 200, what: 'the next turn' });
+    assert.ok(monotonicMs() - askedAt >= TURN_MS, 'two members have a turn');
+  } finally {
+    stalled.resumeAgent();
+  }
+});
 
 test('a speaker that keeps asking for its turn to stop does not block the holder', () =>
   assertUnharmedBy(async () => {

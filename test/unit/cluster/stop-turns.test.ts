@@ -23,6 +23,7 @@ class Model {
   readonly members: readonly Member[];
   readonly hosts: Map<string, Host>;
   readonly #turns = new StopTurns();
+  readonly #stoppedIds = new Set<string>();
   services: ServiceState;
   nowMs = 0;
   #index = 0;
@@ -45,14 +46,21 @@ class Model {
   request(id: string): Verdict {
     const { members, hosts, nowMs } = this;
     const unreachableIds = new Set(members.map((it) => it.id).filter((it) => !hosts.has(it)));
-    const facts = { state: this, hosts, unreachableIds, nowMs, nowWallMs: nowMs };
+    const isStopping = (it: string): boolean => this.#stoppedIds.has(it);
+    const facts = { state: this, hosts, unreachableIds, isStopping, nowMs, nowWallMs: nowMs };
     return this.#turns.request(defined(members[Number(id.slice(1))], id), facts);
   }
 
   stop(id: string): void {
+    this.#stoppedIds.add(id);
     this.hosts.set(id, { ...ready, refuses: new Set([allVips]) });
     this.#place();
     this.hosts.delete(id);
+  }
+
+  start(id: string): void {
+    this.#stoppedIds.delete(id);
+    this.hosts.set(id, ready);
   }
 
   /** With three or more hosts, the restart of one in the middle resets connections. */
@@ -98,7 +106,7 @@ function rollOut(
       yield* pause(1_500);
       model.stop(id);
       yield* pause(intBetween(random, 5_000, 12_000));
-      model.hosts.set(id, ready);
+      model.start(id);
       yield* pause(13_000);
     }
   }
@@ -140,6 +148,19 @@ test('a turn lasts until its member has stopped, or until it expires', () => {
   assert.ok(model.request('n4').ok);
   model.nowMs += TURN_MS;
   assert.ok(model.request('n5').ok);
+});
+
+test('a turn outlasts a stall of its member or of the leader', () => {
+  for (const silentIds of [['n3'], ['n1', 'n2', 'n3', 'n4']]) {
+    const model = new Model(5, 1, ['n2', 'n3', 'n4']);
+    assert.ok(model.request('n3').ok);
+    for (const id of silentIds) model.hosts.delete(id);
+    assert.ok(!model.request('n4').ok);
+    for (const id of silentIds) model.start(id);
+    assert.deepEqual(model.request('n4'), { ok: false, reason: 'n3 is about to stop' });
+    model.stop('n3');
+    assert.ok(model.request('n4').ok);
+  }
 });
 
 test('a member that keeps asking cannot keep the turn', () => {
