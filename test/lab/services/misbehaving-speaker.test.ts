@@ -67,24 +67,25 @@ test("a speaker cannot report another member's IP address with another port", ()
     await restartWith(rogue, { advertise: own });
   }));
 
-test('a speaker that stalls keeps its turn to stop', async () => {
-  const stalled = lab.host('n3');
-  let askedAt = 0;
-  await until(
-    () => {
-      askedAt = monotonicMs();
-      return hasTurn(stalled);
-    },
-    { everyMs: 200, what: 'the first turn' },
-  );
-  stalled.pauseAgent();
-  try {
-    await until(() => hasTurn(rogue), { everyMs: 200, what: 'the next turn' });
-    assert.ok(monotonicMs() - askedAt >= TURN_MS, 'two members have a turn');
-  } finally {
-    stalled.resumeAgent();
-  }
-});
+test('a speaker that stalls keeps its turn to stop', () =>
+  assertUnharmedBy(async () => {
+    const stalled = lab.host('n3');
+    let askedAt = 0;
+    await until(
+      () => {
+        askedAt = monotonicMs();
+        return hasTurn(stalled);
+      },
+      { everyMs: 200, what: 'the first turn' },
+    );
+    stalled.pauseAgent();
+    try {
+      await until(() => hasTurn(rogue), { everyMs: 200, what: 'the next turn' });
+      assert.ok(monotonicMs() - askedAt >= TURN_MS, 'two members have a turn');
+    } finally {
+      stalled.resumeAgent();
+    }
+  }));
 
 test('a speaker that keeps asking for its turn to stop does not block the holder', () =>
   assertUnharmedBy(async () => {
