@@ -144,7 +144,7 @@ mutants: setup
 	@$(node) --run mutants
 
 conformance: kubernetes
-	@packaging/setup.sh bpf
+	@packaging/setup.sh bpf old-nft
 	@$(node) --run conformance
 
 unit-file: tools

@@ -5,7 +5,8 @@
 #   root        nothing: fails for other users, with the command to run
 #   unit        what `make ok` runs
 #   demo        what `make demo` runs
-#   kubernetes  what `make test` runs, with a Debian 12 node image, Kubernetes, etcd and Helm
+#   kubernetes  what `make test` runs, with a Debian 12 node image, Kubernetes, etcd, Helm and two versions of nft
+#   old-nft     the nft of Debian 11
 #   lab         the tools and servers of all labs and most benchmarks
 #   browser     Chromium, for the status page
 #   pictures    the lab, Chromium and a font
@@ -223,7 +224,7 @@ tools_of() {
     lab) echo "$for_the_lab" ;;
     browser) echo "$for_the_page" ;;
     pictures) echo "$for_the_lab $for_the_page /usr/share/fonts/opentype/inter=fonts-inter" ;;
-    bpf) echo "$for_debian" ;;
+    bpf | old-nft) echo "$for_debian" ;;
     image) echo "$for_the_image" ;;
     packaging) echo "$for_packaging" ;;
     release) echo "$for_releases" ;;
@@ -248,7 +249,10 @@ prepare() {
       raise_limit fs.inotify.max_user_instances 1024
       debian_host .cache/kubernetes/debian-12 "$on_nodes"
       node_modules/.bin/node test/kubernetes/prepare.ts
+      test/lab/harness/nft.sh bookworm
+      test/lab/harness/nft.sh trixie
       ;;
+    old-nft) test/lab/harness/nft.sh bullseye ;;
     bpf) packaging/bpf/clang.sh --version >/dev/null ;;
     release) node_modules/.bin/node test/kubernetes/prepare.ts helm ;;
     hosts)

@@ -38,7 +38,7 @@ function lab(...files: readonly string[]): Suite {
 export const areas: Readonly<Record<string, Suite>> = {
   unit: { setup: ['unit'], gates: [quickChecks], covers: [...unitFiles, 'tidy'] },
   sim: { background: ['npm run -s mutants', 'npm run -s seeds'] },
-  conformance: { ...lab('conformance/*'), setup: ['lab', 'kubernetes', 'bpf'] },
+  conformance: { ...lab('conformance/*'), setup: ['lab', 'kubernetes', 'bpf', 'old-nft'] },
   balancing: lab('lab/balancing/*'),
   bgp: lab('lab/bgp/*'),
   campaign: lab('lab/campaign/*'),
@@ -85,6 +85,7 @@ export const core: Suite = {
   files: [
     'conformance/double-fence',
     'conformance/fence-packets',
+    'conformance/nft-versions',
     'conformance/relay-packets',
     'conformance/responder',
     'kubernetes/chart',
@@ -100,10 +101,11 @@ export const core: Suite = {
     'setup/npm',
   ],
   only: {
+    'conformance/nft-versions': ['1.0.6 lists every table that nft 1.1.3'],
     'setup/npm': ['npm 10 builds'],
     'kubernetes/kubeadm': ['the recipe gives', 'survive a transfer', 'kubectl expose gets a VIP'],
     // The newest release, and the newest with an older state format.
-    'lab/membership/upgrade-from-releases': ['from 0.7.0', 'from 0.6.0'],
+    'lab/membership/upgrade-from-releases': ['from 0.8.0', 'from 0.6.0'],
   },
 };
 

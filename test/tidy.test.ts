@@ -99,6 +99,18 @@ test('packages are not imported dynamically', () => {
   none(sources.flatMap((file) => hits(file.path, file.text, [rule])));
 });
 
+test('nftables sets and maps are declared in one place', () => {
+  const rule = {
+    pattern: /\bvmap\b|\bmap (?:\{|\$\{)|\badd (?:set|map) |(?:^ +|[`'] *)(?:set|map) \S+ \{/,
+    except: [],
+    why: 'other versions of nft crash on some declarations: use linux/nftables/sets.ts',
+  };
+  const others = sources.filter(
+    ({ path }) => path.startsWith('src/linux/') && path !== 'src/linux/nftables/sets.ts',
+  );
+  none(others.flatMap((file) => hits(file.path, file.text, [rule])));
+});
+
 test('restricted constructs appear only where they are allowed', () => {
   const inSources = sources.flatMap((file) => hits(file.path, file.code, bannedInSources));
   const anywhere = everything.flatMap((file) => hits(file.path, file.code, bannedEverywhere));

@@ -105,9 +105,9 @@ suite('the table', () => {
     const text = listing();
 
     assert.match(text, /set refused4 \{[^}]*10\.1\.0\.1 \. tcp \. 6443/);
-    assert.match(text, /10\.1\.0\.3 \. tcp \. 6443 : goto/);
+    assert.match(text, /ip daddr 10\.1\.0\.3 tcp dport 6443 goto/);
     assert.doesNotMatch(text, /10[._]1[._]0[._]2/);
-    assert.equal([...text.matchAll(/dnat ip to numgen/g)].length, 1);
+    assert.equal([...text.matchAll(/dnat ip to/g)].length, BACKENDS);
     assert.equal([...text.matchAll(/counter to4_10_1_0_3_/g)].length, BACKENDS);
   });
 
@@ -313,7 +313,7 @@ test(`${FRONTENDS} frontends of ${BACKENDS}: changes are incremental, no-ops fre
 suite('a large table', () => {
   const plansOf = (from: number, to: number): readonly ForwardPlan[] =>
     Array.from({ length: to - from }, (_, index) => plan(from + index));
-  const served = (): number => run(`nft list map ${TABLE} frontends4`).split('goto').length - 1;
+  const served = (): number => run(`nft list chain ${TABLE} frontends`).split('goto').length - 1;
   /** Without the backends that have left, which stay masqueraded. */
   const content = (): string =>
     listing()
@@ -378,7 +378,7 @@ suite('a large table', () => {
 
     await target.set(plans);
     assert.match(run(`nft list chain ${TABLE} arriving`), /jump choose/);
-    assert.equal(listing().match(/dnat ip to numgen/g)?.length, 200);
+    assert.equal(listing().match(/dnat ip to/g)?.length, 200 * BACKENDS);
   });
 
   test('replaces one with incompatible hooks', async () => {

@@ -5,10 +5,12 @@
  * What it leaves to kube-proxy is dropped if kube-proxy chooses a dead endpoint. That leaves no
  * conntrack entry, so kube-proxy chooses again when the client retransmits.
  */
+
 import type { Millis } from '../../base/clock.ts';
 import { mapping, type Work } from '../../base/slices.ts';
 import type { Rules, Steering, Target } from '../../cluster/avoidance.ts';
 import { replaceTable, TABLE } from '../nftables/nft.ts';
+import { declareSet } from '../nftables/sets.ts';
 
 export const AVOID_TABLE = `${TABLE}_avoid`;
 /** Before conntrack. */
@@ -34,7 +36,10 @@ export function* avoidScript(rules: Rules, lifeMs: Millis): Work<string> {
     `ct direction original ${isActive} jump resets`,
   ];
   const parts = [
-    set('active', 'inet_proto', protocols, ` flags timeout; timeout ${lifeMs}ms;`),
+    declareSet('active', ['inet_proto'], {
+      settings: ['flags timeout', `timeout ${lifeMs}ms`],
+      elements: protocols,
+    }),
     ...(yield* steering(rules)),
     ...drops(rules),
     ...resets(rules),
@@ -64,7 +69,9 @@ function* steering({ steered, hairpins }: Rules): Work<string[]> {
     const { ip, type } = families[address.includes(':') ? 1 : 0];
     const live = shared('live', [protocol, targets], (it) => chain(it, choice(protocol, targets)));
     const setOf = (clients: readonly string[]): string =>
-      shared('clients', clients, (it) => set(it, type, clients, ' flags interval; auto-merge;'));
+      shared('clients', clients, (it) =>
+        declareSet(it, [type], { settings: ['flags interval', 'auto-merge'], elements: clients }),
+      );
     let from = sources === null ? '' : ` ${ip} saddr @${setOf(sources)}`;
     if (except.length > 0) from += ` ${ip} saddr != @${setOf(except)}`;
     const marking = mark === 0 ? '' : ` meta mark set meta mark | ${mark}`;
@@ -107,7 +114,7 @@ function drops({ avoided }: Rules): string[] {
         .filter((it) => it.protocol === protocol && has(it.address))
         .map((it) => `${it.address} . ${it.port} . ${it.endpoint}`);
       const key = `ct original ${ip} daddr . ct original proto-dst . ${ip} daddr`;
-      sets.push(set(name, `${type} . inet_service . ${type}`, elements));
+      sets.push(declareSet(name, [type, 'inet_service', type], { elements }));
       rules.push(`meta l4proto ${protocol} ${key} @${name} counter drop`);
     }
   }
@@ -125,8 +132,8 @@ function resets({ resetPods, resetHosts }: Rules): string[] {
   ]);
   return [
     ...families.flatMap(({ ip, type, has }) => [
-      set(`pods_${ip}`, type, resetPods.filter(has)),
-      set(`hosts_${ip}`, type, resetHosts.filter(has)),
+      declareSet(`pods_${ip}`, [type], { elements: resetPods.filter(has) }),
+      declareSet(`hosts_${ip}`, [type], { elements: resetHosts.filter(has) }),
     ]),
     chain('resets', rejects),
     // conntrack would take the segments of packets/nudge.ts for new connections, and change ports.
@@ -135,11 +142,6 @@ function resets({ resetPods, resetHosts }: Rules): string[] {
       'tcp flags == ack tcp sequence 0 tcp ackseq 0 notrack',
     ]),
   ];
-}
-
-function set(name: string, type: string, elements: readonly string[], options = ''): string {
-  const list = elements.length === 0 ? '' : ` elements = { ${[...new Set(elements)].join(', ')} };`;
-  return `  set ${name} { type ${type};${options}${list} }\n`;
 }
 
 function chain(name: string, lines: readonly string[]): string {

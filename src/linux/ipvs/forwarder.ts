@@ -24,11 +24,26 @@ import type {
 import { enableForwarding } from '../host/forwarding-sysctls.ts';
 import { Conntrack } from '../netlink/conntrack.ts';
 import { endIdle } from '../netlink/idle-connections.ts';
-import { nft, nftSync, removeTable, setIsEmpty, tableExists } from '../nftables/nft.ts';
+import {
+  hasChain,
+  nft,
+  nftSync,
+  querySocket,
+  removeTable,
+  setIsEmpty,
+  tableExists,
+} from '../nftables/nft.ts';
 import type { IpvsDestKey, IpvsDestRow, IpvsServiceKey } from './codec.ts';
 import { hasKubeIpvsDevice } from './kube-proxy.ts';
 import { resetRules } from './reset-rules.ts';
-import { IPVS_TABLE, type IpvsElements, includes, ipvsElements, union } from './rules.ts';
+import {
+  IPVS_TABLE,
+  type IpvsElements,
+  includes,
+  ipvsElements,
+  REFUSING_CHAIN,
+  union,
+} from './rules.ts';
 import { destOf, offer, replaceBackends, retire } from './service-updates.ts';
 import { settingMissing, turnOnSettings } from './settings.ts';
 import { type Installed, ipvsTransactions } from './transactions.ts';
@@ -386,7 +401,9 @@ class IpvsForwarder implements VirtualServerForwarder {
   /** Notices a table that someone has deleted, and a set that someone has flushed. */
   #installed(): Installed {
     if (!tableExists('inet', IPVS_TABLE)) return 'missing';
-    if (this.#rules === null) return 'unknown';
+    if (this.#rules === null) {
+      return hasChain(querySocket(), 'inet', IPVS_TABLE, REFUSING_CHAIN) ? 'unknown' : 'outdated';
+    }
     const isFlushed = [...this.#rules].some(
       ([set, { size }]) => size > 0 && setIsEmpty('inet', set, IPVS_TABLE),
     );

@@ -1,5 +1,7 @@
 /** The nftables rules that reset single IPVS connections. Pure text. */
+
 import type { Connection } from '../netlink/conntrack.ts';
+import { ADDRESS_TYPE, addSet } from '../nftables/sets.ts';
 import { IPVS_TABLE } from './rules.ts';
 
 /** IPVS takes packets at priority 99. */
@@ -9,15 +11,21 @@ const BEFORE_IPVS = 96;
  * A script that answers these connections with a TCP reset for a moment, before IPVS sees their
  * packets: IPVS cannot delete single connections. The chain exists only after its first use.
  */
-export function resetRules(family: 4 | 6, connections: readonly Connection[]): string {
-  const [ip, type] = family === 4 ? ['ip', 'ipv4_addr'] : ['ip6', 'ipv6_addr'];
+export function resetRules(
+  family: 4 | 6,
+  connections: readonly Pick<Connection, 'client' | 'to'>[],
+): string {
+  const ip = family === 4 ? 'ip' : 'ip6';
+  const end = [ADDRESS_TYPE[family], 'inet_service'] as const;
+  const set = addSet(`inet ${IPVS_TABLE}`, `resets${family}`, [...end, ...end], {
+    settings: ['timeout 5s'],
+  });
   const name = `inet ${IPVS_TABLE} resets${family}`;
   const tuple = `${ip} saddr . tcp sport . ${ip} daddr . tcp dport`;
   const tuples = connections.map(
     ({ client, to }) => `${client.address} . ${client.port} . ${to.address} . ${to.port}`,
   );
-  return `add set ${name} { type ${type} . inet_service . ${type} . inet_service; timeout 5s; }
-add chain ${name} { type filter hook input priority ${BEFORE_IPVS}; }
+  return `${set}add chain ${name} { type filter hook input priority ${BEFORE_IPVS}; }
 flush chain ${name}
 add rule ${name} ${tuple} @resets${family} tcp flags & syn == 0 reject with tcp reset
 add element ${name} { ${tuples.join(', ')} }

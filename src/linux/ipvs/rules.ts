@@ -9,10 +9,12 @@
  * DNATed packets are also masqueraded, so that replies return through this host. Directly routed
  * packets keep the VIP as their destination, and keep their source.
  */
+
 import { ipFamily } from '../../base/ip.ts';
 import type { Work } from '../../base/slices.ts';
 import type { ForwardBackend, ForwardPlan } from '../../lb/ports.ts';
 import { TABLE } from '../nftables/nft.ts';
+import { ADDRESS_TYPE, declareMap, declareSet, endpointKey } from '../nftables/sets.ts';
 
 /** Separate from our other tables, which are replaced for other reasons. */
 export const IPVS_TABLE = `${TABLE}_ipvs`;
@@ -70,26 +72,28 @@ const translated = (family: 4 | 6): string => {
   return `ct original ${ip} daddr @vips${family} ${target}`;
 };
 
-const declare = (family: 4 | 6): string => {
-  const type = family === 4 ? 'ipv4_addr' : 'ipv6_addr';
-  const key = `${type} . inet_proto . inet_service`;
-  return `  set vips${family} { type ${type}; }
-  set refused${family} { type ${key}; }
-  map marks${family} { type ${key} : mark; }
-  set targets${family} { type ${key}; }
-`;
-};
+const declarations = [
+  ...([4, 6] as const).flatMap((family) => [
+    declareSet(`vips${family}`, [ADDRESS_TYPE[family]]),
+    declareSet(`refused${family}`, endpointKey(family)),
+    declareMap(`marks${family}`, endpointKey(family), 'mark'),
+    declareSet(`targets${family}`, endpointKey(family)),
+  ]),
+  declareSet('ports', ['inet_service']),
+  declareSet('marks', ['mark']),
+];
 
-export const TABLE_BODY = `${declare(4)}${declare(6)}  set ports { type inet_service; }
-  set marks { type mark; }
-  chain choose {
+/** A table without this chain is of 0.8.0 or earlier, and its sets can crash an older nft. */
+export const REFUSING_CHAIN = 'refusing';
+
+export const TABLE_BODY = `${declarations.join('')}  chain choose {
     meta l4proto tcp tcp flags & (fin | syn | rst | ack) != syn return
-    ip daddr . meta l4proto . th dport @refused4 goto refuse
-    ip6 daddr . meta l4proto . th dport @refused6 goto refuse
+    ip daddr . meta l4proto . th dport @refused4 goto ${REFUSING_CHAIN}
+    ip6 daddr . meta l4proto . th dport @refused6 goto ${REFUSING_CHAIN}
     meta mark set ip daddr . meta l4proto . th dport map @marks4
     meta mark set ip6 daddr . meta l4proto . th dport map @marks6
   }
-  chain refuse {
+  chain ${REFUSING_CHAIN} {
     meta l4proto tcp reject with tcp reset
     reject with icmpx type port-unreachable
   }

@@ -11,8 +11,11 @@ import { IPVS_TABLE, type IpvsElements, TABLE_BODY } from './rules.ts';
 
 const ELEMENTS_PER_TRANSACTION = 512;
 
-/** `unknown`: the table is a former agent's, or an update has failed. */
-export type Installed = IpvsElements | 'missing' | 'unknown';
+/**
+ * `unknown`: the table is a former agent's, or an update has failed. `outdated`: it is of an older
+ * version, and must be replaced.
+ */
+export type Installed = IpvsElements | 'missing' | 'outdated' | 'unknown';
 
 interface Change {
   readonly verb: 'add' | 'delete';
@@ -36,7 +39,7 @@ export function* ipvsTransactions(before: Installed, after: IpvsElements): Work<
   }
   const frontends = Map.groupBy(lookups, keyOf).values();
   const scripts = yield* pack([...singly(added), ...frontends, ...singly(deleted)]);
-  if (before !== 'missing') return scripts;
+  if (typeof before !== 'string') return scripts;
   return [replaceTable('inet', TABLE_BODY, IPVS_TABLE) + (scripts[0] ?? ''), ...scripts.slice(1)];
 }
 

@@ -1,4 +1,5 @@
 /** The rules of the nftables fence. Pure text. */
+
 import type { Millis } from '../../base/clock.ts';
 import type { IpFamily } from '../../base/ip.ts';
 import type { VipPlacement } from '../../vip/ports.ts';
@@ -13,6 +14,7 @@ import {
   VIP_SETS,
 } from './fence-sets.ts';
 import { nftInterface, oneOf, TABLE } from './nft.ts';
+import { declareSet, CONSTANT_KEY as KEY } from './sets.ts';
 
 /**
  * Authenticates renewals: a socket priority above 6 needs CAP_NET_ADMIN or CAP_NET_RAW. A packet
@@ -36,8 +38,6 @@ export const SET = 'lease';
 const MEMBERS = 'members';
 /** Checks neighbor messages against many VIPs. Old versions of nft have no named set for that. */
 export const TARGETS_CHAIN = 'targets';
-/** The set's only key, as an expression that nft accepts where it wants one: always 1. */
-const KEY = 'numgen inc mod 1 offset 1';
 /** Ends each guard. Every VIP frame reaches it, and one rule is cheaper than a separate chain. */
 const UNLESS_LEASED = `${KEY} != @${SET} drop`;
 const RENEWALS = STEPS_MS.map((stepMs, step) => {
@@ -66,12 +66,8 @@ export function fenceRules(
 
 /** The set that holds the lease, and the chains that renew it. */
 export function leaseRules(priority: number): string {
-  return `  set ${SET} {
-    typeof ${KEY}
-    size 4
-    flags dynamic,timeout
-  }
-  chain renew {
+  const lease = declareSet(SET, ['integer'], { settings: ['size 4', 'flags dynamic,timeout'] });
+  return `${lease}  chain renew {
     udp dport ${SHUT_PORT} delete @${SET} { ${KEY} }
 ${RENEWALS}${priority === PRIORITY ? '    drop\n' : ''}  }
   chain loopback {
@@ -82,7 +78,7 @@ ${RENEWALS}${priority === PRIORITY ? '    drop\n' : ''}  }
 }
 
 export function membersSet(relayed: ReadonlySet<string>): string {
-  return relayed.size > 0 ? `  set ${MEMBERS} {\n    type ether_addr\n  }\n` : '';
+  return relayed.size > 0 ? declareSet(MEMBERS, ['ether_addr']) : '';
 }
 
 export function linksOf(vips: readonly VipPlacement[]): readonly string[] {

@@ -6,10 +6,12 @@
  * that a transaction adds, and without preemption it keeps its CPU meanwhile. With a copy of 1,024
  * VIPs in each rule, that can outlast the lease.
  */
+
 import { defined } from '../../base/assert.ts';
 import { type IpFamily, parseIp } from '../../base/ip.ts';
 import type { VipPlacement } from '../../vip/ports.ts';
 import { oneOf } from './nft.ts';
+import { addSet, declareSet, type FieldType } from './sets.ts';
 
 const INLINE_MAX = 32;
 
@@ -19,8 +21,8 @@ export const PAIR_SET = 'gratuitous';
 
 interface NamedSet {
   readonly name: string;
-  readonly type: string;
-  readonly elements: string;
+  readonly key: readonly FieldType[];
+  readonly elements: readonly string[];
 }
 
 /** The addresses that belong in the named sets: all or none. */
@@ -32,20 +34,17 @@ export function listedOf(places: readonly VipPlacement[]): readonly string[] {
 /** For a table's body. Elements that are there already stay, and cost little. */
 export function declareSets(addresses: readonly string[]): string {
   return setsOf(addresses)
-    .map(
-      ({ name, type, elements }) =>
-        `  set ${name} {\n    type ${type}\n    elements = { ${elements} }\n  }\n`,
-    )
+    .map(({ name, key, elements }) => declareSet(name, key, { elements }))
     .join('');
 }
 
 /** Commands that remove addresses from the sets, whether or not they are there. */
 export function removeFromSets(table: string, addresses: readonly string[]): string {
   return setsOf(addresses)
-    .flatMap(({ name, type, elements }) => [
-      `add set netdev ${table} ${name} { type ${type}; }\n`,
+    .flatMap(({ name, key, elements }) => [
+      addSet(`netdev ${table}`, name, key),
       ...['add', 'delete'].map(
-        (verb) => `${verb} element netdev ${table} ${name} { ${elements} }\n`,
+        (verb) => `${verb} element netdev ${table} ${name} { ${elements.join(', ')} }\n`,
       ),
     ])
     .join('');
@@ -68,9 +67,10 @@ export function isIpv6(address: string): boolean {
 
 function setsOf(addresses: readonly string[]): readonly NamedSet[] {
   const ipv4 = addresses.filter((address) => !isIpv6(address));
-  return [
-    { name: VIP_SETS[4], type: 'ipv4_addr', elements: ipv4.join(', ') },
-    { name: PAIR_SET, type: 'ipv4_addr . ipv4_addr', elements: ipv4.map(pairOf).join(', ') },
-    { name: VIP_SETS[6], type: 'ipv6_addr', elements: addresses.filter(isIpv6).join(', ') },
-  ].filter(({ elements }) => elements !== '');
+  const sets: readonly NamedSet[] = [
+    { name: VIP_SETS[4], key: ['ipv4_addr'], elements: ipv4 },
+    { name: PAIR_SET, key: ['ipv4_addr', 'ipv4_addr'], elements: ipv4.map(pairOf) },
+    { name: VIP_SETS[6], key: ['ipv6_addr'], elements: addresses.filter(isIpv6) },
+  ];
+  return sets.filter(({ elements }) => elements.length > 0);
 }

@@ -36,6 +36,7 @@ import {
   countRules,
   hasTable,
   listChains,
+  listSets,
   NETLINK_NETFILTER,
   nft,
   readCounters,
@@ -262,11 +263,13 @@ export class NftForwarder implements Forwarder {
   async #replace(rules: ForwardRules): Promise<void> {
     const recreated = recreation(rules, this.#table);
     const chains = listChains(this.#netfilter, 'inet', this.#table.name);
-    if (chains.size === 0 || (recreated.length === 1 && isSmall(chains)))
-      return this.#run(recreated);
+    // Up to 0.8.0 there were none, and the sets had declarations that crash an older nft.
+    const hasDispatchers = [...rules.dispatchers.keys()].every((name) => chains.has(name));
+    if (!hasDispatchers || (recreated.length === 1 && isSmall(chains))) return this.#run(recreated);
     const counters = new Set((await this.#counters()).keys());
+    const sets = listSets(this.#netfilter, 'inet', this.#table.name);
     try {
-      await this.#run(replacement({ chains, counters }, rules, this.#table));
+      await this.#run(replacement({ chains, counters, sets }, rules, this.#table));
     } catch (error) {
       if (errorCode(error) !== 'nft-failed') throw error;
       // The table is of another version, or another program has changed it.
@@ -296,7 +299,11 @@ export class NftForwarder implements Forwarder {
     const ruleset = rulesetNumber(this.#netfilter);
     const rules = countRules(this.#netfilter, 'inet', this.#table.name);
     // The fixed chains have rules too, unless the table was flushed between two transactions.
-    if (rules <= [...this.#rules.chains.values()].flatMap((chain) => chain.rules).length) {
+    const { chains, dispatchers } = this.#rules;
+    const planned = [...chains.values()]
+      .map((chain) => chain.rules)
+      .concat([...dispatchers.values()]);
+    if (rules <= planned.flat().length) {
       throw new OperatingError({
         code: 'nft-flushed',
         message: `another process flushed the nft table ${this.#table.name} during an update`,

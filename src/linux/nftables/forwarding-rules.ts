@@ -1,18 +1,23 @@
 /**
  * The content of a forwarding table for a set of plans; transactions.ts installs it. Pure.
  *
- * A verdict map dispatches VIP:port to its frontend's chain, so a packet costs one lookup for any
- * number of frontends, and changing a frontend changes one chain. DNAT runs before that of other
- * software (the first translation wins), only if the VIP is local, and only for packets that open a
- * connection. Packets of unknown connections reach the local stack, which resets them.
- *
- * A second slot map selects each backend's named counter. That costs one more lookup per
- * connection, and lets counters survive rule changes.
+ * Each frontend has a chain (dispatch.ts), so changing its backends changes one chain. DNAT runs
+ * before that of other software (the first translation wins), only if the VIP is local, and only
+ * for packets that open a connection. Packets of unknown connections reach the local stack, which
+ * resets them. The backends' counters are named, so that they survive rule changes.
  */
 import { ipFamily } from '../../base/ip.ts';
 import type { slotsOf } from '../../lb/kernel/slots.ts';
 import type { ForwardBackend, ForwardPlan } from '../../lb/ports.ts';
+import {
+  declareDispatcher,
+  dispatchRule,
+  elementOf,
+  enterDispatcher,
+  type Frontend,
+} from './dispatch.ts';
 import { TABLE } from './nft.ts';
+import { ADDRESS_TYPE, declareSet, endpointKey } from './sets.ts';
 
 /** Separate from the steering table, which is replaced whenever a redirect changes. */
 export const FORWARD_TABLE = `${TABLE}_forward`;
@@ -26,7 +31,6 @@ const FILTER_PRIORITY = -10;
 /** Every host hashes alike, so that clients keep their backend across a hand-over. */
 const HASH_SEED = '0x686f6c64';
 
-export const ENDPOINT = { 4: 'ipv4_addr', 6: 'ipv6_addr' } as const;
 export const OPENS = 'tcp flags & (fin|syn|rst|ack) == syn';
 
 /** Installed or desired table contents: rules and counters by chain, and elements by set. */
@@ -36,6 +40,8 @@ export interface ForwardRules {
   readonly counters: ReadonlyMap<string, ReadonlySet<string>>;
   /** The backend sets include removed backends. */
   readonly sets: ReadonlyMap<string, ReadonlySet<string>>;
+  /** The rules of each dispatcher of the table. */
+  readonly dispatchers: ReadonlyMap<string, readonly string[]>;
 }
 
 /** A forwarding table: its name, and its fixed contents besides the plans' rules. */
@@ -54,9 +60,16 @@ export interface ChainRules {
   readonly meaning: string;
   readonly turn: number;
   readonly rules: readonly string[];
+  /** The elements of the chain's set ({@link slotSetOf}), if its rules use one. */
+  readonly slots?: readonly string[];
 }
 
-export const NO_RULES: ForwardRules = { chains: new Map(), counters: new Map(), sets: new Map() };
+export const NO_RULES: ForwardRules = {
+  chains: new Map(),
+  counters: new Map(),
+  sets: new Map(),
+  dispatchers: new Map(),
+};
 
 /** @param before the installed rules; an unchanged frontend keeps its rotation position */
 export function forwardRules(
@@ -67,13 +80,14 @@ export function forwardRules(
   const chains = new Map<string, ChainRules>();
   const counters = new Map<string, ReadonlySet<string>>();
   const sets = new Map<string, Set<string>>();
+  const dispatching: string[] = [];
   const put = (set: string, element: string): void => {
     const elements = sets.get(set) ?? new Set();
     sets.set(set, elements.add(element));
   };
   for (const plan of plans) {
     const family = familyOf(plan);
-    const at = `${plan.address} . ${plan.protocol} . ${plan.port}`;
+    const at = elementOf(plan);
     if (plan.backends.length === 0) {
       put(`refused${family}`, at);
       continue;
@@ -83,11 +97,12 @@ export function forwardRules(
     const meaning = meaningOf(plan);
     const turn = stands === undefined ? 0 : stands.turn + 1;
     const isSame = stands?.meaning === meaning;
-    const made = (): ChainRules => ({ meaning, turn, rules: translation(plan, slots(plan, turn)) });
+    const made = (): ChainRules => ({ meaning, turn, ...translation(plan, slots(plan, turn)) });
     chains.set(chain, isSame ? stands : made());
     const counting = plan.backends.map((backend) => counterOf(plan, backend));
     counters.set(chain, new Set([...(before.counters.get(chain) ?? []), ...counting]));
-    put(`frontends${family}`, `${at} : goto ${chain}`);
+    put(`frontends${family}`, at);
+    dispatching.push(dispatchRule(plan, chain));
     put(`vips${family}`, plan.address);
     for (const { address, port } of plan.backends) {
       put(`backends${family}`, `${address} . ${plan.protocol} . ${port}`);
@@ -98,10 +113,8 @@ export function forwardRules(
     if (!name.startsWith('backends')) continue;
     for (const element of before.sets.get(name) ?? []) elements.add(element);
   }
-  return { chains, counters, sets };
+  return { chains, counters, sets, dispatchers: new Map([['frontends', dispatching]]) };
 }
-
-type Frontend = Pick<ForwardPlan, 'address' | 'protocol' | 'port'>;
 
 export function familyOf({ address }: Frontend): 4 | 6 {
   return ipFamily(address) === 4 ? 4 : 6;
@@ -129,51 +142,66 @@ function meaningOf({ scheduler, backends }: ForwardPlan): string {
 }
 
 /**
- * One slot map counts and another translates, each with its own position. When two CPUs race, their
- * connections may be counted for each other's backends.
+ * One rule for each backend, which matches that backend's slots. A map from slots to backends would
+ * crash other versions of nft (see sets.ts).
  *
- * A packet that is in the chain while it is replaced sees the old rules with empty maps. The last
- * rule therefore uses no map, and selects the first backend.
+ * Each `numgen` counts only the connections that reach its rule, so it numbers the slots that the
+ * earlier rules have left. The last rule takes the rest. That includes a packet that is in the
+ * chain while it is replaced, and may see the old rules with an empty set.
+ *
+ * The rules share one set, each at its own offset: the kernel is slow with thousands of sets.
  */
-function translation(plan: ForwardPlan, slots: readonly ForwardBackend[]): readonly string[] {
+function translation(
+  plan: ForwardPlan,
+  all: readonly ForwardBackend[],
+): Pick<ChainRules, 'rules' | 'slots'> {
   const ip = ipFamily(plan.address) === 4 ? 'ip' : 'ip6';
-  const { length } = slots;
-  const slot =
-    plan.scheduler === 'source-hash'
-      ? `jhash ${ip} saddr mod ${length} seed ${HASH_SEED}`
-      : `numgen inc mod ${length}`;
-  const mapTo = (what: (backend: ForwardBackend) => string): string =>
-    `${slot} map { ${slots.map((backend, at) => `${at} : ${what(backend)}`).join(', ')} }`;
-  const counting = mapTo((backend) => `"${counterOf(plan, backend)}"`);
-  const leads = `meta l4proto ${plan.protocol}`;
-  const [first] = slots;
-  if (first === undefined) return [];
-  return [
-    `${leads} counter name ${counting} dnat ${ip} to ${mapTo(target)}`,
-    `${leads} dnat ${ip} to ${ip === 'ip6' ? `[${first.address}]` : first.address}:${first.port}`,
-  ];
+  const isHashed = plan.scheduler === 'source-hash';
+  const backends = [...new Set(all)];
+  const rules: string[] = [];
+  const slots: string[] = [];
+  let numbered = all;
+  for (const backend of backends) {
+    const slot = isHashed
+      ? `jhash ${ip} saddr mod ${numbered.length} seed ${HASH_SEED}`
+      : `numgen inc mod ${numbered.length}`;
+    const own = backend === backends.at(-1) ? [] : indexesOf(backend, numbered);
+    const parts = [`meta l4proto ${plan.protocol}`];
+    if (own.length === 1) parts.push(`${slot} ${own[0]}`);
+    if (own.length > 1) {
+      const offset = rules.length * all.length;
+      parts.push(`${slot} offset ${offset} @${slotSetOf(chainOf(plan))}`);
+      slots.push(...own.map((index) => String(offset + index)));
+    }
+    const host = ip === 'ip6' ? `[${backend.address}]` : backend.address;
+    parts.push(`counter name "${counterOf(plan, backend)}" dnat ${ip} to ${host}:${backend.port}`);
+    rules.push(parts.join(' '));
+    if (!isHashed) numbered = numbered.filter((each) => each !== backend);
+  }
+  return { rules, slots };
 }
 
-function target({ address, port }: ForwardBackend): string {
-  return `${address} . ${port}`;
+export function slotSetOf(chain: string): string {
+  return `${chain}_slots`;
 }
 
-export function declareSets(family: 4 | 6): string {
-  const address = ENDPOINT[family];
-  const endpoint = `${address} . inet_proto . inet_service`;
-  return `  map frontends${family} {
-    type ${endpoint} : verdict
+function indexesOf(backend: ForwardBackend, slots: readonly ForwardBackend[]): number[] {
+  const indexes: number[] = [];
+  for (let at = slots.indexOf(backend); at >= 0; at = slots.indexOf(backend, at + 1)) {
+    indexes.push(at);
   }
-  set refused${family} {
-    type ${endpoint}
-  }
-  set backends${family} {
-    type ${endpoint}
-  }
-  set vips${family} {
-    type ${address}
-  }
-`;
+  return indexes;
+}
+
+/** What {@link forwardRules} fills, in every forwarding table. */
+export const DECLARATIONS = declareDispatcher('frontends') + declareSets(4) + declareSets(6);
+
+function declareSets(family: 4 | 6): string {
+  return (
+    declareSet(`refused${family}`, endpointKey(family)) +
+    declareSet(`backends${family}`, endpointKey(family)) +
+    declareSet(`vips${family}`, [ADDRESS_TYPE[family]])
+  );
 }
 
 /**
@@ -203,9 +231,7 @@ export const REFUSING = `  chain refusing {
 
 /** Dispatches a packet that opens a connection to the chain of its frontend. */
 export const CHOOSING = `    tcp flags & (fin|syn|rst|ack) != syn return
-    ip daddr . meta l4proto . th dport vmap @frontends4
-    ip6 daddr . meta l4proto . th dport vmap @frontends6
-`;
+${enterDispatcher('frontends')}`;
 
 /** For connections to a VIP on its holder. */
 export const forwardTable: ForwardTable = {

@@ -33,6 +33,7 @@ export const NETLINK_NETFILTER = 12;
 /** linux/netfilter/nfnetlink.h, nf_tables.h */
 const NFT_MSG_GETTABLE = (10 << 8) | 1;
 const NFT_MSG_GETCHAIN = (10 << 8) | 4;
+const NFT_MSG_GETSET = (10 << 8) | 10;
 const NFT_MSG_GETSETELEM = (10 << 8) | 13;
 const NFT_MSG_GETRULE = (10 << 8) | 7;
 const NFT_MSG_GETGEN = (10 << 8) | 16;
@@ -45,6 +46,8 @@ const NFTA_OBJ_TYPE = 3;
 const NFTA_OBJ_DATA = 4;
 const NFT_OBJECT_COUNTER = 1;
 const NFTA_COUNTER_PACKETS = 2;
+const NFTA_SET_TABLE = 1;
+const NFTA_SET_NAME = 2;
 const NFTA_LIST_TABLE = 1;
 const NFTA_LIST_SET = 2;
 const NFTA_LIST_ELEMENTS = 3;
@@ -225,6 +228,21 @@ export function listChains(socket: NetlinkSocket, family: NftFamily, table: stri
     return owner && name && fromCString(owner) === table ? [fromCString(name)] : [];
   });
   return new Set(names);
+}
+
+/** The names of the sets of a table, which must exist. */
+export function listSets(socket: NetlinkSocket, family: NftFamily, table: string): Set<string> {
+  const payload = Buffer.concat([
+    Uint8Array.of(NftFamily[family], 0, 0, 0),
+    attribute(NFTA_SET_TABLE, cString(table)),
+  ]);
+  const messages = socket.dump({
+    type: NFT_MSG_GETSET,
+    payload,
+    what: `list the sets of ${table}`,
+  });
+  const names = messages.map((it) => decodeAttributes(it.payload.subarray(4)).get(NFTA_SET_NAME));
+  return new Set(names.flatMap((name) => (name === undefined ? [] : fromCString(name))));
 }
 
 function counterQuery(family: NftFamily, table: string): Buffer {

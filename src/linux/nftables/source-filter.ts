@@ -2,9 +2,11 @@
  * The source allow-lists as an nftables table. It runs before conntrack and every data path, and on
  * every member, because members forward their own clients and receive relayed ones.
  */
+
 import { ipFamily } from '../../base/ip.ts';
 import type { AllowList, SourceFilter } from '../../lb/ports.ts';
-import { chainOf, ENDPOINT } from './forwarding-rules.ts';
+import { declareDispatcher, dispatchRule, elementOf, enterDispatcher } from './dispatch.ts';
+import { chainOf } from './forwarding-rules.ts';
 import { replaceTable, TABLE } from './nft.ts';
 import { keepTable, type TableScript } from './table-keeper.ts';
 
@@ -17,7 +19,7 @@ export const ACCESS_TABLE = `${TABLE}_access`;
  */
 const PROBE = 'tcp flags & ack == 0 tcp ackseq != 0 tcp sport 20000-29999';
 
-const FRAME = `  chain unlisted {
+const FRAME = `${declareDispatcher('frontends')}  chain unlisted {
     ip length 40 ${PROBE} accept
     ip6 length 20 ${PROBE} accept
     counter drop
@@ -28,32 +30,25 @@ const FRAME_RULES = 7;
 function hook(name: string): string {
   return `  chain ${name} {
     type filter hook ${name} priority raw - 2; policy accept;
-    ip daddr . meta l4proto . th dport vmap @frontends4
-    ip6 daddr . meta l4proto . th dport vmap @frontends6
-  }
+${enterDispatcher('frontends')}  }
 `;
 }
 
 function scriptOf(lists: readonly AllowList[]): TableScript | null {
   if (lists.length === 0) return null;
-  const maps = ([4, 6] as const).map(
-    (family) =>
-      `  map frontends${family} {
-    type ${ENDPOINT[family]} . inet_proto . inet_service : verdict
-  }\n`,
-  );
   const table = `inet ${ACCESS_TABLE}`;
   const frontends = lists.map((list) => {
-    const { address, protocol, port, allowedSources } = list;
+    const { address, allowedSources } = list;
     const [family, chain] = [ipFamily(address), chainOf(list)];
     const source = family === 4 ? 'ip saddr' : 'ip6 saddr';
     return `add chain ${table} ${chain}
 add rule ${table} ${chain} ${source} != { ${allowedSources.join(', ')} } goto unlisted
-add element ${table} frontends${family} { ${address} . ${protocol} . ${port} : goto ${chain} }
+add element ${table} frontends${family} { ${elementOf(list)} }
+add rule ${table} frontends ${dispatchRule(list, chain)}
 `;
   });
-  const text = replaceTable('inet', maps.join('') + FRAME, ACCESS_TABLE) + frontends.join('');
-  return { text, ruleCount: FRAME_RULES + lists.length };
+  const text = replaceTable('inet', FRAME, ACCESS_TABLE) + frontends.join('');
+  return { text, ruleCount: FRAME_RULES + 2 * lists.length };
 }
 
 export function createSourceFilter(): SourceFilter {

@@ -39,7 +39,9 @@ export function steeringRules(redirects: readonly Redirect[]): string {
   const translate = redirects.map(({ address, port, protocol, toPort }) => {
     const family = ipFamily(address) === 4 ? 'ip' : 'ip6';
     const match = `${family} daddr ${address} ${protocol} dport ${port}`;
-    return `    ${match} fib daddr type local dnat to :${toPort}\n`;
+    // nft 0.9.8 cannot leave the address out.
+    const host = family === 'ip' ? address : `[${address}]`;
+    return `    ${match} fib daddr type local dnat ${family} to ${host}:${toPort}\n`;
   });
   // Only redirected connections may reach the proxies' own ports.
   const protect = proxyMatches(redirects).map(

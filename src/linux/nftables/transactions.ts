@@ -6,8 +6,16 @@
  * are ordered so that the table works after each: targets are added before the references to them,
  * and removed after those.
  */
-import { declareSets, type ForwardRules, type ForwardTable } from './forwarding-rules.ts';
+
+import { sameData } from '../../base/same-data.ts';
+import {
+  DECLARATIONS,
+  type ForwardRules,
+  type ForwardTable,
+  slotSetOf,
+} from './forwarding-rules.ts';
 import { removeTable } from './nft.ts';
+import { addSet } from './sets.ts';
 
 /** Commands that must be in one transaction. */
 type Step = string;
@@ -16,14 +24,15 @@ type Step = string;
 export interface Installed {
   readonly chains: ReadonlySet<string>;
   readonly counters: ReadonlySet<string>;
+  readonly sets: ReadonlySet<string>;
 }
 
-const NOTHING_INSTALLED: Installed = { chains: new Set(), counters: new Set() };
+const NOTHING_INSTALLED: Installed = { chains: new Set(), counters: new Set(), sets: new Set() };
 
 /** About 400 backends. Only a single step can be larger. */
 const TRANSACTION_BYTES = 64 * 1_024;
 const ELEMENTS_PER_STEP = 512;
-/** What flushing a chain counts as: the kernel visits every slot of its maps. */
+/** What a flush or a set's deletion counts as: the kernel visits every rule or element. */
 const FLUSH_BYTES = 2_048;
 
 /** From the rules that this process has installed to others; none if they are the same. */
@@ -36,7 +45,7 @@ export function changes(
   const elements = (verb: 'add' | 'delete', set: string): readonly string[] => {
     const [present, wanted] = [before.sets.get(set) ?? [], after.sets.get(set) ?? []];
     if (verb === 'add') return missing(wanted, new Set(present));
-    return missing(present, new Set(wanted)).map((element) => element.replace(/ : .*/, ''));
+    return missing(present, new Set(wanted));
   };
   const sets = [...new Set([...before.sets.keys(), ...after.sets.keys()])];
   const masquerade = (verb: 'add' | 'delete'): Step[] =>
@@ -47,11 +56,19 @@ export function changes(
       changeElements(table, 'delete', set, elements('delete', set)),
       changeElements(table, 'add', set, elements('add', set)),
     ]);
+  for (const [chain, rules] of after.dispatchers) {
+    if (!sameData(rules, before.dispatchers.get(chain)))
+      lookups.push(fillChain(table, 'flush', chain, rules));
+  }
   const changed = [...after.chains].flatMap(([chain, { meaning, turn }]) => {
     const present = before.chains.get(chain);
     return present?.meaning === meaning && present.turn === turn ? [] : [chain];
   });
-  const installed = { chains: new Set(before.chains.keys()), counters: countersOf(before) };
+  const installed = {
+    chains: new Set(before.chains.keys()),
+    counters: countersOf(before),
+    sets: slotSetsOf(before),
+  };
   return pack([
     ...masquerade('add'),
     ...additions(table, installed, after, changed),
@@ -67,18 +84,21 @@ export function changes(
  */
 export function replacement(installed: Installed, after: ForwardRules, of: ForwardTable): string[] {
   const table = `inet ${of.name}`;
-  const frame = `${declareSets(4)}${declareSets(6)}${of.frame}`;
+  const frame = DECLARATIONS + of.frame;
   const fixedChains = [...frame.matchAll(/^ {2}chain (\w+) \{/gm)].map(([, chain = '']) => chain);
   const flushes = fixedChains
-    .filter((chain) => installed.chains.has(chain))
+    .filter((chain) => installed.chains.has(chain) && !after.dispatchers.has(chain))
     .map((chain) => `flush chain ${table} ${chain}\n`);
-  const lookups = [...frame.matchAll(/^ {2}(set|map) (\w+) \{/gm)]
-    .filter(([, , set = '']) => !set.startsWith('backends'))
-    .map(([, kind, set = '']) => {
+  const lookups = [...frame.matchAll(/^ {2}set (\w+) \{/gm)]
+    .filter(([, set = '']) => !set.startsWith('backends'))
+    .map(([, set = '']) => {
       const elements = [...(after.sets.get(set) ?? [])];
-      const flush = installed.chains.size > 0 ? `flush ${kind} ${table} ${set}\n` : '';
+      const flush = installed.chains.size > 0 ? `flush set ${table} ${set}\n` : '';
       return flush + changeElements(table, 'add', set, elements);
     });
+  for (const [chain, rules] of after.dispatchers) {
+    lookups.push(fillChain(table, installed.chains.has(chain) ? 'flush' : 'add', chain, rules));
+  }
   const others = { ...installed, chains: new Set(missing(installed.chains, new Set(fixedChains))) };
   return pack([
     `${flushes.join('')}table ${table} {\n${frame}}\n`,
@@ -112,18 +132,34 @@ function additions(
   return [
     ...counters.map((counter) => `add counter ${table} ${counter}\n`),
     ...chains.map((chain) => {
-      const rules = after.chains.get(chain)?.rules ?? [];
-      const begin = `${installed.chains.has(chain) ? 'flush' : 'add'} chain ${table} ${chain}\n`;
-      return begin + rules.map((rule) => `add rule ${table} ${chain} ${rule}\n`).join('');
+      const { rules = [], slots = [] } = after.chains.get(chain) ?? {};
+      const filling = fillChain(table, installed.chains.has(chain) ? 'flush' : 'add', chain, rules);
+      if (slots.length === 0) return filling;
+      const set = slotSetOf(chain);
+      const flush = installed.sets.has(set) ? `flush set ${table} ${set}\n` : '';
+      // With `add element`, nft 0.9.8 would swap the bytes of each integer.
+      return flush + addSet(table, set, ['integer'], { elements: slots }) + filling;
     }),
   ];
+}
+
+function fillChain(
+  table: string,
+  verb: 'add' | 'flush',
+  chain: string,
+  rules: readonly string[],
+): Step {
+  const additions = rules.map((rule) => `add rule ${table} ${chain} ${rule}\n`);
+  return `${verb} chain ${table} ${chain}\n${additions.join('')}`;
 }
 
 function removals(table: string, installed: Installed, after: ForwardRules): Step[] {
   const chains = missing(installed.chains, after.chains);
   const counters = missing(installed.counters, countersOf(after));
+  const slotSets = [...installed.chains].map(slotSetOf).filter((set) => installed.sets.has(set));
   return [
     ...chains.map((chain) => `flush chain ${table} ${chain}\n`),
+    ...missing(slotSets, slotSetsOf(after)).map((set) => `delete set ${table} ${set}\n`),
     ...chains.map((chain) => `delete chain ${table} ${chain}\n`),
     ...counters.map((counter) => `delete counter ${table} ${counter}\n`),
   ];
@@ -133,7 +169,7 @@ function pack(steps: readonly Step[]): string[] {
   const scripts: string[] = [];
   let [script, bytes] = ['', 0];
   for (const step of steps) {
-    const size = Math.max(step.length, step.startsWith('flush chain') ? FLUSH_BYTES : 0);
+    const size = Math.max(step.length, /^(?:flush|delete set) /.test(step) ? FLUSH_BYTES : 0);
     if (script !== '' && bytes + size > TRANSACTION_BYTES) {
       scripts.push(script);
       [script, bytes] = ['', 0];
@@ -151,6 +187,12 @@ function isForMasquerade(set: string): boolean {
 
 function countersOf({ counters }: ForwardRules): ReadonlySet<string> {
   return new Set([...counters.values()].flatMap((names) => [...names]));
+}
+
+function slotSetsOf({ chains }: ForwardRules): ReadonlySet<string> {
+  return new Set(
+    [...chains].flatMap(([chain, { slots }]) => (slots?.length ? slotSetOf(chain) : [])),
+  );
 }
 
 function missing(from: Iterable<string>, where: { has(name: string): boolean }): string[] {

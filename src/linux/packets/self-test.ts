@@ -328,17 +328,18 @@ function answerTo(device: SelfTestDevice, syn: Segment): Segment | 'unreachable'
   return null;
 }
 
-function selfTestRules(targets: readonly Endpoint[]): string {
+export function selfTestRules(targets: readonly Endpoint[]): string {
   const chains = ([4, 6] as const).map((family) => {
-    const elements = targets.flatMap(({ address, port }, index) =>
-      ipFamily(address) === family ? [`${index + 1} : ${address} . ${port}`] : [],
-    );
-    if (elements.length === 0) return { arriving: '', sending: '' };
     const ip = family === 4 ? 'ip' : 'ip6';
     const { device } = ADDRESSES[family];
-    const map = `{ ${elements.join(', ')} }`;
+    const rules = targets.flatMap(({ address, port }, index) => {
+      if (ipFamily(address) !== family) return [];
+      const host = family === 4 ? address : `[${address}]`;
+      return `    ${ip} daddr ${device} tcp dport ${index + 1} dnat ${ip} to ${host}:${port}\n`;
+    });
+    if (rules.length === 0) return { arriving: '', sending: '' };
     return {
-      arriving: `    ${ip} daddr ${device} dnat ${ip} to tcp dport map ${map}\n`,
+      arriving: rules.join(''),
       sending: `    ct original ${ip} daddr ${device} masquerade\n`,
     };
   });

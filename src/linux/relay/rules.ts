@@ -17,13 +17,14 @@
  *   It also resets a former holder's own clients whose packets all members have declined. That
  *   precedes conntrack, so the reset reaches a masqueraded pod too.
  */
+
 import type { ForwardPlan, RelayMember, RelayPlan } from '../../lb/ports.ts';
+import { declareDispatcher, dispatchRule, elementOf } from '../nftables/dispatch.ts';
 import {
   CHOOSING,
   type ChainRules,
   chainOf,
   counterOf,
-  ENDPOINT,
   type ForwardTable,
   familyOf,
   forwardRules,
@@ -33,6 +34,7 @@ import {
   SENDING,
 } from '../nftables/forwarding-rules.ts';
 import { nftInterface, TABLE } from '../nftables/nft.ts';
+import { ADDRESS_TYPE, declareSet, endpointKey } from '../nftables/sets.ts';
 
 export const RELAY_TABLE = `${TABLE}_relay`;
 
@@ -70,6 +72,7 @@ export const relayTable: ForwardTable = {
     const chains = new Map(led.chains);
     const counters = new Map(led.counters);
     const sets = new Map([...led.sets].map(([name, elements]) => [name, new Set(elements)]));
+    const dispatching: string[] = [];
     const put = (set: string, element: string): void => {
       sets.set(set, (sets.get(set) ?? new Set()).add(element));
     };
@@ -80,7 +83,7 @@ export const relayTable: ForwardTable = {
       if (plan.ownMac != null) put('own_macs', plan.ownMac);
       const family = familyOf(plan);
       put(`relayed${family}`, plan.address);
-      const end = `${plan.address} . tcp . ${plan.port}`;
+      const end = elementOf(plan);
       if (plan.attachedTo != null) put(`attached${family}`, end);
       if (plan.attachedTo === 'bridge') put('bridges', nftInterface(link));
       if (!leads) put(`standby${family}`, end);
@@ -91,25 +94,17 @@ export const relayTable: ForwardTable = {
       const counting = chainOf(plan);
       counters.set(counting, new Set([...(counters.get(counting) ?? []), counter]));
       put(`ends${family}`, end);
-      const element = `${end} : goto ${chain}`;
-      put(`passed${family}`, element);
-      if (leads) put(`taken${family}`, element);
+      dispatching.push(dispatchRule(plan, chain));
+      if (leads) put(`taken${family}`, end);
     }
-    return { chains, counters, sets };
+    return {
+      chains,
+      counters,
+      sets,
+      dispatchers: new Map(led.dispatchers).set('ends', dispatching),
+    };
   },
-  frame: `${declareSets(4)}${declareSets(6)}  set links {
-    type ifname
-  }
-  set members {
-    type ether_addr
-  }
-  set own_macs {
-    type ether_addr
-  }
-  set bridges {
-    type ifname
-  }
-  chain postpone {
+  frame: `${declarations()}  chain postpone {
     meta priority ${Tag.accepted} accept
     meta priority ${Tag.tentative} accept
     ether saddr != @members fib daddr type != local accept
@@ -131,12 +126,12 @@ export const relayTable: ForwardTable = {
     ${OPENS} ip daddr . meta l4proto . th dport @refused4 return
     ${OPENS} ip6 daddr . meta l4proto . th dport @refused6 return
     fib daddr type local goto hold
-    ether saddr @members ip daddr . meta l4proto . th dport vmap @passed4
-    ether saddr @members ip6 daddr . meta l4proto . th dport vmap @passed6
+    ether saddr @members ip daddr . meta l4proto . th dport @ends4 goto ends
+    ether saddr @members ip6 daddr . meta l4proto . th dport @ends6 goto ends
   }
   chain hold {
-    ip daddr . meta l4proto . th dport vmap @taken4
-    ip6 daddr . meta l4proto . th dport vmap @taken6
+    ip daddr . meta l4proto . th dport @taken4 goto ends
+    ip6 daddr . meta l4proto . th dport @taken6 goto ends
   }
   chain unknown {
     type filter hook prerouting priority dstnat + 1; policy accept;
@@ -173,27 +168,19 @@ function balancesLocalClients({ relay, backends, isRetired = false }: HostedPlan
   return relay.leads || (!isRetired && backends.length > 0);
 }
 
-function declareSets(family: 4 | 6): string {
-  const end = `${ENDPOINT[family]} . inet_proto . inet_service`;
-  return `  map passed${family} {
-    type ${end} : verdict
-  }
-  map taken${family} {
-    type ${end} : verdict
-  }
-  set relayed${family} {
-    type ${ENDPOINT[family]}
-  }
-  set standby${family} {
-    type ${end}
-  }
-  set attached${family} {
-    type ${end}
-  }
-  set ends${family} {
-    type ${end}
-  }
-`;
+function declarations(): string {
+  const byFamily = ([4, 6] as const).flatMap((family) => [
+    declareSet(`relayed${family}`, [ADDRESS_TYPE[family]]),
+    ...['taken', 'standby', 'attached'].map((name) =>
+      declareSet(name + family, endpointKey(family)),
+    ),
+  ]);
+  return [
+    declareDispatcher('ends'),
+    ...byFamily,
+    ...['links', 'bridges'].map((name) => declareSet(name, ['ifname'])),
+    ...['members', 'own_macs'].map((name) => declareSet(name, ['ether_addr'])),
+  ].join('');
 }
 
 function giveTo({ address, port }: RelayMember, counter: string): ChainRules {

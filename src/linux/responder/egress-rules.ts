@@ -1,9 +1,11 @@
 /** The nftables table that gives pods their Service's VIP as source address. Pure. */
+
 import type { Millis } from '../../base/clock.ts';
 import { canonicalIp } from '../../base/ip.ts';
 import type { EgressRule } from '../../vip/responder.ts';
 import { setMark } from '../gateway/marks.ts';
 import { nftInterface, oneOf, removeTable, replaceTable, TABLE } from '../nftables/nft.ts';
+import { declareSet } from '../nftables/sets.ts';
 import { FIRST_REPLY_PORT, REPLY_PROTOCOLS } from './open-ports.ts';
 
 export const EGRESS_TABLE = `${TABLE}_egress`;
@@ -62,9 +64,8 @@ export function disablingScript(addresses: readonly string[]): string {
 
 function podSet({ address, pods }: EgressRule): string {
   const type = familyOf(address) === 'ip6' ? 'ipv6_addr' : 'ipv4_addr';
-  const settings = `type ${type}; flags timeout; timeout ${POD_SECONDS}s`;
-  const elements = `elements = { ${pods.join(', ')} }`;
-  return `  set ${chainOf(address)}_pods {\n    ${settings}\n    ${elements}\n  }\n`;
+  const settings = ['flags timeout', `timeout ${POD_SECONDS}s`];
+  return declareSet(`${chainOf(address)}_pods`, [type], { settings, elements: pods });
 }
 
 /** The name records the VIP for the cleanup after a killed agent. */

@@ -20,6 +20,7 @@ export const releases = [
   { commit: '8c548486', version: '0.5.0', format: 9 },
   { commit: 'afc2927b', version: '0.6.0', format: 10 },
   { commit: '543044d1', version: '0.7.0', format: 11 },
+  { commit: '565d9352', version: '0.8.0', format: 11 },
 ] as const satisfies readonly Release[];
 
 const cache = join(root, '.cache/released');

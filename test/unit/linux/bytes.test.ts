@@ -86,13 +86,13 @@ test('steeringRules() redirects inbound and local traffic, and closes the proxy 
     rules,
     `  chain arriving {
     type nat hook prerouting priority -110; policy accept;
-    ip daddr 10.0.0.100 tcp dport 6443 fib daddr type local dnat to :40001
-    ip6 daddr fd00::100 tcp dport 6443 fib daddr type local dnat to :40001
+    ip daddr 10.0.0.100 tcp dport 6443 fib daddr type local dnat ip to 10.0.0.100:40001
+    ip6 daddr fd00::100 tcp dport 6443 fib daddr type local dnat ip6 to [fd00::100]:40001
   }
   chain leaving {
     type nat hook output priority -110; policy accept;
-    ip daddr 10.0.0.100 tcp dport 6443 fib daddr type local dnat to :40001
-    ip6 daddr fd00::100 tcp dport 6443 fib daddr type local dnat to :40001
+    ip daddr 10.0.0.100 tcp dport 6443 fib daddr type local dnat ip to 10.0.0.100:40001
+    ip6 daddr fd00::100 tcp dport 6443 fib daddr type local dnat ip6 to [fd00::100]:40001
   }
   chain unasked {
     type filter hook input priority -10; policy accept;
