@@ -1,4 +1,5 @@
 /** The daemon: starts the components that `agent/wiring/` creates, and stops them in order. */
+
 import { requireCapabilities } from './agent/access.ts';
 import { CLAIM_MS } from './agent/cluster-member.ts';
 import { statusLine } from './agent/facts.ts';
@@ -23,6 +24,7 @@ import { version } from './config/version.ts';
 import { recorded } from './events/agent/recorded-log.ts';
 import { recordProgramIds } from './linux/bpf/program-ids.ts';
 import { paceTcxChanges } from './linux/bpf/tcx-pacing.ts';
+import { sweepBeforeAgent } from './linux/cleanup.ts';
 import { rememberSettingsIn } from './linux/host/settings.ts';
 import { watchRules } from './linux/netlink/kernel-events.ts';
 import { rawNow } from './linux/process/clock.ts';
@@ -138,11 +140,14 @@ class Agent {
     // Rule R11: first remove what a previous process left.
     c.member.clean();
     c.addresses.hostChanged();
+    const nftCheck = config.role === 'witness' ? null : c.nft.start();
     await warmUp(config.log, log, () => {
       c.table.links();
       c.table.ours();
     });
     try {
+      await nftCheck;
+      sweepBeforeAgent();
       c.hooks = await loadHooks(c.deps, c.member);
       await c.rpc.start();
       await c.http.start();
@@ -233,6 +238,7 @@ class Agent {
     this.#loopWatch?.close();
     this.#ruleWatch?.close();
     this.#starting?.cancel();
+    c.nft.stop();
     c.reporter.stop();
     c.reachability.stop();
     c.duplicateWatch.stop();

@@ -260,6 +260,12 @@ export class LbController {
     this.#requestReconcile();
   }
 
+  /** The program nft has failed, or works again. */
+  nftChanged(): void {
+    this.#requestReconcile();
+    this.hostChanged();
+  }
+
   /** This host's addresses without the VIPs. Queries the kernel, so the result is kept. */
   #readHome(): HomeAddresses {
     const { frontends } = this.#state;

@@ -29,6 +29,8 @@ export interface Trust {
 export interface HostPaths {
   /** Why this host has no such path, or null. */
   unavailable(kind: Kernel): string | null;
+  /** Why no kernel path can be installed until the host is repaired, or null. */
+  nftFault?(): string | null;
   /** Whether `auto` may trust this path with this frontend. */
   trust(frontend: DesiredFrontend, kind: Kernel): Trust;
 }
@@ -65,6 +67,13 @@ export function resolveDataPath(frontend: DesiredFrontend, host: HostPaths): Res
   }
   const refusal = unsupportedDataPath(frontend);
   if (refusal !== null) return { dataPath: 'none', reason: refusal };
+  const fault = host.nftFault?.() ?? null;
+  if (fault !== null && !isUserspace(dataPath)) {
+    return {
+      dataPath: 'proxy',
+      reason: `${dataPath}: no kernel data path works, because ${fault}`,
+    };
+  }
   if (dataPath === 'auto') return automatic(frontend, host);
   if (!isKernel(dataPath)) return { dataPath, reason: 'as configured' };
   if (dataPath === 'relay') return relayed(frontend, host);

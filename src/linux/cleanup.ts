@@ -20,7 +20,8 @@ import { listLinks, NETLINK_ROUTE } from './netlink/rtnetlink.ts';
 import { NetlinkSocket } from './netlink/socket.ts';
 import { interfacesWithClsact, removeIdleClsact } from './netlink/traffic-control.ts';
 import { FORWARD_TABLE } from './nftables/forwarding-rules.ts';
-import { nftSync, removeTable, tableExists } from './nftables/nft.ts';
+import { nftFault } from './nftables/nft.ts';
+import { deleteTable } from './nftables/removal.ts';
 import { ACCESS_TABLE } from './nftables/source-filter.ts';
 import { removeLinkTestRoutes } from './packets/link-test-socket.ts';
 import { SELF_TEST_TABLE } from './packets/self-test.ts';
@@ -80,6 +81,20 @@ export function sweepAfterAgent(dataDir: string): Swept {
   const kept = soleRecord(dataDir).left();
   const removed = [...vips, ...sweep({ fencesStay: mute.length > 0, kept })];
   return { removed, ...(mute.length > 0 && { mute }), ...(kept.length > 0 && { kept }) };
+}
+
+/**
+ * Removes what a killed agent has left, and the starting one might never replace. Without nft, that
+ * includes the load balancer's tables, which would take the clients of its proxy.
+ */
+export function sweepBeforeAgent(): void {
+  removeAvoidance();
+  removeForwarding([SELF_TEST_TABLE]);
+  if (nftFault() === null) return;
+  removeTables(['inet']);
+  removeForwarding();
+  removeVirtualServers();
+  sweepRelay();
 }
 
 /** Removes the Service VIPs that an agent has left for its successor, if there will be none. */
@@ -175,10 +190,5 @@ function sweepFences(socket: NetlinkSocket): string[] {
 }
 
 function removeForwarding(tables = [FORWARD_TABLE, SELF_TEST_TABLE]): string[] {
-  return tables
-    .filter((name) => tableExists('inet', name))
-    .map((name) => {
-      nftSync(removeTable('inet', name));
-      return `nft table inet ${name}`;
-    });
+  return tables.flatMap((name) => deleteTable('inet', name));
 }

@@ -393,7 +393,7 @@ export const rules: readonly Rule[] = [
   },
   {
     path: 'cli/commands/local.ts',
-    may: ['local-proxy', 'rpc/servers/client.ts'],
+    may: ['local-proxy', 'rpc/servers/client.ts', 'linux/nftables/caught-vips.ts'],
     why: 'a non-member host has no agent, so the command does the work',
   },
   {

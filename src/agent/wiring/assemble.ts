@@ -6,6 +6,7 @@ import { Copies } from '../../clone-check/copies.ts';
 import { HostReports } from '../../cluster/findings/host-reports.ts';
 import { LocalClients } from '../../linux/host/local-clients.ts';
 import { createAddressTable } from '../../linux/netlink/address-table.ts';
+import { NftMonitor } from '../../linux/nftables/nft-monitor.ts';
 import { formerRelay } from '../../linux/relay/former.ts';
 import { CertificateAlarms } from '../../pki/agent/certificate-alarms.ts';
 import { equip, Guards } from '../guards.ts';
@@ -40,6 +41,13 @@ export function assemble(deps: AgentDeps): Components {
   c.hostReports = new HostReports();
   c.localClients = new LocalClients(clock, log);
   c.table = createAddressTable(clock, c.localClients);
+  c.nft = new NftMonitor({
+    ...deps,
+    onChange: () => {
+      c.reporter.check();
+      c.lb.nftChanged();
+    },
+  });
   const equipment = equip(log);
   c.guards = new Guards({ ...equipment, watchdogMs, unfenced: () => c.vips.vip.unfenced() });
   admitRelayed(c, formerRelay());

@@ -29,6 +29,7 @@ import type { Tester } from '../../link-test/tester.ts';
 import type { Relayed } from '../../linux/fence/host-fence.ts';
 import type { LocalClients } from '../../linux/host/local-clients.ts';
 import type { createAddressTable } from '../../linux/netlink/address-table.ts';
+import type { NftMonitor } from '../../linux/nftables/nft-monitor.ts';
 import type { SystemdNotifier } from '../../linux/process/systemd.ts';
 import type { OldElection } from '../../migration/agent/old-election.ts';
 import type { CertificateAlarms } from '../../pki/agent/certificate-alarms.ts';
@@ -96,6 +97,7 @@ export interface Components {
   readonly certificateAlarms: CertificateAlarms;
   readonly copies: Copies;
   readonly guards: Guards;
+  readonly nft: NftMonitor;
   readonly hostReports: HostReports;
   readonly duplicateWatch: DuplicateWatch;
   readonly unreachableMembers: UnreachableMembers;

@@ -99,6 +99,7 @@ function kernelDeps(c: Components): KernelDeps {
   return {
     forwarders: [relay, createTableForwarder('forward', clock, log), virtualServers],
     relaySelfTest: createRelaySelfTest({ clock, random, relay }),
+    nftFault: () => c.nft.fault?.message ?? null,
     handshakes: relay,
     sourceFilter: createSourceFilter(),
     // Still the value that the previous agent left in the kernel.

@@ -184,6 +184,8 @@ function ownMacs(c: Components): Pick<SelfReport, 'macs' | 'poolMacs'> {
   const ofPorts = links.flatMap(({ mac, portMacs }) => (ofLinks.has(mac ?? '') && portMacs) || []);
   const macs = [...ofLinks.union(new Set(ofPorts))].sort();
   if (!clusterSupports(c.node.view().state, 'pool-macs')) return { macs };
+  // The others then relay nothing to this host, and serve its own clients like any other.
+  if (c.nft.fault !== null) return { macs, poolMacs: macs };
   return { macs, poolMacs: macs.filter((mac) => !forVips.has(mac)) };
 }
 

@@ -73,6 +73,7 @@ export function wireSources(c: Components): FactSources {
     }),
     alarms: () => [
       ...rollback(),
+      ...c.nft.alarms(),
       ...c.addresses.alarms(),
       ...c.monitors.flapping.alarms(),
       ...c.credentials.alarms(),
@@ -154,6 +155,7 @@ function wireFindingsSender(c: Components): (guards: readonly GuardStatus[]) => 
   });
   return (current) => {
     guards = current;
+    c.nft.poll();
     check();
   };
 }

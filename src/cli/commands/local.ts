@@ -59,6 +59,17 @@ export const registerLocal: Register = (program, context, done) => {
       return 0;
     }),
   );
+  withDataDir(
+    local
+      .command('cleanup')
+      .description('remove the VIP redirect of a killed proxy, as systemd does'),
+  ).action(
+    done(async () => {
+      const { releaseVips } = await import('../../linux/nftables/caught-vips.ts');
+      if (process.platform === 'linux') await releaseVips();
+      return 0;
+    }),
+  );
 };
 
 function pathsOf({ dataDir }: CommonOptions): LocalPaths {

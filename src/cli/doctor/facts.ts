@@ -10,7 +10,7 @@ import type { GuardStatus, StatusDocument } from '../../cluster/status/document.
  */
 export type Found<T> =
   | { readonly value: T }
-  | { readonly unknown: string; readonly cause?: 'missing' | 'refused' | 'slow' };
+  | { readonly unknown: string; readonly cause?: 'missing' | 'refused' | 'crashed' | 'slow' };
 
 export interface AgentFacts {
   /** This node's view; null before `init` and `join`. */

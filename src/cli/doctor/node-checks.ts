@@ -389,6 +389,7 @@ function recheckHint(found: { readonly cause?: string }, { isRoot, load }: Docto
   if (found.cause === 'slow')
     return withLoadHint(load, 'run doctor again: the ruleset may be very large');
   if (found.cause === 'missing') return 'install nftables';
+  if (found.cause === 'crashed') return 'install nftables 1.1.2 or later';
   return isRoot ? 'give doctor CAP_NET_ADMIN and CAP_BPF' : 'run doctor as root';
 }
 

@@ -15,6 +15,13 @@ export const hostCodes = {
     meaning: 'A safety mechanism, such as one of the two fences, is not active.',
     remedy: readLog,
   },
+  'nft-unusable': {
+    severity: 'degraded',
+    scope: 'host',
+    sharedBy: 'any',
+    meaning: 'The program `nft` crashes or is missing, so this host cannot write nftables rules.',
+    remedy: { systemd: 'install nftables 1.1.2 or later on {host}', pod: 'upgrade the image' },
+  },
   'kube-proxy-strict-arp': {
     severity: 'degraded',
     scope: 'host',

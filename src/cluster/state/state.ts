@@ -47,7 +47,10 @@ export interface Member {
   readonly certExpires: string;
   /** `aa:bb:cc:dd:ee:ff` of its VIP interfaces. */
   readonly macs: readonly string[];
-  /** Those of `macs` that the relay does not use: of pool links and bond ports. Never empty. */
+  /**
+   * Those of `macs` that the relay does not use: of pool links and bond ports, or all while the
+   * host's nft does not work. Never empty.
+   */
   readonly poolMacs?: readonly string[];
   /** Log index at which it was added. */
   readonly joinedIndex: number;

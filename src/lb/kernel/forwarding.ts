@@ -20,6 +20,7 @@ export interface ForwardingDeps {
   readonly log: Logger;
   readonly forwarder: Forwarder;
   readonly access: Pick<Access, 'guard'>;
+  readonly nftFault?: (() => string | null) | undefined;
   /** The installed plans or the error have changed. */
   readonly onChange: () => void;
   readonly onCount: () => void;
@@ -68,7 +69,8 @@ export class Forwarding {
       log: log.child({ dataPath: forwarder.kind }),
       events: { failed: 'lb.not-forwarded', again: 'lb.forwarded' },
       declare: (plans) => this.#declare(plans),
-      clear: () => forwarder.retire?.() ?? forwarder.clear(),
+      clear: () =>
+        forwarder.retire && !deps.nftFault?.() ? forwarder.retire() : forwarder.clear(),
       onChange,
     });
   }
@@ -109,7 +111,7 @@ export class Forwarding {
 
   /** Our rules may have been removed. */
   check(): void {
-    if (this.#plans.length > 0) this.#reconciler.check();
+    if (this.#plans.length > 0 || this.#deps.nftFault?.()) this.#reconciler.check();
   }
 
   /** Resolves when the update in progress, if any, has ended. */
@@ -211,7 +213,9 @@ export class Forwarding {
   async #declare(plans: readonly ForwardPlan[]): Promise<void> {
     const { access, forwarder } = this.#deps;
     const isRestricted = plans.some(({ allowedSources }) => allowedSources !== undefined);
-    await forwarder.set(isRestricted ? await access.guard(plans) : plans);
+    // Without nft, rules can be removed but not changed.
+    if (plans.length === 0 && this.#deps.nftFault?.()) await forwarder.clear();
+    else await forwarder.set(isRestricted ? await access.guard(plans) : plans);
     const [before, servedBefore] = [this.#installed, this.#serving];
     // A relay plan with `leads: false` only accepts what other members forward.
     const leading = plans.filter(({ relay }) => relay?.leads !== false);

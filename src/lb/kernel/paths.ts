@@ -26,6 +26,8 @@ import { type Candidate, SelfTests, type Target } from './self-tests.ts';
 export interface KernelDeps {
   readonly forwarders: readonly Forwarder[];
   readonly selfTest: SelfTest;
+  /** Why the program nft, which all kernel paths need, does not work now; or null. */
+  readonly nftFault?: () => string | null;
   /** Without it, kernel paths refuse all clients of a frontend that has an allow-list. */
   readonly sourceFilter?: SourceFilter;
   /** The relay's self-test and live counters; absent without a relay. */
@@ -79,7 +81,7 @@ export class KernelPaths implements HostPaths {
       },
     });
     for (const forwarder of deps.forwarders) {
-      const common = { clock, random, log, onChange, onCount, onLed };
+      const common = { clock, random, log, onChange, onCount, onLed, nftFault: deps.nftFault };
       const forwarding = new Forwarding({ ...common, forwarder, access: this.access });
       this.#forwardings.set(forwarder.kind, forwarding);
       // Checked before the lease depends on this thread. The relay's check allocates its maps, so
@@ -120,7 +122,13 @@ export class KernelPaths implements HostPaths {
     };
   }
 
+  nftFault(): string | null {
+    return this.#deps.nftFault?.() ?? null;
+  }
+
   unavailable(kind: Kind): string | null {
+    const fault = this.nftFault();
+    if (fault !== null) return fault;
     const now = this.#deps.clock.now();
     const known = this.#answers.get(kind);
     if (known !== undefined && now < known.until) return known.answer;

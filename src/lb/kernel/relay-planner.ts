@@ -81,7 +81,7 @@ export class RelayPlanner {
   }
 }
 
-/** Members that cannot relay yet, because their first agent is about to start. */
+/** Members that cannot relay: their first agent is about to start, or their nft does not work. */
 export function awaitedIn({ relay }: DesiredFrontend): readonly string[] {
   return relay === undefined || 'problem' in relay ? [] : relay.awaited;
 }

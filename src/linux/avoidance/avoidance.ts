@@ -3,12 +3,14 @@
  * dead endpoint: those that are not established are forgotten, and idle ones are made to notice a
  * reset.
  */
+
 import type { Millis } from '../../base/clock.ts';
 import { type IpFamily, ipFamily } from '../../base/ip.ts';
 import { inOwnTurn, inSlices, turnClock } from '../../base/slices.ts';
 import type { Rules, Target } from '../../cluster/avoidance.ts';
 import { type Connection, Conntrack } from '../netlink/conntrack.ts';
-import { countRules, nft, querySocket, removeTable } from '../nftables/nft.ts';
+import { countRules, nft, querySocket } from '../nftables/nft.ts';
+import { deleteTableLater } from '../nftables/removal.ts';
 import { nudge } from '../packets/nudge.ts';
 import { AVOID_TABLE, avoidScript, renewScript } from './rules.ts';
 
@@ -38,7 +40,7 @@ export class Avoidance {
 
   async remove(): Promise<void> {
     [this.#installed, this.#settled] = [null, new Set()];
-    await nft(removeTable('inet', AVOID_TABLE));
+    await deleteTableLater('inet', AVOID_TABLE);
   }
 
   /**

@@ -1,18 +1,15 @@
 /** What every agent needs of this directory. The rest is loaded when a node dies. */
+
 import { hasKubeIpvsDevice } from '../ipvs/kube-proxy.ts';
 import { interfaceIndex } from '../libc.ts';
 import { hasLegacyTable } from '../nftables/legacy-tables.ts';
-import { hasChain, nftSync, querySocket, removeTable, tableExists } from '../nftables/nft.ts';
+import { hasChain, querySocket, tableExists } from '../nftables/nft.ts';
+import { deleteTable } from '../nftables/removal.ts';
 import { AVOID_TABLE } from './rules.ts';
 
 /** Removes the table, and the netdev table of 0.7.0. Returns descriptions of what was removed. */
 export function removeAvoidance(): string[] {
-  return (['netdev', 'inet'] as const)
-    .filter((family) => tableExists(family, AVOID_TABLE))
-    .map((family) => {
-      nftSync(removeTable(family, AVOID_TABLE));
-      return `nft table ${family} ${AVOID_TABLE}`;
-    });
+  return [...deleteTable('netdev', AVOID_TABLE), ...deleteTable('inet', AVOID_TABLE)];
 }
 
 /** What translates the addresses of Services on this host. */

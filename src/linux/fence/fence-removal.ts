@@ -1,8 +1,10 @@
 /** Finds and removes fences without any state. A fence outlives its agent by design. */
+
 import { linksWithProgram, removeProgram } from '../bpf/attachment.ts';
 import type { NetlinkSocket } from '../netlink/socket.ts';
 import { FENCE_FILTER } from '../netlink/traffic-control.ts';
-import { type NftFamily, nftSync, removeTable, TABLE, tableExists } from '../nftables/nft.ts';
+import type { NftFamily } from '../nftables/nft.ts';
+import { deleteTable } from '../nftables/removal.ts';
 import { endTableOwners, KEPT_TABLE } from '../nftables/table-owner.ts';
 
 /** The fence is in `netdev`. Older agents also had a table in `ip`. */
@@ -28,10 +30,5 @@ export function removeNftFence(): string[] {
 
 /** Removes our tables of these families. Returns descriptions of the removed tables. */
 export function removeTables(families: readonly NftFamily[]): string[] {
-  return families
-    .filter((family) => tableExists(family))
-    .map((family) => {
-      nftSync(removeTable(family));
-      return `nft table ${family} ${TABLE}`;
-    });
+  return families.flatMap((family) => deleteTable(family));
 }

@@ -2,10 +2,12 @@
  * Probes which guards an agent would get on this host, for `doctor`. It uses the unit's
  * capabilities, because root has more. Everything that it loads is released when the process exits.
  */
+
 import { errorCode } from '../../base/errors.ts';
 import { createSteering } from '../create-steering.ts';
 import { runNft } from '../host/inspection.ts';
 import { nftInterface } from '../nftables/nft.ts';
+import { diagnoseNft, lostWithoutNft } from '../nftables/nft-monitor.ts';
 import { type Rights, withRights } from '../process/capabilities.ts';
 import { takeNormalPriority, takeRealTimePriority } from '../process/priority.ts';
 import { createFence } from './create-fence.ts';
@@ -57,6 +59,8 @@ async function probeNft(rights: Rights, hooks: readonly string[]): Promise<Probe
       'add it to CapabilityBoundingSet',
     );
   }
+  const fault = await diagnoseNft();
+  if (fault !== null) return gapOf('fence-nft', lostWithoutNft, fault, 'install nftables');
   try {
     await runNft(['-c', `table netdev holdfast_doctor {\n${chains.join('\n')}\n}`]);
     return null;
@@ -71,8 +75,6 @@ async function probeNft(rights: Rights, hooks: readonly string[]): Promise<Probe
       );
       return { ...gap, slow: true };
     }
-    const isMissing = errorCode(error) === 'missing';
-    const remedy = isMissing ? 'install nftables' : 'use Linux 5.16 or newer';
-    return gapOf('fence-nft', NO_NFT, error, remedy);
+    return gapOf('fence-nft', NO_NFT, error, 'use Linux 5.16 or newer');
   }
 }

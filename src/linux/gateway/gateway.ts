@@ -1,4 +1,5 @@
 /** Keeps the marks, the routing rules and the sysctls of the pools' gateways in step. */
+
 import { existsSync } from 'node:fs';
 import { describeError, errorCode } from '../../base/errors.ts';
 import type { GatewayKernel, GatewayRoute, RouteFacts } from '../../vip/gateway.ts';
@@ -7,7 +8,8 @@ import { changeSetting, readSetting } from '../host/settings.ts';
 import { confirmNeighbor, neighborState, resolveNeighbor } from '../netlink/neighbors.ts';
 import { NETLINK_ROUTE } from '../netlink/rtnetlink.ts';
 import { NetlinkSocket } from '../netlink/socket.ts';
-import { nftPatiently, nftSync, removeTable, tableExists } from '../nftables/nft.ts';
+import { nftPatiently } from '../nftables/nft.ts';
+import { deleteTable } from '../nftables/removal.ts';
 import { keepTable } from '../nftables/table-keeper.ts';
 import { setPolicyRouting } from './policy-routing.ts';
 import { GATEWAY_TABLE, gatewayScript } from './rules.ts';
@@ -16,15 +18,11 @@ const tableFamilies = ['inet', 'arp'] as const;
 
 /** Removes any agent's rules. Returns descriptions of what was removed. */
 export function removeGateways(): string[] {
-  const tables = tableFamilies.filter((family) => tableExists(family, GATEWAY_TABLE));
-  for (const family of tables) nftSync(removeTable(family, GATEWAY_TABLE));
+  const tables = tableFamilies.flatMap((family) => deleteTable(family, GATEWAY_TABLE));
   const socket = openSocket();
   try {
     const hadRouting = setPolicyRouting(socket, [], true).removeStaleRules();
-    return [
-      ...tables.map((family) => `nft table ${family} ${GATEWAY_TABLE}`),
-      ...(hadRouting ? ["routing rules of the pools' gateways"] : []),
-    ];
+    return [...tables, ...(hadRouting ? ["routing rules of the pools' gateways"] : [])];
   } finally {
     socket.close();
   }

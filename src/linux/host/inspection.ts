@@ -21,7 +21,7 @@ export type Inspected<T> =
   | { readonly value: T }
   | { readonly unknown: string; readonly cause?: ToolFailure };
 
-const FAILURES: readonly ToolFailure[] = ['missing', 'refused', 'slow'];
+const FAILURES: readonly ToolFailure[] = ['missing', 'refused', 'crashed', 'slow'];
 /** adjtimex(2): the clock is not synchronised. */
 const TIME_ERROR = 5;
 const TIMEX_BYTES = 208;

@@ -24,15 +24,8 @@ import type {
 import { enableForwarding } from '../host/forwarding-sysctls.ts';
 import { Conntrack } from '../netlink/conntrack.ts';
 import { endIdle } from '../netlink/idle-connections.ts';
-import {
-  hasChain,
-  nft,
-  nftSync,
-  querySocket,
-  removeTable,
-  setIsEmpty,
-  tableExists,
-} from '../nftables/nft.ts';
+import { hasChain, nft, querySocket, setIsEmpty, tableExists } from '../nftables/nft.ts';
+import { deleteTable, deleteTableLater } from '../nftables/removal.ts';
 import type { IpvsDestKey, IpvsDestRow, IpvsServiceKey } from './codec.ts';
 import { hasKubeIpvsDevice } from './kube-proxy.ts';
 import { resetRules } from './reset-rules.ts';
@@ -289,7 +282,7 @@ class IpvsForwarder implements VirtualServerForwarder {
   clear(): Promise<void> {
     return this.#inTurn(async () => {
       this.#forget();
-      if (tableExists('inet', IPVS_TABLE)) await nft(removeTable('inet', IPVS_TABLE));
+      if (tableExists('inet', IPVS_TABLE)) await deleteTableLater('inet', IPVS_TABLE);
       if (!this.#isThere()) return;
       const servers = this.#open();
       await inSlices(
@@ -395,7 +388,7 @@ class IpvsForwarder implements VirtualServerForwarder {
     const before = this.#installed();
     if (isNeeded) return this.#install(before, wanted);
     this.#rules = null;
-    if (before !== 'missing') await nft(removeTable('inet', IPVS_TABLE));
+    if (before !== 'missing') await deleteTableLater('inet', IPVS_TABLE);
   }
 
   /** Notices a table that someone has deleted, and a set that someone has flushed. */
@@ -463,11 +456,7 @@ function refuseUnroutable(plans: readonly ForwardPlan[]): void {
 
 /** Removes our IPVS state, whichever agent created it, and describes what was removed. */
 export function removeVirtualServers(): string[] {
-  const removed: string[] = [];
-  if (tableExists('inet', IPVS_TABLE)) {
-    nftSync(removeTable('inet', IPVS_TABLE));
-    removed.push(`nft table inet ${IPVS_TABLE}`);
-  }
+  const removed = deleteTable('inet', IPVS_TABLE);
   const servers = VirtualServers.open();
   if (servers === null) return removed;
   try {

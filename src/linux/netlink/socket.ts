@@ -66,6 +66,8 @@ export interface NetlinkRequest {
   readonly what: string;
 }
 
+type Delimiter = Pick<NetlinkRequest, 'type' | 'payload'>;
+
 export class NetlinkSocket {
   /** -1 once closed, because the number may be reused at once. */
   #fd: number;
@@ -85,6 +87,19 @@ export class NetlinkSocket {
   /** Sends `request` and waits for the ACK. Throws {@link KernelError} on failure. */
   acknowledge(request: NetlinkRequest): void {
     this.#exchange(request, NLM_F_REQUEST | NLM_F_ACK | (request.flags ?? 0), () => undefined);
+  }
+
+  /** As {@link acknowledge}, in one datagram between the messages that delimit a transaction. */
+  transact(request: NetlinkRequest, begin: Delimiter, end: Delimiter): void {
+    this.#sequence = (this.#sequence + 1) >>> 0;
+    // One number for all, because the kernel reports a failed commit as an error of the first.
+    const encode = ({ type, payload }: Delimiter, flags = 0): Buffer =>
+      encodeMessage({ type, flags: NLM_F_REQUEST | flags, sequence: this.#sequence }, payload);
+    this.#write(
+      Buffer.concat([encode(begin), encode(request, NLM_F_ACK), encode(end)]),
+      request.what,
+    );
+    while (!this.#readPage(request.what, () => undefined));
   }
 
   /** The one object that answers `request`; null where the kernel sends none. */
@@ -154,7 +169,10 @@ export class NetlinkSocket {
 
   #send({ type, payload, what }: NetlinkRequest, flags: number): void {
     this.#sequence = (this.#sequence + 1) >>> 0;
-    const bytes = encodeMessage({ type, flags, sequence: this.#sequence }, payload);
+    this.#write(encodeMessage({ type, flags, sequence: this.#sequence }, payload), what);
+  }
+
+  #write(bytes: Buffer, what: string): void {
     check(sendTo(this.#fd, bytes, bytes.length, 0, this.#kernel, this.#kernel.length), what);
   }
 

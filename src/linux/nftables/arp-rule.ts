@@ -11,6 +11,7 @@
  * IPv6 does neither. Its VIPs get an empty chain, so that a first IPv4 VIP is an update in the
  * background too.
  */
+
 import { Backoff } from '../../base/backoff.ts';
 import type { Millis } from '../../base/clock.ts';
 import { OperatingError } from '../../base/errors.ts';
@@ -30,10 +31,11 @@ import {
   nftSync,
   nftUrgently,
   oneOf,
-  removeTable,
   replaceTable,
   TABLE,
 } from './nft.ts';
+import { isNftFault } from './nft-errors.ts';
+import { deleteTable, deleteTableLater } from './removal.ts';
 
 const ARP_ANNOUNCE = 'net/ipv4/conf/all/arp_announce';
 /** "Always use the best local address for this target" (ip-sysctl of the kernel). */
@@ -122,7 +124,7 @@ export class WeakHostRule {
         this.#refuse(body, error);
         return;
       }
-    } else if (isInstalled) nftSync(removeTable('arp'));
+    } else if (isInstalled) deleteTable('arp');
     this.#refused = null;
     this.#body = body;
     if (body !== '' || mayReturn) this.#updates.reset(this.#update(mayWait));
@@ -152,7 +154,8 @@ export class WeakHostRule {
     const replace = (): Promise<void> => nftPatiently(replaceTable('arp', body), signal);
     if (!hasTable(this.#netfilter, 'arp')) {
       if (body !== '') await replace();
-    } else if (body === '') await nftPatiently(removeTable('arp'), signal);
+    } else if (body === '')
+      await deleteTableLater('arp', TABLE, (script) => nftPatiently(script, signal));
     else {
       // To delete the chain would drop packets in NFQUEUE.
       const change = `flush chain arp ${TABLE} questions\ntable arp ${TABLE} {\n${body}}\n`;
@@ -170,6 +173,8 @@ export class WeakHostRule {
     this.#body = null;
     this.#creation = null;
     if (!(error instanceof OperatingError)) throw error;
+    // The old rules may name another interface.
+    if (isNftFault(error)) deleteTable('arp');
     const follows = 'this host answers ARP for its VIPs on every interface';
     const remedy = 'set net.ipv4.conf.all.arp_ignore to 1, or use a kernel with NF_TABLES_ARP';
     const gap = gapOf('fence-arp', follows, error, remedy);

@@ -5,7 +5,7 @@
 import { ipFamily } from '../../base/ip.ts';
 import { runTool } from '../process/tool.ts';
 
-const TABLE = 'inet holdfast_local';
+const TABLE = 'holdfast_local';
 /** Before kube-proxy and others translate (dstnat, -100). */
 const PRIORITY = -150;
 
@@ -14,7 +14,7 @@ export interface CaughtPort {
   readonly vips: readonly string[];
 }
 
-const removal = `add table ${TABLE}\ndelete table ${TABLE}\n`;
+const removal = `add table inet ${TABLE}\ndelete table inet ${TABLE}\n`;
 
 /** The whole table as a script, which replaces what was there. */
 function caughtVipRules(ports: readonly CaughtPort[]): string {
@@ -25,7 +25,7 @@ function caughtVipRules(ports: readonly CaughtPort[]): string {
     }),
   );
   return (
-    `${removal}table ${TABLE} {\n  chain output {\n` +
+    `${removal}table inet ${TABLE} {\n  chain output {\n` +
     `    type nat hook output priority ${PRIORITY};\n${rules.join('')}  }\n}\n`
   );
 }
@@ -36,7 +36,9 @@ export async function catchVips(ports: readonly CaughtPort[]): Promise<void> {
   await runTool('nft', [caughtVipRules(ports)]);
 }
 
-/** Idempotent. */
+/** Idempotent. It needs no nft, because a redirect without a listener would refuse the kubelet. */
 export async function releaseVips(): Promise<void> {
-  await runTool('nft', [removal]);
+  // Native code, which Windows lacks and the running proxy does not need.
+  const { deleteTable } = await import('./removal.ts');
+  deleteTable('inet', TABLE);
 }

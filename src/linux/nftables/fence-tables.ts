@@ -5,6 +5,7 @@
  * The egress hook needs Linux 5.16. Without it, the rules cover only ingress and are used only in
  * addition to the eBPF fence, because they cannot stop a late gratuitous ARP.
  */
+
 import { errorCode } from '../../base/errors.ts';
 import type { Direction } from '../bpf/fence-program.ts';
 import { NFT_FENCE_FAMILIES, removeNftFence } from '../fence/fence-removal.ts';
@@ -27,11 +28,11 @@ import {
   nftPatiently,
   nftSync,
   nftUrgently,
-  removeTable,
   replaceTable,
   setIsEmpty,
   TABLE,
 } from './nft.ts';
+import { deleteTableLater, flushSet } from './removal.ts';
 import { endTableOwners, endTableOwnersLater, KEPT_TABLE, TableOwner } from './table-owner.ts';
 
 const INGRESS: readonly Direction[] = ['ingress'];
@@ -81,7 +82,7 @@ export class FenceTables {
 
   /** Closes the fence by a transaction, and blocks. */
   closeSync(): void {
-    if (this.#has(TABLE)) nftSync(`flush set netdev ${TABLE} ${SET}\n`);
+    if (this.#has(TABLE)) flushSet('netdev', SET);
     if (this.#tableOwner !== null) endTableOwners();
   }
 
@@ -151,13 +152,15 @@ export class FenceTables {
     this.#forgetTableOwner();
     await endTableOwnersLater();
     for (const family of NFT_FENCE_FAMILIES) {
-      if (hasTable(this.#netfilter, family)) await nftPatiently(removeTable(family), signal);
+      if (hasTable(this.#netfilter, family))
+        await deleteTableLater(family, TABLE, (script) => nftPatiently(script, signal));
     }
   }
 
   async removeUrgently(signal: AbortSignal): Promise<void> {
     this.#isOwn = false;
-    if (this.#has(TABLE)) await nftUrgently(removeTable('netdev'), signal);
+    if (this.#has(TABLE))
+      await deleteTableLater('netdev', TABLE, (script) => nftUrgently(script, signal));
   }
 
   async #createMain(signal: AbortSignal): Promise<void> {

@@ -40,9 +40,9 @@ import {
   NETLINK_NETFILTER,
   nft,
   readCounters,
-  removeTable,
   rulesetNumber,
 } from './nft.ts';
+import { deleteTableLater } from './removal.ts';
 import { changes, isSmall, recreation, replacement } from './transactions.ts';
 
 /**
@@ -235,7 +235,7 @@ export class NftForwarder implements Forwarder {
     return this.#inTurn(async () => {
       this.#plans = [];
       if (hasTable(this.#netfilter, 'inet', this.#table.name)) {
-        await nft(removeTable('inet', this.#table.name));
+        await deleteTableLater('inet', this.#table.name);
       }
       this.#forget();
     });
@@ -357,8 +357,9 @@ function keyOf(
 /** A dry run checks that the kernel supports every feature of the rules, and installs nothing. */
 function whyNot(): string | null {
   const script = recreation(NO_RULES, forwardTable).join('');
-  const { error, status, stderr } = spawnSync('nft', ['-c', script], { encoding: 'utf8' });
-  if (error !== undefined) return 'the program nft is not installed';
+  const { error, status, signal, stderr } = spawnSync('nft', ['-c', script], { encoding: 'utf8' });
+  // A missing or crashing nft can be repaired while the agent runs, and nft-monitor.ts tracks it.
+  if (error !== undefined || signal !== null) return null;
   const [reason = ''] = stderr.trim().split('\n');
   return status === 0 ? null : `nftables NAT is unavailable: ${reason}`;
 }

@@ -2,14 +2,21 @@
  * Runs nft(8). Each script is one atomic transaction. The binary is used instead of netlink so that
  * operators can compare our rules with the output of `nft list ruleset`.
  */
+
 import { spawnSync } from 'node:child_process';
 import { readlinkSync, writeSync } from 'node:fs';
 import { assert } from '../../base/assert.ts';
-import { errorCode, OperatingError } from '../../base/errors.ts';
+import type { OperatingError } from '../../base/errors.ts';
 import { inOwnTurn } from '../../base/slices.ts';
 import { NFTA_CHAIN_NAME, NFTA_CHAIN_TABLE, NFTA_RULE_TABLE } from '../constants.ts';
 import { check, closeFd, createMemoryFile, Errno, unless } from '../libc.ts';
-import { attribute, cString, decodeAttributes, fromCString } from '../netlink/message.ts';
+import {
+  attribute,
+  cString,
+  decodeAttributes,
+  fromCString,
+  visitAttributes,
+} from '../netlink/message.ts';
 import { NetlinkSocket } from '../netlink/socket.ts';
 import {
   NOT_FOUND_STATUS,
@@ -17,6 +24,7 @@ import {
   spawnPromptly,
   withInheritedPriority,
 } from '../process/priority.ts';
+import { isNftFault, nftFailure, nftMissing } from './nft-errors.ts';
 
 /** The name, or name prefix, of our tables in every family. */
 export const TABLE = 'holdfast';
@@ -39,7 +47,7 @@ const NFT_MSG_GETRULE = (10 << 8) | 7;
 const NFT_MSG_GETGEN = (10 << 8) | 16;
 const NFT_MSG_GETOBJ = (10 << 8) | 19;
 const NFTA_GEN_ID = 1;
-const NFTA_TABLE_NAME = 1;
+export const NFTA_TABLE_NAME = 1;
 const NFTA_OBJ_TABLE = 1;
 const NFTA_OBJ_NAME = 2;
 const NFTA_OBJ_TYPE = 3;
@@ -51,6 +59,8 @@ const NFTA_SET_NAME = 2;
 const NFTA_LIST_TABLE = 1;
 const NFTA_LIST_SET = 2;
 const NFTA_LIST_ELEMENTS = 3;
+const NFTA_SET_ELEM_KEY = 1;
+const NFTA_DATA_VALUE = 1;
 /** linux/netfilter.h */
 export const NftFamily = { inet: 1, ip: 2, arp: 3, netdev: 5, ip6: 10 } as const;
 export type NftFamily = keyof typeof NftFamily;
@@ -59,15 +69,43 @@ export const MFD_CLOEXEC = 1;
 /** EOPNOTSUPP and EINVAL: a kernel without nftables has no table either. */
 const ABSENT = [Errno.ENOENT, Errno.EINVAL, Errno.EOPNOTSUPP];
 
+/** See nft-monitor.ts. */
+export interface FaultMonitor {
+  readonly fault: OperatingError | null;
+  /** A script has found nft crashing or missing. */
+  suspect(): void;
+}
+
+let monitor: FaultMonitor | null = null;
+
+export function setFaultMonitor(next: FaultMonitor | null): void {
+  monitor = next;
+}
+
+/** Why nft is known not to work on this host, or null. */
+export function nftFault(): OperatingError | null {
+  return monitor?.fault ?? null;
+}
+
+/** Each further attempt would leave a core dump. */
+function throwIfFaulty(): void {
+  if (monitor?.fault) throw monitor.fault;
+}
+
+function reported(error: OperatingError): OperatingError {
+  if (isNftFault(error)) monitor?.suspect();
+  return error;
+}
+
 /** Runs `script` and blocks until it is active. */
 export function nftSync(script: string): void {
-  const { error, status, stderr } = withScript(script, (stdio) =>
+  throwIfFaulty();
+  const outcome = withScript(script, (stdio) =>
     withInheritedPriority(() =>
       spawnSync('nft', ['-f', '-'], { stdio, timeout: TIMEOUT_MS, encoding: 'utf8' }),
     ),
   );
-  if (error !== undefined) throw failure(error, '');
-  if (status !== 0) throw failure(undefined, stderr);
+  if (outcome.status !== 0) throw reported(nftFailure(outcome, TIMEOUT_MS));
 }
 
 type Script = string | (() => string);
@@ -77,6 +115,7 @@ interface RunOptions {
   /** Ends nft. Its transaction may take effect all the same. */
   readonly signal?: AbortSignal;
   readonly isUrgent?: boolean;
+  readonly isDryRun?: boolean;
 }
 
 /** Runs `script` in a later turn. Resolves when it is active. */
@@ -94,12 +133,18 @@ export function nftUrgently(script: string, signal: AbortSignal): Promise<void> 
   return run(script, { timeoutMs: TIMEOUT_MS, signal, isUrgent: true });
 }
 
+/** Checks `script` without applying it, even if nft is known not to work. */
+export function nftDryRun(script: string): Promise<void> {
+  return inOwnTurn(() => run(script, { timeoutMs: TIMEOUT_MS, isDryRun: true }));
+}
+
 function run(script: Script, options: RunOptions): Promise<void> {
   return new Promise((resolve, reject) => {
-    const { timeoutMs, signal: abort, isUrgent = false } = options;
+    const { timeoutMs, signal: abort, isUrgent = false, isDryRun = false } = options;
     abort?.throwIfAborted();
+    if (!isDryRun) throwIfFaulty();
     const child = withScript(typeof script === 'string' ? script : script(), (stdio) =>
-      spawnPromptly('nft', ['-f', '-'], {
+      spawnPromptly('nft', [...(isDryRun ? ['-c'] : []), '-f', '-'], {
         stdio,
         isUrgent,
         signal: AbortSignal.timeout(timeoutMs),
@@ -115,10 +160,11 @@ function run(script: Script, options: RunOptions): Promise<void> {
     child.on('error', (cause) => {
       error = cause;
     });
-    child.once('close', (status) => {
+    child.once('close', (status, signal) => {
       abort?.removeEventListener('abort', end);
       if (status === 0) resolve();
-      else reject(status === NOT_FOUND_STATUS ? missing(error) : failure(error, stderr, timeoutMs));
+      else if (status === NOT_FOUND_STATUS) reject(reported(nftMissing(error)));
+      else reject(reported(nftFailure({ error, signal, stderr }, timeoutMs)));
     });
   });
 }
@@ -301,51 +347,42 @@ export async function readCounters(
 
 /** Whether a set in our table is empty or missing. Uses netlink, not the binary. */
 export function setIsEmpty(family: NftFamily, set: string, table = TABLE): boolean {
-  const socket = querySocket();
-  const payload = Buffer.concat([
+  return elementLists(family, set, table).every(({ length }) => length === 0);
+}
+
+/** The keys of a set without intervals; none if it is missing. Uses netlink, not the binary. */
+export function setKeys(family: NftFamily, set: string, table: string): Buffer[] {
+  const keys: Buffer[] = [];
+  for (const list of elementLists(family, set, table)) {
+    visitAttributes(list, 0, (_, start, end) => {
+      const key = decodeAttributes(list.subarray(start, end)).get(NFTA_SET_ELEM_KEY);
+      const value = key && decodeAttributes(key).get(NFTA_DATA_VALUE);
+      if (value !== undefined) keys.push(value);
+    });
+  }
+  return keys;
+}
+
+/** The payload of a request about all elements of a set. */
+export function elementsQuery(family: NftFamily, set: string, table: string): Buffer {
+  return Buffer.concat([
     Uint8Array.of(NftFamily[family], 0, 0, 0),
     attribute(NFTA_LIST_TABLE, cString(table)),
     attribute(NFTA_LIST_SET, cString(set)),
   ]);
+}
+
+function elementLists(family: NftFamily, set: string, table: string): Buffer[] {
+  const payload = elementsQuery(family, set, table);
   const what = `read the nft set ${set}`;
-  let empty = true;
+  let lists: Buffer[] = [];
   // Another program may have flushed the ruleset. A missing set counts as empty.
   unless([Errno.ENOENT], () => {
-    const messages = socket.dump({ type: NFT_MSG_GETSETELEM, payload, what });
-    empty = messages.every((message) => {
-      const attributes = decodeAttributes(message.payload.subarray(4));
-      return (attributes.get(NFTA_LIST_ELEMENTS)?.length ?? 0) === 0;
-    });
+    lists = querySocket()
+      .dump({ type: NFT_MSG_GETSETELEM, payload, what })
+      .flatMap((it) => decodeAttributes(it.payload.subarray(4)).get(NFTA_LIST_ELEMENTS) ?? []);
   });
-  return empty;
-}
-
-function missing(cause: Error | undefined): OperatingError {
-  return new OperatingError({
-    code: 'nft-missing',
-    message: 'the program nft is not installed',
-    hint: 'install the package nftables',
-    cause,
-  });
-}
-
-function failure(error: Error | undefined, stderr: string, timeoutMs = TIMEOUT_MS): OperatingError {
-  if (errorCode(error) === 'ENOENT') return missing(error);
-  if (errorCode(error) === 'ETIMEDOUT' || errorCode(error) === 'ABORT_ERR') {
-    return new OperatingError({
-      code: 'nft-slow',
-      message: `nft did not load a ruleset within ${timeoutMs / 1_000} s`,
-      hint: 'check whether this host is overloaded or its ruleset is very large',
-      cause: error,
-    });
-  }
-  const [firstLine = ''] = stderr.trim().split('\n');
-  return new OperatingError({
-    code: 'nft-failed',
-    message: `nft refused a ruleset: ${firstLine === '' ? (error?.message ?? '') : firstLine}`,
-    facts: { stderr },
-    cause: error,
-  });
+  return lists;
 }
 
 /** A value, or an anonymous set: one lookup per packet for any number of values. */

@@ -1,6 +1,8 @@
 /** Keeps an nftables table that is always replaced as a whole. */
+
 import { serial } from '../../base/serial.ts';
-import { countRules, type NftFamily, nft, querySocket, removeTable, tableExists } from './nft.ts';
+import { countRules, type NftFamily, nft, querySocket, tableExists } from './nft.ts';
+import { deleteTableLater } from './removal.ts';
 
 export interface TableScript {
   /** Replaces the table. */
@@ -31,7 +33,7 @@ export function keepTable(
     inTurn(async () => {
       if (script === null ? !tableExists(family, name) : isInstalled(script)) return;
       written = null;
-      await run(script?.text ?? removeTable(family, name));
+      await (script === null ? deleteTableLater(family, name, run) : run(script.text));
       written = script?.text ?? null;
     });
 }

@@ -29,12 +29,11 @@ import {
   hasTable,
   NETLINK_NETFILTER,
   nft,
-  nftSync,
   readCounter,
   removeTable,
   TABLE,
-  tableExists,
 } from '../nftables/nft.ts';
+import { deleteTable } from '../nftables/removal.ts';
 import { SELF_TEST_DEVICE, SelfTestDevice } from './self-test-device.ts';
 import { decodePacket, encodeSegment, type Segment, TcpFlag } from './self-test-packets.ts';
 
@@ -182,11 +181,11 @@ class TunSelfTest implements SelfTest {
   async close(): Promise<void> {
     this.#isClosed = true;
     this.#device?.close();
-    removeSelfTestTable();
+    deleteTable('inet', SELF_TEST_TABLE);
     // A test in progress may still be reading a dump or loading the table.
     await this.#queue(() => undefined);
     for (const socket of [this.#netfilter, this.#route, this.#ways]) socket.close();
-    removeSelfTestTable();
+    deleteTable('inet', SELF_TEST_TABLE);
   }
 
   #requireOpen(): void {
@@ -295,10 +294,6 @@ class TunSelfTest implements SelfTest {
       this.#requireOpen();
     }
   }
-}
-
-function removeSelfTestTable(): void {
-  if (tableExists('inet', SELF_TEST_TABLE)) nftSync(removeTable('inet', SELF_TEST_TABLE));
 }
 
 function planFor(server: Endpoint, { address, port }: Endpoint): ForwardPlan {

@@ -2,11 +2,11 @@
  * Runs host programs with limits on time and output size. Errors distinguish a missing program, a
  * failure and a timeout.
  */
-import { spawn } from 'node:child_process';
+import { type ChildProcess, spawn } from 'node:child_process';
 import { errorCode, OperatingError } from '../../base/errors.ts';
 
-/** The program is not installed, it failed, or it timed out. */
-export type ToolFailure = 'missing' | 'refused' | 'slow';
+/** The program is not installed, it failed, a signal ended it, or it timed out. */
+export type ToolFailure = 'missing' | 'refused' | 'crashed' | 'slow';
 
 export interface ToolOptions {
   readonly input?: string;
@@ -42,7 +42,7 @@ export async function runTool(
   const { code, error } = await ended;
   const isCutShort = kept.isCut && keep === 'first';
   if (code === 0 || isCutShort) return kept.text;
-  throw whyNot(program, error, child.killed, (await complaint).text);
+  throw whyNot(program, error, child, (await complaint).text);
 }
 
 /** Reads up to the limit, and closes the stream early if only its start is kept. */
@@ -72,7 +72,7 @@ async function bounded(
 function whyNot(
   program: string,
   cause: Error | undefined,
-  isKilled: boolean,
+  { killed, signalCode }: ChildProcess,
   complaint: string,
 ): OperatingError {
   const because = (code: ToolFailure, message: string): OperatingError =>
@@ -80,10 +80,11 @@ function whyNot(
   if (errorCode(cause) === 'ENOENT') {
     return because('missing', `the program ${program} is not installed`);
   }
-  if (isKilled) {
+  if (killed) {
     const seconds = TIMEOUT_MS / 1_000;
     return because('slow', `${program} is slow: it has not answered for ${seconds} s`);
   }
+  if (signalCode !== null) return because('crashed', `${program} was ended by ${signalCode}`);
   const [first = ''] = complaint.trim().split('\n');
   return because('refused', first || cause?.message || `${program} refused`);
 }

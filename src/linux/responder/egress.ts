@@ -3,6 +3,7 @@
  * are open only while the table filters them. After each change, the flows that contradict the
  * rules are deleted, because conntrack would go on giving them their former source.
  */
+
 import type { Millis } from '../../base/clock.ts';
 import { describeError } from '../../base/errors.ts';
 import type { Logger } from '../../base/log.ts';
@@ -15,9 +16,10 @@ import {
   nftPatiently,
   nftSync,
   querySocket,
-  removeTable,
   tableExists,
 } from '../nftables/nft.ts';
+import { isNftFault } from '../nftables/nft-errors.ts';
+import { deleteTable, deleteTableLater } from '../nftables/removal.ts';
 import { rawNow } from '../process/clock.ts';
 import { outdatedFlows, uncoveredFlows } from './egress-flows.ts';
 import {
@@ -41,20 +43,30 @@ const SECOND_SWEEP_MS: Millis = 3_000;
 
 /** Removes any agent's table and connections, and those of `known`. Returns what was removed. */
 export function removeEgress(known: Iterable<string> = []): string[] {
-  const exists = tableExists('inet', EGRESS_TABLE);
   const addresses = new Set([...known, ...vipsInTable()]);
-  if (exists) nftSync(removeTable('inet', EGRESS_TABLE));
+  const removed = deleteTable('inet', EGRESS_TABLE);
   endMatchingSync(querySocket(), addresses, uncoveredFlows(addresses, []));
-  return exists ? [`nft table inet ${EGRESS_TABLE}`] : [];
+  return removed;
 }
 
 /** Ends the translations of a killed agent, except those of `kept`. Returns what was removed. */
 export function limitEgress(kept: readonly string[]): string[] {
   const others = vipsInTable().filter((address) => !kept.includes(address));
-  if (others.length > 0) nftSync(disablingScript(others));
+  if (others.length > 0 && !tryNft(disablingScript(others))) return removeEgress();
   const addresses = new Set(others);
   endMatchingSync(querySocket(), addresses, uncoveredFlows(addresses, []));
   return others.map((address) => `egress from ${address}`);
+}
+
+/** False if nft crashes or is missing. */
+function tryNft(script: string): boolean {
+  try {
+    nftSync(script);
+    return true;
+  } catch (error) {
+    if (!isNftFault(error)) throw error;
+    return false;
+  }
 }
 
 function vipsInTable(): string[] {
@@ -121,12 +133,11 @@ export class NftEgress implements EgressTable {
   /** Leaves only the rules of these VIPs, for the next agent. */
   leave(addresses: ReadonlySet<string>): void {
     const rules = this.#wanted.filter(({ address }) => addresses.has(address));
-    if (rules.length === 0) {
+    this.#running?.abort();
+    if (rules.length === 0 || !tryNft(egressScript(rules).text)) {
       this.close();
       return;
     }
-    this.#running?.abort();
-    nftSync(egressScript(rules).text);
     this.#ports.setReplies(vipsOf(rules));
     endMatchingSync(querySocket(), this.#translated, uncoveredFlows(this.#translated, rules));
   }
@@ -187,7 +198,14 @@ export class NftEgress implements EgressTable {
     // A VIP that this script removes must not get its ports back while the script runs.
     this.#written = this.#written?.filter(({ address }) => vips.has(address)) ?? null;
     const { text, ruleCount } = egressScript(rules);
-    await nftPatiently(text, signal);
+    const run = (script: string): Promise<void> => nftPatiently(script, signal);
+    try {
+      await (rules.length === 0 ? deleteTableLater('inet', EGRESS_TABLE, run) : run(text));
+    } catch (error) {
+      // Rules that cannot be changed would go on translating to a VIP that has left.
+      if (isNftFault(error) && tableExists('inet', EGRESS_TABLE)) await this.#write([], signal);
+      throw error;
+    }
     signal.throwIfAborted();
     [this.#written, this.#ruleCount] = [rules, ruleCount];
     this.#openPorts();

@@ -71,6 +71,17 @@ test('reinstalling restarts it', async () => {
   assert.equal(await answer(lab.vip), 'n1');
 });
 
+test('killed while nft crashes, it leaves no redirect', async () => {
+  await booted.sh(`printf '#!/bin/sh\\nkill -SEGV $$' >/run/nft; chmod +x /run/nft
+    mount --bind /run/nft /usr/sbin/nft
+    systemctl kill --kill-who=main --signal=KILL holdfast-local`);
+  await until(async () => (await property('NRestarts')) === '1', { what: 'the restart' });
+  assert.equal((await lab.client.exec(['nft', 'list', 'tables'])).stdout, '');
+  await booted.sh(
+    'systemctl stop holdfast-local; umount /usr/sbin/nft; systemctl start holdfast-local',
+  );
+});
+
 test('killed, it is started again; stopped, it leaves nothing in the kernel', async () => {
   await booted.sh('systemctl kill --kill-who=main --signal=KILL holdfast-local');
   await until(async () => (await property('NRestarts')) === '1', { what: 'the restart' });

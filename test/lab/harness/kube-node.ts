@@ -11,7 +11,12 @@ export async function addNode(api: KubeApi, { name, address, address6 }: Host): 
 }
 
 /** The conntrack flags keep it from changing settings that all namespaces share. */
-export function startKubeProxy(api: KubeApi, host: Host, flags: readonly string[]): Child {
+export function startKubeProxy(
+  api: KubeApi,
+  host: Host,
+  flags: readonly string[],
+  env: Readonly<Record<string, string>> = {},
+): Child {
   const argv = [
     binary('kube-proxy'),
     `--kubeconfig=${api.kubeconfig}`,
@@ -22,5 +27,5 @@ export function startKubeProxy(api: KubeApi, host: Host, flags: readonly string[
     '--oom-score-adj=0',
     ...flags,
   ];
-  return host.spawn(argv, { log: 'kube-proxy' });
+  return host.spawn(argv, { log: 'kube-proxy', env });
 }

@@ -1,0 +1,60 @@
+/** Deletes our tables and empties our sets through netlink, which works whatever nft does. */
+import { Errno, unless } from '../libc.ts';
+import { attribute, cString } from '../netlink/message.ts';
+import type { NetlinkRequest } from '../netlink/socket.ts';
+import {
+  elementsQuery,
+  NFTA_TABLE_NAME,
+  NftFamily,
+  nft,
+  querySocket,
+  removeTable,
+  TABLE,
+  tableExists,
+} from './nft.ts';
+import { isNftFault } from './nft-errors.ts';
+
+/** linux/netfilter/nfnetlink.h, nf_tables.h */
+const NFNL_SUBSYS_NFTABLES = 10;
+const NFNL_MSG_BATCH_BEGIN = 16;
+const NFNL_MSG_BATCH_END = 17;
+const NFT_MSG_DELTABLE = (NFNL_SUBSYS_NFTABLES << 8) | 2;
+const NFT_MSG_DELSETELEM = (NFNL_SUBSYS_NFTABLES << 8) | 14;
+
+/** Blocks until the table is gone. Returns a description of it, if it was there. */
+export function deleteTable(family: NftFamily, name = TABLE): string[] {
+  if (!tableExists(family, name)) return [];
+  const header = Uint8Array.of(NftFamily[family], 0, 0, 0);
+  const payload = Buffer.concat([header, attribute(NFTA_TABLE_NAME, cString(name))]);
+  const description = `nft table ${family} ${name}`;
+  commit({ type: NFT_MSG_DELTABLE, payload, what: `delete the ${description}` });
+  return [description];
+}
+
+/** Prefers nft, because netlink blocks this thread during the transactions of other programs. */
+export async function deleteTableLater(
+  family: NftFamily,
+  name: string,
+  run: (script: string) => Promise<void> = nft,
+): Promise<void> {
+  try {
+    await run(removeTable(family, name));
+  } catch (error) {
+    if (!isNftFault(error)) throw error;
+    deleteTable(family, name);
+  }
+}
+
+/** Blocks until the set is empty. It need not exist. */
+export function flushSet(family: NftFamily, set: string, table = TABLE): void {
+  const payload = elementsQuery(family, set, table);
+  commit({ type: NFT_MSG_DELSETELEM, payload, what: `flush the nft set ${set}` });
+}
+
+function commit(request: NetlinkRequest): void {
+  // struct nfgenmsg, with the subsystem as its resource id.
+  const payload = Uint8Array.of(0, 0, 0, NFNL_SUBSYS_NFTABLES);
+  const begin = { type: NFNL_MSG_BATCH_BEGIN, payload };
+  const end = { type: NFNL_MSG_BATCH_END, payload };
+  unless([Errno.ENOENT], () => querySocket().transact(request, begin, end));
+}
