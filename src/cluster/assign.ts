@@ -232,7 +232,13 @@ function relayDuty(frontend: FrontendSpec, state: ClusterState, selfId?: NodeId)
   if (problem !== null) return { problem };
   const members = state.members.filter(({ joinsAs }) => joinsAs === 'voter');
   const awaited = members.filter((member) => relayMacs(member).length === 0);
-  const unproven = members.flatMap(({ id, address }) => {
+  const unproven = members.flatMap((member) => {
+    const { id, name, address, macs } = member;
+    // Only another data path can reach its backend.
+    if (macs.length > 0 && awaited.includes(member)) {
+      const problem = `${name} cannot relay: it lacks a working nft or the VIP's interface`;
+      return { address: hostOf(address), carriesEstablished: false, problem };
+    }
     const path = pathBetween(state.paths, { address: frontend.vip }, selfId ?? id, id);
     if (path.carriesNew) return [];
     const fault = path.fault && describeFault(state, path.fault);

@@ -75,7 +75,6 @@ scenario('doctor names the crash, and cleanup removes every table', async ({ lab
     const text = (await host.cli(['doctor'])).stdout.replaceAll(/\s+/g, ' ');
     for (const part of [crash, /kernel data paths/, /nftables 1\.1\.2 or later/])
       assert.match(text, part);
-    console.log(text);
   };
   await host.killAgent();
   await newerNft(host, newerTable);
@@ -85,7 +84,6 @@ scenario('doctor names the crash, and cleanup removes every table', async ({ lab
   await host.startAgent();
   await untilFinding([host], 'degraded', 'nft-unusable', crash);
   await assertExplained();
-  console.log((await host.cli(['status'])).stdout);
   await newerNft(host, 'delete table ip newer');
   await restart(host);
 });

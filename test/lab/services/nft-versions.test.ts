@@ -32,6 +32,8 @@ async function withCluster(
         (await statusOf(host)).frontends[0]?.dataPath === 'relay';
       await until(relays, { everyMs: 200, what: `${host.name} to relay` });
     }
+    for (const host of cluster.members) await addNode(cluster.api, host);
+    await cluster.expose('web', [4]);
     await play(cluster);
     assertNeverTwo(await observer.report(lab.vip));
   } catch (error) {
@@ -40,11 +42,10 @@ async function withCluster(
 }
 
 async function startProxies(cluster: ProxiedCluster, version: NftVersion): Promise<void> {
-  await cluster.expose('web', [4]);
   for (const host of cluster.members) {
-    await addNode(cluster.api, host);
-    const flags = ['--proxy-mode=nftables', '--iptables-sync-period=5s'];
-    startKubeProxy(cluster.api, host, flags, { PATH: pathWithNft(version) });
+    await cluster.proxies.get(host)?.stop();
+    const env = { PATH: pathWithNft(version) };
+    cluster.proxies.set(host, startKubeProxy(cluster.api, host, ['--proxy-mode=nftables'], env));
   }
 }
 
@@ -108,6 +109,8 @@ test('with nft 1.1.3, an upgrade from 0.8.0 revives a kube-proxy with 1.0.6', as
       await raft.settled();
       await until(() => canList(host), { what: `new tables on ${host.name}` });
     }
+    // kube-proxy 1.34.3 does not retry a failed synchronization by itself.
+    await startProxies(cluster, '1.0.6');
     await untilHealthy(members);
     assert.deepEqual((await traffic.stop()).streamEnds, []);
     await restartAndFailOver(cluster);

@@ -365,5 +365,6 @@ test('a NIC that carries only pools does not count against the relay', () => {
     return restored.spec.frontends.map((frontend) => frontendDuty(frontend, restored).relay);
   };
   assert.deepEqual(relayWith({ poolMacs: [second] }), [{ macs: [own], awaited: [] }]);
+  assert.match(JSON.stringify(relayWith({ poolMacs: [own, second] })), /n1 cannot relay/);
   assert.deepEqual(relayWith({}), [{ problem: 'n1 has several NICs on the VIP networks' }]);
 });
