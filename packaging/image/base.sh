@@ -15,15 +15,19 @@ trap 'rm -rf "$scratch"' EXIT
 cd "$scratch"
 mkdir -p root/var/lib/dpkg/status.d
 # shellcheck disable=SC2086 # a list of names
-"$debian" closure 'bookworm bookworm-security' "$architecture" $packages
+"$debian" closure 'trixie trixie-security' "$architecture" $packages
 
 for package in *.deb; do
   dpkg-deb --extract "$package" root
   # Vulnerability scanners read the package list from here.
   dpkg-deb --field "$package" >"root/var/lib/dpkg/status.d/$(dpkg-deb --field "$package" Package)"
 done
-printf 'ID=debian\nVERSION_ID="12"\nPRETTY_NAME="Holdfast image (Debian 12)"\n' >root/etc/os-release
-rm -rf root/usr/share/man root/usr/lib/*/gconv root/lib/systemd
+# The packages assume a merged /usr.
+for directory in bin sbin lib lib64; do
+  if [ -d "root/usr/$directory" ]; then ln -sT "usr/$directory" "root/$directory"; fi
+done
+printf 'ID=debian\nVERSION_ID="13"\nPRETTY_NAME="Holdfast image (Debian 13)"\n' >root/etc/os-release
+rm -rf root/usr/share/man root/usr/lib/*/gconv root/usr/lib/systemd
 find root/usr/share/doc -type f ! -name copyright -delete
 rm -rf "$target"
 mv root "$target"

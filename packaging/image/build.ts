@@ -75,7 +75,7 @@ export async function unpackImage(architecture: Architecture, target: string): P
 
 /** Where the last build unpacked Debian's packages. */
 export function baseLayerPath(architecture: Architecture): string {
-  return join(root, '.cache/image', platformNames[architecture]);
+  return join(root, '.cache/image/debian-13', platformNames[architecture]);
 }
 
 async function baseLayer(architecture: Architecture, reuse: boolean): Promise<string> {
@@ -95,8 +95,8 @@ async function writeProgramLayer(layer: string, program: ProgramOptions): Promis
   for (const name of ['install', 'uninstall', 'usr']) {
     await rm(join(home, name), { recursive: true });
   }
-  for (const name of ['bin', 'etc', 'tmp', 'usr/bin']) await mkdir(join(layer, name));
-  for (const name of applets) await symlink('busybox', join(layer, 'bin', name));
+  for (const name of ['etc', 'tmp', 'usr/bin']) await mkdir(join(layer, name));
+  for (const name of applets) await symlink('busybox', join(layer, 'usr/bin', name));
   await symlink('../lib/holdfast/bin/holdfast', join(layer, 'usr/bin/holdfast'));
   await cp(join(import.meta.dirname, supervisor), join(layer, 'usr/bin', supervisor));
   await writeFile(join(layer, 'etc/passwd'), 'root:x:0:0:root:/:/bin/sh\n');

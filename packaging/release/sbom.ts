@@ -78,7 +78,7 @@ function debianPackages(layer: string): readonly Component[] {
       const field = (key: string): string => control.match(`\n${key}: (.*)`)?.[1] ?? '';
       const version = field('Version');
       const id = [name, version].map(encodeURIComponent).join('@');
-      const purl = `pkg:deb/debian/${id}?arch=${field('Architecture')}&distro=debian-12`;
+      const purl = `pkg:deb/debian/${id}?arch=${field('Architecture')}&distro=debian-13`;
       return { type: 'library', name, version, purl };
     });
 }

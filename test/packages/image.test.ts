@@ -55,6 +55,7 @@ for (const [platform, architecture, emulator] of [
       await inImage(loader[platform], '--list', '/usr/sbin/nft'),
       /libnftables\S+ => \//,
     );
+    if (emulated.length === 0) assert.match(await inImage('/usr/sbin/nft', '-v'), /v1\.1\.3 /);
     await inImage('/bin/sh', '-n', '/usr/bin/holdfast');
   });
 }
