@@ -148,6 +148,14 @@ suite('a self-test', () => {
     assert.equal(await selfTest.run({ address: BACKENDS[0] ?? '', port: PORT }, way), null);
   });
 
+  test('adds no address to the host, and no route to the main table', async () => {
+    for (const address of BACKENDS)
+      assert.equal(await selfTest.run({ address, port: PORT }, way), null);
+    for (const listing of ['address', '-4 route', '-6 route']) {
+      assert.equal(run(`ip -oneline ${listing} show dev ${SELF_TEST_DEVICE}`), '');
+    }
+  });
+
   test('leaves no device or table behind', () => {
     assert.match(run(`ip link show ${SELF_TEST_DEVICE}`), /POINTOPOINT/);
     assert.match(run('nft list tables'), new RegExp(SELF_TEST_TABLE));

@@ -1,16 +1,19 @@
 /**
  * The self-test's TUN device: packets that this process writes arrive as if from a neighbor. The
- * kernel removes the device when the process exits.
+ * kernel removes the device and its routes when the process exits.
+ *
+ * It has routes instead of addresses, which other programs would take for the host's own: among
+ * them nss-myhostname, `hostname -I` and a CNI's autodetection.
  */
 import { closeSync, openSync, readSync, writeSync } from 'node:fs';
 import { defined } from '../../base/assert.ts';
 import { errorCode, OperatingError } from '../../base/errors.ts';
 import { parseIp } from '../../base/ip.ts';
-import { IFA_ADDRESS, IFA_LOCAL, RT_SCOPE_LINK } from '../constants.ts';
-import { check, interfaceIndex, ioctl, unless } from '../libc.ts';
+import { RT_SCOPE_LINK, RTA_DST, RTA_OIF, RTN_UNICAST } from '../constants.ts';
+import { check, Errno, interfaceIndex, ioctl, unless } from '../libc.ts';
 import { attribute, u32 } from '../netlink/message.ts';
 import { AF_INET, AF_INET6, NETLINK_ROUTE } from '../netlink/rtnetlink.ts';
-import { NetlinkSocket, NLM_F_CREATE, NLM_F_REPLACE } from '../netlink/socket.ts';
+import { NetlinkSocket, NLM_F_CREATE } from '../netlink/socket.ts';
 
 export const SELF_TEST_DEVICE = 'holdfast-try';
 
@@ -21,37 +24,29 @@ const OPEN_FLAGS = 2 | 0x800 | 0x80000;
 const TUNSETIFF = 0x400454ca;
 const IFF_TUN = 0x1;
 const IFF_NO_PI = 0x1000;
-/** linux/rtnetlink.h, linux/if_addr.h, linux/if.h */
+/** linux/rtnetlink.h, linux/if.h */
 const RTM_NEWLINK = 16;
-const RTM_NEWADDR = 20;
+const RTM_NEWROUTE = 24;
+const RT_TABLE_LOCAL = 255;
+const RTPROT_KERNEL = 2;
+const RT_SCOPE_HOST = 254;
+const RTN_LOCAL = 2;
 const IFF_UP = 1;
 const [IFLA_MTU, IFLA_AF_SPEC, IFLA_INET6_ADDR_GEN_MODE, IN6_ADDR_GEN_MODE_NONE] = [4, 26, 8, 1];
 const MAX_MTU_BYTES = 65_535;
-const IFA_CACHEINFO = 6;
-const IFA_F_NODAD = 2;
 /** The kernel has no IPv6. */
 const EAFNOSUPPORT = 97;
-const FOREVER = 0xffffffff;
 const MAX_PACKET_BYTES = 2_048;
-
-export interface DeviceAddress {
-  readonly address: string;
-  readonly prefixLength: number;
-}
 
 export class SelfTestDevice {
   /** Null once closed, because the number may be reused at once. */
   #fd: number | null = createTunDevice(SELF_TEST_DEVICE);
   readonly #buffer = Buffer.alloc(MAX_PACKET_BYTES);
 
-  /** One family at a time, because a host may have disabled the other. */
-  addAddress(address: DeviceAddress): void {
-    const socket = new NetlinkSocket(NETLINK_ROUTE);
-    try {
-      addAddress(socket, interfaceIndex(SELF_TEST_DEVICE), address);
-    } finally {
-      socket.close();
-    }
+  /** Makes `own` local, and `peer` reachable through the device. Idempotent. */
+  connect(socket: NetlinkSocket, own: string, peer: string): void {
+    addRoute(socket, own, RTN_LOCAL, RT_SCOPE_HOST);
+    addRoute(socket, peer, RTN_UNICAST, RT_SCOPE_LINK);
   }
 
   /** Injects a packet into this host's network stack. */
@@ -132,30 +127,19 @@ function start(name: string): void {
   }
 }
 
-/** Link-scoped or deprecated, so that other connections never use it as their source. */
-function addAddress(socket: NetlinkSocket, index: number, device: DeviceAddress): void {
-  const bytes = parseIp(device.address) ?? new Uint8Array(4);
-  const isV4 = bytes.length === 4;
-  const header = Buffer.alloc(8);
-  header.writeUInt8(isV4 ? AF_INET : AF_INET6, 0);
-  header.writeUInt8(device.prefixLength, 1);
-  header.writeUInt8(isV4 ? 0 : IFA_F_NODAD, 2);
-  header.writeUInt8(isV4 ? RT_SCOPE_LINK : 0, 3);
-  header.writeUInt32LE(index, 4);
-  // struct ifa_cacheinfo: preferred, valid, created, updated.
-  const lifetime = Buffer.alloc(16);
-  lifetime.writeUInt32LE(isV4 ? FOREVER : 0, 0);
-  lifetime.writeUInt32LE(FOREVER, 4);
+/** In the `local` table, which routing daemons do not export. */
+function addRoute(socket: NetlinkSocket, address: string, type: number, scope: number): void {
+  const bytes = defined(parseIp(address), `address ${address}`);
   const payload = Buffer.concat([
-    header,
-    attribute(IFA_LOCAL, bytes),
-    attribute(IFA_ADDRESS, bytes),
-    attribute(IFA_CACHEINFO, lifetime),
+    // struct rtmsg
+    Uint8Array.of(bytes.length === 4 ? AF_INET : AF_INET6, bytes.length * 8, 0, 0),
+    Uint8Array.of(RT_TABLE_LOCAL, RTPROT_KERNEL, scope, type),
+    u32(0),
+    attribute(RTA_DST, bytes),
+    attribute(RTA_OIF, u32(interfaceIndex(SELF_TEST_DEVICE))),
   ]);
-  socket.acknowledge({
-    type: RTM_NEWADDR,
-    flags: NLM_F_CREATE | NLM_F_REPLACE,
-    payload,
-    what: `add ${device.address} to ${SELF_TEST_DEVICE}`,
-  });
+  const what = `add a route to ${address} on ${SELF_TEST_DEVICE}`;
+  unless([Errno.EEXIST], () =>
+    socket.acknowledge({ type: RTM_NEWROUTE, flags: NLM_F_CREATE, payload, what }),
+  );
 }

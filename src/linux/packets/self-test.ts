@@ -42,8 +42,8 @@ const LET_IN = 'strangers';
 
 /** Chosen to avoid conflicts: IPv4 link-local, and a random IPv6 unique local prefix. */
 const ADDRESSES = {
-  4: { device: '169.254.72.69', client: '169.254.72.70', prefixLength: 30 },
-  6: { device: 'fd68:6f6c:6466:7472::1', client: 'fd68:6f6c:6466:7472::2', prefixLength: 126 },
+  4: { device: '169.254.72.69', client: '169.254.72.70' },
+  6: { device: 'fd68:6f6c:6466:7472::1', client: 'fd68:6f6c:6466:7472::2' },
 } as const;
 
 /** The same priorities as the forwarding table, ahead of other software. */
@@ -218,11 +218,8 @@ class TunSelfTest implements SelfTest {
     this.#requireOpen();
     enableForwarding(family, this.#deps.log ?? silentLogger);
     this.#device ??= new SelfTestDevice();
-    const { device: address, prefixLength } = ADDRESSES[family];
-    if (!this.#recentAddresses().some((row) => row.address === address)) {
-      this.#device.addAddress({ address, prefixLength });
-      this.#longList = null;
-    }
+    // One family at a time, because a host may have disabled the other.
+    this.#device.connect(this.#route, ADDRESSES[family].device, ADDRESSES[family].client);
     return this.#device;
   }
 
