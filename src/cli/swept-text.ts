@@ -5,14 +5,16 @@ export function sweptText(done: {
   readonly removed: readonly string[];
   readonly restored?: readonly string[];
   readonly failed?: readonly string[];
+  readonly inUse?: readonly string[];
   readonly mute?: readonly string[];
   readonly kept?: readonly string[];
 }): string {
-  const { removed, restored = [], failed = [], mute = [], kept = [] } = done;
+  const { removed, restored = [], failed = [], inUse = [], mute = [], kept = [] } = done;
   const lines = [
     ...removed.map((what) => `removed ${what}`),
     ...restored.map((what) => `restored ${what}`),
     ...failed.map((what) => `could not restore ${what}: run \`sysctl -w ${what}\``),
+    ...(inUse.length > 0 ? [`kept what containers on this host may need: ${abridged(inUse)}`] : []),
     ...(mute.length > 0 ? [keptText(mute)] : []),
     ...(kept.length > 0 ? [soleText(kept)] : []),
   ];

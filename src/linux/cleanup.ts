@@ -12,6 +12,7 @@ import { fencedLinks, removeFence, removeNftFence, removeTables } from './fence/
 import { removeGateways } from './gateway/gateway.ts';
 import { abortStranded } from './host/local-clients.ts';
 import { restoreSettings } from './host/settings.ts';
+import { sysctlsInUse } from './host/shared-sysctls.ts';
 import { notedUnmanaged, recordedUnmanaged } from './host/unmanaged-vips.ts';
 import { removeVirtualServers } from './ipvs/forwarder.ts';
 import { Errno, unless } from './libc.ts';
@@ -64,6 +65,8 @@ export interface Swept {
   readonly restored?: readonly string[];
   /** Those that could not be restored. */
   readonly failed?: readonly string[];
+  /** Those that stay, because other programs rely on them. */
+  readonly inUse?: readonly string[];
   /** VIPs that another program configured on this host, and that remain fenced. */
   readonly mute?: readonly string[];
   /** Service VIPs that no other member can hold, and that the kernel still serves. */
@@ -94,7 +97,8 @@ export function sweepBeforeAgent(): void {
   removeTables(['inet']);
   removeForwarding();
   removeVirtualServers();
-  sweepRelay();
+  // An agent without eBPF may not even list programs.
+  unless([Errno.EPERM], sweepRelay);
 }
 
 /** Removes the Service VIPs that an agent has left for its successor, if there will be none. */
@@ -116,7 +120,7 @@ export function sweepHost(places: {
   const unmanaged =
     places.dataDir === undefined ? [] : sweepUnmanaged(notedUnmanaged(places.dataDir));
   const removed = [...unmanaged, ...sweep(), ...sweepRelay(), ...removeGateways(), ...sweepIdle()];
-  const settings = restoreSettings(places.hostSettings);
+  const settings = restoreSettings(places.hostSettings, sysctlsInUse());
   const { cache } = places;
   if (cache === null || !existsSync(cache)) return { removed, ...settings };
   rmSync(cache, { recursive: true, force: true });

@@ -2,12 +2,14 @@
  * Sysctls on the real kernel: our changes and their side effects are restored, and later changes by
  * other programs are kept. Needs root.
  */
+
 import assert from 'node:assert/strict';
 import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { after, beforeEach, test } from 'node:test';
 import { silentLogger } from '../../src/base/log.ts';
+import { sweepHost } from '../../src/linux/cleanup.ts';
 import { enableForwarding } from '../../src/linux/host/forwarding-sysctls.ts';
 import {
   changeSetting,
@@ -97,3 +99,22 @@ test('changes recorded before a reboot are ignored', () => {
   assert.deepEqual(restoreSettings(file).restored, []);
   assert.equal(readSetting(announce), '2');
 });
+
+for (const [program, table] of [
+  ['kube-proxy', 'kube-proxy'],
+  ['Docker or a CNI', 'nat'],
+]) {
+  test(`forwarding stays on if ${program} has started since`, (t) => {
+    enableForwarding(4, silentLogger);
+    enableForwarding(6, silentLogger);
+    changeSetting(announce, '2');
+    const expected = { ...present(), [announce]: '1', 'net/ipv4/conf/eth1/send_redirects': '1' };
+    run(`nft add table ip ${table}`);
+    t.after(() => run('nft flush ruleset'));
+
+    const { inUse } = sweepHost({ hostSettings: file, cache: null });
+
+    assert.deepEqual(present(), expected);
+    assert.ok(inUse?.includes('net.ipv4.ip_forward=1'));
+  });
+}

@@ -110,13 +110,18 @@ export interface Restored {
   /** As sysctl(8) writes them: `net.ipv4.ip_forward=0`. */
   readonly restored: readonly string[];
   readonly failed: readonly string[];
+  /** The settings that stay because other programs rely on them. Absent rather than empty. */
+  readonly inUse?: readonly string[];
 }
 
 /**
  * Restores the settings recorded in `path`, and deletes the record. Skips those that were changed
- * since, or whose value sysctl.d(5) configures.
+ * since, whose value sysctl.d(5) configures, or that are in use.
  */
-export function restoreSettings(path: string): Restored {
+export function restoreSettings(
+  path: string,
+  isInUse = (_name: string): boolean => false,
+): Restored {
   const ledger = readLedger(path);
   const changed = Object.entries(ledger?.settings ?? {});
   // Read all before writing any, because one may overwrite another.
@@ -124,8 +129,13 @@ export function restoreSettings(path: string): Restored {
   ours.sort(([left], [right]) => Number(MASTERS.includes(right)) - Number(MASTERS.includes(left)));
   const restored: string[] = [];
   const failed: string[] = [];
-  for (const [name, { was }] of ours) {
+  const inUse: string[] = [];
+  for (const [name, { was, set }] of ours) {
     if (settingOf(name) === was) continue;
+    if (isInUse(name)) {
+      inUse.push(`${dotted(name)}=${set}`);
+      continue;
+    }
     try {
       writeFileSync(writablePath(name), was);
       restored.push(`${dotted(name)}=${was}`);
@@ -134,7 +144,7 @@ export function restoreSettings(path: string): Restored {
     }
   }
   rmSync(path, { force: true });
-  return { restored, failed };
+  return { restored, failed, ...(inUse.length > 0 && { inUse }) };
 }
 
 /** @param next the expected new value of each setting */
