@@ -50,6 +50,15 @@ export interface Call {
   readonly source: string;
 }
 
+/** A pod's reply, which names its Node, to a client of a Service's VIP or of a pod's address. */
+export interface Reply {
+  readonly at: number;
+  readonly address: string;
+  /** The Node of the pod that has this address; absent for a VIP. */
+  readonly pod?: string;
+  readonly server: string;
+}
+
 /** One reply to `status`. */
 export interface Sample {
   readonly member: string;
@@ -77,10 +86,19 @@ export interface History {
   readonly samples: Sample[];
   readonly answers: Answer[];
   readonly calls: Call[];
+  readonly replies: Reply[];
 }
 
 export function emptyHistory(state: State): History {
-  const lists = { periods: [], attempts: [], breaks: [], samples: [], answers: [], calls: [] };
+  const lists = {
+    periods: [],
+    attempts: [],
+    breaks: [],
+    samples: [],
+    answers: [],
+    calls: [],
+    replies: [],
+  };
   return { now: 0, judgedFrom: 0, states: [{ at: 0, state }], ...lists };
 }
 

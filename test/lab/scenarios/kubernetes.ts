@@ -2,13 +2,15 @@
  * The Kubernetes of a lane: a real API server that outlives the scenarios, because it takes longer
  * to start than one of them. It stands in for the EndpointSlice controller.
  */
+
 import { Host } from '../harness/host.ts';
 import { KubeApi } from '../harness/kube-api.ts';
 import { addNode } from '../harness/kube-node.ts';
 import { createLab, type Lab } from '../harness/lab.ts';
 import { addPodObject } from '../harness/partner.ts';
 import { must } from '../harness/shell.ts';
-import { type ServicePlan, vipsOf } from './scenario.ts';
+import { addressOf, workloads } from './ingress.ts';
+import { type Configuration, type ServicePlan, vipsOf } from './scenario.ts';
 import { KUBELET_PORT, POD_PORT } from './sockets.ts';
 import { SERVICE_PORT } from './traffic.ts';
 
@@ -116,6 +118,50 @@ export class Kubernetes {
         loadBalancerSourceRanges: sourceRanges[service.sourceRanges],
       },
     });
+  }
+
+  /** The Services of ingress.ts. The ingress is of another class, so that it gets no VIP. */
+  async createWorkloads(configuration: Configuration): Promise<void> {
+    for (const name of workloads) {
+      const owner = {
+        'kubernetes.io/service-name': name,
+        'endpointslice.kubernetes.io/managed-by': 'endpointslice-controller.k8s.io',
+      };
+      for (const family of [4, 6]) {
+        await this.api.call('POST', slices, {
+          metadata: { name: `${name}-${family}`, labels: { ...labels, ...owner } },
+          addressType: `IPv${family}`,
+          ports: portsOf(['tcp'], POD_PORT),
+        });
+      }
+      await this.api.call('POST', services, {
+        metadata: { name, labels },
+        spec: {
+          ipFamilyPolicy: 'RequireDualStack',
+          ports: portsOf(['tcp'], SERVICE_PORT),
+          ...(name === 'ingress' && {
+            type: 'LoadBalancer',
+            loadBalancerClass: 'example.com/other',
+          }),
+        },
+      });
+    }
+    await this.setWorkloads(configuration, []);
+  }
+
+  async setWorkloads({ hosts, clientNode }: Configuration, dead: readonly string[]): Promise<void> {
+    const nodes = hosts.filter(({ isNode }) => isNode).map(({ name }) => name);
+    for (const name of workloads) {
+      for (const family of [4, 6] as const) {
+        const endpoints = (name === 'ingress' ? [clientNode] : nodes).map((nodeName) => ({
+          nodeName,
+          targetRef: { uid: `${nodeName}-${this.#generations.get(nodeName) ?? 0}` },
+          addresses: [addressOf(name, nodeName, family)],
+          conditions: { ready: !dead.includes(nodeName) },
+        }));
+        await this.api.call('PATCH', `${slices}/${name}-${family}`, { endpoints });
+      }
+    }
   }
 
   async setPolicy(service: ServicePlan): Promise<void> {

@@ -17,8 +17,10 @@ import {
   sampleOf,
 } from './history.ts';
 import { Holders } from './holders.ts';
+import { runIngress } from './ingress.ts';
 import type { Kubernetes } from './kubernetes.ts';
 import { recordCalls } from './partner.ts';
+import { SETTLED_MS } from './reply-rule.ts';
 import { alarmOf, allServed, findings, unexcused, unrecovered, type Violation } from './rules.ts';
 import {
   clientsOf,
@@ -136,6 +138,7 @@ class Player {
     await this.#site.start();
     cleanup.defer(() => this.#traffic.abandon(places));
     cleanup.use(recordCalls(`${this.#site.namespaceOf('router')}`, this.#history));
+    cleanup.use(runIngress(this.#history, () => this.#site.namespaceOf('pod')));
     const { lab } = this.#site;
     const vips = clientsOf(this.#scenario.configuration).map(({ vip }) => vip);
     const holders = cleanup.use(new Holders(lab, await lab.observationPost(), this.#history, vips));
@@ -261,9 +264,11 @@ class Player {
     const heals = this.#heals.splice(0);
     if (heals.length === 0) return;
     for (const heal of heals) await heal();
-    // No rule covers connections that have met a fault.
+    // Connections to a VIP that have met a fault may hang. The ingress keeps its own, for rule 9.
     this.#traffic.closeConnections();
     await this.#recover();
+    const judgedAt = this.#history.now + SETTLED_MS + STATUS_EVERY_MS;
+    await this.#until(() => this.#history.now > judgedAt);
   }
 
   /** Waits for rule 4, checks the long-lived connections, and opens more. */

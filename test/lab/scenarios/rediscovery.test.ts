@@ -1,4 +1,4 @@
-/** The generated scenarios can fail: they find faults that 0.5.0 is known to have. */
+/** The generated scenarios can fail: they find faults that earlier releases are known to have. */
 import assert from 'node:assert/strict';
 import { after, test } from 'node:test';
 import { releases } from '../harness/released-build.ts';
@@ -39,3 +39,17 @@ for (const { seed, fault, finding } of knownFaults) {
     assert.match(found, finding, timeline);
   });
 }
+
+test('a pulled cable finds in 0.8.0: a redirected connection outlives the fault', async () => {
+  await lane[Symbol.asyncDispose]();
+  await using newer = new Lane(
+    releases.find(({ version }) => version === '0.8.0') ?? assert.fail(),
+  );
+  const scenario = generate(55);
+  const { hosts, clientNode } = scenario.configuration;
+  const victim = hosts.findLast((it) => it.isNode && it.role !== null && it.name !== clientNode);
+  const steps = [{ kind: 'cable', host: victim?.name ?? '', overlaps: false }] as const;
+  const { findings, error, timeline } = await newer.play({ ...scenario, steps });
+  assert.equal(error, null);
+  assert.deepEqual(new Set(findings.map(({ rule }) => rule)), new Set([9]), timeline);
+});

@@ -2,6 +2,7 @@
  * The rules, over a history. Pure. A verdict may lag and a client may miss a short outage, so
  * only what persists counts.
  */
+
 import { connectionsToDeadPods } from './dead-node-rule.ts';
 import { interruptedEgress, untranslatedPods } from './egress-rule.ts';
 import { exceptions } from './exceptions.ts';
@@ -16,10 +17,11 @@ import {
   type Span,
   within,
 } from './history.ts';
+import { misdirectedReplies } from './reply-rule.ts';
 import { type Client, isFault, membersOf } from './scenario.ts';
 
 export interface Violation extends Span {
-  readonly rule: 1 | 2 | 3 | 4 | 5 | 6 | 7 | 8;
+  readonly rule: 1 | 2 | 3 | 4 | 5 | 6 | 7 | 8 | 9;
   readonly message: string;
   readonly client?: Client;
   readonly member?: string;
@@ -63,6 +65,7 @@ export function findings(history: History): Violation[] {
     failedConnects,
     connectionsToDeadPods,
     interruptedEgress,
+    misdirectedReplies,
   ];
   return unexcused(
     history,

@@ -1,4 +1,5 @@
 /** The machines of a scenario on its network, and what runs on them. */
+
 import { withAgentOf } from '../harness/agent-view.ts';
 import { ApiServer } from '../harness/api-server.ts';
 import { asUnit } from '../harness/as-unit.ts';
@@ -24,6 +25,7 @@ import {
 } from '../harness/second-network.ts';
 import { must, run } from '../harness/shell.ts';
 import { podOf } from '../harness/spread-cluster.ts';
+import { addWorkloadAddresses } from './ingress.ts';
 import { type Kubernetes, podNetworks } from './kubernetes.ts';
 import { callPartner } from './partner.ts';
 import { controlPlaneVips, type HostPlan, type Place, type Scenario } from './scenario.ts';
@@ -81,6 +83,7 @@ export class Site {
     const { api } = this.kubernetes;
     for (const host of this.#nodes) await this.kubernetes.addNode(host);
     for (const service of services) await this.kubernetes.createService(service);
+    await this.kubernetes.createWorkloads(this.#scenario.configuration);
     const voters = hosts.filter(({ role }) => role === 'voter');
     await settleAll([
       this.#formCluster(),
@@ -293,6 +296,7 @@ export class Site {
   async #startNode(host: Host): Promise<void> {
     const hosts = this.lab.hosts.filter(({ name }) => !this.#offline.has(name));
     await addPod({ ...this.lab, hosts }, host, numberOf(host));
+    await addWorkloadAddresses(podOf(host).namespace, host.name);
     this.#kubelets.set(host, serveKubelet(host.namespace));
     this.startPod(host);
   }

@@ -13,7 +13,12 @@ export const KUBELET_PORT = 10_250;
 export const PAGE_BYTES = 100_000;
 const page = Buffer.alloc(PAGE_BYTES, 'p');
 
-export function connectIn(namespace: string, address: string, port: number): Socket {
+export function connectIn(
+  namespace: string,
+  address: string,
+  port: number,
+  localAddress?: string,
+): Socket {
   const family = isIP(address);
   return inNamespace(namespace, () =>
     connect({
@@ -21,6 +26,7 @@ export function connectIn(namespace: string, address: string, port: number): Soc
       port,
       family,
       noDelay: true,
+      ...(localAddress !== undefined && { localAddress }),
       lookup: (_name, _options, found) => found(null, address, family),
     }),
   );
@@ -47,7 +53,7 @@ export function serveKubelet(namespace: string): () => void {
  * Serves `whoami`, `page` and `echo` like api-server-child.ts, and replies to UDP with `name`.
  * Returns the function that kills it.
  */
-export function servePod(namespace: string, name: string): () => void {
+export function servePod(namespace: string, name: string, podPort = POD_PORT): () => void {
   const open = new Set<Socket>();
   const tcp = createServer({ noDelay: true }, (socket) => {
     open.add(socket);
@@ -58,8 +64,8 @@ export function servePod(namespace: string, name: string): () => void {
       else socket.on('data', () => socket.write(`${name}\n`)).write(`${name}\n`);
     });
   });
-  inNamespace(namespace, () => tcp.listen(POD_PORT));
-  const udp = bindIn(namespace, 6, POD_PORT);
+  inNamespace(namespace, () => tcp.listen(podPort));
+  const udp = bindIn(namespace, 6, podPort);
   udp.on('message', (_query, { port, address }) => udp.send(name, port, address, () => undefined));
   return () => {
     tcp.close();

@@ -291,6 +291,7 @@ export class Steps {
 
   async #publishEndpoints(): Promise<void> {
     const { services, deadPods: dead } = this.#state;
+    await this.#site.kubernetes.setWorkloads(this.#state, dead);
     for (const service of services) {
       const terminating = this.#terminating.get(service.name) ?? [];
       await this.#site.kubernetes.setEndpoints(service, { terminating, dead });

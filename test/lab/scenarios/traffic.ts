@@ -1,7 +1,9 @@
 /** The clients of a scenario: short attempts at a steady rate, and long-lived TCP connections. */
+
 import { isIP, type Socket } from 'node:net';
 import { apiServerPort } from '../harness/api-server.ts';
 import type { Attempt, History } from './history.ts';
+import { serverOf } from './pool.ts';
 import { replyDeadline } from './rules.ts';
 import { type Client, isOutside, type Place } from './scenario.ts';
 import { bindIn, connectIn, PAGE_BYTES } from './sockets.ts';
@@ -146,7 +148,8 @@ export class Traffic {
       isEstablished = true;
       socket.write(`${isLarge ? 'page' : 'whoami'}\n${padding}`);
     });
-    socket.on('data', () => {
+    socket.on('data', (reply) => {
+      if (!isLarge) this.#noteReply(client, reply);
       if (!isLarge || socket.bytesRead >= PAGE_BYTES) this.#finish(pending, null);
     });
     socket.on('error', (error) => fail(codeOf(error))).on('end', () => fail('closed'));
@@ -159,10 +162,16 @@ export class Traffic {
     const pending = { attempt, sentAt: attempt.at, resend, close: () => socket.close() };
     this.#pending.add(pending);
     socket.on('error', (error) => this.#finish(pending, codeOf(error)));
+    socket.on('message', (reply) => this.#noteReply(attempt.client, reply));
     socket.on('message', (_reply, { address }) =>
       this.#finish(pending, address === vip ? null : `a reply from ${address}`),
     );
     resend();
+  }
+
+  #noteReply({ vip, service }: Client, reply: Buffer | string): void {
+    const { now, replies } = this.#history;
+    if (service !== null) replies.push({ at: now, address: vip, server: serverOf(reply) });
   }
 
   #finish(pending: Pending, error: string | null): void {
@@ -178,6 +187,7 @@ export class Traffic {
     const connection: Connection = { client, socket, server: null, ...times };
     this.#connections.add(connection);
     socket.on('data', (reply) => {
+      this.#noteReply(client, reply);
       connection.server ??= String(reply).trim();
       connection.confirmedAt = connection.sentAt;
     });
