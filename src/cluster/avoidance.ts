@@ -55,6 +55,8 @@ export interface Steering extends Target {
   readonly sources: readonly string[] | null;
   /** The sources that are left out. */
   readonly except?: readonly string[];
+  /** The address is a pod's, so the connections must not outlive this rule. */
+  readonly isRedirect?: true;
   /** Applies only to this host's own connections, and after all other rules. */
   readonly isFromHost?: boolean;
   /** The mark that makes kube-proxy masquerade them, or 0. */

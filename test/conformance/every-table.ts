@@ -161,6 +161,7 @@ async function writeAvoidance(): Promise<void> {
       sources: pair(family, 50),
       except: [ip(family, 50)],
       mark: 0x4000,
+      isRedirect: true as const,
       targets: pair(family, 70).map((address) => ({ address, port: 8080 })),
     })),
   );

@@ -4,6 +4,7 @@ import { tcpAnswer } from '../../base/tcp-probe.ts';
 import { generateToken } from '../../cluster/state/tokens.ts';
 import { Lan } from '../../lan/agent/lan.ts';
 import { proxyKind } from '../../linux/avoidance/host.ts';
+import { endTranslated } from '../../linux/avoidance/redirected.ts';
 import { hasKubeIpvsDevice } from '../../linux/ipvs/kube-proxy.ts';
 import { openProbeSocket } from '../../linux/packets/probe-socket.ts';
 import { systemCrypto } from '../../pki/crypto.ts';
@@ -53,6 +54,7 @@ export function wireKubernetes(c: Components, link: AnnounceLink): Kubernetes {
     ownOperations: () => c.rpc.operations,
     isStopping: (id) => c.member.grants.grantor.isStopping(id),
     proxyKind,
+    endTranslated,
     proxySettings: async (address) =>
       parseProxySettings(await readProxyConfig(httpGet, address), address),
     kernel: () => {

@@ -1,20 +1,28 @@
 /**
  * Installs the table of rules.ts, and deals with the connections that were already waiting for a
  * dead endpoint: those that are not established are forgotten, and idle ones are made to notice a
- * reset.
+ * reset. Redirected connections end with their redirect.
  */
 
 import type { Millis } from '../../base/clock.ts';
 import { type IpFamily, ipFamily } from '../../base/ip.ts';
-import { inOwnTurn, inSlices, turnClock } from '../../base/slices.ts';
-import type { Rules, Target } from '../../cluster/avoidance.ts';
+import { sameData } from '../../base/same-data.ts';
+import { inSlices, turnClock } from '../../base/slices.ts';
+import type { Rules, Steering, Target } from '../../cluster/avoidance.ts';
 import { type Connection, Conntrack } from '../netlink/conntrack.ts';
-import { countRules, nft, querySocket } from '../nftables/nft.ts';
-import { deleteTableLater } from '../nftables/removal.ts';
-import { nudge } from '../packets/nudge.ts';
-import { AVOID_TABLE, avoidScript, renewScript } from './rules.ts';
+import { countRules, nft, querySocket, setIsEmpty } from '../nftables/nft.ts';
+import { isNftFault } from '../nftables/nft-errors.ts';
+import { deleteTableLater, flushSet } from '../nftables/removal.ts';
+import { endOutdated, nudgeInTurns } from './redirected.ts';
+import {
+  ACTIVE_SET,
+  AVOID_TABLE,
+  avoidScript,
+  expireScript,
+  redirectedAddresses,
+  renewScript,
+} from './rules.ts';
 
-const NUDGES_PER_TURN = 64;
 const DNS_PORT = 53;
 
 export class Avoidance {
@@ -22,13 +30,22 @@ export class Avoidance {
   #installed: Rules | null = null;
   /** The rules and addresses whose earlier connections have been dealt with. */
   #settled: ReadonlySet<string> = new Set();
+  /** The pod addresses that may have redirected connections. */
+  #redirected: ReadonlySet<string> = new Set();
 
   async apply(rules: Rules, lifeMs: Millis): Promise<void> {
     const isFlushed = countRules(querySocket(), 'inet', AVOID_TABLE) === 0;
     if (rules === this.#installed && !isFlushed) return nft(renewScript);
     // Since a flush, connections have gone to the dead endpoints again.
     if (isFlushed) this.#settled = new Set();
-    await nft(await inSlices(turnClock(), avoidScript(rules, lifeMs)));
+    const redirects = redirectsOf(rules);
+    const isSame = this.#installed !== null && sameData(redirects, redirectsOf(this.#installed));
+    const mayBeOutdated = isSame ? new Set<string>() : this.#redirected;
+    this.#installed = null;
+    this.#redirected = this.#redirected.union(redirectedAddresses(rules));
+    await nft(await inSlices(turnClock(), avoidScript(rules, lifeMs, [...this.#redirected])));
+    await endOutdated(this.#conntrack, mayBeOutdated, redirects);
+    this.#redirected = redirectedAddresses(rules);
     const { steered, avoided, resetPods, resetHosts } = rules;
     const isNew = (key: string): boolean => !this.#settled.has(key);
     const keys = [...steered.map(keyOf), ...avoided.map((it) => `${keyOf(it)} ${it.endpoint}`)];
@@ -39,7 +56,12 @@ export class Avoidance {
   }
 
   async remove(): Promise<void> {
-    [this.#installed, this.#settled] = [null, new Set()];
+    this.#installed = null;
+    this.#settled = new Set();
+    // The table goes last, so that it rejects the connections if the agent is killed meanwhile.
+    if (this.#redirected.size > 0) await expire();
+    await endOutdated(this.#conntrack, this.#redirected, []);
+    this.#redirected = new Set();
     await deleteTableLater('inet', AVOID_TABLE);
   }
 
@@ -69,15 +91,23 @@ export class Avoidance {
     const isDead = ({ to, answers: { address } }: Connection): boolean =>
       podSet.has(address) || (hostSet.has(address) && to.address !== address);
     for (const family of familiesOf([...pods, ...hosts])) {
-      const idle = await this.#conntrack.find(
-        family,
-        'answered',
-        (it, protocol) => protocol === 'tcp' && it.state === 'open' && isDead(it),
-      );
-      for (let at = 0; at < idle.length; at += NUDGES_PER_TURN)
-        await inOwnTurn(async () => nudge(idle.slice(at, at + NUDGES_PER_TURN)));
+      await nudgeInTurns(await this.#conntrack.find(family, 'answered', isDead));
     }
   }
+}
+
+async function expire(): Promise<void> {
+  if (setIsEmpty('inet', ACTIVE_SET, AVOID_TABLE)) return;
+  try {
+    await nft(expireScript);
+  } catch (error) {
+    if (!isNftFault(error)) throw error;
+    flushSet('inet', ACTIVE_SET, AVOID_TABLE);
+  }
+}
+
+function redirectsOf({ steered }: Rules): readonly Steering[] {
+  return steered.filter(({ isRedirect }) => isRedirect);
 }
 
 function keyOf({ address, protocol, port }: Target & { readonly protocol: string }): string {

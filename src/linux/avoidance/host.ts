@@ -5,10 +5,12 @@ import { interfaceIndex } from '../libc.ts';
 import { hasLegacyTable } from '../nftables/legacy-tables.ts';
 import { hasChain, querySocket, tableExists } from '../nftables/nft.ts';
 import { deleteTable } from '../nftables/removal.ts';
+import { endRecorded } from './redirected.ts';
 import { AVOID_TABLE } from './rules.ts';
 
 /** Removes the table, and the netdev table of 0.7.0. Returns descriptions of what was removed. */
 export function removeAvoidance(): string[] {
+  endRecorded();
   return [...deleteTable('netdev', AVOID_TABLE), ...deleteTable('inet', AVOID_TABLE)];
 }
 

@@ -15,6 +15,8 @@ import { declareSet } from '../nftables/sets.ts';
 export const AVOID_TABLE = `${TABLE}_avoid`;
 /** Before conntrack. */
 const RAW = -300;
+/** After conntrack. Behind a bridge, a reset after DNAT would have the wrong source. */
+const BEFORE_DNAT = -150;
 /** After the NAT chains of the control-plane VIP, and before kube-proxy's (-100). */
 const BEFORE_PROXY = -105;
 /** After DNAT (-100), and before the filters, which reject what they do not know. */
@@ -22,7 +24,10 @@ const AFTER_DNAT = -90;
 /** After kube-proxy's masquerading (100), which must see its mark in order to clear it. */
 const AFTER_SNAT = 105;
 /** All rules depend on this set, whose elements expire. */
-const isActive = 'meta l4proto @active';
+export const ACTIVE_SET = 'active';
+const isActive = `meta l4proto @${ACTIVE_SET}`;
+/** The pod addresses that may have redirected connections. These elements do not expire. */
+export const REDIRECTED_SETS = { ip: 'redirected_ip', ip6: 'redirected_ip6' } as const;
 
 const families = [
   { ip: 'ip', type: 'ipv4_addr', has: (address: string): boolean => !address.includes(':') },
@@ -30,27 +35,42 @@ const families = [
 ] as const;
 const protocols = ['tcp', 'udp'] as const;
 
-export function* avoidScript(rules: Rules, lifeMs: Millis): Work<string> {
+/** @param redirected see {@link REDIRECTED_SETS} */
+export function* avoidScript(
+  rules: Rules,
+  lifeMs: Millis,
+  redirected: readonly string[],
+): Work<string> {
   const check = [
     `ct status & (dnat | confirmed) == dnat ${isActive} jump drops`,
     `ct direction original ${isActive} jump resets`,
   ];
   const parts = [
-    declareSet('active', ['inet_proto'], {
+    declareSet(ACTIVE_SET, ['inet_proto'], {
       settings: ['flags timeout', `timeout ${lifeMs}ms`],
       elements: protocols,
     }),
     ...(yield* steering(rules)),
     ...drops(rules),
     ...resets(rules),
+    ...endedRedirects(rules, redirected),
+    // conntrack would take the segments of packets/nudge.ts for new connections, and change ports.
+    chain('nudges', [
+      `type filter hook output priority ${RAW};`,
+      'tcp flags == ack tcp sequence 0 tcp ackseq 0 notrack',
+    ]),
     ...['forward', 'output'].map((hook) => baseChain('filter', hook, AFTER_DNAT, check)),
   ];
   return replaceTable('inet', parts.join(''), AVOID_TABLE);
 }
 
-export const renewScript =
-  `flush set inet ${AVOID_TABLE} active\n` +
-  `add element inet ${AVOID_TABLE} active { ${protocols.join(', ')} }\n`;
+export const expireScript = `flush set inet ${AVOID_TABLE} ${ACTIVE_SET}\n`;
+const activation = `add element inet ${AVOID_TABLE} ${ACTIVE_SET} { ${protocols.join(', ')} }\n`;
+export const renewScript = expireScript + activation;
+
+export function redirectedAddresses({ steered }: Pick<Rules, 'steered'>): Set<string> {
+  return new Set(steered.flatMap(({ isRedirect, address }) => (isRedirect ? address : [])));
+}
 
 function* steering({ steered, hairpins }: Rules): Work<string[]> {
   if (steered.length === 0) return [];
@@ -136,11 +156,31 @@ function resets({ resetPods, resetHosts }: Rules): string[] {
       declareSet(`hosts_${ip}`, [type], { elements: resetHosts.filter(has) }),
     ]),
     chain('resets', rejects),
-    // conntrack would take the segments of packets/nudge.ts for new connections, and change ports.
-    chain('nudges', [
-      `type filter hook output priority ${RAW};`,
-      'tcp flags == ack tcp sequence 0 tcp ackseq 0 notrack',
+  ];
+}
+
+/** Rejects what conntrack still translates after its redirect has ended or expired. */
+function endedRedirects(rules: Rules, redirected: readonly string[]): string[] {
+  if (redirected.length === 0) return [];
+  const current = [...redirectedAddresses(rules)];
+  const admissions = families.map(({ ip }) => `${ip} daddr @redirecting_${ip} ${isActive} accept`);
+  const selections = families.map(
+    ({ ip }) =>
+      `ct status dnat ct direction original ${ip} daddr @${REDIRECTED_SETS[ip]} goto redirected`,
+  );
+  return [
+    ...families.flatMap(({ ip, type, has }) => [
+      declareSet(REDIRECTED_SETS[ip], [type], { elements: redirected.filter(has) }),
+      declareSet(`redirecting_${ip}`, [type], { elements: current.filter(has) }),
     ]),
+    chain('redirected', [
+      ...admissions,
+      // A lookup during a renewal can miss both the old element and the new one.
+      ...admissions,
+      'meta l4proto tcp counter reject with tcp reset',
+      'counter reject',
+    ]),
+    baseChain('filter', 'prerouting', BEFORE_DNAT, selections),
   ];
 }
 

@@ -44,6 +44,7 @@ const FILTER_PROTO_NUM = 1 << 3;
 /** IPS_SEEN_REPLY (linux/netfilter/nf_conntrack_common.h), in the last byte. */
 const SEEN_REPLY = 1 << 1;
 const ASSURED = 1 << 2;
+const DST_NAT = 1 << 5;
 /** The TCP states of a closed connection (linux/netfilter/nf_conntrack_tcp.h). */
 const TCP_CONNTRACK_TIME_WAIT = 7;
 const TCP_CONNTRACK_CLOSE = 8;
@@ -64,6 +65,7 @@ export interface Endpoint {
 export type ConnectionState = 'open' | 'reset' | 'closed';
 
 export interface Connection {
+  readonly protocol: Protocol;
   readonly client: Endpoint;
   /** The original destination. */
   readonly to: Endpoint;
@@ -88,6 +90,18 @@ export interface Connection {
 const MAX_FILTERED = 8;
 
 type ConnectionTest = (connection: Connection, protocol: Protocol) => boolean;
+
+/** What the kernel can select by status. Kernels before 5.15 ignore that, and need `has`. */
+const selections = {
+  answered: { mask: SEEN_REPLY, status: SEEN_REPLY, has: (it: Connection) => it.isAnswered },
+  unanswered: { mask: SEEN_REPLY, status: 0, has: (it: Connection) => !it.isAnswered },
+  translated: { mask: DST_NAT, status: DST_NAT, has: isTranslated },
+} as const;
+
+/** Whether DNAT has given it another address. */
+export function isTranslated({ to, answers }: Connection): boolean {
+  return to.address !== answers.address;
+}
 
 /** Returns whether the connection is to be deleted. */
 type Visitor = (connection: Connection) => boolean;
@@ -150,17 +164,17 @@ export class Conntrack {
     });
   }
 
-  /** The matching TCP and UDP connections among those that have, or have not, seen a reply. */
+  /** The matching TCP and UDP connections among those with a status. */
   find(
     family: IpFamily,
-    among: 'answered' | 'unanswered',
+    among: keyof typeof selections,
     fits: (connection: Connection, protocol: Protocol) => boolean,
   ): Promise<readonly Connection[]> {
-    const isAnswered = among === 'answered';
+    const { mask, status, has } = selections[among];
     const payload = Buffer.concat([
       header(family === 6 ? AF_INET6 : AF_INET),
-      attribute(CTA_STATUS, Uint8Array.of(0, 0, 0, isAnswered ? SEEN_REPLY : 0)),
-      attribute(CTA_STATUS_MASK, Uint8Array.of(0, 0, 0, SEEN_REPLY)),
+      attribute(CTA_STATUS, Uint8Array.of(0, 0, 0, status)),
+      attribute(CTA_STATUS_MASK, Uint8Array.of(0, 0, 0, mask)),
     ]);
     const request = { type: IPCTNL_MSG_CT_GET, payload, what: `list ${among} connections` };
     return this.#inTurn(async () => {
@@ -169,8 +183,7 @@ export class Conntrack {
         this.#socket.dumpInTurns(request, (message) => {
           for (const protocol of ['tcp', 'udp'] as const) {
             const it = decodeConnection(message.payload, PROTOCOL_NUMBERS[protocol]);
-            // Kernels before 5.15 ignore the filter.
-            if (it?.isAnswered === isAnswered && fits(it, protocol)) found.push(it);
+            if (it !== null && has(it) && fits(it, protocol)) found.push(it);
           }
         }),
       );
@@ -249,10 +262,12 @@ export function endMatchingSync(
   socket: NetlinkSocket,
   addresses: ReadonlySet<string>,
   fits: ConnectionTest,
+  beforeDeletion?: (ofOneFamily: readonly Connection[]) => void,
 ): void {
   for (const { request, match } of familyListings(addresses, fits)) {
-    for (const { key } of socket.dump(request).flatMap(({ payload }) => match(payload)))
-      deleteEntry(socket, key);
+    const found = socket.dump(request).flatMap(({ payload }) => match(payload));
+    beforeDeletion?.(found);
+    for (const { key } of found) deleteEntry(socket, key);
   }
 }
 
@@ -269,7 +284,7 @@ function familyListings(addresses: ReadonlySet<string>, fits: ConnectionTest): F
       return connection !== null && fits(connection, protocol) ? connection : [];
     });
   return [...families].map((family) => ({
-    request: { type: IPCTNL_MSG_CT_GET, payload: header(family), what: 'list egress connections' },
+    request: { type: IPCTNL_MSG_CT_GET, payload: header(family), what: 'list all connections' },
     match,
   }));
 }
@@ -325,6 +340,7 @@ function decodeConnection(bytes: Buffer, protocol: number): Connection | null {
   const key = id === undefined ? ends : Buffer.concat([ends, attribute(CTA_ID, id)]);
   const state = stateOf(attributes.get(CTA_PROTOINFO));
   return {
+    protocol: protocol === PROTOCOL_NUMBERS.tcp ? 'tcp' : 'udp',
     client: to.source,
     to: to.destination,
     answers: answers.source,

@@ -51,7 +51,7 @@ const conditions = {
 
 export interface DeadNodesDeps
   extends ProbeDeps,
-    Pick<AvoidingMemberDeps, 'log' | 'kernel' | 'proxyKind' | 'proxySettings'> {
+    Pick<AvoidingMemberDeps, 'log' | 'kernel' | 'endTranslated' | 'proxyKind' | 'proxySettings'> {
   readonly node: Pick<ClusterNode, 'view' | 'onView' | 'raftStatus'>;
   readonly operationsOf: (id: string) => AvoidanceOperations;
   /** Only the leader knows. */

@@ -55,7 +55,7 @@ export interface Pod {
   readonly node: string | null;
   readonly id: string;
   readonly services: readonly string[];
-  /** It is behind a LoadBalancer Service, so its connections to dead pods may be redirected. */
+  /** It counts as an ingress controller, so its connections to dead pods may be redirected. */
   readonly isIngress?: true;
   /** Any other such pod of its Services can take its place. */
   readonly isReplica?: true;
@@ -188,11 +188,15 @@ function podsOf(
       known.length === all.length &&
       new Set(keys.map(namespaceOf)).size === 1 &&
       own.every((it) => it?.isExempt === false);
-    const isDistinct =
-      own.some((it) => it?.hasDistinctPods) || all.some(({ endpoint }) => endpoint.hasIdentity);
+    const hasIdentity = all.some(({ endpoint }) => endpoint.hasIdentity);
+    const isDistinct = hasIdentity || own.some((it) => it?.hasDistinctPods);
+    const isIngress = own.some((it) => it?.asksForRedirects || (it?.isWebEntry && !hasIdentity));
     return {
-      ...{ address, node: isUnique ? node : null, id: podId ?? '', services: keys },
-      ...(isEligible && own.some((it) => it?.isLoadBalancer) && { isIngress: true as const }),
+      address,
+      node: isUnique ? node : null,
+      id: podId ?? '',
+      services: keys,
+      ...(isEligible && isIngress && { isIngress: true as const }),
       ...(isEligible && !isDistinct && { isReplica: true as const }),
     };
   });

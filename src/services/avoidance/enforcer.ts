@@ -63,7 +63,17 @@ export class Enforcer {
       await this.#write(written);
     } while (written !== this.#wanted);
     this.#isWriting = false;
-    if (written) this.#renewal = this.#deps.clock.after(RENEW_MS, () => void this.#converge());
+    if (written !== null || this.#failure !== '') this.#repeatLater();
+  }
+
+  #repeatLater(): void {
+    const { clock } = this.#deps;
+    const expiresAt = clock.now() + RULE_LIFE_MS;
+    this.#renewal = clock.after(RENEW_MS, () => {
+      // After a hang, new pods may have the dead ones' addresses. The member must catch up first.
+      if (clock.now() > expiresAt) this.#repeatLater();
+      else void this.#converge();
+    });
   }
 
   async #write(wanted: Enforced | null): Promise<void> {
@@ -77,7 +87,8 @@ export class Enforcer {
         log.info('services.avoiding-nodes', { deadNode });
       for (const deadNode of before.difference(after))
         log.info('services.avoidance-ended', { deadNode });
-      [this.#installed, this.#failure] = [wanted, ''];
+      this.#installed = wanted;
+      this.#failure = '';
     } catch (error) {
       const reason = describeError(error);
       if (reason !== this.#failure) log.warn('services.avoidance-failed', { reason });

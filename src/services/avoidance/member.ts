@@ -2,6 +2,7 @@
  * What every member does about silent nodes: it probes them, plans from its own copy of the map,
  * and installs the rules. Only the resets are the leader's decision.
  */
+
 import type { Millis } from '../../base/clock.ts';
 import { describeError } from '../../base/errors.ts';
 import { inSlices } from '../../base/slices.ts';
@@ -9,6 +10,7 @@ import type { MemberKubelet, NodePlan, Target } from '../../cluster/avoidance.ts
 import { Enforcer, type EnforcerDeps } from './enforcer.ts';
 import type { MapStore } from './map-store.ts';
 import { isDown, NodeWatch, type NodeWatchDeps } from './node-watch.ts';
+import { Orphans, type OrphansDeps } from './orphans.ts';
 import {
   type LocalProxy,
   noOutcome,
@@ -21,7 +23,10 @@ import { mergePlans } from './validate.ts';
 
 const PROXY_REFRESH_MS: Millis = 5_000;
 
-export interface AvoidingMemberDeps extends EnforcerDeps, Omit<NodeWatchDeps, 'isFrozen'> {
+export interface AvoidingMemberDeps
+  extends EnforcerDeps,
+    OrphansDeps,
+    Omit<NodeWatchDeps, 'isFrozen'> {
   readonly store: MapStore;
   readonly proxyKind: () => Omit<LocalProxy, 'settings'>;
   /** Never rejects. */
@@ -43,6 +48,7 @@ export class AvoidingMember {
   readonly #deps: AvoidingMemberDeps;
   readonly #watch: NodeWatch;
   readonly #enforcer: Enforcer;
+  readonly #orphans: Orphans;
   #planner: Planner | null = null;
   #isPlanning = false;
   #outcome = noOutcome;
@@ -54,6 +60,7 @@ export class AvoidingMember {
     this.#deps = deps;
     this.#watch = new NodeWatch({ ...deps, isFrozen: () => deps.store.isFrozen });
     this.#enforcer = new Enforcer(deps);
+    this.#orphans = new Orphans(deps);
   }
 
   /** The same array for as long as nothing changes. */
@@ -69,6 +76,7 @@ export class AvoidingMember {
   /** Call at each change, and regularly while there are suspects. Then call {@link enforce}. */
   update({ silent, isCorroborated, self, avoids, apiServers }: Situation): void {
     const { store } = this.#deps;
+    if (self !== undefined) this.#orphans.check(store.map, self.node);
     this.#watch.setSilent(silent, isCorroborated);
     const verdicts = this.#watch.verdicts();
     // During the probes, so that the first rules can steer.

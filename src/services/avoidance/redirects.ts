@@ -59,7 +59,16 @@ export function* planRedirects(
     const sources = sourcesOf.get(ipFamily(address)) ?? [];
     const except = sources.filter((it) => pods.get(it)?.services.some((key) => services.has(key)));
     if (except.length < sources.length)
-      redirects.push({ address, protocol, port, sources, except, mark: 0, targets });
+      redirects.push({
+        address,
+        protocol,
+        port,
+        sources,
+        except,
+        mark: 0,
+        targets,
+        isRedirect: true,
+      });
   }
   return redirects;
 }

@@ -5,6 +5,7 @@ import { canonicalSubnet } from '../../base/subnet.ts';
 
 export const redirectAnnotation = 'holdfast/redirect-dead-pods';
 
+const webPorts: readonly number[] = [80, 443];
 /** A StatefulSet numbers its pods. A Deployment's random suffix can consist of digits too. */
 const ordinal = /-\d+$/;
 const deploymentSuffix = /-[bcdf4-9]{8,10}-\d{5}$/;
@@ -35,11 +36,14 @@ export interface ServiceSummary {
   /** Null if another proxy than kube-proxy serves it. */
   readonly externalPolicy: string | null;
   readonly hasAffinity: boolean;
-  readonly isLoadBalancer: boolean;
+  /** A LoadBalancer Service with port 80 or 443, as an ingress controller has. */
+  readonly isWebEntry: boolean;
   /** A client that connects to one of its pods may mean that pod and no other. */
   readonly hasDistinctPods: boolean;
   /** By {@link redirectAnnotation}. */
   readonly isExempt: boolean;
+  /** By the same annotation: its pods are redirected as clients, whatever they are. */
+  readonly asksForRedirects: boolean;
 }
 
 export interface SliceEndpoint {
@@ -72,7 +76,8 @@ export function serviceSummary({ metadata = {}, spec = {}, status }: V1Service):
   const ranges = spec.loadBalancerSourceRanges?.slice(0, MAX_SOURCE_RANGES) ?? [];
   const isKubeProxy = metadata.labels?.['service.kubernetes.io/service-proxy-name'] === undefined;
   const hasAffinity = spec.sessionAffinity === 'ClientIP';
-  const redirects = metadata.annotations?.[redirectAnnotation] ?? 'true';
+  const redirects = metadata.annotations?.[redirectAnnotation]?.trim().toLowerCase();
+  const hasWebPort = spec.ports?.some(({ port }) => webPorts.includes(port)) === true;
   return {
     key: `${metadata.namespace}/${metadata.name}`,
     clusterIps,
@@ -88,11 +93,12 @@ export function serviceSummary({ metadata = {}, spec = {}, status }: V1Service):
     isInternalClusterWide: isKubeProxy && spec.internalTrafficPolicy !== 'Local',
     externalPolicy: isKubeProxy ? (spec.externalTrafficPolicy ?? 'Cluster') : null,
     hasAffinity,
-    isLoadBalancer: spec.type === 'LoadBalancer',
+    isWebEntry: spec.type === 'LoadBalancer' && hasWebPort,
     hasDistinctPods:
       clusterIps.length === 0 || hasAffinity || spec.publishNotReadyAddresses === true,
     // A misspelled "false" must exempt it too.
-    isExempt: redirects.trim().toLowerCase() !== 'true',
+    isExempt: redirects !== undefined && redirects !== 'true',
+    asksForRedirects: redirects === 'true',
   };
 }
 

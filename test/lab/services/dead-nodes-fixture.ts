@@ -16,7 +16,7 @@ import { nodesIn, startServicePod } from '../harness/sampler.ts';
 import { untilHealthy } from '../harness/service.ts';
 import { podOf } from '../harness/spread-cluster.ts';
 
-const slices = '/apis/discovery.k8s.io/v1/namespaces/default/endpointslices';
+export const slices = '/apis/discovery.k8s.io/v1/namespaces/default/endpointslices';
 export const services = '/api/v1/namespaces/default/services';
 /** As DNS, whose clients reuse their UDP ports. */
 export const PORT = 53;

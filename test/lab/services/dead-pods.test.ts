@@ -65,7 +65,7 @@ test("an ingress is redirected from a dead pod's own address, within the guards"
   await feignDeath(suspect);
   await untilAvoiding([live, ingress]);
   assert.equal(await nodesAt(clientIn(ingress), direct), suspect.name, 'no ingress yet');
-  await expose('ingress', [ingress]);
+  await expose('ingress', [ingress], { ports: [{ name: 'tcp', port: 443 }] });
   await reaches(live);
   assert.equal(await nodesAt(clientIn(live), direct), suspect.name, 'a sibling');
   assert.equal(await nodesAt(clientOn(ingress), direct), suspect.name, 'a host');

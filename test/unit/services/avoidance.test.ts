@@ -156,6 +156,25 @@ test('an ingress is redirected only where any replica will do', () => {
     assert.equal(substitutes(...input), undefined, why);
 });
 
+test('an ingress has port 80 or 443 and no StatefulSet, or else the annotation', () => {
+  const isRedirected = (type: string, port: number, name: string, value?: string): boolean => {
+    const annotations = { 'holdfast/redirect-dead-pods': value };
+    const front = service('front', { type, ports: [{ name: 'http', port }] }, { annotations });
+    const client = pod(1, { addresses: ['10.244.1.9'], targetRef: { name } });
+    const map = mapOf([service('web'), front], [pods, slice('front', [client])]);
+    return plan(map).steered.some(({ isRedirect }) => isRedirect);
+  };
+  for (const port of [80, 443]) assert.ok(isRedirected('LoadBalancer', port, 'traefik-x7k2p'));
+  for (const [type, port, name] of [
+    ['LoadBalancer', 9090, 'prometheus-x7k2p'],
+    ['LoadBalancer', 80, 'prometheus-0'],
+    ['NodePort', 80, 'traefik-x7k2p'],
+  ] as const) {
+    const results = [undefined, 'yes', ' True'].map((it) => isRedirected(type, port, name, it));
+    assert.deepEqual(results, [false, false, true], name);
+  }
+});
+
 test('a sibling is left out of the redirect of an ingress on its node', () => {
   const services = ['web', 'ingress'].map((name) => service(name, { type: 'LoadBalancer' }));
   const map = mapOf(services, [pods, slice('ingress', [pod(1, { addresses: ['10.244.1.9'] })])]);

@@ -120,6 +120,7 @@ class Fixture {
       },
       proxyKind: () => ({ kind: 'rules', hasCilium: false }),
       proxySettings: async () => kubeadmProxy,
+      endTranslated: async () => undefined,
       kernel: async () => ({
         apply: async (rules) => void this.rules.set(selfId, rules),
         remove: async () => void this.rules.delete(selfId),

@@ -1,0 +1,75 @@
+/**
+ * Ends the redirected connections of which a former agent has left no record: 0.8.0 kept none, and
+ * a flush of the ruleset removes it. Only a redirect translates one pod's address to another's.
+ */
+import type { Clock, Millis } from '../../base/clock.ts';
+import { describeError } from '../../base/errors.ts';
+import type { Logger } from '../../base/log.ts';
+import type { Target } from '../../cluster/avoidance.ts';
+import type { EndpointMap } from './endpoint-map.ts';
+import { decodeMap } from './map-codec.ts';
+
+/** A client closes the idle connections to an address that no pod has well within this time. */
+const WATCH_MS: Millis = 10 * 60_000;
+
+/** A connection whose destination `to` has been translated to `answers`. */
+export type Translated = Readonly<Record<'client' | 'to' | 'answers', Target>>;
+
+export interface OrphansDeps {
+  readonly clock: Clock;
+  readonly log: Logger;
+  /** Ends the matching connections, except those of this agent's own redirects. */
+  readonly endTranslated: (matches: (connection: Translated) => boolean) => Promise<void>;
+}
+
+export class Orphans {
+  readonly #deps: OrphansDeps;
+  #checked: Uint8Array | null = null;
+  #isSweeping = false;
+  /** The destinations that may have been a pod's, and may become one's again. Null at first. */
+  #unassigned: ReadonlySet<string> | null = null;
+  #until = Number.POSITIVE_INFINITY;
+
+  constructor(deps: OrphansDeps) {
+    this.#deps = deps;
+  }
+
+  /** Call whenever the map may have changed. Normally only the first map costs anything. */
+  check(map: Uint8Array | null, node: string): void {
+    const { clock, log } = this.#deps;
+    const isDone = this.#unassigned?.size === 0 || clock.now() > this.#until;
+    if (isDone) this.#checked = null;
+    if (isDone || this.#isSweeping || map === null || map === this.#checked) return;
+    this.#checked = map;
+    this.#until = Math.min(this.#until, clock.now() + WATCH_MS);
+    this.#isSweeping = true;
+    this.#sweep(map, node)
+      .catch((error: unknown) =>
+        log.warn('services.avoidance-failed', { reason: describeError(error) }),
+      )
+      .finally(() => {
+        this.#isSweeping = false;
+      });
+  }
+
+  async #sweep(bytes: Uint8Array, node: string): Promise<void> {
+    const map = decodeMap(bytes);
+    const nodeOf = new Map(map.pods?.map((pod) => [pod.address, pod.node]));
+    if (this.#unassigned?.isDisjointFrom(nodeOf)) return;
+    const proxied = proxiedAddresses(map);
+    const unassigned = new Set<string>();
+    const isOrphan = ({ client, to, answers }: Translated): boolean => {
+      const isBetweenPods = nodeOf.get(client.address) === node && nodeOf.has(answers.address);
+      if (!isBetweenPods || proxied.has(to.address)) return false;
+      if (!nodeOf.has(to.address)) unassigned.add(to.address);
+      return nodeOf.has(to.address);
+    };
+    if (map.pods?.some((pod) => pod.node === node)) await this.#deps.endTranslated(isOrphan);
+    this.#unassigned = unassigned;
+  }
+}
+
+/** What the service proxy translates. */
+function proxiedAddresses({ routes, nodes }: EndpointMap): ReadonlySet<string> {
+  return new Set([...routes.flatMap((it) => it.addresses), ...nodes.flatMap((it) => it.hosts)]);
+}
