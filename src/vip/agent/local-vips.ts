@@ -95,6 +95,8 @@ export class LocalVips implements VipHolder {
   /** A claim is waiting for the immediate replies to a probe. */
   #awaitsProbe = false;
   #fenceTimer: Timer | null = null;
+  /** How many polls in a row have found no fence. */
+  #unfencedPolls = 0;
   /** The fence problem that was last logged. */
   #loggedProblem: string | null = null;
 
@@ -180,8 +182,20 @@ export class LocalVips implements VipHolder {
         else log.info('vip.fence-whole');
         this.#loggedProblem = problem;
       }
+      this.#countUnfenced();
       this.#pollFence();
     });
+  }
+
+  #countUnfenced(): void {
+    const wasImpaired = this.#isUnfenceable;
+    this.#unfencedPolls = this.#vip.unfenced() === null ? 0 : this.#unfencedPolls + 1;
+    if (this.#isUnfenceable !== wasImpaired) this.#deps.onChange();
+  }
+
+  /** One failure may be a firewall's reload. */
+  get #isUnfenceable(): boolean {
+    return this.#unfencedPolls > 1;
   }
 
   take(duty: VipDuty): void {
@@ -305,8 +319,9 @@ export class LocalVips implements VipHolder {
     if (this.#deps.routing !== undefined && !this.#retired) this.#holdEcmp();
   }
 
-  /** Why this host cannot announce some VIP, or null. It may still hold the others. */
+  /** Why this host cannot fence or announce some VIP, or null. It keeps trying. */
   impairment(): string | null {
+    if (this.#isUnfenceable) return 'this host cannot fence the VIPs';
     return this.#unannounced.values().next().value ?? null;
   }
 

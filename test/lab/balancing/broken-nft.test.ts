@@ -58,7 +58,11 @@ scenario(
     await untilServed(scene);
     for (const traffic of [outside, onHost]) {
       const { failures } = await traffic.stop();
-      console.log(failures);
+      // At that moment, a connection to its backend can be reset or need another SYN.
+      assert.deepEqual(
+        failures.filter(({ reason }) => !['ECONNRESET', 'lost'].includes(reason)),
+        [],
+      );
     }
     await moveTo(host);
     await untilServed(scene);
@@ -132,7 +136,7 @@ scenario(
   },
 );
 
-scenario('with neither nft nor eBPF, a host holds no VIP', async (scene) => {
+scenario('with neither nft nor eBPF, a host leaves the VIP to the others', async (scene) => {
   const { lab, observer } = scene;
   const host = lab.host('n3');
   await moveTo(lab.host('n1'));
