@@ -145,9 +145,13 @@ class Agent {
       c.table.links();
       c.table.ours();
     });
+    await nftCheck;
     try {
-      await nftCheck;
       sweepBeforeAgent();
+    } catch (error) {
+      log.error('agent.cleanup-failed', { why: describeError(error) });
+    }
+    try {
       c.hooks = await loadHooks(c.deps, c.member);
       await c.rpc.start();
       await c.http.start();

@@ -68,6 +68,10 @@ export function resolveDataPath(frontend: DesiredFrontend, host: HostPaths): Res
   const refusal = unsupportedDataPath(frontend);
   if (refusal !== null) return { dataPath: 'none', reason: refusal };
   const fault = host.nftFault?.() ?? null;
+  // Its steering to the proxy would fail, and hold up that of the TCP frontends.
+  if (fault !== null && frontend.protocol === 'udp') {
+    return { dataPath: 'none', reason: `no data path for UDP works, because ${fault}` };
+  }
   if (fault !== null && !isUserspace(dataPath)) {
     return {
       dataPath: 'proxy',

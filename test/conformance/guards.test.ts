@@ -69,10 +69,10 @@ test('doctor as root finds what an agent with fewer capabilities would lack', as
 test('a missing program gets a hint to install it', async () => {
   const { PATH = '' } = process.env;
   process.env.PATH = '/nowhere';
-  const probing = probeGuards(UNIT_RIGHTS);
+  const gaps = await probeGuards(UNIT_RIGHTS);
   process.env.PATH = PATH;
 
-  const nft = (await probing).find(({ guard }) => guard === 'fence-nft');
-  assert.equal(nft?.problem, 'no nftables fence: the program nft is not installed');
-  assert.equal(nft.remedy, 'install nftables');
+  const nft = gaps.find(({ guard }) => guard === 'fence-nft');
+  assert.match(nft?.problem ?? '', /the nftables fence.*: the program nft is not installed$/);
+  assert.equal(nft?.remedy, 'install the package nftables');
 });

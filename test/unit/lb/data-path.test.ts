@@ -30,6 +30,7 @@ function host(more: Partial<HostPaths> = {}): HostPaths {
 
 const BLIND = host({ unavailable: (kind) => `no ${kind} here` });
 const BROKEN = host({ trust: () => ({ works: false, reason: 'a firewall drops it' }) });
+const NO_NFT = host({ nftFault: () => 'nft crashes' });
 const OTHER_FAMILY = [{ ...BACKEND, address: 'fd00::11' }];
 const LOOPBACK = [BACKEND, { ...BACKEND, address: '127.0.0.1' }];
 const LEAST = 'least-connections';
@@ -46,6 +47,9 @@ suite('resolveDataPath()', () => {
     { ask: { dataPath: 'http' }, want: 'http', reason: /as configured/ },
     { ask: { dataPath: 'nftables' }, want: 'nftables', reason: /as configured/ },
     { ask: { dataPath: 'nftables' }, on: BROKEN, want: 'nftables', reason: /as configured/ },
+    { ask: { dataPath: 'ipvs' }, on: NO_NFT, want: 'proxy', reason: /nft crashes/ },
+    { ask: { dataPath: 'http' }, on: NO_NFT, want: 'http', reason: /as configured/ },
+    { ask: { dataPath: 'auto', protocol: 'udp' }, on: NO_NFT, want: 'none', reason: /nft crashes/ },
     { ask: { dataPath: 'nftables' }, on: BLIND, want: 'none', reason: /no nftables here/ },
     { ask: { dataPath: 'nftables', protocol: 'udp' }, want: 'nftables', reason: /as configured/ },
     {
