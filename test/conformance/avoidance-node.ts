@@ -64,7 +64,9 @@ const servers = pods.flatMap((pod, at) => {
   udp.on('message', (_, { address, port }) =>
     udp.send(`n${at + 1} saw ${address.replace('::ffff:', '')}`, port, address),
   );
-  return [udp, serve(pod, `n${at + 1}`, TARGET_PORT)];
+  // A substitute does not learn that its client was reset.
+  const tcp = serve(pod, `n${at + 1}`, TARGET_PORT).on('connection', (socket) => socket.unref());
+  return [udp, tcp];
 });
 
 const portsOf = (fields: object): object[] =>

@@ -1,8 +1,10 @@
 /** Dead-node steering alongside kube-proxy in its iptables and nftables modes. Needs root. */
+
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { removeAvoidance } from '../../src/linux/avoidance/host.ts';
 import { patienceMs, until } from '../lab/harness/clock.ts';
+import { dial, line } from '../vm/sockets.ts';
 import {
   assertSameAsProxy,
   clients,
@@ -37,6 +39,34 @@ test('a redirect applies to its sources, apart from the exceptions', async () =>
   await kernel.apply(rules, patienceMs);
   assert.deepEqual(await replies(clients.pod, address, port), ['n2 saw 10.244.1.2']);
   assert.deepEqual(await replies(clients.outside, address, port), ['n3 saw 10.0.0.2']);
+});
+
+test('a redirect keeps its connections through renewals, until its substitute or table goes', async () => {
+  run('nft flush ruleset');
+  const [address, port] = ['10.244.3.2', 8080];
+  const rulesTo = (target: string, ...sources: string[]) => {
+    const targets = [{ address: target, port }];
+    const redirect = { address, port, protocol: 'tcp', mark: 0, targets, sources };
+    const steered = [{ ...redirect, isRedirect: true as const }];
+    return { steered, hairpins: [], avoided: [], resetPods: [], resetHosts: [] };
+  };
+  const open = async (server: string) => {
+    const connection = dial(clients.outside, address, port);
+    assert.ok(typeof connection !== 'string');
+    assert.equal(await line(connection), `${server} saw 10.0.0.2`);
+    return connection.on('error', () => undefined).resume();
+  };
+  await kernel.apply(rulesTo('10.244.2.2', '10.0.0.2'), patienceMs);
+  const first = await open('n2');
+  const wider = rulesTo('10.244.2.2', '10.0.0.2', '10.0.0.9');
+  for (let times = 0; times < 3; times++) await kernel.apply(wider, patienceMs);
+  assert.equal(first.destroyed, false);
+
+  await kernel.apply(rulesTo('10.244.1.2', '10.0.0.2'), patienceMs);
+  await until(() => first.destroyed, { what: 'a reset for the former substitute' });
+  const second = await open('n1');
+  removeAvoidance();
+  await until(() => second.destroyed, { what: 'a reset by the cleanup' });
 });
 
 test('the rules expire, are renewed, return after a flush, and are cleaned up', async () => {
