@@ -38,6 +38,12 @@ test('destination-based routes are not reported', async () => {
   for (const family of [4, 6] as const) await assertFound(family, null);
 });
 
+test('the broadcast address next to that of the host is not taken for a client', async (t) => {
+  run('ip address add 10.76.0.254/24 dev first');
+  t.after(() => run('ip address del 10.76.0.254/24 dev first'));
+  await assertFound(4, null);
+});
+
 test('equal-cost routes are not reported', async () => {
   run('ip route add 10.99.0.0/16 nexthop via 10.77.0.254 nexthop via 10.78.0.254');
   run('ip rule add from 10.99.0.1 lookup main');

@@ -26,6 +26,7 @@ const short = ['fence-packets', 'fence-order', 'relay-packets', 'responder'].map
 const guards = [
   ...short,
   conformance('local-clients'),
+  conformance('client-ways'),
   ...['fence-port', 'steering', 'unprivileged', 'relay-connections', 'handover', 'spread'].map(
     conformance,
   ),

@@ -189,7 +189,7 @@ async function clientsOf(
   add(parseIp(ARBITRARY_CLIENT[family]));
   for (const { address, prefixLength, scope } of addresses) {
     if (scope === RT_SCOPE_UNIVERSE && prefixLength < length * 8) {
-      add(besides(parseIp(address) ?? new Uint8Array(1)));
+      add(besides(parseIp(address) ?? new Uint8Array(1), prefixLength < length * 8 - 1));
     }
   }
   for (const table of tablesBySource(socket, family)) {
@@ -199,10 +199,16 @@ async function clientsOf(
   return [...clients.values()];
 }
 
-/** The address with its last bit flipped, which is in the same subnet. */
-function besides(address: Uint8Array): Uint8Array {
+/**
+ * Another address of the same subnet.
+ *
+ * @param hasBroadcast avoids the subnet's first and last address, which are no valid sources
+ */
+function besides(address: Uint8Array, hasBroadcast = false): Uint8Array {
   const other = Uint8Array.from(address);
-  other[other.length - 1] = (other.at(-1) ?? 0) ^ 1;
+  const last = other.at(-1) ?? 0;
+  const mayBeNextToEnd = hasBroadcast && [0b01, 0b10].includes(last & 0b11);
+  other[other.length - 1] = last ^ (mayBeNextToEnd ? 0b11 : 0b01);
   return other;
 }
 
