@@ -60,7 +60,9 @@ test('a redirect keeps its connections through renewals, until its substitute or
   const first = await open('n2');
   const wider = rulesTo('10.244.2.2', '10.0.0.2', '10.0.0.9');
   for (let times = 0; times < 3; times++) await kernel.apply(wider, patienceMs);
-  assert.equal(first.destroyed, false);
+  first.write('still open\n');
+  assert.equal(await line(first), 'still open');
+  first.resume();
 
   await kernel.apply(rulesTo('10.244.1.2', '10.0.0.2'), patienceMs);
   await until(() => first.destroyed, { what: 'a reset for the former substitute' });

@@ -8,6 +8,7 @@ import { test } from 'node:test';
 import { createSteering } from '../../src/linux/create-steering.ts';
 import { createFence } from '../../src/linux/fence/create-fence.ts';
 import { probeGuards } from '../../src/linux/fence/guard-probe.ts';
+import { lostWithoutNft } from '../../src/linux/nftables/nft-monitor.ts';
 import { UNIT_RIGHTS, withRights } from '../../src/linux/process/capabilities.ts';
 import { enterFreshNamespace } from './netns.ts';
 
@@ -73,6 +74,6 @@ test('a missing program gets a hint to install it', async () => {
   process.env.PATH = PATH;
 
   const nft = gaps.find(({ guard }) => guard === 'fence-nft');
-  assert.match(nft?.problem ?? '', /the nftables fence.*: the program nft is not installed$/);
+  assert.equal(nft?.problem, `${lostWithoutNft}: the program nft is not installed`);
   assert.equal(nft?.remedy, 'install the package nftables');
 });
