@@ -23,7 +23,7 @@ const BEFORE_PROXY = -105;
 const AFTER_DNAT = -90;
 /** After kube-proxy's masquerading (100), which must see its mark in order to clear it. */
 const AFTER_SNAT = 105;
-/** All rules depend on this set, whose elements expire. */
+/** Avoidance is in force while this set has its elements, which expire. */
 export const ACTIVE_SET = 'active';
 const isActive = `meta l4proto @${ACTIVE_SET}`;
 /** The pod addresses that may have redirected connections. These elements do not expire. */
