@@ -295,9 +295,9 @@ suite('by sk_lookup, alongside a firewall and other programs', () => {
   test("the firewall accepts only the frontend's port", async () => {
     const accepted = `tcp dport { ${PORT} } accept; meta l4proto ipv6-icmp accept`;
     run('nft add table inet firewall');
-    run('nft add chain inet firewall in { type filter hook input priority 0; policy drop; }');
+    run('nft add chain inet firewall input { type filter hook input priority 0; policy drop; }');
     for (const rule of ['ct state established accept', ...accepted.split('; ')]) {
-      run(`nft add rule inet firewall in ${rule}`);
+      run(`nft add rule inet firewall input ${rule}`);
     }
 
     for (const vip of VIPS) {
