@@ -7,7 +7,7 @@ import { root } from '../../packaging/bundle.ts';
 import type { Booted } from '../lab/harness/booted.ts';
 import { createLab, type Lab } from '../lab/harness/lab.ts';
 import { failure, must } from '../lab/harness/shell.ts';
-import { bootAll, holderAmong, packages } from './debian.ts';
+import { bootAll, holderAmong, packages, statusOn } from './debian.ts';
 
 const playbook = join(root, 'packaging/ansible/site.yml');
 
@@ -16,7 +16,7 @@ let hosts: readonly Booted[];
 let key: string;
 
 before(async () => {
-  lab = await createLab({ hosts: 3 });
+  lab = await createLab({ hosts: 7 });
   hosts = await bootAll(lab);
   key = join(lab.directory, 'key');
   await must(['ssh-keygen', '-q', '-t', 'ed25519', '-N', '', '-f', key]);
@@ -27,7 +27,7 @@ before(async () => {
 after(() => lab?.close());
 
 /** Runs the role on this many hosts; returns how many changes it made on each. */
-async function play(count: number): Promise<readonly number[]> {
+async function play(count: number, ...flags: readonly string[]): Promise<readonly number[]> {
   const inventory = join(lab.directory, 'hosts.ini');
   const lines = lab.hosts
     .slice(0, count)
@@ -35,9 +35,13 @@ async function play(count: number): Promise<readonly number[]> {
   writeFileSync(inventory, ['[holdfast]', ...lines, ''].join('\n'));
   const home = join(lab.directory, 'ansible');
   mkdirSync(home, { recursive: true });
-  const given = { holdfast_vips: lab.vip, holdfast_packages: packages };
+  const given = {
+    holdfast_vips: lab.vip,
+    holdfast_packages: packages,
+    holdfast_join_args: ['--http-listen', '0.0.0.0:7444'],
+  };
   const outcome = await lab.client.exec(
-    ['ansible-playbook', '-i', inventory, '-e', JSON.stringify(given), playbook],
+    ['ansible-playbook', '-i', inventory, '-e', JSON.stringify(given), ...flags, playbook],
     {
       env: {
         ANSIBLE_HOST_KEY_CHECKING: 'False',
@@ -57,17 +61,33 @@ async function play(count: number): Promise<readonly number[]> {
   return changes.map(([, made]) => Number(made));
 }
 
+test('--check passes on new hosts, and installs nothing', async () => {
+  assert.ok((await play(2, '--check')).every((made) => made > 0));
+  await hosts[0]?.sh('! test -e /usr/bin/holdfast');
+});
+
 test('it forms a cluster, and adds the hosts that come later', async () => {
   const [formed] = await play(1);
   assert.notEqual(formed, 0);
   await holderAmong(hosts.slice(0, 1), 1);
 
-  const [first, ...others] = await play(3);
+  const [first, ...others] = await play(7);
   assert.equal(first, 0);
   assert.ok(others.every((made) => made > 0));
-  await holderAmong(hosts, 3);
+  await holderAmong(hosts, 5);
+  for (const host of hosts.slice(1)) await host.sh('grep -F 0.0.0.0:7444 /etc/holdfast/agent.yaml');
 });
 
 test('a second run changes nothing', async () => {
   assert.deepEqual(await play(3), [0, 0, 0]);
+  assert.deepEqual(await play(3, '--check'), [0, 0, 0]);
+});
+
+test('it takes a host back after a reset, but only when told to', async () => {
+  const [first] = hosts as [Booted];
+  await first.sh('systemctl disable --now holdfast && holdfast reset --yes');
+  await assert.rejects(play(2), /--replace n1/);
+  await play(2, '-e', 'holdfast_replace=n1');
+  await holderAmong(hosts, 5);
+  assert.equal((await statusOn(first)).members.length, 7);
 });

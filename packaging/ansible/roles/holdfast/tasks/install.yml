@@ -19,19 +19,25 @@
     src: "{{ holdfast_package }}"
     dest: "/var/tmp/{{ holdfast_package | basename }}"
     mode: "0644"
+  register: holdfast_copy
+
+# With --check, a new package has not been copied, so no package manager can read it.
+- name: Note whether the package is there
+  ansible.builtin.set_fact:
+    holdfast_is_copied: "{{ not (ansible_check_mode and holdfast_copy.changed) }}"
 
 - name: Install the package with apt
   ansible.builtin.apt:
     deb: "/var/tmp/{{ holdfast_package | basename }}"
   throttle: 1
-  when: ansible_pkg_mgr == 'apt'
+  when: holdfast_is_copied and ansible_pkg_mgr == 'apt'
 
 - name: Install the package with dnf
   ansible.builtin.dnf:
     name: "/var/tmp/{{ holdfast_package | basename }}"
     disable_gpg_check: true
   throttle: 1
-  when: ansible_pkg_mgr in ['dnf', 'dnf5']
+  when: holdfast_is_copied and ansible_pkg_mgr in ['dnf', 'dnf5']
 
 - name: Install the package with zypper
   ansible.builtin.command:
@@ -44,4 +50,4 @@
   register: holdfast_zypper
   changed_when: "'Nothing to do' not in holdfast_zypper.stdout"
   throttle: 1
-  when: ansible_pkg_mgr == 'zypper'
+  when: holdfast_is_copied and ansible_pkg_mgr == 'zypper'

@@ -41,46 +41,14 @@
     name: holdfast
     enabled: true
     state: started
-  when: holdfast_is_member or inventory_hostname == holdfast_first
+  when: holdfast_is_member or (inventory_hostname == holdfast_first and not ansible_check_mode)
 
-- name: Create a join token
-  ansible.builtin.command:
-    argv: [holdfast, token, create, --ttl, 1h, --description, Ansible, -o, json]
-  delegate_to: "{{ holdfast_first }}"
-  run_once: true
-  when: holdfast_joins
-  register: holdfast_token
-  changed_when: false
-  no_log: true
+- name: Report the hosts that would join
+  ansible.builtin.debug:
+    msg: "would join through {{ holdfast_first }}"
+  changed_when: true
+  when: ansible_check_mode and not holdfast_is_member and inventory_hostname != holdfast_first
 
-- name: Join
-  ansible.builtin.command:
-    argv: [holdfast, join, "{{ words[2] }}", --token-file, "-", --ca-hash, "{{ words[6] }}"]
-    stdin: "{{ created.token }}"
-    creates: /etc/holdfast/agent.yaml
-  vars:
-    created: "{{ holdfast_token.stdout | from_json }}"
-    # holdfast join HOST:PORT --token TOKEN --ca-hash HASH
-    words: "{{ created.joinCommand.split() }}"
-  when: not holdfast_is_member and inventory_hostname != holdfast_first
-
-- name: Start the agent on new members
-  ansible.builtin.systemd:
-    name: holdfast
-    enabled: true
-    state: started
-
-# With an even number of hosts, one stays a learner.
-- name: Wait until all hosts have joined and been promoted
-  ansible.builtin.command:
-    argv: [holdfast, member, list, -o, json]
-  register: holdfast_list
-  until: >-
-    holdfast_list.rc == 0 and members | length >= wanted | int and
-    members | selectattr('role', 'ne', 'learner') | length >= wanted | int - 1 + wanted | int % 2
-  vars:
-    members: "{{ (holdfast_list.stdout | from_json).members }}"
-    wanted: "{{ groups[holdfast_group] | length }}"
-  retries: 60
-  delay: 1
-  changed_when: false
+- name: Join new hosts
+  ansible.builtin.import_tasks: join.yml
+  when: not ansible_check_mode
