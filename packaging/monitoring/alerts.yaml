@@ -2,7 +2,8 @@
 # its groups in the `spec` of a PrometheusRule.
 #
 # Clusters are identified by `job`, which must contain "holdfast", and an optional `cluster` label.
-# One cause raises one alert: alerts for its consequences are suppressed.
+# One cause raises one specific alert: those for its consequences are suppressed. HoldfastDegraded
+# fires in addition, for every finding that changes the verdict of `holdfast status`.
 groups:
   - name: holdfast
     rules:
@@ -247,3 +248,16 @@ groups:
           runbook: >-
             Automatic renewal has failed. Run `holdfast cert renew` on that host to retry
             and see the error.
+
+      - alert: HoldfastDegraded
+        expr: max by (job, cluster, code) (holdfast_findings{severity=~"degraded|down"}) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: The verdict is DEGRADED or DOWN because of {{ $labels.code }}
+          description: >-
+            Reported by {{ with printf "holdfast_findings{job=%q,cluster=%q,code=%q}"
+            $labels.job $labels.cluster $labels.code | query }}{{ . | first | label "instance" }}{{ end }}
+          runbook: >-
+            Run `holdfast status` on the reporting host for the details and the remedy.

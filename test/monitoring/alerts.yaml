@@ -220,3 +220,22 @@ tests:
               summary: The BGP or BFD session of n1 with 10.0.0.2 is down
               description: "Reason: as-mismatch"
               runbook: "`holdfast bgp status` shows the reason and the remedy."
+
+  - name: a copied member fires, but advice and a short fault do not
+    interval: 1m
+    input_series:
+      - series: holdfast_findings{job="holdfast", instance="n2", code="member-copied", severity="degraded"}
+        values: 1x7
+      - series: holdfast_findings{job="holdfast", instance="n1", code="too-few-voters", severity="advice"}
+        values: 1x7
+      - series: holdfast_findings{job="holdfast", instance="n1", code="no-quorum", severity="down"}
+        values: _ _ _ _ 1 1 1
+    alert_rule_test:
+      - alertname: "HoldfastDegraded"
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: holdfast, code: member-copied }
+            exp_annotations:
+              summary: The verdict is DEGRADED or DOWN because of member-copied
+              description: Reported by n2
+              runbook: Run `holdfast status` on the reporting host for the details and the remedy.

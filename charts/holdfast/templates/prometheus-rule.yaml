@@ -155,4 +155,13 @@ spec:
           annotations:
             summary: "The certificate of {{ "{{" }} $labels.instance }} expires in {{ "{{" }} $value | humanizeDuration }}"
             runbook: "Automatic renewal has failed. Run `holdfast cert renew` on that host to retry and see the error."
+        - alert: HoldfastDegraded
+          expr: "max by (job, cluster, code) (holdfast_findings{severity=~\"degraded|down\"}) > 0"
+          for: "5m"
+          labels:
+            severity: warning
+          annotations:
+            summary: "The verdict is DEGRADED or DOWN because of {{ "{{" }} $labels.code }}"
+            description: "Reported by {{ "{{" }} with printf \"holdfast_findings{job=%q,cluster=%q,code=%q}\" $labels.job $labels.cluster $labels.code | query }}{{ "{{" }} . | first | label \"instance\" }}{{ "{{" }} end }}"
+            runbook: "Run `holdfast status` on the reporting host for the details and the remedy."
 {{- end }}
