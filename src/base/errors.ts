@@ -47,6 +47,7 @@ export function errorCode(error: unknown): string | undefined {
 /** A one-line description of whatever was thrown. */
 export function describeError(error: unknown): string {
   if (error instanceof OperatingError) return error.line;
-  if (error instanceof Error) return error.message;
+  // Node.js appends advice about its own flags to some TLS errors, which no operator can follow.
+  if (error instanceof Error) return error.message.replace(/; [^;]*--use-system-ca.*/s, '');
   return String(error);
 }

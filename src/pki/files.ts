@@ -58,11 +58,8 @@ export function readPki(folder: string): Pki {
   const caCertificate = journal?.caCertificate ?? readText(paths.caCertificate);
   const certificate = journal?.certificate ?? readText(paths.certificate);
   const key = readText(paths.key);
-  const ca = loadCa({
-    certificate: caCertificate,
-    key: journal === null ? readTextIfThere(paths.caKey) : journal.caKey,
-    wallNowMs: null,
-  });
+  const caKey = journal === null ? readTextIfThere(paths.caKey) : journal.caKey;
+  const ca = loadOwnCa(paths, caCertificate, caKey);
   const [leaf] = parseCertificates(certificate) ?? [];
   if (leaf === undefined) throw corrupt(paths.certificate, 'it contains no valid certificate');
   if (publicKeyHash(leaf.publicKey) !== publicKeyHash(publicHalf(key, paths.key))) {
@@ -82,6 +79,22 @@ export function readPki(folder: string): Pki {
     });
   }
   return { ca, certificate, key };
+}
+
+/** Like {@link loadCa}, but an error names the file and the way to restore it. */
+function loadOwnCa(paths: PkiPaths, certificate: string, key: string | null): Ca {
+  try {
+    return loadCa({ certificate, key, wallNowMs: null });
+  } catch (error) {
+    if (!(error instanceof OperatingError)) throw error;
+    const path = error.code === 'ca-invalid' ? paths.caCertificate : paths.caKey;
+    throw new OperatingError({
+      code: error.code,
+      message: `${path} cannot be used: ${error.message}`,
+      hint: `copy it from another voter, or ${rejoinHint}`,
+      facts: { path },
+    });
+  }
 }
 
 /** The node's key (PEM), or null where none was written yet: a repeated join uses the same one. */
@@ -166,7 +179,7 @@ function stagedPath(folder: string, hash: string): string {
   return join(folder, `${stagedPrefix}${hash.replaceAll(/\W/g, '-')}.key`);
 }
 
-const rejoinHint = 'run `holdfast reset`, then rejoin with `holdfast join --replace NAME`';
+const rejoinHint = 'run `holdfast reset --yes`, then rejoin with `holdfast join --replace NAME`';
 
 function publicHalf(keyPem: string, path: string) {
   try {

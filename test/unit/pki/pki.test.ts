@@ -245,6 +245,8 @@ test('missing, torn, mixed and foreign files are each named', async (t) => {
   assert.throws(() => readPki(folder), hasCode('pki-foreign'));
   writePki(folder, { ...whole, caKey: otherCa.key });
   assert.throws(() => readPki(folder), hasCode('ca-key-mismatch'));
+  truncateSync(paths.caCertificate, 0);
+  assert.throws(() => readPki(folder), { message: /\/ca\.crt cannot be used/ });
   chmodSync(folder, 0o700);
 });
 
