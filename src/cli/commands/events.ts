@@ -38,6 +38,20 @@ export const registerEvents: Register = (program, context, done) => {
     .action(done((options: EventsOptions) => printTimeline(context, options)));
 };
 
+/** The output of `holdfast events --since SINCE`, with its warnings. */
+export async function eventsText(
+  context: Context,
+  options: OutputOptions,
+  since: string,
+): Promise<string> {
+  const { output: _, ...rest } = options;
+  const parts: string[] = [];
+  const collect = (text: string): void => void parts.push(text);
+  const terminal = { ...context.terminal, out: collect, err: collect };
+  await printTimeline({ ...context, terminal }, { ...rest, since });
+  return parts.join('');
+}
+
 async function printTimeline(context: Context, options: EventsOptions): Promise<ExitCode> {
   const { clock, terminal } = context;
   const sinceWallMs = sinceValue(options.since ?? '24h', clock.wallNow());

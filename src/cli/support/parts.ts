@@ -4,6 +4,7 @@ import { type Context, type OutputOptions, pathsOf, withAgent } from '../../cli-
 import { agentDocument } from '../../config/agent-config.ts';
 import { readAgentConfig } from '../../config/agent-file.ts';
 import { withoutArguments } from '../../config/hooks-config.ts';
+import { eventsText } from '../commands/events.ts';
 import { readStatus } from '../commands/status.ts';
 import { doctorText, documentOf } from '../doctor/check.ts';
 import { gather } from '../doctor/gather.ts';
@@ -31,6 +32,9 @@ export function supportParts(context: Context, options: OutputOptions): readonly
       const facts = await findings();
       return doctorText(documentOf([...nodeChecks(facts), ...hostChecks(facts)]));
     }),
+    part('events.txt', 'output of `holdfast events --since 7d`', () =>
+      eventsText(context, options, '7d'),
+    ),
     part('spec.yaml', "this node's copy of the cluster spec", async () =>
       formatYaml(await readSpec(context, options)),
     ),

@@ -76,6 +76,7 @@ test("the holder's bundle has its node and kernel state", async () => {
     'spec.yaml': new RegExp(`address: ${lab.vip}`),
     'agent.yaml': /advertise: /,
     'files.txt': /^-rw------- .* ca\.key$/m,
+    'events.txt': /10\.77\.0\.100/,
     'metrics.txt': /^holdfast_is_leader 1$/m,
     'addresses.txt': new RegExp(`inet ${lab.vip}/32 `),
     'routes.txt': /^10\.77\.0\.0\/24 dev eth0 /m,
