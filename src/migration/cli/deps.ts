@@ -80,16 +80,20 @@ export async function leadHere(deps: MigrationDeps): Promise<void> {
   });
 }
 
-/** Requires a quorum with all members reachable, and this host to be an undrained voter. */
-export function requireHealthyCluster({ members, cluster, self }: StatusDocument): void {
+/** Requires a quorum with all members reachable. */
+export function requireHealthyCluster({ members, cluster }: StatusDocument): void {
   if (cluster.quorum !== true) throw refusal('the cluster has no quorum', 'see `holdfast status`');
   const missing = members.find(({ reachable }) => reachable === false);
   if (missing !== undefined) {
     throw refusal(`${missing.name} does not answer`, 'restore that member, then run this again');
   }
+}
+
+/** Requires this host to be an undrained voter. */
+export function requireVoter({ members, self }: StatusDocument): void {
   const own = members.find(({ name }) => name === self.name);
   if (own?.role !== 'voter') {
-    throw refusal(`${self.name} does not vote yet`, 'join a third host, then run this again');
+    throw refusal(`${self.name} is not a voter`, 'begin on a voter: see `holdfast member list`');
   }
   if (own.draining)
     throw refusal(`${self.name} is drained`, `\`holdfast member undrain\` it first`);

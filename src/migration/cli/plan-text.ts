@@ -64,7 +64,7 @@ export function stepsOf({ spec }: Plan): readonly PlannedStep[] {
       where: 'each other host',
       command: 'holdfast join …',
       gap: none,
-      what: 'as printed by `init`; start the agent',
+      what: 'as printed by `init`; start the agent; for a pair, also join a witness',
     },
     {
       where: 'the current VIP holder',
@@ -120,9 +120,13 @@ function printable(text: string): string {
   return text.replace(/[\p{C}\p{Zl}\p{Zp}]/gu, '?');
 }
 
+const pairNote =
+  'Holdfast needs a majority of its voters, so `run` refuses for a pair of hosts until a third\n' +
+  'machine has joined with `holdfast join --role witness`.\n';
+
 export function stepsText(plan: Plan): string {
   const rows = stepsOf(plan).map(({ where, command, what, gap }) => [where, command, gap, what]);
-  return `Steps:\n${table(['on', 'command', 'gap', 'what'], rows)}`;
+  return `Steps:\n${table(['on', 'command', 'gap', 'what'], rows)}${plan.spec.vips.length > 0 ? pairNote : ''}`;
 }
 
 export function commented(text: string): string {

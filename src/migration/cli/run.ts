@@ -27,6 +27,7 @@ import {
   readStatus,
   refusal,
   requireHealthyCluster,
+  requireVoter,
   serve,
   waitForHolder,
   waitUntil,
@@ -37,6 +38,7 @@ import { KubernetesTakeover, type ServicesTaken, withOwnPeers } from './kubernet
 import type { FoundTools } from './old-tools.ts';
 import { remarksText } from './plan-text.ts';
 import { isClosed, type PortState, portTargets, recordPorts, verifyPorts } from './port-check.ts';
+import { requireRedundancy } from './redundancy.ts';
 import { requireAccepted } from './review.ts';
 import { giveBack } from './rollback.ts';
 import { joined, without } from './spec-edits.ts';
@@ -148,7 +150,11 @@ async function preflight(
   vips: readonly string[],
 ): Promise<{ readonly already: boolean; readonly placements: readonly VipPlacement[] }> {
   const status = await readStatus(deps);
+  const already = hasTaken(status, vips);
   requireHealthyCluster(status);
+  if (vips.length > 0) await requireRedundancy(deps, status, { tools, plan });
+  // A learner, such as a fourth host, only has to stop the old tool.
+  if (!already || vips.length === 0) requireVoter(await readStatus(deps));
   const earlier = readMigration(deps.paths);
   if (earlier !== null && (earlier.vips.length === 0) !== (vips.length === 0)) {
     throw refusal(
@@ -156,7 +162,6 @@ async function preflight(
       'finish it or roll it back first',
     );
   }
-  const already = hasTaken(status, vips);
   const held = vips.find((vip) => hasTaken(status, [vip]));
   if (held !== undefined && !already) {
     throw refusal(

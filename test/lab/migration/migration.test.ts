@@ -2,6 +2,7 @@
  * Migrates from Debian's keepalived and HAProxy, and from a kube-vip stand-in, and rolls back,
  * under 200 connections per second. Two hosts must never reply, and the downtime is reported.
  */
+
 import assert from 'node:assert/strict';
 import { existsSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -10,6 +11,7 @@ import { defined } from '../../../src/base/assert.ts';
 import { ApiServer, apiServerPort } from '../harness/api-server.ts';
 import { until } from '../harness/clock.ts';
 import { Cluster } from '../harness/cluster.ts';
+import { moveTo } from '../harness/hand-over.ts';
 import type { Host } from '../harness/host.ts';
 import { createLab, type Lab, logTails } from '../harness/lab.ts';
 import { assertNeverTwo, Observer } from '../harness/observer.ts';
@@ -181,6 +183,68 @@ test('a host wins the election of a keepalived elsewhere', async (context) => {
       // By descending priority: when one keepalived preempts another, both answer for a moment.
       for (const host of lab.hosts) await move.rollback(host);
     });
+  });
+});
+
+test('a pair survives the loss of its first host at every step', async () => {
+  await play(async (lab) => {
+    const [first, second, witness] = lab.hosts as [Host, Host, Host];
+    await ApiServer.startAll([first, second]);
+    const observer = await Observer.start(lab);
+    const tools = startOldTools([first, second], {
+      vip: lab.vip,
+      prefix: '',
+      election: 'multicast',
+    });
+    const migrate = (host: Host, step: 'plan' | 'run') => {
+      const { keepalived, haproxy, stop } = defined(tools.get(host.name), host.name);
+      const files = ['--keepalived', keepalived, '--haproxy', haproxy];
+      return host.cli(['migrate', step, ...files, ...(step === 'run' ? ['--stop', stop] : [])]);
+    };
+    const isRefused = async (host: Host): Promise<void> => {
+      const spec = await host.must(['get', 'spec']);
+      const { code, stderr } = await migrate(host, 'run');
+      assert.equal(code, 1);
+      assert.match(stderr, /nothing was changed.*--role witness/);
+      assert.equal(await host.must(['get', 'spec']), spec);
+    };
+    const survives = async (): Promise<void> => {
+      await observer.waitForHolder(lab.vip, (name) => name === first.name);
+      await lab.switch.unplug(first.name);
+      await observer.waitForHolder(lab.vip, (name) => name === second.name);
+      // keepalived takes over after 3.6 s, which must not disturb Holdfast on the same host.
+      await using traffic = await Traffic.start(lab.client, {
+        address: lab.vip,
+        port: BALANCED_PORT,
+        everyMs: 20,
+      });
+      await until(async () => (await traffic.report()).successes.length > 300, { what: 'answers' });
+      await lab.switch.heal();
+    };
+
+    assert.match((await migrate(first, 'plan')).stdout, /for a pair.*--role witness/s);
+    await observer.waitForHolder(lab.vip);
+    const cluster = await Cluster.initialise(lab, first, ['--beside']);
+    await isRefused(first);
+    await cluster.join(second, first);
+    await cluster.settled();
+    await isRefused(first);
+    await isRefused(second);
+    // Joining has fenced nothing: keepalived still fails over.
+    await survives();
+
+    await cluster.join(witness, first, ['--role', 'witness']);
+    await observer.waitForHolder(lab.vip, (name) => name === first.name);
+    await observer.waitForQuiet(lab.vip);
+    await observer.forget();
+    for (const host of [first, second]) {
+      await cluster.settled();
+      const outcome = await migrate(host, 'run');
+      assert.equal(outcome.code, 0, failure(outcome));
+      await moveTo(first);
+      await survives();
+    }
+    assertNeverTwo(await observer.report(lab.vip));
   });
 });
 

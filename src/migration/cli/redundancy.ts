@@ -1,0 +1,58 @@
+/** Refuses a migration after which the VIP would no longer survive the failure of a host. */
+import { hostOf } from '../../cluster/assign.ts';
+import { votes, withoutSpeakers } from '../../cluster/state/roles.ts';
+import type { StatusDocument } from '../../cluster/status/document.ts';
+import type { OldTools, Plan } from '../plan.ts';
+import { type MigrationDeps, refusal, waitUntil } from './deps.ts';
+
+/** A voter that has just started reports that it can lead within this time. */
+const SETTLED_WITHIN_MS = 10_000;
+
+export const witnessAdvice =
+  'two hosts need a witness on a third machine: `holdfast join --role witness`';
+
+export async function requireRedundancy(
+  deps: MigrationDeps,
+  status: StatusDocument,
+  old: { readonly tools: OldTools; readonly plan: Plan },
+): Promise<void> {
+  const members = withoutSpeakers(status.members);
+  const [sole] = members.length === 1 ? members : [];
+  if (sole !== undefined && !hasPeers(old.tools, old.plan, hostOf(sole.address))) {
+    deps.printLine(`warning: this is the only member; ${witnessAdvice}`);
+    return;
+  }
+  if (members.length < 3) {
+    throw refusal(
+      'with fewer than three voters, the VIP would no longer survive the failure of a host',
+      `nothing was changed; join every host of the old tool; ${witnessAdvice}`,
+    );
+  }
+  let reason = '';
+  const survivesEach = async (): Promise<boolean> => {
+    for (const { name } of members.filter(votes)) {
+      const verdict = await deps.agent.canStop(name);
+      reason = verdict.reason;
+      if (!verdict.ok) return false;
+    }
+    return true;
+  };
+  await waitUntil(deps.clock, survivesEach, {
+    withinMs: SETTLED_WITHIN_MS,
+    everyMs: 500,
+    otherwise: () =>
+      refusal(
+        `the VIP would not survive the failure of a host: ${reason}`,
+        'nothing was changed; see `holdfast status`',
+      ),
+  });
+}
+
+/** Multicast VRRP names no peers, but a host that is one of several servers has some. */
+function hasPeers({ keepalived }: OldTools, { spec }: Plan, own: string): boolean {
+  if (keepalived?.instances.some(({ peers }) => peers.length > 0)) return true;
+  return spec.frontends.some(({ backends }) => {
+    const hosts = new Set(backends.static.map(({ address }) => address));
+    return hosts.has(own) && hosts.size > 1;
+  });
+}
