@@ -1,19 +1,22 @@
 /**
- * Restarts the agent after an upgrade: after moving the VIP to another host, and only if the
- * cluster can spare this one.
+ * Restarts the agent after an upgrade: in its turn, after moving the VIP to another host, and only
+ * if the cluster can spare this one.
  */
-import { spawnSync } from 'node:child_process';
+import { type SpawnSyncReturns, spawnSync } from 'node:child_process';
 import { command, isThere } from './places.ts';
 
 const service = 'holdfast.service';
 const worker = 'holdfast-local.service';
 const byHand = `once that is resolved, or if downtime is acceptable: systemctl restart ${service}`;
 
+/** For the restarts of all other members that are upgraded at the same time. */
+const TURN_WITHIN_MS = 120_000;
+
 export const hasSystemd = (): boolean => isThere('/run/systemd/system');
 
 interface Status {
-  readonly self: { readonly name: string };
-  readonly cluster: { readonly leader: string | null };
+  readonly self: { readonly name: string; readonly role: string; readonly version: string };
+  readonly members: readonly Status['self'][];
 }
 
 /** Returns true if no agent was running, or if the new or the old version is running now. */
@@ -23,20 +26,50 @@ export function restartAgent(): boolean {
   // Its clients reconnect immediately, and it serves from its cached list.
   run('systemctl', 'try-restart', worker);
   if (run('systemctl', 'is-active', '--quiet', service).status !== 0) return true;
-  const verdict = run(command, 'member', 'can-stop');
-  if (verdict.status !== 0) return later(verdict.stdout || verdict.stderr);
-  const status = run(command, 'status', '-o', 'json');
-  if (status.status !== 0) return later(status.stderr);
-  const { self, cluster } = JSON.parse(status.stdout) as Status;
-  if (cluster.leader === self.name) {
-    const moved = run(command, 'transfer');
-    if (moved.status !== 0) return later(moved.stderr);
-    console.log(`holdfast: ${moved.stdout.trim()}; restarting this host's agent`);
-  }
+  const refusal = prepareStop();
+  if (refusal !== null) return later(refusal);
   const restarted = run('systemctl', 'restart', service);
   if (restarted.status === 0) return true;
   console.error(`holdfast: the agent failed to start: see \`systemctl status ${service}\``);
   return false;
+}
+
+/** Returns null once this member has the turn and is not the leader, or else why it has not. */
+function prepareStop(): string | null {
+  const deadline = performance.now() + TURN_WITHIN_MS;
+  let lastRefusal = 'it is still the leader';
+  for (;;) {
+    const turn = reserve(deadline);
+    const reply = run(command, 'status', '-o', 'json');
+    if (reply.status !== 0) return reply.stderr;
+    const status = JSON.parse(reply.stdout) as Status;
+    if (turn.status !== 0) {
+      // Like a pod, a member without a vote stops anyway once it has waited.
+      const hasNoVote = ['speaker', 'learner'].includes(status.self.role);
+      if (hasNoVote && run(command, 'member', 'can-stop').status === 0) return null;
+      return turn.stdout || 'it did not get its turn to stop';
+    }
+    if (status.self.role !== 'leader') return null;
+    if (performance.now() >= deadline) return lastRefusal;
+    // Before 0.9.0, a turn ends with its leader, so the successor must give it again.
+    const moved = transfer(status);
+    if (moved.status === 0)
+      console.log(`holdfast: ${moved.stdout.trim()}; restarting this host's agent`);
+    else lastRefusal = moved.stderr;
+  }
+}
+
+function reserve(deadline: number): SpawnSyncReturns<string> {
+  const seconds = Math.max(1, Math.round((deadline - performance.now()) / 1_000));
+  const args = ['member', 'can-stop', '--reserve', '--timeout', `${seconds}s`];
+  return spawnSync(command, args, { encoding: 'utf8', stdio: ['ignore', 'pipe', 'inherit'] });
+}
+
+/** Prefers a voter that has been upgraded, so that the VIP need not move again. */
+function transfer({ self, members }: Status): SpawnSyncReturns<string> {
+  const upgraded = members.find((it) => it.role === 'voter' && it.version !== self.version);
+  const moved = upgraded && run(command, 'transfer', upgraded.name);
+  return moved?.status === 0 ? moved : run(command, 'transfer');
 }
 
 function later(reason: string): true {

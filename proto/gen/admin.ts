@@ -338,6 +338,17 @@ export interface StopTurnRequest {
   name: string;
 }
 
+export interface CheckVoterRequest {
+  /** The voter has the turn to stop. Otherwise it probes its disk. */
+  hasTurn: boolean;
+}
+
+export interface CheckVoterReply {
+  eligible: boolean;
+  reason: string;
+  code: string;
+}
+
 export interface CanStopRequest {
   /** Absent: the receiving node. */
   name?: string | undefined;
@@ -3701,6 +3712,120 @@ export const StopTurnRequest: MessageFns<StopTurnRequest> = {
   },
 };
 
+function createBaseCheckVoterRequest(): CheckVoterRequest {
+  return { hasTurn: false };
+}
+
+export const CheckVoterRequest: MessageFns<CheckVoterRequest> = {
+  encode(message: CheckVoterRequest, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.hasTurn !== false) {
+      writer.uint32(8).bool(message.hasTurn);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): CheckVoterRequest {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseCheckVoterRequest();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.hasTurn = reader.bool();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseCheckVoterReply(): CheckVoterReply {
+  return { eligible: false, reason: "", code: "" };
+}
+
+export const CheckVoterReply: MessageFns<CheckVoterReply> = {
+  encode(message: CheckVoterReply, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.eligible !== false) {
+      writer.uint32(8).bool(message.eligible);
+    }
+    if (message.reason !== "") {
+      writer.uint32(18).string(message.reason);
+    }
+    if (message.code !== "") {
+      writer.uint32(26).string(message.code);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): CheckVoterReply {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseCheckVoterReply();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.eligible = reader.bool();
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.reason = reader.string();
+            continue;
+          }
+          case 3: {
+            if (tag !== 26) {
+              break;
+            }
+
+            message.code = reader.string();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
 function createBaseCanStopRequest(): CanStopRequest {
   return { name: undefined };
 }
@@ -4965,6 +5090,15 @@ export const AdminService = {
     responseSerialize: (value: Empty): Buffer => Buffer.from(Empty.encode(value).finish()),
     responseDeserialize: (value: Buffer): Empty => Empty.decode(value),
   },
+  checkVoter: {
+    path: "/holdfast.admin.Admin/CheckVoter" as const,
+    requestStream: false as const,
+    responseStream: false as const,
+    requestSerialize: (value: CheckVoterRequest): Buffer => Buffer.from(CheckVoterRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer): CheckVoterRequest => CheckVoterRequest.decode(value),
+    responseSerialize: (value: CheckVoterReply): Buffer => Buffer.from(CheckVoterReply.encode(value).finish()),
+    responseDeserialize: (value: Buffer): CheckVoterReply => CheckVoterReply.decode(value),
+  },
   observe: {
     path: "/holdfast.admin.Admin/Observe" as const,
     requestStream: false as const,
@@ -5113,6 +5247,7 @@ export interface AdminServer extends UntypedServiceImplementation {
   /** For members only. */
   admit: handleUnaryCall<JoinRequest, JoinReply>;
   report: handleUnaryCall<ReportRequest, Empty>;
+  checkVoter: handleUnaryCall<CheckVoterRequest, CheckVoterReply>;
   observe: handleUnaryCall<ObserveRequest, Empty>;
   reportFindings: handleUnaryCall<ReportFindingsRequest, Empty>;
   signCertificate: handleUnaryCall<SignCertificateRequest, SignCertificateReply>;
@@ -5513,6 +5648,21 @@ export interface AdminClient extends Client {
     metadata: Metadata,
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: Empty) => void,
+  ): ClientUnaryCall;
+  checkVoter(
+    request: CheckVoterRequest,
+    callback: (error: ServiceError | null, response: CheckVoterReply) => void,
+  ): ClientUnaryCall;
+  checkVoter(
+    request: CheckVoterRequest,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: CheckVoterReply) => void,
+  ): ClientUnaryCall;
+  checkVoter(
+    request: CheckVoterRequest,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: CheckVoterReply) => void,
   ): ClientUnaryCall;
   observe(request: ObserveRequest, callback: (error: ServiceError | null, response: Empty) => void): ClientUnaryCall;
   observe(

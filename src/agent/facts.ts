@@ -8,6 +8,7 @@ import { unleasedVips } from '../cluster/state/lan.ts';
 import { memberById } from '../cluster/state/state.ts';
 import { vipsWithServices } from '../cluster/state/vip-services.ts';
 import type { GuardStatus, MemberStatus, StatusDocument } from '../cluster/status/document.ts';
+import type { StatusFacts } from '../cluster/status/facts.ts';
 import type {
   LocalFacts,
   LocalVip,
@@ -58,6 +59,8 @@ export interface FactSources {
   readonly placed: () => readonly PlacedVip[];
   readonly eligibility: () => Eligibility;
   readonly alarms: () => readonly Detection[];
+  /** The other members' findings, so that the leader's metrics cover unscraped members. */
+  readonly reports?: StatusFacts['reports'];
   readonly awaitsFirstServer: () => boolean;
   readonly distribution?: string | undefined;
   /** This host's last probe of a VIP that another host holds; null if there is none. */
@@ -95,6 +98,7 @@ export interface LocalSources
     | 'returnPath'
   > {
   readonly isChartPod?: boolean;
+  readonly node?: Pick<ClusterNode, 'reportedEligibility'>;
   readonly bgpSessions?: FactSources['bgpSessions'];
   readonly guards?: FactSources['guards'];
   readonly awaitsFirstServer?: FactSources['awaitsFirstServer'];
@@ -124,6 +128,7 @@ export function localFacts(
     isPod: from.isPod,
     isStarting: from.isStarting?.(),
     eligibility: from.eligibility(),
+    reportedEligibility: from.node?.reportedEligibility(),
     fences: [...from.fence.installed(), ADDRESS_LIFETIME],
     guards: from.guards?.() ?? [],
     vips: localVips(from),
@@ -268,6 +273,7 @@ function statusHere(from: FactSources, local: LocalFacts): StatusDocument {
     timing: node.timing(),
     local,
     observed: [],
+    reports: from.reports,
     wallNowMs: clock.wallNow(),
     ageMs: 0,
   });

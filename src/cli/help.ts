@@ -102,7 +102,7 @@ const helpOf: Readonly<Record<string, Help>> = {
   member: {
     task: members,
     examples: [
-      'holdfast member can-stop && systemctl restart holdfast',
+      'holdfast member can-stop --reserve && systemctl restart holdfast',
       'holdfast member drain node2',
     ],
   },

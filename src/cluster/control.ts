@@ -9,12 +9,12 @@ import type { NodeId } from '../raft/types.ts';
 import type { AvoidNodesReply, AvoidNodesRequest, SharedEndpoints } from './avoidance.ts';
 import type { FindingsReport } from './findings/host-reports.ts';
 import { rebalanceServices } from './grants/rebalance.ts';
-import { unreachableIdsOf } from './grants/stop-turns.ts';
-import { canStop, recordReport, signCertificate } from './handlers/members.ts';
+import { recordReport, signCertificate } from './handlers/members.ts';
 import type { ControlPorts } from './handlers/ports.ts';
 import { knownState, requireKnowingLeader, requireLeader } from './handlers/preconditions.ts';
 import { applySpec, getSpec } from './handlers/spec.ts';
 import { wholeStatus } from './handlers/status.ts';
+import { canStop, checkedVoters, checkVoter, requestStopTurn } from './handlers/stopping.ts';
 import { createToken, listTokens } from './handlers/tokens.ts';
 import type {
   BgpPasswordRequest,
@@ -57,6 +57,7 @@ import type {
   StatusRequest,
   TokenInfo,
   Verdict,
+  VoterCheck,
 } from './operations.ts';
 import type { ProbeReply, ProbeRequest, ServiceCheck } from './service-probes.ts';
 import { findVip } from './spec/vip-index.ts';
@@ -103,7 +104,9 @@ export class Control implements Operations {
 
   async removeMember(request: MemberRemoveRequest): Promise<{ readonly removed: string }> {
     await requireKnowingLeader(this.#ports);
-    return removeMember(this.#ports.node, request);
+    const member = memberNamed(this.#state, request.name);
+    const voters = request.force ? [] : await checkedVoters(this.#ports, member);
+    return removeMember(this.#ports.node, request, voters);
   }
 
   async promoteMember(name: string): Promise<PromotedMember> {
@@ -121,18 +124,12 @@ export class Control implements Operations {
     return canStop(this.#ports, name);
   }
 
-  async requestStopTurn({ name }: { readonly name: string }): Promise<Verdict> {
-    await requireKnowingLeader(this.#ports);
-    const { node, clock, grantor, stopTurns } = this.#ports;
-    const view = node.view();
-    return defined(stopTurns, 'the stop turns').request(memberNamed(view.state, name), {
-      state: view.state,
-      hosts: grantor?.hosts(view) ?? null,
-      unreachableIds: unreachableIdsOf(node.raftStatus().peers),
-      isStopping: (id) => grantor?.isStopping(id) === true,
-      nowMs: view.atMs,
-      nowWallMs: clock.wallNow(),
-    });
+  requestStopTurn({ name }: { readonly name: string }): Promise<Verdict> {
+    return requestStopTurn(this.#ports, name);
+  }
+
+  checkVoter({ hasTurn }: { readonly hasTurn: boolean }): Promise<VoterCheck> {
+    return checkVoter(this.#ports, hasTurn);
   }
 
   async transfer(to: string | null): Promise<{ readonly leader: string }> {

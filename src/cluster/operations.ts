@@ -185,6 +185,13 @@ export interface Verdict {
   readonly reason: string;
 }
 
+/** Whether a voter could hold the VIP; `code` is one of reasons.ts, or empty. */
+export interface VoterCheck {
+  readonly eligible: boolean;
+  readonly reason: string;
+  readonly code: string;
+}
+
 /** Selects a page of a member's event log: the last one unless a position is given. */
 export interface EventsRequest {
   /** A member's name; null for the receiving node. */
@@ -269,6 +276,8 @@ export interface Operations
   canStop(name: string | null): Promise<Verdict>;
   /** Whether the member may stop now. If so, others are refused until it has handed over. */
   requestStopTurn(request: { readonly name: string }): Promise<Verdict>;
+  /** For the leader: the receiving voter notes that it has the turn, or else probes its disk. */
+  checkVoter(request: { readonly hasTurn: boolean }): Promise<VoterCheck>;
   /** Transfers leadership and the VIP; null picks the best successor. Resolves with the leader. */
   transfer(to: string | null): Promise<{ readonly leader: string }>;
   listCertificates(): Promise<readonly CertificateInfo[]>;

@@ -14,7 +14,7 @@ export type Access =
   | 'change-member'
   /** An agent's request about itself, or a join that it forwards. */
   | 'agent'
-  /** An agent's report on the VIPs' reachability, or its request to probe a kubelet or Services. */
+  /** An agent's report on the VIPs' reachability, or its request for a probe or a check. */
   | 'observe'
   /** A leader's instruction that changes how a member forwards traffic. */
   | 'voter'

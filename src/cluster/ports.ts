@@ -21,8 +21,10 @@ export interface LogStorage extends LogReader {
   append(batch: LogBatch, sync: boolean): Promise<void>;
   /** Durably replaces the log up to `snapshot.meta.index` with the snapshot. */
   compact(snapshot: Snapshot): Promise<void>;
-  /** Whether writes are waiting for free space. */
-  isFull(): boolean;
+  /** Why a write would fail or wait, as last seen; null if there is no reason. */
+  writeProblem(): string | null;
+  /** Updates `writeProblem` with a test write. Absent if that is always current. */
+  probe?(): Promise<void>;
   close(): Promise<void>;
 }
 

@@ -9,7 +9,8 @@ export type ReasonCode =
   | 'connection-refused'
   | 'connect-timeout'
   | 'unresolved'
-  | 'disk-unwritable';
+  | 'disk-unwritable'
+  | 'stopping';
 
 export interface Reason {
   readonly reason: string;
@@ -24,7 +25,11 @@ interface CodedReason extends Reason {
 const legacyText: Readonly<Partial<Record<ReasonCode, RegExp>>> = {
   'connection-refused': /^connect to port \d+ refused$/,
   'disk-unwritable': /^it cannot write its log: /,
+  stopping: /^the agent is stopping$/,
 };
+
+export const stopping: CodedReason = { code: 'stopping', reason: 'the agent is stopping' };
+export const aboutToStop: CodedReason = { code: 'stopping', reason: 'it has the turn to stop' };
 
 export function connectionRefused(port: number): CodedReason {
   return { code: 'connection-refused', reason: `connect to port ${port} refused` };

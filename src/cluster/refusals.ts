@@ -35,10 +35,14 @@ export function noQuorum(timeoutMs: number): OperatingError {
   });
 }
 
-export function wouldLoseQuorum(name: string, hint: string): OperatingError {
+export function wouldLoseQuorum(
+  name: string,
+  absences: readonly string[],
+  hint: string,
+): OperatingError {
   return new OperatingError({
     code: 'would-lose-quorum',
-    message: `without ${name} the cluster would lose quorum and the VIP`,
+    message: `without ${name} the cluster would lose quorum and the VIP: ${absences.join(', ')}`,
     hint,
     facts: { name },
   });

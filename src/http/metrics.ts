@@ -219,7 +219,7 @@ export const METRICS: readonly Metric[] = [
   ),
   {
     name: 'findings',
-    help: 'Findings that this host has detected, by code; see `holdfast status` for details',
+    help: 'Findings by code: of this host, and on the leader also those that members share',
     labels: ['code', 'severity'],
     samples: ({ findings }) =>
       [...Map.groupBy(findings, (it) => `${it.code} ${it.severity}`).values()].flatMap((same) =>

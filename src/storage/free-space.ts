@@ -11,13 +11,10 @@ import { errorCode, OperatingError } from '../base/errors.ts';
 import { openStore, type Store } from './data-dir.ts';
 
 /** What opening may write: a journal as a table, and a MANIFEST. */
-const NEEDED_BYTES = 4 * 1024 * 1024;
-/** Below this, a few more entries fill the disk. Reserved blocks count: the agent may use them. */
-const LEAST_BYTES = 64 * 1024;
+export const NEEDED_BYTES = 4 * 1024 * 1024;
 const POLL_EVERY_MS: Millis = 500;
-/** An upper bound on what a disk can write between two calls, 250 ms apart. */
-const FILLED_BETWEEN = 2 * 1024 * 1024 * 1024;
-const MAX_RESTS = 20;
+
+export const NO_SPACE = 'there is no space left on the disk of its log';
 
 /** LevelDB reports ENOSPC and EDQUOT only as `strerror` text. */
 const words = /No space left on device|Disk quota exceeded/i;
@@ -40,9 +37,10 @@ export async function openWithFreeSpace(
   clock: Clock,
   isOver: () => boolean,
 ): Promise<Store> {
+  const shortage = await Shortage.begin(dir);
   for (;;) {
     if (isOver()) throw stillFull(dir);
-    if (await hasFreeSpace(dir)) {
+    if (await shortage.hasEnded()) {
       try {
         return await openStore(dir, false);
       } catch (error) {
@@ -54,46 +52,26 @@ export async function openWithFreeSpace(
   }
 }
 
-async function hasFreeSpace(dir: string): Promise<boolean> {
-  const { bavail, bsize } = await statfs(dir);
-  return bavail * bsize >= NEEDED_BYTES;
-}
-
-/**
- * Detects a nearly full disk. An idle node would otherwise find out only when a critical write, its
- * vote, fails.
- */
-export class FreeSpaceWatch {
+/** A disk that was found full. It counts as full until the store could be opened again. */
+export class Shortage {
   readonly #dir: string;
-  #isTight = false;
-  #isChecking = false;
-  /** How many calls to skip, because the disk cannot fill up sooner. */
-  #restsFor = 0;
+  #leastFreeBytes = Number.POSITIVE_INFINITY;
 
-  constructor(dir: string) {
+  private constructor(dir: string) {
     this.#dir = dir;
   }
 
-  /** Returns the last result and starts a new check if due. Call it a few times per second. */
-  isTight(): boolean {
-    if (this.#restsFor > 0) this.#restsFor--;
-    else if (!this.#isChecking) void this.#check();
-    return this.#isTight;
+  static async begin(dir: string): Promise<Shortage> {
+    const shortage = new Shortage(dir);
+    await shortage.hasEnded().catch(() => false);
+    return shortage;
   }
 
-  async #check(): Promise<void> {
-    this.#isChecking = true;
-    try {
-      const { blocks, bfree, bsize } = await statfs(this.#dir);
-      // Some file systems, such as ramfs, report 0 for all counts.
-      const isShort = blocks > 0 && bfree * bsize < LEAST_BYTES;
-      this.#isTight = this.#isTight ? !(await hasFreeSpace(this.#dir)) : isShort;
-      this.#restsFor = Math.min(MAX_RESTS, Math.floor((bfree * bsize) / FILLED_BETWEEN));
-    } catch {
-      // If statfs fails, rely on writes to report errors.
-    } finally {
-      this.#isChecking = false;
-    }
+  /** `bavail` omits the blocks that are reserved for root, so freed space counts as well. */
+  async hasEnded(): Promise<boolean> {
+    const { bavail, bfree, bsize } = await statfs(this.#dir);
+    this.#leastFreeBytes = Math.min(this.#leastFreeBytes, bfree * bsize);
+    return Math.max(bavail * bsize, bfree * bsize - this.#leastFreeBytes) >= NEEDED_BYTES;
   }
 }
 

@@ -4,12 +4,13 @@
  * a new prefix with a stale suffix. One batch is in flight at a time, and what arrives meanwhile
  * goes into the next one: under load many appends share one fsync.
  */
+
 import { type Clock, sleep } from '../base/clock.ts';
 import { errorCode, OperatingError } from '../base/errors.ts';
 import type { LogBatch, LogStorage } from '../cluster/ports.ts';
 import type { Entry, EntryId, HardState, Index, LogReader, Snapshot } from '../raft/types.ts';
 import { openStore, readIdentity, type Store } from './data-dir.ts';
-import { FreeSpaceWatch, isNoSpace, openWithFreeSpace } from './free-space.ts';
+import { isNoSpace, NO_SPACE, openWithFreeSpace } from './free-space.ts';
 import { type IndexRange, LogImage } from './log-image.ts';
 import {
   decodeEntry,
@@ -27,6 +28,7 @@ import {
   snapshotKey,
 } from './records.ts';
 import { dataCorrupt, dataForeign, openFailure } from './refusals.ts';
+import { WriteProbe } from './write-probe.ts';
 
 export interface OpenOptions {
   /** The expected owner of the directory; null accepts any. */
@@ -58,7 +60,7 @@ export async function openLogStorage(dir: string, options: OpenOptions): Promise
       freeSpaceWait === undefined
         ? null
         : {
-            freeSpace: new FreeSpaceWatch(dir),
+            probe: new WriteProbe(dir, freeSpaceWait),
             reopen: (isOver: () => boolean) => openWithFreeSpace(dir, freeSpaceWait, isOver),
           };
     return new LevelLogStorage(store, image(contents), patience);
@@ -177,7 +179,7 @@ interface Write {
 
 /** What is needed to wait out a full disk. */
 interface Patience {
-  readonly freeSpace: FreeSpaceWatch;
+  readonly probe: WriteProbe;
   /** Reopens the store once there is free space. */
   readonly reopen: (isOver: () => boolean) => Promise<Store>;
 }
@@ -242,13 +244,18 @@ class LevelLogStorage implements LogStorage {
     return this.#write([...deletions(gone), put(snapshotKey, encodeSnapshot(snapshot))], true);
   }
 
-  isFull(): boolean {
-    return this.#full || (this.#patience?.freeSpace.isTight() ?? false);
+  writeProblem(): string | null {
+    return this.#full ? NO_SPACE : (this.#patience?.probe.problem() ?? null);
+  }
+
+  async probe(): Promise<void> {
+    await this.#patience?.probe.check();
   }
 
   async close(): Promise<void> {
     this.#closing = true;
     await this.#flushing;
+    await this.#patience?.probe.settled();
     await this.#store.close();
   }
 

@@ -2,9 +2,11 @@
  * A disk in memory: what was synced outlives a power cut, of what was written after it some prefix
  * does, and what was not yet written is gone with the process.
  */
+
 import type { Clock } from '../../src/base/clock.ts';
 import type { LogBatch, LogStorage } from '../../src/cluster/ports.ts';
 import type { LogReader, Snapshot } from '../../src/raft/types.ts';
+import { NO_SPACE } from '../../src/storage/free-space.ts';
 import { LogImage } from '../../src/storage/log-image.ts';
 
 type Change = (image: LogImage) => void;
@@ -81,7 +83,7 @@ export class MemoryDisk {
       ...readerOf(memory),
       append: (batch: LogBatch, sync: boolean) => write((image) => void image.change(batch), sync),
       compact: (snapshot: Snapshot) => write((image) => void image.compact(snapshot), true),
-      isFull: () => this.#waiting !== null && this.#waiting.length > 0,
+      writeProblem: () => (this.#waiting?.length ? NO_SPACE : null),
       close: () => Promise.resolve(),
     };
   }

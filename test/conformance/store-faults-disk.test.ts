@@ -123,14 +123,14 @@ test('a store on a full disk acknowledges writes only once space is free', async
   const writes = Array.from({ length: 5 }, (_, step) =>
     perform(log, operationAt(run.workload, step, log)).then(() => void acknowledged++),
   );
-  await until(() => log.isFull(), { what: 'the disk to be full' });
+  await until(() => log.writeProblem() !== null, { what: 'the disk to be full' });
   await lasting(600);
   assert.equal(acknowledged, 0);
   const said = describeLog(log);
 
   await rm(`${mounts.path}/ballast`);
   await Promise.all(writes);
-  await until(() => !log.isFull(), { what: 'the disk to be well' });
+  await until(() => log.writeProblem() === null, { what: 'the disk to be well' });
   await log.close();
   const again = await openLogStorage(dir, options);
   assert.equal(describeLog(again), said);
@@ -148,7 +148,7 @@ test('a store that is closed while the disk is full rejects what it never wrote'
 
   const written = perform(log, operationAt(run.workload, 0, log));
   const rejected = assert.rejects(written, /no space left/);
-  await until(() => log.isFull(), { what: 'the disk to be full' });
+  await until(() => log.writeProblem() !== null, { what: 'the disk to be full' });
   await log.close();
   await rejected;
 });

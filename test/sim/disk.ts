@@ -282,8 +282,8 @@ export class SimLogStorage implements LogStorage {
     return this.#issue({ kind: 'compact', snapshot });
   }
 
-  isFull(): boolean {
-    return this.#disk.isFull;
+  writeProblem(): string | null {
+    return this.#disk.isFull ? 'there is no space left on the disk of its log' : null;
   }
 
   close(): Promise<void> {

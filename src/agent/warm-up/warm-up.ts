@@ -139,7 +139,7 @@ function inMemoryStorage(): LogStorage {
     snapshot: () => image.snapshot(),
     append: async (batch) => void image.change(batch),
     compact: async (snapshot) => void image.compact(snapshot),
-    isFull: () => false,
+    writeProblem: () => null,
     close: () => Promise.resolve(),
   };
 }

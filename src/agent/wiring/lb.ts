@@ -2,6 +2,7 @@
 
 import { availableParallelism } from 'node:os';
 import { kernelAnswers } from '../../base/tcp-probe.ts';
+import { hostOf } from '../../cluster/assign.ts';
 import { DEFAULT_GRPC_PORT } from '../../config/endpoint.ts';
 import { BalancedFrontends } from '../../lb/agent/balanced-frontends.ts';
 import { withProbeCredentials } from '../../lb/agent/probe-token.ts';
@@ -98,7 +99,13 @@ function kernelDeps(c: Components): KernelDeps {
   });
   return {
     forwarders: [relay, createTableForwarder('forward', clock, log), virtualServers],
-    relaySelfTest: createRelaySelfTest({ clock, random, relay }),
+    relaySelfTest: createRelaySelfTest({
+      clock,
+      random,
+      relay,
+      isAgentDown: (address) =>
+        c.rpc.peers().some((peer) => !peer.connected && hostOf(peer.address) === address),
+    }),
     nftFault: () => c.nft.fault?.message ?? null,
     handshakes: relay,
     sourceFilter: createSourceFilter(),

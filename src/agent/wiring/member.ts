@@ -73,6 +73,7 @@ export function wireMember(c: Components, link: AnnounceLink): ClusterMember {
     storage,
     log,
     config,
+    canStop: () => c.rpc.operations.canStop(null),
     fence: c.guards.fence,
     link,
     table: c.routing.table,

@@ -58,6 +58,7 @@ export function wireRpc(c: Components): Rpc {
     frontendFacts: () => frontendFacts(c.sources),
     localFacts: (frontends) => localFacts(c.sources, frontends),
     peer: (id) => c.rpc.operationsOf(id),
+    voter: (id) => c.rpc.operationsOf(id),
     expectLargeSpec: () => c.standby.expectLoad(),
     hookFailures: () => c.hooks?.failures(),
     observations: new Observations((report) =>

@@ -13,8 +13,10 @@ import { firstServerMark } from '../../config/paths.ts';
 import { version } from '../../config/version.ts';
 import { Monitors } from '../../events/agent/monitors.ts';
 import { HttpServer } from '../../http/server.ts';
+import { BareVips } from '../../lb/agent/bare-vips.ts';
 import { awaitedDistribution, awaitFirstServer } from '../../lb/agent/first-server.ts';
 import { hasForeignProgram } from '../../linux/host/link-programs.ts';
+import { hasListener } from '../../linux/host/tcp-sockets.ts';
 import { returnPathProblems } from '../../services/gateway/return-path.ts';
 import { proxyAlarms } from '../../services/holder/proxy-alarms.ts';
 import { type FactSources, frontendFacts, httpFacts, livez, readyz } from '../facts.ts';
@@ -31,6 +33,7 @@ export function wireSources(c: Components): FactSources {
   const { clock, log, paths } = c.deps;
   const rollback = rollbackAlarms(paths.dataDir, c.node);
   const settings = wireHostSettings(c);
+  const bareVips = c.deps.config.role === 'voter' ? new BareVips(hasListener) : null;
   return {
     clock,
     version,
@@ -39,6 +42,7 @@ export function wireSources(c: Components): FactSources {
     isChartPod: c.deps.accountDir !== undefined,
     isPod: c.deps.isPod,
     isStarting: () => c.startedAt === null || clock.now() < c.startedAt + STARTING_MS,
+    reports: c.hostReports,
     standby: c.standby,
     vip: c.vips,
     lb: c.lb,
@@ -87,6 +91,7 @@ export function wireSources(c: Components): FactSources {
       ...c.copies.list(),
       ...(c.hooks?.alarms() ?? []),
       ...c.vips.alarms(),
+      ...(bareVips?.alarms(c.node.view().state.spec) ?? []),
       ...c.routing.alarms(),
       ...c.member.serviceVips.alarms(),
       ...proxyAlarms({

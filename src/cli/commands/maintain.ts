@@ -4,6 +4,7 @@
  * connections have ended or the timeout expires. The state is replicated, so `--end` on any host
  * ends an interrupted maintenance.
  */
+
 import { type Millis, sleep } from '../../base/clock.ts';
 import { OperatingError } from '../../base/errors.ts';
 import {
@@ -19,17 +20,19 @@ import { drainBackend } from '../../cli-common/spec-edit.ts';
 import { count } from '../../cli-common/table.ts';
 import { UsageError } from '../../cli-common/usage.ts';
 import { durationValue } from '../../cli-common/values.ts';
+import type { Operations, Verdict } from '../../cluster/operations.ts';
 import { withoutSpeakers } from '../../cluster/state/roles.ts';
 import type { StatusDocument } from '../../cluster/status/document.ts';
 import { connectionsTo } from '../rebalance/connections.ts';
+import { requestTurn, waitForYes } from '../stop-turn.ts';
 
 interface MaintainOptions extends OutputOptions {
   readonly wait: string;
+  readonly timeout: string;
   readonly end?: boolean;
 }
 
 const POLL_EVERY_MS: Millis = 500;
-const OTHERS_WITHIN_MS: Millis = 10_000;
 /** An API server may take minutes to start on a slow host. */
 const READY_WITHIN_MS: Millis = 600_000;
 
@@ -42,6 +45,7 @@ export const registerMaintain: Register = (program, context, done) => {
     .argument('<name>', 'the member to work on')
     .argument('[command...]', 'after --: the command to run, on the local host')
     .option('--wait <duration>', 'time to wait for its API server connections to close', '30s')
+    .option('--timeout <duration>', 'time to wait while another member is unavailable', '1m')
     .option('--end', 'end an open or interrupted maintenance')
     .action(
       done((name: string, command: readonly string[], options: MaintainOptions) => {
@@ -65,7 +69,8 @@ async function maintain(
   { name, command, waitMs }: Work,
 ): Promise<ExitCode> {
   const printLine = (text: string): void => context.terminal.err(`${text}\n`);
-  await othersServe(context, options, name);
+  await takeTurn(context, options, name);
+  await warnOnWitness(context, options);
   printLine(`moving the VIP away from ${name} …`);
   await drainMember(context, options, name, true);
   printLine('draining its API server …');
@@ -93,26 +98,29 @@ function statusOf(context: Context, options: MaintainOptions): Promise<StatusDoc
   return withAgent(context, options, (agent) => agent.status({ linearizable: true }));
 }
 
-/** A host that has just finished its own maintenance takes a moment to be seen as healthy. */
-async function othersServe(
-  context: Context,
-  options: MaintainOptions,
-  name: string,
-): Promise<void> {
-  const until = context.clock.now() + OTHERS_WITHIN_MS;
-  for (;;) {
-    try {
-      refuseWhileOthersAreMissing(await statusOf(context, options), name);
-      return;
-    } catch (error) {
-      if (context.clock.now() >= until) throw error;
-    }
-    await sleep(context.clock, POLL_EVERY_MS);
-  }
+async function warnOnWitness(context: Context, options: MaintainOptions): Promise<void> {
+  const { self } = await statusOf(context, options);
+  if (self.role !== 'witness') return;
+  context.terminal.err('warning: a witness neither drains nor checks API servers; use a voter\n');
+}
+
+interface Obstacle extends Verdict {
+  readonly hint?: string;
+}
+
+async function takeTurn(context: Context, options: MaintainOptions, name: string): Promise<void> {
+  const timeoutMs = durationValue('--timeout', options.timeout);
+  const verdict: Obstacle = await withAgent(context, options, (agent) =>
+    waitForYes(context, timeoutMs, async () => {
+      const status = await agent.status({ linearizable: true });
+      return missingOther(status, name) ?? requestTurn(agent, name);
+    }),
+  );
+  if (!verdict.ok) throw refusal(verdict.reason, verdict.hint ?? 'see `holdfast status`');
 }
 
 /** One host at a time: while another is unavailable, this one is needed. */
-function refuseWhileOthersAreMissing(status: StatusDocument, name: string): void {
+function missingOther(status: StatusDocument, name: string): Obstacle | null {
   const { members, frontends } = status;
   if (!members.some((member) => member.name === name)) {
     const names = members.map((member) => member.name).join(', ');
@@ -124,7 +132,7 @@ function refuseWhileOthersAreMissing(status: StatusDocument, name: string): void
   const others = withoutSpeakers(members).filter((member) => member.name !== name);
   const missing = others.find(({ reachable }) => reachable === false);
   if (missing !== undefined) {
-    throw refusal(
+    return obstacle(
       `${missing.name} does not answer, and ${name} is needed`,
       'restore that member first',
     );
@@ -132,7 +140,7 @@ function refuseWhileOthersAreMissing(status: StatusDocument, name: string): void
   const drained = others.find(({ draining }) => draining);
   if (drained !== undefined) {
     const remedy = `end that first: \`holdfast maintain ${drained.name} --end\``;
-    throw refusal(`${drained.name} is out of service`, remedy);
+    return obstacle(`${drained.name} is out of service`, remedy);
   }
   const names = new Set(others.map((member) => member.name));
   for (const { name: frontend, backends } of frontends) {
@@ -140,8 +148,16 @@ function refuseWhileOthersAreMissing(status: StatusDocument, name: string): void
     const down = backends.find((each) => names.has(each.name) && each.state !== 'up');
     if (!isServed || down === undefined) continue;
     const why = `the API server of ${down.name} is ${down.state} for ${frontend}`;
-    throw refusal(`${why}, and that of ${name} is needed`, 'see `holdfast status` for the reason');
+    return obstacle(
+      `${why}, and that of ${name} is needed`,
+      'see `holdfast status` for the reason',
+    );
   }
+  return null;
+}
+
+function obstacle(reason: string, hint: string): Obstacle {
+  return { ok: false, reason, hint };
 }
 
 function refusal(message: string, hint: string): OperatingError {
@@ -200,27 +216,45 @@ async function putBack(
   name: string,
 ): Promise<ExitCode> {
   const printLine = (text: string): void => context.terminal.err(`${text}\n`);
-  await drainServer(context, options, name, false);
+  await warnOnWitness(context, options);
   printLine(`waiting for the API server of ${name} …`);
-  const until = context.clock.now() + READY_WITHIN_MS;
-  for (;;) {
-    const { frontends } = await statusOf(context, options);
-    const down = frontends
-      .flatMap(({ backends }) => backends)
-      .find((each) => each.name === name && each.state !== 'up');
-    if (down === undefined) break;
-    if (context.clock.now() >= until) {
-      throw new OperatingError({
-        code: 'maintenance-open',
-        message: `the API server of ${name} is ${down.state}: ${down.reason}`,
-        hint:
-          'the member stays drained; fix the cause, then run `holdfast maintain ' +
-          `${name} --end\``,
-      });
-    }
-    await sleep(context.clock, POLL_EVERY_MS);
+  // Until the checks have had time to fail, `up` may date from before the maintenance.
+  const settleMs = await withAgent(context, options, detectionMs);
+  await sleep(context.clock, settleMs);
+  await drainServer(context, options, name, false);
+  const verdict = await waitForYes(context, READY_WITHIN_MS, async () => {
+    const reason = whyNotBack(await statusOf(context, options), name);
+    return { ok: reason === null, reason: reason ?? '' };
+  });
+  if (!verdict.ok) {
+    throw new OperatingError({
+      code: 'maintenance-open',
+      message: verdict.reason,
+      hint: `the member stays drained; fix the cause, then run \`holdfast maintain ${name} --end\``,
+    });
   }
   await drainMember(context, options, name, false);
   context.terminal.out(`${name} is back in service\n`);
   return 0;
+}
+
+/** The longest that the health checks of the members' backends take to notice a failure. */
+async function detectionMs(agent: Operations): Promise<Millis> {
+  const { parseSpecDocument } = await import('../../cluster/spec/parse.ts');
+  const document = await agent.getSpec({ local: true });
+  const { spec } = parseSpecDocument(document, { unsupportedDataPath: () => null });
+  const times = spec.frontends
+    .filter(({ backends }) => backends.members !== null)
+    .map(({ healthCheck: { fall, intervalMs, timeoutMs } }) => fall * (intervalMs + timeoutMs));
+  return Math.max(0, ...times);
+}
+
+function whyNotBack({ members, frontends }: StatusDocument, name: string): string | null {
+  if (members.some((member) => member.name === name && member.reachable === false)) {
+    return `the agent of ${name} does not answer`;
+  }
+  const down = frontends
+    .flatMap(({ backends }) => backends)
+    .find((each) => each.name === name && each.state !== 'up');
+  return down === undefined ? null : `the API server of ${name} is ${down.state}: ${down.reason}`;
 }

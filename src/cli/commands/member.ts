@@ -1,4 +1,5 @@
 /** `holdfast member …`: lists, configures and removes members. */
+
 import type { Command } from 'commander';
 import {
   type CommonOptions,
@@ -12,10 +13,11 @@ import {
   withOutput,
 } from '../../cli-common/context.ts';
 import { UsageError } from '../../cli-common/usage.ts';
-import { endpointValue, integerValue } from '../../cli-common/values.ts';
+import { durationValue, endpointValue, integerValue } from '../../cli-common/values.ts';
 import type { MemberSetRequest } from '../../cluster/operations.ts';
 import { DEFAULT_GRPC_PORT, formatEndpoint } from '../../config/endpoint.ts';
 import { memberTable } from '../status-text.ts';
+import { reserveStop } from '../stop-turn.ts';
 import { readLists, readStatus } from './status.ts';
 
 interface SetOptions extends OutputOptions {
@@ -25,6 +27,11 @@ interface SetOptions extends OutputOptions {
 
 interface ForceOptions extends OutputOptions {
   readonly force?: boolean;
+}
+
+interface CanStopOptions extends CommonOptions {
+  readonly reserve?: boolean;
+  readonly timeout: string;
 }
 
 /** A higher priority would have no further effect. */
@@ -66,9 +73,15 @@ export const registerMember: Register = (program, context, done) => {
       .description('exit with 0 if the member can safely stop, otherwise with 1'),
   )
     .argument('[name]', 'default: this node')
+    .option('--reserve', 'wait for the turn to stop, and keep other members waiting')
+    .option('--timeout <duration>', 'with --reserve: stop waiting after this time', '2m')
     .action(
-      done(async (name: string | undefined, options: CommonOptions) => {
-        const verdict = await withAgent(context, options, (agent) => agent.canStop(name ?? null));
+      done(async (given: string | undefined, options: CanStopOptions) => {
+        const name = given ?? null;
+        const timeoutMs = durationValue('--timeout', options.timeout);
+        const verdict = await withAgent(context, options, (agent) =>
+          options.reserve ? reserveStop(context, agent, { name, timeoutMs }) : agent.canStop(name),
+        );
         print(context, options, verdict, `${verdict.ok ? 'yes' : 'no'}: ${verdict.reason}\n`);
         return verdict.ok ? 0 : 1;
       }),

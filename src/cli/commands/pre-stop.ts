@@ -13,9 +13,9 @@ import {
   withDataDir,
 } from '../../cli-common/context.ts';
 import { durationValue } from '../../cli-common/values.ts';
-import type { Operations } from '../../cluster/operations.ts';
 import { defaultAccountDir } from '../../pod/settings.ts';
 import { podServer } from '../pod-flags.ts';
+import { requestTurn } from '../stop-turn.ts';
 
 const POLL_MS: Millis = 250;
 const UNINSTALL_POLL_MS: Millis = 2_000;
@@ -32,7 +32,7 @@ export const registerPreStop: Register = (program, context, done) => {
           let name: string | undefined;
           const mayStop = async (): Promise<boolean> => {
             name ??= (await agent.status({ linearizable: false, brief: true })).self.name;
-            return hasTurn(agent, name);
+            return (await requestTurn(agent, name)).ok;
           };
           for (
             let checkAt = clock.now() + UNINSTALL_POLL_MS;
@@ -51,17 +51,6 @@ export const registerPreStop: Register = (program, context, done) => {
       }),
     );
 };
-
-async function hasTurn(agent: Operations, name: string): Promise<boolean> {
-  try {
-    return (await agent.requestStopTurn({ name })).ok;
-  } catch (error) {
-    if (errorCode(error) !== 'not-supported') throw error;
-    // The leader is older than 0.5.0.
-    const { members } = await agent.status({ linearizable: true, brief: true });
-    return members.every(({ reachable }) => reachable !== false);
-  }
-}
 
 /** The other members will not return then. */
 async function isUninstalled({ environment }: Context): Promise<boolean> {

@@ -17,6 +17,7 @@ import { applyEdit, type EditOptions, editSpec } from '../../cli-common/spec-cha
 import { addVip, removeVip, type SpecEdit } from '../../cli-common/spec-edit.ts';
 import { addressValue, interfaceValue, isDhcpVip, vipValue } from '../../cli-common/values.ts';
 import { resolveVipName, vipNameOf } from '../../cli-common/vip-name.ts';
+import { frontendCommands } from '../../cluster/spec/api-frontend.ts';
 import type { VipSpec } from '../../cluster/spec/spec.ts';
 import type { VipOffer } from '../../prepare/dhcp.ts';
 import { vipTable } from '../status-text.ts';
@@ -59,7 +60,18 @@ export const registerVip: Register = (program, context, done) => {
         return isNew;
       };
       const vips = await obtainVips(context, given, link, options.dryRun === true ? null : check);
-      await editSpec(context, options, adding(vips));
+      let commands: readonly string[] = [];
+      await editSpec(context, options, (spec) => {
+        const bare = vips
+          .map(({ address }) => address)
+          .filter((address) => spec.frontends.every((frontend) => frontend.vip !== address));
+        commands = frontendCommands(spec, bare);
+        return adding(vips)(spec);
+      });
+      if (commands.length > 0 && options.output !== 'json') {
+        const lines = commands.map((command) => `  ${command}\n`).join('');
+        context.terminal.err(`This VIP has no frontend yet. For the Kubernetes API:\n${lines}`);
+      }
       return 0;
     }),
   );

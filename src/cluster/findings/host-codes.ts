@@ -56,8 +56,10 @@ export const hostCodes = {
   'disk-unwritable': {
     severity: 'degraded',
     scope: 'host',
-    meaning: 'This host cannot write its Raft log.',
-    remedy: anywhere('see `df` and `dmesg`'),
+    sharedBy: 'any',
+    meaning:
+      'This host cannot write its Raft log, so it cannot vote, and its agent cannot restart.',
+    remedy: anywhere('free space or repair the file system: see `df`, `df -i` and `dmesg`'),
   },
   'host-unreadable': {
     severity: 'advice',

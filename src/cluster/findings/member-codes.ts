@@ -43,7 +43,7 @@ export const memberCodes = {
     scope: 'host',
     meaning: 'This host is no longer a member.',
     remedy: {
-      systemd: '`holdfast reset`, then join again',
+      systemd: 'stop the agent, run `holdfast reset --yes`, then join again',
       pod: 'restart its pod to join again, or remove the pod from this node',
     },
   },
@@ -114,14 +114,15 @@ export const memberCodes = {
     severity: 'degraded',
     scope: 'cluster',
     meaning: "A host was started from a copy of a member's disk.",
-    remedy: anywhere('run `holdfast reset --yes` there and rejoin'),
+    remedy: anywhere('stop the agent there, run `holdfast reset --yes` and rejoin'),
   },
   'log-rolled-back': {
     severity: 'degraded',
     scope: 'host',
     meaning: "This host's Raft log lacks entries that it has acknowledged.",
     remedy: {
-      systemd: 'run `holdfast reset --yes` here, then join again with `--replace {host}`',
+      systemd:
+        'stop the agent, run `holdfast reset --yes` here, then join again with `--replace {host}`',
       pod: "run `holdfast member remove {host}` in another voter's pod",
     },
   },

@@ -69,6 +69,15 @@ export const vipCodes = {
     meaning: "A VIP's DNS name no longer resolves to it.",
     remedy: anywhere('the VIP stays {subject}: correct the record, or change the VIP in the spec'),
   },
+  'vip-without-frontend': {
+    severity: 'degraded',
+    scope: 'host',
+    sharedBy: 'any',
+    meaning:
+      'A VIP has no frontend, but a voter listens on port 6443. ' +
+      'Only `advice` if another VIP serves the API.',
+    remedy: anywhere('add one with `holdfast frontend add`'),
+  },
   'first-api-server': {
     severity: 'advice',
     scope: 'cluster',

@@ -3,7 +3,9 @@
  * at a time, and makes a member wait while another one that it depends on is down. Turns are advice
  * that the leader keeps in memory: who may hold a VIP does not depend on them.
  */
+
 import type { Millis, NodeId } from '../../raft/types.ts';
+import { survival, type Voter } from '../membership/survival.ts';
 import type { Verdict } from '../operations.ts';
 import { recentOwners } from '../state/former-owners.ts';
 import { votes } from '../state/roles.ts';
@@ -18,9 +20,12 @@ const TURN_EVERY_MS: Millis = 2 * TURN_MS;
 
 export interface TurnFacts {
   readonly state: Pick<ClusterState, 'members' | 'services'>;
+  readonly voters: readonly Voter[];
   /** The live members; null while the leader issues no grants. */
   readonly hosts: ReadonlyMap<NodeId, Host> | null;
   readonly unreachableIds: ReadonlySet<NodeId>;
+  /** Whether the member has been silent for longer than a restart takes. */
+  readonly isLost: (id: NodeId) => boolean;
   /** Whether the member's last report said that its agent is stopping. */
   readonly isStopping: (id: NodeId) => boolean;
   readonly nowMs: Millis;
@@ -32,14 +37,24 @@ export class StopTurns {
   /** When the recent turns began, by member. */
   readonly #startedAt = new Map<NodeId, Millis>();
 
+  hasTurn(id: NodeId, nowMs: Millis): boolean {
+    return this.#turn?.member.id === id && nowMs < this.#turn.untilMs;
+  }
+
+  /** Why the member must wait; null if it would get the turn. */
+  refusal(member: Member, facts: TurnFacts): string | null {
+    const { nowMs } = facts;
+    if (this.hasTurn(member.id, nowMs)) return obstacle(member, facts);
+    return (
+      this.#otherTurn(member, facts) ?? this.#recentTurn(member, nowMs) ?? obstacle(member, facts)
+    );
+  }
+
   request(member: Member, facts: TurnFacts): Verdict {
     const { nowMs } = facts;
-    const hasTurn = this.#turn?.member.id === member.id && nowMs < this.#turn.untilMs;
-    const reason =
-      (hasTurn ? null : (this.#otherTurn(member, facts) ?? this.#recentTurn(member, nowMs))) ??
-      obstacle(member, facts);
+    const reason = this.refusal(member, facts);
     if (reason !== null) return { ok: false, reason };
-    if (!hasTurn) {
+    if (!this.hasTurn(member.id, nowMs)) {
       this.#turn = { member, untilMs: nowMs + TURN_MS };
       this.#startedAt.set(member.id, nowMs);
     }
@@ -82,8 +97,8 @@ function obstacle(member: Member, facts: TurnFacts): string | null {
   const services = state.services ?? noServices;
   const others = state.members.filter(({ id }) => id !== member.id);
   const absent = others.filter((other) => hasLeft(other, facts));
-  const voter = absent.find(votes);
-  if (voter !== undefined && votes(member)) return `the voter ${voter.name} is down`;
+  const missingVote = votes(member) ? voteObstacle(member, absent, facts) : null;
+  if (missingVote !== null) return missingVote;
   if (services.allocations.size === 0) return null;
   if (hosts === null) return 'the leader is not ready';
 
@@ -107,6 +122,14 @@ function obstacle(member: Member, facts: TurnFacts): string | null {
       return `${first.name} cannot take ${address} over yet`;
   }
   return null;
+}
+
+/** A voter that the cluster needs even while all others are well has nothing to wait for. */
+function voteObstacle(member: Member, absent: readonly Member[], facts: TurnFacts): string | null {
+  const restarting = absent.find((other) => votes(other) && !facts.isLost(other.id));
+  if (restarting !== undefined) return `the voter ${restarting.name} is down`;
+  const { spareVotes, holders, absences } = survival(facts.voters, member.id);
+  return spareVotes < 0 || holders === 0 ? (absences[0] ?? null) : null;
 }
 
 /** A lasting fault does not count, because waiting would not help. */

@@ -1,4 +1,4 @@
-/** What members request about themselves: to stop, to update their record, a certificate. */
+/** What members request about themselves: an update of their record, and a certificate. */
 
 import { OperatingError } from '../../base/errors.ts';
 import { isHostName } from '../../base/host-name.ts';
@@ -6,33 +6,12 @@ import type { NodeId } from '../../raft/types.ts';
 import { hostOf } from '../assign.ts';
 import { supports } from '../features.ts';
 import { addressProblem, refuseVipAsAddress } from '../membership/admission.ts';
-import { memberNamed } from '../membership/changes.ts';
 import { isSameHost, refuseForeignHost } from '../membership/member-hosts.ts';
-import { bestSuccessor, quorumWithout } from '../membership/promotion.ts';
-import type { SelfReport, Verdict } from '../operations.ts';
+import type { SelfReport } from '../operations.ts';
 import { checkReport } from '../requests.ts';
-import { votes } from '../state/roles.ts';
 import { memberById } from '../state/state.ts';
 import type { ControlPorts } from './ports.ts';
-import { leaderElsewhere, requireKnowingLeader, stateOf } from './preconditions.ts';
-
-export async function canStop(ports: ControlPorts, name: string | null): Promise<Verdict> {
-  const leader = await leaderElsewhere(ports);
-  const asked = name ?? memberById(stateOf(ports), ports.node.view().selfId)?.name;
-  if (asked === undefined) return { ok: true, reason: 'this node is not a member' };
-  if (leader !== null) return leader.canStop(asked);
-  await requireKnowingLeader(ports);
-  const member = memberNamed(stateOf(ports), asked);
-  const status = ports.node.raftStatus();
-  if (!votes(member)) return { ok: true, reason: `${asked} does not vote` };
-  if (!quorumWithout(status, member.id, false)) {
-    return { ok: false, reason: `without ${asked} there would be no quorum` };
-  }
-  if (member.id === status.id && bestSuccessor(status, stateOf(ports)) === null) {
-    return { ok: false, reason: `${asked} is the leader, and no other voter could hold the VIP` };
-  }
-  return { ok: true, reason: `the quorum and the VIP do not need ${asked}` };
-}
+import { stateOf } from './preconditions.ts';
 
 export async function recordReport(ports: ControlPorts, report: SelfReport): Promise<void> {
   const { nodeId: id, version, formatVersion, address, certExpires, macs, poolMacs = [] } = report;

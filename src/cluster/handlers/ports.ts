@@ -37,6 +37,8 @@ export interface ControlPorts extends ParseOptions {
    * the other for the leader would forward to each other until the caller times out.
    */
   readonly peer: ((id: NodeId) => Operations) | null;
+  /** A voter, which may be this node. Without it, only heartbeat acks count. */
+  readonly voter?: (id: NodeId) => Pick<Operations, 'checkVoter'>;
   /** A member's address after `member renumber`, which may have freed its old one for another. */
   readonly endpointOf?: (member: { readonly id: string; readonly address: string }) => string;
   /** The members' reachability reports and findings, shared by all instances for this node. */

@@ -83,8 +83,20 @@ async function withPeerFacts(ports: ControlPorts, here: StatusDocument): Promise
       return findingOf({ code: 'leader-no-reply', subject: name, message }, here.self);
     }),
   ];
-  const whole = withFindings(withPeerVips(here, voters, clock.wallNow()), findings);
+  const counted = withLeaderCount(
+    here,
+    voters.find(({ self }) => self.name === leader),
+  );
+  const whole = withFindings(withPeerVips(counted, voters, clock.wallNow()), findings);
   return needsCounts ? withBgpSessionsOf(withCountsOf(whole, replies), replies) : whole;
+}
+
+/** Only the leader knows which voters cannot write or are about to stop. */
+function withLeaderCount(here: StatusDocument, leader: StatusDocument | undefined): StatusDocument {
+  const theirs = leader?.cluster.failuresLeft ?? null;
+  if (theirs === null) return here;
+  const failuresLeft = Math.min(theirs, here.cluster.failuresLeft ?? theirs);
+  return { ...here, cluster: { ...here.cluster, failuresLeft } };
 }
 
 async function ownStatus(

@@ -1,4 +1,5 @@
 /** The leader's side of `join`: checks the token, adds a learner and signs its certificate. */
+
 import type { Clock } from '../../base/clock.ts';
 import { OperatingError } from '../../base/errors.ts';
 import { parseIp } from '../../base/ip.ts';
@@ -23,7 +24,8 @@ import { hostIdOf } from '../state/succession.ts';
 import { authenticateToken, tokenRole } from '../state/tokens.ts';
 import type { LocalFacts } from '../status/local-facts.ts';
 import { isSameHost, refuseForeignHost } from './member-hosts.ts';
-import { quorumWithout, repairDelayMs } from './promotion.ts';
+import { repairDelayMs } from './promotion.ts';
+import { knownVoters, survivalOfRemoval } from './survival.ts';
 
 /** Concurrent joins queue, because membership changes are applied one at a time. */
 const ADMIT_TIMEOUT_MS = 9_000;
@@ -158,8 +160,9 @@ function memberToReplace(
       facts: { name: replace },
     });
   }
-  if (votes(replaced) && !quorumWithout(status, replaced.id, true)) {
-    throw wouldLoseQuorum(replace, 'start the voters that are down first');
+  const { spareVotes, absences } = survivalOfRemoval(knownVoters(node), replaced.id);
+  if (votes(replaced) && spareVotes < 0) {
+    throw wouldLoseQuorum(replace, absences, 'restore those voters first');
   }
   return replaced;
 }

@@ -2,6 +2,7 @@
  * The leader's side of `member remove`, `promote` and `set`. Each first checks that the quorum and
  * the VIP would survive the change.
  */
+
 import { OperatingError } from '../../base/errors.ts';
 import { PRIORITY_LIMIT } from '../../raft/roles/election-timer.ts';
 import type { NodeId } from '../../raft/types.ts';
@@ -14,7 +15,8 @@ import { isSpeaker, votes, withoutSpeakers } from '../state/roles.ts';
 import { type ClusterState, type Member, memberByName } from '../state/state.ts';
 import { addressProblem, refuseVipAsAddress } from './admission.ts';
 import { refuseForeignHost } from './member-hosts.ts';
-import { bestSuccessor, isCaughtUp, MAX_VOTERS, quorumWithout } from './promotion.ts';
+import { bestSuccessor, isCaughtUp, MAX_VOTERS } from './promotion.ts';
+import { knownVoters, survivalOfRemoval, type Voter } from './survival.ts';
 
 /** @throws OperatingError `member-unknown` */
 export function memberNamed(state: ClusterState, name: string): Member {
@@ -33,15 +35,16 @@ export function memberNamed(state: ClusterState, name: string): Member {
 export async function removeMember(
   node: ClusterNode,
   request: MemberRemoveRequest,
+  voters: readonly Voter[] = knownVoters(node),
 ): Promise<{ readonly removed: string }> {
   const { state } = node.view();
   const member = memberNamed(state, request.name);
   const status = node.raftStatus();
   if (isLastVoter(state, member)) throw new OperatingError(lastVoter(member));
-  if (votes(member) && !request.force && !quorumWithout(status, member.id, true)) {
-    const hint =
-      'start the voters that are down first, or repeat it with --force if they never come back';
-    throw wouldLoseQuorum(member.name, hint);
+  const { spareVotes, absences } = survivalOfRemoval(voters, member.id);
+  if (votes(member) && !request.force && spareVotes < 0) {
+    const hint = 'restore those voters first, or repeat it with --force if they never come back';
+    throw wouldLoseQuorum(member.name, absences, hint);
   }
   if (!request.force && isLastToHold(state, member)) throw lastHolder(member.name);
   if (member.id === status.id && bestSuccessor(status, state) !== null) {

@@ -3,12 +3,15 @@
  * (rule R7) or a preferred host is ready, promotes learners that have caught up, and repairs the
  * membership (rule R16).
  */
+
 import type { Millis } from '../../base/clock.ts';
 import { describeError } from '../../base/errors.ts';
 import type { Logger } from '../../base/log.ts';
 import type { PeerStatus, RaftStatus } from '../../raft/rawnode.ts';
 import type { Eligibility, NodeId, Term } from '../../raft/types.ts';
 import { isDiskIneligible, othersCanElect } from '../node/disk-problem.ts';
+import type { Verdict } from '../operations.ts';
+import { transferRefused } from '../refusals.ts';
 import { outranks } from '../route-rank.ts';
 import type { Command } from '../state/command.ts';
 import type { ClusterState } from '../state/state.ts';
@@ -29,6 +32,7 @@ export interface LeaderTaskPorts {
   readonly holdDown: HoldDown;
   readonly propose: (command: Command) => Promise<unknown>;
   readonly handOn: (to: NodeId, why: string) => Promise<unknown>;
+  readonly canStop?: (() => Promise<Verdict>) | undefined;
 }
 
 export class LeaderTasks {
@@ -69,7 +73,7 @@ export class LeaderTasks {
     if (successor !== null) {
       const event = eligible ? 'node.handed-to-preferred' : 'node.handed-on';
       const why = eligible ? 'a preferred host is eligible again' : reasonToLeave(eligibility);
-      const handOn = this.#ports.handOn(successor, why).catch((error: unknown) => {
+      const handOn = this.#handOn(successor, why, eligibility).catch((error: unknown) => {
         this.#preference.refused(successor);
         throw error;
       });
@@ -84,6 +88,16 @@ export class LeaderTasks {
     else if (ids.length > 0) {
       this.#run('node.promoted', { ids }, this.#ports.propose({ type: 'promote-members', ids }));
     }
+  }
+
+  /** Disks on shared storage fail together, and idle followers may not have noticed yet. */
+  #handOn(to: NodeId, why: string, own: Eligibility): Promise<unknown> {
+    const { handOn, canStop } = this.#ports;
+    if (canStop === undefined || !isDiskIneligible(own)) return handOn(to, why);
+    return canStop().then(({ ok, reason }) => {
+      if (!ok) throw transferRefused(reason);
+      return handOn(to, why);
+    });
   }
 
   #repair({ step, action, why }: Repair): void {

@@ -101,14 +101,3 @@ export function bestSuccessor(status: RaftStatus, state: ClusterState): NodeId |
   );
   return able[0]?.id ?? null;
 }
-
-/** Whether the reachable voters other than `gone` still form a quorum. */
-export function quorumWithout(status: RaftStatus, gone: NodeId, shrinks: boolean): boolean {
-  const { voters } = status.config;
-  const left = voters.filter((id) => id !== gone);
-  const active = left.filter(
-    (id) => id === status.id || status.peers.some((peer) => peer.id === id && peer.recentlyActive),
-  );
-  const size = shrinks ? left.length : voters.length;
-  return active.length > size / 2;
-}

@@ -3,6 +3,7 @@
  * are not about to be deleted. Pure. Each step is one Raft configuration change or one transfer, so
  * a wrong guess about a member can cost availability but cannot give the VIP two holders.
  */
+
 import type { Millis } from '../../base/clock.ts';
 import type { PeerStatus, RaftStatus } from '../../raft/rawnode.ts';
 import type { NodeId } from '../../raft/types.ts';
@@ -12,7 +13,8 @@ import type { Command } from '../state/command.ts';
 import { isLeaving, nodeStateOf } from '../state/kubernetes.ts';
 import { votes } from '../state/roles.ts';
 import { type ClusterState, type Member, memberById } from '../state/state.ts';
-import { bestSuccessor, isCaughtUp, mayHold, quorumWithout, repairDelayMs } from './promotion.ts';
+import { bestSuccessor, isCaughtUp, mayHold, repairDelayMs } from './promotion.ts';
+import { ackedReports, presumedWell, survival, votersOf } from './survival.ts';
 
 /** Failed voters are not demoted below this: they would still be of use if they returned. */
 const MIN_VOTERS = 3;
@@ -89,7 +91,8 @@ function isReachable(status: RaftStatus, id: NodeId): boolean {
 
 function isNeeded(status: RaftStatus, state: ClusterState, id: NodeId): boolean {
   const holders = state.members.filter((each) => mayHold(each) && isReachable(status, each.id));
-  return !quorumWithout(status, id, false) || (holders.length === 1 && holders[0]?.id === id);
+  const { spareVotes } = survival(votersOf(state, ackedReports(status, presumedWell)), id);
+  return spareVotes < 0 || (holders.length === 1 && holders[0]?.id === id);
 }
 
 function surveyOf(

@@ -1,6 +1,6 @@
 /**
- * Rule R13: detects a full or stalled disk. Unlike a write error, this is not fatal, because lease
- * renewal needs no disk. A member with a healthy disk is preferred as the holder.
+ * Rule R13: detects a full, read-only or stalled disk. Unlike a failed write of the log, this is
+ * not fatal, because lease renewal needs no disk. A member with a healthy disk is preferred.
  */
 import type { Alarm } from '../../base/alarm.ts';
 import type { Millis } from '../../base/clock.ts';
@@ -14,7 +14,6 @@ const STALL_MS: Millis = 1_000;
 /** How long a leader waits for the followers to report their own disks. */
 const REPORT_DELAY_MS: Millis = 1_000;
 
-const diskFull = 'there is no space left on the disk of its log';
 const stalled = 'its disk has not finished a write for more than a second';
 
 export class DiskWatch {
@@ -27,9 +26,9 @@ export class DiskWatch {
   }
 
   /** Updates the disk's state, and returns whether it changed. */
-  changes(now: Millis, isFull: boolean, oldestWriteAt: Millis | null): boolean {
+  changes(now: Millis, writeProblem: string | null, oldestWriteAt: Millis | null): boolean {
     const isStalled = oldestWriteAt !== null && now - oldestWriteAt > STALL_MS;
-    const problem = isFull ? diskFull : isStalled ? stalled : null;
+    const problem = writeProblem ?? (isStalled ? stalled : null);
     if (problem === this.#problem) return false;
     this.#problem = problem;
     this.#since = now;
@@ -97,7 +96,7 @@ export function diskProblemError(problem: string): OperatingError {
     code: 'disk-trouble',
     message: `the leader cannot write its log: ${problem}; nothing was changed`,
     hint:
-      'free disk space on the leader (`df`) or check for I/O stalls (`dmesg`); writes resume ' +
+      'free disk space on the leader (`df`) or check for I/O faults (`dmesg`); writes resume ' +
       'automatically',
     facts: { trouble: problem },
   });

@@ -20,6 +20,7 @@ import { LeaderTasks } from '../membership/leader-tasks.ts';
 import { defaultHoldDown } from '../membership/preferred-host.ts';
 import type { SavedSnapshot } from '../operations.ts';
 import { isTrustedWithRaft, maySend } from '../permissions.ts';
+import { aboutToStop, stopping } from '../reasons.ts';
 import { nodeStopped, noQuorum, notLeader, versionTooLow } from '../refusals.ts';
 import { Mandates, type Standby } from '../standby/mandates.ts';
 import type { Command } from '../state/command.ts';
@@ -37,6 +38,7 @@ import { DeadlineTimer } from './deadline-timer.ts';
 import { DiskWatch, diskProblemError, withProblem } from './disk-problem.ts';
 import { letsClaim } from './first-entry.ts';
 import { type Outstanding, OutstandingWrites } from './outstanding-writes.ts';
+import { OwnTurn } from './own-turn.ts';
 import {
   MAX_PENDING_APPENDS,
   type NodeOptions,
@@ -81,6 +83,7 @@ export class ClusterNode {
   #slowTimer: Timer | null = null;
   #processing = false;
   #isLeaving = false;
+  readonly #turn = new OwnTurn();
   #removedState: ClusterView['state'] | null = null;
   #state: 'new' | 'running' | 'stopped' = 'new';
 
@@ -117,6 +120,7 @@ export class ClusterNode {
       holdDown: options.holdDown ?? defaultHoldDown,
       propose: (command) => this.propose(command),
       handOn: (to, why) => this.#handOver.transfer(to, why),
+      canStop: ports.canStop,
     });
     this.#handOver = new HandOver({
       clock,
@@ -230,6 +234,25 @@ export class ClusterNode {
   eligibility(): Eligibility {
     const { problem } = this.#disk;
     return problem === null ? this.#eligibility : withProblem(problem);
+  }
+
+  /** A stopping node is ineligible, because its successor may stop too and look for a successor. */
+  reportedEligibility(): Eligibility {
+    if (this.#isLeaving || this.#state === 'stopped') return { eligible: false, ...stopping };
+    const isExcused = this.#turn.isActive && this.#disk.problem === null;
+    return isExcused ? { eligible: false, ...aboutToStop } : this.eligibility();
+  }
+
+  /** This member has got the turn to stop, so no leader may count on it for a while. */
+  expectStop(): void {
+    this.#turn.begin(this.#ports.clock.now());
+    this.#run(() => this.#reportEligibility());
+  }
+
+  /** Updates {@link diskProblem} with a test write. */
+  async checkDisk(): Promise<void> {
+    await this.#ports.storage.probe?.();
+    this.#run(() => this.#checkDisk());
   }
 
   /** Why this node cannot write its log; null if it can. */
@@ -483,6 +506,7 @@ export class ClusterNode {
     const self = memberById(state, this.#selfId);
     this.#raw.setPriority(self?.priority ?? 0);
     this.#peers.set(state);
+    if (this.#turn.endsWithDrain(self?.draining === true)) this.#reportEligibility();
   }
 
   #publish(): void {
@@ -515,6 +539,7 @@ export class ClusterNode {
     this.#run(() => {
       this.#peers.set(this.view().state);
       this.#checkDisk();
+      if (this.#turn.expires(this.#ports.clock.now())) this.#reportEligibility();
       if (this.#lease.role !== 'leader' || this.#disk.isRecent(this.#ports.clock.now())) return;
       this.#doLeaderTasks();
     });
@@ -533,17 +558,15 @@ export class ClusterNode {
   #checkDisk(): void {
     const { clock, log, storage } = this.#ports;
     const oldestAt = this.#outstanding.oldestAt();
-    if (!this.#disk.changes(clock.now(), storage.isFull(), oldestAt)) return;
+    if (!this.#disk.changes(clock.now(), storage.writeProblem(), oldestAt)) return;
     const why = this.#disk.problem;
     if (why === null) log.info('node.disk-well');
     else log.warn('node.disk-trouble', { why });
     this.#reportEligibility();
   }
 
-  /** A stopping node is ineligible, because its successor may stop too and look for a successor. */
   #reportEligibility(): void {
-    const leaving = { eligible: false, reason: 'the agent is stopping' };
-    this.#raw.setEligibility(this.#isLeaving ? leaving : this.eligibility());
+    this.#raw.setEligibility(this.reportedEligibility());
   }
 
   /** Removes the VIP and releases the lease, when there is no successor. */

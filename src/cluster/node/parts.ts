@@ -1,4 +1,5 @@
 /** The ports, options and limits of a {@link ClusterNode}. */
+
 import type { Clock, Millis } from '../../base/clock.ts';
 import type { Logger } from '../../base/log.ts';
 import type { Prng } from '../../base/prng.ts';
@@ -6,6 +7,7 @@ import type { RaftConfig } from '../../raft/config.ts';
 import type { Message } from '../../raft/message.ts';
 import type { Index, NodeId } from '../../raft/types.ts';
 import type { HoldDown } from '../membership/preferred-host.ts';
+import type { Verdict } from '../operations.ts';
 import type { LeaseSink, LogStorage, Transport } from '../ports.ts';
 import type { ClusterState } from '../state/state.ts';
 import type { TimingLimits } from '../timing/choice.ts';
@@ -48,6 +50,8 @@ export interface NodePorts {
   readonly onApplied?: (index: Index, state: ClusterState) => void;
   /** Called with each incoming message, after the core has stepped it. */
   readonly onMessage?: (message: Message) => void;
+  /** Whether the others could do without this leader, after each has probed its disk. */
+  readonly canStop?: () => Promise<Verdict>;
   readonly trace?: RaftConfig['trace'];
   /** The node has stopped on a broken invariant, a failed write or an unknown entry. */
   readonly onFatal: (error: unknown) => void;

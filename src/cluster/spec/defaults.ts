@@ -32,7 +32,7 @@ export function effectiveHealthCheck(check: HealthCheckSpec): HealthCheckSpec {
   return check.path === formerDefaultPath ? { ...check, path: defaultHealthCheck.path } : check;
 }
 
-const KUBERNETES_PORT = 6443;
+export const KUBERNETES_PORT = 6443;
 
 /** Whether a frontend serves the Kubernetes API, judging by its name or its port. */
 export function isKubernetesApi({

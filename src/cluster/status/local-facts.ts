@@ -77,6 +77,8 @@ export interface LocalFacts {
   readonly version: string;
   /** Whether this host could hold the VIPs, which needs their interfaces to be up. */
   readonly eligibility: Eligibility;
+  /** As in its heartbeat acks, which also say whether it is about to stop. */
+  readonly reportedEligibility?: Eligibility | undefined;
   /** The kinds of active kernel fences. */
   readonly fences: readonly string[];
   /** Including missing ones. */

@@ -6,6 +6,13 @@ import type { PeerStatus } from '../../raft/rawnode.ts';
 import { eligibilityOf } from '../assign.ts';
 import { type Detection, findingsOf } from '../findings/finding.ts';
 import { judge } from '../findings/verdict.ts';
+import {
+  ackedReports,
+  presumedWell,
+  toleratedFailures,
+  type VoterReport,
+  votersOf,
+} from '../membership/survival.ts';
 import { isoTime } from '../spec/duration.ts';
 import { announcementOf } from '../spec/routing.ts';
 import type { FrontendSpec } from '../spec/spec.ts';
@@ -148,8 +155,15 @@ function contactOf(peer: PeerStatus | undefined, facts: StatusFacts, id: string)
 function countFailuresLeft(facts: StatusFacts, members: readonly MemberStatus[]): number | null {
   const voters = members.filter(votes);
   if (!facts.view.quorum || voters.some((voter) => voter.reachable === null)) return null;
-  const up = voters.filter((voter) => voter.reachable === true).length;
-  return Math.max(0, up - (Math.floor(voters.length / 2) + 1));
+  const { view, raft, local } = facts;
+  const own = local.reportedEligibility ?? local.eligibility;
+  // A follower knows only its connections. `status` replaces its count with the leader's.
+  const byConnection = (id: string): VoterReport => {
+    if (id === view.selfId) return own;
+    return voters.some((voter) => voter.id === id && voter.reachable) ? presumedWell : null;
+  };
+  const reportOf = raft.role === 'leader' ? ackedReports(raft, own) : byConnection;
+  return toleratedFailures(votersOf(view.state, reportOf), view.state.spec.vips.length > 0);
 }
 
 const HELD_BY_OTHER_TOOL = 'another tool holds it: `holdfast migrate run`';

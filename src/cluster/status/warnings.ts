@@ -3,6 +3,7 @@
 import { apiEndpointOf, distributionNamed, distributionOf } from '../distributions.ts';
 import { type Detection, type Finding, findingsOf } from '../findings/finding.ts';
 import { judge, warningsOf } from '../findings/verdict.ts';
+import { withoutQuorum } from '../findings/without-quorum.ts';
 import { hasCode } from '../reasons.ts';
 import { memberById } from '../state/state.ts';
 import { backendAdvice, backendFaults, healthCheckFaults } from './backend-warnings.ts';
@@ -53,7 +54,9 @@ export function assess(
     ({ id, reachable }) => isLeader && id !== view.selfId && reachable,
   );
   const reported = reporters.flatMap((member) => reports?.of(member, view.term) ?? []);
-  const judgement = judge([...findingsOf(own, { ...local, isLeader }), ...reported], local.name);
+  const findings = [...findingsOf(own, { ...local, isLeader }), ...reported];
+  const lacksQuorum = own.some(({ code }) => code === 'no-quorum');
+  const judgement = judge(lacksQuorum ? findings.map(withoutQuorum) : findings, local.name);
   const shared = judgement.findings.filter((it) => it.shared && it.severity !== 'advice');
   return {
     ...judgement,

@@ -43,6 +43,8 @@ export interface RelaySelfTestDeps {
   readonly random: Prng;
   /** Without it, a SYN is sent straight to the member, which tests step 4 only. */
   readonly relay?: Pick<RelayForwarder, 'armProbe' | 'probeCounts'>;
+  /** Such a member may have no relay program, as after a reset or a reboot. */
+  readonly isAgentDown?: (address: string) => boolean;
 }
 
 interface Endpoint {
@@ -86,7 +88,7 @@ export function createRelaySelfTest(deps: RelaySelfTestDeps): SelfTest<Declined>
 }
 
 async function probeMember(
-  { clock, random, relay }: RelaySelfTestDeps,
+  { clock, random, relay, isAgentDown }: RelaySelfTestDeps,
   route: NetlinkSocket,
   { address }: Endpoint,
   { vip = '', link = '', macs = [], port }: Path,
@@ -125,6 +127,8 @@ async function probeMember(
     const last = await exchange(clock, socket, probe, send);
     if (last === null || !isSynAck(last, probe)) {
       const counts = relay?.probeCounts();
+      if (!counts?.declined && isAgentDown?.(address))
+        return `the agent on ${address} does not answer`;
       const isLost = last === null && counts?.forwarded === 0 && counts.declined === 0;
       const returned = isLost ? await returnedProbe(clock, index, probe, send) : last;
       if (returned && !macs.includes(returned.mac)) return otherMac(address, returned.mac, vip);

@@ -135,6 +135,7 @@ export const operations: { readonly [K in OperationName]: OperationRecord<K> } =
     reply: same,
   },
   requestStopTurn: { access: 'change-member', leaderOnly: true, request: single, reply: same },
+  checkVoter: { access: 'observe', leaderOnly: false, request: single, reply: same },
   transfer: {
     access: 'change',
     leaderOnly: true,

@@ -21,9 +21,15 @@ export class Mounts implements AsyncDisposable {
     assert.equal(process.getuid?.(), 0, 'this test mounts file systems and needs root');
     const mountPoint = mkdtempSync(`${tmpdir()}/holdfast-mounts-`);
     // It lives for as long as its standard input is open, so not longer than this process.
-    const keeper = spawn('unshare', ['--mount', 'sh', '-c', 'echo ready; exec cat'], {
-      stdio: ['pipe', 'pipe', 'inherit'],
-    });
+    // Without capabilities, so that an agent with those of the unit may enter its /proc/PID/root.
+    const unprivileged = ['setpriv', '--bounding-set', '-all', '--inh-caps', '-all'];
+    const keeper = spawn(
+      'unshare',
+      ['--mount', ...unprivileged, 'sh', '-c', 'echo ready; exec cat'],
+      {
+        stdio: ['pipe', 'pipe', 'inherit'],
+      },
+    );
     await once(keeper.stdout, 'data');
     return new Mounts(keeper, mountPoint);
   }

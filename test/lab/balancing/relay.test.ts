@@ -253,7 +253,7 @@ scenario('a host is not taken out of service while another one is', async (scene
   assert.ok(first !== undefined && second !== undefined);
   await first.must(['maintain', first.name, '--wait', '10ms']);
 
-  const refused = await second.cli(['maintain', second.name]);
+  const refused = await second.cli(['maintain', second.name, '--timeout', '1s']);
   await second.must(['maintain', first.name, '--end']);
 
   assert.equal(refused.code, 1);

@@ -1,10 +1,21 @@
 /**
- * A disk of a lab's host: an ext4 on a loop device that can lose its power, or a small tmpfs that
- * can be filled up. It is mounted in a namespace of its own, reached by /proc/PID/root, and gone
+ * A disk of a lab's host: an ext4 on a loop device that can fail in several ways, or a small
+ * tmpfs. It is mounted in a namespace of its own, reached by /proc/PID/root, and gone
  * with the process that made it.
  */
-import { execFileSync } from 'node:child_process';
-import { closeSync, mkdirSync, openSync, rmSync, truncateSync, writeFileSync } from 'node:fs';
+import assert from 'node:assert/strict';
+import { execFileSync, spawnSync } from 'node:child_process';
+import {
+  closeSync,
+  mkdirSync,
+  openSync,
+  readlinkSync,
+  rmSync,
+  statSync,
+  truncateSync,
+  writeFileSync,
+} from 'node:fs';
+import { basename } from 'node:path';
 import koffi from 'koffi';
 import { Mounts } from '../../conformance/store-faults/mounts.ts';
 
@@ -44,7 +55,7 @@ export class Disk implements AsyncDisposable {
       writeFileSync(image, '');
       truncateSync(image, IMAGE_BYTES);
       execFileSync('mkfs.ext4', ['-q', '-F', image], { stdio: ['ignore', 'ignore', 'pipe'] });
-      return new Disk(mounts, ['-t', 'ext4', '-o', 'loop', image]);
+      return new Disk(mounts, ['-t', 'ext4', '-o', 'loop,errors=remount-ro', image]);
     } catch (error) {
       await mounts[Symbol.asyncDispose]();
       throw error;
@@ -73,6 +84,25 @@ export class Disk implements AsyncDisposable {
   /** Remounts after the power cut. No process may still have the file system open. */
   restorePower(): void {
     this.#mounts.unmount();
+    this.#mounts.mount(...this.#mountArgs);
+  }
+
+  /** As after an I/O error: the kernel stops all writes to this ext4, also through open files. */
+  turnReadOnly(): void {
+    const { dev } = statSync(this.path);
+    const minor = (dev & 0xff) | ((dev >>> 12) & 0xf_ff_00);
+    const device = basename(readlinkSync(`/sys/dev/block/${(dev >>> 8) & 0xfff}:${minor}`));
+    assert.match(device, /^loop\d+$/);
+    execFileSync('sync', ['--file-system', this.path]);
+    writeFileSync(`/sys/fs/ext4/${device}/trigger_fs_error`, 'injected by a test');
+  }
+
+  /** Checks and remounts an ext4, as a reboot does. No process may still have it open. */
+  repair(): void {
+    this.#mounts.unmount();
+    // Status 1 means that errors were corrected.
+    const { status, stdout } = spawnSync('e2fsck', ['-y', ...this.#mountArgs.slice(-1)]);
+    assert.ok(status === 0 || status === 1, `${stdout}`);
     this.#mounts.mount(...this.#mountArgs);
   }
 

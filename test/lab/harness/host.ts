@@ -227,10 +227,15 @@ export class Host {
   }
 
   /** Kills everything on the host. */
-  async stop(): Promise<void> {
+  async killAll(): Promise<void> {
     const children = [...this.#children];
     for (const child of children) child.signalGroup('SIGKILL');
     await Promise.all(children.map(({ ended }) => ended));
+  }
+
+  /** Also discards its disk. */
+  async stop(): Promise<void> {
+    await this.killAll();
     await this.#disk?.[Symbol.asyncDispose]();
     this.#disk = null;
   }

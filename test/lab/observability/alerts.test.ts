@@ -18,10 +18,12 @@ import { disableMemberRepair } from '../harness/spec.ts';
 const everywhere = ['--http-listen', '0.0.0.0:7444'];
 const withoutBpf = fileURLToPath(new URL('../harness/programs/without-bpf.ts', import.meta.url));
 const dashboardFile = new URL('../../../packaging/monitoring/dashboard.json', import.meta.url);
+const general = 'HoldfastDegraded';
 let prometheus: Prometheus;
 
 const scenario = scenarios({
   hosts: 4,
+  disks: 'ext4',
   initArgs: everywhere,
   joinArgs: everywhere,
   prepare: async ({ lab }) => {
@@ -73,31 +75,43 @@ scenario('each panel of the dashboard has something to show', async () => {
 
 scenario('API servers are down: one, and then all', async ({ servers }) => {
   await servers[1]?.setMode('refuse');
-  await prometheus.fires('HoldfastBackendDown');
+  await prometheus.fires('HoldfastBackendDown', general);
   await Promise.all(servers.map((server) => server.setMode('refuse')));
-  await prometheus.fires('HoldfastNoBackend');
+  await prometheus.fires('HoldfastNoBackend', general);
 });
 
 scenario('etcd is down for all API servers: the alert names the check', async ({ servers }) => {
   await Promise.all(servers.map((server) => server.setMode('etcd-down')));
-  await prometheus.fires('HoldfastBackendCheckFailing');
+  await prometheus.fires('HoldfastBackendCheckFailing', general);
   assert.notDeepEqual(await prometheus.query('ALERTS{check="etcd"}'), []);
+});
+
+scenario('a full disk has no alert of its own, and fires the general one', async (scene) => {
+  const { disk } = await another('voter', scene);
+  await prometheus.fires();
+  const traffic = await scene.traffic({ everyMs: 50 });
+  disk.fill();
+  await prometheus.fires(general);
+  assert.equal((await prometheus.query('ALERTS{code="disk-unwritable"}')).length, 1);
+  disk.makeRoom();
+  await prometheus.fires();
+  assert.deepEqual((await traffic.stop()).failures, []);
 });
 
 scenario('one host is off, within the failure tolerance', async (scene) => {
   const { name } = await another('learner', scene);
   await scene.lab.switch.unplug(name);
-  await prometheus.fires('HoldfastMemberMissing');
+  await prometheus.fires('HoldfastMemberMissing', general);
 });
 
 scenario('a voter is down, and returns without a capability', async (scene) => {
   await disableMemberRepair(scene);
   const voter = await another('voter', scene);
   await voter.killAgent();
-  await prometheus.fires('HoldfastQuorumAtRisk');
+  await prometheus.fires('HoldfastQuorumAtRisk', general);
   voter.agentWrapper = [process.execPath, withoutBpf];
   await voter.startAgent();
-  await prometheus.fires('HoldfastGuardMissing');
+  await prometheus.fires('HoldfastGuardMissing', general);
   await voter.stopAgent();
   voter.agentWrapper = [];
   await voter.startAgent();
@@ -105,7 +119,7 @@ scenario('a voter is down, and returns without a capability', async (scene) => {
 
 scenario('the hosts are partitioned, and the VIP has no holder', async ({ lab }) => {
   await lab.switch.partition(lab.hosts.map(({ name }) => [name]));
-  await prometheus.fires('HoldfastAddressHeldByNobody');
+  await prometheus.fires('HoldfastAddressHeldByNobody', general);
 });
 
 scenario('a switch drops all ARP requests for the VIP', async (scene) => {
@@ -118,7 +132,7 @@ scenario('a switch drops all ARP requests for the VIP', async (scene) => {
   await must([...nft, '-f', '-'], { input: `table bridge deaf { ${chain}; }\n` });
   try {
     await moveTo(successor);
-    await prometheus.fires('HoldfastAddressNotReached');
+    await prometheus.fires('HoldfastAddressNotReached', general);
   } finally {
     await must([...nft, 'delete', 'table', 'bridge', 'deaf']);
   }
@@ -129,7 +143,7 @@ scenario('a non-member claims the VIP', async ({ lab }) => {
   const forger = new Forger(lab.client);
   try {
     forger.claim(lab.vip, '02:aa:00:00:00:01');
-    await prometheus.fires('HoldfastAddressContested');
+    await prometheus.fires('HoldfastAddressContested', general);
   } finally {
     forger.stop();
   }

@@ -53,9 +53,9 @@ export const members: readonly Mutant[] = [
     },
     patches: [
       {
-        file: 'src/cluster/membership/promotion.ts',
-        find: 'return active.length > size / 2;',
-        replace: 'return active.length <= size;',
+        file: 'src/cluster/membership/survival.ts',
+        find: 'spareVotes: counted.length -',
+        replace: 'spareVotes: others.length -',
       },
     ],
   },

@@ -8,11 +8,7 @@ import {
   frontendDuty,
   hostOf,
 } from '../../../src/cluster/assign.ts';
-import {
-  bestSuccessor,
-  learnersToPromote,
-  quorumWithout,
-} from '../../../src/cluster/membership/promotion.ts';
+import { bestSuccessor, learnersToPromote } from '../../../src/cluster/membership/promotion.ts';
 import { defaultSpec } from '../../../src/cluster/spec/document.ts';
 import { decodeState, encodeState } from '../../../src/cluster/state/codec.ts';
 import { emptyState, type Member } from '../../../src/cluster/state/state.ts';
@@ -335,16 +331,6 @@ test('bestSuccessor() picks an eligible voter by priority, then by log length', 
   assert.equal(bestSuccessor(status(voters, [...fuller, peer('n4', { match: 1 })]), all), 'n4');
   assert.equal(bestSuccessor(status(voters, [...fuller, unable]), all), 'n3');
   assert.equal(bestSuccessor(status(voters, [unable]), all), null);
-});
-
-test('quorumWithout() counts reachable voters, with and without shrinking the quorum', () => {
-  const allUp = status(['n1', 'n2', 'n3'], [peer('n2'), peer('n3')]);
-  const oneDown = status(['n1', 'n2', 'n3'], [peer('n2'), peer('n3', { recentlyActive: false })]);
-
-  assert.equal(quorumWithout(allUp, 'n1', false), true);
-  assert.equal(quorumWithout(oneDown, 'n2', false), false);
-  assert.equal(quorumWithout(oneDown, 'n2', true), false);
-  assert.equal(quorumWithout(oneDown, 'n3', true), true);
 });
 
 test('the built-in timing profiles are valid and have the documented lease lengths', () => {

@@ -474,7 +474,10 @@ test('removeMember() and canStop() count reachable members', async () => {
   );
   await assert.rejects(removal, refusal('would-lose-quorum'));
   const two = await lab.ask('n1', (operations) => operations.canStop('n2'));
-  assert.deepEqual(two, { ok: false, reason: 'without n2 there would be no quorum' });
+  assert.deepEqual(two, {
+    ok: false,
+    reason: 'without n2 there would be no quorum: n3 does not answer',
+  });
   const three = await lab.ask('n2', (operations) => operations.canStop('n3'));
   assert.equal(three.ok, true);
   const self = await lab.ask('n2', (operations) => operations.canStop(null));

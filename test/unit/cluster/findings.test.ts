@@ -14,7 +14,7 @@ import { buildStatus } from '../../../src/cluster/status/status.ts';
 import { facts, founded, local, member, view, withMembers } from './status-facts.ts';
 
 const linkDown: Detection = { code: 'service-link-down', subject: 'eth1', message: 'eth1 is down' };
-const diskFull: Detection = { code: 'disk-unwritable', message: 'the disk is full' };
+const unshared: Detection = { code: 'clock-behind', message: 'the clock is behind' };
 const reported = { ...linkDown, subject: 'eth1', remedy: 'repair it', isAdvice: false };
 
 test('every code is defined once, with a remedy for systemd and for pods', () => {
@@ -142,7 +142,7 @@ test('a member sends its shared findings only when they or the leader change', a
   };
 
   assert.deepEqual(await checked(), [0], "it replaces a previous agent's report");
-  assert.deepEqual(await checked(diskFull), []);
+  assert.deepEqual(await checked(unshared), []);
   state.term++;
   assert.deepEqual(await checked(), []);
   assert.deepEqual(await checked(linkDown), [1]);

@@ -24,6 +24,7 @@ class Model {
   readonly hosts: Map<string, Host>;
   readonly #turns = new StopTurns();
   readonly #stoppedIds = new Set<string>();
+  readonly lostIds = new Set<string>();
   services: ServiceState;
   nowMs = 0;
   #index = 0;
@@ -47,7 +48,21 @@ class Model {
     const { members, hosts, nowMs } = this;
     const unreachableIds = new Set(members.map((it) => it.id).filter((it) => !hosts.has(it)));
     const isStopping = (it: string): boolean => this.#stoppedIds.has(it);
-    const facts = { state: this, hosts, unreachableIds, isStopping, nowMs, nowWallMs: nowMs };
+    const voters = members.slice(0, VOTERS).map(({ id, name }) => {
+      const absence = hosts.has(id) ? null : `${name} does not answer`;
+      return { id, name, absence, isExcused: false, canHold: true };
+    });
+    const isLost = (it: string): boolean => this.lostIds.has(it);
+    const facts = {
+      state: this,
+      voters,
+      isLost,
+      hosts,
+      unreachableIds,
+      isStopping,
+      nowMs,
+      nowWallMs: nowMs,
+    };
     return this.#turns.request(defined(members[Number(id.slice(1))], id), facts);
   }
 
@@ -188,4 +203,12 @@ test('the last node with an endpoint waits until another one forwards', () => {
   assert.ok(!model.request('n3').ok);
   model.hosts.set('n4', ready);
   assert.ok(model.request('n3').ok);
+});
+
+test('a voter also waits for one that has been down for long, if the quorum needs it', () => {
+  const model = new Model(4, 0);
+  model.stop('n2');
+  model.lostIds.add('n2');
+  assert.deepEqual(model.request('n1'), { ok: false, reason: 'n2 does not answer' });
+  assert.equal(model.request('n3').ok, true);
 });

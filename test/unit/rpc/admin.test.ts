@@ -100,6 +100,10 @@ const samples: {
   },
   canStop: { args: [null], result: { ok: false, reason: 'two voters' } },
   requestStopTurn: { args: [{ name: 'n2' }], result: { ok: false, reason: 'n3 is down' } },
+  checkVoter: {
+    args: [{ hasTurn: true }],
+    result: { eligible: false, reason: 'it has the turn to stop', code: 'stopping' },
+  },
   transfer: { args: ['n2'], result: { leader: 'n2' } },
   listCertificates: { args: [], result: [{ name: 'a', nodeId: 'x', expires: null }] },
   renewCertificate: { args: [], result: { name: 'a', nodeId: 'x', expires: '2027' } },
@@ -318,6 +322,7 @@ test('the local socket offers all operations except those between members', pati
     'admit',
     'report',
     'observe',
+    'checkVoter',
     'reportFindings',
     'signCertificate',
     'fetchCaKey',

@@ -1,0 +1,73 @@
+/** Waits for a member's turn to stop (cluster/grants/stop-turns.ts). */
+import { type Millis, sleep } from '../base/clock.ts';
+import { errorCode, OperatingError } from '../base/errors.ts';
+import type { Context } from '../cli-common/context.ts';
+import type { Operations, Verdict } from '../cluster/operations.ts';
+import { votes } from '../cluster/state/roles.ts';
+
+const POLL_MS: Millis = 250;
+/** These end by themselves while other members restart. */
+const PASSING_ERRORS: ReadonlySet<string> = new Set([
+  'not-leader',
+  'no-quorum',
+  'node-stopped',
+  'outcome-unknown',
+  'peer-unreachable',
+  'timeout',
+]);
+
+export async function requestTurn(agent: Operations, name: string): Promise<Verdict> {
+  try {
+    return await agent.requestStopTurn({ name });
+  } catch (error) {
+    if (errorCode(error) !== 'not-supported') throw error;
+    // The leader is older than 0.5.0.
+    const { members } = await agent.status({ linearizable: true, brief: true });
+    const down = members.find(({ reachable }) => reachable === false);
+    if (down === undefined) return { ok: true, reason: 'all members answer' };
+    return { ok: false, reason: `${down.name} does not answer` };
+  }
+}
+
+/** Repeats `ask` until it says yes or the time is up, and prints each new reason to wait. */
+export async function waitForYes<T extends Verdict>(
+  { clock, terminal }: Context,
+  timeoutMs: Millis,
+  ask: () => Promise<T>,
+): Promise<T | Verdict> {
+  const deadline = clock.now() + timeoutMs;
+  const printed = new Set<string>();
+  for (;;) {
+    const verdict = await ask().catch(passingRefusal);
+    if (verdict.ok || clock.now() >= deadline) return verdict;
+    if (!printed.has(verdict.reason)) terminal.err(`waiting: ${verdict.reason} …\n`);
+    printed.add(verdict.reason);
+    await sleep(clock, POLL_MS);
+  }
+}
+
+function passingRefusal(error: unknown): Verdict {
+  if (!(error instanceof OperatingError && PASSING_ERRORS.has(error.code))) throw error;
+  return { ok: false, reason: error.message };
+}
+
+/** A yes means that the cluster can spare the member, and that it has the turn. */
+export async function reserveStop(
+  context: Context,
+  agent: Operations,
+  request: { readonly name: string | null; readonly timeoutMs: Millis },
+): Promise<Verdict> {
+  const { self, members } = await agent.status({ linearizable: false, brief: true });
+  const name = request.name ?? self.name;
+  const member = members.find((each) => each.name === name);
+  // Waiting cannot help a voter that the quorum always needs.
+  if (member === undefined || (votes(member) && members.filter(votes).length < 3)) {
+    return agent.canStop(request.name);
+  }
+  return waitForYes(context, request.timeoutMs, async () => {
+    const spared = await agent.canStop(name);
+    if (!spared.ok) return spared;
+    const turn = await requestTurn(agent, name);
+    return turn.ok ? { ok: true, reason: `${spared.reason}, and it has the turn to stop` } : turn;
+  });
+}

@@ -1,0 +1,36 @@
+/** Adapts remedies to a cluster without a quorum, which accepts no change. Pure. */
+import type { FindingCode } from './catalog.ts';
+import type { Finding } from './finding.ts';
+
+/** The remedies of these findings change the cluster's state. */
+const NEED_QUORUM: ReadonlySet<string> = new Set<FindingCode>([
+  'ca-expiring',
+  'certificate-expiring',
+  'cordon-keeps-vips',
+  'health-check-unauthorized',
+  'no-backend',
+  'no-pool',
+  'node-not-member',
+  'nothing-served',
+  'pool-deleted',
+  'pool-exhausted',
+  'speaker-token-expiring',
+  'too-few-voters',
+  'vip-given-up',
+  'vip-without-frontend',
+  'worker-token-expiring',
+  // A reset would also destroy a log that a recovery may need.
+  'log-rolled-back',
+]);
+
+/** Of these, only the first part of the remedy works. */
+const FIRST_STEPS: Readonly<Record<string, string>> = {
+  'member-unreachable': 'check its host, its agent and its network',
+  'speakers-unreachable': 'check their hosts, their agents and their network',
+} satisfies Partial<Record<FindingCode, string>>;
+
+export function withoutQuorum(finding: Finding): Finding {
+  const { code, remedy } = finding;
+  if (NEED_QUORUM.has(code)) return { ...finding, remedy: `once the quorum is back: ${remedy}` };
+  return { ...finding, remedy: FIRST_STEPS[code] ?? remedy };
+}

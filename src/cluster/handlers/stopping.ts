@@ -1,0 +1,131 @@
+/**
+ * Answers whether a member can stop, and gives it the turn. Before a yes, every other voter writes
+ * to its disk. A voter remembers its own turn, which thus outlasts the leader and ends with the
+ * voter's agent.
+ */
+import { defined } from '../../base/assert.ts';
+import { type Millis, within } from '../../base/clock.ts';
+import { errorCode } from '../../base/errors.ts';
+import type { NodeId } from '../../raft/types.ts';
+import { type TurnFacts, unreachableIdsOf } from '../grants/stop-turns.ts';
+import { memberNamed } from '../membership/changes.ts';
+import {
+  ackedReports,
+  knownVoters,
+  stopVerdict,
+  type Voter,
+  type VoterReport,
+  votersOf,
+} from '../membership/survival.ts';
+import type { Verdict, VoterCheck } from '../operations.ts';
+import { aboutToStop, diskUnwritable } from '../reasons.ts';
+import { votes } from '../state/roles.ts';
+import { type Member, memberById } from '../state/state.ts';
+import type { ControlPorts } from './ports.ts';
+import { leaderElsewhere, requireKnowingLeader, requireLeader, stateOf } from './preconditions.ts';
+
+const WRITE_WITHIN_MS: Millis = 2_000;
+const REPLY_WITHIN_MS: Millis = 4_000;
+/** A voter that fell silent more recently than this is expected back. */
+const RESTARTS_WITHIN_MS: Millis = 30_000;
+
+export async function canStop(ports: ControlPorts, name: string | null): Promise<Verdict> {
+  const leader = await leaderElsewhere(ports);
+  const { selfId } = ports.node.view();
+  const asked = name ?? memberById(stateOf(ports), selfId)?.name;
+  if (asked === undefined) return { ok: true, reason: 'this node is not a member' };
+  if (leader !== null) return leader.canStop(asked);
+  await requireKnowingLeader(ports);
+  const member = memberNamed(stateOf(ports), asked);
+  const known = stopVerdict(knownVoters(ports.node), member, selfId);
+  return known.ok ? stopVerdict(await checkedVoters(ports, member), member, selfId) : known;
+}
+
+export async function requestStopTurn(ports: ControlPorts, name: string): Promise<Verdict> {
+  await requireKnowingLeader(ports);
+  const turns = defined(ports.stopTurns, 'the stop turns');
+  const member = memberNamed(stateOf(ports), name);
+  const reason = turns.refusal(member, turnFacts(ports, knownVoters(ports.node)));
+  if (reason !== null) return { ok: false, reason };
+  const verdict = turns.request(member, turnFacts(ports, await checkedVoters(ports, member)));
+  if (!verdict.ok || !votes(member)) return verdict;
+
+  const { term } = ports.node.view();
+  const isRunning = acked(ports)(member.id) !== null;
+  if (isRunning && (await ask(ports, member.id, true)) === null) {
+    return { ok: false, reason: `${name} does not answer` };
+  }
+  // Another leader may have counted on this voter before it knew of its turn.
+  return ports.node.view().term === term
+    ? verdict
+    : { ok: false, reason: 'the leader has changed' };
+}
+
+/** A voter's answer to the leader. */
+export async function checkVoter(
+  { node, clock }: ControlPorts,
+  hasTurn: boolean,
+): Promise<VoterCheck> {
+  if (hasTurn) node.expectStop();
+  else if ((await within(clock, WRITE_WITHIN_MS, node.checkDisk())) === null) {
+    return { eligible: false, ...diskUnwritable('its disk is too slow') };
+  }
+  const { eligible, reason, code = '' } = node.reportedEligibility();
+  return { eligible, reason, code };
+}
+
+/** The voters, after all that `member` would leave behind have been asked afresh. */
+export async function checkedVoters(ports: ControlPorts, member: Member): Promise<Voter[]> {
+  const asked = votes(member) ? knownVoters(ports.node) : [];
+  const answers = asked
+    .filter(({ id, absence }) => id !== member.id && absence === null)
+    .map(async ({ id }) => [id, await ask(ports, id, false)] as const);
+  const fresh = new Map(await Promise.all(answers));
+  requireLeader(ports);
+  const latest = acked(ports);
+  // A voter may have got a turn or failed since it answered, so the worse report counts.
+  const known = knownVoters(ports.node);
+  const checked = votersOf(stateOf(ports), (id) =>
+    fresh.has(id) ? (fresh.get(id) ?? null) : latest(id),
+  );
+  return known.map((voter, at) => {
+    const other = defined(checked[at], 'the same voter');
+    return other.absence === null ? voter : other;
+  });
+}
+
+function acked({ node }: ControlPorts): (id: NodeId) => VoterReport {
+  return ackedReports(node.raftStatus(), node.reportedEligibility());
+}
+
+async function ask(ports: ControlPorts, id: NodeId, hasTurn: boolean): Promise<VoterReport> {
+  const { clock, voter, stopTurns } = ports;
+  if (voter === undefined) return acked(ports)(id);
+  const call = (): Promise<VoterCheck> => voter(id).checkVoter({ hasTurn });
+  // The first call may find that an idle connection has been closed.
+  const answer = call()
+    .catch(call)
+    .catch((error: unknown): VoterReport => {
+      if (errorCode(error) !== 'not-supported') return null;
+      // Before 0.9.0, a voter neither probes its disk nor remembers its turn.
+      const isStopping = stopTurns?.hasTurn(id, clock.now()) === true;
+      return isStopping ? { eligible: false, ...aboutToStop } : acked(ports)(id);
+    });
+  return within(clock, REPLY_WITHIN_MS, answer);
+}
+
+function turnFacts({ node, clock, grantor }: ControlPorts, voters: readonly Voter[]): TurnFacts {
+  const view = node.view();
+  const { peers } = node.raftStatus();
+  return {
+    state: view.state,
+    voters,
+    hosts: grantor?.hosts(view) ?? null,
+    unreachableIds: unreachableIdsOf(peers),
+    isLost: (id) =>
+      peers.some((it) => it.id === id && (it.lastAckMs ?? Infinity) >= RESTARTS_WITHIN_MS),
+    isStopping: (id) => grantor?.isStopping(id) === true,
+    nowMs: view.atMs,
+    nowWallMs: clock.wallNow(),
+  };
+}

@@ -1,0 +1,33 @@
+/** A voter's memory of its turn to stop (handlers/stopping.ts). Pure. */
+import type { Millis } from '../../base/clock.ts';
+
+/** A voter that has not stopped by then counts again. */
+export const RESERVED_MS: Millis = 30_000;
+
+export class OwnTurn {
+  #untilMs: Millis | null = null;
+  #wasDraining = false;
+
+  get isActive(): boolean {
+    return this.#untilMs !== null;
+  }
+
+  begin(now: Millis): void {
+    this.#untilMs = now + RESERVED_MS;
+  }
+
+  /** Returns whether the turn has just ended. */
+  expires(now: Millis): boolean {
+    if (this.#untilMs === null || now < this.#untilMs) return false;
+    this.#untilMs = null;
+    return true;
+  }
+
+  /** `maintain` undrains the member when it is done. Returns whether that has ended the turn. */
+  endsWithDrain(isDraining: boolean): boolean {
+    const hasEnded = this.isActive && this.#wasDraining && !isDraining;
+    this.#wasDraining = isDraining;
+    if (hasEnded) this.#untilMs = null;
+    return hasEnded;
+  }
+}

@@ -1,0 +1,70 @@
+/**
+ * Reports a VIP without a frontend while an API server listens behind it. The holder's own server
+ * then answers, so all looks well until that server stops.
+ */
+import { nowhere } from '../../base/interface-selector.ts';
+import { ipFamily } from '../../base/ip.ts';
+import { abridged } from '../../base/words.ts';
+import type { Detection } from '../../cluster/findings/finding.ts';
+import { frontendCommands, servesApi } from '../../cluster/spec/api-frontend.ts';
+import { KUBERNETES_PORT } from '../../cluster/spec/defaults.ts';
+import type { Spec } from '../../cluster/spec/spec.ts';
+
+/** Whether a socket of this host listens at that address. */
+type Listens = (address: string, port: number) => Promise<boolean>;
+
+interface Group {
+  /** Of one address family, so a wildcard listener serves all or none. */
+  readonly vips: readonly string[];
+  /** `seen` stays, because clients fail just when the listener goes. */
+  listener: 'none' | 'checking' | 'seen';
+}
+
+export class BareVips {
+  readonly #listens: Listens;
+  #spec: Spec | null = null;
+  #groups: readonly Group[] = [];
+
+  constructor(listens: Listens) {
+    this.#listens = listens;
+  }
+
+  /** Returns what is known, and looks for listeners again. */
+  alarms(spec: Spec): Detection[] {
+    if (spec !== this.#spec) this.#regroup(spec);
+    for (const group of this.#groups) void this.#check(group);
+    const vips = this.#groups.flatMap((group) => (group.listener === 'seen' ? group.vips : []));
+    const [first] = vips;
+    if (first === undefined) return [];
+    return [
+      {
+        code: 'vip-without-frontend',
+        // Beside a VIP for the API, this one may be for something else.
+        severity: spec.frontends.some(servesApi) ? 'advice' : 'degraded',
+        message:
+          `no frontend serves ${abridged(vips)}, ` +
+          "so API clients there reach only the holder's own server",
+        remedy: `run \`${frontendCommands(spec, [first])[0]}\``,
+      },
+    ];
+  }
+
+  #regroup(spec: Spec): void {
+    const served = new Set(spec.frontends.map(({ vip }) => vip));
+    const bare = spec.vips
+      .filter((vip) => vip.interface !== nowhere && !served.has(vip.address))
+      .map(({ address }) => address);
+    const seen = new Set(this.#groups.flatMap((it) => (it.listener === 'seen' ? it.vips : [])));
+    this.#spec = spec;
+    this.#groups = [...Map.groupBy(bare, (vip) => ipFamily(vip)).values()].map((vips) => ({
+      vips,
+      listener: vips.some((vip) => seen.has(vip)) ? 'seen' : 'none',
+    }));
+  }
+
+  async #check(group: Group): Promise<void> {
+    if (group.listener !== 'none') return;
+    group.listener = 'checking';
+    group.listener = (await this.#listens(group.vips[0] ?? '', KUBERNETES_PORT)) ? 'seen' : 'none';
+  }
+}
