@@ -46,6 +46,7 @@ function withLaterShapes(random: Prng, scenario: Scenario): Scenario {
     withStrictArp,
     withEgress,
     withHostRestart,
+    withAllowedStop,
   ];
   return shapes.reduce((it, shape) => shape(random, it), scenario);
 }
@@ -110,6 +111,27 @@ function withHostRestart(random: Prng, scenario: Scenario): Scenario {
   const kind = pick(random, ['shutdown', 'quick-reboot'] as const);
   const host = targetOf(random, configuration);
   return { ...scenario, steps: [...steps, { kind, host, overlaps: false }] };
+}
+
+/** Mostly while a disk has failed, which an idle agent does not notice by itself. */
+function withAllowedStop(random: Prng, scenario: Scenario): Scenario {
+  const { configuration, steps } = scenario;
+  const hasFollowers = configuration.hosts.filter(({ role }) => role === 'voter').length > 1;
+  if (random() >= 0.7 || !hasFollowers || configuration.controlPlane === null) return scenario;
+  const kind = pick(random, [
+    'full-disk',
+    'full-disk',
+    'read-only-disk',
+    'read-only-disk',
+    null,
+  ] as const);
+  const faulty = pick(random, ['follower', 'follower', 'leader']);
+  const disk: Fault[] = kind === null ? [] : [{ kind, host: faulty, overlaps: true }];
+  const host = pick(random, ['leader', 'leader', 'follower']);
+  return {
+    ...scenario,
+    steps: [...steps, ...disk, { kind: 'allowed-stop', host, overlaps: false }],
+  };
 }
 
 function configurationOf(random: Prng): Configuration {

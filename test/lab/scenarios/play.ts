@@ -70,7 +70,13 @@ export async function play(kubernetes: Kubernetes, job: Job): Promise<Result> {
   const [startedAt, cpuBefore] = [monotonicMs(), treeCpuSeconds(process.pid)];
   const upgrades = steps.some(({ kind }) => kind === 'upgrade');
   const program = upgrades ? job.olderProgram : job.program;
-  await using lab = await createLab({ hosts: configuration.hosts.length, ipv6: true, program });
+  const needsDisks = steps.some(({ kind }) => kind === 'full-disk' || kind === 'read-only-disk');
+  await using lab = await createLab({
+    hosts: configuration.hosts.length,
+    ipv6: true,
+    program,
+    ...(needsDisks && { disks: 'ext4' }),
+  });
   const history = emptyHistory({ ...configuration, network, drained: [], deadPods: [] });
   if (upgrades) history.judgedFrom = Infinity;
   let error: string | null = null;
@@ -236,7 +242,14 @@ class Player {
     const injection = this.#steps.injectionOf(fault);
     const period = this.#begin(fault, injection);
     if (period === null) return;
-    await injection.run();
+    try {
+      await injection.run();
+    } catch (error) {
+      if (!(error instanceof Refusal)) throw error;
+      period.refusal = error.message;
+      period.to = this.#history.now;
+      return this.#observe(period.from, 0);
+    }
     this.#heals.push(async () => {
       await injection.heal();
       period.to = this.#history.now;

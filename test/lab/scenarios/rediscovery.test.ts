@@ -53,3 +53,20 @@ test('a pulled cable finds in 0.8.0: a redirected connection outlives the fault'
   assert.equal(error, null);
   assert.deepEqual(new Set(findings.map(({ rule }) => rule)), new Set([9]), timeline);
 });
+
+test('a read-only disk finds in 0.8.0: the VIP is down after a yes from can-stop', async () => {
+  await using newer = new Lane(
+    releases.find(({ version }) => version === '0.8.0') ?? assert.fail(),
+  );
+  const scenario = generate(28);
+  const steps = [
+    { kind: 'read-only-disk', host: 'follower', overlaps: true },
+    { kind: 'allowed-stop', host: 'leader', overlaps: false },
+  ] as const;
+  const { findings, error, timeline } = await newer.play({ ...scenario, network: 'plain', steps });
+  assert.equal(error, null);
+  assert.ok(
+    findings.some(({ rule }) => rule === 10),
+    timeline,
+  );
+});

@@ -19,9 +19,10 @@ import {
 } from './history.ts';
 import { misdirectedReplies } from './reply-rule.ts';
 import { type Client, isFault, membersOf } from './scenario.ts';
+import { outagesAfterYes } from './stop-rule.ts';
 
 export interface Violation extends Span {
-  readonly rule: 1 | 2 | 3 | 4 | 5 | 6 | 7 | 8 | 9;
+  readonly rule: 1 | 2 | 3 | 4 | 5 | 6 | 7 | 8 | 9 | 10;
   readonly message: string;
   readonly client?: Client;
   readonly member?: string;
@@ -66,6 +67,7 @@ export function findings(history: History): Violation[] {
     connectionsToDeadPods,
     interruptedEgress,
     misdirectedReplies,
+    outagesAfterYes,
   ];
   return unexcused(
     history,

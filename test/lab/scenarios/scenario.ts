@@ -64,7 +64,7 @@ export interface State extends Configuration {
   readonly deadPods: readonly string[];
 }
 
-/** A host's name, `leader`, or `holder` for that of the first Service. */
+/** A host's name, `leader`, `follower`, or `holder` for that of the first Service. */
 export type Target = string;
 
 export type Operation =
@@ -90,6 +90,10 @@ export const faultKinds = [
   'shutdown',
   /** A reset, after which the kernel answers for a while before any process runs. */
   'quick-reboot',
+  'full-disk',
+  'read-only-disk',
+  /** The agent stops if `can-stop` says yes. */
+  'allowed-stop',
 ] as const;
 
 export interface Fault {

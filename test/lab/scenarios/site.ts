@@ -206,13 +206,13 @@ export class Site {
     this.#offline.add(host.name);
     this.#stopNode(host);
     await Promise.all([host.stopAgent(), this.stopProxy(host)]);
-    await host.stop();
+    await host.killAll();
   }
 
   async powerOff(host: Host): Promise<void> {
     await this.setCable(host, 'down');
     this.#stopNode(host);
-    await host.stop();
+    await host.killAll();
     if (this.#nodes.includes(host)) await must(['ip', 'netns', 'del', podOf(host).namespace]);
     if (this.#hasSecondLink) await unplugSecondLink(this.lab, host);
     await replaceNetworkStack(this.lab, host, this.#networks.portNamespace(host));

@@ -136,6 +136,12 @@ export class Steps {
         };
       case 'hung-agent':
         return { hosts, run: async () => host.pauseAgent(), heal: async () => host.resumeAgent() };
+      case 'full-disk':
+        return { hosts, run: async () => host.disk.fill(), heal: async () => host.disk.makeRoom() };
+      case 'read-only-disk':
+        return { hosts, run: async () => host.disk.turnReadOnly(), heal: () => this.#repair(host) };
+      case 'allowed-stop':
+        return { hosts, run: () => this.#stopIfAllowed(host), heal: () => host.startAgent() };
       case 'dead-pod':
         return { hosts, run: () => this.#killPod(host), heal: () => this.#revivePod(host) };
       case 'deleted-node': {
@@ -176,6 +182,10 @@ export class Steps {
   /** By the latest status that names a leader. Without a holder, `holder` is the leader. */
   #resolve(target: Target): Host {
     const { lab } = this.#site;
+    if (target === 'follower') {
+      const taken = [this.#resolve('leader').name, ...this.faulty];
+      return this.#voters().find(({ name }) => !taken.includes(name)) ?? lab.host('n1');
+    }
     if (target !== 'leader' && target !== 'holder') return lab.host(target);
     const sample = this.#history.samples.findLast(({ leader }) => leader !== null);
     const [vip = ''] = this.#state.services.flatMap(vipsOf);
@@ -211,6 +221,18 @@ export class Steps {
     await host.stopAgent(STOP_TIMEOUT_MS);
     host.program = this.#program;
     await host.startAgent();
+  }
+
+  async #repair(host: Host): Promise<void> {
+    await host.stopAgent(STOP_TIMEOUT_MS);
+    host.disk.repair();
+    await host.startAgent();
+  }
+
+  async #stopIfAllowed(host: Host): Promise<void> {
+    const { ok, reason } = await orRefused(withAgentOf(host, (agent) => agent.canStop(null)));
+    if (!ok) throw new Refusal(reason);
+    await host.stopAgent(STOP_TIMEOUT_MS);
   }
 
   async #shutDown(host: Host): Promise<void> {

@@ -93,7 +93,12 @@ test('pods and clients run on Nodes, and agents are only stopped on members', ()
       if (step.kind === 'upgrade') assert.deepEqual([at, network], [0, 'plain'], what);
       if (!('host' in step)) continue;
       const needsNode = ['dead-pod', 'deleted-node', 'restart-kube-proxy'].includes(step.kind);
-      const valid = ['holder', 'leader', ...(needsNode ? nodes : membersOf(configuration))];
+      const valid = [
+        'holder',
+        'leader',
+        'follower',
+        ...(needsNode ? nodes : membersOf(configuration)),
+      ];
       assert.ok(valid.includes(step.host), what);
     }
   }
