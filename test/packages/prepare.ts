@@ -1,7 +1,8 @@
-/** Packs the current build and the previous release for the tests in this directory. */
+/** Packs the current build and two releases for the tests in this directory. */
 import { makePackages } from './debian.ts';
-import { packReleased } from './released.ts';
+import { firstRelease, latestRelease, packReleased } from './released.ts';
 
 process.umask(0o022);
 await makePackages();
-await packReleased();
+await packReleased(firstRelease);
+await packReleased(latestRelease);

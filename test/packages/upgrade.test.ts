@@ -11,7 +11,7 @@ import type { InitResult } from '../lab/harness/cluster.ts';
 import { createLab, type Lab } from '../lab/harness/lab.ts';
 import { assertNeverTwo, Observer } from '../lab/harness/observer.ts';
 import { bootAll, holderAmong, packages, statusOn } from './debian.ts';
-import { releasedPackages } from './released.ts';
+import { firstRelease, packagesOf } from './released.ts';
 
 let lab: Lab;
 let hosts: readonly Booted[];
@@ -22,7 +22,7 @@ before(async () => {
   hosts = await bootAll(lab);
   await ApiServer.startAll(lab.hosts);
   observer = await Observer.start(lab);
-  await Promise.all(hosts.map((host) => host.sh(`dpkg -i ${releasedPackages}/*.deb`)));
+  await Promise.all(hosts.map((host) => host.sh(`dpkg -i ${packagesOf(firstRelease)}/*.deb`)));
 });
 after(() => lab?.close());
 
