@@ -1,53 +1,58 @@
 /** Remembers the steps that have passed, so that an interrupted or failed run can resume. */
-import { execFileSync } from 'node:child_process';
-import { createHash } from 'node:crypto';
+import { spawnSync } from 'node:child_process';
 import { existsSync, mkdirSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs';
-import { dirname, join } from 'node:path';
+import { dirname } from 'node:path';
+
+export interface Pass {
+  readonly commit: string;
+  readonly seconds: number;
+}
 
 interface Saved {
-  readonly sources: string;
-  readonly passed: readonly string[];
+  readonly steps?: Readonly<Record<string, Pass>>;
 }
 
 export class Journal {
   readonly #path: string;
-  readonly #sources: string;
-  readonly #passed: Set<string>;
+  readonly #passed: Map<string, Pass>;
 
-  /** Results for other sources are discarded, unless `acceptsChanges` is set. */
-  constructor(path: string, sources: string, acceptsChanges = false) {
-    const saved = existsSync(path) ? (JSON.parse(readFileSync(path, 'utf8')) as Saved) : null;
+  constructor(path: string) {
+    const saved = existsSync(path) ? (JSON.parse(readFileSync(path, 'utf8')) as Saved) : {};
     this.#path = path;
-    this.#sources = sources;
-    this.#passed = new Set(acceptsChanges || saved?.sources === sources ? saved?.passed : []);
+    this.#passed = new Map(Object.entries(saved.steps ?? {}));
   }
 
-  get passed(): ReadonlySet<string> {
+  get passed(): ReadonlyMap<string, Pass> {
     return this.#passed;
   }
 
-  add(step: string): void {
-    this.#passed.add(step);
-    const saved: Saved = { sources: this.#sources, passed: [...this.#passed] };
+  add(step: string, pass: Pass): void {
+    this.#passed.set(step, pass);
+    const saved: Saved = { steps: Object.fromEntries(this.#passed) };
     mkdirSync(dirname(this.#path), { recursive: true });
     writeFileSync(`${this.#path}.new`, JSON.stringify(saved), { flush: true });
     renameSync(`${this.#path}.new`, this.#path);
   }
 
-  /** After a complete run, the next one starts from the beginning. */
-  finish(): void {
+  /** One line for each commit, with the number and the duration of the steps that passed on it. */
+  summary(): string {
+    const byCommit = Map.groupBy(this.#passed.values(), ({ commit }) => commit);
+    const lines = [...byCommit].map(([commit, passes]) => {
+      const seconds = passes.reduce((sum, pass) => sum + pass.seconds, 0);
+      return `${commit}: ${passes.length} passed in ${seconds} s`;
+    });
+    return lines.join('\n');
+  }
+
+  clear(): void {
+    this.#passed.clear();
     rmSync(this.#path, { force: true });
   }
 }
 
-/** A hash of all files in a work tree that Git does not ignore. */
-export function fingerprint(directory: string, except: readonly string[] = []): string {
-  const list = ['-C', directory, 'ls-files', '-z', '--cached', '--others', '--exclude-standard'];
-  const names = execFileSync('git', list, { encoding: 'utf8' }).split('\0').slice(0, -1);
-  const hash = createHash('sha256');
-  for (const name of names.sort()) {
-    const path = join(directory, name);
-    if (!except.includes(name) && existsSync(path)) hash.update(name).update(readFileSync(path));
-  }
-  return hash.digest('hex');
+/** The commit of a work tree, with `-dirty` if tracked files differ from it. */
+export function commitOf(directory: string): string {
+  const args = ['-C', directory, 'describe', '--always', '--dirty', '--exclude=*'];
+  const { status, stdout } = spawnSync('git', args, { encoding: 'utf8' });
+  return status === 0 ? stdout.trim() : 'no commit';
 }

@@ -1,22 +1,22 @@
 /**
- * Runs test files side by side: as many as a busy machine bears, and one more while the processors
- * have time to spare. Most files wait more than they compute.
+ * Runs a fixed number of test files in parallel, and one more while the CPUs are partly idle. Most
+ * files wait more than they compute.
  */
 import { readFileSync } from 'node:fs';
 import { setTimeout as pause } from 'node:timers/promises';
 
-/** So much of all processors is left over where one more file fits. */
-const ROOM = 0.3;
+/** The idle ratio of all CPUs from which one more file runs. */
+const MIN_IDLE_RATIO = 0.3;
 const WATCHED_MS = 10_000;
 
 export interface Lanes {
   /** Files that always run at the same time. */
   readonly always: number;
-  /** The share of CPU time that was unused during `work`, or during a pause without it. */
+  /** The ratio of CPU time that was unused during `work`, or during a pause without it. */
   readonly spare?: (work?: Promise<void>) => Promise<number>;
 }
 
-/** Runs each of them once, and begins them in this order. */
+/** Runs each file once, and starts them in the given order. */
 export async function sideBySide<File>(
   names: readonly File[],
   run: (name: File) => Promise<void>,
@@ -26,25 +26,25 @@ export async function sideBySide<File>(
   const lane = async (): Promise<void> => {
     for (let name = waiting.shift(); name !== undefined; name = waiting.shift()) await run(name);
   };
-  // If there was room even while its last file ran, the next one starts without a pause.
+  // If the CPUs were idle even while its last file ran, the next one starts without a pause.
   const extraLane = async (): Promise<void> => {
-    for (let hasRoom = false; waiting.length > 0; ) {
-      const name: File | undefined = hasRoom ? waiting.shift() : undefined;
-      hasRoom = (await spare(name === undefined ? undefined : run(name))) >= ROOM;
+    for (let isIdle = false; waiting.length > 0; ) {
+      const name: File | undefined = isIdle ? waiting.shift() : undefined;
+      isIdle = (await spare(name === undefined ? undefined : run(name))) >= MIN_IDLE_RATIO;
     }
   };
   await Promise.all([extraLane(), ...Array.from({ length: always }, lane)]);
 }
 
 async function spareTime(work: Promise<void> = pause(WATCHED_MS)): Promise<number> {
-  const before = processorTime();
+  const before = cpuTime();
   await work;
-  const after = processorTime();
+  const after = cpuTime();
   return (after.spare - before.spare) / (after.all - before.all);
 }
 
-/** proc_stat(5), in ticks. What runs with low priority gives way at once. */
-function processorTime(): { readonly all: number; readonly spare: number } {
+/** proc_stat(5), in ticks. Low-priority time counts as idle, because such tasks yield. */
+function cpuTime(): { readonly all: number; readonly spare: number } {
   const [line = ''] = readFileSync('/proc/stat', 'utf8').split('\n');
   const [user = 0, nice = 0, system = 0, idle = 0, disk = 0, ...rest] = line
     .split(/\s+/)

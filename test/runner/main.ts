@@ -3,15 +3,15 @@
  *
  *   (no option)    the core list
  *   --area=A,B     these areas in full
- *   --all          all areas; resumes an unfinished run of the same sources
- *   --resume       with --all: resumes although the sources have changed
+ *   --all          all areas; resumes an unfinished run, also of another commit
+ *   --fresh        with --all: starts over
  *   --record       stores the durations of the steps that pass
  *   --lanes=N      runs at least N lab files at once
  */
 import { readFileSync, writeFileSync } from 'node:fs';
 import { parseArgs } from 'node:util';
 import { areas, core, type Suite } from '../suites.ts';
-import { fingerprint, Journal } from './journal.ts';
+import { commitOf, Journal } from './journal.ts';
 import { sideBySide } from './lanes.ts';
 import { FILES_AT_ONCE, type FileStep, planOf } from './plan.ts';
 import { atIdlePriority, runCommand, runFile } from './steps.ts';
@@ -24,7 +24,7 @@ const { values: options } = parseArgs({
     area: { type: 'string' },
     lanes: { type: 'string' },
     all: flag,
-    resume: flag,
+    fresh: flag,
     record: flag,
   },
 });
@@ -46,14 +46,14 @@ const always = Number(options.lanes ?? FILES_AT_ONCE);
 if (!Number.isInteger(always) || always < 1) refuse('LANES must be a positive integer');
 const durations = JSON.parse(readFileSync(durationsFile, 'utf8')) as Record<string, number>;
 const plan = planOf(selectedSuites(), durations);
-const journal = options.all
-  ? new Journal('.cache/test-all.json', fingerprint('.', [durationsFile]), options.resume)
-  : null;
-const resumed = journal?.passed.size ?? 0;
+const journal = options.all ? new Journal('.cache/test-all.json') : null;
+if (options.fresh) journal?.clear();
+const commit = commitOf('.');
 const total = Object.values(plan).flat().length - plan.preparation.length;
 const tally = new Tally();
 const phases: string[] = [];
-let finished = resumed;
+let finished = 0;
+let resumed = 0;
 
 function secondsSince(start: number): number {
   return Math.round((performance.now() - start) / 1_000);
@@ -65,13 +65,21 @@ function record(name: string, seconds: number): void {
 }
 
 async function step(name: string, run: () => Promise<boolean>): Promise<boolean> {
-  if (journal?.passed.has(name)) return true;
+  const earlier = journal?.passed.get(name);
+  if (earlier !== undefined) {
+    finished += 1;
+    resumed += 1;
+    console.log(
+      `[${finished}/${total}] ${name}: passed on ${earlier.commit} in ${earlier.seconds} s`,
+    );
+    return true;
+  }
   const start = performance.now();
   const passed = await run();
   const seconds = secondsSince(start);
   finished += 1;
   console.log(`[${finished}/${total}] ${name}: ${passed ? 'passed' : 'FAILED'} in ${seconds} s`);
-  if (passed) journal?.add(name);
+  if (passed) journal?.add(name, { commit, seconds });
   if (passed && options.record) record(name, seconds);
   return passed;
 }
@@ -96,14 +104,15 @@ async function phase(name: string, run: () => Promise<unknown>): Promise<void> {
 
 function end(): never {
   const passed = tally.failures.length === 0;
-  if (passed) journal?.finish();
   console.log(`\nSlowest files:\n${tally.slowestFiles()}\n\n${phases.join('\n')}\n`);
+  if (journal !== null) console.log(`Steps by commit:\n${journal.summary()}\n`);
+  if (passed) journal?.clear();
   if (resumed > 0) console.log(`Not counted: ${resumed} steps that passed in an earlier run.`);
   console.log(tally.closingLines());
   process.exit(passed ? 0 : 1);
 }
 
-if (resumed > 0) console.log(`Resuming: ${resumed} of ${total} steps have passed.`);
+if (journal?.passed.size) console.log(`Resuming; FRESH=1 starts over.\n${journal.summary()}`);
 await phase('setup', async () => {
   for (const line of plan.preparation) {
     console.log(line);
@@ -116,8 +125,9 @@ await phase('in total, after setup', async () => {
     for (const line of plan.gates) if (!(await command(line))) end();
   });
   const background = inBackground();
-  await phase('concurrent files', () => sideBySide(plan.concurrent, file, { always }));
+  // The Kubernetes files are closest to what users run, so an interrupted run should have them.
   for (const each of plan.exclusive) await phase(each.name, () => file(each));
+  await phase('concurrent files', () => sideBySide(plan.concurrent, file, { always }));
   await Promise.all([background, ...plan.last.map((line) => command(line))]);
 });
 end();

@@ -20,6 +20,7 @@ export interface Plan {
   readonly background: readonly string[];
   /** The slowest first, so that none of them runs alone at the end. */
   readonly concurrent: readonly FileStep[];
+  /** By name, which puts the Kubernetes files first. */
   readonly exclusive: readonly FileStep[];
   readonly last: readonly string[];
 }
@@ -60,7 +61,10 @@ export function planOf(suites: readonly Suite[], durations: Durations): Plan {
       .filter((file) => !runsAlone.test(file))
       .map(stepOf)
       .sort((a, b) => seconds(b) - seconds(a)),
-    exclusive: files.filter((file) => runsAlone.test(file)).map(stepOf),
+    exclusive: files
+      .filter((file) => runsAlone.test(file))
+      .sort()
+      .map(stepOf),
     last: union('last'),
   };
 }

@@ -1,7 +1,6 @@
 /**
- * The fast gate, all of it at once: types, lint, tidiness, and the tests that need neither root nor
- * the kernel's help. Many of their files share a process: to start one for each, and to read the
- * sources there, took as long as the tests.
+ * The fast gate: runs the type check, both linters and the tests that need no root, in parallel.
+ * Test files share processes, because starting one for each takes as long as the tests.
  */
 import { spawn } from 'node:child_process';
 import { text } from 'node:stream/consumers';
@@ -9,7 +8,7 @@ import { unitFiles } from '../suites.ts';
 import { expand, pathOf } from './plan.ts';
 
 const PROCESSES = 4;
-/** Seconds of those that take long; all others take about a quarter of one. */
+/** The durations of the slow files, in seconds. The others take about 0.25 s. */
 const longest: Readonly<Record<string, number>> = {
   'lb/proxy': 13,
   'lb/worker': 10,
@@ -27,7 +26,7 @@ function secondsOf(file: string): number {
   return longest[name ?? ''] ?? 0.25;
 }
 
-/** Alike in length: the longest first, each to whoever has least. */
+/** Balances the groups: each file, the slowest first, goes to the shortest group. */
 function groupsOf(files: readonly string[]): readonly (readonly string[])[] {
   const groups = Array.from({ length: PROCESSES }, () => ({ seconds: 0, files: [] as string[] }));
   for (const file of files.toSorted((a, b) => secondsOf(b) - secondsOf(a))) {
@@ -53,7 +52,7 @@ async function run(argv: readonly string[]): Promise<Outcome> {
   return { output, passed: await ended };
 }
 
-/** That a test has passed is no news. Who ends before the count has not run them all. */
+/** Prints only failures and the total. A missing total means that the process ended early. */
 async function test(files: readonly string[]): Promise<boolean> {
   const argv = ['--test', '--test-isolation=none', '--test-reporter=spec', '--test-timeout=600000'];
   const { output, passed } = await run([process.execPath, ...argv, ...files]);
