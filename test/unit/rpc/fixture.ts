@@ -65,6 +65,7 @@ export interface NodeInit {
   readonly apiServers?: RpcOptions['apiServers'];
   readonly membershipOf?: (id: string) => MembershipStatus;
   readonly listenPort?: number;
+  readonly clock?: Clock;
   readonly wallOffsetMs?: number;
   readonly peerOf?: NonNullable<RpcOptions['local']>['peerOf'];
   readonly gate?: RpcOptions['gate'];
@@ -99,7 +100,7 @@ export class TestCluster {
     const unreachable: string[] = [];
     const snapshots: [string, boolean][] = [];
     const waiting = new Set<(message: Message) => void>();
-    const clock = shiftedClock(init.wallOffsetMs ?? 0);
+    const clock = init.clock ?? shiftedClock(init.wallOffsetMs ?? 0);
     const options = (port: number): RpcOptions => ({
       listen: { host: '127.0.0.1', port },
       advertise: `127.0.0.1:${port}`,
@@ -249,4 +250,11 @@ async function freePort(): Promise<number> {
     });
     if (isFree) return port;
   }
+}
+
+/** Its time stands still, so no token bucket refills, however slow the machine is. */
+export function stoppedClock(): Clock {
+  const clock = systemClock();
+  const now = clock.now();
+  return { ...clock, now: () => now };
 }

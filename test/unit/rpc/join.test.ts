@@ -8,7 +8,7 @@ import type { AdmitRequest, AdmitResult } from '../../../src/cluster/operations.
 import { loadCa } from '../../../src/pki/ca.ts';
 import { createKey, createRequest, issueNodeCertificate } from '../../../src/pki/issue.ts';
 import { requestAdmission } from '../../../src/rpc/join/client.ts';
-import { notLeader, patience, shiftedClock, TestCluster } from './fixture.ts';
+import { notLeader, patience, shiftedClock, stoppedClock, TestCluster } from './fixture.ts';
 
 const clock = shiftedClock(0);
 const zeroHash = `sha256:${'0'.repeat(64)}`;
@@ -139,6 +139,7 @@ test(
     let asked = 0;
     const a = await cluster.start({
       id: 'a',
+      clock: stoppedClock(),
       operations: {
         admit: () => {
           asked += 1;

@@ -8,7 +8,7 @@ import type { ApiServers } from '../../../src/cluster/api-servers.ts';
 import { loadCa } from '../../../src/pki/ca.ts';
 import { askApiServers } from '../../../src/rpc/servers/client.ts';
 import { parseAnswer, parseQuestion } from '../../../src/rpc/servers/protocol.ts';
-import { patience, shiftedClock, TestCluster } from './fixture.ts';
+import { patience, shiftedClock, stoppedClock, TestCluster } from './fixture.ts';
 
 const clock = shiftedClock(0);
 const token = 'local-abcdef.0123456789abcdef';
@@ -37,7 +37,9 @@ async function clusterOf(
   const cluster = await TestCluster.create();
   const members: string[] = [];
   for (const [at, apiServers] of answers.entries()) {
-    members.push((await cluster.start({ id: `n${at}`, apiServers })).peer.address);
+    members.push(
+      (await cluster.start({ id: `n${at}`, apiServers, clock: stoppedClock() })).peer.address,
+    );
   }
   const { hash: caHash } = loadCa({ ...cluster.ca, key: null, wallNowMs: null });
   return { cluster, members, caHash };
