@@ -87,9 +87,9 @@ async function untilSpeakerHolds(lab: Lab): Promise<void> {
   );
 }
 
-async function upgrade({ cluster }: Scene, host: Host): Promise<void> {
+async function upgrade({ cluster }: Scene, host: Host, program = launcher): Promise<void> {
   await host.stopAgent();
-  host.program = launcher;
+  host.program = program;
   await host.startAgent();
   await cluster.settled();
   await untilHealthy(cluster.hosts);
@@ -188,6 +188,25 @@ for (const release of releases) {
       for (const vip of serviceVips) assertNeverTwo(await serviceObserver.report(vip));
     } catch (error) {
       throw new Error(`${String(error)}\n${logTails(lab)}`, { cause: error });
+    } finally {
+      await scene.close();
+    }
+  });
+}
+
+for (const release of releases.filter((each) => !hasOlderFormat(each))) {
+  test(`a cluster of this version goes back to ${release.version}, which has its format`, async () => {
+    const program = await buildRelease(release);
+    const scene = await Scene.create({ hosts: 4, form: formWithServices });
+    const { lab, observer } = scene;
+    try {
+      const spec = await lab.host('n1').json(['get', 'spec']);
+      await using traffic = await scene.traffic({ everyMs: 20 });
+      for (const host of lab.hosts) await upgrade(scene, host, program);
+      await untilServedBy(traffic, members);
+      await untilSpeakerHolds(lab);
+      assert.deepEqual(await lab.host('n1').json(['get', 'spec']), spec);
+      assertNeverTwo(await observer.report(lab.vip));
     } finally {
       await scene.close();
     }
