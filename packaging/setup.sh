@@ -243,6 +243,10 @@ prepare() {
     lab)
       raise_limit net.ipv4.neigh.default.gc_thresh3 65536
       raise_limit net.ipv6.neigh.default.gc_thresh3 65536
+      if [ ! -d /proc/sys/net/bridge ]; then
+        say 'loading br_netfilter, which makes the firewall filter bridges until the next reboot'
+        modprobe br_netfilter || say 'load it outside this container, or the tests of bridges fail'
+      fi
       ;;
     kubernetes)
       # Four nodes take about 90 of the default 128.

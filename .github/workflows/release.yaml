@@ -35,10 +35,6 @@ jobs:
           MAINTAINER: ${{ vars.MAINTAINER }}
           SIGNING_KEY: ${{ secrets.SIGNING_KEY }}
           SIGNING_PASSPHRASE: ${{ secrets.SIGNING_PASSPHRASE }}
-      - uses: actions/upload-artifact@v5
-        with:
-          name: release
-          path: release/
       - run: make publish
         env:
           GH_TOKEN: ${{ github.token }}

@@ -42,7 +42,8 @@ jobs:
     container:
       image: node:22-bookworm
       # The labs create namespaces and cgroups, and an overlay cannot write to another overlay.
-      options: --privileged --init --cgroupns=host --volume /tmp
+      # The set-up loads br_netfilter from the runner's modules.
+      options: --privileged --init --cgroupns=host --volume /tmp --volume /lib/modules:/lib/modules:ro
     env:
       AREA: ${{ matrix.area }}
       # The checkout belongs to the runner's user, and the tests run Git as root.

@@ -10,8 +10,11 @@ import { root } from '../bundle.ts';
 import type { Architecture } from '../modules.ts';
 import { strips } from '../packages/pack.ts';
 import { assemble, type ProgramOptions } from '../program.ts';
+import { destinations } from '../release/destinations.ts';
 import { release } from '../release.ts';
 import { type Platform, tar, writeOciArchive } from './oci.ts';
+
+const { repository } = destinations(process.env);
 
 export interface ImageOptions {
   readonly architectures: readonly Architecture[];
@@ -36,6 +39,8 @@ export const config = {
   Labels: {
     'org.opencontainers.image.title': 'Holdfast',
     'org.opencontainers.image.version': release.version,
+    // A registry links the image to its repository by this.
+    ...(repository !== null && { 'org.opencontainers.image.source': repository }),
   },
 };
 

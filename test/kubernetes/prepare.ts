@@ -51,6 +51,9 @@ try {
     copyFileSync(await obtain(program, scratch), partial);
     renameSync(partial, target);
   }
+} catch (error) {
+  console.error(`setup: ${error instanceof Error ? error.message : error}`);
+  process.exitCode = 1;
 } finally {
   rmSync(scratch, { recursive: true, force: true });
 }

@@ -59,3 +59,10 @@ test('CONTRIBUTING.md maps every source directory, and names every area', () => 
     [],
   );
 });
+
+test('`make test` sets up nothing from Debian 11, which will leave the mirrors', () => {
+  assert.deepEqual(
+    core.setup?.filter((group) => ['old-nft', 'vm'].includes(group)),
+    [],
+  );
+});
