@@ -25,7 +25,7 @@ import { recorded } from './events/agent/recorded-log.ts';
 import { recordProgramIds } from './linux/bpf/program-ids.ts';
 import { paceTcxChanges } from './linux/bpf/tcx-pacing.ts';
 import { sweepBeforeAgent } from './linux/cleanup.ts';
-import { rememberSettingsIn } from './linux/host/settings.ts';
+import { rememberSettingsIn } from './linux/host/sysctls.ts';
 import { watchRules } from './linux/netlink/kernel-events.ts';
 import { rawNow } from './linux/process/clock.ts';
 import { lockNamespace } from './linux/process/netns-lock.ts';

@@ -388,7 +388,7 @@ export interface ClusterState {
   paths: SetPaths | undefined;
 }
 
-/** src/cluster/state/paths.ts explains the fields. Since format 10. */
+/** src/cluster/state/link-test.ts explains the fields. Since format 10. */
 export interface SetPaths {
   links: LinkPaths[];
 }

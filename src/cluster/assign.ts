@@ -19,9 +19,9 @@ import type {
 } from './spec/spec.ts';
 import { findVip } from './spec/vip-index.ts';
 import { withDiscoveredBackends } from './state/kubernetes.ts';
-import { type Path, pathBetween } from './state/paths.ts';
+import { type Path, pathBetween } from './state/link-test.ts';
 import { type ClusterState, type Member, memberById } from './state/state.ts';
-import { describeFault } from './status/paths.ts';
+import { describeFault } from './status/link-test.ts';
 import type { ClusterView } from './view.ts';
 
 /** Facts about this host that are not replicated. */

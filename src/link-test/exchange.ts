@@ -8,7 +8,7 @@ import {
   MAX_TESTED_LINKS,
   type TestedLink,
 } from '../cluster/link-test.ts';
-import { type LinkPaths, linkPaths, subjectOf } from '../cluster/state/paths.ts';
+import { type LinkPaths, linkPaths, subjectOf } from '../cluster/state/link-test.ts';
 import type { Member } from '../cluster/state/state.ts';
 import type { NodeId } from '../raft/types.ts';
 import { judge, type PacketKind } from './packets.ts';

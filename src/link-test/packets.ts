@@ -4,7 +4,7 @@
  */
 import type { IpFamily } from '../base/ip.ts';
 import { MAX_LINK_HOSTS, type TestedLink } from '../cluster/link-test.ts';
-import type { PathResult } from '../cluster/state/paths.ts';
+import type { PathResult } from '../cluster/state/link-test.ts';
 import {
   decodePacket,
   encodeFrame,

@@ -10,7 +10,7 @@ import {
   linkPaths,
   type PathResult,
   resultOf,
-} from '../cluster/state/paths.ts';
+} from '../cluster/state/link-test.ts';
 import type { NodeId } from '../raft/types.ts';
 
 export const CONFIRMATIONS = 5;

@@ -1,10 +1,10 @@
 /** Which VIPs need the link self-test, and between which members. Pure. */
 import { relayProblem } from '../cluster/assign.ts';
 import { MAX_TESTED_VIPS, type TestedVip } from '../cluster/link-test.ts';
-import { subjectOf } from '../cluster/state/paths.ts';
+import { subjectOf } from '../cluster/state/link-test.ts';
 import type { Allocation } from '../cluster/state/services.ts';
 import type { ClusterState } from '../cluster/state/state.ts';
-import { poolMembers } from '../cluster/status/paths.ts';
+import { poolMembers } from '../cluster/status/link-test.ts';
 import type { NodeId } from '../raft/types.ts';
 
 /** Stands for all VIPs of its pool and IP family. */

@@ -8,7 +8,7 @@ import { describeError, OperatingError } from '../base/errors.ts';
 import type { Fields } from '../base/log-line.ts';
 import type { Prng } from '../base/prng.ts';
 import type { ApiServers } from '../cluster/api-servers.ts';
-import type { Watch } from '../rpc/servers/client.ts';
+import type { Watch } from '../rpc/discovery/client.ts';
 import { lead } from './connection.ts';
 import { listenAt } from './listening.ts';
 import { answers } from './probe.ts';

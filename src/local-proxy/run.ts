@@ -6,7 +6,7 @@ import { prng } from '../base/prng.ts';
 import type { ApiServers } from '../cluster/api-servers.ts';
 import type { LocalPaths } from '../config/paths.ts';
 import { catchVips, releaseVips } from '../linux/nftables/caught-vips.ts';
-import { askApiServers, type Watch } from '../rpc/servers/client.ts';
+import { askApiServers, type Watch } from '../rpc/discovery/client.ts';
 import { loadHost } from './host.ts';
 import { Listener } from './listener.ts';
 import { listenAt } from './listening.ts';

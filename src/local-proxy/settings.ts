@@ -7,7 +7,7 @@ import { errorCode, OperatingError } from '../base/errors.ts';
 import type { ApiServers } from '../cluster/api-servers.ts';
 import type { LocalPaths } from '../config/paths.ts';
 import { decodeText } from '../config/text.ts';
-import { parseApiServers, parseLine } from '../rpc/servers/protocol.ts';
+import { parseApiServers, parseLine } from '../rpc/discovery/protocol.ts';
 
 export interface LocalSettings {
   /** `host:port` of the members that were named when this host joined. */

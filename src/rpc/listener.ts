@@ -11,9 +11,9 @@ import {
 } from 'node:tls';
 import type { Clock, Millis } from '../base/clock.ts';
 import { errorCode, OperatingError } from '../base/errors.ts';
+import { serversProtocol } from './discovery/protocol.ts';
 import { plainProtocol, refuseRemoved } from './raft/plain-stream.ts';
 import type { Refusals } from './refusals.ts';
-import { serversProtocol } from './servers/protocol.ts';
 import { standbyPreamble } from './standby/protocol.ts';
 import { KEEP_ALIVE_OPTIONS } from './tls/client.ts';
 import { type GateLimits, HandshakeGate } from './tls/handshake-gate.ts';

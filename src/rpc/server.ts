@@ -19,6 +19,7 @@ import { type LocalPeerOf, type LocalServer, openLocalServer } from './admin/loc
 import { type Handlers, withLeaderCheck } from './admin/operations.ts';
 import { adminService } from './admin/service.ts';
 import type { BootstrapService } from './bootstrap/server.ts';
+import { DiscoveryServer } from './discovery/discovery-server.ts';
 import { JoinServer } from './join/server.ts';
 import { type Listener, openListener } from './listener.ts';
 import { MemberServers } from './member-servers.ts';
@@ -26,7 +27,6 @@ import type { TransportCounters } from './raft/counters.ts';
 import { raftService } from './raft/service.ts';
 import { type PeerView, RaftTransport } from './raft/transport.ts';
 import { Refusals } from './refusals.ts';
-import { DiscoveryServer } from './servers/discovery-server.ts';
 import { defaultGateLimits, type GateLimits, plainAddress } from './tls/handshake-gate.ts';
 import { NodeTls, type TlsMaterial } from './tls/material.ts';
 import {

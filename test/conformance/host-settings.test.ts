@@ -16,7 +16,7 @@ import {
   readSetting,
   rememberSettingsIn,
   restoreSettings,
-} from '../../src/linux/host/settings.ts';
+} from '../../src/linux/host/sysctls.ts';
 import { enterFreshNamespace, run } from './netns.ts';
 
 enterFreshNamespace();

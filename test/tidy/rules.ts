@@ -132,7 +132,7 @@ export const rules: readonly Rule[] = [
       'base/atomic-file.ts',
       'config',
       'type cluster',
-      'rpc/servers',
+      'rpc/discovery',
       'linux/nftables/caught-vips.ts',
       'linux/process',
       'linux/sockets/tcp-options.ts',
@@ -393,7 +393,7 @@ export const rules: readonly Rule[] = [
   },
   {
     path: 'cli/commands/local.ts',
-    may: ['local-proxy', 'rpc/servers/client.ts', 'linux/nftables/caught-vips.ts'],
+    may: ['local-proxy', 'rpc/discovery/client.ts', 'linux/nftables/caught-vips.ts'],
     why: 'a non-member host has no agent, so the command does the work',
   },
   {

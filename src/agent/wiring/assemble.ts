@@ -13,6 +13,7 @@ import { equip, Guards } from '../guards.ts';
 import type { AgentDeps, Components } from './components.ts';
 import { wireGateways } from './gateways.ts';
 import { admitRelayed, wireFrontends, wireLb, wireUnreachableMembers } from './lb.ts';
+import { wireLinkTester, wirePathMonitor } from './link-test.ts';
 import {
   wireAddressBook,
   wireDuplicateWatch,
@@ -24,7 +25,6 @@ import {
   wireRouting,
   wireStandby,
 } from './member.ts';
-import { wireLinkTester, wirePathMonitor } from './paths.ts';
 import { wireCredentials, wireRpc } from './rpc.ts';
 import { wireKubernetes, wireLan, wireServiceProbes } from './services.ts';
 import { wireHttp, wireMonitors, wireSources } from './status.ts';

@@ -90,7 +90,7 @@ function addJoin(local: Command, context: Context, done: Done): void {
       done(async (member: string, options: JoinOptions) => {
         const paths = pathsOf(options);
         const settings = await settingsOf(context, member, options);
-        const { askApiServers } = await import('../../rpc/servers/client.ts');
+        const { askApiServers } = await import('../../rpc/discovery/client.ts');
         const reported = await askApiServers({ ...settings, clock: context.clock });
         requireServed(reported, settings.ports);
         const { servedHere, writeWhole } = await import('../../local-proxy/settings.ts');

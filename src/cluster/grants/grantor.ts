@@ -10,7 +10,7 @@ import type { Millis, NodeId, Term } from '../../raft/types.ts';
 import type { ClusterNode } from '../node/node.ts';
 import { usesEcmp } from '../spec/routing.ts';
 import { needsRenewal } from '../state/former-owners.ts';
-import { pathBetween } from '../state/paths.ts';
+import { pathBetween } from '../state/link-test.ts';
 import { noServices, type PlaceVips } from '../state/services.ts';
 import { type ClusterState, clusterSupports, memberById } from '../state/state.ts';
 import type { ClusterView } from '../view.ts';

@@ -3,7 +3,7 @@ import type { VipReport } from '../../raft/message.ts';
 import type { Index, NodeId, RouteRank } from '../../raft/types.ts';
 import { bestRank, outranks, rankSubject, UNROUTED } from '../route-rank.ts';
 import { MAX_FORMER_OWNERS, recentOwners } from '../state/former-owners.ts';
-import type { PathVip } from '../state/paths.ts';
+import type { PathVip } from '../state/link-test.ts';
 import { probeFailureOf } from '../state/probes.ts';
 import {
   type Allocation,

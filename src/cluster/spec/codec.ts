@@ -27,10 +27,10 @@ import type {
 } from './spec.ts';
 
 /** Maps names to protobuf enum values. */
-export type Words<T extends string> = Readonly<Record<T, number>>;
+export type EnumValues<T extends string> = Readonly<Record<T, number>>;
 
 /** The name of an enum value. An unknown value is an error. */
-export function wordOf<T extends string>(words: Words<T>, value: number, what: string): T {
+export function enumName<T extends string>(words: EnumValues<T>, value: number, what: string): T {
   const found = (Object.keys(words) as T[]).find((word) => words[word] === value);
   assert(found !== undefined, `${what} ${value} is not known`);
   return found;
@@ -41,17 +41,17 @@ const profiles = {
   lan: pb.TimingProfile.LAN,
   balanced: pb.TimingProfile.BALANCED,
   wan: pb.TimingProfile.WAN,
-} as const satisfies Words<TimingProfile>;
+} as const satisfies EnumValues<TimingProfile>;
 
 const conflictPolicies = {
   defend: pb.OnConflict.DEFEND,
   yield: pb.OnConflict.YIELD,
-} as const satisfies Words<VipSpec['onConflict']>;
+} as const satisfies EnumValues<VipSpec['onConflict']>;
 
 const protocols = {
   tcp: pb.Protocol.TCP,
   udp: pb.Protocol.UDP,
-} as const satisfies Words<FrontendSpec['protocol']>;
+} as const satisfies EnumValues<FrontendSpec['protocol']>;
 
 const dataPaths = {
   auto: pb.DataPath.AUTO,
@@ -61,20 +61,20 @@ const dataPaths = {
   http: pb.DataPath.HTTP,
   none: pb.DataPath.NONE,
   relay: pb.DataPath.RELAY,
-} as const satisfies Words<FrontendSpec['dataPath']>;
+} as const satisfies EnumValues<FrontendSpec['dataPath']>;
 
 const schedulers = {
   'round-robin': pb.Scheduler.ROUND_ROBIN,
   weighted: pb.Scheduler.WEIGHTED,
   'least-connections': pb.Scheduler.LEAST_CONNECTIONS,
   'source-hash': pb.Scheduler.SOURCE_HASH,
-} as const satisfies Words<FrontendSpec['scheduler']>;
+} as const satisfies EnumValues<FrontendSpec['scheduler']>;
 
 const forwardModes = {
   masquerade: pb.ForwardMode.MASQUERADE,
   direct: pb.ForwardMode.DIRECT,
   tunnel: pb.ForwardMode.TUNNEL,
-} as const satisfies Words<StaticBackend['mode']>;
+} as const satisfies EnumValues<StaticBackend['mode']>;
 
 const proxyVersions = { v1: 1, v2: 2 } as const;
 
@@ -83,7 +83,7 @@ const checkTypes = {
   http: pb.HealthCheckType.HTTP,
   https: pb.HealthCheckType.HTTPS,
   none: pb.HealthCheckType.NONE,
-} as const satisfies Words<HealthCheckSpec['type']>;
+} as const satisfies EnumValues<HealthCheckSpec['type']>;
 
 export const frontendCache = new FrontendCache({
   encode: (frontend) => pb.Frontend.encode(frontendToProto(frontend)).finish(),
@@ -227,7 +227,7 @@ export function specFromProto(spec: pb.Spec): Spec {
       onConflict:
         vip.onConflict === pb.OnConflict.UNSPECIFIED
           ? 'defend'
-          : wordOf(conflictPolicies, vip.onConflict, 'conflict policy'),
+          : enumName(conflictPolicies, vip.onConflict, 'conflict policy'),
       ...(vip.services.length > 0 && { services: vip.services }),
       ...(vip.dnsName !== '' && { dnsName: vip.dnsName }),
       ...(vip.dhcpClientId !== '' && { dhcp: { clientId: vip.dhcpClientId } }),
@@ -241,12 +241,12 @@ function frontendFromProto(frontend: pb.Frontend): FrontendSpec {
     name: frontend.name,
     vip: frontend.vip,
     port: frontend.port,
-    protocol: wordOf(protocols, frontend.protocol, 'protocol'),
-    dataPath: wordOf(dataPaths, frontend.dataPath, 'data path'),
-    scheduler: wordOf(schedulers, frontend.scheduler, 'scheduler'),
+    protocol: enumName(protocols, frontend.protocol, 'protocol'),
+    dataPath: enumName(dataPaths, frontend.dataPath, 'data path'),
+    scheduler: enumName(schedulers, frontend.scheduler, 'scheduler'),
     prefer: frontend.prefersLocal ? 'local' : 'any',
     ...(frontend.proxyProtocol !== 0 && {
-      proxyProtocol: wordOf(proxyVersions, frontend.proxyProtocol, 'PROXY protocol version'),
+      proxyProtocol: enumName(proxyVersions, frontend.proxyProtocol, 'PROXY protocol version'),
     }),
     ...(frontend.allowedSources.length > 0 && { allowedSources: frontend.allowedSources }),
     backends: {
@@ -260,7 +260,7 @@ function frontendFromProto(frontend: pb.Frontend): FrontendSpec {
         mode:
           mode === pb.ForwardMode.UNSPECIFIED
             ? 'masquerade'
-            : wordOf(forwardModes, mode, 'forward mode'),
+            : enumName(forwardModes, mode, 'forward mode'),
         ...(backup && { backup }),
       })),
       ...(frontend.allBackups && { allBackups: true }),
@@ -301,7 +301,7 @@ function httpFromProto({ tls, backendTls, terminateKubernetesApi }: pb.Http): Ht
 }
 
 function timingFromProto(timing: Exclude<pb.Spec['timing'], undefined>): Spec['timing'] {
-  if (timing.$case === 'profile') return wordOf(profiles, timing.value, 'timing profile');
+  if (timing.$case === 'profile') return enumName(profiles, timing.value, 'timing profile');
   const { heartbeatMs, promiseMs, jitterMs } = timing.value;
   return { heartbeatMs, promiseMs, jitterMs };
 }
@@ -309,7 +309,7 @@ function timingFromProto(timing: Exclude<pb.Spec['timing'], undefined>): Spec['t
 function checkFromProto(check: pb.HealthCheck): HealthCheckSpec {
   const { path, intervalMs, timeoutMs, rise, fall, expectStatus, systemTrust } = check;
   return {
-    type: wordOf(checkTypes, check.type, 'health check type'),
+    type: enumName(checkTypes, check.type, 'health check type'),
     path,
     intervalMs,
     timeoutMs,

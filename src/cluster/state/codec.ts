@@ -7,18 +7,18 @@ import * as pb from '../../../proto/gen/state.ts';
 import { defined, unreachable } from '../../base/assert.ts';
 import { describeError, OperatingError } from '../../base/errors.ts';
 import {
+  type EnumValues,
+  enumName,
   resourcesFromProto,
   resourcesToProto,
   specFromProto,
   specToProto,
-  type Words,
-  wordOf,
 } from '../spec/codec.ts';
 import type { Command } from './command.ts';
 import { commandFormat } from './command-format.ts';
 import type { KubernetesConnection, MemberNode } from './kubernetes.ts';
 import type { LanState } from './lan.ts';
-import type { LinkPaths } from './paths.ts';
+import type { LinkPaths } from './link-test.ts';
 import {
   placeVipsFromProto,
   placeVipsToProto,
@@ -41,19 +41,19 @@ const roles = {
   learner: pb.MemberRole.LEARNER,
   witness: pb.MemberRole.WITNESS,
   speaker: pb.MemberRole.SPEAKER,
-} as const satisfies Words<MemberRole>;
+} as const satisfies EnumValues<MemberRole>;
 
 const joinRoles = {
   voter: pb.MemberRole.VOTER,
   witness: pb.MemberRole.WITNESS,
   speaker: pb.MemberRole.SPEAKER,
-} as const satisfies Words<Member['joinsAs']>;
+} as const satisfies EnumValues<Member['joinsAs']>;
 
 const nodeStates = {
   schedulable: pb.NodeState.SCHEDULABLE,
   cordoned: pb.NodeState.CORDONED,
   deleted: pb.NodeState.DELETED,
-} as const satisfies Words<MemberNode['state']>;
+} as const satisfies EnumValues<MemberNode['state']>;
 
 export function encodeCommand(command: Command): Uint8Array {
   const message = { formatVersion: commandFormat(command), kind: kindOf(command) };
@@ -114,8 +114,8 @@ export function decodeState(bytes: Uint8Array): ClusterState {
         ...(restricted ? { restricted } : {}),
         ...(replacedBy === '' ? {} : { replacedBy }),
         ...(hostId === '' ? {} : { hostId }),
-        role: wordOf(roles, member.role, 'member role'),
-        joinsAs: wordOf(joinRoles, member.joinsAs, 'joining role'),
+        role: enumName(roles, member.role, 'member role'),
+        joinsAs: enumName(joinRoles, member.joinsAs, 'joining role'),
       })),
       removedIds: state.removedIds,
       removedMacs: state.removedMacs,
@@ -174,7 +174,7 @@ function connectionFromProto(connection: pb.KubernetesConnection): KubernetesCon
     ...(memberNodes.length > 0 && {
       memberNodes: memberNodes.map((each) => ({
         ...each,
-        state: wordOf(nodeStates, each.state, 'node state'),
+        state: enumName(nodeStates, each.state, 'node state'),
       })),
     }),
     ...(drainHoldImage !== '' && { drainHoldImage }),
@@ -303,7 +303,7 @@ function commandFrom(kind: Kind): Command {
         type: 'add-member',
         ...rest,
         formatVersion: memberFormatVersion,
-        joinsAs: wordOf(joinRoles, joinsAs, 'joining role'),
+        joinsAs: enumName(joinRoles, joinsAs, 'joining role'),
         ...(replaces === '' ? {} : { replaces }),
         ...(isSameHost && { isSameHost }),
         ...(hostId === '' ? {} : { hostId }),

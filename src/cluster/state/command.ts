@@ -10,7 +10,7 @@ import type { Spec } from '../spec/spec.ts';
 import { type DemoteMembers, demotionChange } from './demotion.ts';
 import type { SetKubernetes } from './kubernetes.ts';
 import type { SetLan } from './lan.ts';
-import type { SetPaths } from './paths.ts';
+import type { SetPaths } from './link-test.ts';
 import type { PlaceVips, SetAllocations } from './services.ts';
 import type { JoinToken } from './state.ts';
 

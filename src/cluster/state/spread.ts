@@ -1,7 +1,7 @@
 /** Which members get the new connections of a spread Service VIP. Pure. Since state format 9. */
 import type { NodeId } from '../../raft/types.ts';
 import { nodeStateOf } from './kubernetes.ts';
-import { pathBetween } from './paths.ts';
+import { pathBetween } from './link-test.ts';
 import { probeFailureOf, probeReason } from './probes.ts';
 import { type Allocation, noServices } from './services.ts';
 import { type ClusterState, memberById } from './state.ts';

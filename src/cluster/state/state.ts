@@ -5,7 +5,7 @@ import { type Feature, supports } from '../features.ts';
 import type { Spec } from '../spec/spec.ts';
 import type { KubernetesConnection } from './kubernetes.ts';
 import type { LanState } from './lan.ts';
-import type { LinkPaths } from './paths.ts';
+import type { LinkPaths } from './link-test.ts';
 import type { ServiceState } from './services.ts';
 
 /**

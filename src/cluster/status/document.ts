@@ -10,7 +10,7 @@ import type { Announcement } from '../spec/routing.ts';
 import type { PoolSpec } from '../spec/spec.ts';
 import type { FindingList } from '../state/controller-findings.ts';
 import type { LanStatus } from './lan.ts';
-import type { NetworkProblem } from './paths.ts';
+import type { NetworkProblem } from './link-test.ts';
 
 export interface StatusDocument extends LanStatus {
   readonly apiVersion: 'holdfast/v1';

@@ -13,7 +13,7 @@ import { allocationAt, vipsWithServices } from '../state/vip-services.ts';
 import { deadNodeRisk } from './dead-nodes.ts';
 import type { ServicesStatus, ServiceVipStatus } from './document.ts';
 import type { StatusFacts } from './facts.ts';
-import { networkProblems } from './paths.ts';
+import { networkProblems } from './link-test.ts';
 import {
   assignOnlyPools,
   type Holding,

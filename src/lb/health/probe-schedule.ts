@@ -8,7 +8,7 @@ import type { Prng } from '../../base/prng.ts';
 import type { HealthCheck } from '../ports.ts';
 import type { Backend } from '../worker/backend.ts';
 import type { LateAnswer, ProbeResult } from './health.ts';
-import type { Prober, ProbeWay } from './probe.ts';
+import type { ConnectionReuse, Prober } from './probe.ts';
 
 /** A lower bound on the configured interval, so that probes cannot become a busy loop. */
 const MIN_INTERVAL_MS: Millis = 10;
@@ -21,7 +21,7 @@ export interface ProbeScheduleDeps {
   readonly clock: Clock;
   readonly random: Prng;
   readonly createProber: (check: HealthCheck) => Prober;
-  readonly onResult: (backend: Backend, result: ProbeResult, way: ProbeWay) => void;
+  readonly onResult: (backend: Backend, result: ProbeResult, way: ConnectionReuse) => void;
   /** A late response did not arrive within the extended timeout. */
   readonly onSilence: (backend: Backend) => void;
 }
@@ -68,14 +68,14 @@ export class ProbeSchedule {
     backend.late?.giveUp();
   }
 
-  #probeAt(backend: Backend, at: Millis, way: ProbeWay): void {
+  #probeAt(backend: Backend, at: Millis, way: ConnectionReuse): void {
     const { clock } = this.#deps;
     backend.timer?.cancel();
     const delayMs = Math.max(0, at - clock.now());
     backend.timer = clock.after(delayMs, () => void this.#probe(backend, way));
   }
 
-  async #probe(backend: Backend, way: ProbeWay): Promise<void> {
+  async #probe(backend: Backend, way: ConnectionReuse): Promise<void> {
     const { clock, onResult } = this.#deps;
     backend.probedAt = clock.now();
     const probe = new AbortController();

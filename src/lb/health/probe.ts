@@ -35,13 +35,13 @@ export interface ProbeTarget {
 }
 
 /** Whether a probe may reuse a keep-alive connection. */
-export type ProbeWay = 'any connection' | 'new connection';
+export type ConnectionReuse = 'any connection' | 'new connection';
 
 /** Probes once; never rejects. If `signal` aborts it, the result is arbitrary. */
 export type Prober = (
   target: ProbeTarget,
   signal: AbortSignal,
-  way?: ProbeWay,
+  way?: ConnectionReuse,
 ) => Promise<ProbeResult>;
 
 export type ProbeDeps = TrustDeps;
@@ -56,7 +56,7 @@ const NO_TLS = 'connected, but the response is not TLS';
 /** Backends of one frontend whose TLS sessions are remembered. */
 const SESSIONS_MAX = 100;
 /** A server that has not responded in this time is considered hung. */
-const PATIENCE_MS: Millis = 30_000;
+const HUNG_AFTER_MS: Millis = 30_000;
 
 export function createProber(check: HealthCheck, deps: ProbeDeps): Prober {
   const { port } = check;
@@ -98,7 +98,7 @@ interface RequestOptions {
 }
 
 /** A resumed TLS session does not show the server's certificate. */
-type Connection = ProbeWay | 'full handshake';
+type Connection = ConnectionReuse | 'full handshake';
 
 interface Agents {
   /** The agent for the next probe, which may hold a keep-alive connection. */
@@ -113,7 +113,7 @@ function webProber(check: HealthCheck, clock: Clock, agents: Agents): Prober {
   const probe = async (
     target: ProbeTarget,
     signal: AbortSignal,
-    way: ProbeWay,
+    way: ConnectionReuse,
   ): Promise<ProbeResult> => {
     const name = endpoint(target.address, target.port);
     const uses = way === 'new connection' ? 0 : ((used.get(name) ?? 0) + 1) % PROBES_OF_CONNECTION;
@@ -293,7 +293,7 @@ function probeHttp(
       }
       if (!way.keeps) lastProbes.add(socket);
       // Closing after the first response only means that the server does not use keep-alive.
-      else if (request.reusedSocket) lost = lossOf(socket);
+      else if (request.reusedSocket) lost = whenClosed(socket);
     });
     request.on('response', (response) => {
       if (response.socket instanceof TLSSocket)
@@ -331,7 +331,7 @@ const lastProbes = new WeakSet<Socket>();
 /** One for each connection, however many probes it carries. */
 const losses = new WeakMap<Socket, Promise<void>>();
 
-function lossOf(socket: Socket): Promise<void> {
+function whenClosed(socket: Socket): Promise<void> {
   const known = losses.get(socket);
   if (known !== undefined) return known;
   const { promise, resolve } = Promise.withResolvers<void>();
@@ -345,7 +345,7 @@ function lossOf(socket: Socket): Promise<void> {
 /** A close without a response also counts as a sign of life; the next probe will show more. */
 function lateAnswer(request: http.ClientRequest, clock: Clock): LateAnswer {
   const { promise: came, resolve } = Promise.withResolvers<boolean>();
-  const timer = afterReading(clock, PATIENCE_MS, () => {
+  const timer = afterReading(clock, HUNG_AFTER_MS, () => {
     resolve(false);
     request.destroy();
   });

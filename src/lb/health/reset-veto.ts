@@ -5,7 +5,7 @@
  */
 import type { Clock, Millis } from '../../base/clock.ts';
 import type { ProbeResult } from './health.ts';
-import type { ProbeWay } from './probe.ts';
+import type { ConnectionReuse } from './probe.ts';
 
 /** After a shared outage, the backends return at different times. */
 const RECOVERY_MS: Millis = 5_000;
@@ -27,7 +27,12 @@ export class ResetVeto<Backend extends { readonly probedAt: Millis }> {
   }
 
   /** Records the result of a probe of one of `all`. */
-  observe(backend: Backend, result: ProbeResult, way: ProbeWay, all: Iterable<Backend>): void {
+  observe(
+    backend: Backend,
+    result: ProbeResult,
+    way: ConnectionReuse,
+    all: Iterable<Backend>,
+  ): void {
     const now = this.#clock.now();
     if (result.acceptsTcp || result.refused === true) {
       this.#unreachableSince.delete(backend);

@@ -69,8 +69,8 @@ async function perform(target: Target, call: Call): Promise<unknown> {
       if (!sameData(plans, [...received.values()])) plans = [...received.values()];
       return target.set(plans);
     }
-    case 'installGuest':
-      return target.installGuest?.(call.guest);
+    case 'installSelfTest':
+      return target.installSelfTest?.(call.selfTestPlan);
     case 'resetBackend':
       return target.resetBackend(...call.args);
     case 'endIdle':

@@ -75,13 +75,13 @@ export class OffloadedForwarder implements Forwarder, PlanHost {
     });
   }
 
-  installGuest(guest: ForwardPlan): Promise<void> {
+  installSelfTest(selfTestPlan: ForwardPlan): Promise<void> {
     return this.#enqueue(async () => {
-      if (this.#helper === null) return this.#deps.local.installGuest?.(guest);
+      if (this.#helper === null) return this.#deps.local.installSelfTest?.(selfTestPlan);
       // A helper without the plans would remove the frontends from the table.
       const helper = this.#running ?? (await this.#setInHelper());
-      this.#deps.prepareHost([guest]);
-      return helper.call({ method: 'installGuest', guest });
+      this.#deps.prepareHost([selfTestPlan]);
+      return helper.call({ method: 'installSelfTest', selfTestPlan });
     });
   }
 

@@ -8,7 +8,7 @@ export type TableName = 'forward' | 'relay' | 'ipvs';
 export type Call =
   /** The plans have been sent before, and are named by {@link planKey}. */
   | { readonly method: 'set'; readonly keys: readonly string[] }
-  | { readonly method: 'installGuest'; readonly guest: ForwardPlan }
+  | { readonly method: 'installSelfTest'; readonly selfTestPlan: ForwardPlan }
   | { readonly method: 'resetBackend'; readonly args: Parameters<Forwarder['resetBackend']> }
   | { readonly method: 'endIdle'; readonly args: Parameters<Forwarder['endIdle']> }
   | { readonly method: 'release'; readonly address: string; readonly relayed: readonly number[] }

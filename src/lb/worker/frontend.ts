@@ -31,7 +31,7 @@ import {
   type Thresholds,
   unlessSame,
 } from '../health/health.ts';
-import type { ProbeWay } from '../health/probe.ts';
+import type { ConnectionReuse } from '../health/probe.ts';
 import { connectReason, type Prober } from '../health/probe.ts';
 import { ProbeSchedule } from '../health/probe-schedule.ts';
 import { ResetVeto } from '../health/reset-veto.ts';
@@ -357,7 +357,7 @@ export class Frontend {
     for (const resolve of this.#emptied.splice(0)) resolve();
   }
 
-  #probed(backend: Backend, result: ProbeResult, way: ProbeWay): void {
+  #probed(backend: Backend, result: ProbeResult, way: ConnectionReuse): void {
     this.#resetVeto.observe(backend, result, way, this.#backends.values());
     const before = backend.health;
     const health = afterProbe(before, result, this.#thresholds());

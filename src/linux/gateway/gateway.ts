@@ -4,7 +4,7 @@ import { existsSync } from 'node:fs';
 import { describeError, errorCode } from '../../base/errors.ts';
 import type { GatewayKernel, GatewayRoute, RouteFacts } from '../../vip/gateway.ts';
 import { setLooseRpFilter } from '../host/reverse-path.ts';
-import { changeSetting, readSetting } from '../host/settings.ts';
+import { changeSetting, readSetting } from '../host/sysctls.ts';
 import { confirmNeighbor, neighborState, resolveNeighbor } from '../netlink/neighbors.ts';
 import { NETLINK_ROUTE } from '../netlink/rtnetlink.ts';
 import { NetlinkSocket } from '../netlink/socket.ts';

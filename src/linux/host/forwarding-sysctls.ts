@@ -5,7 +5,7 @@
 import { readdirSync } from 'node:fs';
 import type { IpFamily } from '../../base/ip.ts';
 import type { Logger } from '../../base/log.ts';
-import { changeSetting, readSetting as read } from './settings.ts';
+import { changeSetting, readSetting as read } from './sysctls.ts';
 
 const FORWARDING: Readonly<Record<IpFamily, string>> = {
   4: 'net/ipv4/ip_forward',

@@ -11,7 +11,7 @@ import type { VipPlacement } from '../../vip/ports.ts';
 import { defaultRoute } from '../netlink/address-table.ts';
 import { NETLINK_ROUTE } from '../netlink/rtnetlink.ts';
 import { NetlinkSocket } from '../netlink/socket.ts';
-import { changeSetting, readSetting } from './settings.ts';
+import { changeSetting, readSetting } from './sysctls.ts';
 
 /** See ip-sysctl in the kernel docs. The higher of `all` and the interface's value applies. */
 const STRICT = 1;

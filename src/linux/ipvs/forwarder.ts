@@ -46,22 +46,22 @@ import { nextMark, VirtualServers } from './virtual-servers.ts';
 const IDLE_TCP_SECONDS = 432_000;
 
 /** The table forgets earlier self-tests once one of its sets has this many elements for them. */
-const GUEST_ELEMENTS_MAX = 32_768;
+const SELF_TEST_ELEMENTS_MAX = 32_768;
 
 type Frontend = Pick<ForwardPlan, 'address' | 'port' | 'protocol'>;
 
 const familyOf = (address: string): 4 | 6 => defined(ipFamily(address), 'the family of an address');
 const keyOf = ({ address, port, protocol }: Frontend): string => `${address} ${protocol} ${port}`;
-const guestKeyOf = (family: 4 | 6): string => `guest ${family}`;
-const sameService = (a: IpvsServiceKey): string => `${a.family} ${a.mark}`;
+const selfTestKeyOf = (family: 4 | 6): string => `self-test ${family}`;
+const serviceKey = (a: IpvsServiceKey): string => `${a.family} ${a.mark}`;
 
 /** Serves the self-test's plan in addition to the frontends' plans. */
 export interface PlanHost {
   /**
-   * Replaces the previous guest of this address family, and ends its connections. The table
+   * Replaces the previous self-test of this address family, and ends its connections. The table
    * changes only for a new backend, or for a port that no earlier plan had.
    */
-  installGuest(guest: ForwardPlan): Promise<void>;
+  installSelfTest(selfTestPlan: ForwardPlan): Promise<void>;
 }
 
 /** What a successor needs to count and end the established connections. Plain JSON. */
@@ -89,9 +89,9 @@ class IpvsForwarder implements VirtualServerForwarder {
   #servers: VirtualServers | null = null;
   #plans: readonly ForwardPlan[] = [];
   /** The latest self-test of each address family. They share one mark per family. */
-  readonly #guests = new Map<4 | 6, ForwardPlan>();
+  readonly #selfTestPlans = new Map<4 | 6, ForwardPlan>();
   /** Of earlier self-tests too, so that repeating one changes no rule. */
-  #guestElements: IpvsElements = new Map();
+  #selfTestElements: IpvsElements = new Map();
   /** The mark of each plan's server. */
   readonly #marks: Map<string, number>;
   #lastMark: number | null;
@@ -132,28 +132,32 @@ class IpvsForwarder implements VirtualServerForwarder {
     return this.#inTurn(() => this.#apply(plans));
   }
 
-  installGuest(guest: ForwardPlan): Promise<void> {
+  installSelfTest(selfTestPlan: ForwardPlan): Promise<void> {
     return this.#inTurn(async () => {
-      const servers = this.#prepare([guest]);
-      const family = familyOf(guest.address);
+      const servers = this.#prepare([selfTestPlan]);
+      const family = familyOf(selfTestPlan.address);
       const mark =
-        this.#marks.get(guestKeyOf(family)) ??
-        this.#newMark(guestKeyOf(family), this.#taken(servers.services()));
-      this.#guests.set(family, guest);
-      replaceBackends(servers, guest, { family, mark });
+        this.#marks.get(selfTestKeyOf(family)) ??
+        this.#newMark(selfTestKeyOf(family), this.#taken(servers.services()));
+      this.#selfTestPlans.set(family, selfTestPlan);
+      replaceBackends(servers, selfTestPlan, { family, mark });
       const on = (ports: readonly number[]): Work<IpvsElements> =>
         ipvsElements(
-          ports.map((port) => ({ plan: { ...guest, port }, mark, targets: guest.backends })),
+          ports.map((port) => ({
+            plan: { ...selfTestPlan, port },
+            mark,
+            targets: selfTestPlan.backends,
+          })),
         );
-      const own = atOnce(on([guest.port]));
+      const own = atOnce(on([selfTestPlan.port]));
       const rules = tableExists('inet', IPVS_TABLE) ? this.#rules : null;
-      const earlier = this.#guestElements;
+      const earlier = this.#selfTestElements;
       if (rules !== null && includes(rules, own) && includes(earlier, own)) return;
       // The self-tests of the other frontends follow, and would each need a transaction.
-      const ports = new Set([guest, ...this.#plans].map(({ port }) => port));
+      const ports = new Set([selfTestPlan, ...this.#plans].map(({ port }) => port));
       const needed = await inSlices(this.#clock, on([...ports]));
-      const isFull = [...earlier.values()].some(({ size }) => size >= GUEST_ELEMENTS_MAX);
-      this.#guestElements = isFull ? needed : union(earlier, needed);
+      const isFull = [...earlier.values()].some(({ size }) => size >= SELF_TEST_ELEMENTS_MAX);
+      this.#selfTestElements = isFull ? needed : union(earlier, needed);
       if (rules === null || isFull) await this.#apply(this.#plans);
       else await this.#install(rules, union(rules, needed));
     });
@@ -177,7 +181,7 @@ class IpvsForwarder implements VirtualServerForwarder {
       const row = rows.find((candidate) => destOf(candidate) === destOf(backend));
       if (row === undefined) return 0;
       servers.removeDestination(service, row);
-      return openOf(row, frontend);
+      return openConnections(row, frontend);
     });
   }
 
@@ -239,7 +243,7 @@ class IpvsForwarder implements VirtualServerForwarder {
       const service = { family: familyOf(plan.address), mark };
       const rows = this.#open().destinations(service);
       if (rows.every(({ active, inactive }) => active + inactive === 0)) return;
-      const open = rows.reduce((sum, row) => sum + openOf(row, plan), 0);
+      const open = rows.reduce((sum, row) => sum + openConnections(row, plan), 0);
       counts.set(plan.address, (counts.get(plan.address) ?? 0) + open);
       used.push(service);
       this.#marks.delete(keyOf(plan));
@@ -268,7 +272,7 @@ class IpvsForwarder implements VirtualServerForwarder {
         const rows = servers.destinations({ family: familyOf(plan.address), mark });
         return (plan.servers ?? plan.backends).map((backend) => {
           const row = rows.find((candidate) => destOf(candidate) === destOf(backend));
-          const connections = row === undefined ? 0 : openOf(row, plan);
+          const connections = row === undefined ? 0 : openConnections(row, plan);
           const total = row?.total ?? 0;
           return { frontend: plan.name, backend: backend.name, connections, total };
         });
@@ -294,8 +298,8 @@ class IpvsForwarder implements VirtualServerForwarder {
 
   #forget(): void {
     this.#plans = [];
-    this.#guests.clear();
-    this.#guestElements = new Map();
+    this.#selfTestPlans.clear();
+    this.#selfTestElements = new Map();
     this.#marks.clear();
     this.#targets.clear();
     this.#rules = null;
@@ -337,20 +341,20 @@ class IpvsForwarder implements VirtualServerForwarder {
     }
     const servers = this.#prepare(plans);
     this.#plans = plans;
-    await inSlices(this.#clock, this.#offer(servers));
-    await this.#lead(servers);
+    await inSlices(this.#clock, this.#syncServices(servers));
+    await this.#syncRules(servers);
     await inSlices(this.#clock, this.#retire(servers));
   }
 
-  *#offer(servers: VirtualServers): Work {
-    const installed = new Map(servers.services().map((item) => [sameService(item), item]));
+  *#syncServices(servers: VirtualServers): Work {
+    const installed = new Map(servers.services().map((item) => [serviceKey(item), item]));
     yield;
     const taken = this.#taken([...installed.values()]);
     for (const plan of this.#plans) {
       if (plan.backends.length === 0) continue;
       const mark = this.#marks.get(keyOf(plan)) ?? this.#newMark(keyOf(plan), taken);
       const key = { family: familyOf(plan.address), mark };
-      offer(servers, plan, key, installed.get(sameService(key)));
+      offer(servers, plan, key, installed.get(serviceKey(key)));
       yield;
     }
   }
@@ -378,10 +382,10 @@ class IpvsForwarder implements VirtualServerForwarder {
       return { plan, mark, targets: [...targets.values()] };
     });
     this.#targets = known;
-    return union(yield* ipvsElements(marked), this.#guestElements);
+    return union(yield* ipvsElements(marked), this.#selfTestElements);
   }
 
-  async #lead(servers: VirtualServers): Promise<void> {
+  async #syncRules(servers: VirtualServers): Promise<void> {
     const wanted = await inSlices(this.#clock, this.#elements());
     // Without a NAT chain the kernel translates no packets, even of established connections.
     const isNeeded = this.#plans.length > 0 || servers.services().length > 0;
@@ -417,7 +421,7 @@ class IpvsForwarder implements VirtualServerForwarder {
     if (this.#rules === null) return;
     const plans = new Map([
       ...this.#plans.map((plan) => [keyOf(plan), plan] as const),
-      ...[...this.#guests].map(([family, plan]) => [guestKeyOf(family), plan] as const),
+      ...[...this.#selfTestPlans].map(([family, plan]) => [selfTestKeyOf(family), plan] as const),
     ]);
     const keys = new Map([...this.#marks].map(([key, mark]) => [mark, key]));
     for (const service of servers.services()) {
@@ -437,7 +441,7 @@ class IpvsForwarder implements VirtualServerForwarder {
 }
 
 /** UDP has no established state: all of its connections count as inactive. */
-function openOf({ active, inactive }: IpvsDestRow, { protocol }: Frontend): number {
+function openConnections({ active, inactive }: IpvsDestRow, { protocol }: Frontend): number {
   return protocol === 'udp' ? active + inactive : active;
 }
 

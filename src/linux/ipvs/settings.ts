@@ -4,7 +4,7 @@
  */
 import { accessSync, constants, readFileSync } from 'node:fs';
 import { describeError, OperatingError } from '../../base/errors.ts';
-import { changeSetting, writablePath } from '../host/settings.ts';
+import { changeSetting, writablePath } from '../host/sysctls.ts';
 
 interface Setting {
   readonly name: string;

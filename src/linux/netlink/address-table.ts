@@ -15,7 +15,7 @@ import { OperatingError } from '../../base/errors.ts';
 import { type IpFamily, parseIp } from '../../base/ip.ts';
 import type { AddressTable, DefaultRoute, Link, VipPlacement } from '../../vip/ports.ts';
 import { hasBondWithPortMacs, portMacsBelow } from '../host/bonds.ts';
-import { changeSettingAtOnce, readSetting } from '../host/settings.ts';
+import { changeSettingAtOnce, readSetting } from '../host/sysctls.ts';
 import { Errno, interfaceIndex, interfaceName as nameOfInterface, unless } from '../libc.ts';
 import { watchKernel } from './kernel-events.ts';
 import { carriersOf } from './link-carriers.ts';

@@ -6,7 +6,7 @@
  * each is provoked into sending a segment (nudge.ts), which this host answers with a reset.
  */
 import type { ForwardBackend, ForwardPlan, IdleLimit } from '../../lb/ports.ts';
-import { readSetting } from '../host/settings.ts';
+import { readSetting } from '../host/sysctls.ts';
 import { nudge } from '../packets/nudge.ts';
 import type { Connection, Conntrack } from './conntrack.ts';
 import { SocketDiag } from './socket-diag.ts';

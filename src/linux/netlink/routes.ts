@@ -4,7 +4,7 @@ import { existsSync } from 'node:fs';
 import { defined } from '../../base/assert.ts';
 import { type IpFamily, parseIp } from '../../base/ip.ts';
 import { RT_SCOPE_LINK, RTA_DST, RTA_OIF, RTA_TABLE, RTN_UNICAST } from '../constants.ts';
-import { readSetting } from '../host/settings.ts';
+import { readSetting } from '../host/sysctls.ts';
 import { Errno, interfaceIndex, unless } from '../libc.ts';
 import { createTunDevice } from '../packets/self-test-device.ts';
 import { listOurs, removeAddresses } from './address-table.ts';

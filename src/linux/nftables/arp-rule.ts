@@ -19,7 +19,7 @@ import { sameData } from '../../base/same-data.ts';
 import type { VipPlacement } from '../../vip/ports.ts';
 import { type Gap, gapOf } from '../fence/guard-gap.ts';
 import { setLooseRpFilter } from '../host/reverse-path.ts';
-import { changeSetting, readSetting } from '../host/settings.ts';
+import { changeSetting, readSetting } from '../host/sysctls.ts';
 import { NetlinkSocket } from '../netlink/socket.ts';
 import { rawNow } from '../process/clock.ts';
 import { BackgroundUpdates, type Update } from './background-updates.ts';

@@ -199,7 +199,7 @@ class TunSelfTest implements SelfTest {
     if (bridge !== null) return bridge;
     const device = this.#deviceFor(family);
     const server = { address: ADDRESSES[family].device, port };
-    if (kind === 'ipvs') await this.#deps.virtualServers.installGuest(planFor(server, backend));
+    if (kind === 'ipvs') await this.#deps.virtualServers.installSelfTest(planFor(server, backend));
     const syn =
       kind === 'ipvs'
         ? this.#synTo(family, port, IPVS_PORT)

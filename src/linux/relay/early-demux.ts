@@ -6,7 +6,7 @@
  */
 import { release } from 'node:os';
 import type { Logger } from '../../base/log.ts';
-import { changeSetting, readSetting } from '../host/settings.ts';
+import { changeSetting, readSetting } from '../host/sysctls.ts';
 
 /** Also applies to IPv6. */
 const SETTING = 'net/ipv4/tcp_early_demux';

@@ -8,7 +8,7 @@ import { createHmac } from 'node:crypto';
 import type { TLSSocket } from 'node:tls';
 import * as z from 'zod';
 import { systemCrypto } from '../../pki/crypto.ts';
-import { parseLine } from '../servers/protocol.ts';
+import { parseLine } from '../discovery/protocol.ts';
 
 export const EXCHANGE_TIMEOUT_MS = 4_000;
 /** Sent in place of a reply, without an HMAC. */

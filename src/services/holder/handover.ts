@@ -13,7 +13,7 @@ import {
   MAX_FORMER_OWNERS,
   recentOwners,
 } from '../../cluster/state/former-owners.ts';
-import { pathBetween } from '../../cluster/state/paths.ts';
+import { pathBetween } from '../../cluster/state/link-test.ts';
 import { type ClusterState, emptyState, memberById } from '../../cluster/state/state.ts';
 import type { NodeId } from '../../raft/types.ts';
 import type { AnnounceLink, Link, VipPlacement } from '../../vip/ports.ts';

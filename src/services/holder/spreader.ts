@@ -9,7 +9,7 @@ import { type Clock, type Millis, sleep, type Timer } from '../../base/clock.ts'
 import { describeError } from '../../base/errors.ts';
 import type { Logger } from '../../base/log.ts';
 import { startSlices, type Work } from '../../base/slices.ts';
-import { pathBetween, subjectOf } from '../../cluster/state/paths.ts';
+import { pathBetween, subjectOf } from '../../cluster/state/link-test.ts';
 import type { Allocation } from '../../cluster/state/services.ts';
 import { spreadNodes } from '../../cluster/state/spread.ts';
 import {

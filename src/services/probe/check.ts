@@ -19,7 +19,7 @@ import type {
   ReversePathProblem,
   ServiceVipStatus,
 } from '../../cluster/status/document.ts';
-import { networkProblems } from '../../cluster/status/paths.ts';
+import { networkProblems } from '../../cluster/status/link-test.ts';
 import { impairmentReason, isNoNode } from '../../cluster/status/service-holders.ts';
 import type { NodeId } from '../../raft/types.ts';
 import { passes, type Result } from './comparison.ts';

@@ -42,7 +42,7 @@ class World {
       kind: 'ipvs',
       unavailable: () => null,
       set: async () => this.#note('set', undefined),
-      installGuest: () => this.#note('installGuest', this.lodged),
+      installSelfTest: () => this.#note('installSelfTest', this.lodged),
       handOver: async () => {
         this.handedOver.resolve();
         return this.#note('handOver', MARKS);
@@ -86,9 +86,9 @@ class World {
 test('a small IPVS spec needs no helper, whatever its scheduler', async () => {
   const { forwarder, steps } = new World();
   await forwarder.set(plansOf(256, 'source-hash'));
-  await forwarder.installGuest(GUEST);
+  await forwarder.installSelfTest(GUEST);
 
-  assert.deepEqual(steps, ['local set', 'local installGuest']);
+  assert.deepEqual(steps, ['local set', 'local installSelfTest']);
 });
 
 test('the helper starts after local changes, and gets the plans before any other call', async () => {
@@ -96,10 +96,10 @@ test('the helper starts after local changes, and gets the plans before any other
   const { forwarder, steps } = world;
   const lodged = Promise.withResolvers<void>();
   world.lodged = lodged.promise;
-  const first = forwarder.installGuest(GUEST);
-  const changes = [forwarder.set(LARGE), forwarder.installGuest(GUEST)];
+  const first = forwarder.installSelfTest(GUEST);
+  const changes = [forwarder.set(LARGE), forwarder.installSelfTest(GUEST)];
   await nextTurn();
-  assert.deepEqual(steps, ['local installGuest']);
+  assert.deepEqual(steps, ['local installSelfTest']);
 
   lodged.resolve();
   await first;
@@ -111,7 +111,7 @@ test('the helper starts after local changes, and gets the plans before any other
     'helper starts after mark 7',
     'helper set',
     'helper release',
-    'helper installGuest',
+    'helper installSelfTest',
   ]);
 });
 
@@ -119,9 +119,9 @@ test('a self-test gives the plans to the successor of a dead helper first', asyn
   const world = new World();
   await world.forwarder.set(LARGE);
   world.endHelper();
-  await world.forwarder.installGuest(GUEST);
+  await world.forwarder.installSelfTest(GUEST);
 
-  assert.deepEqual(world.steps.slice(-2), ['helper set', 'helper installGuest']);
+  assert.deepEqual(world.steps.slice(-2), ['helper set', 'helper installSelfTest']);
   assert.equal(world.steps.filter((step) => step.startsWith('helper starts')).length, 2);
 });
 
@@ -130,7 +130,7 @@ test('clear() does not wait for a helper that hangs', async () => {
   await world.forwarder.set(LARGE);
   world.answers = false;
   const refused = assert.rejects(
-    world.forwarder.installGuest(GUEST),
+    world.forwarder.installSelfTest(GUEST),
     /ipvs helper process was terminated/,
   );
   await nextTurn();

@@ -12,10 +12,10 @@ import {
   encodeState,
 } from '../../../src/cluster/state/codec.ts';
 import type { Command } from '../../../src/cluster/state/command.ts';
-import { linkPaths, pathBetween, subjectOf } from '../../../src/cluster/state/paths.ts';
+import { linkPaths, pathBetween, subjectOf } from '../../../src/cluster/state/link-test.ts';
 import { type Allocation, noServices } from '../../../src/cluster/state/services.ts';
 import { type ClusterState, emptyState, type Member } from '../../../src/cluster/state/state.ts';
-import { networkProblems } from '../../../src/cluster/status/paths.ts';
+import { networkProblems } from '../../../src/cluster/status/link-test.ts';
 import { PathMonitor, type PathMonitorDeps } from '../../../src/link-test/monitor.ts';
 import { Tester } from '../../../src/link-test/tester.ts';
 import {

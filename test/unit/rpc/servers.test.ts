@@ -6,8 +6,8 @@ import { createServer as createTlsServer } from 'node:tls';
 import { OperatingError } from '../../../src/base/errors.ts';
 import type { ApiServers } from '../../../src/cluster/api-servers.ts';
 import { loadCa } from '../../../src/pki/ca.ts';
-import { askApiServers } from '../../../src/rpc/servers/client.ts';
-import { parseAnswer, parseQuestion } from '../../../src/rpc/servers/protocol.ts';
+import { askApiServers } from '../../../src/rpc/discovery/client.ts';
+import { parseAnswer, parseQuestion } from '../../../src/rpc/discovery/protocol.ts';
 import { patience, shiftedClock, stoppedClock, TestCluster } from './fixture.ts';
 
 const clock = shiftedClock(0);

@@ -1,7 +1,7 @@
 /** Explains the faults that the link self-test has found. Pure. */
 import { abridged } from '../../base/words.ts';
 import type { NodeId } from '../../raft/types.ts';
-import { faultOf, linkOf, type PathFault, resultOf, subjectOf } from '../state/paths.ts';
+import { faultOf, linkOf, type PathFault, resultOf, subjectOf } from '../state/link-test.ts';
 import type { Allocation } from '../state/services.ts';
 import { type ClusterState, memberById } from '../state/state.ts';
 

@@ -76,9 +76,9 @@ function askMember(address: string, options: AskOptions): Promise<ApiServers> {
       else resolve(withPin(outcome, presentedHash === caHash ? null : presentedHash));
     };
     const timer = clock.after(ANSWER_TIMEOUT_MS, () => end(unreachable(address, 'no answer')));
-    socket.once('error', (error) => end(unreachable(address, wordsOf(error))));
+    socket.once('error', (error) => end(unreachable(address, describeSocketError(error))));
     socket.once('connect', () => {
-      converse(socket, {
+      requestServers(socket, {
         address,
         end,
         token,
@@ -108,7 +108,7 @@ interface Conversation {
   readonly end: (outcome: ApiServers | OperatingError, staysOpen?: boolean) => void;
 }
 
-function converse(
+function requestServers(
   socket: Socket,
   { address, token, ports, judge, end, watch }: Conversation,
 ): void {
@@ -117,12 +117,12 @@ function converse(
   const secure = beginTls(socket, context, [serversProtocol]);
   secure.on('error', (error) => {
     const isOlder = errorCode(error)?.includes('NO_APPLICATION_PROTOCOL') === true;
-    end(isOlder ? older(address) : unreachable(address, wordsOf(error)));
+    end(isOlder ? versionTooOldError(address) : unreachable(address, describeSocketError(error)));
   });
   secure.once('secureConnect', () => {
     const refusal = judge(chainOf(secure));
     if (refusal !== null) end(refusal);
-    else if (secure.alpnProtocol !== serversProtocol) end(older(address));
+    else if (secure.alpnProtocol !== serversProtocol) end(versionTooOldError(address));
     else secure.write(`${JSON.stringify({ token, ports, ...(watch && { watch: true }) })}\n`);
   });
   let isWatching = false;
@@ -161,7 +161,7 @@ const reasons: Readonly<Record<string, string>> = {
   ENOTFOUND: 'the name does not resolve',
 };
 
-function wordsOf(error: Error): string {
+function describeSocketError(error: Error): string {
   const code = errorCode(error);
   return reasons[code ?? ''] ?? code ?? error.message;
 }
@@ -186,7 +186,7 @@ function noMemberAnswered(failures: readonly OperatingError[]): OperatingError {
   });
 }
 
-function older(address: string): OperatingError {
+function versionTooOldError(address: string): OperatingError {
   return new OperatingError({
     code: 'version-too-old',
     message: `the member at ${address} runs a version that does not support \`holdfast local\``,

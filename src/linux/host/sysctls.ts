@@ -18,7 +18,7 @@ const SYSCTL = '/proc/sys';
 /** A container's own /proc/sys is read-only, so the manifests mount the host's net/ here. */
 const MOUNTED_SYSCTL = '/host/proc/sys';
 /** The administrator's sysctl configuration (sysctl.d(5)). */
-const WANTED_IN = [
+const SYSCTL_DIRS = [
   '/etc/sysctl.d',
   '/run/sysctl.d',
   '/usr/local/lib/sysctl.d',
@@ -87,7 +87,7 @@ export function changeSetting(name: string, value: string, along: readonly strin
       cause,
     });
   }
-  noteNow(along);
+  recordSideEffects(along);
 }
 
 /**
@@ -165,7 +165,7 @@ function remember(
 }
 
 /** Records settings that the kernel changed as a side effect. */
-function noteNow(names: readonly string[]): void {
+function recordSideEffects(names: readonly string[]): void {
   if (file === null || names.length === 0) return;
   const settings = { ...readLedger(file)?.settings };
   for (const name of names) {
@@ -180,7 +180,7 @@ function noteNow(names: readonly string[]): void {
  * truncated, and this runs on the lease's thread. The ledger need not survive a reboot.
  */
 function write(path: string, settings: Ledger['settings']): void {
-  const ledger: Ledger = { of: presentKernel(), settings };
+  const ledger: Ledger = { of: bootAndNetnsId(), settings };
   const text = Buffer.from(`${JSON.stringify(ledger, null, 2)}\n`);
   try {
     // The file grows first, so that a full disk leaves the earlier ledger intact.
@@ -197,14 +197,14 @@ function write(path: string, settings: Ledger['settings']): void {
 function readLedger(path: string): Ledger | null {
   try {
     const ledger = JSON.parse(readFileSync(path, 'utf8')) as Ledger;
-    return ledger.of === presentKernel() ? ledger : null;
+    return ledger.of === bootAndNetnsId() ? ledger : null;
   } catch {
     // The file is missing or truncated.
     return null;
   }
 }
 
-function presentKernel(): string {
+function bootAndNetnsId(): string {
   const boot = readFileSync(`${SYSCTL}/kernel/random/boot_id`, 'utf8').trim();
   return `${boot} ${readlinkSync('/proc/self/ns/net')}`;
 }
@@ -220,7 +220,7 @@ function settingOf(name: string): string | null {
 
 /** Whether an administrator's file sets it to this very value. */
 function isWanted(name: string, value: string): boolean {
-  const files = WANTED_IN.flatMap((folder) => {
+  const files = SYSCTL_DIRS.flatMap((folder) => {
     try {
       return readdirSync(folder)
         .filter((each) => each.endsWith('.conf'))
