@@ -41,22 +41,18 @@ export interface SweepOptions {
 
 /** Returns descriptions of what was removed. Addresses are removed before their fence. */
 export function sweep({ fencesStay = false, kept = [] }: SweepOptions = {}): string[] {
-  const socket = new NetlinkSocket(NETLINK_ROUTE);
-  try {
-    removeLinkTestRoutes();
-    return [
-      ...sweepAddresses(socket),
-      ...(kept.length > 0 ? limitEgress(kept) : removeResponder()),
-      ...(fencesStay ? [] : [...sweepFences(socket), ...removeNftFence()]),
-      // The static rule against ARP requests on other links counts as a fence.
-      ...removeTables(fencesStay ? ['inet'] : ['inet', 'arp']),
-      ...removeForwarding(),
-      ...removeAvoidance(),
-      ...removeVirtualServers(),
-    ];
-  } finally {
-    socket.close();
-  }
+  using socket = new NetlinkSocket(NETLINK_ROUTE);
+  removeLinkTestRoutes();
+  return [
+    ...sweepAddresses(socket),
+    ...(kept.length > 0 ? limitEgress(kept) : removeResponder()),
+    ...(fencesStay ? [] : [...sweepFences(socket), ...removeNftFence()]),
+    // The static rule against ARP requests on other links counts as a fence.
+    ...removeTables(fencesStay ? ['inet'] : ['inet', 'arp']),
+    ...removeForwarding(),
+    ...removeAvoidance(),
+    ...removeVirtualServers(),
+  ];
 }
 
 export interface Swept {
@@ -129,34 +125,22 @@ export function sweepHost(places: {
 
 /** Not part of the cleanup after an agent: the local backend's connections work without one. */
 function sweepRelay(): string[] {
-  const socket = new NetlinkSocket(NETLINK_ROUTE);
-  try {
-    // The program goes last, because it blocks clients that mistake this host for the holder.
-    return [...removeForwarding([RELAY_TABLE, ACCESS_TABLE]), ...removeRelay(socket)];
-  } finally {
-    socket.close();
-  }
+  using socket = new NetlinkSocket(NETLINK_ROUTE);
+  // The program goes last, because it blocks clients that mistake this host for the holder.
+  return [...removeForwarding([RELAY_TABLE, ACCESS_TABLE]), ...removeRelay(socket)];
 }
 
 /** Removes only our VIPs, including other copies of the same addresses. */
 function sweepVips(): string[] {
-  const socket = new NetlinkSocket(NETLINK_ROUTE);
-  try {
-    return sweepAddresses(socket);
-  } finally {
-    socket.close();
-  }
+  using socket = new NetlinkSocket(NETLINK_ROUTE);
+  return sweepAddresses(socket);
 }
 
 /** Removes these addresses, regardless of what configured them. */
 function sweepUnmanaged(addresses: readonly string[]): string[] {
   const found = listUnmanaged(addresses);
-  const socket = new NetlinkSocket(NETLINK_ROUTE);
-  try {
-    removeAddresses(socket, found);
-  } finally {
-    socket.close();
-  }
+  using socket = new NetlinkSocket(NETLINK_ROUTE);
+  removeAddresses(socket, found);
   return found.map((address) => `address ${address}, which was configured outside Holdfast`);
 }
 
@@ -165,15 +149,11 @@ function sweepUnmanaged(addresses: readonly string[]): string[] {
  * qdisc has no owner, so those of other programs are removed too.
  */
 export function sweepIdle(): string[] {
-  const socket = new NetlinkSocket(NETLINK_ROUTE);
-  try {
-    const names = new Map(listLinks(socket).map((link) => [link.index, link.name]));
-    return interfacesWithClsact(socket)
-      .filter((index) => removeIdleClsact(socket, index))
-      .map((index) => `empty clsact on ${names.get(index)}`);
-  } finally {
-    socket.close();
-  }
+  using socket = new NetlinkSocket(NETLINK_ROUTE);
+  const names = new Map(listLinks(socket).map((link) => [link.index, link.name]));
+  return interfacesWithClsact(socket)
+    .filter((index) => removeIdleClsact(socket, index))
+    .map((index) => `empty clsact on ${names.get(index)}`);
 }
 
 function sweepAddresses(socket: NetlinkSocket): string[] {

@@ -35,13 +35,11 @@ export function hostLinks(clock: Clock): readonly Link[] {
  * pauses transmission on the interface. Failures are left to the agent.
  */
 export function readyLink({ index }: Link): void {
-  const socket = new NetlinkSocket(NETLINK_ROUTE);
+  using socket = new NetlinkSocket(NETLINK_ROUTE);
   try {
     addClsact(socket, index);
   } catch (error) {
     if (!(error instanceof KernelError)) throw error;
-  } finally {
-    socket.close();
   }
 }
 

@@ -30,11 +30,7 @@ export async function openChains(
     // Without peers, the destination stands in for another host of its subnet.
     return (peers.length > 0 ? peers : [address]).map((from) => ({ from, link, address, port }));
   });
-  const socket = new NetlinkSocket(NETLINK_NETFILTER);
-  try {
-    const arrivals = links.filter(({ name }) => syns.some(({ link }) => link === name));
-    return await new Firewall(socket, () => arrivals).chainsAccepting(syns);
-  } finally {
-    socket.close();
-  }
+  using socket = new NetlinkSocket(NETLINK_NETFILTER);
+  const arrivals = links.filter(({ name }) => syns.some(({ link }) => link === name));
+  return await new Firewall(socket, () => arrivals).chainsAccepting(syns);
 }

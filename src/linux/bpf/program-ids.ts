@@ -70,14 +70,10 @@ function readLines(path: string): readonly string[] {
 }
 
 function attachedIds(): ReadonlySet<number> {
-  const socket = new NetlinkSocket(NETLINK_ROUTE);
-  try {
-    return new Set(
-      listLinks(socket).flatMap(({ index }) =>
-        Object.values(Tcx).flatMap((hook) => queryTcx(index, hook)?.ids ?? []),
-      ),
-    );
-  } finally {
-    socket.close();
-  }
+  using socket = new NetlinkSocket(NETLINK_ROUTE);
+  return new Set(
+    listLinks(socket).flatMap(({ index }) =>
+      Object.values(Tcx).flatMap((hook) => queryTcx(index, hook)?.ids ?? []),
+    ),
+  );
 }

@@ -48,13 +48,9 @@ export function bridgeBeforePods(nodes: readonly string[]): string | null {
     areIpv6 ? gateway !== ANY && !routers.includes(gateway) : nodes.includes(gateway);
   const route = routes.find(({ subnet, gateway }) => subnet !== ANY && isNode(gateway));
   if (route === undefined) return null;
-  const socket = new NetlinkSocket(NETLINK_ROUTE);
-  try {
-    // Not the gateway's link: an IP-in-IP route names the node too, but leaves through a tunnel.
-    return bridgeInTheWay(socket, route.subnet);
-  } finally {
-    socket.close();
-  }
+  using socket = new NetlinkSocket(NETLINK_ROUTE);
+  // Not the gateway's link: an IP-in-IP route names the node too, but leaves through a tunnel.
+  return bridgeInTheWay(socket, route.subnet);
 }
 
 /** For all bridges of this namespace; without br_netfilter there is no such file. */

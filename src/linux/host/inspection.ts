@@ -228,15 +228,11 @@ export function foreignPrograms(
   vips: readonly VipPlacement[],
 ): Inspected<readonly { readonly interface: string; readonly count: number }[]> {
   return inspect(() => {
-    const socket = new NetlinkSocket(NETLINK_ROUTE);
-    try {
-      return [...new Set(vips.map((vip) => vip.interface))].map((name) => ({
-        interface: name,
-        count: foreignOn(socket, interfaceIndex(name)),
-      }));
-    } finally {
-      socket.close();
-    }
+    using socket = new NetlinkSocket(NETLINK_ROUTE);
+    return [...new Set(vips.map((vip) => vip.interface))].map((name) => ({
+      interface: name,
+      count: foreignOn(socket, interfaceIndex(name)),
+    }));
   });
 }
 

@@ -10,7 +10,7 @@ import { DIRECTIONS, listFilters } from '../netlink/traffic-control.ts';
 
 /** A line for each, in the order in which they run. */
 export function programsOn(links: readonly string[]): readonly string[] {
-  const socket = new NetlinkSocket(NETLINK_ROUTE);
+  using socket = new NetlinkSocket(NETLINK_ROUTE);
   const lines = (link: string, direction: Direction): readonly string[] => {
     const index = interfaceIndex(link);
     return (queryTcx(index, Tcx[direction])?.ids ?? []).map((id) => {
@@ -18,16 +18,12 @@ export function programsOn(links: readonly string[]): readonly string[] {
       return `${link} ${direction}: program ${id}, ${programName(id) ?? 'nameless'}, ${owner}`;
     });
   };
-  try {
-    return links.flatMap((link) => DIRECTIONS.flatMap((direction) => lines(link, direction)));
-  } finally {
-    socket.close();
-  }
+  return links.flatMap((link) => DIRECTIONS.flatMap((direction) => lines(link, direction)));
 }
 
 /** Whether another program than Holdfast's runs at the ingress. True if that cannot be read. */
 export function hasForeignProgram(link: string): boolean {
-  const socket = new NetlinkSocket(NETLINK_ROUTE);
+  using socket = new NetlinkSocket(NETLINK_ROUTE);
   try {
     const hook = { index: interfaceIndex(link), direction: 'ingress' } as const;
     const inTcx = queryTcx(hook.index, Tcx.ingress)?.ids ?? [];
@@ -38,7 +34,5 @@ export function hasForeignProgram(link: string): boolean {
   } catch (error) {
     if (error instanceof OperatingError) return true;
     throw error;
-  } finally {
-    socket.close();
   }
 }

@@ -139,14 +139,10 @@ export class LocalClients implements AddressListener {
  */
 export function* abortStranded(vips: readonly string[]): Work {
   if (vips.length === 0) return;
-  const route = new NetlinkSocket(NETLINK_ROUTE);
+  using route = new NetlinkSocket(NETLINK_ROUTE);
   let gone: readonly string[];
-  try {
-    const present = new Set(listAddresses(route).map(({ address }) => address));
-    gone = vips.filter((vip) => !present.has(vip));
-  } finally {
-    route.close();
-  }
+  const present = new Set(listAddresses(route).map(({ address }) => address));
+  gone = vips.filter((vip) => !present.has(vip));
   const sockets = new SocketDiag();
   try {
     yield* sockets.destroyLooped(gone);

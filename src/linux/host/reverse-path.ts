@@ -28,13 +28,9 @@ export function setLooseRpFilter(vips: readonly VipPlacement[]): void {
 }
 
 function defaultLink(): readonly string[] {
-  const socket = new NetlinkSocket(NETLINK_ROUTE);
-  try {
-    const route = defaultRoute(socket, 4);
-    return route === null ? [] : [route.interface];
-  } finally {
-    socket.close();
-  }
+  using socket = new NetlinkSocket(NETLINK_ROUTE);
+  const route = defaultRoute(socket, 4);
+  return route === null ? [] : [route.interface];
 }
 
 const nameOf = (link: string): string => `net/ipv4/conf/${link}/rp_filter`;

@@ -249,14 +249,10 @@ export function listOurs(socket: NetlinkSocket): VipPlacement[] {
 
 /** Those of the addresses that are on this host without our marks. */
 export function listUnmanaged(addresses: readonly string[]): readonly string[] {
-  const socket = new NetlinkSocket(NETLINK_ROUTE);
-  try {
-    return listAddresses(socket)
-      .filter((row) => !isOurs(row) && addresses.includes(row.address))
-      .map(({ address }) => address);
-  } finally {
-    socket.close();
-  }
+  using socket = new NetlinkSocket(NETLINK_ROUTE);
+  return listAddresses(socket)
+    .filter((row) => !isOurs(row) && addresses.includes(row.address))
+    .map(({ address }) => address);
 }
 
 function isOurs(row: AddressRow): boolean {

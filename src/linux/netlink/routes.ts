@@ -82,14 +82,10 @@ export class RouteDevice {
 
 /** The interface indexes of all next hops of the routes to these addresses. */
 export function interfacesTowards(addresses: readonly string[]): readonly number[] {
-  const socket = new NetlinkSocket(NETLINK_ROUTE);
-  try {
-    return addresses.flatMap((address) => {
-      const bytes = parseIp(address);
-      const route = bytes && lookUpRoute(socket, bytes, null);
-      return route === null ? [] : decodeHops(route).map(({ index }) => index);
-    });
-  } finally {
-    socket.close();
-  }
+  using socket = new NetlinkSocket(NETLINK_ROUTE);
+  return addresses.flatMap((address) => {
+    const bytes = parseIp(address);
+    const route = bytes && lookUpRoute(socket, bytes, null);
+    return route === null ? [] : decodeHops(route).map(({ index }) => index);
+  });
 }

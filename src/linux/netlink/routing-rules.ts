@@ -99,15 +99,9 @@ export function listRules(socket: NetlinkSocket, family: IpFamily): readonly Lis
 
 /** The source prefixes for which a rule selects a table. */
 export function ruleSources(): readonly LinkAddress[] {
-  const socket = new NetlinkSocket(NETLINK_ROUTE);
-  try {
-    const rules = [...listRules(socket, 4), ...listRules(socket, 6)];
-    return rules.flatMap(
-      ({ from, table, isInverted }) => (table !== 0 && !isInverted && from) || [],
-    );
-  } finally {
-    socket.close();
-  }
+  using socket = new NetlinkSocket(NETLINK_ROUTE);
+  const rules = [...listRules(socket, 4), ...listRules(socket, 6)];
+  return rules.flatMap(({ from, table, isInverted }) => (table !== 0 && !isInverted && from) || []);
 }
 
 /** Empty for a table that has never had a route, and for a family that the kernel lacks. */

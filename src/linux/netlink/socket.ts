@@ -162,6 +162,10 @@ export class NetlinkSocket {
     this.#fd = -1;
   }
 
+  [Symbol.dispose](): void {
+    this.close();
+  }
+
   #exchange(request: NetlinkRequest, flags: number, visit: MessageVisitor): void {
     this.#send(request, flags);
     while (!this.#readPage(request.what, visit));

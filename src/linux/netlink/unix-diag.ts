@@ -31,16 +31,12 @@ export function listBoundUnixSockets(): BoundSocket[] {
   payload.writeUInt8(AF_UNIX, 0);
   payload.writeUInt32LE((1 << TCP_LISTEN) | (1 << TCP_CLOSE), 4);
   payload.writeUInt32LE(UDIAG_SHOW_NAME | UDIAG_SHOW_UID, 12);
-  const socket = new NetlinkSocket(NETLINK_SOCK_DIAG);
-  try {
-    const messages = socket.dump({ type: SOCK_DIAG_BY_FAMILY, payload, what: 'list Unix sockets' });
-    return messages.flatMap((message) => {
-      const attributes = decodeAttributes(message.payload.subarray(UNIX_DIAG_MSG_BYTES));
-      const name = attributes.get(UNIX_DIAG_NAME)?.toString('latin1');
-      const uid = attributes.get(UNIX_DIAG_UID)?.readUInt32LE(0) ?? null;
-      return name === undefined ? [] : [{ name, uid }];
-    });
-  } finally {
-    socket.close();
-  }
+  using socket = new NetlinkSocket(NETLINK_SOCK_DIAG);
+  const messages = socket.dump({ type: SOCK_DIAG_BY_FAMILY, payload, what: 'list Unix sockets' });
+  return messages.flatMap((message) => {
+    const attributes = decodeAttributes(message.payload.subarray(UNIX_DIAG_MSG_BYTES));
+    const name = attributes.get(UNIX_DIAG_NAME)?.toString('latin1');
+    const uid = attributes.get(UNIX_DIAG_UID)?.readUInt32LE(0) ?? null;
+    return name === undefined ? [] : [{ name, uid }];
+  });
 }

@@ -102,26 +102,22 @@ export function removeLinkTestRoutes(): void {
  * stop them are in the `local` table, which routing daemons do not export.
  */
 function changeRoutes(type: number, flags: number): void {
-  const socket = new NetlinkSocket(NETLINK_ROUTE);
-  try {
-    for (const { client } of Object.values(LINK_TEST_ADDRESSES)) {
-      const bytes = defined(parseIp(client), 'an address');
-      const payload = Buffer.concat([
-        // struct rtmsg. The prefix covers both addresses.
-        Uint8Array.of(bytes.length === 4 ? AF_INET : AF_INET6, bytes.length * 8 - 1, 0, 0),
-        Uint8Array.of(RT_TABLE_LOCAL, ROUTE_PROTOCOL, 0, RTN_BLACKHOLE),
-        u32(0),
-        attribute(RTA_DST, bytes),
-      ]);
-      try {
-        socket.acknowledge({ type, flags, payload, what: `change the route to ${client}` });
-      } catch (error) {
-        // It is already as wanted, or IPv6 is off. The test works either way.
-        if (!(error instanceof KernelError)) throw error;
-      }
+  using socket = new NetlinkSocket(NETLINK_ROUTE);
+  for (const { client } of Object.values(LINK_TEST_ADDRESSES)) {
+    const bytes = defined(parseIp(client), 'an address');
+    const payload = Buffer.concat([
+      // struct rtmsg. The prefix covers both addresses.
+      Uint8Array.of(bytes.length === 4 ? AF_INET : AF_INET6, bytes.length * 8 - 1, 0, 0),
+      Uint8Array.of(RT_TABLE_LOCAL, ROUTE_PROTOCOL, 0, RTN_BLACKHOLE),
+      u32(0),
+      attribute(RTA_DST, bytes),
+    ]);
+    try {
+      socket.acknowledge({ type, flags, payload, what: `change the route to ${client}` });
+    } catch (error) {
+      // It is already as wanted, or IPv6 is off. The test works either way.
+      if (!(error instanceof KernelError)) throw error;
     }
-  } finally {
-    socket.close();
   }
 }
 

@@ -212,22 +212,18 @@ interface EthernetLink {
 }
 
 function ethernetLink(name: string): EthernetLink {
-  const socket = new NetlinkSocket(NETLINK_ROUTE);
-  try {
-    const links = listLinks(socket);
-    const link = links.find((row) => row.name === name);
-    if (link !== undefined && link.mac !== null) {
-      const own = new Set(links.flatMap(({ mac }) => mac ?? []));
-      return { index: link.index, mac: link.mac, own };
-    }
-    throw new OperatingError({
-      code: link === undefined ? 'interface-missing' : 'interface-not-ethernet',
-      message: `interface ${name} ${link === undefined ? 'does not exist' : 'has no MAC address'}`,
-      facts: { interface: name },
-    });
-  } finally {
-    socket.close();
+  using socket = new NetlinkSocket(NETLINK_ROUTE);
+  const links = listLinks(socket);
+  const link = links.find((row) => row.name === name);
+  if (link !== undefined && link.mac !== null) {
+    const own = new Set(links.flatMap(({ mac }) => mac ?? []));
+    return { index: link.index, mac: link.mac, own };
   }
+  throw new OperatingError({
+    code: link === undefined ? 'interface-missing' : 'interface-not-ethernet',
+    message: `interface ${name} ${link === undefined ? 'does not exist' : 'has no MAC address'}`,
+    facts: { interface: name },
+  });
 }
 
 /** A host may have heavy IPv6 traffic, so accept only neighbor advertisements. */

@@ -104,27 +104,23 @@ function openTun(): number {
 }
 
 function start(name: string): void {
-  const socket = new NetlinkSocket(NETLINK_ROUTE);
-  try {
-    // struct ifinfomsg: family, type, index, flags, change.
-    const header = Buffer.alloc(16);
-    header.writeInt32LE(interfaceIndex(name), 4);
-    const mode = attribute(IFLA_INET6_ADDR_GEN_MODE, Uint8Array.of(IN6_ADDR_GEN_MODE_NONE));
-    // In a request of its own, because the kernel applies it after the flags.
-    unless([EAFNOSUPPORT], () =>
-      socket.acknowledge({
-        type: RTM_NEWLINK,
-        payload: Buffer.concat([header, attribute(IFLA_AF_SPEC, attribute(AF_INET6, mode))]),
-        what: `turn off the link-local address of ${name}`,
-      }),
-    );
-    header.writeUInt32LE(IFF_UP, 8);
-    header.writeUInt32LE(IFF_UP, 12);
-    const payload = Buffer.concat([header, attribute(IFLA_MTU, u32(MAX_MTU_BYTES))]);
-    socket.acknowledge({ type: RTM_NEWLINK, payload, what: `bring up ${name}` });
-  } finally {
-    socket.close();
-  }
+  using socket = new NetlinkSocket(NETLINK_ROUTE);
+  // struct ifinfomsg: family, type, index, flags, change.
+  const header = Buffer.alloc(16);
+  header.writeInt32LE(interfaceIndex(name), 4);
+  const mode = attribute(IFLA_INET6_ADDR_GEN_MODE, Uint8Array.of(IN6_ADDR_GEN_MODE_NONE));
+  // In a request of its own, because the kernel applies it after the flags.
+  unless([EAFNOSUPPORT], () =>
+    socket.acknowledge({
+      type: RTM_NEWLINK,
+      payload: Buffer.concat([header, attribute(IFLA_AF_SPEC, attribute(AF_INET6, mode))]),
+      what: `turn off the link-local address of ${name}`,
+    }),
+  );
+  header.writeUInt32LE(IFF_UP, 8);
+  header.writeUInt32LE(IFF_UP, 12);
+  const payload = Buffer.concat([header, attribute(IFLA_MTU, u32(MAX_MTU_BYTES))]);
+  socket.acknowledge({ type: RTM_NEWLINK, payload, what: `bring up ${name}` });
 }
 
 /** In the `local` table, which routing daemons do not export. */

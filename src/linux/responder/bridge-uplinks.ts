@@ -120,10 +120,6 @@ export function uplinksOf(bridge: number, links: readonly LinkRow[]): readonly L
 }
 
 function readLinks(): readonly LinkRow[] {
-  const socket = new NetlinkSocket(NETLINK_ROUTE);
-  try {
-    return listLinks(socket);
-  } finally {
-    socket.close();
-  }
+  using socket = new NetlinkSocket(NETLINK_ROUTE);
+  return listLinks(socket);
 }

@@ -80,17 +80,13 @@ export function removeResponder(): string[] {
 }
 
 function detachResponders(isStale: (index: number) => boolean): string[] {
-  const socket = new NetlinkSocket(NETLINK_ROUTE);
-  try {
-    return linksWithProgram(socket, RESPONDER_FILTER)
-      .filter(isStale)
-      .map((index) => {
-        removeProgram(socket, index, RESPONDER_FILTER);
-        return `Service VIP responder on ${interfaceName(index)}`;
-      });
-  } finally {
-    socket.close();
-  }
+  using socket = new NetlinkSocket(NETLINK_ROUTE);
+  return linksWithProgram(socket, RESPONDER_FILTER)
+    .filter(isStale)
+    .map((index) => {
+      removeProgram(socket, index, RESPONDER_FILTER);
+      return `Service VIP responder on ${interfaceName(index)}`;
+    });
 }
 
 class EbpfResponder implements Responder {

@@ -49,10 +49,6 @@ function readLines(path: string): readonly string[] {
 
 /** False after a reboot. */
 export function hasResponder(): boolean {
-  const socket = new NetlinkSocket(NETLINK_ROUTE);
-  try {
-    return linksWithProgram(socket, RESPONDER_FILTER).length > 0;
-  } finally {
-    socket.close();
-  }
+  using socket = new NetlinkSocket(NETLINK_ROUTE);
+  return linksWithProgram(socket, RESPONDER_FILTER).length > 0;
 }

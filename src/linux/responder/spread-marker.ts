@@ -24,12 +24,8 @@ export function spreadMarker(dataDir: string): SpreadMarker {
     },
     isLeftSpreading() {
       if (!existsSync(path)) return false;
-      const socket = new NetlinkSocket(NETLINK_ROUTE);
-      try {
-        return linksWithProgram(socket, RESPONDER_FILTER).length > 0;
-      } finally {
-        socket.close();
-      }
+      using socket = new NetlinkSocket(NETLINK_ROUTE);
+      return linksWithProgram(socket, RESPONDER_FILTER).length > 0;
     },
   };
 }

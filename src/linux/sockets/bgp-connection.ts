@@ -170,13 +170,8 @@ function bestAddress(rows: readonly AddressRow[], family: IpFamily): string | nu
 
 function interfaceAddresses(local: string): readonly AddressRow[] {
   const { ip, zone } = splitZone(local);
-  const netlink = new NetlinkSocket(NETLINK_ROUTE);
-  try {
-    const rows = listAddresses(netlink);
-    const link =
-      zone === null ? rows.find(({ address }) => address === ip)?.index : linkIndex(zone);
-    return rows.filter(({ index }) => index === link);
-  } finally {
-    netlink.close();
-  }
+  using netlink = new NetlinkSocket(NETLINK_ROUTE);
+  const rows = listAddresses(netlink);
+  const link = zone === null ? rows.find(({ address }) => address === ip)?.index : linkIndex(zone);
+  return rows.filter(({ index }) => index === link);
 }

@@ -119,17 +119,12 @@ function onLink(address: string, index: number): Uint8Array {
 
 /** The source address that keepalived uses: the first for IPv4, the link-local one for IPv6. */
 function ownAddress(index: number, isSix: boolean, vips: readonly string[]): string | null {
-  const netlink = new NetlinkSocket(NETLINK_ROUTE);
-  try {
-    const own = listAddresses(netlink).filter(
-      (row) => row.index === index && !vips.includes(row.address),
-    );
-    const usable = own.filter(
-      ({ address }) =>
-        address.includes(':') === isSix && (!isSix || inSubnet(address, 'fe80::', 10)),
-    );
-    return usable[0]?.address ?? null;
-  } finally {
-    netlink.close();
-  }
+  using netlink = new NetlinkSocket(NETLINK_ROUTE);
+  const own = listAddresses(netlink).filter(
+    (row) => row.index === index && !vips.includes(row.address),
+  );
+  const usable = own.filter(
+    ({ address }) => address.includes(':') === isSix && (!isSix || inSubnet(address, 'fe80::', 10)),
+  );
+  return usable[0]?.address ?? null;
 }
