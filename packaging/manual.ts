@@ -36,7 +36,8 @@ export function manualPage(
     text(
       'One daemon runs on each control-plane host, under systemd. The daemons elect a leader,\n' +
         'which holds a virtual IP address and balances its TCP connections over the API\n' +
-        'servers. No second host ever holds the address.',
+        'servers. A lease in the kernel prevents a second holder, provided that clock rates are\n' +
+        'accurate to 1%. The manual lists exceptions, such as a paused virtual machine.',
     ),
     '.PP',
     'Run this on the first host. It prints the join command for the other hosts.',

@@ -56,7 +56,9 @@ Priority: optional
 Description: virtual IP and load balancer for bare-metal Kubernetes control planes
  One daemon runs on each control-plane host, under systemd. The daemons elect a
  leader, which holds a virtual IP address and balances its TCP connections over
- the API servers. No second host ever holds the address.
+ the API servers. A lease in the kernel prevents a second holder, provided that
+ clock rates are accurate to 1%. The manual lists exceptions, such as a paused
+ virtual machine.
 `;
 }
 

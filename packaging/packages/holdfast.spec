@@ -15,8 +15,9 @@ AutoReqProv: no
 
 %description
 One daemon runs on each control-plane host, under systemd. The daemons elect a leader, which holds a
-virtual IP address and balances its TCP connections over the API servers. No second host ever holds
-the address.
+virtual IP address and balances its TCP connections over the API servers. A lease in the kernel
+prevents a second holder, provided that clock rates are accurate to 1%%. The manual lists
+exceptions, such as a paused virtual machine.
 
 %install
 cp -a %{staged}/. %{buildroot}
