@@ -54,14 +54,20 @@ export class Observer {
     const post = await lab.observationPost();
     const config: ObserverConfig = { vips, questionEveryMs: everyMs, ...post };
     let observer: Observer | undefined;
+    // The first holder can be reported together with the station's readiness.
+    const early: HolderChange[] = [];
     const station = await Station.start({
       namespace: lab.switchNamespace,
       program: new URL('programs/observer-child.ts', import.meta.url),
       config,
       logFile: lab.logFile('observer'),
-      onEvent: (_name, value) => observer?.note(value as HolderChange),
+      onEvent: (_name, value) => {
+        if (observer === undefined) early.push(value as HolderChange);
+        else observer.note(value as HolderChange);
+      },
     });
     observer = new Observer(station, everyMs);
+    for (const change of early) observer.note(change);
     return observer;
   }
 
