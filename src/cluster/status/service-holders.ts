@@ -23,7 +23,8 @@ import type { ServiceVipStatus } from './document.ts';
 import type { StatusFacts } from './facts.ts';
 
 interface Facts extends Pick<StatusFacts, 'view'> {
-  readonly local: Pick<StatusFacts['local'], 'name' | 'isChartPod' | 'serviceVips'>;
+  readonly local: Pick<StatusFacts['local'], 'name' | 'isChartPod' | 'serviceVips'> &
+    Partial<Pick<StatusFacts['local'], 'eligibility'>>;
 }
 
 export interface Holding extends Pick<ServiceVipStatus, 'state' | 'holder' | 'reason'> {
@@ -108,6 +109,8 @@ export function holdings(facts: Facts): (vip: Allocation) => Holding {
       `if that host is up, it serves clients by itself for ${SOLE_MS / 60_000} minutes`;
     return { state: 'unknown', holder: null, reason: risk, risk };
   };
+  // A follower that cannot write applies no new assignments.
+  const isOutdated = view.leader !== view.selfId && local.eligibility?.code === 'disk-unwritable';
   const assigning = assignOnlyPools(spec);
   return (vip) => {
     if (vip.pool === controlPlanePool) return leaderHolding(facts, vip, heldBy);
@@ -122,6 +125,8 @@ export function holdings(facts: Facts): (vip: Allocation) => Holding {
       return heldBy(owner ?? view.selfId, vip);
     }
     if (!view.quorum) return withoutQuorum(vip);
+    if (isOutdated)
+      return { state: 'unknown', holder: null, reason: 'this host cannot write its log' };
     const withoutAgent = unattended(vip);
     if (withoutAgent !== null) return withoutAgent;
     if (assignment === undefined) return unheld(whyUnassigned(vip));
