@@ -126,7 +126,8 @@ const pairNote =
 
 export function stepsText(plan: Plan): string {
   const rows = stepsOf(plan).map(({ where, command, what, gap }) => [where, command, gap, what]);
-  return `Steps:\n${table(['on', 'command', 'gap', 'what'], rows)}${plan.spec.vips.length > 0 ? pairNote : ''}`;
+  const note = plan.spec.vips.length > 0 ? pairNote : '';
+  return `Steps:\n${table(['on', 'command', 'gap', 'what'], rows)}${note}`;
 }
 
 export function commented(text: string): string {

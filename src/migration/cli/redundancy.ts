@@ -1,12 +1,12 @@
 /** Refuses a migration after which the VIP would no longer survive the failure of a host. */
 import { hostOf } from '../../cluster/assign.ts';
-import { votes, withoutSpeakers } from '../../cluster/state/roles.ts';
+import { withoutSpeakers } from '../../cluster/state/roles.ts';
 import type { StatusDocument } from '../../cluster/status/document.ts';
 import type { OldTools, Plan } from '../plan.ts';
 import { type MigrationDeps, refusal, waitUntil } from './deps.ts';
 
-/** A voter that has just started reports that it can lead within this time. */
-const SETTLED_WITHIN_MS = 10_000;
+/** A host that has just joined is promoted within this time. */
+const SETTLED_WITHIN_MS = 20_000;
 
 export const witnessAdvice =
   'two hosts need a witness on a third machine: `holdfast join --role witness`';
@@ -30,7 +30,7 @@ export async function requireRedundancy(
   }
   let reason = '';
   const survivesEach = async (): Promise<boolean> => {
-    for (const { name } of members.filter(votes)) {
+    for (const { name } of members) {
       const verdict = await deps.agent.canStop(name);
       reason = verdict.reason;
       if (!verdict.ok) return false;

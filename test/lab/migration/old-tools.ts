@@ -67,7 +67,7 @@ function startOn(
   };
 }
 
-function keepalivedConf(
+export function keepalivedConf(
   host: Host,
   at: number,
   hosts: readonly Host[],
@@ -95,7 +95,7 @@ ${election === 'unicast' ? unicast : ''}  authentication {
 `;
 }
 
-function haproxyCfg(hosts: readonly Host[]): string {
+export function haproxyCfg(hosts: readonly Host[]): string {
   const servers = hosts.map(({ name, address }) => {
     return `    server ${name} ${address}:${apiServerPort} check check-ssl verify none`;
   });
