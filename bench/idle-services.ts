@@ -1,10 +1,12 @@
 /**
  * `make bench-idle-services`: idle CPU and memory with 20 Services, compared with the last release.
  * Clusters of both versions run at the same time, each with a real API server and kube-proxy.
+ * Each has three voters and a speaker, which all serve a spread Service.
  *
  *     CLUSTERS=2   per version
  *     ROUNDS=4     of 30 s each
  */
+
 import { cpSync, symlinkSync } from 'node:fs';
 import { mkdtempDisposable } from 'node:fs/promises';
 import { join } from 'node:path';
@@ -12,7 +14,9 @@ import { root } from '../packaging/bundle.ts';
 import { defined } from '../src/base/assert.ts';
 import { statusOf } from '../test/lab/harness/agent-view.ts';
 import { lasting } from '../test/lab/harness/clock.ts';
+import { HTTP_PORT } from '../test/lab/harness/endpoints.ts';
 import type { Host } from '../test/lab/harness/host.ts';
+import { addNode } from '../test/lab/harness/kube-node.ts';
 import { createLab, type Lab } from '../test/lab/harness/lab.ts';
 import { ProxiedCluster } from '../test/lab/harness/proxied-cluster.ts';
 import { buildRelease, releases } from '../test/lab/harness/released-build.ts';
@@ -56,14 +60,26 @@ async function start(lab: Lab): Promise<ProxiedCluster> {
   // Its IPv4 backends would need proxy processes, which a usual cluster does not run.
   await lab.host('n1').must(['vip', 'remove', defined(lab.vips[1], 'an IPv6 VIP'), '--yes']);
   await cluster.addNodes();
+  const speaker = lab.host('n4');
+  await cluster.raft.join(speaker, lab.host('n1'), ['--role', 'speaker']);
+  await addNode(cluster.api, speaker);
+  cluster.startProxy(speaker);
+  // The readiness probe of the chart's pods.
+  const probe = `curl -s --noproxy '*' -o /dev/null http://127.0.0.1:${HTTP_PORT}/readyz`;
+  speaker.spawn(['sh', '-c', `while sleep 2; do ${probe}; done`], { log: 'readiness' });
   const names = Array.from({ length: SERVICES }, (_, at) => `web-${at}`);
-  for (const name of names) await cluster.expose(name, [1, 2, 3]);
+  const spread = {
+    spec: { externalTrafficPolicy: 'Local' },
+    annotations: { 'holdfast/spread': 'true' },
+  };
+  for (const [at, name] of names.entries())
+    await cluster.expose(name, [1, 2, 3, 4], at === 0 ? spread : {});
   await cluster.served(names);
   return cluster;
 }
 
 async function roleOf(host: Host): Promise<string> {
-  return (await statusOf(host)).cluster.leader === host.name ? 'leader' : 'follower';
+  return (await statusOf(host)).self.role ?? 'removed';
 }
 
 async function measure(members: readonly Member[]): Promise<readonly Sample[]> {
@@ -115,10 +131,10 @@ for (const { raft, members } of clusters.keys()) {
   await untilHealthy(members);
 }
 const samples = await measure(
-  [...clusters].flatMap(([{ members }, version]) => members.map((host) => ({ version, host }))),
+  [...clusters].flatMap(([{ lab }, version]) => lab.hosts.map((host) => ({ version, host }))),
 );
 const rows = figures.flatMap((figure) =>
-  ['leader', 'follower'].map((role) => {
+  ['leader', 'follower', 'speaker'].map((role) => {
     const of = (version: string): number[] =>
       samples.filter((it) => it.role === role && it.version === version).map((it) => it[figure]);
     const [old, now] = [of(release.version), of(CURRENT)];
