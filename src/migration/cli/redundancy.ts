@@ -3,7 +3,7 @@ import { hostOf } from '../../cluster/assign.ts';
 import { withoutSpeakers } from '../../cluster/state/roles.ts';
 import type { StatusDocument } from '../../cluster/status/document.ts';
 import type { OldTools, Plan } from '../plan.ts';
-import { type MigrationDeps, refusal, waitUntil } from './deps.ts';
+import { hasTaken, type MigrationDeps, refusal, waitUntil } from './deps.ts';
 
 /** A host that has just joined is promoted within this time. */
 const SETTLED_WITHIN_MS = 20_000;
@@ -28,6 +28,14 @@ export async function requireRedundancy(
       `nothing was changed; join every host of the old tool; ${witnessAdvice}`,
     );
   }
+  // The later hosts only add redundancy: with BGP, each can hold the VIP once its old tool stops.
+  if (
+    hasTaken(
+      status,
+      old.plan.spec.vips.map(({ address }) => address),
+    )
+  )
+    return;
   let reason = '';
   const survivesEach = async (): Promise<boolean> => {
     for (const { name } of members) {
