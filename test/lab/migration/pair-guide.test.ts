@@ -21,6 +21,8 @@ test('a pair and a witness serve clients after the holder is unplugged', async (
     const input = keepalivedConf(host, at, pair, { vip: lab.vip, prefix: '', election: 'unicast' });
     await booted.must(['tee', '/etc/keepalived/keepalived.conf'], { input });
     await booted.must(['tee', '/etc/haproxy/haproxy.cfg'], { input: haproxyCfg(pair) });
+    // The hosts inherit Debian's default site from this machine, which would be a finding.
+    await booted.must(['tee', '/etc/nginx/nginx.conf'], { input: 'events {}\n' });
     // HAProxy's unit mounts /dev/log.
     await booted.sh('touch /dev/log && systemctl unmask haproxy keepalived');
     await booted.sh('systemctl enable --now haproxy keepalived');
