@@ -87,7 +87,8 @@ export class Avoidance {
 
   /** A client that waits for a response sends nothing, so the rules have nothing to reset. */
   async #nudgeIdle(pods: readonly string[], hosts: readonly string[]): Promise<void> {
-    const [podSet, hostSet] = [new Set(pods), new Set(hosts)];
+    const podSet = new Set(pods);
+    const hostSet = new Set(hosts);
     const isDead = ({ to, answers: { address } }: Connection): boolean =>
       podSet.has(address) || (hostSet.has(address) && to.address !== address);
     for (const family of familiesOf([...pods, ...hosts])) {

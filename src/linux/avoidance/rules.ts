@@ -126,7 +126,8 @@ function choice(protocol: string, targets: readonly Target[]): string[] {
 }
 
 function drops({ avoided }: Rules): string[] {
-  const [sets, rules]: [string[], string[]] = [[], []];
+  const sets: string[] = [];
+  const rules: string[] = [];
   for (const { ip, type, has } of families) {
     for (const protocol of protocols) {
       const name = `dead_${ip}_${protocol}`;

@@ -307,7 +307,8 @@ export class DeadNodes implements AvoidanceOperations {
     this.#member.stop();
     this.#store.setKubelets([]);
     this.#store.setMap(null, 0);
-    [this.#silent, this.#received.plans] = [[], noPlans];
+    this.#silent = [];
+    this.#received.plans = noPlans;
   }
 
   #share({ state, role, quorum, term }: ClusterView, heard: readonly string[]): void {

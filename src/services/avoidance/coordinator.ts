@@ -74,7 +74,10 @@ export class Coordinator {
       const reset = resetNodes.includes(node) ? suspect.addresses : undefined;
       if (!suspect.affectsClients && reset === undefined) return [];
       return {
-        ...{ node, address, port, avoided: suspect.avoided },
+        node,
+        address,
+        port,
+        avoided: suspect.avoided,
         resetPods: reset?.pods.slice(0, share) ?? [],
         resetHosts: reset?.hosts.slice(0, share) ?? [],
       };
@@ -98,11 +101,14 @@ export class Coordinator {
     if (known === undefined && plans.length === 0) return;
     if (known?.isPending || (known?.plans === plans && clock.now() < known.dueAt)) return;
     const delivery = known ?? { plans, dueAt: 0, isPending: true, problem: '', failures: 0 };
-    Object.assign(delivery, { plans, isPending: true });
+    delivery.plans = plans;
+    delivery.isPending = true;
     this.#deliveries.set(node, delivery);
     const finish = (problem: string, pauseMs: Millis): void => {
       const hasChanged = problem !== delivery.problem;
-      Object.assign(delivery, { problem, isPending: false, dueAt: clock.now() + pauseMs });
+      delivery.problem = problem;
+      delivery.isPending = false;
+      delivery.dueAt = clock.now() + pauseMs;
       // Plans that cannot be withdrawn expire.
       if (plans.length === 0) this.#deliveries.delete(node);
       if (hasChanged) onChange();
@@ -113,7 +119,10 @@ export class Coordinator {
         finish(problem, REPEAT_MS);
       },
       // A member refuses a leader that it has not heard of yet, which is over in a moment.
-      (error: unknown) => finish(++delivery.failures > 2 ? describeError(error) : '', RETRY_MS),
+      (error: unknown) => {
+        delivery.failures++;
+        finish(delivery.failures > 2 ? describeError(error) : '', RETRY_MS);
+      },
     );
   }
 }

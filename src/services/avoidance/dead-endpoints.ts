@@ -48,10 +48,13 @@ export function* deadEndpoints(
   const live = new Set<string>();
   for (const each of map.routes) {
     yield;
-    const [route, { protocol }] = [routeKey(each), each];
+    const route = routeKey(each);
+    const { protocol } = each;
     for (const endpoint of each.endpoints) {
-      const [key, node] = [keyOf(route, endpoint), endpoint.node ?? ''];
-      const [old, pod] = [known.get(key), pods.get(endpoint.address)];
+      const key = keyOf(route, endpoint);
+      const node = endpoint.node ?? '';
+      const old = known.get(key);
+      const pod = pods.get(endpoint.address);
       const isUnchanged = old?.removedAt === null && old.pod?.id === pod?.id;
       if (down.includes(node) || (returning.includes(node) && isUnchanged))
         listed.set(key, { ...endpoint, node, route, protocol, pod, removedAt: null });

@@ -154,7 +154,12 @@ function routesOf(service: ServiceSummary, slices: readonly SliceSummary[]): Rou
       if (key !== apiService && endpoints.every(({ node }) => node === null)) return [];
       const addresses = [...new Set([clusterIp, ...externalIps, ...vips])].filter(isOwn);
       return {
-        ...{ service: key, addresses, protocol, port, nodePort, endpoints },
+        service: key,
+        addresses,
+        protocol,
+        port,
+        nodePort,
+        endpoints,
         ...(service.isInternalClusterWide && { clusterIp }),
         ...(externalPolicy === 'Cluster' && { vips: vips.filter(isOwn) }),
         ...(externalPolicy === 'Local' && { localVips: vips.filter(isOwn) }),

@@ -82,7 +82,8 @@ export class Enforcer {
       if (wanted !== null && wanted !== this.#installed) validateRules(wanted.rules);
       if (wanted === null) await (await kernel()).remove();
       else await (await kernel()).apply(wanted.rules, RULE_LIFE_MS);
-      const [before, after] = [namesIn(this.#installed), namesIn(wanted)];
+      const before = namesIn(this.#installed);
+      const after = namesIn(wanted);
       for (const deadNode of after.difference(before))
         log.info('services.avoiding-nodes', { deadNode });
       for (const deadNode of before.difference(after))

@@ -112,14 +112,18 @@ export class MapStore {
     const isCurrent = term === sourceTerm && now < until;
     if (isCurrent !== this.#isCurrent) this.#revision++;
     this.#isCurrent = isCurrent;
-    if (isCurrent) [this.#ageMs, this.#isFrozen] = [0, false];
+    if (isCurrent) {
+      this.#ageMs = 0;
+      this.#isFrozen = false;
+    }
   }
 
   /** Call repeatedly while the map is in use. */
   checkApi(servers: readonly Target[]): void {
     const { clock, connect } = this.#deps;
     if (this.#isCurrent || clock.now() - this.#probedAt < API_PROBE_MS) return;
-    [this.#isFrozen, this.#probedAt] = [this.isFrozen, clock.now()];
+    this.#isFrozen = this.isFrozen;
+    this.#probedAt = clock.now();
     const distinct = new Map(servers.map((it) => [it.address, it]));
     const probes = [...distinct.values()]
       .slice(0, MAX_API_SERVERS)
@@ -137,7 +141,9 @@ export class MapStore {
    */
   share(memberIds: readonly string[], isUrgent: boolean): void {
     const { clock, send } = this.#deps;
-    const [map, revision, now] = [this.#map, this.#revision, clock.now()];
+    const map = this.#map;
+    const revision = this.#revision;
+    const now = clock.now();
     for (const id of this.#sent.keys()) if (!memberIds.includes(id)) this.#sent.delete(id);
     if (map === null) return;
     const dueAt = (id: string): Millis => {
@@ -152,8 +158,13 @@ export class MapStore {
       const attempt: Sent = { revision, at: now, isPending: true };
       this.#sent.set(id, attempt);
       send(id, { map, kubelets: this.#kubelets, ageMs }).then(
-        () => Object.assign(attempt, { isPending: false }),
-        () => Object.assign(attempt, { isPending: false, revision: null }),
+        () => {
+          attempt.isPending = false;
+        },
+        () => {
+          attempt.isPending = false;
+          attempt.revision = null;
+        },
       );
     }
   }
@@ -164,7 +175,9 @@ export class MapStore {
   }
 
   #store(map: Uint8Array | null, ageMs: Millis): void {
-    [this.#map, this.#ageMs, this.#agedAt] = [map, ageMs, this.#deps.clock.now()];
+    this.#map = map;
+    this.#ageMs = ageMs;
+    this.#agedAt = this.#deps.clock.now();
     this.#revision++;
   }
 }

@@ -81,7 +81,7 @@ export class AvoidingMember {
     const verdicts = this.#watch.verdicts();
     // During the probes, so that the first rules can steer.
     if (silent.length + verdicts.length > 0) this.#readProxy(avoids ? self : undefined);
-    if (verdicts.length === 0) [this.#planner, this.#outcome] = [null, noOutcome];
+    if (verdicts.length === 0) this.#dropPlan();
     else if (!this.#isPlanning) void this.#plan({ verdicts, self, proxy: this.#proxy, avoids });
     if (this.suspects.some((it) => it.addresses))
       store.checkApi([...this.#outcome.apiServers, ...apiServers]);
@@ -113,15 +113,21 @@ export class AvoidingMember {
 
   stop(): void {
     this.#watch.stop();
-    [this.#planner, this.#outcome] = [null, noOutcome];
+    this.#dropPlan();
     this.enforce([]);
+  }
+
+  #dropPlan(): void {
+    this.#planner = null;
+    this.#outcome = noOutcome;
   }
 
   /** In slices, because a large plan would otherwise delay the renewal of the lease. */
   async #plan(input: PlannerInput): Promise<void> {
     const { clock, log, store, onChange } = this.#deps;
     const planner = this.#planner ?? new Planner();
-    [this.#planner, this.#isPlanning] = [planner, true];
+    this.#planner = planner;
+    this.#isPlanning = true;
     const work = planner.plan(input, store.map, store.ageMs, clock.now());
     const outcome = await inSlices(clock, work).catch((error: unknown) => {
       log.warn('services.avoidance-failed', { reason: describeError(error) });

@@ -78,10 +78,15 @@ export class NodeWatch {
 
   async #watch(kubelet: MemberKubelet): Promise<void> {
     const { clock, probe, onChange } = this.#deps;
-    const [{ node }, startedAt] = [kubelet, clock.now()];
+    const { node } = kubelet;
+    const startedAt = clock.now();
     const entry: Entry = {
-      ...{ kubelet, state: 'alive', misses: 0, mayHaveRebooted: false },
-      ...{ silentAt: startedAt, downAt: startedAt },
+      kubelet,
+      state: 'alive',
+      misses: 0,
+      mayHaveRebooted: false,
+      silentAt: startedAt,
+      downAt: startedAt,
     };
     this.#entries.set(node, entry);
     while (this.#entries.get(node) === entry) {
@@ -95,6 +100,17 @@ export class NodeWatch {
     }
   }
 
+  /**
+   * | From             | If                                                  | To        |
+   * |------------------|-----------------------------------------------------|-----------|
+   * | alive, returning | its member is silent, and the failure is proven     | down      |
+   * | down             | the probe fails, and its member was silent recently | down      |
+   * | down             | it has never refused, and is fully up               | alive     |
+   * | down             | otherwise                                           | returning |
+   * | returning        | a minute has passed with a running API server       | alive     |
+   *
+   * Down is `refusing` or `unreachable`, whichever was proven last.
+   */
   #judge(entry: Entry, condition: HostCondition): NodeState {
     const now = this.#deps.clock.now();
     const isSilent = this.#silent.has(entry.kubelet.node);
@@ -102,17 +118,22 @@ export class NodeWatch {
     entry.misses = condition === 'unreachable' ? entry.misses + 1 : 0;
     if (condition === 'refusing' || condition === 'unreachable') {
       const isProven = condition === 'refusing' || entry.misses >= this.#missesNeeded;
-      if (isDown(entry) ? now - entry.silentAt < GRACE_MS : isSilent && isProven) {
+      const staysDown = isDown(entry) && now - entry.silentAt < GRACE_MS;
+      const goesDown = !isDown(entry) && isSilent && isProven;
+      if (staysDown || goesDown) {
         entry.mayHaveRebooted ||= condition === 'refusing';
         entry.downAt = now;
         return isProven ? condition : entry.state;
       }
     }
     // A node that was only cut off returns with both its kubelet and its agent.
-    if (isDown(entry) && condition !== 'up') entry.mayHaveRebooted = true;
-    if (entry.mayHaveRebooted && this.#deps.isFrozen()) entry.downAt = now;
+    const returnsPartly = isDown(entry) && condition !== 'up';
+    if (returnsPartly) entry.mayHaveRebooted = true;
+    const cannotReport = entry.mayHaveRebooted && this.#deps.isFrozen();
+    if (cannotReport) entry.downAt = now;
     // By then its kubelet has reported, or Kubernetes has given up on it.
-    entry.mayHaveRebooted &&= now - entry.downAt < LINGER_MS;
+    const isOverdue = now - entry.downAt >= LINGER_MS;
+    if (isOverdue) entry.mayHaveRebooted = false;
     return entry.mayHaveRebooted ? 'returning' : 'alive';
   }
 }

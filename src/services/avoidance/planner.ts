@@ -73,7 +73,8 @@ export class Planner {
     const isSame = bytes === this.#bytes && sameData(this.#basis, { input, freshness });
     if (isSame && !this.#dead.some((it) => hasExpired(it, now))) return this.#outcome;
     if (bytes !== this.#bytes) this.#map = bytes === null ? emptyMap : decodeMap(bytes);
-    [this.#bytes, this.#basis] = [bytes, { input, freshness }];
+    this.#bytes = bytes;
+    this.#basis = { input, freshness };
     yield;
     this.#outcome = yield* this.#build(input, freshness, now);
     return this.#outcome;

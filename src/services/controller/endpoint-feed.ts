@@ -71,7 +71,8 @@ export class EndpointFeed {
       const current =
         this.isUsed && supports(config().format, 'avoidance') ? hostsOf(nodes(), config()) : null;
       if (current !== null && (this.#isOutdated || !isDeepStrictEqual(current, hosts))) {
-        [hosts, this.#isOutdated] = [current, false];
+        hosts = current;
+        this.#isOutdated = false;
         const map = endpointMap({
           services: this.#services.values(),
           slices: this.#slices.values(),
