@@ -14,6 +14,7 @@ import {
   rulesAgainstN3,
   startProxy,
 } from './avoidance-node.ts';
+import { assertResets, bridgePod, connectTo, deadPods } from './avoidance-resets.ts';
 import { run } from './netns.ts';
 
 for (const [mode, ...flags] of [
@@ -87,3 +88,32 @@ test('the rules expire, are renewed, return after a flush, and are cleaned up', 
   assert.equal(removeAvoidance().length, 2);
   assert.doesNotMatch(run('nft list tables'), /holdfast/);
 });
+
+test('a filtered nudge is repeated, and a client that sends needs none', async () => {
+  await using _proxy = await startProxy('nftables', podNetworks);
+  const idle = await connectTo('n3', clients.pod, '10.96.0.1');
+  const sending = await connectTo('n3', clients.pod, '10.96.0.1');
+  const rules = { ...(await rulesAgainstN3()), resetPods: deadPods };
+  run('nft add table ip deny');
+  run('nft add chain ip deny out { type filter hook output priority 0; policy drop; }');
+  run('nft add rule ip deny out ct state established,related accept');
+  await kernel.apply(rules, patienceMs);
+  sending.write('?\n');
+  assert.equal(await line(sending), 'reset');
+  assert.equal(idle.errored, null);
+  run('nft delete table ip deny');
+  await kernel.apply(rules, patienceMs);
+  await until(() => idle.errored !== null, { what: 'a reset for the idle client' });
+});
+
+for (const pod of ['routed', 'bridged']) {
+  test(`idle connections to a dead pod are reset, also those of a ${pod} pod`, async () => {
+    if (pod === 'bridged') bridgePod();
+    run('sysctl -qw net.netfilter.nf_conntrack_tcp_loose=0');
+    for (const mode of ['iptables', 'nftables']) {
+      await using _proxy = await startProxy(mode, podNetworks);
+      await assertResets('resetPods');
+      await assertResets('resetHosts');
+    }
+  });
+}

@@ -24,6 +24,8 @@ import {
 } from './rules.ts';
 
 const DNS_PORT = 53;
+/** A nudge or its answer can be lost, so the next renewals repeat it. */
+const NUDGE_ROUNDS = 3;
 
 export class Avoidance {
   readonly #conntrack = new Conntrack();
@@ -32,10 +34,14 @@ export class Avoidance {
   #settled: ReadonlySet<string> = new Set();
   /** The pod addresses that may have redirected connections. */
   #redirected: ReadonlySet<string> = new Set();
+  #nudgeRoundsLeft = 0;
 
   async apply(rules: Rules, lifeMs: Millis): Promise<void> {
     const isFlushed = countRules(querySocket(), 'inet', AVOID_TABLE) === 0;
-    if (rules === this.#installed && !isFlushed) return nft(renewScript);
+    if (rules === this.#installed && !isFlushed) {
+      await nft(renewScript);
+      return this.#nudgeIdle(rules);
+    }
     // Since a flush, connections have gone to the dead endpoints again.
     if (isFlushed) this.#settled = new Set();
     const redirects = redirectsOf(rules);
@@ -50,7 +56,8 @@ export class Avoidance {
     const isNew = (key: string): boolean => !this.#settled.has(key);
     const keys = [...steered.map(keyOf), ...avoided.map((it) => `${keyOf(it)} ${it.endpoint}`)];
     if (keys.some(isNew)) await this.#forget(rules);
-    await this.#nudgeIdle(resetPods.filter(isNew), resetHosts.filter(isNew));
+    if ([...resetPods, ...resetHosts].some(isNew)) this.#nudgeRoundsLeft = NUDGE_ROUNDS;
+    await this.#nudgeIdle(rules);
     this.#settled = new Set([...keys, ...resetPods, ...resetHosts]);
     this.#installed = rules;
   }
@@ -86,11 +93,14 @@ export class Avoidance {
   }
 
   /** A client that waits for a response sends nothing, so the rules have nothing to reset. */
-  async #nudgeIdle(pods: readonly string[], hosts: readonly string[]): Promise<void> {
-    const podSet = new Set(pods);
-    const hostSet = new Set(hosts);
-    const isDead = ({ to, answers: { address } }: Connection): boolean =>
-      podSet.has(address) || (hostSet.has(address) && to.address !== address);
+  async #nudgeIdle({ resetPods, resetHosts }: Rules): Promise<void> {
+    if (this.#nudgeRoundsLeft === 0) return;
+    this.#nudgeRoundsLeft--;
+    const pods = new Set(resetPods);
+    const hosts = new Set(resetHosts);
+    const isDead = ({ to, answers, state }: Connection): boolean =>
+      state === 'open' &&
+      (pods.has(answers.address) || (hosts.has(answers.address) && !hosts.has(to.address)));
     for (const family of familiesOf([...pods, ...hosts])) {
       await nudgeInTurns(await this.#conntrack.find(family, 'answered', isDead));
     }

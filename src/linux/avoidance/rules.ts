@@ -4,6 +4,8 @@
  * Its NAT chain comes before kube-proxy's, and the first chain that translates a connection wins.
  * What it leaves to kube-proxy is dropped if kube-proxy chooses a dead endpoint. That leaves no
  * conntrack entry, so kube-proxy chooses again when the client retransmits.
+ *
+ * An open connection is ended by a `reject` before DNAT, which conntrack's entry selects.
  */
 
 import type { Millis } from '../../base/clock.ts';
@@ -26,6 +28,7 @@ const AFTER_SNAT = 105;
 /** Avoidance is in force while this set has its elements, which expire. */
 export const ACTIVE_SET = 'active';
 const isActive = `meta l4proto @${ACTIVE_SET}`;
+const reset = 'meta l4proto tcp counter reject with tcp reset';
 /** The pod addresses that may have redirected connections. These elements do not expire. */
 export const REDIRECTED_SETS = { ip: 'redirected_ip', ip6: 'redirected_ip6' } as const;
 
@@ -43,8 +46,12 @@ export function* avoidScript(
 ): Work<string> {
   const check = [
     `ct status & (dnat | confirmed) == dnat ${isActive} jump drops`,
-    `ct direction original ${isActive} jump resets`,
+    // After DNAT, so that an ingress controller is redirected instead.
+    ...families.map(
+      ({ ip }) => `ct state new ct status & dnat == 0 ${ip} daddr @pods_${ip} ${isActive} ${reset}`,
+    ),
   ];
+  const ending = [`ct direction original ${isActive} jump resets`, 'jump redirects'];
   const parts = [
     declareSet(ACTIVE_SET, ['inet_proto'], {
       settings: ['flags timeout', `timeout ${lifeMs}ms`],
@@ -60,6 +67,9 @@ export function* avoidScript(
       'tcp flags == ack tcp sequence 0 tcp ackseq 0 notrack',
     ]),
     ...['forward', 'output'].map((hook) => baseChain('filter', hook, AFTER_DNAT, check)),
+    ...['prerouting', 'output'].map((hook) =>
+      chain(`end_${hook}`, [`type filter hook ${hook} priority ${BEFORE_DNAT};`, ...ending]),
+    ),
   ];
   return replaceTable('inet', parts.join(''), AVOID_TABLE);
 }
@@ -143,26 +153,25 @@ function drops({ avoided }: Rules): string[] {
 }
 
 function resets({ resetPods, resetHosts }: Rules): string[] {
-  if (resetPods.length + resetHosts.length === 0) return [chain('resets', [])];
-  const reject = 'counter reject with tcp reset';
   const rejects = families.flatMap(({ ip }) => [
-    // A new connection to a Service's last endpoint may still succeed if it waits.
-    `meta l4proto tcp ct state established ct status dnat ${ip} daddr @hosts_${ip} ${reject}`,
-    `meta l4proto tcp ct state established ${ip} daddr @pods_${ip} ${reject}`,
-    `meta l4proto tcp ct status & dnat == 0 ${ip} daddr @pods_${ip} ${reject}`,
+    `ct reply ${ip} saddr @pods_${ip} ${reset}`,
+    // IPVS translates without setting the status `dnat`.
+    `ct reply ${ip} saddr @hosts_${ip} ct original ${ip} daddr != @hosts_${ip} ${reset}`,
   ]);
+  // A new connection to a Service's last endpoint may still succeed if it waits.
+  const handshakes = 'ct state new tcp flags & syn == syn return';
   return [
     ...families.flatMap(({ ip, type, has }) => [
       declareSet(`pods_${ip}`, [type], { elements: resetPods.filter(has) }),
       declareSet(`hosts_${ip}`, [type], { elements: resetHosts.filter(has) }),
     ]),
-    chain('resets', rejects),
+    chain('resets', [handshakes, ...rejects]),
   ];
 }
 
 /** Rejects what conntrack still translates after its redirect has ended or expired. */
 function endedRedirects(rules: Rules, redirected: readonly string[]): string[] {
-  if (redirected.length === 0) return [];
+  if (redirected.length === 0) return [chain('redirects', [])];
   const current = [...redirectedAddresses(rules)];
   const admissions = families.map(({ ip }) => `${ip} daddr @redirecting_${ip} ${isActive} accept`);
   const selections = families.map(
@@ -178,10 +187,10 @@ function endedRedirects(rules: Rules, redirected: readonly string[]): string[] {
       ...admissions,
       // A lookup during a renewal can miss both the old element and the new one.
       ...admissions,
-      'meta l4proto tcp counter reject with tcp reset',
+      reset,
       'counter reject',
     ]),
-    baseChain('filter', 'prerouting', BEFORE_DNAT, selections),
+    chain('redirects', selections),
   ];
 }
 
