@@ -21,6 +21,7 @@ import type {
 } from '../../cluster/avoidance.ts';
 import type { Detection } from '../../cluster/findings/finding.ts';
 import type { ClusterNode } from '../../cluster/node/node.ts';
+import type { KubernetesConnection } from '../../cluster/state/kubernetes.ts';
 import { votes } from '../../cluster/state/roles.ts';
 import { MAX_MEMBERS, MAX_SPEAKERS, memberById } from '../../cluster/state/state.ts';
 import { deadNodeCause } from '../../cluster/status/dead-nodes.ts';
@@ -219,10 +220,11 @@ export class DeadNodes implements AvoidanceOperations {
   }
 
   async probeKubelet(kubelet: Kubelet): Promise<{ readonly reached: boolean }> {
-    if (!isTarget(kubelet) || this.#deps.node.view().state.kubernetes?.marksDeadPods !== true) {
+    const { kubernetes } = this.#deps.node.view().state;
+    if (!isTarget(kubelet) || kubernetes === undefined || isOff(kubernetes)) {
       throw new OperatingError({
         code: 'bad-request',
-        message: 'a kubelet probe needs an IP address, a port and `connect --mark-dead-pods`',
+        message: 'a kubelet probe needs an IP address, a port, and dead-node avoidance or marks',
       });
     }
     for (let attempt = 0; attempt < ATTEMPTS; attempt++) {
@@ -258,8 +260,7 @@ export class DeadNodes implements AvoidanceOperations {
     const now = this.#deps.clock.now();
     const isLeader = role === 'leader';
     const heard = isLeader ? this.#heardIds() : [];
-    const { ignoresDeadNodes, marksDeadPods } = state.kubernetes;
-    if (ignoresDeadNodes && !marksDeadPods) this.#store.setMap(null, view.term);
+    if (isOff(state.kubernetes)) this.#store.setMap(null, view.term);
     if (now >= this.#received.until) this.#received.plans = noPlans;
     this.#leaderlessSince = quorum ? null : (this.#leaderlessSince ?? now);
     this.#share(view, heard);
@@ -268,28 +269,29 @@ export class DeadNodes implements AvoidanceOperations {
       silent: this.#silent,
       isCorroborated: !isLeader && quorum,
       self: this.#store.kubelets.find(({ id }) => id === selfId),
-      avoids: !ignoresDeadNodes,
+      avoids: !state.kubernetes.ignoresDeadNodes,
       apiServers: state.kubernetes.apiServers,
     });
-    if (isLeader) this.#lead(heard, marksDeadPods === true);
+    if (isLeader) this.#lead(heard, state.kubernetes);
     else this.#stopLeading();
     this.#member.enforce(isLeader ? this.#coordinator.plans : this.#received.plans);
     const work = this.#silent.length + this.#member.suspects.length + this.#received.plans.length;
     if (work > 0 || !quorum) this.#updateIn(TICK_MS);
   }
 
-  #lead(heard: readonly string[], marksPods: boolean): void {
+  #lead(heard: readonly string[], connection: KubernetesConnection): void {
     const { suspects } = this.#member;
     const { kubelets } = this.#store;
     const unreachable = this.#silent.filter(({ node }) =>
       suspects.some(({ kubelet, state }) => kubelet.node === node && state === 'unreachable'),
     );
-    this.#confirmations.setUnreachable(marksPods ? unreachable : []);
+    this.#confirmations.setUnreachable(isOff(connection) ? [] : unreachable);
     // That many failures at once point to the voters' own network rather than to the nodes.
     const isMost = 2 * this.#confirmations.confirmed().length > kubelets.length;
     this.#coordinator.update({
       suspects,
       resetNodes: isMost ? [] : this.#confirmations.confirmed(RESET_AFTER_MS),
+      marksPods: connection.marksDeadPods === true,
       members: kubelets.filter(({ id }) => heard.includes(id)),
     });
     const facts = this.facts();
@@ -382,6 +384,10 @@ export class DeadNodes implements AvoidanceOperations {
       message: 'only the leader may make this request',
     });
   }
+}
+
+function isOff({ ignoresDeadNodes, marksDeadPods }: KubernetesConnection): boolean {
+  return ignoresDeadNodes === true && marksDeadPods !== true;
 }
 
 function isTarget({ address, port }: Target): boolean {

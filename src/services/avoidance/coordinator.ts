@@ -12,6 +12,7 @@ import {
   type MemberKubelet,
   type NodePlan,
 } from '../../cluster/avoidance.ts';
+import type { NodeAddresses } from './endpoint-map.ts';
 import { isDown } from './node-watch.ts';
 import type { Suspect } from './planner.ts';
 
@@ -28,8 +29,10 @@ export interface CoordinatorDeps {
 
 export interface CoordinatorInput {
   readonly suspects: readonly Suspect[];
-  /** The nodes whose established connections are to be reset. */
+  /** The nodes whose established connections may be reset. */
   readonly resetNodes: readonly string[];
+  /** If so, that applies to all their pods, and not only to the withdrawn ones. */
+  readonly marksPods: boolean;
   /** The other members that the leader hears. */
   readonly members: readonly MemberKubelet[];
 }
@@ -67,11 +70,11 @@ export class Coordinator {
   }
 
   /** Call at each change of the input, and several times a second while there are suspects. */
-  update({ suspects, resetNodes, members }: CoordinatorInput): void {
+  update({ suspects, resetNodes, marksPods, members }: CoordinatorInput): void {
     const share = Math.floor(MAX_PLAN_ITEMS / Math.max(1, resetNodes.length));
     const plans = suspects.filter(isDown).flatMap((suspect): NodePlan | [] => {
       const { node, address, port } = suspect.kubelet;
-      const reset = resetNodes.includes(node) ? suspect.addresses : undefined;
+      const reset = resetNodes.includes(node) ? resetsOf(suspect, marksPods) : undefined;
       if (!suspect.affectsClients && reset === undefined) return [];
       return {
         node,
@@ -125,4 +128,17 @@ export class Coordinator {
       },
     );
   }
+}
+
+function resetsOf(
+  { addresses }: Suspect,
+  marksPods: boolean,
+): Pick<NodeAddresses, 'pods' | 'hosts'> | undefined {
+  if (marksPods) return addresses;
+  if (addresses?.withdrawn === undefined) return undefined;
+  const { withdrawn, hosts } = addresses;
+  return {
+    pods: withdrawn.filter((it) => !hosts.includes(it)),
+    hosts: withdrawn.filter((it) => hosts.includes(it)),
+  };
 }

@@ -4,11 +4,14 @@
  * old pods until its kubelet reports. Pure.
  */
 import type { Millis } from '../../base/clock.ts';
+import { ipFamily } from '../../base/ip.ts';
 import type { Work } from '../../base/slices.ts';
 import type { Endpoint, EndpointMap, Pod, Route } from './endpoint-map.ts';
 
 /** A proxy whose API server has died needs 45 s to notice that, and then lists again. */
 export const LINGER_MS: Millis = 60_000;
+/** Long enough for the nudges. Later, a pod of no Service may have the address. */
+const VACATED_MS: Millis = 5_000;
 
 export interface DeadEndpoint extends Endpoint {
   readonly node: string;
@@ -19,6 +22,8 @@ export interface DeadEndpoint extends Endpoint {
   readonly pod: Pod | undefined;
   /** When it left the map; null while it is listed. */
   readonly removedAt: Millis | null;
+  /** When its pod got another address, as after a reboot. Its connections are lost for certain. */
+  readonly vacatedAt?: Millis | undefined;
 }
 
 export interface Suspects {
@@ -33,6 +38,10 @@ export function routeKey({ service, protocol, port, addresses }: Route): string 
 
 export function hasExpired({ removedAt }: DeadEndpoint, now: Millis): boolean {
   return removedAt !== null && now - removedAt >= LINGER_MS;
+}
+
+export function isJustVacated({ vacatedAt }: DeadEndpoint, now: Millis): boolean {
+  return vacatedAt !== undefined && now - vacatedAt < VACATED_MS;
 }
 
 export function* deadEndpoints(
@@ -65,10 +74,20 @@ export function* deadEndpoints(
     const current = pods.get(address);
     return current !== undefined && (current.node !== node || current.id !== pod?.id);
   };
+  const identityOf = ({ node, id, address }: Pod): string => `${node} ${id} ${ipFamily(address)}`;
+  const returned = new Set(
+    map.pods?.filter(({ node, id }) => id !== '' && returning.includes(node ?? '')).map(identityOf),
+  );
+  const isVacated = ({ address, pod }: DeadEndpoint): boolean =>
+    pod !== undefined && !pods.has(address) && returned.has(identityOf(pod));
   const removed = before
     .filter((it) => !listed.has(keyOf(it.route, it)) && !isReused(it) && !hasExpired(it, now))
     .filter(({ node }) => down.includes(node) || returning.includes(node))
-    .map((it) => ({ ...it, removedAt: it.removedAt ?? now }));
+    .map((it) => ({
+      ...it,
+      removedAt: it.removedAt ?? now,
+      vacatedAt: isVacated(it) ? (it.vacatedAt ?? now) : undefined,
+    }));
   yield;
   // A new pod may have the address while the old one is still listed.
   return [...listed.values(), ...removed].filter((it) => !live.has(keyOf(it.route, it)));

@@ -66,6 +66,8 @@ export interface NodeAddresses {
   /** Only with `--mark-dead-pods`. */
   readonly pods: readonly string[];
   readonly hosts: readonly string[];
+  /** Without `--mark-dead-pods`: the addresses that withdrawals.ts has found. */
+  readonly withdrawn?: readonly string[] | undefined;
   /** How many Services with a ready endpoint here did not fit into the map. */
   readonly omitted?: number;
 }
@@ -82,6 +84,8 @@ export interface MapInput {
   /** The name of the node that has each address. */
   readonly hosts: ReadonlyMap<string, string>;
   readonly listsPods: boolean;
+  /** By node. */
+  readonly withdrawn?: ReadonlyMap<string, readonly string[]>;
 }
 
 export const apiService = 'default/kubernetes';
@@ -108,13 +112,14 @@ export function endpointMap(input: MapInput): EndpointMap {
     node,
     pods: podsOn.get(node)?.map(({ address }) => address) ?? [],
     hosts: own.map(([address]) => address),
+    withdrawn: input.withdrawn?.get(node),
     omitted: omitted.filter((it) => it.has(node)).length,
   }));
   return { routes, pods, nodes };
 }
 
 /** The endpoints of the `kubernetes` Service name no node. */
-function withNodes(slice: SliceSummary, hosts: MapInput['hosts']): SliceSummary {
+export function withNodes(slice: SliceSummary, hosts: MapInput['hosts']): SliceSummary {
   const endpoints = slice.endpoints.map((it) =>
     it.node === null ? { ...it, node: hosts.get(it.address) ?? null } : it,
   );

@@ -1,6 +1,6 @@
 /**
  * What every member does about silent nodes: it probes them, plans from its own copy of the map,
- * and installs the rules. Only the resets are the leader's decision.
+ * and installs the rules. Only the resets for an unreachable node are the leader's decision.
  */
 
 import type { Millis } from '../../base/clock.ts';
@@ -95,7 +95,7 @@ export class AvoidingMember {
     const hasProxy = this.#proxy.kind !== 'none';
     const own = outcome.suspects.map((suspect): NodePlan => {
       const plan = plans.find(({ node }) => isDown(suspect) && node === suspect.kubelet.node);
-      const { resetPods = [], resetHosts = [] } =
+      const { resetPods = suspect.vacated, resetHosts = [] } =
         suspect.state === 'unreachable' && plan ? plan : {};
       // A leader of 0.7.0 sends no map to speakers.
       const avoided = this.#deps.store.map === null ? (plan?.avoided ?? []) : suspect.avoided;

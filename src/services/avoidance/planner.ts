@@ -7,7 +7,7 @@ import { sameData } from '../../base/same-data.ts';
 import type { Work } from '../../base/slices.ts';
 import { count } from '../../base/words.ts';
 import type { MemberKubelet, Rules, Target, Translation } from '../../cluster/avoidance.ts';
-import { type DeadEndpoint, deadEndpoints, hasExpired } from './dead-endpoints.ts';
+import { type DeadEndpoint, deadEndpoints, hasExpired, isJustVacated } from './dead-endpoints.ts';
 import { apiService, type EndpointMap, type NodeAddresses } from './endpoint-map.ts';
 import { decodeMap } from './map-codec.ts';
 import { isDown, type Verdict } from './node-watch.ts';
@@ -43,6 +43,8 @@ export interface Suspect extends Verdict {
   readonly affectsClients: boolean;
   readonly addresses: NodeAddresses | undefined;
   readonly avoided: readonly Translation[];
+  /** The addresses that its pods have just left behind in a reboot. */
+  readonly vacated: readonly string[];
   /** The Services that have session affinity or no other endpoint. */
   readonly keptServices: number;
   /** What else this host's rules do not cover; empty for nothing. */
@@ -63,6 +65,7 @@ export class Planner {
   #bytes: Uint8Array | null = null;
   #map = emptyMap;
   #dead: readonly DeadEndpoint[] = [];
+  #vacated: readonly DeadEndpoint[] = [];
   #basis: unknown;
   #outcome = noOutcome;
 
@@ -71,7 +74,10 @@ export class Planner {
     let freshness: Freshness = ageMs < STEER_AGE_MS ? 'steers' : 'drops';
     if (bytes === null || ageMs >= DROP_AGE_MS) freshness = 'unusable';
     const isSame = bytes === this.#bytes && sameData(this.#basis, { input, freshness });
-    if (isSame && !this.#dead.some((it) => hasExpired(it, now))) return this.#outcome;
+    const isOutdated =
+      this.#dead.some((it) => hasExpired(it, now)) ||
+      this.#vacated.some((it) => !isJustVacated(it, now));
+    if (isSame && !isOutdated) return this.#outcome;
     if (bytes !== this.#bytes) this.#map = bytes === null ? emptyMap : decodeMap(bytes);
     this.#bytes = bytes;
     this.#basis = { input, freshness };
@@ -88,6 +94,7 @@ export class Planner {
     this.#dead = yield* deadEndpoints(this.#dead, map, { down, returning }, now);
     const steers = freshness === 'steers';
     const dead = avoids && freshness !== 'unusable' ? this.#dead : [];
+    this.#vacated = dead.filter((it) => steers && isJustVacated(it, now));
     const plan = yield* planAvoidance({
       map,
       dead,
@@ -109,6 +116,7 @@ export class Planner {
           : own.some(({ removedAt, pod }) => removedAt === null && pod !== undefined),
         addresses: freshness === 'unusable' ? undefined : addresses,
         avoided,
+        vacated: [...new Set(this.#vacated.flatMap((it) => (it.node === node ? it.address : [])))],
         keptServices: kept?.size ?? 0,
         problem: problemOf(input, freshness, excess, unsteered?.size ?? 0),
       };

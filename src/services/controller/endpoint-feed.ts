@@ -5,7 +5,7 @@
 
 import { isDeepStrictEqual } from 'node:util';
 import type { V1EndpointSlice, V1Service } from '@kubernetes/client-node';
-import { type Clock, type Millis, sleep } from '../../base/clock.ts';
+import { type Clock, type Millis, sleep, within } from '../../base/clock.ts';
 import { ipFamily } from '../../base/ip.ts';
 import { supports } from '../../cluster/features.ts';
 import { endpointMap } from '../avoidance/endpoint-map.ts';
@@ -16,6 +16,7 @@ import {
   serviceSummary,
   sliceSummary,
 } from '../avoidance/summaries.ts';
+import { type NodeReadiness, Withdrawals } from '../avoidance/withdrawals.ts';
 import type { Change, ControllerConfig } from './protocol.ts';
 import type { KubeNode } from './topology.ts';
 
@@ -29,11 +30,18 @@ export interface EndpointFeedDeps {
   readonly commit: (change: Change) => Promise<void>;
 }
 
+/** What the map needs of the Nodes. */
+interface NodeFacts {
+  readonly hosts: ReadonlyMap<string, string>;
+  readonly suspects: ReadonlyMap<string, NodeReadiness>;
+}
+
 /** For one session with an API server. */
 export class EndpointFeed {
   readonly #deps: EndpointFeedDeps;
   readonly #services = new Map<string, ServiceSummary>();
   readonly #slices = new Map<string, SliceSummary>();
+  readonly #withdrawals = new Withdrawals();
   #changed = Promise.withResolvers<void>();
   #isOutdated = true;
 
@@ -64,28 +72,39 @@ export class EndpointFeed {
   /** Call once the lists are complete. Runs until the session closes. */
   async run(nodes: () => Iterable<KubeNode>, isOpen: () => boolean): Promise<void> {
     const { clock, config, commit } = this.#deps;
-    let hosts = new Map<string, string>();
+    let facts: NodeFacts | null = null;
     while (isOpen()) {
       this.#changed = Promise.withResolvers();
       const startedAt = clock.now();
       const current =
-        this.isUsed && supports(config().format, 'avoidance') ? hostsOf(nodes(), config()) : null;
-      if (current !== null && (this.#isOutdated || !isDeepStrictEqual(current, hosts))) {
-        hosts = current;
+        this.isUsed && supports(config().format, 'avoidance')
+          ? factsOf([...nodes()], config())
+          : null;
+      const isDue = this.#isOutdated || startedAt >= this.#withdrawals.expiresAt;
+      if (current !== null && (isDue || !isDeepStrictEqual(current, facts))) {
+        facts = current;
         this.#isOutdated = false;
-        const map = endpointMap({
-          services: this.#services.values(),
-          slices: this.#slices.values(),
-          hosts,
-          listsPods: config().connection.marksDeadPods === true,
-        });
-        const encoded = encodeMap(map)?.toString('base64') ?? null;
+        const map = this.#build(facts);
         const tookMs = clock.now() - startedAt;
-        await commit({ type: 'endpoint-map', map: encoded });
+        await commit({ type: 'endpoint-map', map });
         await sleep(clock, Math.max(MIN_PAUSE_MS, PAUSE_FACTOR * tookMs));
       }
-      await this.#changed.promise;
+      const leftMs = Math.max(MIN_PAUSE_MS, this.#withdrawals.expiresAt - clock.now());
+      if (leftMs === Infinity) await this.#changed.promise;
+      else await within(clock, leftMs, this.#changed.promise);
     }
+  }
+
+  #build(facts: NodeFacts): string | null {
+    const { clock, config } = this.#deps;
+    const input = {
+      ...facts,
+      services: [...this.#services.values()],
+      slices: [...this.#slices.values()],
+    };
+    const listsPods = config().connection.marksDeadPods === true;
+    const withdrawn = this.#withdrawals.update(input, clock.now());
+    return encodeMap(endpointMap({ ...input, listsPods, withdrawn }))?.toString('base64') ?? null;
   }
 
   #note<T>(items: Map<string, T>, uid: string, summary: T | null): void {
@@ -95,6 +114,20 @@ export class EndpointFeed {
     this.#isOutdated = true;
     this.wake();
   }
+}
+
+function factsOf(nodes: readonly KubeNode[], config: ControllerConfig): NodeFacts {
+  const readinessOf = (name: string): NodeReadiness => {
+    const node = nodes.find((it) => it.name === name);
+    if (node === undefined) return 'deleted';
+    return node.isNotReady ? 'not-ready' : 'ready';
+  };
+  // With marks, resets do not wait for Kubernetes.
+  const suspected = config.connection.marksDeadPods ? [] : (config.deadNodes?.suspected ?? []);
+  return {
+    hosts: hostsOf(nodes, config),
+    suspects: new Map(suspected.map((name) => [name, readinessOf(name)])),
+  };
 }
 
 /** The node of each host address. The watched kubelets include those of deleted Nodes. */

@@ -116,6 +116,34 @@ test('a wrong verdict spares last endpoints, affinity and established connection
   await remove('last', 'sticky');
 });
 
+test('by default, connections end when Kubernetes has given up on the node', async (t) => {
+  const [leader, suspect, other] = await roles();
+  const setReady = (status: string): Promise<unknown> =>
+    cluster.api.call('PATCH', `/api/v1/nodes/${suspect.name}/status`, {
+      status: { conditions: [{ type: 'Ready', status }] },
+    });
+  t.after(() => setReady('True'));
+  const early = clientOn(other);
+  const late = clientIn(other);
+  await untilNodesFor(other, 'web', cluster.members);
+  for (const client of [early, late])
+    for (const it of targets('web', 'clusterIps', ['tcp'])) await client.keep(it, suspect.name);
+  await feignDeath(suspect);
+  await untilAvoiding([leader, other]);
+  await setPods('web', cluster.members, (it) => ({ conditions: { ready: it !== suspect } }));
+  await lasting(2 * BEYOND_VERDICT_MS);
+  assert.deepEqual(
+    (await early.echo()).map(({ ended }) => ended),
+    [null, null],
+  );
+  await setReady('Unknown');
+  await until(async () => (await late.idle()).every(({ ended }) => ended === 'ECONNRESET'), {
+    everyMs: 200,
+    what: 'the resets',
+  });
+  assert.equal((await late.echo()).length, 2);
+});
+
 test('a member that still reaches the node goes on using it', async () => {
   const [leader, suspect, other] = await roles();
   await feignDeath(suspect, [leader]);

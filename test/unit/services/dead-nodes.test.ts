@@ -62,9 +62,9 @@ class Fixture {
     for (const listener of this.#listeners) listener();
   }
 
-  setPods(pods: V1Endpoint[]): void {
+  setPods(pods: V1Endpoint[], withdrawn?: ReadonlyMap<string, readonly string[]>): void {
     this.leader.setKubelets(kubelets);
-    this.leader.setMap(mapOf([service('web')], [slice('web', pods)]));
+    this.leader.setMap(mapOf([service('web')], [slice('web', pods)], withdrawn));
   }
 
   /** Returns each state that n2's rules were in: the nodes that they steer to, or their kind. */
@@ -166,6 +166,58 @@ test('a member that reaches the node has no rules, and prevents its confirmation
   assert.equal(await fixture.run(10_000), 'none');
   const { suspected, confirmed } = fixture.leader.facts().deadNodes;
   assert.deepEqual([suspected, confirmed], [['n4'], []]);
+});
+
+test('by default, only withdrawn addresses are reset, and only while two members agree', async () => {
+  const fixture = await Fixture.create();
+  const resets = (): unknown => [
+    fixture.rules.get('n2')?.resetPods,
+    fixture.rules.get('n2')?.resetHosts,
+  ];
+  fixture.stop('n4', 'silent');
+  await fixture.run(50_000);
+  assert.deepEqual(resets(), [[], []]);
+  fixture.setPods(all.slice(0, 3), new Map([['n4', ['10.244.4.2', '10.0.0.4']]]));
+  await fixture.run(1_000);
+  assert.deepEqual(resets(), [['10.244.4.2'], ['10.0.0.4']]);
+  await fixture.run(70_000);
+  assert.deepEqual([resets(), fixture.alarm()], [[['10.244.4.2'], ['10.0.0.4']], '']);
+  fixture.privileged.add('n3');
+  assert.match(await fixture.run(3_000), /none$/);
+});
+
+test('nothing is reset while most nodes look dead', async () => {
+  for (const marksDeadPods of [false, true]) {
+    const fixture = await Fixture.create();
+    fixture.connection.marksDeadPods = marksDeadPods;
+    fixture.setPods(all, new Map([3, 4].map((at) => [`n${at}`, [`10.244.${at}.2`]])));
+    for (const id of ['n3', 'n4']) fixture.stop(id, 'silent');
+    await fixture.run(10_000);
+    assert.equal(fixture.rules.get('n2')?.resetPods.length, 2, 'two of four');
+    fixture.leader.setKubelets(kubelets.slice(1));
+    await fixture.run(2_000);
+    assert.deepEqual(fixture.leader.facts().deadNodes.confirmed, ['n3', 'n4']);
+    assert.equal(fixture.rules.get('n2')?.resetPods.length, 0, 'two of three');
+  }
+});
+
+test('after a reboot, the address that a pod has left is reset, briefly', async () => {
+  const fixture = await Fixture.create();
+  const report = async (more: object, forMs = 1_000): Promise<unknown> => {
+    fixture.setPods([pod(2), pod(4, { targetRef: { uid: 'same' }, ...more })]);
+    await fixture.run(forMs);
+    return fixture.rules.get('n2')?.resetPods;
+  };
+  await report({}, 2_000);
+  fixture.stop('n4', 'refuses');
+  await fixture.run(2_000);
+  fixture.start('n4');
+  assert.deepEqual(await report({ conditions: { ready: false } }), []);
+  const addresses = ['10.244.4.3'];
+  assert.deepEqual(await report({ addresses, targetRef: { uid: 'other' } }), []);
+  assert.deepEqual(await report({ addresses }), ['10.244.4.2']);
+  await fixture.run(5_000);
+  assert.deepEqual(fixture.rules.get('n2')?.resetPods, []);
 });
 
 test('one lost probe, or a stopped kubelet alone, triggers nothing', async () => {

@@ -48,12 +48,17 @@ export function slice(key: string, endpoints: V1Endpoint[], more: object = {}): 
   return { metadata: { namespace, labels }, addressType: 'IPv4', endpoints, ports, ...more };
 }
 
-export function mapOf(services: readonly V1Service[], slices: readonly V1EndpointSlice[]): Buffer {
+export function mapOf(
+  services: readonly V1Service[],
+  slices: readonly V1EndpointSlice[],
+  withdrawn: ReadonlyMap<string, readonly string[]> = new Map(),
+): Buffer {
   const map = endpointMap({
     services: services.map(serviceSummary),
     slices: slices.flatMap((it) => sliceSummary(it) ?? []),
     hosts: new Map(kubelets.map(({ address, node }) => [address, node])),
     listsPods: true,
+    withdrawn,
   });
   return encodeMap(map) ?? assert.fail('the map is too large');
 }
