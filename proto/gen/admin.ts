@@ -89,12 +89,22 @@ export interface ProbeKubeletReply {
   reached: boolean;
 }
 
-/** src/cluster/avoidance.ts explains the fields of this message and the next five. */
+/** src/cluster/avoidance.ts explains the fields of this message and the next seven. */
 export interface SharedEndpoints {
   nodeId: string;
   kubelets: MemberKubelet[];
   map: Uint8Array;
   ageMs: number;
+  boots: MemberBoot[];
+}
+
+export interface MemberBoot {
+  id: string;
+  bootId: string;
+}
+
+export interface ShareEndpointsReply {
+  bootId: string;
 }
 
 export interface MemberKubelet {
@@ -1111,7 +1121,7 @@ export const ProbeKubeletReply: MessageFns<ProbeKubeletReply> = {
 };
 
 function createBaseSharedEndpoints(): SharedEndpoints {
-  return { nodeId: "", kubelets: [], map: new Uint8Array(0), ageMs: 0 };
+  return { nodeId: "", kubelets: [], map: new Uint8Array(0), ageMs: 0, boots: [] };
 }
 
 export const SharedEndpoints: MessageFns<SharedEndpoints> = {
@@ -1127,6 +1137,9 @@ export const SharedEndpoints: MessageFns<SharedEndpoints> = {
     }
     if (message.ageMs !== 0) {
       writer.uint32(32).uint32(message.ageMs);
+    }
+    for (const v of message.boots) {
+      MemberBoot.encode(v!, writer.uint32(42).fork()).join();
     }
     return writer;
   },
@@ -1174,6 +1187,117 @@ export const SharedEndpoints: MessageFns<SharedEndpoints> = {
             }
 
             message.ageMs = reader.uint32();
+            continue;
+          }
+          case 5: {
+            if (tag !== 42) {
+              break;
+            }
+
+            message.boots.push(MemberBoot.decode(reader, reader.uint32()));
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseMemberBoot(): MemberBoot {
+  return { id: "", bootId: "" };
+}
+
+export const MemberBoot: MessageFns<MemberBoot> = {
+  encode(message: MemberBoot, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.id !== "") {
+      writer.uint32(10).string(message.id);
+    }
+    if (message.bootId !== "") {
+      writer.uint32(18).string(message.bootId);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): MemberBoot {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseMemberBoot();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.id = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.bootId = reader.string();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseShareEndpointsReply(): ShareEndpointsReply {
+  return { bootId: "" };
+}
+
+export const ShareEndpointsReply: MessageFns<ShareEndpointsReply> = {
+  encode(message: ShareEndpointsReply, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.bootId !== "") {
+      writer.uint32(10).string(message.bootId);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): ShareEndpointsReply {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseShareEndpointsReply();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.bootId = reader.string();
             continue;
           }
         }
@@ -5182,8 +5306,8 @@ export const AdminService = {
     responseStream: false as const,
     requestSerialize: (value: SharedEndpoints): Buffer => Buffer.from(SharedEndpoints.encode(value).finish()),
     requestDeserialize: (value: Buffer): SharedEndpoints => SharedEndpoints.decode(value),
-    responseSerialize: (value: Empty): Buffer => Buffer.from(Empty.encode(value).finish()),
-    responseDeserialize: (value: Buffer): Empty => Empty.decode(value),
+    responseSerialize: (value: ShareEndpointsReply): Buffer => Buffer.from(ShareEndpointsReply.encode(value).finish()),
+    responseDeserialize: (value: Buffer): ShareEndpointsReply => ShareEndpointsReply.decode(value),
   },
   avoidNodes: {
     path: "/holdfast.admin.Admin/AvoidNodes" as const,
@@ -5256,7 +5380,7 @@ export interface AdminServer extends UntypedServiceImplementation {
   fetchKubernetesToken: handleUnaryCall<KubernetesTokenRequest, KubernetesTokenReply>;
   fetchBgpPassword: handleUnaryCall<BgpPasswordRequest, BgpPasswordReply>;
   probeKubelet: handleUnaryCall<ProbeKubeletRequest, ProbeKubeletReply>;
-  shareEndpoints: handleUnaryCall<SharedEndpoints, Empty>;
+  shareEndpoints: handleUnaryCall<SharedEndpoints, ShareEndpointsReply>;
   avoidNodes: handleUnaryCall<AvoidNodesRequest, AvoidNodesReply>;
   probeServices: handleUnaryCall<ProbeServicesRequest, ProbeServicesReply>;
   testLink: handleUnaryCall<TestLinkRequest, TestLinkReply>;
@@ -5780,18 +5904,18 @@ export interface AdminClient extends Client {
   ): ClientUnaryCall;
   shareEndpoints(
     request: SharedEndpoints,
-    callback: (error: ServiceError | null, response: Empty) => void,
+    callback: (error: ServiceError | null, response: ShareEndpointsReply) => void,
   ): ClientUnaryCall;
   shareEndpoints(
     request: SharedEndpoints,
     metadata: Metadata,
-    callback: (error: ServiceError | null, response: Empty) => void,
+    callback: (error: ServiceError | null, response: ShareEndpointsReply) => void,
   ): ClientUnaryCall;
   shareEndpoints(
     request: SharedEndpoints,
     metadata: Metadata,
     options: Partial<CallOptions>,
-    callback: (error: ServiceError | null, response: Empty) => void,
+    callback: (error: ServiceError | null, response: ShareEndpointsReply) => void,
   ): ClientUnaryCall;
   avoidNodes(
     request: AvoidNodesRequest,

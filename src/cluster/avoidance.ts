@@ -38,6 +38,17 @@ export interface SharedEndpoints {
   readonly map: Uint8Array;
   /** For how long endpoints may have changed unnoticed; 0 while the controller watches them. */
   readonly ageMs: number;
+  /** Of the members that have replied since the leader last missed them. */
+  readonly boots: readonly MemberBoot[];
+}
+
+export interface ShareEndpointsReply {
+  /** Changes when the host reboots. Empty from 0.8.0 and earlier. */
+  readonly bootId: string;
+}
+
+export interface MemberBoot extends ShareEndpointsReply {
+  readonly id: string;
 }
 
 /** One choice of the service proxy: an endpoint for a Service's address and port. */
@@ -110,7 +121,7 @@ export interface AvoidanceReport {
 
 export interface AvoidanceOperations {
   /** From the leader to the other voters, and to every member that is a Node. */
-  shareEndpoints(request: SharedEndpoints): Promise<void>;
+  shareEndpoints(request: SharedEndpoints): Promise<ShareEndpointsReply>;
   /** From the leader to every member that is a Node. */
   avoidNodes(request: AvoidNodesRequest): Promise<AvoidNodesReply>;
   /** For the leader: whether this member reaches the host of a kubelet. */

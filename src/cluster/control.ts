@@ -6,7 +6,12 @@
 import { defined } from '../base/assert.ts';
 import { OperatingError } from '../base/errors.ts';
 import type { NodeId } from '../raft/types.ts';
-import type { AvoidNodesReply, AvoidNodesRequest, SharedEndpoints } from './avoidance.ts';
+import type {
+  AvoidNodesReply,
+  AvoidNodesRequest,
+  SharedEndpoints,
+  ShareEndpointsReply,
+} from './avoidance.ts';
 import type { FindingsReport } from './findings/host-reports.ts';
 import { rebalanceServices } from './grants/rebalance.ts';
 import { recordReport, signCertificate } from './handlers/members.ts';
@@ -204,7 +209,7 @@ export class Control implements Operations {
     return this.#kubernetes.probeKubelet(kubelet);
   }
 
-  async shareEndpoints(request: SharedEndpoints): Promise<void> {
+  async shareEndpoints(request: SharedEndpoints): Promise<ShareEndpointsReply> {
     return this.#kubernetes.shareEndpoints(request);
   }
 

@@ -3,7 +3,7 @@
 import { tcpAnswer } from '../../base/tcp-probe.ts';
 import { generateToken } from '../../cluster/state/tokens.ts';
 import { Lan } from '../../lan/agent/lan.ts';
-import { proxyKind } from '../../linux/avoidance/host.ts';
+import { proxyKind, readBootId } from '../../linux/avoidance/host.ts';
 import { endTranslated } from '../../linux/avoidance/redirected.ts';
 import { hasKubeIpvsDevice } from '../../linux/ipvs/kube-proxy.ts';
 import { openProbeSocket } from '../../linux/packets/probe-socket.ts';
@@ -53,6 +53,7 @@ export function wireKubernetes(c: Components, link: AnnounceLink): Kubernetes {
     newSpeakerToken: () => generateToken(systemCrypto(), 'speaker'),
     ownOperations: () => c.rpc.operations,
     isStopping: (id) => c.member.grants.grantor.isStopping(id),
+    bootId: readBootId(),
     proxyKind,
     endTranslated,
     proxySettings: async (address) =>

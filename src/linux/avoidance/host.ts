@@ -1,12 +1,29 @@
 /** What every agent needs of this directory. The rest is loaded when a node dies. */
 
+import { readFileSync } from 'node:fs';
+import { AF_UNIX, SOL_SOCKET } from '../constants.ts';
 import { hasKubeIpvsDevice } from '../ipvs/kube-proxy.ts';
-import { interfaceIndex } from '../libc.ts';
+import { check, closeFd, getSocketOption, interfaceIndex, socket } from '../libc.ts';
 import { hasLegacyTable } from '../nftables/legacy-tables.ts';
 import { hasChain, querySocket, tableExists } from '../nftables/nft.ts';
 import { deleteTable } from '../nftables/removal.ts';
 import { endRecorded } from './redirected.ts';
 import { AVOID_TABLE } from './rules.ts';
+
+/** SOCK_DGRAM | SOCK_CLOEXEC */
+const SOCKET_TYPE = 2 | 0x80000;
+const SO_NETNS_COOKIE = 71;
+
+/** Includes the network namespace, because a node in a container reboots without its kernel. */
+export function readBootId(): string {
+  const cookie = Buffer.alloc(8);
+  const fd = check(socket(AF_UNIX, SOCKET_TYPE, 0), 'open a socket');
+  // Before Linux 5.14 this fails, and the cookie stays zero.
+  getSocketOption(fd, SOL_SOCKET, SO_NETNS_COOKIE, cookie, Uint32Array.of(cookie.length));
+  closeFd(fd);
+  const boot = readFileSync('/proc/sys/kernel/random/boot_id', 'utf8').trim();
+  return `${boot}/${cookie.toString('hex')}`;
+}
 
 /** Removes the table, and the netdev table of 0.7.0. Returns descriptions of what was removed. */
 export function removeAvoidance(): string[] {

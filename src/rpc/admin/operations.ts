@@ -160,7 +160,7 @@ export const operations: { readonly [K in OperationName]: OperationRecord<K> } =
   fetchKubernetesToken: { access: 'secrets', leaderOnly: false, request: single, reply: same },
   fetchBgpPassword: { access: 'agent', leaderOnly: false, request: single, reply: same },
   probeKubelet: { access: 'observe', leaderOnly: false, request: single, reply: same },
-  shareEndpoints: { access: 'voter', leaderOnly: false, request: single, reply: empty },
+  shareEndpoints: { access: 'voter', leaderOnly: false, request: single, reply: same },
   avoidNodes: { access: 'voter', leaderOnly: false, request: single, reply: same },
   probeServices: { access: 'observe', leaderOnly: false, request: single, reply: same },
   testLink: { access: 'observe', leaderOnly: false, request: single, reply: same },

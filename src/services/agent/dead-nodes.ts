@@ -17,6 +17,7 @@ import type {
   MemberKubelet,
   NodePlan,
   SharedEndpoints,
+  ShareEndpointsReply,
   Target,
 } from '../../cluster/avoidance.ts';
 import type { Detection } from '../../cluster/findings/finding.ts';
@@ -57,6 +58,7 @@ export interface DeadNodesDeps
   readonly operationsOf: (id: string) => AvoidanceOperations;
   /** Only the leader knows. */
   readonly isStopping: (id: string) => boolean;
+  readonly bootId: string;
   /** Resolves a member's DNS name from the cache. */
   readonly ipOf: (host: string) => string | null;
 }
@@ -102,6 +104,11 @@ export class DeadNodes implements AvoidanceOperations {
     this.#member = new AvoidingMember({
       ...shared,
       store: this.#store,
+      lastBootId: (id) => this.#store.boots.last(id),
+      currentBootId: (id) => {
+        const { quorum, term } = node.view();
+        return quorum ? this.#store.boots.current(id, term) : undefined;
+      },
       probe: (kubelet) => {
         const isNamed = this.#received.plans.some((it) => it.node === kubelet.node);
         const isStopping = isNamed || deps.isStopping(kubelet.id);
@@ -201,11 +208,16 @@ export class DeadNodes implements AvoidanceOperations {
     }));
   }
 
-  async shareEndpoints({ nodeId, kubelets, ...copy }: SharedEndpoints): Promise<void> {
+  async shareEndpoints({
+    nodeId,
+    kubelets,
+    ...copy
+  }: SharedEndpoints): Promise<ShareEndpointsReply> {
     const { term } = this.#requireLeader(nodeId);
     const valid = kubelets.slice(0, 2 * (MAX_MEMBERS + MAX_SPEAKERS)).filter(isTarget);
     this.#store.receive({ ...copy, kubelets: valid }, term);
     this.#schedule();
+    return { bootId: this.#deps.bootId };
   }
 
   async avoidNodes({ nodeId, plans }: AvoidNodesRequest): Promise<AvoidNodesReply> {
@@ -313,11 +325,19 @@ export class DeadNodes implements AvoidanceOperations {
     this.#received.plans = noPlans;
   }
 
-  #share({ state, role, quorum, term }: ClusterView, heard: readonly string[]): void {
+  #share({ state, role, quorum, term, selfId }: ClusterView, heard: readonly string[]): void {
     const isFed = role === 'leader' ? this.#controller.hasApi() : quorum;
     this.#store.follow(isFed ? term : null);
     const needsMap = (id: string): boolean =>
       this.#store.kubelets.some((it) => it.id === id) || memberById(state, id)?.joinsAs === 'voter';
+    if (role === 'leader') {
+      const { bootId, isStopping } = this.#deps;
+      this.#store.setPresent(
+        { id: selfId, bootId },
+        heard.filter((id) => !isStopping(id)),
+        term,
+      );
+    }
     this.#store.share(heard.filter(needsMap), this.#member.suspects.length > 0);
   }
 

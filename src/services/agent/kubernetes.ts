@@ -10,6 +10,7 @@ import type {
   AvoidNodesReply,
   AvoidNodesRequest,
   SharedEndpoints,
+  ShareEndpointsReply,
 } from '../../cluster/avoidance.ts';
 import type {
   BgpPasswordRequest,
@@ -117,7 +118,7 @@ export class Kubernetes implements KubernetesOperations {
     this.#update();
   }
 
-  shareEndpoints(request: SharedEndpoints): Promise<void> {
+  shareEndpoints(request: SharedEndpoints): Promise<ShareEndpointsReply> {
     return this.deadNodes.shareEndpoints(request);
   }
 

@@ -4,7 +4,14 @@
  * API. The map ages only while endpoints can change unnoticed.
  */
 import type { Millis } from '../../base/clock.ts';
-import type { MemberKubelet, SharedEndpoints, Target } from '../../cluster/avoidance.ts';
+import type {
+  MemberBoot,
+  MemberKubelet,
+  SharedEndpoints,
+  ShareEndpointsReply,
+  Target,
+} from '../../cluster/avoidance.ts';
+import { BootIds } from './boot-ids.ts';
 import { ATTEMPT_MS, type ProbeDeps } from './host-probe.ts';
 
 /** An unchanged map is sent this often. */
@@ -22,7 +29,7 @@ const MAX_AGE_MS: Millis = 2 ** 31;
 type Copy = Omit<SharedEndpoints, 'nodeId'>;
 
 export interface MapStoreDeps extends ProbeDeps {
-  readonly send: (memberId: string, copy: Copy) => Promise<void>;
+  readonly send: (memberId: string, copy: Copy) => Promise<ShareEndpointsReply>;
 }
 
 interface Sent {
@@ -33,6 +40,7 @@ interface Sent {
 }
 
 export class MapStore {
+  readonly boots = new BootIds();
   readonly #deps: MapStoreDeps;
   #map: Uint8Array | null = null;
   #kubelets: readonly MemberKubelet[] = [];
@@ -87,8 +95,16 @@ export class MapStore {
     this.#source = { term, until: Number.POSITIVE_INFINITY };
   }
 
+  /** On the leader. @param ids the other members that are heard, and are not stopping */
+  setPresent(self: MemberBoot, ids: readonly string[], term: number): void {
+    if (!this.boots.setPresent([self.id, ...ids], term)) return;
+    this.boots.report(self.id, self.bootId);
+    this.#revision++;
+  }
+
   /** From the leader of `term`. */
-  receive({ map, kubelets, ageMs }: Copy, term: number): void {
+  receive({ map, kubelets, ageMs, boots }: Copy, term: number): void {
+    this.boots.receive(boots, term);
     this.follow(null);
     this.#source = ageMs === 0 ? { term, until: this.#deps.clock.now() + OVERDUE_MS } : null;
     if (this.#map !== null && ageMs > this.#ageMs) return;
@@ -157,8 +173,9 @@ export class MapStore {
     for (const id of due.slice(0, SENDS_PER_TURN)) {
       const attempt: Sent = { revision, at: now, isPending: true };
       this.#sent.set(id, attempt);
-      send(id, { map, kubelets: this.#kubelets, ageMs }).then(
-        () => {
+      send(id, { map, kubelets: this.#kubelets, ageMs, boots: this.boots.list() }).then(
+        ({ bootId }) => {
+          if (this.boots.report(id, bootId)) this.#revision++;
           attempt.isPending = false;
         },
         () => {

@@ -23,6 +23,9 @@ export interface NodeWatchDeps {
   readonly probe: (kubelet: MemberKubelet) => Promise<HostCondition>;
   /** Whether no API server runs, so that no kubelet can report its pods. */
   readonly isFrozen: () => boolean;
+  /** By member; see boot-ids.ts. */
+  readonly lastBootId: (id: string) => string | undefined;
+  readonly currentBootId: (id: string) => string | undefined;
   readonly onChange: () => void;
 }
 
@@ -37,6 +40,8 @@ interface Entry {
   /** Consecutive probes without any answer. */
   misses: number;
   mayHaveRebooted: boolean;
+  /** From before it went down. */
+  bootId?: string | undefined;
   silentAt: Millis;
   downAt: Millis;
 }
@@ -105,6 +110,7 @@ export class NodeWatch {
    * |------------------|-----------------------------------------------------|-----------|
    * | alive, returning | its member is silent, and the failure is proven     | down      |
    * | down             | the probe fails, and its member was silent recently | down      |
+   * | down, returning  | its member is back with the same boot ID            | alive     |
    * | down             | it has never refused, and is fully up               | alive     |
    * | down             | otherwise                                           | returning |
    * | returning        | a minute has passed with a running API server       | alive     |
@@ -120,6 +126,8 @@ export class NodeWatch {
       const isProven = condition === 'refusing' || entry.misses >= this.#missesNeeded;
       const staysDown = isDown(entry) && now - entry.silentAt < GRACE_MS;
       const goesDown = !isDown(entry) && isSilent && isProven;
+      if (goesDown && entry.state === 'alive')
+        entry.bootId = this.#deps.lastBootId(entry.kubelet.id);
       if (staysDown || goesDown) {
         entry.mayHaveRebooted ||= condition === 'refusing';
         entry.downAt = now;
@@ -133,7 +141,11 @@ export class NodeWatch {
     if (cannotReport) entry.downAt = now;
     // By then its kubelet has reported, or Kubernetes has given up on it.
     const isOverdue = now - entry.downAt >= LINGER_MS;
-    if (isOverdue) entry.mayHaveRebooted = false;
+    const hasSameBoot =
+      !isSilent &&
+      entry.bootId !== undefined &&
+      entry.bootId === this.#deps.currentBootId(entry.kubelet.id);
+    if (isOverdue || hasSameBoot) entry.mayHaveRebooted = false;
     return entry.mayHaveRebooted ? 'returning' : 'alive';
   }
 }

@@ -3,8 +3,11 @@
  * shows that a connection was left alone.
  */
 import assert from 'node:assert/strict';
+import { randomUUID } from 'node:crypto';
+import { writeFileSync } from 'node:fs';
 import { test } from 'node:test';
-import { until } from '../harness/clock.ts';
+import { LINGER_MS } from '../../../src/services/avoidance/dead-endpoints.ts';
+import { monotonicMs, until } from '../harness/clock.ts';
 import type { Host } from '../harness/host.ts';
 import { failuresIn, type PatientClient, type Target } from '../harness/patient-client.ts';
 import { shell } from '../harness/proxied-cluster.ts';
@@ -149,10 +152,30 @@ test('a query that a node-local DNS cache keeps from conntrack is left alone', a
   }
 });
 
-test('a node that reboots is avoided until its endpoints are current', async () => {
+test('only a node that reboots is avoided until its endpoints are current', async () => {
   const [leader, rebooted, other] = await roles();
   const status = { daemonEndpoints: { kubeletEndpoint: { Port: 10_250 } } };
   await cluster.api.call('PATCH', `/api/v1/nodes/${rebooted.name}/status`, { status });
+  const stoppedAt = monotonicMs();
+  await rebooted.stopAgent();
+  await untilAvoiding([leader, other]);
+  await rebooted.startAgent();
+  await untilAvoiding([leader, other], false);
+  assert.ok(monotonicMs() < stoppedAt + LINGER_MS, 'the avoidance has only expired');
+  await roles();
+
+  const bootId = `${rebooted.directory}/boot_id`;
+  writeFileSync(bootId, randomUUID());
+  const reboot = 'mount --bind "$0" /proc/sys/kernel/random/boot_id; exec "$@"';
+  // After the unit's mounts, and before its capabilities apply.
+  rebooted.agentWrapper = rebooted.agentWrapper.toSpliced(
+    rebooted.agentWrapper.indexOf('prlimit'),
+    0,
+    'sh',
+    '-ec',
+    reboot,
+    bootId,
+  );
   await rebooted.stopAgent();
   await untilAvoiding([leader, other]);
   await untilWarning(other, /is shutting down or starting, and new connections avoid its pods/);

@@ -241,9 +241,10 @@ const samples: {
         kubelets: [{ id: 'c', node: 'n3', address: '10.0.0.3', port: 10_250, isAssumed: true }],
         map: Buffer.from('map'),
         ageMs: 5,
+        boots: [{ id: 'c', bootId: 'first' }],
       },
     ],
-    result: undefined,
+    result: { bootId: 'second' },
   },
   avoidNodes: {
     args: [

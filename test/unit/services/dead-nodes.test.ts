@@ -24,6 +24,8 @@ class Fixture {
   readonly privileged = new Set<string>();
   readonly connection = { marksDeadPods: false, apiServers: [{ address: '10.0.0.1', port: API }] };
   readonly #listeners = new Set<() => void>();
+  /** Of the agents that start from now on. Empty as in 0.8.0. */
+  bootId = '';
   stoppingId = '';
   /** The member that has not applied the connection to Kubernetes yet. */
   laggingId = '';
@@ -31,8 +33,9 @@ class Fixture {
   probes = 0;
   term = 1;
 
-  static async create(): Promise<Fixture> {
+  static async create(bootId = ''): Promise<Fixture> {
     const fixture = new Fixture();
+    fixture.bootId = bootId;
     for (const { id } of kubelets) fixture.start(id);
     fixture.setPods(all);
     await fixture.run(2_000);
@@ -112,6 +115,7 @@ class Fixture {
       node: node as unknown as DeadNodesDeps['node'],
       operationsOf: (id) => this.members.get(id) ?? assert.fail(`${id} is down`),
       isStopping: (id) => selfId === 'n1' && id === this.stoppingId,
+      bootId: this.bootId,
       ipOf: (host) => host,
       connect: async ({ address, port }: Target) => {
         this.probes++;
@@ -269,7 +273,28 @@ test('a node that has rebooted is avoided until its endpoints are current', asyn
   assert.equal(await fixture.run(1_000), 'none');
 });
 
-test('pods that have outlived their kubelet and agent are used again after a minute', async () => {
+for (const id of ['n4', 'n1']) {
+  test(`the pods of ${id} are used again as soon as it is back with the same boot ID`, async () => {
+    const fixture = await Fixture.create('first');
+    const restart = async (kubelet: Answer): Promise<string> => {
+      fixture.stop(id, 'refuses');
+      assert.match(await fixture.run(3_000), /\d$/);
+      fixture.start(id);
+      fixture.answers.set(id, { [KUBELET]: kubelet });
+      fixture.setPods(all);
+      return fixture.run(3_000);
+    };
+    for (const kubelet of ['accepts', 'refuses'] as const) {
+      assert.match(await restart(kubelet), /none$/);
+      assert.equal(fixture.alarm(), '');
+    }
+    fixture.bootId = 'second';
+    assert.match(await restart('accepts'), /^\d+$/, 'a reboot');
+    assert.match(await restart('accepts'), /^\d+$/, 'a restart after that reboot');
+  });
+}
+
+test('without a boot ID, pods that have outlived their kubelet are used after a minute', async () => {
   const fixture = await Fixture.create();
   fixture.stop('n4', 'refuses');
   await fixture.run(2_000);
