@@ -1,5 +1,5 @@
 /** The operations behind `holdfast kubernetes`. */
-import type { AvoidanceOperations, Kubelet } from './avoidance.ts';
+import type { AvoidanceOperations, Kubelet, MemberKubelet } from './avoidance.ts';
 import type { Discovery, KubernetesSettings } from './state/kubernetes.ts';
 
 /** They are issued, renewed and fetched together. */
@@ -63,6 +63,8 @@ export interface ControllerReport {
   readonly problems: readonly ServiceProblem[];
   /** Present only with `--mark-dead-pods`. */
   readonly deadNodes?: readonly DeadNodeReport[];
+  /** The first 100 Nodes whose death no member would notice. Absent up to 0.8.0. */
+  readonly nodesWithoutMember?: readonly string[];
   /** The Nodes whose drain is waiting. Present only with `--hold-drain`. */
   readonly heldDrains?: readonly string[];
 }
@@ -76,6 +78,8 @@ export interface ConnectedStatus extends Discovery {
   readonly holdsDrains?: boolean;
   /** Absent if the leader is older than 0.7.0. */
   readonly avoidsDeadNodes?: boolean;
+  /** Those of the members' Nodes. Absent if the leader is 0.8.0 or older. */
+  readonly kubelets?: readonly MemberKubelet[];
   /** The health checks have a token. Absent if the leader is an older version. */
   readonly hasProbeToken?: boolean;
   readonly addresses: number;

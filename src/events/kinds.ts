@@ -138,7 +138,7 @@ export const kinds: Readonly<Record<string, Kind>> = {
     return `the node ${facts.node} is dead: ${facts.voters} members cannot reach it`;
   }),
   'services.avoiding-nodes': noticed(['deadNode'], ({ facts }) => {
-    return `new connections avoid the pods of the node ${facts.deadNode}`;
+    return `new connections to Services avoid the pods of the node ${facts.deadNode}`;
   }),
   'services.avoidance-ended': noticed(['deadNode'], ({ facts }) => {
     return `new connections no longer avoid the node ${facts.deadNode}`;

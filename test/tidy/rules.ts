@@ -382,6 +382,11 @@ export const rules: readonly Rule[] = [
     why: 'doctor inspects this host, and places the VIPs as the agent would',
   },
   {
+    path: 'cli/doctor/gather-dead-nodes.ts',
+    may: ['services/avoidance/proxy-settings.ts', 'services/holder/proxy-probes.ts'],
+    why: "doctor reads kube-proxy's settings as the agent would",
+  },
+  {
     path: 'cli/support',
     may: ['linux', 'node:zlib'],
     why: 'a support bundle archives the kernel state and the log of this host',

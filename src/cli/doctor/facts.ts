@@ -63,6 +63,27 @@ export interface DoctorFacts extends AgentFacts {
   readonly foreign: ForeignFacts;
   /** Absent where none was found on this host. */
   readonly apiServer?: ApiServerFacts | null;
+  /** Absent without a connection to Kubernetes. */
+  readonly deadNodes?: Found<DeadNodeFacts> | null;
+}
+
+export interface DeadNodeFacts {
+  readonly avoids: boolean;
+  readonly marks: boolean;
+  /** Null if this host is no Node. */
+  readonly steering: SteeringFacts | null;
+  /** The Nodes of live members whose kubelet accepts no connection from this host. */
+  readonly filteredKubelets: readonly string[];
+  readonly nodesWithoutMember: readonly string[];
+}
+
+export interface SteeringFacts {
+  readonly hasProxy: boolean;
+  readonly hasCilium: boolean;
+  /** kube-proxy serves its `/configz`. */
+  readonly hasSettings: boolean;
+  /** From a dry run of the rules. */
+  readonly rulesError: string | null;
 }
 
 export interface ApiServerFacts {

@@ -56,6 +56,7 @@ import { askAgent } from './agent.ts';
 import { apiServerOf } from './api-server.ts';
 import type { CertificateFacts, DiskFacts, DoctorFacts, Found, VipFacts } from './facts.ts';
 import { openChains } from './firewall.ts';
+import { gatherDeadNodes } from './gather-dead-nodes.ts';
 import { kubeletPicksIpv6 } from './kubelet.ts';
 import { patiently } from './patience.ts';
 import { otherReplyLink } from './return-path.ts';
@@ -87,7 +88,10 @@ export async function gather(context: Context, paths: Paths): Promise<DoctorFact
   const placed = config?.role === 'speaker' ? [] : placements(document, config, host.links);
   const unit = readUnit();
   const rights = unit === null ? UNIT_RIGHTS : rightsOfUnit(unit.text);
-  const [[guards, chains], answering, peers, disk] = await Promise.all([
+  const isRoot = process.geteuid?.() === 0;
+  // Other checks report a missing agent, quorum or privilege.
+  const canAskLeader = isRoot && agent.agentRuns && !agent.agentError && document?.cluster.quorum;
+  const [[guards, chains], answering, peers, disk, deadNodes] = await Promise.all([
     patiently(context, 'nft', Promise.all([guardsOf(document, rights), foreignChains()])),
     Promise.all(placed.map((vip) => askFor(clock, vip, host.links))),
     Promise.all(
@@ -100,6 +104,11 @@ export async function gather(context: Context, paths: Paths): Promise<DoctorFact
       'the disk',
       found(() => measureDisk(clock, paths)),
     ),
+    canAskLeader
+      ? patiently(context, 'the other nodes', gatherDeadNodes(context, paths, document)).catch(
+          (error: unknown) => ({ unknown: describeError(error) }),
+        )
+      : null,
   ]);
   const addresses = new Set(placed.map(({ address }) => address));
   const sources = ruleSources();
@@ -125,7 +134,8 @@ export async function gather(context: Context, paths: Paths): Promise<DoctorFact
     'value' in chains && chains.value.some((it) => it.hook === 'input' && it.policy === 'drop');
   return {
     wallNowMs: clock.wallNow(),
-    isRoot: process.geteuid?.() === 0,
+    isRoot,
+    deadNodes,
     sharedLan: sharedLanOf(document, host.links),
     load: (loadavg()[0] ?? 0) / availableParallelism(),
     ...agent,

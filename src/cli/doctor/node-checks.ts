@@ -6,6 +6,7 @@ import { YEAR_AHEAD_MS } from '../../cluster/status/expiry.ts';
 import { apiServerChecks } from './api-server.ts';
 import { bgpChecks, redirectChecks } from './bgp.ts';
 import { type Check, fail, ok, warn } from './check.ts';
+import { deadNodeChecks } from './dead-nodes.ts';
 import type { DoctorFacts, ForeignChain, VipFacts } from './facts.ts';
 import { findingChecks, remedyOf } from './findings.ts';
 import { credentialChecks } from './health-checks.ts';
@@ -49,6 +50,7 @@ export function nodeChecks(facts: DoctorFacts): readonly Check[] {
     ...bgpChecks(facts),
     ...redirectChecks(facts),
     ...serviceChecks(facts),
+    ...deadNodeChecks(facts),
     ...lanChecks(known(facts.status) ?? {}),
     ...sysctls(facts),
     ...facts.ports.map((port) => portCheck(port, facts)),

@@ -22,8 +22,23 @@ export function deadNodeCause(
   }
   const kept = count(avoidance.keptServices, 'Service');
   const except = `, except for ${kept} with session affinity or no other endpoint`;
-  const cause = `${subject}, and new connections avoid its pods`;
+  const cause = `${subject}, and new connections to Services avoid its pods`;
   return avoidance.keptServices > 0 ? cause + except : cause;
+}
+
+export function marksOption(isChart: boolean): string {
+  return isChart
+    ? "set the chart's services.markDeadPods=true"
+    : 'run `holdfast kubernetes set --mark-dead-pods` on a voter';
+}
+
+/** For an unreachable node, while marks are off. */
+export function marksRemedy(node: string, isSteered: boolean, isChart: boolean): string {
+  const purpose = isSteered
+    ? 'to cover open connections sooner, and clients that dial pods directly (a service mesh, ' +
+      'an ingress on host ports)'
+    : 'to shorten such outages';
+  return `restore ${node}; ${purpose}, ${marksOption(isChart)}`;
 }
 
 export function deadNodeRisk(
@@ -39,9 +54,6 @@ export function deadNodeRisk(
   }
   if (marksDeadPods) return { node, cause };
   // A controller before 0.7.0 does not report how it was installed.
-  const option =
-    (avoidance?.isChart ?? isChartPod)
-      ? "set the chart's services.markDeadPods=true"
-      : 'run `holdfast kubernetes set --mark-dead-pods` on a voter';
-  return { node, cause, remedy: `restore ${node}; to shorten such outages, ${option}` };
+  const isChart = avoidance?.isChart ?? isChartPod ?? false;
+  return { node, cause, remedy: marksRemedy(node, false, isChart) };
 }

@@ -25,7 +25,7 @@ import type { ClusterNode } from '../../cluster/node/node.ts';
 import type { KubernetesConnection } from '../../cluster/state/kubernetes.ts';
 import { votes } from '../../cluster/state/roles.ts';
 import { MAX_MEMBERS, MAX_SPEAKERS, memberById } from '../../cluster/state/state.ts';
-import { deadNodeCause } from '../../cluster/status/dead-nodes.ts';
+import { deadNodeCause, marksRemedy } from '../../cluster/status/dead-nodes.ts';
 import type { ClusterView } from '../../cluster/view.ts';
 import { Confirmations } from '../avoidance/confirmations.ts';
 import { Coordinator } from '../avoidance/coordinator.ts';
@@ -58,6 +58,8 @@ export interface DeadNodesDeps
   readonly operationsOf: (id: string) => AvoidanceOperations;
   /** Only the leader knows. */
   readonly isStopping: (id: string) => boolean;
+  /** Present in a pod of the chart. */
+  readonly accountDir?: string | undefined;
   readonly bootId: string;
   /** Resolves a member's DNS name from the cache. */
   readonly ipOf: (host: string) => string | null;
@@ -196,12 +198,16 @@ export class DeadNodes implements AvoidanceOperations {
 
   /** These need neither a leader nor the API. */
   alarms(): readonly Detection[] {
-    const { leader, selfId } = this.#deps.node.view();
+    const { leader, selfId, state: cluster } = this.#deps.node.view();
+    const lacksMarks = cluster.kubernetes?.marksDeadPods !== true;
+    const isChart = this.#deps.accountDir !== undefined;
     const suspects = this.#member.suspects.filter(({ affectsClients }) => affectsClients);
     return suspects.map(({ kubelet: { id, node }, state, keptServices }) => ({
       code: 'node-unreachable',
       subject: node,
       message: deadNodeCause(node, { problem: this.#problem(), keptServices }, conditions[state]),
+      ...(state === 'unreachable' &&
+        lacksMarks && { remedy: marksRemedy(node, this.#problem() === '', isChart) }),
       ...(state === 'returning' && { remedy: 'wait for its kubelet, which takes up to a minute' }),
       // A leader that has rebooted does not know that its own pods are missed.
       isShared: leader === selfId || leader === id,

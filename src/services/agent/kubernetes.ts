@@ -69,7 +69,6 @@ export interface KubernetesDeps
     | 'probeServices'
     | 'status'
   >;
-  readonly accountDir?: string | undefined;
   readonly lan?: Pick<Lan, 'view' | 'request'>;
   readonly unserved?: () => readonly UnservedVips[];
   /** Resolves a member's DNS name from the cache. */
@@ -219,6 +218,7 @@ export class Kubernetes implements KubernetesOperations {
       nonMemberNodes,
       marksDeadPods: state.kubernetes.marksDeadPods === true,
       avoidsDeadNodes: state.kubernetes.ignoresDeadNodes !== true,
+      kubelets: this.deadNodes.facts().deadNodes.kubelets,
       holdsDrains: state.kubernetes.drainHoldImage !== undefined,
       hasProbeToken: this.#tokens.hasProbeToken(state.kubernetes),
       addresses: state.services?.allocations.size ?? 0,

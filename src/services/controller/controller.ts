@@ -124,6 +124,7 @@ export class Controller {
       services: this.#session?.publisher.serviceCount ?? 0,
       problemCount: problems.length,
       problems: problems.slice(0, MAX_PROBLEMS),
+      ...(this.#feed?.isUsed && { nodesWithoutMember: this.#feed.nodesWithoutMember }),
       ...(this.#deps.config().connection.marksDeadPods && { deadNodes: this.#deadPods.report() }),
       ...(this.#deps.config().neededIds && { heldDrains: this.#drainHold.held }),
     };

@@ -23,6 +23,7 @@ import type { KubeNode } from './topology.ts';
 const MIN_PAUSE_MS: Millis = 100;
 /** The pause after building a map, as a multiple of the time that this took. */
 const PAUSE_FACTOR = 20;
+const MAX_REPORTED_NODES = 100;
 
 export interface EndpointFeedDeps {
   readonly clock: Clock;
@@ -44,6 +45,7 @@ export class EndpointFeed {
   readonly #withdrawals = new Withdrawals();
   #changed = Promise.withResolvers<void>();
   #isOutdated = true;
+  #facts: NodeFacts | null = null;
 
   constructor(deps: EndpointFeedDeps) {
     this.#deps = deps;
@@ -53,6 +55,12 @@ export class EndpointFeed {
   get isUsed(): boolean {
     const { ignoresDeadNodes, marksDeadPods } = this.#deps.config().connection;
     return ignoresDeadNodes !== true || marksDeadPods === true;
+  }
+
+  get nodesWithoutMember(): readonly string[] {
+    const nodes = new Set(this.#facts?.hosts.values());
+    for (const { node } of this.#deps.config().deadNodes?.kubelets ?? []) nodes.delete(node);
+    return [...nodes].sort().slice(0, MAX_REPORTED_NODES);
   }
 
   /** @param service null if it was deleted */
@@ -72,7 +80,6 @@ export class EndpointFeed {
   /** Call once the lists are complete. Runs until the session closes. */
   async run(nodes: () => Iterable<KubeNode>, isOpen: () => boolean): Promise<void> {
     const { clock, config, commit } = this.#deps;
-    let facts: NodeFacts | null = null;
     while (isOpen()) {
       this.#changed = Promise.withResolvers();
       const startedAt = clock.now();
@@ -81,10 +88,10 @@ export class EndpointFeed {
           ? factsOf([...nodes()], config())
           : null;
       const isDue = this.#isOutdated || startedAt >= this.#withdrawals.expiresAt;
-      if (current !== null && (isDue || !isDeepStrictEqual(current, facts))) {
-        facts = current;
+      if (current !== null && (isDue || !isDeepStrictEqual(current, this.#facts))) {
+        this.#facts = current;
         this.#isOutdated = false;
-        const map = this.#build(facts);
+        const map = this.#build(current);
         const tookMs = clock.now() - startedAt;
         await commit({ type: 'endpoint-map', map });
         await sleep(clock, Math.max(MIN_PAUSE_MS, PAUSE_FACTOR * tookMs));

@@ -305,7 +305,7 @@ function nodesStep({ status }: VipEvidence, { state, description }: Evidence): S
     const pods = `pods on the unreachable node ${abridged(dead.map(({ node }) => node))}`;
     const remedy = 'restore the node, or wait until Kubernetes marks it as not ready';
     return dead.every(({ avoidance }) => avoidance?.problem === '' && avoidance.keptServices === 0)
-      ? warn(`new connections avoid the ${pods}`, remedy)
+      ? warn(`new connections to the Service avoid the ${pods}`, remedy)
       : fail(`${pods} still count as ready`, remedy);
   }
   if (status.spread === undefined) return null;

@@ -68,7 +68,7 @@ export async function untilAvoided(outage: Outage): Promise<number> {
 /** Waits until `status` on the voter, or else on a speaker, reports the avoidance. */
 export async function untilReported({ survivors, timeline }: Outage): Promise<void> {
   const saw = (): string => timeline.value(`status ${survivors[0]?.name}`);
-  await until(() => /^(?!healthy).*new connections avoid its pods/s.test(saw()), {
+  await until(() => /^(?!healthy).*new connections to Services avoid its pods/s.test(saw()), {
     what: '`status` to report that the pods are avoided',
     saw,
   });

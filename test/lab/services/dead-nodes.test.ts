@@ -77,7 +77,8 @@ test('when the leader dies, no new connection fails, from the LAN, a pod or a ho
     );
   }
   for (const host of others) {
-    const pattern = /is unreachable, and new connections avoid its pods/;
+    const pattern =
+      /is unreachable, and new connections to Services avoid.*directly.*mark-dead-pods/;
     assert.equal((await untilWarning(host, pattern)).verdict, 'degraded');
   }
 
@@ -194,7 +195,10 @@ test('deleting the dead Node, and restarting an agent, change nothing', async ()
   await other.startAgent();
   await untilAvoiding([leader, other]);
   assert.equal(await nodesFor(other, 'web'), nodesIn([leader.name, other.name]));
-  assert.equal((await untilWarning(other, /new connections avoid its pods/)).verdict, 'degraded');
+  assert.equal(
+    (await untilWarning(other, /new connections to Services avoid its pods/)).verdict,
+    'degraded',
+  );
 
   await lab.switch.heal();
   await addNode(cluster.api, dead);
@@ -210,9 +214,48 @@ test('beside Cilium, status claims nothing, and recommends --mark-dead-pods', as
     await powerOff(dead);
     const pattern = new RegExp(`on ${other.name}, Cilium translates.*set --mark-dead-pods`);
     const { warnings } = await untilWarning(leader, pattern);
-    assert.doesNotMatch(warnings.join(), /new connections avoid/);
+    assert.doesNotMatch(warnings.join(), /new connections to Services avoid/);
   } finally {
     await shell(other, 'ip link del cilium_host');
+  }
+});
+
+test('doctor says beforehand what would not be covered', async () => {
+  const [leader, filtered, host] = await roles();
+  const untilRow = (pattern: RegExp): Promise<unknown> =>
+    until(
+      async () => {
+        const { stdout } = await host.cli(['doctor']);
+        assert.match(/^\w+ +dead-nodes .*/m.exec(stdout)?.[0] ?? stdout, pattern);
+        return true;
+      },
+      { everyMs: 500, what: 'the row of doctor' },
+    );
+  const setPort = ({ name }: typeof host, port: number): Promise<unknown> =>
+    cluster.api.call('PATCH', `/api/v1/nodes/${name}/status`, {
+      status: { daemonEndpoints: { kubeletEndpoint: { Port: port } } },
+    });
+  await untilRow(/^OK .*this node could steer[^;]*$/);
+  assert.equal(await ourTables(host), '');
+
+  await shell(
+    host,
+    `nft 'table inet moved { chain input { type filter hook input priority 0
+      tcp dport 10249 reject with tcp reset; }; }'`,
+  );
+  try {
+    await addNode(cluster.api, lab.host('n4'));
+    await hidePorts(filtered, '10250');
+    await setPort(filtered, 10_250);
+    // A port that accepts.
+    await setPort(leader, 10_256);
+    await untilRow(
+      new RegExp(`^WARN .*no /configz.*closed on ${filtered.name}, so .*member.*[(]n4[)]`),
+    );
+  } finally {
+    await shell(host, 'nft delete table inet moved');
+    for (const it of [leader, filtered]) await setPort(it, 0);
+    await cluster.api.call('DELETE', '/api/v1/nodes/n4');
   }
 });
 

@@ -178,7 +178,10 @@ test('only a node that reboots is avoided until its endpoints are current', asyn
   );
   await rebooted.stopAgent();
   await untilAvoiding([leader, other]);
-  await untilWarning(other, /is shutting down or starting, and new connections avoid its pods/);
+  await untilWarning(
+    other,
+    /is shutting down or starting, and new connections to Services avoid its pods/,
+  );
   await rebooted.startAgent();
   assert.equal((await untilWarning(other, /has not reported its pods/)).verdict, 'degraded');
   assert.equal(await nodesFor(other, 'web'), nodesIn([leader.name, other.name]));

@@ -262,7 +262,10 @@ test('a node that has rebooted is avoided until its endpoints are current', asyn
   await fixture.run(5_000);
   fixture.stop('n4', 'refuses');
   assert.equal(await fixture.run(5_000), '123');
-  assert.match(fixture.alarm(), /n4 is shutting down or starting, and new connections avoid/);
+  assert.match(
+    fixture.alarm(),
+    /n4 is shutting down or starting, and new connections to Services avoid/,
+  );
   fixture.start('n4');
   assert.equal(await fixture.run(20_000), '123');
   assert.match(fixture.alarm('n1'), /has not reported its pods/);

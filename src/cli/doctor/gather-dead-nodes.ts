@@ -1,0 +1,82 @@
+/** Tries what the agent would need if a node died now. It changes nothing. */
+import { type Clock, type Millis, within } from '../../base/clock.ts';
+import { describeError } from '../../base/errors.ts';
+import { atOnce } from '../../base/slices.ts';
+import { tcpAnswer } from '../../base/tcp-probe.ts';
+import type { Context } from '../../cli-common/context.ts';
+import type { MemberKubelet } from '../../cluster/avoidance.ts';
+import type { KubernetesStatus } from '../../cluster/kubernetes.ts';
+import type { StatusDocument } from '../../cluster/status/document.ts';
+import type { Paths } from '../../config/paths.ts';
+import { proxyKind } from '../../linux/avoidance/host.ts';
+import { avoidScript } from '../../linux/avoidance/rules.ts';
+import { nftDryRun } from '../../linux/nftables/nft.ts';
+import { parseProxySettings } from '../../services/avoidance/proxy-settings.ts';
+import { httpGet, readProxyConfig } from '../../services/holder/proxy-probes.ts';
+import type { DeadNodeFacts, Found, SteeringFacts } from './facts.ts';
+import { PATIENCE_MS } from './patience.ts';
+
+/** Covers two retransmissions of the SYN. */
+const CONNECT_MS: Millis = 4_000;
+
+/** Null without a connection to Kubernetes. Needs root and a leader. */
+export async function gatherDeadNodes(
+  context: Context,
+  paths: Paths,
+  document: StatusDocument,
+): Promise<Found<DeadNodeFacts> | null> {
+  const status = await askLeader(context, paths);
+  if (status === null) return document.services ? { unknown: 'the leader does not answer' } : null;
+  if (!status.connected) return null;
+  const {
+    kubelets,
+    controller,
+    avoidsDeadNodes: avoids = false,
+    marksDeadPods: marks = false,
+  } = status;
+  if (kubelets === undefined) return { unknown: 'the leader runs an older version' };
+  if (avoids && controller.server === null)
+    return { unknown: 'the controller has not read the Nodes' };
+  const watched = avoids ? kubelets : [];
+  const self = watched.find(({ id }) => id === document.self.id);
+  const isDown = ({ id }: MemberKubelet): boolean =>
+    document.members.some((it) => it.id === id && it.reachable === false);
+  const others = watched.filter((it) => it !== self && !it.isAssumed && !isDown(it));
+  const [steering, filteredKubelets] = await Promise.all([
+    self ? trySteering(self) : null,
+    filteredAmong(context.clock, others),
+  ]);
+  const { nodesWithoutMember = [] } = controller;
+  return { value: { avoids, marks, steering, filteredKubelets, nodesWithoutMember } };
+}
+
+async function askLeader(context: Context, paths: Paths): Promise<KubernetesStatus | null> {
+  const agent = await context.connect(paths, context.clock, PATIENCE_MS);
+  try {
+    return await within(context.clock, PATIENCE_MS, agent.kubernetesStatus());
+  } finally {
+    agent.close();
+  }
+}
+
+async function filteredAmong(clock: Clock, kubelets: readonly MemberKubelet[]): Promise<string[]> {
+  const answers = await Promise.all(kubelets.map((it) => tcpAnswer(clock, it, CONNECT_MS)));
+  return kubelets.flatMap(({ node }, at) => (answers[at] === 'accepts' ? [] : node));
+}
+
+async function trySteering(self: MemberKubelet): Promise<SteeringFacts> {
+  const { kind, hasCilium } = proxyKind();
+  const settings = parseProxySettings(await readProxyConfig(httpGet, self.address), self.address);
+  const rulesError = await nftDryRun(sampleScript(self)).then(() => null, describeError);
+  return { hasProxy: kind !== 'none', hasCilium, hasSettings: settings !== null, rulesError };
+}
+
+/** Has every kind of rule. */
+function sampleScript(target: MemberKubelet): string {
+  const addresses = [target.address];
+  const steered = [
+    { ...target, protocol: 'tcp', sources: addresses, mark: 1, targets: [target, target] },
+  ];
+  const rules = { steered, hairpins: addresses, avoided: [], resetPods: [], resetHosts: [] };
+  return atOnce(avoidScript(rules, PATIENCE_MS, addresses));
+}
