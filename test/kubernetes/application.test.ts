@@ -6,6 +6,7 @@ import assert from 'node:assert/strict';
 import { after, before, type TestContext, test } from 'node:test';
 import { until } from '../lab/harness/clock.ts';
 import {
+  assertNoneHangs,
   assertSurvived,
   avoidsDeadPods,
   type DeadConnection,
@@ -17,7 +18,8 @@ import {
   untilReported,
 } from './application/checks.ts';
 import { ApplicationCluster } from './application/cluster.ts';
-import { localPorts } from './application/node-view.ts';
+import { AgentPod, localPorts } from './application/node-view.ts';
+import { failedCalls, OpenClients } from './application/open-clients.ts';
 import { Outage } from './application/outage.ts';
 import type { KubernetesNode } from './node.ts';
 
@@ -25,6 +27,7 @@ import type { KubernetesNode } from './node.ts';
 const REQUESTS = 40;
 /** These take longer than a rule lasts without renewal. */
 const MANY_REQUESTS = 200;
+const PARTITION_MS = 15_000;
 
 let application: ApplicationCluster;
 let last: Outage | undefined;
@@ -71,13 +74,39 @@ async function silenceWatches(node: KubernetesNode, program: string): Promise<vo
   await node.system.sh(`nsenter -t $(pidof -s ${program}) -n nft '${table}'`);
 }
 
+test("doctor in a speaker's pod finds that its node could steer", async () => {
+  const speaker = await AgentPod.on(application.cluster.node('n2'));
+  assert.match(
+    await speaker.holdfast('doctor').catch(String),
+    /^OK +dead-nodes +this node could steer/m,
+  );
+});
+
+test('a partition of 15 s resets no connection that was open before it', async (t) => {
+  await using outage = await prepare(t, 'n4', 'partition');
+  await using clients = await OpenClients.start(application, null);
+  await Promise.all([outage.partition(PARTITION_MS), untilAvoided(outage)]);
+  await clients.untilNoneHangs();
+  // The others depend on the victim as a VIP's holder or as a node of a spread VIP.
+  const groups = (await clients.records()).filter((it) => !it.bypassesSurvivors);
+  for (const group of groups) {
+    // Traefik also opens connections during the partition, and reports those that fail.
+    const broken = failedCalls(group).filter(({ error }) => !error?.startsWith('HTTP 50'));
+    assert.deepEqual(broken, [], group.name);
+  }
+  for (const { value } of outage.timeline.changes)
+    assert.doesNotMatch(value, /set (?:pods|hosts)_ip6? {[^}]*elements/);
+});
+
 test('a worker loses power, and stays off until Kubernetes has noticed', async (t) => {
   await using outage = await prepare(t, 'n4', 'power-loss');
+  await using clients = await OpenClients.start(application, null);
   const connections = await cutPower(outage);
   const avoidedAt = await untilAvoided(outage);
   assert.ok(hasReadyDeadPod(outage), 'Kubernetes noticed first');
   await untilReported(outage);
   await untilProxiesKnow(outage);
+  await assertNoneHangs(clients);
   await outage.untilRequests(REQUESTS);
   await outage.recover();
   t.diagnostic(await assertSurvived(outage, avoidedAt, connections));
@@ -99,6 +128,7 @@ test('a worker runs poweroff without a drain', async (t) => {
 
 test('a worker is reset, and its kernel answers before its pods do', async (t) => {
   await using outage = await prepare(t, 'n4', 'reset');
+  await using clients = await OpenClients.start(application, null);
   const connections = await cutPower(outage);
   const avoidedAt = await untilAvoided(outage);
   await outage.untilRequests(REQUESTS);
@@ -106,6 +136,7 @@ test('a worker is reset, and its kernel answers before its pods do', async (t) =
   await outage.untilRequests(2 * REQUESTS);
   await untilReported(outage);
   await outage.recover();
+  await assertNoneHangs(clients);
   await outage.untilRequests(REQUESTS);
   t.diagnostic(await assertSurvived(outage, avoidedAt, connections));
 });
@@ -125,6 +156,7 @@ test('with markDeadPods, the rules stay while the proxies watch a dead API serve
   await restore();
   await application.set('services.markDeadPods=true');
   await using outage = await prepare(t, 'n4', 'stale-proxies');
+  await using clients = await OpenClients.start(application, null);
   for (const node of outage.survivors) {
     await silenceWatches(node, 'kube-proxy');
     if (node.name !== 'n1') await silenceWatches(node, 'traefik');
@@ -135,6 +167,7 @@ test('with markDeadPods, the rules stay while the proxies watch a dead API serve
   await untilEvent(outage, 'services.avoiding-nodes');
   await outage.untilRequests(REQUESTS);
   assert.ok(proxiesToDeadPod(outage, 'n2'), 'kube-proxy did not miss the change');
+  await assertNoneHangs(clients);
   await untilProxiesKnow(outage);
   // The table itself stays, with the rules that reset connections to the dead pods.
   await until(() => !outage.survivors.some(({ name }) => avoidsDeadPods(outage, name)), {

@@ -39,9 +39,12 @@ export function exposeDns(pod: string, selector: string): readonly string[] {
   return ['expose', 'pod', pod, '--name=dns', `--selector=${selector}`, ...port, output];
 }
 
-/** A process of this machine that is in the network namespace of the node's pod. */
-async function pidInPod({ system, name }: KubernetesNode): Promise<string> {
-  const pod = `$(pgrep -o -f 'service-pod[.]mts ${name} ')`;
+/** A process of this machine that is in the network namespace of the pod with this command. */
+export async function pidInPod(
+  { system, name }: KubernetesNode,
+  command = `service-pod[.]mts ${name} `,
+): Promise<string> {
+  const pod = `$(pgrep -o -f '${command}')`;
   const wanted = (await system.sh(`readlink /proc/${pod}/ns/net`)).trim();
   const isInside = (pid: string): boolean => {
     try {

@@ -6,6 +6,7 @@ import { assertNeverTwo } from '../../lab/harness/observer.ts';
 import { describeLoss, type LostRequest } from './evidence.ts';
 import { HTTP_PORT, workers } from './manifests.ts';
 import { AgentPod, localPorts } from './node-view.ts';
+import { failedCalls, type OpenClients } from './open-clients.ts';
 import type { Outage } from './outage.ts';
 
 /** A keep-alive connection from the Traefik on a node to the application's dead pod. */
@@ -15,7 +16,7 @@ export interface DeadConnection {
 }
 
 /**
- * Holdfast leaves established connections alone, so each of these costs the one request that
+ * Established connections stay until the endpoint is withdrawn, so each costs the one request that
  * Traefik sends on it next. Call this at the fault.
  */
 export async function deadConnections(outage: Outage): Promise<readonly DeadConnection[]> {
@@ -58,7 +59,7 @@ export async function untilAvoided(outage: Outage): Promise<number> {
   await until(
     () =>
       survivors.every(({ name }) => avoidsDeadPods(outage, name)) &&
-      application.vips.every(hasMoved),
+      application.balancer.vips.every(hasMoved),
     { what: 'rules on every survivor, and a live holder for each VIP' },
   );
   timeline.note(outage.victim.name, 'is avoided');
@@ -84,6 +85,13 @@ export async function untilEvent({ survivors }: Outage, kind: string): Promise<v
     return kinds.at(-1) === kind;
   };
   await until(isLast, { everyMs: 2_000, what: `the event ${kind}`, saw: () => kinds });
+}
+
+/** Also checks that the fault has hit each kind of client that depends on the resets. */
+export async function assertNoneHangs(clients: OpenClients): Promise<void> {
+  await clients.untilNoneHangs();
+  for (const group of await clients.records())
+    assert.ok(group.bypassesSurvivors || failedCalls(group).length > 0, `${group.name}: not hit`);
 }
 
 /** Removes at most one request per connection: the first that Traefik can have sent on it. */
@@ -134,8 +142,8 @@ export async function assertSurvived(
     unexcused.filter(({ startedAt }) => isHealthyAt(startedAt)),
     'while `status` was HEALTHY',
   );
-  for (const vip of application.vips)
-    assertNeverTwo(await application.release.observer.report(vip));
+  for (const vip of application.balancer.vips)
+    assertNeverTwo(await application.balancer.observer.report(vip));
 
   const seconds = ((avoidedAt - faultAt) / 1_000).toFixed(1);
   const excused = `${lost.length - unexcused.length} of them on established connections`;

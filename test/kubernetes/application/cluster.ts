@@ -6,6 +6,7 @@ import { transformSync } from 'esbuild';
 import { chartDirectory } from '../../../packaging/chart/files.ts';
 import { defaultImage } from '../../../src/cli/manifest/image.ts';
 import { until } from '../../lab/harness/clock.ts';
+import type { Observer } from '../../lab/harness/observer.ts';
 import { pool } from '../exposed-pods.ts';
 import { HelmRelease } from '../helm-release.ts';
 import type { KubernetesNode } from '../node.ts';
@@ -28,18 +29,28 @@ interface EndpointSlice {
     | null;
 }
 
-const readmeValues = `--set addressRange=${pool[0]}-${pool[2]} --set spread=true`;
+/** What serves the VIPs. */
+export interface Balancer {
+  /** Those of {@link ingressServices}. */
+  readonly vips: readonly [string, string];
+  /** n2 holds it. */
+  readonly steadyVip: string;
+  readonly observer: Observer;
+  readonly isHoldfast: boolean;
+}
+
+const readmeValues = `--set addressRange=${pool[0]}-${pool[1]} --set spread=true`;
 
 export class ApplicationCluster implements AsyncDisposable {
   readonly cluster: PlainCluster;
   readonly release: HelmRelease;
-  /** Those of {@link ingressServices}. */
-  readonly vips: readonly [string, string];
+  /** A benchmark can replace it. */
+  balancer: Balancer;
 
-  private constructor(release: HelmRelease, vips: readonly [string, string]) {
+  private constructor(release: HelmRelease, balancer: Balancer) {
     this.cluster = release.cluster;
     this.release = release;
-    this.vips = vips;
+    this.balancer = balancer;
   }
 
   static async start(): Promise<ApplicationCluster> {
@@ -59,10 +70,18 @@ export class ApplicationCluster implements AsyncDisposable {
 
       const release = await HelmRelease.prepare(cluster);
       await Promise.all([release.install(readmeValues), cluster.join(...workers)]);
-      await cluster.apply(manifests({ directory, apiServer: cluster.node('n1').host.address }));
+      const steadyVip = pool[2] ?? '';
+      await cluster.apply(
+        manifests({ directory, steadyVip, apiServer: cluster.node('n1').host.address }),
+      );
       const vipOf = (name: string): Promise<string> => release.addressOf(`-n traefik ${name}`);
       const vips = [await vipOf(ingressServices[0]), await vipOf(ingressServices[1])] as const;
-      const application = new ApplicationCluster(release, vips);
+      const application = new ApplicationCluster(release, {
+        vips,
+        steadyVip,
+        observer: release.observer,
+        isHoldfast: true,
+      });
       await application.untilHealthy();
       return application;
     } catch (error) {
@@ -94,6 +113,7 @@ export class ApplicationCluster implements AsyncDisposable {
    * @param former the endpoints from before a reboot, which gives each pod a new address
    */
   async untilHealthy(former: readonly Endpoint[] = []): Promise<void> {
+    const { vips, steadyVip, observer, isHoldfast } = this.balancer;
     const check = async (): Promise<boolean> => {
       const ready = (await this.endpoints()).filter(
         ({ isReady, address }) => isReady && !former.some((it) => it.address === address),
@@ -106,22 +126,30 @@ export class ApplicationCluster implements AsyncDisposable {
         const proxied = await proxiedAddresses(node);
         const isCurrent = ready.every(({ address }) => proxied.includes(address));
         assert.ok(isCurrent, `kube-proxy on ${node.name} forwards only to ${proxied}`);
+        if (!isHoldfast) continue;
         const { verdict, warnings, services } = await (await AgentPod.on(node)).status();
         assert.equal(verdict, 'healthy', `${node.name} is ${verdict}: ${warnings}`);
         assert.deepEqual(services?.impaired ?? [], []);
       }
-      return this.vips.every((vip) => this.release.observer.holder(vip) !== null);
+      return [...vips, steadyVip].every((vip) => observer.holder(vip) !== null);
     };
     await until(check, { everyMs: 500, what: 'the application and Holdfast to be healthy' });
   }
 
   /** Moves the first VIP to a node, so that its loss is the worst case. */
   async moveVipTo({ name }: KubernetesNode): Promise<void> {
-    const { observer } = this.release;
+    const { vips, steadyVip, observer, isHoldfast } = this.balancer;
+    if (isHoldfast) await this.#drainUntilOn(name);
+    else await observer.waitForHolder(vips[0], (it) => it === name);
+    await observer.waitForHolder(steadyVip, (it) => it === 'n2');
+  }
+
+  async #drainUntilOn(name: string): Promise<void> {
+    const { vips, observer } = this.balancer;
     const voter = await AgentPod.on(this.cluster.node('n1'));
     const drained: string[] = [];
     for (;;) {
-      const holder = await observer.waitForHolder(this.vips[0], (it) => !drained.includes(it));
+      const holder = await observer.waitForHolder(vips[0], (it) => !drained.includes(it));
       if (holder === name) break;
       await voter.holdfast(`member drain ${holder}`);
       drained.push(holder);

@@ -7,6 +7,13 @@ import { defaultImage } from '../../../src/cli/manifest/image.ts';
 export const HTTP_PORT = 8080;
 /** Traefik's Services: one with the default policy, and one with `Local`, which is spread. */
 export const ingressServices = ['traefik', 'traefik-local'] as const;
+/** A third one, whose VIP stays on a node that survives. */
+export const steadyService = 'traefik-steady';
+/** More of the backend's ports, so that open connections share no pool in Traefik with new ones. */
+export const openServices = {
+  http1: { name: 'open-http1', clusterIP: '10.96.0.21', port: HTTP_PORT + 1, scheme: 'http' },
+  http2: { name: 'open-http2', clusterIP: '10.96.0.22', port: HTTP_PORT + 2, scheme: 'h2c' },
+} as const;
 
 /** As kubeadm's, without an upstream server. */
 export const corefile = `.:53 {
@@ -23,6 +30,7 @@ export interface Site {
   /** Has the programs and the Corefile on every node. */
   readonly directory: string;
   readonly apiServer: string;
+  readonly steadyVip: string;
 }
 
 export interface Workload {
@@ -111,9 +119,14 @@ function deployment({ name, namespace, nodes, command, probe }: Workload, site: 
   return { apiVersion: 'apps/v1', kind: 'Deployment', metadata: { name, namespace }, spec };
 }
 
-function service({ name: app, namespace }: Workload, fields: object = {}, name = app): object {
+function service(
+  { name: app, namespace }: Workload,
+  fields: object = {},
+  name = app,
+  annotations: object = {},
+): object {
   const spec = { selector: { app }, ports: [{ port: 80, targetPort: HTTP_PORT }], ...fields };
-  return { apiVersion: 'v1', kind: 'Service', metadata: { name, namespace }, spec };
+  return { apiVersion: 'v1', kind: 'Service', metadata: { name, namespace, annotations }, spec };
 }
 
 function readAccess({ name, namespace }: Workload, others: readonly string[]): readonly object[] {
@@ -134,7 +147,12 @@ function readAccess({ name, namespace }: Workload, others: readonly string[]): r
 
 export function manifests(site: Site): string {
   const ports = ['UDP', 'TCP'].map((it) => ({ name: it.toLowerCase(), port: 53, protocol: it }));
-  const target = { service: { name: app.name, port: { number: 80 } } };
+  const open = Object.values(openServices);
+  const paths = [app, ...open].map(({ name }) => ({
+    path: name === app.name ? '/' : `/${name}`,
+    pathType: 'Prefix',
+    backend: { service: { name, port: { number: 80 } } },
+  }));
   const items = [
     { apiVersion: 'v1', kind: 'Namespace', metadata: { name: traefik.namespace } },
     ...readAccess(coredns, []),
@@ -145,10 +163,28 @@ export function manifests(site: Site): string {
     service(traefik, { type: 'LoadBalancer' }, ingressServices[0]),
     service(traefik, { type: 'LoadBalancer', externalTrafficPolicy: 'Local' }, ingressServices[1]),
     {
+      apiVersion: 'holdfast.io/v1',
+      kind: 'AddressPool',
+      metadata: { name: 'steady' },
+      spec: {
+        addresses: [`${site.steadyVip}/32`],
+        autoAssign: false,
+        preferredNodeSelectors: [
+          { weight: 1, preference: { matchLabels: { 'kubernetes.io/hostname': 'n2' } } },
+        ],
+      },
+    },
+    service(traefik, { type: 'LoadBalancer' }, steadyService, { 'holdfast/pool': 'steady' }),
+    ...open.map(({ name, clusterIP, port, scheme }) =>
+      service(backend, { clusterIP, ports: [{ port: 80, targetPort: port }] }, name, {
+        'traefik.ingress.kubernetes.io/service.serversscheme': scheme,
+      }),
+    ),
+    {
       apiVersion: 'networking.k8s.io/v1',
       kind: 'Ingress',
       metadata: { name: app.name },
-      spec: { rules: [{ http: { paths: [{ path: '/', pathType: 'Prefix', backend: target }] } }] },
+      spec: { rules: [{ http: { paths } }] },
     },
     ...workloads.map((workload) => deployment(workload, site)),
   ];

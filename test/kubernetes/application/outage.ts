@@ -1,7 +1,7 @@
 /** The loss of one node under the application: the faults, the client, and a record of both. */
 import { join } from 'node:path';
 import { root } from '../../../packaging/bundle.ts';
-import { monotonicMs, until } from '../../lab/harness/clock.ts';
+import { lasting, monotonicMs, until } from '../../lab/harness/clock.ts';
 import { Station } from '../../lab/harness/station.ts';
 import type { KubernetesNode } from '../node.ts';
 import type { ClientConfig, Request } from './client-child.ts';
@@ -48,11 +48,12 @@ export class Outage implements AsyncDisposable {
     node: string,
     name: string,
   ): Promise<Outage> {
-    const { cluster, release, vips } = application;
+    const { cluster } = application;
+    const { vips, observer } = application.balancer;
     const victim = cluster.node(node);
     await application.untilHealthy();
     await application.moveVipTo(victim);
-    await release.observer.forget();
+    await observer.forget();
     const endpoints = (await application.endpoints()).filter((it) => it.node === node);
     const config: ClientConfig = { vips, everyMs: REQUEST_EVERY_MS, timeoutMs: REQUEST_TIMEOUT_MS };
     const client = await Station.start({
@@ -76,11 +77,11 @@ export class Outage implements AsyncDisposable {
 
   async #record(): Promise<void> {
     const { application, timeline } = this;
-    for (const vip of application.vips) {
+    for (const vip of application.balancer.vips) {
       timeline.poll(
         `holder ${vip}`,
         50,
-        async () => application.release.observer.holder(vip) ?? '',
+        async () => application.balancer.observer.holder(vip) ?? '',
       );
     }
     timeline.poll('EndpointSlices', 1_000, async () => {
@@ -97,7 +98,7 @@ export class Outage implements AsyncDisposable {
         async () => `${await proxiedAddresses(node)}`,
       );
     }
-    for (const node of this.survivors) {
+    for (const node of application.balancer.isHoldfast ? this.survivors : []) {
       const agent = await AgentPod.on(node);
       timeline.poll(`status ${node.name}`, 500, async () => {
         const { verdict, warnings } = await agent.status();
@@ -132,6 +133,17 @@ export class Outage implements AsyncDisposable {
     await this.application.cluster.lab.switch.unplug(this.victim.name);
   }
 
+  /** Drops the victim's frames for a while. */
+  async partition(forMs: number): Promise<void> {
+    const { lab } = this.application.cluster;
+    this.#noteFault('is cut off');
+    await lab.switch.cut(this.victim.name);
+    await lasting(forMs);
+    await lab.switch.heal();
+    await this.application.untilHealthy();
+    this.timeline.note(this.victim.name, 'has recovered');
+  }
+
   async cutPower(): Promise<void> {
     this.#noteFault('loses power');
     await this.victim.powerOff();
@@ -161,6 +173,10 @@ export class Outage implements AsyncDisposable {
     this.timeline.note(this.victim.name, 'has recovered');
   }
 
+  async stopRequests(): Promise<void> {
+    await this.#client.request('stop', null);
+  }
+
   /** Stops the client, waits for the outcome of each request, and saves the evidence. */
   finish(): Promise<Evidence> {
     this.#evidence ??= this.#collect();
@@ -170,7 +186,7 @@ export class Outage implements AsyncDisposable {
   async #collect(): Promise<Evidence> {
     let requests: readonly Request[] = [];
     try {
-      await this.#client.request('stop', null);
+      await this.stopRequests();
       const haveEnded = async (): Promise<boolean> => {
         requests = await this.#requests();
         return requests.every(({ endedAt }) => endedAt !== null);
