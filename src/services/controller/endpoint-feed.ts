@@ -23,6 +23,8 @@ import type { KubeNode } from './topology.ts';
 const MIN_PAUSE_MS: Millis = 100;
 /** The pause after building a map, as a multiple of the time that this took. */
 const PAUSE_FACTOR = 20;
+/** The longest pause while a node is dead. On a busy host, even a small map can take 0.5 s. */
+const URGENT_PAUSE_MS: Millis = 500;
 const MAX_REPORTED_NODES = 100;
 
 export interface EndpointFeedDeps {
@@ -94,11 +96,19 @@ export class EndpointFeed {
         const map = this.#build(current);
         const tookMs = clock.now() - startedAt;
         await commit({ type: 'endpoint-map', map });
-        await sleep(clock, Math.max(MIN_PAUSE_MS, PAUSE_FACTOR * tookMs));
+        await this.#pause(Math.max(MIN_PAUSE_MS, PAUSE_FACTOR * tookMs));
       }
       const leftMs = Math.max(MIN_PAUSE_MS, this.#withdrawals.expiresAt - clock.now());
       if (leftMs === Infinity) await this.#changed.promise;
       else await within(clock, leftMs, this.#changed.promise);
+    }
+  }
+
+  async #pause(forMs: Millis): Promise<void> {
+    const { clock, config } = this.#deps;
+    for (let leftMs = forMs; leftMs > 0; leftMs -= URGENT_PAUSE_MS) {
+      await sleep(clock, Math.min(leftMs, URGENT_PAUSE_MS));
+      if (config().deadNodes?.suspected.length) return;
     }
   }
 
