@@ -63,7 +63,7 @@ help:
 	@echo '  make bench-proposals      write throughput and latency compared with etcd; ROUNDS=5 (root)'
 	@echo '  make bench-lb             load balancing compared with HAProxy and nginx; ROUNDS=20 (root)'
 	@echo '  make bench-relay          connections lost in faults, compared with keepalived and HAProxy; STREAMS=1000 RATE=500 (root)'
-	@echo '  make bench-kubernetes     faults on a kubeadm cluster, compared with keepalived and HAProxy (root)'
+	@echo '  make bench-kubernetes     faults on a kubeadm cluster, compared with keepalived and HAProxy; METALLB=DIR (root)'
 	@echo '  make bench-services       allocation, failover and idle cost of Service VIPs; SERVICES=100,1000 (root)'
 	@echo '  make bench-service-probe  how soon a node that does not forward loses its VIPs; RUNS=3 (root)'
 	@echo '  make bench-spread         a Local Service with and without spread; ROUNDS=5 (root)'
