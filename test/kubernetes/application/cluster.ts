@@ -139,9 +139,13 @@ export class ApplicationCluster implements AsyncDisposable {
   /** Moves the first VIP to a node, so that its loss is the worst case. */
   async moveVipTo({ name }: KubernetesNode): Promise<void> {
     const { vips, steadyVip, observer, isHoldfast } = this.balancer;
-    if (isHoldfast) await this.#drainUntilOn(name);
-    else await observer.waitForHolder(vips[0], (it) => it === name);
-    await observer.waitForHolder(steadyVip, (it) => it === 'n2');
+    // While the drains leave the node with several VIPs, rebalancing can take the first one away.
+    const isPlaced = async (): Promise<boolean> => {
+      if (isHoldfast) await this.#drainUntilOn(name);
+      await observer.waitForHolder(steadyVip, (it) => it === 'n2');
+      return observer.holder(vips[0]) === name;
+    };
+    await until(isPlaced, { what: `${name} to hold ${vips[0]}` });
   }
 
   async #drainUntilOn(name: string): Promise<void> {
