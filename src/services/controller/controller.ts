@@ -151,7 +151,8 @@ export class Controller {
         const startedAt = clock.now();
         const error = await this.#runSession(target).catch((thrown: unknown) => thrown);
         // An API server's own answer explains more than another's refused connection.
-        if (failure === null || error instanceof ApiError) failure = explain(target, error);
+        if (failure === null || error instanceof ApiError || isOtherCa(error))
+          failure = explain(target, error);
         hasWorked ||= this.#session !== null && clock.now() - startedAt > PROBE_MS;
         this.#session = null;
       }
@@ -357,7 +358,16 @@ function targetsOf({ servers, connection }: ControllerConfig): Target[] {
   ];
 }
 
+function isOtherCa(error: unknown): boolean {
+  const { code = '' } = (error ?? {}) as NodeJS.ErrnoException;
+  return /SELF_SIGNED_CERT|UNABLE_TO_(?:VERIFY_LEAF|GET_ISSUER)|CERT_SIGNATURE_FAILURE/.test(code);
+}
+
 function explain({ server }: Target, error: unknown): string {
+  if (isOtherCa(error)) {
+    const remedy = 'if Kubernetes was installed anew, run `holdfast kubernetes connect`';
+    return `${server} has a certificate from another CA (${describeError(error)}); ${remedy}`;
+  }
   const isDenied = error instanceof ApiError && [401, 403].includes(error.status);
   const hint = isDenied ? '; run `holdfast kubernetes set` to renew its account' : '';
   return `${server}: ${describeError(error)}${hint}`;

@@ -3,7 +3,7 @@
  * They end with the lab.
  */
 import { generateKeyPairSync, randomUUID } from 'node:crypto';
-import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { Agent, request } from 'node:https';
 import { join } from 'node:path';
 import { text } from 'node:stream/consumers';
@@ -80,6 +80,13 @@ export class KubeApi {
   async killServer(): Promise<void> {
     this.server.signalGroup('SIGKILL');
     await this.server.ended;
+  }
+
+  /** Restarts the server with a new CA, as after `kubeadm reset` and `init`. */
+  async replaceCa(): Promise<void> {
+    await this.killServer();
+    for (const name of ['apiserver.crt', 'apiserver.key']) rmSync(this.#path(name));
+    await this.startServer();
   }
 
   /** A request as the administrator. PATCH sends a JSON merge patch. */

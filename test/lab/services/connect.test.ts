@@ -1,8 +1,10 @@
 /** What the `kubernetes` commands refuse and report, against real API servers. */
+
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { V1Namespace } from '@kubernetes/client-node';
 import type { ConnectedStatus } from '../../../src/cluster/kubernetes.ts';
+import { until } from '../harness/clock.ts';
 import { Cluster } from '../harness/cluster.ts';
 import { KubeApi } from '../harness/kube-api.ts';
 import { createLab } from '../harness/lab.ts';
@@ -105,4 +107,18 @@ test('connect and add-speakers', async (t) => {
       assert.match((await run(addSpeakers)).stderr, /belongs to a Helm release/);
     },
   );
+
+  await t.test('with a new CA, status advises a connect, and that works', async () => {
+    await api.replaceCa();
+    let status = '';
+    const advises = async (): Promise<boolean> => {
+      status = (await n1.cli(['status'])).stdout;
+      return /another CA.*run `holdfast kubernetes connect`/.test(status);
+    };
+    await until(advises, { everyMs: 500, what: 'the advice', saw: () => status });
+    assert.doesNotMatch(status, /use-system-ca/);
+    const { code, stderr } = await run('connect --class-only');
+    assert.equal(code, 0, stderr);
+    assert.doesNotMatch(await n1.must(['status']), /controller is failing/);
+  });
 });
