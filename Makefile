@@ -8,7 +8,7 @@ export NODE_COMPILE_CACHE := $(CURDIR)/.cache/tests
 node := node_modules/.bin/node
 runner := $(node) test/runner/main.ts $(if $(RECORD),--record) $(if $(LANES),--lanes=$(LANES))
 
-.PHONY: help docs site ok test test-packages test-vm sim mutants conformance unit-file lab soak campaign scenarios demo pictures build install uninstall \
+.PHONY: help format docs site ok test test-packages test-vm sim mutants conformance unit-file lab soak campaign scenarios demo pictures build install uninstall \
   bench bench-failover bench-idle bench-idle-services bench-stability bench-proposals bench-lb bench-relay bench-ipvs bench-storage cleanup setup \
   release release-tools publish audit \
   packages image tools root kubernetes test-all test-kubernetes test-kubernetes-vm demo-kubernetes bench-kubernetes bench-services bench-spread bench-service-probe bench-bgp bench-large-spec
@@ -20,9 +20,10 @@ help:
 	@echo
 	@echo 'Test:'
 	@echo '  make ok                   the fast gate: types, lint, unit tests and documentation checks'
+	@echo '  make format               format the code'
 	@echo '  make test                 what CI runs: the quick checks, the core labs and one Kubernetes cluster (root)'
 	@echo '  make test AREA=bgp        one area in full; CONTRIBUTING.md lists them (root)'
-	@echo '  make test-all             all areas; resumes after an interruption (root)'
+	@echo '  make test-all             all areas; resumes after an interruption, unless FRESH=1 (root)'
 	@echo '  make cleanup              remove what an interrupted lab left behind (root)'
 	@echo
 	@echo 'Test one level:'
@@ -88,6 +89,9 @@ ok:
 	@packaging/setup.sh unit
 	@$(node) --run ok
 
+format: setup
+	@node_modules/.bin/biome check --write .
+
 docs: setup
 	@$(node) packaging/docs/main.ts
 
@@ -102,7 +106,7 @@ test: setup
 	@$(runner) $(if $(AREA),--area='$(AREA)')
 
 test-all: setup
-	@$(runner) --all $(if $(RESUME),--resume)
+	@$(runner) --all $(if $(FRESH),--fresh)
 
 test-kubernetes: kubernetes build
 	@$(node) --test --test-reporter=spec --test-concurrency=1 'test/kubernetes/*.test.ts'
