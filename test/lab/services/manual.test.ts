@@ -75,7 +75,7 @@ before(async () => {
   }
   const connect = ['kubernetes', 'connect', '--crds', '--no-discovery'];
   await first.must([...connect, '--kubeconfig', api.kubeconfig]);
-  await kubectl('create namespace ingress-nginx');
+  await kubectl('create namespace traefik');
   await kubectl('label namespace default tier=gold');
   client = await Sampler.start(lab.client);
 });
@@ -152,7 +152,7 @@ test('services.md: each example gets its address, and serves a client', async (t
   await untilAddress('web', '10.0.0.200');
   await untilAddress('dns', '10.0.0.210');
   await untilAddress('dns-admin', '10.0.0.210');
-  await untilAddress('ingress-nginx-controller', '10.0.0.211', 'ingress-nginx');
+  await untilAddress('traefik', '10.0.0.211', 'traefik');
 
   await untilReplies(['tcp', '10.0.0.200', 80], fromBothPods);
   await untilReplies(['tcp', '10.0.0.210', 53], fromBothPods);
