@@ -93,7 +93,10 @@ function synOf({ token, family, link, linkAt }: Pair, fromAt: number, toAt: numb
 function replyTo(syn: Segment): Segment {
   return {
     ...syn,
-    ...{ from: syn.to, to: syn.from, fromPort: syn.toPort, toPort: syn.fromPort },
+    from: syn.to,
+    to: syn.from,
+    fromPort: syn.toPort,
+    toPort: syn.fromPort,
     flags: TcpFlag.syn | TcpFlag.ack,
     acknowledges: syn.sequence + 1,
   };

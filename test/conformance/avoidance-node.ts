@@ -76,11 +76,13 @@ const specs = {
   admitting: { loadBalancerSourceRanges: ['10.0.0.2/32', '10.0.0.2/31', 'fd00::2/128'] },
   refusing: { loadBalancerSourceRanges: ['10.9.0.0/16', 'fd09::/64'] },
   local: {
-    ...{ externalTrafficPolicy: 'Local', internalTrafficPolicy: 'Local' },
+    externalTrafficPolicy: 'Local',
+    internalTrafficPolicy: 'Local',
     healthCheckNodePort: NODE_PORT + 1,
   },
   restricted: {
-    ...{ externalTrafficPolicy: 'Local', healthCheckNodePort: NODE_PORT + 2 },
+    externalTrafficPolicy: 'Local',
+    healthCheckNodePort: NODE_PORT + 2,
     loadBalancerSourceRanges: ['10.244.1.0/24', 'fd44:2::/64'],
   },
 };

@@ -33,8 +33,13 @@ test('a redirect applies to its sources, apart from the exceptions', async () =>
   run('nft flush ruleset');
   const [address, port] = ['10.244.3.2', 8080];
   const redirect = {
-    ...{ address, port, protocol: 'udp', mark: 0, targets: [{ address: '10.244.2.2', port }] },
-    ...{ sources: ['10.244.1.2', '10.0.0.2'], except: ['10.0.0.2'] },
+    address,
+    port,
+    protocol: 'udp',
+    mark: 0,
+    targets: [{ address: '10.244.2.2', port }],
+    sources: ['10.244.1.2', '10.0.0.2'],
+    except: ['10.0.0.2'],
   };
   const rules = { steered: [redirect], hairpins: [], avoided: [], resetPods: [], resetHosts: [] };
   await kernel.apply(rules, patienceMs);

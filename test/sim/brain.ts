@@ -49,9 +49,16 @@ const TOKEN = 'simtok';
 const FOR_EVER_MS = 8.64e15;
 const CLUSTER = 'simulated';
 const connection: KubernetesConnection = {
-  ...{ id: CLUSTER, tokenHash: '', server: '', serverName: '', caCertificate: '' },
-  ...{ loadBalancerClass: '', isDefault: true, addsBackends: false },
-  ...{ apiServers: [], nonMemberNodes: [] },
+  id: CLUSTER,
+  tokenHash: '',
+  server: '',
+  serverName: '',
+  caCertificate: '',
+  loadBalancerClass: '',
+  isDefault: true,
+  addsBackends: false,
+  apiServers: [],
+  nonMemberNodes: [],
 };
 
 /** The first log of a cluster whose voters are `first`. */

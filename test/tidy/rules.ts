@@ -754,6 +754,7 @@ export const bannedInSources: readonly Banned[] = [
 ];
 
 export const bannedEverywhere: readonly Banned[] = [
+  { pattern: /^ *\.\.\.\{ .* \},$/m, except: [], why: 'write plain properties, one on each line' },
   {
     pattern: /\bas any\b|:\s*any\s*[;,)=|[\]{]|:\s*any$|<any>/m,
     except: [],

@@ -29,12 +29,26 @@ const ANSWER_MS = 20_000;
 
 function frontendAt(vip: string): FrontendSpec {
   return {
-    ...{ name: 'api', vip, port: SERVED_PORT, protocol: 'tcp', dataPath: 'auto' },
-    ...{ scheduler: 'round-robin', prefer: 'any', http: null },
+    name: 'api',
+    vip,
+    port: SERVED_PORT,
+    protocol: 'tcp',
+    dataPath: 'auto',
+    scheduler: 'round-robin',
+    prefer: 'any',
+    http: null,
     backends: { members: { port: SERVED_PORT }, drainedMembers: [], static: [] },
     healthCheck: {
-      ...{ type: 'tcp', intervalMs: 5_000, timeoutMs: 5_000, rise: 1, fall: 5 },
-      ...{ path: '/', expectStatus: 200, caFile: null, systemTrust: false, serverName: null },
+      type: 'tcp',
+      intervalMs: 5_000,
+      timeoutMs: 5_000,
+      rise: 1,
+      fall: 5,
+      path: '/',
+      expectStatus: 200,
+      caFile: null,
+      systemTrust: false,
+      serverName: null,
     },
   };
 }

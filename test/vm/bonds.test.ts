@@ -63,7 +63,11 @@ async function selfTests(mode: string, at: number): Promise<readonly (readonly u
     const common = { port: PORT, weight: 1, mode: 'masquerade', fresh: true, alive: true } as const;
     const members = [1, 2].map((it) => ({ ...common, name: `n${it}`, address: `${net}${it}` }));
     return {
-      ...{ name: net, address: `${net}100`, port: PORT, protocol: 'tcp', scheduler: 'round-robin' },
+      name: net,
+      address: `${net}100`,
+      port: PORT,
+      protocol: 'tcp',
+      scheduler: 'round-robin',
       backends: members,
       relay: { link: 'eth0', leads: true, ownFirst: false, members, macs },
     };

@@ -24,9 +24,16 @@ export function rulesOf(route: GatewayRoute, foreign: readonly ListedRule[]): Ro
   const { family, slot } = route;
   const table = FIRST_TABLE + slot;
   const rule = (at: number, kind: MarkKind | null, fields: Partial<RoutingRule>): RoutingRule => ({
-    ...{ family, priority: FIRST_PRIORITY + at, protocol: RTPROT_KERNEL },
+    family,
+    priority: FIRST_PRIORITY + at,
+    protocol: RTPROT_KERNEL,
     ...(kind === null ? { mark: 0, mask: 0 } : { mark: markOf(kind, slot), mask: MARK_MASK }),
-    ...{ iif: '', from: null, to: null, table: 0, skipsDefaultRoute: false, goto: 0 },
+    iif: '',
+    from: null,
+    to: null,
+    table: 0,
+    skipsDefaultRoute: false,
+    goto: 0,
     ...fields,
   });
   const skipped = foreign.filter((it) => it.family === family && isSkippedByEgress(it));

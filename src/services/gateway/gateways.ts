@@ -106,7 +106,10 @@ export class Gateways {
       return [{ route, code: 'service-gateway-failing', message, remedy }];
     });
     return [...failed, ...this.#problems()].map(({ route, code, message, remedy }) => ({
-      ...{ pool: route.pool, family: route.family, interface: route.interface, message },
+      pool: route.pool,
+      family: route.family,
+      interface: route.interface,
+      message,
       isFault: code !== 'service-gateway-setting',
       hint: remedy ?? "check the pool's `gateway`, and the VLAN of the switch port",
     }));

@@ -34,8 +34,15 @@ export function gatewayRoutes(
         .slice(0, MAX_SUBNETS);
       return [
         {
-          ...{ pool: pool.name, slot, family, gateway: address, ranges, subnets },
-          ...{ interface: link.name, index: link.index, hasAddress: own.length > 0 },
+          pool: pool.name,
+          slot,
+          family,
+          gateway: address,
+          ranges,
+          subnets,
+          interface: link.name,
+          index: link.index,
+          hasAddress: own.length > 0,
           isNodeLink: link.addresses.some((it) => it.address === ownAddress),
         },
       ];

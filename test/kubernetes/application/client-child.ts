@@ -34,8 +34,14 @@ function send(vip: string): void {
   if (isStopped) return;
   const path = `/request-${process.pid}-${requests.length}`;
   const request: Request = {
-    ...{ vip, path, startedAt: monotonicMs(), connectedAt: null, localPort: null },
-    ...{ endedAt: null, error: null, body: '' },
+    vip,
+    path,
+    startedAt: monotonicMs(),
+    connectedAt: null,
+    localPort: null,
+    endedAt: null,
+    error: null,
+    body: '',
   };
   requests.push(request);
   const end = (error: string | null): void => {

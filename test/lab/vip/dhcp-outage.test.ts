@@ -21,7 +21,10 @@ test('only the time without a DHCP lease is downtime', async () => {
   const router = new HomeRouter(lab.client);
   const restartKea = (owner: string): Promise<void> =>
     router.startKea({
-      ...{ subnet: '10.77.0.0/24', first: '10.77.0.140', last: '10.77.0.159', authoritative: true },
+      subnet: '10.77.0.0/24',
+      first: '10.77.0.140',
+      last: '10.77.0.159',
+      authoritative: true,
       reservations: [{ 'hw-address': clientMac(owner), 'ip-address': lab.vip }],
     });
   const untilVerdict = (isDown: boolean): Promise<unknown> =>

@@ -45,9 +45,17 @@ class Fleet extends TestCluster {
     const others = (await this.state()).kubernetes?.memberNodes?.filter((it) => it.id !== id);
     const { drainHoldImage } = this;
     const connection = {
-      ...{ id: 'k', tokenHash: '', server: '', serverName: '', caCertificate: '' },
-      ...{ loadBalancerClass: '', isDefault: true, addsBackends: true },
-      ...{ apiServers: [], nonMemberNodes: [], ...(drainHoldImage && { drainHoldImage }) },
+      id: 'k',
+      tokenHash: '',
+      server: '',
+      serverName: '',
+      caCertificate: '',
+      loadBalancerClass: '',
+      isDefault: true,
+      addsBackends: true,
+      apiServers: [],
+      nonMemberNodes: [],
+      ...(drainHoldImage && { drainHoldImage }),
       memberNodes: [...(others ?? []), { id, node: id, state }],
     };
     await this.propose({ type: 'set-kubernetes', connection, expectedId: '' });

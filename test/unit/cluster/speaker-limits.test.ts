@@ -154,8 +154,18 @@ test("a speaker's status reply cannot break or flood the status of a voter", asy
     return withFindings(whole, bounded ? listedFaults(bounded) : []);
   };
   const session = {
-    ...{ member: 'n2', peer: '10.0.0.1', localAs: 1, peerAs: 2, state: 'down', since: '' },
-    ...{ reason: 'refused', detail: 'a\u001bb', families: [], bfd: 'off', prefixes: 0, drops: 0 },
+    member: 'n2',
+    peer: '10.0.0.1',
+    localAs: 1,
+    peerAs: 2,
+    state: 'down',
+    since: '',
+    reason: 'refused',
+    detail: 'a\u001bb',
+    families: [],
+    bfd: 'off',
+    prefixes: 0,
+    drops: 0,
   };
 
   const invalid = [7, { bgp: { sessions: [null] } }, { hooks: { failures: Array(999).fill('') } }];

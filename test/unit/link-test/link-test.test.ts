@@ -29,7 +29,11 @@ import { ManualClock } from '../lb/manual-clock.ts';
 const ids = ['n1', 'n2', 'n3'];
 const macOf = (id: string): string => `02:00:00:00:00:0${id[1]}`;
 const vipAt = (address: string): Allocation => ({
-  ...{ address, pool: 'main', sharingKey: '', localMembers: null, isMovable: true },
+  address,
+  pool: 'main',
+  sharingKey: '',
+  localMembers: null,
+  isMovable: true,
   services: [{ key: 'default/web', uid: 'u', ports: [{ protocol: 'tcp', port: 80 }] }],
 });
 const [v4, v6] = [vipAt('10.0.0.200'), vipAt('fd00::200')];
@@ -37,9 +41,19 @@ const MINUTE_MS = 60_000;
 
 function memberOf(id: string, formatVersion = 10): Member {
   return {
-    ...{ id, name: id, address: `10.0.0.${id[1]}:7443`, role: 'voter', joinsAs: 'voter' },
-    ...{ publicKeyHash: id, priority: 0, draining: false, version: '', certExpires: '' },
-    ...{ formatVersion, macs: [macOf(id)], joinedIndex: 1 },
+    id,
+    name: id,
+    address: `10.0.0.${id[1]}:7443`,
+    role: 'voter',
+    joinsAs: 'voter',
+    publicKeyHash: id,
+    priority: 0,
+    draining: false,
+    version: '',
+    certExpires: '',
+    formatVersion,
+    macs: [macOf(id)],
+    joinedIndex: 1,
   };
 }
 
@@ -129,8 +143,15 @@ class Model {
       prefixLength: 24,
     }));
     const link = {
-      ...{ index: 2, name: 'eth0', mac: macOf(id), up: true, loopback: false, addresses },
-      ...{ carrierChanges: 0, carriers: [], defaultRouteOf: [] },
+      index: 2,
+      name: 'eth0',
+      mac: macOf(id),
+      up: true,
+      loopback: false,
+      addresses,
+      carrierChanges: 0,
+      carriers: [],
+      defaultRouteOf: [],
     };
     const open = () => {
       const inbox: Buffer[] = [];
@@ -282,7 +303,10 @@ test('rebalancing uses only the paths that have passed', () => {
       linkPaths([subjectOf(v4)], ids, (from) => (from === filtered ? 'source' : 'passed')),
     ];
     const hostOf = (id: string): Host => ({
-      ...{ stability: 'steady', refuses: new Set(), fault: null, unserved: new Set() },
+      stability: 'steady',
+      refuses: new Set(),
+      fault: null,
+      unserved: new Set(),
       usesConntrack: true,
       forwardsTo: (to, vip) => pathBetween(paths, vip, id, to).carriesNew,
     });

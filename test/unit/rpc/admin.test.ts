@@ -252,7 +252,9 @@ const samples: {
         nodeId: 'b',
         plans: [
           {
-            ...{ node: 'n3', address: '10.0.0.3', port: 10_250 },
+            node: 'n3',
+            address: '10.0.0.3',
+            port: 10_250,
             avoided: [{ address: '10.96.0.9', protocol: 'udp', port: 53, endpoint: '10.244.3.2' }],
             resetPods: ['10.244.3.2'],
             resetHosts: ['10.0.0.3'],

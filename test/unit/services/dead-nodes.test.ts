@@ -95,7 +95,10 @@ class Fixture {
     });
     const node = {
       view: () => ({
-        ...{ selfId, term: this.term, leader: 'n1', quorum: this.members.has('n1') },
+        selfId,
+        term: this.term,
+        leader: 'n1',
+        quorum: this.members.has('n1'),
         ownTermApplied: selfId === 'n1',
         role: selfId === 'n1' ? 'leader' : 'follower',
         state: { members, kubernetes: selfId === this.laggingId ? undefined : this.connection },

@@ -88,9 +88,16 @@ test('only the option lets it change pods, and it allows no deletion or eviction
 
 test('the option is stored, and waits for members that understand it', () => {
   const plain = {
-    ...{ id: 'k', tokenHash: '', server: '', serverName: '', caCertificate: '' },
-    ...{ loadBalancerClass: '', isDefault: true, addsBackends: true },
-    ...{ apiServers: [], nonMemberNodes: [] },
+    id: 'k',
+    tokenHash: '',
+    server: '',
+    serverName: '',
+    caCertificate: '',
+    loadBalancerClass: '',
+    isDefault: true,
+    addsBackends: true,
+    apiServers: [],
+    nonMemberNodes: [],
   };
   const formats = [plain, { ...plain, marksDeadPods: true }].map((connection) => {
     const command = { type: 'set-kubernetes', connection, expectedId: '' } as const;

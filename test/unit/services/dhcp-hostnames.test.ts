@@ -18,7 +18,9 @@ function run(hostname: string): readonly unknown[] {
     pools: [
       { name: 'lan', addresses: [], namespaces: [], autoAssign: true, interface: null, dhcp: true },
     ],
-    ...{ vips: [], backends: [], nodeIds: [] },
+    vips: [],
+    backends: [],
+    nodeIds: [],
     lan: { clusterId: 'c', leases, mappings: [], requests: null },
   } as unknown as ControllerConfig;
   const annotations = { 'holdfast/dhcp-hostname': hostname };

@@ -50,8 +50,13 @@ function run(name: string, object: V1Service, given: Given = {}) {
       return { id: `m${i}`, name: `n${i}`, address: `10.0.0.${i}`, isBackend: true };
     }),
     pools: spec.pools?.map((it) => ({ ...it, ...pool })),
-    ...{ vips: [vip], backends: [], nodeIds: [], notReadyIds: [], servers: [] },
-    ...{ findings: noFindings, format: 11 },
+    vips: [vip],
+    backends: [],
+    nodeIds: [],
+    notReadyIds: [],
+    servers: [],
+    findings: noFindings,
+    format: 11,
     openVips: { vips: openVipsOf(spec), holderId: 'm1', isIpvsMode: false, failing: [] },
   } as unknown as ControllerConfig;
   const service = summarizeService(

@@ -42,7 +42,11 @@ function plan(given: Case = {}) {
     connection: { apiServers: [], nonMemberNodes: [] },
     members: [1, 2].map((i) => ({ id: `m${i}`, name: `n${i}`, address: `10.0.0.${i}` })),
     pools: [{ ...pool, interface: null, ...given.pool }],
-    ...{ vips: ['10.0.0.100'], backends: [], nodeIds: [], findings: noFindings, format: 10 },
+    vips: ['10.0.0.100'],
+    backends: [],
+    nodeIds: [],
+    findings: noFindings,
+    format: 10,
     ...given.config,
   } as unknown as ControllerConfig;
   const spec = { type: 'LoadBalancer', ports: [{ port: 80 }], externalTrafficPolicy: policy };

@@ -23,8 +23,14 @@ import { PoolPlaces } from '../../../src/services/holder/pool-places.ts';
 import type { Link } from '../../../src/vip/ports.ts';
 
 const link = (index: number, name: string, cidrs: readonly string[]): Link => ({
-  ...{ index, name, mac: `02:00:00:00:00:0${index}`, up: true, loopback: false },
-  ...{ carrierChanges: 0, carriers: [], defaultRouteOf: index === 1 ? [4, 6] : [] },
+  index,
+  name,
+  mac: `02:00:00:00:00:0${index}`,
+  up: true,
+  loopback: false,
+  carrierChanges: 0,
+  carriers: [],
+  defaultRouteOf: index === 1 ? [4, 6] : [],
   addresses: cidrs.map((cidr) => {
     const [address = '', length] = cidr.split('/');
     return { address, prefixLength: Number(length) };
@@ -37,7 +43,10 @@ const links = [
 ];
 
 const pool = (fields: Partial<PoolSpec>): PoolSpec => ({
-  ...{ name: 'dmz', namespaces: [], interface: 'dmz', autoAssign: true },
+  name: 'dmz',
+  namespaces: [],
+  interface: 'dmz',
+  autoAssign: true,
   addresses: ['10.0.50.16/28', 'fd50::200-fd50::220'],
   ...fields,
 });

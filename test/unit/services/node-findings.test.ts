@@ -23,8 +23,14 @@ const members = [1, 2].map((i) => {
 const allAlive = { kubelets: [], silent: [], suspected: [], confirmed: [] };
 const config = {
   connection: { apiServers: [], nonMemberNodes: [] },
-  ...{ members, pools: [{ ...pool, interface: null }], vips: [], backends: [], nodeIds: [] },
-  ...{ findings: noFindings, deadNodes: allAlive, format: 10 },
+  members,
+  pools: [{ ...pool, interface: null }],
+  vips: [],
+  backends: [],
+  nodeIds: [],
+  findings: noFindings,
+  deadNodes: allAlive,
+  format: 10,
 } as unknown as ControllerConfig;
 
 /** The Services `dns`, with pods on n1 to n3, and `web`, with one on n1. */

@@ -31,7 +31,12 @@ function allocate(policy: string, more: Partial<ControllerConfig> = {}): SetAllo
   const config = {
     connection: { apiServers: [], nonMemberNodes: [] },
     members: ids.map((id, at) => ({ id, name: id, address: `10.0.0.${at + 1}` })),
-    ...{ pools: [pool], vips: [], backends: [], findings: noFindings, format: 9, ...more },
+    pools: [pool],
+    vips: [],
+    backends: [],
+    findings: noFindings,
+    format: 9,
+    ...more,
   } as unknown as ControllerConfig;
   const { changes } = reconcile(config, new Map(), {
     services: [defined(service, 'a Service')],

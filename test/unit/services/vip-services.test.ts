@@ -56,8 +56,13 @@ function run(services: readonly Service[], given: Given = {}) {
     members: [1, 2].map((i) => {
       return { id: `m${i}`, name: `n${i}`, address: `10.0.0.${i}`, isBackend: true };
     }),
-    ...{ pools: spec.pools, vips: [vip], backends: [], nodeIds: [], servers: [] },
-    ...{ findings, format: 11 },
+    pools: spec.pools,
+    vips: [vip],
+    backends: [],
+    nodeIds: [],
+    servers: [],
+    findings,
+    format: 11,
     openVips: { vips: openVipsOf(spec, [7443]), holderId: 'm1', isIpvsMode, failing: [] },
   } as unknown as ControllerConfig;
   const { changes, outcomes } = reconcile(config, new Map<string, Allocation>(), {

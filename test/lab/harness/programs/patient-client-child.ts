@@ -90,8 +90,14 @@ function udp(attempt: Attempt, end: (error: string | null) => void): () => void 
 
 function open(target: Target): void {
   const attempt: Attempt = {
-    ...{ target, startedAt: monotonicMs(), endedAt: null, acceptedAt: null },
-    ...{ node: null, error: null, sent: 0, replies: 0 },
+    target,
+    startedAt: monotonicMs(),
+    endedAt: null,
+    acceptedAt: null,
+    node: null,
+    error: null,
+    sent: 0,
+    replies: 0,
   };
   attempts.push(attempt);
   const end = (error: string | null): void => {
