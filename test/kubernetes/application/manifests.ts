@@ -169,9 +169,7 @@ export function manifests(site: Site): string {
       spec: {
         addresses: [`${site.steadyVip}/32`],
         autoAssign: false,
-        preferredNodeSelectors: [
-          { weight: 1, preference: { matchLabels: { 'kubernetes.io/hostname': 'n2' } } },
-        ],
+        nodeSelectors: [{ matchLabels: { 'kubernetes.io/hostname': 'n2' } }],
       },
     },
     service(traefik, { type: 'LoadBalancer' }, steadyService, { 'holdfast/pool': 'steady' }),
