@@ -252,9 +252,12 @@ async function freePort(): Promise<number> {
   }
 }
 
-/** Its time stands still, so no token bucket refills, however slow the machine is. */
-export function stoppedClock(): Clock {
+/** Its time passes only on request, so token buckets refill alike on every machine. */
+export function stoppedClock(): Clock & { advance(ms: number): void } {
   const clock = systemClock();
-  const now = clock.now();
-  return { ...clock, now: () => now };
+  let now = clock.now();
+  const advance = (ms: number): void => {
+    now += ms;
+  };
+  return { ...clock, now: () => now, advance };
 }

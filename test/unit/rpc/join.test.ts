@@ -137,9 +137,10 @@ test(
     const cluster = await TestCluster.create();
     t.after(() => cluster.close());
     let asked = 0;
+    const serverClock = stoppedClock();
     const a = await cluster.start({
       id: 'a',
-      clock: stoppedClock(),
+      clock: serverClock,
       operations: {
         admit: () => {
           asked += 1;
@@ -155,6 +156,8 @@ test(
     for (let i = 0; i < 10; i++) {
       await assert.rejects(requestAdmission(attempt), hasCode('token-expired'));
     }
+    // Enough for more handshakes, but not for another guess.
+    serverClock.advance(1_000);
     await assert.rejects(requestAdmission(attempt), hasCode('too-many-attempts'));
 
     assert.equal(asked, 10);
