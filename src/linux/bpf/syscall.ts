@@ -11,6 +11,7 @@ import {
   closeFd,
   Errno,
   KernelError,
+  lastErrno,
   syscallBpf,
   unless,
   withoutSignals,
@@ -24,6 +25,7 @@ const Command = {
   mapLookup: 1,
   mapUpdate: 2,
   mapDelete: 3,
+  mapNextKey: 4,
   programLoad: 5,
   programAttach: 8,
   programDetach: 9,
@@ -71,6 +73,11 @@ const LOAD_ATTEMPTS = 50;
 const VERIFIER_LOG_BYTES = 8 * 1024 * 1024;
 const REPORTED_LOG_BYTES = 16 * 1024;
 const VERIFIER_FIGURES = /^(processed \d+ insns|verification time|stack depth|$)/;
+
+/** Reused, because each renewal of a lease or a grant queries the TCX chains. */
+const queryAttributes = Buffer.alloc(64);
+const queriedIds = Buffer.alloc(4 * CHAIN_MAX);
+const queriedIdsAddress = addressOf(queriedIds);
 
 export type TcxHook = typeof TCX_INGRESS | typeof TCX_EGRESS;
 export const Tcx = { ingress: TCX_INGRESS, egress: TCX_EGRESS } as const;
@@ -151,6 +158,33 @@ export function replaceInMap(map: number, key: Uint8Array, value: Uint8Array): b
 /** Fills `value` with what is stored under `key`. */
 export function lookUpMap(map: number, key: Uint8Array, value: Uint8Array): void {
   bpf(Command.mapLookup, mapAttributes(map, key, value), 'read a BPF map', [key, value]);
+}
+
+/** A prepared {@link lookUpMap} for polling. Calling it returns whether `key` exists. */
+export function preparedLookup(map: number, key: Uint8Array, value: Uint8Array): () => boolean {
+  const attributes = mapAttributes(map, key, value);
+  const keep = [key, value];
+  return () => finds(Command.mapLookup, attributes, keep);
+}
+
+/** A prepared test of whether a hash map has any entry, which is far cheaper than reading it. */
+export function preparedHasEntries(map: number, { keyBytes }: MapShape): () => boolean {
+  const firstKey = Buffer.alloc(keyBytes);
+  // Without a key, the call returns the first one.
+  const attributes = Buffer.alloc(32);
+  attributes.writeUInt32LE(map, 0);
+  attributes.writeBigUInt64LE(addressOf(firstKey), 16);
+  const keep = [firstKey];
+  return () => finds(Command.mapNextKey, attributes, keep);
+}
+
+/** A missing key is common, and an error with its stack would cost more than the call. */
+function finds(command: number, attributes: Buffer, keep: readonly Uint8Array[]): boolean {
+  inFlight.buffers = keep;
+  if (syscallBpf(syscallNumber(), command, attributes, attributes.length) >= 0) return true;
+  const errno = lastErrno();
+  if (errno === Errno.ENOENT) return false;
+  throw new KernelError('read a BPF map', errno);
 }
 
 /** Returns all keys and values of a hash map, with one system call (Linux 5.6). */
@@ -267,15 +301,13 @@ export interface TcxChain {
  * (before Linux 6.6).
  */
 export function queryTcx(interfaceIndex: number, hook: TcxHook): TcxChain | null {
-  const ids = new Uint32Array(CHAIN_MAX);
-  const attributes = Buffer.alloc(64);
+  const attributes = queryAttributes.fill(0);
   attributes.writeUInt32LE(interfaceIndex, 0);
   attributes.writeUInt32LE(hook, 4);
-  const idBytes = new Uint8Array(ids.buffer);
-  attributes.writeBigUInt64LE(addressOf(idBytes), 16);
+  attributes.writeBigUInt64LE(queriedIdsAddress, 16);
   attributes.writeUInt32LE(CHAIN_MAX, 24);
   try {
-    bpf(Command.programQuery, attributes, 'list TCX programs', [idBytes]);
+    bpf(Command.programQuery, attributes, 'list TCX programs');
   } catch (error) {
     if (!(error instanceof KernelError)) throw error;
     const nothing: readonly number[] = [Errno.ENOENT, Errno.ENODEV];
@@ -284,7 +316,9 @@ export function queryTcx(interfaceIndex: number, hook: TcxHook): TcxChain | null
     throw error;
   }
   const count = attributes.readUInt32LE(24);
-  return { ids: [...ids.subarray(0, count)], revision: attributes.readBigUInt64LE(56) };
+  const ids: number[] = [];
+  for (let at = 0; at < count; at++) ids.push(queriedIds.readUInt32LE(4 * at));
+  return { ids, revision: attributes.readBigUInt64LE(56) };
 }
 
 /**

@@ -84,6 +84,7 @@ const scratch = {
   buffer: Buffer.alloc(FRAME_BYTES),
   from: Buffer.alloc(ADDRESS_BYTES),
   fromLength: new Uint32Array(1),
+  to: Buffer.alloc(ADDRESS_BYTES),
 };
 
 /** The socket's pending inbound frames. Each is valid only until the next read from any socket. */
@@ -127,9 +128,12 @@ export function closePacketSocket(fd: number): void {
   close(fd, () => undefined);
 }
 
-/** struct sockaddr_ll: family, protocol (network order), index, type, packet type, MAC. */
+/**
+ * struct sockaddr_ll: family, protocol (network order), index, type, packet type, MAC. Valid until
+ * the next call.
+ */
 function packetAddress(index: number, ethertype: number): Buffer {
-  const address = Buffer.alloc(ADDRESS_BYTES);
+  const address = scratch.to.fill(0);
   address.writeUInt16LE(AF_PACKET, 0);
   address.writeUInt16BE(ethertype, 2);
   address.writeInt32LE(index, 4);

@@ -26,6 +26,7 @@ export function monotonicNow(): Millis {
 
 function read(clock: number): Millis {
   assert(clockGetTime(clock, timespec) === 0, 'the kernel has no monotonic clock');
-  const [low = 0, high = 0, nanoseconds = 0] = timespec;
-  return (high * 2 ** 32 + low) * 1000 + nanoseconds / 1e6;
+  // Destructuring would allocate an iterator.
+  const seconds = (timespec[1] ?? 0) * 2 ** 32 + (timespec[0] ?? 0);
+  return seconds * 1000 + (timespec[2] ?? 0) / 1e6;
 }

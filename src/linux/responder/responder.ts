@@ -32,6 +32,7 @@ import {
   lookUpMap,
   type MapShape,
   MapType,
+  preparedHasEntries,
   readMap,
   updateMap,
 } from '../bpf/syscall.ts';
@@ -119,6 +120,7 @@ class EbpfResponder implements Responder {
     claims: createMap(CLAIMS),
     cells: createMap(CELLS),
   };
+  readonly #hasClaims = preparedHasEntries(this.#maps.claims, CLAIMS);
   readonly #deadline = new KernelDeadline(this.#maps.cells, Cell.holdDeadline);
   readonly #grant = new KernelDeadline(this.#maps.cells, Cell.grantDeadline);
   readonly #sole = new KernelDeadline(this.#maps.cells, Cell.soleDeadline);
@@ -270,6 +272,7 @@ class EbpfResponder implements Responder {
   }
 
   claims(): readonly Claim[] {
+    if (!this.#hasClaims()) return [];
     return readMap(this.#maps.claims, CLAIMS).map(([key, value]) => {
       deleteFromMap(this.#maps.claims, key);
       return {

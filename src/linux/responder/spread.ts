@@ -12,9 +12,9 @@ import {
   addToMap,
   createMap,
   deleteFromMap,
-  lookUpMap,
   type MapShape,
   MapType,
+  preparedLookup,
   updateMap,
 } from '../bpf/syscall.ts';
 import { Errno, unless } from '../libc.ts';
@@ -48,8 +48,9 @@ export class EbpfSpreads implements SpreadTable {
   };
   readonly attach: (index: number) => void;
   readonly #handovers: EbpfHandovers;
-  /** By interface. */
-  readonly #macs = new Map<number, ReadonlySet<string>>();
+  /** By interface and MAC, what reads a member's beacon counter into `#beaconCount`. */
+  readonly #readers = new Map<number, ReadonlyMap<string, () => boolean>>();
+  readonly #beaconCount = Buffer.alloc(PEERS.valueBytes);
   #outages = 0;
 
   constructor(handovers: EbpfHandovers, attach: (index: number) => void) {
@@ -77,12 +78,14 @@ export class EbpfSpreads implements SpreadTable {
   }
 
   setPeers(index: number, peers: readonly SpreadPeer[]): void {
-    const macs = new Set(peers.map(({ mac }) => mac));
-    for (const mac of this.#macs.get(index)?.difference(macs) ?? []) {
+    const readerOf = (mac: string): (() => boolean) =>
+      preparedLookup(this.maps.beacons, peerKey(index, mac), this.#beaconCount);
+    const readers = new Map(peers.map(({ mac }) => [mac, readerOf(mac)]));
+    for (const mac of new Set(this.#readers.get(index)?.keys()).difference(readers)) {
       for (const map of [this.maps.peers, this.maps.beacons])
         unless([Errno.ENOENT], () => deleteFromMap(map, peerKey(index, mac)));
     }
-    this.#macs.set(index, macs);
+    this.#readers.set(index, readers);
     for (const { mac, state } of peers) {
       updateMap(this.maps.peers, peerKey(index, mac), u64(PEER_STATES[state]));
       addToMap(this.maps.beacons, peerKey(index, mac), u64(0));
@@ -104,9 +107,8 @@ export class EbpfSpreads implements SpreadTable {
   }
 
   beaconsFrom(index: number, mac: string): number {
-    const value = Buffer.alloc(8);
-    unless([Errno.ENOENT], () => lookUpMap(this.maps.beacons, peerKey(index, mac), value));
-    return value.readUInt32LE(0);
+    const read = this.#readers.get(index)?.get(mac);
+    return read?.() ? this.#beaconCount.readUInt32LE(0) : 0;
   }
 
   counts(address: string): ConnectionCounts {
