@@ -130,7 +130,9 @@ export class LinkMembers {
         const count = countOf(mac);
         if (count > (peer.beacons.get(mac) ?? count)) {
           this.#hear(peer, mac);
-          Object.assign(peer, { mac, beaconAt: this.#beaconsReadAt, nextRequestAt: NEVER });
+          peer.mac = mac;
+          peer.beaconAt = this.#beaconsReadAt;
+          peer.nextRequestAt = NEVER;
           peer.wasGone = false;
         }
         peer.beacons.set(mac, count);
@@ -145,9 +147,11 @@ export class LinkMembers {
    */
   async check(members: readonly Member[], delayMs: Millis = 0): Promise<void> {
     const now = this.#deps.clock.now();
-    const { active = [], quiet = [] } = Object.groupBy(this.#peersOf(members), ({ beaconAt }) =>
-      now - beaconAt < BEACON_VALID_MS ? 'active' : 'quiet',
-    );
+    const peers = this.#peersOf(members);
+    const isActive = ({ beaconAt }: Peer): boolean => now - beaconAt < BEACON_VALID_MS;
+    const isGreetingDue = now - this.#greetedAt >= GREET_EVERY_MS;
+    const quiet = peers.filter((peer) => !isActive(peer));
+    if (quiet.length === 0 && !isGreetingDue) return;
     const all = [...this.#peers.values()];
     // At the end of a partition, hosts without an agent must be found as soon as the others.
     const isCutOff = this.#isCutOff();
@@ -157,8 +161,8 @@ export class LinkMembers {
         ? contacts-- > 0
         : isCutOff || !peer.isSilent(GONE_MS) || now >= peer.nextRequestAt,
     );
-    const [next] = active.sort((a, b) => a.probedAt - b.probedAt);
-    const greeted = now - this.#greetedAt >= GREET_EVERY_MS ? next : undefined;
+    const [next] = peers.filter(isActive).sort((a, b) => a.probedAt - b.probedAt);
+    const greeted = isGreetingDue ? next : undefined;
     if (greeted !== undefined) this.#greetedAt = now;
     const unanswered = await this.#ping(greeted === undefined ? due : [...due, greeted]);
     const needsRequest = (peer: Peer): boolean => {
@@ -242,7 +246,9 @@ export class LinkMembers {
     return members.map((member) => {
       const peer = this.#peers.get(member.id) ?? new Peer(member);
       this.#peers.set(member.id, peer);
-      return Object.assign(peer, { member, usedAt: now });
+      peer.member = member;
+      peer.usedAt = now;
+      return peer;
     });
   }
 
@@ -267,6 +273,7 @@ export class LinkMembers {
   }
 
   async #request(peers: readonly Peer[], urgency: Urgency): Promise<void> {
+    if (peers.length === 0) return;
     const { clock, memberCount } = this.#deps;
     const oldestFirst = peers.toSorted((a, b) => a.nextRequestAt - b.nextRequestAt);
     const addresses = oldestFirst.map((peer) => this.#ipOf(peer));

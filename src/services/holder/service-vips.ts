@@ -396,9 +396,10 @@ export class ServiceVips implements GrantHolder {
     responder.arm([]);
     // Otherwise this host would be given VIPs again, only to refuse them.
     responder.retryBlocked?.();
-    const contained = guardedClock(clock, (callback) => {
-      if (this.#granted === granted) this.#contain(callback);
-    });
+    const contain = (step: () => void): void => {
+      if (this.#granted === granted) this.#contain(step);
+    };
+    const contained = guardedClock(clock, contain);
     const announcer = this.#deps.routing?.announcer('grant');
     const places = this.#findPlaces();
     const deps = { ...this.#deps, clock: contained, membersOn: this.#membersOn };
@@ -413,7 +414,7 @@ export class ServiceVips implements GrantHolder {
     const marker = this.#deps.responders?.marker;
     const lacksGrant = (): boolean => this.#keeper.lacksGrant();
     const spreader = new Spreader(
-      { ...deps, link, table: responder.spreads, holds, lacksGrant, marker },
+      { ...deps, link, table: responder.spreads, holds, lacksGrant, marker, contain },
       places,
     );
     const both: GrantedVipsDeps['handover'] = {

@@ -54,6 +54,8 @@ export interface SpreaderDeps {
   /** The members whose pods may be dead although their host answers, as in a shutdown. */
   readonly avoidedIds?: () => readonly NodeId[];
   readonly clock: Clock;
+  /** Runs a step as the clock runs timers, so that its errors affect only Service VIPs. */
+  readonly contain: (step: () => void) => void;
   readonly log: Logger;
   readonly selfId: NodeId;
   readonly link: AnnounceLink;
@@ -65,7 +67,10 @@ interface SpreadLink {
   rounds: number;
   /** Whether every live member has had time to be heard. */
   isSettled: boolean;
-  isBeaconing: boolean;
+  /** Null until the first one is sent. */
+  beacon: Uint8Array | null;
+  /** Null when the state or the link's VIPs have changed. */
+  blockedMacs: ReadonlySet<string> | null;
   /** Identifies the members in the kernel. */
   published: string;
 }
@@ -81,6 +86,10 @@ interface Entry {
   plan: string;
   hasOtherNodes: boolean;
   readonly routes: RouteEpoch;
+}
+
+function canServe({ joinsAs }: Member): boolean {
+  return joinsAs !== 'witness';
 }
 
 export class Spreader {
@@ -184,6 +193,7 @@ export class Spreader {
 
   #updateVip(address: string): void {
     const { clock, table, marker } = this.#deps;
+    for (const peers of this.#links.values()) peers.blockedMacs = null;
     const vip = this.#phase === 'stopped' ? undefined : this.#vip(address);
     const name = vip && this.#places.place(address, vip.pool).interface;
     const link = this.#places.links.find((it) => it.name === name);
@@ -195,7 +205,14 @@ export class Spreader {
     const members = this.#deps.membersOn(link);
     if (peers?.members !== members) {
       if (this.#links.size === 0) marker?.set(true);
-      peers = { members, rounds: 0, isSettled: false, isBeaconing: false, published: '' };
+      peers = {
+        members,
+        rounds: 0,
+        isSettled: false,
+        beacon: null,
+        blockedMacs: null,
+        published: '',
+      };
       this.#links.set(link.index, peers);
       this.#timer ??= clock.after(0, () => this.#round());
     }
@@ -277,7 +294,7 @@ export class Spreader {
   #round(): void {
     const { clock, selfId, table } = this.#deps;
     const startedAt = clock.now();
-    const all = this.#state.members.filter(({ joinsAs }) => joinsAs !== 'witness');
+    const all = this.#state.members.filter(canServe);
     // Each host begins with another member.
     const at = all.findIndex(({ id }) => id === selfId);
     const others = [...all.slice(at + 1), ...all.slice(0, Math.max(0, at))];
@@ -298,7 +315,10 @@ export class Spreader {
         );
         this.#expireRoutes(others);
         const avoided = this.#deps.avoidedIds?.() ?? [];
-        if (avoided.join() !== this.#avoided.join()) [this.#avoided, this.#updateAt] = [avoided, 0];
+        if (avoided.join() !== this.#avoided.join()) {
+          this.#avoided = avoided;
+          this.#updateAt = 0;
+        }
         if (changed.length > 0 || clock.now() >= this.#updateAt) this.#update();
         const delayMs = Math.max(0, startedAt + ROUND_MS - clock.now());
         this.#timer = this.#links.size > 0 ? clock.after(delayMs, () => this.#round()) : null;
@@ -318,7 +338,8 @@ export class Spreader {
 
   /** Updates the kernel's members at the end of a round. Returns whether anything changed. */
   #publish(link: SpreadLink, others: readonly Member[]): boolean {
-    const blocked = this.#blockedMacs(link, others);
+    link.blockedMacs ??= this.#blockedMacs(link);
+    const blocked = link.blockedMacs;
     const peers = link.members
       .spreadPeers(others)
       .map((peer): SpreadPeer => (blocked.has(peer.mac) ? { ...peer, state: 'unheard' } : peer));
@@ -332,18 +353,23 @@ export class Spreader {
   }
 
   /** A search that went to one of these members would end there, and its client would hang. */
-  #blockedMacs(link: SpreadLink, others: readonly Member[]): ReadonlySet<string> {
+  #blockedMacs(link: SpreadLink): ReadonlySet<string> {
     const vips = new Map<string, Allocation>();
     for (const [address, { peers }] of this.#entries) {
       const vip = peers === link ? this.#vip(address) : undefined;
       if (vip !== undefined) vips.set(subjectOf(vip), vip);
     }
-    const { paths } = this.#state;
+    const { paths, members } = this.#state;
     const isBlocked = ({ id }: Member): boolean =>
       [...vips.values()].some(
         (vip) => !pathBetween(paths, vip, this.#deps.selfId, id).carriesEstablished,
       );
-    return new Set(others.filter(isBlocked).flatMap(({ macs }) => macs));
+    return new Set(
+      members
+        .filter(canServe)
+        .filter(isBlocked)
+        .flatMap(({ macs }) => macs),
+    );
   }
 
   /** The first one waits until the responder knows all connections on the link. */
@@ -351,9 +377,9 @@ export class Spreader {
     const { name, mac } = peers.members.link;
     if (this.#phase !== 'running' || mac === null) return;
     const isPending = (entry: Entry): boolean => entry.peers === peers && entry.plan === '';
-    if (!peers.isBeaconing && [...this.#entries.values()].some(isPending)) return;
-    peers.isBeaconing = true;
-    this.#deps.link.send(name, this.#deps.table.beacon(mac));
+    if (peers.beacon === null && [...this.#entries.values()].some(isPending)) return;
+    peers.beacon ??= this.#deps.table.beacon(mac);
+    this.#deps.link.send(name, peers.beacon);
   }
 
   async #expire(): Promise<void> {
@@ -369,8 +395,8 @@ export class Spreader {
     }
   }
 
-  /** Continues in a timer, whose errors the clock confines to Service VIPs. */
+  /** Continues after a promise. */
   #resume(step: () => void): void {
-    if (this.#phase !== 'stopped') this.#deps.clock.after(0, step);
+    if (this.#phase !== 'stopped') this.#deps.contain(step);
   }
 }

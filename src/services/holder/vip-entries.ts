@@ -63,7 +63,13 @@ export class VipEntries {
   }
 
   in(...names: readonly Name[]): Entry[] {
-    return names.flatMap((name) => [...(this.#byName.get(name) ?? [])]);
+    // Called several times for each heartbeat, when these sets are usually empty.
+    const found: Entry[] = [];
+    for (const name of names) {
+      const entries = this.#byName.get(name);
+      if (entries?.size) found.push(...entries);
+    }
+    return found;
   }
 
   /** Returns the new state. */
