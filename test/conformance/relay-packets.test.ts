@@ -122,7 +122,15 @@ for (const { family, net, slot } of [
     expect({}, TC_ACT_UNSPEC);
     setLease(false);
     expect({ source }, TC_ACT_UNSPEC, { ttl: 1 });
-    expect({ source, ttl: 17, sequence: 2 ** 30 }, TC_ACT_OK);
+    expect({ source, ttl: 15, sequence: 2 ** 30 }, TC_ACT_OK);
+  });
+
+  test(`a packet that the holder has returned is offered to every member, IPv${family}`, () => {
+    configure([1, 2, 0]);
+    setLease(false);
+    expect({ source, ttl: 17 }, TC_ACT_REDIRECT, { ttl: 16 });
+    expect({ source, ttl: 15 }, TC_ACT_REDIRECT, { ttl: 14 });
+    expect({ source, ttl: 13 }, TC_ACT_OK);
   });
 
   test(`a member returns an unknown packet with an odd TTL, IPv${family}`, () => {

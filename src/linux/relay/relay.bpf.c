@@ -136,13 +136,28 @@ static __always_inline __u32 slot_of(const struct packet *packet, const struct f
   return slot % (1 << SLOT_BITS);
 }
 
+static __always_inline bool is_mid_flow_without_lease(const struct packet *packet) {
+  return !packet->is_icmp && !is_syn(packet) && !deadline_is_valid(CELL_LEASE_DEADLINE);
+}
+
+/*
+ * How many members of the order have declined. A client on this host that connected before the host
+ * joined still sends to the holder, so the first return says nothing about the order.
+ */
+static __always_inline __u32 declined_count(const struct packet *packet, enum origin origin) {
+  if (origin != RETURNED) return 0;
+  __u32 later_returns = (TTL_FIRST_RETURN - packet->ttl) / 2u;
+
+  return is_mid_flow_without_lease(packet) ? later_returns : later_returns + 1;
+}
+
 /* Finds the next stop in the connection's order, after the members that have declined. */
 static __always_inline struct route
 next_route(struct packet *packet, const struct frontend *frontend, enum origin origin) {
   __u32 eligible = frontend->alive;
   keep_branches_apart();
   if (is_syn(packet)) eligible = frontend->accepting;
-  __u32 declined = origin == RETURNED ? (TTL_FIRST_RETURN - packet->ttl) / 2u + 1 : 0;
+  __u32 declined = declined_count(packet, origin);
   struct route route = {.member = NO_MEMBER};
 
   packet->arg.index = frontend->first_slot + slot_of(packet, frontend);
@@ -229,10 +244,6 @@ static __always_inline int forward_probe(struct __sk_buff *skb, struct packet *p
   set_ttl(skb, packet, IPDEFTTL);
   probe->forwarded++;
   return redirect_to(skb, &probe->next_hop);
-}
-
-static __always_inline bool is_mid_flow_without_lease(const struct packet *packet) {
-  return !packet->is_icmp && !is_syn(packet) && !deadline_is_valid(CELL_LEASE_DEADLINE);
 }
 
 static __always_inline int dispatch(struct __sk_buff *skb, struct packet *packet,

@@ -2,10 +2,13 @@
  * No client hangs after a move on any data path, wherever it runs. The hosts have a CNI's filters,
  * and the agents have the unit's capabilities.
  */
+
 import assert from 'node:assert/strict';
 import { suite } from 'node:test';
+import { statusOf } from '../harness/agent-view.ts';
 import { apiServerPort } from '../harness/api-server.ts';
 import { asUnit } from '../harness/as-unit.ts';
+import { until } from '../harness/clock.ts';
 import { Cluster } from '../harness/cluster.ts';
 import { dropUnknownFlows } from '../harness/cni-rules.ts';
 import type { Host } from '../harness/host.ts';
@@ -124,3 +127,30 @@ function scenariosFor(vip: string): void {
 
 suite('IPv4', () => scenariosFor('10.77.0.100'));
 suite('IPv6', () => scenariosFor('fd77::100'));
+
+/** Waits until so many other members have answered the host's self-test of the relay. */
+async function untilRelays(host: Host, members: number): Promise<void> {
+  let reason = '';
+  await until(
+    async () => {
+      const [frontend] = (await statusOf(host)).frontends;
+      reason = frontend?.dataPathReason ?? '';
+      return frontend?.dataPath === 'relay' && reason.match(/\bn\d\b/g)?.length === members;
+    },
+    { everyMs: 200, what: `the relay of ${host.name}`, saw: () => reason },
+  );
+}
+
+suite('a host that joins', () => {
+  const scenario = scenarios({ hosts: 4, members: 3, ipv6: true, prepare: addPodNetwork });
+
+  scenario('keeps the relayed connections of its processes and pods', async (scene) => {
+    const holder = await scene.holder();
+    await untilRelays(holder, 2);
+    const joiner = scene.lab.host('n4');
+    await using clients = await ThreeClients.open(scene.lab, joiner);
+    await scene.cluster.join(joiner);
+    for (const host of scene.lab.hosts) await untilRelays(host, 3);
+    await clients.assertAlive();
+  });
+});
