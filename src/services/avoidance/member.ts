@@ -26,7 +26,7 @@ const PROXY_REFRESH_MS: Millis = 5_000;
 export interface AvoidingMemberDeps
   extends EnforcerDeps,
     OrphansDeps,
-    Omit<NodeWatchDeps, 'isFrozen'> {
+    Omit<NodeWatchDeps, 'isFrozen' | 'hasReported'> {
   readonly store: MapStore;
   readonly proxyKind: () => Omit<LocalProxy, 'settings'>;
   /** Never rejects. */
@@ -58,7 +58,14 @@ export class AvoidingMember {
 
   constructor(deps: AvoidingMemberDeps) {
     this.#deps = deps;
-    this.#watch = new NodeWatch({ ...deps, isFrozen: () => deps.store.isFrozen });
+    this.#watch = new NodeWatch({
+      ...deps,
+      isFrozen: () => deps.store.isFrozen,
+      hasReported: (node) =>
+        this.suspects.some(
+          (it) => it.kubelet.node === node && it.state === 'returning' && !it.affectsClients,
+        ),
+    });
     this.#enforcer = new Enforcer(deps);
     this.#orphans = new Orphans(deps);
   }

@@ -23,6 +23,8 @@ export interface NodeWatchDeps {
   readonly probe: (kubelet: MemberKubelet) => Promise<HostCondition>;
   /** Whether no API server runs, so that no kubelet can report its pods. */
   readonly isFrozen: () => boolean;
+  /** Whether a returning node's kubelet has reported its pods. */
+  readonly hasReported: (node: string) => boolean;
   /** By member; see boot-ids.ts. */
   readonly lastBootId: (id: string) => string | undefined;
   readonly currentBootId: (id: string) => string | undefined;
@@ -126,8 +128,12 @@ export class NodeWatch {
       const isProven = condition === 'refusing' || entry.misses >= this.#missesNeeded;
       const staysDown = isDown(entry) && now - entry.silentAt < GRACE_MS;
       const goesDown = !isDown(entry) && isSilent && isProven;
-      if (goesDown && entry.state === 'alive')
+      // An earlier reboot no longer matters once the node's endpoints are current.
+      const wasCurrent = entry.state === 'alive' || this.#deps.hasReported(entry.kubelet.node);
+      if (goesDown && wasCurrent) {
         entry.bootId = this.#deps.lastBootId(entry.kubelet.id);
+        entry.mayHaveRebooted = false;
+      }
       if (staysDown || goesDown) {
         entry.mayHaveRebooted ||= condition === 'refusing';
         entry.downAt = now;

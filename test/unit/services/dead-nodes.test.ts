@@ -300,6 +300,23 @@ for (const id of ['n4', 'n1']) {
   });
 }
 
+test('a node that has reported since its reboot is used again right after a partition', async () => {
+  const fixture = await Fixture.create('first');
+  fixture.stop('n4', 'refuses');
+  await fixture.run(3_000);
+  fixture.bootId = 'second';
+  fixture.start('n4');
+  for (const pods of [all.slice(0, 3), all]) {
+    fixture.setPods(pods);
+    await fixture.run(3_000);
+  }
+  fixture.stop('n4', 'silent');
+  assert.equal(await fixture.run(3_000), 'none 123');
+  fixture.start('n4');
+  assert.match(await fixture.run(3_000), /none$/);
+  assert.equal(fixture.alarm(), '');
+});
+
 test('without a boot ID, pods that have outlived their kubelet are used after a minute', async () => {
   const fixture = await Fixture.create();
   fixture.stop('n4', 'refuses');
