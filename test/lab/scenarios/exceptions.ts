@@ -38,6 +38,8 @@ const ANNOUNCEMENTS_MS = 2_000;
 const MOVE_SEEN_MS = 500;
 /** A restarted agent holds its VIPs again within this time. */
 const RETURN_MS = 2_500;
+/** All members know of a restarted kube-proxy within this time. */
+const PROXY_SEEN_MS = 5_000;
 /** TCP retransmits a SYN and a SYN-ACK after a second. */
 const HANDSHAKE_RETRY_MS = 1_500;
 /** The probe has compared all members by then. */
@@ -104,6 +106,12 @@ export const exceptions: readonly Exception[] = [
         )
       );
     },
+  },
+  {
+    name: 'A VIP that answers no probe counts as not forwarded while kube-proxy is down',
+    rules: [2],
+    limit: 'docs/design/service-probe.md#rare-cases',
+    applies: reportsOnlyEmptyPorts,
   },
   {
     name: 'For one grant after a lost quorum, the VIPs of such an agent count as held',
@@ -323,6 +331,23 @@ function faultsBefore(violation: Violation, history: History, kind: Step['kind']
   return periodsDuring(history, { since: alarmSince - ms, at: violation.sample?.at ?? 0 }).filter(
     ({ step, hosts }) => step?.kind === kind && hosts.includes(member),
   );
+}
+
+/** `add-port` gives a UDP Service a TCP port without endpoints, which the probe then uses. */
+function reportsOnlyEmptyPorts({ sample, at }: Violation, history: History): boolean {
+  const { unserved = [], holders = {} } = sample ?? {};
+  const edited = periodsDuring(history, { since: 0, at }).flatMap(({ step }) =>
+    step?.kind === 'add-port' ? step.service : [],
+  );
+  const silent = stateAt(history, at)
+    .services.filter(({ name, protocols }) => edited.includes(name) && !protocols.includes('tcp'))
+    .flatMap(vipsOf);
+  const withoutProxy = periodsDuring(history, { since: at - PROXY_SEEN_MS, at }).flatMap(
+    ({ step, hosts }) => (step?.kind === 'restart-kube-proxy' ? hosts : []),
+  );
+  const isExplained = (vip: string): boolean =>
+    silent.includes(vip) && withoutProxy.includes(holders[vip] ?? '');
+  return unserved.length > 0 && unserved.every(isExplained);
 }
 
 function firstGrantMs(history: History): number {

@@ -225,6 +225,17 @@ const always = (change: Partial<State>) => [[change, 0]] as const;
 const moving = (moved: string) => (at: number, vip: string) =>
   at >= 6 && vip === moved && [vip === api.vip ? 'n2' : 'n1'];
 
+test("rule 2 spares a VIP without a served TCP port while its holder's kube-proxy is down", () => {
+  const addPort = [{ kind: 'add-port', service: 'web' }, 1, 2] as const;
+  const restart = [{ kind: 'restart-kube-proxy', host: 'n2' }, 5, 12] as const;
+  const n2 = (at: number) => between(6, 12)(at) && { ...named, holders: { [service.vip]: 'n2' } };
+  const states = always({ services: [{ ...web, protocols: ['udp'] }] });
+  assert.deepEqual(broken({ n2, states, steps: [addPort, restart] }), []);
+  assert.deepEqual(broken({ n2, states, steps: [addPort] }), ['2 n2']);
+  assert.deepEqual(broken({ n2, states, steps: [restart] }), ['2 n2']);
+  assert.deepEqual(broken({ n2, steps: [addPort, restart] }), ['2 n2']);
+});
+
 test('rule 5: two hosts answer only for a kept VIP, just after one of them was cut off', () => {
   const both = (vip: string, second: number) => (at: number, asked: string) =>
     at === second && asked === vip && ['n1', 'n2'];
