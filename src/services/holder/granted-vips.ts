@@ -61,6 +61,8 @@ export interface GrantedVipsDeps {
   readonly membersOn: (link: Link) => LinkMembers;
   readonly responder: Responder;
   readonly handover: Pick<Handover, 'displace' | 'isReady'>;
+  /** Whether the previous agent's responder still answers for the sole VIPs being claimed. */
+  readonly isTakingOver?: () => boolean;
   /** Whether this host's service proxy can forward a VIP's traffic. */
   readonly canForward?: (address: string) => boolean;
 }
@@ -178,7 +180,8 @@ export class GrantedVips {
         keptPools.has(vip.pool) &&
         adoptionOrder(state, vip).includes(selfId);
       // The leader revokes a sole VIP when this agent stops or stalls, but can give it to no other.
-      const stays = staysAdopted || (vip !== undefined && entry.wasClaimed && this.#isSole(vip));
+      const isServed = entry.wasClaimed || this.#isInherited(entry);
+      const stays = staysAdopted || (vip !== undefined && isServed && this.#isSole(vip));
       if (stays) this.#want(vip, 'adopted');
       else this.#on(entry, vip === undefined ? 'freed' : 'revoked');
     }
@@ -216,8 +219,9 @@ export class GrantedVips {
    */
   dropLost(isOver: (address: string) => boolean): boolean {
     const { clock, log, responder } = this.#deps;
-    const lost = [...this.#entries.all()].filter(({ address, state, tenure, adoptedAt }) => {
-      if (tenure === 'exclusive') return false;
+    const lost = [...this.#entries.all()].filter((entry) => {
+      const { address, state, tenure, adoptedAt } = entry;
+      if (tenure === 'exclusive' || this.#isInherited(entry)) return false;
       const isSole = this.isSole(address);
       const isClaimed = isSole || this.controller.holds(address);
       if (isClaimed && !responder.isAnswering(address)) {
@@ -321,6 +325,11 @@ export class GrantedVips {
       if (!this.#tenures.sole.has(entry)) this.#on(entry, 'freed');
     this.#closeGone();
     return [...this.#tenures.sole].flatMap(({ vip }) => vip ?? []);
+  }
+
+  /** Whether only the previous agent's responder answers for it so far. */
+  #isInherited({ isSole, wasClaimed }: Entry): boolean {
+    return isSole && !wasClaimed && this.#deps.isTakingOver?.() === true;
   }
 
   /** Applies an event that decides whether this host wants the VIP. */

@@ -38,7 +38,7 @@ const MAX_ALARMS = 5;
 const noVips: readonly string[] = [];
 
 export interface ServiceVipsDeps
-  extends Omit<GrantedVipsDeps, 'responder' | 'handover' | 'membersOn'>,
+  extends Omit<GrantedVipsDeps, 'responder' | 'handover' | 'membersOn' | 'isTakingOver'>,
     Pick<AdoptionDeps, 'openClaimSource'>,
     Pick<SpreaderDeps, 'avoidedIds'>,
     Pick<LinkMembersDeps, 'ipOf'> {
@@ -421,8 +421,9 @@ export class ServiceVips implements GrantHolder {
       displace: (address, mac) => handover.displace(address, mac),
       isReady: (address) => handover.isReady(address) && spreader.isReady(address),
     };
+    const isTakingOver = (): boolean => this.#isStaging;
     const granted: GrantedVips = new GrantedVips(
-      { ...deps, responder, handover: both, ...(announcer && { announcer }) },
+      { ...deps, responder, handover: both, isTakingOver, ...(announcer && { announcer }) },
       places,
     );
     for (const listener of this.#listeners) granted.controller.onChange(listener);

@@ -138,6 +138,23 @@ test('it stays through the revocation, the stop and the next start, and no other
   assert.deepEqual([it.answered(), it.holder.stateOf(SOLE)], [[SOLE, MOVABLE, STRICT], 'held']);
 });
 
+for (const [name, disturb] of Object.entries({
+  'a late revocation': (it: Fixture) => it.assign({ isAssigned: false }),
+  'a stall': (it: Fixture) => it.clock.pause(3_000),
+})) {
+  test(`it stays through ${name} at any moment of the takeover`, async () => {
+    for (let afterMs = 0; afterMs <= 200; afterMs += 10) {
+      const it = await holding();
+      await it.holder.stop();
+      it.start();
+      await it.run(afterMs, false);
+      disturb(it);
+      assert.equal(await it.run(1_000, false), true, `after ${afterMs} ms`);
+      assert.deepEqual([it.holder.controlsKernel(), it.holder.held()], [true, [SOLE]]);
+    }
+  });
+}
+
 test('it outlasts an agent that hangs, but not forever', async () => {
   const it = await holding();
   it.clock.pause(5_000);
