@@ -114,6 +114,12 @@ export const exceptions: readonly Exception[] = [
     applies: reportsOnlyEmptyPorts,
   },
   {
+    name: 'A VIP that a member with an unwritable disk keeps counts as moving for one grant',
+    rules: [2],
+    limit: 'docs/design/grants.md#rare-cases',
+    applies: reportsOnlyUnconfirmedMoves,
+  },
+  {
     name: 'For one grant after a lost quorum, the VIPs of such an agent count as held',
     rules: [1],
     limit: 'docs/design/spread.md#rare-cases',
@@ -347,6 +353,20 @@ function reportsOnlyEmptyPorts({ sample, at }: Violation, history: History): boo
   );
   const isExplained = (vip: string): boolean =>
     silent.includes(vip) && withoutProxy.includes(holders[vip] ?? '');
+  return unserved.length > 0 && unserved.every(isExplained);
+}
+
+/** The member has named a host with a failed disk as the holder of each, at most a grant ago. */
+function reportsOnlyUnconfirmedMoves({ sample, member, at }: Violation, history: History): boolean {
+  const { unserved = [] } = sample ?? {};
+  const span = { since: at - firstGrantMs(history), at };
+  const unwritable = periodsDuring(history, span).flatMap(({ step, hosts }) =>
+    step?.kind === 'full-disk' || step?.kind === 'read-only-disk' ? hosts : [],
+  );
+  const serviceVips = stateAt(history, at).services.flatMap(vipsOf);
+  const samples = within(history.samples, span).filter((it) => it.member === member);
+  const isExplained = (vip: string): boolean =>
+    serviceVips.includes(vip) && samples.some((it) => unwritable.includes(it.holders[vip] ?? ''));
   return unserved.length > 0 && unserved.every(isExplained);
 }
 

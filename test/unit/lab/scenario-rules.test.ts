@@ -236,6 +236,15 @@ test("rule 2 spares a VIP without a served TCP port while its holder's kube-prox
   assert.deepEqual(broken({ n2, steps: [addPort, restart] }), ['2 n2']);
 });
 
+test('rule 2 spares the move from a failed disk for one grant', () => {
+  const steps = [[{ kind: 'full-disk', host: 'n2', overlaps: false }, 2, 25]] as const;
+  const movesUntil = (end: number) => (at: number) =>
+    between(6, end)(at) ? named : { holders: { [service.vip]: 'n2' } };
+  assert.deepEqual(broken({ steps, n2: movesUntil(12) }), []);
+  assert.deepEqual(broken({ steps, n2: movesUntil(20) }), ['2 n2']);
+  assert.deepEqual(broken({ n2: movesUntil(12) }), ['2 n2']);
+});
+
 test('rule 5: two hosts answer only for a kept VIP, just after one of them was cut off', () => {
   const both = (vip: string, second: number) => (at: number, asked: string) =>
     at === second && asked === vip && ['n1', 'n2'];
