@@ -111,6 +111,13 @@ export function holdings(facts: Facts): (vip: Allocation) => Holding {
   };
   // A follower that cannot write applies no new assignments.
   const isOutdated = view.leader !== view.selfId && local.eligibility?.code === 'disk-unwritable';
+  const withOutdatedState = (vip: Allocation): Holding => {
+    const reason = 'this host cannot write its log';
+    const unknown = { state: 'unknown', holder: null, reason } as const;
+    const nodeIds = services.nodeIds.length > 0 ? services.nodeIds : [...names.keys()];
+    if (nodeIds.some((id) => id !== view.selfId && isEligible(id, vip))) return unknown;
+    return { ...unknown, risk: `${reason}, and knows of no other member that can take over` };
+  };
   const assigning = assignOnlyPools(spec);
   return (vip) => {
     if (vip.pool === controlPlanePool) return leaderHolding(facts, vip, heldBy);
@@ -125,8 +132,7 @@ export function holdings(facts: Facts): (vip: Allocation) => Holding {
       return heldBy(owner ?? view.selfId, vip);
     }
     if (!view.quorum) return withoutQuorum(vip);
-    if (isOutdated)
-      return { state: 'unknown', holder: null, reason: 'this host cannot write its log' };
+    if (isOutdated) return withOutdatedState(vip);
     const withoutAgent = unattended(vip);
     if (withoutAgent !== null) return withoutAgent;
     if (assignment === undefined) return unheld(whyUnassigned(vip));

@@ -313,3 +313,20 @@ test('a VIP that may be served without its agent is unknown, and later has no ho
   await silence(SOLE_MS + 10_000);
   assert.equal(stateOnB(), 'no-holder');
 });
+
+test('a follower that cannot write names the VIPs that no other member can hold', async () => {
+  const leader = await Leader.withSixVips('ready');
+  const faults = (): string => {
+    const facts = {
+      view: { state: leader.state, selfId: 'b', leader: 'a', quorum: true },
+      local: { name: 'b', eligibility: { code: 'disk-unwritable' } },
+    };
+    const status = servicesStatus(facts as unknown as Parameters<typeof servicesStatus>[0]);
+    return linesOf(serviceFaults(status)).join();
+  };
+  assert.equal(faults(), '');
+  const vip = leader.state.services?.allocations.get('10.0.0.200') ?? assert.fail();
+  const put = [{ ...vip, localMembers: ['b'] }];
+  leader.commit({ type: 'set-allocations', put, remove: [], excludedIds: null });
+  assert.match(faults(), /cannot write its log.*VIP 10\.0\.0\.200 \(default\/s0\);/);
+});
