@@ -1,4 +1,5 @@
 /** A cluster on loopback for the `rpc` tests: a real CA, real TLS, inboxes in place of nodes. */
+
 import { mkdtempSync, rmSync } from 'node:fs';
 import { createServer } from 'node:net';
 import { tmpdir } from 'node:os';
@@ -21,6 +22,7 @@ import {
 import type { Heartbeat, Message } from '../../../src/raft/message.ts';
 import { type Handlers, operationsBy } from '../../../src/rpc/admin/operations.ts';
 import { Rpc, type RpcOptions } from '../../../src/rpc/server.ts';
+import { PREFLIGHT_TIMEOUT_MS } from '../../../src/rpc/tls/client.ts';
 import type { TlsMaterial } from '../../../src/rpc/tls/material.ts';
 import type { MembershipStatus } from '../../../src/rpc/tls/peer-identity.ts';
 
@@ -235,6 +237,15 @@ export async function until(condition: () => boolean): Promise<void> {
 export function shiftedClock(wallOffsetMs: number): Clock {
   const clock = systemClock();
   return { ...clock, wallNow: () => clock.wallNow() + wallOffsetMs };
+}
+
+/** For tests in which no peer is dead, so that a timeout could only mean a slow machine. */
+export function clockWithoutTimeouts(): Clock {
+  const clock = stoppedClock();
+  const never = { cancel: () => undefined };
+  const after: Clock['after'] = (delayMs, callback) =>
+    delayMs < PREFLIGHT_TIMEOUT_MS ? clock.after(delayMs, callback) : never;
+  return { ...clock, after };
 }
 
 /** Below the ephemeral port range. Each test file has a hundred. */

@@ -1,9 +1,11 @@
 /** The transport over real TLS on loopback: authentication, delivery and independent peers. */
+
 import assert from 'node:assert/strict';
 import { createServer } from 'node:net';
 import { test } from 'node:test';
+import { setImmediate as turn } from 'node:timers/promises';
 import { defined } from '../../../src/base/assert.ts';
-import type { Append, InstallSnapshot, Message } from '../../../src/raft/message.ts';
+import type { Append, InstallSnapshot } from '../../../src/raft/message.ts';
 import { emptyConfig } from '../../../src/raft/types.ts';
 import { MAX_MESSAGE_BYTES } from '../../../src/rpc/limits.ts';
 import { encodeMessage } from '../../../src/rpc/raft/codec.ts';
@@ -11,6 +13,7 @@ import { dialGrpc, dialStream } from '../../../src/rpc/raft/dial.ts';
 import { NodeTls } from '../../../src/rpc/tls/material.ts';
 import type { MembershipStatus } from '../../../src/rpc/tls/peer-identity.ts';
 import {
+  clockWithoutTimeouts,
   exchange,
   heartbeat,
   materialOf,
@@ -370,40 +373,30 @@ test('a peer is reconnected after a silent partition', patience, async (t) => {
 test('heartbeats overtake a snapshot of 32 MB', patience, async (t) => {
   const cluster = await TestCluster.create();
   t.after(() => cluster.close());
-  let heard = 0;
-  const a = await cluster.start({ id: 'a' });
-  const b = await cluster.start({
-    id: 'b',
-    deliver: (message: Message) => {
-      if (message.type === 'heartbeat') heard += 1;
-    },
-  });
+  const clock = clockWithoutTimeouts();
+  const a = await cluster.start({ id: 'a', clock });
+  const b = await cluster.start({ id: 'b', clock });
   cluster.connect();
   await exchange(a, b, 0);
-  heard = 0;
 
-  const snapshot = snapshotOf(new Uint8Array(32 * 1024 * 1024));
-  a.rpc.transport.send(snapshot);
-  let round = 0;
-  const timer = setInterval(() => {
-    // If the host stalls for seconds, the transfer times out, and the core resends it.
-    if (a.snapshots.splice(0).some(([, arrived]) => !arrived)) a.rpc.transport.send(snapshot);
-    round += 1;
-    a.rpc.transport.send(heartbeat('a', 'b', round));
-  }, 5);
-  t.after(() => clearInterval(timer));
-  await b.next((message) => message.type === 'snapshot');
-  clearInterval(timer);
+  const size = 32 * 1024 * 1024;
+  const received = (): number => b.rpc.counters().transport.snapshot.receivedBytes;
+  a.rpc.transport.send(snapshotOf(new Uint8Array(size)));
+  // In each turn, because a fast machine could finish between two timers.
+  while (received() === 0 && a.snapshots.length === 0) await turn(undefined, { signal: t.signal });
+  a.rpc.transport.send(heartbeat('a', 'b', 1));
+  await b.next((message) => message.type === 'heartbeat' && message.round === 1);
 
-  t.diagnostic(`${heard} of ${round} heartbeats came before the snapshot`);
-  assert.ok(heard > round / 2, `${heard} of ${round} heartbeats`);
+  assert.ok(received() > 0 && received() < size / 2, `it came after ${received()} bytes`);
+  await b.next(({ type }) => type === 'snapshot');
 });
 
 test('an interrupted snapshot is not resent from the start', patience, async (t) => {
   const cluster = await TestCluster.create();
   t.after(() => cluster.close());
-  const a = await cluster.start({ id: 'a' });
-  const b = await cluster.start({ id: 'b' });
+  const clock = clockWithoutTimeouts();
+  const a = await cluster.start({ id: 'a', clock });
+  const b = await cluster.start({ id: 'b', clock });
   const relay = await Relay.open(defined(b.rpc.port, 'port'));
   t.after(() => relay.close());
   a.rpc.transport.setPeers([{ ...b.peer, address: `127.0.0.1:${relay.port}` }]);
