@@ -472,6 +472,9 @@ export class TcpProxyEngine {
     if ((readiness & NEWS) !== 0) {
       this.#proceed(link, from, (readiness & Readiness.ended) !== 0);
     }
+    // After a FIN, no read reports a reset or a keepalive timeout. Its data must still arrive, so
+    // the other side is closed, and not reset.
+    if (from.readEnded && (readiness & Readiness.failed) !== 0) this.#end(link, 'over');
   }
 
   /** Forwards data from `from`, unless the link has ended. */

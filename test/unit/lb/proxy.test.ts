@@ -238,6 +238,25 @@ suite('a proxied connection', () => {
     });
   });
 
+  for (const side of ['client', 'backend'] as const) {
+    test(`ends when the ${side} fails after its FIN, although the other is silent`, async () => {
+      const { backend, accepted } = listening('a');
+      await withProxy([backend], async (proxy) => {
+        const client = (await proxy.connect()).unref();
+        const accepting = accepted();
+        client.write('x');
+        const server = await accepting;
+        const [failing, silent] = side === 'client' ? [client, server] : [server, client];
+        await Promise.all([once(failing.end(), 'finish'), once(silent.resume(), 'end')]);
+        await proxy.report(({ clients }) => clients === 1);
+        failing.resetAndDestroy();
+
+        await proxy.report(({ clients }) => clients === 0);
+        silent.destroy();
+      });
+    });
+  }
+
   test('leaves nothing behind when the client aborts', async () => {
     const { backend, accepted } = listening('a');
     await withProxy([backend], async (proxy) => {
