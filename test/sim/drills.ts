@@ -138,7 +138,10 @@ async function fillAll({ world, hosts, vip }: DrillDeps, leader: SimHost): Promi
   const term = leader.lease?.term;
   const until = world.now + ALL_FULL_MS;
   for (const host of hosts) host.disk.fill(until);
+  const others = hosts.filter((host) => !host.isVoter());
   await world.run(until + 1_000, () => {
+    // Once the disks have space, a repair can promote a preferred host, which may then take over.
+    if (world.now > until && others.some((host) => host.isVoter())) return;
     const { lease } = leader;
     if (lease?.role !== 'leader' || lease.term !== term || !leader.answers(vip)) {
       world.fail('kept-on-full-disks', `${leader.id} gave up the VIP, and nobody could take it`);
