@@ -9,7 +9,7 @@ import * as http from 'node:http';
 import * as https from 'node:https';
 import type { Socket } from 'node:net';
 import type { Duplex } from 'node:stream';
-import { TLSSocket } from 'node:tls';
+import { createSecureContext, TLSSocket } from 'node:tls';
 import { createProxyServer, type ServerOptions } from 'http-proxy-3';
 import type { Clock, Millis, Timer } from '../../base/clock.ts';
 import { describeError, errorCode } from '../../base/errors.ts';
@@ -106,6 +106,11 @@ export class HttpProxy implements FrontendProxy {
   plan(plan: ProxyPlan): void {
     this.#upstreams.plan(plan);
     this.#allows = sourceCheck(plan.allowedSources);
+  }
+
+  checkReady(): void {
+    const { tls } = this.#deps.options;
+    if (tls !== null) createSecureContext(this.#read(tls));
   }
 
   /** @throws if the certificate cannot be read */

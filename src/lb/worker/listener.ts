@@ -64,6 +64,7 @@ export class Listener {
     this.claim();
     if (this.#placeholder === null) return;
     try {
+      this.#options.proxy.checkReady?.();
       const listener = this.#options.sockets.listen(this.#port);
       this.#letIn(listener);
       this.#listener = listener;

@@ -14,6 +14,8 @@ export interface ProxyEvents {
 export interface FrontendProxy {
   /** Sets the eligible backends. Must be called before any other method. */
   plan(plan: ProxyPlan): void;
+  /** Throws if {@link open} would fail, so that no client is queued only to be reset. */
+  checkReady?(): void;
   /** Starts accepting on `listener`, which the proxy now owns. */
   open(listener: Fd): void;
   /** No further clients; those that are connected stay. */

@@ -398,6 +398,7 @@ suite('TLS on a proxy for HTTP', () => {
     const world = new World({ options });
     world.files.clear();
 
+    assert.throws(() => world.proxy.checkReady(), /ENOENT/);
     assert.throws(() => world.open(), /ENOENT/);
   });
 });
