@@ -175,8 +175,7 @@ async function soak(scene: Scene): Promise<void> {
     const then = before[at];
     assert.ok(then !== undefined);
     console.log(`# before ${JSON.stringify(then)}\n# after  ${JSON.stringify(now)}`);
-    // A restarted agent drops the relay's rules for the frontend that `init` had created.
-    assert.ok(now.rules <= then.rules, 'rules');
+    assert.equal(now.rules, then.rules, 'rules');
     assert.ok(
       now.agentDescriptors <= then.agentDescriptors + SPARE_DESCRIPTORS,
       'descriptors of the agent',
