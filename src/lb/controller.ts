@@ -245,6 +245,11 @@ export class LbController {
     this.#membersChanged();
   }
 
+  /** The agent at this address has stopped, or cannot be reached. */
+  agentLost(address: string): void {
+    this.#kernel.agentLost(address);
+  }
+
   #membersChanged(): void {
     if (hasManyBackends(this.#state.frontends)) this.#requestReconcile();
     else if (this.#started && this.#isConfigured) atOnce(this.#kernelDirector.forward());

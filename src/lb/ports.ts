@@ -332,6 +332,8 @@ export interface Forwarder {
   counts(mayLagMs?: Millis): Promise<readonly ForwardCount[]>;
   /** Removes everything that Holdfast installed, and nothing else. */
   clear(): Promise<void>;
+  /** Another member's agent is unreachable. Returns whether {@link set} must be called again. */
+  agentLost?(address: string): boolean;
   /** At agent shutdown, removes the parts that need an agent. Absent if all of them do. */
   retire?(): Promise<void>;
 }

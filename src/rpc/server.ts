@@ -64,6 +64,8 @@ export interface RpcOptions {
   } | null;
   readonly deliver: (message: Message) => void;
   readonly onUnreachable: (id: NodeId) => void;
+  /** A stream to this peer broke, or an attempt to open one failed. */
+  readonly onLinkFailure?: (id: NodeId) => void;
   /** This peer has refused a connection because it has applied the removal of this member. */
   readonly onRemovalNotice?: (from: NodeId) => void;
   readonly onSnapshotResult: (id: NodeId, ok: boolean) => void;

@@ -3,6 +3,7 @@
 import { availableParallelism } from 'node:os';
 import { kernelAnswers } from '../../base/tcp-probe.ts';
 import { hostOf } from '../../cluster/assign.ts';
+import { memberById } from '../../cluster/state/state.ts';
 import { DEFAULT_GRPC_PORT } from '../../config/endpoint.ts';
 import { BalancedFrontends } from '../../lb/agent/balanced-frontends.ts';
 import { withProbeCredentials } from '../../lb/agent/probe-token.ts';
@@ -25,6 +26,7 @@ import { createRelaySelfTest } from '../../linux/relay/self-test.ts';
 import { entryPath } from '../../process/entries.ts';
 import { processHost } from '../../process/process-host.ts';
 import { threadHost } from '../../process/thread-host.ts';
+import type { NodeId } from '../../raft/types.ts';
 import { connectOnce } from '../../vip/agent/reachability.ts';
 import { listenAt } from '../start-stop.ts';
 import type { Components } from './components.ts';
@@ -81,6 +83,13 @@ export function wireUnreachableMembers(c: Components): UnreachableMembers {
     answers: (address, withinMs) => kernelAnswers(clock, { address, port }, withinMs),
     onChange: (absent) => c.lb.setAbsent(absent),
   });
+}
+
+/** Ignores a removed member, whose relay keeps serving its backend's connections. */
+export function reportAgentLost(c: Components, id: NodeId): void {
+  const member = memberById(c.node.view().state, id);
+  const address = member === undefined ? null : c.addresses.ipOf(hostOf(member.address));
+  if (address !== null) c.lb.agentLost(address);
 }
 
 /** The kernel data paths and their self-tests. */

@@ -23,6 +23,7 @@ import { localPeer, membershipOf, readersGid } from '../access.ts';
 import { frontendFacts, localFacts } from '../facts.ts';
 import { listenAt } from '../start-stop.ts';
 import type { AgentDeps, Components } from './components.ts';
+import { reportAgentLost } from './lb.ts';
 
 export function wireCredentials(c: Components): Credentials {
   const { config, log, clock, paths, pki } = c.deps;
@@ -107,6 +108,7 @@ export function wireRpc(c: Components): Rpc {
       c.node.receive(message);
       c.standby.received(message);
     },
+    onLinkFailure: (id) => reportAgentLost(c, id),
     onUnreachable: (id) => {
       c.monitors.liveness.lost(id);
       c.node.reportUnreachable(id);

@@ -114,6 +114,12 @@ export class Forwarding {
     if (this.#plans.length > 0 || this.#deps.nftFault?.()) this.#reconciler.check();
   }
 
+  async agentLost(address: string): Promise<void> {
+    if (this.#deps.forwarder.agentLost?.(address) !== true) return;
+    await this.#reconciler.settled();
+    this.#reconciler.check();
+  }
+
   /** Resolves when the update in progress, if any, has ended. */
   settled(): Promise<void> {
     return this.#reconciler.settled();

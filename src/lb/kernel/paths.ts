@@ -203,6 +203,10 @@ export class KernelPaths implements HostPaths {
     for (const [kind, forwarding] of this.#forwardings) forwarding.want(plans.get(kind) ?? []);
   }
 
+  agentLost(address: string): void {
+    for (const forwarding of this.#forwardings.values()) void forwarding.agentLost(address);
+  }
+
   /** The kernel path that is actually installed for this frontend, or null. */
   installed(frontend: string): Kind | null {
     const found = [...this.#forwardings].find(([, forwarding]) => forwarding.stands(frontend));

@@ -117,6 +117,28 @@ export class RelayForwarder implements Forwarder {
     await this.#declare(relay);
   }
 
+  /**
+   * A member's next agent will not relay a frontend that has left the relay. It would drop the
+   * packets that it should return, as a dead host does, and their clients would never be reset.
+   */
+  agentLost(address: string): boolean {
+    const isLost = (member: RelayMember): boolean => member.alive && member.address === address;
+    const plans = new Map(this.#plans);
+    let isChanged = false;
+    for (const [key, plan] of this.#plans) {
+      const { isRetired, relay } = plan;
+      if (isRetired !== true || relay.own?.address === address) continue;
+      if (!relay.members.some(isLost)) continue;
+      const members = relay.members.map((each) =>
+        isLost(each) ? { ...each, fresh: false, alive: false } : each,
+      );
+      plans.set(key, { ...plan, relay: { ...relay, members } });
+      isChanged = true;
+    }
+    this.#plans = plans;
+    return isChanged;
+  }
+
   /** The local backends' addresses that have left this host, but may be about to return. */
   #justMissing(here: ReadonlySet<string>): ReadonlySet<string> {
     const now = this.#clock.now();

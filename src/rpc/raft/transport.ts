@@ -51,6 +51,8 @@ export interface RaftTransportOptions {
   readonly deliver: (message: Message) => void;
   /** A message to this peer was lost, so the core should probe its log again. */
   readonly onUnreachable: (id: NodeId) => void;
+  /** A stream to this peer broke, or an attempt to open one failed. */
+  readonly onLinkFailure?: (id: NodeId) => void;
   /** This peer has refused a connection because it has applied the removal of this member. */
   readonly onRemovalNotice?: (from: NodeId) => void;
   readonly onSnapshotResult: (id: NodeId, ok: boolean) => void;
@@ -188,6 +190,7 @@ export class RaftTransport implements Transport {
       onSnapshotResult: (ok) => this.#options.onSnapshotResult(peer.id, ok),
       onFailure: (error) => {
         failures.note('failed', { ...at, why: failureText(error.message) });
+        this.#options.onLinkFailure?.(peer.id);
         if (error instanceof RemovedError) this.#options.onRemovalNotice?.(peer.id);
       },
       onConnected: () => log.info('rpc.peer-connected', at),

@@ -8,7 +8,7 @@ import { join } from 'node:path';
 import { relaying, statusOf } from '../harness/agent-view.ts';
 import { apiServerPort } from '../harness/api-server.ts';
 import { lasting, monotonicMs, patienceMs, until } from '../harness/clock.ts';
-import { waitForPaths } from '../harness/data-paths.ts';
+import { waitForPaths, waitForStates } from '../harness/data-paths.ts';
 import { moveTo } from '../harness/hand-over.ts';
 import { Held } from '../harness/held.ts';
 import type { Host } from '../harness/host.ts';
@@ -100,6 +100,45 @@ scenario('relayed connections survive a handover after a change of data path', a
   const { streamEnds } = await traffic.stop();
   await relay(scene);
   assert.deepEqual(streamEnds, []);
+});
+
+/** Only the new holder can tell these clients that their connections have ended. */
+async function assertResetBy(
+  scene: Scene,
+  move: (former: Host) => Promise<unknown>,
+): Promise<void> {
+  const traffic = await clients(scene);
+  await move(await scene.holder());
+  await until(async () => (await traffic.report()).streamEnds.length >= STREAMS, {
+    what: 'all streams to end',
+  });
+  const { streamEnds } = await traffic.stop();
+  assert.deepEqual(new Set(streamEnds.map(({ reason }) => reason)), new Set(['ECONNRESET']));
+}
+
+scenario('after a change of data path, no client waits for a restarted member', async (scene) => {
+  await setDataPath(scene, 'nftables');
+  await waitForPaths(scene, { 'kube-apiserver': 'nftables' });
+  const holder = await scene.holder();
+  const [restarted, next] = scene.cluster.running().filter((host) => host !== holder);
+  assert.ok(restarted !== undefined && next !== undefined);
+  await restarted.killAgent();
+  await restarted.startAgent();
+  await waitForStates(scene, {});
+
+  await assertResetBy(scene, () => moveTo(next));
+
+  await relay(scene);
+});
+
+scenario('after a change of data path, no client waits for a dead member', async (scene) => {
+  await setDataPath(scene, 'nftables');
+  await waitForPaths(scene, { 'kube-apiserver': 'nftables' });
+
+  await assertResetBy(scene, (former) => scene.lab.switch.cut(former.name));
+
+  await scene.lab.switch.heal();
+  await relay(scene);
 });
 
 scenario('a killed agent ends no long-lived connection, and refuses no client', async (scene) => {
