@@ -176,6 +176,8 @@ async function soak(scene: Scene): Promise<void> {
     assert.ok(then !== undefined);
     console.log(`# before ${JSON.stringify(then)}\n# after  ${JSON.stringify(now)}`);
     assert.equal(now.rules, then.rules, 'rules');
+    // They remain from the frontend of `init`, for its connections, until the agent restarts.
+    assert.ok(now.relayRules <= then.relayRules, 'rules of the relay');
     assert.ok(
       now.agentDescriptors <= then.agentDescriptors + SPARE_DESCRIPTORS,
       'descriptors of the agent',

@@ -17,7 +17,10 @@ export interface Footing {
   readonly workerDescriptors: number;
   /** Connections to the VIP that the kernel tracks, by the VIP's port and their state. */
   readonly tracked: Readonly<Record<string, number>>;
+  /** All but the relay's. */
   readonly rules: number;
+  /** The relay's table, and the fence's exceptions for it. */
+  readonly relayRules: number;
 }
 
 /** Closed connections would otherwise be tracked for two minutes, and hide leaks. */
@@ -34,10 +37,12 @@ export async function footings(scene: Scene): Promise<readonly Footing[]> {
     scene.cluster.running().map(async (host) => {
       const workers = workersOf(host);
       const agent = [host.agent.pid];
-      const [tracked, rules] = await Promise.all([
+      const [tracked, ruleset] = await Promise.all([
         host.exec(['grep', `dst=${scene.lab.vip} `, '/proc/net/nf_conntrack']),
         host.exec(['nft', '-j', 'list', 'ruleset']),
       ]);
+      const rules = rulesIn(ruleset.stdout);
+      const relayRules = rules.filter(isRelayRule).length;
       return {
         host: host.name,
         agentKb: residentKb(agent),
@@ -45,10 +50,28 @@ export async function footings(scene: Scene): Promise<readonly Footing[]> {
         agentDescriptors: descriptors(agent),
         workerDescriptors: descriptors(workers),
         tracked: Object.fromEntries(tally(tracked.stdout.split('\n').flatMap(trackedAs))),
-        rules: rules.stdout.split('{"rule":').length - 1,
+        rules: rules.length - relayRules,
+        relayRules,
       };
     }),
   );
+}
+
+interface Rule {
+  readonly family: string;
+  readonly table: string;
+  readonly expr: readonly object[];
+}
+
+function rulesIn(json: string): readonly Rule[] {
+  const { nftables } = JSON.parse(json) as { nftables: readonly { rule?: Rule }[] };
+  return nftables.flatMap(({ rule }) => rule ?? []);
+}
+
+/** The fence's other rules name neither members nor TCP. */
+function isRelayRule({ family, table, expr }: Rule): boolean {
+  if (table === 'holdfast_relay') return true;
+  return family === 'netdev' && /"@members"|"tcp"/.test(JSON.stringify(expr));
 }
 
 /** Of `ipv4 2 tcp 6 86399 ESTABLISHED src=… dst=… sport=… dport=6443 …`: `6443 ESTABLISHED`. */
