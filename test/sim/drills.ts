@@ -139,14 +139,17 @@ async function fillAll({ world, hosts, vip }: DrillDeps, leader: SimHost): Promi
   const until = world.now + ALL_FULL_MS;
   for (const host of hosts) host.disk.fill(until);
   const others = hosts.filter((host) => !host.isVoter());
-  await world.run(until + 1_000, () => {
-    // Once the disks have space, a repair can promote a preferred host, which may then take over.
-    if (world.now > until && others.some((host) => host.isVoter())) return;
-    const { lease } = leader;
-    if (lease?.role !== 'leader' || lease.term !== term || !leader.answers(vip)) {
-      world.fail('kept-on-full-disks', `${leader.id} gave up the VIP, and nobody could take it`);
-    }
-  });
+  const hasGivenUp = (): boolean =>
+    leader.lease?.role !== 'leader' || leader.lease.term !== term || !leader.answers(vip);
+  await world.run(until + 1_000, () => undefined, hasGivenUp);
+  if (!hasGivenUp()) return null;
+  // Once the disks have space, a repair can promote a preferred host, which then takes over.
+  const promoted = others.filter((host) => world.now > until && host.isVoter());
+  const isHandedOver = (): boolean => promoted.some((host) => host.answers(vip));
+  await world.run(world.now + STOP_BOUND_MS, () => undefined, isHandedOver);
+  if (!isHandedOver()) {
+    world.fail('kept-on-full-disks', `${leader.id} gave up the VIP, and nobody could take it`);
+  }
   return null;
 }
 
