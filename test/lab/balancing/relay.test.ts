@@ -108,10 +108,18 @@ async function assertResetBy(
   move: (former: Host) => Promise<unknown>,
 ): Promise<void> {
   const traffic = await clients(scene);
-  await move(await scene.holder());
-  await until(async () => (await traffic.report()).streamEnds.length >= STREAMS, {
-    what: 'all streams to end',
-  });
+  const former = await scene.holder();
+  // The relay may still find the connections of the former holder's own backend.
+  const isRemote = (server: string): boolean => server !== former.name;
+  const remote = (await traffic.report()).streamServers.filter(isRemote);
+  await move(former);
+  await until(
+    async () => {
+      const { streamEnds } = await traffic.report();
+      return streamEnds.filter(({ server }) => isRemote(server)).length >= remote.length;
+    },
+    { what: 'the streams to end' },
+  );
   const { streamEnds } = await traffic.stop();
   assert.deepEqual(new Set(streamEnds.map(({ reason }) => reason)), new Set(['ECONNRESET']));
 }
