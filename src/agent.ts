@@ -275,6 +275,7 @@ class Agent {
     await attempt(log, 'http', () => c.http.stop());
     await attempt(log, 'hooks', () => c.hooks?.stop());
     await attempt(log, 'monitors', () => c.monitors.stop());
+    await attempt(log, 'egress', () => c.member.serviceVips.sweepEgress());
     c.table.close();
     log.info('agent.stopped');
   }

@@ -127,6 +127,8 @@ export interface EgressTable {
   isBusy(): boolean;
   /** Why the rules are not in effect, or null. */
   problem(): string | null;
+  /** At shutdown, deletes the flows that late replies have created since the rules were removed. */
+  sweepDropped(): Promise<void>;
 }
 
 export interface Responder extends Fence {

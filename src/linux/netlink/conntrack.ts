@@ -263,12 +263,15 @@ export function endMatchingSync(
   addresses: ReadonlySet<string>,
   fits: ConnectionTest,
   beforeDeletion?: (ofOneFamily: readonly Connection[]) => void,
-): void {
+): number {
+  let count = 0;
   for (const { request, match } of familyListings(addresses, fits)) {
     const found = socket.dump(request).flatMap(({ payload }) => match(payload));
     beforeDeletion?.(found);
     for (const { key } of found) deleteEntry(socket, key);
+    count += found.length;
   }
+  return count;
 }
 
 interface FamilyListing {

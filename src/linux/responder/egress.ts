@@ -4,7 +4,7 @@
  * rules are deleted, because conntrack would go on giving them their former source.
  */
 
-import type { Millis } from '../../base/clock.ts';
+import { type Millis, sleep, systemClock } from '../../base/clock.ts';
 import { describeError } from '../../base/errors.ts';
 import type { Logger } from '../../base/log.ts';
 import { sameData } from '../../base/same-data.ts';
@@ -40,6 +40,10 @@ const RETRY_MS: Millis = 5_000;
  * replies go to the next holder, or kube-proxy has removed the endpoint.
  */
 const SECOND_SWEEP_MS: Millis = 3_000;
+
+/** A stopping agent cannot wait that long. It sweeps at this interval until it finds no flow. */
+const LAST_SWEEP_MS: Millis = 300;
+const MAX_LAST_SWEEPS = 5;
 
 /** Removes any agent's table and connections, and those of `known`. Returns what was removed. */
 export function removeEgress(known: Iterable<string> = []): string[] {
@@ -86,6 +90,8 @@ export class NftEgress implements EgressTable {
   readonly #translated = new Set<string>();
   /** Of those, the ones that have left, and when their second sweep is due. */
   readonly #sweepAt = new Map<string, Millis>();
+  /** The VIPs whose rules {@link leave} or {@link close} has removed. */
+  #dropped: ReadonlySet<string> = new Set();
   #conntrack: Conntrack | null = null;
   #running: AbortController | null = null;
   #checkAt: Millis = 0;
@@ -140,6 +146,7 @@ export class NftEgress implements EgressTable {
     }
     this.#ports.setReplies(vipsOf(rules));
     endMatchingSync(querySocket(), this.#translated, uncoveredFlows(this.#translated, rules));
+    this.#dropped = this.#translated.difference(addresses);
   }
 
   /** Removes everything before it returns, because the fence goes next. */
@@ -148,12 +155,22 @@ export class NftEgress implements EgressTable {
     this.#running?.abort();
     this.#ports.setReplies(new Set());
     removeEgress(this.#translated);
+    this.#dropped = new Set(this.#translated);
     this.#translated.clear();
     this.#sweepAt.clear();
     this.#wanted = [];
     this.#written = this.#wanted;
     this.#ruleCount = 0;
     this.#failure = null;
+  }
+
+  async sweepDropped(): Promise<void> {
+    const vips = this.#dropped;
+    if (vips.size === 0) return;
+    for (let sweep = 0; sweep < MAX_LAST_SWEEPS; sweep++) {
+      await sleep(systemClock(), LAST_SWEEP_MS);
+      if (endMatchingSync(querySocket(), vips, uncoveredFlows(vips, [])) === 0) return;
+    }
   }
 
   #isIntact(): boolean {

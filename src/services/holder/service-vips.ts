@@ -384,6 +384,11 @@ export class ServiceVips implements GrantHolder {
     await this.#record(sole.map(({ address }) => address));
   }
 
+  /** Call after {@link stop}. Takes a moment if this host has just given up an egress VIP. */
+  async sweepEgress(): Promise<void> {
+    await this.#responder?.egress?.sweepDropped();
+  }
+
   #begin(): GrantedVips | null {
     const { clock } = this.#deps;
     if (this.#state.spec.pools === undefined && this.#assigned.length === 0) return null;
