@@ -40,7 +40,10 @@ scenario('two voters are worse than one, and the advice to join a witness works'
     ['n2', 'voter'],
     ['n3', 'witness'],
   ]);
-  assert.equal(whole.cluster.failuresLeft, 1);
+  // A promoted voter counts once its acks say that it could take over.
+  await until(async () => (await cluster.settled()).cluster.failuresLeft === 1, {
+    what: 'a failure to be tolerated',
+  });
   let warnings: readonly string[] = [];
   await until(
     async () => {
