@@ -161,9 +161,9 @@ scenario('the relay program does not run on a follower', async (scene) => {
   await on(follower, `${process.execPath} ${foreignProgram} attach`);
   try {
     await retest(holder);
-    // The follower's rules drop or reset a probe that its program has not seen.
-    const cause = `(?:did not return from|does not run on) ${follower.address}`;
-    await waitForPath(holder, new RegExp(`^nftables .*${cause} \\(check for other tc, TCX`));
+    // The probe does not return. The reason names the agent, whose start is the remedy.
+    const cause = `relay not used: the agent on ${follower.address} does not answer`;
+    await waitForPath(holder, new RegExp(`^nftables .*${cause}`));
     assert.deepEqual(await unanswered([lab.client], [lab.vip]), []);
   } finally {
     await on(follower, `${process.execPath} ${foreignProgram} detach`);
