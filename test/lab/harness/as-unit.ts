@@ -4,7 +4,7 @@
  */
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
-import { readFileSync } from 'node:fs';
+import { mkdirSync, readFileSync } from 'node:fs';
 import { fileURLToPath } from 'node:url';
 import { rightsIn, rightsOfUnit } from '../../../src/linux/process/capabilities.ts';
 import type { Host } from './host.ts';
@@ -41,6 +41,7 @@ exec "$@"
 
 /** To be put before the command that starts an agent, which may write in `writable` alone. */
 export function asUnit(writable: readonly string[]): readonly string[] {
+  mkdirSync(compiled, { recursive: true });
   const limits = ['NOFILE', 'RTPRIO', 'MEMLOCK'].map((name) => {
     return `--${name.toLowerCase()}=${closestLimit(name)}`;
   });
