@@ -44,6 +44,7 @@ import {
 } from './nft.ts';
 import { deleteTableLater } from './removal.ts';
 import { changes, isSmall, recreation, replacement } from './transactions.ts';
+import { transitTest } from './transit.ts';
 
 /**
  * Why this host cannot do NAT, or null; undefined until first checked. Shared by all tables,
@@ -137,13 +138,15 @@ export class NftForwarder implements Forwarder {
     // reset after the address is gone, so their entries would last for days. It also includes
     // entries that a backend has reset, which a client that still sends here would reopen.
     const ended: Connection[] = [];
+    const isTransit = transitTest(this.#route);
     for (const protocol of ['tcp', 'udp'] as const) {
       const ends = (connection: Connection): boolean => {
         const { to, answers } = connection;
-        // An untranslated entry has no local backend, and would keep the same client port from
-        // reaching it.
-        const staysOn = protocol === 'tcp' && relayed.has(to.port) && !isSame(to, answers);
-        return !staysOn && mayPass(connection);
+        if (!mayPass(connection)) return false;
+        if (protocol !== 'tcp' || !relayed.has(to.port)) return true;
+        // These entries are another data path's. They would keep a relayed connection with the same
+        // client port from reaching the local backend.
+        return isSame(to, answers) || isTransit(connection);
       };
       ended.push(...(await this.#conntrack.end(address, protocol, ends)));
     }

@@ -102,21 +102,24 @@ scenario('relayed connections survive a handover after a change of data path', a
   assert.deepEqual(streamEnds, []);
 });
 
-/** Only the new holder can tell these clients that their connections have ended. */
+/**
+ * Only the new holder can tell these clients that their connections have ended.
+ *
+ * @param spared a server whose streams may continue
+ */
 async function assertResetBy(
   scene: Scene,
-  move: (former: Host) => Promise<unknown>,
+  move: () => Promise<unknown>,
+  spared?: string,
 ): Promise<void> {
   const traffic = await clients(scene);
-  const former = await scene.holder();
-  // The relay may still find the connections of the former holder's own backend.
-  const isRemote = (server: string): boolean => server !== former.name;
-  const remote = (await traffic.report()).streamServers.filter(isRemote);
-  await move(former);
+  const mustEnd = (server: string): boolean => server !== spared;
+  const expected = (await traffic.report()).streamServers.filter(mustEnd);
+  await move();
   await until(
     async () => {
       const { streamEnds } = await traffic.report();
-      return streamEnds.filter(({ server }) => isRemote(server)).length >= remote.length;
+      return streamEnds.filter(({ server }) => mustEnd(server)).length >= expected.length;
     },
     { what: 'the streams to end' },
   );
@@ -134,7 +137,8 @@ scenario('after a change of data path, no client waits for a restarted member', 
   await restarted.startAgent();
   await waitForStates(scene, {});
 
-  await assertResetBy(scene, () => moveTo(next));
+  // The relay may still find the connections of the former holder's own backend.
+  await assertResetBy(scene, () => moveTo(next), holder.name);
 
   await relay(scene);
 });
@@ -142,11 +146,36 @@ scenario('after a change of data path, no client waits for a restarted member', 
 scenario('after a change of data path, no client waits for a dead member', async (scene) => {
   await setDataPath(scene, 'nftables');
   await waitForPaths(scene, { 'kube-apiserver': 'nftables' });
+  const holder = await scene.holder();
 
-  await assertResetBy(scene, (former) => scene.lab.switch.cut(former.name));
+  await assertResetBy(scene, () => scene.lab.switch.cut(holder.name));
 
   await scene.lab.switch.heal();
   await relay(scene);
+});
+
+scenario('clients can reuse the ports that a former holder forwarded by NAT', async (scene) => {
+  const port = apiServerPort;
+  const connections = { address: scene.lab.vip, port, count: STREAMS, firstPort: 21_000 };
+  await setDataPath(scene, 'nftables');
+  await waitForPaths(scene, { 'kube-apiserver': 'nftables' });
+  const former = await scene.holder();
+  const forwarded = await Held.open(scene.lab.client, connections);
+  await relay(scene);
+  await former.must(['transfer']);
+  await movedFrom(scene, former);
+  const { ended } = await forwarded.speak();
+  assert.deepEqual(Object.keys(ended), ['ECONNRESET']);
+  await forwarded.stop();
+
+  const relayed = await Held.open(scene.lab.client, connections);
+
+  // The client's own kernel refuses a port that is still in TIME-WAIT.
+  const failed = (await relayed.failedAttempts()).filter((error) => error !== 'EADDRNOTAVAIL');
+  assert.deepEqual(failed, []);
+  assert.ok((await relayed.report()).servers.includes(former.name));
+  assert.deepEqual(await relayed.speak(), { answered: STREAMS, ended: {}, silent: 0 });
+  await relayed.stop();
 });
 
 scenario('a killed agent ends no long-lived connection, and refuses no client', async (scene) => {

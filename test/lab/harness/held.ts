@@ -32,6 +32,11 @@ export class Held {
     return (await this.#station.request('report', null)) as HeldReport;
   }
 
+  /** The errors after which it tried the next port. */
+  async failedAttempts(): Promise<readonly string[]> {
+    return (await this.#station.request('failedAttempts', null)) as string[];
+  }
+
   stop(): Promise<void> {
     return this.#station.stop();
   }

@@ -46,6 +46,7 @@ const held = new Set<Held>();
 const anyPort = 10_000 + (config.port % 2) * 10_000 + Math.floor(Math.random() * 8_000);
 let localPort = config.firstPort ?? anyPort;
 const ends: Record<string, number> = {};
+const failedAttempts: string[] = [];
 const answer = 'answer';
 
 /** A connection counts as held once it has been served. Until then it is retried. */
@@ -75,6 +76,7 @@ function attempt(): Promise<boolean> {
     });
     socket.on('close', () => {
       if (each === null) {
+        failedAttempts.push(reason);
         resolve(false);
         return;
       }
@@ -113,6 +115,7 @@ for (let left = config.count; left > 0; left -= OPEN_AT_ONCE) {
 }
 serveStation({
   speak,
+  failedAttempts: () => failedAttempts,
   report: (): HeldReport => ({
     open: held.size,
     servers: [...new Set([...held].map(({ server }) => server))],
