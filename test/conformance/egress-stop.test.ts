@@ -46,3 +46,17 @@ test('late replies leave no flow once all VIPs have gone', async () => {
 test('a VIP that stays for the next agent keeps its flows', async () => {
   assert.deepEqual(await replyAfter((egress) => egress.leave(new Set([kept]))), [kept]);
 });
+
+test('a VIP that stays also keeps its new flows if nft is missing', async () => {
+  const tracked = await replyAfter((egress) => {
+    const path = process.env.PATH;
+    process.env.PATH = '/nonexistent';
+    try {
+      egress.leave(new Set([kept]));
+    } finally {
+      process.env.PATH = path;
+    }
+    assert.equal(egress.sources().size, 0);
+  });
+  assert.deepEqual(tracked, [kept]);
+});

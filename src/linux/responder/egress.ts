@@ -41,7 +41,7 @@ const RETRY_MS: Millis = 5_000;
  */
 const SECOND_SWEEP_MS: Millis = 3_000;
 
-/** A stopping agent cannot wait that long. It sweeps at this interval until it finds no flow. */
+/** A stopping agent cannot wait that long. It sweeps a few times, until it finds no flow. */
 const LAST_SWEEP_MS: Millis = 300;
 const MAX_LAST_SWEEPS = 5;
 
@@ -90,7 +90,7 @@ export class NftEgress implements EgressTable {
   readonly #translated = new Set<string>();
   /** Of those, the ones that have left, and when their second sweep is due. */
   readonly #sweepAt = new Map<string, Millis>();
-  /** The VIPs whose rules {@link leave} or {@link close} has removed. */
+  /** The VIPs that this host has given up in {@link leave} or {@link close}. */
   #dropped: ReadonlySet<string> = new Set();
   #conntrack: Conntrack | null = null;
   #running: AbortController | null = null;
@@ -139,14 +139,15 @@ export class NftEgress implements EgressTable {
   /** Leaves only the rules of these VIPs, for the next agent. */
   leave(addresses: ReadonlySet<string>): void {
     const rules = this.#wanted.filter(({ address }) => addresses.has(address));
+    const dropped = this.#translated.difference(addresses);
     this.#running?.abort();
-    if (rules.length === 0 || !tryNft(egressScript(rules).text)) {
+    if (rules.length > 0 && tryNft(egressScript(rules).text)) {
+      this.#ports.setReplies(vipsOf(rules));
+      endMatchingSync(querySocket(), this.#translated, uncoveredFlows(this.#translated, rules));
+    } else {
       this.close();
-      return;
     }
-    this.#ports.setReplies(vipsOf(rules));
-    endMatchingSync(querySocket(), this.#translated, uncoveredFlows(this.#translated, rules));
-    this.#dropped = this.#translated.difference(addresses);
+    this.#dropped = dropped;
   }
 
   /** Removes everything before it returns, because the fence goes next. */
