@@ -30,7 +30,7 @@ interface Facts extends Pick<StatusFacts, 'view'> {
 export interface Holding extends Pick<ServiceVipStatus, 'state' | 'holder' | 'reason'> {
   readonly isMoving?: true;
   /** Why a VIP may fail although it is not known to. */
-  readonly risk?: string;
+  readonly risk?: { readonly cause: string; readonly remedy?: string };
 }
 
 const faultReasons: Readonly<Record<ForwardingFault, string>> = {
@@ -104,10 +104,10 @@ export function holdings(facts: Facts): (vip: Allocation) => Holding {
     if (id === null || id === view.selfId || !unattendedIds.includes(id)) return null;
     const node = view.state.kubernetes?.memberNodes?.find((it) => it.id === id)?.node;
     if (node !== undefined && dead.has(node)) return null;
-    const risk =
+    const cause =
       `the agent on ${names.get(id)} is down, and no other member can take over; ` +
       `if that host is up, it serves clients by itself for ${SOLE_MS / 60_000} minutes`;
-    return { state: 'unknown', holder: null, reason: risk, risk };
+    return { state: 'unknown', holder: null, reason: cause, risk: { cause } };
   };
   // A follower that cannot write applies no new assignments.
   const isOutdated = view.leader !== view.selfId && local.eligibility?.code === 'disk-unwritable';
@@ -116,7 +116,8 @@ export function holdings(facts: Facts): (vip: Allocation) => Holding {
     const unknown = { state: 'unknown', holder: null, reason } as const;
     const nodeIds = services.nodeIds.length > 0 ? services.nodeIds : [...names.keys()];
     if (nodeIds.some((id) => id !== view.selfId && isEligible(id, vip))) return unknown;
-    return { ...unknown, risk: `${reason}, and knows of no other member that can take over` };
+    const cause = `${reason}, and knows of no other member that can take over`;
+    return { ...unknown, risk: { cause, remedy: 'free space or repair its file system' } };
   };
   const assigning = assignOnlyPools(spec);
   return (vip) => {
@@ -213,8 +214,8 @@ function forwardingOf(
     const doubtful = suspects.find((it) => hasRules(it) && !it.isRecent);
     if (doubtful === undefined) return { state: 'held', holder, reason: '' };
     const why = impairmentReason(doubtful, []);
-    const risk = `the forwarding rules of ${names.get(doubtful.id)} may be outdated: ${why}`;
-    return { state: 'held', holder, reason: risk, risk };
+    const cause = `the forwarding rules of ${names.get(doubtful.id)} may be outdated: ${why}`;
+    return { state: 'held', holder, reason: cause, risk: { cause } };
   };
 }
 

@@ -158,12 +158,12 @@ function risks(
     count: each.count,
     vips: labels(each.addresses),
   }));
-  const byCause = Map.groupBy(served, ({ holding }) => holding.risk);
-  const doubtful = [...byCause].flatMap(([cause, all]) =>
-    cause === undefined
-      ? []
-      : [{ cause, count: all.length, vips: labels(all.map(({ vip }) => vip.address)) }],
-  );
+  const byCause = Map.groupBy(served, ({ holding }) => holding.risk?.cause);
+  const doubtful = [...byCause.values()].flatMap((all) => {
+    const risk = all[0]?.holding.risk;
+    if (risk === undefined) return [];
+    return [{ ...risk, count: all.length, vips: labels(all.map(({ vip }) => vip.address)) }];
+  });
   return [...dead, ...doubtful];
 }
 

@@ -328,5 +328,5 @@ test('a follower that cannot write names the VIPs that no other member can hold'
   const vip = leader.state.services?.allocations.get('10.0.0.200') ?? assert.fail();
   const put = [{ ...vip, localMembers: ['b'] }];
   leader.commit({ type: 'set-allocations', put, remove: [], excludedIds: null });
-  assert.match(faults(), /cannot write its log.*VIP 10\.0\.0\.200 \(default\/s0\);/);
+  assert.match(faults(), /cannot write its log.*VIP 10\.0\.0\.200 \(default\/s0\); free space/);
 });
