@@ -71,7 +71,7 @@ for (const net of ['10.78.0.', 'fd78::']) {
     run(`${process.execPath} ${foreignProgram} attach`);
     const outcome = await probe();
     run(`${process.execPath} ${foreignProgram} detach`);
-    assert.match(String(outcome), /the relay program does not run on this host/);
+    assert.match(String(outcome), /the relay program does not run on this host.*other tc, TCX/);
     assert.equal(await probe(), null);
   });
 
