@@ -111,7 +111,8 @@ export const core: Suite = {
 
 /**
  * Files that run with no other alongside. A kubeadm cluster needs both cores of a small machine,
- * as do three real-time agents with 1,024 VIPs. The default timing leaves no slack for other labs.
+ * as do the largest nftables tables, and three real-time agents with 1,024 VIPs. The default timing
+ * leaves no slack for other labs.
  */
 export const runsAlone =
-  /^(?:kubernetes\/(?!chart$).*|lab\/vip\/many-vips|lab\/failover\/default-timing)$/;
+  /^(?:kubernetes\/(?!chart$).*|lab\/vip\/many-vips|lab\/balancing\/large-spec|lab\/failover\/default-timing)$/;

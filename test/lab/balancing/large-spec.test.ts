@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { until } from '../harness/clock.ts';
 import { Cluster } from '../harness/cluster.ts';
-import { createLab } from '../harness/lab.ts';
+import { createLab, logTails } from '../harness/lab.ts';
 import { SpecDraft } from '../harness/spec.ts';
 
 const SERVE = `for (let port = 5000; port < 5256; port++) require('node:net')
@@ -84,6 +84,7 @@ test('the largest specs are applied and served without losing the VIP', async ()
     await until(async () => (await lab.client.exec(askMoved)).stdout === 'served', {
       everyMs: 500,
       what: 'a new helper to apply a change',
+      saw: () => logTails(lab),
     });
     const { vips } = await cluster.status(host);
     assert.ok(vips.every(({ heldHere }) => heldHere));
