@@ -114,5 +114,8 @@ export const core: Suite = {
  * as do the largest nftables tables, and three real-time agents with 1,024 VIPs. The default timing
  * leaves no slack for other labs.
  */
-export const runsAlone =
-  /^(?:kubernetes\/(?!chart$).*|lab\/vip\/many-vips|lab\/balancing\/large-spec|lab\/failover\/default-timing)$/;
+export function runsAlone(file: string): boolean {
+  if (file.startsWith('kubernetes/')) return file !== 'kubernetes/chart';
+  const labs = ['lab/balancing/large-spec', 'lab/vip/many-vips', 'lab/failover/default-timing'];
+  return labs.includes(file);
+}

@@ -58,11 +58,11 @@ export function planOf(suites: readonly Suite[], durations: Durations): Plan {
     gates: union('gates'),
     background: union('background'),
     concurrent: files
-      .filter((file) => !runsAlone.test(file))
+      .filter((file) => !runsAlone(file))
       .map(stepOf)
       .sort((a, b) => seconds(b) - seconds(a)),
     exclusive: files
-      .filter((file) => runsAlone.test(file))
+      .filter((file) => runsAlone(file))
       .sort()
       .map(stepOf),
     last: union('last'),
