@@ -30,7 +30,10 @@ const cells = createMap({
   maxEntries: 1,
   name: 'cells',
 });
-const relay = withRights(UNIT_RIGHTS, () => new Relay(cells));
+/** The time of a change: either long ago, or so late that it stays recent throughout the test. */
+const Changed = { longAgo: 0, recently: 2 ** 40 } as const;
+let changedAt: number = Changed.longAgo;
+const relay = withRights(UNIT_RIGHTS, () => new Relay(cells, () => changedAt));
 const program = withRights(UNIT_RIGHTS, () => relay.load());
 
 function setLease(isValid: boolean): void {
@@ -59,13 +62,17 @@ for (const { family, net, slot } of [
   const members = [1, 2, 3].map((host) => ({ address: net + host, fresh: true, alive: true }));
   let fromPort = 20_000;
 
-  /** Starts a case as the holder, with a new client port. The local backend is member 0. */
-  const configure = (order: readonly number[], changes: Partial<RelayEnd> = {}): void => {
+  /** The local backend is member 0. */
+  const update = (order: readonly number[], changes: Partial<RelayEnd> = {}): void => {
     const orders = Array.from({ length: SLOTS }, () => order);
     const own = { place: 0, port: 6443, former: null };
     const entry = { ...frontend, members, orders, own, flags: FrontendFlag.active, ...changes };
-    relay.set([], new Set(), new Set());
     relay.set([entry], new Set([Mac.member]), new Set());
+  };
+  /** Starts a case as the holder, with a new client port. */
+  const configure = (order: readonly number[], changes: Partial<RelayEnd> = {}): void => {
+    relay.set([], new Set(), new Set());
+    update(order, changes);
     setLease(true);
     fromPort++;
   };
@@ -131,6 +138,31 @@ for (const { family, net, slot } of [
     expect({ source, ttl: 17 }, TC_ACT_REDIRECT, { ttl: 16 });
     expect({ source, ttl: 15 }, TC_ACT_REDIRECT, { ttl: 14 });
     expect({ source, ttl: 13 }, TC_ACT_OK);
+  });
+
+  test(`a packet that skips a member in a change of order is not reset, IPv${family}`, () => {
+    changedAt = Changed.recently;
+    configure([1, 2]);
+    update([1, 2]);
+    expect({ source, ttl: 15 }, TC_ACT_UNSPEC);
+    expect({}, TC_ACT_REDIRECT);
+    update([2, 1]);
+    // Member 1 gets it for the second time, and member 2 never.
+    expect({ source, ttl: 17 }, TC_ACT_REDIRECT, { ttl: 16 });
+    update([2, 1]);
+    expect({ source, ttl: 15 }, TC_ACT_SHOT);
+    expect({ ...syn, source, ttl: 15 }, TC_ACT_UNSPEC);
+    changedAt = Changed.longAgo;
+    update([1, 2]);
+    expect({ source, ttl: 15 }, TC_ACT_UNSPEC);
+  });
+
+  test(`a packet is not reset when the member that declined it dies, IPv${family}`, () => {
+    changedAt = Changed.recently;
+    configure([1, 2]);
+    expect({}, TC_ACT_REDIRECT);
+    update([1, 2], { members: members.map((each, at) => ({ ...each, alive: at !== 1 })) });
+    expect({ source, ttl: 17 }, TC_ACT_SHOT);
   });
 
   test(`a member returns an unknown packet with an odd TTL, IPv${family}`, () => {

@@ -1,6 +1,7 @@
 /** The byte layout of the relay's map entries, as declared in maps.h. Pure. */
 
 import { assert, defined } from '../../base/assert.ts';
+import type { Millis } from '../../base/clock.ts';
 import { formatIp, ipFamily, mappedIp, parseIp } from '../../base/ip.ts';
 import { parseSubnet } from '../../base/subnet.ts';
 import type { Endpoint } from '../netlink/conntrack.ts';
@@ -13,7 +14,7 @@ const NO_MEMBER = 0xff;
 /** The size of each struct in bytes. */
 export const SizeOf = {
   frontendKey: 24,
-  frontend: 64,
+  frontend: 72,
   flowKey: 48,
   sourceKey: 48,
   flow: 12,
@@ -43,6 +44,8 @@ export interface FrontendEntry {
   readonly alive: readonly number[];
   readonly local: (Endpoint & { readonly member: number; readonly former: string | null }) | null;
   readonly generation: number;
+  /** On CLOCK_MONOTONIC. */
+  readonly reorderedUntil: Millis;
 }
 
 export function encodeFrontend(entry: FrontendEntry): Buffer {
@@ -57,6 +60,7 @@ export function encodeFrontend(entry: FrontendEntry): Buffer {
   value.set(encodeAddress(local?.address ?? '::'), 24);
   value.set(encodeAddress(local?.former ?? '::'), 40);
   value.writeUInt32LE(entry.generation, 56);
+  value.writeBigUInt64LE(BigInt(Math.ceil(entry.reorderedUntil)) * 1_000_000n, 64);
   return value;
 }
 

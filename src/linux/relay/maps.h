@@ -40,6 +40,8 @@ struct frontend {
   struct ip_address former_address;
   /* Entries of `bypassed` with another generation are obsolete. */
   __u32 generation;
+  /* Until this time (CLOCK_MONOTONIC, ns), a returned packet may have begun in an earlier order. */
+  __u64 reordered_until;
 };
 
 /* A connection as the client sees it. */
@@ -131,7 +133,7 @@ extern struct bpf_map scratch; /* per-CPU array of one packet */
 #define SCRATCH_BYTES 256
 
 _Static_assert(sizeof(struct frontend_key) == 24, "update layout.ts");
-_Static_assert(sizeof(struct frontend) == 64, "update layout.ts");
+_Static_assert(sizeof(struct frontend) == 72, "update layout.ts");
 _Static_assert(sizeof(struct flow_key) == 48, "update layout.ts");
 _Static_assert(sizeof(struct flow) == 12, "update layout.ts");
 _Static_assert(sizeof(struct handshake) == 32, "update layout.ts");

@@ -273,6 +273,10 @@ static __always_inline int dispatch(struct __sk_buff *skb, struct packet *packet
   }
 
   if (origin == OFFERED) return return_to_sender(skb, packet);
+  /* The packet may have skipped its owner. The client retransmits it, instead of being reset. */
+  if (origin == RETURNED && route.member == NO_MEMBER && !is_syn(packet) &&
+      bpf_ktime_get_ns() < frontend->reordered_until)
+    return TC_ACT_SHOT;
   assign_handshake(packet, route.member);
   if (route.member == NO_MEMBER)
     return deliver(skb, is_mid_flow_without_lease(packet) ? TAG_DECLINED : TAG_ACCEPTED);

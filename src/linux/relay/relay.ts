@@ -5,7 +5,9 @@
  */
 
 import { defined } from '../../base/assert.ts';
+import type { Millis } from '../../base/clock.ts';
 import { OperatingError } from '../../base/errors.ts';
+import { sameData } from '../../base/same-data.ts';
 import { atOnce, mapping, type Work } from '../../base/slices.ts';
 import type { Fd } from '../../lb/tcp/sockets.ts';
 import { Attachment, linksWithProgram, removeProgram } from '../bpf/attachment.ts';
@@ -24,6 +26,7 @@ import { u32 } from '../netlink/message.ts';
 import { listLinks, NETLINK_ROUTE } from '../netlink/rtnetlink.ts';
 import { NetlinkSocket } from '../netlink/socket.ts';
 import { RELAY_FILTER } from '../netlink/traffic-control.ts';
+import { monotonicNow } from '../process/clock.ts';
 import { relayEgressProgram, relayProgram } from './gen/relay.ts';
 import { Handshakes } from './handshakes.ts';
 import {
@@ -76,10 +79,14 @@ export interface RelayEnd extends Endpoint {
   readonly allowedSources?: readonly string[] | undefined;
 }
 
+/** Longer than a packet's way to all members, and shorter than TCP's retransmission timeout. */
+const REORDER_MS: Millis = 150;
+
 export class Relay {
   readonly #socket = new NetlinkSocket(NETLINK_ROUTE);
   readonly #maps = createRelayMaps();
   readonly #cells: Fd;
+  readonly #now: () => Millis;
   readonly #attachment: Attachment;
   readonly #egress = new Attachment({
     filter: RELAY_FILTER,
@@ -102,10 +109,12 @@ export class Relay {
 
   /**
    * @param cells the fence's map with the lease deadline
+   * @param now reads the program's clock
    * @throws OperatingError if the kernel refuses the program
    */
-  constructor(cells: Fd) {
+  constructor(cells: Fd, now: () => Millis = monotonicNow) {
     this.#cells = cells;
+    this.#now = now;
     const load = (): Fd => this.load();
     this.#attachment = new Attachment({ filter: RELAY_FILTER, direction: 'ingress', load });
   }
@@ -246,11 +255,15 @@ export class Relay {
       throw full(FRONTENDS_MAX, 'frontends');
     }
     const numberOf = ({ address }: RelayMember): number => this.#numberOf(address);
+    const alive = members.filter((member) => member.alive).map(numberOf);
+    const isReordered =
+      known !== undefined && (known.firstSlot !== firstSlot || !sameData(known.alive, alive));
     const entry = {
       firstSlot,
       flags: frontend.allowedSources === undefined ? flags : flags | FrontendFlag.restricted,
       accepting: members.filter(({ fresh }) => fresh).map(numberOf),
-      alive: members.filter(({ alive }) => alive).map(numberOf),
+      alive,
+      reorderedUntil: isReordered ? this.#now() + REORDER_MS : (known?.reorderedUntil ?? 0),
       generation: known?.generation ?? this.#nextGeneration++,
     };
     if (own === null) return { ...entry, local: null };
