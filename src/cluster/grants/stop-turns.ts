@@ -104,10 +104,13 @@ function obstacle(member: Member, facts: TurnFacts): string | null {
 
   const absentIds = new Set(absent.map(({ id }) => id));
   const { nodeIds } = services;
-  const candidates = others.filter(
-    ({ id, draining, joinsAs }) =>
-      !draining && joinsAs !== 'witness' && (nodeIds.length === 0 || nodeIds.includes(id)),
-  );
+  // Waiting would not bring back a member that is switched off.
+  const candidates = others
+    .filter(({ id }) => !facts.isLost(id))
+    .filter(
+      ({ id, draining, joinsAs }) =>
+        !draining && joinsAs !== 'witness' && (nodeIds.length === 0 || nodeIds.includes(id)),
+    );
   for (const [address, { owner, revoked }] of services.assignments) {
     if (revoked || absentIds.has(owner)) return `${address} is moving`;
     const vip = owner === member.id ? services.allocations.get(address) : undefined;

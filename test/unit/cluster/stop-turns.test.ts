@@ -212,3 +212,13 @@ test('a voter also waits for one that has been down for long, if the quorum need
   assert.deepEqual(model.request('n1'), { ok: false, reason: 'n2 does not answer' });
   assert.equal(model.request('n3').ok, true);
 });
+
+test('a member does not wait for a former holder that has been switched off', () => {
+  const model = new Model(4, 4);
+  model.stop('n3');
+  const [[address = ''] = []] = model.services.formerOwners ?? [];
+  const { owner } = defined(model.services.assignments.get(address), 'the moved VIP');
+  assert.equal(model.request(owner).reason, `n3 cannot take ${address} over yet`);
+  model.lostIds.add('n3');
+  assert.equal(model.request(owner).ok, true);
+});
