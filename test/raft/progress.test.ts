@@ -116,7 +116,9 @@ test('maybeDecrease() ignores stale rejections', () => {
     ['probe', 0, 10, 5, 5, false, 10],
     ['probe', 0, 10, 9, 9, true, 9],
     ['probe', 0, 2, 1, 1, true, 1],
-    ['probe', 0, 1, 0, 0, true, 1],
+    // The next probe would be the same one, so it waits for a heartbeat.
+    ['probe', 0, 1, 0, 0, false, 1],
+    ['probe', 4, 5, 4, 2, false, 5],
     ['probe', 0, 10, 9, 2, true, 3],
     ['probe', 0, 10, 9, 0, true, 1],
     ['probe', 4, 10, 9, 1, true, 5],

@@ -118,11 +118,12 @@ export class Progress {
   /**
    * Records that the member's log does not match at `rejected`, and matches at most up to `hint`.
    * Returns false if that refutes no current assumption. A pipeline assumes every index above
-   * `match` and falls back to probing; the other states assume only one index.
+   * `match` and falls back to probing; the other states assume only one index. No probe goes below
+   * `match`, so a rejection there would only cause the same append again.
    */
   maybeDecrease(rejected: Index, hint: Index): boolean {
     const isPipelined = this.state === 'replicate';
-    const refutes = isPipelined ? rejected > this.#match : rejected === this.#prevIndex;
+    const refutes = rejected > this.#match && (isPipelined || rejected === this.#prevIndex);
     if (!refutes) return false;
     if (isPipelined) this.becomeProbe();
     else this.#rewind(Math.min(rejected - 1, hint));
