@@ -1,7 +1,8 @@
 /**
  * Decides which Service gets which address. Pure.
- * Existing allocations come first, then addresses in a Service's status, then requested
- * addresses, then former ones, then free ones. Within each step, the older Service wins.
+ * Addresses that Holdfast has published come first, then its other allocations, then other
+ * addresses in a Service's status, then requested ones, then former ones, then free ones. Within
+ * each step, the older Service wins.
  */
 
 import { ipFamily } from '../../base/ip.ts';
@@ -12,6 +13,7 @@ import { AddressChoice } from './address-choice.ts';
 import { AddressLedger, type AllocatorInput, tooManyAddresses } from './address-ledger.ts';
 import { chosenInterface } from './interface-choice.ts';
 import { type Claim, type Outcome, outcomeOf, type Problem } from './outcome.ts';
+import { fitsRequest } from './pool-choice.ts';
 import type { PoolAddress } from './protocol.ts';
 import { byAge, type Service } from './service.ts';
 import { hasSameTerms, sharedSelector } from './sharing.ts';
@@ -51,8 +53,15 @@ class Allocator {
 
   run(): Plan {
     const claims = [...this.#claims.values()];
-    for (const allocation of this.#input.allocations.values()) this.#keep(allocation);
-    for (const claim of claims) this.#adopt(claim);
+    const { published = [], unpublished = [] } = Object.groupBy(
+      this.#input.allocations.values(),
+      (it) => (this.#isPublished(it) ? 'published' : 'unpublished'),
+    );
+    for (const allocation of published) this.#keep(this.#withoutMoved(allocation));
+    for (const claim of claims.filter(({ held, service }) => held.size < service.families.length))
+      this.#adopt(claim, this.#published(claim.service));
+    for (const allocation of unpublished) this.#keep(allocation);
+    for (const claim of claims) this.#adopt(claim, claim.service.ingress);
     for (const claim of claims) if (claim.service.requested.length > 0) this.#satisfy(claim);
     this.#swap(claims.filter((it) => it.held.size > 0 && it.problem?.reason === 'AddressConflict'));
     const others = claims.filter(({ service }) => service.requested.length === 0);
@@ -75,6 +84,21 @@ class Allocator {
         .filter((address) => this.#ledger.needsProbe(address))
         .map((address) => ({ address, pool: this.#ledger.poolOf(address)?.name ?? '' })),
     };
+  }
+
+  #isPublished({ address, services }: Allocation): boolean {
+    return services.some(({ uid }) => this.#claims.get(uid)?.service.ingress.includes(address));
+  }
+
+  /** Without the Services that shared the address, and whose status has a newer one. */
+  #withoutMoved(allocation: Allocation): Allocation {
+    const { address } = allocation;
+    const services = allocation.services.filter(({ uid }) => {
+      const service = this.#claims.get(uid)?.service;
+      if (service === undefined || service.ingress.includes(address)) return true;
+      return this.#published(service).every((it) => ipFamily(it) !== ipFamily(address));
+    });
+    return { ...allocation, services };
   }
 
   /** If an edit makes Services unable to share an address, the edited one loses it. */
@@ -106,8 +130,25 @@ class Allocator {
     }
   }
 
-  #adopt(claim: Claim): void {
-    for (const address of claim.service.ingress) {
+  /**
+   * After a restore or a rollback, the status is newer than the allocations. Otherwise it differs
+   * only for a moment, while the Service leaves an address: on request, or with a record of that.
+   */
+  #published(service: Service): readonly string[] {
+    if (!service.wroteIngress) return [];
+    return service.ingress.filter((address) => {
+      const family = ipFamily(address);
+      const requested = service.requested.find((it) => ipFamily(it) === family);
+      if (requested !== undefined) return requested === address;
+      const left = this.#input.memory?.of(service, family) ?? [];
+      if (left.some((it) => it.address === address && it.uid === service.uid)) return false;
+      const pool = this.#ledger.poolOf(address);
+      return family !== null && pool !== undefined && fitsRequest(service, pool, family);
+    });
+  }
+
+  #adopt(claim: Claim, addresses: readonly string[]): void {
+    for (const address of addresses) {
       if (lacksFamilyOf(claim, address) && this.#ledger.refusal(claim.service, address) === null) {
         this.#ledger.take(claim, address);
       }

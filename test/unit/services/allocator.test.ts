@@ -6,6 +6,7 @@ import fc from 'fast-check';
 import { poolContains } from '../../../src/cluster/spec/pools.ts';
 import type { PoolSpec } from '../../../src/cluster/spec/spec.ts';
 import { MAX_ALLOCATIONS } from '../../../src/cluster/state/services.ts';
+import { AddressMemory } from '../../../src/services/controller/address-memory.ts';
 import {
   allocate,
   type Plan,
@@ -302,4 +303,41 @@ test('any history of edits converges, without leaks, duplicates or forbidden add
     }
   };
   fc.assert(fc.property(fc.array(fc.array(options, { maxLength: 5 })), check), { seed: 1 });
+});
+
+function published(name: string, ingress: string, options: Options = {}): Service {
+  return { ...service(name, { ...options, ingress }), wroteIngress: true };
+}
+
+test('after a restore, the address in the status wins over an old allocation', () => {
+  const old = plan([service('a'), service('b')]);
+  assert.deepEqual(results(old), ['10.0.0.2', '10.0.0.3']);
+  const swapped = [published('a', '10.0.0.3'), published('b', '10.0.0.2')];
+  assert.deepEqual(results(plan(swapped, old)), ['10.0.0.3', '10.0.0.2']);
+  const reused = [service('a'), published('b', '10.0.0.3'), published('c', '10.0.0.2')];
+  assert.deepEqual(results(plan(reused, old)), ['10.0.0.4', '10.0.0.3', '10.0.0.2']);
+
+  const sharer = { annotations, port: 81 };
+  const shared = plan([service('a', { annotations }), service('b', sharer)]);
+  const apart = [published('a', '10.0.0.2', { annotations }), published('b', '10.0.0.4', sharer)];
+  assert.deepEqual(results(plan(apart, shared)), ['10.0.0.2', '10.0.0.4']);
+});
+
+test('a status that is about to be rewritten, or that is not ours, changes no allocation', () => {
+  const [first, second] = [{ loadBalancerIP: '10.0.0.2' }, { loadBalancerIP: '10.0.0.3' }];
+  const now = plan([service('a', first), service('b', second)]);
+  const requested = [service('a', first), published('b', '10.0.0.2', second)];
+  assert.deepEqual(results(plan(requested, now)), results(now));
+  assert.deepEqual(results(plan([service('a', { ingress: '10.0.0.4' })], now)), ['10.0.0.2']);
+
+  const left = { key: 'default/a', uid: 'a', address: '10.0.0.4', displacedBy: '', atWallMs: 0 };
+  const returning = allocate({
+    services: [published('a', left.address)],
+    allocations: now.allocations,
+    pools: [main],
+    reserved: new Set(),
+    memory: new AddressMemory([left]),
+    membersWithEndpoint: () => [],
+  });
+  assert.deepEqual(results(returning), ['10.0.0.2']);
 });
