@@ -72,6 +72,9 @@ export function newEpoch({ state, self, at }: Survivor, clusterId = state.cluste
     joinedIndex: at.index,
   };
   const names = gone.map(({ name }) => name).filter((name) => name !== self.name);
+  const { services } = state;
+  // With only former members in this list, no member could hold a Service VIP.
+  const nodeIds = services?.nodeIds.filter((id) => id === self.id) ?? [];
   return {
     meta: { ...at, config: { ...emptyConfig, voters: [self.id] } },
     data: encodeState({
@@ -80,6 +83,7 @@ export function newEpoch({ state, self, at }: Survivor, clusterId = state.cluste
       spec: withoutDrainMarks(state.spec, names),
       specRevision: at.index,
       members: [alone],
+      ...(services && { services: { ...services, nodeIds } }),
       removedIds: [...removed].slice(-MAX_REMOVED_IDS),
     }),
   };

@@ -12,6 +12,7 @@ import {
   newEpoch,
   survivorOf,
 } from '../../../src/cluster/state/epoch.ts';
+import { noServices } from '../../../src/cluster/state/services.ts';
 import { type Entry, emptyConfig } from '../../../src/raft/types.ts';
 
 const nowWallMs = Date.UTC(2026, 0, 1);
@@ -196,4 +197,14 @@ test('checkFenced() requires exactly the other members', () => {
   assert.equal(check('n1', 'n2'), 'not-all-fenced');
   assert.equal(check('n1', 'n2', 'n4', 'n9'), 'not-all-fenced');
   assert.equal(check('n1', 'n2', 'n3', 'n4'), 'not-all-fenced');
+});
+
+test('a new epoch forgets which former members were Kubernetes nodes', () => {
+  const survivor = survivorOf({ term: 1, commit: 1, snapshot, entries: [] }, 'a');
+  const after = (nodeIds: readonly string[]): readonly string[] | undefined => {
+    const state = { ...survivor.state, services: { ...noServices, nodeIds } };
+    return decodeState(newEpoch({ ...survivor, state }).data).services?.nodeIds;
+  };
+  assert.deepEqual(after(['b', 'c']), []);
+  assert.deepEqual(after(['a', 'b']), ['a']);
 });
