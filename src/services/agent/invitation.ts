@@ -32,7 +32,9 @@ export class Invitation {
     const voters = state.members.filter(({ role }) => role === 'voter' || role === 'learner');
     const peers = voters.map(({ address }) => address).join();
     const caHash = state.ca?.hash ?? this.#deps.caHash();
-    return { ...invitation, facts: { peers, caHash }, nextToken: this.#next };
+    // A restore gives the cluster a new ID, and a pod deletes the data of any other cluster.
+    const facts = { clusterId: state.clusterId, peers, caHash };
+    return { ...invitation, facts, nextToken: this.#next };
   }
 
   /** Makes the stored token valid, and revokes its predecessors. */

@@ -1,7 +1,7 @@
 /**
- * Keeps the Secret of `kubernetes add-speakers` usable: the voters' addresses, the CA hash and a
- * recent token. A failure is only retried. The token stays valid for months, and `status` warns
- * before it expires.
+ * Keeps the Secret of `kubernetes add-speakers` usable: the cluster's ID, the voters' addresses,
+ * the CA hash and a recent token. A failure is only retried. The token stays valid for months, and
+ * `status` warns before it expires.
  */
 import { isDeepStrictEqual } from 'node:util';
 import { Backoff } from '../../base/backoff.ts';

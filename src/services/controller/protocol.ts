@@ -76,7 +76,7 @@ export interface OpenVips {
 export interface InvitationView {
   readonly namespace: string;
   readonly name: string;
-  readonly facts: { readonly peers: string; readonly caHash: string };
+  readonly facts: { readonly clusterId: string; readonly peers: string; readonly caHash: string };
   readonly renewAtWallMs: number;
   /** The token to store from then on. */
   readonly nextToken: string;

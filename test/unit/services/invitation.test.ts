@@ -18,7 +18,7 @@ function member(name: string, role: 'voter' | 'speaker', version = '0.7.0'): Mem
 
 class Fixture {
   readonly clock = new ManualClock();
-  state: ClusterState = { ...emptyState, members: [member('n1', 'voter')] };
+  state: ClusterState = { ...emptyState, clusterId: 'c1', members: [member('n1', 'voter')] };
   readonly writes: object[] = [];
   isForbidden = false;
   #made = 0;
@@ -80,7 +80,7 @@ test('the token is replaced every 15 days, and the Secret follows the voters', a
   const fixture = new Fixture();
   fixture.addToken('first');
   assert.deepEqual(await fixture.run(14), ['first']);
-  const facts = { peers: 'n1:7443', caHash: 'sha256:1' };
+  const facts = { clusterId: 'c1', peers: 'n1:7443', caHash: 'sha256:1' };
   assert.deepEqual(fixture.writes.splice(0), [{ stringData: facts }]);
   assert.deepEqual(await fixture.run(2), ['t1']);
   assert.deepEqual(fixture.writes.splice(0)[0], { stringData: { ...facts, token: 't1.secret' } });
