@@ -2,6 +2,7 @@
 import {
   FIRST_KEEP_SEED,
   FIRST_REPAIR_SEED,
+  FIRST_ROLLBACK_SEED,
   FIRST_SERVICE_SEED,
   FIRST_STANDBY_SEED,
 } from './sim/options.ts';
@@ -79,9 +80,14 @@ export const core: Suite = {
   setup: ['kubernetes'],
   builds: [bundle],
   gates: [quickChecks],
-  background: [0, FIRST_SERVICE_SEED, FIRST_STANDBY_SEED, FIRST_REPAIR_SEED, FIRST_KEEP_SEED].map(
-    (seed) => `npm run -s sim -- --from=${seed} --seeds=10`,
-  ),
+  background: [
+    0,
+    FIRST_SERVICE_SEED,
+    FIRST_STANDBY_SEED,
+    FIRST_REPAIR_SEED,
+    FIRST_KEEP_SEED,
+    FIRST_ROLLBACK_SEED,
+  ].map((seed) => `npm run -s sim -- --from=${seed} --seeds=10`),
   files: [
     'conformance/double-fence',
     'conformance/fence-packets',

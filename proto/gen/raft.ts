@@ -57,7 +57,26 @@ export interface RaftMessage {
     | { $case: "heartbeatReply"; value: HeartbeatReply }
     | { $case: "timeoutNow"; value: Release }
     | { $case: "leaseRelease"; value: Release }
+    | //
+    /** Sent only in answer to a HistoryReport, so no older member receives it. */
+    { $case: "divergence"; value: DivergenceNotice }
     | undefined;
+  /** With every reply since 0.10.0. In a DivergenceNotice, the report that it answers. */
+  history: HistoryReport | undefined;
+}
+
+/** src/raft/message.ts explains the fields. */
+export interface HistoryReport {
+  entryIndex: number;
+  entryTerm: number;
+  checksums: number[];
+  term: number;
+  isIncomplete: boolean;
+  isExcluded: boolean;
+}
+
+/** The leader's history does not contain the reported position, or the receiver's admission. */
+export interface DivergenceNotice {
 }
 
 /** A former leader's statement that it has released its VIPs. */
@@ -94,6 +113,8 @@ export interface Append {
   prevTerm: number;
   entries: Entry[];
   commit: number;
+  /** Of the entries up to prev_index, newest first: the CRC-32 of the data plus the term, modulo 2^32. */
+  prevChecksums: number[];
 }
 
 export interface AppendReply {
@@ -247,7 +268,7 @@ export const Empty: MessageFns<Empty> = {
 };
 
 function createBaseRaftMessage(): RaftMessage {
-  return { formatVersion: 0, from: "", to: "", term: 0, body: undefined };
+  return { formatVersion: 0, from: "", to: "", term: 0, body: undefined, history: undefined };
 }
 
 export const RaftMessage: MessageFns<RaftMessage> = {
@@ -289,6 +310,12 @@ export const RaftMessage: MessageFns<RaftMessage> = {
       case "leaseRelease":
         Release.encode(message.body.value, writer.uint32(138).fork()).join();
         break;
+      case "divergence":
+        DivergenceNotice.encode(message.body.value, writer.uint32(146).fork()).join();
+        break;
+    }
+    if (message.history !== undefined) {
+      HistoryReport.encode(message.history, writer.uint32(42).fork()).join();
     }
     return writer;
   },
@@ -402,6 +429,172 @@ export const RaftMessage: MessageFns<RaftMessage> = {
             message.body = { $case: "leaseRelease", value: Release.decode(reader, reader.uint32()) };
             continue;
           }
+          case 18: {
+            if (tag !== 146) {
+              break;
+            }
+
+            message.body = { $case: "divergence", value: DivergenceNotice.decode(reader, reader.uint32()) };
+            continue;
+          }
+          case 5: {
+            if (tag !== 42) {
+              break;
+            }
+
+            message.history = HistoryReport.decode(reader, reader.uint32());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseHistoryReport(): HistoryReport {
+  return { entryIndex: 0, entryTerm: 0, checksums: [], term: 0, isIncomplete: false, isExcluded: false };
+}
+
+export const HistoryReport: MessageFns<HistoryReport> = {
+  encode(message: HistoryReport, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.entryIndex !== 0) {
+      writer.uint32(8).uint64(message.entryIndex);
+    }
+    if (message.entryTerm !== 0) {
+      writer.uint32(16).uint64(message.entryTerm);
+    }
+    if (message.checksums.length !== 0) {
+      writer.uint32(26).fork();
+      for (const v of message.checksums) {
+        writer.fixed32(v);
+      }
+      writer.join();
+    }
+    if (message.term !== 0) {
+      writer.uint32(32).uint64(message.term);
+    }
+    if (message.isIncomplete !== false) {
+      writer.uint32(40).bool(message.isIncomplete);
+    }
+    if (message.isExcluded !== false) {
+      writer.uint32(48).bool(message.isExcluded);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): HistoryReport {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseHistoryReport();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.entryIndex = longToNumber(reader.uint64());
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.entryTerm = longToNumber(reader.uint64());
+            continue;
+          }
+          case 3: {
+            if (tag === 29) {
+              message.checksums.push(reader.fixed32());
+
+              continue;
+            }
+
+            if (tag === 26) {
+              const end2 = reader.uint32() + reader.pos;
+              while (reader.pos < end2) {
+                message.checksums.push(reader.fixed32());
+              }
+
+              continue;
+            }
+
+            break;
+          }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.term = longToNumber(reader.uint64());
+            continue;
+          }
+          case 5: {
+            if (tag !== 40) {
+              break;
+            }
+
+            message.isIncomplete = reader.bool();
+            continue;
+          }
+          case 6: {
+            if (tag !== 48) {
+              break;
+            }
+
+            message.isExcluded = reader.bool();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseDivergenceNotice(): DivergenceNotice {
+  return {};
+}
+
+export const DivergenceNotice: MessageFns<DivergenceNotice> = {
+  encode(_: DivergenceNotice, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): DivergenceNotice {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseDivergenceNotice();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -721,7 +914,7 @@ export const Entry: MessageFns<Entry> = {
 };
 
 function createBaseAppend(): Append {
-  return { prevIndex: 0, prevTerm: 0, entries: [], commit: 0 };
+  return { prevIndex: 0, prevTerm: 0, entries: [], commit: 0, prevChecksums: [] };
 }
 
 export const Append: MessageFns<Append> = {
@@ -737,6 +930,13 @@ export const Append: MessageFns<Append> = {
     }
     if (message.commit !== 0) {
       writer.uint32(32).uint64(message.commit);
+    }
+    if (message.prevChecksums.length !== 0) {
+      writer.uint32(42).fork();
+      for (const v of message.prevChecksums) {
+        writer.fixed32(v);
+      }
+      writer.join();
     }
     return writer;
   },
@@ -785,6 +985,24 @@ export const Append: MessageFns<Append> = {
 
             message.commit = longToNumber(reader.uint64());
             continue;
+          }
+          case 5: {
+            if (tag === 45) {
+              message.prevChecksums.push(reader.fixed32());
+
+              continue;
+            }
+
+            if (tag === 42) {
+              const end2 = reader.uint32() + reader.pos;
+              while (reader.pos < end2) {
+                message.prevChecksums.push(reader.fixed32());
+              }
+
+              continue;
+            }
+
+            break;
           }
         }
         if ((tag & 7) === 4 || tag === 0) {

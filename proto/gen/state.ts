@@ -388,6 +388,12 @@ export interface ClusterState {
   paths: SetPaths | undefined;
 }
 
+/** Follows the ClusterState in the data of a Raft snapshot. Versions before 0.10.0 skip it. */
+export interface CompactedEntries {
+  /** Four little-endian bytes for each entry, from the snapshot's index backward, as in raft.Append. */
+  checksums: Uint8Array;
+}
+
 /** src/cluster/state/link-test.ts explains the fields. Since format 10. */
 export interface SetPaths {
   links: LinkPaths[];
@@ -2918,6 +2924,52 @@ export const ClusterState: MessageFns<ClusterState> = {
             }
 
             message.paths = SetPaths.decode(reader, reader.uint32());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseCompactedEntries(): CompactedEntries {
+  return { checksums: new Uint8Array(0) };
+}
+
+export const CompactedEntries: MessageFns<CompactedEntries> = {
+  encode(message: CompactedEntries, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.checksums.length !== 0) {
+      writer.uint32(810).bytes(message.checksums);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): CompactedEntries {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseCompactedEntries();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 101: {
+            if (tag !== 810) {
+              break;
+            }
+
+            message.checksums = reader.bytes();
             continue;
           }
         }

@@ -1,6 +1,7 @@
 /** A node's knowledge at one instant: all that the rest of the agent sees of Raft. */
 import type { Millis } from '../base/clock.ts';
 import type { LeaseView, NodeId, Role, Term } from '../raft/types.ts';
+import type { Divergence } from './history/own-history.ts';
 import { type ClusterState, memberById } from './state/state.ts';
 import type { StateMachine } from './state/state-machine.ts';
 
@@ -20,6 +21,8 @@ export interface ClusterView {
   readonly ownTermApplied: boolean;
   /** This node was removed from the cluster. It must release all VIPs and stop. */
   readonly removed: boolean;
+  /** Set while `state` may be of another history than the leader's. */
+  readonly divergence?: Divergence | undefined;
   /** The instant of this view, on the node's clock. */
   readonly atMs: Millis;
 }
@@ -28,8 +31,9 @@ export interface ViewInputs {
   readonly selfId: NodeId;
   readonly lease: LeaseView;
   readonly machine: StateMachine;
-  /** Replaces the machine's state; see {@link stateAfterRemoval}. */
-  readonly removedState?: ClusterState | null;
+  /** The machine's state, except after a removal and while a log is reloaded. */
+  readonly state: ClusterState;
+  readonly divergence: Divergence | undefined;
   readonly leaderHeardAt: Millis;
   /** How long a follower promises not to vote after it has heard from the leader. */
   readonly promiseMs: Millis;
@@ -37,10 +41,10 @@ export interface ViewInputs {
 }
 
 export function viewOf(from: ViewInputs): ClusterView {
-  const { selfId, lease, machine, leaderHeardAt, promiseMs, now } = from;
-  const { role, term, leader, deadline } = lease;
+  const { selfId, lease, machine, state, divergence, leaderHeardAt, promiseMs, now } = from;
+  const { role, term, deadline } = lease;
+  const leader = divergence === 'excluded' ? null : lease.leader;
   const { appliedIndex, appliedTerm } = machine;
-  const state = from.removedState ?? machine.state;
   const hearsLeader = leader !== null && now - leaderHeardAt <= promiseMs;
   return {
     selfId,
@@ -53,6 +57,7 @@ export function viewOf(from: ViewInputs): ClusterView {
     quorum: role === 'leader' ? deadline > now : hearsLeader,
     ownTermApplied: role === 'leader' && appliedTerm === term,
     removed: state.removedIds.includes(selfId),
+    divergence,
     atMs: now,
   };
 }
@@ -64,8 +69,11 @@ export function viewOf(from: ViewInputs): ClusterView {
 export function stateAfterRemoval(view: ClusterView, noticeFrom: NodeId): ClusterState | null {
   const { state, selfId, quorum, removed } = view;
   if (quorum || removed || memberById(state, noticeFrom)?.joinsAs !== 'voter') return null;
-  const members = state.members.filter(({ id }) => id !== selfId);
-  return { ...state, members, removedIds: [...state.removedIds, selfId] };
+  return { ...withoutMember(state, selfId), removedIds: [...state.removedIds, selfId] };
+}
+
+export function withoutMember(state: ClusterState, id: NodeId): ClusterState {
+  return { ...state, members: state.members.filter((member) => member.id !== id) };
 }
 
 /** Whether the views are equal, ignoring times and the applied index. */
@@ -78,6 +86,7 @@ export function sameView(left: ClusterView, right: ClusterView): boolean {
     left.quorum === right.quorum &&
     left.ownTermApplied === right.ownTermApplied &&
     left.removed === right.removed &&
+    left.divergence === right.divergence &&
     left.lease.released === right.lease.released &&
     left.lease.claimNotBefore === right.lease.claimNotBefore &&
     left.lease.deadline > 0 === right.lease.deadline > 0

@@ -113,6 +113,14 @@ export const kinds: Readonly<Record<string, Kind>> = {
   'guard.back': own(({ member, facts }) => `${member} restored ${facts.guard}`),
   'node.disk-trouble': own(({ member, facts }) => `${member} cannot write its log: ${facts.why}`),
   'node.disk-well': own(({ member }) => `${member} can write its log again`),
+  'node.diverged': own(
+    ({ member, facts }) =>
+      `${member} has log entries that ${facts.leader} lacks, and takes no part`,
+  ),
+  'node.log-discarded': own(
+    ({ member, facts }) =>
+      `${member} had log entries that ${facts.leader} lacks, and discarded them`,
+  ),
   'member.joined': named(['id'], ({ facts }) => `${facts.name} joined as ${facts.role}`),
   'member.promoted': named(['id'], ({ facts }) => `${facts.name} was promoted to voter`),
   'member.demoted': named(['id'], ({ facts }) => `${facts.name} was demoted to learner`),

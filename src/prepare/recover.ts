@@ -11,6 +11,7 @@ import { CLOCK_DRIFT } from '../cluster/timing/timing.ts';
 import { type Paths, rejoinMark } from '../config/paths.ts';
 import { lockNamespace } from '../linux/process/netns-lock.ts';
 import { readPki } from '../pki/files.ts';
+import { noteDiverged, noteRollback } from '../storage/aside.ts';
 import type { StoreContents } from '../storage/log-storage.ts';
 import { readOffline } from '../storage/read-offline.ts';
 import { rewriteLog } from '../storage/rewrite.ts';
@@ -53,6 +54,8 @@ export async function recoverNode(fenced: readonly string[], deps: Deps): Promis
     await rewriteLog(paths.raft, { clock, maxMs: LOCK_WAIT_MS }, (found) =>
       newEpoch(survivorIn(found)),
     );
+    noteDiverged(paths.raft, false);
+    noteRollback(paths.dataDir, null);
     return {
       clusterId: state.clusterId,
       clusterName: state.clusterName,

@@ -2,6 +2,7 @@
 import type {
   Eligibility,
   Entry,
+  EntryId,
   Index,
   Millis,
   NodeId,
@@ -33,7 +34,33 @@ export interface VoteRequest extends Envelope {
   readonly priority: number;
 }
 
-export interface VoteReply extends Envelope {
+/** Bounds the checksums of a {@link LogPosition} and of an append. */
+export const MAX_CHECKSUMS = 16;
+
+/** A place in a log, identified by its content too. */
+export interface LogPosition extends EntryId {
+  /** Of the entries up to there, newest first. */
+  readonly checksums: readonly number[];
+}
+
+/** Carried by every reply. The Raft core ignores it; see cluster/history. */
+export interface HistoryReport {
+  /** The member's last committed entry, or one that contradicts the leader's. */
+  readonly position: LogPosition;
+  /** Its current term. */
+  readonly term: Term;
+  /** It lacks entries that it has acknowledged to this leader. */
+  readonly isIncomplete: boolean;
+  /** It has had a {@link DivergenceNotice}, and keeps its log. */
+  readonly isExcluded: boolean;
+}
+
+interface Reply extends Envelope {
+  /** Absent before 0.10.0. */
+  readonly history?: HistoryReport;
+}
+
+export interface VoteReply extends Reply {
   readonly type: 'vote-reply' | 'pre-vote-reply';
   readonly granted: boolean;
   /** The voter's remaining promise to an older leader; 0 for none (rules R1, R4). */
@@ -46,11 +73,13 @@ export interface Append extends Envelope {
   readonly type: 'append';
   readonly prevIndex: Index;
   readonly prevTerm: Term;
+  /** As in a {@link LogPosition} at `prevIndex`. The Raft core ignores them. */
+  readonly prevChecksums?: readonly number[];
   readonly entries: readonly Entry[];
   readonly commit: Index;
 }
 
-export interface AppendReply extends Envelope {
+export interface AppendReply extends Reply {
   readonly type: 'append-reply';
   /** Accepted: the last index known to match. Rejected: the `prevIndex` that did not. */
   readonly index: Index;
@@ -130,7 +159,7 @@ export interface Heartbeat extends Envelope {
   readonly wantsStandby?: true;
 }
 
-export interface HeartbeatReply extends Envelope {
+export interface HeartbeatReply extends Reply {
   readonly type: 'heartbeat-reply';
   readonly round: number;
   readonly eligibility: Eligibility;
@@ -153,6 +182,12 @@ export interface LeaseRelease extends Envelope {
   readonly release: Release;
 }
 
+/** A leader's answer to a report that is not of its history. The Raft core ignores it. */
+export interface DivergenceNotice extends Envelope {
+  readonly type: 'divergence';
+  readonly report: HistoryReport;
+}
+
 export type Message =
   | VoteRequest
   | VoteReply
@@ -162,6 +197,7 @@ export type Message =
   | HeartbeatReply
   | InstallSnapshot
   | TimeoutNow
-  | LeaseRelease;
+  | LeaseRelease
+  | DivergenceNotice;
 
 export type MessageType = Message['type'];

@@ -95,6 +95,7 @@ function leaderOf(m: Message): NodeId | null {
     case 'pre-vote-reply':
     case 'append-reply':
     case 'heartbeat-reply':
+    case 'divergence':
       return null;
     default:
       return unreachable(m);
@@ -138,6 +139,7 @@ function answerStale(core: Core, m: Message): void {
     case 'heartbeat-reply':
     case 'timeout-now':
     case 'lease-release':
+    case 'divergence':
       return;
     default:
       unreachable(m);

@@ -203,6 +203,12 @@ export class RawNode {
     handleSnapshotStatus(this.#core, id, ok);
   }
 
+  /** The learner `id` has lost entries that it had acknowledged. */
+  reportLostEntries(id: NodeId): void {
+    const { tracker, log } = this.#core;
+    tracker.resetLearner(id, log.lastIndex());
+  }
+
   /** A leader uses it from the next round. A running election timer keeps its E. */
   setTiming(timing: Timing): void {
     this.#core.setTiming(timing);

@@ -11,8 +11,9 @@ import {
 } from 'node:tls';
 import type { Clock, Millis } from '../base/clock.ts';
 import { errorCode, OperatingError } from '../base/errors.ts';
+import { inspectNodeCertificate } from '../pki/inspect.ts';
 import { serversProtocol } from './discovery/protocol.ts';
-import { plainProtocol, refuseRemoved } from './raft/plain-stream.ts';
+import { plainProtocol, refuseWith } from './raft/plain-stream.ts';
 import type { Refusals } from './refusals.ts';
 import { standbyPreamble } from './standby/protocol.ts';
 import { KEEP_ALIVE_OPTIONS } from './tls/client.ts';
@@ -40,6 +41,8 @@ export interface ListenerOptions {
   readonly gate: GateLimits;
   readonly refusals: Refusals;
   readonly membershipOf: MembershipLookup;
+  /** Resolves if this node leads, and `membershipOf` knows every committed admission. */
+  readonly confirmRead?: (() => Promise<unknown>) | undefined;
   readonly onMember: (socket: TLSSocket, judged: Extract<Judgement, { ok: true }>) => void;
   readonly onJoiner: (socket: TLSSocket) => void;
   /** A client of API server discovery. */
@@ -156,8 +159,9 @@ function tlsServer(options: ListenerOptions, pending: Pending): TlsServer {
       const refusal = admit(socket, options);
       if (refusal === null) return;
       options.refusals.note(refusal, { from: socket.remoteAddress });
-      const isReported = refusal === 'removed-member' && socket.alpnProtocol === plainProtocol;
-      if (isReported) refuseRemoved(socket, options.clock);
+      const isPlain = socket.alpnProtocol === plainProtocol;
+      if (isPlain && refusal === 'removed-member') refuseWith('removed', socket, options.clock);
+      else if (isPlain && refusal === 'not-a-member') void refuseUnknown(socket, options);
       else socket.destroy();
     },
   );
@@ -169,6 +173,22 @@ function tlsServer(options: ListenerOptions, pending: Pending): TlsServer {
     pending.get(keyOf(socket))?.fail();
   });
   return server;
+}
+
+/**
+ * The cluster's CA has signed this client's certificate, so either this node's state is behind, or
+ * the voters have lost the admission in a rollback. Only a confirmed leader can tell.
+ */
+async function refuseUnknown(socket: TLSSocket, options: ListenerOptions): Promise<void> {
+  const certificate = socket.getPeerX509Certificate();
+  const nodeId = certificate && inspectNodeCertificate(certificate)?.nodeId;
+  const isConfirmed = await options.confirmRead?.().then(
+    () => true,
+    () => false,
+  );
+  const isUnknown = nodeId !== undefined && options.membershipOf(nodeId).kind === 'unknown';
+  if (isConfirmed && isUnknown) refuseWith('unknown', socket, options.clock);
+  else socket.destroy();
 }
 
 /** Dispatches the connection, or returns the reason for rejecting it. */

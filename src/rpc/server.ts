@@ -24,6 +24,7 @@ import { JoinServer } from './join/server.ts';
 import { type Listener, openListener } from './listener.ts';
 import { MemberServers } from './member-servers.ts';
 import type { TransportCounters } from './raft/counters.ts';
+import type { MembershipNotice } from './raft/plain-stream.ts';
 import { raftService } from './raft/service.ts';
 import { type PeerView, RaftTransport } from './raft/transport.ts';
 import { Refusals } from './refusals.ts';
@@ -66,8 +67,10 @@ export interface RpcOptions {
   readonly onUnreachable: (id: NodeId) => void;
   /** A stream to this peer broke, or an attempt to open one failed. */
   readonly onLinkFailure?: (id: NodeId) => void;
-  /** This peer has refused a connection because it has applied the removal of this member. */
-  readonly onRemovalNotice?: (from: NodeId) => void;
+  /** This peer has refused a connection because this node is not one of its members. */
+  readonly onRemovalNotice?: (from: NodeId, notice: MembershipNotice) => void;
+  /** Resolves if this node leads, and `membershipOf` knows every committed admission. */
+  readonly confirmRead?: () => Promise<unknown>;
   readonly onSnapshotResult: (id: NodeId, ok: boolean) => void;
   /** A member was accepted by its pinned key, with a certificate outside its validity period. */
   readonly onTimeAlarm: TimeAlarm;
@@ -188,6 +191,7 @@ export class Rpc {
       onBootstrap: (socket) => void this.#serveBootstrap(socket).catch(() => socket.destroy()),
       onAsker: (socket) => this.#servers.accept(socket),
       onStandby: this.#options.onStandby,
+      confirmRead: this.#options.confirmRead,
     });
     this.#listener.setMemberAddresses(this.#memberAddresses());
     if (local === null) return;

@@ -32,6 +32,18 @@ export function noteRollback(dataDir: string, reason: string | null): void {
   write(join(dataDir, ROLLBACK), reason);
 }
 
+/** In the directory of the Raft log, so that it goes wherever that log goes. */
+const DIVERGED = 'diverged';
+
+/** Whether the log has entries that the cluster has lost, and must stay as it is. */
+export function hasDiverged(raftDir: string): boolean {
+  return existsSync(join(raftDir, DIVERGED));
+}
+
+export function noteDiverged(raftDir: string, isDiverged: boolean): void {
+  write(join(raftDir, DIVERGED), isDiverged ? 'see `holdfast status`' : null);
+}
+
 function write(path: string, reason: string | null): void {
   try {
     if (reason !== null) writeFileSync(path, `${reason}\n`, { mode: 0o600 });

@@ -48,6 +48,8 @@ function showBody(m: Message): string {
     case 'timeout-now':
     case 'lease-release':
       return showRelease(m.release);
+    case 'divergence':
+      return '';
     default:
       return unreachable(m);
   }

@@ -132,6 +132,8 @@ export class NodeBrain implements Brain, Transport {
       ...(trace === undefined ? {} : { trace }),
       options: {
         selfId: around.id,
+        isSpeaker: options.speakerIds?.includes(around.id) === true,
+        isExcluded: around.isExcluded,
         compaction,
         timing: hastyTiming,
         holdDown: options.ranks.holdDown,
@@ -202,7 +204,12 @@ export class NodeBrain implements Brain, Transport {
   }
 
   receive(message: Message): void {
-    this.#node.receive(message);
+    this.#node.receive(this.#inOwnVersion(message));
+    if (this.divergedIds().length > 0) this.#around.diverged('reported');
+  }
+
+  divergedIds(): readonly NodeId[] {
+    return this.#node.divergedIds();
   }
 
   snapshotResult(to: NodeId, ok: boolean): void {
@@ -236,11 +243,20 @@ export class NodeBrain implements Brain, Transport {
   }
 
   send(message: Message): void {
-    this.#around.send(message);
+    if (message.type === 'divergence') this.#around.diverged('reported');
+    this.#around.send(this.#inOwnVersion(message));
   }
 
   setPeers(peers: readonly PeerAddress[]): void {
     this.#peers = new Set(peers.map((peer) => peer.id));
+  }
+
+  #inOwnVersion(message: Message): Message {
+    if (!this.#options.olderIds?.includes(this.#around.id)) return message;
+    const older = { ...message };
+    Reflect.deleteProperty(older, 'history');
+    Reflect.deleteProperty(older, 'prevChecksums');
+    return older;
   }
 
   /** An uncaught error in a promise continuation ends the process, as in Node. */
@@ -253,6 +269,7 @@ export class NodeBrain implements Brain, Transport {
   }
 
   #observe(view: ClusterView): void {
+    if (view.divergence !== undefined) this.#around.diverged(view.divergence);
     if (view.state === this.#state) return;
     const voters = this.#state?.members.filter(votes) ?? [];
     if (voters.some(({ id }) => memberById(view.state, id)?.role === 'learner')) {

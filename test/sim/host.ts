@@ -8,6 +8,7 @@ import type { Millis } from '../../src/base/clock.ts';
 import { describeError, OperatingError } from '../../src/base/errors.ts';
 import type { Prng } from '../../src/base/prng.ts';
 import type { ClusterState } from '../../src/cluster/state/state.ts';
+import { LogRolledBack } from '../../src/raft/errors.ts';
 import type { Index, LeaseView, MemberConfig, NodeId, Term, Timing } from '../../src/raft/types.ts';
 import type { Claim } from '../../src/vip/ports.ts';
 import type { RaftChecker, Witnessed } from './checkers/raft.ts';
@@ -52,6 +53,10 @@ export class SimHost implements Witnessed, VipHost, DiskObserver, KernelObserver
   readonly id: NodeId;
   readonly kernel: SimKernel;
   readonly disk: SimDisk;
+  /** Recorded with its log. */
+  isExcluded = false;
+  /** Its last process has stopped, because the log lacks entries that it had acknowledged. */
+  hasLostEntries = false;
   readonly #deps: HostDeps;
   readonly #world: World;
   #checkers: Checkers | null = null;
@@ -137,6 +142,10 @@ export class SimHost implements Witnessed, VipHost, DiskObserver, KernelObserver
     return this.#brain?.state() ?? null;
   }
 
+  divergedIds(): readonly NodeId[] {
+    return this.#brain?.divergedIds() ?? [];
+  }
+
   /** A voter with a higher priority than this host, if any. */
   preferred(): NodeId | null {
     return this.#brain?.preferred() ?? null;
@@ -208,6 +217,12 @@ export class SimHost implements Witnessed, VipHost, DiskObserver, KernelObserver
         kernel,
         standby: this.#standby?.port ?? null,
         rng: this.#world.random(`rng ${this.id} ${this.#incarnation}`),
+        isExcluded: this.isExcluded,
+        diverged: (how) => {
+          this.isExcluded ||= how === 'excluded';
+          this.#world.exercise(`divergence: ${how}`);
+          this.#world.fail('no-divergence', `${this.id} has found a divergence: ${how}`);
+        },
         send: (message) => this.#send(process, message),
         leaseIs: (lease) => this.#leaseIs(lease, storage.memory),
         applied: (index, hash) => this.#appliedIs(index, hash),
@@ -479,6 +494,7 @@ export class SimHost implements Witnessed, VipHost, DiskObserver, KernelObserver
   #leaseIs(lease: LeaseView, memory: LogImage): void {
     const before = this.#lease;
     this.#lease = lease;
+    if (lease.leader !== null) this.hasLostEntries = false;
     if (before?.role !== lease.role || before.term !== lease.term) {
       this.#world.note(this.id, `${lease.role} in term ${lease.term}, leader ${lease.leader}`);
     }
@@ -486,7 +502,9 @@ export class SimHost implements Witnessed, VipHost, DiskObserver, KernelObserver
   }
 
   #died(error: unknown): void {
-    if (isForeign(error)) {
+    const isOfRollback = this.#world.exercised.includes('disk-rollback') && showsRollback(error);
+    this.hasLostEntries = error instanceof LogRolledBack;
+    if (isForeign(error) || isOfRollback) {
       // Not the program's own fault; the service manager starts it again.
       this.#world.note(this.id, `ends itself: ${describeError(error)}`);
       this.kill();
@@ -562,6 +580,10 @@ export class SimHost implements Witnessed, VipHost, DiskObserver, KernelObserver
 function isForeign(error: unknown): boolean {
   if (error instanceof DiskFailure || error instanceof KernelFailure) return true;
   return error instanceof OperatingError && error.cause instanceof KernelFailure;
+}
+
+function showsRollback(error: unknown): boolean {
+  return error instanceof LogRolledBack || /both lead term/.test(describeError(error));
 }
 
 /** The leader of the newest term, if any. Older leaders may not have stepped down yet. */

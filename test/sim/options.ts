@@ -140,6 +140,9 @@ export interface Options {
   readonly hasStandby: boolean;
   /** Null for the default, which few runs last long enough to reach. */
   readonly repairDelayMs: Millis | null;
+  /** Members that neither send nor read what the comparison of histories adds to messages. */
+  readonly olderIds?: readonly string[];
+  readonly speakerIds?: readonly string[];
 }
 
 /** Seeds from here on have Service VIPs. */
@@ -155,6 +158,9 @@ export const FIRST_REPAIR_SEED = 3_000_000;
 
 /** Seeds from here on keep Service VIPs without a quorum, and have neither of the above. */
 export const FIRST_KEEP_SEED = 4_000_000;
+
+/** Seeds from here on have speakers, and every second one rolls disks back; see rollback.ts. */
+export const FIRST_ROLLBACK_SEED = 5_000_000;
 
 /** ρ of LEASE: the promise arithmetic holds up to it, so the simulator goes to its edge. */
 export const DRIFT_BOUND = 0.01;

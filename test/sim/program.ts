@@ -2,6 +2,7 @@
  * The interface between a simulated host and its program: environment, requests and notifications.
  */
 import type { Prng } from '../../src/base/prng.ts';
+import type { Divergence } from '../../src/cluster/history/own-history.ts';
 import type { Standby } from '../../src/cluster/standby/mandates.ts';
 import type { MemberNode } from '../../src/cluster/state/kubernetes.ts';
 import type { SetAllocations } from '../../src/cluster/state/services.ts';
@@ -22,6 +23,8 @@ export interface Brain {
   /** The replicated state as far as it has applied it. */
   state(): ClusterState;
   timing(): Timing;
+  /** The members that it reports as having another history. */
+  divergedIds(): readonly NodeId[];
   /** A voter with a higher priority than this node, if any. */
   preferred(): NodeId | null;
   /** Whether this leader changes the voters, or is going to once all members have caught up. */
@@ -66,6 +69,10 @@ export interface Surroundings {
   readonly kernel: SimKernelPorts;
   readonly rng: Prng;
   readonly standby: Standby | null;
+  /** An earlier process has recorded that the log has diverged. */
+  readonly isExcluded: boolean;
+  /** This member, or another by its report, has another history than the leader. */
+  diverged(how: Divergence | 'reported'): void;
   send(message: Message): void;
   /** Called before the lease's side effects are done. */
   leaseIs(lease: LeaseView): void;

@@ -1,6 +1,7 @@
 /** A simulated cluster with Service VIPs and no random faults, for tests that script their own. */
 
 import { decodeState, encodeState } from '../../src/cluster/state/codec.ts';
+import { isSpeaker } from '../../src/cluster/state/roles.ts';
 import type { Allocation } from '../../src/cluster/state/services.ts';
 import { noServices } from '../../src/cluster/state/services.ts';
 import type { Member } from '../../src/cluster/state/state.ts';
@@ -8,7 +9,7 @@ import type { NodeId, Snapshot } from '../../src/raft/types.ts';
 import { firstSnapshot, NodeBrain } from './brain.ts';
 import { RaftChecker } from './checkers/raft.ts';
 import { VipChecker } from './checkers/vip.ts';
-import { SimHost } from './host.ts';
+import { type Checkers, SimHost } from './host.ts';
 import { VIP } from './kernel.ts';
 import { Lan } from './lan.ts';
 import { LogImage } from './log-image.ts';
@@ -21,6 +22,7 @@ export interface ScriptedCluster {
   readonly hosts: ReadonlyMap<NodeId, SimHost>;
   readonly net: SimNet;
   readonly services: SimServices;
+  readonly checkers: Checkers;
 }
 
 export function calmOptions(world: World, timing: Options['timing']): Options {
@@ -60,6 +62,9 @@ export function snapshotWithSpeakers(
 export function startCluster(world: World, options: Options, snapshot: Snapshot): ScriptedCluster {
   const [net, lan] = [new SimNet(world, options.net), new Lan(world, VIP)];
   const { voters, learners } = snapshot.meta.config;
+  const speakerIds = decodeState(snapshot.data)
+    .members.filter(isSpeaker)
+    .map(({ id }) => id);
   const all = [...voters, ...learners].map((id): SimHost => {
     const host: SimHost = new SimHost({
       world,
@@ -68,7 +73,8 @@ export function startCluster(world: World, options: Options, snapshot: Snapshot)
       lan,
       number: Number(id.slice(1)),
       log: new LogImage(snapshot),
-      boot: (around) => new NodeBrain(around, options, services.holderFor(host, around.clock)),
+      boot: (around) =>
+        new NodeBrain(around, { ...options, speakerIds }, services.holderFor(host, around.clock)),
       admitted: () => undefined,
       answered: () => undefined,
       trace: undefined,
@@ -84,9 +90,12 @@ export function startCluster(world: World, options: Options, snapshot: Snapshot)
   checkers.raft.foundedOn(snapshot.meta);
   lan.inhabitedBy(all);
   net.onDelivery((message) => hosts.get(message.to)?.deliver(message));
+  net.onSnapshotResult(({ from, to }, ok) =>
+    hosts.get(from)?.inProcess((brain) => brain.snapshotResult(to, ok)),
+  );
   for (const host of all) host.watchedBy(checkers);
   for (const host of all) host.start();
-  return { hosts, net, services };
+  return { hosts, net, services, checkers };
 }
 
 export function allocate(leader: SimHost, addresses: readonly string[]): void {

@@ -134,6 +134,10 @@ export class SimServices {
     return answering.map(({ id }) => id);
   }
 
+  heldTwice(): readonly string[] {
+    return this.#addresses.filter((address) => this.holders(address).length > 1);
+  }
+
   #check(changed: Iterable<string>): void {
     for (const address of changed) {
       const holders = this.holders(address);

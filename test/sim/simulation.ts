@@ -17,8 +17,16 @@ import { VIP } from './kernel.ts';
 import { Lan } from './lan.ts';
 import { LogImage } from './log-image.ts';
 import { SimNet } from './net.ts';
-import { conditionsOf, describeOptions, type Mode, type Options, optionsOf } from './options.ts';
+import {
+  conditionsOf,
+  describeOptions,
+  FIRST_ROLLBACK_SEED,
+  type Mode,
+  type Options,
+  optionsOf,
+} from './options.ts';
 import { recover } from './recovery.ts';
+import { RollbackRun } from './rollback.ts';
 import { SimServices } from './services.ts';
 import { Trace } from './trace.ts';
 import { Workload } from './workload.ts';
@@ -73,6 +81,7 @@ export async function simulate(
   onState?: RaftConfig['trace'],
 ): Promise<Outcome> {
   const world = new World(seed, trace);
+  if (seed >= FIRST_ROLLBACK_SEED) return new RollbackRun(world).run();
   const options = { ...optionsOf(world), wallClocks };
   for (const condition of conditionsOf(options)) world.exercise(condition);
   world.note('WORLD', `seed ${seed}: ${describeOptions(options)}`);

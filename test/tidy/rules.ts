@@ -56,6 +56,11 @@ export const rules: readonly Rule[] = [
     why: 'stores bytes without interpreting them',
   },
   {
+    path: 'cluster/history/checksums.ts',
+    may: ['node:zlib'],
+    why: 'a native CRC-32, because entries can be large',
+  },
+  {
     path: 'config',
     may: ['base', 'base/atomic-file.ts', 'yaml', 'zod', 'node:fs', 'node:os', 'package.json'],
     why: 'the only reader of the environment and agent.yaml, which it validates once',

@@ -24,6 +24,7 @@ import { readMigration } from '../../migration/record.ts';
 import { createRouting } from '../../routing/agent/create-routing.ts';
 import type { Routing } from '../../routing/agent/routing.ts';
 import { httpGet } from '../../services/holder/proxy-probes.ts';
+import { hasDiverged, noteDiverged } from '../../storage/aside.ts';
 import { connectOnce, Reachability } from '../../vip/agent/reachability.ts';
 import { probeCodec, unsolicitedClaimant } from '../../vip/frames.ts';
 import { pacedLink } from '../../vip/paced-link.ts';
@@ -84,6 +85,8 @@ export function wireMember(c: Components, link: AnnounceLink): ClusterMember {
     rng: c.random,
     options: {
       selfId: config.node.id,
+      isSpeaker: config.role === 'speaker',
+      isExcluded: hasDiverged(paths.raft),
       holdDown: { ...defaultHoldDown, holdMs: config.preemptDelaySeconds * 1_000 },
     },
     responders: {
@@ -113,6 +116,7 @@ export function wireMember(c: Components, link: AnnounceLink): ClusterMember {
       c.reporter.check();
       c.frontends.check();
     },
+    onExcluded: () => noteDiverged(paths.raft, true),
     onFatal: (error) => {
       const { paths, config, accountDir, onFatal } = c.deps;
       const host = { dataDir: paths.dataDir, name: config.node.name };

@@ -113,7 +113,11 @@ export function wireRpc(c: Components): Rpc {
       c.monitors.liveness.lost(id);
       c.node.reportUnreachable(id);
     },
-    onRemovalNotice: (from) => void followRemoval(c, from).catch(c.deps.onFatal),
+    confirmRead: () => c.node.confirmRead(),
+    onRemovalNotice: (from, notice) => {
+      if (notice === 'unknown') c.node.reportUnknown(from);
+      else void followRemoval(c, from).catch(c.deps.onFatal);
+    },
     onSnapshotResult: (id, ok) => c.node.reportSnapshot(id, ok),
     onTimeAlarm: (id, time, certificate) =>
       c.certificateAlarms.note(id, nameOf(c, id), time, certificate),

@@ -5,6 +5,7 @@ import { describeError, errorCode } from '../../base/errors.ts';
 import { rollbackAlarms } from '../../clone-check/rollback.ts';
 import { hostSettingFaults } from '../../cluster/findings/host-settings.ts';
 import { FindingsSender } from '../../cluster/findings/sender.ts';
+import { historyAlarms } from '../../cluster/history/alarms.ts';
 import { diskAlarms } from '../../cluster/node/disk-problem.ts';
 import type { GuardStatus } from '../../cluster/status/document.ts';
 import { hostFindings } from '../../cluster/status/warnings.ts';
@@ -77,6 +78,7 @@ export function wireSources(c: Components): FactSources {
     }),
     alarms: () => [
       ...rollback(),
+      ...historyAlarms({ ...c.sources, view: c.node.view(), divergedIds: c.node.divergedIds() }),
       ...c.nft.alarms(),
       ...c.addresses.alarms(),
       ...c.monitors.flapping.alarms(),

@@ -23,6 +23,8 @@ export interface Finding {
 export interface Detection extends Alarm<FindingCode> {
   /** Replaces the catalog's severity. */
   readonly severity?: Severity;
+  /** Replaces the catalog's scope. */
+  readonly scope?: Definition['scope'];
   /** The other members need this one, although the catalog does not share its code. */
   readonly isShared?: boolean;
 }
@@ -48,7 +50,7 @@ export function findingOf(detection: Detection, reporter: Reporter): Finding {
     code,
     subject,
     severity: detection.severity ?? severity,
-    scope,
+    scope: detection.scope ?? scope,
     host: reporter.name,
     shared:
       detection.isShared === true ||

@@ -119,7 +119,7 @@ export const memberCodes = {
   'log-rolled-back': {
     severity: 'degraded',
     scope: 'host',
-    meaning: "This host's Raft log lacks entries that it has acknowledged.",
+    meaning: "A member's Raft log has lost entries, or has entries that the voters have lost.",
     remedy: {
       systemd:
         'stop the agent, run `holdfast reset --yes` here, then join again with `--replace {host}`',

@@ -26,6 +26,8 @@ export class FindingsSender {
   /** @param own called only if there is a leader to send the result to */
   check(own: () => readonly Finding[]): void {
     const { selfId: nodeId, leader, term, quorum } = this.#deps.view();
+    // A leader whose disk was rolled back may return in the same term.
+    if (!quorum && this.#sent?.text !== '[]') this.#sent = null;
     if (this.#isSending || !quorum || leader === null || leader === nodeId) return;
     const findings = bounded(
       own()

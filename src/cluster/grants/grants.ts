@@ -23,7 +23,7 @@ import type { Allocation } from '../state/services.ts';
 import type { ClusterState } from '../state/state.ts';
 import { hasVipServices } from '../state/vip-services.ts';
 import { leaseMs } from '../timing/timing.ts';
-import type { ClusterView } from '../view.ts';
+import { type ClusterView, withoutMember } from '../view.ts';
 import { ecmpVipsOf } from './ecmp.ts';
 import { Grantor, type GrantorDeps } from './grantor.ts';
 import { allVips } from './placement.ts';
@@ -82,6 +82,7 @@ export class Grants {
   #settled: Index = 0;
   #deadline: Millis = 0;
   #lastAck: HeartbeatReply | null = null;
+  #divergence: ClusterView['divergence'];
   #isLeaving = false;
   #onChange: (() => void) | null = null;
 
@@ -158,13 +159,20 @@ export class Grants {
   }
 
   /** Rule G1: makes the kernel follow the state. Returns whether a revocation took effect. */
-  #settle({ state, selfId, appliedIndex, removed }: ClusterView): boolean {
-    if (state !== this.#state) {
+  #settle({ state, selfId, appliedIndex, removed, divergence }: ClusterView): boolean {
+    const isExcluded = divergence === 'excluded';
+    const isNewlyExcluded = isExcluded && this.#divergence !== 'excluded';
+    this.#divergence = divergence;
+    if (divergence !== undefined) this.#lastAck = null;
+    if (state !== this.#state || isNewlyExcluded) {
       this.#state = state;
       this.#deps.proxy?.follow(state, selfId);
       const wasActive = this.#isActive;
       this.#isActive = usesGrants(state);
-      if (wasActive || this.#isActive) {
+      if (isExcluded && this.#isActive) {
+        // A host that is no member adopts nothing either.
+        this.#deps.holder.assign([], withoutMember(state, selfId));
+      } else if (wasActive || this.#isActive) {
         const assigned = removed ? [] : assignedTo(selfId, state);
         const ecmp = removed ? [] : ecmpVipsOf(selfId, state).map((vip) => ({ ...vip, epoch: 0 }));
         this.#deps.holder.assign([...assigned, ...ecmp], state);
@@ -186,7 +194,7 @@ export class Grants {
   }
 
   #withGrant(message: Message): Message {
-    if (message.type === 'heartbeat-reply' && this.#mayReport()) {
+    if (message.type === 'heartbeat-reply' && message.term > 0 && this.#mayReport()) {
       this.#lastAck = message;
       return { ...message, grantRequest: this.#request() };
     }
@@ -197,7 +205,7 @@ export class Grants {
   }
 
   #mayReport(): boolean {
-    return this.#deps.holder.controlsKernel?.() !== false;
+    return this.#divergence === undefined && this.#deps.holder.controlsKernel?.() !== false;
   }
 
   #request(): GrantRequest {

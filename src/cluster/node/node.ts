@@ -13,8 +13,18 @@ import { describeError } from '../../base/errors.ts';
 import { idleLease } from '../../raft/leaseview.ts';
 import type { Message } from '../../raft/message.ts';
 import { type RaftStatus, RawNode, type Ready } from '../../raft/rawnode.ts';
-import type { Eligibility, Entry, Index, LeaseView, NodeId, Snapshot } from '../../raft/types.ts';
+import {
+  type Eligibility,
+  type Entry,
+  emptyHardState,
+  type Index,
+  type LeaseView,
+  type NodeId,
+  type Snapshot,
+} from '../../raft/types.ts';
 import { isShortGrant } from '../grants/length.ts';
+import { withChecksums } from '../history/checksums.ts';
+import { HistoryCheck } from '../history/history-check.ts';
 import { HandOver } from '../membership/hand-over.ts';
 import { LeaderTasks } from '../membership/leader-tasks.ts';
 import { defaultHoldDown } from '../membership/preferred-host.ts';
@@ -57,7 +67,9 @@ export class ClusterNode {
   readonly mandates = new Mandates();
   readonly #ports: NodePorts;
   readonly #selfId: NodeId;
-  readonly #raw: RawNode;
+  /** Replaced only on a speaker, which never hands over. */
+  #raw: RawNode;
+  readonly #history: HistoryCheck;
   readonly #machine: StateMachine;
   readonly #compaction: Compaction;
   readonly #proposals: Proposals;
@@ -88,7 +100,11 @@ export class ClusterNode {
   #state: 'new' | 'running' | 'stopped' = 'new';
 
   constructor(options: NodeOptions, ports: NodePorts) {
-    this.#ports = ports;
+    const transport: NodePorts['transport'] = {
+      send: (message) => ports.transport.send(this.#history.own.annotate(message)),
+      setPeers: (peers) => ports.transport.setPeers(peers),
+    };
+    this.#ports = { ...ports, transport };
     this.#selfId = options.selfId;
     this.#machine = new StateMachine(ports.storage.snapshot());
     this.#compaction = new Compaction(options.compaction ?? defaultCompactionLimits);
@@ -96,20 +112,15 @@ export class ClusterNode {
     const { clock } = ports;
     this.#timing = new TimingChoice(state.spec.timing, options.timing);
     this.#timingWatch = new TimingWatch(this.#timing);
-    this.#raw = new RawNode(
-      {
-        ...raftLimits,
-        id: options.selfId,
-        timing: this.#timing.timing,
-        clockDrift: CLOCK_DRIFT,
-        priority: memberById(state, options.selfId)?.priority ?? 0,
-        rng: ports.rng,
-        extension: () => this.mandates.extension(),
-        ...(ports.trace === undefined ? {} : { trace: ports.trace }),
-      },
-      ports.storage,
-      clock.now(),
-    );
+    this.#raw = this.#newCore();
+    this.#history = new HistoryCheck(options, {
+      ...ports,
+      view: () => this.view(),
+      confirmRead: () => this.confirmRead(),
+      send: (message) => ports.transport.send(message),
+      replaceLog: (snapshot) => this.#replaceLog(snapshot),
+      resetProgress: (id) => this.#raw.reportLostEntries(id),
+    });
     this.#proposals = new Proposals(clock, (leader) => notLeader(this.#machine.state, leader));
     this.#reads = new Reads(clock, () => notLeader(this.#machine.state, this.#lease.leader));
     this.#watches = new Watches(clock);
@@ -152,9 +163,13 @@ export class ClusterNode {
   }
 
   /** Handles a validated message. Call it as soon as the message has been read. */
-  receive(message: Message): void {
-    if (!this.#accepts(message)) return;
+  receive(received: Message): void {
+    // The Raft core believes every message, so the sender's role is checked first.
+    const role = this.#peers.roleOf(this.#activeState(), received.from);
+    if (this.#removedState !== null || !maySend(role, received.type)) return;
     this.#run(() => {
+      const message = this.#history.admit(received);
+      if (message === null || !(isTrustedWithRaft(role) || this.#isPlausibleAck(message))) return;
       const now = this.#ports.clock.now();
       this.#raw.step(now, message);
       if (message.type === 'heartbeat' && message.term >= this.#lease.term) {
@@ -274,6 +289,14 @@ export class ClusterNode {
     return true;
   }
 
+  /** A leader with a quorum has no record of this member. Only a speaker acts on that. */
+  reportUnknown(from: NodeId): void {
+    if (!this.#history.own.isSpeaker || !this.reportRemoval(from)) return;
+    const leader = memberById(this.#activeState(), from)?.name;
+    this.#ports.log.error('node.diverged', { leader, index: this.#machine.appliedIndex });
+    this.#run(() => this.#history.own.end('forgotten'));
+  }
+
   reportSnapshot(id: NodeId, ok: boolean): void {
     this.#run(() => this.#raw.reportSnapshot(id, ok));
   }
@@ -288,11 +311,17 @@ export class ClusterNode {
       selfId: this.#selfId,
       lease: extended > lease.deadline ? { ...lease, deadline: extended } : lease,
       machine: this.#machine,
-      removedState: this.#removedState,
+      state: this.#activeState(),
+      divergence: this.#history.own.divergence,
       leaderHeardAt: this.#leaderHeardAt,
       promiseMs: this.#timing.timing.promiseMs,
       now,
     });
+  }
+
+  /** The other members that have recently reported a history other than this node's. */
+  divergedIds(): readonly NodeId[] {
+    return this.#history.peers.divergedIds();
   }
 
   hasAppliedCommitted(): boolean {
@@ -368,12 +397,40 @@ export class ClusterNode {
     return () => this.#listeners.delete(listener);
   }
 
-  /** The Raft core believes every message, so the sender's role is checked first. */
-  #accepts(message: Message): boolean {
-    if (this.#removedState !== null) return false;
-    const role = this.#peers.roleOf(this.#machine.state, message.from);
-    if (!maySend(role, message.type)) return false;
-    if (isTrustedWithRaft(role)) return true;
+  #newCore(): RawNode {
+    const { clock, rng, storage, trace } = this.#ports;
+    const config = {
+      ...raftLimits,
+      id: this.#selfId,
+      timing: this.#timing.timing,
+      clockDrift: CLOCK_DRIFT,
+      priority: memberById(this.#machine.state, this.#selfId)?.priority ?? 0,
+      rng,
+      extension: () => this.mandates.extension(),
+      ...(trace === undefined ? {} : { trace }),
+    };
+    return new RawNode(config, storage, clock.now());
+  }
+
+  /** Every later ack waits for a later write, so nothing needs to wait for this one. */
+  #replaceLog(snapshot: Snapshot): boolean {
+    if (this.#outstanding.oldestAt() !== null) return false;
+    const batch = { hard: emptyHardState, snapshot, entries: [] };
+    this.#ports.storage.append(batch, true).catch((error: unknown) => this.#fail(error));
+    this.#machine.restore(snapshot);
+    this.#compaction.restart();
+    this.#raw = this.#newCore();
+    this.#lease = idleLease;
+    this.#reportEligibility();
+    return true;
+  }
+
+  #activeState(): ClusterView['state'] {
+    return this.#removedState ?? this.#history.own.keptState ?? this.#machine.state;
+  }
+
+  /** For a speaker's message. */
+  #isPlausibleAck(message: Message): boolean {
     // A speaker learns terms only from leaders, so a voter reports any higher term as well.
     if (message.term !== this.#lease.term) return false;
     const request = message.type === 'heartbeat-reply' ? message.grantRequest : undefined;
@@ -403,12 +460,14 @@ export class ClusterNode {
         if (this.#outstanding.appends() < MAX_PENDING_APPENDS) this.#proposals.offer(this.#raw);
         this.#reads.offer((context) => this.#raw.readIndex(context));
         while (this.#raw.hasReady()) this.#handle(this.#raw.ready(this.#ports.clock.now()));
+        if (this.#history.own.endsReload(this.#machine.appliedIndex)) this.#stateChanged();
         this.#publish();
       } while (this.#raw.hasReady() && this.#state === 'running');
     } finally {
       this.#processing = false;
     }
-    if (this.#state === 'running') this.#timer.arm(this.#raw.nextDeadline());
+    if (this.#state !== 'running') return;
+    this.#timer.arm(this.#history.isExcluded ? Number.POSITIVE_INFINITY : this.#raw.nextDeadline());
   }
 
   #handle(ready: Ready): void {
@@ -495,12 +554,12 @@ export class ClusterNode {
     const snapshot = this.#compaction.applied(entry, this.#machine.config, this.#machine.state);
     if (snapshot === null) return;
     log.info('node.compacted', { index: snapshot.meta.index, bytes: snapshot.data.length });
-    storage.compact(snapshot).catch((error: unknown) => this.#fail(error));
+    storage.compact(withChecksums(snapshot, storage)).catch((error: unknown) => this.#fail(error));
   }
 
   /** Applies the new state to Raft and the transport. */
   #stateChanged(): void {
-    const { state } = this.#machine;
+    const state = this.#activeState();
     this.#timing.setSpec(state.spec.timing);
     this.#raw.setTiming(this.#timing.timing);
     const self = memberById(state, this.#selfId);
@@ -539,6 +598,7 @@ export class ClusterNode {
     this.#run(() => {
       this.#peers.set(this.view().state);
       this.#checkDisk();
+      this.#history.tick();
       if (this.#turn.expires(this.#ports.clock.now())) this.#reportEligibility();
       if (this.#lease.role !== 'leader' || this.#disk.isRecent(this.#ports.clock.now())) return;
       this.#doLeaderTasks();

@@ -5,7 +5,8 @@ import type { Logger } from '../../base/log.ts';
 import type { Prng } from '../../base/prng.ts';
 import type { RaftConfig } from '../../raft/config.ts';
 import type { Message } from '../../raft/message.ts';
-import type { Index, NodeId } from '../../raft/types.ts';
+import type { Index } from '../../raft/types.ts';
+import type { OwnHistoryOptions } from '../history/own-history.ts';
 import type { HoldDown } from '../membership/preferred-host.ts';
 import type { Verdict } from '../operations.ts';
 import type { LeaseSink, LogStorage, Transport } from '../ports.ts';
@@ -52,13 +53,14 @@ export interface NodePorts {
   readonly onMessage?: (message: Message) => void;
   /** Whether the others could do without this leader, after each has probed its disk. */
   readonly canStop?: () => Promise<Verdict>;
+  /** The log has diverged from the leader's. The next agent must get the option `isExcluded`. */
+  readonly onExcluded?: () => void;
   readonly trace?: RaftConfig['trace'];
   /** The node has stopped on a broken invariant, a failed write or an unknown entry. */
   readonly onFatal: (error: unknown) => void;
 }
 
-export interface NodeOptions {
-  readonly selfId: NodeId;
+export interface NodeOptions extends OwnHistoryOptions {
   readonly timing?: TimingLimits;
   readonly compaction?: CompactionLimits;
   /** How long a preferred host must be eligible before it gets leadership back. */

@@ -75,6 +75,9 @@ export function hostFindings(
 /** The findings of a host that has no current cluster state; null if it has. */
 function withoutState(facts: StatusFacts): Detection[] | null {
   const { view, local } = facts;
+  const rollback = local.alarms.filter(({ code }) => code === 'log-rolled-back');
+  if (view.divergence === 'forgotten' || (view.divergence === 'excluded' && !view.removed))
+    return rollback;
   if (view.removed)
     return [{ code: 'member-removed', message: 'this node was removed from the cluster' }];
   if (!view.state.members.some((member) => member.id === view.selfId)) {
@@ -94,10 +97,14 @@ function detect(
   const { view, local } = facts;
   const areServicesDown = areOnlyServicesDown(view.state, services);
   const isKept = outlivesQuorum(view.state.spec.vips, members, services);
+  // A diverged member runs, but its replies do not count.
+  const undiverged = members.filter(
+    ({ name }) => !local.alarms.some((it) => it.code === 'log-rolled-back' && it.subject === name),
+  );
   return [
     ...(view.quorum ? [] : [noQuorum(facts, members, areServicesDown)]),
     ...lanFaults(view.state),
-    ...unreachableMembers(members),
+    ...unreachableMembers(undiverged),
     ...backendFaults(local),
     ...dataPathFaults(local, local.frontends),
     ...healthCheckFaults(local),
@@ -117,7 +124,7 @@ function detect(
     ...addressAdvice(services),
     ...serviceAdvice(services),
     ...olderSpeakers(facts.view.state),
-    ...speakerAdvice(members),
+    ...speakerAdvice(undiverged),
     ...voterAdvice(facts, members, failuresLeft, isKept),
     ...expiryAdvice(view.state, facts.wallNowMs, local.caEndsWallMs),
     ...nonMemberAdvice(facts),

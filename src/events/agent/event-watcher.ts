@@ -32,7 +32,7 @@ export interface EventWatcherDeps {
   readonly catchAndLog: CatchAndLog;
   readonly recorder: Pick<Recorder, 'note' | 'sawTerm' | 'checkClock'>;
   readonly node: Pick<ClusterNode, 'view' | 'onView' | 'raftStatus'>;
-  readonly liveness: Pick<LeaderLiveness, 'endBefore'>;
+  readonly liveness: Pick<LeaderLiveness, 'endBefore' | 'forget'>;
   readonly peers: () => readonly PeerView[];
   readonly lb: Pick<LbController, 'views' | 'onChange'>;
   readonly guards: () => readonly GuardStatus[];
@@ -56,7 +56,7 @@ export class EventWatcher {
   /** The state up to which changes of Service VIPs have been summarized. */
   #summarized: ClusterView['state'];
   /** Entries up to this index are replayed, and an earlier process has recorded them. */
-  readonly #knownIndex: number;
+  #knownIndex: number;
   /** The last known leader and its term. */
   #leadership: { readonly leader: string; readonly term: number } | null = null;
   #leaderless = 0;
@@ -104,6 +104,11 @@ export class EventWatcher {
     const { recorder } = this.#deps;
     const before = this.#view;
     this.#view = view;
+    if (view.term < before.term) {
+      // A speaker has discarded its log, and the leader's terms and indices may be lower.
+      this.#knownIndex = 0;
+      this.#deps.liveness.forget();
+    }
     recorder.sawTerm(view.term);
     this.#checkLeader(view);
     const isReplay = before.appliedIndex < this.#knownIndex;

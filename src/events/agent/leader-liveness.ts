@@ -67,6 +67,11 @@ export class LeaderLiveness {
     }
   }
 
+  /** Accepts the next heartbeat, whatever its term. */
+  forget(): void {
+    this.#heard = null;
+  }
+
   /** The connection to a member broke. */
   lost(id: NodeId): void {
     if (this.#heard?.leader !== id) return;

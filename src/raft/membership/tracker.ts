@@ -69,6 +69,13 @@ export class ProgressTracker {
     this.#sort();
   }
 
+  /** Probes a learner's log from `lastIndex` again. No commit has depended on its acks. */
+  resetLearner(id: NodeId, lastIndex: Index): void {
+    if (this.#progress.get(id)?.isLearner !== true) return;
+    this.#add(id, true, 0, lastIndex);
+    this.#sort();
+  }
+
   isVoter(id: NodeId): boolean {
     return this.#quorum.incoming.includes(id) || this.#quorum.outgoing.includes(id);
   }

@@ -41,6 +41,7 @@ export function stepFollower(core: Core, m: Message): void {
     case 'pre-vote-reply':
     case 'append-reply':
     case 'heartbeat-reply':
+    case 'divergence':
       return;
     default:
       unreachable(m);
@@ -79,7 +80,7 @@ function handleHeartbeat(core: Core, m: Heartbeat): void {
 function handleAppend(core: Core, m: Append): void {
   const { log } = core;
   const slice = { prev: { term: m.prevTerm, index: m.prevIndex }, entries: m.entries };
-  // Committed entries match every leader's log, so they need no comparison.
+  // Committed entries match every leader's log, unless a disk was rolled back (cluster/history).
   const matched = m.prevIndex < log.committed ? log.committed : log.maybeAppend(slice, m.commit);
   if (matched === undefined) reject(core, m);
   else accept(core, m.from, matched);

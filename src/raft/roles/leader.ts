@@ -136,6 +136,7 @@ export function stepLeader(core: Core, leadership: Leadership, m: Message): void
     case 'pre-vote-reply':
     case 'timeout-now':
     case 'lease-release':
+    case 'divergence':
       return;
     default:
       unreachable(m);

@@ -8,19 +8,21 @@ import {
   type Append as WireAppend,
   type Entry as WireEntry,
   EntryType as WireEntryType,
+  type HistoryReport as WireHistory,
   type Release as WireRelease,
 } from '../../../proto/gen/raft.ts';
 import { assert, unreachable } from '../../base/assert.ts';
 import { printable } from '../../base/words.ts';
 import type {
   GrantRequest,
+  HistoryReport,
   InstallSnapshot,
   Message,
   MessageType,
   Release,
   VipReport,
 } from '../../raft/message.ts';
-import { MAX_REFUSALS } from '../../raft/message.ts';
+import { MAX_CHECKSUMS, MAX_REFUSALS } from '../../raft/message.ts';
 import type { Entry, NodeId, RouteRank } from '../../raft/types.ts';
 import {
   MAX_ENTRIES_PER_MESSAGE,
@@ -61,7 +63,26 @@ export function encodeMessage(message: WireableMessage): Uint8Array {
     to: message.to,
     term: message.term,
     body: encodeBody(message),
+    history: encodeHistory(historyIn(message)),
   }).finish();
+}
+
+function historyIn(message: WireableMessage): HistoryReport | undefined {
+  if (message.type === 'divergence') return message.report;
+  return 'history' in message ? message.history : undefined;
+}
+
+function encodeHistory(report: HistoryReport | undefined): WireHistory | undefined {
+  if (report === undefined) return undefined;
+  const { term, isIncomplete, isExcluded } = report;
+  const { index: entryIndex, term: entryTerm, checksums } = report.position;
+  return { entryIndex, entryTerm, checksums: [...checksums], term, isIncomplete, isExcluded };
+}
+
+function decodeHistory(wire: WireHistory): HistoryReport {
+  const { entryIndex, entryTerm, checksums, term, isIncomplete, isExcluded } = wire;
+  const position = { index: entryIndex, term: entryTerm, checksums };
+  return { position, term, isIncomplete, isExcluded };
 }
 
 function encodeBody(message: WireableMessage): Body {
@@ -79,8 +100,11 @@ function encodeBody(message: WireableMessage): Body {
       const preVote = message.type === 'pre-vote-reply';
       return { $case: 'voteReply', value: { preVote, granted, promiseRemainingMs, leaderlessMs } };
     }
-    case 'append':
-      return { $case: 'append', value: { ...message, entries: message.entries.map(encodeEntry) } };
+    case 'append': {
+      const entries = message.entries.map(encodeEntry);
+      const prevChecksums = [...(message.prevChecksums ?? [])];
+      return { $case: 'append', value: { ...message, entries, prevChecksums } };
+    }
     case 'append-reply':
       return { $case: 'appendReply', value: message };
     case 'heartbeat':
@@ -119,6 +143,8 @@ function encodeBody(message: WireableMessage): Body {
       return { $case: 'timeoutNow', value: message.release };
     case 'lease-release':
       return { $case: 'leaseRelease', value: message.release };
+    case 'divergence':
+      return { $case: 'divergence', value: {} };
     default:
       return unreachable(message);
   }
@@ -142,14 +168,26 @@ export function decodeMessage(bytes: Uint8Array, route: Route): WireableMessage 
   if (wire.from !== route.from || wire.from === route.to) return { invalid: 'wrong-sender' };
   if (wire.to !== route.to) return { invalid: 'wrong-receiver' };
   if (wire.body === undefined) return { invalid: 'unknown-type' };
-  return decodeBody({ from: wire.from, to: wire.to, term: wire.term }, wire.body);
+  if ((wire.history?.checksums.length ?? 0) > MAX_CHECKSUMS) return { invalid: 'too-long' };
+  const envelope = { from: wire.from, to: wire.to, term: wire.term };
+  const history = wire.history && decodeHistory(wire.history);
+  if (wire.body.$case === 'divergence') {
+    if (history === undefined) return { invalid: 'malformed' };
+    return { ...envelope, type: 'divergence', report: history };
+  }
+  const isReply = wire.body.$case.endsWith('Reply');
+  return decodeBody(isReply && history ? { ...envelope, history } : envelope, wire.body);
 }
 
 interface Envelope extends Route {
   readonly term: number;
+  readonly history?: HistoryReport;
 }
 
-function decodeBody(envelope: Envelope, body: Body): WireableMessage | Invalid {
+function decodeBody(
+  envelope: Envelope,
+  body: Exclude<Body, { $case: 'divergence' }>,
+): WireableMessage | Invalid {
   switch (body.$case) {
     case 'vote': {
       const { preVote, lastIndex, lastTerm, priority } = body.value;
@@ -219,7 +257,8 @@ function decodeBody(envelope: Envelope, body: Body): WireableMessage | Invalid {
 }
 
 function decodeAppend(envelope: Envelope, wire: WireAppend): WireableMessage | Invalid {
-  const { prevIndex, prevTerm, commit } = wire;
+  const { prevIndex, prevTerm, prevChecksums, commit } = wire;
+  if (prevChecksums.length > MAX_CHECKSUMS) return { invalid: 'too-long' };
   if (wire.entries.length > MAX_ENTRIES_PER_MESSAGE) return { invalid: 'too-many-entries' };
   const entries: Entry[] = [];
   let term = prevTerm;
@@ -234,7 +273,8 @@ function decodeAppend(envelope: Envelope, wire: WireAppend): WireableMessage | I
   }
   if (term > envelope.term) return { invalid: 'bad-terms' };
   if (!Number.isSafeInteger(prevIndex + entries.length)) return { invalid: 'bad-indices' };
-  return { ...envelope, type: 'append', prevIndex, prevTerm, entries, commit };
+  const optional = prevChecksums.length > 0 && { prevChecksums };
+  return { ...envelope, type: 'append', prevIndex, prevTerm, entries, commit, ...optional };
 }
 
 const entryTypes: ReadonlyMap<number, Entry['type']> = new Map([

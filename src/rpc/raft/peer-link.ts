@@ -87,7 +87,7 @@ export class PeerLink {
   send(message: Message): void {
     if (message.type === 'snapshot') this.#sendSnapshot(message);
     else if (message.type === 'append') this.#sendLog(encodeOpen(message, this.#log));
-    else this.#sendControl(encodeOpen(message, this.#control));
+    else this.#sendControl(encodeOpen(message, this.#control), message.term > 0);
   }
 
   /** A message of this peer has arrived. */
@@ -108,8 +108,9 @@ export class PeerLink {
     await Promise.all([this.#control.close(), this.#log.close()]);
   }
 
-  #sendControl(bytes: Uint8Array | null): void {
-    if (!this.#count('control', bytes, MAX_CONTROL_BYTES, this.#control)) return;
+  /** @param expectsTraffic false for a bare history report, which usually gets no answer */
+  #sendControl(bytes: Uint8Array | null, expectsTraffic: boolean): void {
+    if (!this.#count('control', bytes, MAX_CONTROL_BYTES, this.#control) || !expectsTraffic) return;
     const now = this.#options.clock.now();
     this.#unansweredSince ??= now;
     this.#unanswered += 1;

@@ -26,17 +26,32 @@ const GREETING_TIMEOUT_MS: Millis = 2_000;
 
 const acceptance = frameOf(new Uint8Array(0));
 
-/** Sent instead of the acceptance to a member that was removed. */
-const removalNotice = frameOf(Buffer.from('removed'));
+/** Sent instead of the acceptance, with their meanings. Before 0.10.0 there is only `removed`. */
+const notices = {
+  removed: 'it has removed this member',
+  unknown: 'it leads with a quorum, and has no record of this member',
+} as const;
 
-/** The peer has applied the removal of this member. */
-export class RemovedError extends Error {}
+export type MembershipNotice = keyof typeof notices;
+
+export class NotMemberError extends Error {
+  readonly notice: MembershipNotice;
+
+  constructor(notice: MembershipNotice) {
+    super(notices[notice]);
+    this.notice = notice;
+  }
+}
 
 /** Sends the notice and closes. Reads the greeting first, or the close would be a reset. */
-export function refuseRemoved(socket: TLSSocket, clock: Clock): void {
+export function refuseWith(notice: MembershipNotice, socket: TLSSocket, clock: Clock): void {
   const timer = clock.after(GREETING_TIMEOUT_MS, () => socket.destroy());
   socket.once('close', () => timer.cancel());
-  socket.once('data', () => socket.end(removalNotice, () => socket.destroy()));
+  socket.once('data', () => socket.end(frameOf(Buffer.from(notice)), () => socket.destroy()));
+}
+
+function noticeIn(reply: Buffer): MembershipNotice | undefined {
+  return (['removed', 'unknown'] as const).find((it) => reply.equals(frameOf(Buffer.from(it))));
 }
 
 export interface PlainDialOptions extends Omit<DialOptions, 'kind' | 'onOpen'> {
@@ -75,8 +90,9 @@ export function dialPlain(options: PlainDialOptions, onOlder: () => void): Diale
       stream.write(frameOf(Buffer.from(advertise)));
       // The server sends nothing else on this connection.
       stream.once('data', (reply: Buffer) => {
-        if (reply.equals(removalNotice)) end(new RemovedError('it has removed this member'));
-        else onOpen();
+        const notice = noticeIn(reply);
+        if (notice === undefined) onOpen();
+        else end(new NotMemberError(notice));
       });
     } else {
       abandon();

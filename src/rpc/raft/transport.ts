@@ -31,7 +31,7 @@ import type { MembershipLookup, PeerIdentity } from '../tls/peer-identity.ts';
 import { classOf, decodeMessage, type MessageClass } from './codec.ts';
 import { type TransportCounters, zeroCounters } from './counters.ts';
 import { PeerLink, samePeer } from './peer-link.ts';
-import { RemovedError, servePlain } from './plain-stream.ts';
+import { type MembershipNotice, NotMemberError, servePlain } from './plain-stream.ts';
 import { addressKey, emptyAnswer, unfinishedKey } from './service.ts';
 import { offerText } from './snapshot-codec.ts';
 import { SnapshotInbox } from './snapshot-inbox.ts';
@@ -53,8 +53,8 @@ export interface RaftTransportOptions {
   readonly onUnreachable: (id: NodeId) => void;
   /** A stream to this peer broke, or an attempt to open one failed. */
   readonly onLinkFailure?: (id: NodeId) => void;
-  /** This peer has refused a connection because it has applied the removal of this member. */
-  readonly onRemovalNotice?: (from: NodeId) => void;
+  /** This peer has refused a connection because this node is not one of its members. */
+  readonly onRemovalNotice?: (from: NodeId, notice: MembershipNotice) => void;
   readonly onSnapshotResult: (id: NodeId, ok: boolean) => void;
   readonly onTimeAlarm: (id: NodeId, time: TimeValidity) => void;
 }
@@ -191,7 +191,7 @@ export class RaftTransport implements Transport {
       onFailure: (error) => {
         failures.note('failed', { ...at, why: failureText(error.message) });
         this.#options.onLinkFailure?.(peer.id);
-        if (error instanceof RemovedError) this.#options.onRemovalNotice?.(peer.id);
+        if (error instanceof NotMemberError) this.#options.onRemovalNotice?.(peer.id, error.notice);
       },
       onConnected: () => log.info('rpc.peer-connected', at),
       onTimeAlarm: this.#options.onTimeAlarm,

@@ -2,6 +2,7 @@
 import { elections } from './elections.ts';
 import { faulty } from './faults.ts';
 import { grants } from './grants.ts';
+import { histories } from './histories.ts';
 import type { Mutant } from './hunt.ts';
 import { leases } from './leases.ts';
 import { logs } from './logs.ts';
@@ -16,4 +17,5 @@ export const mutants: readonly Mutant[] = [
   ...faulty,
   ...grants,
   ...standby,
+  ...histories,
 ];

@@ -5,7 +5,7 @@ import { test } from 'node:test';
 import fc from 'fast-check';
 import { RaftMessage } from '../../../proto/gen/raft.ts';
 import { defined } from '../../../src/base/assert.ts';
-import type { InstallSnapshot } from '../../../src/raft/message.ts';
+import { type InstallSnapshot, MAX_CHECKSUMS } from '../../../src/raft/message.ts';
 import type { Entry, SnapshotMeta } from '../../../src/raft/types.ts';
 import { MAX_SNAPSHOT_BYTES, SNAPSHOT_CHUNK_BYTES } from '../../../src/rpc/limits.ts';
 import {
@@ -100,6 +100,25 @@ const messages: fc.Arbitrary<WireableMessage> = fc.oneof(
   }),
   record({ ...envelope, type: fc.constantFrom('timeout-now', 'lease-release'), release }),
 );
+
+test('history reports and checksums round-trip, up to their limit', () => {
+  const messagesWith = (length: number): WireableMessage[] => {
+    const checksums = Array.from({ length }, (_, at) => 2 ** 32 - 1 - at);
+    const position = { index: 40, term: 3, checksums };
+    const history = { position, term: 4, isIncomplete: true, isExcluded: false };
+    const head = { ...route, term: 4 };
+    const log = { prevIndex: 40, prevTerm: 3, prevChecksums: checksums, entries: [], commit: 9 };
+    return [
+      { ...head, type: 'vote-reply', granted: true, promiseRemainingMs: 0, history },
+      { ...head, type: 'divergence', report: history },
+      { ...head, type: 'append', ...log },
+    ];
+  };
+  for (const message of messagesWith(MAX_CHECKSUMS))
+    assert.deepEqual(decodeMessage(encodeMessage(message), route), message);
+  for (const message of messagesWith(MAX_CHECKSUMS + 1))
+    assert.deepEqual(decodeMessage(encodeMessage(message), route), { invalid: 'too-long' });
+});
 
 test('every message round-trips', () => {
   fc.assert(

@@ -72,6 +72,8 @@ export interface NodeInit {
   readonly peerOf?: NonNullable<RpcOptions['local']>['peerOf'];
   readonly gate?: RpcOptions['gate'];
   readonly onStandby?: RpcOptions['onStandby'];
+  readonly confirmRead?: RpcOptions['confirmRead'];
+  readonly onRemovalNotice?: RpcOptions['onRemovalNotice'];
   /** Gets each message at once. */
   readonly deliver?: (message: Message) => void;
 }
@@ -128,6 +130,8 @@ export class TestCluster {
       onSnapshotResult: (id, ok) => snapshots.push([id, ok]),
       onTimeAlarm: (id, time) => alarms.push(`${id} ${time}`),
       ...(init.onStandby && { onStandby: init.onStandby }),
+      ...(init.confirmRead && { confirmRead: init.confirmRead }),
+      ...(init.onRemovalNotice && { onRemovalNotice: init.onRemovalNotice }),
       ...(init.gate === undefined ? {} : { gate: init.gate }),
     });
     // The port must be known before the node is built, because it advertises it.
