@@ -3,9 +3,10 @@
  * is written last. Until then, a marker shows that no agent has used the files, so they may be
  * overwritten.
  */
-import { mkdir, readdir, readFile, rm, rmdir, stat, writeFile } from 'node:fs/promises';
+import { mkdir, readdir, readFile, rename, rm, rmdir, stat, writeFile } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { syncDirectory } from '../base/atomic-file.ts';
+import type { Clock } from '../base/clock.ts';
 import { errorCode, OperatingError } from '../base/errors.ts';
 import { dataDirSuffix } from '../cli-common/context.ts';
 import { replay } from '../cluster/state/state-machine.ts';
@@ -26,7 +27,7 @@ import { unmanagedNotePath } from '../linux/host/unmanaged-vips.ts';
 import { soleRecordPath } from '../linux/responder/sole-record.ts';
 import { spreadMarkerPath } from '../linux/responder/spread-marker.ts';
 import { writeWhole } from '../pki/files.ts';
-import { asideFiles } from '../storage/aside.ts';
+import { asideFiles, hasDiverged } from '../storage/aside.ts';
 import { readIdentity } from '../storage/data-dir.ts';
 import { readOffline } from '../storage/read-offline.ts';
 
@@ -150,6 +151,26 @@ export async function finishNode(paths: Paths, awaitsFirstServer = false): Promi
   // A mark that stayed, or came back after a power cut, would erase a log that has been used.
   await rm(rejoinMark(paths), { force: true });
   syncDirectory(paths.dataDir);
+}
+
+/** Moves the Raft log aside, where it stays until a reset. Null if there is no log. */
+export async function setLogAside(paths: Paths, clock: Clock): Promise<string | null> {
+  if (!(await isThere(paths.raft))) return null;
+  const time = new Date(clock.wallNow()).toISOString().replaceAll(/[-:.]/g, '');
+  const target = `${paths.raft}-${time}`;
+  await rename(paths.raft, target);
+  return target;
+}
+
+export async function wipeLogsSetAside({ raft }: Paths): Promise<string[]> {
+  const names = await readdir(dirname(raft)).catch(() => []);
+  const logs = names.filter((name) => /^raft-\d{8}T\d{9}Z$/.test(name));
+  return removeAll(logs.map((name) => join(dirname(raft), name)));
+}
+
+/** A diverged log may have the only copy of a change. Null for any other log. */
+export async function setDivergedLogAside(paths: Paths, clock: Clock): Promise<string | null> {
+  return hasDiverged(paths.raft) ? setLogAside(paths, clock) : null;
 }
 
 /** Removes the node's own files, and nothing else in their directories. */

@@ -4,25 +4,28 @@
  * stopped node keeps its keys and configuration; an empty host is set up as by `init`.
  */
 import { rm } from 'node:fs/promises';
-import { OperatingError } from '../base/errors.ts';
+import { errorCode, OperatingError } from '../base/errors.ts';
 import type { Founder } from '../cluster/state/bootstrap.ts';
 import { decodeState } from '../cluster/state/codec.ts';
 import { checkFenced, newEpoch } from '../cluster/state/epoch.ts';
+import { isSpeaker, withoutSpeakers } from '../cluster/state/roles.ts';
 import { type ClusterState, FORMAT_VERSION, type Member } from '../cluster/state/state.ts';
 import { timingOf } from '../cluster/timing/timing.ts';
 import { type AgentConfig, DEFAULT_PREEMPT_DELAY_SECONDS } from '../config/agent-config.ts';
-import { writeAgentConfig } from '../config/agent-file.ts';
+import { readAgentConfigIfThere, writeAgentConfig } from '../config/agent-file.ts';
 import { defaultHttpListen } from '../config/endpoint.ts';
+import type { Paths } from '../config/paths.ts';
 import { lockNamespace } from '../linux/process/netns-lock.ts';
 import type { Ca } from '../pki/ca.ts';
 import { systemCrypto } from '../pki/crypto.ts';
 import { readPki } from '../pki/files.ts';
 import { createKey } from '../pki/issue.ts';
+import { noteRollback } from '../storage/aside.ts';
 import { createDataDir } from '../storage/data-dir.ts';
 import { decodeSnapshotFile, type SnapshotFile } from '../storage/snapshot-file.ts';
 import { verifyMembersFenced } from './fencing.ts';
 import { chosenCa, type Deps, type InitRequest, inspectHost, writeKeys } from './init.ts';
-import { beginNode, existingNode, finishNode } from './node-dir.ts';
+import { beginNode, existingNode, finishNode, setLogAside } from './node-dir.ts';
 import { cannotAdmit, owedMs, survivorAtRest } from './recover.ts';
 
 export interface RestoreRequest
@@ -40,6 +43,13 @@ export interface Restored {
   readonly caHash: string;
   /** How long the agent waits before it claims the VIP (rule R2). */
   readonly waitMs: number;
+  /** Where a log that could not be read was moved. */
+  readonly damagedLog: string | null;
+  /** Whether the saved cluster was connected. Its token is not part of a snapshot. */
+  readonly hasKubernetes: boolean;
+  /** The names of the saved members that must join again. Witnesses are among the voters. */
+  readonly voters: readonly string[];
+  readonly speakers: readonly string[];
 }
 
 /** The configuration and keys that the new cluster uses on this host. */
@@ -49,6 +59,23 @@ interface Ground {
   readonly key: string;
   /** The longest promise that may still be outstanding. */
   readonly promiseMaxMs: number;
+  readonly isLogDamaged?: boolean;
+}
+
+function isDamage(error: unknown): boolean {
+  const codes = ['data-corrupt', 'data-incomplete', 'data-missing', 'data-unusable'];
+  return codes.includes(errorCode(error) ?? '');
+}
+
+/** The configuration of the node on this host, even if its log is damaged or gone. */
+export async function formerConfig(paths: Paths): Promise<AgentConfig | null> {
+  try {
+    return (await existingNode(paths))?.config ?? null;
+  } catch (error) {
+    const config = isDamage(error) ? await readAgentConfigIfThere(paths.config) : null;
+    if (config === null) throw error;
+    return config;
+  }
 }
 
 /** @throws OperatingError if a precondition fails, before anything is written */
@@ -59,14 +86,15 @@ export async function restoreSnapshot(request: RestoreRequest, deps: Deps): Prom
   const { ca: _, ...state } = decodeState(file.state);
   const lock = await lockNamespace();
   try {
-    const existing = await existingNode(paths);
+    const former = await formerConfig(paths);
     const ground =
-      existing === null
+      former === null
         ? await emptyGround(request, state, deps)
-        : await formerGround(existing.config, request, deps);
+        : await formerGround(former, request, state, deps);
     const { config, ca, promiseMaxMs } = ground;
     await beginNode(paths, { command: 'restore', name: config.node.name });
     // From here on there is no node until the last file is written.
+    const damagedLog = ground.isLogDamaged ? await setLogAside(paths, deps.clock) : null;
     await rm(paths.raft, { recursive: true, force: true });
     const founder = await writeKeys(config, { ca, key: ground.key }, deps);
     writeAgentConfig(paths.config, config);
@@ -75,7 +103,9 @@ export async function restoreSnapshot(request: RestoreRequest, deps: Deps): Prom
     await createDataDir(paths.raft, identity, firstSnapshot(file, state, { config, founder }), {
       promiseMaxMs,
     });
+    noteRollback(paths.dataDir, null);
     await finishNode(paths);
+    const others = state.members.filter(({ name }) => name !== node.name);
     return {
       clusterId: cluster.id,
       clusterName: cluster.name,
@@ -83,6 +113,10 @@ export async function restoreSnapshot(request: RestoreRequest, deps: Deps): Prom
       dataDir: paths.dataDir,
       caHash: ca.hash,
       waitMs: owedMs(promiseMaxMs),
+      damagedLog,
+      hasKubernetes: state.kubernetes !== undefined,
+      voters: withoutSpeakers(others).map(({ name }) => name),
+      speakers: others.filter(isSpeaker).map(({ name }) => name),
     };
   } finally {
     lock.release();
@@ -109,22 +143,32 @@ function firstSnapshot(
   return newEpoch({ state, self, at }, config.cluster.id);
 }
 
-/** For a stopped node, whose own log is discarded. */
+/** For a stopped node, whose log knows the latest members, unless it is damaged. */
 async function formerGround(
   former: AgentConfig,
   request: RestoreRequest,
+  saved: ClusterState,
   { paths, clock, printLine }: Deps,
 ): Promise<Ground> {
   refuseFlags(request, former);
   const { ca, key } = readPki(paths.pki);
   if (ca.key === null) throw cannotAdmit();
-  const { survivor, promiseMaxMs } = await survivorAtRest(paths);
-  const { state, self } = survivor;
-  checkFenced(state.members, self.name, request.fenced);
+  const own = await survivorAtRest(paths).catch((error: unknown) => {
+    if (isDamage(error)) return null;
+    throw error;
+  });
+  const state = own?.survivor.state ?? saved;
+  checkFenced(state.members, former.node.name, request.fenced);
   printLine('checking that the other members are down …');
-  const others = state.members.filter(({ id }) => id !== self.id);
+  const others = state.members.filter(({ name }) => name !== former.node.name);
   await verifyMembersFenced(state, others, former, clock);
-  return { config: renewed(former, state.clusterName), ca, key, promiseMaxMs };
+  return {
+    config: renewed(former, state.clusterName),
+    ca,
+    key,
+    promiseMaxMs: own?.promiseMaxMs ?? timingOf(saved.spec.timing).promiseMs,
+    isLogDamaged: own === null,
+  };
 }
 
 /** A host on which there is no node. */

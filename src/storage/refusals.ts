@@ -7,8 +7,14 @@ export function dataCorrupt(detail: string, cause?: unknown): OperatingError {
     code: 'data-corrupt',
     message: `the data directory is damaged: ${detail}`,
     hint:
-      'replace the node: `holdfast reset` here, then `holdfast join … --replace NAME` with ' +
-      'a token from another member',
+      'if the other voters have a quorum, run `holdfast reset --yes` here, then `holdfast join … ' +
+      '--replace NAME`. Otherwise do not reset, which deletes the CA: stop the agent and run ' +
+      '`holdfast snapshot restore FILE`. Without a backup, `holdfast snapshot save FILE` makes ' +
+      'one on any other member, even a speaker. Only if there is none, reset and `holdfast init`',
+    podHint:
+      "empty this pod's data directory on its host, and it joins again. If it was the chart's " +
+      'only voter, also delete the ConfigMap holdfast-cluster: the pods then form a new ' +
+      'cluster, and Services keep their addresses',
     facts: { detail },
     cause,
   });

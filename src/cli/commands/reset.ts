@@ -21,7 +21,7 @@ export const registerReset: Register = (program, context, done) => {
     .action(
       done(async (options: OutputOptions & { readonly yes?: boolean }) => {
         const paths = pathsOf(options);
-        const { hasLeft, wipeNode } = await import('../../prepare/node-dir.ts');
+        const { hasLeft, wipeLogsSetAside, wipeNode } = await import('../../prepare/node-dir.ts');
         if (options.yes !== true) throw unconfirmed(paths, await hasLeft(paths));
         if (await answers(paths.socket)) throw running(paths);
         const { lockNamespace } = await import('../../linux/process/netns-lock.ts');
@@ -29,7 +29,8 @@ export const registerReset: Register = (program, context, done) => {
         const lock = await lockNamespace();
         try {
           const { removed: ofHost, ...host } = sweepHost(paths);
-          const done = { removed: [...ofHost, ...(await wipeNode(paths))], ...host };
+          const oldLogs = await wipeLogsSetAside(paths);
+          const done = { removed: [...ofHost, ...oldLogs, ...(await wipeNode(paths))], ...host };
           print(context, options, done, sweptText(done) || 'there was nothing to wipe\n');
         } finally {
           lock.release();

@@ -4,7 +4,6 @@ import { errorCode, OperatingError } from '../../base/errors.ts';
 import {
   type Context,
   type Done,
-  dataDirSuffix,
   type OutputOptions,
   pathsOf,
   print,
@@ -13,7 +12,6 @@ import {
   withOutput,
 } from '../../cli-common/context.ts';
 import { readInput } from '../../cli-common/input.ts';
-import { span } from '../../cli-common/table.ts';
 import { UsageError } from '../../cli-common/usage.ts';
 import {
   endpointValue,
@@ -26,6 +24,7 @@ import type { SavedSnapshot } from '../../cluster/operations.ts';
 import { DEFAULT_GRPC_PORT, DEFAULT_HTTP_PORT, formatEndpoint } from '../../config/endpoint.ts';
 import { namePattern, nameRule } from '../../config/names.ts';
 import type { RestoreRequest } from '../../prepare/restore.ts';
+import { restoreSteps } from '../restore-steps.ts';
 
 interface RestoreOptions extends OutputOptions {
   readonly fenced?: string;
@@ -111,19 +110,7 @@ function registerRestore(snapshot: Command, context: Context, done: Done): void 
           clock: context.clock,
           printLine: (line) => context.terminal.err(`${line}\n`),
         });
-        const start =
-          paths.given === null
-            ? 'systemctl enable --now holdfast'
-            : `holdfast agent${dataDirSuffix(paths)}`;
-        const text =
-          `Restored ${result.clusterName} with ${result.nodeName} as its only member. Next, ` +
-          'on this host:\n' +
-          `  ${start}\n` +
-          `${waitText(result.waitMs)}\n` +
-          'On each other host run `holdfast reset --yes`, then the join command that this ' +
-          'prints:\n' +
-          '  holdfast token create --print-join-command\n';
-        print(context, options, result, text);
+        print(context, options, result, restoreSteps(result, paths));
         return 0;
       }),
     );
@@ -158,16 +145,11 @@ async function nameOf(options: RestoreOptions): Promise<string> {
   if (options.name !== undefined) {
     return matchingValue('--name', options.name, namePattern, nameRule);
   }
-  const { existingNode } = await import('../../prepare/node-dir.ts');
-  const existing = await existingNode(pathsOf(options));
-  if (existing !== null) return existing.config.node.name;
+  const { formerConfig } = await import('../../prepare/restore.ts');
+  const former = await formerConfig(pathsOf(options));
+  if (former !== null) return former.node.name;
   const { defaultNodeName } = await import('../../prepare/host.ts');
   return defaultNodeName();
-}
-
-function waitText(waitMs: number): string {
-  if (waitMs === 0) return '';
-  return `It waits ${span(waitMs)} before it takes the VIP, until any earlier lease has expired.\n`;
 }
 
 function unconfirmed(dir: string): OperatingError {
