@@ -16,7 +16,13 @@ import { Bootstrap } from '../prepare/bootstrap.ts';
 import { hostLinks } from '../prepare/host.ts';
 import type { Deps, InitRequest } from '../prepare/init.ts';
 import { joinReplacing } from '../prepare/join.ts';
-import { existingNode, hasLeft, noteUnused, wipeNode } from '../prepare/node-dir.ts';
+import {
+  existingNode,
+  hasLeft,
+  noteUnused,
+  setDivergedLogAside,
+  wipeNode,
+} from '../prepare/node-dir.ts';
 import { withoutRepeats } from '../prepare/progress.ts';
 import { type PodApi, podApi } from './api.ts';
 import { type Recorded, startStep } from './decision.ts';
@@ -32,6 +38,7 @@ import {
 import type { PodSettings } from './settings.ts';
 
 const RETRY_MS = 1_000;
+const REJOIN_MS = 5_000;
 /** A member waits no longer than this for the API. */
 const LOOKUP_MS = 3_000;
 
@@ -42,6 +49,7 @@ export class PodStart {
   readonly #api: PodApi;
   readonly #election: FounderElection;
   #attempts = 0;
+  #wipes = 0;
 
   /** @param request with `settings`, which replace those in an existing `agent.yaml` */
   constructor(request: InitRequest, settings: PodSettings, deps: Deps) {
@@ -94,6 +102,8 @@ export class PodStart {
       case 'wipe':
         printLine(`deleting the data of ${config.node.name} to join again: ${step.reason}`);
         await this.#wipe();
+        // If the Secret names another cluster than its peers belong to, each join ends here.
+        if (this.#wipes++ > 0) await sleep(clock, REJOIN_MS);
         return null;
       case 'wait':
         throw new OperatingError({ code: 'kubernetes-failed', message: step.reason });
@@ -130,7 +140,14 @@ export class PodStart {
   /** The lock proves that no agent is using the data. */
   async #wipe(): Promise<void> {
     const lock = await lockNamespace();
-    await wipeNode(this.#deps.paths).finally(() => lock.release());
+    const { paths, clock, printLine } = this.#deps;
+    try {
+      const kept = await setDivergedLogAside(paths, clock);
+      if (kept !== null) printLine(`its diverged Raft log is now in ${kept}`);
+      await wipeNode(paths);
+    } finally {
+      lock.release();
+    }
   }
 
   async #enterAsVoter(): Promise<void> {
