@@ -112,8 +112,10 @@ export class NftForwarder implements Forwarder {
       const fits = answers.address === backend.address && answers.port === backend.port;
       return fits && to.port === port && state === 'open';
     });
-    // Only the holder may send packets from the VIP.
-    if (protocol === 'tcp' && this.#isHere(address)) {
+    // Only the holder may nudge other hosts. The relay's connections to remote backends are those
+    // of local processes and pods, which would wait forever for a reply.
+    const areLocal = this.#table !== forwardTable && !this.#isHere(backend.address);
+    if (protocol === 'tcp' && (areLocal || this.#isHere(address))) {
       nudge(ended);
       // conntrack records the nudge as a connection to the client. While that entry exists, new
       // connections from the same port would skip NAT and be refused.
