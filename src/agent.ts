@@ -183,6 +183,7 @@ class Agent {
     c.node.onView((view) => c.addresses.viewChanged(view));
     c.addresses.viewChanged(c.node.view());
     c.lb.start();
+    c.node.onView((view) => c.unreachableMembers.viewChanged(view));
     c.monitors.start(version);
     // A VIP that comes or goes changes a route.
     const ruleCheck = new QuietPeriod(c.deps.clock, CLAIM_MS, () => c.lb.hostChanged());

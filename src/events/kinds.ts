@@ -130,6 +130,9 @@ export const kinds: Readonly<Record<string, Kind>> = {
   'member.undrained': noticed(['name'], ({ facts }) => `${facts.name} may hold the VIP again`),
   'member.unreachable': noticed(['name'], ({ facts }) => `${facts.name} cannot be reached`),
   'member.back': noticed(['name'], ({ facts }) => `${facts.name} is reachable again`),
+  'host.gone': noticed(['name'], ({ facts }) => {
+    return `${facts.name} has been silent for too long, so its connections are reset`;
+  }),
   'member.cut-off': own(({ member }) => `${member} cannot reach any other member`),
   'member.in-touch': own(({ member }) => `${member} can reach other members again`),
   'spec.changed': named(['revision'], ({ facts }) => `the spec is at revision ${facts.revision}`),

@@ -12,6 +12,7 @@ import { atOnce, mapping, PacedJob, type Work } from '../base/slices.ts';
 import { hasManyBackends } from '../base/thresholds.ts';
 import type { ChildHost } from '../process/child.ts';
 import { endpoint, resolveDataPath } from './data-path.ts';
+import { GoneHosts } from './gone-hosts.ts';
 import { Resets } from './health/resets.ts';
 import { KernelDirector } from './kernel/director.ts';
 import { type KernelDeps, KernelPaths } from './kernel/paths.ts';
@@ -61,6 +62,7 @@ export class LbController {
   readonly #kernelDirector: KernelDirector;
   readonly #relay: RelayPlanner;
   readonly #resets: Resets;
+  readonly #goneHosts: GoneHosts;
   readonly #pacedJob: PacedJob;
   readonly #tally = new Tally();
   readonly #listeners = new Set<() => void>();
@@ -80,6 +82,7 @@ export class LbController {
     this.#deps = deps;
     this.#pacedJob = new PacedJob(clock, () => this.#reconcile());
     this.#absentSinceWallMs = clock.wallNow();
+    this.#goneHosts = new GoneHosts(log);
     this.#resets = new Resets({
       clock,
       log,
@@ -243,6 +246,12 @@ export class LbController {
   setAbsent(hosts: AbsentHosts): void {
     this.#relay.absent = hosts;
     this.#membersChanged();
+    this.#goneHosts.follow(this.#state.reports.values(), hosts.dead);
+  }
+
+  /** While this host hears no other member, a silent backend may not be at fault. */
+  setCutOff(isCutOff: boolean): void {
+    this.#pool.send({ kind: 'cut-off', isCutOff });
   }
 
   /** The agent at this address has stopped, or cannot be reached. */
@@ -334,6 +343,7 @@ export class LbController {
     this.#workerDirector.notePorts();
     this.#requestReconcile();
     if (this.#started) this.#resets.follow(frontends);
+    this.#goneHosts.follow(frontends, this.#relay.absent.dead);
     this.#changed();
   }
 

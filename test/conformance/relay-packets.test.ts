@@ -165,6 +165,18 @@ for (const { family, net, slot } of [
     expect({ source, ttl: 17 }, TC_ACT_SHOT);
   });
 
+  test(`a paused member's late return resets nothing, until it is gone, IPv${family}`, () => {
+    const withLast = (alive: boolean): Partial<RelayEnd> => ({
+      members: members.map((each, at) => (at === 1 ? { ...each, alive, isLast: true } : each)),
+    });
+    changedAt = Changed.recently;
+    configure([1, 2]);
+    update([2, 1], withLast(true));
+    expect({ source, ttl: 15 }, TC_ACT_SHOT);
+    update([2, 1], withLast(false));
+    expect({ source, ttl: 17 }, TC_ACT_UNSPEC);
+  });
+
   test(`a member returns an unknown packet with an odd TTL, IPv${family}`, () => {
     configure([0, 1]);
     const swapped = { source: Mac.own, destination: Mac.member };

@@ -3,6 +3,7 @@
 import { availableParallelism } from 'node:os';
 import { kernelAnswers } from '../../base/tcp-probe.ts';
 import { hostOf } from '../../cluster/assign.ts';
+import { isCutOff } from '../../cluster/node/cut-off.ts';
 import { memberById } from '../../cluster/state/state.ts';
 import { DEFAULT_GRPC_PORT } from '../../config/endpoint.ts';
 import { BalancedFrontends } from '../../lb/agent/balanced-frontends.ts';
@@ -80,8 +81,14 @@ export function wireUnreachableMembers(c: Components): UnreachableMembers {
     clock,
     // Only a host that relays needs to probe them.
     heard: () => (c.relayed.vips.size === 0 ? null : membersHeard(c.node, c.addresses.ipOf)),
+    unacknowledgedMs: () => {
+      const { promiseMs, heartbeatMs, idleIntervalMs = heartbeatMs } = c.node.timing().timing;
+      return promiseMs - idleIntervalMs;
+    },
+    isCutOff: () => c.node.view().state.spec.frontends.length > 0 && isCutOff(c.node),
     answers: (address, withinMs) => kernelAnswers(clock, { address, port }, withinMs),
     onChange: (absent) => c.lb.setAbsent(absent),
+    onCutOff: (isNow) => c.lb.setCutOff(isNow),
   });
 }
 

@@ -3,21 +3,33 @@
  * host much sooner than health checks do. Their backends get no new connections until the host's
  * kernel responds to a probe, which shows that only the agent has failed.
  */
-import { type Clock, type Millis, sleep } from '../../base/clock.ts';
+import { type Clock, type Millis, sleep, within } from '../../base/clock.ts';
 import { sameMembers } from '../../base/sets.ts';
+import { LATE_REPLY_MS, Silence } from '../../base/silence.ts';
 import { hostOf } from '../../cluster/assign.ts';
 import type { ClusterNode } from '../../cluster/node/node.ts';
 import { isSpeaker } from '../../cluster/state/roles.ts';
 import { memberById } from '../../cluster/state/state.ts';
+import type { ClusterView } from '../../cluster/view.ts';
 import type { AbsentHosts } from '../ports.ts';
 
 export interface UnreachableMembersDeps {
   readonly clock: Clock;
   /** Whether each other member is reachable, by IP address; null unless this host is leader. */
   readonly heard: () => ReadonlyMap<string, boolean> | null;
+  /** An unreachable member has left heartbeats unanswered for at least this long. */
+  readonly unacknowledgedMs: () => Millis;
+  readonly isCutOff: () => boolean;
   /** Whether a host's kernel responds. */
   readonly answers: (address: string, withinMs: Millis) => Promise<boolean>;
   readonly onChange: (absent: AbsentHosts) => void;
+  readonly onCutOff: (isCutOff: boolean) => void;
+}
+
+interface Watch {
+  readonly silence: Silence;
+  /** Whether its kernel answered the last probe in time. */
+  isPresent: boolean;
 }
 
 /** Limits the work, since `check` is called at every lease renewal. */
@@ -26,76 +38,91 @@ const CHECK_EVERY_MS: Millis = 100;
 const NEW_LEADER_MS: Millis = 200;
 const PROBE_TIMEOUT_MS: Millis = 200;
 const PROBE_EVERY_MS: Millis = 100;
-/** After this long without a response, the host's connections count as lost. */
-const DEAD_AFTER_MS: Millis = 700;
+/** A longer time without a leader was a stall of the network. */
+const ELECTION_MS: Millis = 1_000;
 
 export class UnreachableMembers {
   readonly #deps: UnreachableMembersDeps;
   #checkedAt: Millis = Number.NEGATIVE_INFINITY;
   #leaderSince: Millis | null = null;
-  #missed: ReadonlySet<string> = new Set();
-  readonly #dead = new Set<string>();
-  /** Unreachable members whose kernel responds. */
-  readonly #present = new Set<string>();
-  /** Unreachable members that are being probed. */
-  readonly #probed = new Set<string>();
+  #cutOffSince: Millis | null = null;
+  #wasCutOff = false;
+  #view: Pick<ClusterView, 'role' | 'quorum'> | null = null;
+  #absent: AbsentHosts = { missed: new Set(), dead: new Set() };
+  /** The unreachable members, by address. */
+  readonly #watches = new Map<string, Watch>();
 
   constructor(deps: UnreachableMembersDeps) {
     this.#deps = deps;
   }
 
-  /** Call repeatedly while this host is leader, and once after it has stepped down. */
+  /** Call repeatedly while this host is leader. */
   check(): void {
-    const now = this.#deps.clock.now();
-    if (now - this.#checkedAt < CHECK_EVERY_MS) return;
+    if (this.#deps.clock.now() - this.#checkedAt >= CHECK_EVERY_MS) this.#check();
+  }
+
+  viewChanged({ role, quorum }: Pick<ClusterView, 'role' | 'quorum'>): void {
+    if (this.#view?.role === role && this.#view.quorum === quorum) return;
+    this.#view = { role, quorum };
+    this.#check();
+  }
+
+  #check(): void {
+    const { clock, heard, isCutOff } = this.#deps;
+    const now = clock.now();
+    const members = heard();
     this.#checkedAt = now;
-    const heard = this.#deps.heard();
-    this.#leaderSince = heard === null ? null : (this.#leaderSince ?? now);
-    const isNew = now - (this.#leaderSince ?? now) < NEW_LEADER_MS;
-    const missing = isNew ? [] : [...(heard ?? [])].filter(([, isHeard]) => !isHeard);
-    const missed = new Set(missing.map(([address]) => address));
-    if (sameMembers(missed, this.#missed)) return;
-    this.#missed = missed;
-    for (const known of [this.#dead, this.#present]) {
-      for (const address of known) if (!missed.has(address)) known.delete(address);
+    this.#leaderSince = members === null ? null : (this.#leaderSince ?? now);
+    for (const address of this.#watches.keys()) {
+      if (members?.get(address) !== false) this.#watches.delete(address);
+    }
+    const followsStall = now - (this.#cutOffSince ?? now) >= ELECTION_MS;
+    this.#cutOffSince = isCutOff() ? (this.#cutOffSince ?? now) : null;
+    for (const [address, isHeard] of members ?? []) {
+      if (isHeard || this.#watches.has(address)) continue;
+      const watch = { silence: new Silence(), isPresent: false };
+      if (!followsStall) watch.silence.presume(now, this.#deps.unacknowledgedMs());
+      this.#watches.set(address, watch);
+      void this.#probe(address, watch);
     }
     this.#notify();
-    for (const address of missed) if (!this.#probed.has(address)) void this.#probe(address);
   }
 
-  async #probe(address: string): Promise<void> {
-    const { clock, answers } = this.#deps;
-    this.#probed.add(address);
-    let silentSince: Millis | null = null;
-    while (this.#missed.has(address)) {
-      const askedAt = clock.now();
-      const isThere = await answers(address, PROBE_TIMEOUT_MS);
-      silentSince = isThere ? null : (silentSince ?? askedAt);
-      const isDead = silentSince !== null && clock.now() - silentSince >= DEAD_AFTER_MS;
-      this.#record(address, { isThere, isDead });
-      await sleep(clock, PROBE_EVERY_MS);
+  async #probe(address: string, watch: Watch): Promise<void> {
+    const { clock, answers, isCutOff } = this.#deps;
+    if (this.#isNewLeader()) await sleep(clock, NEW_LEADER_MS);
+    while (this.#watches.get(address) === watch) {
+      const sentAt = clock.now();
+      const answer = answers(address, LATE_REPLY_MS).then((isThere) => {
+        if (isThere) watch.silence.hear();
+        return isThere;
+      });
+      await within(clock, PROBE_TIMEOUT_MS, answer);
+      // After a stall of this process, timers run before the reply is read.
+      watch.isPresent = (await within(clock, 1, answer)) === true;
+      if (!watch.isPresent) watch.silence.miss(sentAt, isCutOff());
+      this.#notify();
+      await sleep(clock, Math.max(0, sentAt + PROBE_EVERY_MS - clock.now()));
     }
-    this.#probed.delete(address);
   }
 
-  #record(address: string, seen: { readonly isThere: boolean; readonly isDead: boolean }): void {
-    if (!this.#missed.has(address)) return;
-    const isNew =
-      this.#dead.has(address) !== seen.isDead || this.#present.has(address) !== seen.isThere;
-    if (!isNew) return;
-    for (const [known, isIn] of [
-      [this.#dead, seen.isDead],
-      [this.#present, seen.isThere],
-    ] as const) {
-      if (isIn) known.add(address);
-      else known.delete(address);
-    }
-    this.#notify();
+  #isNewLeader(): boolean {
+    return this.#deps.clock.now() < (this.#leaderSince ?? 0) + NEW_LEADER_MS;
   }
 
   #notify(): void {
-    const missed = new Set([...this.#missed].filter((address) => !this.#present.has(address)));
-    this.#deps.onChange({ missed, dead: new Set(this.#dead) });
+    const missed = new Set<string>();
+    const dead = new Set<string>();
+    for (const [address, { isPresent, silence }] of this.#isNewLeader() ? [] : this.#watches) {
+      if (!isPresent) missed.add(address);
+      if (silence.isGone()) dead.add(address);
+    }
+    const isCutOff = this.#cutOffSince !== null;
+    if (isCutOff !== this.#wasCutOff) this.#deps.onCutOff(isCutOff);
+    this.#wasCutOff = isCutOff;
+    if (sameMembers(missed, this.#absent.missed) && sameMembers(dead, this.#absent.dead)) return;
+    this.#absent = { missed, dead };
+    this.#deps.onChange(this.#absent);
   }
 }
 

@@ -94,10 +94,12 @@ export interface Health {
   readonly misses: number;
   /**
    * The backend no longer responds, so its established connections are useless: `fall` consecutive
-   * connects failed, or a late response never arrived. A slow or failing server is not gone,
-   * because resetting its clients would only add the cost of their reconnects.
+   * connects failed and reset-veto.ts agrees, or a late response never arrived. A slow or failing
+   * server is not gone, because resetting its clients would only add the cost of their reconnects.
    */
   readonly gone: boolean;
+  /** `fall` consecutive connects got no response. Until it is also `gone`, its connections wait. */
+  readonly silent?: boolean;
   /** The host refuses new connections, so it is up and established ones may still work. */
   readonly refuses: boolean;
   readonly reason: string;
@@ -346,6 +348,7 @@ export function unlessSame(before: Health, after: Health): Health {
     before.streak === after.streak &&
     before.misses === after.misses &&
     before.gone === after.gone &&
+    before.silent === after.silent &&
     before.refuses === after.refuses &&
     before.reason === after.reason;
   return same ? before : after;

@@ -1,9 +1,11 @@
 /**
- * Keeps the connections of an unreachable backend unless another one is reachable. A firewall that
- * reloads drops every new connection for a while, but established ones work throughout. So do the
- * keep-alive connections of probes, which therefore do not show that a backend is reachable.
+ * Keeps the connections of an unreachable backend through a short silence, and while no other
+ * backend is reachable. A firewall that reloads drops every new connection for a while, but
+ * established ones work throughout. So do the keep-alive connections of probes, which therefore do
+ * not show that a backend is reachable.
  */
 import type { Clock, Millis } from '../../base/clock.ts';
+import { Silence } from '../../base/silence.ts';
 import type { ProbeResult } from './health.ts';
 import type { ConnectionReuse } from './probe.ts';
 
@@ -14,6 +16,8 @@ const MAX_COMPARED = 3;
 export class ResetVeto<Backend extends { readonly probedAt: Millis }> {
   readonly #clock: Clock;
   readonly #probeNow: (backend: Backend) => void;
+  readonly #isCutOff: () => boolean;
+  readonly #silences = new WeakMap<Backend, Silence>();
   readonly #unreachableSince = new WeakMap<Backend, Millis>();
   /** When the latest new connection that got a response began. */
   #reachedAt: Millis = Number.NEGATIVE_INFINITY;
@@ -21,7 +25,8 @@ export class ResetVeto<Backend extends { readonly probedAt: Millis }> {
   #recoveredAt: Millis = Number.NEGATIVE_INFINITY;
 
   /** @param probeNow probes a backend over a new connection */
-  constructor(clock: Clock, probeNow: (backend: Backend) => void) {
+  constructor(clock: Clock, probeNow: (backend: Backend) => void, isCutOff = (): boolean => false) {
+    this.#isCutOff = isCutOff;
     this.#clock = clock;
     this.#probeNow = probeNow;
   }
@@ -34,6 +39,7 @@ export class ResetVeto<Backend extends { readonly probedAt: Millis }> {
     all: Iterable<Backend>,
   ): void {
     const now = this.#clock.now();
+    this.#timeSilence(backend, result, way);
     if (result.acceptsTcp || result.refused === true) {
       this.#unreachableSince.delete(backend);
       if (way === 'new connection') this.#reachedAt = Math.max(this.#reachedAt, backend.probedAt);
@@ -52,5 +58,21 @@ export class ResetVeto<Backend extends { readonly probedAt: Millis }> {
     const since = this.#unreachableSince.get(backend);
     if (since === undefined) return false;
     return this.#reachedAt < since || this.#clock.now() < this.#recoveredAt;
+  }
+
+  isGraceOver(backend: Backend): boolean {
+    return this.#silences.get(backend)?.isGone() === true;
+  }
+
+  #timeSilence(backend: Backend, result: ProbeResult, way: ConnectionReuse): void {
+    // A request on a keep-alive connection needs no handshake, so it is the first sign of silence.
+    const isUnanswered = way === 'any connection' && result.late !== undefined;
+    if ((result.acceptsTcp && !isUnanswered) || result.refused === true) {
+      this.#silences.delete(backend);
+      return;
+    }
+    const silence = this.#silences.get(backend) ?? new Silence();
+    silence.miss(backend.probedAt, this.#isCutOff());
+    this.#silences.set(backend, silence);
   }
 }

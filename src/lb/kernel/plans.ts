@@ -107,13 +107,15 @@ export interface RelayView extends Pick<RelayPlan, 'leads' | 'ownFirst'> {
   readonly isFamiliar: (address: string) => boolean;
 }
 
-/** Whether the backend's health checks get no response, not even a refusal. */
-export function isSilentIn(
+/** Null if the backend's health checks get a response, if only a refusal. */
+export function silenceIn(
   report: FrontendReport | undefined,
   { name, address }: Pick<DesiredBackend, 'name' | 'address'>,
-): boolean {
+): 'silent' | 'gone' | null {
   const seen = report?.backends.find((each) => each.name === name && each.address === address);
-  return seen?.gone === true && seen.refuses !== true;
+  if (seen === undefined || seen.refuses === true) return null;
+  if (seen.gone) return 'gone';
+  return seen.silent === true ? 'silent' : null;
 }
 
 /**
@@ -128,18 +130,20 @@ export function relayPlanOf(
   if (relay === undefined || 'problem' in relay) return null;
   const members = backends.map(({ draining, ...backend }) => {
     const { address, port } = backend;
-    const isSilent = isSilentIn(report, backend);
+    const silence = silenceIn(report, backend);
     const isOwn = home.has(address);
     const hasRelay = isOwn || reaches({ draining, ...backend });
     const serves = plan.backends.some((each) => each.address === address && each.port === port);
     const unproven = relay.unproven?.find((each) => each.address === address);
-    const takes = isOwn ? serves : !unproven && !isSilent && hasRelay;
+    const takes = isOwn ? serves : !unproven && silence === null && hasRelay;
     const fresh = takes && !draining && backend.weight > 0;
     // Its clients get a reset, where they would otherwise hang.
-    const isDead = isSilent || absent.dead.has(address) || unproven?.carriesEstablished === false;
+    const isDead =
+      silence === 'gone' || absent.dead.has(address) || unproven?.carriesEstablished === false;
     const member = { ...backend, fresh, alive: isOwn || (isFamiliar(address) && !isDead) };
     // The SYN skips this member, so later packets must not be sent to it first.
-    return absent.missed.has(address) || !hasRelay ? { ...member, isLast: true } : member;
+    const isLast = absent.missed.has(address) || !hasRelay || (silence !== null && !isOwn);
+    return isLast ? { ...member, isLast } : member;
   });
   // As a last resort, use unreachable members and those whose firewall blocks some clients.
   const isDoubtful = ({ address }: RelayMember): boolean =>

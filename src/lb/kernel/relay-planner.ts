@@ -4,7 +4,7 @@ import { mayRelay } from '../data-path.ts';
 import type { AbsentHosts, DesiredBackend, DesiredFrontend, ForwardPlan } from '../ports.ts';
 import { Departed } from './departed.ts';
 import type { KernelPaths } from './paths.ts';
-import { isSilentIn, type RelayView, relayPlanOf } from './plans.ts';
+import { type RelayView, relayPlanOf, silenceIn } from './plans.ts';
 
 export class RelayPlanner {
   absent: AbsentHosts = { missed: new Set(), dead: new Set() };
@@ -60,7 +60,7 @@ export class RelayPlanner {
     const silent = new Set<string>();
     for (const backend of backends) {
       const { address } = backend;
-      if (this.absent.dead.has(address) || isSilentIn(report, backend)) silent.add(address);
+      if (this.absent.dead.has(address) || silenceIn(report, backend) !== null) silent.add(address);
       else if (before?.has(address)) this.#kernel.forget(name, backend);
     }
     this.#silent.set(name, silent);

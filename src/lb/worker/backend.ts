@@ -86,6 +86,7 @@ export function viewOf(backend: Backend): BackendReport {
     judged: backend.health.verdict !== 'unknown',
     gone: backend.health.gone,
     refuses: backend.health.refuses,
+    ...(backend.health.silent === true && { silent: true }),
     ...(failingChecks.length > 0 && { failingChecks }),
     ...(tier === 'unauthorized' && { unauthorized: true }),
     ...(cannotProbe === true && { cannotProbe }),

@@ -53,6 +53,8 @@ export interface FrontendDeps {
   readonly createProber: (check: HealthCheck) => Prober;
   /** Whether the spec is large: changes of health that arrive together are then judged once. */
   readonly isLarge?: () => boolean;
+  /** Whether this host has lost contact with the other members. */
+  readonly isCutOff?: () => boolean;
   /** A state, a reason or the port changed. */
   readonly onChange: () => void;
   /** Only counters changed. */
@@ -112,7 +114,11 @@ export class Frontend {
       },
     });
     this.#gracePeriods = new GracePeriods(deps.clock, () => this.#judge());
-    this.#resetVeto = new ResetVeto(deps.clock, (backend) => this.#probeNow(backend));
+    this.#resetVeto = new ResetVeto(
+      deps.clock,
+      (backend) => this.#probeNow(backend),
+      deps.isCutOff,
+    );
     this.#log = deps.log.child({ frontend: desired.name });
     this.#proxy = deps.createProxy({
       failed: (name, failure) => this.#failed(name, failure),
@@ -361,9 +367,11 @@ export class Frontend {
     this.#resetVeto.observe(backend, result, way, this.#backends.values());
     const before = backend.health;
     const health = afterProbe(before, result, this.#thresholds());
-    const isVetoed =
-      !hasVanished(before, this.#desired.protocol) && this.#resetVeto.covers(backend);
-    this.#know(backend, isVetoed ? unlessSame(before, { ...health, gone: false }) : health);
+    const hadVanished = hasVanished(before, this.#desired.protocol);
+    const isMissing = health.gone && (hadVanished || !this.#resetVeto.covers(backend));
+    const silent = isMissing && !health.acceptsTcp && !health.refuses;
+    const gone = isMissing && (hadVanished || !silent || this.#resetVeto.isGraceOver(backend));
+    this.#know(backend, unlessSame(before, { ...health, gone, silent }));
   }
 
   #failed(name: string, failure: ConnectFailure): void {

@@ -38,6 +38,8 @@ const REPORT_BACKENDS_MAX = 256;
 const NEXT_REPORT_MS: Millis = 10;
 
 export class Frontends {
+  /** Whether this host has lost contact with the other members. */
+  isCutOff = false;
   readonly #deps: FrontendsDeps;
   readonly #frontends = new Map<string, Frontend>();
   /** Replaced or removed frontends that are still draining. */
@@ -159,6 +161,7 @@ export class Frontends {
       random,
       log,
       isLarge: () => this.#isLarge,
+      isCutOff: () => this.isCutOff,
       listeners: listenersOf(frontend),
       createProxy: (events) => createProxy(frontend, events),
       createProber: (check) => {

@@ -29,6 +29,9 @@ export function handleMessage(
     case 'release':
       frontends.release(message.address);
       return;
+    case 'cut-off':
+      frontends.isCutOff = message.isCutOff;
+      return;
     case 'end-idle':
       void frontends.endIdle(message).then((connections) => {
         answer({ kind: 'ended', requestId: message.requestId, connections });

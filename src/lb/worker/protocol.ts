@@ -30,6 +30,8 @@ export type ToWorker =
   | Failed
   /** Reset the clients of a VIP that has left this host. */
   | { readonly kind: 'release'; readonly address: string }
+  /** Whether this host has lost contact with the other members. */
+  | { readonly kind: 'cut-off'; readonly isCutOff: boolean }
   | ({ readonly kind: 'end-idle' } & EndIdle)
   /** Drain connections for this long, then exit. */
   | { readonly kind: 'drain'; readonly graceMs: number }
@@ -106,6 +108,8 @@ export interface BackendReport extends BackendView {
   readonly judged: boolean;
   /** It no longer responds, so its established connections must be ended. */
   readonly gone: boolean;
+  /** Its host answers no connection attempt, not even with a refusal. */
+  readonly silent?: boolean;
 }
 
 export function parseToWorker(message: unknown): ToWorker | { readonly invalid: string } {
@@ -121,6 +125,9 @@ export function parseToWorker(message: unknown): ToWorker | { readonly invalid: 
     case 'release':
       if (typeof message.address !== 'string') return { invalid: 'release: address' };
       return { kind: 'release', address: message.address };
+    case 'cut-off':
+      if (typeof message.isCutOff !== 'boolean') return { invalid: 'cut-off: isCutOff' };
+      return { kind: 'cut-off', isCutOff: message.isCutOff };
     case 'end-idle':
       return isEndIdle(message) ? message : { invalid: 'end-idle: requestId, whose, limit' };
     case 'drain':
@@ -294,6 +301,7 @@ const isBackendReport = isShape<BackendReport>({
   totalConnections: isCount,
   judged: isFlag,
   gone: isFlag,
+  silent: optional(isFlag),
   failingChecks: optional(isTexts),
   refuses: optional(isFlag),
   unauthorized: optional(isFlag),
@@ -347,6 +355,7 @@ const isVerdict = isShape<BackendVerdict>({
     streak: isCount,
     misses: isCount,
     gone: isFlag,
+    silent: optional(isFlag),
     refuses: isFlag,
     reason: isText,
   }),

@@ -8,6 +8,7 @@ import { defined } from '../../base/assert.ts';
 import type { Millis } from '../../base/clock.ts';
 import { OperatingError } from '../../base/errors.ts';
 import { sameData } from '../../base/same-data.ts';
+import { GRACE_MS } from '../../base/silence.ts';
 import { atOnce, mapping, type Work } from '../../base/slices.ts';
 import type { Fd } from '../../lb/tcp/sockets.ts';
 import { Attachment, linksWithProgram, removeProgram } from '../bpf/attachment.ts';
@@ -60,6 +61,8 @@ export interface RelayMember {
   readonly fresh: boolean;
   /** May have existing connections. */
   readonly alive: boolean;
+  /** Comes after the others in every order. */
+  readonly isLast?: boolean;
 }
 
 /** A frontend: one VIP and port. */
@@ -79,8 +82,8 @@ export interface RelayEnd extends Endpoint {
   readonly allowedSources?: readonly string[] | undefined;
 }
 
-/** Longer than a packet's way to all members, and shorter than TCP's retransmission timeout. */
-const REORDER_MS: Millis = 150;
+/** A paused virtual machine returns the packets in its queue when it resumes. */
+const REORDER_MS: Millis = GRACE_MS;
 
 export class Relay {
   readonly #socket = new NetlinkSocket(NETLINK_ROUTE);
@@ -256,20 +259,32 @@ export class Relay {
     }
     const numberOf = ({ address }: RelayMember): number => this.#numberOf(address);
     const alive = members.filter((member) => member.alive).map(numberOf);
-    const isReordered =
-      known !== undefined && (known.firstSlot !== firstSlot || !sameData(known.alive, alive));
+    const gone = members.filter((member) => !member.alive && member.isLast).map(numberOf);
     const entry = {
       firstSlot,
       flags: frontend.allowedSources === undefined ? flags : flags | FrontendFlag.restricted,
       accepting: members.filter(({ fresh }) => fresh).map(numberOf),
       alive,
-      reorderedUntil: isReordered ? this.#now() + REORDER_MS : (known?.reorderedUntil ?? 0),
+      reorderedUntil: known ? this.#reorderedUntil(known, { firstSlot, alive }, gone) : 0,
       generation: known?.generation ?? this.#nextGeneration++,
     };
     if (own === null) return { ...entry, local: null };
     const { address } = defined(members[own.place], 'the local member');
     const local = { member: this.#numberOf(address), address, port: own.port, former: own.former };
     return { ...entry, local };
+  }
+
+  /** Until when a packet that all members decline may have skipped its owner. */
+  #reorderedUntil(
+    before: FrontendEntry,
+    { firstSlot, alive }: Pick<FrontendEntry, 'firstSlot' | 'alive'>,
+    gone: readonly number[],
+  ): Millis {
+    const remaining = before.alive.filter((number) => !gone.includes(number));
+    const isReordered = before.firstSlot !== firstSlot || !sameData(remaining, alive);
+    if (isReordered) return this.#now() + REORDER_MS;
+    // The end of an order changes no other member's turn, and its clients must now get their reset.
+    return remaining.length < before.alive.length ? 0 : before.reorderedUntil;
   }
 
   #put(frontend: Endpoint, entry: FrontendEntry): void {

@@ -24,6 +24,7 @@ import type { Host } from '../harness/host.ts';
 import type { ApiServerMode } from '../harness/programs/api-server-child.ts';
 import { type Scene, scenarios } from '../harness/scene.ts';
 import { changeSpec } from '../harness/spec.ts';
+import { Streams } from '../harness/streams.ts';
 import { perServer } from '../harness/traffic.ts';
 
 const scenario = scenarios(balancedScene);
@@ -72,6 +73,15 @@ scenario('a dead backend gets no connections until it returns', async (scene) =>
     const most = dataPath === 'proxy' ? 0.25 : 0.1;
     assert.ok(unevenness([...perServer(report).values()]) <= most, 'even again');
   });
+});
+
+scenario('a backend whose host is silent for a moment keeps its connections', async (scene) => {
+  await allUp(scene);
+  await using streams = await Streams.start({ outside: scene.lab.client });
+  for (const { port } of ports) await streams.open([scene.lab.vip], port, 8);
+  await scene.lab.switch.silence(2_300, [aside]);
+  await allUp(scene);
+  await streams.assertAlive('after the silence');
 });
 
 scenario('one that answers 500 gets no new connection, and keeps those it has', async (scene) => {

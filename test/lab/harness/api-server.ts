@@ -23,13 +23,14 @@ export class ApiServer {
     hosts: readonly Host[],
     port = apiServerPort,
     ownPair?: Pick<ApiServerConfig, 'certificate' | 'key'>,
+    namespaceOf = (host: Host): string => host.namespace,
   ): Promise<readonly ApiServer[]> {
     const pair = ownPair ?? (await selfSigned());
     return Promise.all(
       hosts.map(async (host) => {
         const config: ApiServerConfig = { name: host.name, port, ...pair };
         const station = await Station.start({
-          namespace: host.namespace,
+          namespace: namespaceOf(host),
           program: new URL('programs/api-server-child.ts', import.meta.url),
           config,
           logFile: `${host.directory}/api-server.log`,

@@ -3,6 +3,7 @@
  * replaces the whole ruleset in one transaction, so a fault begins at one instant. Frames to and
  * from the switch itself (the observer's) are not forwarded and so not touched.
  */
+import { lasting } from './clock.ts';
 import { must } from './shell.ts';
 
 /** A frame entering by port `from` is not let out by port `to`. */
@@ -40,6 +41,27 @@ export function blocksBetween(groups: readonly (readonly string[])[]): readonly 
   );
 }
 
+/** The kernel ends the silence, so a slow machine cannot prolong it. */
+export async function silencePorts(
+  namespace: string,
+  ports: readonly string[],
+  forMs: number,
+): Promise<void> {
+  const elements = ports.map((port) => `"${port}" timeout ${forMs}ms`).join(', ');
+  const input = `table bridge silence
+    delete table bridge silence
+    table bridge silence {
+      set ports { type ifname; flags timeout; elements = { ${elements} }; }
+      chain forward {
+        type filter hook forward priority 0
+        iifname @ports drop
+        oifname @ports drop
+      }
+    }\n`;
+  await must(['ip', 'netns', 'exec', namespace, 'nft', '-f', '-'], { input });
+  await lasting(forMs);
+}
+
 export class Switch {
   readonly #namespace: string;
   readonly #ports: readonly string[];
@@ -54,6 +76,11 @@ export class Switch {
   async cut(host: string): Promise<void> {
     await this.oneWay(host, 'in');
     await this.oneWay(host, 'out');
+  }
+
+  /** Cuts these ports, by default all, and resolves when they are back. */
+  silence(forMs: number, ports = this.#ports): Promise<void> {
+    return silencePorts(this.#namespace, ports, forMs);
   }
 
   /** `in` drops frames to the host, and `out` drops frames from it. */

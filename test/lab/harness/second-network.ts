@@ -43,8 +43,11 @@ export function unplugSecondLink({ switchNamespace }: Lab, host: Host): Promise<
 }
 
 export function setSecondCable(lab: Lab, host: Host, state: 'up' | 'down'): Promise<void> {
-  return batch(lab.switchNamespace, [`link set second${lastOf(host)} ${state}`]);
+  return batch(lab.switchNamespace, [`link set ${secondPortOf(host)} ${state}`]);
 }
+
+/** The switch port of the host's `eth1`. */
+export const secondPortOf = (host: Host): string => `second${lastOf(host)}`;
 
 /** A fixed MAC for the host's `eth1`. */
 export const secondMacFor = ({ mac }: Host): string => mac.replace(':4d:', ':4e:');

@@ -25,6 +25,13 @@ export async function addPodNetwork({ lab }: { readonly lab: Lab }): Promise<voi
   }
 }
 
+/** Needs {@link addPodNetwork}. */
+export function podOn(host: Host): Pod {
+  const pod = pods.get(host);
+  assert.ok(pod !== undefined, `${host.name} has no pod`);
+  return pod;
+}
+
 /** Waits until all members use this data path for the VIP, with every backend up. */
 export async function untilDataPath(
   { cluster, lab }: Scene,
@@ -53,12 +60,10 @@ export class ThreeClients implements AsyncDisposable {
   /** Needs {@link addPodNetwork}. */
   static async open(lab: Lab, holder: Host, address = lab.vip): Promise<ThreeClients> {
     const clients = new ThreeClients();
-    const pod = pods.get(holder);
-    assert.ok(pod !== undefined, `${holder.name} has no pod`);
     const places = [
       ['outside', lab.client],
       ['holder', holder],
-      ['pod', pod],
+      ['pod', podOn(holder)],
     ] as const;
     await Promise.all(
       places.map(async ([place, from]) => {

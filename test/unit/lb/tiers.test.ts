@@ -32,6 +32,7 @@ class Fixture {
   readonly evicted = new Set<string>();
   readonly reset = new Set<string>();
   fewestServing = 3;
+  isCutOff = false;
   #modes: readonly Mode[] = [];
   readonly #desired = frontendOf(
     ['a', 'b', 'c'].map((name, port) => new Backend(name).desired({ port })),
@@ -49,6 +50,7 @@ class Fixture {
         async ({ port }, _, way) =>
           this.#probe(port, way === 'any connection'),
       onChange: () => queueMicrotask(() => this.#record()),
+      isCutOff: () => this.isCutOff,
       onCount: nothing,
       onFailure: nothing,
       listeners: {
@@ -186,12 +188,33 @@ test('a broken majority that recovers one by one is not reset', async () => {
 });
 
 for (const other of ['ok', 'refused'] as const) {
-  test(`unreachable backends are reset after two probes if another is ${other}`, async () => {
+  test(`unreachable backends are reset after their grace if another is ${other}`, async () => {
     const fixture = new Fixture();
+    await fixture.run(2_000, 'silent', 'silent', other);
+    assert.ok(fixture.evicted.has('a') && fixture.reset.size === 0);
     await fixture.run(2_000, 'silent', 'silent', other);
     assert.deepEqual([...fixture.reset].sort(), ['a', 'b']);
   });
 }
+
+test('a silence of 2.5 s resets nothing, whenever it begins', async () => {
+  const fixture = new Fixture();
+  for (let pauseMs = 3_000; pauseMs < 4_000; pauseMs += 50) {
+    await fixture.run(2_500, 'silent');
+    await fixture.run(pauseMs);
+  }
+  assert.deepEqual([[...fixture.evicted], fixture.reset.size], [['a'], 0]);
+});
+
+test('in a stall only the local backend answers, and the grace follows afresh', async () => {
+  const fixture = new Fixture();
+  fixture.isCutOff = true;
+  await fixture.run(10_000, 'ok', 'silent', 'silent');
+  fixture.isCutOff = false;
+  await fixture.run(2_500, 'ok', 'silent', 'silent');
+  await fixture.run(3_000, 'ok', 'ok', 'silent');
+  assert.deepEqual([...fixture.reset], ['c']);
+});
 
 test('backends that are all unreachable, and return one by one, are not reset', async () => {
   const fixture = new Fixture();

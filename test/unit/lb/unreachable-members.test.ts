@@ -1,6 +1,8 @@
 /** An unreachable member gets no new connections until its host or its agent responds. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { sleep } from '../../../src/base/clock.ts';
+import { autoSteps } from '../../../src/cluster/timing/timing.ts';
 import { UnreachableMembers } from '../../../src/lb/agent/unreachable-members.ts';
 import { ManualClock } from './manual-clock.ts';
 
@@ -11,6 +13,9 @@ test('a leader reports unreachable members after allowing time for their acks', 
   const unreachableMembers = new UnreachableMembers({
     clock,
     heard: () => heard,
+    unacknowledgedMs: () => 300,
+    isCutOff: () => false,
+    onCutOff: () => undefined,
     answers: async () => true,
     onChange: ({ missed, dead }) => {
       const now = [...missed].join();
@@ -44,7 +49,7 @@ test('a leader reports unreachable members after allowing time for their acks', 
     ]),
   );
   await clock.advance(0);
-  assert.deepEqual(reported, ['n2', ''], 'its kernel answers');
+  assert.deepEqual(reported, [], 'its kernel has answered meanwhile');
   await later(
     new Map([
       ['n2', true],
@@ -59,46 +64,90 @@ test('a leader reports unreachable members after allowing time for their acks', 
   );
   await later(null);
 
-  assert.deepEqual(reported, ['n2', '', 'n3', ''], 'a follower reports no member');
+  assert.deepEqual(reported, ['n3', ''], 'a follower reports no member');
 });
 
-test('a host is dead when it has not answered for a while, and alive when it does again', async () => {
-  const clock = new ManualClock();
-  let isHeard = true;
-  let isThere = true;
-  let dead: readonly string[] = [];
-  const unreachableMembers = new UnreachableMembers({
-    clock,
-    heard: () => new Map([['n2', isHeard]]),
-    answers: async (_address, withinMs) => {
-      const answer = isThere;
-      if (!answer) await clock.advance(withinMs);
-      return answer;
-    },
-    onChange: (absent) => {
-      dead = [...absent.dead];
-    },
-  });
-  const pass = async (ms: number): Promise<void> => {
-    for (let past = 0; past < ms; past += 100) {
-      await clock.advance(100);
-      unreachableMembers.check();
-    }
-  };
+/** A leader and one of its followers. */
+class Pair {
+  readonly clock = new ManualClock();
+  isPlugged = true;
+  hasAgent = true;
+  isCutOff = false;
+  delayMs = 0;
+  isMissed = false;
+  isDead = false;
+  wasDead = false;
+  #ackedAt = 0;
+  readonly #members: UnreachableMembers;
 
-  await pass(500);
-  isHeard = false;
-  await pass(2_000);
-  assert.deepEqual(dead, [], 'its agent alone is gone');
-  isThere = false;
-  await pass(1_500);
-  assert.deepEqual(dead, ['n2']);
-  isThere = true;
-  await pass(300);
-  assert.deepEqual(dead, []);
-  isThere = false;
-  await pass(1_500);
-  isHeard = true;
-  await pass(100);
-  assert.deepEqual(dead, [], 'whoever is heard is not dead');
+  constructor({ promiseMs, idleIntervalMs = 0 } = autoSteps.balanced) {
+    const { clock } = this;
+    this.#members = new UnreachableMembers({
+      clock,
+      // The last ack is as old as it can be.
+      heard: () => new Map([['n2', clock.now() - this.#ackedAt <= promiseMs - idleIntervalMs]]),
+      unacknowledgedMs: () => promiseMs - idleIntervalMs,
+      isCutOff: () => this.isCutOff,
+      onCutOff: () => undefined,
+      answers: async (_address, withinMs) => {
+        const answers = this.isPlugged && this.delayMs < withinMs;
+        await sleep(clock, answers ? this.delayMs : withinMs);
+        return answers;
+      },
+      onChange: ({ missed, dead }) => {
+        this.isMissed = missed.has('n2');
+        this.isDead = dead.has('n2');
+        this.wasDead ||= this.isDead;
+      },
+    });
+  }
+
+  async run(forMs: number, changes: Partial<Pair> = {}): Promise<void> {
+    Object.assign(this, changes);
+    for (let past = 0; past < forMs; past += 50) {
+      await this.clock.advance(50);
+      if (this.isPlugged && this.hasAgent) this.#ackedAt = this.clock.now();
+      this.#members.check();
+    }
+  }
+}
+
+for (const [name, timing] of Object.entries(autoSteps)) {
+  test(`with ${name}, a silent host keeps its connections for 2.5 s`, async () => {
+    const pair = new Pair(timing);
+    await pair.run(500);
+    await pair.run(2_500, { isPlugged: false });
+    assert.ok(pair.isMissed);
+    // TCP's backoff delays the next ack.
+    await pair.run(1_000, { isPlugged: true, hasAgent: false });
+    await pair.run(500, { hasAgent: true });
+    assert.deepEqual([pair.isMissed, pair.wasDead], [false, false]);
+
+    await pair.run(name === 'slowest' ? 3_700 : 3_000, { isPlugged: false });
+    assert.ok(pair.isDead);
+    await pair.run(300, { isPlugged: true, hasAgent: false });
+    assert.ok(!pair.isDead);
+  });
+}
+
+test('a host whose replies are slow gets no new connections, and is not dead', async () => {
+  const pair = new Pair();
+  await pair.run(20_000, { hasAgent: false, delayMs: 900 });
+  assert.deepEqual([pair.isMissed, pair.wasDead], [true, false]);
+});
+
+test('after a stall of 10 s, the grace begins afresh', async () => {
+  const pair = new Pair();
+  await pair.run(500);
+  await pair.run(10_000, { isPlugged: false, isCutOff: true });
+  await pair.run(2_500, { isCutOff: false });
+  assert.ok(!pair.wasDead);
+  await pair.run(600);
+  assert.ok(pair.isDead);
+});
+
+test('a host that stays cut off gives up in the end', async () => {
+  const pair = new Pair();
+  await pair.run(13_500, { isPlugged: false, isCutOff: true });
+  assert.ok(pair.isDead);
 });
