@@ -25,8 +25,8 @@ import { arrivalOf, frameOf, judge, packetKinds } from './packets.ts';
 const SESSION_MS: Millis = 20_000;
 /** Without an exchange for this long, no feature needs the test. */
 const IDLE_MS: Millis = 120_000;
-/** For packets that the request for the report has overtaken. */
-const LATE_PACKETS_MS: Millis = 30;
+/** For packets that the request for the report has overtaken, as behind a queue on their link. */
+const LATE_PAUSES_MS: readonly Millis[] = [30, 120, 350];
 /** Makes the loss of a packet rare enough for a few repetitions to rule it out. */
 const COPIES = 2;
 /** Bounds the work that a flood of packets can cause. */
@@ -163,15 +163,17 @@ export class Tester implements LinkTestOperations {
       }
     };
     await read();
-    const isComplete = links.every(
-      ({ hosts }, linkAt) =>
-        !hosts.some(({ id }) => id === selfId) ||
-        hosts.every(
-          ({ id }, at) => id === selfId || judge(received[linkAt]?.[at] ?? 0, 0, 0) === 'passed',
-        ),
-    );
-    if (!isComplete) {
-      await this.#pause(session, LATE_PACKETS_MS);
+    const isComplete = (): boolean =>
+      links.every(
+        ({ hosts }, linkAt) =>
+          !hosts.some(({ id }) => id === selfId) ||
+          hosts.every(
+            ({ id }, at) => id === selfId || judge(received[linkAt]?.[at] ?? 0, 0, 0) === 'passed',
+          ),
+      );
+    for (const pauseMs of LATE_PAUSES_MS) {
+      if (isComplete()) break;
+      await this.#pause(session, pauseMs);
       await read();
     }
     this.#close();

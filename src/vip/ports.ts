@@ -208,7 +208,12 @@ export interface PingTarget extends Claim {
   readonly repliesElsewhere?: true;
 }
 
-export interface PingRequest {
+interface LateAnswers {
+  /** Called for a first reply that arrives after `waitMs`, but within `LATE_REPLY_MS`. */
+  readonly onLateAnswer?: ((address: string, mac: string) => void) | undefined;
+}
+
+export interface PingRequest extends LateAnswers {
   readonly from: { readonly index: number; readonly mac: string };
   readonly targets: readonly PingTarget[];
   readonly waitMs: Millis;
@@ -216,7 +221,7 @@ export interface PingRequest {
   readonly needsResponder: boolean;
 }
 
-export interface ProbeRequest {
+export interface ProbeRequest extends LateAnswers {
   readonly addresses: readonly string[];
   /** Default: `check`. */
   readonly urgency?: Urgency;

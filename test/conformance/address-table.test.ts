@@ -6,12 +6,14 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { setTimeout as pause } from 'node:timers/promises';
 import { systemClock } from '../../src/base/clock.ts';
+import { interfaceIndex } from '../../src/linux/libc.ts';
 import { createAddressTable } from '../../src/linux/netlink/address-table.ts';
 import { createPacketLink } from '../../src/linux/packets/packet-link.ts';
 import { rawNow } from '../../src/linux/process/clock.ts';
 import { probeCodec } from '../../src/vip/frames.ts';
 import type { AddressTable, VipPlacement } from '../../src/vip/ports.ts';
 import { until } from '../lab/harness/clock.ts';
+import { ManualClock } from '../unit/lb/manual-clock.ts';
 import { FakeClock, FakeKernel } from './fakes.ts';
 import { addNamespace, cable, enterFreshNamespace, inNamespace, macOf, run } from './netns.ts';
 import { answerKind, Wire } from './wire.ts';
@@ -349,6 +351,32 @@ test('probe() probes all addresses at once, and reports each reply early', async
     ],
   );
   assert.deepEqual(heard.sort(), [`10.77.0.2 ${peerMac}`, `fd77::2 ${peerMac}`]);
+});
+
+test('probe() and ping() report a reply that arrives after their wait', async (t) => {
+  // Time stands still while the replies are queued.
+  const manual = new ManualClock();
+  const link = createPacketLink(manual, probeCodec);
+  const mac = inNamespace(peer, () => macOf('eth0'));
+  const late: string[] = [];
+  const how = { waitMs: 25, onLateAnswer: (address: string) => void late.push(address) };
+  const from = { index: interfaceIndex('eth0'), mac: macOf('eth0') };
+  const targets = [{ address: 'fd77::2', source: 'fd77::1', mac }];
+  run('tc qdisc add dev eth0 root tbf rate 8bit burst 200 limit 10000');
+  t.after(() => run('tc qdisc del dev eth0 root'));
+  const filler = Buffer.alloc(190, 2);
+  for (let count = 0; count < 3; count++) link.send('eth0', filler);
+
+  const probed = link.probe('eth0', { addresses: ['10.77.0.2'], ...how });
+  const pinged = link.ping?.({ from, targets, needsResponder: false, ...how });
+  await manual.advance(500);
+  assert.deepEqual([(await probed).get('10.77.0.2'), (await pinged)?.size, late], [[], 0, []]);
+
+  run('tc qdisc change dev eth0 root tbf rate 1gbit burst 10000 limit 10000');
+  // This queues behind both requests.
+  run('ping -c1 fd77::2');
+  await manual.advance(500);
+  assert.deepEqual(late.sort(), ['10.77.0.2', 'fd77::2']);
 });
 
 test('probe() ignores replies to an earlier probe', async () => {

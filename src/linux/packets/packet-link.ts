@@ -5,6 +5,7 @@
 import type { Clock, Millis } from '../../base/clock.ts';
 import { sleep } from '../../base/clock.ts';
 import { OperatingError } from '../../base/errors.ts';
+import { LATE_REPLY_MS } from '../../base/silence.ts';
 import type { AnnounceLink, PingRequest, ProbeCodec, ProbeRequest } from '../../vip/ports.ts';
 import { interfaceIndex } from '../libc.ts';
 import { listLinks, NETLINK_ROUTE } from '../netlink/rtnetlink.ts';
@@ -28,6 +29,7 @@ import {
 const POLL_EVERY_MS: Millis = 2;
 const FAST_POLL_WINDOW_MS: Millis = 6;
 const SLOW_POLL_MS: Millis = 10;
+const LATE_POLL_MS: Millis = 125;
 /** How long an ordinary ARP or NDP request waits for a second reply. */
 const SECOND_ANSWER_MS: Millis = 20;
 /** Idle sockets kept per interface and family, for reuse by concurrent probes. */
@@ -110,7 +112,7 @@ interface Probing {
 async function probe(
   { clock, codec, listeners }: Probing,
   name: string,
-  { addresses, waitMs, source, firstOnly, onAnswer, onRepliesRead }: ProbeRequest,
+  { addresses, waitMs, source, firstOnly, onAnswer, onLateAnswer, onRepliesRead }: ProbeRequest,
 ): Promise<ReadonlyMap<string, readonly string[]>> {
   const { index, mac, own } = ethernetLink(name);
   /** By EtherType. */
@@ -119,14 +121,16 @@ async function probe(
   const unanswered = new Set(addresses);
   const moreMs = firstOnly === true ? 0 : SECOND_ANSWER_MS;
   let end = Number.POSITIVE_INFINITY;
+  let isLate = false;
   const receive = (address: string, frame: Uint8Array): void => {
     const macs = answers.get(address);
     if (macs === undefined || macs.size >= ANSWERS_MAX) return;
     const claimant = codec.claimant(address, frame, source);
     if (claimant === null || own.has(claimant) || macs.has(claimant)) return;
     macs.add(claimant);
-    unanswered.delete(address);
-    onAnswer?.(address, claimant);
+    const isFirst = unanswered.delete(address);
+    if (!isLate) onAnswer?.(address, claimant);
+    else if (isFirst) onLateAnswer?.(address, claimant);
     // Clients use the first reply, so wait only briefly for a second.
     if (source !== undefined && unanswered.size === 0) end = Math.min(end, clock.now() + moreMs);
   };
@@ -159,16 +163,24 @@ async function probe(
       await readAfter(Math.min(everyMs, end - clock.now()));
       if (reads === 0) onRepliesRead?.();
     }
+    isLate = onLateAnswer !== undefined;
     return new Map([...answers].map(([address, macs]) => [address, [...macs]]));
   } finally {
-    for (const [type, fd] of sockets) listeners.giveBack(index, type, fd);
+    void readLate(
+      waitMs,
+      readAfter,
+      () => isLate && unanswered.size > 0,
+      () => {
+        for (const [type, fd] of sockets) listeners.giveBack(index, type, fd);
+      },
+    );
   }
 }
 
 async function ping(
   { clock, listeners }: Omit<Probing, 'codec'>,
   id: number,
-  { from, targets, waitMs, needsResponder }: PingRequest,
+  { from, targets, waitMs, needsResponder, onLateAnswer }: PingRequest,
 ): Promise<ReadonlyMap<string, string>> {
   /** By EtherType. */
   const sockets = new Map<number, number>();
@@ -176,12 +188,15 @@ async function ping(
   // Index 0 receives from all interfaces.
   const listenAt = targets.some(({ repliesElsewhere }) => repliesElsewhere) ? 0 : from.index;
   const { size: expected } = new Set(targets.map(({ address }) => address));
+  let isLate = false;
   const readAfter = async (delayMs: Millis): Promise<void> => {
     await sleep(clock, delayMs);
     for (const [type, fd] of sockets) {
       for (const frame of received(fd)) {
         const target = echoedTarget(type === Ethertype.ipv6, frame, targets);
-        if (target !== undefined) answers.set(target.address, target.mac);
+        if (target === undefined) continue;
+        if (isLate && !answers.has(target.address)) onLateAnswer?.(target.address, target.mac);
+        answers.set(target.address, target.mac);
       }
     }
   };
@@ -198,10 +213,31 @@ async function ping(
     for (const delayMs of [POLL_EVERY_MS, waitMs - POLL_EVERY_MS]) {
       if (answers.size < expected) await readAfter(delayMs);
     }
-    return answers;
+    isLate = onLateAnswer !== undefined;
+    return new Map(answers);
   } finally {
-    for (const [type, fd] of sockets) listeners.giveBack(listenAt, type, fd);
+    void readLate(
+      waitMs,
+      readAfter,
+      () => isLate && answers.size < expected,
+      () => {
+        for (const [type, fd] of sockets) listeners.giveBack(listenAt, type, fd);
+      },
+    );
   }
+}
+
+/** Goes on reading while replies are awaited, and then releases the sockets. */
+async function readLate(
+  waitedMs: Millis,
+  readAfter: (delayMs: Millis) => Promise<void>,
+  isAwaited: () => boolean,
+  release: () => void,
+): Promise<void> {
+  for (let atMs = waitedMs; atMs < LATE_REPLY_MS && isAwaited(); atMs += LATE_POLL_MS) {
+    await readAfter(LATE_POLL_MS);
+  }
+  release();
 }
 
 interface EthernetLink {

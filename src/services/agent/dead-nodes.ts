@@ -29,7 +29,7 @@ import { deadNodeCause, marksRemedy } from '../../cluster/status/dead-nodes.ts';
 import type { ClusterView } from '../../cluster/view.ts';
 import { Confirmations } from '../avoidance/confirmations.ts';
 import { Coordinator } from '../avoidance/coordinator.ts';
-import { ATTEMPTS, type ProbeDeps, probeHost } from '../avoidance/host-probe.ts';
+import { type ProbeDeps, probeHost, reachesHost } from '../avoidance/host-probe.ts';
 import { MapStore } from '../avoidance/map-store.ts';
 import { AvoidingMember, type AvoidingMemberDeps } from '../avoidance/member.ts';
 import { isDown } from '../avoidance/node-watch.ts';
@@ -245,11 +245,7 @@ export class DeadNodes implements AvoidanceOperations {
         message: 'a kubelet probe needs an IP address, a port, and dead-node avoidance or marks',
       });
     }
-    for (let attempt = 0; attempt < ATTEMPTS; attempt++) {
-      const condition = await probeHost(this.#deps, kubelet, this.#memberPort(kubelet));
-      if (condition !== 'unreachable') return { reached: true };
-    }
-    return { reached: false };
+    return { reached: await reachesHost(this.#deps, kubelet, this.#memberPort(kubelet)) };
   }
 
   /** Defers the work, so that it never runs between a Raft step and its messages. */

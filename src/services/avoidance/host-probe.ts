@@ -1,5 +1,5 @@
 /** Probes a node at two ports, its kubelet's and its member's. A firewall may hide either. */
-import { type Clock, type Millis, sleep } from '../../base/clock.ts';
+import { type Clock, type Millis, sleep, within } from '../../base/clock.ts';
 import type { MemberKubelet, Target } from '../../cluster/avoidance.ts';
 
 export const ATTEMPT_MS: Millis = 400;
@@ -26,9 +26,10 @@ export async function probeHost(
   kubelet: Target & Pick<MemberKubelet, 'isAssumed'>,
   member: Target,
   isStopping = false,
+  waitMs = ATTEMPT_MS,
 ): Promise<HostCondition> {
-  const endsAt = clock.now() + ATTEMPT_MS;
-  const answers = await Promise.all([kubelet, member].map((it) => connect(it, ATTEMPT_MS)));
+  const endsAt = clock.now() + waitMs;
+  const answers = await Promise.all([kubelet, member].map((it) => connect(it, waitMs)));
   if (answers.every((it) => it === 'silent')) {
     // An immediate error must not shorten the time for which the node has to be unreachable.
     await sleep(clock, Math.max(0, endsAt - clock.now()));
@@ -37,4 +38,17 @@ export async function probeHost(
   if (kubelet.isAssumed || !answers.includes('refuses')) return 'up';
   const hasAgent = answers[1] === 'accepts' && !isStopping;
   return answers[0] === 'refuses' && !hasAgent ? 'refusing' : 'partial';
+}
+
+/** For a confirmation, which can end connections: a late reply to the first attempt counts. */
+export async function reachesHost(
+  deps: ProbeDeps,
+  kubelet: Target,
+  member: Target,
+): Promise<boolean> {
+  const reaches = async (waitMs: Millis): Promise<boolean> =>
+    (await probeHost(deps, kubelet, member, false, waitMs)) !== 'unreachable';
+  const first = reaches(ATTEMPTS * ATTEMPT_MS);
+  if (await within(deps.clock, ATTEMPT_MS, first)) return true;
+  return (await Promise.all([first, reaches(ATTEMPT_MS)])).includes(true);
 }

@@ -8,6 +8,7 @@ import { type Clock, type Millis, sleep, type Timer } from '../../base/clock.ts'
 import { describeError } from '../../base/errors.ts';
 import { type IpFamily, ipFamily } from '../../base/ip.ts';
 import type { Logger } from '../../base/log.ts';
+import { LATE_REPLY_MS } from '../../base/silence.ts';
 import { queueSlice } from '../../base/slices.ts';
 import { probeTcp } from '../../base/tcp-probe.ts';
 import type { ClusterNode } from '../../cluster/node/node.ts';
@@ -35,7 +36,7 @@ const EVERY_MS: Millis = 10_000;
 const RETRY_MS: Millis = 1_000;
 /** Retry once before reporting a VIP as unreachable. */
 const CONFIRM_AFTER_MS: Millis = 200;
-/** The holder's kernel answers in less than a millisecond. */
+/** The holder's kernel answers in less than a millisecond. The retry allows for a queue. */
 const ANSWER_MS: Millis = 100;
 /** During an outage, polls share a probe for this long, except just after a new leader. */
 const POLL_MS: Millis = 250;
@@ -184,12 +185,13 @@ export class Reachability {
     if (this.#hasFailed) {
       await sleep(clock, CONFIRM_AFTER_MS);
       beganAt = clock.now();
-      observations = await this.#observe(node.view());
+      observations = await this.#observe(node.view(), LATE_REPLY_MS);
     }
     // Results under a previous leader do not apply to the current one.
     if (this.#stopped || leader !== this.#leader) return;
     this.#record(observations);
-    this.#testAfter(observations.every(({ reached }) => reached) ? EVERY_MS : RETRY_MS);
+    const retryMs = Math.max(FIRST_AFTER_MS, beganAt + RETRY_MS - clock.now());
+    this.#testAfter(observations.every(({ reached }) => reached) ? EVERY_MS : retryMs);
     if (observations.length === 0) return;
     const { selfId: nodeId } = node.view();
     const ageMs = clock.now() - beganAt;
@@ -216,11 +218,11 @@ export class Reachability {
     );
   }
 
-  async #observe(view: ClusterView): Promise<readonly Observation[]> {
+  async #observe(view: ClusterView, waitMs = ANSWER_MS): Promise<readonly Observation[]> {
     const vips = this.#deps.vips();
     const onLink = this.#onLink();
     const probed = new Set(onLink.map(({ address }) => address));
-    const answers = await this.#resolve(onLink, view);
+    const answers = await this.#resolve(onLink, view, { waitMs });
     const frontends = Map.groupBy(
       view.state.spec.frontends.filter(isOpenToMembers),
       (it) => it.vip,
@@ -248,7 +250,7 @@ export class Reachability {
   async #resolve(
     vips: readonly VipPlacement[],
     view: ClusterView,
-    how: Pick<ProbeRequest, 'firstOnly' | 'urgency'> = {},
+    how: Partial<Pick<ProbeRequest, 'firstOnly' | 'urgency' | 'waitMs'>>,
   ): Promise<ReadonlyMap<string, readonly string[] | string>> {
     const links = this.#deps.links();
     const ours = new Set(view.state.spec.vips.map(({ address }) => address));

@@ -30,7 +30,11 @@ function stage(leader = 'b') {
   const clock = new FakeClock();
   let view = { selfId: 'a', leader, term: 3, state: { ...emptyState, spec, members } };
   const carried = [vip];
-  const world = { answers: [holderMac] as readonly string[], connect: null as string | null };
+  const world = {
+    answers: [holderMac] as readonly string[],
+    connect: null as string | null,
+    delayMs: 0,
+  };
   const reports: ObservationReport[] = [];
   const asked: (string | undefined)[] = [];
   let tell: (view: ClusterView) => void = () => undefined;
@@ -46,9 +50,11 @@ function stage(leader = 'b') {
     },
     link: {
       send: () => ({ ok: true }),
-      probe: async (_name, { addresses, source }) => {
+      probe: async (_name, { addresses, source, waitMs }) => {
         asked.push(source);
-        return new Map(addresses.map((address) => [address, world.answers]));
+        return new Map(
+          addresses.map((address) => [address, waitMs < world.delayMs ? [] : world.answers]),
+        );
       },
     },
     vips: () => carried,
@@ -93,6 +99,17 @@ function stage(leader = 'b') {
 }
 
 describe('Reachability', () => {
+  it('reaches a holder whose replies wait in a queue', async () => {
+    const { reachability, world, reports, pass } = stage();
+    world.delayMs = 900;
+    reachability.start();
+    await pass(2_000);
+    assert.deepEqual(
+      reports.map(({ observations }) => observations[0]?.reached),
+      [true],
+    );
+  });
+
   it('probes from its own address soon after a claim, and then every ten seconds', async () => {
     const { reachability, reports, asked, pass } = stage();
     reachability.start();
