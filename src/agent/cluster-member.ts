@@ -7,6 +7,7 @@ import { queueAfterRest } from '../base/slices.ts';
 import { MANY_VIPS } from '../base/thresholds.ts';
 import { Duties, type DutiesDeps } from '../cluster/duties.ts';
 import { type GrantHolder, Grants } from '../cluster/grants/grants.ts';
+import { isCutOff } from '../cluster/node/cut-off.ts';
 import { ClusterNode } from '../cluster/node/node.ts';
 import type { NodeOptions, NodePorts } from '../cluster/node/parts.ts';
 import { AGENT_MARGIN_MS } from '../cluster/timing/timing.ts';
@@ -104,6 +105,7 @@ export class ClusterMember {
       ...deps,
       selfId: deps.options.selfId,
       canForward: (address) => this.proxyWatch.canForward(address),
+      isCutOff: () => isCutOff(this.node),
     });
     this.grants = new Grants({
       clock,

@@ -9,7 +9,7 @@ import type { Grant, GrantNotice, GrantRequest } from '../../raft/message.ts';
 import type { Millis, NodeId, Term } from '../../raft/types.ts';
 import type { ClusterNode } from '../node/node.ts';
 import { usesEcmp } from '../spec/routing.ts';
-import { needsRenewal } from '../state/former-owners.ts';
+import { FRESH_MOVE_MS, needsRenewal } from '../state/former-owners.ts';
 import { pathBetween } from '../state/link-test.ts';
 import { noServices, type PlaceVips } from '../state/services.ts';
 import { type ClusterState, clusterSupports, memberById } from '../state/state.ts';
@@ -158,16 +158,19 @@ export class Grantor {
     );
   }
 
-  /** The part of a command that records which revocations take a VIP from a live member. */
+  /** The part of a command that records the former owners. A silent one may yet return. */
   planned(
     state: ClusterState,
     revoke: readonly string[],
     hosts: ReadonlyMap<NodeId, Host>,
   ): Pick<PlaceVips, 'planned'> {
     const { assignments } = state.services ?? noServices;
-    const addresses = revoke.filter((address) => hosts.has(assignments.get(address)?.owner ?? ''));
+    const ownerOf = (address: string): NodeId => assignments.get(address)?.owner ?? '';
+    const addresses = revoke.filter((address) => memberById(state, ownerOf(address)) !== undefined);
     if (addresses.length === 0 || !clusterSupports(state, 'planned-moves')) return {};
-    return { planned: { addresses, nowWallMs: this.#deps.clock.wallNow() } };
+    const isFailover = addresses.some((address) => !hosts.has(ownerOf(address)));
+    const nowWallMs = this.#deps.clock.wallNow() - (isFailover ? FRESH_MOVE_MS : 0);
+    return { planned: { addresses, nowWallMs } };
   }
 
   /** Rule G3: null unless this node alone may act as leader at the instant of `view`. */

@@ -2,7 +2,7 @@
 import type { VipReport } from '../../raft/message.ts';
 import type { Index, NodeId, RouteRank } from '../../raft/types.ts';
 import { bestRank, outranks, rankSubject, UNROUTED } from '../route-rank.ts';
-import { MAX_FORMER_OWNERS, recentOwners } from '../state/former-owners.ts';
+import { FRESH_MOVE_MS, MAX_FORMER_OWNERS, recentOwners } from '../state/former-owners.ts';
 import type { PathVip } from '../state/link-test.ts';
 import { probeFailureOf } from '../state/probes.ts';
 import {
@@ -23,9 +23,6 @@ export const responderFailed = '!';
 
 /** VIPs are down between the two entries of a move, so those that still work move in batches. */
 export const MAX_PLANNED_MOVES = 24;
-
-/** No automatic move follows another planned one sooner. */
-const MIN_STAY_MS = 30_000;
 
 /** A live member. */
 export interface Host extends Marks {
@@ -191,7 +188,7 @@ export function automaticMoves(
     const mayPrefer = vip.nodeScores?.some(({ score }) => score > scoreOf(from, vip));
     if (!mayBalance && !mayPrefer) continue;
     const movedAt = services.formerOwners?.get(address)?.[0]?.releasedWallMs;
-    if (movedAt !== undefined && Math.abs(nowWallMs - movedAt) < MIN_STAY_MS) continue;
+    if (movedAt !== undefined && Math.abs(nowWallMs - movedAt) < FRESH_MOVE_MS) continue;
     const formers = recentOwners(services, address, nowWallMs).filter((id) => id !== from);
     const choices = [formers, []].flatMap((preferred) => [
       ...(mayPrefer ? [candidates.best(vip, preferred)] : []),

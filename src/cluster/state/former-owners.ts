@@ -1,5 +1,5 @@
 /**
- * The members that gave a Service VIP up in a planned move, and may still serve its connections.
+ * The members that have lost a Service VIP or given it up, and may still serve its connections.
  * A hint for connection handover: the right to hold the VIP does not depend on it.
  *
  * After a VIP has moved from a to b to c, the list is [b, a]. The holder c sends the packets of a
@@ -9,6 +9,12 @@ import type { Millis, NodeId } from '../../raft/types.ts';
 
 /** How long a former owner serves its connections, unless it reports that some are still open. */
 export const HANDOVER_MS: Millis = 3_600_000;
+/**
+ * A more recent record shows a planned move: no automatic one follows it yet, and the new holder
+ * may skip its probe. A failover is recorded as this old, which members of all versions understand.
+ */
+export const FRESH_MOVE_MS: Millis = 30_000;
+const CLOCK_SKEW_MS: Millis = 2_000;
 /** Equals MAX_HOPS in linux/responder/handover.h. */
 export const MAX_FORMER_OWNERS = 4;
 
@@ -20,7 +26,7 @@ export interface FormerOwner {
 /** By address, the most recent first. */
 export type FormerOwners = ReadonlyMap<string, readonly FormerOwner[]>;
 
-/** Which of a command's revocations take a VIP from a live member. */
+/** Which of a command's revocations leave a former owner. */
 export interface PlannedMoves {
   readonly addresses: readonly string[];
   readonly nowWallMs: number;
@@ -29,6 +35,11 @@ export interface PlannedMoves {
 /** The leader's clock may be ahead of this host's. */
 export function isRecent({ releasedWallMs }: FormerOwner, nowWallMs: number): boolean {
   return Math.abs(nowWallMs - releasedWallMs) < HANDOVER_MS;
+}
+
+/** Whether the record is as old as that of a failover in the last seconds. */
+export function isFreshFailover({ releasedWallMs }: FormerOwner, nowWallMs: number): boolean {
+  return Math.abs(nowWallMs - releasedWallMs - FRESH_MOVE_MS) < CLOCK_SKEW_MS;
 }
 
 export interface Renewal {
@@ -82,8 +93,8 @@ export function recentOwners(
 }
 
 /**
- * Records the planned revocations. The owner in an unplanned one is dead or cut off, and is
- * dropped. So are expired entries and those of freed addresses.
+ * Records the revocations that `planned` names, and drops the owner in any other. Also drops
+ * expired entries and those of freed addresses.
  *
  * @param revoked the owner of each VIP that is revoked
  */

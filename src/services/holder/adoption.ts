@@ -26,6 +26,8 @@ const ROUNDS_PER_RANK = 2;
 const PROMPT_RANKS = 3;
 /** Where pings do not pass, an announcement counts until the next one is overdue. */
 const ANNOUNCEMENT_ROUNDS = 5;
+/** A holder's second announcement follows 3 s after the end of its grant (rule K5). */
+const FIRST_ANNOUNCEMENT_ROUNDS = 14;
 
 export interface AdoptionDeps {
   readonly clock: Clock;
@@ -50,6 +52,17 @@ class Watch {
   dueRound = 0;
   silentRounds = 0;
   unansweredProbes = 0;
+  readonly #firstRound: number;
+
+  constructor(firstRound: number) {
+    this.#firstRound = firstRound;
+  }
+
+  isOverdue(round: number): boolean {
+    if (this.answersPing || this.holder === null) return round > this.heardRound;
+    const dueRound = this.heardRound + ANNOUNCEMENT_ROUNDS;
+    return round >= Math.max(dueRound, this.#firstRound + FIRST_ANNOUNCEMENT_ROUNDS);
+  }
 
   hear(holder: string, heardRound: number, answersPing: boolean): void {
     Object.assign(this, { holder, heardRound, answersPing, silentRounds: 0, unansweredProbes: 0 });
@@ -112,7 +125,10 @@ export class Adoption {
   /** Returns the candidates to adopt now, and starts the next round for the others. */
   round(candidates: readonly Candidate[], state: ClusterState): readonly string[] {
     const { orphans = [], rest = [] } = Object.groupBy(
-      candidates.map((it) => ({ ...it, watch: this.#watches.get(it.address) ?? new Watch() })),
+      candidates.map((it) => ({
+        ...it,
+        watch: this.#watches.get(it.address) ?? new Watch(this.#round),
+      })),
       ({ watch }) => (watch.unansweredProbes >= PROBES ? 'orphans' : 'rest'),
     );
     this.#watches = new Map(rest.map(({ address, watch }) => [address, watch]));
@@ -142,6 +158,11 @@ export class Adoption {
     const watch = this.#watches.get(address);
     if (watch?.answersPing === false || watch?.holder !== mac)
       watch?.hear(mac, this.#round + 1, false);
+  }
+
+  /** The next pings will be late too, so this counts for as long as an announcement. */
+  #hearLate(address: string, mac: string): void {
+    this.#watches.get(address)?.hear(mac, this.#round, false);
   }
 
   /** One round: pings the VIPs, and probes the silent ones for which it is this host's turn. */
@@ -198,6 +219,7 @@ export class Adoption {
         const ownerMacs = owner === this.#deps.selfId ? [] : memberById(state, owner)?.macs;
         return (holder === null ? (ownerMacs ?? []) : [holder]).map((mac) => ({ address, mac }));
       }),
+      (address, mac) => this.#hearLate(address, mac),
     );
     const round = this.#round;
     for (const { address, ahead, watch } of group) {
@@ -206,9 +228,7 @@ export class Adoption {
       watch.dueRound = round + (mac === undefined ? 1 : Math.max(1, ahead.length));
       if (mac !== undefined) watch.hear(mac, round, true);
     }
-    return group.filter(
-      ({ watch }) => round - watch.heardRound >= (watch.answersPing ? 1 : ANNOUNCEMENT_ROUNDS),
-    );
+    return group.filter(({ watch }) => watch.isOverdue(round));
   }
 
   /** Asks by ARP or NDP, which every holder answers, even behind a firewall that drops pings. */
@@ -217,7 +237,12 @@ export class Adoption {
       .toSorted((a, b) => b.watch.unansweredProbes - a.watch.unansweredProbes)
       .map(({ address }) => address);
     const request = { addresses, waitMs: WAIT_MS, urgency: 'failover', skipsExcess: true } as const;
-    const answers = await this.#deps.link.probe(link.name, request).catch(() => null);
+    const answers = await this.#deps.link
+      .probe(link.name, {
+        ...request,
+        onLateAnswer: (address, mac) => this.#hearLate(address, mac),
+      })
+      .catch(() => null);
     for (const { address, watch } of turns) {
       const macs = answers?.get(address);
       if (macs?.[0] !== undefined) watch.hear(macs[0], this.#round, false);

@@ -6,15 +6,22 @@
 import { type Clock, type Millis, sleep, type Timer } from '../../base/clock.ts';
 import { describeError } from '../../base/errors.ts';
 import type { Logger } from '../../base/log.ts';
+import { GRACE_MS } from '../../base/silence.ts';
 import { startSlices } from '../../base/slices.ts';
 import {
   type FormerOwner,
+  isFreshFailover,
   isRecent,
   MAX_FORMER_OWNERS,
-  recentOwners,
 } from '../../cluster/state/former-owners.ts';
 import { pathBetween } from '../../cluster/state/link-test.ts';
-import { type ClusterState, emptyState, memberById } from '../../cluster/state/state.ts';
+import {
+  type ClusterState,
+  emptyState,
+  type Member,
+  memberById,
+} from '../../cluster/state/state.ts';
+import { autoSteps } from '../../cluster/timing/timing.ts';
 import type { NodeId } from '../../raft/types.ts';
 import type { AnnounceLink, Link, VipPlacement } from '../../vip/ports.ts';
 import type { HandoverTable } from '../../vip/responder.ts';
@@ -22,8 +29,11 @@ import type { LinkMembers } from './link-members.ts';
 import type { PoolPlaces } from './pool-places.ts';
 
 const PROBE_EVERY_MS: Millis = 1_000;
-/** A host that has missed three probes is skipped, so that its clients get a reset. */
-const SKIP_AFTER_MS: Millis = 1_500;
+/** While a host is silent, so that its grace ends on time. */
+const PROBE_SILENT_MS: Millis = 200;
+/** Kubernetes replaces the host's pods by then, so on its return it may drop their packets. */
+const ABANDON_AFTER_MS: Millis = 40_000;
+const LONGEST_HEARTBEAT_MS: Millis = autoSteps.wan.idleIntervalMs ?? 0;
 /** A claim waits no longer than this for its handover. */
 const MAX_PREPARE_MS: Millis = 1_000;
 const LINGER_ROUNDS = 15;
@@ -52,11 +62,12 @@ interface Ring {
   hasFailed: boolean;
 }
 
-/** Waits a few seconds at most for other hosts to answer for the VIPs. */
+/** Waits a few seconds at most for other hosts to answer for the VIPs, and routers to learn it. */
 export async function untilAnsweredElsewhere(
   { clock, link }: Pick<HandoverDeps, 'clock' | 'link'>,
   vips: readonly VipPlacement[],
 ): Promise<void> {
+  if (vips.length === 0) return;
   let waiting = vips;
   for (let round = 0; round < LINGER_ROUNDS && waiting.length > 0; round++) {
     const answered = new Set<string>();
@@ -69,13 +80,11 @@ export async function untilAnsweredElsewhere(
       });
     }
     waiting = waiting.filter(({ address }) => !answered.has(address));
-    // Also after an answer, so that the new holder's second announcement has gone out.
-    await sleep(clock, LINGER_ROUND_MS);
+    if (waiting.length > 0) await sleep(clock, LINGER_ROUND_MS);
   }
-}
-
-function firstOf(macs: readonly (string | null | undefined)[]): string | null {
-  return macs.find((mac) => mac !== null) ?? null;
+  // A router can miss the first announcements, or apply them late.
+  // If no host seems to answer, the rounds have taken as long.
+  if (waiting.length < vips.length) await sleep(clock, GRACE_MS);
 }
 
 export class Handover {
@@ -83,6 +92,8 @@ export class Handover {
   readonly #rings = new Map<string, Ring>();
   /** Members that still answered for a VIP when this host took it, having kept or adopted it. */
   readonly #displaced = new Map<string, FormerOwner>();
+  /** Records of former owners that have been gone for so long that they stay out of the ring. */
+  readonly #abandoned = new WeakSet<FormerOwner>();
   #state: ClusterState = emptyState;
   #places: PoolPlaces;
   #timer: Timer | null = null;
@@ -122,8 +133,7 @@ export class Handover {
     if (ring === undefined || ring.hasFailed) return true;
     if (this.#deps.clock.now() - ring.startedAt > MAX_PREPARE_MS) return true;
     // The table of members learns of an answer before the kernel does.
-    const macs = this.#hopsOf(address, ring);
-    return ring.isComplete && !macs.includes(undefined) && ring.next === firstOf(macs);
+    return ring.isComplete && ring.next === this.#nextHop(address, ring);
   }
 
   /** Before the agent stops: waits until clients no longer send to this host what it passes on. */
@@ -145,7 +155,7 @@ export class Handover {
   /** @param mayHaveConnections whether this host may have served the VIP without a record of it */
   #update(address: string, mayHaveConnections: boolean): void {
     const { clock, selfId, table, holds } = this.#deps;
-    const formers = this.#formers(address);
+    const formers = this.#formers(address).map(({ id }) => id);
     const assignment = this.#state.services?.assignments.get(address);
     const owner = assignment?.revoked === false ? [assignment.owner] : [];
     const ids = [...new Set([...owner, ...formers])].slice(0, MAX_FORMER_OWNERS);
@@ -178,16 +188,16 @@ export class Handover {
     }
   }
 
-  #formers(address: string): readonly NodeId[] {
+  #formers(address: string): readonly FormerOwner[] {
     const { spec, services } = this.#state;
     const { pool, spread } = services?.allocations.get(address) ?? {};
     // The search of a spread VIP covers its former owners.
     if (spread !== undefined) return [];
     if (pool === undefined || spec.pools?.some((it) => it.name === pool && it.ecmp)) return [];
     const nowWallMs = this.#deps.clock.wallNow();
-    const recorded = recentOwners(services, address, nowWallMs);
-    const displaced = this.#displaced.get(address);
-    return displaced && isRecent(displaced, nowWallMs) ? [displaced.id, ...recorded] : recorded;
+    return [this.#displaced.get(address) ?? [], services?.formerOwners?.get(address) ?? []]
+      .flat()
+      .filter((former) => isRecent(former, nowWallMs) && !this.#abandoned.has(former));
   }
 
   #linkOf(address: string): Link | undefined {
@@ -215,23 +225,32 @@ export class Handover {
   }
 
   /** Omits the hosts that the network blocks, whose clients would hang instead of being reset. */
-  #hopsOf(address: string, ring: Ring): readonly (string | null | undefined)[] {
+  #hopsOf(address: string, ring: Ring): readonly Member[] {
     const { paths, services } = this.#state;
     const vip = services?.allocations.get(address) ?? { address };
     return ring.others
       .filter((id) => pathBetween(paths, vip, this.#deps.selfId, id).carriesEstablished)
-      .map((id) => this.#macOf(ring, id));
+      .flatMap((id) => memberById(this.#state, id) ?? []);
   }
 
-  /** Points each VIP at the next host that answers, and keeps the probes going. */
+  /** The MAC of the first host that is not gone. */
+  #nextHop(address: string, ring: Ring): string | null {
+    const table = this.#membersOn(ring.link.name);
+    const macs = this.#hopsOf(address, ring).map((member) => table?.connectionsMacOf(member));
+    return macs.find((mac) => mac != null) ?? null;
+  }
+
+  /** Points each VIP at its next host, and keeps the probes going. */
   #steer(checksKernel = false): void {
     let needsProbe = false;
+    let delayMs = PROBE_EVERY_MS;
     for (const [address, ring] of this.#rings) {
-      const macs = this.#hopsOf(address, ring);
-      const isUnprobed = macs.includes(undefined);
-      needsProbe ||= isUnprobed;
-      if (isUnprobed || !ring.isComplete || ring.hasFailed) continue;
-      const next = firstOf(macs);
+      const table = this.#membersOn(ring.link.name);
+      const macs = table ? this.#hopsOf(address, ring).map(({ id }) => table.macOf(id, 0)) : [];
+      needsProbe ||= macs.includes(undefined);
+      if (macs.includes(null)) delayMs = PROBE_SILENT_MS;
+      if (!ring.isComplete || ring.hasFailed) continue;
+      const next = this.#nextHop(address, ring);
       if (next === ring.next && !checksKernel) continue;
       ring.next = next;
       if (this.#deps.table.forward(address, ring.next)) continue;
@@ -239,36 +258,53 @@ export class Handover {
     }
     if (this.#isProbing || this.#rings.size === 0) return;
     if (needsProbe) void this.#probe();
-    else this.#timer ??= this.#deps.clock.after(PROBE_EVERY_MS, () => void this.#probe());
+    else this.#timer ??= this.#deps.clock.after(delayMs, () => void this.#probe());
   }
 
   async #probe(): Promise<void> {
     this.#isProbing = true;
     this.#timer?.cancel();
     this.#timer = null;
+    // A member loses its VIPs a grant after the last heartbeat that it has answered.
+    const silentMs = (this.#state.services?.grantMs ?? 0) - LONGEST_HEARTBEAT_MS;
     for (const [name, rings] of Map.groupBy(this.#rings.values(), ({ link }) => link.name)) {
       const table = this.#membersOn(name);
       if (table === undefined) continue;
       const ids = new Set(rings.flatMap(({ others }) => others));
       const members = this.#state.members.filter(({ id }) => ids.has(id));
       const unknown = members.filter(({ id }) => table.macOf(id) === undefined);
+      table.presumeSilent(
+        unknown.filter(({ id }) => this.#hasJustFailed(id)),
+        silentMs,
+      );
       if (unknown.length === 0) await table.check(members);
-      // A silent host is probed twice, because a claim does not wait for the next round.
-      await table.probe(unknown);
-      await table.probe(unknown.filter(({ id }) => !table.macOf(id)));
+      else await table.probe(unknown);
     }
     this.#resume(() => {
       this.#isProbing = false;
+      this.#abandonLost();
       // Former owners expire.
       this.follow(this.#state);
       this.#steer(true);
     });
   }
 
-  /** Null if the member does not answer; undefined until it has been probed. */
-  #macOf({ link }: Ring, id: NodeId): string | null | undefined {
-    const table = memberById(this.#state, id) && this.#membersOn(link.name);
-    return table === undefined ? null : table.macOf(id, SKIP_AFTER_MS);
+  #hasJustFailed(id: NodeId): boolean {
+    const nowWallMs = this.#deps.clock.wallNow();
+    return [...this.#rings.keys()].some((address) =>
+      this.#formers(address).some(
+        (former) => former.id === id && isFreshFailover(former, nowWallMs),
+      ),
+    );
+  }
+
+  #abandonLost(): void {
+    for (const [address, { link }] of this.#rings) {
+      const table = this.#membersOn(link.name);
+      for (const former of this.#formers(address)) {
+        if (table?.isSilentAlone(former.id, ABANDON_AFTER_MS)) this.#abandoned.add(former);
+      }
+    }
   }
 
   #membersOn(name: string): LinkMembers | undefined {

@@ -5,12 +5,15 @@
  */
 import type { Clock, Millis, Timer } from '../../base/clock.ts';
 import type { Logger } from '../../base/log.ts';
+import { GRACE_MS } from '../../base/silence.ts';
 import { type Allocation, DEFAULT_GRANT_MS } from '../../cluster/state/services.ts';
 import { type ClusterState, emptyState } from '../../cluster/state/state.ts';
 import { AGENT_MARGIN_MS } from '../../cluster/timing/timing.ts';
 import type { GrantNotice } from '../../raft/message.ts';
 import type { NodeId } from '../../raft/types.ts';
 import { BATCH_SIZE } from '../../vip/announcing.ts';
+import { probeCodec } from '../../vip/frames.ts';
+import type { AnnounceLink } from '../../vip/ports.ts';
 import { type Adoption, adoptionOrder, type Candidate } from './adoption.ts';
 import type { GrantedVips } from './granted-vips.ts';
 import {
@@ -44,6 +47,7 @@ export interface KeeperDeps {
   readonly selfId: NodeId;
   readonly target: KeeperTarget;
   readonly adoption: Adoption;
+  readonly link: AnnounceLink;
   readonly canForward: (address: string) => boolean;
 }
 
@@ -245,11 +249,29 @@ export class Keeper {
   #announce(now: Millis): void {
     if (this.#unannounced.length === 0 && now - this.#announcedAt >= ANNOUNCE_EVERY_MS) {
       this.#unannounced = [...this.#uncovered()];
-      this.#announcedAt = now;
+      if (this.#unannounced.length > 0) this.#announcedAt = now;
     }
+    // After a short silence, an announcement would draw the new holder's clients here, to be reset.
+    const { grantDeadline } = this.#grant;
+    const mayHaveMoved = now >= grantDeadline && now < grantDeadline + GRACE_MS;
     for (const address of this.#unannounced.splice(0, BATCH_SIZE)) {
-      this.#deps.target.withVips((vips) => vips.controller.defend(address));
+      this.#deps.target.withVips((vips) => {
+        if (mayHaveMoved && vips.stateOf(address)?.basis === 'kept') this.#probe(address);
+        else vips.controller.defend(address);
+      });
     }
+  }
+
+  /** Another holder's reply makes the responder yield (rule K2). */
+  #probe(address: string): void {
+    const { link, target } = this.#deps;
+    const pool = this.#state.services?.allocations.get(address)?.pool ?? '';
+    const places = target.places();
+    const place = places?.place(address, pool);
+    const { name, mac } = places?.links.find((it) => it.name === place?.interface) ?? {};
+    if (name === undefined || mac == null || place?.isRouted) return;
+    if (link.admit?.(name, address, 'defense') === false) return;
+    link.send(name, probeCodec.question(address, mac));
   }
 
   /** Rule K1. The kernel applies this deadline only to the VIPs of `keep` pools. */

@@ -1,11 +1,12 @@
 /**
  * The one table of the other members on a link. The evidence is a beacon, then a ping to a member's
  * MAC, and only then ARP or NDP, whose replies count against the switch port of the member that is
- * asked. Silence runs from one unanswered probe to another, so a stall of this agent declares no
- * member dead. See docs/design/link.md.
+ * asked. See docs/design/link.md.
  */
 import type { Clock, Millis } from '../../base/clock.ts';
 import { hostOf, ipFamily } from '../../base/ip.ts';
+import type { Logger } from '../../base/log.ts';
+import { GRACE_MS, LATE_REPLY_MS, Silence } from '../../base/silence.ts';
 import type { Member } from '../../cluster/state/state.ts';
 import { hostIdOf } from '../../cluster/state/succession.ts';
 import type { NodeId } from '../../raft/types.ts';
@@ -15,20 +16,20 @@ import type {
   AnnounceLink,
   Claim,
   Link,
+  PingRequest,
   PingTarget,
   Urgency,
 } from '../../vip/ports.ts';
 import type { SpreadPeer } from '../../vip/responder.ts';
 import { PingSources } from './ping-sources.ts';
 
+/** A round waits this long. A later reply counts when it arrives. */
 const WAIT_MS: Millis = 25;
 /** Longer than the time between two beacons. */
 const BEACON_VALID_MS: Millis = 300;
 /** Unanswered probes in two rounds, after which a member gets no new connections. */
 const SILENT_MS: Millis = 100;
-/** And after which its clients get a reset. */
-const GONE_MS: Millis = 4_500;
-/** The same for a host that has never answered a probe: only its agent may be down. */
+/** The grace of a host that has only ever been heard by its beacons: its agent may be down. */
 const UNPROBED_GONE_MS: Millis = 300_000;
 /** Times the other members, the interval of ARP requests. A host then answers 2 a second. */
 const REQUEST_SPACING_MS: Millis = 500;
@@ -41,9 +42,12 @@ const NEVER: Millis = -1e15;
 
 export interface LinkMembersDeps {
   readonly clock: Clock;
+  readonly log: Logger;
   readonly link: AnnounceLink;
   readonly table: Pick<AddressTable, 'defaultRoute' | 'links'>;
   readonly memberCount: () => number;
+  /** Whether this host has lost contact with the other members' agents. */
+  readonly isCutOff?: () => boolean;
   /** Resolves a member's DNS name from the cache. */
   readonly ipOf?: (host: string) => string | null;
 }
@@ -52,8 +56,9 @@ class Peer {
   member: Member;
   /** Its MAC on this link: null if it has never been heard, undefined until it has been probed. */
   mac: string | null | undefined;
-  /** The first and last of the unanswered probes since it was heard. */
-  misses: { readonly from: Millis; readonly to: Millis } | null = null;
+  readonly silence = new Silence();
+  /** Whether an event has said that it is gone, since it was last heard. */
+  isReported = false;
   answers: 'ping' | 'request' | null = null;
   /** Whether it has been gone since its last beacon. */
   wasGone = false;
@@ -70,7 +75,7 @@ class Peer {
   }
 
   isSilent(forMs: Millis): boolean {
-    return this.misses !== null && this.misses.to - this.misses.from >= forMs;
+    return this.silence.hasLasted(forMs);
   }
 }
 
@@ -102,9 +107,33 @@ export class LinkMembers {
 
   /** Null once the member has been silent for so long, and undefined until it has been probed. */
   macOf(id: NodeId, silentMs = SILENT_MS): string | null | undefined {
+    const peer = this.#recent(id);
+    return peer?.isSilent(silentMs) ? null : peer?.mac;
+  }
+
+  /** Where its established connections go; null once it is gone. This needs no probe. */
+  connectionsMacOf({ id, macs }: Member): string | null {
+    const peer = this.#recent(id);
+    if (peer !== undefined && this.#givesUp(peer)) return null;
+    return peer?.mac ?? macs[0] ?? null;
+  }
+
+  /** Whether the member has been silent for so long while the network worked. */
+  isSilentAlone(id: NodeId, forMs: Millis): boolean {
+    return this.#recent(id)?.silence.hasLastedAlone(forMs) === true;
+  }
+
+  #recent(id: NodeId): Peer | undefined {
     const peer = this.#peers.get(id);
-    if (peer === undefined || this.#deps.clock.now() - peer.usedAt > FORGET_MS) return undefined;
-    return peer.isSilent(silentMs) ? null : peer.mac;
+    return peer && this.#deps.clock.now() - peer.usedAt <= FORGET_MS ? peer : undefined;
+  }
+
+  /** Whether it is gone, for a caller that then resets its connections. */
+  #givesUp(peer: Peer): boolean {
+    if (!peer.silence.isGone()) return false;
+    if (!peer.isReported) this.#deps.log.warn('host.gone', { name: peer.member.name });
+    peer.isReported = true;
+    return true;
   }
 
   /** Keeps what is known about a host whose member has been replaced by a successor. */
@@ -154,12 +183,12 @@ export class LinkMembers {
     if (quiet.length === 0 && !isGreetingDue) return;
     const all = [...this.#peers.values()];
     // At the end of a partition, hosts without an agent must be found as soon as the others.
-    const isCutOff = this.#isCutOff();
+    const areAllSilent = this.#areAllSilent();
     let contacts = Math.max(1, FIRST_CONTACTS - all.filter((it) => it.probedAt > NEVER).length);
     const due = quiet.filter((peer) =>
       peer.probedAt === NEVER
         ? contacts-- > 0
-        : isCutOff || !peer.isSilent(GONE_MS) || now >= peer.nextRequestAt,
+        : areAllSilent || !peer.silence.isGone() || now >= peer.nextRequestAt,
     );
     const [next] = peers.filter(isActive).sort((a, b) => a.probedAt - b.probedAt);
     const greeted = isGreetingDue ? next : undefined;
@@ -167,16 +196,26 @@ export class LinkMembers {
     const unanswered = await this.#ping(greeted === undefined ? due : [...due, greeted]);
     const needsRequest = (peer: Peer): boolean => {
       if (peer === greeted) return peer.answers === null;
-      if (peer.answers === 'ping') this.#miss(peer);
+      const wasGone = peer.silence.isGone();
+      // One that has answered nothing so far misses the ping too, because requests are far apart.
+      if (peer.answers === 'ping' || peer.mac === null) this.#miss(peer);
+      // A last request decides.
+      if (peer.silence.isGone() && !wasGone) return true;
       // One lost ping means nothing, but a firewall may have begun to drop them.
       if (peer.answers === 'ping' && !peer.isSilent(SILENT_MS)) return false;
-      if (isCutOff && peer.answers === 'request') return true;
+      if (areAllSilent && peer.answers === 'request') return true;
       return now >= Math.max(peer.nextRequestAt, peer.beaconAt + delayMs);
     };
     await this.#request(unanswered.filter(needsRequest), 'check');
   }
 
-  /** Probes members of which nothing is known, for a claim that waits for the result. */
+  /** Counts the time for which the leader has not heard a member, unless it answers a probe. */
+  presumeSilent(members: readonly Member[], forMs: Millis): void {
+    for (const { silence } of this.#peersOf(members))
+      silence.presume(this.#deps.clock.now(), forMs);
+  }
+
+  /** Probes members of which nothing is known, ahead of the link's other requests. */
   async probe(members: readonly Member[]): Promise<void> {
     const peers = this.#peersOf(members);
     // With `arp_ignore`, a host answers ARP only for the addresses that it has on this link.
@@ -217,10 +256,14 @@ export class LinkMembers {
   }
 
   /** Pings VIPs at the MACs of their presumed holders. Returns those that a responder answers. */
-  pingVips(vips: readonly Claim[]): Promise<ReadonlyMap<string, string>> {
+  pingVips(
+    vips: readonly Claim[],
+    onLateAnswer?: PingRequest['onLateAnswer'],
+  ): Promise<ReadonlyMap<string, string>> {
     return this.#echo(
       vips.flatMap((vip) => this.#sources.toVip(this.link, vip)),
       true,
+      onLateAnswer,
     );
   }
 
@@ -232,7 +275,8 @@ export class LinkMembers {
     const stateOf = (peer: Peer, mac: string): SpreadPeer['state'] => {
       if (peer.mac !== mac) return 'unheard';
       if (peer.beaconAt > activeSince) return 'active';
-      return peer.isSilent(peer.answers === null ? UNPROBED_GONE_MS : GONE_MS) ? 'gone' : 'passive';
+      if (peer.answers === null && !peer.isSilent(UNPROBED_GONE_MS)) return 'passive';
+      return this.#givesUp(peer) ? 'gone' : 'passive';
     };
     return this.#peersOf(members)
       .sort((a, b) => rankOf(b) - rankOf(a))
@@ -257,19 +301,21 @@ export class LinkMembers {
     const targets = peers.flatMap((peer) => {
       peer.probedAt = this.#deps.clock.now();
       const address = this.#ipOf(peer);
-      const macs = peer.mac && peer.misses === null ? [peer.mac] : peer.member.macs;
+      const macs = peer.mac && !peer.isSilent(0) ? [peer.mac] : peer.member.macs;
       return address === ''
         ? []
         : macs.flatMap((mac) => this.#sources.toHost(this.link, { address, mac }));
     });
-    const answers = await this.#echo(targets, false);
-    return peers.filter((peer) => {
-      const mac = answers.get(this.#ipOf(peer));
-      if (mac === undefined || !peer.member.macs.includes(mac)) return true;
+    const hear = (peer: Peer, mac: string | undefined): boolean => {
+      if (mac === undefined || !peer.member.macs.includes(mac)) return false;
       this.#hear(peer, mac);
       Object.assign(peer, { answers: 'ping', nextRequestAt: NEVER });
-      return false;
+      return true;
+    };
+    const answers = await this.#echo(targets, false, (_, mac) => {
+      for (const peer of peers) hear(peer, mac);
     });
+    return peers.filter((peer) => !hear(peer, answers.get(this.#ipOf(peer))));
   }
 
   async #request(peers: readonly Peer[], urgency: Urgency): Promise<void> {
@@ -279,7 +325,12 @@ export class LinkMembers {
     const addresses = oldestFirst.map((peer) => this.#ipOf(peer));
     const sentAt = clock.now();
     const nextRequestAt = sentAt + (memberCount() - 1) * REQUEST_SPACING_MS;
-    const answers = await this.#resolve(addresses, urgency);
+    const answers = await this.#resolve(addresses, urgency, (_, mac) => {
+      const peer = peers.find(({ member }) => member.macs.includes(mac));
+      if (peer === undefined) return;
+      this.#hear(peer, mac);
+      Object.assign(peer, { answers: peer.answers ?? 'request', nextRequestAt });
+    });
     // A router with proxy ARP answers for members on other links.
     const heard = new Set([...answers.values()].flat());
     for (const peer of peers) {
@@ -298,23 +349,27 @@ export class LinkMembers {
 
   #hear(peer: Peer, mac: string): void {
     if (peer.isSilent(SILENT_MS)) {
-      for (const other of this.#peers.values()) if (other.misses) other.nextRequestAt = NEVER;
+      for (const other of this.#peers.values()) if (other.isSilent(0)) other.nextRequestAt = NEVER;
     }
     // With two NICs on the link, the other one may answer first.
-    if (!peer.member.macs.includes(peer.mac ?? '') || peer.isSilent(GONE_MS)) peer.mac = mac;
-    peer.misses = null;
+    if (!peer.member.macs.includes(peer.mac ?? '') || peer.isSilent(GRACE_MS)) peer.mac = mac;
+    peer.silence.hear();
+    peer.isReported = false;
     peer.heardAt = this.#deps.clock.now();
   }
 
   #miss(peer: Peer): void {
     const now = this.#deps.clock.now();
     peer.mac ??= null;
-    peer.misses = { from: peer.misses?.from ?? now, to: now };
+    const isHeard = ({ heardAt }: Peer): boolean => now - heardAt < LATE_REPLY_MS;
+    const mayBeStall = this.#deps.isCutOff?.() === true && ![...this.#peers.values()].some(isHeard);
+    peer.silence.miss(now, mayBeStall);
     // Where the network drops beacons, nothing would clear the mark.
-    if (peer.beaconAt > NEVER && peer.isSilent(GONE_MS) && !this.#isCutOff()) peer.wasGone = true;
+    if (peer.beaconAt > NEVER && peer.silence.isGone() && !this.#areAllSilent())
+      peer.wasGone = true;
   }
 
-  #isCutOff(): boolean {
+  #areAllSilent(): boolean {
     return [...this.#peers.values()].every((peer) => peer.isSilent(SILENT_MS));
   }
 
@@ -327,10 +382,17 @@ export class LinkMembers {
   async #echo(
     targets: readonly PingTarget[],
     needsResponder: boolean,
+    onLateAnswer: PingRequest['onLateAnswer'],
   ): Promise<ReadonlyMap<string, string>> {
     const { index, mac } = this.link;
     if (mac === null || targets.length === 0) return new Map();
-    const request = { from: { index, mac }, targets, waitMs: WAIT_MS, needsResponder };
+    const request = {
+      from: { index, mac },
+      targets,
+      waitMs: WAIT_MS,
+      needsResponder,
+      onLateAnswer,
+    };
     return (await this.#deps.link.ping?.(request).catch(() => null)) ?? new Map();
   }
 
@@ -342,13 +404,14 @@ export class LinkMembers {
   async #resolve(
     all: readonly string[],
     urgency: Urgency,
+    onLateAnswer?: PingRequest['onLateAnswer'],
   ): Promise<Map<string, readonly string[]>> {
     const probes = [...Map.groupBy(all, ipFamily)].map(([family, addresses]) => {
       const source = this.#sources.onLink(this.link, addresses[0] ?? '');
       const silence = new Map(addresses.map((it): [string, readonly string[]] => [it, []]));
       if (family === null || (family === 6 && source === undefined)) return silence;
       const how = { waitMs: WAIT_MS, firstOnly: true, urgency, skipsExcess: urgency !== 'claim' };
-      const request = { addresses, ...(source && { source }), ...how };
+      const request = { addresses, ...(source && { source }), ...how, onLateAnswer };
       // A link that has gone has no neighbors.
       return this.#deps.link.probe(this.link.name, request).catch(() => silence);
     });

@@ -41,7 +41,7 @@ export interface ServiceVipsDeps
   extends Omit<GrantedVipsDeps, 'responder' | 'handover' | 'membersOn' | 'isTakingOver'>,
     Pick<AdoptionDeps, 'openClaimSource'>,
     Pick<SpreaderDeps, 'avoidedIds'>,
-    Pick<LinkMembersDeps, 'ipOf'> {
+    Pick<LinkMembersDeps, 'ipOf' | 'isCutOff'> {
   readonly config: Pick<AgentConfig, 'interface' | 'interfaces'>;
   /** Without it, the host refuses all Service VIPs. */
   readonly responders?: ResponderHost;

@@ -9,6 +9,7 @@ import type { PoolPlaces } from '../../../src/services/holder/pool-places.ts';
 
 const vip = '10.0.0.200';
 const otherMac = '02:00:00:00:00:02';
+const presumedMac = '02:00:00:00:00:03';
 const state = {
   spec: {},
   members: [{ id: 'a' }, { id: 'b' }],
@@ -35,7 +36,12 @@ function begin(macOf: () => string | undefined) {
     selfId: 'a',
     log: silentLogger,
     holds: () => false,
-    membersOn: () => ({ macOf, probe: () => new Promise(() => undefined) }),
+    membersOn: () => ({
+      macOf,
+      connectionsMacOf: () => macOf() ?? presumedMac,
+      presumeSilent: () => undefined,
+      probe: () => new Promise(() => undefined),
+    }),
     clock: {
       now: () => 0,
       wallNow: () => 0,
@@ -77,14 +83,15 @@ test('a VIP is not ready to be claimed before the kernel forwards its packets', 
   assert.deepEqual([handover.isReady(vip), next()], [true, otherMac]);
 });
 
-test('nor is it when the other host has answered, but the probes have not ended', async () => {
+test('nor is it when the other host has answered from another NIC than presumed', async () => {
   let mac: string | undefined;
   const { handover, runTimers, endDump, next } = begin(() => mac);
   endDump();
   await setImmediate();
   runTimers();
+  assert.deepEqual([handover.isReady(vip), next()], [true, presumedMac], 'it awaits no probe');
   mac = otherMac;
-  assert.deepEqual([handover.isReady(vip), next()], [false, null]);
+  assert.deepEqual([handover.isReady(vip), next()], [false, presumedMac]);
 });
 
 test('a ring outlasts a missing interface, and follows one that is recreated', () => {

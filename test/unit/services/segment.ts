@@ -3,12 +3,13 @@ import { setImmediate as turn } from 'node:timers/promises';
 import { type Millis, sleep } from '../../../src/base/clock.ts';
 import { silentLogger } from '../../../src/base/log.ts';
 import type { PoolSpec } from '../../../src/cluster/spec/spec.ts';
+import { FRESH_MOVE_MS } from '../../../src/cluster/state/former-owners.ts';
 import { type Allocation, noServices } from '../../../src/cluster/state/services.ts';
 import { type ClusterState, emptyState, type Member } from '../../../src/cluster/state/state.ts';
 import { ServiceVips } from '../../../src/services/holder/service-vips.ts';
 import { decodeArp } from '../../../src/vip/arp.ts';
 import { pacedLink } from '../../../src/vip/paced-link.ts';
-import type { AnnounceLink, Claim } from '../../../src/vip/ports.ts';
+import type { AnnounceLink, Claim, PingRequest, ProbeRequest } from '../../../src/vip/ports.ts';
 import { FakeResponder } from '../../conformance/fake-responder.ts';
 import { FakeClock, FakeKernel } from '../../conformance/fakes.ts';
 
@@ -23,6 +24,10 @@ export class SegmentHost {
   agent: ServiceVips | null = null;
   isPlugged = true;
   hasGrant = true;
+  /** How long its replies to probes and pings are queued. */
+  delayMs: Millis = 0;
+  /** The names of its warnings. */
+  readonly warnings: string[] = [];
   onClaim: ((claim: Claim) => void) | null = null;
   /** When its ARP packets entered the switch. */
   sent: Millis[] = [];
@@ -91,17 +96,33 @@ export class Segment {
         this.#transmit(host, frame);
         return { ok: true };
       },
-      probe: async (_name, { addresses, waitMs }) => {
-        const answers = new Map(addresses.map((it) => [it, this.#resolve(host, it)]));
+      probe: async (_name, request) => {
+        const { addresses, waitMs } = request;
+        const timely = (address: string): string[] =>
+          this.#resolve(host, address).filter((mac) => this.#isTimely({ address, mac }, request));
+        const answers = new Map(addresses.map((it) => [it, timely(it)]));
         await sleep(clock, waitMs);
         return answers;
       },
-      ping: async ({ targets, waitMs }) => {
-        const answered = targets.filter((it) => this.passesPings && this.#echoes(host, it));
+      ping: async (request) => {
+        const { targets, waitMs } = request;
+        const answered = targets.filter(
+          (it) => this.passesPings && this.#echoes(host, it) && this.#isTimely(it, request),
+        );
         await sleep(clock, answered.length < targets.length ? waitMs : 2);
         return new Map(answered.map(({ address, mac }) => [address, mac]));
       },
     };
+  }
+
+  /** Delivers the reply later if it is not. */
+  #isTimely(
+    { address, mac }: Claim,
+    { waitMs, onLateAnswer }: PingRequest | ProbeRequest,
+  ): boolean {
+    const delayMs = this.hosts.find((it) => it.mac === mac)?.delayMs ?? 0;
+    if (delayMs > waitMs) this.clock.after(delayMs, () => onLateAnswer?.(address, mac));
+    return delayMs <= waitMs;
   }
 
   #reachedFrom(host: SegmentHost): SegmentHost[] {
@@ -202,7 +223,8 @@ export class SegmentCluster {
     host.agent = new ServiceVips({
       selfId: host.id,
       clock,
-      log: silentLogger,
+      log: { ...silentLogger, warn: (event) => void host.warnings.push(event) },
+      isCutOff: () => !host.hasGrant,
       table,
       config: { interface: null, interfaces: {} },
       link: pacedLink({
@@ -232,6 +254,17 @@ export class SegmentCluster {
     });
     await this.#segment.until(() => isReady);
     this.kill(host);
+  }
+
+  /** Moves the VIPs of a host whose grant has ended. That host does not learn of it. */
+  failOver(host: SegmentHost): void {
+    const releasedWallMs = this.#segment.clock.wallNow() - FRESH_MOVE_MS;
+    for (const vip of this.vipsOf(host))
+      this.#formerOwners.set(vip, [{ id: host.id, releasedWallMs }]);
+    const { agent } = host;
+    host.agent = null;
+    this.reassign(host);
+    host.agent = agent;
   }
 
   kill(host: SegmentHost): void {

@@ -1,0 +1,99 @@
+/** For how long the connections of a Service wait for a silent host, on a virtual clock. */
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { type ClusterOptions, Segment } from './segment.ts';
+
+const vip = '10.0.1.1';
+/** As in {@link Segment}. */
+const GRANT_MS = 1_000;
+
+async function begin(options: Partial<ClusterOptions> = {}, passesPings = true) {
+  const segment = Object.assign(new Segment(), { passesPings });
+  const cluster = segment.addCluster(4, { vips: [vip], ...options });
+  const [first, second] = cluster.hosts;
+  assert.ok(first && second);
+  await segment.run(5_000);
+  return {
+    segment,
+    cluster,
+    first,
+    second,
+    /** Whether the second host would reset the first one's connections. */
+    resets: (): boolean => second.responder.handovers.next.get(vip) !== first.mac,
+    /** Returns how long the first host has been silent when the second holds the VIP. */
+    async failOver(): Promise<number> {
+      Object.assign(first, { isPlugged: false, hasGrant: false });
+      await segment.run(GRANT_MS);
+      cluster.failOver(first);
+      return GRANT_MS + (await segment.until(() => segment.holders(vip).includes(second)));
+    },
+  };
+}
+
+for (const passesPings of [true, false]) {
+  const network = passesPings ? 'with pings' : 'without pings';
+
+  test(`a holder that is silent for 2.5 s keeps its connections, ${network}`, async () => {
+    const { segment, first, second, resets, failOver } = await begin({}, passesPings);
+    const silentMs = await failOver();
+    assert.ok(silentMs <= GRANT_MS + 20, 'the claim waits for no probe of the silent host');
+    assert.equal(await segment.until(resets, 2_500 - silentMs), Infinity);
+    first.isPlugged = true;
+    second.onClaim = () => assert.fail("it has drawn the new holder's clients");
+    assert.equal(await segment.until(resets, 5_000), Infinity);
+    assert.deepEqual(segment.holders(vip), [second]);
+    assert.deepEqual(second.warnings, []);
+  });
+
+  test(`a dead holder's connections are given up within 3 s, ${network}`, async () => {
+    const { segment, second, resets, failOver } = await begin({}, passesPings);
+    const goneMs = (await failOver()) + (await segment.until(resets));
+    assert.ok(goneMs <= 3_000, `${goneMs} ms`);
+    await segment.run(45_000);
+    assert.deepEqual(second.warnings, ['host.gone']);
+    assert.ok(!second.responder.handovers.next.has(vip), 'the handover has ended');
+  });
+
+  test(`a former holder's slow replies count, ${network}`, async () => {
+    const { segment, cluster, first, resets } = await begin({}, passesPings);
+    first.delayMs = 900;
+    await cluster.stop(first);
+    assert.equal(await segment.until(resets, 15_000), Infinity);
+  });
+
+  test(`without a quorum, a slow holder keeps its VIP, ${network}`, async () => {
+    const { segment, cluster, first } = await begin({}, passesPings);
+    first.delayMs = 300;
+    for (const host of cluster.hosts) host.hasGrant = false;
+    const hasMoved = (): boolean => segment.holders(vip).some((host) => host !== first);
+    assert.equal(await segment.until(hasMoved), Infinity);
+  });
+}
+
+test('after a stall of 10 s, a former holder gets its grace afresh', async () => {
+  const { segment, cluster, first, resets } = await begin();
+  await cluster.stop(first);
+  for (const host of cluster.hosts) Object.assign(host, { isPlugged: false, hasGrant: false });
+  assert.equal(await segment.until(resets, 10_000), Infinity);
+  for (const host of cluster.hosts.slice(1))
+    Object.assign(host, { isPlugged: true, hasGrant: true });
+  const goneMs = await segment.until(resets);
+  assert.ok(goneMs >= 2_500 && goneMs <= 4_000, `${goneMs} ms`);
+});
+
+test('a node of a spread VIP has the same grace', async () => {
+  const { segment, first, second } = await begin({ isSpread: true });
+  second.isPlugged = false;
+  const { spreads } = first.responder;
+  const goneMs = await segment.until(() => spreads.peers.some(({ state }) => state === 'gone'));
+  assert.ok(goneMs >= 2_500 && goneMs <= 3_300, `${goneMs} ms`);
+  assert.deepEqual(first.warnings, ['host.gone']);
+});
+
+test('a stopping agent forwards for 2.5 s after its VIP has moved', async () => {
+  const { segment, cluster, first } = await begin({ isSpread: true });
+  const movedAt = segment.clock.now();
+  await cluster.stop(first);
+  const lingerMs = segment.clock.now() - movedAt;
+  assert.ok(lingerMs >= 2_500 && lingerMs <= 3_000, `${lingerMs} ms`);
+});
