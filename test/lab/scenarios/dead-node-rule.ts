@@ -18,6 +18,7 @@ const MIN_FAILURES = 2;
 
 const deaths: readonly (Step['kind'] | undefined)[] = [
   'power',
+  'switched-off',
   'cable',
   'shutdown',
   'quick-reboot',

@@ -55,7 +55,9 @@ const movingSteps: readonly (Step['kind'] | undefined)[] = [
   'rebalance',
   'scale',
   'set-policy',
+  'silence',
 ];
+const cuts: readonly (Step['kind'] | undefined)[] = ['cable', 'silence'];
 const restarts: readonly (Step['kind'] | undefined)[] = [
   'restart-agent',
   'restart-agents',
@@ -86,7 +88,7 @@ export const exceptions: readonly Exception[] = [
     rules: [2],
     limit: 'docs/reference/limits.md#scope',
     applies: (violation, history) =>
-      faultsBefore(violation, history, 'cable', RECONNECT_MS).length > 0,
+      cuts.some((kind) => kind && faultsBefore(violation, history, kind, RECONNECT_MS).length > 0),
   },
   {
     name: 'An agent that was killed while a Service was spread does not see adopted VIPs at first',
@@ -238,7 +240,7 @@ export const exceptions: readonly Exception[] = [
         onQuorumLoss === 'keep' &&
         services.flatMap(vipsOf).includes(vip) &&
         periodsDuring(history, { since: at - ANNOUNCEMENTS_MS, at }).some(
-          (it) => it.step?.kind === 'cable' && it.hosts.some((host) => hosts.includes(host)),
+          (it) => cuts.includes(it.step?.kind) && it.hosts.some((host) => hosts.includes(host)),
         )
       );
     },

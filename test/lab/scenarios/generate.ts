@@ -47,6 +47,8 @@ function withLaterShapes(random: Prng, scenario: Scenario): Scenario {
     withEgress,
     withHostRestart,
     withAllowedStop,
+    withSilence,
+    withTurnRequest,
   ];
   return shapes.reduce((it, shape) => shape(random, it), scenario);
 }
@@ -131,6 +133,23 @@ function withAllowedStop(random: Prng, scenario: Scenario): Scenario {
   return {
     ...scenario,
     steps: [...steps, ...disk, { kind: 'allowed-stop', host, overlaps: false }],
+  };
+}
+
+function withSilence(random: Prng, scenario: Scenario): Scenario {
+  if (random() >= 0.5) return scenario;
+  const host = targetOf(random, scenario.configuration);
+  const forMs = pick(random, [1_000, 1_500, 2_000, 2_400]);
+  return { ...scenario, steps: [...scenario.steps, { kind: 'silence', host, forMs }] };
+}
+
+/** As the last step, because a member that has the turn is expected to stop. */
+function withTurnRequest(random: Prng, scenario: Scenario): Scenario {
+  if (random() >= 0.2) return scenario;
+  const host = targetOf(random, scenario.configuration);
+  return {
+    ...scenario,
+    steps: [...scenario.steps, { kind: 'switched-off', host, overlaps: false }],
   };
 }
 

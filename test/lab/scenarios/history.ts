@@ -59,6 +59,12 @@ export interface Reply {
   readonly server: string;
 }
 
+/** A request for a turn to stop, by a member for which `can-stop` has said yes since then. */
+export interface TurnRequest extends Span {
+  readonly member: string;
+  readonly refusal: string | null;
+}
+
 /** One reply to `status`. */
 export interface Sample {
   readonly member: string;
@@ -87,6 +93,7 @@ export interface History {
   readonly answers: Answer[];
   readonly calls: Call[];
   readonly replies: Reply[];
+  readonly turns: TurnRequest[];
 }
 
 export function emptyHistory(state: State): History {
@@ -98,6 +105,7 @@ export function emptyHistory(state: State): History {
     answers: [],
     calls: [],
     replies: [],
+    turns: [],
   };
   return { now: 0, judgedFrom: 0, states: [{ at: 0, state }], ...lists };
 }

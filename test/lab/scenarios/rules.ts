@@ -11,6 +11,7 @@ import {
   currentState,
   type History,
   hasFailed,
+  type Period,
   periodAt,
   periodsDuring,
   type Sample,
@@ -19,10 +20,10 @@ import {
 } from './history.ts';
 import { misdirectedReplies } from './reply-rule.ts';
 import { type Client, isFault, membersOf } from './scenario.ts';
-import { outagesAfterYes } from './stop-rule.ts';
+import { outagesAfterYes, refusedTurns } from './stop-rule.ts';
 
 export interface Violation extends Span {
-  readonly rule: 1 | 2 | 3 | 4 | 5 | 6 | 7 | 8 | 9 | 10;
+  readonly rule: 1 | 2 | 3 | 4 | 5 | 6 | 7 | 8 | 9 | 10 | 11;
   readonly message: string;
   readonly client?: Client;
   readonly member?: string;
@@ -52,6 +53,8 @@ const PROMPT_MS = 900;
 const SERVED_FOR_MS = 2_500;
 /** How long a connection may stay silent while its client's new connections are served. */
 const SILENCE_MS = 15_000;
+/** TCP's backoff delays the members' own connections. */
+const AFTER_SILENCE_MS = 2_000;
 /** Longer than the 30 s after which Holdfast acts on a failing kube-proxy or Node. */
 export const RECOVERY_MS = 40_000;
 
@@ -68,6 +71,7 @@ export function findings(history: History): Violation[] {
     interruptedEgress,
     misdirectedReplies,
     outagesAfterYes,
+    refusedTurns,
   ];
   return unexcused(
     history,
@@ -169,7 +173,7 @@ export function allServed(history: History, span: Span, withinMs = Infinity): bo
   return span.at <= history.now && attempts.length > 0 && attempts.every(succeeded);
 }
 
-/** Rule 3: a connection that has met no fault does not break in or after a planned operation. */
+/** Rule 3: neither a planned operation nor a short silence breaks a connection without a fault. */
 function brokenConnections(history: History): Violation[] {
   return history.breaks.flatMap(({ client, openedAt, at, error, server }): Violation[] => {
     const latest = history.periods.findLast(({ from }) => from <= at);
@@ -227,6 +231,7 @@ function failedConnects(history: History): Violation[] {
     if (at < latest.from && endedAt === latest.from) return [];
     const periods = periodsDuring(history, { since: Math.min(at, latest.from), at: endedAt });
     if (periods.some(({ step }) => step !== null && isFault(step))) return [];
+    if (periods.some((it) => delaysAttempt(it, at))) return [];
     // Rule 3 covers an attempt that had been established.
     if (history.breaks.some((it) => it.client === client && it.openedAt === at)) return [];
     const message =
@@ -234,6 +239,11 @@ function failedConnects(history: History): Violation[] {
     const error = outcome?.error ?? '';
     return [{ rule: 6, since: at, at: Math.max(at, latest.from), client, error, message }];
   });
+}
+
+/** A silence keeps open connections, but an attempt can time out until the members recover. */
+function delaysAttempt({ step, to }: Period, at: number): boolean {
+  return step?.kind === 'silence' && at <= (to ?? at) + AFTER_SILENCE_MS;
 }
 
 /** What is still missing for a recovery, judged by what followed `quietSince`. */

@@ -70,6 +70,8 @@ export type Target = string;
 export type Operation =
   | { readonly kind: 'drain' | 'restart-agent' | 'restart-kube-proxy'; readonly host: Target }
   | { readonly kind: 'undrain' | 'restart-agents' | 'promote' | 'rebalance' | 'transfer' }
+  /** No fault, because it must end no connection: the host's ports pass nothing for a moment. */
+  | { readonly kind: 'silence'; readonly host: Target; readonly forMs: number }
   /** The cluster starts on the latest release. */
   | { readonly kind: 'upgrade' }
   | { readonly kind: 'scale'; readonly service: string; readonly pods: readonly string[] }
@@ -94,6 +96,8 @@ export const faultKinds = [
   'read-only-disk',
   /** The agent stops if `can-stop` says yes. */
   'allowed-stop',
+  /** A power loss, after which another member asks for a turn to stop. */
+  'switched-off',
 ] as const;
 
 export interface Fault {

@@ -6,6 +6,7 @@ import { asUnit } from '../harness/as-unit.ts';
 import type { Child } from '../harness/children.ts';
 import { until } from '../harness/clock.ts';
 import { Cluster } from '../harness/cluster.ts';
+import { silencePorts } from '../harness/faults.ts';
 import type { Host } from '../harness/host.ts';
 import { startKubeProxy } from '../harness/kube-node.ts';
 import type { Lab } from '../harness/lab.ts';
@@ -19,6 +20,7 @@ import {
   plugSecondLink,
   secondGateway,
   secondMacFor,
+  secondPortOf,
   setSecondCable,
   setStrictArp,
   unplugSecondLink,
@@ -180,6 +182,12 @@ export class Site {
     await must(['ip', '-n', this.#networks.portNamespace(host), 'link', 'set', host.name, state]);
     if (this.#hasSecondLink) await setSecondCable(this.lab, host, state);
     if (state === 'up') this.#offline.delete(host.name);
+  }
+
+  async silence(host: Host, forMs: number): Promise<void> {
+    // A second link implies a network on which both ports are in the switch.
+    const ports = [host.name, secondPortOf(host)];
+    await silencePorts(this.#networks.portNamespace(host), ports, forMs);
   }
 
   plugSecondLink(host: Host): Promise<void> {

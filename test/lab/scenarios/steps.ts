@@ -14,6 +14,7 @@ import {
   vipsOf,
 } from './scenario.ts';
 import type { PoolDocument, Site } from './site.ts';
+import { TURN_WITHIN_MS } from './stop-rule.ts';
 import type { Traffic } from './traffic.ts';
 
 /** As long as a new pod of its DaemonSet takes. */
@@ -80,6 +81,10 @@ export class Steps {
         );
       case 'restart-kube-proxy':
         return this.#hosts(operation.host).map((host) => on(host, () => this.#restartProxy(host)));
+      case 'silence':
+        return this.#hosts(operation.host).map((host) =>
+          on(host, () => this.#site.silence(host, operation.forMs)),
+        );
       case 'promote':
         return this.#toPromote().map((host) => on(host, () => this.#promote(host)));
       case 'transfer':
@@ -120,6 +125,10 @@ export class Steps {
     switch (kind) {
       case 'power':
         return { hosts, run: () => disconnecting(site.powerOff(host)), heal: boot };
+      case 'switched-off': {
+        const heal = () => this.#requestTurn(host).then(boot);
+        return { hosts, run: () => disconnecting(site.powerOff(host)), heal };
+      }
       case 'shutdown':
         return { hosts, run: () => disconnecting(this.#shutDown(host)), heal: boot };
       case 'quick-reboot':
@@ -233,6 +242,25 @@ export class Steps {
     const { ok, reason } = await orRefused(withAgentOf(host, (agent) => agent.canStop(null)));
     if (!ok) throw new Refusal(reason);
     await host.stopAgent(STOP_TIMEOUT_MS);
+  }
+
+  /** Asks as `can-stop --reserve` does, preferably for the member that has taken a VIP over. */
+  async #requestTurn(absent: Host): Promise<void> {
+    const history = this.#history;
+    const running = this.#hosts('holder', ...membersOf(this.#state)).filter((it) => it !== absent);
+    for (const host of new Set(running)) {
+      const since = history.now;
+      const agrees = async (): Promise<boolean> => {
+        const verdict = await withAgentOf(host, (it) => it.canStop(null)).catch(() => null);
+        if (verdict?.ok !== true) return true;
+        const { name } = host;
+        const { ok, reason } = await withAgentOf(host, (it) => it.requestStopTurn({ name }));
+        history.turns.push({ member: name, since, at: history.now, refusal: ok ? null : reason });
+        return ok || history.now - since >= TURN_WITHIN_MS;
+      };
+      await until(agrees, { everyMs: 1_000, what: `an answer for ${host.name}` });
+      if (history.turns.length > 0) return;
+    }
   }
 
   async #shutDown(host: Host): Promise<void> {

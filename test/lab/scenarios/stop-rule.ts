@@ -1,4 +1,4 @@
-/** Rule 10: after a yes from `can-stop`, stopping that member leaves the VIP served. Pure. */
+/** What a yes from `can-stop` promises. Pure. */
 import { type History, hasFailed, within } from './history.ts';
 import type { Violation } from './rules.ts';
 import { isOutside } from './scenario.ts';
@@ -6,6 +6,20 @@ import { isOutside } from './scenario.ts';
 /** The handover itself can reset an attempt, and a lossy network can drop one. */
 const MIN_FAILURES_IN_A_ROW = 3;
 
+/** Longer than the leader waits for a member that may be restarting. */
+export const TURN_WITHIN_MS = 45_000;
+
+/** Rule 11: once things have settled, `--reserve` agrees. */
+export function refusedTurns({ turns }: History): Violation[] {
+  return turns
+    .filter(({ since, at, refusal }) => refusal !== null && at - since >= TURN_WITHIN_MS)
+    .map(({ refusal, ...turn }) => {
+      const message = `can-stop says yes for ${turn.member}, but it gets no turn: ${refusal}`;
+      return { rule: 11, ...turn, message };
+    });
+}
+
+/** Rule 10: stopping that member leaves the VIP served. */
 export function outagesAfterYes({ periods, attempts, now }: History): Violation[] {
   const stops = periods.filter((it) => it.step?.kind === 'allowed-stop' && !it.refusal);
   return stops.flatMap(({ from, to, hosts }) => {

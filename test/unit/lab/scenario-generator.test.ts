@@ -70,6 +70,7 @@ test('150 seeds cover every network, configuration, client, operation and fault'
   expect<string>(
     seen((it) => it.steps.map(({ kind }) => kind)),
     ...faultKinds,
+    'silence',
     ...['drain', 'undrain', 'upgrade', 'restart-agent', 'restart-agents', 'restart-kube-proxy'],
     ...['scale', 'edit-pool', 'set-policy', 'add-port', 'promote', 'rebalance', 'transfer'],
   );

@@ -596,3 +596,22 @@ test('rules 4 and 8: the pod on the holder gets the VIP as source, and keeps it'
     assert.deepEqual(rulesBroken(during(other), { holders }), []);
   }
 });
+
+test('a short silence may fail an attempt, but must break no connection', () => {
+  const steps = [[{ kind: 'silence', host: 'n2', forMs: 2_000 }, 5, 7]] as const;
+  assert.deepEqual(broken({ steps, fails: between(5, 8) }), []);
+  assert.deepEqual(broken({ steps, fails: between(5, 11) }), [`6 ${service.id}`]);
+  assert.deepEqual(broken({ steps, breaks: [[service, 1, 8]] }), [`3 ${service.id}`]);
+});
+
+test('a member that can stop gets its turn in the end', () => {
+  const history = historyOf({ seconds: 60 });
+  const turn = { member: 'n1', since: 0, refusal: 'n2 cannot take it over yet' };
+  history.turns.push({ ...turn, at: 30_000 });
+  assert.deepEqual(findings(history), []);
+  history.turns.push({ ...turn, at: 45_000 });
+  assert.deepEqual(
+    findings(history).map(({ rule }) => rule),
+    [11],
+  );
+});
