@@ -9,6 +9,7 @@ import type { ServerEnd } from './verdict.ts';
 const DRAINING_MS = 1_000;
 /** Until the next one listens. */
 const ABSENT_MS = 1_000;
+const SILENCE_MS = 2_000;
 
 export class ControlPlane {
   readonly lab: Lab;
@@ -46,6 +47,11 @@ export class ControlPlane {
     await this.#noteEnd(host, () => this.#server(host).stop());
     await lasting(ABSENT_MS);
     await this.#startServer(host);
+  }
+
+  /** As in a live migration. */
+  silence(host: Host): Promise<void> {
+    return this.lab.switch.silence(SILENCE_MS, [host.name]);
   }
 
   /** The host that has no power. */

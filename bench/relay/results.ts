@@ -18,13 +18,14 @@ export function row(it: Result): readonly string[] {
     `${it.waited}`,
     duration(it.longestWaitMs),
     duration(it.gapMs),
+    it.resetMs > 0 ? duration(it.resetMs) : '',
   ];
 }
 
 export function figures(results: readonly Result[]): string {
   const head = [
     ...['what happens', 'who', 'lasting ones lost', 'new ones refused'],
-    ...[`waited over ${WAIT_MS} ms`, 'longest wait', 'nobody answered'],
+    ...[`waited over ${WAIT_MS} ms`, 'longest wait', 'nobody answered', 'last reset'],
   ];
   return table([head, ...results.map(row)]);
 }
@@ -34,6 +35,7 @@ const compared = [
   // Refusing immediately avoids delays, so only the sum of both is meaningful.
   ['new connections refused or late', (it: Verdict) => (it.refused + it.waited) / it.attempts],
   ['time in which nobody answered', (it: Verdict) => it.gapMs],
+  ["time until a dead server's clients are reset", (it: Verdict) => it.resetMs],
 ] as const;
 
 /** Nothing, where the peer has lost nothing. */

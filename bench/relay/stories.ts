@@ -27,6 +27,12 @@ export const stories: readonly Story[] = [
   { name: 'hand-over', play: ({ contender, holder }) => contender.handOver(holder) },
   { name: 'SIGKILL', play: ({ contender, holder }) => contender.kill(holder) },
   { name: 'power-off', play: ({ plane, holder }) => plane.powerOff(holder) },
+  { name: 'holder silent for 2 s', play: ({ plane, holder }) => plane.silence(holder) },
+  {
+    name: 'another host silent for 2 s',
+    isDetail: true,
+    play: ({ plane, holder }) => plane.silence(plane.lab.host(holder.name === 'n1' ? 'n2' : 'n1')),
+  },
   {
     name: 'API server restarted',
     isDetail: true,

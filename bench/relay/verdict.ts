@@ -22,6 +22,8 @@ export interface Verdict {
   readonly longestWaitMs: number;
   /** The longest time without an answer to a new connection. */
   readonly gapMs: number;
+  /** From a server's end until the last of its long-lived connections has ended; 0 without any. */
+  readonly resetMs: number;
 }
 
 /** Linux sends a packet again after 200 ms at the soonest, a connection's first one after 1 s. */
@@ -35,13 +37,16 @@ export function judge(
   const answered = felt.filter(({ server }) => server !== null);
   const refused = felt.filter((each) => each.server === null && !wasUnderWay(each, ends));
   const waits = answered.map(({ started, at }) => at - started);
-  const lostStreams = streamEnds.filter(
-    ({ server, opened, at }) =>
-      !ends.some((end) => end.server === server && opened <= end.to && at >= end.from),
-  ).length;
+  const resetDelays = streamEnds.flatMap(({ server, opened, at }) => {
+    const cause = ends.findLast(
+      (end) => end.server === server && opened <= end.to && at >= end.from,
+    );
+    return cause === undefined ? [] : at - cause.from;
+  });
   const times = answered.map(({ at }) => at);
   return {
-    lostStreams,
+    lostStreams: streamEnds.length - resetDelays.length,
+    resetMs: Math.max(0, ...resetDelays),
     attempts: felt.length,
     refused: refused.length,
     reasons: [...new Set(refused.map(({ reason = '' }) => reason))],
