@@ -60,7 +60,7 @@ export interface GrantedVipsDeps {
   readonly selfId: NodeId;
   readonly membersOn: (link: Link) => LinkMembers;
   readonly responder: Responder;
-  readonly handover: Pick<Handover, 'displace' | 'isReady'>;
+  readonly handover: Pick<Handover, 'adopt' | 'displace' | 'isReady'>;
   /** Whether the previous agent's responder still answers for the sole VIPs being claimed. */
   readonly isTakingOver?: () => boolean;
   /** Whether this host's service proxy can forward a VIP's traffic. */
@@ -211,6 +211,7 @@ export class GrantedVips {
   /** Must be followed by {@link assign}. */
   adopt(vip: Allocation): void {
     this.#want(vip, 'adopted').adoptedAt = this.#deps.clock.now();
+    this.#deps.handover.adopt(vip.address);
   }
 
   /**

@@ -48,6 +48,8 @@ export interface HandoverDeps {
   readonly link: AnnounceLink;
   readonly membersOn: (link: Link) => LinkMembers;
   readonly holds: (address: string) => boolean;
+  /** Whether this host has the VIP without an assignment. */
+  readonly hasAdopted: (address: string) => boolean;
 }
 
 interface Ring {
@@ -90,7 +92,7 @@ export async function untilAnsweredElsewhere(
 export class Handover {
   readonly #deps: HandoverDeps;
   readonly #rings = new Map<string, Ring>();
-  /** Members that still answered for a VIP when this host took it, having kept or adopted it. */
+  /** Members that have served a VIP without a record in the log, having kept or adopted it. */
   readonly #displaced = new Map<string, FormerOwner>();
   /** Records of former owners that have been gone for so long that they stay out of the ring. */
   readonly #abandoned = new WeakSet<FormerOwner>();
@@ -118,10 +120,22 @@ export class Handover {
     this.#steer();
   }
 
-  /** A member answers for a VIP that this host is about to claim. */
+  /** A member answers for a VIP that this host holds, or is about to claim. */
   displace(address: string, mac: string): void {
     const id = this.#state.members.find(({ macs }) => macs.includes(mac))?.id;
-    if (id === undefined) return;
+    // That member may have no ring, and would then cut off the hosts behind it.
+    const isInUse = this.#deps.holds(address) && this.#rings.has(address);
+    if (id !== undefined && !isInUse) this.#addUnrecorded(address, id);
+  }
+
+  /** This host is about to claim a VIP without a leader. Its owner may only be silent. */
+  adopt(address: string): void {
+    const { selfId } = this.#deps;
+    const isOwn = this.#state.services?.assignments.get(address)?.owner === selfId;
+    if (!isOwn) this.#addUnrecorded(address, selfId);
+  }
+
+  #addUnrecorded(address: string, id: NodeId): void {
     this.#displaced.set(address, { id, releasedWallMs: this.#deps.clock.wallNow() });
     this.#update(address, true);
     this.#steer();
@@ -154,11 +168,12 @@ export class Handover {
 
   /** @param mayHaveConnections whether this host may have served the VIP without a record of it */
   #update(address: string, mayHaveConnections: boolean): void {
-    const { clock, selfId, table, holds } = this.#deps;
+    const { clock, selfId, table, holds, hasAdopted } = this.#deps;
     const formers = this.#formers(address).map(({ id }) => id);
     const assignment = this.#state.services?.assignments.get(address);
     const owner = assignment?.revoked === false ? [assignment.owner] : [];
-    const ids = [...new Set([...owner, ...formers])].slice(0, MAX_FORMER_OWNERS);
+    const adopter = formers.includes(selfId) && hasAdopted(address) ? [selfId] : [];
+    const ids = [...new Set([...adopter, ...owner, ...formers])].slice(0, MAX_FORMER_OWNERS);
     const at = ids.indexOf(selfId);
     const others = [...ids.slice(at + 1), ...ids.slice(0, at)];
     const known = this.#rings.get(address);
@@ -167,8 +182,10 @@ export class Handover {
     // A recreated interface has a new index, and may have a new MAC.
     const isNewLink = link && (link.index !== known?.link.index || link.mac !== known.link.mac);
     if ((!isInRing || isNewLink) && this.#rings.delete(address)) table.untrack(address);
-    if (!isInRing) this.#displaced.delete(address);
-    else if (known !== undefined && !isNewLink) known.others = others;
+    const isRecorded = owner.includes(this.#displaced.get(address)?.id ?? '');
+    if (!isInRing || isRecorded) this.#displaced.delete(address);
+    if (!isInRing) return;
+    if (known !== undefined && !isNewLink) known.others = others;
     else if (at < ids.length - 1) {
       // The last host needs no table, and so no agent: whatever reaches it is its own or unknown.
       if (link?.mac == null) return;
@@ -195,9 +212,19 @@ export class Handover {
     if (spread !== undefined) return [];
     if (pool === undefined || spec.pools?.some((it) => it.name === pool && it.ecmp)) return [];
     const nowWallMs = this.#deps.clock.wallNow();
-    return [this.#displaced.get(address) ?? [], services?.formerOwners?.get(address) ?? []]
-      .flat()
-      .filter((former) => isRecent(former, nowWallMs) && !this.#abandoned.has(former));
+    const recorded = services?.formerOwners?.get(address) ?? [];
+    return this.#withUnrecorded(address, recorded).filter(
+      (former) => isRecent(former, nowWallMs) && !this.#abandoned.has(former),
+    );
+  }
+
+  /** The other hosts do not know of a displaced member, so later owners come before it. */
+  #withUnrecorded(address: string, recorded: readonly FormerOwner[]): readonly FormerOwner[] {
+    const displaced = this.#displaced.get(address);
+    if (displaced === undefined) return recorded;
+    if (displaced.id === this.#deps.selfId) return [displaced, ...recorded];
+    const at = recorded.findLastIndex((it) => it.releasedWallMs > displaced.releasedWallMs);
+    return recorded.toSpliced(at + 1, 0, displaced);
   }
 
   #linkOf(address: string): Link | undefined {
@@ -277,6 +304,9 @@ export class Handover {
         unknown.filter(({ id }) => this.#hasJustFailed(id)),
         silentMs,
       );
+      if (members.some(({ id }) => table.macOf(id, 0) === null)) {
+        await table.ruleOutStall(this.#state.members.filter(({ id }) => id !== this.#deps.selfId));
+      }
       if (unknown.length === 0) await table.check(members);
       else await table.probe(unknown);
     }
@@ -302,7 +332,10 @@ export class Handover {
     for (const [address, { link }] of this.#rings) {
       const table = this.#membersOn(link.name);
       for (const former of this.#formers(address)) {
-        if (table?.isSilentAlone(former.id, ABANDON_AFTER_MS)) this.#abandoned.add(former);
+        // The record of this host's adoption stands for the owner.
+        const owner = this.#state.services?.assignments.get(address)?.owner;
+        const id = former.id === this.#deps.selfId ? owner : former.id;
+        if (table?.isSilentAlone(id ?? '', ABANDON_AFTER_MS)) this.#abandoned.add(former);
       }
     }
   }

@@ -98,6 +98,8 @@ export class LinkMembers {
   readonly #sources: PingSources;
   #beaconsReadAt = NEVER;
   #greetedAt = NEVER;
+  /** When any member or gateway last answered. */
+  #contactAt = NEVER;
 
   constructor(deps: LinkMembersDeps, link: Link) {
     this.#deps = deps;
@@ -255,6 +257,13 @@ export class LinkMembers {
     return isHeard() || [...answers.values()].some((macs) => macs.length > 0);
   }
 
+  /** Without contact with the cluster, looks for another host that shows that the link works. */
+  async ruleOutStall(members: readonly Member[]): Promise<void> {
+    if (!this.#mayBeStalled(LATE_REPLY_MS / 2)) return;
+    const now = this.#deps.clock.now();
+    if (await this.hearsAny(members, now).catch(() => false)) this.#contactAt = now;
+  }
+
   /** Pings VIPs at the MACs of their presumed holders. Returns those that a responder answers. */
   pingVips(
     vips: readonly Claim[],
@@ -356,17 +365,21 @@ export class LinkMembers {
     peer.silence.hear();
     peer.isReported = false;
     peer.heardAt = this.#deps.clock.now();
+    this.#contactAt = peer.heardAt;
   }
 
   #miss(peer: Peer): void {
     const now = this.#deps.clock.now();
     peer.mac ??= null;
-    const isHeard = ({ heardAt }: Peer): boolean => now - heardAt < LATE_REPLY_MS;
-    const mayBeStall = this.#deps.isCutOff?.() === true && ![...this.#peers.values()].some(isHeard);
-    peer.silence.miss(now, mayBeStall);
+    peer.silence.miss(now, this.#mayBeStalled(LATE_REPLY_MS));
     // Where the network drops beacons, nothing would clear the mark.
     if (peer.beaconAt > NEVER && peer.silence.isGone() && !this.#areAllSilent())
       peer.wasGone = true;
+  }
+
+  #mayBeStalled(withinMs: Millis): boolean {
+    const { clock, isCutOff } = this.#deps;
+    return clock.now() - this.#contactAt >= withinMs && isCutOff?.() === true;
   }
 
   #areAllSilent(): boolean {

@@ -15,7 +15,7 @@ interface OtherClaimsDeps {
   readonly clock: Clock;
   readonly log: Logger;
   readonly responder: Pick<Responder, 'claims'>;
-  readonly handover: Pick<Handover, 'displace'>;
+  readonly handover: Pick<Handover, 'displace' | 'isReady'>;
   readonly entries: Pick<VipEntries, 'get' | 'all'>;
   readonly shared: Pick<SharedRounds, 'claimOf'>;
   readonly defend: (address: string) => void;
@@ -26,6 +26,8 @@ interface OtherClaimsDeps {
 
 export class OtherClaims {
   readonly #deps: OtherClaimsDeps;
+  /** Held VIPs that a member has claimed. The answer waits until its connections can continue. */
+  readonly #undefended = new Set<string>();
 
   constructor(deps: OtherClaimsDeps) {
     this.#deps = deps;
@@ -40,12 +42,9 @@ export class OtherClaims {
       const claim = shared.claimOf(entry);
       if (places.isMember(mac, entry.allocation.pool)) {
         if (entry.tenure === 'exclusive') continue;
-        // Rule K2. If this host has yielded instead, the fence drops the announcement.
-        if (isHeld(entry)) defend(address);
-        else {
-          entry.defer(clock.now());
-          handover.displace(address, mac);
-        }
+        handover.displace(address, mac);
+        if (isHeld(entry)) this.#undefended.add(address);
+        else entry.defer(clock.now());
       } else if (claim !== undefined) {
         this.#hearOtherCluster(entry, claim, mac);
       } else if (!isHeld(entry)) {
@@ -55,6 +54,12 @@ export class OtherClaims {
         entry.conflict = { mac, at: clock.now() };
         defend(address);
       }
+    }
+    for (const address of this.#undefended) {
+      if (!handover.isReady(address)) continue;
+      this.#undefended.delete(address);
+      // Rule K2. If this host has yielded instead, the fence drops the announcement.
+      defend(address);
     }
   }
 

@@ -415,7 +415,11 @@ export class ServiceVips implements GrantHolder {
       membersOf: (name) =>
         this.#places?.links.filter((it) => it.name === name).map(this.#membersOn)[0],
     });
-    const handover = new Handover({ ...deps, link, table: responder.handovers, holds }, places);
+    const hasAdopted = (address: string): boolean => granted.stateOf(address)?.basis === 'adopted';
+    const handover = new Handover(
+      { ...deps, link, table: responder.handovers, holds, hasAdopted },
+      places,
+    );
     const marker = this.#deps.responders?.marker;
     const lacksGrant = (): boolean => this.#keeper.lacksGrant();
     const spreader = new Spreader(
@@ -423,6 +427,7 @@ export class ServiceVips implements GrantHolder {
       places,
     );
     const both: GrantedVipsDeps['handover'] = {
+      adopt: (address) => handover.adopt(address),
       displace: (address, mac) => handover.displace(address, mac),
       isReady: (address) => handover.isReady(address) && spreader.isReady(address),
     };

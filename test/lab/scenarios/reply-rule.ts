@@ -9,7 +9,9 @@ export const SETTLED_MS = 2_000;
 const LATEST_MS = 40_000;
 
 export function misdirectedReplies(history: History): Violation[] {
-  const faults = history.periods.filter(({ step }) => step !== null && isFault(step));
+  const faults = history.periods.filter(
+    ({ step }) => step !== null && (isFault(step) || step.kind === 'silence'),
+  );
   return history.replies
     .filter((reply) => !isAddressed(reply, history))
     .flatMap(({ at, address, server }): Violation[] => {

@@ -36,6 +36,7 @@ function begin(macOf: () => string | undefined) {
     selfId: 'a',
     log: silentLogger,
     holds: () => false,
+    hasAdopted: () => false,
     membersOn: () => ({
       macOf,
       connectionsMacOf: () => macOf() ?? presumedMac,

@@ -97,3 +97,34 @@ test('a stopping agent forwards for 2.5 s after its VIP has moved', async () => 
   const lingerMs = segment.clock.now() - movedAt;
   assert.ok(lingerMs >= 2_500 && lingerMs <= 3_000, `${lingerMs} ms`);
 });
+
+/** The first host is the only voter, so it keeps its grant and the others lose theirs. */
+async function adoptedFromSoleVoter() {
+  const { segment, cluster, first } = await begin();
+  const silentAt = segment.clock.now();
+  first.isPlugged = false;
+  for (const host of cluster.hosts.slice(1)) host.hasGrant = false;
+  await segment.until(() => segment.holders(vip).length > 0);
+  const [adopter] = segment.holders(vip);
+  assert.ok(adopter);
+  const resets = (): boolean => adopter.responder.handovers.next.get(vip) !== first.mac;
+  return { segment, first, adopter, resets, silentMs: segment.clock.now() - silentAt };
+}
+
+test("an adopter and a silent sole voter keep each other's connections", async () => {
+  const { segment, first, adopter, resets, silentMs } = await adoptedFromSoleVoter();
+  assert.ok(silentMs < 2_000);
+  assert.equal(await segment.until(resets, 2_500 - silentMs), Infinity);
+  first.isPlugged = true;
+  assert.ok((await segment.until(() => segment.holders(vip).length === 1)) <= 1_500);
+  assert.deepEqual(segment.holders(vip), [first]);
+  assert.equal(first.responder.handovers.next.get(vip), adopter.mac);
+});
+
+test('an adopter gives up on a dead sole voter, because other hosts answer', async () => {
+  const { segment, adopter, resets, silentMs } = await adoptedFromSoleVoter();
+  const goneMs = silentMs + (await segment.until(resets));
+  assert.ok(goneMs <= 5_000, `${goneMs} ms`);
+  await segment.run(45_000);
+  assert.ok(!adopter.responder.handovers.next.has(vip), 'the handover has ended');
+});
