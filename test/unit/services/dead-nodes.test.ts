@@ -208,6 +208,21 @@ test('nothing is reset while most nodes look dead', async () => {
   }
 });
 
+test("a member that gets a refusal from the node ignores the leader's resets", async () => {
+  for (const answer of ['silent', 'refuses'] as const) {
+    const fixture = await Fixture.create();
+    fixture.stop('n4', answer);
+    await fixture.run(3_000);
+    const resets = { resetPods: ['10.244.4.2'], resetHosts: ['10.0.0.4'] };
+    const plans = [{ node: 'n4', address: '10.0.0.4', port: KUBELET, avoided: [], ...resets }];
+    await fixture.members.get('n2')?.avoidNodes({ nodeId: 'n1', plans });
+    await fixture.clock.advance(10);
+    const { resetPods, resetHosts } = fixture.rules.get('n2') ?? assert.fail(`no rules: ${answer}`);
+    const expected = answer === 'silent' ? resets : { resetPods: [], resetHosts: [] };
+    assert.deepEqual({ resetPods, resetHosts }, expected, answer);
+  }
+});
+
 test('after a reboot, the address that a pod has left is reset, briefly', async () => {
   const fixture = await Fixture.create();
   const report = async (more: object, forMs = 1_000): Promise<unknown> => {
