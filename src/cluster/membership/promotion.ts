@@ -85,12 +85,20 @@ export function ableToLead(peer: PeerStatus, status: RaftStatus, state: ClusterS
   );
 }
 
-/** The best eligible voter: by impairment, BGP sessions, priority, log length and latest ack. */
+function hasTurnToStop({ eligibility }: PeerStatus): boolean {
+  return eligibility?.code === 'stopping';
+}
+
+/**
+ * The best eligible voter: by impairment, BGP sessions, priority, log length and latest ack. One
+ * that has the turn to stop comes last.
+ */
 export function bestSuccessor(status: RaftStatus, state: ClusterState): NodeId | null {
   const lost = ({ eligibility }: PeerStatus): number => eligibility?.routeRank?.current ?? 0;
   const able = status.peers.filter((peer) => ableToLead(peer, status, state));
   able.sort(
     (left, right) =>
+      Number(hasTurnToStop(left)) - Number(hasTurnToStop(right)) ||
       Number(isImpaired(left)) - Number(isImpaired(right)) ||
       lost(left) - lost(right) ||
       (memberById(state, right.id)?.priority ?? 0) - (memberById(state, left.id)?.priority ?? 0) ||

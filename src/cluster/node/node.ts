@@ -48,7 +48,7 @@ import { DeadlineTimer } from './deadline-timer.ts';
 import { DiskWatch, diskProblemError, withProblem } from './disk-problem.ts';
 import { letsClaim } from './first-entry.ts';
 import { type Outstanding, OutstandingWrites } from './outstanding-writes.ts';
-import { OwnTurn } from './own-turn.ts';
+import { leaderMustHandOver, OwnTurn } from './own-turn.ts';
 import {
   MAX_PENDING_APPENDS,
   type NodeOptions,
@@ -254,8 +254,10 @@ export class ClusterNode {
   /** A stopping node is ineligible, because its successor may stop too and look for a successor. */
   reportedEligibility(): Eligibility {
     if (this.#isLeaving || this.#state === 'stopped') return { eligible: false, ...stopping };
-    const isExcused = this.#turn.isActive && this.#disk.problem === null;
-    return isExcused ? { eligible: false, ...aboutToStop } : this.eligibility();
+    if (!this.#turn.isActive || this.#disk.problem !== null) return this.eligibility();
+    // The code keeps its turn in effect, even while it is the last resort for the VIP.
+    const isLastResort = this.#eligibility.eligible && leaderMustHandOver(this.#published);
+    return { eligible: isLastResort, ...aboutToStop };
   }
 
   /** This member has got the turn to stop, so no leader may count on it for a while. */
@@ -574,6 +576,7 @@ export class ClusterNode {
     if (sameView(view, this.#published)) return;
     const before = this.#published;
     this.#published = view;
+    if (this.#turn.isActive) this.#reportEligibility();
     this.#transitions.saw(view);
     this.#leaderTasks.saw(view.leader, view.term, view.atMs);
     const { role, term, leader } = view;

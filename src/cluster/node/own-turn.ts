@@ -1,5 +1,8 @@
 /** A voter's memory of its turn to stop (handlers/stopping.ts). Pure. */
 import type { Millis } from '../../base/clock.ts';
+import { mayHold } from '../membership/promotion.ts';
+import { memberById } from '../state/state.ts';
+import type { ClusterView } from '../view.ts';
 
 /** A voter that has not stopped by then counts again. */
 export const RESERVED_MS: Millis = 30_000;
@@ -30,4 +33,9 @@ export class OwnTurn {
     if (hasEnded) this.#untilMs = null;
     return hasEnded;
   }
+}
+
+/** Whether the leader is a witness or drained, so that the VIP is down until it has a successor. */
+export function leaderMustHandOver({ leader, state }: ClusterView): boolean {
+  return leader !== null && !mayHold(memberById(state, leader));
 }

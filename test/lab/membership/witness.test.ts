@@ -78,6 +78,25 @@ scenario('when the holder dies the other host holds the VIP, never the witness',
   assert.deepEqual([...new Set(await holdersSeen(scene))].toSorted(), ['n1', 'n2']);
 });
 
+scenario('a host that has the turn to stop takes over, and keeps its turn', async (scene) => {
+  const { lab, observer } = scene;
+  const holder = await scene.holder();
+  const heir = lab.host(holder.name === 'n1' ? 'n2' : 'n1');
+  await heir.must(['member', 'can-stop', '--reserve']);
+  // The witness wins the election, because the heir misses an entry.
+  await lab.switch.cut(heir.name);
+  await holder.must(['token', 'create']);
+  await holder.killAgent();
+  await lab.switch.heal();
+  await observer.waitForHolder(lab.vip, (host) => host === heir.name);
+
+  const { stdout } = await heir.cli(['member', 'can-stop', 'n3']);
+  assert.match(stdout, new RegExp(`${heir.name} is about to stop`));
+  await holder.startAgent();
+  await heir.stopAgent();
+  await heir.startAgent();
+});
+
 scenario('a preferred host that restarts in a loop takes the VIP back once', async (scene) => {
   const { lab, observer, cluster } = scene;
   const [preferred, other] = [lab.host('n1'), lab.host('n2')];
