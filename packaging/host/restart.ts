@@ -74,6 +74,7 @@ function transfer({ self, members }: Status): SpawnSyncReturns<string> {
 
 function later(reason: string): true {
   console.log(`holdfast: the agent is still running the old version: ${reason.trim()}`);
+  console.log('  `holdfast status` names the remedy for a member that is down or cannot write');
   console.log(`  ${byHand}`);
   return true;
 }

@@ -134,7 +134,7 @@ function missingOther(status: StatusDocument, name: string): Obstacle | null {
   if (missing !== undefined) {
     return obstacle(
       `${missing.name} does not answer, and ${name} is needed`,
-      'restore that member first',
+      `start its agent, or run \`holdfast member remove ${missing.name}\` if it will not return`,
     );
   }
   const drained = others.find(({ draining }) => draining);
@@ -150,7 +150,9 @@ function missingOther(status: StatusDocument, name: string): Obstacle | null {
     const why = `the API server of ${down.name} is ${down.state} for ${frontend}`;
     return obstacle(
       `${why}, and that of ${name} is needed`,
-      'see `holdfast status` for the reason',
+      down.state === 'draining'
+        ? `end that first: \`holdfast backend undrain ${down.name}\``
+        : 'see `holdfast status` for the reason',
     );
   }
   return null;

@@ -1,7 +1,8 @@
 /**
  * Lets many agents restart at once without resetting a connection. The leader allows one handover
  * at a time, and makes a member wait while another one that it depends on is down. Turns are advice
- * that the leader keeps in memory: who may hold a VIP does not depend on them.
+ * that the leader keeps in memory: who may hold a VIP does not depend on them. Unless the cluster
+ * cannot spare the member, every wait must end by itself or name the command that ends it.
  */
 
 import type { Millis, NodeId } from '../../raft/types.ts';
@@ -11,12 +12,14 @@ import { recentOwners } from '../state/former-owners.ts';
 import { votes } from '../state/roles.ts';
 import { type Allocation, isEligible, noServices } from '../state/services.ts';
 import type { ClusterState, Member } from '../state/state.ts';
-import { allVips, type Host } from './placement.ts';
+import { allVips, type Host, responderFailed } from './placement.ts';
 
 /** A member that has not stopped by then loses its turn. */
 export const TURN_MS: Millis = 10_000;
 /** A member gets one turn in this time, so that it cannot keep the others waiting. */
 const TURN_EVERY_MS: Millis = 2 * TURN_MS;
+/** A member that has been silent, or unable to take VIPs, for less than this is expected back. */
+export const RESTARTS_WITHIN_MS: Millis = 30_000;
 
 export interface TurnFacts {
   readonly state: Pick<ClusterState, 'members' | 'services'>;
@@ -36,6 +39,9 @@ export class StopTurns {
   #turn: { readonly member: Member; readonly untilMs: Millis } | null = null;
   /** When the recent turns began, by member. */
   readonly #startedAt = new Map<NodeId, Millis>();
+  /** Since when each request has found a member running, but unable to take VIPs. */
+  readonly #unreadySince = new Map<NodeId, Millis>();
+  #askedAt = Number.NEGATIVE_INFINITY;
 
   hasTurn(id: NodeId, nowMs: Millis): boolean {
     return this.#turn?.member.id === id && nowMs < this.#turn.untilMs;
@@ -44,10 +50,11 @@ export class StopTurns {
   /** Why the member must wait; null if it would get the turn. */
   refusal(member: Member, facts: TurnFacts): string | null {
     const { nowMs } = facts;
-    if (this.hasTurn(member.id, nowMs)) return obstacle(member, facts);
-    return (
-      this.#otherTurn(member, facts) ?? this.#recentTurn(member, nowMs) ?? obstacle(member, facts)
-    );
+    this.#noteUnready(facts);
+    const queued = this.hasTurn(member.id, nowMs)
+      ? null
+      : (this.#otherTurn(member, facts) ?? this.#recentTurn(member, nowMs));
+    return queued ?? obstacle(member, facts, (id) => this.#isExpected(id, facts));
   }
 
   request(member: Member, facts: TurnFacts): Verdict {
@@ -59,6 +66,23 @@ export class StopTurns {
       this.#startedAt.set(member.id, nowMs);
     }
     return { ok: true, reason: `no handover needs ${member.name}` };
+  }
+
+  #noteUnready(facts: TurnFacts): void {
+    const { nowMs } = facts;
+    // Since then, a member may have recovered and restarted.
+    if (nowMs - this.#askedAt > RESTARTS_WITHIN_MS) this.#unreadySince.clear();
+    this.#askedAt = nowMs;
+    for (const member of facts.state.members) {
+      if (!isUnready(member, facts)) this.#unreadySince.delete(member.id);
+      else if (!this.#unreadySince.has(member.id)) this.#unreadySince.set(member.id, nowMs);
+    }
+  }
+
+  /** Waiting does not bring back a member that is switched off, or has a lasting fault. */
+  #isExpected(id: NodeId, { hosts, isLost, nowMs }: TurnFacts): boolean {
+    if (isLost(id) || hosts?.get(id)?.refuses.has(responderFailed)) return false;
+    return nowMs - (this.#unreadySince.get(id) ?? nowMs) < RESTARTS_WITHIN_MS;
   }
 
   #recentTurn({ id, name }: Member, nowMs: Millis): string | null {
@@ -92,21 +116,32 @@ function hasLeft({ id, draining }: Member, { hosts, unreachableIds }: TurnFacts)
   return unreachableIds.has(id) || (!draining && hosts?.get(id)?.refuses.has(allVips) === true);
 }
 
-function obstacle(member: Member, facts: TurnFacts): string | null {
+/** Whether the member answers, but takes no VIPs: it starts or stops, or its disk hangs. */
+function isUnready(member: Member, facts: TurnFacts): boolean {
+  if (facts.hosts === null || facts.unreachableIds.has(member.id)) return false;
+  const host = facts.hosts.get(member.id);
+  return host === undefined || host.stability === 'unconfirmed' || hasLeft(member, facts);
+}
+
+function obstacle(
+  member: Member,
+  facts: TurnFacts,
+  isExpected: (id: NodeId) => boolean,
+): string | null {
   const { state, hosts, nowWallMs } = facts;
   const services = state.services ?? noServices;
   const others = state.members.filter(({ id }) => id !== member.id);
   const absent = others.filter((other) => hasLeft(other, facts));
-  const missingVote = votes(member) ? voteObstacle(member, absent, facts) : null;
+  const returning = absent.filter(({ id }) => isExpected(id));
+  const missingVote = votes(member) ? voteObstacle(member, returning, facts) : null;
   if (missingVote !== null) return missingVote;
   if (services.allocations.size === 0) return null;
   if (hosts === null) return 'the leader is not ready';
 
   const absentIds = new Set(absent.map(({ id }) => id));
   const { nodeIds } = services;
-  // Waiting would not bring back a member that is switched off.
   const candidates = others
-    .filter(({ id }) => !facts.isLost(id))
+    .filter(({ id }) => isExpected(id))
     .filter(
       ({ id, draining, joinsAs }) =>
         !draining && joinsAs !== 'witness' && (nodeIds.length === 0 || nodeIds.includes(id)),
@@ -121,18 +156,26 @@ function obstacle(member: Member, facts: TurnFacts): string | null {
     const [latest] = formerIds.flatMap((former) => eligible.filter(({ id }) => id === former));
     const successors = latest === undefined ? eligible : [latest];
     const [first] = successors;
-    if (first && successors.every(({ id }) => absentIds.has(id) || isStarting(hosts.get(id), vip)))
-      return `${first.name} cannot take ${address} over yet`;
+    const isAway = ({ id }: Member): boolean => absentIds.has(id) || isStarting(hosts.get(id), vip);
+    if (first === undefined || !successors.every(isAway)) continue;
+    // It lasts while that member's agent keeps restarting.
+    const remedy = `if that lasts, run \`holdfast member drain ${first.name}\``;
+    return `${first.name} cannot take ${address} over yet; ${remedy}`;
   }
   return null;
 }
 
 /** A voter that the cluster needs even while all others are well has nothing to wait for. */
-function voteObstacle(member: Member, absent: readonly Member[], facts: TurnFacts): string | null {
-  const restarting = absent.find((other) => votes(other) && !facts.isLost(other.id));
+function voteObstacle(
+  member: Member,
+  returning: readonly Member[],
+  facts: TurnFacts,
+): string | null {
+  const restarting = returning.find(votes);
   if (restarting !== undefined) return `the voter ${restarting.name} is down`;
   const { spareVotes, holders, absences } = survival(facts.voters, member.id);
-  return spareVotes < 0 || holders === 0 ? (absences[0] ?? null) : null;
+  const mayHold = facts.voters.some((it) => it.id === member.id && (it.canHold || it.isExcused));
+  return spareVotes < 0 || (holders === 0 && mayHold) ? (absences[0] ?? null) : null;
 }
 
 /** A lasting fault does not count, because waiting would not help. */

@@ -7,7 +7,7 @@ import { defined } from '../../base/assert.ts';
 import { type Millis, within } from '../../base/clock.ts';
 import { errorCode } from '../../base/errors.ts';
 import type { NodeId } from '../../raft/types.ts';
-import { type TurnFacts, unreachableIdsOf } from '../grants/stop-turns.ts';
+import { RESTARTS_WITHIN_MS, type TurnFacts, unreachableIdsOf } from '../grants/stop-turns.ts';
 import { memberNamed } from '../membership/changes.ts';
 import {
   ackedReports,
@@ -26,8 +26,6 @@ import { leaderElsewhere, requireKnowingLeader, requireLeader, stateOf } from '.
 
 const WRITE_WITHIN_MS: Millis = 2_000;
 const REPLY_WITHIN_MS: Millis = 4_000;
-/** A voter that fell silent more recently than this is expected back. */
-const RESTARTS_WITHIN_MS: Millis = 30_000;
 
 export async function canStop(ports: ControlPorts, name: string | null): Promise<Verdict> {
   const leader = await leaderElsewhere(ports);
@@ -117,13 +115,15 @@ async function ask(ports: ControlPorts, id: NodeId, hasTurn: boolean): Promise<V
 function turnFacts({ node, clock, grantor }: ControlPorts, voters: readonly Voter[]): TurnFacts {
   const view = node.view();
   const { peers } = node.raftStatus();
+  // A member that this leader has never heard may be the former leader, which is restarting.
+  const termMs = view.atMs - view.lease.leaderlessSince;
   return {
     state: view.state,
     voters,
     hosts: grantor?.hosts(view) ?? null,
     unreachableIds: unreachableIdsOf(peers),
     isLost: (id) =>
-      peers.some((it) => it.id === id && (it.lastAckMs ?? Infinity) >= RESTARTS_WITHIN_MS),
+      peers.some((it) => it.id === id && (it.lastAckMs ?? termMs) >= RESTARTS_WITHIN_MS),
     isStopping: (id) => grantor?.isStopping(id) === true,
     nowMs: view.atMs,
     nowWallMs: clock.wallNow(),

@@ -61,7 +61,9 @@ function faultOf({ name }: Member, report: VoterReport): string | null {
 }
 
 function excuseOf(member: Member, report: VoterReport, state: ClusterState): string | null {
-  if (isInMaintenance(member, state)) return `${member.name} is in maintenance`;
+  if (isInMaintenance(member, state)) {
+    return `${member.name} is in maintenance until \`holdfast maintain ${member.name} --end\``;
+  }
   return report !== null && hasCode(report, 'stopping') ? `${member.name} is about to stop` : null;
 }
 

@@ -37,9 +37,16 @@ export class SpreadCluster {
     this.workers = base.lab.hosts.slice(1);
   }
 
-  /** @param lab has four hosts and IPv6 */
-  static async form(lab: Lab, poolFlags: readonly string[] = []): Promise<SpreadCluster> {
-    const base = await ProxiedCluster.form(lab);
+  /**
+   * @param lab has four hosts and IPv6
+   * @param role of n2 and n3
+   */
+  static async form(
+    lab: Lab,
+    poolFlags: readonly string[] = [],
+    role?: 'speaker' | 'voter',
+  ): Promise<SpreadCluster> {
+    const base = await ProxiedCluster.form(lab, role);
     const [n1, n4] = [lab.host('n1'), lab.host('n4')];
     const line = await n1.must('token create --role speaker --print-join-command'.split(' '));
     const join = defined(/holdfast (join .*)/.exec(line)?.[1], 'a join command');

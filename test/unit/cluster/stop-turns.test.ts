@@ -3,8 +3,13 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { defined } from '../../../src/base/assert.ts';
 import { intBetween, type Prng, prng } from '../../../src/base/prng.ts';
-import { allVips, type Host, place } from '../../../src/cluster/grants/placement.ts';
-import { StopTurns, TURN_MS } from '../../../src/cluster/grants/stop-turns.ts';
+import {
+  allVips,
+  type Host,
+  place,
+  responderFailed,
+} from '../../../src/cluster/grants/placement.ts';
+import { RESTARTS_WITHIN_MS, StopTurns, TURN_MS } from '../../../src/cluster/grants/stop-turns.ts';
 import type { Verdict } from '../../../src/cluster/operations.ts';
 import { recentOwners } from '../../../src/cluster/state/former-owners.ts';
 import {
@@ -25,6 +30,8 @@ class Model {
   readonly #turns = new StopTurns();
   readonly #stoppedIds = new Set<string>();
   readonly lostIds = new Set<string>();
+  /** They acknowledge heartbeats, but request no grant. */
+  readonly stuckIds = new Set<string>();
   services: ServiceState;
   nowMs = 0;
   #index = 0;
@@ -46,10 +53,11 @@ class Model {
 
   request(id: string): Verdict {
     const { members, hosts, nowMs } = this;
-    const unreachableIds = new Set(members.map((it) => it.id).filter((it) => !hosts.has(it)));
+    const isSilent = (it: string): boolean => !hosts.has(it) && !this.stuckIds.has(it);
+    const unreachableIds = new Set(members.map((it) => it.id).filter(isSilent));
     const isStopping = (it: string): boolean => this.#stoppedIds.has(it);
     const voters = members.slice(0, VOTERS).map(({ id, name }) => {
-      const absence = hosts.has(id) ? null : `${name} does not answer`;
+      const absence = isSilent(id) ? `${name} does not answer` : null;
       return { id, name, absence, isExcused: false, canHold: true };
     });
     const isLost = (it: string): boolean => this.lostIds.has(it);
@@ -198,7 +206,10 @@ test('the last node with an endpoint waits until another one forwards', () => {
   assert.ok(new Model(5, 1, ['n3']).request('n3').ok);
   const model = new Model(5, 1, ['n3', 'n4']);
   model.stop('n4');
-  assert.equal(model.request('n3').reason, 'n4 cannot take fd00::1 over yet');
+  assert.equal(
+    model.request('n3').reason,
+    'n4 cannot take fd00::1 over yet; if that lasts, run `holdfast member drain n4`',
+  );
   model.hosts.set('n4', { ...ready, fault: 'proxy-not-synced' });
   assert.ok(!model.request('n3').ok);
   model.hosts.set('n4', ready);
@@ -218,7 +229,51 @@ test('a member does not wait for a former holder that has been switched off', ()
   model.stop('n3');
   const [[address = ''] = []] = model.services.formerOwners ?? [];
   const { owner } = defined(model.services.assignments.get(address), 'the moved VIP');
-  assert.equal(model.request(owner).reason, `n3 cannot take ${address} over yet`);
+  assert.match(model.request(owner).reason, /^n3 cannot take/);
   model.lostIds.add('n3');
   assert.equal(model.request(owner).ok, true);
+});
+
+/** The voter n2 has left its VIP to n0, the only other member with an endpoint. */
+function afterHandover(): Model {
+  const model = new Model(3, 2, ['n0', 'n2']);
+  model.stop('n2');
+  return model;
+}
+
+function waitedMs(model: Model, id: string): number {
+  const askedAt = model.nowMs;
+  while (!model.request(id).ok) {
+    model.nowMs += TICK_MS;
+    assert.ok(model.nowMs - askedAt < 60_000, '`maintain` has given up');
+  }
+  return model.nowMs - askedAt;
+}
+
+const lastingFaults: readonly (readonly [fault: string, Host | null, waitMs: number])[] = [
+  ['has a failed responder', { ...ready, refuses: new Set([allVips, responderFailed]) }, 0],
+  ['refuses all VIPs', { ...ready, refuses: new Set([allVips]) }, RESTARTS_WITHIN_MS],
+  ['stays unconfirmed', { ...ready, stability: 'unconfirmed' }, RESTARTS_WITHIN_MS],
+  ['requests no grant', null, RESTARTS_WITHIN_MS],
+];
+for (const [fault, host, waitMs] of lastingFaults) {
+  test(`the wait ends for a running member that ${fault}`, () => {
+    const model = afterHandover();
+    if (host === null) model.stuckIds.add('n2');
+    else model.hosts.set('n2', host);
+    assert.equal(waitedMs(model, 'n0'), waitMs);
+  });
+}
+
+test('each start of a member is waited for, whether or not a request saw it ready', () => {
+  for (const isSeenReady of [true, false]) {
+    const model = afterHandover();
+    model.stuckIds.add('n2');
+    assert.equal(model.request('n0').ok, false);
+    model.start('n2');
+    if (isSeenReady) model.request('n1');
+    model.nowMs += isSeenReady ? TURN_MS : 3_600_000;
+    model.hosts.delete('n2');
+    assert.equal(waitedMs(model, 'n0'), RESTARTS_WITHIN_MS);
+  }
 });
