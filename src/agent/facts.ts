@@ -4,6 +4,7 @@ import type { Clock, Millis } from '../base/clock.ts';
 import { inSlices, mapping } from '../base/slices.ts';
 import type { Detection } from '../cluster/findings/finding.ts';
 import type { ClusterNode } from '../cluster/node/node.ts';
+import { unbalancedNames } from '../cluster/spec/frontend-options.ts';
 import { unleasedVips } from '../cluster/state/lan.ts';
 import { memberById } from '../cluster/state/state.ts';
 import { vipsWithServices } from '../cluster/state/vip-services.ts';
@@ -198,6 +199,7 @@ export function httpFacts(from: FactSources, frontends?: LocalFacts['frontends']
   }));
   const ecmp = new Set(view.state.spec.vips.flatMap((each) => (each.ecmp ? each.address : [])));
   const lb = from.lb.counters();
+  const unbalanced = unbalancedNames(view.state.spec);
   const members: Record<string, number> = { voter: 0, learner: 0, witness: 0 };
   for (const { role } of view.state.members) members[role] = (members[role] ?? 0) + 1;
   const backends = new Map(local.frontends.map((frontend) => [frontend.name, frontend.backends]));
@@ -255,6 +257,7 @@ export function httpFacts(from: FactSources, frontends?: LocalFacts['frontends']
     repairs: vip.repairs,
     frontends: lb.frontends.map((frontend) => ({
       ...frontend,
+      isUnbalanced: unbalanced.has(frontend.name),
       backends: backends.get(frontend.name) ?? [],
     })),
     proxyWorkerRestarts: lb.workerRestarts,

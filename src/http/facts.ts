@@ -127,6 +127,8 @@ export interface VipFacts {
 
 export interface FrontendFacts {
   readonly name: string;
+  /** It has `dataPath: none`, and so needs no backend. */
+  readonly isUnbalanced?: boolean;
   readonly clients: number;
   readonly accepted: number;
   readonly unserved: number;

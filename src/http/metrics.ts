@@ -60,7 +60,7 @@ export const METRICS: readonly Metric[] = [
   },
   optional(
     'spare_voters',
-    'How many more voters can fail before quorum is lost; leader only',
+    'How many more voters can fail before the quorum or the VIP is lost; leader only',
     ({ spareVoters }) => spareVoters,
   ),
   optional('services', 'Services that have an address', ({ services }) => services?.count ?? null),
@@ -271,8 +271,11 @@ export const METRICS: readonly Metric[] = [
     'Whether the cluster is waiting for its first healthy API server',
     ({ awaitsFirstServer }) => awaitsFirstServer,
   ),
-  perFrontend('frontend_up', 'Whether any backend serves its clients', ({ backends }) =>
-    Number(backends.some(({ state }) => state === 'up' || state === 'degraded')),
+  perFrontend(
+    'frontend_up',
+    'Whether any backend serves its clients; always 1 with `dataPath: none`',
+    ({ backends, isUnbalanced }) =>
+      Number(isUnbalanced || backends.some(({ state }) => state === 'up' || state === 'degraded')),
   ),
   perFrontend('frontend_clients', 'Clients connected now', ({ clients }) => clients),
   perFrontend('frontend_accepted_total', 'Clients accepted', ({ accepted }) => accepted),

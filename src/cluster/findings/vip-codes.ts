@@ -76,7 +76,10 @@ export const vipCodes = {
     meaning:
       'A VIP has no frontend, but a voter listens on port 6443. ' +
       'Only `advice` if another VIP serves the API.',
-    remedy: anywhere('add one with `holdfast frontend add`'),
+    remedy: anywhere(
+      'add one with `holdfast frontend add`, ' +
+        'with `--data-path none` if your own load balancer listens on that port',
+    ),
   },
   'first-api-server': {
     severity: 'advice',

@@ -1,7 +1,7 @@
 /** Validation of PROXY protocol, source allow-lists, backup servers and the check port. */
 import { ipFamily } from '../../base/ip.ts';
 import type { FrontendDraft } from './schema.ts';
-import type { FrontendSpec, HealthCheckSpec } from './spec.ts';
+import type { FrontendSpec, HealthCheckSpec, Spec } from './spec.ts';
 
 const MAX_ALLOWED_SOURCES_IN_TOTAL = 4_096;
 
@@ -96,4 +96,9 @@ export function ignoredWeights(frontends: readonly FrontendSpec[]): string[] {
         'set `scheduler: weighted` with `holdfast apply`',
     ];
   });
+}
+
+/** The frontends with `dataPath: none`, whose backends are neither checked nor used. */
+export function unbalancedNames({ frontends }: Spec): ReadonlySet<string> {
+  return new Set(frontends.flatMap(({ name, dataPath }) => (dataPath === 'none' ? name : [])));
 }

@@ -4,6 +4,8 @@ import { abridged } from '../../base/words.ts';
 import { startsWithKubernetes } from '../distributions.ts';
 import type { Detection } from '../findings/finding.ts';
 import { isKubernetesApi } from '../spec/defaults.ts';
+import { unbalancedNames } from '../spec/frontend-options.ts';
+import type { Spec } from '../spec/spec.ts';
 import type { LocalBackend, LocalFacts, LocalFrontend } from './local-facts.ts';
 import { endpointOf } from './words.ts';
 
@@ -15,10 +17,11 @@ function judged({ frontends, awaitsFirstServer }: LocalFacts): readonly LocalFro
   return frontends.filter((it) => !(awaitsFirstServer === true && startsWithKubernetes(it)));
 }
 
-export function backendFaults(local: LocalFacts): Detection[] {
+export function backendFaults(local: LocalFacts, spec: Spec): Detection[] {
+  const unbalanced = unbalancedNames(spec);
   return [
     ...local.frontends
-      .filter(({ backends }) => backends.length === 0)
+      .filter(({ name, backends }) => backends.length === 0 && !unbalanced.has(name))
       .map(
         ({ name }): Detection => ({
           code: 'no-backend',

@@ -105,7 +105,7 @@ function detect(
     ...(view.quorum ? [] : [noQuorum(facts, members, areServicesDown)]),
     ...lanFaults(view.state),
     ...unreachableMembers(undiverged),
-    ...backendFaults(local),
+    ...backendFaults(local, view.state.spec),
     ...dataPathFaults(local, local.frontends),
     ...healthCheckFaults(local),
     ...ownFaults(facts),

@@ -44,7 +44,9 @@ export class BareVips {
         message:
           `no frontend serves ${abridged(vips)}, ` +
           "so API clients there reach only the holder's own server",
-        remedy: `run \`${frontendCommands(spec, [first])[0]}\``,
+        remedy:
+          `run \`${frontendCommands(spec, [first])[0]}\`, ` +
+          'with `--data-path none` if your own load balancer listens on that port',
       },
     ];
   }

@@ -6,11 +6,16 @@ import type { Child } from './children.ts';
 import type { Host } from './host.ts';
 
 /** Checks each API server as Holdfast does by default, and tries another one where one refuses. */
-export function startHaproxy(servers: readonly Host[], host: Host, port: number): Child {
+export function startHaproxy(
+  servers: readonly Host[],
+  host: Host,
+  port: number,
+  serverPort = apiServerPort,
+): Child {
   const file = join(host.directory, 'haproxy.cfg');
   const lines = servers.map(
     ({ name, address }) =>
-      `  server ${name} ${address}:${apiServerPort} check check-ssl verify none inter 1s\n`,
+      `  server ${name} ${address}:${serverPort} check check-ssl verify none inter 1s\n`,
   );
   writeFileSync(
     file,
