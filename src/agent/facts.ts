@@ -31,6 +31,7 @@ import type { ProxyWatch } from '../services/holder/proxy-watch.ts';
 import type { ServiceVips } from '../services/holder/service-vips.ts';
 import type { PlacedVip } from '../vip/agent/placement.ts';
 import type { VipController } from '../vip/controller.ts';
+import type { AnnouncementCounts } from '../vip/ports.ts';
 
 /** The backstop behind the fences: an address expires unless the agent refreshes it. */
 const ADDRESS_LIFETIME = 'lifetime';
@@ -52,6 +53,7 @@ export interface FactSources {
   readonly returnPath?: NonNullable<LocalFacts['serviceVips']>['returnPath'];
   readonly proxyWatch?: Pick<ProxyWatch, 'report'>;
   readonly bgpSessions?: () => readonly BgpSessionStatus[];
+  readonly announcements: Readonly<AnnouncementCounts>;
   readonly lb: LbController;
   readonly fence: HostFence;
   readonly standby: Pick<StandbyThread, 'connectedPeers' | 'renewals'>;
@@ -250,8 +252,8 @@ export function httpFacts(from: FactSources, frontends?: LocalFacts['frontends']
       droppedFrames: from.fence.drops(),
       installed: from.fence.installed(),
     },
-    announcements: vip.announcementsSent,
-    announcementsFailed: vip.announcementsFailed,
+    announcements: from.announcements.sent,
+    announcementsFailed: from.announcements.failed,
     conflicts: from.conflicts(),
     isContested: from.isContested(),
     repairs: vip.repairs,

@@ -63,16 +63,9 @@ export class NeighborAnnouncer implements VipAnnouncer {
   /** By VIP and form, so that a frame which waits for the budget stands for later ones. */
   readonly #unsent = new Map<string, Unsent>();
   #timer: Timer | null = null;
-  #sent = 0;
-  #failed = 0;
 
   constructor(deps: NeighborAnnouncerDeps) {
     this.#deps = deps;
-  }
-
-  /** Frames that were sent, and frames that the kernel refused. */
-  get counters(): { readonly sent: number; readonly failed: number } {
-    return { sent: this.#sent, failed: this.#failed };
   }
 
   /** Announces newly claimed VIPs at once, and schedules the repetitions. */
@@ -200,13 +193,10 @@ export class NeighborAnnouncer implements VipAnnouncer {
   }
 
   #sendFrame(vip: VipPlacement, frame: Uint8Array): void {
-    const { ok, error } = this.#deps.link.send(vip.interface, frame);
-    if (ok) {
-      this.#sent++;
-      return;
-    }
-    this.#failed++;
-    this.#deps.log.debug('vip.announcement-failed', { ...vip, reason: error });
+    const { link, log } = this.#deps;
+    const { ok, error } = link.send(vip.interface, frame);
+    if (link.announcements !== undefined) link.announcements[ok ? 'sent' : 'failed']++;
+    if (!ok) log.debug('vip.announcement-failed', { ...vip, reason: error });
   }
 
   #cancel(): void {

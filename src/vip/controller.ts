@@ -18,8 +18,7 @@ import { changedAddresses, samePlacements } from './plan.ts';
 import type { VipDesired, VipTransition, VipView } from './ports.ts';
 import { type VipControllerDeps, VipReconciler } from './reconciler.ts';
 
-export type VipCounters = HeldVips['counters'] &
-  Record<'announcementsSent' | 'announcementsFailed', number>;
+export type VipCounters = HeldVips['counters'];
 
 export class VipController {
   readonly #deps: VipControllerDeps;
@@ -147,8 +146,7 @@ export class VipController {
   }
 
   counters(): Readonly<VipCounters> {
-    const { sent, failed } = this.#held.neighbors.counters;
-    return { ...this.#held.counters, announcementsSent: sent, announcementsFailed: failed };
+    return { ...this.#held.counters };
   }
 
   /** Calls `listener` after each claim and each withdrawal. */

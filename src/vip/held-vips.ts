@@ -37,7 +37,6 @@ interface HeldVip {
 
 export class HeldVips {
   readonly reports: Reports;
-  readonly neighbors: NeighborAnnouncer;
   readonly announcer: VipAnnouncer;
   readonly listeners: ((transition: VipTransition) => void)[] = [];
   readonly counters = {
@@ -71,8 +70,8 @@ export class HeldVips {
       return false;
     };
     const { clock, link, table, log } = deps;
-    this.neighbors = new NeighborAnnouncer({ clock, link, table, log, mayAnnounce });
-    this.announcer = deps.announcer?.(this.neighbors, mayAnnounce) ?? this.neighbors;
+    const neighbors = new NeighborAnnouncer({ clock, link, table, log, mayAnnounce });
+    this.announcer = deps.announcer?.(neighbors, mayAnnounce) ?? neighbors;
   }
 
   get byAddress(): ReadonlyMap<string, HeldVip> {

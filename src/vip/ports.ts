@@ -182,8 +182,16 @@ export type AnnouncerFactory = (
 /** How long an ARP or NDP packet can wait, from least to most. See docs/design/link.md. */
 export type Urgency = 'claim' | 'defense' | 'failover' | 'check' | 'repeat';
 
+/** Announcement frames that were sent, and those that the kernel refused. */
+export interface AnnouncementCounts {
+  sent: number;
+  failed: number;
+}
+
 /** Raw frames on the VIP's links. */
 export interface AnnounceLink {
+  /** Shared by all announcers that use this link, so that it outlasts each of them. */
+  readonly announcements?: AnnouncementCounts;
   /** Sends one frame. Errors of a disappearing link are returned, not thrown. */
   send(interfaceName: string, frame: Uint8Array): { readonly ok: boolean; readonly error?: string };
   /**

@@ -51,6 +51,7 @@ export function assemble(deps: AgentDeps): Components {
   const equipment = equip(log);
   c.guards = new Guards({ ...equipment, watchdogMs, unfenced: () => c.vips.vip.unfenced() });
   admitRelayed(c, formerRelay());
+  c.announcements = { sent: 0, failed: 0 };
   const link = wireLink(c);
   c.routing = wireRouting(c);
   c.member = wireMember(c, link);

@@ -43,6 +43,7 @@ import type { ServiceProbes } from '../../services/probe/service-probes.ts';
 import type { openLogStorage } from '../../storage/log-storage.ts';
 import type { LocalVips } from '../../vip/agent/local-vips.ts';
 import type { Reachability } from '../../vip/agent/reachability.ts';
+import type { AnnouncementCounts } from '../../vip/ports.ts';
 import type { ClusterMember } from '../cluster-member.ts';
 import type { FactSources } from '../facts.ts';
 import type { Guards } from '../guards.ts';
@@ -98,6 +99,7 @@ export interface Components {
   readonly copies: Copies;
   readonly guards: Guards;
   readonly nft: NftMonitor;
+  readonly announcements: AnnouncementCounts;
   readonly hostReports: HostReports;
   readonly duplicateWatch: DuplicateWatch;
   readonly unreachableMembers: UnreachableMembers;

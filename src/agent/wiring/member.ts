@@ -54,7 +54,7 @@ export function wireLink(c: Components): AnnounceLink {
     const ipv6 = all.filter(({ address }) => address.includes(':')).length;
     return [all.length - ipv6, ipv6];
   };
-  return pacedLink({
+  const link = pacedLink({
     clock,
     wire: createPacketLink(clock, probeCodec),
     limit: config.arpRateLimit,
@@ -65,6 +65,7 @@ export function wireLink(c: Components): AnnounceLink {
       return known[isIpv6 ? 1 : 0];
     },
   });
+  return { ...link, announcements: c.announcements };
 }
 
 export function wireMember(c: Components, link: AnnounceLink): ClusterMember {

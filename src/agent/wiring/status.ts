@@ -45,6 +45,7 @@ export function wireSources(c: Components): FactSources {
     isStarting: () => c.startedAt === null || clock.now() < c.startedAt + STARTING_MS,
     reports: c.hostReports,
     standby: c.standby,
+    announcements: c.announcements,
     vip: c.vips,
     lb: c.lb,
     fence: c.guards.fence,

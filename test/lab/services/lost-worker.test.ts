@@ -1,6 +1,7 @@
 /** Maintenance of the voter that has taken over a switched-off worker's Service VIPs. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { metric, metricsOf } from '../harness/endpoints.ts';
 import { createLab } from '../harness/lab.ts';
 import { Sampler } from '../harness/sampler.ts';
 import { SpreadCluster } from '../harness/spread-cluster.ts';
@@ -17,6 +18,8 @@ test('a worker that is switched off blocks neither `maintain` nor a turn to stop
   await cluster.expose('web', vips);
   const sampler = await Sampler.start(lab.client);
   await sampler.untilNodes(vips, worker.name);
+  const announced = metric(await metricsOf(worker), 'holdfast_arp_announcements_total') ?? 0;
+  assert.ok(announced >= vips.length, 'the announcements of Service VIPs are counted');
   await voter.must(['member', 'undrain', voter.name]);
 
   // An orderly shutdown, which makes the worker the former holder to which the VIPs should return.
