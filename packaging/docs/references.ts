@@ -94,7 +94,7 @@ function alertReference(): string {
       alert,
       labels.severity,
       wait,
-      summary.replaceAll(placeholder, (_, name: string) => name.toUpperCase()),
+      summary.replaceAll(placeholder, (_, name: string) => `\`<${name}>\``),
     ]);
   return table(['Alert', 'Severity', 'After', 'Summary'], rows);
 }
