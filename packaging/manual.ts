@@ -27,14 +27,15 @@ export function manualPage(
   return [
     `.TH HOLDFAST 8 "${about.date}" "Holdfast ${about.version}"`,
     '.SH NAME',
-    'holdfast \\- virtual IP and load balancer for bare\\-metal Kubernetes control planes',
+    'holdfast \\- virtual IP and load balancer for bare\\-metal Kubernetes',
     '.SH SYNOPSIS',
     '.B holdfast',
     '.I command',
     '.RI [ options ]',
     '.SH DESCRIPTION',
     text(
-      'One daemon runs on each control-plane host, under systemd. The daemons elect a leader,\n' +
+      'Holdfast serves the control plane and Services of type LoadBalancer.\n' +
+        'One daemon runs on each control-plane host, under systemd. The daemons elect a leader,\n' +
         'which holds a virtual IP address and balances its TCP connections over the API\n' +
         'servers. A lease in the kernel prevents a second holder, provided that clock rates are\n' +
         'accurate to 1%. The manual lists exceptions, such as a paused virtual machine.',

@@ -53,7 +53,8 @@ Installed-Size: ${kilobytes}
 Depends: libc6 (>= 2.28), libstdc++6, nftables
 Section: admin
 Priority: optional
-Description: virtual IP and load balancer for bare-metal Kubernetes control planes
+Description: virtual IP and load balancer for bare-metal Kubernetes
+ Holdfast serves the control plane and Services of type LoadBalancer.
  One daemon runs on each control-plane host, under systemd. The daemons elect a
  leader, which holds a virtual IP address and balances its TCP connections over
  the API servers. A lease in the kernel prevents a second holder, provided that

@@ -8,12 +8,13 @@
 Name: holdfast
 Version: %{release_version}
 Release: 1
-Summary: Virtual IP and load balancer for bare-metal Kubernetes control planes
+Summary: Virtual IP and load balancer for bare-metal Kubernetes
 License: Apache-2.0
 Requires: nftables
 AutoReqProv: no
 
 %description
+Holdfast serves the control plane and Services of type LoadBalancer.
 One daemon runs on each control-plane host, under systemd. The daemons elect a leader, which holds a
 virtual IP address and balances its TCP connections over the API servers. A lease in the kernel
 prevents a second holder, provided that clock rates are accurate to 1%%. The manual lists
