@@ -9,6 +9,7 @@ const MAX_CHARS = 120;
 export function failureText(details: string): string {
   const last = /Last error: (?:Error: )?(.*)$/s.exec(details)?.[1] ?? details;
   return last
+    .replace(/\. Resolution note:\s*$/, '')
     .replace(/ \(\d{4}-\d{2}-\d{2}T[^)]*\)$/, '')
     .trim()
     .slice(0, MAX_CHARS);

@@ -25,6 +25,9 @@ test('failureText() keeps only the cause', () => {
     at,
   );
   assert.equal(failureText(`No connection established. Last error: Error: ${at}`), at);
+  for (const end of ['. Resolution note: ', ` ${time}. Resolution note:`]) {
+    assert.equal(failureText(`No connection established. Last error: ${at}${end}`), at);
+  }
   assert.equal(failureText('foreign-ca'), 'foreign-ca');
   assert.equal(failureText('x'.repeat(500)).length, 120);
 });
