@@ -1,6 +1,10 @@
 /**
  * An application behind Traefik, with CoreDNS and a backend, survives the loss of any node with the
  * chart's defaults. Each test leaves its timeline and all pods' logs in .cache/application.
+ *
+ * Once the rules exist and the VIPs have moved, no request may fail, except one on each connection
+ * that Traefik already had to a dead pod. No open connection may be left hanging after a power loss
+ * or a hard reboot, and a partition of 15 s must not reset any.
  */
 import assert from 'node:assert/strict';
 import { after, before, type TestContext, test } from 'node:test';

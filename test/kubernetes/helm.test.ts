@@ -1,4 +1,7 @@
-/** The Helm chart on a real kubeadm cluster, as docs/guides/helm.md describes it. */
+/**
+ * The Helm chart on a real kubeadm cluster, as docs/guides/helm.md describes it. The cluster has
+ * one API server. Two workers get the control-plane label, so that three voters form.
+ */
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { dayTwo } from './helm-day-two.ts';
