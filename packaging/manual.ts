@@ -63,7 +63,7 @@ export function manualPage(
 }
 
 function section({ path, description, options }: CommandWords): readonly string[] {
-  const examples = path.includes(' ') ? [] : examplesOf(path);
+  const examples = examplesOf(path);
   return [
     `.SS ${text(path)}`,
     `${text(description.charAt(0).toUpperCase() + description.slice(1))}.`,

@@ -25,7 +25,11 @@ export function withControllerFlags(command: Command): Command {
     .option('--no-avoid-dead-nodes', 'let new connections go to the pods of a dead node')
     .option('--mark-dead-pods', 'mark the pods on a dead node as not ready; needs pods/status')
     .option('--hold-drain', 'make the drain of a control-plane Node wait until the VIP is safe')
-    .option('--hold-drain-image <image>', 'for its idle pods', pauseImage);
+    .option(
+      '--hold-drain-image <image>',
+      'image of the pods that --hold-drain creates',
+      pauseImage,
+    );
 }
 
 /** Each in both forms and without a default, so that an absent flag changes nothing. */
@@ -42,7 +46,7 @@ export function withChangeFlags(command: Command): Command {
     .option('--no-mark-dead-pods', 'leave that to Kubernetes')
     .option('--hold-drain', 'make the drain of a control-plane Node wait until the VIP is safe')
     .option('--no-hold-drain', 'let it proceed')
-    .option('--hold-drain-image <image>', 'for its idle pods');
+    .option('--hold-drain-image <image>', 'image of the pods that --hold-drain creates');
 }
 
 /** The inverse of {@link controllerOptions}. */

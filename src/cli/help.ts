@@ -150,9 +150,10 @@ const helpOf: Readonly<Record<string, Help>> = {
   },
 };
 
-/** Command lines that show what the command `name` is for. */
-export function examplesOf(name: string): readonly string[] {
-  return helpOf[name]?.examples ?? [];
+/** Command lines that show what a command is for, such as `pool` or `pool add`. */
+export function examplesOf(path: string): readonly string[] {
+  const [name = ''] = path.split(' ');
+  return helpOf[name]?.examples.filter((line) => `${line} `.startsWith(`holdfast ${path} `)) ?? [];
 }
 
 /** Adds them to the commands that `program` has. */
@@ -161,9 +162,12 @@ export function addHelp(program: Command): void {
     const help = helpOf[command.name()];
     if (help === undefined) continue;
     command.helpGroup(help.task);
-    command.addHelpText(
-      'after',
-      `\nExamples:\n${help.examples.map((line) => `  ${line}\n`).join('')}`,
-    );
+    addExamples(command, command.name());
   }
+}
+
+function addExamples(command: Command, path: string): void {
+  const lines = examplesOf(path).map((line) => `  ${line}\n`);
+  if (lines.length > 0) command.addHelpText('after', `\nExamples:\n${lines.join('')}`);
+  for (const below of command.commands) addExamples(below, `${path} ${below.name()}`);
 }

@@ -35,7 +35,7 @@ import {
 import type { Conflict } from '../kubernetes/competitors.ts';
 import type { ActiveConnection } from '../kubernetes/connection.ts';
 import type { DisconnectOptions } from '../kubernetes/disconnect.ts';
-import { findKubeconfig, kubeconfigFlag } from '../kubernetes/kubeconfig.ts';
+import { findKubeconfig, kubeconfigDefault, kubeconfigFlag } from '../kubernetes/kubeconfig.ts';
 import type { SpeakerPlace } from '../kubernetes/speaker-objects.ts';
 import type { SpeakerOptions } from '../kubernetes/speakers.ts';
 import { imageRepository } from '../manifest/image.ts';
@@ -69,7 +69,11 @@ export const registerKubernetes: Register = (program, context, done) => {
   withControllerFlags(connecting)
     .option('--crds', 'install or update the AddressPool and BGPPeer definitions')
     .option('--dry-run', 'only print the ServiceAccount and its RBAC objects')
-    .option('--yes', 'connect despite another load balancer or cluster, or lost VIPs')
+    .option(
+      '--yes',
+      'connect even if another load balancer or Holdfast cluster is found, ' +
+        'or Services would lose their VIPs',
+    )
     .option('--timeout <duration>', 'how long to wait for the controller', '1m')
     .action(done((options: ConnectOptions) => connect(context, options)));
 
@@ -129,7 +133,10 @@ export const registerKubernetes: Register = (program, context, done) => {
       .command('disconnect')
       .description('stop the controller and release all Service VIPs'),
   )
-    .option('--kubeconfig <file>', 'to delete the ServiceAccount with (default: found here)')
+    .option(
+      '--kubeconfig <file>',
+      `kubeconfig for deleting the ServiceAccount ${kubeconfigDefault}`,
+    )
     .option('--keep-account', 'leave the ServiceAccount and its RBAC objects')
     .option('--yes', 'confirm the release of Service VIPs')
     .action(

@@ -6,9 +6,12 @@ import type { Context } from '../../cli-common/context.ts';
 import { UsageError } from '../../cli-common/usage.ts';
 import { distributions } from '../../cluster/distributions.ts';
 
+export const kubeconfigDefault =
+  "(default: $KUBECONFIG, the distribution's admin file, or ~/.kube/config)";
+
 export const kubeconfigFlag = [
   '--kubeconfig <file>',
-  'administrator kubeconfig, never stored (default: found here)',
+  `administrator kubeconfig, never stored ${kubeconfigDefault}`,
 ] as const;
 
 /** The host's own cluster comes before ~/.kube/config, whose context may be any cluster. */

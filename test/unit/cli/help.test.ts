@@ -27,9 +27,15 @@ for (const word of words) {
       assert.ok(path.length > 0, example);
       const help = await command([...path, '--help']);
       assert.equal(help.code, 0, example);
+      assert.ok(help.out.includes(example.trim()), `the help of ${path.join(' ')} shows it`);
       for (const flag of given.filter((each) => each.startsWith('-'))) {
         assert.match(help.out, new RegExp(`(?:^|[ ,])${flag}\\b`, 'm'), example);
       }
     }
   });
 }
+
+test("a subcommand's help shows no example of another", async () => {
+  assert.doesNotMatch((await command(['pool', 'add', '--help'])).out, /holdfast pool list/);
+  assert.doesNotMatch((await command(['pool', 'remove', '--help'])).out, /Examples/);
+});
