@@ -1,5 +1,5 @@
 /** The files installed in addition to the program: unit, kubectl plugin, man page and so on. */
-import { chmod, mkdir, readFile, writeFile } from 'node:fs/promises';
+import { chmod, glob, mkdir, readFile, writeFile } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { gzipSync } from 'node:zlib';
 import type { Command } from 'commander';
@@ -56,6 +56,9 @@ export async function writeHostFiles(target: string): Promise<void> {
     ['CHANGELOG.md', 'usr/share/doc/holdfast/CHANGELOG.md'],
   ] as const) {
     await put(path, await readFile(join(root, from)));
+  }
+  for await (const page of glob('docs/**/*.{md,json,png,svg}', { cwd: root })) {
+    await put(join('usr/share/doc/holdfast', page), await readFile(join(root, page)));
   }
   await chmod(join(target, plugin), 0o755);
 }

@@ -70,6 +70,7 @@ test('rpm accepts the package, which starts nothing by itself', async () => {
     '/usr/lib/systemd/system/holdfast.service',
     '/usr/lib/systemd/system/holdfast-local.service',
     '/usr/share/doc/holdfast/NOTICE',
+    '/usr/share/doc/holdfast/docs/recipes/k3s.md',
     '/usr/share/doc/holdfast/cluster.schema.json',
     '/usr/share/doc/holdfast/agent.schema.json',
     ...examples.map((name) => `/usr/share/doc/holdfast/examples/${name}`),

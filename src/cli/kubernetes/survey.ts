@@ -1,5 +1,7 @@
 /** What `kubernetes connect` learns about a cluster first: its Nodes, and other load balancers. */
+
 import type { KubernetesObject, V1Node } from '@kubernetes/client-node';
+import { manualPath } from '../../base/manual.ts';
 import { abridged, count } from '../../base/words.ts';
 import { hostOf } from '../../cluster/assign.ts';
 import type { MemberStatus } from '../../cluster/status/document.ts';
@@ -103,7 +105,8 @@ export function speakerText({ need, nodes }: SpeakerNeed, dataDirSuffix: string)
         'does not see it, and its pods keep getting connections.';
   const image =
     imageRepository === localRepository
-      ? "Import the release's image archive on every worker (see docs/recipes), or\n" +
+      ? "Import the release's image archive on every worker " +
+        `(see ${manualPath('recipes')}), or\n` +
         'push it to your registry and add --image REGISTRY/holdfast.'
       : `The workers will pull ${imageRepository}. If you have imported the image archive\n` +
         `on them instead, add --image ${localRepository}.`;

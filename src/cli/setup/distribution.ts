@@ -1,6 +1,8 @@
 /** `--for`: finds this host's Kubernetes distribution, and words its next steps. */
+
 import { existsSync } from 'node:fs';
 import { Option } from 'commander';
+import { manualPath } from '../../base/manual.ts';
 import {
   type ApiEndpoint,
   type Distribution,
@@ -85,7 +87,8 @@ export function nextStepsText(
   if (exists(kubeconfig)) {
     return (
       `${title} already runs on this host. Its API server's certificate must include ` +
-      `${api.host}: see docs/recipes/${name}.md.\n${note}Then, once per cluster, ${last}`
+      `${api.host}: see ${manualPath(`recipes/${name}.md`)}.\n` +
+      `${note}Then, once per cluster, ${last}`
     );
   }
   const steps = (isFirst ? distribution.first(api) : distribution.others(api))

@@ -1,0 +1,12 @@
+/** Where a message sends its reader for a page of the manual. */
+
+/**
+ * The packages, the archive and `make install` put the manual below the program's prefix. For
+ * other installations, this is the page's path in the sources.
+ *
+ * @param page such as `recipes/k3s.md`
+ */
+export function manualPath(page: string, programUrl: string = import.meta.url): string {
+  const prefix = /^file:\/\/(.+)\/lib\/holdfast\/(?:package|versions)\//.exec(programUrl)?.[1];
+  return prefix === undefined ? `docs/${page}` : `${prefix}/share/doc/holdfast/docs/${page}`;
+}
