@@ -5,7 +5,7 @@
  */
 
 import { copyFile, mkdir, writeFile } from 'node:fs/promises';
-import { join } from 'node:path';
+import { basename, join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { build, type Plugin } from 'esbuild';
 import { entries } from '../src/process/entries.ts';
@@ -57,16 +57,22 @@ export interface BundleOptions {
   readonly entryPoints?: Readonly<Record<string, string>>;
   /** The repository of the published image, which becomes the commands' default. */
   readonly image?: string;
+  /** A directory for source maps. They change the chunks' names, and so fit only this build. */
+  readonly sourceMaps?: string;
 }
 
 /** @param target a directory that is not there yet. */
 export async function bundle(target: string, options: BundleOptions = {}): Promise<void> {
-  const { plugins = [], entryPoints = program, image } = options;
-  await mkdir(target, { recursive: true });
-  const { metafile } = await build({
+  const { plugins = [], entryPoints = program, image, sourceMaps } = options;
+  // The maps name their sources relative to this, so it must not depend on the target.
+  const outdir = join(root, 'dist');
+  const { metafile, outputFiles } = await build({
     absWorkingDir: root,
     entryPoints,
-    outdir: target,
+    outdir,
+    write: false,
+    sourcemap: sourceMaps === undefined ? false : 'external',
+    sourcesContent: false,
     chunkNames: '[name]-[hash]',
     bundle: true,
     splitting: true,
@@ -84,6 +90,11 @@ export async function bundle(target: string, options: BundleOptions = {}): Promi
     logLevel: 'warning',
     plugins: [lean, ...plugins],
   });
+  for (const { path, contents } of outputFiles) {
+    const directory = sourceMaps !== undefined && path.endsWith('.map') ? sourceMaps : target;
+    await mkdir(directory, { recursive: true });
+    await writeFile(join(directory, basename(path)), contents);
+  }
   await bundlePage(target);
   await writeFile(join(target, 'package.json'), '{ "type": "module" }\n');
   await writeFile(join(target, 'LICENCES'), await licencesOf(root, Object.keys(metafile.inputs)));

@@ -2,8 +2,10 @@
 import { mkdir, mkdtempDisposable, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
+import { gzipSync } from 'node:zlib';
 import { bundle } from '../bundle.ts';
 import { baseLayerPath, buildOciImage, imageFile } from '../image/build.ts';
+import { tar } from '../image/oci.ts';
 import type { Architecture } from '../modules.ts';
 import type { Format } from '../packages/formats.ts';
 import { pack } from '../packages/pack.ts';
@@ -32,6 +34,7 @@ export interface ReleaseFiles extends PluginFiles {
   readonly image: string;
   readonly chart: string;
   readonly sbom: string;
+  readonly sourceMaps: string;
 }
 
 export function releaseFiles(directory: string): ReleaseFiles {
@@ -41,6 +44,7 @@ export function releaseFiles(directory: string): ReleaseFiles {
     plugin: join(directory, `kubectl-holdfast-${release.version}.tar.gz`),
     krewManifest: join(directory, 'holdfast.yaml'),
     sbom: join(directory, `holdfast-${release.version}.cdx.json`),
+    sourceMaps: join(directory, `source-maps-${release.version}.tar.gz`),
   };
 }
 
@@ -61,7 +65,8 @@ export async function buildRelease(options: ReleaseOptions): Promise<ReleaseFile
   await mkdir(target, { recursive: true });
   await using scratch = await mkdtempDisposable(join(tmpdir(), 'holdfast-bundle-'));
   const other = { dist: join(scratch.path, 'dist'), version: release.version };
-  await bundle(other.dist, { image });
+  await bundle(other.dist, { image, sourceMaps: join(scratch.path, 'source-maps') });
+  await writeFile(files.sourceMaps, gzipSync(await tar(scratch.path, '-', ['source-maps'])));
   for (const architecture of formats.length > 0 ? architectures : []) {
     onProgress?.(`building the packages for ${architecture}`);
     await pack({ architecture, formats, target, quick, other });

@@ -3,6 +3,7 @@ import assert from 'node:assert/strict';
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { mkdtempDisposableSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { SourceMap } from 'node:module';
 import { type AddressInfo, createServer } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -85,7 +86,7 @@ test('the signed checksums cover every file', async () => {
   await gpg('--verify', 'release/SHA256SUMS.asc', 'release/SHA256SUMS');
   const checked = await must(['sha256sum', '--check', 'SHA256SUMS'], { cwd: target });
   const others = readdirSync(target).filter((name) => !name.startsWith('SHA256SUMS'));
-  assert.equal(others.length, 6);
+  assert.equal(others.length, 7);
   assert.equal(checked, others.map((name) => `${name}: OK\n`).join(''));
 });
 
@@ -103,6 +104,23 @@ test("the package's commands default to the published image", async () => {
     const images = new Set(printed.match(/(?<=\simage: "?)[^"\s]+/g));
     assert.deepEqual(images, new Set([`${options.image}:${release.version}`]), line);
   }
+});
+
+test('the source maps lead from the packaged program to its sources', async () => {
+  const unpacked = join(home.path, 'mapped');
+  await must(['dpkg-deb', '-x', join(target, `holdfast_${release.version}_amd64.deb`), unpacked]);
+  await must(['tar', '-xf', files.sourceMaps, '-C', unpacked]);
+  const cwd = join(unpacked, 'usr/lib/holdfast/package/dist');
+  assert.ok(!readdirSync(cwd).some((name) => name.endsWith('.map')));
+
+  const sought = 'function parseMac(';
+  const found = await must(['grep', '-rnF', sought], { cwd });
+  const [, chunk, line, text = ''] = /^(.+?):(\d+):(.*)/.exec(found) ?? assert.fail(found);
+  const map = JSON.parse(readFileSync(join(unpacked, `source-maps/${chunk}.map`), 'utf8'));
+  const origin = new SourceMap(map).findOrigin(Number(line), text.indexOf(sought) + 1);
+  assert.ok('fileName' in origin);
+  const source = readFileSync(new URL(`../../dist/${origin.fileName}`, import.meta.url), 'utf8');
+  assert.ok(source.split('\n')[origin.lineNumber - 1]?.includes(sought), origin.fileName);
 });
 
 test('every file is attached to the release on the Git host, also by a second run', async () => {
