@@ -97,5 +97,5 @@ resources: {}
 requests:
   # There are no limits, because throttling would cause failovers.
   cpu: "100m"
-  # Covers the leader, which also runs the controller.
+  # Covers the anonymous memory of the leader and its controller; their RSS is higher.
   memory: "160Mi"

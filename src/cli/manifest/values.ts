@@ -155,7 +155,10 @@ export const valuesSchema = z.strictObject({
   resources: mapping("The containers' resources, merged into `requests`. Set no CPU limit."),
   requests: group({
     cpu: request('100m', 'There are no limits, because throttling would cause failovers.'),
-    memory: request('160Mi', 'Covers the leader, which also runs the controller.'),
+    memory: request(
+      '160Mi',
+      'Covers the anonymous memory of the leader and its controller; their RSS is higher.',
+    ),
   }),
 });
 
