@@ -1,18 +1,6 @@
 # One host at a time: an upgrade restarts the agent, once the VIP has been handed over.
 - name: Choose the package
-  ansible.builtin.set_fact:
-    holdfast_package: "{{ query('fileglob', holdfast_packages ~ '/' ~ pattern) | first | default('') }}"
-  vars:
-    debian: "{{ {'x86_64': 'amd64', 'aarch64': 'arm64'}[ansible_architecture] }}"
-    pattern: >-
-      {{ 'holdfast_*_' ~ debian ~ '.deb' if ansible_pkg_mgr == 'apt'
-      else 'holdfast-*.' ~ ansible_architecture ~ '.rpm' }}
-
-- name: Check that the package exists
-  ansible.builtin.assert:
-    that: holdfast_package | length > 0
-    fail_msg: "no package for this host in {{ holdfast_packages }}: run `make packages`"
-    quiet: true
+  ansible.builtin.import_tasks: choose.yml
 
 - name: Copy the package
   ansible.builtin.copy:
