@@ -1,4 +1,4 @@
-/** The chart archive and image of `make release` on kubeadm, upgraded from those of 0.8.0. */
+/** The chart archive and image of `make release` on kubeadm, upgraded from the last release. */
 import assert from 'node:assert/strict';
 import { join } from 'node:path';
 import { after, before, test } from 'node:test';
@@ -9,8 +9,8 @@ import { version } from '../../src/config/version.ts';
 import { projectedTokenMark } from '../../src/services/controller/account.ts';
 import { monotonicMs, until } from '../lab/harness/clock.ts';
 import { CALLER_PORT } from '../lab/harness/partner.ts';
-import { releases } from '../lab/harness/released-build.ts';
 import { architecture } from '../packages/debian.ts';
+import { latestRelease } from '../packages/released.ts';
 import { EgressPod } from './egress-pod.ts';
 import { pool } from './exposed-pods.ts';
 import { HelmRelease, secondsSince } from './helm-release.ts';
@@ -45,7 +45,7 @@ before(async () => {
     formats: [],
   } as const;
   files = await buildRelease({ ...options, quick: true });
-  const old = await buildReleasedChart(releases[7], join(shared, 'released'));
+  const old = await buildReleasedChart(latestRelease, join(shared, 'released'));
   oldChart = old.chart;
   // The tag stands for a push. It comes first, because both archives may have the same name.
   for (const line of [
@@ -69,7 +69,7 @@ const steps: Steps = {
     return undefined;
   },
 
-  'the chart of 0.8.0 serves Services': async () => {
+  [`the chart of ${latestRelease.version} serves Services`]: async () => {
     await release.install(values, oldChart);
     await release.kubectl('rollout status daemonset --timeout=4m');
     await release.untilMembers(members);
@@ -187,7 +187,7 @@ async function untilUpgraded(...names: readonly string[]): Promise<void> {
     { everyMs: 1_000, what: expected, saw: () => seen },
   );
   for (const member of (await release.untilMembers(members)).members)
-    assert.equal(member.version, names.includes(member.name) ? version : releases[7].version);
+    assert.equal(member.version, names.includes(member.name) ? version : latestRelease.version);
 }
 
 /** The resident memory of each process, on the leader and a speaker. */
