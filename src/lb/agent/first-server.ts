@@ -10,6 +10,7 @@ import { describeError } from '../../base/errors.ts';
 import type { Logger } from '../../base/log.ts';
 import type { ClusterNode } from '../../cluster/node/node.ts';
 import { isKubernetesApi } from '../../cluster/spec/defaults.ts';
+import type { FrontendSpec } from '../../cluster/spec/spec.ts';
 import type { StatusDocument } from '../../cluster/status/document.ts';
 import type { LbController } from '../controller.ts';
 
@@ -58,7 +59,11 @@ export function awaitFirstServer(deps: FirstServerDeps): () => boolean {
     if (first !== undefined) end(first.name);
   });
   const stopAsking = askLeaders(deps, () => end('by the leader'));
-  return () => waits && node.view().state.spec.frontends.some(isKubernetesApi);
+  return () => waits && node.view().state.spec.frontends.some(isCheckedApi);
+}
+
+function isCheckedApi(frontend: FrontendSpec): boolean {
+  return isKubernetesApi(frontend) && frontend.dataPath !== 'none';
 }
 
 /** Asks each new leader once whether it is waiting too. Returns an unsubscriber. */

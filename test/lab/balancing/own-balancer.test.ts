@@ -24,11 +24,12 @@ test("the remedy ends the finding, and leaves all clients to the holder's HAProx
   const lab = await createLab({});
   t.after(() => lab.close());
   await ApiServer.startAll(lab.hosts, SERVER_PORT);
-  // Each has only its own host's server, so a reply shows which HAProxy the client has reached.
-  const proxies = lab.hosts.map((host) => startHaproxy([host], host, apiServerPort, SERVER_PORT));
   const cluster = await Cluster.form(lab, {});
   const first = lab.host('n1');
+  // Before any server answers, so that no health check has ended the wait for the first one.
   await first.must(['frontend', 'remove', 'kube-apiserver', '--yes']);
+  // Each has only its own host's server, so a reply shows which HAProxy the client has reached.
+  const proxies = lab.hosts.map((host) => startHaproxy([host], host, apiServerPort, SERVER_PORT));
 
   const remedy = /^DEGRADED.*`holdfast (frontend add [^`]*)`, with `([^`]*)` if your own/;
   const [, command, flag] = await untilStatus(first, remedy);
