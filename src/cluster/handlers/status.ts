@@ -5,6 +5,7 @@ import { inSlices } from '../../base/slices.ts';
 import { findingOf } from '../findings/finding.ts';
 import { judge } from '../findings/verdict.ts';
 import type { StatusRequest } from '../operations.ts';
+import { nodeStopped } from '../refusals.ts';
 import { isSpeaker, withoutSpeakers } from '../state/roles.ts';
 import { withBgpSessionsOf } from '../status/bgp.ts';
 import { areRelayed, leaderServices, withCountsOf } from '../status/counts.ts';
@@ -25,6 +26,8 @@ export async function wholeStatus(
   ports: ControlPorts,
   options: StatusRequest,
 ): Promise<StatusDocument> {
+  // A stopping agent still forwards packets for seconds, and would report a lost quorum meanwhile.
+  if (ports.node.hasStopped()) throw nodeStopped();
   if (!options.linearizable) return withPeerFacts(ports, await ownStatus(ports, 'local', options));
   const leader = await leaderElsewhere(ports);
   if (leader === null) {

@@ -367,6 +367,10 @@ export class ClusterNode {
     return this.#state === 'running';
   }
 
+  hasStopped(): boolean {
+    return this.#state === 'stopped';
+  }
+
   /** Since this node started. */
   proposalsMade(): number {
     return this.#proposals.made;
