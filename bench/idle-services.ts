@@ -5,6 +5,7 @@
  *
  *     CLUSTERS=2   per version
  *     ROUNDS=4     of 30 s each
+ *     TIMING=wan   instead of lan
  */
 
 import { cpSync, symlinkSync } from 'node:fs';
@@ -127,7 +128,7 @@ for (let pair = 1; pair <= pairs; pair++) {
   );
 }
 for (const { raft, members } of clusters.keys()) {
-  await retime(raft, 'lan');
+  await retime(raft, process.env.TIMING === 'wan' ? 'wan' : 'lan');
   await untilHealthy(members);
 }
 const samples = await measure(
