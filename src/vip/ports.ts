@@ -242,6 +242,8 @@ export interface ProbeRequest extends LateAnswers {
    * and briefly for a conflicting one.
    */
   readonly source?: string;
+  /** This host receives the request too, and its own reply counts. Waits for one reply only. */
+  readonly includesOwnHost?: boolean;
   /** With `source`: uses the first reply, as a client does. */
   readonly firstOnly?: boolean;
   /** Called once the immediate replies have been read. */

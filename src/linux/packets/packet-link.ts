@@ -15,6 +15,7 @@ import {
   attachFilter,
   claimedAddress,
   closePacketSocket,
+  ETH_P_ALL,
   Ethertype,
   type FilterStep,
   FRAME_BYTES,
@@ -92,6 +93,19 @@ function openListener(index: number, ethertype: number, filter: readonly FilterS
   }
 }
 
+/**
+ * Also receives what this host sends, on any interface: a reply to its own address takes `lo`. The
+ * kernel clones every outgoing packet for such a socket, so none is kept idle.
+ */
+function openTap(ethertype: number, filter: readonly FilterStep[]): number {
+  return openListener(0, ETH_P_ALL, [
+    [0x28, 0, 0, 12], // load the EtherType
+    [0x15, 1, 0, ethertype],
+    ...NOTHING,
+    ...filter,
+  ]);
+}
+
 function send(
   fd: number,
   interfaceName: string,
@@ -112,8 +126,18 @@ interface Probing {
 async function probe(
   { clock, codec, listeners }: Probing,
   name: string,
-  { addresses, waitMs, source, firstOnly, onAnswer, onLateAnswer, onRepliesRead }: ProbeRequest,
+  {
+    addresses,
+    waitMs,
+    source,
+    firstOnly,
+    includesOwnHost,
+    onAnswer,
+    onLateAnswer,
+    onRepliesRead,
+  }: ProbeRequest,
 ): Promise<ReadonlyMap<string, readonly string[]>> {
+  const loopback = includesOwnHost ? await import('./loopback.ts') : null;
   const { index, mac, own } = ethernetLink(name);
   /** By EtherType. */
   const sockets = new Map<number, number>();
@@ -126,29 +150,36 @@ async function probe(
     const macs = answers.get(address);
     if (macs === undefined || macs.size >= ANSWERS_MAX) return;
     const claimant = codec.claimant(address, frame, source);
-    if (claimant === null || own.has(claimant) || macs.has(claimant)) return;
+    if (claimant === null || macs.has(claimant)) return;
+    if (own.has(claimant) && !includesOwnHost) return;
     macs.add(claimant);
     const isFirst = unanswered.delete(address);
     if (!isLate) onAnswer?.(address, claimant);
     else if (isFirst) onLateAnswer?.(address, claimant);
     // Clients use the first reply, so wait only briefly for a second.
-    if (source !== undefined && unanswered.size === 0) end = Math.min(end, clock.now() + moreMs);
+    const endsEarly = source !== undefined || includesOwnHost;
+    if (endsEarly && unanswered.size === 0) end = Math.min(end, clock.now() + moreMs);
   };
   const readAfter = async (delayMs: Millis): Promise<void> => {
     await sleep(clock, delayMs);
     for (const [type, fd] of sockets) {
       const family = type === Ethertype.arp ? 4 : 6;
-      for (const frame of received(fd)) receive(claimedAddress(family, frame), frame);
+      for (const frame of received(fd, includesOwnHost))
+        receive(claimedAddress(family, frame), frame);
     }
   };
   const request = (address: string): void => {
     const [type, filter] = address.includes(':')
       ? [Ethertype.ipv6, ADVERTISEMENTS_ONLY]
       : [Ethertype.arp, EVERYTHING];
-    const fd = sockets.get(type) ?? listeners.take(index, type, filter);
+    const fd =
+      sockets.get(type) ??
+      (includesOwnHost ? openTap(type, filter) : listeners.take(index, type, filter));
     sockets.set(type, fd);
-    const message = sendFrame(fd, index, codec.question(address, mac, source));
+    const question = codec.question(address, mac, source);
+    const message = sendFrame(fd, index, question);
     if (message !== null) throw new OperatingError({ code: 'probe-failed', message });
+    loopback?.loopBack(index, question);
   };
   try {
     for (const [at, address] of addresses.entries()) {
@@ -166,14 +197,13 @@ async function probe(
     isLate = onLateAnswer !== undefined;
     return new Map([...answers].map(([address, macs]) => [address, [...macs]]));
   } finally {
-    void readLate(
-      waitMs,
-      readAfter,
-      () => isLate && unanswered.size > 0,
-      () => {
-        for (const [type, fd] of sockets) listeners.giveBack(index, type, fd);
-      },
-    );
+    const release = (): void => {
+      for (const [type, fd] of sockets) {
+        if (includesOwnHost) closePacketSocket(fd);
+        else listeners.giveBack(index, type, fd);
+      }
+    };
+    void readLate(waitMs, readAfter, () => isLate && unanswered.size > 0, release);
   }
 }
 

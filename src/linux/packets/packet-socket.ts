@@ -25,7 +25,7 @@ const SOCKET_TYPE = 3 | 0x800 | 0x80000;
 /** struct sockaddr_ll */
 const ADDRESS_BYTES = 20;
 const PACKET_OUTGOING = 4;
-const ETH_P_ALL = 3;
+export const ETH_P_ALL = 3;
 export const SOL_PACKET = 263;
 const PACKET_IGNORE_OUTGOING = 23;
 /** ARP and NDP messages are short. Longer frames are truncated. */
@@ -87,15 +87,15 @@ const scratch = {
   to: Buffer.alloc(ADDRESS_BYTES),
 };
 
-/** The socket's pending inbound frames. Each is valid only until the next read from any socket. */
-export function* received(fd: number): Generator<Uint8Array> {
+/** The socket's pending frames. Each is valid only until the next read from any socket. */
+export function* received(fd: number, withOutgoing = false): Generator<Uint8Array> {
   const { buffer, from, fromLength } = scratch;
   for (let frames = 0; frames < FRAMES_PER_POLL; frames++) {
     fromLength[0] = from.length;
     const length = receiveFrom(fd, buffer, buffer.length, 0, from, fromLength);
     // The queue is empty, or the interface is gone.
     if (length < 0) return;
-    if (from.readUInt8(10) !== PACKET_OUTGOING) yield buffer.subarray(0, length);
+    if (withOutgoing || from.readUInt8(10) !== PACKET_OUTGOING) yield buffer.subarray(0, length);
   }
 }
 
