@@ -164,9 +164,13 @@ async function poolsIn(
   }
   if (cilium !== undefined && !options.resources)
     throw new UsageError('--cilium needs --resources');
-  const { documentsIn, inspectCilium, inspectMetalLb } = await import('./kubernetes/inspect.ts');
+  const { documentsIn, inspectCilium, inspectMetalLb, nodeAddresses } = await import(
+    './kubernetes/inspect.ts'
+  );
   const { ciliumObjectIn } = await import('../kubernetes/cilium.ts');
-  const { withLinkFindings } = await import('../kubernetes/advertisements.ts');
+  const { hostSubnets, nodeSubnets, withLinkFindings } = await import(
+    '../kubernetes/link-findings.ts'
+  );
   const [text, file] = [await readInput(terminal, path), nameOf(path)];
   const none = { keepalived: null, haproxy: null, kubeVip: null };
   const found = text.includes('Cilium') ? ciliumObjectIn(documentsIn(text, file)) : undefined;
@@ -177,15 +181,17 @@ async function poolsIn(
       'see "Replace another load balancer" in docs/guides/services.md',
     );
   }
-  if (cilium ?? found) {
-    const { tool } = await inspectCilium(text, file, kubeconfig);
-    return { ...none, files: none, cilium: withLinkFindings(tool, await hostAddresses()) };
-  }
-  const { tool, inventory } = await inspectMetalLb(text, file, kubeconfig);
+  const isCilium = (cilium ?? found) !== undefined;
+  const inspect = isCilium ? inspectCilium : inspectMetalLb;
+  const { tool, inventory } = await inspect(text, file, kubeconfig);
+  const own = await hostAddresses();
+  const nodes = nodeAddresses(inventory?.nodes ?? []);
+  const ofNodes = nodes.length > 0 ? nodeSubnets(nodes, own) : null;
+  // Resources are often printed on a workstation, whose own subnets say nothing.
+  const judged = withLinkFindings(tool, options.resources ? ofNodes : hostSubnets(own));
   return {
     ...none,
     files: none,
-    metalLb: withLinkFindings(tool, await hostAddresses()),
-    inventory,
+    ...(isCilium ? { cilium: judged } : { metalLb: judged, inventory }),
   };
 }

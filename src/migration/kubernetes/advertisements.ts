@@ -3,14 +3,12 @@
  * targets. A Holdfast pool has one of each, so merging them could announce more. Pure.
  */
 import { autoInterface, nowhere } from '../../base/interface-selector.ts';
-import { abridged } from '../../base/words.ts';
 import { formatSelector, type LabelSelector } from '../../cluster/spec/label-selector.ts';
 import { interfaceFields } from '../../cluster/spec/pool-interfaces.ts';
-import { MAX_POOL_INTERFACES, rangesOutside, subnetsAround } from '../../cluster/spec/pools.ts';
+import { MAX_POOL_INTERFACES } from '../../cluster/spec/pools.ts';
 import type { PoolSpec } from '../../cluster/spec/spec.ts';
 import { blocker, note, type Remark, refused } from '../source.ts';
 import { type Field, kindOf, objectName } from './manifest.ts';
-import type { KubernetesTool } from './services.ts';
 
 const MAX_PER_POOL = 64;
 
@@ -83,30 +81,6 @@ export function interfacesOf(
   if (names.length > MAX_POOL_INTERFACES)
     remarks.push(blocker(pool, what, `only its first ${MAX_POOL_INTERFACES} interfaces are used`));
   return interfaceFields(names.slice(0, MAX_POOL_INTERFACES));
-}
-
-/**
- * Adds a finding for each pool whose link no subnet reveals. The old tool answered on all links,
- * and its clients may be on one where the nodes have no address.
- *
- * @param hostAddresses of this host, with their prefix lengths
- */
-export function withLinkFindings<T extends KubernetesTool>(
-  tool: T,
-  hostAddresses: readonly string[],
-): T {
-  const { services } = tool;
-  if (services === null) return tool;
-  const findings = services.pools.flatMap(({ name, addresses, interface: link }) => {
-    const outside = rangesOutside({ addresses, interface: null }, subnetsAround(hostAddresses));
-    if (link !== autoInterface || outside.length === 0) return [];
-    const why =
-      `no subnet of this host contains ${abridged(outside)}, so it would be announced only on ` +
-      "the default route's interface, not on all; for another one, such as a VLAN, list it under " +
-      '`interfaces` in the advertisement';
-    return blocker(services, `pool ${name}`, why);
-  });
-  return { ...tool, remarks: [...tool.remarks, ...findings] };
 }
 
 /** The finding for advertisements that leave some of a pool's Services unannounced. */

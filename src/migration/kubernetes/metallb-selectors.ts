@@ -20,13 +20,20 @@ export const allocationFields = [
 
 /** MetalLB adds up the weights of all advertisements, each on the nodes that it selects. */
 function preferencesOf(
-  { object, nodes }: Advertisement,
-  poolNodes: string,
+  { object, nodes, services }: Advertisement,
+  pool: Pick<Advertisement, 'nodes' | 'services'>,
   remarks: Remark[],
 ): NodePreference[] {
   const field = object.at('spec', 'preferredNodeSelectors');
-  if (field.items.length > 0 && selectionKey(nodes) !== poolNodes) {
+  if (field.items.length > 0 && selectionKey(nodes) !== selectionKey(pool.nodes)) {
     const why = 'they apply to all nodes of the pool, not only to those of this advertisement';
+    remarks.push(note(field, field.key, why));
+  }
+  const isForSome = !['', selectionKey(pool.services)].includes(selectionKey(services));
+  if (field.items.length > 0 && isForSome) {
+    const why =
+      'they apply to all Services of the pool, not only to those of this advertisement; ' +
+      'split the pool to keep them apart';
     remarks.push(note(field, field.key, why));
   }
   return field.items.map((item) => ({
@@ -59,7 +66,13 @@ export function poolSelectionOf(
     nodeSelectors,
     preferredNodeSelectors: advertisements
       .filter(({ interfaces }) => interfaces)
-      .flatMap((each) => preferencesOf(each, selectionKey(nodeSelectors), remarks)),
+      .flatMap((each) =>
+        preferencesOf(
+          each,
+          { nodes: nodeSelectors, services: isNarrower ? announced : allowed },
+          remarks,
+        ),
+      ),
     // MetalLB reads 0 as no priority.
     priority: integerOf(allocation.at('priority'), MAX_PRIORITY, 0) || undefined,
   });

@@ -471,3 +471,14 @@ test('the node preferences of all L2Advertisements are kept with their weights',
   );
   assert.deepEqual([found.spec.pools?.[0]?.preferredNodeSelectors, blocking(found)], [[a, b], []]);
 });
+
+test('a node preference for only some Services of a pool is a finding', () => {
+  const spec = {
+    serviceSelectors: [{ matchLabels: { app: 'web' } }],
+    preferredNodeSelectors: [{ weight: 100, preference: rack('a') }],
+  };
+  const widened = plan(pool, ['L2Advertisement', 'a', spec], ['L2Advertisement', 'b', {}]);
+  assert.match(JSON.stringify(widened.remarks), /apply to all Services of the pool/);
+  const exact = plan(pool, ['L2Advertisement', 'a', spec]);
+  assert.doesNotMatch(JSON.stringify(exact.remarks), /apply to all Services of the pool/);
+});

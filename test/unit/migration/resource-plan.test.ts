@@ -6,6 +6,7 @@ import { join } from 'node:path';
 import { test } from 'node:test';
 import type { ResourcePlan } from '../../../src/migration/cli/kubernetes/resources.ts';
 import { parseKubeVip } from '../../../src/migration/kube-vip.ts';
+import { nodeSubnets } from '../../../src/migration/kubernetes/link-findings.ts';
 import { parsePool } from '../../../src/services/resources/parse.ts';
 import { command } from '../cli/world.ts';
 
@@ -229,4 +230,22 @@ test("kube-vip's own health check gives notes", () => {
   const pod = object('Pod', { containers: [{ image: 'kube-vip:v1.2.0', args, env }] });
   const found = parseKubeVip(pod, 'pod.yaml');
   assert.deepEqual([found.remarks.length, blockers(found)], [2, []]);
+});
+
+test("a workstation's subnets block no resources", async () => {
+  const result = await plan(
+    '--metallb',
+    object('IPAddressPool', { addresses: ['10.1.0.8/29'] }),
+    object('L2Advertisement', {}),
+  );
+  assert.deepEqual(blockers(result), []);
+  assert.match(JSON.stringify(result.remarks), /if no subnet of the Nodes contains 10.1.0.8\/29/);
+});
+
+test("the Nodes' subnets have the usual size, unless this host knows better", () => {
+  const cidrsFor = (...own: string[]): readonly string[] =>
+    nodeSubnets(['10.1.2.3', 'fd00::3'], own).cidrs;
+  assert.deepEqual(cidrsFor('192.168.0.5/24'), ['10.1.2.0/24', 'fd00::/64']);
+  assert.deepEqual(cidrsFor('10.1.9.9/16', '10.5.0.3/24'), ['10.1.0.0/16', 'fd00::/64']);
+  assert.ok(cidrsFor('10.1.2.3/24', '10.5.0.3/24').includes('10.5.0.0/24'));
 });

@@ -132,7 +132,13 @@ export async function inspectCilium(
   const tool = readCilium(documents, file);
   if (kubeconfig === undefined) return unchecked(tool, documents);
   const api = await ClusterApi.open(systemClock(), kubeconfig);
-  return adopted(tool, api, await api.list('Node', '/api/v1/nodes'));
+  const nodes = await api.list('Node', '/api/v1/nodes');
+  const { tool: completed, services } = await adopted(tool, api, nodes);
+  return { tool: completed, inventory: { workloads: [], nodes, services } };
+}
+
+export function nodeAddresses(nodes: readonly Field[]): string[] {
+  return nodes.flatMap(({ value }) => summarizeNode(value as V1Node).addresses);
 }
 
 function unchecked<T extends KubernetesTool>(tool: T, documents: readonly Field[]): Inspected<T> {
@@ -155,7 +161,7 @@ async function adopted<T extends KubernetesTool>(
   if (tool.services === null) return { tool, services: [] };
   const reserved = new Set([
     ...(controlPlane?.vips ?? []).map(({ address }) => address),
-    ...nodes.flatMap(({ value }) => summarizeNode(value as V1Node).addresses),
+    ...nodeAddresses(nodes),
   ]);
   const { namespace } = tool.services;
   const scope = namespace === undefined ? '' : `/namespaces/${encodeURIComponent(namespace)}`;
