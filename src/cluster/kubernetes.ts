@@ -61,6 +61,8 @@ export interface ControllerReport {
   readonly problemCount: number;
   /** The first few. */
   readonly problems: readonly ServiceProblem[];
+  /** The Services that are left to other load balancers, if any are. Absent up to 0.9.0. */
+  readonly otherBalancers?: { readonly names: readonly string[]; readonly services: number };
   /** Present only with `--mark-dead-pods`. */
   readonly deadNodes?: readonly DeadNodeReport[];
   /** The first 100 Nodes whose death no member would notice. Absent up to 0.8.0. */

@@ -10,6 +10,8 @@ export interface Probe {
    * - `arp`: resolves the VIP by ARP or NDP.
    * - `neighbor`: resolves the target's own address on the VIP's link.
    * - `held`: sends nothing, and is answered if the member that runs it holds the VIP.
+   * - `foreign`: resolves a pool's address that is not allocated yet, on the prober's own host too.
+   *   A request with this kind has no other. Members up to 0.9.0 reply `unknown`.
    */
   readonly kind: string;
   /** A Service VIP. */

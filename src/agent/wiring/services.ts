@@ -72,6 +72,7 @@ export function wireKubernetes(c: Components, link: AnnounceLink): Kubernetes {
     ipOf: c.addresses.ipOf,
     operationsOf: (id) => c.rpc.operationsOf(id),
     probe: async (addresses) => findAddressesInUse(link, c.member.serviceVips.places(), addresses),
+    findAnswers: (addresses) => c.serviceProbes.findAnswers(addresses),
     isIpvsMode: () => hasKubeIpvsDevice() || (hasSynchronized() ? false : null),
     connect: (target, withinMs) => tcpAnswer(clock, target, withinMs),
   });

@@ -54,6 +54,20 @@ export const serviceCodes = {
     meaning: "Another controller overwrites a Service's status.",
     remedy: anywhere('see `kubectl describe service`'),
   },
+  'other-load-balancer': {
+    severity: 'advice',
+    scope: 'cluster',
+    sharedBy: 'leader',
+    meaning: 'Holdfast leaves Services to the load balancer that has assigned their addresses.',
+    remedy: {
+      systemd:
+        'to run both, use `holdfast kubernetes set --class-only`; to switch, put their addresses ' +
+        'in a pool and stop it',
+      pod:
+        "to run both, set the chart's services.classOnly=true; to switch, put their addresses " +
+        'in a pool and stop it',
+    },
+  },
   'spread-not-applied': {
     severity: 'advice',
     scope: 'cluster',

@@ -12,6 +12,7 @@ import { startLeaderChild } from '../../process/leader-child.ts';
 import { Requests } from '../../process/requests.ts';
 import type { Supervisor } from '../../process/supervisor.ts';
 import type { AddressProbesDeps } from '../controller/address-probes.ts';
+import type { AnswerWatchDeps } from '../controller/answer-watch.ts';
 import {
   type Change,
   type ControllerConfig,
@@ -24,7 +25,7 @@ const DESCRIBE_TIMEOUT_MS: Millis = 2_000;
 /** Enough for several hundred Services, and shorter than the timeout of a forwarded command. */
 const WITHDRAW_TIMEOUT_MS: Millis = 5_000;
 
-export interface ControllerProcessDeps extends AddressProbesDeps {
+export interface ControllerProcessDeps extends AddressProbesDeps, AnswerWatchDeps {
   readonly log: Logger;
   /** Null once the controller is to stop. */
   readonly config: () => ControllerConfig | null;
@@ -146,11 +147,18 @@ export class ControllerProcess {
       this.#descriptions.settle(message.id, message.found);
       return;
     }
+    const onFailure = (error: unknown): [] => {
+      this.#deps.log.warn('vip.probe-failed', { why: describeError(error) });
+      return [];
+    };
+    if (message.kind === 'find-answers') {
+      const outcomes = await this.#deps.findAnswers(message.addresses).catch(onFailure);
+      if (child === this.#supervisor.child)
+        this.#supervisor.send({ kind: 'answers', id: message.id, outcomes });
+      return;
+    }
     if (message.kind === 'probe') {
-      const inUse = await this.#deps.probe(message.addresses).catch((error: unknown) => {
-        this.#deps.log.warn('vip.probe-failed', { why: describeError(error) });
-        return [];
-      });
+      const inUse = await this.#deps.probe(message.addresses).catch(onFailure);
       if (child === this.#supervisor.child)
         this.#supervisor.send({ kind: 'probed', id: message.id, inUse });
       return;

@@ -5,6 +5,7 @@ import type { Alarm } from '../../base/alarm.ts';
 import type { Timer } from '../../base/clock.ts';
 import { OperatingError } from '../../base/errors.ts';
 import { serial } from '../../base/serial.ts';
+import { abridged, count } from '../../base/words.ts';
 import { hostOf } from '../../cluster/assign.ts';
 import type {
   AvoidNodesReply,
@@ -37,6 +38,7 @@ import type { UnservedVips } from '../../cluster/status/unserved.ts';
 import type { Lan } from '../../lan/agent/lan.ts';
 import { apiServerName } from '../controller/account.ts';
 import type { AddressProbesDeps } from '../controller/address-probes.ts';
+import type { AnswerWatchDeps } from '../controller/answer-watch.ts';
 import { type Change, type ControllerConfig, startingReport } from '../controller/protocol.ts';
 import { ControllerProcess } from './controller-process.ts';
 import { DeadNodes, type DeadNodesDeps } from './dead-nodes.ts';
@@ -53,6 +55,7 @@ const noToken = 'the leader has no token; start the other voters, or connect aga
 export interface KubernetesDeps
   extends TokenStoreDeps,
     AddressProbesDeps,
+    AnswerWatchDeps,
     InvitationDeps,
     DeadNodesDeps,
     Pick<VipWatchDeps, 'isIpvsMode'> {
@@ -130,7 +133,7 @@ export class Kubernetes implements KubernetesOperations {
   }
 
   alarms(): readonly Alarm<
-    'controller-failing' | 'service-status-conflict' | 'spread-not-applied'
+    'controller-failing' | 'service-status-conflict' | 'spread-not-applied' | 'other-load-balancer'
   >[] {
     const error = this.#error();
     if (error !== null)
@@ -150,7 +153,17 @@ export class Kubernetes implements KubernetesOperations {
     return [
       ...first('service-status-conflict', 'StatusConflict'),
       ...first('spread-not-applied', 'SpreadNotApplied'),
+      ...this.#otherBalancerAlarms(),
     ];
+  }
+
+  #otherBalancerAlarms(): readonly Alarm<'other-load-balancer'>[] {
+    const others = this.#controller?.process.report.otherBalancers;
+    if (others === undefined) return [];
+    const services = `${count(others.services, 'Service')} ${others.services === 1 ? 'is' : 'are'}`;
+    const ipvs = this.#deps.isIpvsMode() ? ', or by every node if kube-proxy lacks strictARP' : '';
+    const message = `${services} still served by ${abridged(others.names)}${ipvs}`;
+    return [{ code: 'other-load-balancer', message }];
   }
 
   async connectKubernetes(request: ConnectKubernetesRequest): Promise<void> {
@@ -302,6 +315,7 @@ export class Kubernetes implements KubernetesOperations {
       clock,
       log,
       probe: this.#deps.probe,
+      findAnswers: this.#deps.findAnswers,
       config: () => (tenure === this.#tenure() ? this.#config() : null),
       allocations: () => (node.view().state.services ?? noServices).allocations,
       assignments: () => (node.view().state.services ?? noServices).assignments,

@@ -5,6 +5,7 @@ import type { PoolSpec } from '../../cluster/spec/spec.ts';
 import { type Allocation, MAX_ALLOCATIONS } from '../../cluster/state/services.ts';
 import type { AddressMemory } from './address-memory.ts';
 import { DhcpPools } from './dhcp-pools.ts';
+import { contestedPoolProblem } from './other-balancers.ts';
 import { type Claim, keptByFinalizer, type Problem } from './outcome.ts';
 import { type NamespaceLabels, needsHostRoute, poolAccess } from './pool-choice.ts';
 import type { LanView } from './protocol.ts';
@@ -26,6 +27,8 @@ export interface AllocatorInput {
   readonly reserved: ReadonlySet<string>;
   /** Without it, every address counts as free. */
   readonly probes?: ProbeResults | undefined;
+  /** By name, the pools for whose addresses another load balancer answers, and its name. */
+  readonly contestedPools?: ReadonlyMap<string, string>;
   readonly memory?: AddressMemory;
   /** Whether allocations may have a `selectorHash`, which needs state format 10. */
   readonly recordsSelectors?: boolean | undefined;
@@ -61,7 +64,9 @@ export class AddressLedger {
     const { clusterId = '', leases = [], mappings = [] } = lan ?? {};
     this.#input = input;
     this.#deleted = services.filter(({ keptBy }) => keptBy);
-    this.#foreign = new Set(services.flatMap((it) => (it.isManaged ? [] : it.ingress)));
+    this.#foreign = new Set(
+      services.flatMap((it) => (it.isManaged && !it.leftTo ? [] : it.ingress)),
+    );
     this.dhcp = new DhcpPools(clusterId, leases, (address) => this.#users.has(address));
     this.published = new Set([
       ...mappings.map(({ address }) => address),
@@ -99,8 +104,8 @@ export class AddressLedger {
   }
 
   /**
-   * An address in a Service's status is not probed, because its former load balancer may still
-   * answer. The DHCP client probes its leases itself. Another cluster answers for a shared pool.
+   * An address in a Service's status is probed by `answer-watch.ts` instead, and a lease by the
+   * DHCP client. Another cluster answers for a shared pool.
    */
   needsProbe(address: string): boolean {
     const { probes, allocations } = this.#input;
@@ -183,7 +188,11 @@ export class AddressLedger {
   }
 
   undecided(service: Service, pool: PoolSpec | undefined): Problem | null {
-    if (!pool || poolAccess(service, pool, this.#input.namespaces) !== 'unknown') return null;
+    if (pool === undefined) return null;
+    const balancer = this.#input.contestedPools?.get(pool.name);
+    if (balancer !== undefined && service.loadBalancerClass === undefined)
+      return contestedPoolProblem(pool.name, balancer);
+    if (poolAccess(service, pool, this.#input.namespaces) !== 'unknown') return null;
     const message =
       `the pool ${pool.name} selects namespaces by label, and the labels of ` +
       `${service.namespace} could not be read yet; see \`holdfast status\``;

@@ -47,12 +47,16 @@ class Allocator {
     this.#pools = new Map(input.pools.map((pool) => [pool.name, pool]));
     this.#ledger = new AddressLedger(input);
     this.#choice = new AddressChoice(input, this.#ledger);
-    for (const service of input.services.filter(({ isManaged }) => isManaged).sort(byAge))
-      this.#claims.set(service.uid, { service, held: new Map(), problem: null });
+    for (const service of input.services.filter(({ isManaged }) => isManaged).sort(byAge)) {
+      const message = service.leftTo?.message;
+      const problem: Problem | null = message ? { reason: 'OtherLoadBalancer', message } : null;
+      this.#claims.set(service.uid, { service, held: new Map(), problem });
+    }
   }
 
   run(): Plan {
-    const claims = [...this.#claims.values()];
+    const all = [...this.#claims.values()];
+    const claims = all.filter(({ service }) => service.leftTo === undefined);
     const { published = [], unpublished = [] } = Object.groupBy(
       this.#input.allocations.values(),
       (it) => (this.#isPublished(it) ? 'published' : 'unpublished'),
@@ -78,7 +82,7 @@ class Allocator {
     }
     return {
       allocations,
-      outcomes: claims.map((claim) => outcomeOf(claim, allocations, this.#pools)),
+      outcomes: all.map((claim) => outcomeOf(claim, allocations, this.#pools)),
       leases: this.#ledger.dhcp.requests(this.#input.pools, this.#ledger.users),
       unprobed: [...this.#ledger.awaited]
         .filter((address) => this.#ledger.needsProbe(address))
@@ -108,7 +112,8 @@ class Allocator {
     const edited: Claim[] = [];
     for (const { uid, ports } of services) {
       const claim = this.#claims.get(uid);
-      if (claim) (hasSameTerms(claim.service, allocation, ports) ? unchanged : edited).push(claim);
+      if (claim === undefined || claim.service.isYielded) continue;
+      (hasSameTerms(claim.service, allocation, ports) ? unchanged : edited).push(claim);
     }
     const pool = this.#pools.get(allocation.pool);
     const isRefused = ({ service }: Claim): boolean =>
@@ -206,7 +211,9 @@ class Allocator {
   #obstacle({ service, held }: Claim): Problem | null {
     const { invalid, ingress, wroteIngress, otherWriter, competitor, requested, pool } = service;
     if (invalid !== null) return { reason: 'InvalidRequest', message: invalid };
-    if (held.size > 0 || wroteIngress || requested.length > 0 || pool !== '') return null;
+    // A pool that was named to another load balancer is no request for a new address.
+    const namesPool = pool !== '' && !service.isYielded;
+    if (held.size > 0 || wroteIngress || requested.length > 0 || namesPool) return null;
     if (service.wantsDhcp || service.hasStaleIngress) return null;
     // Clients know the address that another load balancer assigned, so it is not replaced unasked.
     const [address] = ingress;

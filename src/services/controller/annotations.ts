@@ -45,6 +45,14 @@ const MAX_WARNINGS = 8;
 /** Kubernetes allows 63 characters after the prefix. */
 const MAX_NAME_CHARS = 100;
 
+/** The load balancer that serves or has served a Service, according to what it has written. */
+export function annotatingBalancer(
+  annotations: Readonly<Record<string, string>>,
+): string | undefined {
+  if (metalLb('ip-allocated-from-pool').some((it) => it in annotations)) return 'MetalLB';
+  return 'kube-vip.io/vipHost' in annotations ? 'kube-vip' : undefined;
+}
+
 /** Whether a user has addressed the annotation to a load balancer, and it has no effect. */
 export function isUnread(name: string): boolean {
   if (outputName.test(name) || redundantName.test(name)) return false;

@@ -36,6 +36,7 @@ export function conditionsOf(outcome: Outcome, holders: Holders): Condition[] {
   const isForeign = !service.wroteIngress || service.otherWriter !== undefined;
   if (!service.isManaged || (isParked && isForeign)) return [];
   if (addresses.length === 0) {
+    if (service.isYielded) return [];
     const { reason = 'Pending', message = 'waiting for an address' } = problem ?? {};
     return [
       unmet(allocated, reason, printable(message, MAX_MESSAGE_CHARS)),

@@ -19,6 +19,7 @@ import {
   requestToken,
 } from './account.ts';
 import { AddressProbes, type AddressProbesDeps } from './address-probes.ts';
+import { AnswerWatch, type AnswerWatchDeps } from './answer-watch.ts';
 import { CiliumWatch } from './cilium-watch.ts';
 import { type Api, ApiError, type Target } from './client.ts';
 import { conditionsOf, isAnnounced } from './conditions.ts';
@@ -48,7 +49,7 @@ const MAX_RENEWAL_MS: Millis = 24 * 3_600_000;
 const MAX_PROBLEMS = 50;
 const servicesPath = '/api/v1/services';
 
-export interface ControllerDeps extends AddressProbesDeps {
+export interface ControllerDeps extends AddressProbesDeps, AnswerWatchDeps {
   readonly config: () => ControllerConfig;
   readonly allocations: ReadonlyMap<string, Allocation>;
   /** The ID of the member that each Service VIP is assigned to, by address. */
@@ -80,6 +81,7 @@ export class Controller {
   readonly #holderEvents: HolderEvents;
   readonly #invitation: InvitationKeeper;
   readonly #probes: AddressProbes;
+  readonly #answers: AnswerWatch;
   /** Set once a session has reconciled. */
   #session: Session | null = null;
   #feed: EndpointFeed | null = null;
@@ -93,6 +95,7 @@ export class Controller {
   constructor(deps: ControllerDeps) {
     this.#deps = deps;
     this.#probes = new AddressProbes(deps, () => this.wake());
+    this.#answers = new AnswerWatch(deps, () => this.wake());
     this.#deadPods = new DeadPods(deps);
     this.#invitation = new InvitationKeeper(deps);
     this.#holderEvents = new HolderEvents(deps);
@@ -116,6 +119,7 @@ export class Controller {
       this.#drainHold.error;
     if (error === null && this.#session === null) return startingReport;
     const problems = this.#session?.publisher.problems() ?? [];
+    const others = this.#session?.publisher.otherBalancers() ?? [];
     return {
       state: error === null ? 'running' : 'failing',
       error,
@@ -124,6 +128,12 @@ export class Controller {
       services: this.#session?.publisher.serviceCount ?? 0,
       problemCount: problems.length,
       problems: problems.slice(0, MAX_PROBLEMS),
+      ...(others.length > 0 && {
+        otherBalancers: {
+          names: [...new Set(others)].slice(0, MAX_PROBLEMS),
+          services: others.length,
+        },
+      }),
       ...(this.#feed?.isUsed && { nodesWithoutMember: this.#feed.nodesWithoutMember }),
       ...(this.#deps.config().connection.marksDeadPods && { deadNodes: this.#deadPods.report() }),
       ...(this.#deps.config().neededIds && { heldDrains: this.#drainHold.held }),
@@ -264,6 +274,7 @@ export class Controller {
       this.wake();
       await reconciling.catch(() => undefined);
       publisher.publish([]);
+      this.#answers.follow([]);
     }
   }
 
@@ -279,7 +290,11 @@ export class Controller {
       await prepare();
       if (!session.isOpen) return;
       const startedAt = clock.now();
-      const observed = { ...observe(), probes: this.#probes.results() };
+      const observed: Observed = {
+        ...observe(),
+        probes: this.#probes.results(),
+        answersFor: (addresses) => this.#answers.follow(addresses),
+      };
       const { changes, outcomes, unprobed, egress } = reconcile(config(), allocations, observed);
       this.#probes.request(
         unprobed,

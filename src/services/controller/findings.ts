@@ -38,6 +38,7 @@ export function findingsOf(input: FindingsInput): ControllerFindings {
   const pending: ControllerFinding[] = [];
   const lost: ControllerFinding[] = [];
   for (const { service, addresses, problem } of input.outcomes) {
+    if (service.leftTo !== undefined) continue;
     const missing = service.families.filter((it) => !addresses.map(ipFamily).includes(it));
     if (missing.length === 0 || (addresses.length > 0 && !service.needsAllFamilies)) continue;
     const wasListed = ({ first }: FindingList): ControllerFinding | undefined =>
@@ -52,7 +53,7 @@ export function findingsOf(input: FindingsInput): ControllerFindings {
         memory.of(service, family).some(({ uid }) => uid === service.uid) ||
         (service.wroteIngress && service.ingress.map(ipFamily).includes(family)),
     );
-    if (hadOne || wasListed(before.lost)) lost.push(finding);
+    if ((hadOne && !service.isYielded) || wasListed(before.lost)) lost.push(finding);
     else if (addresses.length === 0) pending.push(finding);
   }
   const unusable = [...input.reserved].filter((address) => !allocations.has(address));

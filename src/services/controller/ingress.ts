@@ -18,7 +18,7 @@ export type Condition = Pick<V1Condition, 'type' | 'status' | 'reason' | 'messag
 export interface Ingress {
   /** The addresses and host names. */
   readonly ingress: readonly string[];
-  /** Holdfast has written or adopted them, and nothing has changed them since. */
+  /** Holdfast has written or adopted them, perhaps in an earlier installation. */
   readonly wroteIngress: boolean;
   /** kube-proxy writes no rules for an address with `ipMode: Proxy`. */
   readonly isProxied?: boolean;
@@ -48,6 +48,14 @@ export function ownConditions(all: readonly V1Condition[] = []): Condition[] {
   return all
     .filter(({ type }) => type === conditionTypes.allocated || type === conditionTypes.announced)
     .map(({ type, status, reason, message }) => ({ type, status, reason, message }));
+}
+
+/** Since when the conditions have said that Holdfast gave the Service an address. */
+export function allocatedSince(all: readonly V1Condition[] = []): number | undefined {
+  const met = all.find(
+    ({ type, status }) => type === conditionTypes.allocated && status === 'True',
+  );
+  return met && new Date(met.lastTransitionTime).getTime();
 }
 
 function ownsIngress({ fieldsV1 }: V1ManagedFieldsEntry): boolean {

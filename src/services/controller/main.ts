@@ -4,9 +4,11 @@ import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { defined } from '../../base/assert.ts';
 import { systemClock } from '../../base/clock.ts';
+import type { ProbeOutcome } from '../../cluster/service-probes.ts';
 import type { FormerAddress } from '../../cluster/state/former-addresses.ts';
 import type { Allocation } from '../../cluster/state/services.ts';
 import { dropOomProtection, parentChannel } from '../../process/parent.ts';
+import { Requests } from '../../process/requests.ts';
 import { Client, tokenConfig } from './client.ts';
 import { Controller } from './controller.ts';
 import type { AddressInUse, ControllerConfig, FromController, ToController } from './protocol.ts';
@@ -24,6 +26,7 @@ function main(): void {
   const owners = new Map<string, string>();
   const pending: ((error: string | null) => void)[] = [];
   const probes = new Map<number, (inUse: readonly AddressInUse[]) => void>();
+  const answers = new Requests<readonly ProbeOutcome[]>();
   let former: readonly FormerAddress[] = [];
   let probeId = 0;
   let latest: ControllerConfig | undefined;
@@ -42,6 +45,8 @@ function main(): void {
         probes.set(++probeId, resolve);
         parent.send({ kind: 'probe', id: probeId, addresses });
       }),
+    findAnswers: (addresses) =>
+      answers.request((id) => parent.send({ kind: 'find-answers', id, addresses })),
     commit: (change) =>
       new Promise((resolve, reject) => {
         pending.push((error) => (error === null ? resolve() : reject(new Error(error))));
@@ -52,6 +57,10 @@ function main(): void {
   parent.onMessage((message) => {
     if (message.kind === 'describe') {
       parent.send({ kind: 'described', id: message.id, found: controller.describe(message.name) });
+      return;
+    }
+    if (message.kind === 'answers') {
+      answers.settle(message.id, message.outcomes);
       return;
     }
     if (message.kind === 'done') pending.shift()?.(message.error);

@@ -23,6 +23,7 @@ export interface Problem {
     | 'NoPool'
     | 'NamespaceUnknown'
     | 'NoSelectedNode'
+    | 'OtherLoadBalancer'
     | 'PoolExhausted'
     | 'PoolDeleted'
     | 'InterfaceNotInPool'

@@ -85,6 +85,13 @@ export class Publisher {
     return this.#outcomes.filter(({ service }) => service.isManaged).length;
   }
 
+  /** For each Service that is known to be left to another load balancer, the name of that. */
+  otherBalancers(): string[] {
+    return this.#outcomes.flatMap(({ service: { leftTo } }) =>
+      leftTo?.message ? leftTo.name : [],
+    );
+  }
+
   problems(): ServiceProblem[] {
     return this.#outcomes.flatMap(
       ({ service: { key: service, uid }, problem }): ServiceProblem[] => {
@@ -129,7 +136,7 @@ export class Publisher {
     const { reason, message } = problem;
     if (progress.warning?.message === message && now < progress.warning.at + REPEAT_WARNING_MS)
       return null;
-    const type = reason === 'DhcpPending' ? 'Normal' : 'Warning';
+    const type = ['DhcpPending', 'OtherLoadBalancer'].includes(reason) ? 'Normal' : 'Warning';
     return this.#event(service, type, reason, message).then(() => {
       progress.warning = { message, at: now };
     });

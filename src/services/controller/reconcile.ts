@@ -16,6 +16,11 @@ import { type EgressInput, type EgressPlan, withEgress } from './egress.ts';
 import { withExternalPorts, withWarnings } from './external-ips.ts';
 import { findingsOf, nodeFindings } from './findings.ts';
 import { memberNodesOf } from './member-nodes.ts';
+import {
+  type OtherBalancers,
+  type OtherBalancersInput,
+  withOtherBalancers,
+} from './other-balancers.ts';
 import { type Outcome, type Problem, withCleanups } from './outcome.ts';
 import { peerHostsOf } from './peer-hosts.ts';
 import { placementFacts } from './placement-facts.ts';
@@ -36,7 +41,9 @@ import {
 } from './vip-services.ts';
 import { watchedKubelets } from './watched-kubelets.ts';
 
-export interface Observed extends Partial<Pick<EgressInput, 'endpoints' | 'pods' | 'owners'>> {
+export interface Observed
+  extends Partial<Pick<EgressInput, 'endpoints' | 'pods' | 'owners'>>,
+    Pick<OtherBalancersInput, 'answersFor'> {
   readonly services: readonly Service[];
   readonly nodes: readonly KubeNode[];
   readonly slices: Iterable<Slice>;
@@ -58,7 +65,7 @@ export interface Reconciled extends Pick<Plan, 'unprobed'> {
 }
 
 /** What each step of the planning reads. */
-interface Situation extends Omit<Observed, 'slices'>, Pick<Desired, 'discovery'> {
+interface Situation extends Omit<Observed, 'slices'>, Pick<Desired, 'discovery'>, OtherBalancers {
   readonly config: ControllerConfig;
   readonly allocations: ReadonlyMap<string, Allocation>;
   readonly topology: Topology;
@@ -114,14 +121,13 @@ function situationOf(
   allocations: ReadonlyMap<string, Allocation>,
   observed: Observed,
 ): Situation {
-  const { nodes, former = [], wallNowMs = 0 } = observed;
+  const { nodes, former = [], wallNowMs = 0, answersFor } = observed;
   const hostNames = [...nodes, ...config.members].map(({ name }) => name);
   const hasCilium = nodes.some((it) => it.hasCilium);
   const { services: marked, slices } = withEnvoyServices(
     withCilium(withServiceLb(observed.services, nodes), observed.cilium, hasCilium),
     [...observed.slices],
   );
-  const { services, warnings: renamed } = withoutReservedHostnames(marked, hostNames);
   const { apiServers, peerHosts } = config.connection;
   const topology = new Topology(config.members, nodes, slices);
   const selected = peerHostsOf(config, topology);
@@ -136,11 +142,22 @@ function situationOf(
     ...nodes.flatMap(({ addresses }) => addresses),
   ]);
   const memory = new AddressMemory(
-    [...former, ...departures(allocations, services, wallNowMs)],
+    [...former, ...departures(allocations, marked, wallNowMs)],
     wallNowMs,
   );
+  const others = withOtherBalancers(marked, {
+    config,
+    allocations,
+    memory,
+    reserved,
+    topology,
+    wallNowMs,
+    answersFor,
+  });
+  const { services, warnings: renamed } = withoutReservedHostnames(others.services, hostNames);
   return {
     ...observed,
+    contestedPools: others.contestedPools,
     config,
     allocations,
     services,
@@ -163,6 +180,7 @@ function planAddresses(situation: Situation): VipPlan {
       lan: config.lan,
       namespaces,
       probes,
+      contestedPools: situation.contestedPools,
       selectedMembers: new Map(
         config.pools.flatMap(({ name, nodeSelectors }) =>
           nodeSelectors ? [[name, topology.selectedIds(nodeSelectors)] as const] : [],

@@ -8,12 +8,19 @@ import type { Labels } from '../../cluster/spec/label-selector.ts';
 import type { KubernetesSettings } from '../../cluster/state/kubernetes.ts';
 import type { ServiceUse } from '../../cluster/state/services.ts';
 import {
+  annotatingBalancer,
   annotationNames,
   kubeVipAddresses,
   type Setting,
   unreadAnnotations,
 } from './annotations.ts';
-import { type Condition, type Ingress, ownConditions, summarizeIngress } from './ingress.ts';
+import {
+  allocatedSince,
+  type Condition,
+  type Ingress,
+  ownConditions,
+  summarizeIngress,
+} from './ingress.ts';
 
 const sourceRangesAnnotation = 'service.beta.kubernetes.io/load-balancer-source-ranges';
 /** As in kube-vip, requesting this address requests one from DHCP. */
@@ -40,12 +47,16 @@ export interface PortDrop {
   readonly message: string;
 }
 
-/** What other software in the cluster means for a Service (`cilium.ts`, `service-lb.ts`). */
+/** What other software means for a Service (`cilium.ts`, `service-lb.ts`, `other-balancers.ts`). */
 interface Surroundings {
   /** Another load balancer that serves it too. */
   readonly competitor?: { readonly name: string; readonly remedy: string };
   /** Its status has the addresses of a load balancer that no longer runs. */
   readonly hasStaleIngress?: boolean;
+  /** Another controller's address in its status takes precedence over an allocation. */
+  readonly isYielded?: boolean;
+  /** The load balancer that may still serve it. The message is null until the first probes end. */
+  readonly leftTo?: { readonly name: string; readonly message: string | null };
   readonly hasStaleFinalizer?: boolean;
   readonly portDrop?: PortDrop;
 }
@@ -79,6 +90,8 @@ export interface Service extends ServiceUse, Ingress, Surroundings {
   readonly wantsUpnp?: boolean;
   /** Empty for any. */
   readonly pool: string;
+  /** It names the pool to Holdfast, and not to another load balancer. */
+  readonly namesOwnPool?: true;
   /** The one interface of its pool on which it wants to be announced. */
   readonly interface?: string;
   readonly sharingKey: string;
@@ -98,6 +111,9 @@ export interface Service extends ServiceUse, Ingress, Surroundings {
   readonly unreadAnnotations?: readonly string[];
   /** Holdfast's own, as the status has them. */
   readonly conditions?: readonly Condition[];
+  readonly allocatedWallMs?: number;
+  /** The other load balancer that has left an annotation on it. */
+  readonly annotatedBy?: string;
 }
 
 export function summarizeService(
@@ -145,6 +161,8 @@ export function summarizeService(
   const unread = isManaged ? unreadAnnotations(annotations) : [];
   const ingress = summarizeIngress(status?.loadBalancer?.ingress ?? [], managedFields);
   const hasLeftovers = conditions.length > 0 || (isBalanced && isOfClass && ingress.wroteIngress);
+  const allocatedWallMs = allocatedSince(status?.conditions);
+  const annotatedBy = annotatingBalancer(annotations);
   const pods = spec.selector ? `${namespace}/${JSON.stringify(spec.selector)}` : key;
   return {
     key,
@@ -174,6 +192,7 @@ export function summarizeService(
     ...(isValidHostname && { dhcpHostname }),
     wantsUpnp,
     pool,
+    ...(annotations['holdfast/pool'] && { namesOwnPool: true as const }),
     // With `auto`, kube-vip chooses by subnet, as a pool does.
     ...(link !== '' && link !== 'auto' && { interface: link }),
     ...sharing,
@@ -189,6 +208,8 @@ export function summarizeService(
     ...(externalIps.length > 0 && !isIgnored && { externalIps }),
     ...(unread.length > 0 && { unreadAnnotations: unread }),
     ...(conditions.length > 0 && { conditions }),
+    ...(allocatedWallMs !== undefined && { allocatedWallMs }),
+    ...(annotatedBy && { annotatedBy }),
     ...ingress,
   };
 }

@@ -24,6 +24,8 @@ export class PoolPlaces {
   readonly links: Link[];
   /** The names of the links that a pool lists in its `interfaces`. */
   readonly listedLinks = new Set<string>();
+  /** By the name of one of `links`, its IPv6 link-local address. */
+  readonly linkLocals = new Map<string, string>();
   readonly ownMacs: ReadonlySet<string>;
   /** Of the links on which it would hold them. */
   readonly carrierMacs: readonly string[];
@@ -80,6 +82,9 @@ export class PoolPlaces {
       .map((link) => (selected.has(link.name) ? link : { ...link, carriers: [] }));
     for (const { name, addresses } of this.links) {
       for (const { address } of addresses) this.#reserved.set(address, `configured on ${name}`);
+      const link = all.find((it) => it.name === name);
+      const linkLocal = link?.addresses.find(({ address }) => address.startsWith('fe80:'));
+      if (linkLocal !== undefined) this.linkLocals.set(name, linkLocal.address);
     }
     for (const { name, address } of members)
       this.#reserved.set(hostOf(address), `the address of ${name}`);

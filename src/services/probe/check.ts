@@ -76,6 +76,7 @@ const addressRemedies: Readonly<Record<string, string>> = {
   AddressInUse: 'remove the address from the pool or from the other device',
   InvalidRequest: "correct the Service's annotation",
   StatusConflict: 'disable the other load balancer, or run `holdfast kubernetes set --class-only`',
+  OtherLoadBalancer: 'or leave the Service to that load balancer',
   StaleFinalizer: 'run that command',
   UpdateFailed: 'check the admission webhooks for Services',
 };

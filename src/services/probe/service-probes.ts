@@ -2,20 +2,23 @@
 import { type Millis, within } from '../../base/clock.ts';
 import { OperatingError } from '../../base/errors.ts';
 import { ipFamily } from '../../base/ip.ts';
-import type { Logger } from '../../base/log.ts';
 import type { Grantor } from '../../cluster/grants/grantor.ts';
 import type { ClusterNode } from '../../cluster/node/node.ts';
 import type { Operations } from '../../cluster/operations.ts';
 import { notLeader } from '../../cluster/refusals.ts';
 import {
   MAX_PROBES_PER_REQUEST,
+  type ProbeOutcome,
   type ProbeReply,
   type ProbeRequest,
   probeOutcomes,
   type ServiceCheck,
   type ServiceProbeOperations,
 } from '../../cluster/service-probes.ts';
+import { poolContains } from '../../cluster/spec/pools.ts';
 import type { NodeId, Term } from '../../raft/types.ts';
+import type { AnnounceLink } from '../../vip/ports.ts';
+import { type AnswersDeps, findAnswers } from './answers.ts';
 import { checkOf } from './check.ts';
 import type { RunProbes } from './comparison.ts';
 import { type EvidenceDeps, gatherEvidence } from './evidence.ts';
@@ -24,14 +27,17 @@ import { Monitor } from './monitor.ts';
 import { Prober, type ProberDeps } from './prober.ts';
 
 const REPLY_TIMEOUT_MS: Millis = 2_000;
+/** The probes may have to wait for the link's budget. */
+const ANSWERS_TIMEOUT_MS: Millis = 10_000;
 const STATUS_TIMEOUT_MS: Millis = 4_000;
 /** Any member may ask for a check, and each one sends packets. */
 const MAX_CONCURRENT_CHECKS = 4;
 
 export interface ServiceProbesDeps
-  extends Omit<ProberDeps, 'state'>,
+  extends Omit<ProberDeps, 'state' | 'link' | 'places'>,
+    AnswersDeps,
     Pick<EvidenceDeps, 'describe'> {
-  readonly log: Logger;
+  readonly link: AnnounceLink;
   readonly node: Pick<ClusterNode, 'view' | 'onView' | 'propose'>;
   readonly grantor: Pick<Grantor, 'hosts'>;
   readonly operationsOf: (id: NodeId) => Pick<Operations, 'probeServices' | 'status'>;
@@ -43,6 +49,8 @@ export class ServiceProbes implements ServiceProbeOperations {
   #current: { readonly term: Term; readonly monitor: Monitor } | null = null;
   #unsubscribe: (() => void) | null = null;
   #checks = 0;
+  /** The member that last probed a link for this one. */
+  #lastHelper: NodeId | null = null;
 
   constructor(deps: ServiceProbesDeps) {
     this.#deps = deps;
@@ -63,8 +71,41 @@ export class ServiceProbes implements ServiceProbeOperations {
 
   async probeServices({ probes }: ProbeRequest): Promise<ProbeReply> {
     if (this.#unsubscribe === null) return { outcomes: [] };
-    return { outcomes: await this.#prober.run(probes.slice(0, MAX_PROBES_PER_REQUEST)) };
+    const admitted = probes.slice(0, MAX_PROBES_PER_REQUEST);
+    if (admitted[0]?.kind !== 'foreign') return { outcomes: await this.#prober.run(admitted) };
+    const addresses = admitted.map(({ address }) => address);
+    const inPools = new Set(addresses.filter((it) => this.#poolOf(it) !== undefined));
+    const found = await findAnswers(this.#deps, [...inPools], this.#poolOf);
+    return { outcomes: addresses.map((it) => found.get(it) ?? 'unknown') };
   }
+
+  /** Whether any host answers for each address. Other members probe the links that this one lacks. */
+  async findAnswers(addresses: readonly string[]): Promise<readonly ProbeOutcome[]> {
+    const { clock, node, operationsOf } = this.#deps;
+    const { state, selfId } = node.view();
+    const found = await findAnswers(this.#deps, addresses, this.#poolOf);
+    const others = state.members.map(({ id }) => id).filter((id) => id !== selfId);
+    for (const id of new Set([...others.filter((it) => it === this.#lastHelper), ...others])) {
+      const probes = addresses
+        .filter((it) => !found.has(it) && this.#poolOf(it) !== undefined)
+        .slice(0, MAX_PROBES_PER_REQUEST)
+        .map((address) => ({ kind: 'foreign', address, port: 0, target: id }));
+      if (probes.length === 0) break;
+      const request = operationsOf(id).probeServices({ probes });
+      const reply = await within(clock, ANSWERS_TIMEOUT_MS, request);
+      for (const [at, { address }] of probes.entries()) {
+        const outcome = reply?.outcomes[at];
+        if (outcome !== 'answered' && outcome !== 'silent') continue;
+        found.set(address, outcome);
+        this.#lastHelper = id;
+      }
+    }
+    return addresses.map((it) => found.get(it) ?? 'unknown');
+  }
+
+  readonly #poolOf = (address: string): string | undefined =>
+    this.#deps.node.view().state.spec.pools?.find((it) => !it.deleted && poolContains(it, address))
+      ?.name;
 
   async checkService({ name }: { readonly name: string }): Promise<ServiceCheck> {
     const { clock, node, describe, operationsOf } = this.#deps;

@@ -77,6 +77,7 @@ class Fixture {
         const used = addresses.filter(({ address }) => this.inUse.has(address));
         return used.map(({ address }) => ({ address, reason: 'is in use' }));
       },
+      findAnswers: () => assert.fail('no Service has the address of another load balancer'),
       commit: async (change) => {
         if (!this.hasQuorum) throw new Error('no quorum');
         if (change.type === 'token') this.renewals++;

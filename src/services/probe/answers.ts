@@ -1,0 +1,63 @@
+/**
+ * Finds out whether any host answers ARP or NDP for an address that Holdfast has not allocated.
+ * Members count, and so does this host, because another load balancer runs on the same nodes.
+ */
+import type { Millis } from '../../base/clock.ts';
+import { describeError } from '../../base/errors.ts';
+import { ipFamily } from '../../base/ip.ts';
+import type { Logger } from '../../base/log.ts';
+import type { ProbeOutcome } from '../../cluster/service-probes.ts';
+import { isNear } from '../../vip/placement.ts';
+import type { AnnounceLink, Link } from '../../vip/ports.ts';
+import type { PoolPlaces } from '../holder/pool-places.ts';
+
+const WAIT_MS: Millis = 350;
+
+export interface AnswersDeps {
+  readonly log: Logger;
+  readonly link: Pick<AnnounceLink, 'probe'>;
+  readonly places: () => Pick<PoolPlaces, 'place' | 'links' | 'linkLocals'>;
+}
+
+/** Sends one probe for each address. The result omits those that this host cannot probe. */
+export async function findAnswers(
+  deps: AnswersDeps,
+  addresses: readonly string[],
+  poolOf: (address: string) => string | undefined,
+): Promise<Map<string, ProbeOutcome>> {
+  const places = deps.places();
+  const outcomes = new Map<string, ProbeOutcome>();
+  const linkOf = (address: string): Link | undefined => {
+    const usable = places.links.filter(({ mac, up, loopback }) => mac !== null && up && !loopback);
+    const pool = poolOf(address);
+    // An address that kube-vip has added to this host has no place, but is near its link.
+    const name = pool === undefined ? null : places.place(address, pool).interface;
+    return usable.find((link) => (name === null ? isNear(address, link) : link.name === name));
+  };
+  const probe = async (link: string, group: readonly string[], isIpv6: boolean): Promise<void> => {
+    // MetalLB ignores a solicitation without a source.
+    const source = isIpv6 ? places.linkLocals.get(link) : undefined;
+    if (isIpv6 && source === undefined) return;
+    try {
+      const answers = await deps.link.probe(link, {
+        addresses: group,
+        waitMs: WAIT_MS,
+        urgency: 'failover',
+        includesOwnHost: true,
+        ...(source !== undefined && { source }),
+      });
+      for (const [address, macs] of answers)
+        outcomes.set(address, macs.length > 0 ? 'answered' : 'silent');
+    } catch (error) {
+      deps.log.warn('vip.probe-failed', { why: describeError(error) });
+    }
+  };
+  const probes: Promise<void>[] = [];
+  for (const [link, onLink] of Map.groupBy(addresses, linkOf)) {
+    if (link === undefined) continue;
+    for (const [family, group] of Map.groupBy(onLink, ipFamily))
+      probes.push(probe(link.name, group, family === 6));
+  }
+  await Promise.all(probes);
+  return outcomes;
+}

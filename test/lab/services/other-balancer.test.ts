@@ -1,0 +1,101 @@
+/** Addresses that another load balancer still answers for, wherever and however it does so. */
+import assert from 'node:assert/strict';
+import { after, before, test } from 'node:test';
+import { lasting, until } from '../harness/clock.ts';
+import { untilCleared, untilFinding } from '../harness/findings.ts';
+import { createLab, type Lab } from '../harness/lab.ts';
+import { longestSilenceMs, startMetalLb } from '../harness/metallb.ts';
+import { assertNeverTwo, Observer } from '../harness/observer.ts';
+import { ProxiedCluster, shell } from '../harness/proxied-cluster.ts';
+
+/** Several times as long as an unanswered address waits. */
+const WATCH_MS = 4_000;
+
+let lab: Lab;
+let cluster: ProxiedCluster;
+
+before(async () => {
+  lab = await createLab({ hosts: 4, ipv6: true });
+  cluster = await ProxiedCluster.form(lab);
+  await cluster.addNodes();
+  await lab.host('n1').must(['pool', 'remove', 'main', '--yes']);
+});
+after(() => lab[Symbol.asyncDispose]());
+
+async function staysWith(pattern: RegExp, ...names: string[]): Promise<void> {
+  await untilFinding(cluster.members, 'healthy', 'other-load-balancer', pattern);
+  await lasting(WATCH_MS);
+  assert.deepEqual(await cluster.vips(...names), []);
+}
+
+async function assign(name: string, manager: string, addresses: readonly string[]): Promise<void> {
+  const path = `/api/v1/namespaces/default/services/${name}/status?fieldManager=${manager}`;
+  await cluster.api.call('PATCH', path, {
+    status: { loadBalancer: { ingress: addresses.map((ip) => ({ ip })) } },
+  });
+}
+
+// One at a time, because an answer for one address also makes the others wait.
+for (const [at, [host, family]] of (
+  [
+    ['n1', 4],
+    ['n1', 6],
+    ['n2', 6],
+    ['n4', 4],
+  ] as const
+).entries()) {
+  test(`a Service waits while a speaker on ${host} answers for its IPv${family} address`, async (t) => {
+    const name = `web${at}`;
+    const addresses = [`10.77.0.${200 + at}`, `fd77::${200 + at}`] as const;
+    const vip = addresses[family === 4 ? 0 : 1];
+    const observer = await Observer.start(lab, [vip], 20);
+    await cluster.expose(name, [4]);
+    await assign(name, 'other', addresses);
+    const { kubeconfig } = cluster.api;
+    const speaker = startMetalLb(lab.host(host), { kubeconfig, role: 'speaker', addresses: [vip] });
+    await observer.waitForHolder(vip);
+    await lab.host('n1').must(['pool', 'add', name, ...addresses, '--no-probe']);
+    await staysWith(/1 Service is still served by other; .*--class-only/, name);
+
+    await speaker.stop();
+    await cluster.served([name]);
+    await untilCleared(cluster.members, 'other-load-balancer');
+    const wire = await observer.report(vip);
+    assertNeverTwo(wire);
+    t.diagnostic(`no answer for ${longestSilenceMs(wire)} ms`);
+    await observer.stop();
+  });
+}
+
+test("an address on the leader's own interface waits, as kube-vip adds it", async () => {
+  const n1 = lab.host('n1');
+  const addresses = ['10.77.0.210', 'fd77::210'];
+  await shell(n1, 'ip addr add 10.77.0.210/32 dev eth0');
+  await cluster.expose('added', [4]);
+  await assign('added', 'kube-vip', addresses);
+  await n1.must(['pool', 'add', 'added', ...addresses]);
+  await staysWith(/served by kube-vip/, 'added');
+  await shell(n1, 'ip addr del 10.77.0.210/32 dev eth0');
+  await cluster.served(['added']);
+});
+
+test('a speaker probes a subnet that the leader is not on', async () => {
+  const [n1, n2, n4] = [lab.host('n1'), lab.host('n2'), lab.host('n4')];
+  const vip = '10.78.0.200';
+  await shell(lab.client, 'ip addr add 10.78.0.1/24 dev eth0');
+  await shell(n4, `ip addr add ${vip}/32 dev eth0`);
+  await cluster.expose('far', [2], { spec: { ipFamilyPolicy: 'SingleStack' } });
+  await assign('far', 'other', [vip]);
+  await n1.must(['pool', 'add', 'far', vip]);
+  const untilSaid = (pattern: RegExp): Promise<unknown> =>
+    until(async () => pattern.test(await n1.must(['kubernetes', 'status'])), {
+      everyMs: 500,
+      what: `${pattern}`,
+    });
+  await untilSaid(/no member can check/);
+  await shell(n2, 'ip addr add 10.78.0.2/24 dev eth0');
+  await untilSaid(/once no host answers/);
+  await staysWith(/served by other/, 'far');
+  await shell(n4, `ip addr del ${vip}/32 dev eth0`);
+  await until(async () => (await cluster.get(vip)) !== null, { what: 'a reply' });
+});
