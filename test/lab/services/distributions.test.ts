@@ -234,3 +234,16 @@ test('connect and the chart recognize LB-IPAM', async () => {
   assert.match(stderr, /Cilium's LB-IPAM also serves the Services without a class .*IPPool lan/);
   assert.notEqual(code, 0);
 });
+
+test("the chart's notes warn of kube-vip and MetalLB where they serve the same Services", async () => {
+  const kubeVip = '--image=lab.invalid/kube-vip:v1';
+  const metalLb = '--image=lab.invalid/metallb/controller:v1';
+  await asAdmin(`kubectl -n kube-system run control-plane ${kubeVip} --env=cp_enable=true
+    kubectl -n kube-system run own-class ${kubeVip} --env=svc_enable=true --env=lb_class_only=true
+    kubectl -n kube-system run other-class ${metalLb} -- --lb-class=other`);
+  assert.doesNotMatch(await chartNotes(), /WARNING: (kube-vip|MetalLB)/);
+  await asAdmin(`kubectl -n kube-system run services ${kubeVip} --env=svc_enable=true
+    kubectl -n kube-system run controller ${metalLb}`);
+  assert.match(await chartNotes(), /WARNING: MetalLB.*WARNING: kube-vip .*kube-system\/services/s);
+  assert.doesNotMatch(await chartNotes('--set services.classOnly=true'), /WARNING/);
+});
