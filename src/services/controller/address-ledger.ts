@@ -27,7 +27,7 @@ export interface AllocatorInput {
   readonly reserved: ReadonlySet<string>;
   /** Without it, every address counts as free. */
   readonly probes?: ProbeResults | undefined;
-  /** By name, the pools for whose addresses another load balancer answers, and its name. */
+  /** By the name of a pool, the load balancer that would announce or replace a new address. */
   readonly contestedPools?: ReadonlyMap<string, string>;
   readonly memory?: AddressMemory;
   /** Whether allocations may have a `selectorHash`, which needs state format 10. */
@@ -191,7 +191,7 @@ export class AddressLedger {
     if (pool === undefined) return null;
     const balancer = this.#input.contestedPools?.get(pool.name);
     if (balancer !== undefined && service.loadBalancerClass === undefined)
-      return contestedPoolProblem(pool.name, balancer);
+      return contestedPoolProblem(balancer);
     if (poolAccess(service, pool, this.#input.namespaces) !== 'unknown') return null;
     const message =
       `the pool ${pool.name} selects namespaces by label, and the labels of ` +

@@ -47,7 +47,7 @@ export interface OtherBalancersInput {
 
 export interface OtherBalancers {
   readonly services: readonly Service[];
-  /** By the name of a pool, the load balancer that still answers for some of its addresses. */
+  /** By the name of a pool, the load balancer that would announce or replace a new address. */
   readonly contestedPools: ReadonlyMap<string, string>;
 }
 
@@ -61,7 +61,12 @@ export function withOtherBalancers(
   const contestedPools = new Map<string, string>();
   if (foreign.size === 0) return { services, contestedPools };
   for (const { address, pool, balancer } of targets.values()) {
-    if (answers?.get(address) === 'answered') contestedPools.set(pool, balancer);
+    if (answers?.get(address) !== 'answered') continue;
+    contestedPools.set(pool, balancer);
+    // MetalLB replaces every address outside its ranges. If its controller finds one as it starts,
+    // it can choose the address of a Service that it has not read yet, and renumber that one too.
+    if (balancer === 'MetalLB')
+      for (const { name } of input.config.pools) contestedPools.set(name, balancer);
   }
   const mark = (service: Service): Service => {
     const marked = { ...service, wroteIngress: false, isYielded: !asksForAnother(service) };
@@ -77,11 +82,11 @@ export function withOtherBalancers(
   return { services: services.map((it) => (foreign.has(it) ? mark(it) : it)), contestedPools };
 }
 
-/** The other load balancer would announce any address of its own ranges that it finds in a status. */
-export function contestedPoolProblem(pool: string, balancer: string): Problem {
+export function contestedPoolProblem(balancer: string): Problem {
   const message =
-    `${balancer} still answers for addresses of the pool ${pool}, and could announce a new one ` +
-    'too; stop it, or let it assign the address';
+    `${balancer} still serves Services, and would announce or replace an address from Holdfast; ` +
+    "to take this one over, create it again with Holdfast's `loadBalancerClass`, " +
+    `or stop ${balancer}`;
   return { reason: 'OtherLoadBalancer', message };
 }
 

@@ -1,6 +1,7 @@
 /** Addresses that another load balancer still answers for, wherever and however it does so. */
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
+import type { V1Service, V1ServiceList } from '@kubernetes/client-node';
 import { lasting, until } from '../harness/clock.ts';
 import { untilCleared, untilFinding } from '../harness/findings.ts';
 import { createLab, type Lab } from '../harness/lab.ts';
@@ -98,4 +99,34 @@ test('a speaker probes a subnet that the leader is not on', async () => {
   await staysWith(/served by other/, 'far');
   await shell(n4, `ip addr del ${vip}/32 dev eth0`);
   await until(async () => (await cluster.get(vip)) !== null, { what: 'a reply' });
+});
+
+test("Holdfast yields MetalLB's first Service, although it has assigned an address", async () => {
+  const { api } = cluster;
+  const path = '/api/v1/namespaces/default/services';
+  const n1 = lab.host('n1');
+  const theirs = '10.77.0.240';
+  await cluster.remove('web0', 'web1', 'web2', 'web3', 'added', 'far');
+  await cluster.expose('raced', [4], { spec: { ipFamilyPolicy: 'SingleStack' } });
+  const ours = await until(
+    async () =>
+      (await api.call<V1Service>('GET', `${path}/raced`)).status?.loadBalancer?.ingress?.[0]?.ip,
+    { what: 'an address' },
+  );
+  const observer = await Observer.start(lab, [ours, theirs], 20);
+  await observer.waitForHolder(ours);
+
+  const { metadata } = await api.call<V1ServiceList>('GET', path);
+  const config = { kubeconfig: api.kubeconfig, addresses: [theirs] };
+  startMetalLb(lab.host('n2'), { ...config, role: 'speaker' });
+  startMetalLb(lab.client, { ...config, role: 'controller' });
+  await staysWith(/served by MetalLB/, 'raced');
+  assert.match(await n1.must(['kubernetes', 'status']), /OtherLoadBalancer.*to take it over/);
+  await until(async () => (await cluster.get(theirs)) !== null, { what: 'a reply' });
+  await until(() => observer.holder(ours) === null, { what: 'the release' });
+  assertNeverTwo(await observer.report(theirs));
+  const versions = await api.versionsSince<V1Service>(path, metadata?.resourceVersion ?? '');
+  const history = versions.map(({ status }) => status?.loadBalancer?.ingress?.[0]?.ip);
+  assert.deepEqual(new Set(history.slice(history.indexOf(theirs))), new Set([theirs]));
+  assert.equal(versions.at(-1)?.status?.conditions?.length ?? 0, 0);
 });

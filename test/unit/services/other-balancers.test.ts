@@ -121,6 +121,8 @@ test('a pool that the other load balancer uses serves only the Services that it 
   assert.equal(decide(inPool, 'answered', { newcomer: {} }), left);
   assert.equal(decide(outside, 'answered', { newcomer: {} }), firstFree);
   assert.equal(decide(inPool, 'answered', { newcomer: ofClass }), firstFree);
+  const annotations = { 'metallb.io/ip-allocated-from-pool': 'p' };
+  assert.equal(decide(outside, 'answered', { annotations, newcomer: {} }), left);
   const newcomer = { ...ofClass, loadBalancerIP: inPool };
   assert.equal(decide(inPool, 'answered', { newcomer }), 'AddressConflict');
 });
