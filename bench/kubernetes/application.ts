@@ -8,9 +8,10 @@ import type { Evidence } from '../../test/kubernetes/application/evidence.ts';
 import type { Call, GroupRecord } from '../../test/kubernetes/application/open-client-child.ts';
 import { failedCalls, OpenClients } from '../../test/kubernetes/application/open-clients.ts';
 import { Outage } from '../../test/kubernetes/application/outage.ts';
+import { checkMetallb } from '../../test/kubernetes/metallb.ts';
 import { lasting, monotonicMs } from '../../test/lab/harness/clock.ts';
 import { duration, table } from '../../test/lab/harness/story.ts';
-import { checkMetallb, switchToMetallb } from './metallb.ts';
+import { switchToMetallb } from './metallb.ts';
 
 /** Kubernetes needs about this long to notice a dead node. */
 const TRAFFIC_SECONDS = 45;

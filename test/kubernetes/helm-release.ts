@@ -24,8 +24,8 @@ export class HelmRelease {
     this.observer = observer;
   }
 
-  static async prepare(cluster: PlainCluster): Promise<HelmRelease> {
-    return new HelmRelease(cluster, await Observer.start(cluster.lab, pool, 20));
+  static async prepare(cluster: PlainCluster, observer?: Observer): Promise<HelmRelease> {
+    return new HelmRelease(cluster, observer ?? (await Observer.start(cluster.lab, pool, 20)));
   }
 
   /** Runs kubectl in the release's namespace. */

@@ -169,6 +169,13 @@ export class PlainCluster implements AsyncDisposable {
     return this.#onClient([binary('helm'), ...line.split(' ')], '');
   }
 
+  /** Runs a script on the client host, in its home directory, with Helm and `holdfast`. */
+  shell(script: string): Promise<string> {
+    const helm = `helm() { ${binary('helm')} "$@"; }`;
+    const path = `PATH=${dirname(process.execPath)}:$PATH:/usr/sbin`;
+    return this.#onClient(['sh', '-ec', `cd; ${helm}; ${path}\n${script}`], '');
+  }
+
   #onClient(argv: readonly string[], input: string): Promise<string> {
     // An empty environment keeps the caller's proxy settings and Helm plugins out.
     const env = ['env', '-i', `HOME=${this.lab.directory}`, `KUBECONFIG=${this.kubeconfig}`];

@@ -1,0 +1,132 @@
+/** Installs MetalLB in layer 2 mode: from programs and a manifest in a directory, or its stand-in. */
+import { copyFileSync, existsSync, mkdirSync, readFileSync } from 'node:fs';
+import { join } from 'node:path';
+import type { V1Deployment } from '@kubernetes/client-node';
+import { parseAllDocuments } from 'yaml';
+import { defaultImage } from '../../src/cli/manifest/image.ts';
+import { until } from '../lab/harness/clock.ts';
+import { startMetalLb } from '../lab/harness/metallb.ts';
+import { pauseImage } from './image.ts';
+import type { PlainCluster } from './plain-cluster.ts';
+
+const programs = ['controller', 'speaker'];
+const manifest = 'metallb-native.yaml';
+const namespace = 'metallb-system';
+
+export function checkMetallb(directory: string): void {
+  const missing = [...programs, manifest].filter((it) => !existsSync(join(directory, it)));
+  if (missing.length > 0) throw new Error(`METALLB=${directory} lacks ${missing.join(', ')}`);
+}
+
+export async function installMetallb(cluster: PlainCluster, source: string): Promise<void> {
+  const shared = join(cluster.lab.directory, 'images/metallb');
+  mkdirSync(shared);
+  for (const name of programs) copyFileSync(join(source, name), join(shared, name));
+  const documents = parseAllDocuments(readFileSync(join(source, manifest), 'utf8'));
+  const objects = documents.flatMap((it) => it.toJS() ?? []);
+  await deploy(
+    cluster,
+    defaultImage,
+    objects.map((it) => withHostPrograms(it, shared)),
+  );
+}
+
+/** Its pods do nothing. A process on each host acts for them while they run. */
+export async function installStandIn(
+  cluster: PlainCluster,
+  addresses: readonly string[],
+): Promise<void> {
+  const { lab, kubeconfig } = cluster;
+  await deploy(cluster, pauseImage, [
+    { apiVersion: 'v1', kind: 'Namespace', metadata: { name: namespace } },
+    ...['IPAddressPool', 'L2Advertisement'].map(definition),
+    workload('Deployment', 'controller'),
+    workload('DaemonSet', 'speaker'),
+  ]);
+  const running = 'status.phase=Running';
+  startMetalLb(lab.client, { kubeconfig, role: 'controller', addresses, pods: running });
+  for (const [at, host] of lab.hosts.entries()) {
+    const own = addresses.filter((_, i) => i % lab.hosts.length === at);
+    const pods = `${running},spec.nodeName=${host.name}`;
+    startMetalLb(host, { kubeconfig, role: 'speaker', addresses: own, pods });
+  }
+}
+
+export async function addMetallbPool(
+  cluster: PlainCluster,
+  addresses: readonly string[],
+): Promise<void> {
+  const common = { apiVersion: 'metallb.io/v1beta1', metadata: { name: 'default', namespace } };
+  const settings = [
+    { ...common, kind: 'IPAddressPool', spec: { addresses } },
+    { ...common, kind: 'L2Advertisement' },
+  ];
+  await until(() => apply(cluster, settings), { everyMs: 1_000, what: "MetalLB's webhook" });
+}
+
+function apply(cluster: PlainCluster, items: readonly object[]): Promise<string> {
+  return cluster.kubectl('apply -f -', JSON.stringify({ apiVersion: 'v1', kind: 'List', items }));
+}
+
+/** Holdfast recognizes MetalLB by the names of its images. */
+function imageOf(program: string): string {
+  return `lab.invalid/metallb/${program}:1`;
+}
+
+async function deploy(
+  cluster: PlainCluster,
+  image: string,
+  objects: readonly object[],
+): Promise<void> {
+  for (const { system } of cluster.nodes)
+    await system.sh(`ctr -n k8s.io images tag ${image} ${programs.map(imageOf).join(' ')}`);
+  await apply(cluster, objects);
+  await cluster.kubectl(`-n ${namespace} rollout status deployment,daemonset --timeout=4m`);
+}
+
+/** The lab has no registry, so each container runs its program from the node's directory. */
+function withHostPrograms(object: V1Deployment, path: string): V1Deployment {
+  const pod = object.spec?.template?.spec;
+  if (pod === undefined) return object;
+  pod.volumes = [...(pod.volumes ?? []), { name: 'programs', hostPath: { path } }];
+  for (const container of pod.containers) {
+    container.image = imageOf(container.name);
+    container.command = [`/programs/${container.name}`];
+    // Starved speakers take each other for dead, and then two of them answer.
+    container.resources = { requests: { cpu: '400m' } };
+    container.volumeMounts = [
+      ...(container.volumeMounts ?? []),
+      { name: 'programs', mountPath: '/programs' },
+    ];
+  }
+  return object;
+}
+
+function definition(kind: string): object {
+  const plural = `${kind.toLowerCase()}s`;
+  const schema = {
+    openAPIV3Schema: { type: 'object', 'x-kubernetes-preserve-unknown-fields': true },
+  };
+  const versions = [{ name: 'v1beta1', served: true, storage: true, schema }];
+  return {
+    apiVersion: 'apiextensions.k8s.io/v1',
+    kind: 'CustomResourceDefinition',
+    metadata: { name: `${plural}.metallb.io` },
+    spec: { group: 'metallb.io', scope: 'Namespaced', names: { kind, plural }, versions },
+  };
+}
+
+function workload(kind: string, name: string): object {
+  const labels = { component: name };
+  const spec = {
+    containers: [{ name, image: imageOf(name) }],
+    tolerations: [{ operator: 'Exists' }],
+    terminationGracePeriodSeconds: 1,
+  };
+  return {
+    apiVersion: 'apps/v1',
+    kind,
+    metadata: { name, namespace },
+    spec: { selector: { matchLabels: labels }, template: { metadata: { labels }, spec } },
+  };
+}
