@@ -25,14 +25,20 @@ export interface Wait {
   readonly otherwise: () => OperatingError;
 }
 
-/** Polls until `condition` is true. */
+/** Polls until `condition` is true. One late reply from a busy agent must not undo a migration. */
 export async function waitUntil(
   clock: Clock,
   condition: () => Promise<boolean> | boolean,
   { withinMs, otherwise, everyMs = POLL_MS }: Wait,
 ): Promise<void> {
   const until = clock.now() + withinMs;
-  while (!(await condition())) {
+  for (;;) {
+    try {
+      if (await condition()) return;
+    } catch (error) {
+      const isLate = error instanceof OperatingError && error.code === 'timeout';
+      if (!isLate || clock.now() >= until) throw error;
+    }
     if (clock.now() >= until) throw otherwise();
     await sleep(clock, everyMs);
   }
