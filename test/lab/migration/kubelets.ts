@@ -1,6 +1,6 @@
 /**
- * Stands in for the kubelets and the DaemonSet controller of a real API server. Each pod runs the
- * kube-vip stand-in, and the oldest pod has the Service addresses on its interface.
+ * Stands in for the kubelets and the DaemonSet controller of a real API server. The oldest pod
+ * answers for the Service addresses: kube-vip's has them on its interface, and MetalLB's does not.
  */
 import { existsSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -11,6 +11,7 @@ import { lasting } from '../harness/clock.ts';
 import type { Host } from '../harness/host.ts';
 import type { KubeApi } from '../harness/kube-api.ts';
 import type { Lab } from '../harness/lab.ts';
+import { startMetalLb } from '../harness/metallb.ts';
 
 const program = fileURLToPath(new URL('../harness/programs/kube-vip-child.ts', import.meta.url));
 export const namespace = 'lb-system';
@@ -57,6 +58,8 @@ export class Kubelets {
   readonly #addresses: readonly string[];
   readonly #loop: Promise<unknown>;
   #announcer: Host | undefined;
+  #isMetalLb = false;
+  #speaker: Child | undefined;
   #isClosed = false;
 
   constructor(lab: Lab, api: KubeApi, serviceAddresses: readonly string[]) {
@@ -106,6 +109,7 @@ export class Kubelets {
       metadata: { ...metadata, name: host.name },
       spec: { ...spec, nodeName: nodeName(host) },
     });
+    this.#isMetalLb = spec?.containers[0]?.name === 'speaker';
     const elects = spec?.containers[0]?.env?.some(({ name }) => name === 'cp_enable');
     this.running.set(host, elects ? this.#spawn(host) : null);
   }
@@ -135,7 +139,11 @@ export class Kubelets {
 
   async #announce(host: Host | undefined): Promise<void> {
     if (host === this.#announcer) return;
-    for (const address of this.#addresses) {
+    await this.#speaker?.stop();
+    const config = { kubeconfig: this.#api.kubeconfig, addresses: this.#addresses };
+    this.#speaker =
+      host && this.#isMetalLb ? startMetalLb(host, { ...config, role: 'speaker' }) : undefined;
+    for (const address of this.#isMetalLb ? [] : this.#addresses) {
       await this.#announcer?.exec(['ip', 'addr', 'del', `${address}/32`, 'dev', 'eth0']);
       await host?.exec(['ip', 'addr', 'add', `${address}/32`, 'dev', 'eth0']);
     }

@@ -51,8 +51,10 @@ test('migration in Kubernetes', async (t) => {
   await prepareNodes(api, lab.hosts);
   for (const [name, ip] of Object.entries(published)) {
     await api.createService(name);
-    await api.call('PATCH', `${services}/${name}/status`, {
-      status: { loadBalancer: { ingress: [{ ip }] } },
+    await api.addEndpoint(name);
+    await api.call('PATCH', `${services}/${name}/status?fieldManager=kube-vip`, {
+      metadata: { annotations: { 'kube-vip.io/vipHost': nodeName(n1) } },
+      status: { loadBalancer: { ingress: [{ ip, ports: [{ port: 80, protocol: 'TCP' }] }] } },
     });
   }
   const data = { 'range-global': '10.77.0.200-10.77.0.210' };
