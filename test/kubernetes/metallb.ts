@@ -1,4 +1,4 @@
-/** Installs MetalLB in layer 2 mode: from programs and a manifest in a directory, or its stand-in. */
+/** Installs MetalLB in layer 2 mode: from a directory of its programs, or as a stand-in. */
 import { copyFileSync, existsSync, mkdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type { V1Deployment } from '@kubernetes/client-node';

@@ -54,6 +54,13 @@ export const serviceCodes = {
     meaning: "Another controller overwrites a Service's status.",
     remedy: anywhere('see `kubectl describe service`'),
   },
+  'service-not-adopted': {
+    severity: 'degraded',
+    scope: 'cluster',
+    sharedBy: 'leader',
+    meaning: "No member can probe a Service's address, so none would take it over.",
+    remedy: anywhere('see `holdfast kubernetes status`'),
+  },
   'other-load-balancer': {
     severity: 'advice',
     scope: 'cluster',

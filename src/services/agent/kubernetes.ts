@@ -133,7 +133,11 @@ export class Kubernetes implements KubernetesOperations {
   }
 
   alarms(): readonly Alarm<
-    'controller-failing' | 'service-status-conflict' | 'spread-not-applied' | 'other-load-balancer'
+    | 'controller-failing'
+    | 'service-status-conflict'
+    | 'spread-not-applied'
+    | 'other-load-balancer'
+    | 'service-not-adopted'
   >[] {
     const error = this.#error();
     if (error !== null)
@@ -153,6 +157,7 @@ export class Kubernetes implements KubernetesOperations {
     return [
       ...first('service-status-conflict', 'StatusConflict'),
       ...first('spread-not-applied', 'SpreadNotApplied'),
+      ...first('service-not-adopted', 'AddressUnverified'),
       ...this.#otherBalancerAlarms(),
     ];
   }

@@ -48,8 +48,7 @@ class Allocator {
     this.#ledger = new AddressLedger(input);
     this.#choice = new AddressChoice(input, this.#ledger);
     for (const service of input.services.filter(({ isManaged }) => isManaged).sort(byAge)) {
-      const message = service.leftTo?.message;
-      const problem: Problem | null = message ? { reason: 'OtherLoadBalancer', message } : null;
+      const problem = service.leftTo?.problem ?? null;
       this.#claims.set(service.uid, { service, held: new Map(), problem });
     }
   }

@@ -1,5 +1,5 @@
 /**
- * Has the agent probe the addresses that other load balancers have assigned, until they fall silent.
+ * Has the agent probe the addresses of other load balancers, until they fall silent.
  * One address of each load balancer is probed often, and all are once that one misses a probe.
  */
 import { type Clock, type Millis, sleep } from '../../base/clock.ts';

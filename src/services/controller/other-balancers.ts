@@ -11,7 +11,7 @@ import type { Allocation } from '../../cluster/state/services.ts';
 import type { AddressMemory } from './address-memory.ts';
 import type { Problem } from './outcome.ts';
 import type { ControllerConfig } from './protocol.ts';
-import type { Service } from './service.ts';
+import type { Service, WaitProblem } from './service.ts';
 import type { Topology } from './topology.ts';
 
 /** For this long after a Service got its address, no client is assumed to depend on that. */
@@ -74,8 +74,11 @@ export function withOtherBalancers(
       const answer = answers?.get(target.address) ?? 'silent';
       const mayReplace = answer === 'unknown' && target.pool === '' && !marked.isYielded;
       if (answer === 'silent' || mayReplace || !service.isManaged) continue;
-      const message = answer === 'checking' ? null : explain(service, target, answer, input);
-      return { ...marked, isYielded: true, leftTo: { name: target.balancer, message } };
+      const isUnverified = answer === 'unknown' && target.pool !== '';
+      const reason = isUnverified ? 'AddressUnverified' : 'OtherLoadBalancer';
+      const problem: WaitProblem | null =
+        answer === 'checking' ? null : { reason, message: explain(service, target, answer, input) };
+      return { ...marked, isYielded: true, leftTo: { name: target.balancer, problem } };
     }
     return marked;
   };

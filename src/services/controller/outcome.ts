@@ -19,6 +19,7 @@ export interface Problem {
     | 'AddressConflict'
     | 'AddressInUse'
     | 'AddressNotReleased'
+    | 'AddressUnverified'
     | 'ControlPlaneVip'
     | 'NoPool'
     | 'NamespaceUnknown'

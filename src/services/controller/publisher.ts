@@ -88,7 +88,7 @@ export class Publisher {
   /** For each Service that is known to be left to another load balancer, the name of that. */
   otherBalancers(): string[] {
     return this.#outcomes.flatMap(({ service: { leftTo } }) =>
-      leftTo?.message ? leftTo.name : [],
+      leftTo?.problem?.reason === 'OtherLoadBalancer' ? leftTo.name : [],
     );
   }
 

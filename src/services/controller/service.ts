@@ -47,6 +47,12 @@ export interface PortDrop {
   readonly message: string;
 }
 
+/** Why Holdfast has not adopted the address in a Service's status. */
+export interface WaitProblem {
+  readonly reason: 'OtherLoadBalancer' | 'AddressUnverified';
+  readonly message: string;
+}
+
 /** What other software means for a Service (`cilium.ts`, `service-lb.ts`, `other-balancers.ts`). */
 interface Surroundings {
   /** Another load balancer that serves it too. */
@@ -55,8 +61,8 @@ interface Surroundings {
   readonly hasStaleIngress?: boolean;
   /** Another controller's address in its status takes precedence over an allocation. */
   readonly isYielded?: boolean;
-  /** The load balancer that may still serve it. The message is null until the first probes end. */
-  readonly leftTo?: { readonly name: string; readonly message: string | null };
+  /** The load balancer that may still serve it. The problem is null until the first probes end. */
+  readonly leftTo?: { readonly name: string; readonly problem: WaitProblem | null };
   readonly hasStaleFinalizer?: boolean;
   readonly portDrop?: PortDrop;
 }

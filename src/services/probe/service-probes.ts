@@ -79,7 +79,7 @@ export class ServiceProbes implements ServiceProbeOperations {
     return { outcomes: addresses.map((it) => found.get(it) ?? 'unknown') };
   }
 
-  /** Whether any host answers for each address. Other members probe the links that this one lacks. */
+  /** Whether any host answers for each address. Other members probe links that this one lacks. */
   async findAnswers(addresses: readonly string[]): Promise<readonly ProbeOutcome[]> {
     const { clock, node, operationsOf } = this.#deps;
     const { state, selfId } = node.view();

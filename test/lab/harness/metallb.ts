@@ -1,4 +1,4 @@
-/** Starts the stand-in for MetalLB, and reads from the wire how long a switch left clients waiting. */
+/** Starts the stand-in for MetalLB, and measures how long no host answered in a switch. */
 import { fileURLToPath } from 'node:url';
 import type { Child } from './children.ts';
 import type { Host } from './host.ts';

@@ -235,7 +235,7 @@ test('connect and the chart recognize LB-IPAM', async () => {
   assert.notEqual(code, 0);
 });
 
-test("the chart's notes warn of kube-vip and MetalLB where they serve the same Services", async () => {
+test("the chart's notes warn of kube-vip and MetalLB where they compete", async () => {
   const kubeVip = '--image=lab.invalid/kube-vip:v1';
   const metalLb = '--image=lab.invalid/metallb/controller:v1';
   await asAdmin(`kubectl -n kube-system run control-plane ${kubeVip} --env=cp_enable=true

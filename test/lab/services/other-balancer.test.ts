@@ -88,14 +88,8 @@ test('a speaker probes a subnet that the leader is not on', async () => {
   await cluster.expose('far', [2], { spec: { ipFamilyPolicy: 'SingleStack' } });
   await assign('far', 'other', [vip]);
   await n1.must(['pool', 'add', 'far', vip]);
-  const untilSaid = (pattern: RegExp): Promise<unknown> =>
-    until(async () => pattern.test(await n1.must(['kubernetes', 'status'])), {
-      everyMs: 500,
-      what: `${pattern}`,
-    });
-  await untilSaid(/no member can check/);
+  await untilFinding(cluster.members, 'degraded', 'service-not-adopted', /no member can check/);
   await shell(n2, 'ip addr add 10.78.0.2/24 dev eth0');
-  await untilSaid(/once no host answers/);
   await staysWith(/served by other/, 'far');
   await shell(n4, `ip addr del ${vip}/32 dev eth0`);
   await until(async () => (await cluster.get(vip)) !== null, { what: 'a reply' });

@@ -74,7 +74,7 @@ function decide(ip: string, answer: Answer, given: Given = {}): string | undefin
 test('an address in a pool is adopted only once it is known to be silent', () => {
   assert.equal(decide(inPool, 'checking'), undefined);
   assert.equal(decide(inPool, 'answered'), left);
-  assert.equal(decide(inPool, 'unknown'), left);
+  assert.equal(decide(inPool, 'unknown'), 'AddressUnverified');
   assert.equal(decide(inPool, 'silent'), inPool);
 });
 

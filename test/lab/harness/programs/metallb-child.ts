@@ -1,7 +1,7 @@
 /**
  * Stands in for MetalLB's controller or one of its layer 2 speakers, in the ways that Holdfast can
  * observe. The controller replaces every address outside its range. A speaker answers from user
- * space with its node's MAC, only for Services with an endpoint, and never sees what its host sends.
+ * space with its node's MAC, only for Services with an endpoint, and misses what its host sends.
  */
 import { networkInterfaces } from 'node:os';
 import {
