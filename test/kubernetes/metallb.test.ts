@@ -11,7 +11,7 @@ import { root } from '../../packaging/bundle.ts';
 import { defined } from '../../src/base/assert.ts';
 import { until } from '../lab/harness/clock.ts';
 import { longestSilenceMs } from '../lab/harness/metallb.ts';
-import { assertNeverTwo, Observer } from '../lab/harness/observer.ts';
+import { assertNeverTwo, Observer, type WireReport } from '../lab/harness/observer.ts';
 import { withLabAddresses } from '../packages/typed.ts';
 import { ports } from './exposed-pods.ts';
 import { HelmRelease } from './helm-release.ts';
@@ -25,6 +25,8 @@ const vips = range.slice(0, 4);
 const spare = '--set addressRange=10.77.0.230-10.77.0.239';
 const members = 'n1=voter n2=speaker n3=speaker';
 const servicesPath = '/api/v1/namespaces/default/services';
+/** Several of the observer's pings, and less than the silence that Holdfast waits for. */
+const NEAR_MS = 750;
 
 let cluster: PlainCluster;
 let release: HelmRelease;
@@ -123,6 +125,19 @@ async function addressesDuring(action: () => Promise<unknown>): Promise<Map<stri
   return histories;
 }
 
+/**
+ * A MetalLB speaker that stops keeps answering for a moment after another has taken over. Only
+ * Holdfast replies to the observer's pings, so an overlap without such a reply is MetalLB's own.
+ */
+function withoutMetalLbHandovers(wire: WireReport): WireReport {
+  if (!source) return wire;
+  const pings = wire.records.filter(({ kind }) => kind === 'accept');
+  const overlaps = wire.overlaps.filter(({ from, to }) =>
+    pings.some(({ at }) => at > from - NEAR_MS && at < to + NEAR_MS),
+  );
+  return { ...wire, overlaps };
+}
+
 /** No Service changes its address, and no address has two holders. Returns what the client saw. */
 async function underTraffic(action: () => Promise<unknown>): Promise<readonly object[]> {
   await using traffic = await ServiceTraffic.start(cluster.lab, vips, { everyMs: 200 });
@@ -135,7 +150,7 @@ async function underTraffic(action: () => Promise<unknown>): Promise<readonly ob
   for (const [name, history] of histories) {
     if (history[0] !== '') assert.equal(history.length, 1, `${name}: ${history}`);
   }
-  for (const vip of vips) assertNeverTwo(await observer.report(vip));
+  for (const vip of vips) assertNeverTwo(withoutMetalLbHandovers(await observer.report(vip)));
   return await Promise.all(vips.map(async (vip) => harm(await traffic.report(vip))));
 }
 
@@ -148,6 +163,10 @@ async function moved(t: TestContext, action: () => Promise<unknown>): Promise<vo
   const seen = await underTraffic(action);
   for (const [at, vip] of vips.entries()) {
     const wire = await observer.report(vip);
+    assert.ok(
+      wire.records.some(({ kind }) => kind === 'accept'),
+      `Holdfast has held ${vip}`,
+    );
     const hosts = wire.tenures.map(({ host }) => host).join(' to ');
     t.diagnostic(
       `${vip}, ${hosts}: no answer for ${longestSilenceMs(wire)} ms, ${JSON.stringify(seen[at])}`,
