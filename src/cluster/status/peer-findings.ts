@@ -22,7 +22,12 @@ export function findingsIn({
 
 export function withFindings(here: StatusDocument, more: readonly Finding[]): StatusDocument {
   if (more.length === 0) return here;
-  return { ...here, ...judge([...findingsIn(here), ...more], here.self.name) };
+  // A follower may not have reconnected to a diverged member, whose remedy is another one.
+  const diverged = more.filter(({ code }) => code === 'log-rolled-back').map((it) => it.subject);
+  const own = findingsIn(here).filter(
+    ({ code, subject }) => code !== 'member-unreachable' || !diverged.includes(subject),
+  );
+  return { ...here, ...judge([...own, ...more], here.self.name) };
 }
 
 /**
