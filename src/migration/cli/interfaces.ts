@@ -1,6 +1,7 @@
 /** Where the agent will place the VIPs on this host, compared with where keepalived has them. */
 
 import { ipFamily } from '../../base/ip.ts';
+import { manualPath } from '../../base/manual.ts';
 import type { Spec } from '../../cluster/spec/spec.ts';
 import { readAgentConfigIfThere } from '../../config/agent-file.ts';
 import { hostLinks } from '../../prepare/host.ts';
@@ -37,7 +38,7 @@ function usable({ address, interface: name, problem }: PlacedVip): VipPlacement 
   if (name !== null && problem === null) return { address, interface: name };
   throw refusal(
     `this host cannot hold ${address}: ${problem}`,
-    'set `interfaces` in agent.yaml on each member; see docs/guides/vips.md',
+    `set \`interfaces\` in agent.yaml on each member; see ${manualPath('guides/vips.md')}`,
   );
 }
 

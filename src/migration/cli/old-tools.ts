@@ -2,6 +2,7 @@
 import { existsSync, globSync, readFileSync, statSync } from 'node:fs';
 import { dirname, isAbsolute, join, resolve } from 'node:path';
 import { OperatingError } from '../../base/errors.ts';
+import { manualPath } from '../../base/manual.ts';
 import type { Context } from '../../cli-common/context.ts';
 import { nameOf, readInput } from '../../cli-common/input.ts';
 import { UsageError } from '../../cli-common/usage.ts';
@@ -178,7 +179,7 @@ async function poolsIn(
     throw refused(
       found,
       `a ${found.at('kind').text} is translated only by \`migrate plan --resources --cilium\``,
-      'see "Replace another load balancer" in docs/guides/services.md',
+      `see "Replace another load balancer" in ${manualPath('guides/services.md')}`,
     );
   }
   const isCilium = (cilium ?? found) !== undefined;

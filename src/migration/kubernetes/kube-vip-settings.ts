@@ -1,4 +1,6 @@
 /** The settings of kube-vip by variable name, from a container's flags and environment or Helm. */
+
+import { manualPath } from '../../base/manual.ts';
 import { blocker, note, type Place, type Remark, refused } from '../source.ts';
 import type { HelmValues } from './helm.ts';
 import { containersOf, type Field, renderedText, type Setting, unsupported } from './manifest.ts';
@@ -87,7 +89,10 @@ const source = 'sessions use the source address of the route to the peer';
 const ownHealthCheck = "the frontend's health check replaces this setting";
 const unreadValues = 'these values are not read; give the output of `helm get values` instead';
 const explained = new Map<string, readonly [typeof note, string]>([
-  ['prometheus_server', [note, 'Holdfast has its own metrics; see docs/guides/monitoring.md']],
+  [
+    'prometheus_server',
+    [note, `Holdfast has its own metrics; see ${manualPath('guides/monitoring.md')}`],
+  ],
   ['health_check_port', [note, 'Holdfast has its own health endpoints']],
   ...['address', 'period_seconds', 'timeout_seconds', 'failure_threshold', 'ca_path'].map(
     (name) => [`control_plane_health_check_${name}`, [note, ownHealthCheck]] as const,
