@@ -138,7 +138,7 @@ export class Handover {
   #addUnrecorded(address: string, id: NodeId): void {
     this.#displaced.set(address, { id, releasedWallMs: this.#deps.clock.wallNow() });
     this.#update(address, true);
-    this.#steer();
+    this.#steer([address]);
   }
 
   /** Whether claiming the VIP now resets no connection that could be saved. */
@@ -234,15 +234,20 @@ export class Handover {
   }
 
   async #complete(address: string, ring: Ring): Promise<void> {
+    const { table, holds } = this.#deps;
+    // A service proxy may not use conntrack. A holder would then pass its own connections on.
+    let risksOwn = holds(address) && this.#displaced.has(address);
     try {
-      await this.#deps.table.addExisting(address);
+      await table.addExisting(address);
+      risksOwn &&= !(await table.hasConnections(address));
     } catch (error) {
       this.#fail(address, ring, describeError(error));
     }
     // In one step, because a claim between the two would reset the other hosts' connections.
     this.#resume(() => {
       ring.isComplete = true;
-      this.#steer();
+      if (risksOwn && this.#displaced.delete(address)) this.#update(address, false);
+      this.#steer([address]);
     });
   }
 
@@ -268,10 +273,12 @@ export class Handover {
   }
 
   /** Points each VIP at its next host, and keeps the probes going. */
-  #steer(checksKernel = false): void {
+  #steer(addresses: Iterable<string> = this.#rings.keys(), checksKernel = false): void {
     let needsProbe = false;
     let delayMs = PROBE_EVERY_MS;
-    for (const [address, ring] of this.#rings) {
+    for (const address of addresses) {
+      const ring = this.#rings.get(address);
+      if (ring === undefined) continue;
       const table = this.#membersOn(ring.link.name);
       const macs = table ? this.#hopsOf(address, ring).map(({ id }) => table.macOf(id, 0)) : [];
       needsProbe ||= macs.includes(undefined);
@@ -315,7 +322,7 @@ export class Handover {
       this.#abandonLost();
       // Former owners expire.
       this.follow(this.#state);
-      this.#steer(true);
+      this.#steer(this.#rings.keys(), true);
     });
   }
 

@@ -114,11 +114,20 @@ async function adoptedFromSoleVoter() {
 test("an adopter and a silent sole voter keep each other's connections", async () => {
   const { segment, first, adopter, resets, silentMs } = await adoptedFromSoleVoter();
   assert.ok(silentMs < 2_000);
+  first.responder.handovers.connected.add(vip);
   assert.equal(await segment.until(resets, 2_500 - silentMs), Infinity);
   first.isPlugged = true;
   assert.ok((await segment.until(() => segment.holders(vip).length === 1)) <= 1_500);
   assert.deepEqual(segment.holders(vip), [first]);
   assert.equal(first.responder.handovers.next.get(vip), adopter.mac);
+});
+
+test('a holder whose connections are not in conntrack passes none to an adopter', async () => {
+  const { segment, first, adopter } = await adoptedFromSoleVoter();
+  first.isPlugged = true;
+  const passesOn = (): boolean => first.responder.handovers.next.get(vip) === adopter.mac;
+  assert.equal(await segment.until(passesOn, 3_000), Infinity);
+  assert.deepEqual(segment.holders(vip), [first]);
 });
 
 test('an adopter gives up on a dead sole voter, because other hosts answer', async () => {
