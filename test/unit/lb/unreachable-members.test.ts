@@ -130,6 +130,14 @@ for (const [name, timing] of Object.entries(autoSteps)) {
   });
 }
 
+test('a member that is heard again is not dead, even if no probe is answered', async () => {
+  const pair = new Pair();
+  await pair.run(4_000, { isPlugged: false });
+  assert.ok(pair.isDead);
+  await pair.run(100, { isPlugged: true, delayMs: Infinity });
+  assert.ok(!pair.isDead);
+});
+
 test('a host whose replies are slow gets no new connections, and is not dead', async () => {
   const pair = new Pair();
   await pair.run(20_000, { hasAgent: false, delayMs: 900 });
