@@ -9,10 +9,11 @@ import { serial } from '../../base/serial.ts';
 import { inOwnTurn, nextTurn } from '../../base/slices.ts';
 import type { Protocol } from '../../lb/ports.ts';
 import { NLA_F_NESTED } from '../constants.ts';
+import { readSetting } from '../host/sysctls.ts';
 import { Errno, unless } from '../libc.ts';
 import { NETLINK_NETFILTER } from '../nftables/nft.ts';
 import { AF_INET, AF_INET6 } from '../sockets/socket-address.ts';
-import { attribute, decodeAttributes } from './message.ts';
+import { attribute, decodeAttributes, visitAttributes } from './message.ts';
 import { type NetlinkRequest, NetlinkSocket } from './socket.ts';
 
 const IPCTNL_MSG_CT_GET = (1 << 8) | 1;
@@ -86,8 +87,10 @@ export interface Connection {
   readonly ends: Uint8Array;
 }
 
-/** Up to this many addresses get a filtered dump each; more share one dump of the whole table. */
+/** More addresses than this always share one dump of the whole table. */
 const MAX_FILTERED = 8;
+/** Each dump walks all hash buckets, which takes as long as skipping this many entries here. */
+const ENTRIES_PER_DUMP = 4_000;
 
 type ConnectionTest = (connection: Connection, protocol: Protocol) => boolean;
 
@@ -238,15 +241,16 @@ export class Conntrack {
     const wanted = PROTOCOL_NUMBERS[protocol];
     const addresses = [...visitors.keys()];
     const unwanted: Connection[] = [];
-    const groups = addresses.length > MAX_FILTERED ? [addresses] : addresses.map((it) => [it]);
+    const groups = sharesDump(addresses) ? [addresses] : addresses.map((it) => [it]);
     const list = (group: readonly string[]): Promise<void> => {
-      const listed = new Set(group);
+      const listed = new Set(group.map((it) => Buffer.from(parseIp(it) ?? []).toString('latin1')));
       const payload = listRequest(group, wanted);
       const request = { type: IPCTNL_MSG_CT_GET, payload, what: 'list the connections of a VIP' };
       return this.#socket.dumpInTurns(request, (message) => {
+        // Also for one address, because kernels before 5.8 ignore the filter.
+        if (!listed.has(destinationOf(message.payload))) return;
         const connection = decodeConnection(message.payload, wanted);
-        // Kernels before 5.8 ignore the filter.
-        if (connection === null || !listed.has(connection.to.address)) return;
+        if (connection === null) return;
         if (visitors.get(connection.to.address)?.(connection) === true) unwanted.push(connection);
       });
     };
@@ -297,6 +301,18 @@ function deleteEntry(socket: NetlinkSocket, payload: Uint8Array): void {
   unless([Errno.ENOENT], () => socket.acknowledge(request));
 }
 
+/** Whether one dump of the whole table is faster than a filtered one for each address. */
+function sharesDump([first = '', ...others]: readonly string[]): boolean {
+  if (others.length === 0 || others.length >= MAX_FILTERED || ipFamily(first) === 6) return true;
+  try {
+    const entries = Number(readSetting('net/netfilter/nf_conntrack_count'));
+    return entries < others.length * ENTRIES_PER_DUMP;
+  } catch {
+    // The module is not loaded yet, so the table is empty.
+    return true;
+  }
+}
+
 /** The kernel can filter for one address only. */
 function listRequest([address = '', ...others]: readonly string[], protocol: number): Buffer {
   const bytes = parseIp(address) ?? new Uint8Array(4);
@@ -326,6 +342,26 @@ function header(family: number): Uint8Array {
 
 function nested(type: number, ...attributes: readonly Uint8Array[]): Buffer {
   return attribute(type | NLA_F_NESTED, Buffer.concat(attributes));
+}
+
+/** The bytes of the original destination address, as Latin-1. Much faster than decoding. */
+function destinationOf(bytes: Buffer): string {
+  const types = [
+    CTA_TUPLE_ORIG,
+    CTA_TUPLE_IP,
+    bytes[0] === AF_INET ? CTA_IP_V4_DST : CTA_IP_V6_DST,
+  ];
+  let destination = '';
+  const search = (depth: number, offset: number, limit: number): void => {
+    const visit = (type: number, start: number, end: number): void => {
+      if (type !== types[depth]) return;
+      if (depth < types.length - 1) search(depth + 1, start, end);
+      else destination = bytes.toString('latin1', start, end);
+    };
+    visitAttributes(bytes, offset, visit, limit);
+  };
+  search(0, 4, bytes.length);
+  return destination;
 }
 
 /** Null for what is of another protocol, or not understood. */
