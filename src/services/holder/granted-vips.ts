@@ -383,7 +383,8 @@ export class GrantedVips {
     const { clock } = this.#deps;
     const pending =
       this.#queue.size + this.#entries.in('probing', 'rechecking', 'preparing').length;
-    if (pending === 0 || clock.now() >= this.#deadline) return;
+    const isIdle = pending === 0 && !this.#otherClaims.isDefending();
+    if (isIdle || clock.now() >= this.#deadline) return;
     const step = (): void => {
       const delayMs = this.#step();
       this.#timer = null;

@@ -341,7 +341,9 @@ export class Handover {
       for (const former of this.#formers(address)) {
         // The record of this host's adoption stands for the owner.
         const owner = this.#state.services?.assignments.get(address)?.owner;
-        const id = former.id === this.#deps.selfId ? owner : former.id;
+        const isAdoption =
+          former.id === this.#deps.selfId && former === this.#displaced.get(address);
+        const id = isAdoption ? owner : former.id;
         if (table?.isSilentAlone(id ?? '', ABANDON_AFTER_MS)) this.#abandoned.add(former);
       }
     }

@@ -9,6 +9,8 @@ import type { SharedRounds } from './shared-rounds.ts';
 import { type Entry, isHeld, type VipEntries } from './vip-entries.ts';
 
 const DEFEND_EVERY_MS: Millis = 10_000;
+/** Both hosts answer meanwhile, so this is part of the guarantee in docs/design/grants.md. */
+const MAX_DEFENSE_DELAY_MS: Millis = 200;
 const ALARM_MS: Millis = 60_000;
 
 interface OtherClaimsDeps {
@@ -26,8 +28,8 @@ interface OtherClaimsDeps {
 
 export class OtherClaims {
   readonly #deps: OtherClaimsDeps;
-  /** Held VIPs that a member has claimed. The answer waits until its connections can continue. */
-  readonly #undefended = new Set<string>();
+  /** Held VIPs that a member has claimed, and until when the answer may wait for the handover. */
+  readonly #undefended = new Map<string, Millis>();
 
   constructor(deps: OtherClaimsDeps) {
     this.#deps = deps;
@@ -43,7 +45,8 @@ export class OtherClaims {
       if (places.isMember(mac, entry.allocation.pool)) {
         if (entry.tenure === 'exclusive') continue;
         handover.displace(address, mac);
-        if (isHeld(entry)) this.#undefended.add(address);
+        const dueAt = this.#undefended.get(address) ?? clock.now() + MAX_DEFENSE_DELAY_MS;
+        if (isHeld(entry)) this.#undefended.set(address, dueAt);
         else entry.defer(clock.now());
       } else if (claim !== undefined) {
         this.#hearOtherCluster(entry, claim, mac);
@@ -55,12 +58,17 @@ export class OtherClaims {
         defend(address);
       }
     }
-    for (const address of this.#undefended) {
-      if (!handover.isReady(address)) continue;
+    for (const [address, dueAt] of this.#undefended) {
+      if (clock.now() < dueAt && !handover.isReady(address)) continue;
       this.#undefended.delete(address);
       // Rule K2. If this host has yielded instead, the fence drops the announcement.
       defend(address);
     }
+  }
+
+  /** Whether an answer waits for the next {@link read}. */
+  isDefending(): boolean {
+    return this.#undefended.size > 0;
   }
 
   /** Held VIPs that another host has claimed recently. */

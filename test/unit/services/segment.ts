@@ -267,6 +267,15 @@ export class SegmentCluster {
     host.agent = agent;
   }
 
+  /** A planned move between running agents. */
+  move(vip: string, to: SegmentHost): void {
+    const id = this.#owners.get(vip)?.id ?? '';
+    const former = { id, releasedWallMs: this.#segment.clock.wallNow() };
+    this.#formerOwners.set(vip, [former, ...(this.#formerOwners.get(vip) ?? [])]);
+    this.#owners.set(vip, to);
+    this.#publish();
+  }
+
   kill(host: SegmentHost): void {
     void host.agent?.stop();
     host.agent = null;

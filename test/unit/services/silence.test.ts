@@ -122,6 +122,31 @@ test("an adopter and a silent sole voter keep each other's connections", async (
   assert.equal(first.responder.handovers.next.get(vip), adopter.mac);
 });
 
+test('a slow conntrack leaves two holders for at most 1.5 s', async () => {
+  for (const delayMs of [0, 250, 500, 750]) {
+    const { segment, first } = await adoptedFromSoleVoter();
+    first.responder.handovers.addExisting = () => new Promise(() => undefined);
+    await segment.run(3_000 + delayMs);
+    first.isPlugged = true;
+    const bothMs = await segment.until(() => segment.holders(vip).length === 1);
+    assert.ok(bothMs <= 1_500, `${bothMs} ms`);
+  }
+});
+
+test('a former holder stays in the ring through a long silence of the owner', async () => {
+  const { segment, cluster, first, second } = await begin();
+  const third = cluster.hosts[2];
+  assert.ok(third);
+  for (const to of [second, third]) {
+    cluster.move(vip, to);
+    await segment.run(1_000);
+  }
+  Object.assign(third, { isPlugged: false, hasGrant: false });
+  await segment.run(45_000);
+  const { next } = second.responder.handovers;
+  assert.equal(next.get(vip), first.mac);
+});
+
 test('a holder whose connections are not in conntrack passes none to an adopter', async () => {
   const { segment, first, adopter } = await adoptedFromSoleVoter();
   first.isPlugged = true;
