@@ -258,7 +258,8 @@ class Agent {
     c.member.stopMonitoring();
     c.frontends.stop();
     await attempt(log, 'routing', () => c.routing.leave());
-    await attempt(log, 'grants', () => c.member.grants.leave());
+    // Nobody takes over from a sole voter, so it keeps leading while it waits for the handover.
+    await attempt(log, 'grants', () => c.member.grants.leave(() => c.member.serviceVips.linger()));
     await attempt(log, 'node', () => c.node.stop());
     c.addresses.stop();
     await attempt(log, 'vip', () => c.vips.retire());

@@ -114,12 +114,17 @@ export class Grants {
     }
   }
 
-  /** Hands this member's VIPs over before the agent stops. */
-  async leave(): Promise<void> {
+  /**
+   * Hands this member's VIPs over before the agent stops.
+   *
+   * @param asSoleVoter runs after that in a sole voter, whose stop ends the lease and all grants
+   */
+  async leave(asSoleVoter?: () => Promise<void>): Promise<void> {
     const { clock, node } = this.#deps;
     this.#isLeaving = true;
     await this.#moveOwnVips();
     if (!this.#isActive || this.#state?.members.filter(votes).length !== 1) return;
+    if (node.view().leader === node.view().selfId) await asSoleVoter?.();
     // A sole voter commits without the new owners, and no later leader would tell them.
     const deadline = clock.now() + LAST_MOVES_MS;
     while (node.isRunning() && clock.now() < deadline && this.grantor.isMoving(node.view())) {

@@ -153,7 +153,8 @@ export class Handover {
   /** Before the agent stops: waits until clients no longer send to this host what it passes on. */
   async linger(): Promise<void> {
     const vips = [...this.#rings]
-      .filter(([address, { next }]) => next !== null && !this.#deps.holds(address))
+      .filter(([, { next, isComplete }]) => next !== null || !isComplete)
+      .filter(([address]) => !this.#deps.holds(address))
       .map(([address, { link }]) => ({ address, interface: link.name }));
     await untilAnsweredElsewhere(this.#deps, vips);
   }

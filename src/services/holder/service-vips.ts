@@ -74,6 +74,7 @@ export class ServiceVips implements GrantHolder {
   /** Set while the previous agent's responder still serves its sole VIPs. */
   #takeover: Takeover | null = null;
   #isStaging = false;
+  #lingering: Promise<unknown> | null = null;
   #isStopped = false;
   #egressRules: readonly EgressRule[] = [];
   #granted: GrantedVips | null = null;
@@ -366,7 +367,8 @@ export class ServiceVips implements GrantHolder {
 
   /** Waits until clients no longer depend on this host to pass their connections on. */
   async linger(): Promise<void> {
-    await Promise.all([this.#handover?.linger(), this.#spreader?.linger()]);
+    this.#lingering ??= Promise.all([this.#handover?.linger(), this.#spreader?.linger()]);
+    await this.#lingering;
   }
 
   /** Releases all Service VIPs permanently and removes the responder, except for sole VIPs. */
