@@ -12,8 +12,8 @@ const PAUSE_MS: Millis = 500;
 /** Kubernetes deletes an Event after an hour. */
 const REPEAT_MS: Millis = 45 * 60_000;
 const CHECK_MS: Millis = 60_000;
-/** A new VIP has a holder long before this, and a restarted agent holds its VIPs again. */
-const GRACE_MS: Millis = 5_000;
+/** Covers an agent's restart, whose stop alone can take 3 s. A new VIP has a holder much sooner. */
+const GRACE_MS: Millis = 10_000;
 /** The longest wait for members that are starting, which includes the pull of their image. */
 const STARTUP_MS: Millis = 120_000;
 /** Covers the time between two checks, and a new member's first probe of its service proxy. */
