@@ -114,6 +114,12 @@ export function holdings(facts: Facts): (vip: Allocation) => Holding {
   const withOutdatedState = (vip: Allocation): Holding => {
     const reason = 'this host cannot write its log';
     const unknown = { state: 'unknown', holder: null, reason } as const;
+    const owner = services.assignments.get(vip.address)?.owner ?? '';
+    const last = owner !== view.selfId && names.has(owner) ? heldBy(owner, vip) : null;
+    if (last?.state === 'not-forwarded') {
+      const cause = `${reason}, and last knew that ${names.get(owner)} drops traffic`;
+      return { ...unknown, risk: { cause, remedy: 'run `holdfast status` on the leader' } };
+    }
     const nodeIds = services.nodeIds.length > 0 ? services.nodeIds : [...names.keys()];
     if (nodeIds.some((id) => id !== view.selfId && isEligible(id, vip))) return unknown;
     const cause = `${reason}, and knows of no other member that can take over`;

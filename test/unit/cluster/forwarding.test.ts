@@ -314,16 +314,23 @@ test('a VIP that may be served without its agent is unknown, and later has no ho
   assert.equal(stateOnB(), 'no-holder');
 });
 
+function faultsOfUnwritableFollower({ state }: Leader): string {
+  const facts = {
+    view: { state, selfId: 'b', leader: 'a', quorum: true },
+    local: { name: 'b', eligibility: { code: 'disk-unwritable' } },
+  };
+  const status = servicesStatus(facts as unknown as Parameters<typeof servicesStatus>[0]);
+  return linesOf(serviceFaults(status)).join();
+}
+
+test('a follower that cannot write still names the VIPs that were not forwarded', async () => {
+  const leader = await Leader.withSixVips('starting');
+  assert.match(faultsOfUnwritableFollower(leader), /last knew that a drops.*VIP 10\.0\.0\.20/);
+});
+
 test('a follower that cannot write names the VIPs that no other member can hold', async () => {
   const leader = await Leader.withSixVips('ready');
-  const faults = (): string => {
-    const facts = {
-      view: { state: leader.state, selfId: 'b', leader: 'a', quorum: true },
-      local: { name: 'b', eligibility: { code: 'disk-unwritable' } },
-    };
-    const status = servicesStatus(facts as unknown as Parameters<typeof servicesStatus>[0]);
-    return linesOf(serviceFaults(status)).join();
-  };
+  const faults = (): string => faultsOfUnwritableFollower(leader);
   assert.equal(faults(), '');
   const vip = leader.state.services?.allocations.get('10.0.0.200') ?? assert.fail();
   const put = [{ ...vip, localMembers: ['b'] }];
