@@ -1,5 +1,6 @@
 /** The CPU and memory use of daemons and their children. */
-import { existsSync, readdirSync, readFileSync } from 'node:fs';
+import { existsSync, globSync, readdirSync, readFileSync } from 'node:fs';
+import { errorCode } from '../../src/base/errors.ts';
 import type { Child } from '../../test/lab/harness/children.ts';
 import { family } from '../balancing/contenders.ts';
 
@@ -22,6 +23,30 @@ export function usageOf(daemons: readonly Child[]): Usage {
     rssMb: sum(pids.map((pid) => megabytesOf(pid, 'Rss'))),
     processes: pids.length,
   };
+}
+
+/** What a container is charged for a daemon and its children, apart from the page cache. */
+export function unreclaimableOf(daemon: Child): Readonly<Record<'anonymousMb' | 'bpfMb', number>> {
+  const pids = family(daemon);
+  const total = (path: string, field: string): number => {
+    const files = pids.flatMap((pid) => globSync(`/proc/${pid}/${path}`));
+    const pattern = new RegExp(`^${field}:\\s+(\\d+)`, 'm');
+    return sum(files.map((file) => Number(pattern.exec(readUnlessGone(file))?.[1] ?? 0)));
+  };
+  return {
+    anonymousMb: total('smaps_rollup', 'Anonymous') / 2 ** 10,
+    bpfMb: total('fdinfo/*', 'memlock') / 2 ** 20,
+  };
+}
+
+/** Sockets and child processes come and go. */
+function readUnlessGone(path: string): string {
+  try {
+    return readFileSync(path, 'utf8');
+  } catch (error) {
+    if (['ENOENT', 'ESRCH'].includes(errorCode(error) ?? '')) return '';
+    throw error;
+  }
 }
 
 /** Uses the scheduler's per-thread nanoseconds, because ticks undercount frequent short wakeups. */
