@@ -50,12 +50,19 @@ export function interruptedEgress(history: History): Violation[] {
         if (source !== vip || (!isSilent && (next?.source ?? vip) === vip)) return [];
         const span = { since: at, at: at + MAX_SILENCE_MS + MOVE_SEEN_MS };
         if (!isUndisturbed(history, vip, node, span)) return [];
+        if (isSilent && isSilenced(history, node, span)) return [];
         const what = isSilent ? 'hears nothing from' : `sees ${next?.source} for`;
         const message = `the partner ${what} the pod on ${node}, which still holds ${vip}`;
         return [{ rule: 8, ...span, vip, message }];
       }),
     );
   });
+}
+
+function isSilenced(history: History, node: string, span: Span): boolean {
+  return periodsDuring(history, span).some(
+    ({ step, hosts }) => step?.kind === 'silence' && hosts.includes(node),
+  );
 }
 
 function isUndisturbed(history: History, vip: string, node: string, span: Span): boolean {

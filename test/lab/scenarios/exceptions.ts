@@ -4,6 +4,7 @@
  * not admit belongs in no row.
  */
 import {
+  alarmOf,
   currentState,
   type History,
   hasFailed,
@@ -414,11 +415,18 @@ function reportsOnlyBridge({ rule, sample, at }: Violation, history: History): b
   const services = state.services.filter(({ policy }) => policy === 'Cluster');
   const vips = services.flatMap(vipsOf);
   const isSettled = periodsDuring(history, { since: at - PROBED_MS, at }).length === 0;
+  if (sample === undefined) return false;
+  const warnings = sample.warnings.filter((it) => !it.includes("cannot reach other nodes' pods"));
+  // Rule 2 allows other faults, such as a dead voter, if they make no claim about clients.
+  const isOnlyCause =
+    rule === 2
+      ? alarmOf({ ...sample, warnings }) === null
+      : sample.faults.every((it) => it === 'service-bridge' || it === 'service-not-forwarded');
   return (
-    sample?.verdict === 'degraded' &&
+    sample.verdict === 'degraded' &&
     services.some((service) => !isSettled || !canShowAllPodsOnHolder(service, state)) &&
     sample.faults.includes('service-bridge') &&
-    sample.faults.every((code) => code === 'service-bridge' || code === 'service-not-forwarded') &&
+    isOnlyCause &&
     sample.unserved.every((vip) => rule === 4 && vips.includes(vip))
   );
 }

@@ -174,3 +174,14 @@ export function currentState({ states }: History): State {
 export function hasFailed({ outcome }: Attempt): boolean {
   return outcome !== null && outcome.error !== null;
 }
+
+const notServed =
+  /VIP is down|not served|has no holder|is not forwarded|does not hold|cannot reach/i;
+
+/** What the sample says that must not be said while all clients are served. */
+export function alarmOf({ verdict, unserved, warnings }: Sample): string | null {
+  if (verdict === 'down') return 'DOWN';
+  if (unserved.length > 0) return `that ${unserved[0]} is not served`;
+  const line = warnings.find((warning) => notServed.test(warning));
+  return line === undefined ? null : `"${line}"`;
+}

@@ -9,6 +9,7 @@ import { createLab } from '../harness/lab.ts';
 import { treeCpuSeconds } from '../harness/processes.ts';
 import { hasNoCandidate } from './exceptions.ts';
 import {
+  alarmOf,
   currentState,
   emptyHistory,
   type History,
@@ -21,7 +22,7 @@ import { runIngress } from './ingress.ts';
 import type { Kubernetes } from './kubernetes.ts';
 import { recordCalls } from './partner.ts';
 import { SETTLED_MS } from './reply-rule.ts';
-import { alarmOf, allServed, findings, unexcused, unrecovered, type Violation } from './rules.ts';
+import { allServed, findings, unexcused, unrecovered, type Violation } from './rules.ts';
 import {
   clientsOf,
   type Fault,

@@ -8,6 +8,7 @@ import { interruptedEgress, untranslatedPods } from './egress-rule.ts';
 import { exceptions } from './exceptions.ts';
 import {
   type Attempt,
+  alarmOf,
   currentState,
   type History,
   hasFailed,
@@ -152,17 +153,6 @@ function falseAlarms(history: History): Violation[] {
       return [{ rule: 2, ...span, member, sample: last, alarmSince, message }];
     }),
   );
-}
-
-const notServed =
-  /VIP is down|not served|has no holder|is not forwarded|does not hold|cannot reach/i;
-
-/** What the sample says that must not be said while all clients are served. */
-export function alarmOf({ verdict, unserved, warnings }: Sample): string | null {
-  if (verdict === 'down') return 'DOWN';
-  if (unserved.length > 0) return `that ${unserved[0]} is not served`;
-  const line = warnings.find((warning) => notServed.test(warning));
-  return line === undefined ? null : `"${line}"`;
 }
 
 /** Whether the span is over, and each of its attempts has succeeded in time. */

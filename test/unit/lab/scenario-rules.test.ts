@@ -340,6 +340,14 @@ test('a bridged holder may fail the share of the other pods, which every member 
   assert.deepEqual(on({ fails: half }), []);
   assert.deepEqual(on({ fails: half, n2: () => false }), ['1 n2']);
   assert.deepEqual(on(outage), [unserved]);
+  const alsoSays = (line: string) => () =>
+    ({
+      ...bridge,
+      faults: [...bridge.faults, 'disk-unwritable'],
+      warnings: [...bridge.warnings, line],
+    }) as const;
+  assert.deepEqual(on({ n2: alsoSays('this host cannot write'), seconds: 20 }), []);
+  assert.deepEqual(on({ n2: alsoSays('the VIP is down'), seconds: 20 }), ['2 n2']);
   assert.deepEqual(on({ fails: half }, {}, { network: 'plain' }), [unserved, '4 n2']);
   assert.deepEqual(on({ fails: half }, { policy: 'Local' }), [unserved, '4 n2']);
   assert.deepEqual(on({ fails: half }, { pods: ['n2'] }), [unserved, '4 n2']);
