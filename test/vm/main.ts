@@ -27,6 +27,8 @@ const guards = [
   ...short,
   conformance('local-clients'),
   conformance('client-ways'),
+  conformance('conntrack-dumps'),
+  conformance('loopback'),
   ...['fence-port', 'steering', 'unprivileged', 'relay-connections', 'handover', 'spread'].map(
     conformance,
   ),
