@@ -1,6 +1,7 @@
 /** The number of dumps that list several VIPs, for which a failover can wait. Needs root. */
 import assert from 'node:assert/strict';
 import { createSocket } from 'node:dgram';
+import { writeFileSync } from 'node:fs';
 import { after, type TestContext, test } from 'node:test';
 import { Conntrack } from '../../src/linux/netlink/conntrack.ts';
 import { NetlinkSocket } from '../../src/linux/netlink/socket.ts';
@@ -10,6 +11,8 @@ enterFreshNamespace();
 run('ip link set lo up');
 run('ip route add local fd77::/64 dev lo');
 run('nft table inet t { chain c { type filter hook output priority 0; ct state new; }; }');
+// By default, entries would expire while a slow machine is still adding the others.
+writeFileSync('/proc/sys/net/netfilter/nf_conntrack_udp_timeout', '3600');
 const conntrack = new Conntrack();
 after(() => conntrack.close());
 
