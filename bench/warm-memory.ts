@@ -15,7 +15,9 @@ const SERVICES = 100;
 const CHANGE_EVERY_MS = 2_000;
 const REPORT_MINUTES = 5;
 const minutes = Number(process.env.MINUTES ?? 40);
-if (!(minutes > 0)) throw new Error('MINUTES must be a positive number');
+if (minutes <= 0 || minutes % REPORT_MINUTES !== 0) {
+  throw new Error(`MINUTES must be a positive multiple of ${REPORT_MINUTES}`);
+}
 
 await using lab = await createLab();
 const [api] = await Promise.all([KubeApi.start(lab.client), ApiServer.startAll(lab.hosts)]);
