@@ -24,12 +24,11 @@ export async function applyTranslated(
   host: Host,
   api: KubeApi,
   objects: MetalLbObjects,
-  expectedBlockers: readonly string[] = [],
 ): Promise<void> {
   const plan = await translate(host, objects);
   assert.deepEqual(
     plan.remarks.filter(({ blocking }) => blocking).map(({ what }) => what),
-    expectedBlockers,
+    [],
   );
   for (const resource of plan.resources) {
     const path = `/apis/holdfast.io/v1/${resource.kind.toLowerCase()}s?fieldValidation=Strict`;

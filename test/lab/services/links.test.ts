@@ -60,21 +60,12 @@ test('layer 2 pools from MetalLB', async (t) => {
   await n1.startAgent();
   await Cluster.of(lab, init, [n1]).join(n2, n1, ['--role', 'speaker']);
   await n1.must(['kubernetes', 'connect', '--crds', '--kubeconfig', api.kubeconfig]);
-  await applyTranslated(
-    n1,
-    api,
-    [
-      ['IPAddressPool', 'both', { addresses: both }],
-      ['IPAddressPool', 'outside', { addresses: outside }],
-      [
-        'L2Advertisement',
-        'both',
-        { ipAddressPools: ['both'], interfaces: ['eth0', 'eth1', 'ens9'] },
-      ],
-      ['L2Advertisement', 'outside', { ipAddressPools: ['outside'] }],
-    ],
-    ['pool outside'],
-  );
+  await applyTranslated(n1, api, [
+    ['IPAddressPool', 'both', { addresses: both }],
+    ['IPAddressPool', 'outside', { addresses: outside }],
+    ['L2Advertisement', 'both', { ipAddressPools: ['both'], interfaces: ['eth0', 'eth1', 'ens9'] }],
+    ['L2Advertisement', 'outside', { ipAddressPools: ['outside'] }],
+  ]);
   for (const name of ['both', 'outside'])
     await api.createService(
       name,
@@ -167,13 +158,14 @@ test('layer 2 pools from MetalLB', async (t) => {
         ['IPAddressPool', 'vlan', { addresses: onVlan }],
         ['L2Advertisement', 'vlan', { ipAddressPools: ['vlan'], ...advertisement }],
       ] as const;
+    // Without --kubeconfig the Nodes' subnets are unknown, so the finding does not block.
     const { remarks } = await translate(n1, objects({}));
-    const blockers = remarks.filter(({ blocking }) => blocking);
+    const findings = remarks.filter(({ what }) => what === 'pool vlan');
     assert.deepEqual(
-      blockers.map(({ what }) => what),
-      ['pool vlan'],
+      findings.map(({ blocking }) => blocking),
+      [false],
     );
-    assert.match(JSON.stringify(blockers), /such as a VLAN, list it under `interfaces`/);
+    assert.match(JSON.stringify(findings), /such as a VLAN, list it under `interfaces`/);
 
     await applyTranslated(n1, api, objects({ interfaces: ['eth1'] }));
     // As with MetalLB, the replies need a route.
