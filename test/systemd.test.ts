@@ -22,10 +22,10 @@ for (const name of ['holdfast.service', 'holdfast-local.service']) {
     context.after(() => rmSync(folder, { recursive: true }));
     const path = join(folder, name);
     const text = readFileSync(join(root, 'systemd', name), 'utf8');
-    // The launcher is not installed on a machine that only runs the tests.
+    // The launcher and the man page are not installed on a machine that only runs the tests.
     writeFileSync(path, text.replaceAll('/usr/bin/holdfast', join(root, 'bin/holdfast')));
 
-    const { status, stdout, stderr } = spawnSync('systemd-analyze', ['verify', path], {
+    const { status, stdout, stderr } = spawnSync('systemd-analyze', ['verify', '--man=no', path], {
       encoding: 'utf8',
     });
 
