@@ -18,7 +18,7 @@ import { prepareCluster } from './prepared-cluster.ts';
 /** Timeout of each wait in a test. */
 const PATIENCE_SECONDS = 300;
 /** Timeout of each boot, generous enough for a busy host. */
-const TIMEOUT_MS = 3_600_000;
+const TIMEOUT_MS = 7_200_000;
 const kernels: readonly KernelSeries[] = ['5.10', '6.1'];
 
 const conformance = (name: string): string => `test/conformance/${name}.test.ts`;
