@@ -13,11 +13,16 @@ const CONNECTIONS = 24;
 
 type MetalLbObjects = readonly (readonly [kind: string, name: string, spec: object])[];
 
-export async function translate(host: Host, objects: MetalLbObjects): Promise<ResourcePlan> {
+export async function translate(
+  host: Host,
+  objects: MetalLbObjects,
+  flags: readonly string[] = [],
+): Promise<ResourcePlan> {
   const file = join(host.directory, 'metallb.json');
   const items = objects.map(([kind, name, spec]) => ({ kind, metadata: { name }, spec }));
   writeFileSync(file, JSON.stringify({ kind: 'List', items }));
-  return (await host.json(['migrate', 'plan', '--resources', '--metallb', file])) as ResourcePlan;
+  const command = ['migrate', 'plan', '--resources', '--metallb', file, ...flags];
+  return (await host.json(command)) as ResourcePlan;
 }
 
 export async function applyTranslated(

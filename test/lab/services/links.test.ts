@@ -50,6 +50,22 @@ test('layer 2 pools from MetalLB', async (t) => {
   const holders = async (): Promise<readonly (readonly [string, Host])[]> =>
     [...(await untilAnswered(lab, both, /^n[12]$/))].map(([vip, name]) => [vip, lab.host(name)]);
 
+  await step('a plan that has read the Nodes blocks a pool outside their subnets', async () => {
+    const status = { addresses: [{ type: 'InternalIP', address: n1.address }] };
+    await api.call('POST', '/api/v1/nodes', { metadata: { name: n1.name }, status });
+    const objects = [
+      ['IPAddressPool', 'both', { addresses: both }],
+      ['IPAddressPool', 'outside', { addresses: outside }],
+      ['L2Advertisement', 'all', {}],
+    ] as const;
+    const { remarks } = await translate(n1, objects, ['--kubeconfig', api.kubeconfig]);
+    await api.call('DELETE', `/api/v1/nodes/${n1.name}`);
+    assert.deepEqual(
+      remarks.filter(({ blocking }) => blocking).map(({ what }) => what),
+      ['pool outside'],
+    );
+  });
+
   const init = (await n1.json([
     'init',
     '--name',
