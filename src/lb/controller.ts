@@ -242,6 +242,11 @@ export class LbController {
     return ended + (await this.#pool.endIdle(frontend, backend, { ...limit, connections }));
   }
 
+  /** Names the addresses of the cluster's members, for the next {@link set}. */
+  setMembers(addresses: ReadonlySet<string>): void {
+    this.#relay.members = addresses;
+  }
+
   /** Names the hosts that have just become unreachable, before a health check can detect it. */
   setAbsent(hosts: AbsentHosts): void {
     this.#relay.absent = hosts;

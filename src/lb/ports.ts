@@ -272,6 +272,8 @@ export interface RelayPlan {
   readonly members: readonly RelayMember[];
   /** The MACs of all potential holders on the VIP's link, with or without a backend. */
   readonly macs: readonly string[];
+  /** The MACs of removed members, which still return packets. */
+  readonly formerMacs?: readonly string[];
 }
 
 export interface ForwardCount {
@@ -347,6 +349,12 @@ export interface Path {
   readonly link?: string;
   readonly macs?: readonly string[];
 }
+
+/** Whether a host's relay program returns a packet of an unknown connection. Never rejects. */
+export type ReturnProbe = (
+  address: string,
+  path: Required<Pick<Path, 'vip' | 'port' | 'link'>>,
+) => Promise<boolean>;
 
 /** TCP handshakes that this host relayed to one backend while it held the VIP. */
 export interface Handshakes {

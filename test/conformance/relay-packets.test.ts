@@ -9,6 +9,7 @@ import { encodeSegment, type Segment, TcpFlag } from '../../src/linux/packets/se
 import { UNIT_RIGHTS, withRights } from '../../src/linux/process/capabilities.ts';
 import { FrontendFlag, SLOTS } from '../../src/linux/relay/layout.ts';
 import { Relay, type RelayEnd } from '../../src/linux/relay/relay.ts';
+import { RETURN_PROBE_SEQ } from '../../src/linux/relay/self-test.ts';
 import { enterFreshNamespace } from './netns.ts';
 
 const TC_ACT_UNSPEC = -1;
@@ -16,7 +17,12 @@ const TC_ACT_OK = 0;
 const TC_ACT_SHOT = 2;
 const TC_ACT_REDIRECT = 7;
 /** A test run receives the frame on the loopback interface, whose address is all zeros. */
-const Mac = { own: '000000000000', member: '020000000002', client: '020000000003' } as const;
+const Mac = {
+  own: '000000000000',
+  member: '020000000002',
+  client: '020000000003',
+  removed: '020000000004',
+} as const;
 
 enterFreshNamespace();
 const backend = createServer();
@@ -67,7 +73,7 @@ for (const { family, net, slot } of [
     const orders = Array.from({ length: SLOTS }, () => order);
     const own = { place: 0, port: 6443, former: null };
     const entry = { ...frontend, members, orders, own, flags: FrontendFlag.active, ...changes };
-    relay.set([entry], new Set([Mac.member]), new Set());
+    relay.set([entry], new Set([Mac.member]), new Set(), [Mac.removed]);
   };
   /** Starts a case as the holder, with a new client port. */
   const configure = (order: readonly number[], changes: Partial<RelayEnd> = {}): void => {
@@ -121,6 +127,18 @@ for (const { family, net, slot } of [
     expect(syn, TC_ACT_SHOT);
     expect({ ttl: 17 }, TC_ACT_SHOT);
     expect({ ...syn, source }, TC_ACT_UNSPEC);
+  });
+
+  test(`a removed member returns packets, and is otherwise a client, IPv${family}`, () => {
+    configure([1, 2]);
+    const returned = { source: Mac.removed, ttl: 17 };
+    expect(returned, TC_ACT_REDIRECT, { ttl: 16 });
+    expect({ ...returned, ttl: 15 }, TC_ACT_UNSPEC);
+    expect(
+      { ...returned, sequence: RETURN_PROBE_SEQ, acknowledges: RETURN_PROBE_SEQ },
+      TC_ACT_SHOT,
+    );
+    expect({ ...syn, source: Mac.removed }, TC_ACT_REDIRECT);
   });
 
   test(`a CNI cannot route a former holder's connections onward, IPv${family}`, () => {

@@ -90,6 +90,16 @@ for (const net of ['10.78.0.', 'fd78::']) {
     assert.match(String(outcome), /eth0 has MTU 1499 but backend \S+ has MTU 1500/);
   });
 
+  test(`${vip}: only a host with a relay returns packets, and its static entry stays`, async () => {
+    const returns = (): Promise<boolean> =>
+      selfTest.returnsPackets(b1.address, { vip, port: PORT, link: 'eth0' });
+    await install();
+    assert.equal(await returns(), true);
+    await hosts.do('b1', 'relay', { what: 'clear' });
+    assert.equal(await returns(), false);
+    assert.match(run(`ip neigh show ${b1.address}`), /PERMANENT/);
+  });
+
   test(`${vip}: fails if the member has no relay`, async () => {
     await install();
     await hosts.do('b1', 'relay', { what: 'clear' });

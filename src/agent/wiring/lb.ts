@@ -146,7 +146,9 @@ function balance(c: Components, frontends: readonly DesiredFrontend[]): void {
   if (relayed !== c.relayed) admitRelayed(c, relayed);
   const vips = new Set(c.vips.placed().map(({ address }) => address));
   c.localClients.set(vips, sourceRoutedIn(frontends));
-  const { spec } = c.node.view().state;
+  const { spec, members } = c.node.view().state;
+  const addresses = members.flatMap(({ address }) => c.addresses.ipOf(hostOf(address)) ?? []);
+  c.lb.setMembers(new Set(addresses));
   c.lb.set({ frontends: withProbeCredentials(frontends, spec, c.kubernetes.probeSettings()) });
 }
 

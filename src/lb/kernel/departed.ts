@@ -2,47 +2,71 @@
  * Tracks members that have left a frontend or changed address. Their backends keep serving
  * established connections, so for a while the relay tries them when no other member has a
  * connection.
+ *
+ * They have no health checks or heartbeats, so they are probed here. One that no longer returns
+ * packets would prevent every reset, including those for other members' connections.
  */
 import type { Clock, Millis, Timer } from '../../base/clock.ts';
+import { Silence } from '../../base/silence.ts';
 import { endpoint, MEMBERS_MAX } from '../data-path.ts';
-import type { ForwardPlan, RelayMember } from '../ports.ts';
+import type { ForwardPlan, RelayMember, RelayPlan, ReturnProbe } from '../ports.ts';
 
-/**
- * Long enough for requests to finish. A removed control-plane node cannot serve properly, and a
- * dead host would make its clients time out instead of being reset.
- */
+/** Long enough for requests to finish. A removed control-plane node cannot serve properly. */
 const KEEP_MS: Millis = 300_000;
+const PROBE_EVERY_MS: Millis = 500;
 
-type Members = ReadonlyMap<string, RelayMember>;
+interface Departure {
+  readonly member: RelayMember;
+  readonly path: Parameters<ReturnProbe>[1];
+  /** The MACs of all members before it left, which include its own. */
+  readonly macs: readonly string[];
+  readonly until: Millis;
+  readonly silence: Silence;
+}
+
+export interface DepartedDeps {
+  readonly clock: Clock;
+  readonly returnsPackets: ReturnProbe;
+  /** A departed member has expired or is gone, so the plans must be rebuilt. */
+  readonly onEnd: () => void;
+}
 
 export class Departed {
-  readonly #clock: Clock;
-  readonly #onEnd: () => void;
-  /** Each frontend's members at the last call, by endpoint. */
-  readonly #present = new Map<string, Members>();
-  readonly #left = new Map<string, Map<string, RelayMember>>();
-  readonly #timers = new Set<Timer>();
+  readonly #deps: DepartedDeps;
+  /** Each frontend's plan at the last call. */
+  readonly #present = new Map<string, RelayPlan>();
+  /** By frontend and endpoint. */
+  readonly #left = new Map<string, Map<string, Departure>>();
+  /** Set while a round of probes is due or in progress. */
+  #timer: Timer | null = null;
 
-  /** @param onEnd a departed member has expired, so the plans must be rebuilt */
-  constructor(clock: Clock, onEnd: () => void) {
-    this.#clock = clock;
-    this.#onEnd = onEnd;
+  constructor(deps: DepartedDeps) {
+    this.#deps = deps;
   }
 
   /** Adds the recently departed members to the plan. */
   joinTo(plan: ForwardPlan): ForwardPlan {
     const { name, relay } = plan;
     if (relay === undefined) return plan;
-    const present = new Map(relay.members.map((each) => [endpoint(each.address, each.port), each]));
-    const left = this.#left.get(name) ?? new Map<string, RelayMember>();
+    const present = new Set(relay.members.map((each) => endpoint(each.address, each.port)));
+    const before = this.#present.get(name) ?? relay;
+    const left = this.#left.get(name) ?? new Map<string, Departure>();
     this.#left.set(name, left);
-    for (const [where, member] of this.#present.get(name) ?? []) {
-      if (!present.has(where) && member.alive) this.#note(left, where, member);
+    for (const member of before.members) {
+      const where = endpoint(member.address, member.port);
+      if (present.has(where) || !member.alive) continue;
+      const path = { vip: plan.address, port: plan.port, link: relay.link };
+      const until = this.#deps.clock.now() + KEEP_MS;
+      left.set(where, { member, path, macs: before.macs, until, silence: new Silence() });
+      this.#schedule(0);
     }
-    for (const where of present.keys()) left.delete(where);
-    this.#present.set(name, present);
-    const members = [...relay.members, ...left.values()].slice(0, MEMBERS_MAX);
-    return { ...plan, relay: { ...relay, members } };
+    for (const where of present) left.delete(where);
+    this.#present.set(name, relay);
+    const departures = [...left.values()];
+    const members = [...relay.members, ...departures.map(memberOf)].slice(0, MEMBERS_MAX);
+    const macs = new Set(departures.flatMap((each) => each.macs));
+    const formerMacs = [...macs].filter((mac) => !relay.macs.includes(mac));
+    return { ...plan, relay: { ...relay, members, formerMacs } };
   }
 
   keepOnly(frontends: ReadonlySet<string>): void {
@@ -52,18 +76,48 @@ export class Departed {
   }
 
   stop(): void {
-    for (const timer of this.#timers) timer.cancel();
+    this.#timer?.cancel();
+    this.#left.clear();
   }
 
-  #note(left: Map<string, RelayMember>, where: string, member: RelayMember): void {
-    const departed = { ...member, weight: 0, fresh: false, hasLeft: true } as const;
-    left.set(where, departed);
-    const timer = this.#clock.after(KEEP_MS, () => {
-      this.#timers.delete(timer);
-      if (left.get(where) !== departed) return;
-      left.delete(where);
-      this.#onEnd();
-    });
-    this.#timers.add(timer);
+  #departures(): readonly Departure[] {
+    return [...this.#left.values()].flatMap((left) => [...left.values()]);
   }
+
+  #schedule(delayMs: Millis): void {
+    this.#timer ??= this.#deps.clock.after(Math.max(0, delayMs), () => void this.#check());
+  }
+
+  async #check(): Promise<void> {
+    const { clock, onEnd } = this.#deps;
+    const now = clock.now();
+    let hasEnded = await this.#probe(now);
+    for (const left of this.#left.values()) {
+      for (const [where, { until }] of left) if (now >= until) hasEnded = left.delete(where);
+    }
+    this.#timer = null;
+    if (this.#departures().length > 0) this.#schedule(now + PROBE_EVERY_MS - clock.now());
+    if (hasEnded) onEnd();
+  }
+
+  /** Probes each host once for all its frontends. Returns whether one is newly gone. */
+  async #probe(now: Millis): Promise<boolean> {
+    const tried = this.#departures().filter(({ silence }) => !silence.isGone());
+    const probes = new Map<string, Promise<boolean>>();
+    await Promise.all(
+      tried.map(async ({ member: { address }, path, silence }) => {
+        const probe = probes.get(address) ?? this.#deps.returnsPackets(address, path);
+        probes.set(address, probe);
+        if (await probe) silence.hear();
+        else silence.miss(now, false);
+      }),
+    );
+    return tried.some(({ silence }) => silence.isGone());
+  }
+}
+
+/** One that is gone stays listed, because it may be the former address of this host's backend. */
+function memberOf({ member, silence }: Departure): RelayMember {
+  const departed = { ...member, weight: 0, fresh: false, hasLeft: true } as const;
+  return silence.isGone() ? { ...departed, alive: false, isLast: true } : departed;
 }

@@ -15,6 +15,7 @@ import type {
   ForwardPlan,
   HandshakeSource,
   Handshakes,
+  ReturnProbe,
   SelfTest,
   SourceFilter,
 } from '../ports.ts';
@@ -31,7 +32,7 @@ export interface KernelDeps {
   /** Without it, kernel paths refuse all clients of a frontend that has an allow-list. */
   readonly sourceFilter?: SourceFilter;
   /** The relay's self-test and live counters; absent without a relay. */
-  readonly relaySelfTest?: SelfTest<Declined>;
+  readonly relaySelfTest?: SelfTest<Declined> & { readonly returnsPackets: ReturnProbe };
   readonly handshakes?: HandshakeSource;
   /** The VIPs that the previous agent relayed, whose connections continue. */
   readonly formerlyRelayed?: ReadonlySet<string>;
@@ -169,6 +170,10 @@ export class KernelPaths implements HostPaths {
   /** Whether this backend accepted the frontend's last self-test. */
   reaches(frontend: string, kind: Kind, target: Pick<Target, 'address' | 'port'>): boolean {
     return this.#selfTestsOf(kind)?.reaches(frontend, target) ?? false;
+  }
+
+  async returnsPackets(...probe: Parameters<ReturnProbe>): Promise<boolean> {
+    return this.#deps.relaySelfTest?.returnsPackets(...probe) ?? false;
   }
 
   /** Discards this member's relay self-test result, so that it is tested again. */

@@ -8,8 +8,12 @@ import { type RelayView, relayPlanOf, silenceIn } from './plans.ts';
 
 export class RelayPlanner {
   absent: AbsentHosts = { missed: new Set(), dead: new Set() };
+  /** The addresses of the cluster's members. */
+  members: ReadonlySet<string> = new Set();
   readonly #kernel: KernelPaths;
   readonly #departed: Departed;
+  /** Each frontend's last relay plan. */
+  readonly #plans = new Map<string, ForwardPlan>();
   /** Per frontend, the hosts that were there from the start, and those reached since. */
   readonly #familiar = new Map<string, ReadonlySet<string>>();
   /** Per frontend, the hosts that do not respond. */
@@ -18,7 +22,11 @@ export class RelayPlanner {
   /** @param onExpiry a removed member is no longer to be tried */
   constructor(clock: Clock, kernel: KernelPaths, onExpiry: () => void) {
     this.#kernel = kernel;
-    this.#departed = new Departed(clock, onExpiry);
+    this.#departed = new Departed({
+      clock,
+      returnsPackets: (address, path) => kernel.returnsPackets(address, path),
+      onEnd: onExpiry,
+    });
   }
 
   /** Null if the frontend cannot use the relay. */
@@ -27,7 +35,10 @@ export class RelayPlanner {
     view: Pick<RelayView, 'plan' | 'report' | 'leads' | 'home'>,
   ): ForwardPlan | null {
     const { name, prefer } = frontend;
-    if (!mayRelay(frontend, this.#kernel)) return null;
+    if (!mayRelay(frontend, this.#kernel)) {
+      this.#followRetired(name);
+      return null;
+    }
     this.#retestReturned(frontend, view.report);
     const familiar = this.#familiarOf(frontend);
     const relayed = relayPlanOf(frontend, {
@@ -40,11 +51,11 @@ export class RelayPlanner {
       isShut: this.#kernel.isShut(name),
       isFamiliar: (host) => familiar.has(host),
     });
-    return relayed && this.#departed.joinTo(relayed);
+    return relayed && this.#withDeparted(relayed);
   }
 
   keepOnly(names: ReadonlySet<string>): void {
-    for (const known of [this.#familiar, this.#silent]) {
+    for (const known of [this.#plans, this.#familiar, this.#silent]) {
       for (const name of known.keys()) if (!names.has(name)) known.delete(name);
     }
     this.#departed.keepOnly(names);
@@ -52,6 +63,22 @@ export class RelayPlanner {
 
   stop(): void {
     this.#departed.stop();
+  }
+
+  #withDeparted(plan: ForwardPlan): ForwardPlan {
+    const joined = this.#departed.joinTo(plan);
+    this.#plans.set(plan.name, joined);
+    return joined;
+  }
+
+  /** The last plan stays installed for its connections, and must not outlive a removed member. */
+  #followRetired(name: string): void {
+    const plan = this.#plans.get(name);
+    if (plan?.relay === undefined) return;
+    const { relay } = plan;
+    const members = relay.members.filter((each) => !each.hasLeft && this.members.has(each.address));
+    const tried = triedIn(this.#withDeparted({ ...plan, relay: { ...relay, members } }));
+    for (const address of triedIn(plan).difference(tried)) this.#kernel.agentLost(address);
   }
 
   /** A host that responds again may have rebooted, and has no relay until its agent starts. */
@@ -84,6 +111,10 @@ export class RelayPlanner {
 /** Members that cannot relay: their first agent is about to start, or their nft does not work. */
 export function awaitedIn({ relay }: DesiredFrontend): readonly string[] {
   return relay === undefined || 'problem' in relay ? [] : relay.awaited;
+}
+
+function triedIn({ relay }: ForwardPlan): ReadonlySet<string> {
+  return new Set(relay?.members.filter(({ alive }) => alive).map(({ address }) => address));
 }
 
 function withoutLocal({ plan, home }: Pick<RelayView, 'plan' | 'home'>): ForwardPlan {

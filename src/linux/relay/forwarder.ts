@@ -212,6 +212,7 @@ export class RelayForwarder implements Forwarder {
   *#declaring(relay: Relay): Work {
     const plans = [...this.#plans.values()];
     const macs = plans.flatMap((plan) => plan.relay.macs);
+    const formerMacs = plans.flatMap((plan) => plan.relay.formerMacs ?? []);
     const names = new Set(plans.map((plan) => plan.relay.link));
     const links = [...names].map((name) => interfaceIndex(name)).filter((index) => index > 0);
     const orders = new Map<string, Orders>();
@@ -223,7 +224,7 @@ export class RelayForwarder implements Forwarder {
       return this.#endOf(plan, this.#active.has(key), orders.get(text) ?? []);
     });
     this.#orders = orders;
-    yield* relay.setting(ends, new Set(macs), new Set(links));
+    yield* relay.setting(ends, new Set(macs), new Set(links), formerMacs);
     this.#declared = new Set(this.#plans.keys());
   }
 

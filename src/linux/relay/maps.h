@@ -112,7 +112,7 @@ struct probe {
 extern struct bpf_map frontends; /* hash: frontend_key -> frontend */
 extern struct bpf_map orders;    /* array: slot -> __u8[ORDER_LENGTH] member numbers */
 extern struct bpf_map hops;      /* array: member number -> bpf_redir_neigh */
-extern struct bpf_map members;   /* hash: MAC address, padded to 8 bytes -> __u32 */
+extern struct bpf_map members;   /* hash: MAC address, padded to 8 bytes -> __u32, 0 if removed */
 extern struct bpf_map probes;    /* array of one probe */
 extern struct bpf_map sources;   /* LPM trie: source_key -> __u32 */
 

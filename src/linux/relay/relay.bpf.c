@@ -30,6 +30,9 @@
  */
 #define TTL_FIRST_RETURN 17
 
+/* Shared with self-test.ts. */
+#define RETURN_PROBE_SEQ 0x48465250
+
 #define HASH_MULTIPLIER 0x1e3779b1
 
 /* Tags in skb->priority, shared with rules.ts. CNIs use all bits of skb->mark between them. */
@@ -118,10 +121,13 @@ static __always_inline int return_to_sender(struct __sk_buff *skb, struct packet
 static __always_inline enum origin origin_of(struct __sk_buff *skb, struct packet *packet) {
   packet->arg.mac = 0;
   bpf_skb_load_bytes(skb, offsetof(struct ethhdr, h_source), &packet->arg.mac, ETH_ALEN);
-  if (!bpf_map_lookup_elem(&members, &packet->arg.mac)) return FROM_CLIENT;
+  const __u32 *is_current = bpf_map_lookup_elem(&members, &packet->arg.mac);
+
+  if (!is_current) return FROM_CLIENT;
   /* TTL 1 is not a return: a client on the same link may well use it. */
   if (packet->ttl <= TTL_FIRST_RETURN && packet->ttl % 2 == 1 && packet->ttl != 1) return RETURNED;
-  return OFFERED;
+  /* A removed member still returns packets, but what else it sends comes from its own clients. */
+  return *is_current ? OFFERED : FROM_CLIENT;
 }
 
 /* Consecutive ports get consecutive slots, which spreads one client's connections evenly. */
@@ -301,6 +307,8 @@ SEC("tc") int relay(struct __sk_buff *skb) {
     struct probe *probe = find_probe(packet);
 
     if (probe) return forward_probe(skb, packet, probe);
+    /* The probe of a removed member. The agent has seen it, and it must not count as a client. */
+    if (packet->seq == RETURN_PROBE_SEQ && packet->ack_seq == RETURN_PROBE_SEQ) return TC_ACT_SHOT;
   } else if (origin == FROM_CLIENT || packet->ttl > TTL_FIRST_RETURN) {
     /* On its first hop, a member's packet may come from a client on that member. */
     if (deadline_is_valid(CELL_LEASE_DEADLINE)) {

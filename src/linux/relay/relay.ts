@@ -106,7 +106,8 @@ export class Relay {
   #nextGeneration = 0;
   /** The keys in the kernel's trie, by frontend and subnet. */
   readonly #sources = new Map<string, Buffer>();
-  #macs: ReadonlySet<string> = new Set();
+  /** A copy of the kernel's map `members`. */
+  #macs: ReadonlyMap<string, number> = new Map();
   /** Null before the first call of {@link set}. */
   #links: ReadonlySet<number> | null = null;
 
@@ -134,9 +135,15 @@ export class Relay {
    *
    * @param macs the members' MAC addresses
    * @param links the indexes of the VIPs' interfaces
+   * @param formerMacs those of removed members that are still offered packets
    */
-  set(frontends: readonly RelayEnd[], macs: ReadonlySet<string>, links: ReadonlySet<number>): void {
-    atOnce(this.setting(frontends, macs, links));
+  set(
+    frontends: readonly RelayEnd[],
+    macs: ReadonlySet<string>,
+    links: ReadonlySet<number>,
+    formerMacs: readonly string[] = [],
+  ): void {
+    atOnce(this.setting(frontends, macs, links, formerMacs));
   }
 
   /** Like {@link set}, but can be interrupted. Calls must not overlap. */
@@ -144,9 +151,11 @@ export class Relay {
     frontends: readonly RelayEnd[],
     macs: ReadonlySet<string>,
     links: ReadonlySet<number>,
+    formerMacs: readonly string[] = [],
   ): Work {
-    for (const mac of macs) {
-      if (!this.#macs.has(mac)) updateMap(this.#maps.members, macKey(mac), u32(1));
+    const senders = new Map([...macs, ...formerMacs].map((mac) => [mac, Number(macs.has(mac))]));
+    for (const [mac, value] of senders) {
+      if (this.#macs.get(mac) !== value) updateMap(this.#maps.members, macKey(mac), u32(value));
     }
     const sources = new Set((yield* mapping(frontends, (each) => this.#addSources(each))).flat());
     const tables = new Set<string>();
@@ -179,8 +188,8 @@ export class Relay {
     for (const id of this.#frontends.keys()) {
       if (!ids.has(id)) deleteFromMap(this.#maps.frontends, Buffer.from(id, 'hex'));
     }
-    for (const mac of this.#macs) {
-      if (!macs.has(mac)) deleteFromMap(this.#maps.members, macKey(mac));
+    for (const mac of this.#macs.keys()) {
+      if (!senders.has(mac)) deleteFromMap(this.#maps.members, macKey(mac));
     }
     for (const [id, key] of this.#sources) {
       if (!sources.has(id)) deleteFromMap(this.#maps.sources, key);
@@ -189,7 +198,7 @@ export class Relay {
     keepOnly(this.#frontends, ids);
     keepOnly(this.#numbers, new Set(backends.map(({ member }) => member)));
     keepOnly(this.#orderTables, tables);
-    this.#macs = new Set(macs);
+    this.#macs = senders;
   }
 
   /** Takes over a connection of the local backend whose source port conntrack has remapped. */

@@ -18,12 +18,12 @@ import { describeError } from '../../base/errors.ts';
 import { inSubnet, ipFamily } from '../../base/ip.ts';
 import type { Prng } from '../../base/prng.ts';
 import { serial } from '../../base/serial.ts';
-import type { Declined, Path, SelfTest } from '../../lb/ports.ts';
+import type { Declined, Path, ReturnProbe, SelfTest } from '../../lb/ports.ts';
 import { IPPROTO_TCP } from '../constants.ts';
 import { BOND_REMEDY, bondWithPortMacs } from '../host/bonds.ts';
 import { mtuMismatch } from '../host/mtu.ts';
 import { interfaceIndex } from '../libc.ts';
-import { neighborMac } from '../netlink/neighbors.ts';
+import { neighborMac, neighborState, resolveNeighbor } from '../netlink/neighbors.ts';
 import { listAddresses, listLinks, NETLINK_ROUTE } from '../netlink/rtnetlink.ts';
 import { NetlinkSocket } from '../netlink/socket.ts';
 import {
@@ -55,6 +55,7 @@ interface Endpoint {
 /** One packet may be lost. */
 const SEND_AFTER_MS: readonly Millis[] = [0, 250, 500];
 const PATIENCE_MS: Millis = 1_000;
+const RETURN_PATIENCE_MS: Millis = 450;
 const POLL_EVERY_MS: Millis = 5;
 const FAST_POLL_WINDOW_MS: Millis = 50;
 /** Below the kernel's ephemeral ports (32768 and up), to avoid real connections. */
@@ -62,13 +63,18 @@ const FIRST_PORT = 20_000;
 const PORTS = 10_000;
 const ETHERNET_BYTES = 14;
 const ETH_P_ALL = 3;
+/** As in relay.bpf.c. */
+const TTL_FIRST_RETURN = 17;
+export const RETURN_PROBE_SEQ = 0x48465250;
 
-/** With the source MAC of its frame. */
-type Received = Segment & { readonly mac: string };
+/** With the source MAC and the TTL of its frame. */
+type Received = Segment & { readonly mac: string; readonly ttl: number };
 
 type Outcome = string | null | Declined;
 
-export function createRelaySelfTest(deps: RelaySelfTestDeps): SelfTest<Declined> {
+export function createRelaySelfTest(
+  deps: RelaySelfTestDeps,
+): SelfTest<Declined> & { readonly returnsPackets: ReturnProbe } {
   const route = new NetlinkSocket(NETLINK_ROUTE);
   const inTurn = serial();
   let isClosed = false;
@@ -80,6 +86,8 @@ export function createRelaySelfTest(deps: RelaySelfTestDeps): SelfTest<Declined>
         isClosed ? 'the agent is stopping' : probeMember(deps, route, member, way),
       ).catch((error: unknown) => `cannot run the relay self-test: ${describeError(error)}`);
     },
+    returnsPackets: async (address, path) =>
+      !isClosed && probeReturn(deps, route, address, path).catch(() => false),
     close() {
       isClosed = true;
       void inTurn(() => route.close());
@@ -130,7 +138,7 @@ async function probeMember(
       if (!counts?.declined && isAgentDown?.(address))
         return `the agent on ${address} does not answer`;
       const isLost = last === null && counts?.forwarded === 0 && counts.declined === 0;
-      const returned = isLost ? await returnedProbe(clock, index, probe, send) : last;
+      const returned = isLost ? await returnedProbe(clock, index, probe, { from, to }) : last;
       if (returned && !macs.includes(returned.mac)) return otherMac(address, returned.mac, vip);
       return diagnose(address, probe, last, counts);
     }
@@ -141,18 +149,46 @@ async function probeMember(
   }
 }
 
-/** Repeats a lost probe, and looks for it ahead of tc, where a non-member's frame is dropped. */
+/** Steps 1 and 2 only, for a host that is no longer a member. */
+async function probeReturn(
+  { clock, random }: RelaySelfTestDeps,
+  route: NetlinkSocket,
+  ...[address, { vip, port, link }]: Parameters<ReturnProbe>
+): Promise<boolean> {
+  const index = interfaceIndex(link);
+  // No health check refreshes this entry, which the relay needs too.
+  if (neighborState(route, index, address) !== 'static') resolveNeighbor(route, index, address);
+  const from = listLinks(route).find(({ name }) => name === link)?.mac;
+  const to = neighborMac(route, index, address);
+  const own = ownAddress(route, link, address);
+  if (from == null || to === null || own === null) return false;
+  const probe: Segment = {
+    from: own,
+    to: vip,
+    fromPort: FIRST_PORT + Math.floor(random() * PORTS),
+    toPort: port,
+    flags: TcpFlag.ack,
+    sequence: RETURN_PROBE_SEQ,
+    acknowledges: RETURN_PROBE_SEQ,
+  };
+  const returned = await returnedProbe(clock, index, probe, { from, to }, RETURN_PATIENCE_MS);
+  // A host without the program may route the probe back.
+  return returned?.ttl === TTL_FIRST_RETURN;
+}
+
+/** Sends a probe once, and looks for it ahead of tc, where a non-member's frame is dropped. */
 async function returnedProbe(
   clock: Clock,
   index: number,
   probe: Segment,
-  send: (segment: Segment) => void,
+  macs: { readonly from: string; readonly to: string },
+  waitMs: Millis = FAST_POLL_WINDOW_MS,
 ): Promise<Received | null> {
   const socket = openPacketSocket();
   try {
     listenOn(socket, index, ETH_P_ALL, portFilter(probe));
-    send(probe);
-    await sleep(clock, FAST_POLL_WINDOW_MS);
+    sendFrame(socket, index, encodeFrame(probe, macs));
+    await sleep(clock, waitMs);
     const [returned = null] = segmentsOf(socket, probe);
     return returned;
   } finally {
@@ -235,7 +271,8 @@ function* segmentsOf(socket: number, probe: Segment): Generator<Received> {
     if (segment === null || segment === 'unreachable') continue;
     if (!ends.includes(segment.from) || !ends.includes(segment.to)) continue;
     const bytes = Array.from(frame.subarray(6, 12), (byte) => byte.toString(16).padStart(2, '0'));
-    yield { ...segment, mac: bytes.join(':') };
+    const ttl = frame[ETHERNET_BYTES + (ipFamily(probe.to) === 4 ? 8 : 7)] ?? 0;
+    yield { ...segment, mac: bytes.join(':'), ttl };
   }
 }
 

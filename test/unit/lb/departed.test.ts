@@ -1,6 +1,7 @@
 /** Departed members are still tried for their established connections, for a while. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { GRACE_MS } from '../../../src/base/silence.ts';
 import { Departed } from '../../../src/lb/kernel/departed.ts';
 import type { ForwardPlan, RelayMember } from '../../../src/lb/ports.ts';
 import { ManualClock } from './manual-clock.ts';
@@ -17,30 +18,72 @@ function planOf(members: readonly RelayMember[]): ForwardPlan {
   return { ...end, scheduler: 'round-robin', backends: [], relay };
 }
 
-function asked(departed: Departed, members: readonly RelayMember[]): readonly string[] {
-  const { relay } = departed.joinTo(planOf(members));
-  return (relay?.members ?? []).map(({ name, fresh, hasLeft }) => {
-    return hasLeft === true ? `${name}, ${fresh ? 'for all' : 'for what it has'}` : name;
+class World {
+  readonly clock = new ManualClock();
+  readonly silent = new Set<string>();
+  probes = 0;
+  ends = 0;
+  readonly departed = new Departed({
+    clock: this.clock,
+    returnsPackets: async (address) => {
+      this.probes += 1;
+      return !this.silent.has(address);
+    },
+    onEnd: () => this.ends++,
   });
+
+  tried(members: readonly RelayMember[], frontend = 'api'): readonly string[] {
+    const { relay } = this.departed.joinTo({ ...planOf(members), name: frontend });
+    return (relay?.members ?? [])
+      .filter(({ alive }) => alive)
+      .map(({ name, fresh }) => (fresh ? name : `${name}, established only`));
+  }
 }
 
-test('a departed member is tried last, until it expires or returns', async () => {
-  const clock = new ManualClock();
-  let ends = 0;
-  const departed = new Departed(clock, () => ends++);
-  const [one, two, three] = [member(1), member(2), member(3)];
+const [one, two, three] = [member(1), member(2), member(3)];
 
-  assert.deepEqual(asked(departed, [one, two, three]), ['n1', 'n2', 'n3']);
-  assert.deepEqual(asked(departed, [one, two]), ['n1', 'n2', 'n3, for what it has']);
-  assert.deepEqual(asked(departed, [one, two, three]), ['n1', 'n2', 'n3']);
-  assert.deepEqual(asked(departed, [one, three]), ['n1', 'n3', 'n2, for what it has']);
-  await clock.advance(300_000);
-  assert.equal(ends, 1, 'only the last one was still away');
-  assert.deepEqual(asked(departed, [one, three]), ['n1', 'n3']);
+test('a departed member is tried last, until it expires or returns', async () => {
+  const world = new World();
+  assert.deepEqual(world.tried([one, two, three]), ['n1', 'n2', 'n3']);
+  assert.deepEqual(world.tried([one, two]), ['n1', 'n2', 'n3, established only']);
+  assert.deepEqual(world.tried([one, two, three]), ['n1', 'n2', 'n3']);
+  assert.deepEqual(world.tried([one, three]), ['n1', 'n3', 'n2, established only']);
+  await world.clock.advance(300_000);
+  assert.equal(world.ends, 1, 'only the last one was still away');
+  assert.deepEqual(world.tried([one, three]), ['n1', 'n3']);
 });
 
-test('a member that was dead when it left is never tried', () => {
-  const departed = new Departed(new ManualClock(), () => undefined);
-  asked(departed, [member(1), member(2, false)]);
-  assert.deepEqual(asked(departed, [member(1)]), ['n1']);
+test('a member that was dead when it left is never tried or probed', async () => {
+  const world = new World();
+  world.tried([one, member(2, false)]);
+  assert.deepEqual(world.tried([one]), ['n1']);
+  await world.clock.advance(GRACE_MS);
+  assert.equal(world.probes, 0);
+});
+
+test('a departed member outlasts a short silence, and is skipped after a long one', async () => {
+  const world = new World();
+  world.tried([one, two, three]);
+  world.tried([one]);
+  world.silent.add(two.address).add(three.address);
+  await world.clock.advance(GRACE_MS - 1);
+  assert.equal(world.ends, 0);
+  world.silent.delete(two.address);
+  await world.clock.advance(GRACE_MS);
+  world.silent.add(two.address);
+  await world.clock.advance(GRACE_MS - 1);
+  assert.equal(world.ends, 1);
+  assert.deepEqual(world.tried([one]), ['n1', 'n2, established only']);
+});
+
+test('frontends share the probes of a host, which end when the agent stops', async () => {
+  const world = new World();
+  for (const frontend of ['api', 'ingress']) {
+    world.tried([one, two], frontend);
+    world.tried([one], frontend);
+  }
+  await world.clock.advance(0);
+  world.departed.stop();
+  await world.clock.advance(GRACE_MS);
+  assert.equal(world.probes, 1);
 });
