@@ -8,8 +8,11 @@ import { ipFamily } from '../../base/ip.ts';
 import type { Work } from '../../base/slices.ts';
 import type { Endpoint, EndpointMap, Pod, Route } from './endpoint-map.ts';
 
-/** A proxy whose API server has died needs 45 s to notice that, and then lists again. */
-export const LINGER_MS: Millis = 60_000;
+/**
+ * A proxy whose API server has died needs 45 s to notice that. After other recent failures,
+ * client-go then backs off for up to 60 s before it lists again.
+ */
+export const LINGER_MS: Millis = 120_000;
 /** Long enough for the nudges. Later, a pod of no Service may have the address. */
 const VACATED_MS: Millis = 5_000;
 

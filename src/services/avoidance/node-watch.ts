@@ -5,11 +5,12 @@
  */
 import { type Clock, type Millis, sleep } from '../../base/clock.ts';
 import type { MemberKubelet } from '../../cluster/avoidance.ts';
-import { LINGER_MS } from './dead-endpoints.ts';
 import { ATTEMPT_MS, ATTEMPTS, type HostCondition } from './host-probe.ts';
 
 /** A host that shuts down stops its kubelet soon after its agent. */
 const FREQUENT_FOR_MS: Millis = 30_000;
+/** How long a returning node's kubelet may take to report its pods. */
+export const RETURN_TIMEOUT_MS: Millis = 60_000;
 /** Afterward: a live kubelet logs each probe, and its agent may stay stopped for long. */
 const SLOW_PAUSE_MS: Millis = 3_000;
 /** A verdict outlasts the time that a new leader needs to reach its own. */
@@ -146,7 +147,7 @@ export class NodeWatch {
     const cannotReport = entry.mayHaveRebooted && this.#deps.isFrozen();
     if (cannotReport) entry.downAt = now;
     // By then its kubelet has reported, or Kubernetes has given up on it.
-    const isOverdue = now - entry.downAt >= LINGER_MS;
+    const isOverdue = now - entry.downAt >= RETURN_TIMEOUT_MS;
     const hasSameBoot =
       !isSilent &&
       entry.bootId !== undefined &&

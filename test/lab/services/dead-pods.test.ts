@@ -6,7 +6,7 @@ import assert from 'node:assert/strict';
 import { randomUUID } from 'node:crypto';
 import { writeFileSync } from 'node:fs';
 import { test } from 'node:test';
-import { LINGER_MS } from '../../../src/services/avoidance/dead-endpoints.ts';
+import { RETURN_TIMEOUT_MS } from '../../../src/services/avoidance/node-watch.ts';
 import { monotonicMs, until } from '../harness/clock.ts';
 import type { Host } from '../harness/host.ts';
 import { failuresIn, type PatientClient, type Target } from '../harness/patient-client.ts';
@@ -161,7 +161,7 @@ test('only a node that reboots is avoided until its endpoints are current', asyn
   await untilAvoiding([leader, other]);
   await rebooted.startAgent();
   await untilAvoiding([leader, other], false);
-  assert.ok(monotonicMs() < stoppedAt + LINGER_MS, 'the avoidance has only expired');
+  assert.ok(monotonicMs() < stoppedAt + RETURN_TIMEOUT_MS, 'the avoidance has only expired');
   await roles();
 
   const bootId = `${rebooted.directory}/boot_id`;

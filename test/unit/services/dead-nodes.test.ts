@@ -187,7 +187,7 @@ test('by default, only withdrawn addresses are reset, and only while two members
   fixture.setPods(all.slice(0, 3), new Map([['n4', ['10.244.4.2', '10.0.0.4']]]));
   await fixture.run(1_000);
   assert.deepEqual(resets(), [['10.244.4.2'], ['10.0.0.4']]);
-  await fixture.run(70_000);
+  await fixture.run(130_000);
   assert.deepEqual([resets(), fixture.alarm()], [[['10.244.4.2'], ['10.0.0.4']], '']);
   fixture.privileged.add('n3');
   assert.match(await fixture.run(3_000), /none$/);
@@ -340,12 +340,12 @@ test('without a boot ID, pods that have outlived their kubelet are used after a 
   assert.deepEqual([await fixture.run(62_000), fixture.alarm()], ['123 none', '']);
 });
 
-test('rules follow a rollout, and outlast a removed endpoint by a minute', async () => {
+test('rules follow a rollout, and outlast a removed endpoint by two minutes', async () => {
   const fixture = await Fixture.create();
   fixture.stop('n4', 'silent');
   await fixture.run(3_000);
   fixture.setPods([pod(2), pod(3)]);
-  assert.equal(await fixture.run(58_000), '23');
+  assert.equal(await fixture.run(118_000), '23');
   assert.match(fixture.alarm(), /n4 is unreachable/);
   assert.deepEqual([await fixture.run(10_000), fixture.alarm()], ['23 none', '']);
 });
