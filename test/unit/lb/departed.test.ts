@@ -36,7 +36,9 @@ class World {
     const { relay } = this.departed.joinTo({ ...planOf(members), name: frontend });
     return (relay?.members ?? [])
       .filter(({ alive }) => alive)
-      .map(({ name, fresh }) => (fresh ? name : `${name}, established only`));
+      .map(({ name, fresh, hasLeft }) =>
+        hasLeft === true ? `${name}, ${fresh ? 'all' : 'established only'}` : name,
+      );
   }
 }
 
