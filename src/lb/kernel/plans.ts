@@ -105,6 +105,8 @@ export interface RelayView extends Pick<RelayPlan, 'leads' | 'ownFirst'> {
   readonly isShut: boolean;
   /** Whether a member may have connections: one that has just joined has no program yet. */
   readonly isFamiliar: (address: string) => boolean;
+  /** The hosts that were gone, and whose backend has refused all connections since. */
+  readonly lost?: ReadonlySet<string>;
 }
 
 /** Null if the backend's health checks get a response, if only a refusal. */
@@ -125,7 +127,7 @@ export function silenceIn(
  */
 export function relayPlanOf(
   { backends, relay }: DesiredFrontend,
-  { plan, report, home, absent, reaches, isShut, isFamiliar, ...way }: RelayView,
+  { plan, report, home, absent, reaches, isShut, isFamiliar, lost, ...way }: RelayView,
 ): ForwardPlan | null {
   if (relay === undefined || 'problem' in relay) return null;
   const members = backends.map(({ draining, ...backend }) => {
@@ -140,7 +142,9 @@ export function relayPlanOf(
     // Its clients get a reset, where they would otherwise hang.
     const isDead =
       silence === 'gone' || absent.dead.has(address) || unproven?.carriesEstablished === false;
-    const member = { ...backend, fresh, alive: isOwn || (isFamiliar(address) && !isDead) };
+    const isBooting = !hasRelay && lost?.has(address) === true;
+    const alive = isOwn || (isFamiliar(address) && !isDead && !isBooting);
+    const member = { ...backend, fresh, alive };
     // The SYN skips this member, so later packets must not be sent to it first.
     const isLast = absent.missed.has(address) || !hasRelay || (silence !== null && !isOwn);
     return isLast ? { ...member, isLast } : member;

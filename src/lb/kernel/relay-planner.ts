@@ -4,7 +4,7 @@ import { mayRelay } from '../data-path.ts';
 import type { AbsentHosts, DesiredBackend, DesiredFrontend, ForwardPlan } from '../ports.ts';
 import { Departed } from './departed.ts';
 import type { KernelPaths } from './paths.ts';
-import { type RelayView, relayPlanOf, silenceIn } from './plans.ts';
+import { type RelayView, relayPlanOf, reportOf, silenceIn } from './plans.ts';
 
 export class RelayPlanner {
   absent: AbsentHosts = { missed: new Set(), dead: new Set() };
@@ -18,6 +18,8 @@ export class RelayPlanner {
   readonly #familiar = new Map<string, ReadonlySet<string>>();
   /** Per frontend, the hosts that do not respond. */
   readonly #silent = new Map<string, ReadonlySet<string>>();
+  /** Per frontend, the hosts that were gone, until their backend accepts a connection. */
+  readonly #gone = new Map<string, ReadonlySet<string>>();
 
   /** @param onExpiry a removed member is no longer to be tried */
   constructor(clock: Clock, kernel: KernelPaths, onExpiry: () => void) {
@@ -50,12 +52,13 @@ export class RelayPlanner {
       reaches: (backend) => this.#kernel.reaches(name, 'relay', backend),
       isShut: this.#kernel.isShut(name),
       isFamiliar: (host) => familiar.has(host),
+      lost: this.#lostOf(frontend, view.report),
     });
     return relayed && this.#withDeparted(relayed);
   }
 
   keepOnly(names: ReadonlySet<string>): void {
-    for (const known of [this.#plans, this.#familiar, this.#silent]) {
+    for (const known of [this.#plans, this.#familiar, this.#silent, this.#gone]) {
       for (const name of known.keys()) if (!names.has(name)) known.delete(name);
     }
     this.#departed.keepOnly(names);
@@ -91,6 +94,21 @@ export class RelayPlanner {
       else if (before?.has(address)) this.#kernel.forget(name, backend);
     }
     this.#silent.set(name, silent);
+  }
+
+  /** A host that was only paused returns with its backend. */
+  #lostOf({ name, backends }: DesiredFrontend, report: RelayView['report']): ReadonlySet<string> {
+    const gone = new Set<string>();
+    const lost = new Set<string>();
+    for (const [index, backend] of backends.entries()) {
+      const { address } = backend;
+      const silence = this.absent.dead.has(address) ? 'gone' : silenceIn(report, backend);
+      if (silence !== 'gone' && !this.#gone.get(name)?.has(address)) continue;
+      if (reportOf(report, backend, index)?.refuses) lost.add(address);
+      if (silence !== null || lost.has(address)) gone.add(address);
+    }
+    this.#gone.set(name, gone);
+    return lost;
   }
 
   #familiarOf(frontend: DesiredFrontend): ReadonlySet<string> {

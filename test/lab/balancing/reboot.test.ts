@@ -1,21 +1,25 @@
 /**
  * A rebooted host is on the network before its agent has installed the relay: for a second under
- * systemd, and until kubelet runs in a pod. The other members' clients must not notice.
+ * systemd, and until kubelet runs in a pod. The other members' clients must not notice,
+ * and its own are reset.
  */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { relaying, statusOf } from '../harness/agent-view.ts';
 import { ApiServer, apiServerPort } from '../harness/api-server.ts';
-import { until } from '../harness/clock.ts';
+import { lasting, until } from '../harness/clock.ts';
 import { moveTo } from '../harness/hand-over.ts';
 import { Held } from '../harness/held.ts';
 import type { Host } from '../harness/host.ts';
+import type { Lab } from '../harness/lab.ts';
 import { replaceNetworkStack } from '../harness/network-stack.ts';
 import { assertNeverTwo } from '../harness/observer.ts';
 import { shell } from '../harness/proxied-cluster.ts';
 import { Scene } from '../harness/scene.ts';
 
 const COUNT = 24;
+/** Even the quickest reboot outlasts the grace of a silent host. */
+const OFF_MS = 3_000;
 const allAnswered = { answered: COUNT, ended: {}, silent: 0 };
 
 async function untilSeen(hosts: readonly Host[], backend: Host, health: RegExp): Promise<void> {
@@ -33,6 +37,29 @@ async function untilSeen(hosts: readonly Host[], backend: Host, health: RegExp):
   }
 }
 
+function hold({ client, vip }: Lab, firstPort: number): Promise<Held> {
+  return Held.open(client, { address: vip, port: apiServerPort, count: COUNT, firstPort });
+}
+
+async function assertResetOnly(held: Held, { name }: Host): Promise<void> {
+  const { silent } = await held.speak();
+  const ends = Object.keys((await held.report()).ends);
+  assert.deepEqual({ silent, ends }, { silent: 0, ends: [`${name} ECONNRESET`] });
+}
+
+test('the clients of a host whose programs all hang are reset', async (t) => {
+  const scene = await Scene.create({ prepare: relaying });
+  t.after(() => scene.close());
+  const { lab, observer } = scene;
+  const host = await scene.holder();
+  const held = await hold(lab, 20_000);
+  host.signalAll('SIGSTOP');
+  await observer.waitForHolder(lab.vip, (name) => name !== host.name);
+  await until(async () => (await held.speak(500)).silent === 0, { what: 'resets' });
+  await assertResetOnly(held, host);
+  assertNeverTwo(await observer.report(lab.vip));
+});
+
 for (const { role, forwards, first } of [
   { role: 'follower', forwards: 1, first: 'agent' },
   { role: 'holder', forwards: 0, first: 'agent' },
@@ -46,17 +73,14 @@ for (const { role, forwards, first } of [
     const host = lab.hosts.find((each) => (each === holder) === (role === 'holder')) as Host;
     const others = lab.hosts.filter((each) => each !== host);
 
+    const earlier = await hold(lab, 20_000);
     await shell(host, 'ip link set eth0 down');
     await host.stop();
     await replaceNetworkStack(lab, host);
     await scene.observer.waitForHolder(lab.vip, (name) => name !== host.name);
     await untilSeen(others, host, /^down/);
     // A third of these have the absent host first in their order.
-    const held = await Held.open(lab.client, {
-      address: lab.vip,
-      port: apiServerPort,
-      count: COUNT,
-    });
+    const held = await hold(lab, 21_000);
     await using traffic = await scene.traffic({ everyMs: 10, streams: COUNT });
     const assertServed = async (): Promise<void> => {
       const idle = await held.speak();
@@ -74,9 +98,11 @@ for (const { role, forwards, first } of [
     await shell(host, `sysctl -qw net.ipv4.ip_forward=${forwards}`);
     // A known issue: Linux drops a serving host's replies while its first agent adds this qdisc.
     if (first === 'API server') await shell(host, 'tc qdisc add dev eth0 clsact');
+    await lasting(OFF_MS);
     await host.configure();
     await untilSeen(others, host, /refused/i);
     await assertServed();
+    await assertResetOnly(earlier, host);
 
     const starts = [
       () => host.startAgent(),

@@ -1,5 +1,6 @@
 /** Connections held open and silent, from the test's side. */
 
+import { patienceMs } from './clock.ts';
 import type { Pod } from './pods.ts';
 import type { HeldConfig, HeldReport, SpeakReport } from './programs/held-child.ts';
 import { Station } from './station.ts';
@@ -24,8 +25,8 @@ export class Held {
   }
 
   /** Sends a line on each, and waits for its answer or the connection's end. */
-  async speak(): Promise<SpeakReport> {
-    return (await this.#station.request('speak', null)) as SpeakReport;
+  async speak(waitMs = patienceMs / 4): Promise<SpeakReport> {
+    return (await this.#station.request('speak', waitMs)) as SpeakReport;
   }
 
   async report(): Promise<HeldReport> {

@@ -226,6 +226,11 @@ export class Host {
     this.agent.signalGroup('SIGCONT');
   }
 
+  /** SIGSTOP leaves a host on which only the kernel answers. */
+  signalAll(signal: 'SIGSTOP' | 'SIGCONT'): void {
+    for (const child of this.#children) child.signalGroup(signal);
+  }
+
   /** Kills everything on the host. */
   async killAll(): Promise<void> {
     const children = [...this.#children];

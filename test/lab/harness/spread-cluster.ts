@@ -8,7 +8,7 @@ import { SAMPLE_PORT, startServicePod } from './sampler.ts';
 import { scan } from './seeded-services.ts';
 
 const slices = '/apis/discovery.k8s.io/v1/namespaces/default/endpointslices';
-const POD_PORT = 8090;
+export const POD_PORT = 8090;
 /** Forwarded to the same port of the pods, where a benchmark may run a web server. */
 export const HTTP_PORT = 8070;
 const ports = [

@@ -1,6 +1,6 @@
 /** Holds idle connections. `speak` sends a line on each, and reports the outcomes. */
 import { connect, type Socket } from 'node:net';
-import { lasting, patienceMs } from '../clock.ts';
+import { lasting } from '../clock.ts';
 import { serveStation, stationConfig, takePrecedence } from './station-child.ts';
 
 export interface HeldConfig {
@@ -88,14 +88,14 @@ function attempt(): Promise<boolean> {
   });
 }
 
-async function speak(): Promise<SpeakReport> {
+async function speak(waitMs: unknown): Promise<SpeakReport> {
   let answered = 0;
   let silent = 0;
   const ended: Record<string, number> = {};
   await Promise.all(
     [...held].map(async (each) => {
       const { promise, resolve } = Promise.withResolvers<string | null>();
-      const timer = setTimeout(() => resolve(null), patienceMs / 4);
+      const timer = setTimeout(() => resolve(null), Number(waitMs));
       each.hear = resolve;
       each.socket.write('?\n');
       const heard = await promise;
