@@ -147,6 +147,7 @@ export interface VipReport {
   connected: string[];
   bypassed: string[];
   untranslated: string[];
+  unused: string[];
 }
 
 /** The right to hold Service VIPs. Sent only while the cluster has a pool. */
@@ -1255,7 +1256,7 @@ export const GrantNotice: MessageFns<GrantNotice> = {
 };
 
 function createBaseVipReport(): VipReport {
-  return { standingBy: [], connected: [], bypassed: [], untranslated: [] };
+  return { standingBy: [], connected: [], bypassed: [], untranslated: [], unused: [] };
 }
 
 export const VipReport: MessageFns<VipReport> = {
@@ -1271,6 +1272,9 @@ export const VipReport: MessageFns<VipReport> = {
     }
     for (const v of message.untranslated) {
       writer.uint32(34).string(v!);
+    }
+    for (const v of message.unused) {
+      writer.uint32(42).string(v!);
     }
     return writer;
   },
@@ -1318,6 +1322,14 @@ export const VipReport: MessageFns<VipReport> = {
             }
 
             message.untranslated.push(reader.string());
+            continue;
+          }
+          case 5: {
+            if (tag !== 42) {
+              break;
+            }
+
+            message.unused.push(reader.string());
             continue;
           }
         }

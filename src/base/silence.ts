@@ -9,6 +9,8 @@ import type { Millis } from './clock.ts';
 export const GRACE_MS: Millis = 2_500;
 /** The longest stall of the whole network in which no host is gone. */
 export const STALL_MS: Millis = 10_000;
+/** Outlasts an agent's restart. After that, its host is gone if its Node is not ready either. */
+export const AGENT_ABSENCE_MS: Millis = 10_000;
 /** A reply that a queue has delayed counts for this long after its probe. */
 export const LATE_REPLY_MS: Millis = 1_000;
 

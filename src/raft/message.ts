@@ -122,6 +122,8 @@ export interface VipReport {
   readonly standingBy: readonly string[];
   /** VIPs that it held earlier and still has connections to. */
   readonly connected: readonly string[];
+  /** VIPs that it held earlier, has no connections to, and whose packets it may drop. */
+  readonly unused?: readonly string[];
   /** Held VIPs with egress whose interface is not that of the default route. */
   readonly bypassed?: readonly string[];
   /** Held VIPs whose egress rules could not be installed. */

@@ -9,13 +9,14 @@ import type { Grant, GrantNotice, GrantRequest } from '../../raft/message.ts';
 import type { Millis, NodeId, Term } from '../../raft/types.ts';
 import type { ClusterNode } from '../node/node.ts';
 import { usesEcmp } from '../spec/routing.ts';
-import { FRESH_MOVE_MS, needsRenewal } from '../state/former-owners.ts';
+import { FRESH_MOVE_MS } from '../state/former-owners.ts';
 import { pathBetween } from '../state/link-test.ts';
 import { noServices, type PlaceVips } from '../state/services.ts';
 import { type ClusterState, clusterSupports, memberById } from '../state/state.ts';
 import type { ClusterView } from '../view.ts';
 import { AutoRebalance } from './auto-rebalance.ts';
 import { faultOf, hasSeenProxy, nextForwarding } from './forwarding.ts';
+import { handoverTimes } from './handover-times.ts';
 import { GrantLedger } from './ledger.ts';
 import { grantLengthMs, hasShortGrants, mayShortenGrants } from './length.ts';
 import { Maintenance } from './maintenance.ts';
@@ -242,7 +243,7 @@ export class Grantor {
     const steps = {
       ...needed,
       revoke: [...needed.revoke, ...optional],
-      ...renewals(state, hosts, nowWallMs),
+      ...handoverTimes(state, hosts, (id) => ledger.hasFailed(id, atMs), nowWallMs),
     };
     const planned = this.planned(state, steps.revoke, hosts);
     const grantMs = this.#nextGrantMs(ledger, view);
@@ -282,17 +283,4 @@ export class Grantor {
     this.#isProposing = false;
     if (node.isRunning()) this.#schedule(delayMs);
   }
-}
-
-/** The part of a command that extends the handover of former owners that still have connections. */
-function renewals(
-  state: ClusterState,
-  hosts: ReadonlyMap<NodeId, Host>,
-  nowWallMs: number,
-): Pick<PlaceVips, 'renewed'> {
-  const owners = [...hosts]
-    .flatMap(([id, { vips }]) => vips?.connected.map((address) => ({ address, id })) ?? [])
-    .filter((it) => needsRenewal(state.services?.formerOwners, it, nowWallMs));
-  if (owners.length === 0 || !clusterSupports(state, 'handover-renewal')) return {};
-  return { renewed: { owners, nowWallMs } };
 }

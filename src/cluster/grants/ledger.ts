@@ -2,6 +2,7 @@
  * The grants that one leader has issued in its term, and what each member last reported. Pure:
  * times are arguments, on the leader's clock.
  */
+import { AGENT_ABSENCE_MS } from '../../base/silence.ts';
 import type { Grant, GrantRequest, PoolRank, ProxyReport, VipReport } from '../../raft/message.ts';
 import type { Index, Millis, NodeId } from '../../raft/types.ts';
 import type { Assignment, ForwardingFault } from '../state/services.ts';
@@ -79,6 +80,7 @@ export class GrantLedger {
       account.refuses.join() !== before.refuses.join() ||
       JSON.stringify(account.poolRanks) !== JSON.stringify(before.poolRanks) ||
       JSON.stringify(account.vips) !== JSON.stringify(before.vips) ||
+      account.usesConntrack !== before.usesConntrack ||
       account.proxy?.health !== before.proxy?.health ||
       account.proxy?.unserved.join() !== before.proxy?.unserved.join()
     );
@@ -153,6 +155,12 @@ export class GrantLedger {
     return refuses.includes(allVips) && now - acceptedAt < STOPPING_MS;
   }
 
+  /** Whether it has been silent for longer than a restart takes, and had not begun to stop. */
+  hasFailed(id: NodeId, now: Millis): boolean {
+    const { liveUntil, refuses } = this.#account(id);
+    return now >= liveUntil + AGENT_ABSENCE_MS && !refuses.includes(allVips);
+  }
+
   proxy(id: NodeId): ProxyReport | undefined {
     return this.#account(id).proxy;
   }
@@ -180,7 +188,11 @@ export class GrantLedger {
   /** Changes whenever the passing of time changes a standing or ends a grant. */
   fingerprint(now: Millis): string {
     const ids = [...this.#accounts.keys()];
-    return ids.map((id) => `${this.stability(id, now)} ${this.hasExpired(id, now)}`).join();
+    return ids
+      .map(
+        (id) => `${this.stability(id, now)} ${this.hasExpired(id, now)} ${this.hasFailed(id, now)}`,
+      )
+      .join();
   }
 
   #account(id: NodeId): Account {

@@ -14,6 +14,8 @@ export const HANDOVER_MS: Millis = 3_600_000;
  * may skip its probe. A failover is recorded as this old, which members of all versions understand.
  */
 export const FRESH_MOVE_MS: Millis = 30_000;
+/** A renewal to this time ends a handover, which members of all versions understand. */
+export const ENDED_WALL_MS = 0;
 const CLOCK_SKEW_MS: Millis = 2_000;
 /** Equals MAX_HOPS in linux/responder/handover.h. */
 export const MAX_FORMER_OWNERS = 4;
@@ -42,6 +44,11 @@ export function isFreshFailover({ releasedWallMs }: FormerOwner, nowWallMs: numb
   return Math.abs(nowWallMs - releasedWallMs - FRESH_MOVE_MS) < CLOCK_SKEW_MS;
 }
 
+/** Whether a record that has just arrived is more like a failover than a planned move. */
+export function isFailover({ releasedWallMs }: FormerOwner, nowWallMs: number): boolean {
+  return Math.abs(nowWallMs - releasedWallMs - FRESH_MOVE_MS) < FRESH_MOVE_MS / 2;
+}
+
 export interface Renewal {
   readonly address: string;
   readonly id: NodeId;
@@ -63,7 +70,7 @@ export interface Renewals {
   readonly nowWallMs: number;
 }
 
-/** Restarts the time of former owners that still have connections. */
+/** Restarts the time of former owners that still have connections, or ends it. */
 export function withRenewals(before: FormerOwners, renewed: Renewals | undefined): FormerOwners {
   if (renewed === undefined) return before;
   const after = new Map(before);

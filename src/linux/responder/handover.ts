@@ -88,8 +88,9 @@ export class EbpfHandovers implements HandoverTable {
   async hasConnections(address: string): Promise<boolean> {
     this.#conntrack ??= new Conntrack();
     let isOpen = false;
-    await this.#conntrack.to(address, 'tcp', ({ state }) => {
-      isOpen ||= state === 'open';
+    await this.#conntrack.to(address, 'tcp', ({ state, isAnswered }) => {
+      // The packet of a lost connection makes an entry too.
+      isOpen ||= state === 'open' && isAnswered;
     });
     return isOpen;
   }

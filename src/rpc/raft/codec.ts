@@ -127,6 +127,7 @@ function encodeBody(message: WireableMessage): Body {
         vips: request.vips && {
           standingBy: [...request.vips.standingBy],
           connected: [...request.vips.connected],
+          unused: [...(request.vips.unused ?? [])],
           bypassed: [...(request.vips.bypassed ?? [])],
           untranslated: [...(request.vips.untranslated ?? [])],
         },
@@ -313,9 +314,15 @@ function withoutEmptyFields({
   };
 }
 
-function withoutEmptyLists({ bypassed = [], untranslated = [], ...report }: VipReport): VipReport {
+function withoutEmptyLists({
+  unused = [],
+  bypassed = [],
+  untranslated = [],
+  ...report
+}: VipReport): VipReport {
   return {
     ...report,
+    ...(unused.length > 0 && { unused }),
     ...(bypassed.length > 0 && { bypassed }),
     ...(untranslated.length > 0 && { untranslated }),
   };

@@ -10,6 +10,7 @@ import { GRACE_MS } from '../../base/silence.ts';
 import { startSlices } from '../../base/slices.ts';
 import {
   type FormerOwner,
+  isFailover,
   isFreshFailover,
   isRecent,
   MAX_FORMER_OWNERS,
@@ -31,7 +32,7 @@ import type { PoolPlaces } from './pool-places.ts';
 const PROBE_EVERY_MS: Millis = 1_000;
 /** While a host is silent, so that its grace ends on time. */
 const PROBE_SILENT_MS: Millis = 200;
-/** Kubernetes replaces the host's pods by then, so on its return it may drop their packets. */
+/** After a planned move, a host may pause until Kubernetes replaces its pods. */
 const ABANDON_AFTER_MS: Millis = 40_000;
 const LONGEST_HEARTBEAT_MS: Millis = autoSteps.wan.idleIntervalMs ?? 0;
 /** A claim waits no longer than this for its handover. */
@@ -94,8 +95,10 @@ export class Handover {
   readonly #rings = new Map<string, Ring>();
   /** Members that have served a VIP without a record in the log, having kept or adopted it. */
   readonly #displaced = new Map<string, FormerOwner>();
-  /** Records of former owners that have been gone for so long that they stay out of the ring. */
+  /** Records of former owners that were gone, and stay out of the ring if they answer again. */
   readonly #abandoned = new WeakSet<FormerOwner>();
+  /** By record, whether the VIP has moved because that owner failed. */
+  readonly #hasFailed = new WeakMap<FormerOwner, boolean>();
   #state: ClusterState = emptyState;
   #places: PoolPlaces;
   #timer: Timer | null = null;
@@ -110,6 +113,7 @@ export class Handover {
 
   follow(state: ClusterState, places = this.#places): void {
     const isFirst = this.#state === emptyState;
+    if (state.services?.formerOwners !== this.#state.services?.formerOwners) this.#classify(state);
     this.#state = state;
     this.#places = places;
     const moved = state.services?.formerOwners?.keys() ?? [];
@@ -118,6 +122,17 @@ export class Handover {
     if (before.some(([address, ring]) => this.#rings.get(address) !== ring)) this.#prune();
     for (const address of moved) if (!this.#rings.has(address)) this.#update(address, isFirst);
     this.#steer();
+  }
+
+  /** Only its age on arrival shows why a record was made. */
+  #classify({ services }: ClusterState): void {
+    const nowWallMs = this.#deps.clock.wallNow();
+    for (const owners of services?.formerOwners?.values() ?? []) {
+      for (const former of owners) {
+        if (!this.#hasFailed.has(former))
+          this.#hasFailed.set(former, isFailover(former, nowWallMs));
+      }
+    }
   }
 
   /** A member answers for a VIP that this host holds, or is about to claim. */
@@ -174,7 +189,10 @@ export class Handover {
     const assignment = this.#state.services?.assignments.get(address);
     const owner = assignment?.revoked === false ? [assignment.owner] : [];
     const adopter = formers.includes(selfId) && hasAdopted(address) ? [selfId] : [];
-    const ids = [...new Set([...adopter, ...owner, ...formers])].slice(0, MAX_FORMER_OWNERS);
+    const lost = this.#hasLostOwner(address) ? owner : [];
+    const ids = [...new Set([...adopter, ...owner, ...formers])]
+      .filter((id) => !lost.includes(id))
+      .slice(0, MAX_FORMER_OWNERS);
     const at = ids.indexOf(selfId);
     const others = [...ids.slice(at + 1), ...ids.slice(0, at)];
     const known = this.#rings.get(address);
@@ -184,7 +202,7 @@ export class Handover {
     const isNewLink = link && (link.index !== known?.link.index || link.mac !== known.link.mac);
     if ((!isInRing || isNewLink) && this.#rings.delete(address)) table.untrack(address);
     const isRecorded = owner.includes(this.#displaced.get(address)?.id ?? '');
-    if (!isInRing || isRecorded) this.#displaced.delete(address);
+    if ((!isInRing && lost.length === 0) || isRecorded) this.#displaced.delete(address);
     if (!isInRing) return;
     if (known !== undefined && !isNewLink) known.others = others;
     else if (at < ids.length - 1) {
@@ -204,6 +222,14 @@ export class Handover {
       this.#rings.set(address, ring);
       if (!isComplete) void this.#complete(address, ring);
     }
+  }
+
+  /** Whether this host has adopted the VIP, and has since given up on its owner. */
+  #hasLostOwner(address: string): boolean {
+    const { selfId, hasAdopted } = this.#deps;
+    const record = this.#displaced.get(address);
+    const isOwn = this.#state.services?.assignments.get(address)?.owner === selfId;
+    return record?.id === selfId && this.#abandoned.has(record) && !isOwn && hasAdopted(address);
   }
 
   #formers(address: string): readonly FormerOwner[] {
@@ -344,8 +370,12 @@ export class Handover {
         const owner = this.#state.services?.assignments.get(address)?.owner;
         const isAdoption =
           former.id === this.#deps.selfId && former === this.#displaced.get(address);
-        const id = isAdoption ? owner : former.id;
-        if (table?.isSilentAlone(id ?? '', ABANDON_AFTER_MS)) this.#abandoned.add(former);
+        const id = isAdoption ? (owner ?? '') : former.id;
+        const hasFailed = isAdoption || this.#hasFailed.get(former);
+        const isLost = hasFailed
+          ? table?.isSurelyGone(id)
+          : table?.isSilentAlone(id, ABANDON_AFTER_MS);
+        if (isLost) this.#abandoned.add(former);
       }
     }
   }

@@ -6,7 +6,7 @@
 import type { Clock, Millis } from '../../base/clock.ts';
 import { hostOf, ipFamily } from '../../base/ip.ts';
 import type { Logger } from '../../base/log.ts';
-import { GRACE_MS, LATE_REPLY_MS, Silence } from '../../base/silence.ts';
+import { AGENT_ABSENCE_MS, GRACE_MS, LATE_REPLY_MS, Silence } from '../../base/silence.ts';
 import type { Member } from '../../cluster/state/state.ts';
 import { hostIdOf } from '../../cluster/state/succession.ts';
 import type { NodeId } from '../../raft/types.ts';
@@ -62,6 +62,8 @@ class Peer {
   answers: 'ping' | 'request' | null = null;
   /** Whether it has been gone since its last beacon. */
   wasGone = false;
+  /** Since when it has been gone while the network worked. */
+  goneAt: Millis | null = null;
   usedAt = NEVER;
   heardAt = NEVER;
   beaconAt = NEVER;
@@ -123,6 +125,12 @@ export class LinkMembers {
   /** Whether the member has been silent for so long while the network worked. */
   isSilentAlone(id: NodeId, forMs: Millis): boolean {
     return this.#recent(id)?.silence.hasLastedAlone(forMs) === true;
+  }
+
+  /** Whether the member is gone while the network works, and no late reply can change that. */
+  isSurelyGone(id: NodeId): boolean {
+    const now = this.#deps.clock.now();
+    return now - (this.#recent(id)?.goneAt ?? now) >= LATE_REPLY_MS;
   }
 
   #recent(id: NodeId): Peer | undefined {
@@ -277,15 +285,21 @@ export class LinkMembers {
   }
 
   /** A search ends at the first host without a responder, so the likeliest to have one lead. */
-  spreadPeers(members: readonly Member[]): readonly SpreadPeer[] {
+  spreadPeers(
+    members: readonly Member[],
+    lacksReadyNode: (id: NodeId) => boolean,
+  ): readonly SpreadPeer[] {
     const activeSince = this.#beaconsReadAt - BEACON_VALID_MS;
     const rankOf = ({ member, beaconAt }: Peer): number =>
       this.macOf(member.id) ? Math.min(beaconAt, activeSince) : 2 * NEVER;
+    const isHung = ({ member, beaconAt }: Peer): boolean =>
+      beaconAt > NEVER && beaconAt < activeSince - AGENT_ABSENCE_MS && lacksReadyNode(member.id);
     const stateOf = (peer: Peer, mac: string): SpreadPeer['state'] => {
       if (peer.mac !== mac) return 'unheard';
       if (peer.beaconAt > activeSince) return 'active';
+      if (isHung(peer)) return 'gone';
       if (peer.answers === null && !peer.isSilent(UNPROBED_GONE_MS)) return 'passive';
-      return this.#givesUp(peer) ? 'gone' : 'passive';
+      return this.#givesUp(peer) || peer.wasGone ? 'gone' : 'passive';
     };
     return this.#peersOf(members)
       .sort((a, b) => rankOf(b) - rankOf(a))
@@ -364,6 +378,7 @@ export class LinkMembers {
     if (!peer.member.macs.includes(peer.mac ?? '') || peer.isSilent(GRACE_MS)) peer.mac = mac;
     peer.silence.hear();
     peer.isReported = false;
+    peer.goneAt = null;
     peer.heardAt = this.#deps.clock.now();
     this.#contactAt = peer.heardAt;
   }
@@ -372,6 +387,7 @@ export class LinkMembers {
     const now = this.#deps.clock.now();
     peer.mac ??= null;
     peer.silence.miss(now, this.#mayBeStalled(LATE_REPLY_MS));
+    peer.goneAt = peer.silence.hasLastedAlone(GRACE_MS) ? (peer.goneAt ?? now) : null;
     // Where the network drops beacons, nothing would clear the mark.
     if (peer.beaconAt > NEVER && peer.silence.isGone() && !this.#areAllSilent())
       peer.wasGone = true;

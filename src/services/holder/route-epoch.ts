@@ -15,6 +15,10 @@ export class RouteEpoch {
     return index + this.#interruptions;
   }
 
+  expire(): void {
+    this.#interruptions++;
+  }
+
   /**
    * Returns whether the epoch has changed.
    *

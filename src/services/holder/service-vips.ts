@@ -28,6 +28,7 @@ import { PoolPlaces } from './pool-places.ts';
 import { RecentSubnets } from './recent-subnets.ts';
 import { Spreader, type SpreaderDeps } from './spreader.ts';
 import { Takeover } from './takeover.ts';
+import { UnusedHandovers } from './unused-handovers.ts';
 import { stateName } from './vip-state.ts';
 
 const RETRY_MS: Millis = 10_000;
@@ -65,6 +66,7 @@ export class ServiceVips implements GrantHolder {
   readonly #adoption: Adoption;
   readonly #keeper: Keeper;
   readonly #connections: OpenConnections;
+  readonly #unused: UnusedHandovers;
   readonly #recentSubnets: RecentSubnets;
   readonly #egressVips = new EgressVips();
   #responder: Responder | null = null;
@@ -88,6 +90,8 @@ export class ServiceVips implements GrantHolder {
     const { canForward = () => true } = deps;
     this.#deps = deps;
     this.#connections = new OpenConnections(deps.clock, deps.selfId);
+    this.#unused = new UnusedHandovers(deps.clock, deps.selfId);
+    this.onChange(({ address, held }) => held && this.#unused.noteHeld(address));
     this.#recentSubnets = new RecentSubnets(deps.clock, () => this.hostChanged());
     this.#membersOn = memberTables({ ...deps, memberCount: () => this.#state.members.length });
     this.#adoption = new Adoption({ ...deps, membersOn: this.#membersOn });
@@ -189,14 +193,18 @@ export class ServiceVips implements GrantHolder {
     const connected = this.#connections
       .poll(this.#state, this.#responder.handovers)
       .slice(0, RENEWALS_AT_ONCE);
+    const unused = this.#unused
+      .poll(this.#state, this.#responder.handovers)
+      .slice(0, RENEWALS_AT_ONCE);
     const rules = this.#egressRules;
     const bypassed = bypassedVips(rules, this.#state, this.places().links).slice(0, MAX_REFUSALS);
     const failing = this.#responder.egress?.problem() ? rules.slice(0, MAX_REFUSALS) : [];
-    if (standingBy.length + connected.length + bypassed.length + failing.length === 0)
+    if ([standingBy, connected, unused, bypassed, failing].every((it) => it.length === 0))
       return undefined;
     return {
       standingBy,
       connected,
+      ...(unused.length > 0 && { unused }),
       ...(bypassed.length > 0 && { bypassed }),
       ...(failing.length > 0 && { untranslated: failing.map(({ address }) => address) }),
     };

@@ -10,6 +10,7 @@ import { describeError } from '../../base/errors.ts';
 import type { Logger } from '../../base/log.ts';
 import { startSlices, type Work } from '../../base/slices.ts';
 import { pathBetween, subjectOf } from '../../cluster/state/link-test.ts';
+import { lacksReadyNode } from '../../cluster/state/ready-nodes.ts';
 import type { Allocation } from '../../cluster/state/services.ts';
 import { spreadNodes } from '../../cluster/state/spread.ts';
 import {
@@ -73,6 +74,7 @@ interface SpreadLink {
   blockedMacs: ReadonlySet<string> | null;
   /** Identifies the members in the kernel. */
   published: string;
+  goneMacs: readonly string[];
 }
 
 interface Entry {
@@ -212,6 +214,7 @@ export class Spreader {
         beacon: null,
         blockedMacs: null,
         published: '',
+        goneMacs: [],
       };
       this.#links.set(link.index, peers);
       this.#timer ??= clock.after(0, () => this.#round());
@@ -341,7 +344,7 @@ export class Spreader {
     link.blockedMacs ??= this.#blockedMacs(link);
     const blocked = link.blockedMacs;
     const peers = link.members
-      .spreadPeers(others)
+      .spreadPeers(others, (id) => lacksReadyNode(this.#state, id))
       .map((peer): SpreadPeer => (blocked.has(peer.mac) ? { ...peer, state: 'unheard' } : peer));
     const macs = others.map(({ id }) => link.members.macOf(id));
     link.isSettled ||= ++link.rounds > PASSIVE_ROUNDS && !macs.includes(undefined);
@@ -349,7 +352,16 @@ export class Spreader {
     if (text === link.published) return false;
     link.published = text;
     this.#deps.table.setPeers(link.members.link.index, peers);
+    this.#searchAfterReturn(link, peers);
     return true;
+  }
+
+  /** A cached route delivers unconditionally, and a member that was gone may have rebooted. */
+  #searchAfterReturn(link: SpreadLink, peers: readonly SpreadPeer[]): void {
+    const before = link.goneMacs;
+    link.goneMacs = peers.flatMap(({ mac, state }) => (state === 'gone' ? mac : []));
+    if (before.every((mac) => link.goneMacs.includes(mac))) return;
+    for (const entry of this.#entries.values()) if (entry.peers === link) entry.routes.expire();
   }
 
   /** A search that went to one of these members would end there, and its client would hang. */

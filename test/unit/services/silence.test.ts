@@ -54,6 +54,23 @@ for (const passesPings of [true, false]) {
     assert.ok(!second.responder.handovers.next.has(vip), 'the handover has ended');
   });
 
+  test(`a failed holder that was gone stays so when it answers, ${network}`, async () => {
+    const { segment, first, resets, failOver } = await begin({}, passesPings);
+    await segment.run(4_500 - (await failOver()));
+    first.isPlugged = true;
+    assert.equal(await segment.until(() => !resets(), 5_000), Infinity);
+  });
+
+  test(`after a planned move, a host that was gone is used again, ${network}`, async () => {
+    const { segment, cluster, first, second, resets } = await begin({}, passesPings);
+    cluster.move(vip, second);
+    first.isPlugged = false;
+    await segment.run(20_000);
+    assert.ok(resets());
+    first.isPlugged = true;
+    assert.ok((await segment.until(() => !resets())) <= 2_000);
+  });
+
   test(`a former holder's slow replies count, ${network}`, async () => {
     const { segment, cluster, first, resets } = await begin({}, passesPings);
     first.delayMs = 900;
@@ -161,4 +178,19 @@ test('an adopter gives up on a dead sole voter, because other hosts answer', asy
   assert.ok(goneMs <= 5_000, `${goneMs} ms`);
   await segment.run(45_000);
   assert.ok(!adopter.responder.handovers.next.has(vip), 'the handover has ended');
+});
+
+test('an adopter that has held the VIP before gives up on a dead owner too', async () => {
+  const { segment, cluster, first, second } = await begin();
+  cluster.move(vip, second);
+  await segment.run(1_000);
+  for (const host of cluster.hosts.slice(1)) cluster.kill(host);
+  second.isPlugged = false;
+  first.hasGrant = false;
+  const passesOn = (): boolean => first.responder.handovers.next.get(vip) === second.mac;
+  assert.ok((await segment.until(passesOn)) < Infinity);
+  await segment.run(6_000);
+  second.isPlugged = true;
+  assert.equal(await segment.until(passesOn, 5_000), Infinity);
+  assert.deepEqual(segment.holders(vip), [first]);
 });

@@ -96,7 +96,7 @@ test("slots follow the weights, and a node's departure moves only its own", () =
   assert.ok(before.every((node, slot) => node === 3 || after[slot] === node));
 });
 
-test('cached routes expire only if another member may get SYNs for the VIP', async () => {
+test('cached routes expire only if another member may get SYNs, or was gone', async () => {
   const vip = '10.0.1.1';
   const segment = new Segment();
   const { hosts } = segment.addCluster(3, { vips: [vip], isSpread: true });
@@ -111,7 +111,7 @@ test('cached routes expire only if another member may get SYNs for the VIP', asy
   const plug = (isPlugged: boolean) => () => Object.assign(other, { isPlugged });
   await segment.run(5_000);
   assert.equal(await expires(plug(false)), false, 'a partition, with a grant');
-  assert.equal(await expires(plug(true)), false);
+  assert.equal(await expires(plug(true)), true, 'it may have rebooted');
   const loseQuorum = () => hosts.map((host) => Object.assign(host, { hasGrant: false }));
   assert.equal(await expires(loseQuorum), false, 'no grant, but all members are heard');
   assert.equal(await expires(plug(false)), true, 'a partition, without a grant');

@@ -1,0 +1,11 @@
+/** What Kubernetes says of a member's Node, as far as the cluster state records it. Pure. */
+import type { NodeId } from '../../raft/types.ts';
+import { noServices } from './services.ts';
+import type { ClusterState } from './state.ts';
+
+/** Whether its Node is not ready, or does not exist. False while no Node is known. */
+export function lacksReadyNode({ kubernetes, services }: ClusterState, id: NodeId): boolean {
+  const { nodeIds, notReadyIds = [] } = services ?? noServices;
+  if (kubernetes === undefined || nodeIds.length === 0) return false;
+  return notReadyIds.includes(id) || !nodeIds.includes(id);
+}
