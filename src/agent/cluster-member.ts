@@ -25,7 +25,7 @@ export const CLAIM_MS: Millis = 60;
 export interface ClusterMemberDeps
   extends Omit<NodePorts, 'sink'>,
     Omit<LocalVipsDeps, 'view' | 'onChange' | 'placeLater' | 'extender'>,
-    Pick<ServiceVipsDeps, 'responders' | 'ipOf' | 'openClaimSource' | 'avoidedIds'>,
+    Pick<ServiceVipsDeps, 'responders' | 'ipOf' | 'openClaimSource' | 'avoidedIds' | 'refuses'>,
     Pick<ProxyWatchDeps, 'httpGet'>,
     Pick<DutiesDeps, 'balance'> {
   readonly options: NodeOptions;

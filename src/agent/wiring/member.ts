@@ -1,5 +1,7 @@
 /** Wires the Raft member to its VIPs, routes, peers and reports. */
 
+import { LATE_REPLY_MS } from '../../base/silence.ts';
+import { tcpAnswer } from '../../base/tcp-probe.ts';
 import { DuplicateWatch } from '../../clone-check/duplicate-watch.ts';
 import { explainRollback } from '../../clone-check/rollback.ts';
 import { defaultHoldDown } from '../../cluster/membership/preferred-host.ts';
@@ -82,6 +84,8 @@ export function wireMember(c: Components, link: AnnounceLink): ClusterMember {
     routing: c.routing,
     gatewayRanks: () => c.gateways.ranks(),
     avoidedIds: () => c.kubernetes.deadNodes.avoidedIds(),
+    refuses: async (address, port) =>
+      (await tcpAnswer(clock, { address, port }, LATE_REPLY_MS)) === 'refuses',
     isBalancing: () => c.lb.isReady(),
     rng: c.random,
     options: {

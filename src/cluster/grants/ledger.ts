@@ -34,6 +34,8 @@ interface Account {
   mustReach: Index;
   liveUntil: Millis;
   liveSince: Millis | null;
+  /** It led the previous term. */
+  isSuspect?: true;
 }
 
 export class GrantLedger {
@@ -56,6 +58,7 @@ export class GrantLedger {
   /** A member that has been silent since before the election gets less time than the others. */
   suspect(id: NodeId, reportBy: Millis): void {
     this.#account(id).liveUntil = Math.max(this.#inheritedUntil, reportBy);
+    this.#account(id).isSuspect = true;
   }
 
   /** Records a report; returns whether placement may have something new to do. */
@@ -157,7 +160,9 @@ export class GrantLedger {
 
   /** Whether it has been silent for longer than a restart takes, and had not begun to stop. */
   hasFailed(id: NodeId, now: Millis): boolean {
-    const { liveUntil, refuses } = this.#account(id);
+    const { liveUntil, liveSince, refuses, isSuspect } = this.#account(id);
+    // It may have stopped in an earlier term.
+    if (liveSince === null && !isSuspect) return false;
     return now >= liveUntil + AGENT_ABSENCE_MS && !refuses.includes(allVips);
   }
 

@@ -16,6 +16,7 @@ import {
   MAX_FORMER_OWNERS,
 } from '../../cluster/state/former-owners.ts';
 import { pathBetween } from '../../cluster/state/link-test.ts';
+import { votes } from '../../cluster/state/roles.ts';
 import {
   type ClusterState,
   emptyState,
@@ -32,7 +33,7 @@ import type { PoolPlaces } from './pool-places.ts';
 const PROBE_EVERY_MS: Millis = 1_000;
 /** While a host is silent, so that its grace ends on time. */
 const PROBE_SILENT_MS: Millis = 200;
-/** After a planned move, a host may pause until Kubernetes replaces its pods. */
+/** By then, Kubernetes gives up on a paused or hung host too. */
 const ABANDON_AFTER_MS: Millis = 40_000;
 const LONGEST_HEARTBEAT_MS: Millis = autoSteps.wan.idleIntervalMs ?? 0;
 /** A claim waits no longer than this for its handover. */
@@ -51,6 +52,7 @@ export interface HandoverDeps {
   readonly holds: (address: string) => boolean;
   /** Whether this host has the VIP without an assignment. */
   readonly hasAdopted: (address: string) => boolean;
+  readonly isCutOff?: () => boolean;
 }
 
 interface Ring {
@@ -113,7 +115,8 @@ export class Handover {
 
   follow(state: ClusterState, places = this.#places): void {
     const isFirst = this.#state === emptyState;
-    if (state.services?.formerOwners !== this.#state.services?.formerOwners) this.#classify(state);
+    if (state.services?.formerOwners !== this.#state.services?.formerOwners)
+      this.#classify(state, isFirst);
     this.#state = state;
     this.#places = places;
     const moved = state.services?.formerOwners?.keys() ?? [];
@@ -124,13 +127,13 @@ export class Handover {
     this.#steer();
   }
 
-  /** Only its age on arrival shows why a record was made. */
-  #classify({ services }: ClusterState): void {
+  /** Only its age on arrival shows why a record was made, so those at startup count as planned. */
+  #classify({ services }: ClusterState, isFirst: boolean): void {
     const nowWallMs = this.#deps.clock.wallNow();
     for (const owners of services?.formerOwners?.values() ?? []) {
       for (const former of owners) {
         if (!this.#hasFailed.has(former))
-          this.#hasFailed.set(former, isFailover(former, nowWallMs));
+          this.#hasFailed.set(former, !isFirst && isFailover(former, nowWallMs));
       }
     }
   }
@@ -372,12 +375,18 @@ export class Handover {
           former.id === this.#deps.selfId && former === this.#displaced.get(address);
         const id = isAdoption ? (owner ?? '') : former.id;
         const hasFailed = isAdoption || this.#hasFailed.get(former);
-        const isLost = hasFailed
-          ? table?.isSurelyGone(id)
-          : table?.isSilentAlone(id, ABANDON_AFTER_MS);
-        if (isLost) this.#abandoned.add(former);
+        const isLost = hasFailed ? table?.isLost(id) : table?.isSilentAlone(id, ABANDON_AFTER_MS);
+        const isHung =
+          isAdoption && this.#isMissingSoleVoter(id) && table?.isHung(id, ABANDON_AFTER_MS);
+        if (isLost || isHung) this.#abandoned.add(former);
       }
     }
+  }
+
+  /** No leader can then end its handover. */
+  #isMissingSoleVoter(id: NodeId): boolean {
+    const isSole = this.#state.members.filter(votes).every((it) => it.id === id);
+    return isSole && this.#deps.isCutOff?.() === true;
   }
 
   #membersOn(name: string): LinkMembers | undefined {

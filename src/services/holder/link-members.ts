@@ -21,6 +21,7 @@ import type {
   Urgency,
 } from '../../vip/ports.ts';
 import type { SpreadPeer } from '../../vip/responder.ts';
+import { HangWatch } from './hang-watch.ts';
 import { PingSources } from './ping-sources.ts';
 
 /** A round waits this long. A later reply counts when it arrives. */
@@ -38,6 +39,8 @@ const GREET_EVERY_MS: Millis = 1_000;
 /** A first ping makes both kernels send ARP, so after this many there is one in each check. */
 const FIRST_CONTACTS = 3;
 const FORGET_MS: Millis = 10_000;
+/** A ring stops probing a lost host, which may be back by the time of the next ring. */
+const FORGET_LOST_MS: Millis = 1_500;
 const NEVER: Millis = -1e15;
 
 export interface LinkMembersDeps {
@@ -48,6 +51,8 @@ export interface LinkMembersDeps {
   readonly memberCount: () => number;
   /** Whether this host has lost contact with the other members' agents. */
   readonly isCutOff?: () => boolean;
+  /** Whether a TCP connection to this port is refused. */
+  readonly refuses?: (address: string, port: number) => Promise<boolean>;
   /** Resolves a member's DNS name from the cache. */
   readonly ipOf?: (host: string) => string | null;
 }
@@ -62,8 +67,9 @@ class Peer {
   answers: 'ping' | 'request' | null = null;
   /** Whether it has been gone since its last beacon. */
   wasGone = false;
-  /** Since when it has been gone while the network worked. */
-  goneAt: Millis | null = null;
+  /** Whether its beacons have ended in a silence in which it was lost, as in a reset. */
+  hasFailed = false;
+  hang: HangWatch | null = null;
   usedAt = NEVER;
   heardAt = NEVER;
   beaconAt = NEVER;
@@ -78,6 +84,16 @@ class Peer {
 
   isSilent(forMs: Millis): boolean {
     return this.silence.hasLasted(forMs);
+  }
+
+  /** Gone while the network works, and for so long that no reply was merely late. */
+  isLost(): boolean {
+    return this.silence.hasLastedAlone(GRACE_MS + LATE_REPLY_MS);
+  }
+
+  isForgotten(now: Millis): boolean {
+    const isOfRing = this.beacons.size === 0;
+    return now - this.usedAt > (isOfRing && this.isLost() ? FORGET_LOST_MS : FORGET_MS);
   }
 }
 
@@ -127,15 +143,24 @@ export class LinkMembers {
     return this.#recent(id)?.silence.hasLastedAlone(forMs) === true;
   }
 
-  /** Whether the member is gone while the network works, and no late reply can change that. */
-  isSurelyGone(id: NodeId): boolean {
-    const now = this.#deps.clock.now();
-    return now - (this.#recent(id)?.goneAt ?? now) >= LATE_REPLY_MS;
+  isLost(id: NodeId): boolean {
+    return this.#recent(id)?.isLost() === true;
+  }
+
+  /** For a member whose agent is not heard; see {@link HangWatch.hasLasted}. */
+  isHung(id: NodeId, forMs: Millis): boolean {
+    const { clock, refuses } = this.#deps;
+    const peer = this.#recent(id);
+    if (peer === undefined || refuses === undefined || this.#ipOf(peer) === '') return false;
+    peer.hang ??= new HangWatch(clock, () =>
+      refuses(this.#ipOf(peer), Number(peer.member.address.split(':').at(-1))),
+    );
+    return peer.hang.hasLasted(forMs);
   }
 
   #recent(id: NodeId): Peer | undefined {
     const peer = this.#peers.get(id);
-    return peer && this.#deps.clock.now() - peer.usedAt <= FORGET_MS ? peer : undefined;
+    return peer?.isForgotten(this.#deps.clock.now()) ? undefined : peer;
   }
 
   /** Whether it is gone, for a caller that then resets its connections. */
@@ -173,6 +198,8 @@ export class LinkMembers {
           peer.beaconAt = this.#beaconsReadAt;
           peer.nextRequestAt = NEVER;
           peer.wasGone = false;
+          peer.hasFailed = false;
+          peer.hang = null;
         }
         peer.beacons.set(mac, count);
       }
@@ -198,7 +225,7 @@ export class LinkMembers {
     const due = quiet.filter((peer) =>
       peer.probedAt === NEVER
         ? contacts-- > 0
-        : areAllSilent || !peer.silence.isGone() || now >= peer.nextRequestAt,
+        : areAllSilent || !peer.isLost() || now >= peer.nextRequestAt,
     );
     const [next] = peers.filter(isActive).sort((a, b) => a.probedAt - b.probedAt);
     const greeted = isGreetingDue ? next : undefined;
@@ -206,11 +233,11 @@ export class LinkMembers {
     const unanswered = await this.#ping(greeted === undefined ? due : [...due, greeted]);
     const needsRequest = (peer: Peer): boolean => {
       if (peer === greeted) return peer.answers === null;
-      const wasGone = peer.silence.isGone();
+      const [wasGone, wasLost] = [peer.silence.isGone(), peer.isLost()];
       // One that has answered nothing so far misses the ping too, because requests are far apart.
       if (peer.answers === 'ping' || peer.mac === null) this.#miss(peer);
       // A last request decides.
-      if (peer.silence.isGone() && !wasGone) return true;
+      if ((peer.silence.isGone() && !wasGone) || (peer.isLost() && !wasLost)) return true;
       // One lost ping means nothing, but a firewall may have begun to drop them.
       if (peer.answers === 'ping' && !peer.isSilent(SILENT_MS)) return false;
       if (areAllSilent && peer.answers === 'request') return true;
@@ -293,13 +320,12 @@ export class LinkMembers {
     const rankOf = ({ member, beaconAt }: Peer): number =>
       this.macOf(member.id) ? Math.min(beaconAt, activeSince) : 2 * NEVER;
     const isHung = ({ member, beaconAt }: Peer): boolean =>
-      beaconAt > NEVER && beaconAt < activeSince - AGENT_ABSENCE_MS && lacksReadyNode(member.id);
+      beaconAt > NEVER && lacksReadyNode(member.id) && this.isHung(member.id, AGENT_ABSENCE_MS);
     const stateOf = (peer: Peer, mac: string): SpreadPeer['state'] => {
       if (peer.mac !== mac) return 'unheard';
       if (peer.beaconAt > activeSince) return 'active';
-      if (isHung(peer)) return 'gone';
       if (peer.answers === null && !peer.isSilent(UNPROBED_GONE_MS)) return 'passive';
-      return this.#givesUp(peer) || peer.wasGone ? 'gone' : 'passive';
+      return this.#givesUp(peer) || peer.hasFailed || isHung(peer) ? 'gone' : 'passive';
     };
     return this.#peersOf(members)
       .sort((a, b) => rankOf(b) - rankOf(a))
@@ -308,8 +334,7 @@ export class LinkMembers {
 
   #peersOf(members: readonly Member[]): Peer[] {
     const now = this.#deps.clock.now();
-    for (const [id, { usedAt }] of this.#peers)
-      if (now - usedAt > FORGET_MS) this.#peers.delete(id);
+    for (const [id, peer] of this.#peers) if (peer.isForgotten(now)) this.#peers.delete(id);
     return members.map((member) => {
       const peer = this.#peers.get(member.id) ?? new Peer(member);
       this.#peers.set(member.id, peer);
@@ -378,7 +403,6 @@ export class LinkMembers {
     if (!peer.member.macs.includes(peer.mac ?? '') || peer.isSilent(GRACE_MS)) peer.mac = mac;
     peer.silence.hear();
     peer.isReported = false;
-    peer.goneAt = null;
     peer.heardAt = this.#deps.clock.now();
     this.#contactAt = peer.heardAt;
   }
@@ -387,7 +411,8 @@ export class LinkMembers {
     const now = this.#deps.clock.now();
     peer.mac ??= null;
     peer.silence.miss(now, this.#mayBeStalled(LATE_REPLY_MS));
-    peer.goneAt = peer.silence.hasLastedAlone(GRACE_MS) ? (peer.goneAt ?? now) : null;
+    peer.hasFailed ||=
+      peer.isLost() && peer.beaconAt > Math.max(NEVER, peer.heardAt - LATE_REPLY_MS);
     // Where the network drops beacons, nothing would clear the mark.
     if (peer.beaconAt > NEVER && peer.silence.isGone() && !this.#areAllSilent())
       peer.wasGone = true;

@@ -20,7 +20,7 @@ const RECHECK_MS: Millis = 30_000;
 const MAX_PORTS_PER_ROUND = 16;
 /** The proxy and the controller learn of an endpoint at different moments. */
 const MISSES_TO_REPORT = 2;
-const ciliumInterface = 'cilium_host';
+export const ciliumInterface = 'cilium_host';
 
 export interface ProxyWatchDeps {
   readonly clock: Clock;

@@ -25,6 +25,7 @@ import { type LinkMembersDeps, memberTables } from './link-members.ts';
 import { OpenConnections } from './open-connections.ts';
 import { withOwnerPings } from './owner-pings.ts';
 import { PoolPlaces } from './pool-places.ts';
+import { ciliumInterface } from './proxy-watch.ts';
 import { RecentSubnets } from './recent-subnets.ts';
 import { Spreader, type SpreaderDeps } from './spreader.ts';
 import { Takeover } from './takeover.ts';
@@ -42,7 +43,7 @@ export interface ServiceVipsDeps
   extends Omit<GrantedVipsDeps, 'responder' | 'handover' | 'membersOn' | 'isTakingOver'>,
     Pick<AdoptionDeps, 'openClaimSource'>,
     Pick<SpreaderDeps, 'avoidedIds'>,
-    Pick<LinkMembersDeps, 'ipOf' | 'isCutOff'> {
+    Pick<LinkMembersDeps, 'ipOf' | 'isCutOff' | 'refuses'> {
   readonly config: Pick<AgentConfig, 'interface' | 'interfaces'>;
   /** Without it, the host refuses all Service VIPs. */
   readonly responders?: ResponderHost;
@@ -193,9 +194,11 @@ export class ServiceVips implements GrantHolder {
     const connected = this.#connections
       .poll(this.#state, this.#responder.handovers)
       .slice(0, RENEWALS_AT_ONCE);
-    const unused = this.#unused
-      .poll(this.#state, this.#responder.handovers)
-      .slice(0, RENEWALS_AT_ONCE);
+    // Cilium may serve the connections although kube-proxy runs too.
+    const hasCilium = this.places().links.some(({ name }) => name === ciliumInterface);
+    const unused = hasCilium
+      ? noVips
+      : this.#unused.poll(this.#state, this.#responder.handovers).slice(0, RENEWALS_AT_ONCE);
     const rules = this.#egressRules;
     const bypassed = bypassedVips(rules, this.#state, this.places().links).slice(0, MAX_REFUSALS);
     const failing = this.#responder.egress?.problem() ? rules.slice(0, MAX_REFUSALS) : [];

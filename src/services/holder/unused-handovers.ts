@@ -58,8 +58,12 @@ export class UnusedHandovers {
       if (!services.allocations.has(address)) this.#held.delete(address);
     }
     for (const [address, owners] of services.formerOwners ?? []) {
-      const record = owners.find(({ id }) => id === this.#selfId);
-      if (!record || !isRecent(record, this.#clock.wallNow()) || !this.#mayDrop(address)) continue;
+      const owner = services.assignments.get(address)?.owner;
+      // The others pass packets on, and must not stop before the hosts ahead of them skip them.
+      const record = owners.findLast(
+        (it) => it.id !== owner && isRecent(it, this.#clock.wallNow()),
+      );
+      if (record?.id !== this.#selfId || !this.#mayDrop(address)) continue;
       const known = before.get(address);
       const isKnown = known?.record === record;
       this.#candidates.set(address, isKnown ? known : { record, since, isUnused: false });

@@ -68,6 +68,12 @@ test('a Cluster VIP, and one without a next owner, are left alone', async () => 
     assert.deepEqual(await reportOf(state, { hasHeld: false }), { second: null, lists: 0 });
 });
 
+test('a host in the middle of a ring stays in it', async () => {
+  const owners = ['b', 'c'].map((id) => ({ id, releasedWallMs: nowWallMs }));
+  const state = stateWith(['a'], { formerOwners: new Map([[vip, owners]]) });
+  assert.deepEqual(await reportOf(state), { second: null, lists: 0 });
+});
+
 function ends(state: ClusterState, host: Partial<Host> | null): boolean {
   const hosts = new Map(host === null ? [] : [['b', host as Host]]);
   const timesIn = (it: ClusterState) => handoverTimes(it, hosts, () => host === null, nowWallMs);
@@ -96,7 +102,9 @@ test('a member has not failed while it restarts, or if it was stopped', () => {
   const request = { incarnation: 1, askedAt: 0, applied: 1 };
   ledger.note('hung', { ...request, refuses: [] }, 1, 0);
   ledger.note('stopped', { ...request, refuses: [allVips] }, 1, 0);
-  const failedAt = (now: number) => ['hung', 'stopped'].filter((id) => ledger.hasFailed(id, now));
-  assert.deepEqual([failedAt(10_000), failedAt(11_000)], [[], ['hung']]);
+  ledger.suspect('leader', 0);
+  const failedAt = (now: number) =>
+    ['hung', 'stopped', 'unseen', 'leader'].filter((id) => ledger.hasFailed(id, now));
+  assert.deepEqual([failedAt(10_000), failedAt(11_000)], [[], ['hung', 'leader']]);
   assert.notEqual(ledger.fingerprint(10_000), ledger.fingerprint(11_000));
 });

@@ -24,6 +24,8 @@ export class SegmentHost {
   agent: ServiceVips | null = null;
   isPlugged = true;
   hasGrant = true;
+  /** Its agent's port stays open without an agent. */
+  isHung = false;
   /** How long its replies to probes and pings are queued. */
   delayMs: Millis = 0;
   /** The names of its warnings. */
@@ -179,6 +181,9 @@ export interface ClusterOptions {
   readonly pool?: Partial<PoolSpec>;
   readonly isSpread?: boolean;
   readonly arpRateLimit?: number;
+  /** The others are speakers. By default, all hosts vote. */
+  readonly voters?: number;
+  readonly notReadyIds?: readonly string[];
 }
 
 /** Stands in for the leader. */
@@ -192,15 +197,20 @@ export class SegmentCluster {
   readonly #formerOwners = new Map<string, { id: string; releasedWallMs: number }[]>();
 
   constructor(segment: Segment, hosts: readonly SegmentHost[], options: ClusterOptions) {
-    const { vips, pool, isSpread = false } = options;
+    const { vips, pool, isSpread = false, voters = hosts.length } = options;
     this.#segment = segment;
     this.hosts = hosts;
     this.#options = options;
     const common = { name: 'p', namespaces: [], interface: null, autoAssign: true };
     const pools = [{ ...common, addresses: vips, onQuorumLoss: 'keep' as const, ...pool }];
     const members = hosts.map(
-      ({ id, address, mac }) =>
-        ({ id, address: `${address}:7443`, macs: [mac], joinsAs: 'voter' }) as unknown as Member,
+      ({ id, address, mac }, at) =>
+        ({
+          id,
+          address: `${address}:7443`,
+          macs: [mac],
+          joinsAs: at < voters ? 'voter' : 'speaker',
+        }) as unknown as Member,
     );
     this.#base = { ...emptyState, spec: { ...emptyState.spec, pools }, members };
     const spread = { nodes: hosts.map(({ id }) => ({ id, endpoints: 1 })), hasAffinity: false };
@@ -225,6 +235,8 @@ export class SegmentCluster {
       clock,
       log: { ...silentLogger, warn: (event) => void host.warnings.push(event) },
       isCutOff: () => !host.hasGrant,
+      refuses: async (address) =>
+        this.hosts.some((it) => it.address === address && it.agent === null && !it.isHung),
       table,
       config: { interface: null, interfaces: {} },
       link: pacedLink({
@@ -300,9 +312,12 @@ export class SegmentCluster {
       [...this.#owners].map(([vip, { id }]) => [vip, { owner: id, revoked: false, index: 1 }]),
     );
     const [allocations, formerOwners] = [this.#allocations, new Map(this.#formerOwners)];
+    const { notReadyIds } = this.#options;
+    const nodes = notReadyIds && { notReadyIds, nodeIds: this.hosts.map(({ id }) => id) };
     const state = {
       ...this.#base,
-      services: { ...noServices, allocations, assignments, formerOwners },
+      ...(nodes && { kubernetes: {} as NonNullable<ClusterState['kubernetes']> }),
+      services: { ...noServices, allocations, assignments, formerOwners, ...nodes },
     };
     for (const host of this.hosts) {
       const own = this.vipsOf(host).flatMap((vip) => allocations.get(vip) ?? []);

@@ -61,6 +61,14 @@ for (const passesPings of [true, false]) {
     assert.equal(await segment.until(() => !resets(), 5_000), Infinity);
   });
 
+  test(`one that answers within a second of being gone is used again, ${network}`, async () => {
+    const { segment, first, resets, failOver } = await begin({}, passesPings);
+    await segment.run(3_200 - (await failOver()));
+    first.isPlugged = true;
+    await segment.run(3_000);
+    assert.ok(!resets());
+  });
+
   test(`after a planned move, a host that was gone is used again, ${network}`, async () => {
     const { segment, cluster, first, second, resets } = await begin({}, passesPings);
     cluster.move(vip, second);
@@ -193,4 +201,46 @@ test('an adopter that has held the VIP before gives up on a dead owner too', asy
   second.isPlugged = true;
   assert.equal(await segment.until(passesOn, 5_000), Infinity);
   assert.deepEqual(segment.holders(vip), [first]);
+});
+
+for (const isHung of [true, false]) {
+  const outcome = isHung ? 'hangs loses' : 'has no agent keeps';
+
+  test(`a sole voter that ${outcome} its connections`, async () => {
+    const { segment, cluster, first } = await begin({ voters: 1 });
+    cluster.kill(Object.assign(first, { isHung }));
+    for (const host of cluster.hosts) host.hasGrant = false;
+    const resets = (): boolean =>
+      segment.holders(vip)[0]?.responder.handovers.next.get(vip) !== first.mac;
+    await segment.run(38_000);
+    assert.ok(!resets());
+    await segment.run(10_000);
+    assert.equal(resets(), isHung);
+  });
+
+  test(`a spread node that is not ready and ${outcome} its connections`, async () => {
+    const { segment, cluster, first, second } = await begin({
+      isSpread: true,
+      notReadyIds: ['n1'],
+    });
+    cluster.kill(Object.assign(second, { isHung }));
+    const isGone = (): boolean => first.responder.spreads.peers.some((it) => it.state === 'gone');
+    assert.equal(await segment.until(isGone), Infinity);
+    await segment.run(4_000);
+    assert.equal(isGone(), isHung);
+  });
+}
+
+test('a spread node stays gone only if its agent has ended with the silence', async () => {
+  for (const stoppedForMs of [0, 3_000]) {
+    const { segment, cluster, first, second } = await begin({ isSpread: true });
+    cluster.kill(second);
+    await segment.run(stoppedForMs);
+    second.isPlugged = false;
+    await segment.run(5_000);
+    second.isPlugged = true;
+    await segment.run(3_000);
+    const { state } = first.responder.spreads.peers.find(({ mac }) => mac === second.mac) ?? {};
+    assert.equal(state, stoppedForMs === 0 ? 'gone' : 'passive');
+  }
 });
