@@ -23,7 +23,7 @@ type Asker = Pick<Host, 'mac' | 'address' | 'address6'>;
  * receives. Linux ignores an ARP reply within `locktime` (1 s) of the entry's last update.
  */
 export function sendStaleClaims(
-  from: Pick<Host, 'namespace' | 'mac'>,
+  from: Pick<Host, 'namespace' | 'mac'> & { readonly link?: string },
   vips: readonly string[],
   asker?: Asker,
 ): void {
@@ -34,7 +34,7 @@ export function sendStaleClaims(
     const link = Buffer.alloc(20);
     link.writeUInt16LE(AF_PACKET, 0);
     link.writeUInt16BE(ETH_P_802_EX2, 2);
-    link.writeInt32LE(interfaceIndex('eth0'), 4);
+    link.writeInt32LE(interfaceIndex(from.link ?? 'eth0'), 4);
     const fd = socket(AF_PACKET, SOCK_RAW, 0);
     try {
       for (const frame of frames) {

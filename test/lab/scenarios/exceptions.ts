@@ -278,7 +278,68 @@ export const exceptions: readonly Exception[] = [
       );
     },
   },
+  {
+    name: 'Connections through a live holder to the pod of a dead node wait for Kubernetes',
+    rules: [12],
+    limit: 'docs/guides/dead-nodes.md#open-connections',
+    applies: (violation, history) =>
+      faultsOfServer(violation, history).length > 0 &&
+      plansOf(violation, history).some(([{ policy }]) => policy === 'Cluster') &&
+      !acceptorsOf(violation, history).has(violation.server ?? ''),
+  },
+  {
+    name: 'A host that is reset after a planned move gets its former connections until its agent runs',
+    rules: [12],
+    limit: 'docs/design/silence.md#rare-cases',
+    applies: (violation, history) =>
+      violation.client?.service != null &&
+      faultsOfAcceptor(violation, history).some(({ step, hosts: [host = ''], from }) => {
+        const before = { since: from - MOVE_SEEN_MS, at: from };
+        const wasHolder = holdersDuring(history, violation.client?.vip ?? '', before).has(host);
+        return step?.kind === 'quick-reboot' && !wasHolder;
+      }),
+  },
+  {
+    name: 'While the only voter hangs, its Service connections wait',
+    rules: [12],
+    limit: 'docs/design/silence.md#rare-cases',
+    applies: (violation, history) => {
+      const voters = stateAt(history, violation.at).hosts.filter(({ role }) => role === 'voter');
+      return faultsOfServer(violation, history).some(
+        ({ step, hosts }) =>
+          step?.kind === 'hung-host' && voters.every(({ name }) => hosts.includes(name)),
+      );
+    },
+  },
+  {
+    name: 'In a pool with `release`, the fence of a hung agent stops its connections',
+    rules: [12],
+    limit: 'docs/design/silence.md#rare-cases',
+    applies: (violation, history) =>
+      violation.client?.service != null &&
+      stateAt(history, violation.at).onQuorumLoss === 'release' &&
+      faultsOfAcceptor(violation, history).some(({ step }) => step?.kind === 'hung-agent'),
+  },
 ];
+
+/** The hosts that held the client's VIP when its connection began. */
+function acceptorsOf({ client, since }: Violation, history: History): Set<string> {
+  return holdersDuring(history, client?.vip ?? '', { since: since - MOVE_SEEN_MS, at: since });
+}
+
+function faultsOfAcceptor(violation: Violation, history: History): Period[] {
+  const { at } = violation;
+  const acceptors = acceptorsOf(violation, history);
+  return periodsDuring(history, { since: at, at }).filter(({ hosts }) =>
+    hosts.some((it) => acceptors.has(it)),
+  );
+}
+
+function faultsOfServer({ server, at }: Violation, history: History): Period[] {
+  return periodsDuring(history, { since: at, at }).filter(({ hosts }) =>
+    hosts.includes(server ?? ''),
+  );
+}
 
 function candidatesOf({ policy, pods }: ServicePlan, { hosts, drained }: State): string[] {
   return hosts

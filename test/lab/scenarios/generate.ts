@@ -49,6 +49,8 @@ function withLaterShapes(random: Prng, scenario: Scenario): Scenario {
     withAllowedStop,
     withSilence,
     withTurnRequest,
+    withHungHost,
+    withStaleAnnouncement,
   ];
   return shapes.reduce((it, shape) => shape(random, it), scenario);
 }
@@ -151,6 +153,23 @@ function withTurnRequest(random: Prng, scenario: Scenario): Scenario {
     ...scenario,
     steps: [...scenario.steps, { kind: 'switched-off', host, overlaps: false }],
   };
+}
+
+function withHungHost(random: Prng, scenario: Scenario): Scenario {
+  if (random() >= 0.2) return scenario;
+  const host = targetOf(random, scenario.configuration);
+  return withLateStep(scenario, { kind: 'hung-host', host, overlaps: false });
+}
+
+function withStaleAnnouncement(random: Prng, scenario: Scenario): Scenario {
+  return random() < 0.3 ? withLateStep(scenario, { kind: 'stale-announcement' }) : scenario;
+}
+
+/** A turn request stays last. */
+function withLateStep(scenario: Scenario, step: Step): Scenario {
+  const { steps } = scenario;
+  const at = steps.at(-1)?.kind === 'switched-off' ? -1 : steps.length;
+  return { ...scenario, steps: steps.toSpliced(at, 0, step) };
 }
 
 function configurationOf(random: Prng): Configuration {

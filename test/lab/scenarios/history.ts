@@ -36,6 +36,16 @@ export interface Break {
   readonly server: string | null;
 }
 
+/** An idle connection has sent again. */
+export interface Wake {
+  readonly client: Client;
+  readonly server: string;
+  readonly openedAt: number;
+  readonly at: number;
+  /** When it got a reply or ended; null while it waits. */
+  answeredAt: number | null;
+}
+
 /** The hosts that replied to one ARP or NDP request. */
 export interface Answer {
   readonly at: number;
@@ -89,6 +99,7 @@ export interface History {
   readonly periods: Period[];
   readonly attempts: Attempt[];
   readonly breaks: Break[];
+  readonly wakes: Wake[];
   readonly samples: Sample[];
   readonly answers: Answer[];
   readonly calls: Call[];
@@ -101,6 +112,7 @@ export function emptyHistory(state: State): History {
     periods: [],
     attempts: [],
     breaks: [],
+    wakes: [],
     samples: [],
     answers: [],
     calls: [],

@@ -82,6 +82,11 @@ export class Kubernetes {
     await this.api.call('PATCH', `/api/v1/nodes/${host.name}/status`, { status });
   }
 
+  async setReady(node: string, isReady: boolean): Promise<void> {
+    const status = { conditions: [{ type: 'Ready', status: isReady ? 'True' : 'Unknown' }] };
+    await this.api.call('PATCH', `/api/v1/nodes/${node}/status`, { status });
+  }
+
   /** A real pod has a new address after a reboot. Here, its next endpoints have a new UID. */
   replacePod(node: string): void {
     this.#generations.set(node, (this.#generations.get(node) ?? 0) + 1);

@@ -18,6 +18,8 @@ import {
   sampleOf,
 } from './history.ts';
 import { Holders } from './holders.ts';
+import { IdleConnections } from './idle.ts';
+import { isDecided } from './idle-rule.ts';
 import { runIngress } from './ingress.ts';
 import type { Kubernetes } from './kubernetes.ts';
 import { recordCalls } from './partner.ts';
@@ -35,7 +37,7 @@ import {
 import { Site } from './site.ts';
 import { type Action, Refusal, Steps } from './steps.ts';
 import { timeline } from './timeline.ts';
-import { ATTEMPT_TIMEOUT_MS, Traffic } from './traffic.ts';
+import { ATTEMPT_TIMEOUT_MS, Traffic, type TrafficOptions } from './traffic.ts';
 
 const TICK_MS = 125;
 /** A longer gap between ticks is a stall of the machine, which the clock leaves out. */
@@ -119,6 +121,8 @@ class Player {
   readonly #history: History;
   readonly #scenario: Scenario;
   readonly #traffic: Traffic;
+  /** By when they send: at the end of a fault, or after the recovery from it. */
+  readonly #idle: Readonly<Record<'during' | 'after', IdleConnections>>;
   readonly #steps: Steps;
   /** When each agent was last polled; infinite while its reply is outstanding. */
   readonly #polledAt = new Map<Host, number>();
@@ -131,11 +135,16 @@ class Player {
     this.#site = site;
     this.#history = history;
     this.#scenario = scenario;
-    this.#traffic = new Traffic(history, {
+    const options: TrafficOptions = {
       clients: clientsOf(scenario.configuration),
       namespaceOf: (place) => site.namespaceOf(place),
       largeReplies: scenario.network === 'small-path-mtu',
-    });
+    };
+    this.#traffic = new Traffic(history, options);
+    this.#idle = {
+      during: new IdleConnections(history, options),
+      after: new IdleConnections(history, options),
+    };
     this.#steps = new Steps(site, history, this.#traffic, program);
   }
 
@@ -144,6 +153,7 @@ class Player {
     cleanup.defer(() => this.#site.killPods());
     await this.#site.start();
     cleanup.defer(() => this.#traffic.abandon(places));
+    for (const idle of Object.values(this.#idle)) cleanup.use(idle);
     cleanup.use(recordCalls(`${this.#site.namespaceOf('router')}`, this.#history));
     cleanup.use(runIngress(this.#history, () => this.#site.namespaceOf('pod')));
     const { lab } = this.#site;
@@ -277,12 +287,21 @@ class Player {
   async #heal(): Promise<void> {
     const heals = this.#heals.splice(0);
     if (heals.length === 0) return;
+    await this.#wake(this.#idle.during);
     for (const heal of heals) await heal();
-    // Connections to a VIP that have met a fault may hang. The ingress keeps its own, for rule 9.
+    // Busy connections are deep in TCP's backoff. The ingress keeps its own, for rule 9.
     this.#traffic.closeConnections();
     await this.#recover();
     const judgedAt = this.#history.now + SETTLED_MS + STATUS_EVERY_MS;
     await this.#until(() => this.#history.now > judgedAt);
+    await this.#wake(this.#idle.after);
+    this.#idle.after.open();
+    await this.#until(() => !this.#idle.after.isOpening);
+  }
+
+  #wake(idle: IdleConnections): Promise<void> {
+    idle.wake();
+    return this.#until(() => this.#history.wakes.every((it) => isDecided(it, this.#history)));
   }
 
   /** Waits for rule 4, checks the long-lived connections, and opens more. */
@@ -299,6 +318,8 @@ class Player {
       return this.#traffic.isConfirmed(since);
     });
     this.#traffic.openConnections();
-    await this.#until(() => !this.#traffic.isOpening);
+    const idle = Object.values(this.#idle);
+    for (const each of idle) each.open();
+    await this.#until(() => ![this.#traffic, ...idle].some(({ isOpening }) => isOpening));
   }
 }

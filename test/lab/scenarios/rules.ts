@@ -19,12 +19,13 @@ import {
   type Span,
   within,
 } from './history.ts';
+import { hangingConnections } from './idle-rule.ts';
 import { misdirectedReplies } from './reply-rule.ts';
 import { type Client, isFault, membersOf } from './scenario.ts';
 import { outagesAfterYes, refusedTurns } from './stop-rule.ts';
 
 export interface Violation extends Span {
-  readonly rule: 1 | 2 | 3 | 4 | 5 | 6 | 7 | 8 | 9 | 10 | 11;
+  readonly rule: 1 | 2 | 3 | 4 | 5 | 6 | 7 | 8 | 9 | 10 | 11 | 12;
   readonly message: string;
   readonly client?: Client;
   readonly member?: string;
@@ -73,6 +74,7 @@ export function findings(history: History): Violation[] {
     misdirectedReplies,
     outagesAfterYes,
     refusedTurns,
+    hangingConnections,
   ];
   return unexcused(
     history,

@@ -72,6 +72,8 @@ export type Operation =
   | { readonly kind: 'undrain' | 'restart-agents' | 'promote' | 'rebalance' | 'transfer' }
   /** No fault, because it must end no connection: the host's ports pass nothing for a moment. */
   | { readonly kind: 'silence'; readonly host: Target; readonly forMs: number }
+  /** As from a resumed guest: for each VIP, a member that does not hold it announces it once. */
+  | { readonly kind: 'stale-announcement' }
   /** The cluster starts on the latest release. */
   | { readonly kind: 'upgrade' }
   | { readonly kind: 'scale'; readonly service: string; readonly pods: readonly string[] }
@@ -92,6 +94,8 @@ export const faultKinds = [
   'shutdown',
   /** A reset, after which the kernel answers for a while before any process runs. */
   'quick-reboot',
+  /** All programs hang while the kernel answers, and the Node becomes not ready. */
+  'hung-host',
   'full-disk',
   'read-only-disk',
   /** The agent stops if `can-stop` says yes. */

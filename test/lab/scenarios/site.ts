@@ -27,11 +27,18 @@ import {
 } from '../harness/second-network.ts';
 import { must, run } from '../harness/shell.ts';
 import { podOf } from '../harness/spread-cluster.ts';
+import { sendStaleClaims } from '../harness/stale-claims.ts';
 import { addWorkloadAddresses } from './ingress.ts';
 import { type Kubernetes, podNetworks } from './kubernetes.ts';
 import { callPartner } from './partner.ts';
-import { controlPlaneVips, type HostPlan, type Place, type Scenario } from './scenario.ts';
-import { serveKubelet, servePod } from './sockets.ts';
+import {
+  controlPlaneVips,
+  type HostPlan,
+  type Place,
+  prefixOf,
+  type Scenario,
+} from './scenario.ts';
+import { POD_PORT, serveKubelet, servePod } from './sockets.ts';
 
 const poolRanges = ['10.77.0.200-10.77.0.209', 'fd77::200-fd77::209'];
 const secondPool = {
@@ -61,6 +68,7 @@ export class Site {
   readonly #offline = new Set<string>();
   /** Hosts whose Node is deleted. They have no pods, and their service proxy has stopped. */
   readonly #deleted = new Set<string>();
+  readonly #hung = new Set<Host>();
   #joinArgs: readonly string[] = [];
 
   constructor(lab: Lab, router: Router, kubernetes: Kubernetes, scenario: Scenario) {
@@ -163,9 +171,10 @@ export class Site {
   startPod(host: Host): void {
     const { namespace } = podOf(host);
     const hasEgress = this.#scenario.configuration.services.some(({ egress }) => egress);
-    const ends = [servePod, ...(hasEgress ? [callPartner] : [])].map((start) =>
-      start(namespace, host.name),
-    );
+    const ends = [
+      servePod(namespace, host.name, POD_PORT, () => this.#hung.has(host)),
+      ...(hasEgress ? [callPartner(namespace, host.name)] : []),
+    ];
     this.#pods.set(host, () => {
       for (const end of ends) end();
     });
@@ -217,9 +226,23 @@ export class Site {
     await host.killAll();
   }
 
+  /** Until its power goes. Its clients stop at once. */
+  hang(host: Host): void {
+    this.#offline.add(host.name);
+    this.#hung.add(host);
+    host.signalAll('SIGSTOP');
+  }
+
+  announce(host: Host, vip: string): void {
+    const isSecond = ([4, 6] as const).some((it) => vip.startsWith(prefixOf(it, true)));
+    const second = { namespace: host.namespace, mac: secondMacFor(host), link: 'eth1' };
+    sendStaleClaims(isSecond ? second : host, [vip]);
+  }
+
   async powerOff(host: Host): Promise<void> {
     await this.setCable(host, 'down');
     this.#stopNode(host);
+    this.#hung.delete(host);
     await host.killAll();
     if (this.#nodes.includes(host)) await must(['ip', 'netns', 'del', podOf(host).namespace]);
     if (this.#hasSecondLink) await unplugSecondLink(this.lab, host);

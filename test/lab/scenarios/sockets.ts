@@ -52,21 +52,32 @@ export function serveKubelet(namespace: string): () => void {
 /**
  * Serves `whoami`, `page` and `echo` like api-server-child.ts, and replies to UDP with `name`.
  * Returns the function that kills it.
+ *
+ * @param hangs while true, only its kernel answers
  */
-export function servePod(namespace: string, name: string, podPort = POD_PORT): () => void {
+export function servePod(
+  namespace: string,
+  name: string,
+  podPort = POD_PORT,
+  hangs = (): boolean => false,
+): () => void {
   const open = new Set<Socket>();
   const tcp = createServer({ noDelay: true }, (socket) => {
     open.add(socket);
     socket.on('close', () => open.delete(socket)).on('error', () => undefined);
     socket.once('data', (first) => {
+      if (hangs()) return;
       const request = first.toString('latin1', 0, first.indexOf('\n'));
       if (request !== 'echo') socket.end(request === 'page' ? page : `${name}\n`);
-      else socket.on('data', () => socket.write(`${name}\n`)).write(`${name}\n`);
+      else socket.on('data', () => hangs() || socket.write(`${name}\n`)).write(`${name}\n`);
     });
   });
   inNamespace(namespace, () => tcp.listen(podPort));
   const udp = bindIn(namespace, 6, podPort);
-  udp.on('message', (_query, { port, address }) => udp.send(name, port, address, () => undefined));
+  udp.on(
+    'message',
+    (_query, { port, address }) => hangs() || udp.send(name, port, address, () => undefined),
+  );
   return () => {
     tcp.close();
     udp.close();

@@ -5,6 +5,7 @@ import type { Host } from '../harness/host.ts';
 import { unplugSecondLink } from '../harness/second-network.ts';
 import { currentState, type History } from './history.ts';
 import {
+  clientsOf,
   type Fault,
   membersOf,
   type Operation,
@@ -23,8 +24,14 @@ const PROXY_DOWNTIME_MS = 3_000;
 const POD_DEATH_NOTICED_MS = 1_500;
 /** A kernel answers without any process for this long, so that rule 7 judges that time too. */
 const KERNEL_ONLY_MS = 9_000;
-/** Without power, before or after that. */
+/** Without power, after that. */
 const OFF_MS = 4_000;
+/** Until the kernel answers again. With the lab's timing, the host is gone by then. */
+const REBOOT_MS = 15_000;
+/** Kubernetes takes 50 s, in which clients fail as with any load balancer. */
+const HANG_NOTICED_MS = 2_000;
+/** A backend's late response is awaited for 30 s. */
+const HUNG_MS = 35_000;
 /** systemd's default. */
 const STOP_TIMEOUT_MS = 90_000;
 
@@ -85,6 +92,8 @@ export class Steps {
         return this.#hosts(operation.host).map((host) =>
           on(host, () => this.#site.silence(host, operation.forMs)),
         );
+      case 'stale-announcement':
+        return once(async () => this.#announceStale());
       case 'promote':
         return this.#toPromote().map((host) => on(host, () => this.#promote(host)));
       case 'transfer':
@@ -133,6 +142,14 @@ export class Steps {
         return { hosts, run: () => disconnecting(this.#shutDown(host)), heal: boot };
       case 'quick-reboot':
         return { hosts, run: () => disconnecting(this.#reset(host)), heal: start };
+      case 'hung-host': {
+        const heal = async (): Promise<void> => {
+          await site.powerOff(host);
+          await boot();
+          await this.#setReady(host, true);
+        };
+        return { hosts, run: () => disconnecting(this.#hang(host)), heal };
+      }
       case 'cable': {
         const heal = () => site.setCable(host, 'up');
         return { hosts, run: () => disconnecting(site.setCable(host, 'down')), heal };
@@ -271,9 +288,34 @@ export class Steps {
 
   async #reset(host: Host): Promise<void> {
     await this.#site.powerOff(host);
-    await lasting(OFF_MS);
+    await lasting(REBOOT_MS);
     await this.#site.powerOn(host);
     await lasting(KERNEL_ONLY_MS);
+  }
+
+  async #hang(host: Host): Promise<void> {
+    this.#site.hang(host);
+    await lasting(HANG_NOTICED_MS);
+    await this.#setReady(host, false);
+    await lasting(HUNG_MS);
+  }
+
+  /** Of its Node, if it has one, and of its pod. */
+  async #setReady({ name }: Host, isReady: boolean): Promise<void> {
+    if (!this.#state.hosts.some((it) => it.name === name && it.isNode)) return;
+    const others = this.#state.deadPods.filter((it) => it !== name);
+    this.#change({ deadPods: isReady ? others : [...others, name] });
+    await this.#site.kubernetes.setReady(name, isReady);
+    await this.#publishEndpoints();
+  }
+
+  #announceStale(): void {
+    const members = this.#hosts(...membersOf(this.#state));
+    for (const { vip } of new Map(clientsOf(this.#state).map((it) => [it.vip, it])).values()) {
+      const holders = this.#history.answers.findLast((it) => it.vip === vip)?.hosts ?? [];
+      const host = members.find(({ name }) => ![...holders, ...this.faulty].includes(name));
+      if (host !== undefined) this.#site.announce(host, vip);
+    }
   }
 
   async #restartProxy(host: Host): Promise<void> {

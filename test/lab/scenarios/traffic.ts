@@ -42,7 +42,8 @@ export interface TrafficOptions {
   readonly largeReplies: boolean;
 }
 
-const portOf = ({ service }: Client): number => (service === null ? apiServerPort : SERVICE_PORT);
+export const portOf = ({ service }: Client): number =>
+  service === null ? apiServerPort : SERVICE_PORT;
 const codeOf = (error: NodeJS.ErrnoException): string => error.code ?? error.message;
 
 export class Traffic {

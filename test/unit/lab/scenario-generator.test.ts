@@ -71,6 +71,7 @@ test('150 seeds cover every network, configuration, client, operation and fault'
     seen((it) => it.steps.map(({ kind }) => kind)),
     ...faultKinds,
     'silence',
+    'stale-announcement',
     ...['drain', 'undrain', 'upgrade', 'restart-agent', 'restart-agents', 'restart-kube-proxy'],
     ...['scale', 'edit-pool', 'set-policy', 'add-port', 'promote', 'rebalance', 'transfer'],
   );

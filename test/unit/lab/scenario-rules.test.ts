@@ -8,6 +8,7 @@ import { findings, replyDeadline } from '../../lab/scenarios/rules.ts';
 import {
   type Client,
   clientsOf,
+  type Fault,
   type ServicePlan,
   type State,
   type Step,
@@ -622,4 +623,29 @@ test('a member that can stop gets its turn in the end', () => {
     findings(history).map(({ rule }) => rule),
     [11],
   );
+});
+
+test('an idle connection that sends must get a reply or a reset', () => {
+  const hangs = (
+    kind: Fault['kind'],
+    script: Script = {},
+    answeredAt: number | null = null,
+  ): boolean => {
+    const history = historyOf({
+      steps: [[{ kind, host: 'n2', overlaps: false }, 4, null]],
+      ...script,
+    });
+    history.wakes.push({ client: service, server: 'n2', openedAt: 1_000, at: 15_000, answeredAt });
+    return findings(history).some(({ rule }) => rule === 12);
+  };
+  const release = { states: always({ onQuorumLoss: 'release' }) };
+  const cluster = { states: always({ services: [{ ...web, policy: 'Cluster' }] }) };
+  for (const kind of ['quick-reboot', 'hung-host', 'hung-agent'] as const) assert.ok(hangs(kind));
+  assert.ok(!hangs('quick-reboot', {}, 22_000));
+  assert.ok(hangs('quick-reboot', {}, 24_000));
+  assert.ok(!hangs('power', { fails: between(4, 17) }), 'its VIP is down');
+  assert.ok(!hangs('quick-reboot', { holders: (at) => at > 2 && ['n1'] }), 'it had moved');
+  assert.deepEqual([hangs('hung-agent', release), hangs('hung-host', release)], [false, true]);
+  assert.ok(hangs('power', cluster), 'its holder has died too');
+  assert.ok(!hangs('power', { ...cluster, holders: () => ['n1'] }));
 });

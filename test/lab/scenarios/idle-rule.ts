@@ -1,0 +1,29 @@
+/** Rule 12: an open connection that sends either continues or is reset. Pure. */
+import { type History, hasFailed, type Wake, within } from './history.ts';
+import type { Violation } from './rules.ts';
+
+/** The grace of a silent host, and TCP's retransmission at about 6 s. */
+const ANSWER_WITHIN_MS = 8_000;
+
+/** Whether nothing more can happen to it that the rule would judge. */
+export function isDecided(wake: Wake, history: History): boolean {
+  const isOverdue = history.now - wake.at > ANSWER_WITHIN_MS;
+  return wake.answeredAt !== null || isOverdue || isUnserved(wake, history);
+}
+
+export function hangingConnections(history: History): Violation[] {
+  return history.wakes.flatMap((wake): Violation[] => {
+    const { client, server, openedAt, at, answeredAt } = wake;
+    const waitedMs = (answeredAt ?? history.now) - at;
+    if (waitedMs <= ANSWER_WITHIN_MS || isUnserved(wake, history)) return [];
+    const message = `a connection of client ${client.id} to ${server} sends, and hangs for 8 s`;
+    return [{ rule: 12, since: openedAt, at, client, server, message }];
+  });
+}
+
+/** Other rules judge a client whose new connections fail too. */
+function isUnserved({ client, at }: Wake, { attempts }: History): boolean {
+  return within(attempts, { since: at, at: at + ANSWER_WITHIN_MS }).some(
+    (attempt) => attempt.client === client && hasFailed(attempt),
+  );
+}
