@@ -49,10 +49,22 @@ export function sleep(clock: Clock, delayMs: Millis): Promise<void> {
   return new Promise((resolve) => clock.after(delayMs, resolve));
 }
 
+/**
+ * Runs `callback` after `delayMs`, but only once the event loop has polled for I/O again. After a
+ * stall, timers fire before pending I/O is read, so a plain one would blame the peer for our own
+ * delay. A timer that is set during the timers phase runs after the next poll phase.
+ */
+export function afterReading(clock: Clock, delayMs: Millis, callback: () => void): Timer {
+  let timer = clock.after(delayMs, () => {
+    timer = clock.after(1, callback);
+  });
+  return { cancel: () => timer.cancel() };
+}
+
 /** The result of `work`; null if it fails or times out. */
 export function within<T>(clock: Clock, limitMs: Millis, work: Promise<T>): Promise<T | null> {
   return new Promise((resolve) => {
-    const timer = clock.after(limitMs, () => resolve(null));
+    const timer = afterReading(clock, limitMs, () => resolve(null));
     const end = (answer: T | null): void => {
       timer.cancel();
       resolve(answer);

@@ -1,6 +1,6 @@
 /** Connects to a TCP port with a timeout, optionally exchanges data, and closes the socket. */
 import { connect, type Socket } from 'node:net';
-import type { Clock, Millis } from './clock.ts';
+import { type Clock, type Millis, within } from './clock.ts';
 import { errorCode } from './errors.ts';
 
 export interface TcpTarget {
@@ -31,9 +31,14 @@ export async function probeTcp<Reply = never>(
     );
   });
   try {
-    const outcome = (await orTimeout(clock, timeoutMs, handshake)) ?? { kind: 'timeout' };
+    const outcome = (await within(clock, timeoutMs, handshake)) ?? { kind: 'timeout' };
     if (outcome.kind !== 'connected' || exchange === undefined) return outcome;
-    return { kind: 'connected', reply: await orTimeout(clock, timeoutMs, exchange(socket)) };
+    const reply = exchange(socket);
+    // The race passes an error on.
+    return {
+      kind: 'connected',
+      reply: await Promise.race([reply, within(clock, timeoutMs, reply)]),
+    };
   } finally {
     socket.destroy();
   }
@@ -57,12 +62,4 @@ export async function kernelAnswers(
   timeoutMs: Millis,
 ): Promise<boolean> {
   return (await tcpAnswer(clock, target, timeoutMs)) !== 'silent';
-}
-
-/** After a stall of this process, timers run first. What has arrived meanwhile is no timeout. */
-function orTimeout<T>(clock: Clock, timeoutMs: Millis, work: Promise<T>): Promise<T | null> {
-  return new Promise((resolve, reject) => {
-    const timer = clock.after(timeoutMs, () => void setImmediate(resolve, null));
-    work.then(resolve, reject).finally(() => timer.cancel());
-  });
 }

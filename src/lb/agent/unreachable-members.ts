@@ -97,9 +97,7 @@ export class UnreachableMembers {
         if (isThere) watch.silence.hear();
         return isThere;
       });
-      await within(clock, PROBE_TIMEOUT_MS, answer);
-      // After a stall of this process, timers run before the reply is read.
-      watch.isPresent = (await within(clock, 1, answer)) === true;
+      watch.isPresent = (await within(clock, PROBE_TIMEOUT_MS, answer)) === true;
       if (!watch.isPresent) watch.silence.miss(sentAt, isCutOff());
       this.#notify();
       await sleep(clock, Math.max(0, sentAt + PROBE_EVERY_MS - clock.now()));

@@ -5,9 +5,8 @@
 import { connect, type Socket } from 'node:net';
 import { connect as connectTls } from 'node:tls';
 import { defined } from '../../base/assert.ts';
-import type { Clock, Millis } from '../../base/clock.ts';
+import { afterReading, type Clock, type Millis } from '../../base/clock.ts';
 import { errorCode } from '../../base/errors.ts';
-import { afterReading } from '../health/fair-timeout.ts';
 import type { ConnectFailure } from '../health/health.ts';
 import type { TrustOptions } from '../health/tls-trust.ts';
 import { createPicker, type Picker, pick, withCandidates } from '../scheduler.ts';
