@@ -256,6 +256,7 @@ export class LbController {
 
   /** While this host hears no other member, a silent backend may not be at fault. */
   setCutOff(isCutOff: boolean): void {
+    this.#relay.isCutOff = isCutOff;
     this.#pool.send({ kind: 'cut-off', isCutOff });
   }
 

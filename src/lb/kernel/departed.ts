@@ -27,6 +27,8 @@ interface Departure {
 export interface DepartedDeps {
   readonly clock: Clock;
   readonly returnsPackets: ReturnProbe;
+  /** Whether this host has lost contact with the members, so that the network may have stalled. */
+  readonly isCutOff: () => boolean;
   /** A departed member has expired or is gone, so the plans must be rebuilt. */
   readonly onEnd: () => void;
 }
@@ -109,7 +111,7 @@ export class Departed {
         const probe = probes.get(address) ?? this.#deps.returnsPackets(address, path);
         probes.set(address, probe);
         if (await probe) silence.hear();
-        else silence.miss(now, false);
+        else silence.miss(now, this.#deps.isCutOff());
       }),
     );
     return tried.some(({ silence }) => silence.isGone());

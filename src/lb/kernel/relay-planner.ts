@@ -10,6 +10,7 @@ export class RelayPlanner {
   absent: AbsentHosts = { missed: new Set(), dead: new Set() };
   /** The addresses of the cluster's members. */
   members: ReadonlySet<string> = new Set();
+  isCutOff = false;
   readonly #kernel: KernelPaths;
   readonly #departed: Departed;
   /** Each frontend's last relay plan. */
@@ -27,6 +28,7 @@ export class RelayPlanner {
     this.#departed = new Departed({
       clock,
       returnsPackets: (address, path) => kernel.returnsPackets(address, path),
+      isCutOff: () => this.isCutOff,
       onEnd: onExpiry,
     });
   }

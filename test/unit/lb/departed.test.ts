@@ -1,7 +1,7 @@
 /** Departed members are still tried for their established connections, for a while. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { GRACE_MS } from '../../../src/base/silence.ts';
+import { GRACE_MS, STALL_MS } from '../../../src/base/silence.ts';
 import { Departed } from '../../../src/lb/kernel/departed.ts';
 import type { ForwardPlan, RelayMember } from '../../../src/lb/ports.ts';
 import { ManualClock } from './manual-clock.ts';
@@ -23,12 +23,14 @@ class World {
   readonly silent = new Set<string>();
   probes = 0;
   ends = 0;
+  isCutOff = false;
   readonly departed = new Departed({
     clock: this.clock,
     returnsPackets: async (address) => {
       this.probes += 1;
       return !this.silent.has(address);
     },
+    isCutOff: () => this.isCutOff,
     onEnd: () => this.ends++,
   });
 
@@ -88,4 +90,18 @@ test('frontends share the probes of a host, which end when the agent stops', asy
   world.departed.stop();
   await world.clock.advance(GRACE_MS);
   assert.equal(world.probes, 1);
+});
+
+test('a departed member outlasts a stall of the network, and then gets its grace', async () => {
+  const world = new World();
+  world.tried([one, two]);
+  world.tried([one]);
+  world.silent.add(two.address);
+  world.isCutOff = true;
+  await world.clock.advance(STALL_MS);
+  world.isCutOff = false;
+  await world.clock.advance(GRACE_MS);
+  assert.deepEqual(world.tried([one]), ['n1', 'n2, established only']);
+  await world.clock.advance(GRACE_MS);
+  assert.deepEqual(world.tried([one]), ['n1']);
 });
