@@ -36,6 +36,13 @@ export default defineConfig({
     ],
     sidebar: sidebar(read('docs/README.md')),
     outline: [2, 3],
-    search: { provider: 'local' },
+    search: {
+      provider: 'local',
+      options: {
+        // These would outrank the manual's own pages.
+        _render: (source, env, markdown) =>
+          /^(bench\/|CHANGELOG)/.test(env.relativePath) ? '' : markdown.render(source, env),
+      },
+    },
   },
 });
