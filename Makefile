@@ -11,7 +11,7 @@ runner := $(node) test/runner/main.ts $(if $(RECORD),--record) $(if $(LANES),--l
 .PHONY: help format docs site ok test test-packages test-vm sim mutants conformance unit-file lab soak campaign scenarios demo pictures build install uninstall \
   bench bench-failover bench-idle bench-idle-services bench-stability bench-proposals bench-lb bench-relay bench-ipvs bench-storage cleanup setup \
   release release-tools publish audit \
-  packages image tools root kubernetes test-all test-kubernetes test-kubernetes-vm demo-kubernetes bench-kubernetes bench-services bench-spread bench-service-probe bench-bgp bench-large-spec
+  packages image tools root kubernetes test-all test-extra test-kubernetes test-kubernetes-vm demo-kubernetes bench-kubernetes bench-services bench-spread bench-service-probe bench-bgp bench-large-spec
 
 help:
 	@echo 'Try it:'
@@ -23,7 +23,8 @@ help:
 	@echo '  make format               format the code'
 	@echo '  make test                 what CI runs: the quick checks, the core labs and one Kubernetes cluster (root)'
 	@echo '  make test AREA=bgp        one area in full; CONTRIBUTING.md lists them (root)'
-	@echo '  make test-all             all areas; resumes after an interruption, unless FRESH=1 (root)'
+	@echo '  make test-all             all areas but four; resumes after an interruption, unless FRESH=1 (root)'
+	@echo '  make test-extra           those four, likewise: scenarios, setup, windows and vm (root)'
 	@echo '  make cleanup              remove what an interrupted lab left behind (root)'
 	@echo
 	@echo 'Test one level:'
@@ -107,6 +108,9 @@ test: setup
 
 test-all: setup
 	@$(runner) --all $(if $(FRESH),--fresh)
+
+test-extra: setup
+	@$(runner) --extra $(if $(FRESH),--fresh)
 
 test-kubernetes: kubernetes build
 	@$(node) --test --test-reporter=spec --test-concurrency=1 'test/kubernetes/*.test.ts'

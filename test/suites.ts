@@ -35,7 +35,7 @@ function lab(...files: readonly string[]): Suite {
   return { setup: ['lab', 'kubernetes'], builds: [bundle], files };
 }
 
-/** Every test file belongs to exactly one area. `make test-all` runs them all. */
+/** Every test file belongs to exactly one area. */
 export const areas: Readonly<Record<string, Suite>> = {
   unit: { setup: ['unit'], gates: [quickChecks], covers: [...unitFiles, 'tidy'] },
   sim: { background: ['npm run -s mutants', 'npm run -s seeds'] },
@@ -71,6 +71,9 @@ export const areas: Readonly<Record<string, Suite>> = {
     covers: ['vm/*'],
   },
 };
+
+/** `make test-extra`: slow areas that few changes affect. `make test-all` runs the others. */
+export const extraAreas: readonly string[] = ['scenarios', 'setup', 'windows', 'vm'];
 
 /** What `make test` may take after setup, on two idle cores. */
 export const CORE_BUDGET_SECONDS = 720;

@@ -3,14 +3,15 @@
  *
  *   (no option)    the core list
  *   --area=A,B     these areas in full
- *   --all          all areas; resumes an unfinished run, also of another commit
- *   --fresh        with --all: starts over
+ *   --all          all but the extra areas; resumes an unfinished run, also of another commit
+ *   --extra        the extra areas, likewise
+ *   --fresh        with either: starts over
  *   --record       stores the durations of the steps that pass
  *   --lanes=N      runs at least N lab files at once
  */
 import { readFileSync, writeFileSync } from 'node:fs';
 import { parseArgs } from 'node:util';
-import { areas, core, type Suite } from '../suites.ts';
+import { areas, core, extraAreas, type Suite } from '../suites.ts';
 import { commitOf, Journal } from './journal.ts';
 import { sideBySide } from './lanes.ts';
 import { FILES_AT_ONCE, type FileStep, planOf } from './plan.ts';
@@ -24,6 +25,7 @@ const { values: options } = parseArgs({
     area: { type: 'string' },
     lanes: { type: 'string' },
     all: flag,
+    extra: flag,
     fresh: flag,
     record: flag,
   },
@@ -35,10 +37,11 @@ function refuse(message: string): never {
 }
 
 function selectedSuites(): readonly Suite[] {
-  if (options.all) return Object.values(areas);
   const known = new Map(Object.entries(areas));
   const named = (name: string): Suite =>
     known.get(name) ?? refuse(`there is no area "${name}": use ${[...known.keys()].join(', ')}`);
+  if (options.extra) return extraAreas.map(named);
+  if (options.all) return [...known.keys()].filter((it) => !extraAreas.includes(it)).map(named);
   return options.area?.split(/[ ,]+/).map(named) ?? [core];
 }
 
@@ -46,7 +49,8 @@ const always = Number(options.lanes ?? FILES_AT_ONCE);
 if (!Number.isInteger(always) || always < 1) refuse('LANES must be a positive integer');
 const durations = JSON.parse(readFileSync(durationsFile, 'utf8')) as Record<string, number>;
 const plan = planOf(selectedSuites(), durations);
-const journal = options.all ? new Journal('.cache/test-all.json') : null;
+const journalFile = `.cache/test-${options.extra ? 'extra' : 'all'}.json`;
+const journal = options.all || options.extra ? new Journal(journalFile) : null;
 if (options.fresh) journal?.clear();
 const commit = commitOf('.');
 const total = Object.values(plan).flat().length - plan.preparation.length;
