@@ -47,6 +47,7 @@ const HEALTHY_GUARD_TEXT: Readonly<Record<string, string>> = {
 };
 /** Without them a VIP may be guarded by one fence, or by none. */
 const CRITICAL: ReadonlySet<string> = new Set(['fence', 'fence-nft']);
+const DENIED = /not permitted|permission denied|lacks CAP_/i;
 
 function guardChecks(facts: DoctorFacts): readonly Check[] {
   const { guards, unit, isRoot, load } = facts;
@@ -54,6 +55,9 @@ function guardChecks(facts: DoctorFacts): readonly Check[] {
   const checks = guards.list.flatMap(({ name, problem, cure: remedy, slow }): readonly Check[] => {
     const healthy = name === 'fence-ebpf' ? healthyEbpfText(facts) : HEALTHY_GUARD_TEXT[name];
     if (problem === null) return healthy === undefined ? [] : [ok(name, `${healthy}${where}`)];
+    // The probe has this user's privileges, so its failure says nothing about the agent.
+    if (!isRoot && guards.from === 'probe' && DENIED.test(problem))
+      return [warn(name, 'not checked', 'run `sudo holdfast doctor`')];
     if (isDispensable(name, guards.list))
       return [ok(name, `${problem}; if two of them are on the VIP's link, ${remedy}`)];
     // A program that timed out is installed, so this is only a warning.

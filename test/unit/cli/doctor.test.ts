@@ -340,3 +340,16 @@ test("Calico's ARP table is no finding, and a VIP that is its interface's only a
   assert.deepEqual(worse(foreign({ chains: { value: [calico] } })), []);
   assert.match(worse(vip({ isOnlyAddress: true })).join(), /^warn vip-node-ip: /);
 });
+
+test('without root, a guard that was denied is only not checked', () => {
+  const problem = 'no nftables fence: Operation not permitted (you must be root)';
+  const list = [{ name: 'fence-nft', problem, cure: 'use Linux 5.16 or newer' }];
+  const fenceOf = (isRoot: boolean) =>
+    examine({ isRoot, guards: { from: 'probe', list } }).find(({ name }) => name === 'fence-nft');
+  assert.partialDeepStrictEqual(fenceOf(false), {
+    status: 'warn',
+    message: 'not checked',
+    hint: 'run `sudo holdfast doctor`',
+  });
+  assert.equal(fenceOf(true)?.status, 'fail');
+});
