@@ -16,7 +16,7 @@ import { bindOptions, optionsOf, reviewGlobal, reviewProxy } from './haproxy-dir
 import { type ProxySection, proxiesOf, readSections, startingWith } from './haproxy-syntax.ts';
 import { note, type Place, placeOf, type Remark } from './source.ts';
 
-export type { OldCheck, OldFrontend, OldServer } from './balancer.ts';
+export type { OldFrontend, OldServer } from './balancer.ts';
 export type Haproxy = OldBalancer;
 
 interface Bind extends Place {

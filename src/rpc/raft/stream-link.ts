@@ -86,11 +86,6 @@ export class StreamLink {
     return this.#way !== null;
   }
 
-  /** The instant since which it is open; null when it is not. */
-  get openSince(): Millis | null {
-    return this.#state.kind === 'open' ? this.#state.since : null;
-  }
-
   /** Attempts so far. */
   get dials(): number {
     return this.#dials;
