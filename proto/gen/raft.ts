@@ -73,10 +73,12 @@ export interface HistoryReport {
   term: number;
   isIncomplete: boolean;
   isExcluded: boolean;
+  disputes?: boolean | undefined;
 }
 
 /** The leader's history does not contain the reported position, or the receiver's admission. */
 export interface DivergenceNotice {
+  backers: string[];
 }
 
 /** A former leader's statement that it has released its VIPs. */
@@ -460,7 +462,15 @@ export const RaftMessage: MessageFns<RaftMessage> = {
 };
 
 function createBaseHistoryReport(): HistoryReport {
-  return { entryIndex: 0, entryTerm: 0, checksums: [], term: 0, isIncomplete: false, isExcluded: false };
+  return {
+    entryIndex: 0,
+    entryTerm: 0,
+    checksums: [],
+    term: 0,
+    isIncomplete: false,
+    isExcluded: false,
+    disputes: undefined,
+  };
 }
 
 export const HistoryReport: MessageFns<HistoryReport> = {
@@ -486,6 +496,9 @@ export const HistoryReport: MessageFns<HistoryReport> = {
     }
     if (message.isExcluded !== false) {
       writer.uint32(48).bool(message.isExcluded);
+    }
+    if (message.disputes !== undefined) {
+      writer.uint32(56).bool(message.disputes);
     }
     return writer;
   },
@@ -561,6 +574,14 @@ export const HistoryReport: MessageFns<HistoryReport> = {
             message.isExcluded = reader.bool();
             continue;
           }
+          case 7: {
+            if (tag !== 56) {
+              break;
+            }
+
+            message.disputes = reader.bool();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -575,11 +596,14 @@ export const HistoryReport: MessageFns<HistoryReport> = {
 };
 
 function createBaseDivergenceNotice(): DivergenceNotice {
-  return {};
+  return { backers: [] };
 }
 
 export const DivergenceNotice: MessageFns<DivergenceNotice> = {
-  encode(_: DivergenceNotice, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+  encode(message: DivergenceNotice, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    for (const v of message.backers) {
+      writer.uint32(10).string(v!);
+    }
     return writer;
   },
 
@@ -596,6 +620,14 @@ export const DivergenceNotice: MessageFns<DivergenceNotice> = {
       while (reader.pos < end) {
         const tag = reader.uint32();
         switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.backers.push(reader.string());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;

@@ -53,6 +53,8 @@ export interface HistoryReport {
   readonly isIncomplete: boolean;
   /** It has had a {@link DivergenceNotice}, and keeps its log. */
   readonly isExcluded: boolean;
+  /** It does not obey the receiver's notice. Absent in 0.10.0, which obeys any. */
+  readonly disputes?: boolean;
 }
 
 interface Reply extends Envelope {
@@ -184,10 +186,15 @@ export interface LeaseRelease extends Envelope {
   readonly release: Release;
 }
 
+/** Bounds the backers of a {@link DivergenceNotice}. */
+export const MAX_BACKERS = 16;
+
 /** A leader's answer to a report that is not of its history. The Raft core ignores it. */
 export interface DivergenceNotice extends Envelope {
   readonly type: 'divergence';
   readonly report: HistoryReport;
+  /** The sender, and the members that can vote for no other leader. Absent in 0.10.0. */
+  readonly backers?: readonly NodeId[];
 }
 
 export type Message =

@@ -22,7 +22,7 @@ import type {
   Release,
   VipReport,
 } from '../../raft/message.ts';
-import { MAX_CHECKSUMS, MAX_REFUSALS } from '../../raft/message.ts';
+import { MAX_BACKERS, MAX_CHECKSUMS, MAX_REFUSALS } from '../../raft/message.ts';
 import type { Entry, NodeId, RouteRank } from '../../raft/types.ts';
 import {
   MAX_ENTRIES_PER_MESSAGE,
@@ -74,15 +74,15 @@ function historyIn(message: WireableMessage): HistoryReport | undefined {
 
 function encodeHistory(report: HistoryReport | undefined): WireHistory | undefined {
   if (report === undefined) return undefined;
-  const { term, isIncomplete, isExcluded } = report;
-  const { index: entryIndex, term: entryTerm, checksums } = report.position;
-  return { entryIndex, entryTerm, checksums: [...checksums], term, isIncomplete, isExcluded };
+  const { position, ...rest } = report;
+  const { index: entryIndex, term: entryTerm, checksums } = position;
+  return { entryIndex, entryTerm, checksums: [...checksums], ...rest };
 }
 
 function decodeHistory(wire: WireHistory): HistoryReport {
-  const { entryIndex, entryTerm, checksums, term, isIncomplete, isExcluded } = wire;
+  const { entryIndex, entryTerm, checksums, term, isIncomplete, isExcluded, disputes } = wire;
   const position = { index: entryIndex, term: entryTerm, checksums };
-  return { position, term, isIncomplete, isExcluded };
+  return { position, term, isIncomplete, isExcluded, ...(disputes !== undefined && { disputes }) };
 }
 
 function encodeBody(message: WireableMessage): Body {
@@ -145,7 +145,7 @@ function encodeBody(message: WireableMessage): Body {
     case 'lease-release':
       return { $case: 'leaseRelease', value: message.release };
     case 'divergence':
-      return { $case: 'divergence', value: {} };
+      return { $case: 'divergence', value: { backers: [...(message.backers ?? [])] } };
     default:
       return unreachable(message);
   }
@@ -174,7 +174,10 @@ export function decodeMessage(bytes: Uint8Array, route: Route): WireableMessage 
   const history = wire.history && decodeHistory(wire.history);
   if (wire.body.$case === 'divergence') {
     if (history === undefined) return { invalid: 'malformed' };
-    return { ...envelope, type: 'divergence', report: history };
+    const { backers } = wire.body.value;
+    if (backers.length > MAX_BACKERS) return { invalid: 'too-long' };
+    const notice = { ...envelope, type: 'divergence', report: history } as const;
+    return backers.length > 0 ? { ...notice, backers } : notice;
   }
   const isReply = wire.body.$case.endsWith('Reply');
   return decodeBody(isReply && history ? { ...envelope, history } : envelope, wire.body);
