@@ -114,8 +114,7 @@ export const kinds: Readonly<Record<string, Kind>> = {
   'node.disk-trouble': own(({ member, facts }) => `${member} cannot write its log: ${facts.why}`),
   'node.disk-well': own(({ member }) => `${member} can write its log again`),
   'node.diverged': own(
-    ({ member, facts }) =>
-      `${member} has log entries that ${facts.leader} lacks, and takes no part`,
+    ({ member, facts }) => `${member} has another log than ${facts.leader}, and takes no part`,
   ),
   'node.log-discarded': own(
     ({ member, facts }) =>

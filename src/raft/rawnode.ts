@@ -203,6 +203,12 @@ export class RawNode {
     handleSnapshotStatus(this.#core, id, ok);
   }
 
+  /** Becomes a follower without a leader. The term, the vote and every promise stay. */
+  stepDown(now: Millis): void {
+    this.#advanceTo(now);
+    this.#core.becomeFollower(this.#core.term, null);
+  }
+
   /** The learner `id` has lost entries that it had acknowledged. */
   reportLostEntries(id: NodeId): void {
     const { tracker, log } = this.#core;

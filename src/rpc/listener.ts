@@ -41,8 +41,8 @@ export interface ListenerOptions {
   readonly gate: GateLimits;
   readonly refusals: Refusals;
   readonly membershipOf: MembershipLookup;
-  /** Resolves if this node leads, and `membershipOf` knows every committed admission. */
-  readonly confirmRead?: (() => Promise<unknown>) | undefined;
+  /** Resolves with this leader's backers, once `membershipOf` knows every committed admission. */
+  readonly confirmBackers?: (() => Promise<readonly string[]>) | undefined;
   readonly onMember: (socket: TLSSocket, judged: Extract<Judgement, { ok: true }>) => void;
   readonly onJoiner: (socket: TLSSocket) => void;
   /** A client of API server discovery. */
@@ -182,12 +182,9 @@ function tlsServer(options: ListenerOptions, pending: Pending): TlsServer {
 async function refuseUnknown(socket: TLSSocket, options: ListenerOptions): Promise<void> {
   const certificate = socket.getPeerX509Certificate();
   const nodeId = certificate && inspectNodeCertificate(certificate)?.nodeId;
-  const isConfirmed = await options.confirmRead?.().then(
-    () => true,
-    () => false,
-  );
+  const backers = await options.confirmBackers?.().catch(() => undefined);
   const isUnknown = nodeId !== undefined && options.membershipOf(nodeId).kind === 'unknown';
-  if (isConfirmed && isUnknown) refuseWith('unknown', socket, options.clock);
+  if (backers && isUnknown) refuseWith('unknown', socket, options.clock, backers);
   else socket.destroy();
 }
 

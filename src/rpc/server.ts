@@ -68,9 +68,13 @@ export interface RpcOptions {
   /** A stream to this peer broke, or an attempt to open one failed. */
   readonly onLinkFailure?: (id: NodeId) => void;
   /** This peer has refused a connection because this node is not one of its members. */
-  readonly onRemovalNotice?: (from: NodeId, notice: MembershipNotice) => void;
-  /** Resolves if this node leads, and `membershipOf` knows every committed admission. */
-  readonly confirmRead?: () => Promise<unknown>;
+  readonly onRemovalNotice?: (
+    from: NodeId,
+    notice: MembershipNotice,
+    backers: readonly NodeId[],
+  ) => void;
+  /** Resolves with this leader's backers, once `membershipOf` knows every committed admission. */
+  readonly confirmBackers?: () => Promise<readonly NodeId[]>;
   readonly onSnapshotResult: (id: NodeId, ok: boolean) => void;
   /** A member was accepted by its pinned key, with a certificate outside its validity period. */
   readonly onTimeAlarm: TimeAlarm;
@@ -191,7 +195,7 @@ export class Rpc {
       onBootstrap: (socket) => void this.#serveBootstrap(socket).catch(() => socket.destroy()),
       onAsker: (socket) => this.#servers.accept(socket),
       onStandby: this.#options.onStandby,
-      confirmRead: this.#options.confirmRead,
+      confirmBackers: this.#options.confirmBackers,
     });
     this.#listener.setMemberAddresses(this.#memberAddresses());
     if (local === null) return;

@@ -209,7 +209,7 @@ export class NodeBrain implements Brain, Transport {
   }
 
   divergedIds(): readonly NodeId[] {
-    return this.#node.divergedIds();
+    return this.#node.otherHistories().diverged.map(({ id }) => id);
   }
 
   snapshotResult(to: NodeId, ok: boolean): void {
@@ -244,7 +244,8 @@ export class NodeBrain implements Brain, Transport {
 
   send(message: Message): void {
     if (message.type === 'divergence') this.#around.diverged('reported');
-    this.#around.send(this.#inOwnVersion(message));
+    const isUnbacked = this.#options.unbackedIds?.includes(this.#around.id);
+    this.#around.send(isUnbacked ? withoutBackers(message) : this.#inOwnVersion(message));
   }
 
   setPeers(peers: readonly PeerAddress[]): void {
@@ -368,6 +369,13 @@ export class NodeBrain implements Brain, Transport {
     if (priority === 0) return index;
     return this.#propose({ type: 'set-member', id, priority, address: null, draining: null });
   }
+}
+
+function withoutBackers(message: Message): Message {
+  if (message.type === 'divergence') return { ...message, backers: [] };
+  if (!('history' in message) || message.history === undefined) return message;
+  const { disputes: _, ...history } = message.history;
+  return { ...message, history };
 }
 
 function facts(id: NodeId): Pick<Member, 'id' | 'name' | 'address' | 'publicKeyHash'> {

@@ -142,6 +142,8 @@ export interface Options {
   readonly repairDelayMs: Millis | null;
   /** Members that neither send nor read what the comparison of histories adds to messages. */
   readonly olderIds?: readonly string[];
+  /** Members whose notices and reports are those of 0.10.0. */
+  readonly unbackedIds?: readonly string[];
   readonly speakerIds?: readonly string[];
 }
 

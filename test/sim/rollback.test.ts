@@ -1,94 +1,13 @@
 /** Scripted rollbacks, and what must not be mistaken for one. rollback.ts has the random ones. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { defined } from '../../src/base/assert.ts';
-import { newestLeader, type SimHost } from './host.ts';
+import { newestLeader } from './host.ts';
 import { LogImage } from './log-image.ts';
-import type { Message } from './net.ts';
-import { FIRST_ROLLBACK_SEED, type Options } from './options.ts';
-import { rulesOfDurableDisks, stateHash, timing } from './rollback.ts';
-import {
-  allocate,
-  calmOptions,
-  type ScriptedCluster,
-  snapshotWithSpeakers,
-  startCluster,
-} from './scripted.ts';
+import { FIRST_ROLLBACK_SEED } from './options.ts';
+import { rulesOfDurableDisks, timing } from './rollback.ts';
+import { Script, speakers, vips } from './script.ts';
+import { allocate, calmOptions, snapshotWithSpeakers } from './scripted.ts';
 import { simulate } from './simulation.ts';
-import { World } from './world.ts';
-
-const speakers = ['n8', 'n9'];
-const vips = ['10.0.0.200', '10.0.0.201'];
-
-class Script {
-  readonly world = new World(FIRST_ROLLBACK_SEED);
-  readonly cluster: ScriptedCluster;
-  readonly delivered: Message[] = [];
-
-  constructor(voters: readonly string[], overrides: Partial<Options> = {}) {
-    const options = { ...calmOptions(this.world, timing), ...overrides };
-    this.cluster = startCluster(
-      this.world,
-      options,
-      snapshotWithSpeakers(voters, speakers, options),
-    );
-    this.cluster.net.onDelivery((message) => {
-      this.delivered.push(message);
-      this.host(message.to).deliver(message);
-    });
-  }
-
-  get leader(): SimHost {
-    return defined(newestLeader([...this.cluster.hosts.values()]), 'a leader');
-  }
-
-  host(id: string): SimHost {
-    return defined(this.cluster.hosts.get(id), id);
-  }
-
-  async run(ms: number, afterEvent = (): void => undefined): Promise<void> {
-    await this.world.run(this.world.now + ms, afterEvent);
-    assert.equal(this.world.failure, null);
-  }
-
-  async write(count: number): Promise<void> {
-    for (let left = count; left > 0; left--) {
-      const value = `${this.world.now}`;
-      this.leader.inProcess((brain) => brain.ask({ type: 'write', value, floor: 0 }));
-      await this.run(20);
-    }
-  }
-
-  async restartLeader(): Promise<void> {
-    const { leader } = this;
-    leader.kill();
-    leader.start();
-    await this.run(2_000);
-  }
-
-  async backUp(...ids: string[]): Promise<void> {
-    await this.run(2_000);
-    allocate(this.leader, vips);
-    await this.run(2_000);
-    for (const id of ids) this.host(id).disk.backUp();
-  }
-
-  async restore(...ids: string[]): Promise<void> {
-    for (const id of ids) this.host(id).powerCut();
-    await this.run(1_500);
-    this.world.excuse({ rules: rulesOfDurableDisks, ends: false });
-    for (const id of ids) {
-      assert.ok(this.host(id).rollBackDisk());
-      this.host(id).start();
-    }
-    await this.run(2_000);
-  }
-
-  assertSpeakersFollow(): void {
-    for (const id of speakers) assert.equal(stateHash(this.host(id)), stateHash(this.leader), id);
-    for (const vip of vips) assert.equal(this.cluster.services.holders(vip).length, 1, vip);
-  }
-}
 
 test('a speaker notices a reused term, although the leader has written past it', async () => {
   const script = new Script(['n1']);
@@ -212,6 +131,37 @@ test('under an older leader, a diverged speaker holds no VIP and causes no flood
   const count = (type: string): number => script.delivered.filter((it) => it.type === type).length;
   assert.ok(count('append') <= count('heartbeat') + speakers.length);
   for (const vip of vips) assert.deepEqual(script.cluster.services.holders(vip), ['n1']);
+});
+
+test('a leader sends no notice to a member that it has admitted during the confirmation', async () => {
+  const script = new Script(['n1', 'n2', 'n3']);
+  await script.backUp();
+  const { leader } = script;
+  const ack = script.delivered.findLast((it) => it.type === 'heartbeat-reply' && it.from === 'n8');
+  assert.ok(ack !== undefined);
+  // A joiner can report before the leader has applied its admission.
+  leader.inProcess((brain) => brain.ask({ type: 'add', id: 'n4' }));
+  const followers = ['n1', 'n2', 'n3'].filter((id) => id !== leader.id);
+  script.drops = ({ type, from }) => type === 'heartbeat-reply' && followers.includes(from);
+  leader.deliver({ ...ack, from: 'n4', term: 0 });
+  await script.run(50);
+  assert.ok(script.host('n4').isProvisioned);
+  script.drops = () => false;
+  await script.run(1_000);
+  assert.equal(script.leader, leader);
+  assert.ok(script.delivered.every(({ type }) => type !== 'divergence'));
+});
+
+test('a speaker replaces its log only after its pending write', async () => {
+  const script = new Script(['n1']);
+  const speaker = script.host('n8');
+  await script.backUp('n1');
+  await script.write(5);
+  speaker.disk.stall(script.world.now + 6_000);
+  await script.write(1);
+  await script.restore('n1');
+  await script.run(5_000);
+  script.assertSpeakersFollow();
 });
 
 test('random rollbacks converge or are reported, and nothing is reported without one', async () => {

@@ -2,16 +2,21 @@
  * The seeds with speakers. In even ones, disks are rolled back amid other faults, and afterward
  * every member must have the leader's state or report that it has not. Odd ones have the same
  * faults and some members of an older version, but no rollback, so no member may report one.
+ * In every second pair, the voters change between the backups and the restore.
  */
 import { defined } from '../../src/base/assert.ts';
 import type { Millis } from '../../src/base/clock.ts';
 import { intBetween, type Prng, pick } from '../../src/base/prng.ts';
 import { grantLengthMs } from '../../src/cluster/grants/length.ts';
 import { encodeState } from '../../src/cluster/state/codec.ts';
+import { votes } from '../../src/cluster/state/roles.ts';
+import { memberById } from '../../src/cluster/state/state.ts';
 import { bytesHash } from './checkers/raft.ts';
 import { newestLeader, type SimHost } from './host.ts';
+import { VIP } from './kernel.ts';
 import { calmNet } from './net.ts';
 import { describeOptions, type Options, optionsOf } from './options.ts';
+import type { Request } from './program.ts';
 import {
   calmOptions,
   type ScriptedCluster,
@@ -40,6 +45,14 @@ export const rulesOfDurableDisks: ReadonlySet<string> = new Set([
   'vip-epoch-grows',
 ]);
 
+/** With two quorums. The checker cannot attribute a tenure that has begun beside another. */
+export const rulesOfOneQuorum: ReadonlySet<string> = new Set([
+  ...rulesOfDurableDisks,
+  'grant-exclusive',
+  'vip-exclusive',
+  'vip-leader-only',
+]);
+
 /** A restore outlasts every promise, and no TCP segment from before it is delivered afterward. */
 const RESTORE_MS: Millis = 1_500;
 export const timing = { heartbeatMs: 50, promiseMs: 400, jitterMs: 150 };
@@ -57,12 +70,16 @@ export class RollbackRun {
   readonly #options: Options;
   readonly #cluster: ScriptedCluster;
   readonly #hosts: readonly SimHost[];
+  /** With the learners and the spares. */
   readonly #voters: readonly SimHost[];
+  readonly #spares: readonly SimHost[];
 
   constructor(world: World) {
     const random = world.random('rollback');
     const nodes = pick(random, [1, 1, 3, 3, 5]);
     const ids = Array.from({ length: nodes + 3 }, (_, at) => `n${at + 1}`);
+    const spareCount = world.seed % 4 < 2 ? 0 : pick(random, [2, 2, 3, 4]);
+    const spares = Array.from({ length: spareCount }, (_, at) => `n${ids.length + at + 1}`);
     const { net } = optionsOf(world);
     this.#world = world;
     this.#random = random;
@@ -78,9 +95,10 @@ export class RollbackRun {
       olderIds: ids.filter(() => !this.#rollsBack && random() < 0.25),
     };
     const snapshot = snapshotWithSpeakers(ids.slice(0, nodes), ids.slice(nodes), this.#options);
-    this.#cluster = startCluster(world, this.#options, snapshot);
+    this.#cluster = startCluster(world, this.#options, snapshot, spares);
     this.#hosts = [...this.#cluster.hosts.values()];
-    this.#voters = this.#hosts.slice(0, nodes);
+    this.#spares = this.#hosts.slice(ids.length);
+    this.#voters = [...this.#hosts.slice(0, nodes), ...this.#spares];
   }
 
   async run(): Promise<Outcome> {
@@ -88,20 +106,22 @@ export class RollbackRun {
     const world = this.#world;
     services.begin((command) => newestLeader(this.#hosts)?.inProcess((it) => it.ask(command)));
     await this.#wait(2_000);
+    for (const host of this.#spares.slice(0, 1)) if (this.#random() < 0.5) await this.#admit(host);
     const restored = this.#hosts.filter(
-      (host) => this.#random() < (this.#voters.includes(host) ? 0.75 : 0.15),
+      (host) => host.isProvisioned && this.#random() < (this.#voters.includes(host) ? 0.75 : 0.15),
     );
     for (const host of restored) {
       await this.#injectFaults(intBetween(this.#random, 0, 1));
       host.disk.backUp();
     }
     await this.#injectFaults(intBetween(this.#random, 1, 8));
-    await this.#restore(restored);
+    const majority = this.#spares.length > 0 ? await this.#changeVoters(restored) : [];
+    await this.#restore(restored.filter((host) => !host.isScrapped));
     await this.#injectFaults(intBetween(this.#random, 0, 4));
     services.end();
     net.setTiming(calmNet);
     await this.#wait(SETTLE_MS);
-    const problem = world.isOver ? null : this.#problem();
+    const problem = world.isOver ? null : (this.#lossOf(majority) ?? this.#problem());
     if (problem !== null) world.fail('converges-or-reports', problem);
     const { seed, failure, trace, events, now: lasted, excused, exercised } = world;
     return {
@@ -122,6 +142,53 @@ export class RollbackRun {
     };
   }
 
+  async #askUntil(request: Request, isDone: () => boolean): Promise<void> {
+    for (let left = 20; left > 0 && !isDone(); left--) {
+      newestLeader(this.#hosts)?.inProcess((it) => it.ask(request));
+      await this.#wait(500);
+    }
+  }
+
+  #admit(host: SimHost): Promise<void> {
+    return this.#askUntil({ type: 'add', id: host.id }, () => host.isProvisioned);
+  }
+
+  /** Returns the voters that are not `restored`, if their history must continue. */
+  async #changeVoters(restored: readonly SimHost[]): Promise<readonly SimHost[]> {
+    const { net } = this.#cluster;
+    net.setTiming(calmNet);
+    for (const host of this.#spares) await this.#admit(host);
+    await this.#wait(3_000);
+    if (this.#random() < 0.3) {
+      const host = pick(this.#random, this.#voters);
+      const isRemoved = (): boolean =>
+        newestLeader(this.#hosts)?.state()?.removedIds.includes(host.id) === true;
+      await this.#askUntil({ type: 'retire', id: host.id }, isRemoved);
+      await this.#wait(3_000);
+      if (isRemoved()) host.scrap();
+    }
+    net.setTiming(this.#options.net);
+    const voters = newestLeader(this.#hosts)?.state()?.members.filter(votes) ?? [];
+    const sound = this.#voters.filter(
+      (host) => !restored.includes(host) && voters.some(({ id }) => id === host.id),
+    );
+    const others = this.#voters.filter((host) => restored.includes(host));
+    return sound.length > others.length ? sound : [];
+  }
+
+  /** A removed voter backs neither history, so neither may outnumber the other. */
+  #mayTie(): boolean {
+    return this.#hosts.some((host) => host.isScrapped);
+  }
+
+  #lossOf(majority: readonly SimHost[]): string | null {
+    if (majority.length === 0) return null;
+    if (this.#rollsBack) this.#world.exercise('restored minority');
+    const voters = newestLeader(this.#hosts)?.config()?.voters ?? [];
+    const lost = majority.find(({ id }) => !voters.includes(id));
+    return lost === undefined ? null : `${lost.id} was in the sound majority, and has no vote`;
+  }
+
   /** Some of the other hosts are off too, and return after the restored ones have moved on. */
   async #restore(restored: readonly SimHost[]): Promise<void> {
     const late = this.#hosts.filter((host) => !restored.includes(host) && this.#random() < 0.6);
@@ -129,8 +196,11 @@ export class RollbackRun {
     await this.#wait(RESTORE_MS);
     if (this.#rollsBack) {
       const rules = new Set([...rulesOfDurableDisks, 'grant-exclusive']);
-      this.#world.excuse({ rules, ends: false });
-      this.#boundOverlaps(new Map());
+      this.#world.excuse({
+        rules: this.#spares.length > 0 ? rulesOfOneQuorum : rules,
+        ends: false,
+      });
+      if (!this.#mayTie()) this.#boundOverlaps(new Map());
     }
     for (const host of restored) {
       if (this.#rollsBack && host.rollBackDisk()) this.#world.exercise('disk-rollback');
@@ -188,15 +258,21 @@ export class RollbackRun {
       const isReported = this.#voters.some((host) => host.divergedIds().length > 0);
       return isReported ? null : 'there is no leader, and no voter reports why';
     }
-    for (const host of this.#hosts) {
-      const isVoter = this.#voters.includes(host);
-      if (isVoter && host.hasLostEntries) continue;
-      if (isVoter && host.isExcluded && leader.divergedIds().includes(host.id)) continue;
+    const state = defined(leader.state(), 'the state');
+    const holders = this.#hosts.filter((host) => host.answers(VIP));
+    if (holders.length > 1) return `${holders.map(({ id }) => id).join(' and ')} hold the VIP`;
+    const absent = this.#hosts.filter((host) => {
+      if (host.isScrapped) return true;
+      const isReported = leader.divergedIds().includes(host.id);
+      if (this.#mayTie() && isReported) return true;
+      if (!this.#voters.includes(host)) return false;
+      const isUnknown = memberById(state, host.id) === undefined;
+      return host.hasLostEntries || (host.isExcluded && (isReported || isUnknown));
+    });
+    for (const host of this.#hosts.filter((it) => !absent.includes(it))) {
       if (host.isExcluded || stateHash(host) !== stateHash(leader))
         return `${host.id} has another state than the leader ${leader.id}, which does not say so`;
     }
-    const state = defined(leader.state(), 'the state');
-    const absent = this.#voters.filter((host) => host.isExcluded || host.hasLostEntries);
     const members = state.members.filter(({ id }) => absent.every((host) => host.id !== id));
     return this.#cluster.services.whatLacks({ ...state, members });
   }

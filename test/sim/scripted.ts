@@ -6,7 +6,7 @@ import type { Allocation } from '../../src/cluster/state/services.ts';
 import { noServices } from '../../src/cluster/state/services.ts';
 import type { Member } from '../../src/cluster/state/state.ts';
 import type { NodeId, Snapshot } from '../../src/raft/types.ts';
-import { firstSnapshot, NodeBrain } from './brain.ts';
+import { firstSnapshot, joinerLog, NodeBrain } from './brain.ts';
 import { RaftChecker } from './checkers/raft.ts';
 import { VipChecker } from './checkers/vip.ts';
 import { type Checkers, SimHost } from './host.ts';
@@ -58,24 +58,29 @@ export function snapshotWithSpeakers(
   };
 }
 
-/** Starts every member of `snapshot`. */
-export function startCluster(world: World, options: Options, snapshot: Snapshot): ScriptedCluster {
+/** Starts every member of `snapshot`. Each of the `spares` starts when it is admitted. */
+export function startCluster(
+  world: World,
+  options: Options,
+  snapshot: Snapshot,
+  spares: readonly NodeId[] = [],
+): ScriptedCluster {
   const [net, lan] = [new SimNet(world, options.net), new Lan(world, VIP)];
   const { voters, learners } = snapshot.meta.config;
   const speakerIds = decodeState(snapshot.data)
     .members.filter(isSpeaker)
     .map(({ id }) => id);
-  const all = [...voters, ...learners].map((id): SimHost => {
+  const all = [...voters, ...learners, ...spares].map((id): SimHost => {
     const host: SimHost = new SimHost({
       world,
       options,
       net,
       lan,
       number: Number(id.slice(1)),
-      log: new LogImage(snapshot),
+      log: spares.includes(id) ? null : new LogImage(snapshot),
       boot: (around) =>
         new NodeBrain(around, { ...options, speakerIds }, services.holderFor(host, around.clock)),
-      admitted: () => undefined,
+      admitted: (joiner, members) => hosts.get(joiner)?.provision(new LogImage(joinerLog(members))),
       answered: () => undefined,
       trace: undefined,
     });

@@ -113,9 +113,9 @@ export function wireRpc(c: Components): Rpc {
       c.monitors.liveness.lost(id);
       c.node.reportUnreachable(id);
     },
-    confirmRead: () => c.node.confirmRead(),
-    onRemovalNotice: (from, notice) => {
-      if (notice === 'unknown') c.node.reportUnknown(from);
+    confirmBackers: () => c.node.confirmBackers(),
+    onRemovalNotice: (from, notice, backers) => {
+      if (notice === 'unknown') c.node.reportUnknown(from, backers);
       else void followRemoval(c, from).catch(c.deps.onFatal);
     },
     onSnapshotResult: (id, ok) => c.node.reportSnapshot(id, ok),

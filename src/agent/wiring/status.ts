@@ -79,7 +79,7 @@ export function wireSources(c: Components): FactSources {
     }),
     alarms: () => [
       ...rollback(),
-      ...historyAlarms({ ...c.sources, view: c.node.view(), divergedIds: c.node.divergedIds() }),
+      ...historyAlarms({ ...c.sources, view: c.node.view(), ...c.node.otherHistories() }),
       ...c.nft.alarms(),
       ...c.addresses.alarms(),
       ...c.monitors.flapping.alarms(),

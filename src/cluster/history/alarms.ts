@@ -5,28 +5,72 @@ import type { Detection } from '../findings/finding.ts';
 import { isSpeaker } from '../state/roles.ts';
 import { type Member, memberById } from '../state/state.ts';
 import type { ClusterView } from '../view.ts';
+import type { DivergedPeer } from './peer-histories.ts';
 
 const code = 'log-rolled-back';
 const cause = 'as after the restore of a VM snapshot or a backup';
 
-export interface HistoryFacts {
-  readonly view: ClusterView;
+export interface OtherHistories {
   /** The other members that have reported another history. */
-  readonly divergedIds: readonly NodeId[];
+  readonly diverged: readonly DivergedPeer[];
+  /** The leaders whose notices this member does not obey. */
+  readonly disputedIds: readonly NodeId[];
+}
+
+export interface HistoryFacts extends OtherHistories {
+  readonly view: ClusterView;
   readonly name: string;
   readonly isChartPod?: boolean;
 }
 
 export function historyAlarms(facts: HistoryFacts): Detection[] {
-  const { view, divergedIds, isChartPod = false } = facts;
+  const { view, diverged, disputedIds } = facts;
+  const disputed = disputedIds.find((id) => !view.quorum || id === view.leader);
+  const isUndecided = view.divergence === undefined || view.divergence === 'suspected';
+  if (disputed !== undefined && isUndecided) return [disputing(disputed, facts)];
   if (view.divergence !== undefined) return [ownAlarm(facts)];
-  const diverged = divergedIds.flatMap((id) => memberById(view.state, id) ?? []);
-  if (!view.quorum) return diverged.flatMap((it) => (isSpeaker(it) ? [] : undecided(it, facts)));
+  if (!view.quorum) {
+    const members = diverged.flatMap(({ id }) => memberById(view.state, id) ?? []);
+    return members.flatMap((it) => (isSpeaker(it) ? [] : undecided(it, facts)));
+  }
   if (view.role !== 'leader') return [];
-  return diverged.map((member) => ({
-    ...(isSpeaker(member) ? reloading : excluded)(member.name, isChartPod),
-    isShared: true,
-  }));
+  return diverged
+    .filter(({ id }) => !view.state.removedIds.includes(id))
+    .map((peer) => ({ ...peerAlarm(peer, facts), isShared: true }));
+}
+
+/** A leader may itself be the restored host, so it advises a reset only once its peer agrees. */
+function peerAlarm({ id, report }: DivergedPeer, facts: HistoryFacts): Detection {
+  const { view, name, isChartPod = false } = facts;
+  const member = memberById(view.state, id);
+  const other = member?.name ?? 'a member that joined later';
+  if (report.isExcluded) return excluded(other, isChartPod);
+  if (isSpeaker(member) && !report.disputes) return reloading(other, isChartPod);
+  return {
+    code,
+    subject: other,
+    scope: 'cluster',
+    message:
+      `the Raft log of ${name} lacks entries of ${other}, ${cause}: ` +
+      `the cluster may have more voters than ${name} knows`,
+    remedy:
+      `if it has, start them, stop the agent on ${name}, and replace ${name}. ` +
+      `Only if there are none left, reset ${other} and join it again`,
+  };
+}
+
+function disputing(leader: NodeId, { view, name }: HistoryFacts): Detection {
+  const other = memberById(view.state, leader)?.name ?? leader;
+  return {
+    code,
+    subject: other,
+    message:
+      `${other} leads with another Raft log, ${cause}, but shows no majority of the voters: ` +
+      `${name} keeps its log, and waits for the other voters`,
+    remedy:
+      '`holdfast status` names the member that must join again. Only if the other voters are ' +
+      `gone or were restored too, reset ${name} now and join it again`,
+  };
 }
 
 function ownAlarm({ view, name, isChartPod = false }: HistoryFacts): Detection {
@@ -59,8 +103,8 @@ function excluded(name: string, isChartPod: boolean): Detection {
     subject: name,
     scope: 'cluster',
     message:
-      `the Raft log of ${name} has entries that the other voters lack, ${cause}: it keeps ` +
-      'them, and neither votes nor holds a VIP',
+      `the Raft log of ${name} differs from the other voters', ${cause}: it keeps ` +
+      'that log, and neither votes nor holds a VIP',
     remedy: isChartPod
       ? `save its spec with \`kubectl holdfast get spec --local --node ${name}\`, then run ` +
         `\`holdfast member remove ${name}\` in another voter's pod, and it joins again`

@@ -4,8 +4,8 @@
  */
 import type { Millis } from '../../base/clock.ts';
 import type { Logger } from '../../base/log.ts';
-import type { DivergenceNotice, Message } from '../../raft/message.ts';
-import { emptyConfig, type NodeId, type Snapshot } from '../../raft/types.ts';
+import type { DivergenceNotice, Message, MessageType } from '../../raft/message.ts';
+import { emptyConfig, type Index, type NodeId, type Snapshot } from '../../raft/types.ts';
 import { encodeState } from '../state/codec.ts';
 import { isSpeaker, votes, withoutSpeakers } from '../state/roles.ts';
 import { type ClusterState, emptyState, memberById } from '../state/state.ts';
@@ -15,12 +15,22 @@ import { PeerHistories, type PeerHistoriesDeps } from './peer-histories.ts';
 /** Longer than an election usually takes. */
 const REPORT_EVERY_MS: Millis = 2_000;
 
+const leaderTypes: ReadonlySet<MessageType> = new Set([
+  'heartbeat',
+  'append',
+  'snapshot',
+  'timeout-now',
+  'lease-release',
+]);
+
 export interface HistoryCheckDeps extends PeerHistoriesDeps {
   readonly log: Logger;
   /** Replaces this node's whole log and its term. False while a write is outstanding. */
   readonly replaceLog: (snapshot: Snapshot) => boolean;
   /** Makes this leader forget what a speaker has acknowledged. */
   readonly resetProgress: (id: NodeId) => void;
+  /** Ends this node's leadership or campaign, and makes it forget its leader. */
+  readonly stepDown: () => void;
   readonly onExcluded?: (() => void) | undefined;
 }
 
@@ -43,7 +53,7 @@ export class HistoryCheck {
 
   /** The message as the Raft core may see it; null to drop it. */
   admit(message: Message): Message | null {
-    const { clock, send, view, resetProgress } = this.#deps;
+    const { send, view, resetProgress } = this.#deps;
     const { type, from } = message;
     if (this.isExcluded) {
       if (type === 'heartbeat' || type === 'pre-vote') send(this.own.bareReport(from));
@@ -53,8 +63,9 @@ export class HistoryCheck {
       if (this.own.isCurrent(message)) this.#follow(message);
       return null;
     }
+    if (leaderTypes.has(type)) return this.#admitFromLeader(message);
     const report = 'history' in message ? message.history : undefined;
-    if (report === undefined) return this.own.admit(message, clock.now());
+    if (report === undefined) return message;
     if (!this.peers.check(from, report)) {
       // A leader must step down at once if it was deposed, and cannot tell that from a rollback.
       const isRefusal = 'granted' in message ? !message.granted : message.term > view().term;
@@ -80,23 +91,59 @@ export class HistoryCheck {
       this.#deps.send(this.own.bareReport(id));
   }
 
-  #follow({ from, report }: DivergenceNotice): void {
-    const { log, view, replaceLog, onExcluded } = this.#deps;
-    const { state, role, quorum, leader } = view();
-    const facts = { leader: memberById(state, from)?.name ?? from, index: report.position.index };
-    // A candidate's pending vote could still elect it.
-    if (role === 'leader' || role === 'candidate') return;
-    // A voter that was restored to when it was the only one is its own quorum.
-    if (quorum && leader !== from) return;
-    if (!this.own.isSpeaker) {
-      this.own.end('excluded');
-      log.error('node.diverged', facts);
-      onExcluded?.();
-    } else if (replaceLog(peersOnly(state))) {
-      this.own.beginReload(state);
-      log.warn('node.log-discarded', facts);
+  #admitFromLeader(message: Message): Message | null {
+    const { send, view, stepDown, storage } = this.#deps;
+    const { state, term, role, leader, quorum, atMs } = view();
+    const { type, from } = message;
+    const hasLostEntries =
+      type === 'heartbeat' && message.term >= term && message.commit > storage.lastIndex();
+    // After an exit (H7), it could lead its former voters again before that leader reconnects.
+    if (hasLostEntries && !this.own.isSpeaker && !isVoterIn(state, from)) {
+      this.#exclude(from, storage.lastIndex());
+      return null;
+    }
+    const isSecondLeader = message.term === term && leader !== null && leader !== from;
+    if (this.own.disputes.isMinority(from) || (isSecondLeader && (quorum || role === 'leader'))) {
+      if (type === 'heartbeat') send(this.own.bareReport(from));
+      return null;
+    }
+    if (isSecondLeader) stepDown();
+    return this.own.admit(message, atMs);
+  }
+
+  #follow({ from, term, report, backers = [] }: DivergenceNotice): void {
+    const { log, replaceLog, stepDown } = this.#deps;
+    const { own } = this;
+    const view = this.#deps.view();
+    const { index } = report.position;
+    if (!own.disputes.accepts({ from, backers, isReversible: own.isSpeaker }, view)) {
+      // Neither side outnumbers the other, and no higher term ends either leadership.
+      const isTied = term === view.term && !own.disputes.isMinority(from);
+      if (isTied && view.role === 'leader') stepDown();
+    } else if (!own.isSpeaker) {
+      this.#exclude(from, index);
+    } else if (replaceLog(peersOnly(view.state))) {
+      own.beginReload(view.state);
+      log.warn('node.log-discarded', { leader: nameIn(view.state, from), index });
     }
   }
+
+  #exclude(leader: NodeId, index: Index): void {
+    const { log, view, onExcluded } = this.#deps;
+    // A leader must release the VIP, and a candidate's pending vote could still elect it.
+    this.#deps.stepDown();
+    this.own.end('excluded');
+    log.error('node.diverged', { leader: nameIn(view().state, leader), index });
+    onExcluded?.();
+  }
+}
+
+function isVoterIn({ members }: ClusterState, id: NodeId): boolean {
+  return members.some((member) => member.id === id && votes(member));
+}
+
+function nameIn(state: ClusterState, id: NodeId): string {
+  return memberById(state, id)?.name ?? id;
 }
 
 /** Like a joiner's first snapshot, so that a crash during the reload leaves no assignment. */

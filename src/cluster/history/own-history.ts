@@ -14,6 +14,7 @@ import type {
 import type { Index, LogReader, NodeId } from '../../raft/types.ts';
 import type { ClusterState } from '../state/state.ts';
 import { checksumsUpTo } from './checksums.ts';
+import { Disputes } from './disputes.ts';
 import { committedIndex, conflictIndex, positionAt, samePosition } from './positions.ts';
 
 /** A leader repeats a conflicting append, so a conflict that is not renewed has ended. */
@@ -39,10 +40,11 @@ export interface OwnHistoryOptions {
 
 export class OwnHistory {
   readonly isSpeaker: boolean;
+  readonly disputes = new Disputes();
   readonly #selfId: NodeId;
   readonly #log: LogReader;
   #ending: 'forgotten' | 'excluded' | null;
-  #conflict: { readonly index: Index; readonly until: Millis } | null = null;
+  #conflict: { readonly from: NodeId; readonly index: Index; readonly until: Millis } | null = null;
   /** The leader counts on entries that this speaker no longer has. */
   #isIncomplete = false;
   #reload: { readonly state: ClusterState; untilIndex: Index } | null = null;
@@ -74,7 +76,7 @@ export class OwnHistory {
       case 'append-reply':
       case 'vote-reply':
       case 'pre-vote-reply':
-        return { ...message, history: this.#report() };
+        return { ...message, history: this.#report(message.to) };
       default:
         return message;
     }
@@ -89,7 +91,7 @@ export class OwnHistory {
       term: 0,
       round: 0,
       eligibility: { eligible: false, reason: '' },
-      history: this.#report(),
+      history: this.#report(to),
     };
   }
 
@@ -101,8 +103,8 @@ export class OwnHistory {
   }
 
   /** Whether the notice is about the log as it is now, which a delayed one is not. */
-  isCurrent({ report }: DivergenceNotice): boolean {
-    const own = this.#report();
+  isCurrent({ from, report }: DivergenceNotice): boolean {
+    const own = this.#report(from);
     return report.term === own.term && samePosition(report.position, own.position);
   }
 
@@ -112,6 +114,7 @@ export class OwnHistory {
 
   beginReload(state: ClusterState): void {
     this.#reload = { state, untilIndex: Number.POSITIVE_INFINITY };
+    this.disputes.clear();
     this.#conflict = null;
   }
 
@@ -123,11 +126,13 @@ export class OwnHistory {
   }
 
   expire(now: Millis): void {
+    this.disputes.expire(now);
     if (this.#conflict !== null && now >= this.#conflict.until) this.#conflict = null;
   }
 
   /** A voter that has lost acknowledged entries must stop, which the Raft core sees to. */
   #admitHeartbeat(heartbeat: Heartbeat): Heartbeat {
+    if (this.#conflict?.from !== heartbeat.from) this.#conflict = null;
     this.#isIncomplete = this.isSpeaker && heartbeat.commit > this.#log.lastIndex();
     return this.#isIncomplete ? { ...heartbeat, commit: 0 } : heartbeat;
   }
@@ -137,7 +142,7 @@ export class OwnHistory {
     if (this.#isIncomplete) return null;
     const index = conflictIndex(this.#log, append);
     if (index !== null) {
-      this.#conflict = { index, until: now + CONFLICT_MS };
+      this.#conflict = { from: append.from, index, until: now + CONFLICT_MS };
       return null;
     }
     if (this.#reload !== null)
@@ -146,7 +151,7 @@ export class OwnHistory {
   }
 
   /** A conflict may lie in entries whose commit this member has not learned. */
-  #report(): HistoryReport {
+  #report(to: NodeId): HistoryReport {
     const log = this.#log;
     const conflict = this.#conflict?.index ?? 0;
     const hasConflict = conflict >= log.firstIndex() && conflict <= log.lastIndex();
@@ -155,6 +160,7 @@ export class OwnHistory {
       term: log.initialState().hard.term,
       isIncomplete: this.#isIncomplete,
       isExcluded: this.#ending === 'excluded',
+      disputes: this.disputes.has(to),
     };
   }
 }

@@ -5,8 +5,9 @@
  */
 import type { Clock, Millis } from '../../base/clock.ts';
 import type { HistoryReport, Message } from '../../raft/message.ts';
+import type { RaftStatus } from '../../raft/status.ts';
 import type { LogReader, NodeId } from '../../raft/types.ts';
-import { isSpeaker } from '../state/roles.ts';
+import { isSpeaker, withoutSpeakers } from '../state/roles.ts';
 import { memberById } from '../state/state.ts';
 import type { ClusterView } from '../view.ts';
 import { committedIndex, lacks } from './positions.ts';
@@ -20,15 +21,23 @@ export interface PeerHistoriesDeps {
   readonly clock: Clock;
   readonly storage: LogReader;
   readonly view: () => ClusterView;
-  /** Resolves if this node still leads, and has applied everything that was committed. */
-  readonly confirmRead: () => Promise<unknown>;
+  /** See `ClusterNode.confirmBackers`. */
+  readonly confirmBackers: () => Promise<readonly NodeId[]>;
   readonly send: (message: Message) => void;
+}
+
+export interface DivergedPeer {
+  readonly id: NodeId;
+  /** Its latest one. */
+  readonly report: HistoryReport;
 }
 
 export class PeerHistories {
   readonly #deps: PeerHistoriesDeps;
   /** When each diverged member last showed that it is. */
-  readonly #divergedAt = new Map<NodeId, Millis>();
+  readonly #diverged = new Map<NodeId, DivergedPeer & { readonly at: Millis }>();
+  /** The members whose version compares histories. */
+  readonly #reporting = new Set<NodeId>();
   #unconfirmed = new Map<NodeId, HistoryReport>();
   #isConfirming = false;
 
@@ -41,14 +50,15 @@ export class PeerHistories {
     const { clock, storage } = this.#deps;
     const view = this.#deps.view();
     const isMember = memberById(view.state, from) !== undefined;
+    if (isMember) this.#reporting.add(from);
     const differs = report.isExcluded || this.#differs(from, report, view);
     // Two committed logs can differ only after a rollback, whichever member leads.
     const { position } = report;
     const contradicts =
       differs && position.index <= committedIndex(storage) && lacks(storage, position);
-    if (!differs) this.#divergedAt.delete(from);
-    else if (isMember && (report.isExcluded || contradicts))
-      this.#divergedAt.set(from, clock.now());
+    if (report.disputes || (isMember && (report.isExcluded || contradicts)))
+      this.#diverged.set(from, { id: from, report, at: clock.now() });
+    else if (!differs || report.isExcluded) this.#diverged.delete(from);
 
     const needsNotice = (differs || !isMember) && !view.state.removedIds.includes(from);
     if (needsNotice && view.role === 'leader' && !report.isExcluded) {
@@ -59,10 +69,26 @@ export class PeerHistories {
   }
 
   /** The members that have recently reported another history. */
-  divergedIds(): readonly NodeId[] {
+  diverged(): readonly DivergedPeer[] {
     const since = this.#deps.clock.now() - LISTED_MS;
-    for (const [id, at] of this.#divergedAt) if (at < since) this.#divergedAt.delete(id);
-    return [...this.#divergedAt.keys()];
+    for (const [id, { at }] of this.#diverged) if (at < since) this.#diverged.delete(id);
+    return [...this.#diverged.values()];
+  }
+
+  /**
+   * This leader, and the members that can vote for no other. That includes its learners, which
+   * may be voters in the other history, and those that are excluded.
+   */
+  backers({ id: selfId, peers }: RaftStatus): readonly NodeId[] {
+    const following = peers.filter(
+      ({ id, recentlyActive, isLearner }) =>
+        recentlyActive && (!isLearner || this.#reporting.has(id)),
+    );
+    const excluded = this.diverged().filter(({ report }) => report.isExcluded);
+    const ids = new Set([selfId, ...[...following, ...excluded].map(({ id }) => id)]);
+    return withoutSpeakers(this.#deps.view().state.members)
+      .map(({ id }) => id)
+      .filter((id) => ids.has(id));
   }
 
   /** A speaker learns terms only from leaders, and no voter adopts its term. */
@@ -73,28 +99,28 @@ export class PeerHistories {
 
   async #confirm(): Promise<void> {
     if (this.#isConfirming || this.#unconfirmed.size === 0) return;
-    const { clock, confirmRead } = this.#deps;
+    const { clock, confirmBackers } = this.#deps;
     const reports = this.#unconfirmed;
     this.#unconfirmed = new Map();
     this.#isConfirming = true;
-    const isConfirmed = await confirmRead().then(
-      () => true,
-      () => false,
-    );
-    if (isConfirmed) for (const [id, report] of reports) this.#notify(id, report);
+    const backers = await confirmBackers().catch(() => null);
+    if (backers !== null) for (const [id, report] of reports) this.#notify(id, report, backers);
     clock.after(CONFIRM_PAUSE_MS, () => {
       this.#isConfirming = false;
       void this.#confirm();
     });
   }
 
-  #notify(to: NodeId, report: HistoryReport): void {
+  #notify(to: NodeId, report: HistoryReport, backers: readonly NodeId[]): void {
     const { clock, send } = this.#deps;
     const view = this.#deps.view();
     if (view.state.removedIds.includes(to)) return;
     const isMember = memberById(view.state, to) !== undefined;
     if (isMember && !this.#differs(to, report, view)) return;
-    if (isMember) this.#divergedAt.set(to, clock.now());
-    send({ type: 'divergence', from: view.selfId, to, term: view.term, report });
+    if (isMember) this.#diverged.set(to, { id: to, report, at: clock.now() });
+    // 0.10.0 obeys any notice, and only a speaker recovers from a wrong one.
+    const obeysBlindly = report.disputes === undefined && !isSpeaker(memberById(view.state, to));
+    if (obeysBlindly && backers.length === 1) return;
+    send({ type: 'divergence', from: view.selfId, to, term: view.term, report, backers });
   }
 }

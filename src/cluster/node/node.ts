@@ -23,6 +23,7 @@ import {
   type Snapshot,
 } from '../../raft/types.ts';
 import { isShortGrant } from '../grants/length.ts';
+import type { OtherHistories } from '../history/alarms.ts';
 import { withChecksums } from '../history/checksums.ts';
 import { HistoryCheck } from '../history/history-check.ts';
 import { HandOver } from '../membership/hand-over.ts';
@@ -116,7 +117,8 @@ export class ClusterNode {
     this.#history = new HistoryCheck(options, {
       ...ports,
       view: () => this.view(),
-      confirmRead: () => this.confirmRead(),
+      confirmBackers: () => this.confirmBackers(),
+      stepDown: () => this.#raw.stepDown(clock.now()),
       send: (message) => ports.transport.send(message),
       replaceLog: (snapshot) => this.#replaceLog(snapshot),
       resetProgress: (id) => this.#raw.reportLostEntries(id),
@@ -210,6 +212,12 @@ export class ClusterNode {
     return confirmed;
   }
 
+  /** As {@link confirmRead}. Resolves with the members that stand behind this leader. */
+  async confirmBackers(): Promise<readonly NodeId[]> {
+    await this.confirmRead();
+    return this.#history.peers.backers(this.raftStatus());
+  }
+
   /**
    * Transfers leadership and the VIP (rule R8), and resolves with the new leader.
    *
@@ -292,8 +300,10 @@ export class ClusterNode {
   }
 
   /** A leader with a quorum has no record of this member. Only a speaker acts on that. */
-  reportUnknown(from: NodeId): void {
-    if (!this.#history.own.isSpeaker || !this.reportRemoval(from)) return;
+  reportUnknown(from: NodeId, backers: readonly NodeId[]): void {
+    const { isSpeaker, disputes } = this.#history.own;
+    const claim = { from, backers, isReversible: false };
+    if (!isSpeaker || !disputes.accepts(claim, this.view()) || !this.reportRemoval(from)) return;
     const leader = memberById(this.#activeState(), from)?.name;
     this.#ports.log.error('node.diverged', { leader, index: this.#machine.appliedIndex });
     this.#run(() => this.#history.own.end('forgotten'));
@@ -321,9 +331,9 @@ export class ClusterNode {
     });
   }
 
-  /** The other members that have recently reported a history other than this node's. */
-  divergedIds(): readonly NodeId[] {
-    return this.#history.peers.divergedIds();
+  otherHistories(): OtherHistories {
+    const { own, peers } = this.#history;
+    return { diverged: peers.diverged(), disputedIds: own.disputes.leaderIds() };
   }
 
   hasAppliedCommitted(): boolean {

@@ -7,8 +7,10 @@ import { connect } from 'node:net';
 import type { TLSSocket } from 'node:tls';
 import { defined } from '../../base/assert.ts';
 import type { Clock, Millis } from '../../base/clock.ts';
+import { MAX_BACKERS } from '../../raft/message.ts';
+import type { NodeId } from '../../raft/types.ts';
 import { parseHostPort } from '../address.ts';
-import { MAX_CONTROL_BYTES } from '../limits.ts';
+import { MAX_CONTROL_BYTES, MAX_ID_CHARS } from '../limits.ts';
 import {
   beginTls,
   chainOf,
@@ -36,22 +38,41 @@ export type MembershipNotice = keyof typeof notices;
 
 export class NotMemberError extends Error {
   readonly notice: MembershipNotice;
+  /** As in a `DivergenceNotice`. */
+  readonly backers: readonly NodeId[];
 
-  constructor(notice: MembershipNotice) {
+  constructor(notice: MembershipNotice, backers: readonly NodeId[] = []) {
     super(notices[notice]);
     this.notice = notice;
+    this.backers = backers;
   }
 }
 
-/** Sends the notice and closes. Reads the greeting first, or the close would be a reset. */
-export function refuseWith(notice: MembershipNotice, socket: TLSSocket, clock: Clock): void {
+/**
+ * Sends the notice and closes. Reads the greeting first, or the close would be a reset. The backers
+ * follow in a TLS record of their own, because 0.10.0 compares the whole first one.
+ */
+export function refuseWith(
+  notice: MembershipNotice,
+  socket: TLSSocket,
+  clock: Clock,
+  backers: readonly NodeId[] = [],
+): void {
   const timer = clock.after(GREETING_TIMEOUT_MS, () => socket.destroy());
   socket.once('close', () => timer.cancel());
-  socket.once('data', () => socket.end(frameOf(Buffer.from(notice)), () => socket.destroy()));
+  const rest = Buffer.concat(backers.map((id) => frameOf(Buffer.from(id))));
+  const end = (): void => void socket.end(rest, () => socket.destroy());
+  socket.once('data', () => socket.write(frameOf(Buffer.from(notice)), end));
 }
 
 function noticeIn(reply: Buffer): MembershipNotice | undefined {
   return (['removed', 'unknown'] as const).find((it) => reply.equals(frameOf(Buffer.from(it))));
+}
+
+function backersIn(record: Buffer): NodeId[] {
+  const ids: NodeId[] = [];
+  new FrameReader(MAX_ID_CHARS, (id) => ids.push(id.toString())).push(record);
+  return ids.slice(0, MAX_BACKERS);
 }
 
 export interface PlainDialOptions extends Omit<DialOptions, 'kind' | 'onOpen'> {
@@ -67,16 +88,17 @@ export function dialPlain(options: PlainDialOptions, onOlder: () => void): Diale
   const socket = connect({ ...at, ...KEEP_ALIVE_OPTIONS });
   let secure: TLSSocket | null = null;
   let over = false;
+  let notice: MembershipNotice | undefined;
   const abandon = (): void => {
     over = true;
     deadlineTimer?.cancel();
     secure?.destroy();
     socket.destroy();
   };
-  const end = (error: Error | null): void => {
+  const end = (error: Error | null, backers?: readonly NodeId[]): void => {
     if (over) return;
     abandon();
-    onEnd(error);
+    onEnd(notice === undefined ? error : new NotMemberError(notice, backers));
   };
   const deadlineTimer = options.preflight
     ? clock.after(PREFLIGHT_TIMEOUT_MS, () => end(new Error('no answer')))
@@ -88,11 +110,11 @@ export function dialPlain(options: PlainDialOptions, onOlder: () => void): Diale
       end(refusal);
     } else if (stream.alpnProtocol === plainProtocol) {
       stream.write(frameOf(Buffer.from(advertise)));
-      // The server sends nothing else on this connection.
+      // After an acceptance, the server sends nothing else on this connection.
       stream.once('data', (reply: Buffer) => {
-        const notice = noticeIn(reply);
+        notice = noticeIn(reply);
         if (notice === undefined) onOpen();
-        else end(new NotMemberError(notice));
+        else stream.once('data', (record: Buffer) => end(null, backersIn(record)));
       });
     } else {
       abandon();

@@ -54,7 +54,11 @@ export interface RaftTransportOptions {
   /** A stream to this peer broke, or an attempt to open one failed. */
   readonly onLinkFailure?: (id: NodeId) => void;
   /** This peer has refused a connection because this node is not one of its members. */
-  readonly onRemovalNotice?: (from: NodeId, notice: MembershipNotice) => void;
+  readonly onRemovalNotice?: (
+    from: NodeId,
+    notice: MembershipNotice,
+    backers: readonly NodeId[],
+  ) => void;
   readonly onSnapshotResult: (id: NodeId, ok: boolean) => void;
   readonly onTimeAlarm: (id: NodeId, time: TimeValidity) => void;
 }
@@ -191,7 +195,8 @@ export class RaftTransport implements Transport {
       onFailure: (error) => {
         failures.note('failed', { ...at, why: failureText(error.message) });
         this.#options.onLinkFailure?.(peer.id);
-        if (error instanceof NotMemberError) this.#options.onRemovalNotice?.(peer.id, error.notice);
+        if (error instanceof NotMemberError)
+          this.#options.onRemovalNotice?.(peer.id, error.notice, error.backers);
       },
       onConnected: () => log.info('rpc.peer-connected', at),
       onTimeAlarm: this.#options.onTimeAlarm,

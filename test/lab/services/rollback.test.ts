@@ -128,7 +128,7 @@ describe('three voters', () => {
     for (const start of ['first', 'second']) {
       await n3.stopAgent();
       await n3.startAgent();
-      const remedy = /log of n3 has entries.*snapshot save.*get spec --local.*--replace n3/;
+      const remedy = /log of n3 differs.*snapshot save.*get spec --local.*--replace n3/;
       const statuses = [
         ...(await untilFinding([n3], 'unknown', 'log-rolled-back', remedy)),
         ...(await untilFinding([n1, n2], 'degraded', 'log-rolled-back', remedy)),

@@ -5,7 +5,7 @@ import { test } from 'node:test';
 import fc from 'fast-check';
 import { RaftMessage } from '../../../proto/gen/raft.ts';
 import { defined } from '../../../src/base/assert.ts';
-import { type InstallSnapshot, MAX_CHECKSUMS } from '../../../src/raft/message.ts';
+import { type InstallSnapshot, MAX_BACKERS, MAX_CHECKSUMS } from '../../../src/raft/message.ts';
 import type { Entry, SnapshotMeta } from '../../../src/raft/types.ts';
 import { MAX_SNAPSHOT_BYTES, SNAPSHOT_CHUNK_BYTES } from '../../../src/rpc/limits.ts';
 import {
@@ -118,6 +118,16 @@ test('history reports and checksums round-trip, up to their limit', () => {
     assert.deepEqual(decodeMessage(encodeMessage(message), route), message);
   for (const message of messagesWith(MAX_CHECKSUMS + 1))
     assert.deepEqual(decodeMessage(encodeMessage(message), route), { invalid: 'too-long' });
+});
+
+test("a notice's backers and a dispute round-trip, up to their limit", () => {
+  const position = { index: 40, term: 3, checksums: [] };
+  const report = { position, term: 4, isIncomplete: false, isExcluded: false, disputes: false };
+  const backers = Array.from({ length: MAX_BACKERS }, (_, at) => `n${at}`);
+  const notice: WireableMessage = { ...route, term: 4, type: 'divergence', report, backers };
+  assert.deepEqual(decodeMessage(encodeMessage(notice), route), notice);
+  const longer = encodeMessage({ ...notice, backers: [...backers, 'more'] });
+  assert.deepEqual(decodeMessage(longer, route), { invalid: 'too-long' });
 });
 
 test('every message round-trips', () => {

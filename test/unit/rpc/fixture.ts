@@ -72,7 +72,7 @@ export interface NodeInit {
   readonly peerOf?: NonNullable<RpcOptions['local']>['peerOf'];
   readonly gate?: RpcOptions['gate'];
   readonly onStandby?: RpcOptions['onStandby'];
-  readonly confirmRead?: RpcOptions['confirmRead'];
+  readonly confirmBackers?: RpcOptions['confirmBackers'];
   readonly onRemovalNotice?: RpcOptions['onRemovalNotice'];
   /** Gets each message at once. */
   readonly deliver?: (message: Message) => void;
@@ -130,7 +130,7 @@ export class TestCluster {
       onSnapshotResult: (id, ok) => snapshots.push([id, ok]),
       onTimeAlarm: (id, time) => alarms.push(`${id} ${time}`),
       ...(init.onStandby && { onStandby: init.onStandby }),
-      ...(init.confirmRead && { confirmRead: init.confirmRead }),
+      ...(init.confirmBackers && { confirmBackers: init.confirmBackers }),
       ...(init.onRemovalNotice && { onRemovalNotice: init.onRemovalNotice }),
       ...(init.gate === undefined ? {} : { gate: init.gate }),
     });

@@ -10,15 +10,16 @@ test('only a leader that a quorum has confirmed says that a member is unknown', 
   const voter = await cluster.start({
     id: 'voter',
     membershipOf: () => ({ kind: 'unknown', needsEndorsement: true }),
-    confirmRead: async () => {
+    confirmBackers: async () => {
       if (++attempts < 2) throw notLeader(null);
+      return ['voter', 'follower'];
     },
   });
-  const noticed = Promise.withResolvers<readonly [string, string, boolean]>();
+  const noticed = Promise.withResolvers<readonly unknown[]>();
   const speaker = await cluster.start({
     id: 'speaker',
-    onRemovalNotice: (from, notice) => noticed.resolve([from, notice, attempts >= 2]),
+    onRemovalNotice: (...notice) => noticed.resolve([...notice, attempts >= 2]),
   });
   speaker.rpc.transport.setPeers([voter.peer]);
-  assert.deepEqual(await noticed.promise, ['voter', 'unknown', true]);
+  assert.deepEqual(await noticed.promise, ['voter', 'unknown', ['voter', 'follower'], true]);
 });
