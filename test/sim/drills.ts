@@ -5,6 +5,7 @@
 import { unreachable } from '../../src/base/assert.ts';
 import type { Millis } from '../../src/base/clock.ts';
 import { type Prng, pick } from '../../src/base/prng.ts';
+import { isLeaving } from '../../src/cluster/state/kubernetes.ts';
 import type { Timing } from '../../src/raft/types.ts';
 import { newestLeader, type SimHost } from './host.ts';
 import type { SimNet } from './net.ts';
@@ -139,13 +140,17 @@ async function fillAll({ world, hosts, vip }: DrillDeps, leader: SimHost): Promi
   const until = world.now + ALL_FULL_MS;
   for (const host of hosts) host.disk.fill(until);
   const others = hosts.filter((host) => !host.isVoter());
+  const isCordoned = isLeaving(leader.state()?.kubernetes, leader.id);
   const hasGivenUp = (): boolean =>
     leader.lease?.role !== 'leader' || leader.lease.term !== term || !leader.answers(vip);
   await world.run(until + 1_000, () => undefined, hasGivenUp);
   if (!hasGivenUp()) return null;
   // Once the disks have space, a repair can promote a preferred host, which then takes over.
-  const promoted = others.filter((host) => world.now > until && host.isVoter());
-  const isHandedOver = (): boolean => promoted.some((host) => host.answers(vip));
+  // And a leaving leader hands over while only some of the voters have reported that space.
+  const successors = (isCordoned ? hosts : others).filter(
+    (host) => world.now > until && host !== leader && host.isVoter(),
+  );
+  const isHandedOver = (): boolean => successors.some((host) => host.answers(vip));
   await world.run(world.now + STOP_BOUND_MS, () => undefined, isHandedOver);
   if (!isHandedOver()) {
     world.fail('kept-on-full-disks', `${leader.id} gave up the VIP, and nobody could take it`);

@@ -9,7 +9,7 @@ import { describeError } from '../../base/errors.ts';
 import type { Logger } from '../../base/log.ts';
 import type { PeerStatus, RaftStatus } from '../../raft/rawnode.ts';
 import type { Eligibility, NodeId, Term } from '../../raft/types.ts';
-import { isDiskIneligible, othersCanElect } from '../node/disk-problem.ts';
+import { isDiskIneligible, isElectionBlocked, othersCanElect } from '../node/disk-problem.ts';
 import type { Verdict } from '../operations.ts';
 import { transferRefused } from '../refusals.ts';
 import { outranks } from '../route-rank.ts';
@@ -58,6 +58,8 @@ export class LeaderTasks {
   check(status: RaftStatus, state: ClusterState, eligibility: Eligibility, now: Millis): void {
     if (this.#busy || status.role !== 'leader' || status.transferTarget !== null) return;
     if (this.#leading?.term !== status.term) this.#leading = { term: status.term, since: now };
+    // A handover would leave no leader, and no change could be committed.
+    if (isElectionBlocked(status, false)) return;
     const { routeRank } = eligibility;
     const isBetter = (peer: PeerStatus): boolean =>
       ableToLead(peer, status, state) &&
