@@ -59,7 +59,7 @@ function hasReloaded({ world }: Script): boolean {
 }
 
 test('a restored sole voter that boots first stays out', async () => {
-  for (const unbackedIds of [[], ['n1']]) {
+  for (const unbackedIds of [[], ['n1'], ['n2', 'n3']]) {
     const script = await grownToThree({ unbackedIds });
     await restoreFirst(script, ['n1'], ['n2', 'n3']);
     await assertOut(script, 'n1');

@@ -3,9 +3,9 @@
  * can be a quorum of their own, so a member weighs a notice against the voters that it knows. Pure.
  */
 import type { Millis } from '../../base/clock.ts';
-import type { NodeId } from '../../raft/types.ts';
+import type { NodeId, Role } from '../../raft/types.ts';
 import { votes } from '../state/roles.ts';
-import type { ClusterView } from '../view.ts';
+import type { ClusterState } from '../state/state.ts';
 
 /** Longer than the pause between two reports, each of which brings another notice. */
 const DISPUTE_MS: Millis = 3_000;
@@ -20,6 +20,15 @@ export interface Claim {
   readonly isReversible: boolean;
 }
 
+/** A part of the member's `ClusterView`. */
+interface Receiver {
+  readonly state: ClusterState;
+  readonly role: Role;
+  readonly leader: NodeId | null;
+  readonly quorum: boolean;
+  readonly atMs: Millis;
+}
+
 interface Dispute {
   /** Since when this member has had no other leader. */
   readonly since: Millis;
@@ -32,7 +41,7 @@ export class Disputes {
   readonly #byLeader = new Map<NodeId, Dispute>();
 
   /** Whether the member must obey. If not, it disputes the sender's leadership for a while. */
-  accepts({ from, backers, isReversible }: Claim, view: ClusterView): boolean {
+  accepts({ from, backers, isReversible }: Claim, view: Receiver): boolean {
     const { state, role, quorum, leader, atMs: now } = view;
     const voters = state.members.filter(votes);
     const others = voters.filter(({ id }) => !backers.includes(id));

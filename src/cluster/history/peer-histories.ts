@@ -38,6 +38,8 @@ export class PeerHistories {
   readonly #diverged = new Map<NodeId, DivergedPeer & { readonly at: Millis }>();
   /** The members whose version compares histories. */
   readonly #reporting = new Set<NodeId>();
+  /** Diverged members that get no notice, because they could not weigh it. */
+  readonly #spared = new Set<NodeId>();
   #unconfirmed = new Map<NodeId, HistoryReport>();
   #isConfirming = false;
 
@@ -52,6 +54,7 @@ export class PeerHistories {
     const isMember = memberById(view.state, from) !== undefined;
     if (isMember) this.#reporting.add(from);
     const differs = report.isExcluded || this.#differs(from, report, view);
+    if (!differs || report.disputes !== undefined) this.#spared.delete(from);
     // Two committed logs can differ only after a rollback, whichever member leads.
     const { position } = report;
     const contradicts =
@@ -66,6 +69,11 @@ export class PeerHistories {
       void this.#confirm();
     }
     return !differs;
+  }
+
+  /** Heartbeats would keep such a member from electing another leader. It reports unasked. */
+  withholds({ type, to }: Message): boolean {
+    return type === 'heartbeat' && this.#spared.has(to);
   }
 
   /** The members that have recently reported another history. */
@@ -120,7 +128,11 @@ export class PeerHistories {
     if (isMember) this.#diverged.set(to, { id: to, report, at: clock.now() });
     // 0.10.0 obeys any notice, and only a speaker recovers from a wrong one.
     const obeysBlindly = report.disputes === undefined && !isSpeaker(memberById(view.state, to));
-    if (obeysBlindly && backers.length === 1) return;
+    if (obeysBlindly && backers.length === 1) {
+      this.#spared.add(to);
+      return;
+    }
+    this.#spared.delete(to);
     send({ type: 'divergence', from: view.selfId, to, term: view.term, report, backers });
   }
 }

@@ -102,7 +102,10 @@ export class ClusterNode {
 
   constructor(options: NodeOptions, ports: NodePorts) {
     const transport: NodePorts['transport'] = {
-      send: (message) => ports.transport.send(this.#history.own.annotate(message)),
+      send: (message) => {
+        const { own, peers } = this.#history;
+        if (!peers.withholds(message)) ports.transport.send(own.annotate(message));
+      },
       setPeers: (peers) => ports.transport.setPeers(peers),
     };
     this.#ports = { ...ports, transport };
