@@ -3,9 +3,9 @@ import { anywhere, type Definitions, readLog } from './definition.ts';
 
 export const vipCodes = {
   'vip-not-held': {
-    severity: 'degraded',
+    severity: 'down',
     scope: 'cluster',
-    meaning: 'The leader does not hold a control-plane VIP.',
+    meaning: 'The leader does not hold a control-plane VIP. Only `degraded` in ECMP mode.',
     remedy: anywhere('if this lasts, run `holdfast doctor` on the leader'),
   },
   'vip-not-announceable': {

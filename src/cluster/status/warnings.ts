@@ -5,6 +5,7 @@ import { type Detection, type Finding, findingsOf } from '../findings/finding.ts
 import { judge, warningsOf } from '../findings/verdict.ts';
 import { withoutQuorum } from '../findings/without-quorum.ts';
 import { hasCode } from '../reasons.ts';
+import { findVip } from '../spec/vip-index.ts';
 import { memberById } from '../state/state.ts';
 import { backendAdvice, backendFaults, healthCheckFaults } from './backend-warnings.ts';
 import { bgpFaults, bgpStatus } from './bgp.ts';
@@ -157,6 +158,8 @@ function ownFaults(facts: StatusFacts): Detection[] {
     .filter((vip) => !vip.heldHere)
     .map(({ address, reason }) => ({
       code: 'vip-not-held',
+      // The other members announce an ECMP VIP without the leader.
+      ...(findVip(view.state.spec.vips, address)?.ecmp && { severity: 'degraded' }),
       subject: address,
       message: `${local.name} is the leader but does not hold ${address}: ${reason}`,
     }));

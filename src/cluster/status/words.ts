@@ -95,7 +95,7 @@ export function failuresPhrase(document: StatusDocument): string {
   if (cluster.quorum === false) {
     return warnings.length > 0 && document.verdict !== 'degraded' ? '' : 'the quorum is lost';
   }
-  if (cluster.failuresLeft === null) return '';
+  if (cluster.failuresLeft === null || document.verdict === 'down') return '';
   if (cluster.failuresLeft === 0) {
     return outlivesQuorum(vips, members, services) ? '' : 'it survives no further failure';
   }

@@ -87,7 +87,7 @@ scenario('a follower says that a leader without the VIP does not serve it', asyn
   assert.notEqual((await lab.client.fetch(`line://${lab.vip}:6443/whoami`)).error, null);
   for (const host of others) {
     await statusWhen(host, 'no holder', ({ vips }) => vips[0]?.holder === null);
-    assert.match((await host.cli(['status'])).stdout, /^DEGRADED: /);
+    assert.match((await host.cli(['status'])).stdout, /^DOWN: /);
   }
   for (const { name } of all) await holder.must(['member', 'undrain', name]);
 });

@@ -34,7 +34,7 @@ test('a follower does not call a VIP served that the leader does not hold', () =
   const leader = statusOf('n1', { holder: null, reason: 'this node is drained' });
   const status = withPeerVips(statusOf('n2'), [leader], wallNowMs);
 
-  assert.match(headline(status, wallNowMs), /^DEGRADED: 10\.0\.0\.100 is NOT served/);
+  assert.match(headline(status, wallNowMs), /^DOWN: 10\.0\.0\.100 is NOT served$/);
   assert.match(status.warnings[0] ?? '', /^n1 is the leader but does not hold .*drained;/);
   const deposed = { ...leader, cluster: { ...leader.cluster, term: 0 } };
   assert.deepEqual(withPeerVips(statusOf('n2'), [deposed], wallNowMs), statusOf('n2'));

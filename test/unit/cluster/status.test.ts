@@ -289,7 +289,7 @@ const judgements: readonly {
       ...facts,
       local: { ...local, vips: local.vips.map((vip) => ({ ...vip, heldHere: false })) },
     },
-    verdict: 'degraded',
+    verdict: 'down',
     want: /^one is the leader but does not hold 10.0.0.100: leader in term 3;/,
   },
   {
