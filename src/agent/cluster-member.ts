@@ -10,6 +10,7 @@ import { type GrantHolder, Grants } from '../cluster/grants/grants.ts';
 import { isCutOff } from '../cluster/node/cut-off.ts';
 import { ClusterNode } from '../cluster/node/node.ts';
 import type { NodeOptions, NodePorts } from '../cluster/node/parts.ts';
+import { Returns } from '../cluster/returns.ts';
 import { AGENT_MARGIN_MS } from '../cluster/timing/timing.ts';
 import type { PoolRank } from '../raft/message.ts';
 import type { LeaseView } from '../raft/types.ts';
@@ -24,8 +25,8 @@ export const CLAIM_MS: Millis = 60;
 
 export interface ClusterMemberDeps
   extends Omit<NodePorts, 'sink'>,
-    Omit<LocalVipsDeps, 'view' | 'onChange' | 'placeLater' | 'extender'>,
     Pick<ServiceVipsDeps, 'responders' | 'ipOf' | 'openClaimSource' | 'avoidedIds' | 'refuses'>,
+    Omit<LocalVipsDeps, 'view' | 'promiseMs' | 'onChange' | 'placeLater' | 'extender'>,
     Pick<ProxyWatchDeps, 'httpGet'>,
     Pick<DutiesDeps, 'balance'> {
   readonly options: NodeOptions;
@@ -59,8 +60,16 @@ export class ClusterMember {
   constructor(deps: ClusterMemberDeps) {
     const { clock, balance, onLease, onHostChange, guarded = (act) => act() } = deps;
     this.#deps = deps;
+    const promiseMs = (): Millis => this.node.timing().timing.promiseMs;
+    const returns = new Returns({
+      view: () => this.node.view(),
+      promiseMs,
+      onFormerLeader: () => this.vips.announceAgain(),
+      onNotice: (notice) => (deps.grantHolder ?? this.serviceVips).notice?.(notice),
+    });
     this.vips = new LocalVips({
       ...deps,
+      promiseMs,
       view: () => this.node.view(),
       extender: {
         leaseUntil: (term) => this.node.mandates.leaseUntil(term),
@@ -86,6 +95,7 @@ export class ClusterMember {
     const update = (lease: LeaseView): void => {
       onLease?.(lease);
       this.#duties.update(lease);
+      this.vips.confirmed(lease.provenAt);
       this.grants.update();
     };
     this.node = new ClusterNode(deps.options, {
@@ -95,7 +105,10 @@ export class ClusterMember {
         send: (message) => this.grants.send(message),
         setPeers: (peers) => deps.transport.setPeers(peers),
       },
-      onMessage: (message) => this.grants.received(message),
+      onMessage: (message) => {
+        this.grants.received(message);
+        returns.heard(message.from);
+      },
     });
     this.proxyWatch = new ProxyWatch({
       ...deps,
@@ -117,7 +130,7 @@ export class ClusterMember {
       poolRanks: () => [...(deps.routing?.ranks().pools ?? []), ...(deps.gatewayRanks?.() ?? [])],
       isWithdrawing: () => this.vips.isWithdrawing(),
       onGrant: (deadline) => this.vips.extendGrant(deadline),
-      send: (message) => deps.transport.send(message),
+      send: (message) => deps.transport.send(returns.withNotice(message)),
     });
     const notify = (): void => {
       this.#queuedNotify = null;

@@ -1,6 +1,9 @@
 /**
- * Handles another host's claim of a VIP (R12). A claim by a member contradicts the lease, so this
- * host releases at once and holds nothing for a while. For a non-member, the VIP's policy applies.
+ * Handles another host's claim of a VIP (R12). A member's claim means that one of the two has an
+ * outdated lease, so this host acts only once a quorum has confirmed its own. It then announces
+ * again. Claims that outlast a lease make it release and hold nothing for a while.
+ *
+ * For a non-member, the VIP's policy applies.
  * `defend` announces again, rate-limited, because one forged frame must not take the VIP down. With
  * `yield`, no member holds the VIP for a while, since all of them receive the claim.
  *
@@ -29,8 +32,9 @@ export interface ConflictDeps {
   readonly memberOf: (mac: string) => string | null;
   readonly policyOf: (address: string) => ConflictPolicy;
   readonly holds: (address: string) => boolean;
-  /** For the log. */
   readonly term: () => number;
+  /** How long a former holder that resumes can go on claiming. */
+  readonly staleLeaseMs: () => Millis;
   /** Whether a probe is running, whose replies must not count as claims. */
   readonly isProbing: () => boolean;
   /** Announces the VIP again. */
@@ -51,10 +55,28 @@ interface Conflict {
   loggedAt: Millis;
 }
 
+/** A member's claims of one VIP in one term, with pauses of less than {@link FORGET_AFTER_MS}. */
+interface Dispute {
+  readonly term: number;
+  readonly firstAt: Millis;
+  lastAt: Millis;
+  isLogged: boolean;
+}
+
+interface MemberClaim extends Claim {
+  readonly member: string;
+  readonly at: Millis;
+  readonly dispute: Dispute;
+}
+
 export class Conflicts {
   readonly #deps: ConflictDeps;
   /** The latest claimant of each VIP. */
   readonly #conflicts = new Map<string, Conflict>();
+  /** By VIP and member. */
+  readonly #disputes = new Map<string, Dispute>();
+  /** Of each dispute, the oldest claim that no acknowledged round has followed. */
+  readonly #unanswered = new Map<string, MemberClaim>();
   /** When the yielding of each VIP ends. */
   readonly #yielded = new Map<string, Millis>();
   #holdOff: { readonly reason: string; readonly until: Millis } | null = null;
@@ -66,7 +88,7 @@ export class Conflicts {
     this.#deps = deps;
   }
 
-  /** The number of other hosts' claims of VIPs that were held here. */
+  /** The number of other hosts' claims of VIPs that were held here, except a resumed member's. */
   get total(): number {
     return this.#total;
   }
@@ -76,12 +98,22 @@ export class Conflicts {
     if (this.#stopped || this.#deps.isOwn(mac)) return;
     const member = this.#deps.memberOf(mac);
     if (member === null) this.#claimedByNonMember(address, mac);
-    else if (this.#deps.holds(address) && !this.#deps.isProbing()) {
-      this.#record(address, mac, member);
-      const reason = `${member} (${mac}) claims ${address} as well`;
-      this.#holdOff = { reason, until: this.#deps.clock.now() + HOLD_OFF_MS };
-      this.#schedule();
-      this.#deps.onChange();
+    else if (this.#deps.holds(address) && !this.#deps.isProbing())
+      this.#claimedByMember(address, mac, member);
+  }
+
+  /** Whether a claim waits for {@link confirmed}. */
+  get awaitsQuorum(): boolean {
+    return this.#unanswered.size > 0;
+  }
+
+  /** A quorum has acknowledged the round that this host sent at `sentAt`. */
+  confirmed(sentAt: Millis): void {
+    const { holds, term } = this.#deps;
+    for (const [key, claim] of this.#unanswered) {
+      if (claim.at >= sentAt) continue;
+      this.#unanswered.delete(key);
+      if (claim.dispute.term === term() && holds(claim.address)) this.#answer(claim);
     }
   }
 
@@ -119,7 +151,37 @@ export class Conflicts {
 
   stop(): void {
     this.#stopped = true;
+    this.#unanswered.clear();
     this.#timer?.cancel();
+  }
+
+  #claimedByMember(address: string, mac: string, member: string): void {
+    const [at, term, key] = [this.#deps.clock.now(), this.#deps.term(), `${address} ${member}`];
+    let dispute = this.#disputes.get(key);
+    if (dispute?.term !== term || at - dispute.lastAt > FORGET_AFTER_MS) {
+      dispute = { term, firstAt: at, lastAt: at, isLogged: false };
+      this.#disputes.set(key, dispute);
+    }
+    dispute.lastAt = at;
+    if (this.#unanswered.get(key)?.dispute !== dispute)
+      this.#unanswered.set(key, { address, mac, member, at, dispute });
+  }
+
+  #answer({ address, mac, member, dispute }: MemberClaim): void {
+    const { clock, log, staleLeaseMs, defend, onChange } = this.#deps;
+    if (dispute.lastAt - dispute.firstAt > staleLeaseMs()) {
+      this.#record(address, mac, member);
+      const reason = `${member} (${mac}) claims ${address} as well`;
+      this.#holdOff = { reason, until: clock.now() + HOLD_OFF_MS };
+      this.#schedule();
+      onChange();
+      return;
+    }
+    defend(address);
+    if (dispute.isLogged) return;
+    dispute.isLogged = true;
+    const reason = 'a quorum has confirmed this holder since: defended';
+    log.warn('vip.conflict', { address, mac, member, holder: true, term: dispute.term, reason });
   }
 
   #claimedByNonMember(address: string, mac: string): void {

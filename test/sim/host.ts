@@ -17,7 +17,7 @@ import { DiskFailure, type DiskObserver, SimDisk } from './disk.ts';
 import { HostClocks } from './host-clocks.ts';
 import { KernelFailure, macOf, SimKernel } from './kernel.ts';
 import { FENCE_SHARE, type KernelObserver, SimKernelPorts } from './kernel-ports.ts';
-import type { Lan } from './lan.ts';
+import type { Lan, StaleFrame } from './lan.ts';
 import { LogImage } from './log-image.ts';
 import { MachinePause } from './machine-pause.ts';
 import { isStandbyMessage, type Message, type SimNet } from './net.ts';
@@ -167,6 +167,11 @@ export class SimHost implements Witnessed, VipHost, DiskObserver, KernelObserver
     return config.voters.includes(this.id) || config.votersOutgoing.includes(this.id);
   }
 
+  /** Whether the neighbors send the VIP's traffic here. */
+  get attractsClients(): boolean {
+    return this.#deps.lan.neighbourCache === this.id;
+  }
+
   answers(address: string): boolean {
     return this.kernel.answers(address, this.#world.now);
   }
@@ -280,7 +285,7 @@ export class SimHost implements Witnessed, VipHost, DiskObserver, KernelObserver
    * Freezes the whole machine, including its clocks and kernel timers; false if that is not
    * possible now. On resuming it trusts its lease, and may reply for the rest of it: at most L.
    */
-  pauseMachine(ms: Millis): boolean {
+  pauseMachine(ms: Millis, frame: StaleFrame = ms % 2 < 1 ? 'announcement' : 'reply'): boolean {
     const process = this.#process;
     if (process === null || process.isAhead || this.#brain === null) return false;
     const { now } = this.#world;
@@ -288,6 +293,7 @@ export class SimHost implements Witnessed, VipHost, DiskObserver, KernelObserver
     this.#world.note(this.id, `its whole machine stands still for ${ms.toFixed(0)} ms`);
     this.#clocks.raw.standStill(now, until);
     this.kernel.freeze(now, until);
+    this.#world.at(until, () => this.#deps.lan.resumed(this.id, this.kernel, frame));
     process.sleepUntil(until);
     this.#standby?.thread.sleepUntil(until);
     this.#checkers?.vip.look(null, null);
@@ -449,8 +455,8 @@ export class SimHost implements Witnessed, VipHost, DiskObserver, KernelObserver
     this.#checkers?.vip.look(this.id, belief);
   }
 
-  announced(frame: Uint8Array): void {
-    this.#deps.lan.announced(this.id, this.kernel, frame);
+  announced(): void {
+    this.#deps.lan.announced(this.id, this.kernel);
   }
 
   hears(claim: Claim): void {

@@ -16,6 +16,8 @@ interface Neighbour {
   hears(claim: Claim): void;
 }
 
+export type StaleFrame = 'announcement' | 'reply';
+
 /** From one host of the segment to the next. */
 const FRAME_MS = 0.1;
 
@@ -56,8 +58,15 @@ export class Lan {
     return this.#announcements;
   }
 
-  /** A frame of a host's process that names the VIP as its sender. */
-  announced(host: NodeId, kernel: SimKernel, _frame: Uint8Array): void {
+  /** A resumed kernel answers a request that has queued, or announces at the hypervisor's wish. */
+  resumed(host: NodeId, kernel: SimKernel, frame: StaleFrame): void {
+    if (!kernel.answers(this.#address, this.#world.now)) return;
+    if (frame === 'announcement') this.announced(host, kernel);
+    else this.#neighbourCache = host;
+  }
+
+  /** A frame to all hosts that names the VIP as its sender. */
+  announced(host: NodeId, kernel: SimKernel): void {
     const mono = kernel.mono(this.#world.now);
     if (!kernel.linkUp || !kernel.state.passes(this.#address, mono)) return;
     this.#announcements++;

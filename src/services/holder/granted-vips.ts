@@ -9,18 +9,20 @@ import type { Logger } from '../../base/log.ts';
 import { queueLater } from '../../base/slices.ts';
 import { MANY_SERVICE_VIPS } from '../../base/thresholds.ts';
 import type { FormerOwners } from '../../cluster/state/former-owners.ts';
-import type { Allocation } from '../../cluster/state/services.ts';
+import { type Allocation, DEFAULT_GRANT_MS } from '../../cluster/state/services.ts';
 import { soleHolders } from '../../cluster/state/sole-vips.ts';
 import type { ClusterState } from '../../cluster/state/state.ts';
 import { AGENT_MARGIN_MS } from '../../cluster/timing/timing.ts';
 import type { NodeId } from '../../raft/types.ts';
 import { BATCH_SIZE, NeighborAnnouncer } from '../../vip/announcing.ts';
 import { VipController } from '../../vip/controller.ts';
+import { ExtraAnnouncements } from '../../vip/extra-announcements.ts';
 import { BUDGET_RETRY_MS } from '../../vip/paced-link.ts';
 import type {
   AddressTable,
   AnnounceLink,
   AnnouncerFactory,
+  Claim,
   Link,
   VipPlacement,
 } from '../../vip/ports.ts';
@@ -46,7 +48,7 @@ const PROBE_MS: Millis = 5;
 const RECHECK_MS: Millis = 1_000;
 /** A conflict or failure blocks its VIP this long, which covers one lost probe. */
 const BLOCK_MS: Millis = 2_500;
-/** Claims are read this often where another member may hold a VIP without a grant. */
+/** Claims are read this often while a VIP is held. */
 const READ_CLAIMS_MS: Millis = 200;
 /** An adopted VIP that is not claimed within this time is given up. */
 const CLAIM_WITHIN_MS: Millis = 2_000;
@@ -89,6 +91,7 @@ export class GrantedVips {
   #places: PoolPlaces;
   #links: Link[];
   #deadline: Millis = 0;
+  #grantMs: Millis = DEFAULT_GRANT_MS;
   #recheckAt: Millis = 0;
   #readClaimsAt: Millis = 0;
   /** The pools whose VIPs another member may hold at the same time. */
@@ -97,6 +100,7 @@ export class GrantedVips {
   readonly #shared: SharedRounds;
   readonly #probes: ClaimProbes;
   readonly #otherClaims: OtherClaims;
+  readonly #extra: ExtraAnnouncements;
   readonly #tenures: Tenures;
   #isSole: (vip: Allocation) => boolean = () => false;
   #timer: Timer | null = null;
@@ -144,8 +148,10 @@ export class GrantedVips {
     });
     const shared = this.#shared;
     this.#probes = new ClaimProbes({ clock, link, shared, linkOf: (it) => this.#linkOf(it) });
+    this.#extra = new ExtraAnnouncements(clock, (address) => this.controller.defend(address));
     this.#otherClaims = new OtherClaims({
       ...deps,
+      responder: { claims: () => this.#takeClaims() },
       shared,
       entries: this.#entries,
       defend: (address) => this.controller.defend(address),
@@ -167,6 +173,7 @@ export class GrantedVips {
     const pools = state.spec.pools?.filter(({ onQuorumLoss }) => onQuorumLoss === 'keep');
     const keptPools = new Set(pools?.map(({ name }) => name));
     this.#keptPools = keptPools;
+    this.#grantMs = state.services?.grantMs ?? DEFAULT_GRANT_MS;
     this.#formerOwners = state.services?.formerOwners;
     const assigned = new Set(vips.map(({ address }) => address));
     const holderOf = soleHolders(state);
@@ -241,10 +248,7 @@ export class GrantedVips {
     const now = this.#deps.clock.now();
     this.#deadline = deadline;
     this.controller.renew(deadline);
-    if (
-      now >= this.#recheckAt ||
-      (this.#keptPools.size > 0 && this.controller.holding() && now >= this.#readClaimsAt)
-    ) {
+    if (now >= this.#recheckAt || (this.controller.holding() && now >= this.#readClaimsAt)) {
       this.#readClaimsAt = now + READ_CLAIMS_MS;
       this.#readClaims();
     }
@@ -254,6 +258,12 @@ export class GrantedVips {
       for (const entry of this.#entries.in('refused')) this.#queue.add(entry);
     }
     this.#schedule(0);
+  }
+
+  /** Rule R17: announces now, and when the grant of a resumed owner must have ended. */
+  announceAgain(addresses: readonly string[]): void {
+    const held = addresses.filter((it) => this.controller.holds(it));
+    this.#extra.add(held, [0, this.#grantMs]);
   }
 
   /** The host, the spec or the members have changed. */
@@ -320,6 +330,7 @@ export class GrantedVips {
   stop(leavesSole = false): readonly VipPlacement[] {
     this.#timer?.cancel();
     this.#shared.stop();
+    this.#extra.cancel();
     if (!leavesSole) this.#tenures.forgetSole();
     this.controller.stop({ fenceStays: true });
     for (const entry of this.#entries.all())
@@ -473,6 +484,21 @@ export class GrantedVips {
   #readClaims(): void {
     this.#otherClaims.read(this.#places);
     if (this.#isOutdated) this.#apply();
+  }
+
+  /** Rule R17: of two members that claim a VIP under a grant, only one outlasts that grant. */
+  #takeClaims(): readonly Claim[] {
+    const claims = this.#deps.responder.claims();
+    const disputed = claims.filter(({ address, mac }) => {
+      const entry = this.#entries.get(address);
+      if (entry?.tenure !== 'exclusive' || !isHeld(entry)) return false;
+      return !this.#places.ownMacs.has(mac) && this.#places.isMember(mac, entry.allocation.pool);
+    });
+    this.#extra.add(
+      disputed.map(({ address }) => address),
+      [this.#grantMs],
+    );
+    return claims;
   }
 
   #block(address: string, reason: string): void {

@@ -114,6 +114,7 @@ export class Keeper {
   notice({ kind, keep }: GrantNotice): void {
     const now = this.#deps.clock.now();
     if (kind === 'behind') this.#on({ kind, keep }, now);
+    if (kind === 'returned') this.#deps.target.withVips((vips) => vips.announceAgain(keep));
     if (kind !== 'stalled') return;
     const before = this.#on({ kind }, now);
     if (isLeaderStalled(before, now) || this.lacksGrant()) return;

@@ -4,9 +4,10 @@
  */
 
 import type { Alarm } from '../../base/alarm.ts';
-import type { Clock } from '../../base/clock.ts';
+import type { Clock, Millis } from '../../base/clock.ts';
 import type { Logger } from '../../base/log.ts';
 import { findVip } from '../../cluster/spec/vip-index.ts';
+import { timingOf } from '../../cluster/timing/timing.ts';
 import type { ClusterView } from '../../cluster/view.ts';
 import { ConflictProbe } from '../conflict-probe.ts';
 import { Conflicts } from '../conflicts.ts';
@@ -18,6 +19,7 @@ export interface ClaimantDeps {
   readonly link: AnnounceLink;
   readonly source: ClaimSource;
   readonly view: () => ClusterView;
+  readonly promiseMs: () => Millis;
   readonly holds: (address: string) => boolean;
   readonly defend: (address: string) => void;
   /** Called when this host's eligibility may have changed. */
@@ -54,6 +56,8 @@ export class Claimants {
       term,
       defend,
       onChange,
+      // `auto` may have shortened the timing during the pause.
+      staleLeaseMs: () => Math.max(deps.promiseMs(), timingOf('wan').promiseMs),
       isOwn: (mac) => this.#ownMacs.has(mac),
       memberOf: (mac) => this.#memberOf(mac),
       policyOf: (address) => findVip(deps.view().state.spec.vips, address)?.onConflict ?? 'defend',
@@ -77,6 +81,13 @@ export class Claimants {
   /** This host has claimed a VIP, so the previous holder's earlier frames are not conflicts. */
   claimed(): void {
     this.#deps.source.forget();
+  }
+
+  /** The round that was sent at `sentAt` has renewed the lease. */
+  confirmed(sentAt: Millis): void {
+    // A release changes this host's eligibility, which must not happen inside a step of Raft.
+    if (sentAt > 0 && this.#conflicts.awaitsQuorum)
+      this.#deps.clock.after(0, () => this.#conflicts.confirmed(sentAt));
   }
 
   /** Probes all VIPs, at the start of a campaign. */

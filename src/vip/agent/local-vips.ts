@@ -20,6 +20,7 @@ import type { AgentConfig } from '../../config/agent-config.ts';
 import type { HostFence } from '../../linux/fence/host-fence.ts';
 import type { VipRouting } from '../../routing/agent/routing.ts';
 import { VipController, type VipCounters } from '../controller.ts';
+import { ExtraAnnouncements } from '../extra-announcements.ts';
 import { reaches } from '../placement.ts';
 import type {
   AddressTable,
@@ -53,6 +54,8 @@ export interface LocalVipsDeps {
   readonly isBalancing?: () => boolean;
   readonly source: ClaimSource;
   readonly view: () => ClusterView;
+  /** Of the active timing. */
+  readonly promiseMs: () => Millis;
   /** Called when this host's eligibility may have changed. */
   readonly onChange: () => void;
   /** Requests another call of {@link LocalVips.place}, in a later turn. */
@@ -76,6 +79,7 @@ export class LocalVips implements VipHolder {
   /** By address, why this host cannot announce a routed VIP. */
   readonly #unannounced = new Map<string, string>();
   readonly #claimants: Claimants;
+  readonly #extra: ExtraAnnouncements;
   readonly #places: Places;
   readonly #admission = new Admission();
   readonly #unmanaged: UnmanagedVips;
@@ -119,6 +123,7 @@ export class LocalVips implements VipHolder {
       extender: deps.extender,
       announcer: routing?.announcer('lease') ?? announcer,
     });
+    this.#extra = new ExtraAnnouncements(clock, (address) => this.#vip.defend(address));
     this.#claimants = new Claimants({
       clock,
       log,
@@ -126,8 +131,9 @@ export class LocalVips implements VipHolder {
       source,
       view,
       onChange,
+      promiseMs: deps.promiseMs,
       holds: (address) => this.#vip.holds(address),
-      defend: (address) => this.#vip.defend(address),
+      defend: (address) => this.#extra.add([address], [0]),
       onRepliesRead: () => {
         if (this.#awaitsProbe) onChange();
       },
@@ -250,10 +256,22 @@ export class LocalVips implements VipHolder {
     this.#vip.renew(deadline);
   }
 
+  /** Rule R12: a quorum has acknowledged the round that was sent at `sentAt`. */
+  confirmed(sentAt: Millis): void {
+    this.#claimants.confirmed(sentAt);
+  }
+
+  /** Rule R17: announces now, and when the lease of a resumed leader must have ended. */
+  announceAgain(): void {
+    const addresses = this.#exclusive.map(({ address }) => address);
+    this.#extra.add(addresses, [0, this.#deps.promiseMs()]);
+  }
+
   /** Releases the VIPs and ignores all further duties. A failed node may still believe it leads. */
   retire(): void {
     this.take({ vips: [], hold: null, reason: 'stopped' });
     this.#retired = true;
+    this.#extra.cancel();
     this.#ecmp.stop();
   }
 

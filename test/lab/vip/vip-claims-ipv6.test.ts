@@ -103,14 +103,14 @@ scenario('one forged advertisement is answered at once, and the VIPs stay', asyn
   assert.equal(metric(await metricsOf(holder), 'holdfast_vip_conflicts_total'), before + 1);
 });
 
-scenario('an IPv6 VIP that another member claims makes its holder release both', async (scene) => {
+scenario('a member that keeps claiming the IPv6 VIP moves both VIPs', async (scene) => {
   const { lab } = scene;
   const [, v6] = vips(scene);
   const holder = await scene.holder();
   const rival = lab.hosts.find(({ name }) => name !== holder.name && name !== 'n4');
   assert.ok(rival !== undefined);
   await withForger(scene, async (forger) => {
-    forger.claim(v6, rival.mac);
+    using _claims = setInterval(() => forger.claim(v6, rival.mac), 100);
     await moved(scene, holder);
   });
 

@@ -126,13 +126,13 @@ scenario('one forged frame is answered at once, and the VIP stays', async (scene
   assert.equal(metric(await metricsOf(holder), 'holdfast_vip_conflicts_total'), 1);
 });
 
-scenario('a holder whose VIP another member claims releases it and hands over', async (scene) => {
+scenario('a holder whose VIP another member keeps claiming hands over', async (scene) => {
   const { lab, observer } = scene;
   const holder = await scene.holder();
   const rival = lab.hosts.find(({ name }) => name !== holder.name && name !== 'n4');
   assert.ok(rival !== undefined);
   await withForger(scene, async (forger) => {
-    forger.claim(lab.vip, rival.mac);
+    using _claims = setInterval(() => forger.claim(lab.vip, rival.mac), 100);
     await observer.waitForHolder(lab.vip, (host) => host !== holder.name);
   });
 

@@ -436,4 +436,19 @@ export const leases: readonly Mutant[] = [
       },
     ],
   },
+  {
+    name: 'a claim answered without a later round',
+    stands: 'R12',
+    by: {
+      file: 'test/sim/resumed.test.ts',
+      title: 'a stale holder that reaches no voter never defends',
+    },
+    patches: [
+      {
+        file: 'src/vip/conflicts.ts',
+        find: 'dispute.lastAt = at;',
+        replace: 'dispute.lastAt = at; this.#deps.defend(address);',
+      },
+    ],
+  },
 ];

@@ -334,7 +334,11 @@ async function statusOf(row: Case): Promise<StatusDocument> {
   if (row.stranger === true) void rivals.run([{ address, interface: 'eth0' }]);
   await Promise.resolve();
   decide();
-  if (row.claimedBy !== undefined) conflicts.handleClaim({ address, mac: row.claimedBy });
+  for (const mac of row.claimedBy === undefined ? [] : [row.claimedBy, row.claimedBy]) {
+    conflicts.handleClaim({ address, mac });
+    clock.advance(1);
+    conflicts.confirmed(clock.now());
+  }
   row.afterwards?.({ kernel, clock });
   rivals.stop();
   conflicts.stop();
@@ -401,6 +405,7 @@ function claimants(row: Case, { clock, kernel, vip, onChange }: Wiring) {
   });
   const conflicts = new Conflicts({
     ...shared,
+    staleLeaseMs: () => 0,
     isOwn: () => false,
     memberOf: (mac) => (mac === rivalMac ? 'n2' : null),
     policyOf: () => row.onConflict ?? 'defend',

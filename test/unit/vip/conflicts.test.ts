@@ -17,7 +17,7 @@ function stage(policy: ConflictPolicy, holding = true) {
   const clock = new FakeClock();
   const told: string[] = [];
   const logged: unknown[] = [];
-  const state = { holding, isProbing: false };
+  const state = { holding, isProbing: false, term: 3 };
   const conflicts = new Conflicts({
     clock,
     log: { ...silentLogger, error: (event, fields) => logged.push({ event, ...fields }) },
@@ -25,13 +25,20 @@ function stage(policy: ConflictPolicy, holding = true) {
     memberOf: (mac) => (mac === member ? 'n2' : null),
     policyOf: () => policy,
     holds: () => state.holding,
-    term: () => 3,
+    term: () => state.term,
+    staleLeaseMs: () => 600,
     isProbing: () => state.isProbing,
     defend: (vip) => told.push(`defend ${vip}`),
     probe: async () => void told.push('probe'),
     onChange: () => told.push('changed'),
   });
-  return { clock, conflicts, told, logged, state };
+  /** The member claims, and a quorum acknowledges a round that is sent so much later. */
+  const dispute = (roundAfterMs: number): void => {
+    conflicts.handleClaim({ address, mac: member });
+    clock.advance(roundAfterMs);
+    conflicts.confirmed(clock.now());
+  };
+  return { clock, conflicts, told, logged, state, dispute };
 }
 
 describe('a non-member claims a VIP that is defended', () => {
@@ -88,11 +95,11 @@ describe('the log of a conflict', () => {
     ]);
   });
 
-  it('reports a member immediately, and counts it separately', () => {
-    const { clock, conflicts, logged } = stage('defend');
+  it('reports a member despite the rate limit, and counts it separately', () => {
+    const { conflicts, logged, dispute } = stage('defend');
     conflicts.handleClaim({ address, mac: stranger });
-    clock.advance(1_000);
-    conflicts.handleClaim({ address, mac: member });
+    dispute(1_000);
+    dispute(1);
 
     const reason = 'another member also claims it: releasing all VIPs';
     const told = { ...common, mac: member, member: 'n2' };
@@ -126,12 +133,45 @@ describe('a non-member claims a VIP that is yielded', () => {
 });
 
 describe('a member claims a VIP that is held here', () => {
-  it('makes this host hold nothing for ten seconds', async () => {
-    const { clock, conflicts, told } = stage('defend');
-    conflicts.handleClaim({ address, mac: member });
+  it('is answered only after a round that began after it', () => {
+    const { clock, conflicts, told, dispute } = stage('yield');
+    dispute(0);
+    assert.deepEqual(told, []);
+
+    clock.advance(50);
+    dispute(0);
+    assert.deepEqual(told, [`defend ${address}`], 'a later claim does not put the answer off');
+    assert.deepEqual([conflicts.problem(), conflicts.alarms(), conflicts.total], [null, [], 0]);
+  });
+
+  it('leaves no trace on a holder that gets no quorum in that term', () => {
+    const { clock, conflicts, told, state, dispute } = stage('defend');
+    dispute(20_000);
+    dispute(0);
+    state.term++;
+    conflicts.confirmed(clock.now() + 1);
+
+    assert.deepEqual([told, conflicts.alarms()], [[`defend ${address}`], []]);
+  });
+
+  it('is answered afresh in another term, and after a minute', () => {
+    const { told, state, dispute } = stage('defend');
+    dispute(5_000);
+    state.term++;
+    dispute(60_001);
+    dispute(1);
+
+    assert.deepEqual(told, Array(3).fill(`defend ${address}`));
+  });
+
+  it('makes this host hold nothing for ten seconds, if it outlasts a lease', async () => {
+    const { clock, conflicts, told, dispute } = stage('defend');
+    for (const ms of [300, 300, 1]) dispute(ms);
+    assert.deepEqual(told.splice(0), Array(3).fill(`defend ${address}`));
+    dispute(1);
 
     assert.equal(conflicts.problem(), `n2 (${member}) claims ${address} as well`);
-    assert.deepEqual(told, ['changed'], 'at once');
+    assert.deepEqual(told, ['changed']);
     clock.advance(10_000);
     await turn();
     assert.equal(conflicts.problem(), null);
@@ -146,7 +186,7 @@ describe('a member claims a VIP that is held here', () => {
     state.holding = false;
     conflicts.handleClaim({ address, mac: member });
 
-    assert.equal(conflicts.problem(), null);
+    assert.equal(conflicts.awaitsQuorum, false);
   });
 });
 

@@ -32,6 +32,7 @@ function stage(link: string | null = null) {
       },
     },
     view: () => ({ term: 3, state, selfId: 'a' }) as unknown as ClusterView,
+    promiseMs: () => 230,
     placeLater: () => undefined,
     onChange: () => {
       changes++;
@@ -90,6 +91,7 @@ function holderOfMany() {
     clock,
     log: silentLogger,
     view: () => ({ term: 3, state: emptyState, selfId: 'a' }) as unknown as ClusterView,
+    promiseMs: () => 230,
     placeLater: () => undefined,
     onChange: () => undefined,
   });
@@ -149,6 +151,7 @@ test('VIPs that move to many interfaces are all held there after a few placement
     clock,
     log: silentLogger,
     view: () => ({ term: 3, state: emptyState, selfId: 'a' }) as unknown as ClusterView,
+    promiseMs: () => 230,
     placeLater: () => {
       isAskedAgain = true;
     },

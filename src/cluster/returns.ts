@@ -1,0 +1,90 @@
+/**
+ * Notices on the leader that a silent member is back. A paused machine resumes with its lease and
+ * its grant, and its replies reach only the clients that have asked. So the VIPs that it may have
+ * held are announced again (rule R17).
+ */
+import { type GrantNotice, MAX_REFUSALS, type Message } from '../raft/message.ts';
+import type { Index, Millis, NodeId, Term } from '../raft/types.ts';
+import { memberById } from './state/state.ts';
+import type { ClusterView } from './view.ts';
+
+export interface ReturnsDeps {
+  readonly view: () => Pick<
+    ClusterView,
+    'role' | 'term' | 'selfId' | 'state' | 'appliedIndex' | 'atMs'
+  >;
+  readonly promiseMs: () => Millis;
+  /** A member is back that may have the lease of an earlier term. */
+  readonly onFormerLeader: () => void;
+  /** Takes the notice about the leader's own Service VIPs. */
+  readonly onNotice: (notice: GrantNotice) => void;
+}
+
+/** This node's clock and applied index when it last heard a member. */
+interface Contact {
+  readonly atMs: Millis;
+  readonly appliedIndex: Index;
+}
+
+export class Returns {
+  readonly #deps: ReturnsDeps;
+  readonly #contacts = new Map<NodeId, Contact>();
+  /** By owner, the Service VIPs that its next heartbeat names. */
+  readonly #unsent = new Map<NodeId, string[]>();
+  #leadership: { readonly term: Term; readonly since: Millis } | null = null;
+
+  constructor(deps: ReturnsDeps) {
+    this.#deps = deps;
+  }
+
+  /** Call for each message from a member. */
+  heard(id: NodeId): void {
+    const { role, term, state, appliedIndex, atMs } = this.#deps.view();
+    const last = this.#contacts.get(id) ?? { atMs: Number.NEGATIVE_INFINITY, appliedIndex: 0 };
+    if (!this.#contacts.has(id)) this.#forgetRemoved();
+    this.#contacts.set(id, { atMs, appliedIndex });
+    if (role !== 'leader') return;
+    if (this.#leadership?.term !== term) {
+      this.#leadership = { term, since: atMs };
+      this.#unsent.clear();
+    }
+    const { since } = this.#leadership;
+    // After a shorter silence, the announcements of the claim itself are still to come.
+    if (atMs - Math.max(last.atMs, since) <= this.#deps.promiseMs()) return;
+    if (last.atMs < since && memberById(state, id)?.joinsAs === 'voter')
+      this.#deps.onFormerLeader();
+    const revokedAt = state.services?.revokedAt.get(id) ?? 0;
+    if (revokedAt > last.appliedIndex) this.#notifyOwners(last.appliedIndex);
+  }
+
+  /** Adds a waiting notice to a heartbeat that has no other. */
+  withNotice(message: Message): Message {
+    if (message.type !== 'heartbeat' || message.notice !== undefined) return message;
+    const unsent = this.#unsent.get(message.to);
+    if (unsent === undefined) return message;
+    const keep = unsent.splice(0, MAX_REFUSALS);
+    if (unsent.length === 0) this.#unsent.delete(message.to);
+    return { ...message, notice: { kind: 'returned', keep } };
+  }
+
+  #notifyOwners(assignedAfter: Index): void {
+    const { state, selfId } = this.#deps.view();
+    const moved = [...(state.services?.assignments ?? [])].filter(
+      ([, { index, revoked }]) => index > assignedAfter && !revoked,
+    );
+    for (const [owner, vips] of Map.groupBy(moved, ([, { owner }]) => owner)) {
+      const keep = vips.map(([address]) => address);
+      if (owner === selfId) this.#deps.onNotice({ kind: 'returned', keep });
+      else this.#unsent.set(owner, [...new Set([...(this.#unsent.get(owner) ?? []), ...keep])]);
+    }
+  }
+
+  #forgetRemoved(): void {
+    const { state } = this.#deps.view();
+    for (const id of this.#contacts.keys()) {
+      if (memberById(state, id) !== undefined) continue;
+      this.#contacts.delete(id);
+      this.#unsent.delete(id);
+    }
+  }
+}

@@ -1,0 +1,56 @@
+/** Announcements outside the schedule, for neighbors that a former holder may have misled. */
+import type { Clock, Millis, Timer } from '../base/clock.ts';
+import { BATCH_SIZE } from './announcing.ts';
+
+/** Between two batches. */
+const PAUSE_MS: Millis = 10;
+
+export class ExtraAnnouncements {
+  readonly #clock: Clock;
+  readonly #announce: (address: string) => void;
+  /** By VIP, the earliest and the latest request. The latest stands for those in between. */
+  readonly #due = new Map<string, readonly [first: Millis, last: Millis]>();
+  #timer: Timer | null = null;
+
+  /** @param announce must ignore a VIP that is not held */
+  constructor(clock: Clock, announce: (address: string) => void) {
+    this.#clock = clock;
+    this.#announce = announce;
+  }
+
+  /** Announces the VIPs after each of the delays. */
+  add(addresses: readonly string[], delaysMs: readonly [Millis, ...Millis[]]): void {
+    if (addresses.length === 0) return;
+    const now = this.#clock.now();
+    for (const address of addresses) {
+      const times = [...(this.#due.get(address) ?? []), ...delaysMs.map((ms) => now + ms)];
+      this.#due.set(address, [Math.min(...times), Math.max(...times)]);
+    }
+    this.#schedule(0);
+  }
+
+  cancel(): void {
+    this.#due.clear();
+    this.#timer?.cancel();
+  }
+
+  #schedule(atLeastMs: Millis): void {
+    this.#timer?.cancel();
+    if (this.#due.size === 0) return;
+    let next = Number.POSITIVE_INFINITY;
+    for (const [first] of this.#due.values()) next = Math.min(next, first);
+    const delayMs = Math.max(atLeastMs, next - this.#clock.now());
+    this.#timer = this.#clock.after(delayMs, () => this.#sendBatch());
+  }
+
+  #sendBatch(): void {
+    const now = this.#clock.now();
+    const batch = [...this.#due].filter(([, [first]]) => first <= now).slice(0, BATCH_SIZE);
+    for (const [address, [, last]] of batch) {
+      if (last > now) this.#due.set(address, [last, last]);
+      else this.#due.delete(address);
+      this.#announce(address);
+    }
+    this.#schedule(PAUSE_MS);
+  }
+}
