@@ -114,7 +114,7 @@ export const core: Suite = {
     'setup/npm': ['npm 10 builds'],
     'kubernetes/kubeadm': ['the recipe gives', 'survive a transfer', 'kubectl expose gets a VIP'],
     // The newest release, and the newest with an older state format.
-    'lab/membership/upgrade-from-releases': ['from 0.9.0', 'from 0.6.0'],
+    'lab/membership/upgrade-from-releases': ['from 0.10.0', 'from 0.6.0'],
   },
 };
 

@@ -22,6 +22,7 @@ export const releases = [
   { commit: '543044d1', version: '0.7.0', format: 11 },
   { commit: '565d9352', version: '0.8.0', format: 11 },
   { commit: '4514ad3c', version: '0.9.0', format: 11 },
+  { commit: '099d49ec', version: '0.10.0', format: 11 },
 ] as const satisfies readonly Release[];
 
 const cache = join(root, '.cache/released');
