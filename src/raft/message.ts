@@ -134,7 +134,10 @@ export interface VipReport {
 
 /** See cluster/grants/notices.ts. */
 export interface GrantNotice {
-  /** `stalled`: the leader cannot commit a move. `behind`: the member has missed a revocation. */
+  /**
+   * `stalled`: the leader cannot commit a move. `behind`: the member has missed a revocation.
+   * `returned`: a former owner is back, and `keep` names the VIPs to announce again.
+   */
   readonly kind: string;
   /** With `behind`, the VIPs that no other member has taken over. */
   readonly keep: readonly string[];
