@@ -300,9 +300,9 @@ export const exceptions: readonly Exception[] = [
       }),
   },
   {
-    name: 'While the only voter hangs, its Service connections wait',
+    name: 'While the only voter hangs, its Service connections wait for 40 s',
     rules: [12],
-    limit: 'docs/design/silence.md#rare-cases',
+    limit: 'docs/design/silence.md#a-host-that-answers-again',
     applies: (violation, history) => {
       const voters = stateAt(history, violation.at).hosts.filter(({ role }) => role === 'voter');
       return faultsOfServer(violation, history).some(
@@ -319,6 +319,18 @@ export const exceptions: readonly Exception[] = [
       violation.client?.service != null &&
       stateAt(history, violation.at).onQuorumLoss === 'release' &&
       faultsOfAcceptor(violation, history).some(({ step }) => step?.kind === 'hung-agent'),
+  },
+  {
+    name: 'The clients that a stale announcement misleads can fail until the holder announces again',
+    rules: [3, 6],
+    limit: 'docs/reference/requirements.md#virtual-machines',
+    applies: ({ client, at }, history) => {
+      const { step, from = 0 } = periodAt(history, at) ?? {};
+      if (step?.kind !== 'stale-announcement' || client === undefined) return false;
+      const awaitsGrant =
+        client.service !== null && stateAt(history, at).onQuorumLoss === 'release';
+      return at - from <= (awaitsGrant ? firstGrantMs(history) : ANNOUNCEMENTS_MS);
+    },
   },
 ];
 

@@ -70,3 +70,17 @@ test('a read-only disk finds in 0.8.0: the VIP is down after a yes from can-stop
     timeline,
   );
 });
+
+test('a quick reboot finds in 0.10.0: idle connections hang', async () => {
+  await using newer = new Lane(
+    releases.find(({ version }) => version === '0.10.0') ?? assert.fail(),
+  );
+  const steps = [{ kind: 'quick-reboot', host: 'holder', overlaps: false }] as const;
+  const { findings, error, timeline } = await newer.play({
+    ...generate(891),
+    network: 'plain',
+    steps,
+  });
+  assert.equal(error, null);
+  assert.deepEqual(new Set(findings.map(({ rule }) => rule)), new Set([12]), timeline);
+});
