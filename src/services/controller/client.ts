@@ -11,6 +11,8 @@ import type { KubernetesSettings } from '../../cluster/state/kubernetes.ts';
 
 const CONNECT_TIMEOUT_MS = 3_000;
 const IDLE_TIMEOUT_MS = 15_000;
+/** By default, an API server ends a request after a minute. */
+const ADMISSION_TIMEOUT_MS = 65_000;
 const WATCH_SECONDS = 300;
 const MAX_RETRY_AFTER_SECONDS = 60;
 const MAX_DOCUMENT_CHARS = 32 * 1024 * 1024;
@@ -79,6 +81,8 @@ export function tokenConfig(target: Target, token: () => string): ClientConfig {
 export interface ClientOptions {
   /** True by default. Otherwise each request opens a new connection. */
   readonly keepAlive?: boolean;
+  /** Writes wait as long as admission webhooks can take, so only a read notices a hung server. */
+  readonly awaitsAdmission?: boolean;
   /** Also names the field manager. */
   readonly userAgent?: string;
 }
@@ -95,7 +99,9 @@ export class Client implements Api {
   }
 
   async call<T>(method: Method, path: string, body?: object, options?: CallOptions): Promise<T> {
-    const response = await this.#send(method, path, IDLE_TIMEOUT_MS, body, options?.signal);
+    const isPatient = this.#options.awaitsAdmission === true && method !== 'GET';
+    const idleMs = isPatient ? ADMISSION_TIMEOUT_MS : IDLE_TIMEOUT_MS;
+    const response = await this.#send(method, path, idleMs, body, options?.signal);
     return parse(await readText(response, options?.maxChars));
   }
 
