@@ -155,6 +155,7 @@ export interface ServiceProbe {
 
 export interface ProbeServicesReply {
   outcomes: string[];
+  details: string[];
 }
 
 /** src/cluster/link-test.ts explains the fields. */
@@ -1823,13 +1824,16 @@ export const ServiceProbe: MessageFns<ServiceProbe> = {
 };
 
 function createBaseProbeServicesReply(): ProbeServicesReply {
-  return { outcomes: [] };
+  return { outcomes: [], details: [] };
 }
 
 export const ProbeServicesReply: MessageFns<ProbeServicesReply> = {
   encode(message: ProbeServicesReply, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
     for (const v of message.outcomes) {
       writer.uint32(10).string(v!);
+    }
+    for (const v of message.details) {
+      writer.uint32(18).string(v!);
     }
     return writer;
   },
@@ -1853,6 +1857,14 @@ export const ProbeServicesReply: MessageFns<ProbeServicesReply> = {
             }
 
             message.outcomes.push(reader.string());
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.details.push(reader.string());
             continue;
           }
         }

@@ -62,7 +62,12 @@ export interface ControllerReport {
   /** The first few. */
   readonly problems: readonly ServiceProblem[];
   /** The Services that are left to other load balancers, if any are. Absent up to 0.9.0. */
-  readonly otherBalancers?: { readonly names: readonly string[]; readonly services: number };
+  readonly otherBalancers?: {
+    readonly names: readonly string[];
+    /** The members and Nodes that answer. Absent up to 0.10.0. */
+    readonly hosts?: readonly string[];
+    readonly services: number;
+  };
   /** Present only with `--mark-dead-pods`. */
   readonly deadNodes?: readonly DeadNodeReport[];
   /** The first 100 Nodes whose death no member would notice. Absent up to 0.8.0. */

@@ -12,6 +12,8 @@ export interface Probe {
    * - `held`: sends nothing, and is answered if the member that runs it holds the VIP.
    * - `foreign`: resolves a pool's address that is not allocated yet, on the prober's own host too.
    *   A request with this kind has no other. Members up to 0.9.0 reply `unknown`.
+   * - `configured`: sends nothing, and is answered if an interface of the member has the address.
+   *   A request with this kind has no other. Members up to 0.10.0 reply `unknown`.
    */
   readonly kind: string;
   /** A Service VIP. */
@@ -37,7 +39,22 @@ export interface ProbeRequest {
 export interface ProbeReply {
   /** A {@link ProbeOutcome} for each probe. */
   readonly outcomes: readonly string[];
+  /** Per probe, the `mac` or the `configured` of an {@link Answerer}. Empty up to 0.10.0. */
+  readonly details: readonly string[];
 }
+
+/** The host that answers ARP or NDP for an address. */
+export interface Answerer {
+  /** Empty if a member of 0.10.0 has probed. */
+  readonly mac: string;
+  /** The member or Node that has this MAC. */
+  readonly host?: string;
+  /** If that member has the address: its prefix length and interface, as `32 dev eth0`. */
+  readonly configured?: string;
+}
+
+/** `unknown`: no member can probe the address. */
+export type AddressReply = Answerer | 'silent' | 'unknown';
 
 /** The reasons of a Service's Events about egress. */
 export const egressReasons = [
@@ -75,6 +92,8 @@ export interface ServiceDescription {
   readonly readyNodes?: readonly string[];
   /** Those among them that run no member. */
   readonly nonMemberNodes?: readonly string[];
+  /** The member whose node has all of its ready endpoints. */
+  readonly soleMember?: NodeId | undefined;
   /** Absent unless it asks for egress. */
   readonly egress?: readonly EgressDescription[];
 }

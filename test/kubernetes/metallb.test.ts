@@ -9,8 +9,9 @@ import { after, before, type TestContext, test } from 'node:test';
 import type { V1Service, V1ServiceList } from '@kubernetes/client-node';
 import { root } from '../../packaging/bundle.ts';
 import { defined } from '../../src/base/assert.ts';
-import { until } from '../lab/harness/clock.ts';
-import { longestSilenceMs } from '../lab/harness/metallb.ts';
+import type { StatusDocument } from '../../src/cluster/status/document.ts';
+import { monotonicMs, until } from '../lab/harness/clock.ts';
+import { longestSilenceMs, startMetalLb } from '../lab/harness/metallb.ts';
 import { assertNeverTwo, Observer, type WireReport } from '../lab/harness/observer.ts';
 import { withLabAddresses } from '../packages/typed.ts';
 import { ports } from './exposed-pods.ts';
@@ -176,7 +177,9 @@ async function moved(t: TestContext, action: () => Promise<unknown>): Promise<vo
 
 /** Waits for the one line of `status` about them, and checks that Holdfast holds nothing. */
 async function untilLeftToMetalLb(count: number): Promise<void> {
-  const line = new RegExp(`^${count} Services are still served by MetalLB; .*classOnly.*switch`);
+  const line = new RegExp(
+    `^${count} Services are still served by MetalLB on n.*; .*classOnly.*switch`,
+  );
   let seen: unknown;
   const { warnings, services } = await until(
     async () => {
@@ -259,6 +262,40 @@ step('the guide: stopping MetalLB completes the switch', async (t) => {
   const { warnings, services } = await release.untilMembers(members);
   assert.doesNotMatch(warnings.join(), /MetalLB/);
   assert.equal(services?.vips.length, 7);
+});
+
+step('speakers that return after the switch make the status DEGRADED', async (t) => {
+  const suspend = (value: string | null): Promise<string> => {
+    const spec = { template: { spec: { nodeSelector: { 'holdfast/suspended': value } } } };
+    return cluster.kubectl(
+      `-n metallb-system patch daemonset speaker -p ${JSON.stringify({ spec })}`,
+    );
+  };
+  const untilReported = (isWanted: boolean): Promise<StatusDocument> =>
+    until(
+      async () => {
+        // It exits with an error unless the cluster is healthy.
+        const json = await cluster.shell('kubectl holdfast status -o json 2>/dev/null || true');
+        const status = JSON.parse(json) as StatusDocument;
+        return (
+          /another program on n\d .*MetalLB/.test(status.warnings.join()) === isWanted && status
+        );
+      },
+      { everyMs: 2_000, what: isWanted ? 'the finding' : 'the end of the finding' },
+    );
+  const startedAt = monotonicMs();
+  await suspend(null);
+  // The stand-ins divide the addresses in turn, and so can choose the same nodes as Holdfast.
+  const config = { kubeconfig: cluster.kubeconfig, role: 'speaker', addresses: range } as const;
+  const extra = source ? null : startMetalLb(cluster.lab.host('n2'), config);
+  const { verdict, warnings } = await untilReported(true);
+  t.diagnostic(`after ${Math.round(monotonicMs() - startedAt)} ms: ${warnings.join('\n')}`);
+  assert.equal(verdict, 'degraded');
+  await extra?.stop();
+  await suspend('true');
+  await cluster.untilKubectl('-n metallb-system wait --for=delete pod -l component=speaker');
+  await untilReported(false);
+  await cluster.shell('ip neigh flush all');
 });
 
 step('the guide: go back', async (t) => {

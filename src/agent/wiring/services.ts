@@ -5,6 +5,7 @@ import { generateToken } from '../../cluster/state/tokens.ts';
 import { Lan } from '../../lan/agent/lan.ts';
 import { proxyKind, readBootId } from '../../linux/avoidance/host.ts';
 import { endTranslated } from '../../linux/avoidance/redirected.ts';
+import { linkSysctl } from '../../linux/host/inspection.ts';
 import { hasKubeIpvsDevice } from '../../linux/ipvs/kube-proxy.ts';
 import { openProbeSocket } from '../../linux/packets/probe-socket.ts';
 import { systemCrypto } from '../../pki/crypto.ts';
@@ -36,6 +37,9 @@ export function wireServiceProbes(c: Components, link: AnnounceLink): ServicePro
     held: () => c.member.serviceVips.held(),
     ipOf: c.addresses.ipOf,
     openSocket: openProbeSocket,
+    links: () => c.table.links(),
+    isGranted: () => c.member.serviceVips.isGranted(),
+    lacksStrictArp: (name) => hasKubeIpvsDevice() && linkSysctl('ipv4', name, 'arp_ignore') === 0,
     link,
     operationsOf: (id) => c.rpc.operationsOf(id),
     describe: (name) => c.kubernetes.describe(name),
@@ -73,6 +77,7 @@ export function wireKubernetes(c: Components, link: AnnounceLink): Kubernetes {
     operationsOf: (id) => c.rpc.operationsOf(id),
     probe: async (addresses) => findAddressesInUse(link, c.member.serviceVips.places(), addresses),
     findAnswers: (addresses) => c.serviceProbes.findAnswers(addresses),
+    probeAlarms: () => c.serviceProbes.alarms(),
     isIpvsMode: () => hasKubeIpvsDevice() || (hasSynchronized() ? false : null),
     connect: (target, withinMs) => tcpAnswer(clock, target, withinMs),
   });

@@ -31,7 +31,8 @@ export function remedyOf(code: FindingCode): string {
 export function findingChecks(facts: Pick<DoctorFacts, 'status'>): readonly Check[] {
   const { findings = [], self } = known(facts.status) ?? {};
   return findings
-    .filter(({ scope, severity }) => scope === 'host' && severity === 'degraded')
+    .filter(({ scope }) => scope === 'host')
+    .filter(({ code, severity }) => severity === 'degraded' || code === 'service-address-on-host')
     .filter(({ code, host }) => host !== self?.name || !checkedHere.has(code))
     .map(({ code, host, message, remedy }) =>
       host === self?.name

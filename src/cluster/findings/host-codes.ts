@@ -22,6 +22,23 @@ export const hostCodes = {
     meaning: 'The program `nft` crashes or is missing, so this host cannot write nftables rules.',
     remedy: { systemd: 'install nftables 1.1.2 or later on {host}', pod: 'upgrade the image' },
   },
+  'service-vip-answered-twice': {
+    severity: 'degraded',
+    scope: 'host',
+    sharedBy: 'any',
+    meaning: "Another program on a member's host answers for a Service VIP that is held elsewhere.",
+    remedy: anywhere(
+      "stop the other load balancer on {subject}, such as MetalLB's speaker or kube-vip, and " +
+        'remove any address that it leaves there',
+    ),
+  },
+  'service-address-on-host': {
+    severity: 'advice',
+    scope: 'host',
+    sharedBy: 'any',
+    meaning: "A Service's address is not adopted, because an interface of this host has it.",
+    remedy: anywhere('stop the program that has added it, and remove the address'),
+  },
   'kube-proxy-strict-arp': {
     severity: 'degraded',
     scope: 'host',

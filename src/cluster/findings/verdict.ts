@@ -19,9 +19,18 @@ const WORST_FIRST = ['down', 'unknown', 'degraded'] as const satisfies readonly 
  */
 export function judge(all: readonly Finding[], self: string): Judgement {
   const isAdvice = ({ severity }: Finding): boolean => severity === 'advice';
-  const findings = distinct([...all.filter((it) => !isAdvice(it)), ...all.filter(isAdvice)]);
+  const faults = all.filter((it) => !isAdvice(it) && !isExplained(it, all));
+  const findings = distinct([...faults, ...all.filter(isAdvice)]);
   const worst = WORST_FIRST.find((severity) => all.some((it) => it.severity === severity));
   return { verdict: worst ?? 'healthy', findings, warnings: warningsOf(findings, self) };
+}
+
+/** A holder hears only that another host answers. That host may know that kube-proxy is why. */
+function isExplained({ code, subject }: Finding, all: readonly Finding[]): boolean {
+  return (
+    code === 'service-vip-answered-twice' &&
+    all.some((it) => it.code === 'kube-proxy-strict-arp' && it.host === subject)
+  );
 }
 
 function distinct(findings: readonly Finding[]): Finding[] {

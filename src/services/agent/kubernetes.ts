@@ -13,6 +13,7 @@ import type {
   SharedEndpoints,
   ShareEndpointsReply,
 } from '../../cluster/avoidance.ts';
+import type { FindingCode } from '../../cluster/findings/catalog.ts';
 import type {
   BgpPasswordRequest,
   ConnectKubernetesRequest,
@@ -73,6 +74,7 @@ export interface KubernetesDeps
     | 'status'
   >;
   readonly lan?: Pick<Lan, 'view' | 'request'>;
+  readonly probeAlarms?: () => readonly Alarm<FindingCode>[];
   readonly unserved?: () => readonly UnservedVips[];
   /** Resolves a member's DNS name from the cache. */
   readonly ipOf: (host: string) => string | null;
@@ -132,7 +134,11 @@ export class Kubernetes implements KubernetesOperations {
     return this.deadNodes.probeKubelet(kubelet);
   }
 
-  alarms(): readonly Alarm<
+  alarms(): readonly Alarm<FindingCode>[] {
+    return [...this.#controllerAlarms(), ...(this.#deps.probeAlarms?.() ?? [])];
+  }
+
+  #controllerAlarms(): readonly Alarm<
     | 'controller-failing'
     | 'service-status-conflict'
     | 'spread-not-applied'
@@ -167,7 +173,8 @@ export class Kubernetes implements KubernetesOperations {
     if (others === undefined) return [];
     const services = `${count(others.services, 'Service')} ${others.services === 1 ? 'is' : 'are'}`;
     const ipvs = this.#deps.isIpvsMode() ? ', or by every node if kube-proxy lacks strictARP' : '';
-    const message = `${services} still served by ${abridged(others.names)}${ipvs}`;
+    const hosts = others.hosts?.length ? ` on ${abridged(others.hosts)}` : '';
+    const message = `${services} still served by ${abridged(others.names)}${hosts}${ipvs}`;
     return [{ code: 'other-load-balancer', message }];
   }
 

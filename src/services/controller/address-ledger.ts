@@ -5,7 +5,7 @@ import type { PoolSpec } from '../../cluster/spec/spec.ts';
 import { type Allocation, MAX_ALLOCATIONS } from '../../cluster/state/services.ts';
 import type { AddressMemory } from './address-memory.ts';
 import { DhcpPools } from './dhcp-pools.ts';
-import { contestedPoolProblem } from './other-balancers.ts';
+import type { Contest } from './other-balancers.ts';
 import { type Claim, keptByFinalizer, type Problem } from './outcome.ts';
 import { type NamespaceLabels, needsHostRoute, poolAccess } from './pool-choice.ts';
 import type { LanView } from './protocol.ts';
@@ -28,7 +28,7 @@ export interface AllocatorInput {
   /** Without it, every address counts as free. */
   readonly probes?: ProbeResults | undefined;
   /** By the name of a pool, the load balancer that would announce or replace a new address. */
-  readonly contestedPools?: ReadonlyMap<string, string>;
+  readonly contestedPools?: ReadonlyMap<string, Contest>;
   readonly memory?: AddressMemory;
   /** Whether allocations may have a `selectorHash`, which needs state format 10. */
   readonly recordsSelectors?: boolean | undefined;
@@ -65,7 +65,7 @@ export class AddressLedger {
     this.#input = input;
     this.#deleted = services.filter(({ keptBy }) => keptBy);
     this.#foreign = new Set(
-      services.flatMap((it) => (it.isManaged && !it.leftTo ? [] : it.ingress)),
+      services.flatMap((it) => (it.isManaged && !it.leftTo ? (it.occupied ?? []) : it.ingress)),
     );
     this.dhcp = new DhcpPools(clusterId, leases, (address) => this.#users.has(address));
     this.published = new Set([
@@ -189,9 +189,9 @@ export class AddressLedger {
 
   undecided(service: Service, pool: PoolSpec | undefined): Problem | null {
     if (pool === undefined) return null;
-    const balancer = this.#input.contestedPools?.get(pool.name);
-    if (balancer !== undefined && service.loadBalancerClass === undefined)
-      return contestedPoolProblem(balancer);
+    const contest = this.#input.contestedPools?.get(pool.name);
+    const waits = contest?.isCertain || service.givesHeadStart;
+    if (contest && waits && service.loadBalancerClass === undefined) return contest.problem;
     if (poolAccess(service, pool, this.#input.namespaces) !== 'unknown') return null;
     const message =
       `the pool ${pool.name} selects namespaces by label, and the labels of ` +

@@ -17,6 +17,7 @@ import { fitsRequest } from './pool-choice.ts';
 import type { PoolAddress } from './protocol.ts';
 import { byAge, type Service } from './service.ts';
 import { hasSameTerms, sharedSelector } from './sharing.ts';
+import { takeoverCommand } from './wait-problems.ts';
 
 export type { AllocatorInput, ProbeResults } from './address-ledger.ts';
 
@@ -74,6 +75,7 @@ class Allocator {
       ),
     );
     for (const claim of returning.union(new Set(others))) this.#satisfy(claim);
+    for (const claim of claims) adviseTakeover(claim);
     const allocations = new Map<string, Allocation>();
     for (const [address, users] of this.#ledger.users) {
       if (!this.#ledger.awaited.has(address))
@@ -250,6 +252,14 @@ class Allocator {
       ...(this.#input.recordsSelectors && sharedSelector(users)),
     };
   }
+}
+
+function adviseTakeover(claim: Claim): void {
+  const { service, held, problem } = claim;
+  if (!service.isYielded || service.competitor !== undefined || held.size > 0) return;
+  if (problem?.reason !== 'AddressNotAllowed') return;
+  const message = `${problem.message}; for a new address, run \`${takeoverCommand(service)}\``;
+  claim.problem = { ...problem, message };
 }
 
 function lacksFamilyOf({ service, held }: Claim, address: string): boolean {

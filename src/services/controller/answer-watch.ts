@@ -2,24 +2,25 @@
  * Has the agent probe the addresses of other load balancers, until they fall silent.
  * One address of each load balancer is probed often, and all are once that one misses a probe.
  */
-import { type Clock, type Millis, sleep } from '../../base/clock.ts';
-import type { ProbeOutcome } from '../../cluster/service-probes.ts';
-import type { Answer, ForeignAddress } from './other-balancers.ts';
+import { type Millis, sleep } from '../../base/clock.ts';
+import { sameData } from '../../base/same-data.ts';
+import { GRACE_MS } from '../../base/silence.ts';
+import {
+  type Answer,
+  type Answered,
+  type ForeignAddress,
+  isOutsider,
+} from './foreign-addresses.ts';
+import { type NodeHost, NodeMacs, type NodeMacsDeps } from './node-macs.ts';
 
 const PAUSE_MS: Millis = 400;
 /** All addresses are probed this often, or less often if there are many. */
 const SWEEP_MS: Millis = 5_000;
 const SWEEP_PER_ADDRESS_MS: Millis = 50;
-const MIN_MISSES = 2;
-const SILENCE_MS: Millis = 1_000;
 /** A load balancer that answers for other addresses may only be moving this one to another node. */
 const FAILOVER_MS: Millis = 10_000;
 
-export interface AnswerWatchDeps {
-  readonly clock: Clock;
-  /** Probes each address once, and resolves with their outcomes in order. Never rejects. */
-  readonly findAnswers: (addresses: readonly string[]) => Promise<readonly ProbeOutcome[]>;
-}
+export type AnswerWatchDeps = NodeMacsDeps;
 
 interface Watched {
   target: ForeignAddress;
@@ -32,6 +33,7 @@ interface Watched {
 export class AnswerWatch {
   readonly #deps: AnswerWatchDeps;
   readonly #onChange: () => void;
+  readonly #nodes: NodeMacs;
   #watched = new Map<string, Watched>();
   #isRunning = false;
   #sweepAt: Millis = 0;
@@ -39,17 +41,22 @@ export class AnswerWatch {
   constructor(deps: AnswerWatchDeps, onChange: () => void) {
     this.#deps = deps;
     this.#onChange = onChange;
+    this.#nodes = new NodeMacs(deps);
   }
 
   /** Watches exactly these addresses from now on, and returns what is known of them. */
-  follow(targets: readonly ForeignAddress[]): ReadonlyMap<string, Answer> {
+  follow(
+    targets: readonly ForeignAddress[],
+    nodes: readonly NodeHost[] = [],
+  ): ReadonlyMap<string, Answer> {
+    this.#nodes.follow(nodes);
     const before = this.#watched;
     this.#watched = new Map();
     for (const target of targets) {
       const known = before.get(target.address);
       const isSame = known?.target.pool === target.pool && known.target.isIdle === target.isIdle;
       // Silence under other circumstances proves nothing.
-      const answer = known?.answer === 'answered' ? 'answered' : 'checking';
+      const answer = typeof known?.answer === 'object' ? known.answer : 'checking';
       const watched: Watched = isSame ? known : { target, answer, missed: null };
       watched.target = target;
       this.#watched.set(target.address, watched);
@@ -60,23 +67,34 @@ export class AnswerWatch {
 
   #answers(): Map<string, Answer> {
     const all = [...this.#watched.values()];
-    const active = new Set(
-      all.filter(({ answer }) => answer === 'answered').map(({ target }) => target.balancer),
-    );
+    /** By load balancer, an answer for one of its addresses, if possible from a node. */
+    const active = new Map<string, Answered>();
+    for (const { target, answer } of all) {
+      if (typeof answer === 'string' || active.get(target.balancer)?.host !== undefined) continue;
+      active.set(target.balancer, { ...answer, insteadOf: target.address });
+    }
     return new Map(
-      all.map(({ target, answer, missed }) => {
+      all.map(({ target, answer, missed }): [string, Answer] => {
+        const other = active.get(target.balancer);
+        if (answer !== 'silent' || other === undefined) return [target.address, answer];
         const isRecent = missed !== null && missed.to - missed.from < FAILOVER_MS;
-        const mayReturn = active.has(target.balancer) && (target.isIdle || isRecent);
-        return [target.address, answer === 'silent' && mayReturn ? 'answered' : answer];
+        const mayBeNode = !isOutsider(other) || this.#nodes.hasNonMembers();
+        return [target.address, isRecent || (target.isIdle && mayBeNode) ? other : answer];
       }),
     );
+  }
+
+  #named(answer: Answer): Answer {
+    if (typeof answer === 'string' || !isOutsider(answer)) return answer;
+    const host = this.#nodes.nameOf(answer.mac);
+    return host === undefined ? answer : { ...answer, host };
   }
 
   async #run(): Promise<void> {
     this.#isRunning = true;
     while (this.#watched.size > 0) {
       const due = this.#due();
-      if (due.length > 0) await this.#probe(due);
+      await this.#probe(due);
       if (![...this.#watched.values()].some(isInDoubt)) await sleep(this.#deps.clock, PAUSE_MS);
     }
     this.#isRunning = false;
@@ -85,7 +103,7 @@ export class AnswerWatch {
   #due(): readonly Watched[] {
     const now = this.#deps.clock.now();
     const all = [...this.#watched.values()];
-    const answered = all.filter(({ answer }) => answer === 'answered');
+    const answered = all.filter(({ answer }) => typeof answer === 'object');
     if (now >= this.#sweepAt || answered.some(({ missed }) => missed?.count === 1)) {
       this.#sweepAt = now + Math.max(SWEEP_MS, all.length * SWEEP_PER_ADDRESS_MS);
       return all;
@@ -98,19 +116,27 @@ export class AnswerWatch {
   async #probe(due: readonly Watched[]): Promise<void> {
     const { clock, findAnswers } = this.#deps;
     const startedAt = clock.now();
-    const outcomes = await findAnswers(due.map(({ target }) => target.address));
+    const replies = due.length === 0 ? [] : await findAnswers(due.map((it) => it.target.address));
+    const endedAt = clock.now();
+    const hasUnnamed = [...replies, ...[...this.#watched.values()].map(({ answer }) => answer)]
+      .map((it) => this.#named(it))
+      .some((it) => typeof it === 'object' && isOutsider(it));
+    if (hasUnnamed) await this.#nodes.step();
+    else if (due.length === 0) return;
     const before = this.#answers();
     for (const [at, watched] of due.entries()) {
-      if (outcomes[at] === 'silent') {
+      if (replies[at] === 'silent') {
         const { count = 0, from = startedAt } = watched.missed ?? {};
-        watched.missed = { count: count + 1, from, to: clock.now() };
-        if (count + 1 >= MIN_MISSES && clock.now() - from >= SILENCE_MS) watched.answer = 'silent';
+        watched.missed = { count: count + 1, from, to: endedAt };
+        if (startedAt - from >= GRACE_MS) watched.answer = 'silent';
       } else {
         watched.missed = null;
-        watched.answer = outcomes[at] === 'answered' ? 'answered' : 'unknown';
+        watched.answer = replies[at] ?? 'unknown';
       }
     }
-    if ([...this.#answers()].some(([address, it]) => before.get(address) !== it)) this.#onChange();
+    for (const watched of this.#watched.values()) watched.answer = this.#named(watched.answer);
+    const isSame = [...this.#answers()].every(([address, it]) => sameData(before.get(address), it));
+    if (!isSame) this.#onChange();
   }
 }
 

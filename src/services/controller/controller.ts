@@ -29,6 +29,7 @@ import { DrainHold } from './drain-hold.ts';
 import { wantsEgress } from './egress.ts';
 import { EgressEndpoints } from './egress-endpoints.ts';
 import { EndpointFeed } from './endpoint-feed.ts';
+import { HeadStart } from './head-start.ts';
 import { HolderEvents } from './holder-events.ts';
 import { InvitationKeeper } from './invitation.ts';
 import { Namespaces } from './namespaces.ts';
@@ -82,6 +83,7 @@ export class Controller {
   readonly #invitation: InvitationKeeper;
   readonly #probes: AddressProbes;
   readonly #answers: AnswerWatch;
+  readonly #headStart: HeadStart;
   /** Set once a session has reconciled. */
   #session: Session | null = null;
   #feed: EndpointFeed | null = null;
@@ -96,6 +98,7 @@ export class Controller {
     this.#deps = deps;
     this.#probes = new AddressProbes(deps, () => this.wake());
     this.#answers = new AnswerWatch(deps, () => this.wake());
+    this.#headStart = new HeadStart(deps.clock, () => this.wake());
     this.#deadPods = new DeadPods(deps);
     this.#invitation = new InvitationKeeper(deps);
     this.#holderEvents = new HolderEvents(deps);
@@ -130,7 +133,10 @@ export class Controller {
       problems: problems.slice(0, MAX_PROBLEMS),
       ...(others.length > 0 && {
         otherBalancers: {
-          names: [...new Set(others)].slice(0, MAX_PROBLEMS),
+          names: [...new Set(others.map(({ name }) => name))].slice(0, MAX_PROBLEMS),
+          hosts: [...new Set(others.flatMap(({ host }) => host ?? []))]
+            .sort()
+            .slice(0, MAX_PROBLEMS),
           services: others.length,
         },
       }),
@@ -265,6 +271,7 @@ export class Controller {
         ),
         reconciling,
         this.#maintain(session),
+        this.#checkServer(session),
       ]);
     } finally {
       session.isOpen = false;
@@ -293,7 +300,9 @@ export class Controller {
       const observed: Observed = {
         ...observe(),
         probes: this.#probes.results(),
-        answersFor: (addresses) => this.#answers.follow(addresses),
+        answersFor: (addresses, nodes) => this.#answers.follow(addresses, nodes),
+        stillWaiting: (uids) => this.#headStart.follow(uids),
+        wasRestored: (service) => session.publisher.wasRestored(service),
       };
       const { changes, outcomes, unprobed, egress } = reconcile(config(), allocations, observed);
       this.#probes.request(
@@ -333,6 +342,13 @@ export class Controller {
       if (clock.now() >= this.#renewAt) await this.#renewToken(session.api);
       await this.#invitation.check(session.api);
       await sleep(clock, PROBE_MS);
+    }
+  }
+
+  /** Apart from all writes, which may wait for admission webhooks. */
+  async #checkServer(session: Session): Promise<void> {
+    while (session.isOpen) {
+      await sleep(this.#deps.clock, PROBE_MS);
       // A watch stays silent when its server hangs or loses etcd. A consistent read fails.
       await session.api.call('GET', `${servicesPath}?limit=1`);
       session.publisher.flush();

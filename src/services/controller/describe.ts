@@ -19,6 +19,8 @@ export function describeServices(
     (it) => it.readyNodes.length > 0 || it.hasExternalEndpoint,
   );
   const topology = new Topology(members, nodes, ready);
+  const soleMemberOf = (names: readonly string[]): string | undefined =>
+    names.length === 1 ? topology.idsOn(names)[0] : undefined;
   return services
     .filter((service) => service.key === name || service.name === name)
     .slice(0, MAX_MATCHES)
@@ -29,6 +31,7 @@ export function describeServices(
       problem: problems.find(({ service }) => service === key) ?? null,
       readyNodes: topology.readyNodesOf(key),
       nonMemberNodes: topology.readyNodesOf(key).filter((node) => !topology.runsMember(node)),
+      soleMember: soleMemberOf(topology.readyNodesOf(key)),
       readyTypes: [
         ...new Set(ready.filter(({ service }) => service === key).map((it) => it.addressType)),
       ],

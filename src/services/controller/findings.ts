@@ -38,7 +38,7 @@ export function findingsOf(input: FindingsInput): ControllerFindings {
   const pending: ControllerFinding[] = [];
   const lost: ControllerFinding[] = [];
   for (const { service, addresses, problem } of input.outcomes) {
-    if (service.leftTo !== undefined) continue;
+    if (service.leftTo !== undefined && problem?.reason !== 'AddressInUse') continue;
     const missing = service.families.filter((it) => !addresses.map(ipFamily).includes(it));
     if (missing.length === 0 || (addresses.length > 0 && !service.needsAllFamilies)) continue;
     const wasListed = ({ first }: FindingList): ControllerFinding | undefined =>

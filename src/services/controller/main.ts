@@ -4,7 +4,7 @@ import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { defined } from '../../base/assert.ts';
 import { systemClock } from '../../base/clock.ts';
-import type { ProbeOutcome } from '../../cluster/service-probes.ts';
+import type { AddressReply } from '../../cluster/service-probes.ts';
 import type { FormerAddress } from '../../cluster/state/former-addresses.ts';
 import type { Allocation } from '../../cluster/state/services.ts';
 import { dropOomProtection, parentChannel } from '../../process/parent.ts';
@@ -26,7 +26,7 @@ function main(): void {
   const owners = new Map<string, string>();
   const pending: ((error: string | null) => void)[] = [];
   const probes = new Map<number, (inUse: readonly AddressInUse[]) => void>();
-  const answers = new Requests<readonly ProbeOutcome[]>();
+  const answers = new Requests<readonly AddressReply[]>();
   let former: readonly FormerAddress[] = [];
   let probeId = 0;
   let latest: ControllerConfig | undefined;
@@ -39,7 +39,11 @@ function main(): void {
     owners,
     former: () => former,
     onWithdrawn: () => parent.send({ kind: 'withdrawn' }),
-    connect: (target) => new Client(tokenConfig(target, () => tokenOf(config()))),
+    connect: (target) =>
+      new Client(
+        tokenConfig(target, () => tokenOf(config())),
+        { awaitsAdmission: true },
+      ),
     probe: (addresses) =>
       new Promise((resolve) => {
         probes.set(++probeId, resolve);

@@ -9,88 +9,172 @@ import { poolContains } from '../../cluster/spec/pools.ts';
 import type { PoolSpec } from '../../cluster/spec/spec.ts';
 import type { Allocation } from '../../cluster/state/services.ts';
 import type { AddressMemory } from './address-memory.ts';
+import { type Answer, type ForeignAddress, isOutsider } from './foreign-addresses.ts';
+import type { NodeHost } from './node-macs.ts';
 import type { Problem } from './outcome.ts';
 import type { ControllerConfig } from './protocol.ts';
-import type { Service, WaitProblem } from './service.ts';
-import type { Topology } from './topology.ts';
+import type { LeftTo, Service } from './service.ts';
+import type { KubeNode, Topology } from './topology.ts';
+import { answeredProblem, contestedPoolProblem, unverifiedProblem } from './wait-problems.ts';
 
 /** For this long after a Service got its address, no client is assumed to depend on that. */
 const NEW_FOR_MS = 5 * 60_000;
 const MAX_NAME_CHARS = 64;
-
-/** An address in a Service's status that this cluster does not serve. */
-export interface ForeignAddress {
-  readonly address: string;
-  /** Empty if it is in none. */
-  readonly pool: string;
-  /** The name of the load balancer that has assigned it. */
-  readonly balancer: string;
-  /** It has no endpoint, so even a running load balancer may not answer for it. */
-  readonly isIdle: boolean;
-}
-
-/** `unknown`: no member can probe the address. */
-export type Answer = 'checking' | 'answered' | 'silent' | 'unknown';
+/** Any other class of this cluster may have been taken over from another load balancer. */
+const exclusiveClass = 'holdfast';
 
 export interface OtherBalancersInput {
   readonly config: Pick<ControllerConfig, 'pools' | 'vips' | 'openVips' | 'connection'>;
   readonly allocations: ReadonlyMap<string, Allocation>;
   readonly memory: AddressMemory;
   readonly reserved: ReadonlySet<string>;
-  readonly topology: Pick<Topology, 'isServing'>;
+  readonly topology: Pick<Topology, 'isServing' | 'runsMember'>;
+  readonly nodes: readonly KubeNode[];
   readonly wallNowMs: number;
   /** Without it, every address counts as silent. */
   readonly answersFor?:
-    | ((addresses: readonly ForeignAddress[]) => ReadonlyMap<string, Answer>)
+    | ((
+        addresses: readonly ForeignAddress[],
+        nodes: readonly NodeHost[],
+      ) => ReadonlyMap<string, Answer>)
     | undefined;
+  /** Those of these UIDs whose head start has not ended (`head-start.ts`). */
+  readonly stillWaiting?: ((uids: readonly string[]) => ReadonlySet<string>) | undefined;
+  /** Whether Holdfast has already replaced another controller's address in its status once. */
+  readonly wasRestored?: ((service: Service) => boolean) | undefined;
+}
+
+/** Another load balancer would announce or replace a new address of a pool. */
+export interface Contest {
+  /** It is known to run. Otherwise it only gets a head start. */
+  readonly isCertain: boolean;
+  readonly problem: Problem;
 }
 
 export interface OtherBalancers {
   readonly services: readonly Service[];
-  /** By the name of a pool, the load balancer that would announce or replace a new address. */
-  readonly contestedPools: ReadonlyMap<string, string>;
+  /** By name. */
+  readonly contestedPools: ReadonlyMap<string, Contest>;
+}
+
+/** An address that is not known to be silent. */
+interface Occupied extends ForeignAddress {
+  readonly answer: Exclude<Answer, 'silent'>;
 }
 
 export function withOtherBalancers(
-  services: readonly Service[],
+  all: readonly Service[],
   input: OtherBalancersInput,
 ): OtherBalancers {
+  const services = all.map((it) =>
+    hasStrayStatus(it, input) ? { ...it, hasStaleIngress: true } : it,
+  );
   const foreign = foreignServices(services, input);
-  const targets = foreignAddresses(foreign, input);
-  const answers = input.answersFor?.([...targets.values()]);
-  const contestedPools = new Map<string, string>();
+  const occupied = occupiedAmong([...foreignAddresses(foreign, input).values()], input);
+  const contestedPools = contestsOf(occupied.values(), input);
+  const occupiedOf = ({ isManaged, ingress }: Service): Occupied[] =>
+    isManaged ? ingress.flatMap((it) => occupied.get(it) ?? []) : [];
+  const needsAddress = (service: Service): boolean =>
+    (service.isManaged && service.ingress.length === 0 && contestedPools.size > 0) ||
+    occupiedOf(service).some((it) => asksToLeave(service, it));
+  const needy = occupied.size === 0 ? [] : services.filter(needsAddress);
+  const waiting = input.stillWaiting?.(needy.map(({ uid }) => uid));
   if (foreign.size === 0) return { services, contestedPools };
-  for (const { address, pool, balancer } of targets.values()) {
-    if (answers?.get(address) !== 'answered') continue;
-    contestedPools.set(pool, balancer);
-    // MetalLB replaces every address outside its ranges. If its controller finds one as it starts,
-    // it can choose the address of a Service that it has not read yet, and renumber that one too.
-    if (balancer === 'MetalLB')
-      for (const { name } of input.config.pools) contestedPools.set(name, balancer);
-  }
-  const mark = (service: Service): Service => {
-    const marked = { ...service, wroteIngress: false, isYielded: !asksForAnother(service) };
-    for (const target of service.ingress.flatMap((it) => targets.get(it) ?? [])) {
-      const answer = answers?.get(target.address) ?? 'silent';
-      const mayReplace = answer === 'unknown' && target.pool === '' && !marked.isYielded;
-      if (answer === 'silent' || mayReplace || !service.isManaged) continue;
-      const isUnverified = answer === 'unknown' && target.pool !== '';
-      const reason = isUnverified ? 'AddressUnverified' : 'OtherLoadBalancer';
-      const problem: WaitProblem | null =
-        answer === 'checking' ? null : { reason, message: explain(service, target, answer, input) };
-      return { ...marked, isYielded: true, leftTo: { name: target.balancer, problem } };
-    }
-    return marked;
+  const allocated = allocatedUids(input);
+  const mark = (plain: Service): Service => {
+    const service = waiting?.has(plain.uid) ? { ...plain, givesHeadStart: true } : plain;
+    if (!foreign.has(plain)) return service;
+    const own = occupiedOf(service);
+    const marked = { ...service, wroteIngress: false, occupied: own.map(({ address }) => address) };
+    // One write does not show that its writer runs. A second does, and so does a node's answer.
+    // MetalLB always writes again, and could choose another address then.
+    const isRunning =
+      service.annotatedBy === 'MetalLB' ||
+      input.wasRestored?.(service) ||
+      own.some(({ answer }) => typeof answer === 'object' && !isOutsider(answer));
+    if (allocated.has(service.uid) && !isRunning)
+      return { ...marked, keepsStatus: own.some(({ answer }) => answer === 'checking') };
+    const obstacle = own.find((it) => mustWaitFor(service, it));
+    if (obstacle === undefined) return { ...marked, isYielded: !asksForAnother(service) };
+    return { ...marked, isYielded: true, leftTo: leftToOf(service, obstacle, input) };
   };
-  return { services: services.map((it) => (foreign.has(it) ? mark(it) : it)), contestedPools };
+  return { services: services.map(mark), contestedPools };
 }
 
-export function contestedPoolProblem(balancer: string): Problem {
-  const message =
-    `${balancer} still serves Services, and would announce or replace an address from Holdfast; ` +
-    "to take this one over, create it again with Holdfast's `loadBalancerClass`, " +
-    `or stop ${balancer}`;
-  return { reason: 'OtherLoadBalancer', message };
+/** No other load balancer serves Holdfast's own class, whatever the status says. */
+function hasStrayStatus(service: Service, { config }: OtherBalancersInput): boolean {
+  const { isManaged, loadBalancerClass, foreignEntries, ingress } = service;
+  if (!isManaged || loadBalancerClass !== exclusiveClass || !foreignEntries) return false;
+  const isUsable = (address: string): boolean =>
+    config.vips.includes(address) || config.pools.some((pool) => poolContains(pool, address));
+  return !ingress.some((it) => ipFamily(it) !== null && isUsable(it));
+}
+
+function occupiedAmong(
+  targets: readonly ForeignAddress[],
+  { config, answersFor, nodes, topology }: OtherBalancersInput,
+): Map<string, Occupied> {
+  const hosts = (targets.length === 0 ? [] : nodes).map(({ name, addresses }) => ({
+    name,
+    // Its member would report an address in a pool as one that a Service waits for.
+    addresses: addresses.filter(
+      (it) => !topology.runsMember(name) || !config.pools.some((pool) => poolContains(pool, it)),
+    ),
+    runsMember: topology.runsMember(name),
+  }));
+  const answers = answersFor?.(targets, hosts);
+  const occupied = new Map<string, Occupied>();
+  for (const target of targets) {
+    const answer = answers?.get(target.address) ?? 'silent';
+    if (answer !== 'silent') occupied.set(target.address, { ...target, answer });
+  }
+  return occupied;
+}
+
+function contestsOf(
+  occupied: Iterable<Occupied>,
+  { config }: OtherBalancersInput,
+): Map<string, Contest> {
+  const contests = new Map<string, Contest>();
+  for (const target of occupied) {
+    const { answer, pool, balancer } = target;
+    if (typeof answer === 'string') continue;
+    const isMetalLb = balancer === 'MetalLB';
+    // MetalLB answers from user space, so it leaves nothing behind that could answer.
+    const isCertain = isMetalLb && answer.host !== undefined && answer.configured === undefined;
+    const evidence = { ...target, address: answer.insteadOf ?? target.address };
+    // MetalLB replaces every address outside its ranges. If its controller finds one as it starts,
+    // it can choose the address of a Service that it has not read yet, and renumber that one too.
+    for (const { name } of config.pools.filter((it) => isMetalLb || it.name === pool)) {
+      const known = contests.get(name);
+      if (known === undefined || (isCertain && !known.isCertain))
+        contests.set(name, {
+          isCertain,
+          problem: contestedPoolProblem(evidence, answer, isCertain),
+        });
+    }
+  }
+  return contests;
+}
+
+function mustWaitFor(service: Service, target: Occupied): boolean {
+  const { answer, pool } = target;
+  if (answer === 'checking') return true;
+  if (answer === 'unknown') return pool !== '' && !asksToLeave(service, target);
+  // The request may be meant for the other load balancer, which therefore has its head start.
+  return !(isOutsider(answer) && asksToLeave(service, target) && !service.givesHeadStart);
+}
+
+function leftToOf(service: Service, target: Occupied, { config }: OtherBalancersInput): LeftTo {
+  const { answer, balancer: name } = target;
+  if (answer === 'checking') return { name, problem: null };
+  if (answer === 'unknown') return { name, problem: unverifiedProblem(target) };
+  const problem = answeredProblem(service, target, answer, config.connection.loadBalancerClass);
+  return { name, host: answer.host, problem };
+}
+
+function allocatedUids({ allocations }: OtherBalancersInput): Set<string> {
+  return new Set([...allocations.values()].flatMap((it) => it.services.map(({ uid }) => uid)));
 }
 
 /** Those whose status is another controller's, unless Holdfast has served them for a while. */
@@ -107,13 +191,11 @@ function foreignServices(services: readonly Service[], input: OtherBalancersInpu
     return !sharesVip && !ingress.some(isServed);
   });
   if (candidates.length === 0) return new Set();
-  const uids = new Set(
-    [...allocations.values()].flatMap((it) => it.services.map(({ uid }) => uid)),
-  );
+  const uids = allocatedUids(input);
   const isForeign = (service: Service): boolean => {
     const { uid, ingress, wroteIngress, allocatedWallMs } = service;
     const isNew = wallNowMs < (allocatedWallMs ?? wallNowMs) + NEW_FOR_MS;
-    if (uids.has(uid)) return !wroteIngress && isNew;
+    if (uids.has(uid)) return !wroteIngress && isNew && service.loadBalancerClass === undefined;
     // A field manager outlives its installation, so only this cluster's own record counts.
     const isLeaving = ingress.some((address) =>
       memory.of(service, ipFamily(address)).some((it) => it.uid === uid && it.address === address),
@@ -152,29 +234,13 @@ function asksForAnother({ requested, ingress, namesOwnPool, wantsDhcp }: Service
   return Boolean(namesOwnPool || wantsDhcp) || requested.some((it) => !ingress.includes(it));
 }
 
+function asksToLeave(service: Service, { address, pool }: ForeignAddress): boolean {
+  const requested = service.requested.find((it) => ipFamily(it) === ipFamily(address));
+  if (requested !== undefined) return requested !== address;
+  return service.namesOwnPool === true && service.pool !== pool;
+}
+
 function nameOf({ competitor, annotatedBy, otherWriter }: Service): string {
   const writer = otherWriter && printable(otherWriter, MAX_NAME_CHARS);
   return competitor?.name ?? annotatedBy ?? writer ?? 'another load balancer';
-}
-
-function explain(
-  { competitor }: Service,
-  { address, pool, balancer }: ForeignAddress,
-  answer: Answer,
-  { config }: OtherBalancersInput,
-): string {
-  const fact = `${balancer} has given it ${address}`;
-  const stop = competitor?.remedy ?? `stop ${balancer}`;
-  if (pool === '') {
-    return (
-      `${fact}; to take it over, create it again with \`loadBalancerClass: ` +
-      `${config.connection.loadBalancerClass}\`, or add that address to a pool and ${stop}`
-    );
-  }
-  if (answer === 'answered')
-    return `${fact}, which Holdfast announces once no host answers for it; ${stop}`;
-  return (
-    `${fact}, and no member can check whether a host still answers for it; join or upgrade a ` +
-    `member on the link of the pool ${pool}`
-  );
 }

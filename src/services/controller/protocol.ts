@@ -2,7 +2,7 @@
 
 import type { AvoidanceReport, DeadNodesView, MemberKubelet } from '../../cluster/avoidance.ts';
 import type { ControllerReport, KubernetesTokens } from '../../cluster/kubernetes.ts';
-import type { ProbeOutcome, ServiceDescription } from '../../cluster/service-probes.ts';
+import type { AddressReply, ServiceDescription } from '../../cluster/service-probes.ts';
 import type { Resources } from '../../cluster/spec/ownership.ts';
 import type { BgpPeerSpec } from '../../cluster/spec/routing.ts';
 import type { PoolSpec } from '../../cluster/spec/spec.ts';
@@ -165,7 +165,7 @@ export type ToController =
   | { readonly kind: 'former'; readonly former: readonly FormerAddress[] }
   | { readonly kind: 'config'; readonly config: ControllerConfig }
   | { readonly kind: 'probed'; readonly id: number; readonly inUse: readonly AddressInUse[] }
-  | { readonly kind: 'answers'; readonly id: number; readonly outcomes: readonly ProbeOutcome[] }
+  | { readonly kind: 'answers'; readonly id: number; readonly outcomes: readonly AddressReply[] }
   | { readonly kind: 'describe'; readonly id: number; readonly name: string }
   | { readonly kind: 'done'; readonly error: string | null };
 

@@ -8,7 +8,7 @@ import { type Api, ApiError } from './client.ts';
 import { conditionChanges, conditionManager, isTransient } from './conditions.ts';
 import { fieldManager } from './ingress.ts';
 import type { Outcome } from './outcome.ts';
-import type { Service } from './service.ts';
+import type { LeftTo, Service } from './service.ts';
 
 const CONCURRENCY = 4;
 const RETRY_MS: Millis = 4_000;
@@ -43,6 +43,8 @@ interface Progress {
   /** The resource version that is known to be outdated: the watch brings the next one. */
   outdatedVersion?: string;
   written?: Written;
+  /** The resource version in which another controller's address was last replaced. */
+  restoredVersion?: string | undefined;
   /** Its conditions say that it has another class. Whoever serves that may overwrite them. */
   isDisowned?: true;
   /** Set while another controller keeps overwriting the status. */
@@ -85,11 +87,16 @@ export class Publisher {
     return this.#outcomes.filter(({ service }) => service.isManaged).length;
   }
 
-  /** For each Service that is known to be left to another load balancer, the name of that. */
-  otherBalancers(): string[] {
+  /** For each Service that is known to be left to another load balancer, which that is. */
+  otherBalancers(): LeftTo[] {
     return this.#outcomes.flatMap(({ service: { leftTo } }) =>
-      leftTo?.problem?.reason === 'OtherLoadBalancer' ? leftTo.name : [],
+      leftTo?.problem?.reason === 'OtherLoadBalancer' ? leftTo : [],
     );
+  }
+
+  /** Whether another controller's address was replaced in an earlier version of the Service. */
+  wasRestored({ uid, resourceVersion }: Service): boolean {
+    return (this.#progress.get(uid)?.restoredVersion ?? resourceVersion) !== resourceVersion;
   }
 
   problems(): ServiceProblem[] {
@@ -179,6 +186,7 @@ export class Publisher {
 
   #updateStatus(outcome: Outcome, progress: Progress, now: Millis): Promise<void> | null {
     const { service, addresses, isParked = false } = outcome;
+    if (service.keepsStatus) return null;
     const { written } = progress;
     const isOwn = service.wroteIngress && (service.isManaged || service.isIgnored);
     const mayWrite = addresses.length > 0 || isOwn;
@@ -260,7 +268,16 @@ export class Publisher {
     const ingress = addresses.length === 0 ? null : addresses.map((ip) => ({ ip }));
     // The resource version keeps a former leader from overwriting what its successor wrote.
     const patch = { metadata: { resourceVersion }, status: { loadBalancer: { ingress } } };
-    if (!(await this.#patch(service, progress, 'PATCH', patch))) return;
+    const { restoredVersion } = progress;
+    // The watch can bring the other controller's next write before the reply to this one.
+    if (service.foreignEntries !== undefined) progress.restoredVersion = resourceVersion;
+    let isWritten = false;
+    try {
+      isWritten = await this.#patch(service, progress, 'PATCH', patch);
+    } finally {
+      if (!isWritten) progress.restoredVersion = restoredVersion;
+    }
+    if (!isWritten) return;
     progress.written = { addresses: addresses.join(), at: this.#clock.now(), repeats };
     if (ingress === null || repeats > 0) return;
     const { skipped } = progress;

@@ -43,7 +43,7 @@ import { watchedKubelets } from './watched-kubelets.ts';
 
 export interface Observed
   extends Partial<Pick<EgressInput, 'endpoints' | 'pods' | 'owners'>>,
-    Pick<OtherBalancersInput, 'answersFor'> {
+    Pick<OtherBalancersInput, 'answersFor' | 'stillWaiting' | 'wasRestored'> {
   readonly services: readonly Service[];
   readonly nodes: readonly KubeNode[];
   readonly slices: Iterable<Slice>;
@@ -121,7 +121,7 @@ function situationOf(
   allocations: ReadonlyMap<string, Allocation>,
   observed: Observed,
 ): Situation {
-  const { nodes, former = [], wallNowMs = 0, answersFor } = observed;
+  const { nodes, former = [], wallNowMs = 0, answersFor, stillWaiting, wasRestored } = observed;
   const hostNames = [...nodes, ...config.members].map(({ name }) => name);
   const hasCilium = nodes.some((it) => it.hasCilium);
   const { services: marked, slices } = withEnvoyServices(
@@ -152,7 +152,10 @@ function situationOf(
     reserved,
     topology,
     wallNowMs,
+    nodes,
     answersFor,
+    stillWaiting,
+    wasRestored,
   });
   const { services, warnings: renamed } = withoutReservedHostnames(others.services, hostNames);
   return {

@@ -49,8 +49,17 @@ export interface PortDrop {
 
 /** Why Holdfast has not adopted the address in a Service's status. */
 export interface WaitProblem {
-  readonly reason: 'OtherLoadBalancer' | 'AddressUnverified';
+  readonly reason: 'OtherLoadBalancer' | 'AddressUnverified' | 'AddressInUse';
   readonly message: string;
+}
+
+/** The load balancer that may still serve a Service. */
+export interface LeftTo {
+  readonly name: string;
+  /** The member or Node that answers. */
+  readonly host?: string | undefined;
+  /** Null until the first probes end. */
+  readonly problem: WaitProblem | null;
 }
 
 /** What other software means for a Service (`cilium.ts`, `service-lb.ts`, `other-balancers.ts`). */
@@ -61,8 +70,13 @@ interface Surroundings {
   readonly hasStaleIngress?: boolean;
   /** Another controller's address in its status takes precedence over an allocation. */
   readonly isYielded?: boolean;
-  /** The load balancer that may still serve it. The problem is null until the first probes end. */
-  readonly leftTo?: { readonly name: string; readonly problem: WaitProblem | null };
+  readonly leftTo?: LeftTo;
+  /** Addresses in its status that it must not adopt, because a host may answer for them. */
+  readonly occupied?: readonly string[];
+  /** Its status is not restored until the address in it has been probed. */
+  readonly keepsStatus?: boolean;
+  /** A load balancer that may still run has the first turn to give it an address. */
+  readonly givesHeadStart?: boolean;
   readonly hasStaleFinalizer?: boolean;
   readonly portDrop?: PortDrop;
 }

@@ -6,7 +6,7 @@ import type { Millis } from '../../base/clock.ts';
 import { describeError } from '../../base/errors.ts';
 import { ipFamily } from '../../base/ip.ts';
 import type { Logger } from '../../base/log.ts';
-import type { ProbeOutcome } from '../../cluster/service-probes.ts';
+import type { AddressReply } from '../../cluster/service-probes.ts';
 import { isNear } from '../../vip/placement.ts';
 import type { AnnounceLink, Link } from '../../vip/ports.ts';
 import type { PoolPlaces } from '../holder/pool-places.ts';
@@ -24,9 +24,9 @@ export async function findAnswers(
   deps: AnswersDeps,
   addresses: readonly string[],
   poolOf: (address: string) => string | undefined,
-): Promise<Map<string, ProbeOutcome>> {
+): Promise<Map<string, AddressReply>> {
   const places = deps.places();
-  const outcomes = new Map<string, ProbeOutcome>();
+  const outcomes = new Map<string, AddressReply>();
   const linkOf = (address: string): Link | undefined => {
     const usable = places.links.filter(({ mac, up, loopback }) => mac !== null && up && !loopback);
     const pool = poolOf(address);
@@ -46,8 +46,11 @@ export async function findAnswers(
         includesOwnHost: true,
         ...(source !== undefined && { source }),
       });
-      for (const [address, macs] of answers)
-        outcomes.set(address, macs.length > 0 ? 'answered' : 'silent');
+      for (const [address, macs] of answers) {
+        // The order of the replies must not change who is named.
+        const [mac] = macs.toSorted();
+        outcomes.set(address, mac === undefined ? 'silent' : { mac });
+      }
     } catch (error) {
       deps.log.warn('vip.probe-failed', { why: describeError(error) });
     }

@@ -11,7 +11,8 @@ import type { NodeId } from '../../raft/types.ts';
 export const ARP_PENALTY_MS: Millis = 600_000;
 
 interface SynFailure {
-  readonly addresses: Set<string>;
+  /** For each VIP, whether a NetworkPolicy could explain the failure. */
+  readonly addresses: Map<string, boolean>;
   /** Whether it has answered for another VIP since it last failed. */
   answersOthers: boolean;
   /** Whether it counts for all VIPs of the group, and not only for `addresses`. */
@@ -30,7 +31,11 @@ export class Failures {
       if (group.pool !== pool || group.isIpv6 !== isIpv6) continue;
       if (kind === 'arp') this.#arp.set(id, { addresses, until: now + ARP_PENALTY_MS });
       else
-        this.#syn.set(id, { addresses: new Set(addresses), answersOthers: !isGeneral, isGeneral });
+        this.#syn.set(id, {
+          addresses: new Map(addresses.map((it) => [it, !isGeneral])),
+          answersOthers: !isGeneral,
+          isGeneral,
+        });
     }
   }
 
@@ -42,7 +47,7 @@ export class Failures {
           ...group,
           id,
           kind: 'syn',
-          addresses: [...addresses],
+          addresses: [...addresses.keys()],
           isGeneral,
         }),
       ),
@@ -59,7 +64,11 @@ export class Failures {
   }
 
   addressesOf(id: NodeId): string[] {
-    return [...(this.#syn.get(id)?.addresses ?? [])];
+    return [...(this.#syn.get(id)?.addresses.keys() ?? [])];
+  }
+
+  mayBePolicy(id: NodeId): boolean {
+    return [...(this.#syn.get(id)?.addresses.values() ?? [])].every(Boolean);
   }
 
   failsSyn(id: NodeId, address: string): boolean {
@@ -72,9 +81,9 @@ export class Failures {
   }
 
   /** @param answersOthers whether the member has just answered for another VIP */
-  synFailed(id: NodeId, address: string, answersOthers: boolean): void {
-    const { addresses = new Set<string>(), isGeneral = false } = this.#syn.get(id) ?? {};
-    this.#syn.set(id, { addresses: addresses.add(address), answersOthers, isGeneral });
+  synFailed(id: NodeId, address: string, answersOthers: boolean, mayBePolicy: boolean): void {
+    const { addresses = new Map<string, boolean>(), isGeneral = false } = this.#syn.get(id) ?? {};
+    this.#syn.set(id, { addresses: addresses.set(address, mayBePolicy), answersOthers, isGeneral });
   }
 
   synPassed(id: NodeId, address: string): void {
@@ -107,7 +116,7 @@ export class Failures {
   ): void {
     for (const [id, { until }] of this.#arp) if (now >= until) this.#arp.delete(id);
     for (const [id, { addresses, isGeneral }] of this.#syn) {
-      for (const address of addresses)
+      for (const address of addresses.keys())
         if (!isTestable(id, address, isGeneral)) addresses.delete(address);
       if (addresses.size === 0) this.#syn.delete(id);
     }

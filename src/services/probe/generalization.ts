@@ -27,9 +27,21 @@ export interface Evidence {
   readonly failed: readonly Allocation[];
   /** Whether the member has answered for another VIP since it last failed. */
   readonly answersOthers: boolean;
+  /**
+   * Its node has all pods of each failed VIP. A NetworkPolicy then sees the prober's address only
+   * through this node, because the others masquerade it first.
+   */
+  readonly mayBePolicy: boolean;
 }
 
-export function isGeneral({ all, testable, failed, answersOthers }: Evidence): boolean {
+export function isGeneral({
+  all,
+  testable,
+  failed,
+  answersOthers,
+  mayBePolicy,
+}: Evidence): boolean {
+  if (mayBePolicy) return false;
   const tenants = new Set(failed.map(tenantOf));
   const hasFailedTenant = (vip: Allocation): boolean => tenants.has(tenantOf(vip));
   const isOnlyTenant = tenants.size === 1 && all.every(hasFailedTenant);

@@ -59,6 +59,8 @@ export interface SamplerDeps {
   readonly snapshot: () => Snapshot | null;
   /** Whether the VIP's Service has a ready endpoint and no source ranges; null if unknown. */
   readonly shouldAnswer: (vip: ProbedVip) => Promise<boolean | null>;
+  /** The member whose node has all ready endpoints of the VIP's Service, if that is known. */
+  readonly soleMemberOf: (vip: ProbedVip) => Promise<NodeId | undefined>;
 }
 
 /** What the earlier rounds have shown about one VIP. */
@@ -157,6 +159,7 @@ export class Sampler {
         testable: working.filter((vip) => isCandidate(snapshot, id, vip)),
         failed: this.#failedVips(group, id),
         answersOthers,
+        mayBePolicy: this.#failures.mayBePolicy(id),
       }),
     );
   }
@@ -285,16 +288,20 @@ export class Sampler {
     const verdicts = await Promise.all(
       [...first, ...more].map(async (comparison) => {
         const { vip, suspects } = await comparison;
-        return { address: vip.address, ids: await confirm(round.probers, vip, suspects) };
+        const [ids, soleMember] = await Promise.all([
+          confirm(round.probers, vip, suspects),
+          suspects.length > 0 ? this.#deps.soleMemberOf(vip) : undefined,
+        ]);
+        return { address: vip.address, ids, soleMember };
       }),
     );
     const now = this.#deps.snapshot();
-    for (const { address, ids } of verdicts) {
+    for (const { address, ids, soleMember } of verdicts) {
       const vip = now?.state.services?.allocations.get(address);
       for (const id of ids) {
         if (!now || !vip || !isCandidate(now, id, vip)) continue;
         if (hasCapacity(this.#failedVips(round.group, id), vip))
-          this.#failures.synFailed(id, address, round.answering.has(id));
+          this.#failures.synFailed(id, address, round.answering.has(id), id === soleMember);
       }
     }
   }
@@ -334,7 +341,7 @@ export class Sampler {
     );
     this.#notePasses(round, results);
     if (!results.some(passes)) await this.#noteMiss(snapshot, vip, results);
-    // With the policy Cluster, the pod and its NetworkPolicy never see the prober's address.
+    // With the policy Cluster, the pod never sees the prober's address.
     const isPair =
       probers.ids.length === 2 &&
       vip.localMembers === null &&

@@ -1,4 +1,5 @@
 /** The agent's side of the Service probe: its operations, and the leader's monitor. */
+import type { Alarm } from '../../base/alarm.ts';
 import { type Millis, within } from '../../base/clock.ts';
 import { OperatingError } from '../../base/errors.ts';
 import { ipFamily } from '../../base/ip.ts';
@@ -7,24 +8,28 @@ import type { ClusterNode } from '../../cluster/node/node.ts';
 import type { Operations } from '../../cluster/operations.ts';
 import { notLeader } from '../../cluster/refusals.ts';
 import {
+  type AddressReply,
   MAX_PROBES_PER_REQUEST,
-  type ProbeOutcome,
   type ProbeReply,
   type ProbeRequest,
   probeOutcomes,
   type ServiceCheck,
+  type ServiceDescription,
   type ServiceProbeOperations,
 } from '../../cluster/service-probes.ts';
 import { poolContains } from '../../cluster/spec/pools.ts';
 import type { NodeId, Term } from '../../raft/types.ts';
 import type { AnnounceLink } from '../../vip/ports.ts';
+import { Answerers } from './answerers.ts';
 import { type AnswersDeps, findAnswers } from './answers.ts';
 import { checkOf } from './check.ts';
 import type { RunProbes } from './comparison.ts';
+import { ConfiguredAddresses, type ConfiguredDeps } from './configured.ts';
 import { type EvidenceDeps, gatherEvidence } from './evidence.ts';
 import { type ProbedVip, type Snapshot, tcpPortsOf } from './groups.ts';
 import { Monitor } from './monitor.ts';
 import { Prober, type ProberDeps } from './prober.ts';
+import { SecondAnswers, type SecondAnswersDeps } from './second-answers.ts';
 
 const REPLY_TIMEOUT_MS: Millis = 2_000;
 /** The probes may have to wait for the link's budget. */
@@ -32,10 +37,13 @@ const ANSWERS_TIMEOUT_MS: Millis = 10_000;
 const STATUS_TIMEOUT_MS: Millis = 4_000;
 /** Any member may ask for a check, and each one sends packets. */
 const MAX_CONCURRENT_CHECKS = 4;
+const macPattern = /^([0-9a-f]{2}:){5}[0-9a-f]{2}$/;
 
 export interface ServiceProbesDeps
   extends Omit<ProberDeps, 'state' | 'link' | 'places'>,
     AnswersDeps,
+    ConfiguredDeps,
+    Pick<SecondAnswersDeps, 'isGranted' | 'lacksStrictArp'>,
     Pick<EvidenceDeps, 'describe'> {
   readonly link: AnnounceLink;
   readonly node: Pick<ClusterNode, 'view' | 'onView' | 'propose'>;
@@ -46,6 +54,9 @@ export interface ServiceProbesDeps
 export class ServiceProbes implements ServiceProbeOperations {
   readonly #deps: ServiceProbesDeps;
   readonly #prober: Prober;
+  readonly #answerers: Answerers;
+  readonly #configured: ConfiguredAddresses;
+  readonly #secondAnswers: SecondAnswers;
   #current: { readonly term: Term; readonly monitor: Monitor } | null = null;
   #unsubscribe: (() => void) | null = null;
   #checks = 0;
@@ -55,6 +66,9 @@ export class ServiceProbes implements ServiceProbeOperations {
   constructor(deps: ServiceProbesDeps) {
     this.#deps = deps;
     this.#prober = new Prober({ ...deps, state: () => deps.node.view().state });
+    this.#answerers = new Answerers(deps);
+    this.#configured = new ConfiguredAddresses(deps);
+    this.#secondAnswers = new SecondAnswers({ ...deps, state: () => deps.node.view().state });
   }
 
   start(): void {
@@ -67,20 +81,35 @@ export class ServiceProbes implements ServiceProbeOperations {
     this.#unsubscribe = null;
     this.#current?.monitor.stop();
     this.#prober.close();
+    this.#secondAnswers.stop();
+  }
+
+  alarms(): readonly Alarm<'service-vip-answered-twice' | 'service-address-on-host'>[] {
+    return [...this.#secondAnswers.alarms(), ...this.#configured.alarms()];
   }
 
   async probeServices({ probes }: ProbeRequest): Promise<ProbeReply> {
-    if (this.#unsubscribe === null) return { outcomes: [] };
+    if (this.#unsubscribe === null) return { outcomes: [], details: [] };
     const admitted = probes.slice(0, MAX_PROBES_PER_REQUEST);
-    if (admitted[0]?.kind !== 'foreign') return { outcomes: await this.#prober.run(admitted) };
+    const kind = admitted[0]?.kind;
+    if (kind !== 'foreign' && kind !== 'configured')
+      return { outcomes: await this.#prober.run(admitted), details: [] };
     const addresses = admitted.map(({ address }) => address);
     const inPools = new Set(addresses.filter((it) => this.#poolOf(it) !== undefined));
+    if (kind === 'configured') {
+      const details = this.#configured.find(addresses, (it) => inPools.has(it));
+      return { outcomes: details.map((it) => (it === '' ? 'silent' : 'answered')), details };
+    }
     const found = await findAnswers(this.#deps, [...inPools], this.#poolOf);
-    return { outcomes: addresses.map((it) => found.get(it) ?? 'unknown') };
+    const replies = addresses.map((it) => found.get(it) ?? 'unknown');
+    return {
+      outcomes: replies.map((it) => (typeof it === 'object' ? 'answered' : it)),
+      details: replies.map((it) => (typeof it === 'object' ? it.mac : '')),
+    };
   }
 
-  /** Whether any host answers for each address. Other members probe links that this one lacks. */
-  async findAnswers(addresses: readonly string[]): Promise<readonly ProbeOutcome[]> {
+  /** Which host answers for each address. Other members probe links that this one lacks. */
+  async findAnswers(addresses: readonly string[]): Promise<readonly AddressReply[]> {
     const { clock, node, operationsOf } = this.#deps;
     const { state, selfId } = node.view();
     const found = await findAnswers(this.#deps, addresses, this.#poolOf);
@@ -96,10 +125,12 @@ export class ServiceProbes implements ServiceProbeOperations {
       for (const [at, { address }] of probes.entries()) {
         const outcome = reply?.outcomes[at];
         if (outcome !== 'answered' && outcome !== 'silent') continue;
-        found.set(address, outcome);
+        const mac = macPattern.exec(reply?.details[at] ?? '')?.[0] ?? '';
+        found.set(address, outcome === 'silent' ? outcome : { mac });
         this.#lastHelper = id;
       }
     }
+    await this.#answerers.identify(found, state.members);
     return addresses.map((it) => found.get(it) ?? 'unknown');
   }
 
@@ -141,6 +172,7 @@ export class ServiceProbes implements ServiceProbeOperations {
   #update(): void {
     const { clock, log, node } = this.#deps;
     const { state, term, ownTermApplied } = node.view();
+    this.#secondAnswers.update();
     const isNeeded = ownTermApplied && Monitor.isNeeded(state);
     if (isNeeded && this.#current?.term === term) return;
     this.#current?.monitor.stop();
@@ -152,6 +184,7 @@ export class ServiceProbes implements ServiceProbeOperations {
       run: this.#run,
       snapshot: () => this.#snapshot(),
       shouldAnswer: (vip) => this.#shouldAnswer(vip),
+      soleMemberOf: async (vip) => (await this.#describe(vip))?.[0]?.soleMember,
       commit: (probes) =>
         node.propose({ type: 'place-vips', revoke: [], assign: [], grantMs: null, probes }),
     });
@@ -178,12 +211,16 @@ export class ServiceProbes implements ServiceProbeOperations {
     });
   };
 
-  async #shouldAnswer({ address, services, port }: ProbedVip): Promise<boolean | null> {
+  #describe({ services, port }: ProbedVip): Promise<readonly ServiceDescription[] | null> {
     const use = services.find((it) => tcpPortsOf({ services: [it] }).includes(port));
-    const found = await this.#deps.describe(use?.key ?? '');
+    return this.#deps.describe(use?.key ?? '');
+  }
+
+  async #shouldAnswer(vip: ProbedVip): Promise<boolean | null> {
+    const found = await this.#describe(vip);
     if (found === null) return null;
     return found.some(
-      (it) => !it.hasSourceRanges && it.readyTypes.includes(`IPv${ipFamily(address)}`),
+      (it) => !it.hasSourceRanges && it.readyTypes.includes(`IPv${ipFamily(vip.address)}`),
     );
   }
 }

@@ -4,13 +4,14 @@ import { after, before, test } from 'node:test';
 import type { V1Service, V1ServiceList } from '@kubernetes/client-node';
 import { lasting, until } from '../harness/clock.ts';
 import { untilCleared, untilFinding } from '../harness/findings.ts';
+import { addNode } from '../harness/kube-node.ts';
 import { createLab, type Lab } from '../harness/lab.ts';
 import { longestSilenceMs, startMetalLb } from '../harness/metallb.ts';
 import { assertNeverTwo, Observer } from '../harness/observer.ts';
 import { ProxiedCluster, shell } from '../harness/proxied-cluster.ts';
 
-/** Several times as long as an unanswered address waits. */
-const WATCH_MS = 4_000;
+/** Longer than an unanswered address waits. */
+const WATCH_MS = 5_000;
 
 let lab: Lab;
 let cluster: ProxiedCluster;
@@ -19,6 +20,7 @@ before(async () => {
   lab = await createLab({ hosts: 4, ipv6: true });
   cluster = await ProxiedCluster.form(lab);
   await cluster.addNodes();
+  await addNode(cluster.api, lab.host('n4'));
   await lab.host('n1').must(['pool', 'remove', 'main', '--yes']);
 });
 after(() => lab[Symbol.asyncDispose]());
@@ -56,7 +58,10 @@ for (const [at, [host, family]] of (
     const speaker = startMetalLb(lab.host(host), { kubeconfig, role: 'speaker', addresses: [vip] });
     await observer.waitForHolder(vip);
     await lab.host('n1').must(['pool', 'add', name, ...addresses, '--no-probe']);
-    await staysWith(/1 Service is still served by other; .*--class-only/, name);
+    await staysWith(
+      new RegExp(`1 Service is still served by other on ${host}; .*--class-only`),
+      name,
+    );
 
     await speaker.stop();
     await cluster.served([name]);
@@ -90,7 +95,7 @@ test('a speaker probes a subnet that the leader is not on', async () => {
   await n1.must(['pool', 'add', 'far', vip]);
   await untilFinding(cluster.members, 'degraded', 'service-not-adopted', /no member can check/);
   await shell(n2, 'ip addr add 10.78.0.2/24 dev eth0');
-  await staysWith(/served by other/, 'far');
+  await staysWith(/served by other on n4/, 'far');
   await shell(n4, `ip addr del ${vip}/32 dev eth0`);
   await until(async () => (await cluster.get(vip)) !== null, { what: 'a reply' });
 });

@@ -209,7 +209,7 @@ const samples: {
   fetchBgpPassword: { args: [{ nodeId: 'b', version: 'v' }], result: { password: 'p' } },
   probeServices: {
     args: [{ probes: [{ kind: 'syn', address: '10.0.0.200', port: 80, target: 'b' }] }],
-    result: { outcomes: ['answered'] },
+    result: { outcomes: ['answered'], details: ['02:00:00:00:00:01'] },
   },
   testLink: {
     args: [

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { V1Service } from '@kubernetes/client-node';
 import { noFindings } from '../../../src/cluster/state/controller-findings.ts';
-import type { Answer } from '../../../src/services/controller/other-balancers.ts';
+import type { Answer } from '../../../src/services/controller/foreign-addresses.ts';
 import type { ControllerConfig } from '../../../src/services/controller/protocol.ts';
 import { reconcile } from '../../../src/services/controller/reconcile.ts';
 import { summarizeService } from '../../../src/services/controller/service.ts';
@@ -12,12 +12,17 @@ const inPool = '10.0.0.202';
 const outside = '10.0.0.50';
 const firstFree = '10.0.0.200';
 const left = 'OtherLoadBalancer';
+const byDevice = { mac: '02:00:00:00:00:01' };
+const byNode = { ...byDevice, host: 'n1' };
 const NOW_MS = 3_600_000;
 
 interface Given {
   readonly managers?: readonly string[];
   readonly annotations?: Record<string, string>;
   readonly pool?: object;
+  readonly spec?: object;
+  readonly hasWaited?: boolean;
+  readonly wasRestored?: boolean;
   readonly allocated?: string;
   readonly allocatedAtMs?: number;
   readonly wasAllocated?: boolean;
@@ -48,7 +53,7 @@ function decide(ip: string, answer: Answer, given: Given = {}): string | undefin
   const objects: V1Service[] = [
     {
       metadata: { namespace: 'x', name: 'a', uid: 'a', annotations, managedFields },
-      spec,
+      spec: { ...spec, ...given.spec },
       status: { loadBalancer: { ingress: [{ ip }] }, conditions },
     },
   ];
@@ -66,6 +71,8 @@ function decide(ip: string, answer: Answer, given: Given = {}): string | undefin
     slices: [],
     former: given.wasAllocated ? [{ ...use, address: ip, displacedBy: '', atWallMs: 0 }] : [],
     wallNowMs: NOW_MS,
+    stillWaiting: (uids) => new Set(given.hasWaited ? [] : uids),
+    wasRestored: () => given.wasRestored === true,
     answersFor: (targets) => new Map(targets.map(({ address }) => [address, answer])),
   });
   return outcomes.at(-1)?.addresses[0] ?? outcomes.at(-1)?.problem?.reason;
@@ -73,56 +80,104 @@ function decide(ip: string, answer: Answer, given: Given = {}): string | undefin
 
 test('an address in a pool is adopted only once it is known to be silent', () => {
   assert.equal(decide(inPool, 'checking'), undefined);
-  assert.equal(decide(inPool, 'answered'), left);
+  assert.equal(decide(inPool, byNode), left);
   assert.equal(decide(inPool, 'unknown'), 'AddressUnverified');
   assert.equal(decide(inPool, 'silent'), inPool);
 });
 
 test('own addresses do not wait, nor those of routed, parked and shared pools', () => {
-  assert.equal(decide(inPool, 'answered', { allocated: inPool }), inPool);
-  assert.equal(decide(inPool, 'answered', { managers: ['holdfast'] }), inPool);
+  assert.equal(decide(inPool, byNode, { allocated: inPool }), inPool);
+  assert.equal(decide(inPool, byNode, { managers: ['holdfast'] }), inPool);
   for (const pool of [{ announce: 'bgp' }, { interface: 'none' }, { shared: 'standby' }])
-    assert.equal(decide(inPool, 'answered', { pool }), inPool);
-  assert.equal(decide(inPool, 'answered', { pool: { announce: 'bgp', arp: true } }), left);
+    assert.equal(decide(inPool, byNode, { pool }), inPool);
+  assert.equal(decide(inPool, byNode, { pool: { announce: 'bgp', arp: true } }), left);
 });
 
 test("an earlier installation's traces replace no address, but this cluster's records do", () => {
   const adopted = { managers: ['holdfast', 'other'], allocatedAtMs: 0 };
   const annotations = { 'metallb.io/ip-allocated-from-pool': 'p' };
   for (const traces of [adopted, { managers: ['holdfast'], annotations, allocatedAtMs: 0 }]) {
-    assert.equal(decide(inPool, 'answered', traces), left);
-    assert.equal(decide(outside, 'unknown', traces), left);
+    assert.equal(decide(inPool, byNode, traces), left);
+    assert.equal(decide(outside, 'unknown', traces), 'AddressNotAllowed');
     assert.equal(decide(outside, 'silent', traces), 'AddressNotAllowed');
     assert.equal(decide(outside, 'silent', { ...traces, allocated: outside }), firstFree);
     assert.equal(decide(outside, 'silent', { ...traces, wasAllocated: true }), firstFree);
     // After a restore, the status is newer than the allocation.
-    assert.equal(decide(inPool, 'answered', { ...traces, allocated: firstFree }), inPool);
+    assert.equal(decide(inPool, byNode, { ...traces, allocated: firstFree }), inPool);
   }
   const givenBack = { managers: adopted.managers, wasAllocated: true };
-  assert.equal(decide(inPool, 'answered', givenBack), left);
+  assert.equal(decide(inPool, byNode, givenBack), left);
 });
 
 test("only Holdfast's own annotation asks for another address, once the old one is silent", () => {
   const own = { annotations: { 'holdfast/pool': 'p' } };
-  assert.equal(decide(outside, 'answered', own), left);
+  assert.equal(decide(outside, byNode, own), left);
   assert.equal(decide(outside, 'silent', own), firstFree);
   const annotations = { 'metallb.io/address-pool': 'p' };
   assert.equal(decide(outside, 'silent', { annotations }), 'AddressNotAllowed');
 });
 
 test('a new Service is yielded, and an established one keeps its allocation', () => {
-  assert.equal(decide(outside, 'answered', { allocated: inPool }), left);
-  assert.equal(decide(outside, 'answered', { allocated: inPool, allocatedAtMs: NOW_MS - 1 }), left);
-  assert.equal(decide(outside, 'answered', { allocated: inPool, allocatedAtMs: 0 }), inPool);
+  assert.equal(decide(outside, byNode, { allocated: inPool }), left);
+  assert.equal(decide(outside, byNode, { allocated: inPool, allocatedAtMs: NOW_MS - 1 }), left);
+  assert.equal(decide(outside, byNode, { allocated: inPool, allocatedAtMs: 0 }), inPool);
 });
 
 test('a pool that the other load balancer uses serves only the Services that it ignores', () => {
   const ofClass = { loadBalancerClass: 'holdfast' };
-  assert.equal(decide(inPool, 'answered', { newcomer: {} }), left);
-  assert.equal(decide(outside, 'answered', { newcomer: {} }), firstFree);
-  assert.equal(decide(inPool, 'answered', { newcomer: ofClass }), firstFree);
+  assert.equal(decide(inPool, byNode, { newcomer: {} }), left);
+  assert.equal(decide(outside, byNode, { newcomer: {} }), firstFree);
+  assert.equal(decide(inPool, byNode, { newcomer: ofClass }), firstFree);
   const annotations = { 'metallb.io/ip-allocated-from-pool': 'p' };
-  assert.equal(decide(outside, 'answered', { annotations, newcomer: {} }), left);
+  assert.equal(decide(outside, byNode, { annotations, newcomer: {} }), left);
   const newcomer = { ...ofClass, loadBalancerIP: inPool };
-  assert.equal(decide(inPool, 'answered', { newcomer }), 'AddressConflict');
+  assert.equal(decide(inPool, byNode, { newcomer }), 'AddressConflict');
+});
+
+test('only MetalLB on a node keeps a new Service waiting after the head start', () => {
+  const plain = { newcomer: {}, hasWaited: true };
+  const metalLb = { ...plain, annotations: { 'metallb.io/ip-allocated-from-pool': 'p' } };
+  assert.equal(decide(inPool, byNode, metalLb), left);
+  assert.equal(decide(inPool, byNode, plain), firstFree);
+  for (const answer of [byDevice, { ...byNode, configured: '32 dev eth0' }, { mac: '' }]) {
+    assert.equal(decide(inPool, answer, { ...metalLb, hasWaited: false }), left);
+    assert.equal(decide(inPool, answer, metalLb), firstFree);
+  }
+});
+
+test('a Service can leave an address that a device has or that cannot be probed', () => {
+  const given = { spec: { loadBalancerIP: firstFree }, hasWaited: true };
+  for (const address of [inPool, outside]) {
+    assert.equal(decide(address, byDevice, given), firstFree);
+    assert.equal(decide(address, byDevice, { ...given, hasWaited: false }), 'AddressInUse');
+    assert.equal(decide(address, 'unknown', { ...given, hasWaited: false }), firstFree);
+    assert.equal(decide(address, byNode, given), left);
+  }
+});
+
+test('no request makes a Service adopt an address that may be in use', () => {
+  for (const answer of [byDevice, 'unknown'] as const) {
+    for (const annotations of [
+      { 'holdfast/pool': 'p' },
+      { 'holdfast/pool': 'missing' },
+      { 'holdfast/addresses': outside },
+    ])
+      assert.match(
+        `${decide(inPool, answer, { annotations, hasWaited: true })}`,
+        /^Address|^NoPool/,
+      );
+  }
+});
+
+test('one write costs no allocation, and none does with a class', () => {
+  const given = { allocated: inPool };
+  for (const answer of ['checking', 'silent', 'unknown', byDevice] as const)
+    assert.equal(decide(outside, answer, given), inPool);
+  assert.equal(decide(outside, 'unknown', { ...given, wasRestored: true }), 'AddressNotAllowed');
+  const annotations = { 'metallb.io/ip-allocated-from-pool': 'p' };
+  assert.equal(decide(outside, 'checking', { ...given, annotations }), undefined);
+  const spec = { loadBalancerClass: 'holdfast' };
+  assert.equal(decide(outside, byNode, { ...given, spec, wasRestored: true }), inPool);
+  assert.equal(decide(outside, 'unknown', { spec }), firstFree);
+  assert.equal(decide(inPool, byNode, { spec }), left);
 });

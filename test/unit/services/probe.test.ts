@@ -31,6 +31,8 @@ class Model {
   state: ClusterState & { readonly services: ServiceState };
   drops: (probe: Probe, prober: string) => boolean = () => false;
   hasSourceRanges = false;
+  /** By VIP, the member that has all of its pods. */
+  readonly soleMembers = new Map<string, string>();
   sent = 0;
   moves = 0;
   commits = 0;
@@ -72,6 +74,7 @@ class Model {
       log: silentLogger,
       snapshot: () => ({ state: this.state, selfId, hosts: this.#hosts }),
       shouldAnswer: async () => !this.hasSourceRanges,
+      soleMemberOf: async ({ address }) => this.soleMembers.get(address),
       run: async (prober, probes) => {
         const results = probes.map((probe) => {
           const outcome: ProbeOutcome =
@@ -217,6 +220,37 @@ test('a holder that does not forward is empty in 5 s, however the namespaces sha
     await model.run(5_000, noForwarding('m0'));
     assert.equal(model.load('m0'), 0, `${count} VIPs in the first namespace`);
   }
+});
+
+test('a failure through the node with all pods covers no other VIP, unless another fails too', async () => {
+  for (const [vips, isGeneral] of [
+    [2, false],
+    [3, true],
+  ] as const) {
+    const model = await Model.settled(3, vips, tenants(0));
+    model.soleMembers.set(firstVip, 'm0');
+    await model.run(
+      30_000,
+      ({ kind, target, address }) => kind === 'syn' && (target === 'm0' || address === '10.1.0.1'),
+    );
+    for (const leader of ['m1', 'm2']) {
+      assert.deepEqual(
+        model.state.services.probes?.failures.map((it) => it.isGeneral),
+        [isGeneral],
+      );
+      model.elect(leader);
+      await model.clock.advance(10_000);
+    }
+  }
+});
+
+test('a node that has all pods and does not forward still loses its VIPs', async () => {
+  const model = await Model.settled(3, 30, tenants(0));
+  await model.clock.advance(20_000);
+  for (const address of model.state.services.allocations.keys())
+    model.soleMembers.set(address, 'm0');
+  await model.run(20_000, noForwarding('m0'));
+  assert.equal(model.load('m0'), 0);
 });
 
 const random = prng(1);

@@ -1,0 +1,68 @@
+/** Says why a Service waits for another load balancer, who answers, and what to do. Pure. */
+import type { Answerer } from '../../cluster/service-probes.ts';
+import { type Answered, type ForeignAddress, isOutsider } from './foreign-addresses.ts';
+import { HEAD_START_MS } from './head-start.ts';
+import type { Problem } from './outcome.ts';
+import type { Service, WaitProblem } from './service.ts';
+
+function nameOf({ mac, host }: Answerer): string {
+  return host ?? (mac || 'a host');
+}
+
+export function contestedPoolProblem(
+  { address, balancer }: ForeignAddress,
+  answerer: Answerer,
+  isCertain: boolean,
+): Problem {
+  const evidence = `${nameOf(answerer)} answers for ${address}`;
+  const message = isCertain
+    ? `${balancer} still serves Services (${evidence}), and would announce or replace an address ` +
+      "from Holdfast; to take this one over, create it again with Holdfast's " +
+      `\`loadBalancerClass\`, or stop ${balancer}`
+    : `${balancer} may still run (${evidence}); Holdfast assigns an address unless ${balancer} ` +
+      `does within ${HEAD_START_MS / 1_000} s`;
+  return { reason: 'OtherLoadBalancer', message };
+}
+
+export function unverifiedProblem({ address, pool, balancer }: ForeignAddress): WaitProblem {
+  const message =
+    `${balancer} has given it ${address}, and no member can check whether a host still answers ` +
+    `for it; join or upgrade a member on the link of the pool ${pool}`;
+  return { reason: 'AddressUnverified', message };
+}
+
+export function answeredProblem(
+  { competitor, loadBalancerClass }: Service,
+  { address, pool, balancer }: ForeignAddress,
+  answer: Answered,
+  ownClass: string,
+): WaitProblem {
+  const { insteadOf, configured } = answer;
+  const host = nameOf(answer);
+  const fact = `${balancer} has given it ${address}, and ${host} answers for`;
+  if (isOutsider(answer) && insteadOf === undefined) {
+    const remedy = 'free the address there, or request another one';
+    return { reason: 'AddressInUse', message: `${fact} it, which is no known node; ${remedy}` };
+  }
+  const subject = insteadOf === undefined ? 'it' : `${insteadOf}, so ${balancer} may still run`;
+  const steps = [
+    ...(pool === '' ? ['add that address to a pool'] : []),
+    competitor?.remedy ?? `stop ${balancer}`,
+    ...(configured
+      ? [`run \`ip address del ${insteadOf ?? address}/${configured}\` on ${host}`]
+      : []),
+  ].join(' and ');
+  const mayUseClass = pool === '' && loadBalancerClass === undefined;
+  const other = mayUseClass ? `create it again with \`loadBalancerClass: ${ownClass}\`, or ` : '';
+  const message = `${fact} ${subject}; to take it over, ${other}${steps}`;
+  return { reason: 'OtherLoadBalancer', message };
+}
+
+/** Makes a Service leave the address in its status, and any request that leads to no pool. */
+export function takeoverCommand({ namespace, name, pool, requested }: Service): string {
+  const kubectl = `kubectl -n ${namespace}`;
+  if (pool !== '' || requested.length > 0)
+    return `${kubectl} annotate --overwrite service ${name} holdfast/addresses=ADDRESS`;
+  const patch = JSON.stringify({ status: { loadBalancer: null } });
+  return `${kubectl} patch service ${name} --subresource=status -p '${patch}'`;
+}

@@ -1,0 +1,62 @@
+/**
+ * Tells the leader which of another load balancer's addresses are on this host's interfaces.
+ * kube-vip adds them there, and can leave them behind when it stops.
+ */
+import type { Alarm } from '../../base/alarm.ts';
+import type { Clock, Millis } from '../../base/clock.ts';
+import type { Link } from '../../vip/ports.ts';
+
+/** While a Service waits, the leader asks again within this time. */
+const AWAITED_MS: Millis = 60_000;
+
+export interface ConfiguredDeps {
+  readonly clock: Clock;
+  readonly links: () => readonly Link[];
+}
+
+export class ConfiguredAddresses {
+  readonly #deps: ConfiguredDeps;
+  /** When the leader last asked for each of those that Holdfast would adopt. */
+  readonly #askedAt = new Map<string, Millis>();
+
+  constructor(deps: ConfiguredDeps) {
+    this.#deps = deps;
+  }
+
+  /** For each address, `Answerer.configured` or an empty string. */
+  find(addresses: readonly string[], isAdoptable: (address: string) => boolean): string[] {
+    const own = this.#read();
+    for (const address of addresses) {
+      if (own.has(address) && isAdoptable(address))
+        this.#askedAt.set(address, this.#deps.clock.now());
+    }
+    return addresses.map((it) => own.get(it) ?? '');
+  }
+
+  /** Names one address at a time. */
+  alarms(): readonly Alarm<'service-address-on-host'>[] {
+    if (this.#askedAt.size === 0) return [];
+    const own = this.#read();
+    for (const [address, at] of this.#askedAt) {
+      const configured = own.get(address);
+      if (configured === undefined || this.#deps.clock.now() - at > AWAITED_MS) {
+        this.#askedAt.delete(address);
+        continue;
+      }
+      const message = `a Service waits for ${address}, which another program has added here`;
+      const remedy = `once that has stopped, run \`ip address del ${address}/${configured}\``;
+      return [{ code: 'service-address-on-host', subject: address, message, remedy }];
+    }
+    return [];
+  }
+
+  #read(): Map<string, string> {
+    // In IPVS mode, kube-proxy has the addresses of all Services there, and would restore them.
+    const links = this.#deps.links().filter(({ name }) => name !== 'kube-ipvs0');
+    return new Map(
+      links.flatMap(({ name, addresses }) =>
+        addresses.map((it) => [it.address, `${it.prefixLength} dev ${name}`] as const),
+      ),
+    );
+  }
+}

@@ -1,0 +1,170 @@
+/**
+ * Notices a program on another member's host that answers for a Service VIP which this host holds.
+ * Its frames look like that member's own, so only their persistence tells it from a former holder.
+ * It need not announce anything, so the holder sends an ARP or NDP probe for each VIP in turn.
+ */
+import type { Alarm } from '../../base/alarm.ts';
+import { atBeat, type Clock, type Millis, type Timer } from '../../base/clock.ts';
+import { describeError } from '../../base/errors.ts';
+import { ipFamily } from '../../base/ip.ts';
+import type { Logger } from '../../base/log.ts';
+import { DEFAULT_GRANT_MS } from '../../cluster/state/services.ts';
+import type { ClusterState } from '../../cluster/state/state.ts';
+import type { NodeId } from '../../raft/types.ts';
+import type { AnnounceLink } from '../../vip/ports.ts';
+import type { PoolPlaces } from '../holder/pool-places.ts';
+import { usesArp } from './groups.ts';
+
+const ROUND_MS: Millis = 5_000;
+const ROUNDS_PER_SWEEP = 6;
+/** Few VIPs are probed together, so that most rounds have nothing to do. */
+const MIN_BATCH = 2;
+/** Later replies count too, but are polled for less often. */
+const WAIT_MS: Millis = 2;
+/** After its grant, a member can keep a VIP this long (docs/design/grants.md). */
+const OVERLAP_MS: Millis = 10_000;
+const MAX_MISSES = 2;
+const MAX_SUSPECTS = 3;
+
+export interface SecondAnswersDeps {
+  readonly clock: Clock;
+  readonly log: Logger;
+  readonly selfId: NodeId;
+  readonly link: Pick<AnnounceLink, 'probe'>;
+  readonly state: () => ClusterState;
+  readonly places: () => Pick<PoolPlaces, 'place' | 'linkLocals'>;
+  readonly held: () => readonly string[];
+  readonly isGranted: () => boolean;
+  /** Whether kube-proxy makes this node, and so presumably all, answer ARP for every VIP. */
+  readonly lacksStrictArp: (link: string) => boolean;
+}
+
+/** One VIP for which a member's host answers. */
+interface Suspect {
+  readonly address: string;
+  readonly mac: string;
+  readonly firstAt: Millis;
+  lastAt: Millis;
+  misses: number;
+}
+
+export class SecondAnswers {
+  readonly #deps: SecondAnswersDeps;
+  /** By the member's name. */
+  readonly #suspects = new Map<string, Suspect>();
+  /** For each watched VIP, the round in which it is due. */
+  #dueIn = new Map<string, number>();
+  #rounds = 0;
+  #timer: Timer | null = null;
+
+  constructor(deps: SecondAnswersDeps) {
+    this.#deps = deps;
+  }
+
+  /** To be called when the state has changed. Runs only while the cluster has Service VIPs. */
+  update(): void {
+    if (!this.#deps.state().services?.allocations.size) this.stop();
+    else this.#timer ??= atBeat(this.#deps.clock, ROUND_MS, () => this.#tick());
+  }
+
+  stop(): void {
+    if (this.#timer === null) return;
+    this.#timer.cancel();
+    this.#timer = null;
+    this.#suspects.clear();
+    this.#dueIn.clear();
+  }
+
+  alarms(): readonly Alarm<'service-vip-answered-twice'>[] {
+    const grantMs = this.#deps.state().services?.grantMs ?? DEFAULT_GRANT_MS;
+    return [...this.#suspects]
+      .filter(([, { firstAt, lastAt }]) => lastAt - firstAt > grantMs + OVERLAP_MS)
+      .map(([name, { address, mac }]) => ({
+        code: 'service-vip-answered-twice',
+        subject: name,
+        message: `another program on ${name} (${mac}) also answers for Service VIP ${address}`,
+      }));
+  }
+
+  #tick(): void {
+    this.#timer = null;
+    this.update();
+    this.#round().catch((error: unknown) =>
+      this.#deps.log.warn('vip.probe-failed', { why: describeError(error) }),
+    );
+  }
+
+  async #round(): Promise<void> {
+    const round = ++this.#rounds;
+    // A new VIP waits for a round, which leaves the link's budget to its announcements.
+    this.#dueIn = new Map(this.#watched().map((it) => [it, this.#dueIn.get(it) ?? round + 1]));
+    for (const [name, { address, misses }] of this.#suspects)
+      if (misses >= MAX_MISSES || !this.#dueIn.has(address)) this.#suspects.delete(name);
+    const batch = [...this.#dueIn]
+      .filter(([, dueIn]) => dueIn <= round)
+      .sort((a, b) => a[1] - b[1])
+      .slice(0, Math.max(MIN_BATCH, Math.ceil(this.#dueIn.size / ROUNDS_PER_SWEEP)))
+      .map(([address]) => address);
+    const suspected = [...this.#suspects.values()].map(({ address }) => address);
+    const due = new Set([...suspected, ...batch]);
+    const { state, places } = this.#deps;
+    const linkOf = (address: string): string | null =>
+      places().place(address, state().services?.allocations.get(address)?.pool ?? '').interface;
+    await Promise.all(
+      [...Map.groupBy(due, linkOf)].flatMap(([link, onLink]) =>
+        [...Map.groupBy(onLink, ipFamily)].map(([family, group]) =>
+          this.#probe(link, group, family === 6),
+        ),
+      ),
+    );
+  }
+
+  /** The VIPs for which only this host may answer. Without a grant, a reply would make it yield. */
+  #watched(): readonly string[] {
+    const { state, selfId, held, isGranted } = this.#deps;
+    if (!isGranted()) return [];
+    const { spec, services } = state();
+    const pools = spec.pools?.filter((it) => usesArp(it) && !it.shared).map(({ name }) => name);
+    return held().filter((address) => {
+      const assignment = services?.assignments.get(address);
+      const isOwn = assignment?.owner === selfId && !assignment.revoked;
+      return isOwn && pools?.includes(services?.allocations.get(address)?.pool ?? '');
+    });
+  }
+
+  async #probe(name: string | null, addresses: readonly string[], isIpv6: boolean): Promise<void> {
+    const { clock, link, places, lacksStrictArp } = this.#deps;
+    const startedAt = clock.now();
+    // MetalLB ignores a solicitation without a source.
+    const source = isIpv6 ? places().linkLocals.get(name ?? '') : undefined;
+    let done = addresses;
+    if (name !== null && (isIpv6 || !lacksStrictArp(name))) {
+      const answers = await link.probe(name, {
+        addresses,
+        waitMs: WAIT_MS,
+        skipsExcess: true,
+        onAnswer: this.#hear,
+        onLateAnswer: this.#hear,
+        ...(source !== undefined && { source }),
+      });
+      done = [...answers.keys()];
+    }
+    for (const address of done)
+      if (this.#dueIn.has(address)) this.#dueIn.set(address, this.#rounds + ROUNDS_PER_SWEEP);
+    for (const suspect of this.#suspects.values())
+      if (suspect.lastAt < startedAt && done.includes(suspect.address)) suspect.misses++;
+  }
+
+  /** A non-member's reply also reaches the responder, which reports it (`other-claims.ts`). */
+  readonly #hear = (address: string, mac: string): void => {
+    const { clock, state, selfId } = this.#deps;
+    const member = state().members.find(({ id, macs }) => id !== selfId && macs.includes(mac));
+    if (member === undefined || !this.#dueIn.has(address)) return;
+    const [now, suspect] = [clock.now(), this.#suspects.get(member.name)];
+    if (suspect?.address === address) {
+      suspect.lastAt = now;
+      suspect.misses = 0;
+    } else if (suspect === undefined && this.#suspects.size < MAX_SUSPECTS)
+      this.#suspects.set(member.name, { address, mac, firstAt: now, lastAt: now, misses: 0 });
+  };
+}
