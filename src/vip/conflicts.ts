@@ -35,6 +35,8 @@ export interface ConflictDeps {
   readonly term: () => number;
   /** How long a former holder that resumes can go on claiming. */
   readonly staleLeaseMs: () => Millis;
+  /** A sole voter confirms its own rounds, even if it was restored and others lead by now. */
+  readonly isSoleVoter: () => boolean;
   /** Whether a probe is running, whose replies must not count as claims. */
   readonly isProbing: () => boolean;
   /** Announces the VIP again. */
@@ -168,8 +170,8 @@ export class Conflicts {
   }
 
   #answer({ address, mac, member, dispute }: MemberClaim): void {
-    const { clock, log, staleLeaseMs, defend, onChange } = this.#deps;
-    if (dispute.lastAt - dispute.firstAt > staleLeaseMs()) {
+    const { clock, log, staleLeaseMs, isSoleVoter, defend, onChange } = this.#deps;
+    if (isSoleVoter() || dispute.lastAt - dispute.firstAt > staleLeaseMs()) {
       this.#record(address, mac, member);
       const reason = `${member} (${mac}) claims ${address} as well`;
       this.#holdOff = { reason, until: clock.now() + HOLD_OFF_MS };

@@ -1,7 +1,7 @@
 /** Voters are restored to before others joined, and so are a quorum of their own. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { VIP } from './kernel.ts';
+import { macOf, VIP } from './kernel.ts';
 import type { Options } from './options.ts';
 import { rulesOfOneQuorum } from './rollback.ts';
 import { Script, speakers } from './script.ts';
@@ -87,6 +87,16 @@ test('a leader that is excluded releases the VIP at once', async () => {
   script.drops = () => false;
   await script.run(500, () => assert.ok(!(first.isExcluded && first.leads)));
   assert.ok(first.isExcluded && !first.answers(VIP));
+});
+
+test('a sole voter releases at the first claim of a member, and does not defend', async () => {
+  const script = new Script(['n1']);
+  await script.run(5_000);
+  const { leader } = script;
+  assert.ok(leader.answers(VIP));
+  leader.hears({ address: VIP, mac: macOf('n8') });
+  await script.run(200);
+  assert.equal(leader.answers(VIP), false);
 });
 
 test('a restored sole voter stays out if the leader still has its acks', async () => {

@@ -7,6 +7,7 @@ import type { Alarm } from '../../base/alarm.ts';
 import type { Clock, Millis } from '../../base/clock.ts';
 import type { Logger } from '../../base/log.ts';
 import { findVip } from '../../cluster/spec/vip-index.ts';
+import { votes } from '../../cluster/state/roles.ts';
 import { timingOf } from '../../cluster/timing/timing.ts';
 import type { ClusterView } from '../../cluster/view.ts';
 import { ConflictProbe } from '../conflict-probe.ts';
@@ -58,6 +59,7 @@ export class Claimants {
       onChange,
       // `auto` may have shortened the timing during the pause.
       staleLeaseMs: () => Math.max(deps.promiseMs(), timingOf('wan').promiseMs),
+      isSoleVoter: () => deps.view().state.members.filter(votes).length === 1,
       isOwn: (mac) => this.#ownMacs.has(mac),
       memberOf: (mac) => this.#memberOf(mac),
       policyOf: (address) => findVip(deps.view().state.spec.vips, address)?.onConflict ?? 'defend',

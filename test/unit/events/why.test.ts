@@ -406,6 +406,7 @@ function claimants(row: Case, { clock, kernel, vip, onChange }: Wiring) {
   const conflicts = new Conflicts({
     ...shared,
     staleLeaseMs: () => 0,
+    isSoleVoter: () => false,
     isOwn: () => false,
     memberOf: (mac) => (mac === rivalMac ? 'n2' : null),
     policyOf: () => row.onConflict ?? 'defend',

@@ -27,6 +27,7 @@ function stage(policy: ConflictPolicy, holding = true) {
     holds: () => state.holding,
     term: () => state.term,
     staleLeaseMs: () => 600,
+    isSoleVoter: () => false,
     isProbing: () => state.isProbing,
     defend: (vip) => told.push(`defend ${vip}`),
     probe: async () => void told.push('probe'),
