@@ -107,7 +107,7 @@ export class ClusterMember {
       },
       onMessage: (message) => {
         this.grants.received(message);
-        returns.heard(message.from);
+        returns.heard(message);
       },
     });
     this.proxyWatch = new ProxyWatch({

@@ -31,30 +31,35 @@ export class Returns {
   readonly #contacts = new Map<NodeId, Contact>();
   /** By owner, the Service VIPs that its next heartbeat names. */
   readonly #unsent = new Map<NodeId, string[]>();
-  #leadership: { readonly term: Term; readonly since: Millis } | null = null;
+  #leadership: { readonly term: Term; readonly since: Millis; readonly sinceIndex: Index } | null =
+    null;
 
   constructor(deps: ReturnsDeps) {
     this.#deps = deps;
   }
 
   /** Call for each message from a member. */
-  heard(id: NodeId): void {
+  heard(message: Message): void {
+    const id = message.from;
     const { role, term, state, appliedIndex, atMs } = this.#deps.view();
     const last = this.#contacts.get(id) ?? { atMs: Number.NEGATIVE_INFINITY, appliedIndex: 0 };
     if (!this.#contacts.has(id)) this.#forgetRemoved();
     this.#contacts.set(id, { atMs, appliedIndex });
     if (role !== 'leader') return;
     if (this.#leadership?.term !== term) {
-      this.#leadership = { term, since: atMs };
+      this.#leadership = { term, since: atMs, sinceIndex: appliedIndex };
       this.#unsent.clear();
     }
-    const { since } = this.#leadership;
+    const { since, sinceIndex } = this.#leadership;
     // After a shorter silence, the announcements of the claim itself are still to come.
     if (atMs - Math.max(last.atMs, since) <= this.#deps.promiseMs()) return;
     if (last.atMs < since && memberById(state, id)?.joinsAs === 'voter')
       this.#deps.onFormerLeader();
     const revokedAt = state.services?.revokedAt.get(id) ?? 0;
-    if (revokedAt > last.appliedIndex) this.#notifyOwners(last.appliedIndex);
+    // Followers do not hear each other, so before this term only its own log dates its silence.
+    const committed = 'history' in message ? (message.history?.position.index ?? 0) : 0;
+    const silentAfter = Math.max(last.appliedIndex, Math.min(committed, sinceIndex));
+    if (revokedAt > silentAfter) this.#notifyOwners(silentAfter);
   }
 
   /** Adds a waiting notice to a heartbeat that has no other. */

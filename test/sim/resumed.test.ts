@@ -7,6 +7,7 @@ import { firstSnapshot } from './brain.ts';
 import { newestLeader } from './host.ts';
 import { VIP } from './kernel.ts';
 import type { StaleFrame } from './lan.ts';
+import { Script, vips } from './script.ts';
 import { calmOptions, startCluster } from './scripted.ts';
 import { Trace } from './trace.ts';
 import { World } from './world.ts';
@@ -50,4 +51,30 @@ for (const frame of ['announcement', 'reply'] as const) {
 
 test('a stale holder that reaches no voter never defends', async () => {
   for (let seed = 1; seed <= SEEDS; seed++) await resume(seed, 'announcement', true);
+});
+
+test('a new leader names only the VIPs that a late speaker has lost since it fell silent', async () => {
+  const voters = ['n1', 'n2', 'n3'];
+  for (const silentMs of [0, 3_000]) {
+    const script = new Script(voters);
+    await script.backUp();
+    const to = defined(
+      voters.find((id) => id !== script.leader.id),
+      'a follower',
+    );
+    const lost = vips.filter(
+      (it) => script.leader.state()?.services?.assignments.get(it)?.owner === 'n9',
+    );
+    assert.equal(lost.length, 1);
+    script.drops = ({ from, to }) => from === 'n9' || to === 'n9';
+    await script.run(silentMs);
+    script.leader.inProcess((brain) => brain.ask({ type: 'transfer', to }));
+    await script.run(3_000);
+    script.drops = () => false;
+    await script.run(1_000);
+    const named = script.delivered.flatMap((it) =>
+      it.type === 'heartbeat' && it.notice?.kind === 'returned' ? it.notice.keep : [],
+    );
+    assert.deepEqual(named, lost);
+  }
 });

@@ -4,7 +4,7 @@ import { test } from 'node:test';
 import { Returns } from '../../../src/cluster/returns.ts';
 import { type Assignment, noServices } from '../../../src/cluster/state/services.ts';
 import { emptyState, type Member } from '../../../src/cluster/state/state.ts';
-import { type Heartbeat, MAX_REFUSALS } from '../../../src/raft/message.ts';
+import { type Heartbeat, MAX_REFUSALS, type Message } from '../../../src/raft/message.ts';
 
 /** n1 has just been elected, and has heard n2 at index 10. */
 function stage() {
@@ -21,10 +21,10 @@ function stage() {
     onFormerLeader: () => own.push('control plane'),
     onNotice: ({ keep }) => own.push(...keep),
   });
-  returns.heard('n2');
+  returns.heard({ from: 'n2' } as Message);
   const hear = (id: string, afterMs: number): string[] => {
     view.atMs += afterMs;
-    returns.heard(id);
+    returns.heard({ from: id } as Message);
     return own.splice(0);
   };
   const moveFromN2 = (address: string, owner: string): void => {
