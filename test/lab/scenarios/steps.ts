@@ -311,7 +311,10 @@ export class Steps {
 
   #announceStale(): void {
     const members = this.#hosts(...membersOf(this.#state));
-    for (const { vip } of new Map(clientsOf(this.#state).map((it) => [it.vip, it])).values()) {
+    // A sole voter has no predecessor that could resume, and releases at any member's claim (R12).
+    const isSole = this.#voters().length < 3;
+    const clients = clientsOf(this.#state).filter(({ service }) => service !== null || !isSole);
+    for (const vip of new Set(clients.map((it) => it.vip))) {
       const holders = this.#history.answers.findLast((it) => it.vip === vip)?.hosts ?? [];
       const host = members.find(({ name }) => ![...holders, ...this.faulty].includes(name));
       if (host !== undefined) this.#site.announce(host, vip);
