@@ -62,8 +62,8 @@ export function probeFailureOf(
 }
 
 /** Completes a sentence about the member, such as "n1 holds it, but ...". */
-export function probeReason({ kind, addresses, isIpv6, isGeneral }: ProbeFailure): string {
-  const policy = isGeneral ? '' : ' (a NetworkPolicy that excludes the nodes can cause this)';
+export function probeReason({ kind, addresses, isIpv6 }: ProbeFailure): string {
+  const policy = ' (a NetworkPolicy that excludes the nodes can cause this)';
   return kind === 'syn'
     ? `it does not answer probes for ${abridged(addresses)} that another node answers${policy}`
     : `it did not answer ${isIpv6 ? 'NDP' : 'ARP'} requests for ${abridged(addresses)}`;

@@ -32,6 +32,8 @@ export interface Evidence {
    * through this node, because the others masquerade it first.
    */
   readonly mayBePolicy: boolean;
+  /** Its node has a pod of a `Local` Service, which a wrong verdict would report as failing. */
+  readonly hasLocal: boolean;
 }
 
 export function isGeneral({
@@ -40,8 +42,9 @@ export function isGeneral({
   failed,
   answersOthers,
   mayBePolicy,
+  hasLocal,
 }: Evidence): boolean {
-  if (mayBePolicy) return false;
+  if (mayBePolicy && (answersOthers || (hasLocal && failed.length < MANY_FAILURES))) return false;
   const tenants = new Set(failed.map(tenantOf));
   const hasFailedTenant = (vip: Allocation): boolean => tenants.has(tenantOf(vip));
   const isOnlyTenant = tenants.size === 1 && all.every(hasFailedTenant);

@@ -227,7 +227,10 @@ test('a failure through the node with all pods covers no other VIP, unless anoth
     [2, false],
     [3, true],
   ] as const) {
-    const model = await Model.settled(3, vips, tenants(0));
+    const model = await Model.settled(3, vips, (vip, at) => ({
+      ...tenants(0)(vip, at),
+      localMembers: at === 1 ? ['m0'] : null,
+    }));
     model.soleMembers.set(firstVip, 'm0');
     await model.run(
       30_000,
@@ -245,11 +248,13 @@ test('a failure through the node with all pods covers no other VIP, unless anoth
 });
 
 test('a node that has all pods and does not forward still loses its VIPs', async () => {
-  const model = await Model.settled(3, 30, tenants(0));
+  const model = await Model.settled(3, 30, (vip, at) =>
+    tenants(0, at < 20 ? 'tcp' : 'udp')(vip, at),
+  );
   await model.clock.advance(20_000);
   for (const address of model.state.services.allocations.keys())
     model.soleMembers.set(address, 'm0');
-  await model.run(20_000, noForwarding('m0'));
+  await model.run(5_000, noForwarding('m0'));
   assert.equal(model.load('m0'), 0);
 });
 
