@@ -16,7 +16,7 @@ const WAIT_MS: Millis = 350;
 export interface AnswersDeps {
   readonly log: Logger;
   readonly link: Pick<AnnounceLink, 'probe'>;
-  readonly places: () => Pick<PoolPlaces, 'place' | 'links' | 'linkLocals'>;
+  readonly places: () => Pick<PoolPlaces, 'place' | 'links' | 'linkLocals' | 'memberMacs'>;
 }
 
 /** Sends one probe for each address. The result omits those that this host cannot probe. */
@@ -48,7 +48,9 @@ export async function findAnswers(
       });
       for (const [address, macs] of answers) {
         // The order of the replies must not change who is named.
-        const [mac] = macs.toSorted();
+        const sorted = macs.toSorted();
+        // A host can answer on several NICs, of which only one is known as a member's.
+        const mac = sorted.find((it) => places.memberMacs.has(it)) ?? sorted[0];
         outcomes.set(address, mac === undefined ? 'silent' : { mac });
       }
     } catch (error) {
