@@ -195,7 +195,8 @@ function foreignServices(services: readonly Service[], input: OtherBalancersInpu
   const isForeign = (service: Service): boolean => {
     const { uid, ingress, wroteIngress, allocatedWallMs } = service;
     const isNew = wallNowMs < (allocatedWallMs ?? wallNowMs) + NEW_FOR_MS;
-    if (uids.has(uid)) return !wroteIngress && isNew && service.loadBalancerClass === undefined;
+    if (uids.has(uid))
+      return !wroteIngress && isNew && service.loadBalancerClass !== exclusiveClass;
     // A field manager outlives its installation, so only this cluster's own record counts.
     const isLeaving = ingress.some((address) =>
       memory.of(service, ipFamily(address)).some((it) => it.uid === uid && it.address === address),
