@@ -63,12 +63,9 @@ interface Occupied extends ForeignAddress {
 }
 
 export function withOtherBalancers(
-  all: readonly Service[],
+  services: readonly Service[],
   input: OtherBalancersInput,
 ): OtherBalancers {
-  const services = all.map((it) =>
-    hasStrayStatus(it, input) ? { ...it, hasStaleIngress: true } : it,
-  );
   const foreign = foreignServices(services, input);
   const occupied = occupiedAmong([...foreignAddresses(foreign, input).values()], input);
   const contestedPools = contestsOf(occupied.values(), input);
@@ -99,15 +96,6 @@ export function withOtherBalancers(
     return { ...marked, isYielded: true, leftTo: leftToOf(service, obstacle, input) };
   };
   return { services: services.map(mark), contestedPools };
-}
-
-/** No other load balancer serves Holdfast's own class, whatever the status says. */
-function hasStrayStatus(service: Service, { config }: OtherBalancersInput): boolean {
-  const { isManaged, loadBalancerClass, foreignEntries, ingress } = service;
-  if (!isManaged || loadBalancerClass !== exclusiveClass || !foreignEntries) return false;
-  const isUsable = (address: string): boolean =>
-    config.vips.includes(address) || config.pools.some((pool) => poolContains(pool, address));
-  return !ingress.some((it) => ipFamily(it) !== null && isUsable(it));
 }
 
 function occupiedAmong(

@@ -178,6 +178,6 @@ test('one write costs no allocation, and none does with a class', () => {
   assert.equal(decide(outside, 'checking', { ...given, annotations }), undefined);
   const spec = { loadBalancerClass: 'holdfast' };
   assert.equal(decide(outside, byNode, { ...given, spec, wasRestored: true }), inPool);
-  assert.equal(decide(outside, 'unknown', { spec }), firstFree);
+  assert.equal(decide(outside, 'unknown', { spec }), 'AddressNotAllowed');
   assert.equal(decide(inPool, byNode, { spec }), left);
 });
