@@ -258,7 +258,9 @@ function adviseTakeover(claim: Claim): void {
   const { service, held, problem } = claim;
   if (!service.isYielded || service.competitor !== undefined || held.size > 0) return;
   if (problem?.reason !== 'AddressNotAllowed') return;
-  const message = `${problem.message}; for a new address, run \`${takeoverCommand(service)}\``;
+  // In BGP mode, it serves addresses for which nothing answers ARP.
+  const run = service.annotatedBy ? `unless ${service.annotatedBy} still serves it, run` : 'run';
+  const message = `${problem.message}; for a new address, ${run} \`${takeoverCommand(service)}\``;
   claim.problem = { ...problem, message };
 }
 
