@@ -93,6 +93,7 @@ cluster:
   spec.bgp.peers[].nodeSelectors[].matchExpressions[].key: The label's key.
   spec.bgp.peers[].nodeSelectors[].matchExpressions[].operator: How the label is compared with `values`.
   spec.bgp.peers[].nodeSelectors[].matchExpressions[].values: Required for `In` and `NotIn`.
+  spec.bgp.peers[].gracefulRestart: The router keeps this host's routes for up to 60 s while its agent restarts (RFC 4724). It stays off if the peer receives anything but ECMP pools.
   spec.bgp.peers[].multihop: Allows a peer that is not on a connected subnet.
   spec.bgp.peers[].holdTime: Proposed hold time, from 3s to 1h.
   spec.bgp.peers[].families: The address families to announce to this peer, `ipv4` or `ipv6`. Defaults to both.

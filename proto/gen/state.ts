@@ -742,6 +742,8 @@ export interface Forwarding {
   /** Since format 11. */
   egressFaults: EgressFaults | undefined;
   unattendedIds: string[];
+  /** Since format 12. */
+  unrouted: string[];
 }
 
 export interface EgressFaults {
@@ -1019,6 +1021,8 @@ export interface BgpPeer {
     | undefined;
   /** Since format 10. */
   nodeSelectors: LabelSelector[];
+  /** Since format 12. */
+  gracefulRestart: boolean;
 }
 
 export interface SecretReference {
@@ -5987,7 +5991,7 @@ export const PlannedMoves: MessageFns<PlannedMoves> = {
 };
 
 function createBaseForwarding(): Forwarding {
-  return { proxySeenBy: "", impaired: [], standingBy: [], egressFaults: undefined, unattendedIds: [] };
+  return { proxySeenBy: "", impaired: [], standingBy: [], egressFaults: undefined, unattendedIds: [], unrouted: [] };
 }
 
 export const Forwarding: MessageFns<Forwarding> = {
@@ -6006,6 +6010,9 @@ export const Forwarding: MessageFns<Forwarding> = {
     }
     for (const v of message.unattendedIds) {
       writer.uint32(738).string(v!);
+    }
+    for (const v of message.unrouted) {
+      writer.uint32(746).string(v!);
     }
     return writer;
   },
@@ -6061,6 +6068,14 @@ export const Forwarding: MessageFns<Forwarding> = {
             }
 
             message.unattendedIds.push(reader.string());
+            continue;
+          }
+          case 93: {
+            if (tag !== 746) {
+              break;
+            }
+
+            message.unrouted.push(reader.string());
             continue;
           }
         }
@@ -8481,6 +8496,7 @@ function createBaseBgpPeer(): BgpPeer {
     ownedByKubernetes: false,
     passwordSecret: undefined,
     nodeSelectors: [],
+    gracefulRestart: false,
   };
 }
 
@@ -8533,6 +8549,9 @@ export const BgpPeer: MessageFns<BgpPeer> = {
     }
     for (const v of message.nodeSelectors) {
       LabelSelector.encode(v!, writer.uint32(338).fork()).join();
+    }
+    if (message.gracefulRestart !== false) {
+      writer.uint32(344).bool(message.gracefulRestart);
     }
     return writer;
   },
@@ -8676,6 +8695,14 @@ export const BgpPeer: MessageFns<BgpPeer> = {
             }
 
             message.nodeSelectors.push(LabelSelector.decode(reader, reader.uint32()));
+            continue;
+          }
+          case 43: {
+            if (tag !== 344) {
+              break;
+            }
+
+            message.gracefulRestart = reader.bool();
             continue;
           }
         }

@@ -25,6 +25,7 @@ export interface PeerOptions {
   readonly bgpMultihop?: boolean;
   readonly bgpHoldTime?: string;
   readonly bgpFamily?: string;
+  readonly bgpGracefulRestart?: boolean;
   readonly bfd?: boolean;
 }
 
@@ -50,6 +51,7 @@ export function withPeerFlags(command: Command): Command {
     .option('--bgp-multihop', 'the router is not on a connected subnet')
     .option('--bgp-hold-time <duration>', 'proposed hold time, 3s to 1h (default: 9s)')
     .option('--bgp-family <family>', 'announce only ipv4 or ipv6 (default: both)', joined)
+    .option('--bgp-graceful-restart', "keep ECMP pools' routes while an agent restarts")
     .option('--bfd', 'detect failures with BFD');
 }
 
@@ -88,7 +90,7 @@ export function peersFrom(addresses: readonly string[], options: PeerOptions): B
   const { bgpAs, bgpPeerAs, bgpPasswordFile, bgpMultihop, bgpHoldTime, bgpFamily, bfd } = options;
   if (addresses.length === 0) {
     const flags = [bgpAs, bgpPeerAs, bgpPasswordFile, bgpMultihop, bgpHoldTime, bgpFamily, bfd];
-    if (flags.every((value) => value === undefined)) return [];
+    if ([...flags, options.bgpGracefulRestart].every((value) => value === undefined)) return [];
     throw new UsageError('--bfd and the --bgp-* flags describe a peer: add --bgp-peer');
   }
   if (bgpAs === undefined || bgpPeerAs === undefined) {
@@ -108,6 +110,7 @@ export function peersFrom(addresses: readonly string[], options: PeerOptions): B
     ...familiesField(items(bgpFamily).map((it) => choiceValue('--bgp-family', it, familyNames))),
     ...(bgpPasswordFile && { passwordFile: bgpPasswordFile }),
     ...(bfd && { bfd: defaultBfd }),
+    ...(options.bgpGracefulRestart && { gracefulRestart: true }),
   }));
 }
 

@@ -90,13 +90,14 @@ function removePeer(address: string): SpecEdit {
 
 function peerTable(peers: readonly BgpPeerSpec[]): string {
   return table(
-    ['peer', 'peer as', 'local as', 'hosts', 'bfd', 'password file'],
+    ['peer', 'peer as', 'local as', 'hosts', 'bfd', 'graceful restart', 'password file'],
     peers.map((peer) => [
       peer.name === undefined ? peer.address : `${peer.address} (${peer.name})`,
       String(peer.peerAs),
       String(peer.localAs),
       peerScope(peer).join(', ') || 'all',
       peer.bfd === undefined ? 'off' : `${peer.bfd.multiplier} × ${peer.bfd.intervalMs}ms`,
+      peer.gracefulRestart ? 'on' : 'off',
       peer.passwordFile ?? '',
     ]),
   );

@@ -62,6 +62,7 @@ const formats = [
       'unattended-vips',
     ],
   },
+  { format: 12, release: '0.11.0', features: ['unrouted-vips'] },
 ] as const;
 
 export type Feature = (typeof formats)[number]['features'][number];

@@ -597,6 +597,11 @@ spec:
                       maximum: 255
                       description: Number of missed packets after which the session is down.
                       default: 3
+                gracefulRestart:
+                  type: boolean
+                  description: The router keeps this host's routes for up to 60 s while its agent
+                    restarts (RFC 4724). It stays off if the peer receives
+                    anything but ECMP pools.
                 passwordSecret:
                   type: object
                   description: A Secret of type `kubernetes.io/basic-auth` whose key `password` is

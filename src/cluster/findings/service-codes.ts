@@ -22,6 +22,13 @@ export const serviceCodes = {
     meaning: 'The cluster has no address pool.',
     remedy: anywhere('create an AddressPool, or run `holdfast pool add`'),
   },
+  'bgp-graceful-restart-off': {
+    severity: 'advice',
+    scope: 'host',
+    sharedBy: 'any',
+    meaning: 'A BGP peer has `gracefulRestart`, but its session does not use it.',
+    remedy: anywhere('send this peer only pools with `ecmp`, or remove `gracefulRestart`'),
+  },
   'pool-exhausted': {
     severity: 'advice',
     scope: 'cluster',

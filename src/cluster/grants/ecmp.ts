@@ -3,30 +3,59 @@
  * served and keeps it if the pool leaves ECMP mode. Every other ready member holds it as well.
  */
 import type { Index, NodeId } from '../../raft/types.ts';
-import { usesEcmp } from '../spec/routing.ts';
+import { isSentTo, restartsGracefully } from '../spec/graceful-restart.ts';
+import { peersOf, usesEcmp } from '../spec/routing.ts';
+import { isLeaving } from '../state/kubernetes.ts';
 import { probeFailureOf } from '../state/probes.ts';
 import { type Allocation, isEligible, noServices } from '../state/services.ts';
 import { type ClusterState, memberById } from '../state/state.ts';
 
+/** Decides whether a member holds a VIP in ECMP mode, regardless of the VIP's owner. */
+export function nextHopRule(state: ClusterState): (id: NodeId, vip: Allocation) => boolean {
+  const { spec, members, services = noServices } = state;
+  const pools = new Set(spec.pools?.filter(({ ecmp }) => ecmp).map(({ name }) => name));
+  const { excludedIds, nodeIds, forwarding } = services;
+  const impaired = new Map(forwarding?.impaired.map((it) => [it.id, it]));
+  const ready = members
+    .filter(({ joinsAs, draining }) => joinsAs !== 'witness' && !draining)
+    .map(({ id }) => id)
+    .filter((id) => (nodeIds.length === 0 || nodeIds.includes(id)) && !impaired.get(id)?.isAvoided);
+  const included = ready.filter((id) => !excludedIds.includes(id));
+  const forwards = (id: NodeId, vip: Allocation): boolean =>
+    isEligible(id, vip) &&
+    !impaired.get(id)?.unserved.includes(vip.address) &&
+    probeFailureOf(services, id, vip)?.kind !== 'syn';
+  return (id, vip) => {
+    if (!pools.has(vip.pool) || !ready.includes(id) || !forwards(id, vip)) return false;
+    return !excludedIds.includes(id) || !included.some((other) => forwards(other, vip));
+  };
+}
+
 /** The VIPs that a member holds under its grant without being their owner. */
 export function ecmpVipsOf(id: NodeId, state: ClusterState): readonly Allocation[] {
   const { spec, services } = state;
-  const pools = new Set(spec.pools?.filter(({ ecmp }) => ecmp).map(({ name }) => name));
-  const member = memberById(state, id);
-  if (pools.size === 0 || services === undefined || member === undefined) return [];
-  const { allocations, assignments, excludedIds, nodeIds } = services;
-  if (member.joinsAs === 'witness' || member.draining || excludedIds.includes(id)) return [];
-  if (nodeIds.length > 0 && !nodeIds.includes(id)) return [];
-  const impaired = services.forwarding?.impaired.find((it) => it.id === id);
-  if (impaired?.isAvoided) return [];
-  return [...allocations.values()].filter((allocation) => {
-    const { address, pool } = allocation;
-    if (impaired?.unserved.includes(address)) return false;
-    if (probeFailureOf(services, id, allocation)?.kind === 'syn') return false;
-    const assignment = assignments.get(address);
+  if (services === undefined || !usesEcmp(spec)) return [];
+  const isNextHop = nextHopRule(state);
+  return [...services.allocations.values()].filter((vip) => {
+    const assignment = services.assignments.get(vip.address);
     const isOwner = assignment?.owner === id && !assignment.revoked;
-    return pools.has(pool) && !isOwner && isEligible(id, allocation);
+    return !isOwner && isNextHop(id, vip);
   });
+}
+
+/**
+ * The pools whose routes a member leaves in a router when its agent stops. On a cordoned Node, the
+ * whole host is probably stopping.
+ */
+export function poolsKeptInRestart(id: NodeId, state: ClusterState): ReadonlySet<string> {
+  const { spec, kubernetes } = state;
+  const member = memberById(state, id);
+  if (member === undefined || member.draining || isLeaving(kubernetes, id)) return new Set();
+  const peers = peersOf(spec, member.name, kubernetes?.peerHosts).filter((peer) =>
+    restartsGracefully(peer, spec),
+  );
+  const pools = spec.pools?.filter((pool) => peers.some((peer) => isSentTo(peer, pool)));
+  return new Set(pools?.map(({ name }) => name));
 }
 
 /** A new spec may end ECMP mode, so members get no grant until they have applied it (rule G4). */

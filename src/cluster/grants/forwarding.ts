@@ -1,5 +1,6 @@
 /** Judges which members can forward Service traffic, from their reports and their Nodes. Pure. */
 import type { NodeId } from '../../raft/types.ts';
+import { rankSubject, UNROUTED } from '../route-rank.ts';
 import {
   type Forwarding,
   type ForwardingFault,
@@ -7,6 +8,7 @@ import {
   noServices,
 } from '../state/services.ts';
 import { type ClusterState, clusterSupports } from '../state/state.ts';
+import { nextHopRule } from './ecmp.ts';
 import { type Host, outrankedIds } from './placement.ts';
 
 /**
@@ -67,12 +69,33 @@ export function nextForwarding(
   const standingBy = owned('standingBy');
   const egressFaults = { bypassed: owned('bypassed'), untranslated: owned('untranslated') };
   const hasEgressFault = egressFaults.bypassed.length + egressFaults.untranslated.length > 0;
+  const unrouted = clusterSupports(state, 'unrouted-vips') ? unroutedVips(state, hosts) : [];
   const next = {
     proxySeenBy: seesProxy || hasSeenProxy(state) ? (state.kubernetes?.id ?? '') : '',
     impaired,
     ...(standingBy.length > 0 && clusterSupports(state, 'shared-pools') && { standingBy }),
     ...(hasEgressFault && clusterSupports(state, 'egress-faults') && { egressFaults }),
     ...(unattendedIds.length > 0 && { unattendedIds }),
+    ...(unrouted.length > 0 && { unrouted }),
   };
   return JSON.stringify(next) === JSON.stringify(recorded) ? null : next;
+}
+
+/** The VIPs that only BGP announces, and whose holders all lack a session. */
+function unroutedVips(state: ClusterState, hosts: ReadonlyMap<NodeId, Host>): readonly string[] {
+  const { spec, services = noServices } = state;
+  const pools = spec.pools?.filter(({ announce, arp }) => announce === 'bgp' && !arp) ?? [];
+  if (pools.length === 0) return [];
+  const names = new Set(pools.map(({ name }) => name));
+  const recorded = new Set(services.forwarding?.unrouted);
+  const isNextHop = nextHopRule(state);
+  return [...services.allocations].flatMap(([address, vip]) => {
+    const owner = hosts.get(services.assignments.get(address)?.owner ?? '');
+    const isRouted = ({ stability, routeRanks }: Host): boolean =>
+      stability === 'unconfirmed'
+        ? !recorded.has(address)
+        : (routeRanks?.get(rankSubject(vip.pool, address))?.asHolder ?? 0) < UNROUTED;
+    if (!names.has(vip.pool) || owner === undefined || isRouted(owner)) return [];
+    return [...hosts].some(([id, host]) => isNextHop(id, vip) && isRouted(host)) ? [] : address;
+  });
 }

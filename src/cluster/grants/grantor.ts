@@ -23,6 +23,7 @@ import { Maintenance } from './maintenance.ts';
 import { MoveReasons } from './move-reasons.ts';
 import { Notices } from './notices.ts';
 import { allVips, type Host, MAX_PLANNED_MOVES, place } from './placement.ts';
+import { StandIns } from './stand-ins.ts';
 import { Unattended } from './unattended.ts';
 
 const RETRY_MS: Millis = 250;
@@ -55,6 +56,7 @@ export class Grantor {
   #rebalance = new AutoRebalance();
   #maintenance = new Maintenance();
   #unattended = new Unattended();
+  #standIns = new StandIns();
   #isProposing = false;
   #hasMany = false;
 
@@ -102,6 +104,7 @@ export class Grantor {
     const isCurrent =
       !this.#rebalance.isDue(view.atMs) &&
       !this.#unattended.isDue(view.atMs) &&
+      !this.#standIns.isDue(view.atMs) &&
       this.#placed?.state === view.state &&
       this.#placed.fingerprint === ledger.fingerprint(view.atMs);
     const lapseInMs = ledger.nextLapse(view.atMs) - view.atMs;
@@ -185,6 +188,7 @@ export class Grantor {
       this.#rebalance = new AutoRebalance();
       this.#maintenance = new Maintenance();
       this.#unattended = new Unattended();
+      this.#standIns = new StandIns();
     }
     this.#current.ledger.provenAt = lease.provenAt;
     return this.#current.ledger;
@@ -235,9 +239,10 @@ export class Grantor {
     const nowWallMs = this.#deps.clock.wallNow();
     const services = state.services ?? noServices;
     const { targets } = this.#rebalance;
-    const needed = place(services, hosts, (it) => ledger.isReleased(it, atMs), nowWallMs, targets);
+    const open = this.#standIns.restrict(state, hosts, atMs);
+    const needed = place(services, open, (it) => ledger.isReleased(it, atMs), nowWallMs, targets);
     const isQuiet = needed.revoke.length + needed.assign.length === 0;
-    const optional = this.#rebalance.round(services, isQuiet ? hosts : null, atMs, nowWallMs);
+    const optional = this.#rebalance.round(services, isQuiet ? open : null, atMs, nowWallMs);
     this.reasons.noteNeeded(state, needed.revoke, hosts);
     this.reasons.noteOptional(state, optional, this.#rebalance.targets);
     const steps = {
@@ -249,7 +254,8 @@ export class Grantor {
     const grantMs = this.#nextGrantMs(ledger, view);
     this.#placed = { state, fingerprint: ledger.fingerprint(atMs) };
     const seesProxy = ledger.anyProxyIs(['starting', 'ready'], atMs);
-    const unattended = this.#unattended.ids(state, hosts, atMs);
+    const soleIds = this.#unattended.ids(state, hosts, atMs);
+    const unattended = [...new Set([...soleIds, ...this.#standIns.restartingIds()])];
     const forwarding = !clusterSupports(state, 'forwarding-faults')
       ? null
       : nextForwarding(state, hosts, seesProxy, unattended);

@@ -37,6 +37,7 @@ export function routingToProto({ bgp, routes }: RoutingSpec): RoutingProto {
       nodeSelectors: (peer.nodeSelectors ?? []).map(selectorToProto),
       ownedByKubernetes: peer.owner === 'kubernetes',
       passwordSecret: peer.passwordSecret,
+      gracefulRestart: peer.gracefulRestart === true,
       families: [...(peer.families ?? [])],
     })) ?? [];
   return { bgpPeers, routes };
@@ -50,6 +51,7 @@ export function routingFromProto({ bgpPeers, routes }: RoutingProto): RoutingSpe
       routerId,
       passwordFile,
       bfd,
+      gracefulRestart,
       families,
       ownedByKubernetes,
       passwordSecret,
@@ -65,6 +67,7 @@ export function routingFromProto({ bgpPeers, routes }: RoutingProto): RoutingSpe
       ...(passwordSecret && { passwordSecret }),
       ...(ownedByKubernetes && { owner: 'kubernetes' as const }),
       ...(bfd && { bfd }),
+      ...(gracefulRestart && { gracefulRestart }),
       ...familiesField(familyNames.filter((each) => families.includes(each))),
     }),
   );

@@ -112,6 +112,7 @@ const peerSchema = z.strictObject({
       multiplier: integer(2, 255).default(defaultBfd.multiplier),
     })
     .optional(),
+  gracefulRestart: z.boolean().default(false),
 });
 
 export const routingSchema = z.object({
@@ -138,6 +139,7 @@ export function completeRouting({ bgp, routes }: RoutingDraft): RoutingSpec {
       routerId,
       passwordFile,
       bfd,
+      gracefulRestart,
       nodeSelectors = [],
       ...peer
     }): BgpPeerSpec => ({
@@ -150,6 +152,7 @@ export function completeRouting({ bgp, routes }: RoutingDraft): RoutingSpec {
       ...(routerId && { routerId }),
       ...(passwordFile && { passwordFile }),
       ...(bfd && { bfd: { intervalMs: bfd.interval, multiplier: bfd.multiplier } }),
+      ...(gracefulRestart && { gracefulRestart }),
     }),
   );
   return { ...(peers.length > 0 && { bgp: { peers } }), ...(routes && { routes }) };

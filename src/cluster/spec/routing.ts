@@ -63,6 +63,8 @@ export interface BgpPeerSpec {
   /** Copied from a BGPPeer, and not part of the spec document (ownership.ts). */
   readonly owner?: 'kubernetes';
   readonly bfd?: BfdSpec;
+  /** Takes effect only on some sessions (graceful-restart.ts). Since format 12. */
+  readonly gracefulRestart?: true;
   /** The address families to announce. Absent for both. */
   readonly families?: readonly FamilyName[];
 }

@@ -46,7 +46,11 @@ function poolRules(format: number): readonly Rule[] {
 }
 
 /** The rules of the format that no release has yet. Add new fields here. */
-export const unreleased: readonly Rule[] = [];
+export const unreleased: readonly Rule[] = [
+  specRule(12, ({ bgp }) => bgp?.peers.some((peer) => peer.gracefulRestart)),
+  rule(12, 'set-resources', ({ peers }) => peers.some((peer) => peer.gracefulRestart)),
+  rule(12, 'place-vips', ({ forwarding }) => forwarding?.unrouted),
+];
 
 /** Members of released versions apply these rules too, so they never change. */
 const released: readonly Rule[] = [

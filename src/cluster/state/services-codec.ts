@@ -184,6 +184,7 @@ function forwardingToProto(forwarding: Forwarding): pb.Forwarding {
       untranslated: [...egressFaults.untranslated],
     },
     unattendedIds: [...unattendedIds],
+    unrouted: [...(forwarding.unrouted ?? [])],
     standingBy: [...standingBy],
     proxySeenBy,
     impaired: impaired.map((it) => ({
@@ -196,7 +197,7 @@ function forwardingToProto(forwarding: Forwarding): pb.Forwarding {
 }
 
 function forwardingFromProto(message: pb.Forwarding): Forwarding {
-  const { proxySeenBy, impaired, standingBy, egressFaults, unattendedIds } = message;
+  const { proxySeenBy, impaired, standingBy, egressFaults, unattendedIds, unrouted } = message;
   return {
     proxySeenBy,
     impaired: impaired.map(({ id, fault = null, unserved, isAvoided, isRecent }) => ({
@@ -209,6 +210,7 @@ function forwardingFromProto(message: pb.Forwarding): Forwarding {
     ...(standingBy.length > 0 && { standingBy }),
     ...(egressFaults && { egressFaults }),
     ...(unattendedIds.length > 0 && { unattendedIds }),
+    ...(unrouted.length > 0 && { unrouted }),
   };
 }
 

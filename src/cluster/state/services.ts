@@ -138,8 +138,10 @@ export interface Forwarding {
   readonly standingBy?: readonly string[];
   /** Absent rather than empty. Since format 11. */
   readonly egressFaults?: EgressFaults;
-  /** Members that may serve sole VIPs without an agent. Absent rather than empty. Format 11. */
+  /** Members that may serve VIPs without an agent. Absent rather than empty. Format 11. */
   readonly unattendedIds?: readonly NodeId[];
+  /** VIPs that no BGP session announces. Absent rather than empty. Since format 12. */
+  readonly unrouted?: readonly string[];
 }
 
 /** VIPs whose pods do not connect out from them, although they run on the holder. */

@@ -12,7 +12,7 @@ import type { ServiceState } from './services.ts';
  * The newest format of commands and state that this version understands. Raised whenever an older
  * version would misread what this one writes.
  */
-export const FORMAT_VERSION = 11;
+export const FORMAT_VERSION = 12;
 
 /** Enough for any one control plane. */
 export const MAX_MEMBERS = 16;

@@ -3,8 +3,9 @@
 import { nowhere } from '../../base/interface-selector.ts';
 import { abridged } from '../../base/words.ts';
 import type { NodeId } from '../../raft/types.ts';
-import { ecmpVipsOf } from '../grants/ecmp.ts';
+import { ecmpVipsOf, nextHopRule, poolsKeptInRestart } from '../grants/ecmp.ts';
 import { hasSeenProxy } from '../grants/forwarding.ts';
+import { RESTART_MS } from '../spec/graceful-restart.ts';
 import type { Spec } from '../spec/spec.ts';
 import { findVip } from '../spec/vip-index.ts';
 import { probeFailureOf, probeReason } from '../state/probes.ts';
@@ -97,16 +98,27 @@ export function holdings(facts: Facts): (vip: Allocation) => Holding {
   };
   const soleHolderOf = soleHolders(view.state);
   const dead = new Set(services.findings?.deadEndpoints?.map(({ node }) => node));
+  const { unattendedIds = [] } = services.forwarding ?? {};
+  const keptPools = new Map(unattendedIds.map((id) => [id, poolsKeptInRestart(id, view.state)]));
+  const isNextHop = nextHopRule(view.state);
+  const restartingHopOf = (vip: Allocation): NodeId | null => {
+    if (services.assignments.has(vip.address)) return null;
+    return (
+      unattendedIds.find((id) => keptPools.get(id)?.has(vip.pool) && isNextHop(id, vip)) ?? null
+    );
+  };
   /** Null unless the VIP's host may be serving it without an agent. */
   const unattended = (vip: Allocation): Holding | null => {
-    const { unattendedIds = [] } = services.forwarding ?? {};
-    const id = unattendedIds.length > 0 ? soleHolderOf(vip) : null;
+    if (unattendedIds.length === 0) return null;
+    const sole = soleHolderOf(vip);
+    const id = sole ?? restartingHopOf(vip);
     if (id === null || id === view.selfId || !unattendedIds.includes(id)) return null;
     const node = view.state.kubernetes?.memberNodes?.find((it) => it.id === id)?.node;
     if (node !== undefined && dead.has(node)) return null;
+    const limit = sole === null ? `${RESTART_MS / 1_000} s` : `${SOLE_MS / 60_000} minutes`;
     const cause =
       `the agent on ${names.get(id)} is down, and no other member can take over; ` +
-      `if that host is up, it serves clients by itself for ${SOLE_MS / 60_000} minutes`;
+      `if that host is up, it serves clients by itself for ${limit}`;
     return { state: 'unknown', holder: null, reason: cause, risk: { cause } };
   };
   // A follower that cannot write applies no new assignments.
@@ -191,6 +203,7 @@ function forwardingOf(
 ): (owner: NodeId, vip: Allocation) => Holding {
   const { spec, services = noServices } = state;
   const ecmpPools = new Set(spec.pools?.filter(({ ecmp }) => ecmp).map(({ name }) => name));
+  const unrouted = new Set(services.forwarding?.unrouted);
   const silent = new Set(services.probes?.silent);
   const impaired = (services.forwarding?.impaired ?? [])
     .filter(({ id }) => names.has(id))
@@ -203,6 +216,7 @@ function forwardingOf(
     const dropped = (id: NodeId, fault: string): Holding => {
       return { state: 'not-forwarded', holder, reason: `${names.get(id)} holds it, but ${fault}` };
     };
+    if (unrouted.has(address)) return dropped(owner, 'no BGP session announces it');
     const suspects = impaired.filter(({ id, ecmp }) => id === owner || ecmp.has(vip));
     const culprit = suspects.find(
       (it) =>

@@ -81,10 +81,18 @@ export class BgpProcess implements BgpAnnouncer {
     this.#set(`routes ${group}`, { kind: 'routes', group, batches: batchesOf(routes) });
   }
 
-  renew(group: string, deadline: Millis): void {
+  renew(group: string, deadline: Millis, isLasting = false): void {
     // JSON has no infinity.
     const finite = Math.max(0, Math.min(deadline, Number.MAX_SAFE_INTEGER));
-    this.#set(`renew ${group}`, { kind: 'renew', group, deadline: finite });
+    this.#set(`renew ${group}`, { kind: 'renew', group, deadline: finite, isLasting });
+  }
+
+  endRestart(): void {
+    this.#set('restart', { kind: 'end-restart' });
+  }
+
+  beginRestart(): void {
+    this.#set('restart', { kind: 'begin-restart' });
   }
 
   setGracefulShutdown(isOn: boolean): void {

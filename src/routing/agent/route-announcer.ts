@@ -1,21 +1,40 @@
-/** Announces one controller's VIPs as the spec says: by BGP, kernel route, or ARP and NDP. */
-import type { Millis } from '../../base/clock.ts';
+/**
+ * Announces one controller's VIPs as the spec says: by BGP, kernel route, or ARP and NDP.
+ *
+ * The routes of `keep` pools in ECMP mode are *lasting*. They exclude no other host, and the kernel
+ * forwards their traffic after the deadline, so they outlast a short stall of the agent.
+ */
+import type { Clock, Millis, Timer } from '../../base/clock.ts';
+import { GRACE_MS } from '../../base/silence.ts';
 import { aggregateOf } from '../../cluster/spec/aggregation.ts';
 import { type Announcement, announcementOf } from '../../cluster/spec/routing.ts';
 import type { PoolSpec } from '../../cluster/spec/spec.ts';
 import type { Link, Place, VipAnnouncer, VipPlacement } from '../../vip/ports.ts';
 import type { BgpAnnouncer, BgpRoute } from '../bgp/ports.ts';
 
-const methods = ['bgp', 'route'] as const;
-type Method = (typeof methods)[number];
+type Method = NonNullable<Announcement['announce']>;
+
+/** Routes that share a sink and a deadline. */
+interface Channel {
+  readonly method: Method;
+  readonly isLasting: boolean;
+}
+
+const channels: readonly Channel[] = (['bgp', 'route'] as const).flatMap((method) => [
+  { method, isLasting: false },
+  { method, isLasting: true },
+]);
 
 export interface RouteAnnouncerDeps {
+  readonly clock: Clock;
   readonly group: string;
   readonly neighbors: VipAnnouncer;
   readonly sinks: Readonly<Record<Method, Pick<BgpAnnouncer, 'setRoutes' | 'renew'>>>;
   readonly announcementOf: (address: string) => Announcement;
   /** The addresses of this host's sessions with these peers of the spec. */
   readonly sessionsWith: (peers: readonly string[]) => readonly string[];
+  /** Whether the cluster state has this host announce the address in ECMP mode. */
+  readonly isNextHop: (address: string) => boolean;
   /** Whether this host serves all VIPs in a prefix. */
   readonly mayAggregate: (prefix: string) => boolean;
   /** Whether the address is in a subnet of this host, where clients bypass the router. */
@@ -24,16 +43,19 @@ export interface RouteAnnouncerDeps {
 
 interface Held {
   readonly place: Place;
-  announcement: Announcement & Pick<PoolSpec, 'shared'>;
+  announcement: Announcement & Pick<PoolSpec, 'shared' | 'onQuorumLoss'>;
   usesArp: boolean;
 }
 
 export class RouteAnnouncer implements VipAnnouncer {
   readonly #deps: RouteAnnouncerDeps;
   readonly #held = new Map<string, Held>();
-  /** The methods that have routes. */
-  readonly #active = new Set<Method>();
+  /** Lasting routes whose VIP the controller has released, and is about to claim again. */
+  readonly #lapsed = new Map<string, Held & { readonly timer: Timer }>();
+  /** The channels that have routes. */
+  readonly #active = new Set<Channel>();
   #deadline: Millis = 0;
+  #lapsedAt: Millis = 0;
   #isDirty = false;
 
   constructor(deps: RouteAnnouncerDeps) {
@@ -47,12 +69,17 @@ export class RouteAnnouncer implements VipAnnouncer {
     );
   }
 
+  holds(address: string): boolean {
+    return this.#held.has(address);
+  }
+
   begin(places: readonly Place[]): void {
     const entries = places.map((place): Held => {
       const announcement = this.#held.get(place.vip.address)?.announcement ?? {};
       return { place, announcement, usesArp: false };
     });
     for (const held of entries) this.#held.set(held.place.vip.address, held);
+    for (const { vip } of places) this.#dropLapsed(vip.address);
     this.#followSpec(entries);
   }
 
@@ -65,7 +92,15 @@ export class RouteAnnouncer implements VipAnnouncer {
   }
 
   end(address: string): void {
-    if (this.#held.get(address)?.announcement.announce !== undefined) this.#publishSoon();
+    const { clock, isNextHop } = this.#deps;
+    const held = this.#held.get(address);
+    const isRouted = clock.now() < this.#deadline + GRACE_MS;
+    if (held && lasts(held.announcement) && isRouted && isNextHop(address)) {
+      const timer = clock.after(GRACE_MS, () => this.#dropLapsed(address));
+      this.#lapsed.set(address, { ...held, timer });
+      this.#lapsedAt = clock.now();
+    }
+    if (held?.announcement.announce !== undefined) this.#publishSoon();
     this.#held.delete(address);
     this.#deps.neighbors.end(address);
   }
@@ -74,17 +109,34 @@ export class RouteAnnouncer implements VipAnnouncer {
     this.#deadline = deadline;
     // A pending withdrawal must reach the sink before a later deadline does.
     if (this.#isDirty) return;
-    for (const method of this.#active) this.#deps.sinks[method].renew(this.#deps.group, deadline);
+    for (const channel of this.#active) {
+      const { method, isLasting } = channel;
+      const until = isLasting ? Math.max(deadline, this.#lapsedAt) + GRACE_MS : deadline;
+      this.#deps.sinks[method].renew(this.#groupOf(channel), until, isLasting);
+    }
   }
 
   /** Applies a changed spec or gateway to the VIPs that are held. */
   refresh(): void {
+    for (const address of this.#lapsed.keys()) {
+      if (!this.#deps.isNextHop(address)) this.#dropLapsed(address);
+    }
     this.#followSpec([...this.#held.values()]);
     if (this.#active.size > 0) this.#publishSoon();
   }
 
   clear(): void {
     for (const address of this.#held.keys()) this.end(address);
+    for (const address of this.#lapsed.keys()) this.#dropLapsed(address);
+  }
+
+  #dropLapsed(address: string): void {
+    this.#lapsed.get(address)?.timer.cancel();
+    if (this.#lapsed.delete(address)) this.#publishSoon();
+  }
+
+  #groupOf({ isLasting }: Channel): string {
+    return isLasting ? `${this.#deps.group} lasting` : this.#deps.group;
   }
 
   #followSpec(entries: readonly Held[]): void {
@@ -113,12 +165,13 @@ export class RouteAnnouncer implements VipAnnouncer {
   }
 
   #publish(): void {
-    const { group, sinks } = this.#deps;
-    const routes: Record<Method, BgpRoute[]> = { bgp: [], route: [] };
-    for (const [spec, entries] of Map.groupBy(this.#held, ([, held]) => held.announcement)) {
+    const routes = new Map(channels.map((channel): [Channel, BgpRoute[]] => [channel, []]));
+    const all = [...this.#held, ...this.#lapsed];
+    for (const [spec, entries] of Map.groupBy(all, ([, held]) => held.announcement)) {
       const { announce, ecmp, arp, peers, aggregationLength, aggregationLengthV6, ...rest } =
         announcementOf(spec);
-      if (announce === undefined) continue;
+      const channel = channels.find((it) => it.method === announce && it.isLasting === lasts(spec));
+      if (channel === undefined) continue;
       const attributes = {
         ...rest,
         ...(spec.shared === 'standby' && { isBackup: true as const }),
@@ -128,14 +181,18 @@ export class RouteAnnouncer implements VipAnnouncer {
         const aggregate = aggregateOf(spec, address);
         return aggregate !== null && this.#deps.mayAggregate(aggregate) ? aggregate : address;
       });
-      for (const address of new Set(prefixes)) routes[announce].push({ address, attributes });
+      for (const address of new Set(prefixes)) routes.get(channel)?.push({ address, attributes });
     }
-    for (const method of methods) {
-      if (routes[method].length > 0) this.#active.add(method);
-      else if (!this.#active.delete(method)) continue;
-      sinks[method].setRoutes(group, routes[method]);
+    for (const [channel, own] of routes) {
+      if (own.length > 0) this.#active.add(channel);
+      else if (!this.#active.delete(channel)) continue;
+      this.#deps.sinks[channel.method].setRoutes(this.#groupOf(channel), own);
     }
     this.#isDirty = false;
     this.renew(this.#deadline);
   }
+}
+
+function lasts({ ecmp, onQuorumLoss }: Held['announcement']): boolean {
+  return ecmp === true && onQuorumLoss === 'keep';
 }

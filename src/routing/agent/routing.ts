@@ -6,7 +6,9 @@ import type { Alarm } from '../../base/alarm.ts';
 import { atBeat, type Clock, type Millis, sleep, type Timer } from '../../base/clock.ts';
 import { hostOf, type IpFamily, ipFamily, isLinkLocal6 } from '../../base/ip.ts';
 import { sameData } from '../../base/same-data.ts';
+import { nextHopRule, poolsKeptInRestart } from '../../cluster/grants/ecmp.ts';
 import { bestRank, rankSubject } from '../../cluster/route-rank.ts';
+import { RESTART_MS, restartObstacle } from '../../cluster/spec/graceful-restart.ts';
 import { poolContains } from '../../cluster/spec/pools.ts';
 import {
   type Announcement,
@@ -21,7 +23,7 @@ import {
   usesRouting,
 } from '../../cluster/spec/routing.ts';
 import type { Spec, VipSpec } from '../../cluster/spec/spec.ts';
-import { clusterSupports, memberById } from '../../cluster/state/state.ts';
+import { type ClusterState, clusterSupports, memberById } from '../../cluster/state/state.ts';
 import type { ClusterView } from '../../cluster/view.ts';
 import type { PoolRank } from '../../raft/message.ts';
 import type { RouteRank } from '../../raft/types.ts';
@@ -38,12 +40,18 @@ import { Uplinks, type UplinksDeps } from './uplinks.ts';
 const POLL_MS: Millis = 1_000;
 /** How long routers get to prefer other hosts before ECMP routes are withdrawn. */
 const GRACEFUL_SHUTDOWN_MS: Millis = 500;
+/** After a start, the log has caught up by then, and the leader has judged the service proxy. */
+const MIN_RESTART_MS: Millis = 3_000;
+/** By then a host has claimed all VIPs that it can, even without a quorum. */
+const MAX_RESTART_MS: Millis = 15_000;
+
+type RoutingAlarm = Alarm<'bgp-no-gateway' | 'bgp-peer-ignored' | 'bgp-graceful-restart-off'>;
 
 export interface RoutingDeps extends UplinksDeps {
   readonly clock: Clock;
   readonly bgp: BgpAnnouncer;
   readonly route: Pick<RouteProcess, 'configure' | 'problem' | 'setRoutes' | 'renew'>;
-  readonly view: () => Pick<ClusterView, 'state' | 'selfId'>;
+  readonly view: () => Pick<ClusterView, 'state' | 'selfId' | 'quorum' | 'divergence'>;
   readonly ipOf: (host: string) => string | null;
   /** The file in which this member keeps a version of a password from a Secret. */
   readonly passwordFileOf: (version: string) => string;
@@ -72,12 +80,16 @@ export class Routing {
   /** Peers that Kubernetes owns wait until the control-plane VIPs' routes exclude them. */
   #admitsResources = false;
   #unsafeAggregates: ReadonlySet<string> = new Set();
-  #alarms: Alarm<'bgp-no-gateway' | 'bgp-peer-ignored'>[] = [];
+  #alarms: RoutingAlarm[] = [];
   #spec: Spec | null = null;
   #vips: ReadonlyMap<string, VipSpec> = new Map();
   /** Null while routing is unused. */
   #timer: Timer | null = null;
   #isLeaving = false;
+  /** When this agent got its first peer. */
+  #peeredAt: Millis | null = null;
+  #isRestarting = true;
+  readonly #nextHopRules = new WeakMap<ClusterState, ReturnType<typeof nextHopRule>>();
   readonly #sessionRanks = new SessionRanks();
   #ranks: Ranks = { pools: [] };
   #rankTimer: Timer | null = null;
@@ -108,7 +120,9 @@ export class Routing {
   announcer(group: string): AnnouncerFactory {
     return (neighbors) => {
       const announcer = new RouteAnnouncer({
+        clock: this.#deps.clock,
         group,
+        isNextHop: (address) => !this.#isLeaving && this.#isNextHop(address),
         neighbors,
         sinks: this.#deps,
         announcementOf: (address) => this.#announcementOf(address),
@@ -131,6 +145,8 @@ export class Routing {
     if (announce === undefined || (ecmp && arp && announce === 'bgp')) return null;
     const family = ipFamily(address) ?? 4;
     if (announce === 'route') return this.#deps.route.problem(family);
+    // A graceful restart closes the sessions while the VIPs are still served.
+    if (this.#isLeaving) return null;
     const only = peers ?? this.#vips.get(address)?.peers;
     const wanted = only && this.#sessionsWith(only);
     const sessions = this.#deps.bgp.sessions().filter(({ peer }) => wanted?.includes(peer) ?? true);
@@ -150,13 +166,24 @@ export class Routing {
     return this.#deps.bgp.sessions();
   }
 
-  alarms(): readonly Alarm<'bgp-no-gateway' | 'bgp-peer-ignored'>[] {
-    return this.#alarms;
+  alarms(): readonly RoutingAlarm[] {
+    const unsupported = this.sessions()
+      .filter(({ gracefulRestart }) => gracefulRestart === false)
+      .map(({ peer }) => ({
+        ...restartAlarm(peer, 'the router does not offer it'),
+        remedy: 'enable graceful restart, or its helper mode, on the router',
+      }));
+    return [...this.#alarms, ...unsupported];
   }
 
-  /** Marks all routes for graceful shutdown (RFC 8326). The VIPs are still served afterwards. */
+  /**
+   * Begins a graceful restart where that applies, and marks all other routes for graceful shutdown
+   * (RFC 8326). The VIPs are still served afterwards.
+   */
   async leave(): Promise<void> {
-    const { bgp, clock } = this.#deps;
+    const { bgp, clock, view } = this.#deps;
+    const { state, selfId } = view();
+    if (poolsKeptInRestart(selfId, state).size > 0) bgp.beginRestart();
     this.#isLeaving = true;
     this.#rankTimer?.cancel();
     this.#timer?.cancel();
@@ -198,7 +225,8 @@ export class Routing {
     );
     const peers = this.#resolve(this.#peers, state.spec);
     bgp.setPeers(peers);
-    this.#rank(state.spec, peers);
+    if (this.#isRestarting && peers.length > 0) this.#checkRestart();
+    this.#rank(state, peers);
     bgp.setGracefulShutdown(self?.draining === true);
     route.configure(used.has('route') ? (state.spec.routes ?? defaultRoutes) : null);
     if (used.size === 0) return this.#uplinks.clear();
@@ -208,6 +236,32 @@ export class Routing {
     const addresses = peers.map(({ address }) => address);
     const interfaces = addresses.flatMap((address) => peerInterface(address) ?? []);
     return this.#uplinks.find([...addresses, ...voters], interfaces) || hasOtherPeers;
+  }
+
+  /** End-of-RIB makes a router drop the routes that it has kept, unless they were sent again. */
+  #checkRestart(): void {
+    const { clock, bgp, view } = this.#deps;
+    const { state, quorum } = view();
+    this.#peeredAt ??= clock.now();
+    const ageMs = clock.now() - this.#peeredAt;
+    const announcers = [...this.#announcers.values()];
+    const isMissing = (address: string): boolean =>
+      this.#isNextHop(address) && !announcers.some((it) => it.holds(address));
+    const addresses = [...(state.services?.allocations.keys() ?? [])];
+    const isComplete = ageMs >= MIN_RESTART_MS && quorum && !addresses.some(isMissing);
+    if (!isComplete && ageMs < MAX_RESTART_MS) return;
+    this.#isRestarting = false;
+    // After the routes that this turn has yet to publish.
+    queueMicrotask(() => bgp.endRestart());
+  }
+
+  #isNextHop(address: string): boolean {
+    const { state, selfId, divergence } = this.#deps.view();
+    const vip = state.services?.allocations.get(address);
+    if (vip === undefined || divergence === 'excluded') return false;
+    const rule = this.#nextHopRules.get(state) ?? nextHopRule(state);
+    this.#nextHopRules.set(state, rule);
+    return rule(selfId, vip);
   }
 
   /** Both also change while the spec does not. Returns whether the peers have changed. */
@@ -222,7 +276,8 @@ export class Routing {
     return hasOtherPeers;
   }
 
-  #rank({ vips, pools = [] }: Spec, peers: readonly BgpPeer[]): void {
+  #rank(state: ClusterState, peers: readonly BgpPeer[]): void {
+    const { vips, pools = [] } = state.spec;
     const { clock, bgp, onChange } = this.#deps;
     const now = clock.now();
     const changesAt = this.#sessionRanks.observe(peers, bgp.sessions(), now);
@@ -232,7 +287,12 @@ export class Routing {
     const controlPlane = onePerFamily(vips.filter(isRanked).map(({ address }) => address))
       .map(([family]) => this.#sessionRanks.rank(family, now, this.#sessionsWith([specPeers])))
       .reduce(addRanks, bestRank);
-    const poolRanks = pools.filter(isRanked).flatMap(({ name, addresses, peers: only }) =>
+    // In ECMP mode, ranks show whether any member announces. They must not move an ARP owner.
+    const ranksEcmp = clusterSupports(state, 'unrouted-vips');
+    const ranked = pools.filter(
+      (it) => isRanked(it) || (ranksEcmp && it.announce === 'bgp' && !it.arp),
+    );
+    const poolRanks = ranked.flatMap(({ name, addresses, peers: only }) =>
       onePerFamily(addresses).map(([family, range]) => ({
         subject: rankSubject(name, range),
         ...this.#sessionRanks.rank(family, now, only && this.#sessionsWith(only)),
@@ -244,13 +304,15 @@ export class Routing {
     };
   }
 
-  #resolve(specs: readonly BgpPeerSpec[], { vips }: Spec): readonly BgpPeer[] {
+  #resolve(specs: readonly BgpPeerSpec[], spec: Spec): readonly BgpPeer[] {
+    const { vips } = spec;
     const peers = new Map<string, BgpPeer>();
     /** The spec's peers come first, and are never replaced by a resource. */
     const ofSpec = new Set<string>();
     this.#alarms = [];
-    for (const { name, hosts: _, nodeSelectors, owner, passwordSecret, ...settings } of specs) {
-      const { families, localAs, peerAs, holdTimeMs, ...peer } = settings;
+    for (const each of specs) {
+      const { name, hosts: _, nodeSelectors, owner, passwordSecret, ...settings } = each;
+      const { families, localAs, peerAs, holdTimeMs, gracefulRestart, ...peer } = settings;
       const address = this.#addressOf(peer.address);
       if (address === undefined) {
         this.#alarms.push({
@@ -268,12 +330,15 @@ export class Routing {
         // A peer that is named by its address overrides the same router as a gateway.
         const holdTimeSeconds = Math.floor(holdTimeMs / 1_000);
         if (owner === undefined) ofSpec.add(address);
+        const obstacle = gracefulRestart && restartObstacle(each, spec);
+        if (obstacle) this.#alarms.push(restartAlarm(address, `it receives ${obstacle}`));
         peers.set(address, {
           ...peer,
           address,
           localAsn: localAs,
           peerAsn: peerAs,
           holdTimeSeconds,
+          ...(gracefulRestart && !obstacle && { restartMs: RESTART_MS }),
           ...(passwordSecret && {
             passwordFile: this.#deps.passwordFileOf(passwordSecret.version),
           }),
@@ -316,6 +381,11 @@ export class Routing {
       {}
     );
   }
+}
+
+function restartAlarm(peer: string, why: string): RoutingAlarm {
+  const message = `graceful restart is off for the BGP peer ${peer}: ${why}`;
+  return { code: 'bgp-graceful-restart-off', subject: peer, message };
 }
 
 /** Each family among these addresses or ranges, with one of them. */

@@ -31,7 +31,7 @@ export class SessionRanks {
     const known = new Map(this.#entries.map((entry) => [entry.peer.address, entry]));
     const byPeer = new Map(sessions.map((session) => [session.peer, session]));
     this.#entries = peers.map((peer) => {
-      const before = known.get(peer.address) ?? { isUp: false, families: [], countsAt: now };
+      const before = known.get(peer.address) ?? firstEntry(peer, now);
       const session = byPeer.get(peer.address);
       const isUp = session?.state === 'established';
       const delayMs = isUp ? GAIN_COUNTS_AFTER_MS : lossDelayMs(peer, session);
@@ -67,6 +67,12 @@ export class SessionRanks {
         only?.includes(peer.address) !== false && peer.families?.includes(family) !== false,
     );
   }
+}
+
+/** After a graceful restart, the router has the routes before the first session is up. */
+function firstEntry(peer: BgpPeer, now: Millis): Entry {
+  if (peer.restartMs === undefined) return { peer, isUp: false, families: [], countsAt: now };
+  return { peer, isUp: false, families: [4, 6], countsAt: now + GAIN_COUNTS_AFTER_MS };
 }
 
 /** The members' hold timers expire up to one keepalive interval apart. */

@@ -57,7 +57,8 @@ export class SessionTracker {
     const { peer, reason, detail, bfd, families } = report;
     const entry = this.#entries.get(peer);
     if (entry === undefined) return false;
-    const { status: before, logged } = entry;
+    const { gracefulRestart: _, ...before } = entry.status;
+    const { logged } = entry;
     const state = reason === null ? 'established' : 'down';
     const isNewState = state !== before.state;
     entry.status = {

@@ -1,4 +1,10 @@
-/** One BFD session in asynchronous mode and the active role (RFC 5880, section 6.8). */
+/**
+ * One BFD session in asynchronous mode and the active role (RFC 5880, section 6.8).
+ *
+ * It stays up through a graceful restart, because BIRD 2.0 drops the routes even on AdminDown. The
+ * stopping process lengthens the router's detection time (RFC 5882, section 4.3.2.2), and the next
+ * one continues the session with the discriminator that the router still sends.
+ */
 import type { Clock, Millis, Timer } from '../../base/clock.ts';
 import { intBetween, type Prng } from '../../base/prng.ts';
 import { type BfdPacket, type BfdState, decodeBfd, encodeBfd } from './bfd-packet.ts';
@@ -6,6 +12,8 @@ import type { BfdSettings } from './ports.ts';
 
 /** The shortest transmit interval of a session that is not up. */
 const SLOW_INTERVAL_MS: Millis = 1_000;
+/** A session that may be resumed waits this many intervals for the router's packet. */
+const LISTEN_INTERVALS = 3;
 const Diagnostic = { none: 0, expired: 1, neighborDown: 3, pathDown: 5, adminDown: 7 } as const;
 
 export interface BfdDeps {
@@ -19,7 +27,10 @@ export interface BfdDeps {
 export class BfdSession {
   readonly #settings: BfdSettings;
   readonly #deps: BfdDeps;
-  readonly #discriminator: number;
+  #discriminator: number;
+  #isListening: boolean;
+  /** Replaces the transmit interval that the peer is told. */
+  #pausedTxMs: Millis | null = null;
   #state: BfdState = 'down';
   #diagnostic: number = Diagnostic.none;
   /** The peer's latest packet, until the detection time expires. */
@@ -29,11 +40,14 @@ export class BfdSession {
   #transmitTimer: Timer | null = null;
   #detectionTimer: Timer | null = null;
 
-  constructor(settings: BfdSettings, deps: BfdDeps) {
+  /** @param mayResume the previous process may have paused this session */
+  constructor(settings: BfdSettings, deps: BfdDeps, mayResume = false) {
     this.#settings = settings;
     this.#deps = deps;
     this.#discriminator = intBetween(deps.random, 1, 2 ** 31);
-    this.#schedule();
+    this.#isListening = mayResume;
+    const waitMs = mayResume ? LISTEN_INTERVALS * this.#desiredTxMs() : 0;
+    this.#transmitTimer = deps.clock.after(waitMs, () => this.#transmit());
   }
 
   get isUp(): boolean {
@@ -43,6 +57,10 @@ export class BfdSession {
   receive(bytes: Buffer): void {
     const packet = decodeBfd(bytes);
     if (packet === null) return;
+    if (this.#isListening && packet.state === 'up') {
+      this.#discriminator = packet.yourDiscriminator;
+      this.#state = 'init';
+    }
     if (packet.yourDiscriminator !== 0 && packet.yourDiscriminator !== this.#discriminator) return;
     const previousIntervalMs = this.#intervalMs();
     this.#remote = packet;
@@ -60,10 +78,18 @@ export class BfdSession {
     if (this.#intervalMs() !== previousIntervalMs) this.#schedule();
   }
 
-  /** Sends a last packet. The peer treats `down` as a failure, and `admin-down` as planned. */
+  /** Lets the peer wait this long for a packet. They are still sent, in case one is lost. */
+  pause(forMs: Millis): void {
+    this.#pausedTxMs = Math.max(this.#desiredTxMs(), Math.ceil(forMs / this.#settings.multiplier));
+    this.#isPolling = this.isUp;
+    if (this.isUp) this.#transmit();
+  }
+
+  /** Sends a last packet, unless paused. `down` is a failure, and `admin-down` is planned. */
   stop(state: 'down' | 'admin-down'): void {
     this.#transmitTimer?.cancel();
     this.#detectionTimer?.cancel();
+    if (this.#pausedTxMs !== null) return;
     this.#state = state;
     this.#diagnostic = state === 'down' ? Diagnostic.pathDown : Diagnostic.adminDown;
     this.#send(false);
@@ -103,6 +129,7 @@ export class BfdSession {
   }
 
   #transmit(): void {
+    this.#isListening = false;
     this.#sentAt = this.#deps.clock.now();
     this.#send(false);
     this.#schedule();
@@ -119,7 +146,7 @@ export class BfdSession {
         multiplier: this.#settings.multiplier,
         myDiscriminator: this.#discriminator,
         yourDiscriminator: this.#remote?.myDiscriminator ?? 0,
-        desiredTxUs: this.#desiredTxMs() * 1_000,
+        desiredTxUs: (this.#pausedTxMs ?? this.#desiredTxMs()) * 1_000,
         requiredRxUs: this.#settings.intervalMs * 1_000,
       }),
     );

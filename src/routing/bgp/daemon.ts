@@ -4,7 +4,8 @@
  *
  * When the agent is silent for the BFD detection time, all routes are withdrawn by UPDATE. BFD and
  * the sessions go down a second later. Routers penalize a lost session (BIRD with a minute by
- * default), which would turn a short stall into a long outage.
+ * default), which would turn a short stall into a long outage. Lasting routes, which the
+ * kernel serves without the agent, stay until their deadline, and keep the sessions up until then.
  */
 import type { Clock, Millis, Timer } from '../../base/clock.ts';
 import type { Prng } from '../../base/prng.ts';
@@ -19,6 +20,7 @@ import {
   type ToBgp,
 } from './protocol.ts';
 import { type Path, type RouteTable, routesFor } from './rib-out.ts';
+import { CLOSE_DELAY_MS } from './session.ts';
 
 /** Timers fire slightly late, so deadlines are moved forward by this much. */
 const TIMER_SLACK_MS: Millis = 5;
@@ -38,6 +40,9 @@ export class BgpDaemon {
   readonly #neighbors = new Map<string, Neighbor>();
   readonly #groups = new Map<string, readonly RouteBatch[]>();
   readonly #deadlines = new Map<string, Millis>();
+  readonly #lastingGroups = new Set<string>();
+  #isRestarting = true;
+  #hasOfferedRestart = false;
   #peers: readonly BgpPeer[] = [];
   #isShuttingDown = false;
   /** The batches in `#table`; null forces a rebuild. */
@@ -52,6 +57,11 @@ export class BgpDaemon {
   constructor(deps: DaemonDeps) {
     this.#deps = deps;
     this.#report();
+  }
+
+  /** How long the process must live after `stop`, for its sessions to close. */
+  get closeDelayMs(): Millis {
+    return this.#hasOfferedRestart ? CLOSE_DELAY_MS : 0;
   }
 
   handle(message: ToBgp): void {
@@ -71,6 +81,7 @@ export class BgpDaemon {
         const previous = this.#deadlines.get(message.group) ?? 0;
         const deadline = message.deadline - TIMER_SLACK_MS;
         this.#deadlines.set(message.group, deadline);
+        if (message.isLasting) this.#lastingGroups.add(message.group);
         // The pending timer covers the common case, an extension.
         if (previous > now && deadline >= previous) return;
         break;
@@ -78,6 +89,12 @@ export class BgpDaemon {
       case 'graceful-shutdown':
         this.#isShuttingDown = message.isOn;
         this.#active = null;
+        break;
+      case 'begin-restart':
+        for (const neighbor of this.#neighbors.values()) neighbor.beginRestart();
+        return;
+      case 'end-restart':
+        this.#isRestarting = false;
         break;
       case 'stop':
         this.#groups.clear();
@@ -101,6 +118,7 @@ export class BgpDaemon {
 
   #setPeers(peers: readonly BgpPeer[]): void {
     this.#peers = peers;
+    this.#hasOfferedRestart ||= peers.some(({ restartMs }) => restartMs !== undefined);
     const wanted = new Map(peers.map((peer) => [JSON.stringify(peer), peer]));
     for (const [key, neighbor] of this.#neighbors) {
       if (wanted.has(key)) continue;
@@ -109,6 +127,7 @@ export class BgpDaemon {
     }
     const deps = {
       ...this.#deps,
+      isRestarting: () => this.#isRestarting,
       onChange: () => this.#report(),
     };
     for (const [key, peer] of wanted) {
@@ -122,8 +141,10 @@ export class BgpDaemon {
   /** Checks the deadlines on every call, so that a late timer cannot announce an expired route. */
   #currentTable(): RouteTable {
     const now = this.#deps.clock.now();
+    const isBacked = (group: string): boolean =>
+      this.#agent === 'alive' || this.#lastingGroups.has(group);
     const active = [...this.#groups].flatMap(([group, batches]) =>
-      this.#agent === 'alive' && (this.#deadlines.get(group) ?? 0) > now ? batches : [],
+      isBacked(group) && (this.#deadlines.get(group) ?? 0) > now ? batches : [],
     );
     const previous = this.#active;
     if (active.length !== previous?.length || active.some((batch, i) => batch !== previous[i])) {
@@ -136,7 +157,8 @@ export class BgpDaemon {
   #reconcile(): void {
     const now = this.#deps.clock.now();
     const stalledAt = this.#agentSeenAt + stallLimitMs(this.#peers) - TIMER_SLACK_MS;
-    const hungAt = stalledAt + CLOSE_AFTER_STALL_MS;
+    const lasting = [...this.#lastingGroups].map((group) => this.#deadlines.get(group) ?? 0);
+    const hungAt = Math.max(stalledAt + CLOSE_AFTER_STALL_MS, ...lasting);
     if (this.#agent === 'alive' && now >= stalledAt) this.#agent = 'stalled';
     for (const neighbor of this.#neighbors.values()) neighbor.sync();
     if (this.#agent === 'stalled' && now >= hungAt) {

@@ -58,7 +58,7 @@ function main(): void {
   });
   parent.onMessage((message) => {
     daemon.handle(message);
-    if (message.kind === 'stop') process.exit(0);
+    if (message.kind === 'stop') clock.after(daemon.closeDelayMs, () => process.exit(0));
   });
   process.on('disconnect', () => process.exit(0));
   ignoreStopSignals();

@@ -1,4 +1,4 @@
-/** BGP-4 framing, OPEN and NOTIFICATION (RFC 4271, 4760, 5492, 6793, 8950, 9072). Pure. */
+/** BGP-4 framing, OPEN and NOTIFICATION (RFC 4271, 4724, 4760, 5492, 6793, 8950, 9072). Pure. */
 import type { IpFamily } from '../../base/ip.ts';
 
 export const MessageType = {
@@ -21,8 +21,12 @@ const Capability = {
   multiprotocol: 1,
   routeRefresh: 2,
   extendedNextHop: 5,
+  gracefulRestart: 64,
   fourByteAsn: 65,
 } as const;
+const RESTART_STATE = 0x8000;
+const RESTART_TIME_MASK = 0x0fff;
+const FORWARDING_STATE = 0x80;
 /** IPv4 unicast routes with an IPv6 next hop. */
 const ipv4ViaIpv6 = Buffer.of(0, afiOf[4], 0, SAFI_UNICAST, 0, afiOf[6]);
 const minBodyBytes: Readonly<Record<number, number>> = { 1: 10, 2: 4, 3: 2, 4: 0, 5: 4 };
@@ -35,6 +39,12 @@ export interface Open {
   readonly fourByteAsn: boolean;
   /** IPv4 routes may have an IPv6 next hop. */
   readonly extendedNextHop?: true;
+  readonly gracefulRestart?: GracefulRestart;
+}
+
+interface GracefulRestart {
+  readonly seconds: number;
+  readonly isRestarting: boolean;
 }
 
 export interface Notification {
@@ -124,7 +134,26 @@ export function encodeNotification({ code, subcode, data = Buffer.of() }: Notifi
   return frame(MessageType.notification, Buffer.of(code, subcode), data);
 }
 
-/** Graceful restart is not offered: the router must drop the routes along with the session. */
+/**
+ * The kernel forwards without the agent, so the forwarding state is always preserved. Without the N
+ * bit of RFC 8538, a NOTIFICATION or an expired hold timer still ends the routes.
+ */
+function encodeRestart(
+  { seconds, isRestarting }: GracefulRestart,
+  families: readonly IpFamily[],
+): Buffer {
+  return Buffer.concat([
+    Buffer.of(Capability.gracefulRestart, 2 + 4 * families.length),
+    u16((isRestarting ? RESTART_STATE : 0) | seconds),
+    ...families.map((family) => Buffer.of(0, afiOf[family], SAFI_UNICAST, FORWARDING_STATE)),
+  ]);
+}
+
+function decodeRestart(value: Buffer): GracefulRestart {
+  const word = value.readUInt16BE(0);
+  return { seconds: word & RESTART_TIME_MASK, isRestarting: (word & RESTART_STATE) !== 0 };
+}
+
 export function encodeOpen(open: Open): Buffer {
   const capabilities = Buffer.concat([
     ...open.families.map((family) =>
@@ -133,6 +162,7 @@ export function encodeOpen(open: Open): Buffer {
     Buffer.of(Capability.routeRefresh, 0),
     ...(open.extendedNextHop ? [Buffer.of(Capability.extendedNextHop, 6), ipv4ViaIpv6] : []),
     ...(open.fourByteAsn ? [Buffer.of(Capability.fourByteAsn, 4), u32(open.asn)] : []),
+    ...(open.gracefulRestart ? [encodeRestart(open.gracefulRestart, open.families)] : []),
   ]);
   return frame(
     MessageType.open,
@@ -206,6 +236,9 @@ function decodeOpen(body: Buffer): Open {
   const valuesOf = (code: number): Buffer[] =>
     capabilities.flatMap(({ type, value }) => (type === code && value.length === 4 ? [value] : []));
   const [wideAsn] = valuesOf(Capability.fourByteAsn);
+  const restart = capabilities.findLast(
+    ({ type, value }) => type === Capability.gracefulRestart && value.length >= 2,
+  );
   const offered = valuesOf(Capability.multiprotocol);
   const isOffered = (family: IpFamily): boolean =>
     offered.some((value) => value.readUInt16BE(0) === afiOf[family] && value[3] === SAFI_UNICAST);
@@ -216,6 +249,7 @@ function decodeOpen(body: Buffer): Open {
     families: offered.length === 0 ? [4] : ([4, 6] as const).filter(isOffered),
     fourByteAsn: wideAsn !== undefined,
     ...(capabilities.some(offersIpv4ViaIpv6) && { extendedNextHop: true }),
+    ...(restart && { gracefulRestart: decodeRestart(restart.value) }),
   };
 }
 

@@ -25,6 +25,7 @@ export interface NeighborDeps {
   readonly random: Prng;
   readonly network: BgpNetwork;
   readonly routes: () => RouteTable;
+  readonly isRestarting: () => boolean;
   readonly onChange: () => void;
 }
 
@@ -55,18 +56,31 @@ export class Neighbor {
 
   report(): SessionReport {
     const bfd = this.#bfd?.session.isUp ? 'up' : 'down';
+    const offersRestart = this.#failure === null && this.#peer.restartMs !== undefined;
     return {
       peer: this.#peer.address,
       reason: this.#failure?.reason ?? null,
       detail: this.#failure?.detail ?? this.#bfdError?.message ?? null,
       families: this.#session?.families ?? [],
       bfd: this.#peer.bfd === undefined ? 'off' : bfd,
+      ...(offersRestart && { gracefulRestart: this.#session?.keepsRoutes === true }),
       prefixes: this.#session?.prefixes ?? 0,
     };
   }
 
   sync(): void {
     this.#session?.sync();
+  }
+
+  /** Closes without a NOTIFICATION, if that makes the router keep the routes. */
+  beginRestart(): void {
+    const { restartMs } = this.#peer;
+    if (restartMs === undefined || this.report().gracefulRestart === false) return;
+    this.#bfd?.session.pause(restartMs);
+    this.#retryTimer.cancel();
+    this.#session?.close();
+    this.#session = null;
+    this.#failure = connecting;
   }
 
   /** @param failure why, unless the stop is planned. */
@@ -114,16 +128,21 @@ export class Neighbor {
     const { clock, random, network } = this.#deps;
     if (this.#peer.bfd === undefined || this.#bfd?.ends === ends) return;
     this.#stopBfd('admin-down');
+    const mayResume = this.#peer.restartMs !== undefined && this.#deps.isRestarting();
     try {
       const socket = network.openBfd({ ...this.#peer, address }, source, (packet) =>
         session.receive(packet),
       );
-      const session: BfdSession = new BfdSession(this.#peer.bfd, {
-        clock,
-        random,
-        send: (packet) => socket.send(packet),
-        onChange: (hasFailed) => this.#bfdChanged(hasFailed),
-      });
+      const session: BfdSession = new BfdSession(
+        this.#peer.bfd,
+        {
+          clock,
+          random,
+          send: (packet) => socket.send(packet),
+          onChange: (hasFailed) => this.#bfdChanged(hasFailed),
+        },
+        mayResume,
+      );
       this.#bfd = { session, socket, ends };
     } catch (error) {
       const retryTimer = clock.after(BFD_RETRY_MS, () => this.#startBfd(source, address));

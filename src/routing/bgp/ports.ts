@@ -32,6 +32,8 @@ export interface BgpPeer {
   readonly bfd?: BfdSettings;
   /** Its BFD timing does not limit how long the agent may stall, which would affect all routes. */
   readonly ignoresStalls?: true;
+  /** Offers graceful restart (RFC 4724), in which the router keeps the routes for this long. */
+  readonly restartMs?: Millis;
   /** Default: both. */
   readonly families?: readonly IpFamily[];
 }
@@ -81,6 +83,8 @@ export interface BgpSessionStatus {
   /** Families that both sides support and this host has a next hop for. Empty while down. */
   readonly families: readonly IpFamily[];
   readonly bfd: 'off' | 'down' | 'up';
+  /** Whether the router supports it. Only on an established session that offers it. */
+  readonly gracefulRestart?: boolean;
   /** The number of prefixes announced on this session. */
   readonly prefixes: number;
   /** How often the established session was lost. */
@@ -96,8 +100,16 @@ export interface BgpAnnouncer {
    * kept; a new group announces nothing until {@link renew}.
    */
   setRoutes(group: string, routes: readonly BgpRoute[]): void;
-  /** The group is withdrawn at `deadline` on the agent's clock, even if the agent hangs. */
-  renew(group: string, deadline: Millis): void;
+  /**
+   * The group is withdrawn at `deadline` on the agent's clock, even if the agent hangs.
+   *
+   * @param isLasting it is withdrawn no earlier, although BFD limits how long the agent may stall
+   */
+  renew(group: string, deadline: Millis, isLasting?: boolean): void;
+  /** All routes have been set, so routers may drop the others that they kept through a restart. */
+  endRestart(): void;
+  /** Ends the sessions with graceful restart so that their routes stay. Precedes {@link stop}. */
+  beginRestart(): void;
   /** RFC 8326: while on, all routes carry GRACEFUL_SHUTDOWN and local preference 0. */
   setGracefulShutdown(isOn: boolean): void;
   /** One entry per peer. */

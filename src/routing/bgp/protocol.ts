@@ -10,20 +10,26 @@ export interface RouteBatch {
 export type ToBgp =
   | { readonly kind: 'peers'; readonly peers: readonly BgpPeer[] }
   | { readonly kind: 'routes'; readonly group: string; readonly batches: readonly RouteBatch[] }
-  | { readonly kind: 'renew'; readonly group: string; readonly deadline: Millis }
+  | {
+      readonly kind: 'renew';
+      readonly group: string;
+      readonly deadline: Millis;
+      readonly isLasting?: boolean;
+    }
+  | { readonly kind: 'begin-restart' | 'end-restart' }
   | { readonly kind: 'graceful-shutdown'; readonly isOn: boolean }
   | { readonly kind: 'heartbeat' }
   | { readonly kind: 'stop' };
 
 export type SessionReport = Pick<
   BgpSessionStatus,
-  'peer' | 'reason' | 'detail' | 'families' | 'bfd' | 'prefixes'
+  'peer' | 'reason' | 'detail' | 'families' | 'bfd' | 'gracefulRestart' | 'prefixes'
 >;
 
 export type FromBgp =
   /** Sent at the start, after each change, and every {@link REPORT_EVERY_MS}. */
   | { readonly kind: 'sessions'; readonly sessions: readonly SessionReport[] }
-  /** The agent is back after a stall, during which the routes were withdrawn. */
+  /** The agent is back after a stall, during which all but the lasting routes were withdrawn. */
   | { readonly kind: 'stalled'; readonly forMs: Millis };
 
 export const REPORT_EVERY_MS: Millis = 500;

@@ -30,6 +30,8 @@ const OPEN_TIMEOUT_MS: Millis = 30_000;
 /** Bounds the work that a peer can cause with ROUTE-REFRESH. */
 const REFRESH_DELAY_MS: Millis = 500;
 const NEXT_HOP_CHECK_MS: Millis = 2_000;
+/** A router that sees the connection end before it reads the NOTIFICATION assumes a restart. */
+export const CLOSE_DELAY_MS: Millis = 200;
 
 export interface Failure {
   readonly reason: BgpDownReason;
@@ -40,6 +42,8 @@ export interface SessionDeps {
   readonly clock: Clock;
   readonly network: BgpNetwork;
   readonly routes: () => RouteTable;
+  /** Whether the agent has yet to set all routes since its start. */
+  readonly isRestarting: () => boolean;
   readonly onEstablished: () => void;
   /** The session has closed itself. */
   readonly onFailure: (failure: Failure) => void;
@@ -61,18 +65,24 @@ export class Session {
   /** Offered until the peer's OPEN arrives, and negotiated afterwards. */
   #extendedNextHop: boolean;
   #ribs: readonly RibOut[] = [];
+  #keepsRoutes = false;
+  #owesEndOfRib = true;
 
   /** @throws if the socket cannot be set up. */
   constructor(peer: BgpPeer, deps: SessionDeps) {
     this.#peer = peer;
     this.#deps = deps;
     this.#connection = deps.network.connect(peer, {
-      onData: (bytes) => this.#receive(bytes),
-      onClose: (code) => this.#fail(this.#explainClose(code)),
+      onData: (bytes) => {
+        if (this.#state !== 'closed') this.#receive(bytes);
+      },
+      onClose: (code) => {
+        if (this.#state !== 'closed') this.#fail(this.#explainClose(code));
+      },
     });
     this.#nextHops = this.#connection.nextHops();
     const { ip } = splitZone(this.localAddress);
-    const { families = [4, 6] } = peer;
+    const { families = [4, 6], restartMs } = peer;
     this.#routerId = routerIdOf(peer.routerId ?? this.#nextHops[4] ?? ip);
     this.#extendedNextHop = ip.includes(':') && families.includes(4);
     this.#connection.send(
@@ -83,6 +93,9 @@ export class Session {
         families,
         fourByteAsn: true,
         ...(this.#extendedNextHop && { extendedNextHop: true }),
+        ...(restartMs && {
+          gracefulRestart: { seconds: restartMs / 1_000, isRestarting: deps.isRestarting() },
+        }),
       }),
     );
     this.#setTimer('hold', CONNECT_TIMEOUT_MS, () => {
@@ -104,6 +117,11 @@ export class Session {
     return this.#ribs.map(({ family }) => family).filter((each) => this.#nextHop(each) !== null);
   }
 
+  /** Whether both ends have offered graceful restart. */
+  get keepsRoutes(): boolean {
+    return this.#keepsRoutes;
+  }
+
   get prefixes(): number {
     return this.#ribs.reduce((sum, { size }) => sum + size, 0);
   }
@@ -117,6 +135,10 @@ export class Session {
       const nextHop = this.#nextHop(rib.family);
       return rib.update(this.#deps.routes(), nextHop === null ? null : { ...context, ...nextHop });
     });
+    if (this.#owesEndOfRib && !(this.#keepsRoutes && this.#deps.isRestarting())) {
+      this.#owesEndOfRib = false;
+      messages.push(...this.#ribs.map(({ family }) => encodeEndOfRib(family)));
+    }
     if (messages.length > 0) this.#connection.send(Buffer.concat(messages));
   }
 
@@ -124,7 +146,9 @@ export class Session {
     this.#state = 'closed';
     for (const timer of this.#timers.values()) timer.cancel();
     if (notification) this.#connection.send(encodeNotification(notification));
-    this.#connection.close();
+    const close = (): void => this.#connection.close();
+    if (notification && this.#keepsRoutes) this.#deps.clock.after(CLOSE_DELAY_MS, close);
+    else close();
   }
 
   /** Null if this host has none for the family. */
@@ -183,6 +207,7 @@ export class Session {
     this.#state = 'open-confirm';
     this.#holdMs = 1_000 * Math.min(holdTimeSeconds, open.holdTimeSeconds);
     this.#fourByteAsn = open.fourByteAsn;
+    this.#keepsRoutes = this.#peer.restartMs !== undefined && open.gracefulRestart !== undefined;
     this.#extendedNextHop &&= open.extendedNextHop === true;
     this.#ribs = open.families
       .filter((family) => this.#peer.families?.includes(family) !== false)
@@ -194,7 +219,6 @@ export class Session {
     this.#state = 'established';
     this.#timers.get('hold')?.cancel();
     this.#followNextHops();
-    for (const { family } of this.#ribs) this.#connection.send(encodeEndOfRib(family));
     this.#deps.onEstablished();
   }
 

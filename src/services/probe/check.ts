@@ -171,6 +171,8 @@ function holderStep(
   if (holder === null)
     return fail(status.reason, 'run `holdfast doctor` on a node that should hold it');
   const name = namesOf(state, [holder]);
+  if (state.services?.forwarding?.unrouted?.includes(status.address))
+    return fail(status.reason, 'see `holdfast bgp status` for why the sessions are down');
   // Another Service on the same address may be the one that fails.
   const isLeaderAtFault = status.pool === controlPlanePool && status.state === 'not-forwarded';
   if (isLeaderAtFault && !synsTo(holder, results).some(passes))

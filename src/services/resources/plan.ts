@@ -68,6 +68,7 @@ export function planResources({
       if (conflict !== null) return { reason: 'Conflict', message: `the peer ${conflict}` };
       const message = peer.passwordSecret && secretProblem(peer.passwordSecret);
       if (message) return { reason: 'SecretUnavailable', message };
+      if (peer.gracefulRestart) return tooNew(12);
       return peerNeedsFormat10(peer) ? tooNew(10) : null;
     },
   });

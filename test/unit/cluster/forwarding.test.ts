@@ -9,6 +9,10 @@ import { ecmpVipsOf } from '../../../src/cluster/grants/ecmp.ts';
 import type { ProxyHealth } from '../../../src/cluster/grants/forwarding.ts';
 import { Grantor, type GrantorDeps } from '../../../src/cluster/grants/grantor.ts';
 import { STEADY_AFTER_MS } from '../../../src/cluster/grants/ledger.ts';
+import { RETURN_MS } from '../../../src/cluster/grants/stand-ins.ts';
+import { UNROUTED } from '../../../src/cluster/route-rank.ts';
+import { RESTART_MS } from '../../../src/cluster/spec/graceful-restart.ts';
+import { peerDefaults } from '../../../src/cluster/spec/routing.ts';
 import { apply } from '../../../src/cluster/state/apply.ts';
 import {
   decodeCommand,
@@ -28,6 +32,7 @@ import {
 import type { ServicesStatus } from '../../../src/cluster/status/document.ts';
 import { serviceFaults, servicesStatus } from '../../../src/cluster/status/services.ts';
 import type { ClusterView } from '../../../src/cluster/view.ts';
+import type { GrantRequest } from '../../../src/raft/message.ts';
 import { FakeClock } from '../../conformance/fakes.ts';
 import { pool } from '../../sim/services.ts';
 import { linesOf } from './alarm-lines.ts';
@@ -40,6 +45,8 @@ class Leader {
   state: ClusterState;
   /** Undefined for a version that does not report. */
   readonly health = new Map<string, ProxyHealth | undefined>();
+  /** Other fields of a member's requests. */
+  readonly requests = new Map<string, Partial<GrantRequest>>();
   revocations = 0;
   readonly #clock = new FakeClock();
   readonly #grantor: Grantor;
@@ -104,7 +111,7 @@ class Leader {
       for (const [id, health] of this.health) {
         const proxy = health && { health, unserved: [] };
         const request = { incarnation: 1, askedAt: 0, applied: this.#index, refuses: [], proxy };
-        this.#grantor.request(id, request);
+        this.#grantor.request(id, { ...request, ...this.requests.get(id) });
       }
       this.#grantor.check(this.#view());
       this.#clock.advance(HEARTBEAT_MS);
@@ -336,4 +343,86 @@ test('a follower that cannot write names the VIPs that no other member can hold'
   const put = [{ ...vip, localMembers: ['b'] }];
   leader.commit({ type: 'set-allocations', put, remove: [], excludedIds: null });
   assert.match(faults(), /cannot write its log.*VIP 10\.0\.0\.200 \(default\/s0\); free space/);
+});
+
+/** One VIP of a `keep` pool that BGP announces. */
+async function routedLeader(ecmp: boolean, excludedIds: string[], peer = {}): Promise<Leader> {
+  const leader = new Leader({ formatVersion: 12 });
+  const pools = [
+    { ...pool, announce: 'bgp', onQuorumLoss: 'keep', ...(ecmp && { ecmp }) } as const,
+  ];
+  const peers = [{ ...peerDefaults, address: 'gateway', localAs: 1, peerAs: 2, ...peer }];
+  leader.state = {
+    ...leader.state,
+    spec: { ...leader.state.spec, pools, bgp: { peers } },
+    services: { ...noServices, nodeIds: ids, excludedIds },
+  };
+  await leader.run({ a: 'ready', b: 'ready', c: 'ready' });
+  leader.allocate(0);
+  await leader.run({});
+  return leader;
+}
+
+const rank = { current: UNROUTED, asHolder: UNROUTED, asSuccessor: UNROUTED };
+const noSession = { poolRanks: [{ subject: `${pool.name}/4`, ...rank }] };
+
+for (const ecmp of [true, false]) {
+  test(`an excluded node has a routed VIP only until another can announce (ecmp: ${ecmp})`, async () => {
+    const leader = await routedLeader(ecmp, ['a', 'b']);
+    leader.health.delete('c');
+    await leader.run({}, 4_000);
+    assert.deepEqual(leader.loads(), [ecmp ? 0 : 1, 0, 0]);
+    await leader.run({}, RETURN_MS);
+    assert.deepEqual(leader.loads(), [1, 0, 0]);
+    leader.reelect();
+    await leader.run({});
+    leader.requests.set('c', noSession);
+    await leader.run({ c: 'ready' });
+    assert.equal(leader.revocations, 1);
+    leader.requests.clear();
+    await leader.run({});
+    assert.deepEqual(leader.loads(), [0, 0, 1]);
+  });
+
+  test(`a VIP is not served once no holder has a session (ecmp: ${ecmp})`, async () => {
+    const leader = await routedLeader(ecmp, []);
+    leader.requests.set('a', noSession).set('b', noSession);
+    await leader.run({});
+    assert.equal(leader.faults(), '');
+    leader.requests.set('c', noSession);
+    await leader.run({});
+    assert.match(leader.faults(), /no BGP session announces it/);
+    leader.requests.delete('a');
+    await leader.run({});
+    assert.equal(leader.faults(), '');
+  });
+}
+
+test('an excluded node waits for a stopped agent only if its routes stay', async () => {
+  for (const gracefulRestart of [true, false]) {
+    const leader = await routedLeader(true, ['a', 'b'], { gracefulRestart });
+    leader.requests.set('c', { refuses: ['*'] });
+    await leader.run({});
+    leader.health.delete('c');
+    if (gracefulRestart) {
+      leader.reelect();
+      await leader.run({}, RESTART_MS / 2);
+      assert.deepEqual(leader.loads(), [0, 0, 0]);
+      assert.equal(leader.statusOn('a')?.states.unknown, 1);
+      await leader.run({}, RESTART_MS);
+    }
+    assert.deepEqual(leader.loads(), [1, 0, 0]);
+  }
+});
+
+test('if all nodes are excluded, all announce an ECMP VIP', async () => {
+  const leader = await routedLeader(true, ids);
+  const shared = ids.map((id) => ecmpVipsOf(id, leader.state).length);
+  assert.deepEqual(
+    [leader.loads(), shared],
+    [
+      [1, 0, 0],
+      [0, 1, 1],
+    ],
+  );
 });

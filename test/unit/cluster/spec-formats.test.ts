@@ -71,6 +71,10 @@ const samples: Readonly<Record<string, Sample>> = {
       frontends: [{ name: 'web', vip: '10.0.0.100', port: 80, healthCheck: { host: 'shop.test' } }],
     },
   ],
+  'spec.bgp.peers[].gracefulRestart': [
+    12,
+    { bgp: { peers: [{ ...peer, gracefulRestart: true }] } },
+  ],
   'spec.pools[].probe': [9, pool({ probe: false })],
   'spec.pools[].gateway': [11, pool({ gateway: ['10.0.0.1'] })],
   'spec.pools[].egress': [11, pool({ egress: false })],

@@ -224,3 +224,74 @@ test('routes are repeated on request, and withdrawn when their next hop is gone'
   await fixture.clock.advance(10_000);
   assert.deepEqual([router.table.size, fixture.sessions[0]?.families], [0, [4]]);
 });
+
+test('lasting routes and their sessions outlast a stall until their deadline', async () => {
+  const fixture = await Fixture.start({ ...peer, bfd });
+  const [{ clock, daemon }, router] = [fixture, fixture.router()];
+  router.accept(2);
+  await fixture.startRouterBfd();
+  const batches = [{ attributes: {}, addresses: ['10.9.0.1'] }];
+  daemon.handle({ kind: 'routes', group: 'ecmp', batches });
+  daemon.handle({ kind: 'renew', group: 'ecmp', deadline: clock.now() + 3_000, isLasting: true });
+  await clock.advance(2_900);
+  assert.deepEqual([...router.table.keys()], ['10.9.0.1']);
+  await clock.advance(100);
+  assert.deepEqual([router.table.size, router.isOpen], [0, false]);
+});
+
+const graceful = { ...peer, restartMs: 60_000 };
+
+test('only a peer with graceful restart gets the capability, and waits for End-of-RIB', async () => {
+  const fixture = await Fixture.start(graceful, { ...peer, address: '10.0.0.3' });
+  const [router, other] = [fixture.router(), fixture.router('10.0.0.3')];
+  const capabilities = '0104000100010104000200010200410400000001';
+  assert.equal(other.open, `04000100090a000002160214${capabilities}`);
+  assert.equal(router.open, `04000100090a000002220220${capabilities}400a803c0001018000020180`);
+  for (const each of [router, other]) each.accept(2, 0, true);
+  assert.deepEqual([router.table.size, router.endsOfRib, other.endsOfRib], [1, 0, 2]);
+  fixture.daemon.handle({ kind: 'end-restart' });
+  await fixture.runAgent(100);
+  assert.deepEqual([router.endsOfRib, other.endsOfRib], [2, 2]);
+});
+
+test('a restart leaves the routes only in a router that supports it', async () => {
+  for (const isSupported of [true, false]) {
+    const fixture = await Fixture.start(graceful);
+    const router = fixture.router();
+    router.accept(2, 0, isSupported);
+    assert.equal(fixture.sessions[0]?.gracefulRestart, isSupported);
+    fixture.daemon.handle({ kind: 'begin-restart' });
+    fixture.daemon.handle({ kind: 'stop' });
+    assert.deepEqual(
+      [router.table.size, router.notification],
+      isSupported ? [1, null] : [0, '6/2'],
+    );
+  }
+});
+
+test('BFD stays up through a restart, and is as fast as before afterwards', async () => {
+  const [clock, random] = [new ManualClock(), prng(5882)];
+  let host: BfdSession | null = null;
+  let failures = 0;
+  const router = new BfdSession(bfd, {
+    clock,
+    random,
+    send: (packet) => clock.after(1, () => host?.receive(packet)),
+    onChange: (hasFailed) => hasFailed && failures++,
+  });
+  const send = (packet: Buffer): unknown => host && clock.after(1, () => router.receive(packet));
+  const start = (): BfdSession =>
+    new BfdSession(bfd, { clock, random, send, onChange: () => undefined }, true);
+  host = start();
+  await clock.advance(2_000);
+  host.pause(60_000);
+  host.stop('admin-down');
+  host = null;
+  await clock.advance(59_000);
+  host = start();
+  await clock.advance(5_000);
+  assert.deepEqual([host.isUp, router.isUp, failures], [true, true, 0]);
+  host = null;
+  await clock.advance(302);
+  assert.equal(failures, 1);
+});

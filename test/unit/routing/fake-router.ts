@@ -48,12 +48,17 @@ export class FakeRouter implements Connection {
   nextHop6: string | null = 'fd00::2';
   notification: string | null = null;
   isOpen = false;
+  /** The host's OPEN after its header, in hexadecimal. */
+  open = '';
+  endsOfRib = 0;
+  #keepsRoutes = false;
 
   constructor(events: ConnectionEvents) {
     this.events = events;
   }
 
-  accept(asn: number, holdTimeSeconds = 0): void {
+  accept(asn: number, holdTimeSeconds = 0, keepsRoutes = false): void {
+    this.#keepsRoutes = keepsRoutes;
     this.isOpen = true;
     const open = encodeOpen({
       asn,
@@ -61,6 +66,7 @@ export class FakeRouter implements Connection {
       routerId: 1,
       families: [4, 6],
       fourByteAsn: true,
+      ...(keepsRoutes && { gracefulRestart: { seconds: 120, isRestarting: false } }),
     });
     this.events.onData(Buffer.concat([open, keepalive]));
   }
@@ -75,9 +81,11 @@ export class FakeRouter implements Connection {
 
   send(bytes: Buffer): void {
     for (let rest = bytes; rest.length > 0; rest = rest.subarray(rest.readUInt16BE(16))) {
+      if (rest[18] === 1) this.open = rest.toString('hex', 19);
       if (rest[18] === 3) this.notification = `${rest[19]}/${rest[20]}`;
       if (rest[18] !== 2) continue;
       const { announced, withdrawn, med } = parseUpdate(rest.subarray(0, rest.readUInt16BE(16)));
+      if (announced.length + withdrawn.length === 0) this.endsOfRib++;
       for (const address of withdrawn) this.table.delete(address);
       for (const address of announced) this.table.set(address, med);
     }
@@ -85,6 +93,6 @@ export class FakeRouter implements Connection {
 
   close(): void {
     this.isOpen = false;
-    this.table.clear();
+    if (!this.#keepsRoutes || this.notification !== null) this.table.clear();
   }
 }

@@ -45,7 +45,9 @@ test('a held VIP follows the spec from one method to the next', async () => {
   });
   let announcement: Announcement = {};
   const announcer = new RouteAnnouncer({
+    clock: new FakeClock(),
     group: 'lease',
+    isNextHop: () => false,
     neighbors: {
       begin: () => calls.push('arp'),
       end: () => calls.push('no arp'),
@@ -75,6 +77,42 @@ test('a held VIP follows the spec from one method to the next', async () => {
     'route until 3',
   ]);
   assert.deepEqual(await after({}, 4), ['arp', 'route 0']);
+});
+
+test('a lasting route survives a lapse of its VIP, but not a revocation', async () => {
+  const clock = new FakeClock();
+  const counts: number[] = [];
+  const ignore = (): void => undefined;
+  const sink = {
+    setRoutes: (_: string, all: readonly object[]) => counts.push(all.length),
+    renew: ignore,
+  };
+  const pool = { announce: 'bgp', ecmp: true, onQuorumLoss: 'keep' } as const;
+  let isNextHop = true;
+  const announcer = new RouteAnnouncer({
+    clock,
+    group: 'grant',
+    neighbors: { begin: ignore, end: ignore, see: ignore, defend: ignore },
+    sinks: { bgp: sink, route: sink },
+    announcementOf: () => pool,
+    isNextHop: () => isNextHop,
+    isOnLink: () => false,
+    mayAggregate: () => true,
+    sessionsWith: (peers) => peers,
+  });
+  const isWithdrawnAfter = async (stallMs: number, releasedMs: number): Promise<boolean> => {
+    announcer.begin([{ vip, link }]);
+    announcer.renew(clock.now() + 500);
+    await clock.advance(stallMs);
+    announcer.end(vip.address);
+    await clock.advance(releasedMs);
+    return counts.splice(0).includes(0);
+  };
+  assert.equal(await isWithdrawnAfter(2_500, 1_000), false);
+  assert.equal(await isWithdrawnAfter(2_500, 2_500), true);
+  assert.equal(await isWithdrawnAfter(3_000, 0), true);
+  isNextHop = false;
+  assert.equal(await isWithdrawnAfter(0, 0), true);
 });
 
 test('an ECMP VIP waits for the load balancer and ends with the grant', async () => {

@@ -140,3 +140,21 @@ test('neither owner overwrites the other', () => {
   const disconnect = { type: 'set-kubernetes', connection: null, expectedId: '' } as const;
   assert.deepEqual(apply(both, disconnect, 8).state.spec, own);
 });
+
+test('a BGPPeer with graceful restart waits until all members understand it', () => {
+  const peers = [{ name: 'tor', created: '', spec: { ...router, gracefulRestart: true } }];
+  const input = {
+    pools: [],
+    peers,
+    current: none,
+    taken: takenBySpec(own),
+    secretProblem: () => null,
+  };
+  assert.match(`${refusals(planResources({ ...input, format: 11 }))}`, /upgrade all members/);
+  const command: Command = {
+    type: 'set-resources',
+    ...planResources({ ...input, format: 12 }).resources,
+  };
+  assert.equal(commandFormat(command), 12);
+  assert.deepEqual(decodeCommand(encodeCommand(command)), command);
+});

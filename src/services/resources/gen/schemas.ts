@@ -539,6 +539,10 @@ export const specSchemas = {
           }
         }
       },
+      "gracefulRestart": {
+        "type": "boolean",
+        "description": "The router keeps this host's routes for up to 60 s while its agent restarts (RFC 4724). It stays off if the peer receives anything but ECMP pools."
+      },
       "passwordSecret": {
         "type": "object",
         "description": "A Secret of type `kubernetes.io/basic-auth` whose key `password` is the TCP MD5 password.",

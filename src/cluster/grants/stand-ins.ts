@@ -1,0 +1,121 @@
+/**
+ * An owner announces its routed VIP, even if its Node is excluded from load balancers or it is no
+ * next hop otherwise. Each change of routes resets connections, so this *stand-in* gets a VIP only
+ * as a last resort, and only until a regular member is back. For one term. Pure.
+ */
+import { GRACE_MS } from '../../base/silence.ts';
+import type { Millis, NodeId, RouteRank } from '../../raft/types.ts';
+import { bestRank, isNoWorse, rankSubject, UNROUTED } from '../route-rank.ts';
+import { RESTART_MS } from '../spec/graceful-restart.ts';
+import type { PoolSpec } from '../spec/spec.ts';
+import { probeFailureOf } from '../state/probes.ts';
+import { type Allocation, isEligible, noServices } from '../state/services.ts';
+import type { ClusterState } from '../state/state.ts';
+import { nextHopRule, poolsKeptInRestart } from './ecmp.ts';
+import { allVips, type Host, responderFailed } from './placement.ts';
+
+/** After a silence, TCP's backoff delays the member's next report by up to as long again. */
+export const RETURN_MS: Millis = 2 * GRACE_MS;
+
+type Hosts = ReadonlyMap<NodeId, Host>;
+
+interface Absence {
+  readonly until: Millis;
+  /** For an agent that has stopped, the pools whose routes stay. Null if it is silent. */
+  readonly keptPools: ReadonlySet<string> | null;
+}
+
+export class StandIns {
+  #absences: ReadonlyMap<NodeId, Absence> | null = null;
+  /** The absences that have not run out. */
+  #awaited: readonly (readonly [NodeId, Absence])[] = [];
+
+  /** Whether a wait has ended since the last call of {@link restrict}. */
+  isDue(now: Millis): boolean {
+    return this.#awaited.some(([, { until }]) => now >= until);
+  }
+
+  /** The members that are in a graceful restart. */
+  restartingIds(): readonly NodeId[] {
+    return this.#awaited.filter(([, { keptPools }]) => keptPools?.size).map(([id]) => id);
+  }
+
+  /** The hosts for a placement, in which stand-ins refuse the VIPs that do not need them. */
+  restrict(state: ClusterState, hosts: Hosts, now: Millis): Hosts {
+    const routed = state.spec.pools?.filter(({ announce }) => announce !== undefined) ?? [];
+    this.#awaited = [];
+    if (routed.length === 0) return hosts;
+    this.#noteAbsences(state, hosts, now);
+    const pools = new Map(routed.map((pool) => [pool.name, pool]));
+    const { allocations, assignments, excludedIds } = state.services ?? noServices;
+    const isNextHop = nextHopRule(state);
+    const live = [...hosts];
+    const isSpare = (id: NodeId, host: Host, vip: Allocation): boolean => {
+      const pool = pools.get(vip.pool);
+      if (pool === undefined || !isEligible(id, vip)) return false;
+      if (!pool.ecmp)
+        return excludedIds.includes(id) && live.some((it) => relieves(state, it, host, vip));
+      if (isNextHop(id, vip)) return false;
+      const regular = live.filter(([other, it]) => accepts(it, vip) && isNextHop(other, vip));
+      const owner = assignments.get(vip.address)?.owner ?? '';
+      // A stand-in's route may be the only one, so it stays or is replaced until there is another.
+      if (owner === id || (excludedIds.includes(owner) && !hosts.has(owner)))
+        return regular.some(([, it]) => rankOf(it, vip).asSuccessor < UNROUTED);
+      const isAwaited = ([other, absence]: readonly [NodeId, Absence]): boolean =>
+        keepsServing(absence, pool) && isNextHop(other, vip);
+      return regular.length > 0 || this.#awaited.some(isAwaited);
+    };
+    return new Map(
+      live.map(([id, host]) => {
+        const refuses = new Set(host.refuses);
+        for (const vip of allocations.values())
+          if (isSpare(id, host, vip)) refuses.add(vip.address);
+        return [id, { ...host, refuses }];
+      }),
+    );
+  }
+
+  #noteAbsences(state: ClusterState, hosts: Hosts, now: Millis): void {
+    const inherited = this.#absences ? [] : (state.services?.forwarding?.unattendedIds ?? []);
+    const absences = new Map<NodeId, Absence>();
+    for (const { id } of state.members) {
+      const host = hosts.get(id);
+      const isStopping = host?.refuses.has(allVips) && !host.refuses.has(responderFailed);
+      if (host !== undefined && host.stability !== 'unconfirmed' && !isStopping) continue;
+      const begin = (): Absence =>
+        isStopping || inherited.includes(id)
+          ? { until: now + RESTART_MS, keptPools: poolsKeptInRestart(id, state) }
+          : { until: now + RETURN_MS, keptPools: null };
+      absences.set(id, this.#absences?.get(id) ?? begin());
+    }
+    this.#absences = absences;
+    this.#awaited = [...absences].filter(([, { until }]) => now < until);
+  }
+}
+
+/** Only a running agent answers ARP, so a pool with `arp` cannot wait for a restart. */
+function keepsServing({ keptPools }: Absence, { name, onQuorumLoss, arp }: PoolSpec): boolean {
+  return keptPools === null ? onQuorumLoss === 'keep' : keptPools.has(name) && !arp;
+}
+
+function accepts({ stability, refuses }: Host, { pool, address }: Allocation): boolean {
+  return stability !== 'unconfirmed' && ![allVips, pool, address].some((it) => refuses.has(it));
+}
+
+function rankOf({ routeRanks }: Host, { pool, address }: Allocation): RouteRank {
+  return routeRanks?.get(rankSubject(pool, address)) ?? bestRank;
+}
+
+/** Whether a member can take a VIP with one holder from a stand-in, and would keep it. */
+function relieves(
+  { services = noServices }: ClusterState,
+  [id, host]: readonly [NodeId, Host],
+  standIn: Host,
+  vip: Allocation,
+): boolean {
+  if (!services.nodeIds.includes(id) || services.excludedIds.includes(id)) return false;
+  if (host.isCordoned || host.fault !== null || host.unserved.has(vip.address)) return false;
+  if (!accepts(host, vip) || !isEligible(id, vip) || probeFailureOf(services, id, vip))
+    return false;
+  return isNoWorse(rankOf(host, vip), rankOf(standIn, vip));
+}
