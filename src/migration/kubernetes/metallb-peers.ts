@@ -26,7 +26,7 @@ export type OfKind = (kind: string) => readonly Field[];
 
 const known = `myASN peerASN peerAddress peerPort sourceAddress routerID holdTime keepaliveTime
   connectTime nodeSelectors password passwordSecret bfdProfile ebgpMultiHop disableMP interface
-  dualStackAddressFamily vrf`.split(/\s+/);
+  dualStackAddressFamily enableGracefulRestart vrf`.split(/\s+/);
 const hostLabel = 'kubernetes.io/hostname';
 
 export interface Peers {
@@ -82,7 +82,14 @@ export function peersOf(ofKind: OfKind, remarks: Remark[]): Peers {
       ...(routerId && { routerId }),
       ...(password && { passwordFile: passwordFileFor(address, password, remarks) }),
       ...(spec.at('bfdProfile').isSet && { bfd: bfdOf(spec.at('bfdProfile'), ofKind, remarks) }),
+      ...(booleanOf(spec.at('enableGracefulRestart'), false) && { gracefulRestart: true }),
     };
+    if (translated.bfd === undefined && translated.holdTimeMs > peerDefaults.holdTimeMs) {
+      const text =
+        `without BFD, the router sends clients to a dead node for up to ` +
+        `${translated.holdTimeMs / 1_000} s, as with MetalLB; lower holdTime or add bfd`;
+      remarks.push(note(spec.at('holdTime').isSet ? spec.at('holdTime') : peer, 'holdTime', text));
+    }
     const added = addPeer(peers, translated, peer);
     objectNames.set(added, [...(objectNames.get(added) ?? []), objectName(peer)]);
     if (password === undefined) continue;

@@ -343,7 +343,7 @@ test('resources refer to password Secrets instead of files', () => {
     ],
   );
   assert.deepEqual(
-    found.remarks.map((each) => each.blocking),
+    found.remarks.filter(({ what }) => what !== 'holdTime').map((each) => each.blocking),
     [false, true],
   );
   const { bgp } = planOf(text).spec;
@@ -353,6 +353,21 @@ test('resources refer to password Secrets instead of files', () => {
     assert.ok('value' in parsed, JSON.stringify(parsed));
   }
   assert.doesNotMatch(JSON.stringify(found), /hunter2|\.password|passwordFile/);
+});
+
+test('graceful restart is translated, and a long hold time without BFD is noted', () => {
+  const withPeer = (fields: object): Plan =>
+    plan(
+      pool,
+      ['BGPPeer', 'a', { ...session, ...fields }],
+      ['BGPAdvertisement', 'a', {}],
+      ['BFDProfile', 'a', {}],
+    );
+  const found = withPeer({ enableGracefulRestart: true });
+  assert.deepEqual([blocking(found), found.spec.bgp?.peers[0]?.gracefulRestart], [[], true]);
+  assert.match(JSON.stringify(found.remarks), /dead node for up to 90 s/);
+  for (const fields of [{ holdTime: '9s' }, { bfdProfile: 'a' }])
+    assert.doesNotMatch(JSON.stringify(withPeer(fields)), /dead node|gracefulRestart/);
 });
 
 test('a repeated BGPPeer counts once, unless its settings differ', () => {
