@@ -60,7 +60,7 @@ export class BgpRouter {
   readonly #directory: string;
   readonly #daemons: Child[] = [];
 
-  constructor(lab: Lab, kind: RouterKind, host?: Host) {
+  constructor(lab: Lab, kind: RouterKind, host?: Pick<Host, 'name' | 'namespace'>) {
     this.kind = kind;
     this.namespace = host?.namespace ?? coreNamespace(lab.switchNamespace);
     this.#lab = lab;

@@ -16,5 +16,10 @@ serveStation({
   routes: (routes) => bgp.setRoutes('test', routes as BgpRoute[]),
   renew: (forMs) => bgp.renew('test', clock.now() + (forMs as number)),
   gracefulShutdown: (isOn) => bgp.setGracefulShutdown(isOn as boolean),
+  endRestart: () => bgp.endRestart(),
+  restart: () => {
+    bgp.beginRestart();
+    return bgp.stop();
+  },
   sessions: () => bgp.sessions(),
 });
