@@ -20,7 +20,8 @@ before(async () => {
   lab = await createLab({ hosts: 4, ipv6: true });
   site = await RoutedSite.form(lab);
   await site.configure({});
-  const longGrantsEnd = lasting(3 * steadyTiming.promiseMs);
+  // The last grant of the former timing has three promises, and a host renews it once by itself.
+  const longGrantsEnd = lasting(6 * steadyTiming.promiseMs);
   await site.cluster.expose('web', web, clusterPolicy);
   await site.cluster.expose('single', single);
   await site.cluster.scale('single', { n2: 1 });
