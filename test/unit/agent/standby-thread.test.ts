@@ -129,7 +129,7 @@ test('a large spec waits until the leader’s thread is connected, but not for e
     assert.equal(isReady, false);
 
     if (end === 'connects') threads[0]?.say({ connected: 1 });
-    else clock.advance(3_000);
+    else clock.advance(3_001);
     await nextTurn();
     assert.ok(isReady, end);
   }
