@@ -113,7 +113,7 @@ export const core: Suite = {
     'conformance/nft-versions': ['1.0.6 lists every table that nft 1.1.3'],
     'setup/npm': ['npm 10 builds'],
     'kubernetes/kubeadm': ['the recipe gives', 'survive a transfer', 'kubectl expose gets a VIP'],
-    // The newest release, and the newest with an older state format.
+    // The newest release, and one with an earlier state format.
     'lab/membership/upgrade-from-releases': ['from 0.10.0', 'from 0.6.0'],
   },
 };

@@ -29,14 +29,16 @@ function hasOlderFormat({ format }: Release): boolean {
   return format < FORMAT_VERSION;
 }
 
-/** Applies a spec that needs the newest state format. */
+/** Applies a spec that needs the newest state format, and undoes it: the switch speaks no BGP. */
 async function useNewFormat(host: Host): Promise<Outcome> {
-  const document = (await host.json(['get', 'spec'])) as {
-    readonly spec: { readonly pools?: readonly object[] };
+  const apply = async (change: object): Promise<Outcome> => {
+    const document = (await host.json(['get', 'spec'])) as { readonly spec: object };
+    const input = JSON.stringify({ ...document, spec: { ...document.spec, ...change } });
+    return host.cli(['apply', '-f', '-', '--yes'], { input });
   };
-  const fixed = { name: 'fixed', addresses: ['10.77.0.176/29'], egress: false };
-  const spec = { ...document.spec, pools: [...(document.spec.pools ?? []), fixed] };
-  return host.cli(['apply', '-f', '-'], { input: JSON.stringify({ ...document, spec }) });
+  const peer = { address: '10.77.0.250', peerAs: 1, localAs: 2, gracefulRestart: true };
+  const outcome = await apply({ bgp: { peers: [peer] } });
+  return outcome.code === 0 ? apply({ bgp: undefined }) : outcome;
 }
 
 /** Three voters, and n4 as a speaker. */
