@@ -9,11 +9,11 @@ import { after, before, beforeEach, test } from 'node:test';
 import { ApiServer } from '../harness/api-server.ts';
 import { until } from '../harness/clock.ts';
 import { untilCleared, untilFinding } from '../harness/findings.ts';
-import type { Host } from '../harness/host.ts';
+import { type Host, launcher } from '../harness/host.ts';
 import { addNode } from '../harness/kube-node.ts';
 import { createLab, type Lab } from '../harness/lab.ts';
 import { shell } from '../harness/proxied-cluster.ts';
-import { buildRelease } from '../harness/released-build.ts';
+import { buildRelease, releases } from '../harness/released-build.ts';
 import { untilStatus } from '../harness/service.ts';
 import { copyLog, RollbackSite } from './rollback-site.ts';
 
@@ -26,11 +26,12 @@ let programs: { readonly current: string; readonly older: string };
 const logLengths = new Map<Host, number>();
 
 before(async () => {
-  const older = await buildRelease({ commit: '099d49ec', version: '0.10.0', format: 11 });
-  lab = await createLab({ hosts: 6, ipv6: true });
+  const older = await buildRelease(releases[9]);
+  // The saved logs must have a state format that both versions read.
+  lab = await createLab({ hosts: 6, ipv6: true, program: older });
   [n1, n2, n3, n4, n5, n6] = lab.hosts as [Host, Host, Host, Host, Host, Host];
   sound = lab.hosts.slice(1);
-  programs = { current: n1.program, older };
+  programs = { current: launcher, older };
   site = await RollbackSite.form(lab, 'speaker');
   const { cluster } = site;
   await Promise.all([ApiServer.startAll([n4, n5]), cluster.raft.join(n4, n1)]);
