@@ -5,13 +5,15 @@
 import assert from 'node:assert/strict';
 import { type TestContext, test } from 'node:test';
 import { lasting, until } from '../harness/clock.ts';
+import { moveTo } from '../harness/hand-over.ts';
 import { type Host, launcher } from '../harness/host.ts';
 import { shell } from '../harness/proxied-cluster.ts';
-import { buildRelease, releases } from '../harness/released-build.ts';
+import { releases } from '../harness/released-build.ts';
 import { podOf } from '../harness/spread-cluster.ts';
 import { Pool, serverOf } from '../scenarios/pool.ts';
 import { bindIn, servePod } from '../scenarios/sockets.ts';
 import {
+  beginWith,
   cluster,
   expose,
   feignDeath,
@@ -161,6 +163,31 @@ async function reuseAddress(live: Host, dead: Host): Promise<void> {
   await setPods('web', [dead], () => ({ nodeName: 'n4', targetRef: { uid: 'other' } }));
 }
 
+// An upgraded cluster has a state format that 0.8.0 cannot read, so its test comes first.
+beginWith(releases[7]);
+
+test('an upgrade ends the redirected connections that 0.8.0 has left', async (t) => {
+  const deployed = await deploy(t);
+  const { live, dead, front, client } = deployed;
+  const upgrade = async (host: Host): Promise<void> => {
+    await host.stopAgent();
+    host.program = launcher;
+    await host.startAgent();
+    await roles();
+  };
+  for (const host of [dead, live]) await upgrade(host);
+  // To cut off the leader would count toward a flapping VIP in the later tests.
+  await moveTo(live);
+  await roles();
+  await lab.switch.cut(dead.name);
+  await client.untilPooled(live);
+  await lab.switch.heal();
+  await untilAvoiding([front], false);
+  assert.equal(await client.servers(), [live.name, dead.name].sort().join());
+  await upgrade(front);
+  await assertEnded(deployed);
+});
+
 test('after a cable cut, a sticky session reaches its own pod again', async (t) => {
   const deployed = await deploy(t);
   const { live, dead, front, client } = deployed;
@@ -208,25 +235,6 @@ test("a killed agent's successor ends them, also after a flush of the table", as
   await shell(front, 'nft delete table inet holdfast_avoid');
   await reuseAddress(live, dead);
   await front.startAgent();
-  await assertEnded(deployed);
-});
-
-test('an upgrade ends those that 0.8.0 has left', async (t) => {
-  const deployed = await deploy(t);
-  const { live, dead, front, client } = deployed;
-  const restart = async (program: string): Promise<void> => {
-    await front.stopAgent();
-    front.program = program;
-    await front.startAgent();
-    await roles();
-  };
-  await restart(await buildRelease(releases[7]));
-  await lab.switch.cut(dead.name);
-  await client.untilPooled(live);
-  await lab.switch.heal();
-  await untilAvoiding([front], false);
-  assert.equal(await client.servers(), [live.name, dead.name].sort().join());
-  await restart(launcher);
   await assertEnded(deployed);
 });
 
