@@ -18,7 +18,7 @@ import { usesArp } from './groups.ts';
 const ROUND_MS: Millis = 5_000;
 const ROUNDS_PER_SWEEP = 6;
 /** Few VIPs are probed together, so that most rounds have nothing to do. */
-const MIN_BATCH = 2;
+const MIN_BATCH = 8;
 /** Later replies count too, but are polled for less often. */
 const WAIT_MS: Millis = 2;
 /** After its grant, a member can keep a VIP this long (docs/design/grants.md). */
@@ -149,8 +149,10 @@ export class SecondAnswers {
       });
       done = [...answers.keys()];
     }
-    for (const address of done)
-      if (this.#dueIn.has(address)) this.#dueIn.set(address, this.#rounds + ROUNDS_PER_SWEEP);
+    // VIPs that fit in one batch become due together, whenever each was claimed.
+    const offset = this.#dueIn.size <= MIN_BATCH ? this.#rounds % ROUNDS_PER_SWEEP : 0;
+    const nextSweep = this.#rounds - offset + ROUNDS_PER_SWEEP;
+    for (const address of done) if (this.#dueIn.has(address)) this.#dueIn.set(address, nextSweep);
     for (const suspect of this.#suspects.values())
       if (suspect.lastAt < startedAt && done.includes(suspect.address)) suspect.misses++;
   }

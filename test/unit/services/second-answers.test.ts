@@ -16,6 +16,7 @@ class Holder {
   isGranted = true;
   lacksStrictArp = false;
   probes = 0;
+  batches = 0;
   readonly #clock = new ManualClock();
   readonly #watch: SecondAnswers;
 
@@ -45,6 +46,7 @@ class Holder {
       link: {
         probe: async (_name, { addresses, onLateAnswer }) => {
           this.probes += addresses.length;
+          this.batches++;
           for (const address of addresses.filter((it) => this.answered.includes(it)))
             this.#clock.after(125, () => onLateAnswer?.(address, mac));
           return new Map(addresses.map((it) => [it, []]));
@@ -100,11 +102,23 @@ test('a VIP costs one probe in 30 s, and none where other members may answer', a
     Object.assign(new Holder(12), { isGranted: false }),
     Object.assign(new Holder(12), { lacksStrictArp: true }),
   ];
-  for (const holder of holders) await holder.run(66);
+  for (const holder of holders) {
+    await holder.run(21);
+    holder.probes = 0;
+    await holder.run(60);
+  }
   assert.deepEqual(
     holders.map(({ probes }) => probes),
     [24, 0, 0, 0, 0, 0],
   );
+});
+
+test('a few VIPs cost one batch in 30 s', async () => {
+  const holder = new Holder(8);
+  await holder.run(21);
+  holder.batches = 0;
+  await holder.run(90);
+  assert.equal(holder.batches, 3);
 });
 
 test('a node that reports IPVS without strictARP is not reported a second time', () => {
