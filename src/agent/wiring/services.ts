@@ -77,7 +77,6 @@ export function wireKubernetes(c: Components, link: AnnounceLink): Kubernetes {
     operationsOf: (id) => c.rpc.operationsOf(id),
     probe: async (addresses) => findAddressesInUse(link, c.member.serviceVips.places(), addresses),
     findAnswers: (addresses) => c.serviceProbes.findAnswers(addresses),
-    probeAlarms: () => c.serviceProbes.alarms(),
     isIpvsMode: () => hasKubeIpvsDevice() || (hasSynchronized() ? false : null),
     connect: (target, withinMs) => tcpAnswer(clock, target, withinMs),
   });

@@ -85,6 +85,7 @@ export function wireSources(c: Components): FactSources {
       ...c.monitors.flapping.alarms(),
       ...c.credentials.alarms(),
       ...c.kubernetes.alarms(),
+      ...c.serviceProbes.alarms(),
       ...c.kubernetes.deadNodes.alarms(),
       ...c.lan.alarms(),
       ...c.certificateAlarms.list({

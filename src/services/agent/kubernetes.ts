@@ -13,7 +13,6 @@ import type {
   SharedEndpoints,
   ShareEndpointsReply,
 } from '../../cluster/avoidance.ts';
-import type { FindingCode } from '../../cluster/findings/catalog.ts';
 import type {
   BgpPasswordRequest,
   ConnectKubernetesRequest,
@@ -74,7 +73,6 @@ export interface KubernetesDeps
     | 'status'
   >;
   readonly lan?: Pick<Lan, 'view' | 'request'>;
-  readonly probeAlarms?: () => readonly Alarm<FindingCode>[];
   readonly unserved?: () => readonly UnservedVips[];
   /** Resolves a member's DNS name from the cache. */
   readonly ipOf: (host: string) => string | null;
@@ -134,11 +132,7 @@ export class Kubernetes implements KubernetesOperations {
     return this.deadNodes.probeKubelet(kubelet);
   }
 
-  alarms(): readonly Alarm<FindingCode>[] {
-    return [...this.#controllerAlarms(), ...(this.#deps.probeAlarms?.() ?? [])];
-  }
-
-  #controllerAlarms(): readonly Alarm<
+  alarms(): readonly Alarm<
     | 'controller-failing'
     | 'service-status-conflict'
     | 'spread-not-applied'
