@@ -191,8 +191,9 @@ function arpStep(vip: VipEvidence, { state, findings = [] }: Evidence): StepResu
   if (!usesArp) return skipped('the VIP is routed; see `holdfast bgp`');
   // A reply alone does not show that only the holder replies.
   const others = findings.filter(
-    ({ code, subject, host }) =>
+    ({ code, subject, host, message }) =>
       (code === 'service-vip-conflict' && subject === status.address) ||
+      (code === 'service-vip-answered-twice' && message.endsWith(` ${status.address}`)) ||
       (code === 'kube-proxy-strict-arp' &&
         ipFamily(status.address) === 4 &&
         host !== status.holder),

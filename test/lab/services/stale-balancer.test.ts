@@ -135,6 +135,7 @@ test("a speaker that returns on a member's host makes the status DEGRADED", asyn
   });
   for (const { pattern } of speakers)
     await untilFinding(cluster.members, 'degraded', 'service-vip-answered-twice', pattern);
+  await printed('n1', 'service check web', /FAIL .*another program on/);
   for (const { child } of speakers) await child.stop();
   await untilCleared(cluster.members, 'service-vip-answered-twice');
 });
