@@ -20,8 +20,7 @@ import { answeredProblem, contestedPoolProblem, unverifiedProblem } from './wait
 /** For this long after a Service got its address, no client is assumed to depend on that. */
 const NEW_FOR_MS = 5 * 60_000;
 const MAX_NAME_CHARS = 64;
-/** Any other class of this cluster may have been taken over from another load balancer. */
-const exclusiveClass = 'holdfast';
+const defaultClass = 'holdfast';
 
 export interface OtherBalancersInput {
   readonly config: Pick<ControllerConfig, 'pools' | 'vips' | 'openVips' | 'connection'>;
@@ -183,8 +182,7 @@ function foreignServices(services: readonly Service[], input: OtherBalancersInpu
   const isForeign = (service: Service): boolean => {
     const { uid, ingress, wroteIngress, allocatedWallMs } = service;
     const isNew = wallNowMs < (allocatedWallMs ?? wallNowMs) + NEW_FOR_MS;
-    if (uids.has(uid))
-      return !wroteIngress && isNew && service.loadBalancerClass !== exclusiveClass;
+    if (uids.has(uid)) return !wroteIngress && isNew && !hasOwnClass(service);
     // A field manager outlives its installation, so only this cluster's own record counts.
     const isLeaving = ingress.some((address) =>
       memory.of(service, ipFamily(address)).some((it) => it.uid === uid && it.address === address),
@@ -192,6 +190,12 @@ function foreignServices(services: readonly Service[], input: OtherBalancersInpu
     return !(wroteIngress && isLeaving && allocatedWallMs !== undefined);
   };
   return new Set(candidates.filter(isForeign));
+}
+
+/** A class that was taken over from another load balancer is that one's too. */
+function hasOwnClass({ loadBalancerClass, annotatedBy }: Service): boolean {
+  if (loadBalancerClass === undefined) return false;
+  return loadBalancerClass === defaultClass || annotatedBy === undefined;
 }
 
 function foreignAddresses(

@@ -6,7 +6,9 @@ import { noFindings } from '../../../src/cluster/state/controller-findings.ts';
 import type { Answer } from '../../../src/services/controller/foreign-addresses.ts';
 import type { ControllerConfig } from '../../../src/services/controller/protocol.ts';
 import { reconcile } from '../../../src/services/controller/reconcile.ts';
-import { summarizeService } from '../../../src/services/controller/service.ts';
+import { type Service, summarizeService } from '../../../src/services/controller/service.ts';
+import { takeoverCommand } from '../../../src/services/controller/wait-problems.ts';
+import { type AnswersDeps, findAnswers } from '../../../src/services/probe/answers.ts';
 
 const inPool = '10.0.0.202';
 const outside = '10.0.0.50';
@@ -21,6 +23,7 @@ interface Given {
   readonly annotations?: Record<string, string>;
   readonly pool?: object;
   readonly spec?: object;
+  readonly ownClass?: string;
   readonly hasWaited?: boolean;
   readonly wasRestored?: boolean;
   readonly allocated?: string;
@@ -33,7 +36,7 @@ interface Given {
 /** The address that the Service gets, or else the reason. */
 function decide(ip: string, answer: Answer, given: Given = {}): string | undefined {
   const { managers = ['other'], annotations = {}, allocated, allocatedAtMs, newcomer } = given;
-  const settings = { loadBalancerClass: 'holdfast', isDefault: true };
+  const settings = { loadBalancerClass: given.ownClass ?? 'holdfast', isDefault: true };
   const pool = { name: 'p', addresses: ['10.0.0.200/30'], namespaces: [], autoAssign: true };
   const config = {
     connection: { ...settings, apiServers: [], nonMemberNodes: [] },
@@ -180,4 +183,39 @@ test('one write costs no allocation, and none does with a class', () => {
   assert.equal(decide(outside, byNode, { ...given, spec, wasRestored: true }), inPool);
   assert.equal(decide(outside, 'unknown', { spec }), 'AddressNotAllowed');
   assert.equal(decide(inPool, byNode, { spec }), left);
+});
+
+test('a custom class yields only to a load balancer that has annotated the Service', () => {
+  const ownClass = 'example.com/l2';
+  const given = { ownClass, spec: { loadBalancerClass: ownClass }, allocated: inPool };
+  assert.equal(decide(outside, 'unknown', { ...given, wasRestored: true }), inPool);
+  const annotations = { 'metallb.io/ip-allocated-from-pool': 'p' };
+  assert.equal(decide(outside, byNode, { ...given, annotations }), left);
+});
+
+test('the command that takes a Service over also overrides its own request', () => {
+  const commandFor = (more: Partial<Service>): string =>
+    takeoverCommand({ namespace: 'x', name: 'a', pool: '', requested: [], ...more } as Service);
+  assert.match(commandFor({}), /--subresource=status/);
+  for (const more of [{ pool: 'q' }, { requested: [outside] }])
+    assert.match(commandFor(more), /holdfast\/addresses=/);
+  const annotations = { 'holdfast/addresses': firstFree };
+  for (const given of [
+    { annotations, spec: { loadBalancerIP: outside } },
+    { annotations: { ...annotations, 'metallb.io/address-pool': 'q' } },
+  ])
+    assert.equal(decide(outside, 'unknown', given), firstFree);
+});
+
+test("a host that answers on two NICs is known by its member's MAC", async () => {
+  const mac = '02:00:00:00:00:09';
+  const deps = {
+    places: () => ({
+      links: [{ name: 'eth0', mac: '02:00:00:00:00:05', up: true }],
+      place: () => ({ interface: 'eth0' }),
+      memberMacs: new Set([mac]),
+    }),
+    link: { probe: async () => new Map([[inPool, [byDevice.mac, mac]]]) },
+  } as unknown as AnswersDeps;
+  assert.deepEqual([...(await findAnswers(deps, [inPool], () => 'p'))], [[inPool, { mac }]]);
 });
