@@ -8,7 +8,8 @@
  */
 import assert from 'node:assert/strict';
 import { after, before, type TestContext, test } from 'node:test';
-import { until } from '../lab/harness/clock.ts';
+import { DEFAULT_GRPC_PORT } from '../../src/config/endpoint.ts';
+import { monotonicMs, until } from '../lab/harness/clock.ts';
 import {
   assertNoneHangs,
   assertSurvived,
@@ -17,6 +18,7 @@ import {
   deadConnections,
   hasReadyDeadPod,
   proxiesToDeadPod,
+  steeringEndedAt,
   untilAvoided,
   untilEvent,
   untilReported,
@@ -32,6 +34,8 @@ const REQUESTS = 40;
 /** These take longer than a rule lasts without renewal. */
 const MANY_REQUESTS = 200;
 const PARTITION_MS = 15_000;
+/** Steering lasts for 20 s without a controller, of which the detection of the fault uses a few. */
+const MIN_STEERING_MS = 10_000;
 
 let application: ApplicationCluster;
 let last: Outage | undefined;
@@ -76,6 +80,30 @@ async function silenceWatches(node: KubernetesNode, program: string): Promise<vo
   const rule = `tcp sport 6443 tcp dport { ${ports} } drop`;
   const table = `table inet silence { chain api { type filter hook input priority 0; ${rule}; }; }`;
   await node.system.sh(`nsenter -t $(pidof -s ${program}) -n nft '${table}'`);
+}
+
+/** Boots the only control-plane node. Its agent refuses the members until `isHeldBack` ends. */
+async function rebootControlPlane(
+  outage: Outage,
+  avoidedAt: number,
+  isHeldBack: () => boolean,
+): Promise<string> {
+  const { victim } = outage;
+  const chain = (hook: string): string =>
+    `chain ${hook} { type filter hook ${hook} priority 0; ` +
+    `tcp dport ${DEFAULT_GRPC_PORT} reject with tcp reset; }`;
+  await outage.boot();
+  await victim.system.sh(`nft 'table inet late { ${chain('input')}; ${chain('output')}; }'`);
+  const startedAt = monotonicMs();
+  await victim.startKubelet();
+  await until(() => !isHeldBack(), { what: 'the end of steering' });
+  await victim.system.sh('nft delete table inet late');
+  await outage.recover();
+  const unsteered = { from: steeringEndedAt(outage), to: monotonicMs() };
+  assert.ok(unsteered.from > startedAt + MIN_STEERING_MS, 'steering ended early');
+  await outage.untilRequests(REQUESTS);
+  const figures = await assertSurvived(outage, avoidedAt, [], unsteered);
+  return `${figures}; steering ${unsteered.from === Infinity ? 'lasted' : 'ended'}`;
 }
 
 test("doctor in a speaker's pod finds that its node could steer", async () => {
@@ -151,9 +179,16 @@ test('the only control-plane node loses power, with a DNS pod', async (t) => {
   const avoidedAt = await untilAvoided(outage);
   await outage.untilRequests(MANY_REQUESTS);
   await untilReported(outage);
-  await outage.recover();
-  await outage.untilRequests(REQUESTS);
-  t.diagnostic(await assertSurvived(outage, avoidedAt, []));
+  t.diagnostic(await rebootControlPlane(outage, avoidedAt, () => false));
+});
+
+test('if its agent is late, steering ends, and status says so', async (t) => {
+  await using outage = await prepare(t, 'n1', 'late-agent');
+  await outage.cutPower();
+  const avoidedAt = await untilAvoided(outage);
+  await untilReported(outage);
+  const isSteering = (): boolean => steeringEndedAt(outage) === Infinity;
+  t.diagnostic(await rebootControlPlane(outage, avoidedAt, isSteering));
 });
 
 test('with markDeadPods, the rules stay while the proxies watch a dead API server', async (t) => {

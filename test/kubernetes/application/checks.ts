@@ -75,6 +75,12 @@ export async function untilReported({ survivors, timeline }: Outage): Promise<vo
   });
 }
 
+/** When a survivor first reported that its endpoint map is too old for steering; else Infinity. */
+export function steeringEndedAt({ timeline }: Outage): number {
+  const report = timeline.changes.find(({ value }) => /endpoints may be out of date/.test(value));
+  return report?.at ?? Infinity;
+}
+
 /** Waits until that member's last event about avoidance is of this kind. */
 export async function untilEvent({ survivors }: Outage, kind: string): Promise<void> {
   const agent = await AgentPod.on(defined(survivors[0], 'a survivor'));
@@ -107,11 +113,16 @@ function withoutThoseOn(
   }, lost);
 }
 
-/** Ends the outage's record, checks it, and returns its figures. */
+/**
+ * Ends the outage's record, checks it, and returns its figures.
+ *
+ * @param unsteered a period in which requests may fail, unless `status` is HEALTHY
+ */
 export async function assertSurvived(
   outage: Outage,
   avoidedAt: number,
   connections: readonly DeadConnection[],
+  unsteered = { from: Infinity, to: Infinity },
 ): Promise<string> {
   const { application, survivors, timeline } = outage;
   const { faultAt, requests, lost, changes } = await outage.finish();
@@ -125,10 +136,9 @@ export async function assertSurvived(
     'before the fault',
   );
   const unexcused = withoutThoseOn(connections, lost);
-  assertNone(
-    unexcused.filter(({ startedAt }) => startedAt >= avoidedAt),
-    'although the rules existed and the VIPs had moved',
-  );
+  const wasSteered = ({ startedAt, endedAt }: LostRequest): boolean =>
+    startedAt >= avoidedAt && ((endedAt ?? Infinity) < unsteered.from || startedAt > unsteered.to);
+  assertNone(unexcused.filter(wasSteered), 'although the rules existed and the VIPs had moved');
 
   // No status can report a fault before it is detected.
   const subject = `status ${survivors[0]?.name}`;
