@@ -6,6 +6,7 @@ import {
   FIRST_SERVICE_SEED,
   FIRST_STANDBY_SEED,
 } from './sim/options.ts';
+import { guards, vmOnly } from './vm/files.ts';
 
 export interface Suite {
   /** Arguments of packaging/setup.sh. */
@@ -20,7 +21,7 @@ export interface Suite {
   readonly only?: Readonly<Record<string, readonly string[]>>;
   /** Commands that do not depend on timing. They run at idle priority, alongside the rest. */
   readonly background?: readonly string[];
-  /** Commands that run last, all at once. */
+  /** Commands that run last, one at a time. */
   readonly last?: readonly string[];
   /** Globs of the files that the commands run. */
   readonly covers?: readonly string[];
@@ -33,6 +34,11 @@ export const unitFiles: readonly string[] = ['unit/**/*', 'raft/**/*', 'sim/*'];
 
 function lab(...files: readonly string[]): Suite {
   return { setup: ['lab', 'kubernetes'], builds: [bundle], files };
+}
+
+/** On Linux 6.1. Each file has its own boot, so that a failure repeats no other. */
+function inVm(path: string): string {
+  return `npm run -s vm -- ${path}`;
 }
 
 /** Every test file belongs to exactly one area. */
@@ -67,7 +73,8 @@ export const areas: Readonly<Record<string, Suite>> = {
   vm: {
     setup: ['kubernetes', 'vm'],
     builds: [bundle],
-    last: ['5.10', '6.1'].map((kernel) => `env KERNEL=${kernel} npm run -s vm`),
+    background: ['env KERNEL=5.10 npm run -s vm', ...guards.map(inVm)],
+    last: vmOnly.map(inVm),
     covers: ['vm/*'],
   },
 };

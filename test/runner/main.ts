@@ -132,6 +132,7 @@ await phase('in total, after setup', async () => {
   // The Kubernetes files are closest to what users run, so an interrupted run should have them.
   for (const each of plan.exclusive) await phase(each.name, () => file(each));
   await phase('concurrent files', () => sideBySide(plan.concurrent, file, { always }));
-  await Promise.all([background, ...plan.last.map((line) => command(line))]);
+  for (const line of plan.last) await command(line);
+  await background;
 });
 end();

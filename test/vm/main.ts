@@ -8,10 +8,11 @@
  *   EXCEPT=agents,ipvs                omits files by name prefix
  *   ONLY=pattern                      selects tests, like --test-name-pattern
  */
-import { globSync, mkdtempSync, rmSync } from 'node:fs';
+import { mkdtempSync, rmSync } from 'node:fs';
 import { basename, join } from 'node:path';
 import { parseArgs } from 'node:util';
 import { bundleTests } from './bundle.ts';
+import { guards, short, vmOnly } from './files.ts';
 import { type KernelSeries, prepared, root, runInMachine } from './machine.ts';
 import { prepareCluster } from './prepared-cluster.ts';
 
@@ -21,19 +22,6 @@ const PATIENCE_SECONDS = 300;
 const TIMEOUT_MS = 7_200_000;
 const kernels: readonly KernelSeries[] = ['5.10', '6.1'];
 
-const conformance = (name: string): string => `test/conformance/${name}.test.ts`;
-const short = ['fence-packets', 'fence-order', 'relay-packets', 'responder'].map(conformance);
-const guards = [
-  ...short,
-  conformance('local-clients'),
-  conformance('client-ways'),
-  conformance('conntrack-dumps'),
-  conformance('loopback'),
-  ...['fence-port', 'steering', 'unprivileged', 'relay-connections', 'handover', 'spread'].map(
-    conformance,
-  ),
-];
-
 const { values, positionals: named } = parseArgs({
   options: { short: { type: 'boolean' } },
   allowPositionals: true,
@@ -42,7 +30,7 @@ const { values, positionals: named } = parseArgs({
 function filesFor(kernel: KernelSeries): readonly string[] {
   if (named.length > 0) return named;
   if (values.short) return short;
-  const own = kernel === '6.1' ? globSync('test/vm/*.test.ts', { cwd: root }).sort() : [];
+  const own = kernel === '6.1' ? vmOnly : [];
   const except = (process.env.EXCEPT ?? '').split(',').filter(Boolean);
   return [...own, ...guards].filter(
     (path) => !except.some((prefix) => basename(path).startsWith(prefix)),

@@ -1,0 +1,26 @@
+/** The test files that run in the test VM. */
+import { globSync } from 'node:fs';
+
+const conformance = (name: string): string => `test/conformance/${name}.test.ts`;
+export const short: readonly string[] = [
+  'fence-packets',
+  'fence-order',
+  'relay-packets',
+  'responder',
+].map(conformance);
+/** These run on both kernels, with one CPU and a clock that ignores the host's load. */
+export const guards: readonly string[] = [
+  ...short,
+  conformance('local-clients'),
+  conformance('client-ways'),
+  conformance('conntrack-dumps'),
+  conformance('loopback'),
+  ...['fence-port', 'steering', 'unprivileged', 'relay-connections', 'handover', 'spread'].map(
+    conformance,
+  ),
+];
+
+/** These run only on Linux 6.1, and in real time. */
+export const vmOnly: readonly string[] = globSync('*.test.ts', { cwd: import.meta.dirname })
+  .sort()
+  .map((name) => `test/vm/${name}`);
