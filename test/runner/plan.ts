@@ -1,6 +1,7 @@
 /** Turns suites into the steps of a run. */
 import { globSync } from 'node:fs';
 import { join } from 'node:path';
+import { defined } from '../../src/base/assert.ts';
 import { runsAlone, type Suite } from '../suites.ts';
 
 /** Measured seconds, by step name. */
@@ -72,7 +73,7 @@ export function planOf(suites: readonly Suite[], durations: Durations): Plan {
 /** The expected duration after setup. Background steps use only CPU time that is left over. */
 export function estimatedSeconds(plan: Plan, durations: Durations): number {
   const sum = (names: readonly string[]): number =>
-    names.reduce((total, name) => total + (durations[name] ?? UNMEASURED_SECONDS), 0);
+    names.reduce((total, name) => total + defined(durations[name], `duration of ${name}`), 0);
   const serial = [...plan.gates, ...plan.exclusive.map(({ name }) => name), ...plan.last];
   return sum(serial) + sum(plan.concurrent.map(({ name }) => name)) / FILES_AT_ONCE;
 }

@@ -38,6 +38,11 @@ test('the recorded durations of make test fit its budget', () => {
   assert.ok(seconds <= CORE_BUDGET_SECONDS, `${seconds} s: shorten the list in test/suites.ts`);
 });
 
+test('a step without a recorded duration fails the estimate', () => {
+  const plan = planOf([{ gates: ['new'] }], durations);
+  assert.throws(() => estimatedSeconds(plan, durations), /duration of new/);
+});
+
 test('make test runs the Kubernetes cluster with no other file alongside', () => {
   const { exclusive } = planOf([core], {});
   assert.ok(exclusive.some(({ path }) => path === 'test/kubernetes/kubeadm.test.ts'));
