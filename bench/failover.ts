@@ -1,8 +1,8 @@
 /**
  * `make bench-failover`: how long the VIP is gone when its holder is stopped, handed over from, cut
- * off, killed or paused, with each timing profile and compared with keepalived, on the same machine
- * in the same minutes. Rounds are interleaved, so that background noise affects all equally; and
- * the two products, which mostly wait, are measured side by side, each in a lab of its own.
+ * off, killed or paused, with each timing profile and compared with keepalived and the last
+ * release. Rounds are interleaved, so that background noise affects all equally. The contenders
+ * mostly wait, so two are measured side by side, each in a lab of its own.
  *
  *     RUNS=30 node bench/failover.ts        table on stdout, picture in docs/images/failover.svg
  *     ONLY=holdfast RUNS=5 node …           only contenders with this name prefix
@@ -13,6 +13,7 @@
 import { writeFileSync } from 'node:fs';
 import { quantile } from '../test/lab/harness/gaps.ts';
 import { duration, table } from '../test/lab/harness/story.ts';
+import { latestRelease } from '../test/packages/released.ts';
 import { isBrief, noteHeadlines, sharesOf } from './brief.ts';
 import {
   type Contender,
@@ -20,6 +21,7 @@ import {
   faultKinds,
   holdfast,
   keepalived,
+  released,
 } from './failover/contender.ts';
 import { type Measurement, measureAll } from './failover/measure.ts';
 import { Ledger } from './ledger.ts';
@@ -35,7 +37,7 @@ const ROUNDS_IN_TURN = 5;
 const profiles = ['auto', 'balanced', 'wan'] as const;
 const lanes = isBrief
   ? [[holdfast('auto')], [keepalived(1)]]
-  : [profiles.map(holdfast), [keepalived(1), keepalived(0.1)]];
+  : [profiles.map(holdfast), [keepalived(1), keepalived(0.1), released(latestRelease)]];
 const everybody = lanes.flat();
 const wanted = process.env.ONLY ?? '';
 

@@ -5,6 +5,7 @@
  *     SERVICES=100,1000   the sizes, ascending; idle CPU is measured with one Service and the last
  *     RUNS=3              how often a leader and a follower die, at each size
  *     TIMING=lan          the timing profile; the targets assume `lan`
+ *     RELEASED=1          measures the last release instead
  */
 import { readFileSync } from 'node:fs';
 import { defined } from '../src/base/assert.ts';
@@ -16,7 +17,9 @@ import { quantile } from '../test/lab/harness/gaps.ts';
 import type { Host } from '../test/lab/harness/host.ts';
 import { KubeApi } from '../test/lab/harness/kube-api.ts';
 import { createLab } from '../test/lab/harness/lab.ts';
+import { buildRelease } from '../test/lab/harness/released-build.ts';
 import { duration, table } from '../test/lab/harness/story.ts';
+import { latestRelease } from '../test/packages/released.ts';
 import { family } from './balancing/contenders.ts';
 import { retime } from './failover/contender.ts';
 import { cpuSecondsOf } from './idle/usage.ts';
@@ -40,7 +43,9 @@ if (!sizes.every((size, at) => size >= (sizes[at - 1] ?? 1) + TIMED_CREATIONS &&
   throw new Error(`SERVICES must ascend from 1 in steps of ${TIMED_CREATIONS} or more, up to 2000`);
 }
 
-await using lab = await createLab();
+await using lab = await createLab(
+  process.env.RELEASED ? { program: await buildRelease(latestRelease) } : {},
+);
 const [api] = await Promise.all([KubeApi.start(lab.client), ApiServer.startAll(lab.hosts)]);
 const cluster = await Cluster.form(lab, { timing: 'auto' });
 await retime(cluster, (process.env.TIMING ?? 'lan') as TimingProfile);

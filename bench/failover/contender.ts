@@ -6,6 +6,7 @@ import { until } from '../../test/lab/harness/clock.ts';
 import { Cluster } from '../../test/lab/harness/cluster.ts';
 import { startKeepalived } from '../../test/lab/harness/keepalived.ts';
 import type { Lab } from '../../test/lab/harness/lab.ts';
+import { buildRelease, type Release } from '../../test/lab/harness/released-build.ts';
 import { run } from '../../test/lab/harness/shell.ts';
 
 /**
@@ -57,6 +58,19 @@ export function holdfast(timing: TimingProfile): Contender {
           await hasSettledAt(cluster, timing);
         },
       };
+    },
+  };
+}
+
+/** An earlier version, with the default timing. */
+export function released(release: Release): Contender {
+  return {
+    name: `holdfast ${release.version}, auto`,
+    faults: faultKinds,
+    async start(lab) {
+      const program = await buildRelease(release);
+      for (const host of lab.hosts) host.program = program;
+      return holdfast('auto').start(lab);
     },
   };
 }
