@@ -18,6 +18,8 @@ import { HTTP_PORT, podOf, SpreadCluster } from '../harness/spread-cluster.ts';
 import { Streams } from '../harness/streams.ts';
 
 const SILENCE_MS = 2_300;
+/** Longer than a grant and the grace together. */
+const STALL_MS = 5_000;
 const plain = ['10.77.0.201', 'fd77::201'];
 const spread = ['10.77.0.230', 'fd77::230'];
 
@@ -74,6 +76,19 @@ test('a silent holder loses its VIP, and keeps its connections', async () => {
   for (const vip of [...plain, ...plain]) {
     await silenceHolder(vip, streams);
     await streams.assertAlive(`after a move of ${vip}`);
+  }
+});
+
+test('agents that stall, as on an overloaded host, keep their connections', async () => {
+  await using streams = await streamsTo(plain);
+  for (const vip of plain) {
+    const holder = await cluster.holderOf(vip);
+    const stalled = new Set(vip === plain[0] ? [holder] : [holder, voter]);
+    for (const host of stalled) host.pauseAgent();
+    await lasting(STALL_MS);
+    for (const host of stalled) host.resumeAgent();
+    await settled();
+    await streams.assertAlive(`after a stall of the holder of ${vip}`);
   }
 });
 
