@@ -183,6 +183,7 @@ export interface PoolRank {
   current: number;
   asHolder: number;
   asSuccessor: number;
+  isOnLink?: boolean | undefined;
 }
 
 export interface ProxyReport {
@@ -1646,7 +1647,7 @@ export const RouteRank: MessageFns<RouteRank> = {
 };
 
 function createBasePoolRank(): PoolRank {
-  return { subject: "", current: 0, asHolder: 0, asSuccessor: 0 };
+  return { subject: "", current: 0, asHolder: 0, asSuccessor: 0, isOnLink: undefined };
 }
 
 export const PoolRank: MessageFns<PoolRank> = {
@@ -1662,6 +1663,9 @@ export const PoolRank: MessageFns<PoolRank> = {
     }
     if (message.asSuccessor !== 0) {
       writer.uint32(32).uint32(message.asSuccessor);
+    }
+    if (message.isOnLink !== undefined) {
+      writer.uint32(40).bool(message.isOnLink);
     }
     return writer;
   },
@@ -1709,6 +1713,14 @@ export const PoolRank: MessageFns<PoolRank> = {
             }
 
             message.asSuccessor = reader.uint32();
+            continue;
+          }
+          case 5: {
+            if (tag !== 40) {
+              break;
+            }
+
+            message.isOnLink = reader.bool();
             continue;
           }
         }

@@ -146,6 +146,8 @@ export interface GrantNotice {
 export interface PoolRank extends RouteRank {
   /** A pool and an address family. */
   readonly subject: string;
+  /** The addresses are in a subnet of the member, where a holder also answers ARP or NDP. */
+  readonly isOnLink?: boolean | undefined;
 }
 
 /** Carried by a heartbeat, and identifies the request that it answers. */

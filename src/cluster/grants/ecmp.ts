@@ -4,11 +4,11 @@
  */
 import type { Index, NodeId } from '../../raft/types.ts';
 import { isSentTo, restartsGracefully } from '../spec/graceful-restart.ts';
-import { peersOf, usesEcmp } from '../spec/routing.ts';
+import { type Announcement, peersOf, usesEcmp } from '../spec/routing.ts';
 import { isLeaving } from '../state/kubernetes.ts';
 import { probeFailureOf } from '../state/probes.ts';
 import { type Allocation, isEligible, noServices } from '../state/services.ts';
-import { type ClusterState, memberById } from '../state/state.ts';
+import { type ClusterState, clusterSupports, memberById } from '../state/state.ts';
 
 /** Decides whether a member holds a VIP in ECMP mode, regardless of the VIP's owner. */
 export function nextHopRule(state: ClusterState): (id: NodeId, vip: Allocation) => boolean {
@@ -56,6 +56,22 @@ export function poolsKeptInRestart(id: NodeId, state: ClusterState): ReadonlySet
   );
   const pools = spec.pools?.filter((pool) => peers.some((peer) => isSentTo(peer, pool)));
   return new Set(pools?.map(({ name }) => name));
+}
+
+/** Whether the member is in a graceful restart, in which routers still send it clients. */
+export function hasKeptRoutes(id: NodeId, state: ClusterState): boolean {
+  const { allocations, forwarding } = state.services ?? noServices;
+  if (!forwarding?.unattendedIds?.includes(id)) return false;
+  const [kept, isNextHop] = [poolsKeptInRestart(id, state), nextHopRule(state)];
+  return [...allocations.values()].some((vip) => kept.has(vip.pool) && isNextHop(id, vip));
+}
+
+/**
+ * Whether members report their BGP sessions for a pool. In ECMP mode, these ranks show whether any
+ * member announces. They must not move an ARP owner.
+ */
+export function isRankedPool(state: ClusterState, { announce, ecmp, arp }: Announcement): boolean {
+  return announce === 'bgp' && (!ecmp || (!arp && clusterSupports(state, 'unrouted-vips')));
 }
 
 /** A new spec may end ECMP mode, so members get no grant until they have applied it (rule G4). */

@@ -91,10 +91,11 @@ function unroutedVips(state: ClusterState, hosts: ReadonlyMap<NodeId, Host>): re
   const isNextHop = nextHopRule(state);
   return [...services.allocations].flatMap(([address, vip]) => {
     const owner = hosts.get(services.assignments.get(address)?.owner ?? '');
-    const isRouted = ({ stability, routeRanks }: Host): boolean =>
-      stability === 'unconfirmed'
-        ? !recorded.has(address)
-        : (routeRanks?.get(rankSubject(vip.pool, address))?.asHolder ?? 0) < UNROUTED;
+    const isRouted = ({ stability, routeRanks }: Host): boolean => {
+      if (stability === 'unconfirmed') return !recorded.has(address);
+      const rank = routeRanks?.get(rankSubject(vip.pool, address));
+      return rank === undefined || rank.isOnLink === true || rank.asHolder < UNROUTED;
+    };
     if (!names.has(vip.pool) || owner === undefined || isRouted(owner)) return [];
     return [...hosts].some(([id, host]) => isNextHop(id, vip) && isRouted(host)) ? [] : address;
   });

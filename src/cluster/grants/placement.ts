@@ -1,5 +1,5 @@
 /** Decides which member holds which Service VIP. Pure; safety rests on the ledger, not on this. */
-import type { VipReport } from '../../raft/message.ts';
+import type { PoolRank, VipReport } from '../../raft/message.ts';
 import type { Index, NodeId, RouteRank } from '../../raft/types.ts';
 import { bestRank, outranks, rankSubject, UNROUTED } from '../route-rank.ts';
 import { FRESH_MOVE_MS, MAX_FORMER_OWNERS, recentOwners } from '../state/former-owners.ts';
@@ -42,7 +42,7 @@ export interface Host extends Marks {
   readonly forwardsTo?: (id: NodeId, vip: PathVip) => boolean;
   readonly vips?: VipReport | undefined;
   /** By {@link rankSubject}, where it lacks BGP sessions. */
-  readonly routeRanks?: ReadonlyMap<string, RouteRank>;
+  readonly routeRanks?: ReadonlyMap<string, Omit<PoolRank, 'subject'>>;
 }
 
 export interface Placement {

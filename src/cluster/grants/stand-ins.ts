@@ -6,16 +6,20 @@
 import { GRACE_MS } from '../../base/silence.ts';
 import type { Millis, NodeId, RouteRank } from '../../raft/types.ts';
 import { bestRank, isNoWorse, rankSubject, UNROUTED } from '../route-rank.ts';
-import { RESTART_MS } from '../spec/graceful-restart.ts';
+import { isSentTo, RESTART_MS } from '../spec/graceful-restart.ts';
+import { peersOf } from '../spec/routing.ts';
 import type { PoolSpec } from '../spec/spec.ts';
 import { probeFailureOf } from '../state/probes.ts';
+import { isNodeDead } from '../state/ready-nodes.ts';
 import { type Allocation, isEligible, noServices } from '../state/services.ts';
-import type { ClusterState } from '../state/state.ts';
-import { nextHopRule, poolsKeptInRestart } from './ecmp.ts';
+import { type ClusterState, memberById } from '../state/state.ts';
+import { isRankedPool, nextHopRule, poolsKeptInRestart } from './ecmp.ts';
 import { allVips, type Host, responderFailed } from './placement.ts';
 
 /** After a silence, TCP's backoff delays the member's next report by up to as long again. */
 export const RETURN_MS: Millis = 2 * GRACE_MS;
+/** A detection time up to this has passed before the leader's probes find a node dead. */
+const FAST_BFD_MS: Millis = 1_000;
 
 type Hosts = ReadonlyMap<NodeId, Host>;
 
@@ -47,22 +51,39 @@ export class StandIns {
     if (routed.length === 0) return hosts;
     this.#noteAbsences(state, hosts, now);
     const pools = new Map(routed.map((pool) => [pool.name, pool]));
-    const { allocations, assignments, excludedIds } = state.services ?? noServices;
+    const { services = noServices } = state;
+    const { allocations, assignments, excludedIds } = services;
     const isNextHop = nextHopRule(state);
     const live = [...hosts];
     const isSpare = (id: NodeId, host: Host, vip: Allocation): boolean => {
       const pool = pools.get(vip.pool);
       if (pool === undefined || !isEligible(id, vip)) return false;
-      if (!pool.ecmp)
-        return excludedIds.includes(id) && live.some((it) => relieves(state, it, host, vip));
+      const announces = (it: Host): boolean =>
+        isRankedPool(state, pool)
+          ? rankOf(it, vip).asSuccessor < UNROUTED
+          : it.stability === 'steady';
+      if (!pool.ecmp) {
+        const isSuccessor = (it: readonly [NodeId, Host]): boolean =>
+          announces(it[1]) && relieves(state, it, host, vip);
+        return excludedIds.includes(id) && live.some(isSuccessor);
+      }
       if (isNextHop(id, vip)) return false;
-      const regular = live.filter(([other, it]) => accepts(it, vip) && isNextHop(other, vip));
+      const regular = live.filter(
+        ([other, it]) =>
+          accepts(it, vip) && isNextHop(other, vip) && !probeFailureOf(services, other, vip),
+      );
       const owner = assignments.get(vip.address)?.owner ?? '';
       // A stand-in's route may be the only one, so it stays or is replaced until there is another.
       if (owner === id || (excludedIds.includes(owner) && !hosts.has(owner)))
-        return regular.some(([, it]) => rankOf(it, vip).asSuccessor < UNROUTED);
-      const isAwaited = ([other, absence]: readonly [NodeId, Absence]): boolean =>
-        keepsServing(absence, pool) && isNextHop(other, vip);
+        return regular.some(([, it]) => announces(it));
+      // A leader that is cut off also finds all nodes dead, but then BFD ends its own sessions.
+      const hasLostRoute = (other: NodeId): boolean =>
+        isRankedPool(state, pool) && announces(host) && hasFastBfd(state, other, pool);
+      const isAwaited = ([other, absence]: readonly [NodeId, Absence]): boolean => {
+        const isGone =
+          isNodeDead(state, other) && (absence.keptPools !== null || hasLostRoute(other));
+        return !isGone && keepsServing(absence, pool) && isNextHop(other, vip);
+      };
       return regular.length > 0 || this.#awaited.some(isAwaited);
     };
     return new Map(
@@ -82,15 +103,30 @@ export class StandIns {
       const host = hosts.get(id);
       const isStopping = host?.refuses.has(allVips) && !host.refuses.has(responderFailed);
       if (host !== undefined && host.stability !== 'unconfirmed' && !isStopping) continue;
-      const begin = (): Absence =>
-        isStopping || inherited.includes(id)
-          ? { until: now + RESTART_MS, keptPools: poolsKeptInRestart(id, state) }
-          : { until: now + RETURN_MS, keptPools: null };
-      absences.set(id, this.#absences?.get(id) ?? begin());
+      const known = this.#absences?.get(id);
+      const beginsRestart = (isStopping || inherited.includes(id)) && !known?.keptPools;
+      const absence = beginsRestart
+        ? { until: now + RESTART_MS, keptPools: keptPoolsOf(state, id, host) }
+        : (known ?? { until: now + RETURN_MS, keptPools: null });
+      absences.set(id, absence);
     }
     this.#absences = absences;
     this.#awaited = [...absences].filter(([, { until }]) => now < until);
   }
+}
+
+/** @param host has the member's last report, unless it stopped in an earlier term */
+function keptPoolsOf(state: ClusterState, id: NodeId, host?: Host): ReadonlySet<string> {
+  const kept = poolsKeptInRestart(id, state);
+  const isRouted = ({ name: pool, addresses }: PoolSpec): boolean =>
+    !host || addresses.some((address) => rankOf(host, { pool, address }).asHolder < UNROUTED);
+  return kept.intersection(new Set(state.spec.pools?.filter(isRouted).map(({ name }) => name)));
+}
+
+function hasFastBfd(state: ClusterState, id: NodeId, pool: PoolSpec): boolean {
+  return peersOf(state.spec, memberById(state, id)?.name ?? '', state.kubernetes?.peerHosts)
+    .filter((peer) => isSentTo(peer, pool))
+    .every(({ bfd }) => bfd !== undefined && bfd.intervalMs * bfd.multiplier <= FAST_BFD_MS);
 }
 
 /** Only a running agent answers ARP, so a pool with `arp` cannot wait for a restart. */
@@ -102,7 +138,10 @@ function accepts({ stability, refuses }: Host, { pool, address }: Allocation): b
   return stability !== 'unconfirmed' && ![allVips, pool, address].some((it) => refuses.has(it));
 }
 
-function rankOf({ routeRanks }: Host, { pool, address }: Allocation): RouteRank {
+function rankOf(
+  { routeRanks }: Host,
+  { pool, address }: Pick<Allocation, 'pool' | 'address'>,
+): RouteRank {
   return routeRanks?.get(rankSubject(pool, address)) ?? bestRank;
 }
 

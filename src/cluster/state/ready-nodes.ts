@@ -9,3 +9,9 @@ export function lacksReadyNode({ kubernetes, services }: ClusterState, id: NodeI
   if (kubernetes === undefined || nodeIds.length === 0) return false;
   return notReadyIds.includes(id) || !nodeIds.includes(id);
 }
+
+/** Whether the leader's probes of the member's node fail. Known only while it has endpoints. */
+export function isNodeDead({ kubernetes, services }: ClusterState, id: NodeId): boolean {
+  const node = kubernetes?.memberNodes?.find((it) => it.id === id)?.node;
+  return services?.findings?.deadEndpoints?.some((it) => it.node === node) === true;
+}

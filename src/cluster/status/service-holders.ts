@@ -9,6 +9,7 @@ import { RESTART_MS } from '../spec/graceful-restart.ts';
 import type { Spec } from '../spec/spec.ts';
 import { findVip } from '../spec/vip-index.ts';
 import { probeFailureOf, probeReason } from '../state/probes.ts';
+import { isNodeDead } from '../state/ready-nodes.ts';
 import {
   type Allocation,
   type ForwardingFault,
@@ -97,7 +98,6 @@ export function holdings(facts: Facts): (vip: Allocation) => Holding {
     return { state: 'unknown', holder: null, reason: 'no quorum, so this host cannot tell' };
   };
   const soleHolderOf = soleHolders(view.state);
-  const dead = new Set(services.findings?.deadEndpoints?.map(({ node }) => node));
   const { unattendedIds = [] } = services.forwarding ?? {};
   const keptPools = new Map(unattendedIds.map((id) => [id, poolsKeptInRestart(id, view.state)]));
   const isNextHop = nextHopRule(view.state);
@@ -113,8 +113,7 @@ export function holdings(facts: Facts): (vip: Allocation) => Holding {
     const sole = soleHolderOf(vip);
     const id = sole ?? restartingHopOf(vip);
     if (id === null || id === view.selfId || !unattendedIds.includes(id)) return null;
-    const node = view.state.kubernetes?.memberNodes?.find((it) => it.id === id)?.node;
-    if (node !== undefined && dead.has(node)) return null;
+    if (isNodeDead(view.state, id)) return null;
     const limit = sole === null ? `${RESTART_MS / 1_000} s` : `${SOLE_MS / 60_000} minutes`;
     const cause =
       `the agent on ${names.get(id)} is down, and no other member can take over; ` +

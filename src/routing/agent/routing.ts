@@ -6,10 +6,10 @@ import type { Alarm } from '../../base/alarm.ts';
 import { atBeat, type Clock, type Millis, sleep, type Timer } from '../../base/clock.ts';
 import { hostOf, type IpFamily, ipFamily, isLinkLocal6 } from '../../base/ip.ts';
 import { sameData } from '../../base/same-data.ts';
-import { nextHopRule, poolsKeptInRestart } from '../../cluster/grants/ecmp.ts';
-import { bestRank, rankSubject } from '../../cluster/route-rank.ts';
+import { isRankedPool, nextHopRule, poolsKeptInRestart } from '../../cluster/grants/ecmp.ts';
+import { bestRank, rankSubject, UNROUTED } from '../../cluster/route-rank.ts';
 import { RESTART_MS, restartObstacle } from '../../cluster/spec/graceful-restart.ts';
-import { poolContains } from '../../cluster/spec/pools.ts';
+import { firstAddresses, poolContains } from '../../cluster/spec/pools.ts';
 import {
   type Announcement,
   announcements,
@@ -22,7 +22,7 @@ import {
   specPeers,
   usesRouting,
 } from '../../cluster/spec/routing.ts';
-import type { Spec, VipSpec } from '../../cluster/spec/spec.ts';
+import type { PoolSpec, Spec, VipSpec } from '../../cluster/spec/spec.ts';
 import { type ClusterState, clusterSupports, memberById } from '../../cluster/state/state.ts';
 import type { ClusterView } from '../../cluster/view.ts';
 import type { PoolRank } from '../../raft/message.ts';
@@ -128,7 +128,7 @@ export class Routing {
         announcementOf: (address) => this.#announcementOf(address),
         sessionsWith: (peers) => this.#sessionsWith(peers),
         mayAggregate: (prefix) => !this.#unsafeAggregates.has(prefix),
-        isOnLink: (address) => this.#uplinks.addressed.some((link) => isNear(address, link)),
+        isOnLink: (address) => this.#isOnLink(address),
       });
       this.#announcers.get(group)?.clear();
       this.#announcers.set(group, announcer);
@@ -183,13 +183,26 @@ export class Routing {
   async leave(): Promise<void> {
     const { bgp, clock, view } = this.#deps;
     const { state, selfId } = view();
-    if (poolsKeptInRestart(selfId, state).size > 0) bgp.beginRestart();
+    const kept = poolsKeptInRestart(selfId, state);
+    const lost = state.spec.pools?.filter((it) => kept.has(it.name) && !this.#mayKeep(it)) ?? [];
+    if (kept.size > 0) bgp.beginRestart();
     this.#isLeaving = true;
     this.#rankTimer?.cancel();
     this.#timer?.cancel();
     bgp.setGracefulShutdown(true);
     const hasEcmp = [...this.#announcers.values()].some((each) => each.hasEcmp);
     if (hasEcmp) await sleep(clock, GRACEFUL_SHUTDOWN_MS);
+    // From the spec alone, the leader would expect their routes to stay.
+    this.#ranks = { ...this.#ranks, pools: [...this.#ranks.pools, ...lost.flatMap(unroutedRanks)] };
+  }
+
+  /** False if no router of the pool has offered graceful restart. */
+  #mayKeep({ peers }: PoolSpec): boolean {
+    const wanted = peers && this.#sessionsWith(peers);
+    return this.sessions().some(
+      ({ peer, state, gracefulRestart }) =>
+        wanted?.includes(peer) !== false && (gracefulRestart ?? state !== 'established'),
+    );
   }
 
   async stop(): Promise<void> {
@@ -287,21 +300,27 @@ export class Routing {
     const controlPlane = onePerFamily(vips.filter(isRanked).map(({ address }) => address))
       .map(([family]) => this.#sessionRanks.rank(family, now, this.#sessionsWith([specPeers])))
       .reduce(addRanks, bestRank);
-    // In ECMP mode, ranks show whether any member announces. They must not move an ARP owner.
-    const ranksEcmp = clusterSupports(state, 'unrouted-vips');
-    const ranked = pools.filter(
-      (it) => isRanked(it) || (ranksEcmp && it.announce === 'bgp' && !it.arp),
-    );
-    const poolRanks = ranked.flatMap(({ name, addresses, peers: only }) =>
+    const ranked = pools.filter((pool) => isRankedPool(state, pool));
+    const poolRanks = ranked.flatMap(({ name, addresses, ecmp, peers: only }) =>
       onePerFamily(addresses).map(([family, range]) => ({
         subject: rankSubject(name, range),
         ...this.#sessionRanks.rank(family, now, only && this.#sessionsWith(only)),
+        ...(!ecmp && this.#areOnLink(addresses, family) && { isOnLink: true }),
       })),
     );
     this.#ranks = {
       ...(controlPlane.asSuccessor > 0 && { controlPlane }),
       pools: poolRanks.filter(({ asSuccessor }) => asSuccessor > 0),
     };
+  }
+
+  #isOnLink(address: string): boolean {
+    return this.#uplinks.addressed.some((link) => isNear(address, link));
+  }
+
+  #areOnLink(ranges: readonly string[], family: IpFamily): boolean {
+    const firsts = firstAddresses({ addresses: ranges });
+    return firsts.every((address) => ipFamily(address) !== family || this.#isOnLink(address));
   }
 
   #resolve(specs: readonly BgpPeerSpec[], spec: Spec): readonly BgpPeer[] {
@@ -391,6 +410,14 @@ function restartAlarm(peer: string, why: string): RoutingAlarm {
 /** Each family among these addresses or ranges, with one of them. */
 function onePerFamily(addresses: readonly string[]): readonly [IpFamily, string][] {
   return [...new Map(addresses.map((it): [IpFamily, string] => [it.includes(':') ? 6 : 4, it]))];
+}
+
+function unroutedRanks({ name, addresses }: PoolSpec): readonly PoolRank[] {
+  const rank = { current: UNROUTED, asHolder: UNROUTED, asSuccessor: UNROUTED };
+  return onePerFamily(addresses).map(([, range]) => ({
+    subject: rankSubject(name, range),
+    ...rank,
+  }));
 }
 
 function addRanks(left: RouteRank, right: RouteRank): RouteRank {

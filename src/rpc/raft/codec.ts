@@ -309,9 +309,13 @@ function withoutEmptyFields({
   usesConntrack,
   ...request
 }: GrantRequest): GrantRequest {
+  const ranks = poolRanks.map(({ isOnLink, ...rank }) => ({
+    ...rank,
+    ...(isOnLink && { isOnLink }),
+  }));
   return {
     ...request,
-    ...(poolRanks.length > 0 && { poolRanks }),
+    ...(ranks.length > 0 && { poolRanks: ranks }),
     ...(vips && { vips: withoutEmptyLists(vips) }),
     ...(usesConntrack !== undefined && { usesConntrack }),
   };

@@ -21,7 +21,9 @@ import type {
   Target,
 } from '../../cluster/avoidance.ts';
 import type { Detection } from '../../cluster/findings/finding.ts';
+import { hasKeptRoutes } from '../../cluster/grants/ecmp.ts';
 import type { ClusterNode } from '../../cluster/node/node.ts';
+import { RESTART_MS } from '../../cluster/spec/graceful-restart.ts';
 import type { KubernetesConnection } from '../../cluster/state/kubernetes.ts';
 import { votes } from '../../cluster/state/roles.ts';
 import { MAX_MEMBERS, MAX_SPEAKERS, memberById } from '../../cluster/state/state.ts';
@@ -202,16 +204,32 @@ export class DeadNodes implements AvoidanceOperations {
     const lacksMarks = cluster.kubernetes?.marksDeadPods !== true;
     const isChart = this.#deps.accountDir !== undefined;
     const suspects = this.#member.suspects.filter(({ affectsClients }) => affectsClients);
-    return suspects.map(({ kubelet: { id, node }, state, keptServices }) => ({
-      code: 'node-unreachable',
-      subject: node,
-      message: deadNodeCause(node, { problem: this.#problem(), keptServices }, conditions[state]),
-      ...(state === 'unreachable' &&
-        lacksMarks && { remedy: marksRemedy(node, this.#problem() === '', isChart) }),
-      ...(state === 'returning' && { remedy: 'wait for its kubelet, which takes up to a minute' }),
-      // A leader that has rebooted does not know that its own pods are missed.
-      isShared: leader === selfId || leader === id,
-    }));
+    const forPods = suspects.map(
+      ({ kubelet: { id, node }, state, keptServices }): Detection => ({
+        code: 'node-unreachable',
+        subject: node,
+        message: deadNodeCause(node, { problem: this.#problem(), keptServices }, conditions[state]),
+        ...(state === 'unreachable' &&
+          lacksMarks && { remedy: marksRemedy(node, this.#problem() === '', isChart) }),
+        ...(state === 'returning' && {
+          remedy: 'wait for its kubelet, which takes up to a minute',
+        }),
+        // A leader that has rebooted does not know that its own pods are missed.
+        isShared: leader === selfId || leader === id,
+      }),
+    );
+    const forRoutes = this.#member.suspects
+      .filter((it) => isDown(it) && hasKeptRoutes(it.kubelet.id, cluster))
+      .map(
+        ({ kubelet: { node }, state }): Detection => ({
+          code: 'service-at-risk',
+          subject: node,
+          message: `the node ${node} ${conditions[state]}, but routers keep its routes`,
+          remedy: `they expire within ${RESTART_MS / 1_000} s; drain a host before a shutdown`,
+          isShared: leader === selfId,
+        }),
+      );
+    return [...forPods, ...forRoutes];
   }
 
   async shareEndpoints({

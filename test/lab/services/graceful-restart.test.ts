@@ -2,10 +2,11 @@
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { RESTART_MS } from '../../../src/cluster/spec/graceful-restart.ts';
-import { lasting, monotonicMs, until } from '../harness/clock.ts';
+import { ROUTER_ASN } from '../harness/bgp-router.ts';
+import { lasting, monotonicMs } from '../harness/clock.ts';
 import { createLab, type Lab } from '../harness/lab.ts';
 import { untilStatus } from '../harness/service.ts';
-import { clusterPolicy, RoutedSite, vipsAt, workers } from './routed-site.ts';
+import { clusterPolicy, RoutedSite, restartsEnded, vipsAt, workers } from './routed-site.ts';
 
 const [web, single] = [vipsAt(1), vipsAt(2)];
 const plain = { gracefulRestart: true };
@@ -24,20 +25,8 @@ before(async () => {
 });
 after(() => lab?.close());
 
-/** Waits until both routers have had End-of-RIB from all hosts. */
-async function restartsEnded(): Promise<void> {
-  for (const { daemon } of site.edges) {
-    let text = '';
-    const hasEnded = async (): Promise<boolean> => {
-      if (daemon.kind === 'bird') {
-        text = await daemon.command('show protocols all');
-        return !/graceful restart active/.test(text);
-      }
-      text = await daemon.command('show bgp neighbors');
-      return text.match(/End-of-RIB received: IPv4/g)?.length === lab.hosts.length;
-    };
-    await until(hasEnded, { everyMs: 200, what: 'End-of-RIB', saw: () => text });
-  }
+async function allRestartsEnded(): Promise<void> {
+  for (const { daemon } of site.edges) await restartsEnded(daemon, lab.hosts.length);
 }
 
 /** The routes must change by the event, and not by the router's restart timer. */
@@ -72,14 +61,38 @@ for (const [name, peer] of Object.entries({ 'without BFD': plain, 'with BFD': wi
         await host.startAgent();
         await site.healthy();
       }
-      await restartsEnded();
+      await allRestartsEnded();
     });
   });
 }
 
+test('neither does a restart of all agents at once', () =>
+  site.undisturbed([...web, ...single], async () => {
+    await Promise.all(lab.hosts.map((host) => host.stopAgent()));
+    await Promise.all(lab.hosts.map((host) => host.startAgent()));
+    await site.healthy();
+    await allRestartsEnded();
+  }));
+
 test('after a restart, BFD still detects a lost host', async () => {
   await leaves(['n2', 'n3'], () => lab.switch.unplug('n4'));
   await leaves(workers, () => lab.switch.heal());
+});
+
+test('status reports the routes of a host without pods that has shut down', async () => {
+  await site.cluster.scale('web', { n2: 1, n3: 1 });
+  await site.healthy();
+  await lab.host('n4').stopAgent();
+  await lab.switch.unplug('n4');
+  for (const name of ['n1', 'n2']) {
+    await untilStatus(
+      lab.host(name),
+      'the warning',
+      ({ verdict, warnings }) => verdict === 'degraded' && /n4 .* routers keep/.test(`${warnings}`),
+    );
+  }
+  await lab.switch.heal();
+  await lab.host('n4').startAgent();
 });
 
 test('a drain withdraws the routes, also those that a stopped agent has left', async () => {
@@ -97,8 +110,38 @@ test('the excluded voter does not stand in while the only next hop restarts', as
     await lab.host('n2').stopAgent();
     await lab.host('n2').startAgent();
     await site.healthy();
-    await restartsEnded();
+    await allRestartsEnded();
   });
+});
+
+test('it does stand in once that host has shut down', async () => {
+  await leaves(['n1', 'n2'], async () => {
+    await lab.host('n2').stopAgent();
+    await lab.switch.unplug('n2');
+  });
+  await lab.switch.heal();
+  await leaves(['n2'], () => lab.host('n2').startAgent());
+});
+
+test('it also stands in if the router does not offer graceful restart', async () => {
+  const frr = site.edges.filter(({ daemon }) => daemon.kind === 'frr');
+  const setMode = async (line: string): Promise<void> => {
+    for (const { daemon } of frr)
+      await daemon.command(`configure\nrouter bgp ${ROUTER_ASN}\n${line}`);
+  };
+  await setMode('bgp graceful-restart-disable');
+  await site.configure(plain, undefined, frr);
+  await untilStatus(
+    lab.host('n2'),
+    'the advice',
+    ({ bgp }) => bgp?.sessions.every(({ gracefulRestart }) => gracefulRestart === false) === true,
+  );
+  const startedAt = monotonicMs();
+  await lab.host('n2').stopAgent();
+  await site.routedTo(web, ['n1'], frr);
+  assert.ok(monotonicMs() - startedAt < RESTART_MS);
+  await setMode('no bgp graceful-restart-disable');
+  await lab.host('n2').startAgent();
   for (const name of ['n3', 'n4']) await site.voter.must(['member', 'undrain', name]);
 });
 

@@ -55,6 +55,9 @@ test("with the guide's BFD interval, neither do a stall or half a second of sile
   });
 });
 
+test('nor does a silence that ends the BFD sessions of the excluded voter', () =>
+  site.undisturbed(all, () => lab.switch.silence(SILENCE_MS, ['n1'])));
+
 test('a VIP that no session announces is not served', async () => {
   const announced = (wanted: string): Promise<unknown> =>
     until(
@@ -95,3 +98,18 @@ for (const ecmp of [true, false]) {
     await site.routedTo(web, ecmp ? workers : /^n[234]$/);
   });
 }
+
+test("a VIP in its holder's subnet is served without a session", async () => {
+  const near = ['10.77.0.230', 'fd77::230'];
+  await site.voter.must(['pool', 'add', 'near', ...near, '--announce', 'bgp']);
+  await site.cluster.expose('near', near, clusterPolicy);
+  await site.healthy();
+  for (const { daemon } of site.edges) await daemon.stop();
+  await untilStatus(
+    site.voter,
+    'only the other VIPs to fail',
+    ({ services }) => services?.states['not-forwarded'] === 4 && services.states.held === 2,
+  );
+  await using streams = await site.streamsTo(near);
+  await streams.assertAlive('without a session');
+});

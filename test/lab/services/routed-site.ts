@@ -43,7 +43,27 @@ export async function hashByHeaders(router: Pick<Router, 'namespace'>): Promise<
   }
 }
 
-async function addEdge(lab: Lab, kind: RouterKind, number: number): Promise<Edge> {
+/** Logs each change of a route. */
+export function monitorRoutes(lab: Lab, { namespace, kind }: BgpRouter): Child {
+  const watch = inNamespace(namespace, ['ip', '-o', '-ts', 'monitor', 'route']);
+  return lab.client.spawn(watch, { log: `${kind}-routes` });
+}
+
+/** Waits until the router has had End-of-RIB on this many sessions, which are all that it has. */
+export async function restartsEnded(daemon: BgpRouter, sessions: number): Promise<void> {
+  let text = '';
+  const hasEnded = async (): Promise<boolean> => {
+    if (daemon.kind === 'bird') {
+      text = await daemon.command('show protocols all');
+      return !/graceful restart active/.test(text);
+    }
+    text = await daemon.command('show bgp neighbors');
+    return text.match(/End-of-RIB received: IPv4/g)?.length === sessions;
+  };
+  await until(hasEnded, { everyMs: 200, what: 'End-of-RIB', saw: () => text });
+}
+
+export async function addEdge(lab: Lab, kind: RouterKind, number: number): Promise<Edge> {
   const router = await addRouter(lab, number, {
     bridge: 'br0',
     address: `10.77.0.25${number}/24`,
@@ -52,7 +72,8 @@ async function addEdge(lab: Lab, kind: RouterKind, number: number): Promise<Edge
   await hashByHeaders(router);
   for (const host of lab.hosts) {
     await shell(host, `ip route add ${router.subnet} via ${router.address}`);
-    await shell(host, `ip route add ${router.subnet6} via ${router.address6}`);
+    if (host.address6 !== null)
+      await shell(host, `ip route add ${router.subnet6} via ${router.address6}`);
     await defaultRoute(host, router);
   }
   const forEachHost = (line: string): string =>
@@ -64,8 +85,7 @@ async function addEdge(lab: Lab, kind: RouterKind, number: number): Promise<Edge
       .replace(/^.*10\.78\.[23]\.2.*\n/gm, '')
       .replace(/^.*10\.78\.1\.2.*\n/m, forEachHost),
   );
-  const watch = inNamespace(router.namespace, ['ip', '-o', '-ts', 'monitor', 'route']);
-  return { ...router, daemon, monitor: lab.client.spawn(watch, { log: `${kind}-routes` }) };
+  return { ...router, daemon, monitor: monitorRoutes(lab, daemon) };
 }
 
 export class RoutedSite {
@@ -91,11 +111,11 @@ export class RoutedSite {
     return new RoutedSite(lab, cluster, edges);
   }
 
-  /** Sets fields of both peers, and of the pool. */
-  async configure(peer: object, pool: object = { ecmp: true }): Promise<void> {
+  /** Sets fields of the peers, and of the pool. */
+  async configure(peer: object, pool: object = { ecmp: true }, edges = this.edges): Promise<void> {
     const { spec, ...rest } = (await this.voter.json(['get', 'spec'])) as { spec: object };
     const session = { localAs: HOST_ASN, peerAs: ROUTER_ASN, ...peer };
-    const peers = this.edges.map(({ address }) => ({ address, ...session }));
+    const peers = edges.map(({ address }) => ({ address, ...session }));
     const addresses = ['10.77.1.0/24', 'fd77:1::/120'];
     const pools = [{ name: 'routed', addresses, announce: 'bgp', onQuorumLoss: 'keep', ...pool }];
     // With the lab's own timing, no grant would end in a short silence.

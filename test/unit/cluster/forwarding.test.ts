@@ -346,10 +346,15 @@ test('a follower that cannot write names the VIPs that no other member can hold'
 });
 
 /** One VIP of a `keep` pool that BGP announces. */
-async function routedLeader(ecmp: boolean, excludedIds: string[], peer = {}): Promise<Leader> {
-  const leader = new Leader({ formatVersion: 12 });
+async function routedLeader(
+  ecmp: boolean,
+  excludedIds: string[],
+  peer = {},
+  { formatVersion = 12, fields = {} } = {},
+): Promise<Leader> {
+  const leader = new Leader({ formatVersion });
   const pools = [
-    { ...pool, announce: 'bgp', onQuorumLoss: 'keep', ...(ecmp && { ecmp }) } as const,
+    { ...pool, announce: 'bgp', onQuorumLoss: 'keep', ...(ecmp && { ecmp }), ...fields } as const,
   ];
   const peers = [{ ...peerDefaults, address: 'gateway', localAs: 1, peerAs: 2, ...peer }];
   leader.state = {
@@ -425,4 +430,102 @@ test('if all nodes are excluded, all announce an ECMP VIP', async () => {
       [0, 1, 1],
     ],
   );
+});
+
+/** Has a member's agent stop, with this last report. */
+async function stop(leader: Leader, id: string, report = {}): Promise<void> {
+  leader.requests.set(id, { refuses: ['*'], ...report });
+  await leader.run({}, HEARTBEAT_MS);
+  leader.health.delete(id);
+}
+
+/** Has the leader's probes of the node of c fail. */
+function findDead(leader: Leader): void {
+  const { kubernetes, services } = leader.state;
+  const deadEndpoints = [{ node: 'c', count: 1, addresses: [] }];
+  leader.state = {
+    ...leader.state,
+    kubernetes: { ...kubernetes, memberNodes: [{ id: 'c', node: 'c', state: 'schedulable' }] },
+    services: { ...services, findings: { deadEndpoints } },
+  } as unknown as ClusterState;
+}
+
+const withBfd = (intervalMs: number): object => ({ bfd: { intervalMs, multiplier: 3 } });
+
+for (const [when, peer, report, load] of [
+  ['once BFD has ended its route', withBfd(300), {}, 1],
+  ['but not before slow BFD has', withBfd(1_000), {}, 0],
+  ['but not without BFD', {}, {}, 0],
+  ['but not if the stand-in is cut off itself', withBfd(300), noSession, 0],
+] as const) {
+  test(`a stand-in replaces an unreachable node at once, ${when}`, async () => {
+    const leader = await routedLeader(true, ['a', 'b'], peer);
+    leader.requests.set('a', report).set('b', report);
+    leader.health.delete('c');
+    findDead(leader);
+    await leader.run({}, 2_500);
+    assert.deepEqual(leader.loads(), [load, 0, 0]);
+  });
+}
+
+test('a stand-in does not wait for the restart of a host that has shut down', async () => {
+  const leader = await routedLeader(true, ['a', 'b'], { gracefulRestart: true });
+  await stop(leader, 'c');
+  findDead(leader);
+  await leader.run({});
+  assert.deepEqual(leader.loads(), [1, 0, 0]);
+});
+
+test('a stand-in does not wait for a restart in which no router keeps the route', async () => {
+  const leader = await routedLeader(true, ['a', 'b'], { gracefulRestart: true });
+  await stop(leader, 'c', noSession);
+  await leader.run({});
+  assert.deepEqual(leader.loads(), [1, 0, 0]);
+});
+
+for (const gracefulRestart of [true, false]) {
+  test(`a stand-in notices a stop during an election (graceful: ${gracefulRestart})`, async () => {
+    const leader = await routedLeader(true, ['a', 'b'], { gracefulRestart });
+    leader.reelect();
+    leader.health.delete('c');
+    await leader.run({}, HEARTBEAT_MS);
+    leader.health.set('c', 'ready');
+    await stop(leader, 'c');
+    await leader.run({}, gracefulRestart ? RESTART_MS / 2 : 2_000);
+    assert.deepEqual(leader.loads(), [gracefulRestart ? 0 : 1, 0, 0]);
+  });
+}
+
+test('a stand-in takes the VIP from the only next hop if that does not answer ARP', async () => {
+  const leader = await routedLeader(true, ['a', 'b'], {}, { fields: { arp: true } });
+  const group = { pool: pool.name, isIpv6: false, addresses: [], isGeneral: true };
+  const probes = { failures: [{ id: 'c', kind: 'arp', ...group } as const], silent: [] };
+  leader.state = { ...leader.state, services: { ...noServices, ...leader.state.services, probes } };
+  await leader.run({}, 2 * STEADY_AFTER_MS);
+  assert.deepEqual([leader.loads(), leader.revocations], [[1, 0, 0], 1]);
+});
+
+for (const [name, ecmp, options] of [
+  ['older members', true, { formatVersion: 11 }],
+  ['a pool with arp', true, { fields: { arp: true } }],
+  ['kernel routes and ECMP', true, { fields: { announce: 'route' } }],
+  ['kernel routes and one holder', false, { fields: { announce: 'route' } }],
+] as const) {
+  test(`with ${name}, sessions are unknown, so a stand-in awaits a steady member`, async () => {
+    const leader = await routedLeader(ecmp, ['a', 'b'], {}, options);
+    leader.health.delete('c');
+    await leader.run({}, 2 * RETURN_MS);
+    await leader.run({ c: 'ready' }, STEADY_AFTER_MS / 2);
+    assert.deepEqual(leader.loads(), [1, 0, 0], 'too early');
+    await leader.run({}, STEADY_AFTER_MS);
+    assert.deepEqual(leader.loads(), [0, 0, 1]);
+  });
+}
+
+test("a VIP in its holder's subnet is served without a session", async () => {
+  const leader = await routedLeader(false, []);
+  const poolRanks = noSession.poolRanks.map((it) => ({ ...it, isOnLink: true }));
+  for (const id of ids) leader.requests.set(id, { poolRanks });
+  await leader.run({});
+  assert.equal(leader.faults(), '');
 });
