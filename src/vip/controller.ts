@@ -37,7 +37,10 @@ export class VipController {
   /** Removes the VIPs of a previous process (R11), and starts watching addresses and links. */
   start(): void {
     this.#reconciler.releaseAll('left over from a previous agent');
-    this.#watch = this.#deps.table.watch(() => this.check());
+    this.#watch = this.#deps.table.watch((mayLackRules) => {
+      if (mayLackRules === true) this.#deps.fence.verify?.();
+      this.check();
+    });
   }
 
   /**

@@ -101,8 +101,8 @@ export interface AddressTable {
   ours(): VipPlacement[];
   /** The default route, optionally of one interface, or null. */
   defaultRoute(family: IpFamily, interfaceName?: string): DefaultRoute | null;
-  /** Calls back after changes of addresses or links, coalesced. */
-  watch(onChange: () => void): { close(): void };
+  /** Calls back after changes of addresses, links or the fence's rules, coalesced. */
+  watch(onChange: (mayLackRules?: boolean) => void): { close(): void };
 }
 
 /**
@@ -138,6 +138,8 @@ export interface Fence {
   shut(): void;
   /** Whether each interface still has the fence. If not, the VIPs must be released at once. */
   intact(): boolean;
+  /** Looks for missing rules, for `intact` and `arm`. Too slow for a renewal. */
+  verify?(): void;
   /** Removes the fence. The addresses must have been removed first. */
   disarm(): void;
 }

@@ -1,6 +1,7 @@
 /** Writes every kind of table that Holdfast has, with all of its optional sets and rules. */
 import { silentLogger } from '../../src/base/log.ts';
 import { atOnce } from '../../src/base/slices.ts';
+import type { Rules } from '../../src/cluster/avoidance.ts';
 import { slotsOf } from '../../src/lb/kernel/slots.ts';
 import type { ForwardPlan } from '../../src/lb/ports.ts';
 import { Avoidance } from '../../src/linux/avoidance/avoidance.ts';
@@ -20,6 +21,8 @@ import { createNftSteering } from '../../src/linux/nftables/steering.ts';
 import { selfTestRules } from '../../src/linux/packets/self-test.ts';
 import { type HostedPlan, relayTable } from '../../src/linux/relay/rules.ts';
 import { egressScript } from '../../src/linux/responder/egress-rules.ts';
+import type { GatewayRoute } from '../../src/vip/gateway.ts';
+import type { EgressRule } from '../../src/vip/responder.ts';
 
 /** They must exist. */
 export const links = ['eth0', 'eth1'] as const;
@@ -38,7 +41,7 @@ const pair = (family: Family, first: number): string[] => [
 ];
 
 /** @param shift gives each port another scheduler */
-function plansOf(shift = 0): ForwardPlan[] {
+export function plansOf(shift = 0): ForwardPlan[] {
   return families.flatMap((family) =>
     schedulers.map((scheduler, at) => ({
       name: `${scheduler}${family}`,
@@ -57,14 +60,14 @@ function plansOf(shift = 0): ForwardPlan[] {
   );
 }
 
-function hosted(plan: ForwardPlan): HostedPlan {
+export function hosted(plan: ForwardPlan): HostedPlan {
   const members = plan.backends.map((backend) => ({ ...backend, fresh: true, alive: true }));
   const own = members[0] ?? null;
   const relay = { link: links[0], leads: true, ownFirst: false, members, macs, own, former: null };
   return { ...plan, relay, attachedTo: 'bridge', ownMac: macs[0] ?? null };
 }
 
-function layoutOf(vipsPerFamily: number): Layout {
+export function layoutOf(vipsPerFamily: number): Layout {
   const vips = families.flatMap((family) =>
     Array.from({ length: vipsPerFamily }, (_, at) => ip(family, at + 1)),
   );
@@ -122,8 +125,8 @@ async function writeBalancing(): Promise<void> {
   }
 }
 
-async function writeServices(): Promise<void> {
-  const egress = families.map((family) => ({
+export function egressRules(): EgressRule[] {
+  return families.map((family) => ({
     address: ip(family, 200),
     pods: pair(family, 50),
     singlePods: pair(family, 50),
@@ -133,8 +136,10 @@ async function writeServices(): Promise<void> {
     ports: protocols.flatMap((protocol) => [40_000, 50_000].map((port) => ({ protocol, port }))),
     gatewaySlot: 1,
   }));
-  await nft(egressScript(egress).text);
-  const routes = families.flatMap((family) =>
+}
+
+export function gatewayRoutes(): GatewayRoute[] {
+  return families.flatMap((family) =>
     links.map((link, at) => ({
       pool: link,
       slot: at + 1,
@@ -148,11 +153,15 @@ async function writeServices(): Promise<void> {
       isNodeLink: false,
     })),
   );
-  for (const family of ['inet', 'arp'] as const)
-    await nft(gatewayScript(family, routes)?.text ?? '');
 }
 
-async function writeAvoidance(): Promise<void> {
+async function writeServices(): Promise<void> {
+  await nft(egressScript(egressRules()).text);
+  for (const family of ['inet', 'arp'] as const)
+    await nft(gatewayScript(family, gatewayRoutes())?.text ?? '');
+}
+
+export function avoidanceRules(): Rules {
   const steered = families.flatMap((family) =>
     protocols.map((protocol) => ({
       address: ip(family, 60),
@@ -167,7 +176,11 @@ async function writeAvoidance(): Promise<void> {
   );
   const pods = families.flatMap((family) => pair(family, 70));
   const avoided = steered.map((it) => ({ ...it, endpoint: it.address }));
-  const rules = { steered, avoided, hairpins: pods, resetPods: pods, resetHosts: pods };
+  return { steered, avoided, hairpins: pods, resetPods: pods, resetHosts: pods };
+}
+
+async function writeAvoidance(): Promise<void> {
+  const rules = avoidanceRules();
   const kernel = new Avoidance();
   await kernel.apply(rules, 600_000);
   // A renewal.

@@ -207,6 +207,16 @@ for (const net of nets) {
       assert.equal(who(await scene.ask('client', net)), 'b1');
     });
 
+    test('restores a table that someone has flushed', async () => {
+      const plans = [scene.plan(net, [scene.backend(net, 'b1')])];
+      await forwarder.set(plans);
+      run('nft flush table inet holdfast_ipvs');
+      assert.equal(who(await scene.ask('client', net)), 'holder');
+
+      await forwarder.set(plans);
+      assert.equal(who(await scene.ask('client', net)), 'b1');
+    });
+
     test('honors weights', async () => {
       const [first, second] = remote(net) as [ForwardBackend, ForwardBackend];
       const backends = [{ ...first, weight: 3 }, second];

@@ -10,9 +10,10 @@ import { sameData } from '../../base/same-data.ts';
 import { inSlices, turnClock } from '../../base/slices.ts';
 import type { Rules, Steering, Target } from '../../cluster/avoidance.ts';
 import { type Connection, Conntrack } from '../netlink/conntrack.ts';
-import { countRules, nft, querySocket, setIsEmpty } from '../nftables/nft.ts';
+import { nft, setIsEmpty } from '../nftables/nft.ts';
 import { isNftFault } from '../nftables/nft-errors.ts';
 import { deleteTableLater, flushSet } from '../nftables/removal.ts';
+import { rulesIn, TableCheck } from '../nftables/table-check.ts';
 import { endOutdated, nudgeInTurns } from './redirected.ts';
 import {
   ACTIVE_SET,
@@ -29,6 +30,7 @@ const NUDGE_ROUNDS = 3;
 
 export class Avoidance {
   readonly #conntrack = new Conntrack();
+  readonly #check = new TableCheck('inet', AVOID_TABLE);
   #installed: Rules | null = null;
   /** The rules and addresses whose earlier connections have been dealt with. */
   #settled: ReadonlySet<string> = new Set();
@@ -37,7 +39,7 @@ export class Avoidance {
   #nudgeRoundsLeft = 0;
 
   async apply(rules: Rules, lifeMs: Millis): Promise<void> {
-    const isFlushed = countRules(querySocket(), 'inet', AVOID_TABLE) === 0;
+    const isFlushed = !this.#check.verify();
     if (rules === this.#installed && !isFlushed) {
       await nft(renewScript);
       return this.#nudgeIdle(rules);
@@ -49,7 +51,9 @@ export class Avoidance {
     const mayBeOutdated = isSame ? new Set<string>() : this.#redirected;
     this.#installed = null;
     this.#redirected = this.#redirected.union(redirectedAddresses(rules));
-    await nft(await inSlices(turnClock(), avoidScript(rules, lifeMs, [...this.#redirected])));
+    const script = await inSlices(turnClock(), avoidScript(rules, lifeMs, [...this.#redirected]));
+    await nft(script);
+    this.#check.expect(rulesIn(script));
     await endOutdated(this.#conntrack, mayBeOutdated, redirects);
     this.#redirected = redirectedAddresses(rules);
     const { steered, avoided, resetPods, resetHosts } = rules;

@@ -167,6 +167,10 @@ export class EbpfFence implements HostFence {
     this.#deadline.clear();
   }
 
+  verify(): void {
+    this.#weakHost.verify();
+  }
+
   intact(): boolean {
     return this.#everywhere((attachment, index) => attachment.runsFirst(index));
   }

@@ -102,6 +102,11 @@ export class DoubleFence implements HostFence {
     if (this.#nftError === null) this.#withNft(() => this.#nft.shut());
   }
 
+  verify(): void {
+    this.#ebpf.verify();
+    this.#nft.verify();
+  }
+
   intact(): boolean {
     const lines = this.#count();
     // A line that was restored in the background counts from then on.

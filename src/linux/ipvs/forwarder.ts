@@ -24,19 +24,13 @@ import type {
 import { enableForwarding } from '../host/forwarding-sysctls.ts';
 import { Conntrack } from '../netlink/conntrack.ts';
 import { endIdle } from '../netlink/idle-connections.ts';
-import { hasChain, nft, querySocket, setIsEmpty, tableExists } from '../nftables/nft.ts';
+import { nft, tableExists } from '../nftables/nft.ts';
 import { deleteTable, deleteTableLater } from '../nftables/removal.ts';
 import type { IpvsDestKey, IpvsDestRow, IpvsServiceKey } from './codec.ts';
+import { ipvsTableCheck, readInstalled } from './installed.ts';
 import { hasKubeIpvsDevice } from './kube-proxy.ts';
 import { resetRules } from './reset-rules.ts';
-import {
-  IPVS_TABLE,
-  type IpvsElements,
-  includes,
-  ipvsElements,
-  REFUSING_CHAIN,
-  union,
-} from './rules.ts';
+import { IPVS_TABLE, type IpvsElements, includes, ipvsElements, union } from './rules.ts';
 import { destOf, offer, replaceBackends, retire } from './service-updates.ts';
 import { settingMissing, turnOnSettings } from './settings.ts';
 import { type Installed, ipvsTransactions } from './transactions.ts';
@@ -86,6 +80,7 @@ class IpvsForwarder implements VirtualServerForwarder {
   readonly kind = 'ipvs';
   readonly #log: Logger;
   readonly #clock = turnClock();
+  readonly #check = ipvsTableCheck();
   #servers: VirtualServers | null = null;
   #plans: readonly ForwardPlan[] = [];
   /** The latest self-test of each address family. They share one mark per family. */
@@ -97,7 +92,7 @@ class IpvsForwarder implements VirtualServerForwarder {
   #lastMark: number | null;
   /** The backends that each plan has or had, as long as it is there. */
   #targets = new Map<string, Map<string, ForwardBackend>>();
-  /** The table's elements as this process set them; valid while the table exists. */
+  /** The table's elements as this process set them; valid while the table is intact. */
   #rules: IpvsElements | null = null;
   /** The VIPs whose release has not begun. */
   #leaving: {
@@ -150,7 +145,7 @@ class IpvsForwarder implements VirtualServerForwarder {
           })),
         );
       const own = atOnce(on([selfTestPlan.port]));
-      const rules = tableExists('inet', IPVS_TABLE) ? this.#rules : null;
+      const rules = this.#check.verify() ? this.#rules : null;
       const earlier = this.#selfTestElements;
       if (rules !== null && includes(rules, own) && includes(earlier, own)) return;
       // The self-tests of the other frontends follow, and would each need a transaction.
@@ -389,22 +384,10 @@ class IpvsForwarder implements VirtualServerForwarder {
     const wanted = await inSlices(this.#clock, this.#elements());
     // Without a NAT chain the kernel translates no packets, even of established connections.
     const isNeeded = this.#plans.length > 0 || servers.services().length > 0;
-    const before = this.#installed();
+    const before = readInstalled(this.#check, this.#rules);
     if (isNeeded) return this.#install(before, wanted);
     this.#rules = null;
     if (before !== 'missing') await deleteTableLater('inet', IPVS_TABLE);
-  }
-
-  /** Notices a table that someone has deleted, and a set that someone has flushed. */
-  #installed(): Installed {
-    if (!tableExists('inet', IPVS_TABLE)) return 'missing';
-    if (this.#rules === null) {
-      return hasChain(querySocket(), 'inet', IPVS_TABLE, REFUSING_CHAIN) ? 'unknown' : 'outdated';
-    }
-    const isFlushed = [...this.#rules].some(
-      ([set, { size }]) => size > 0 && setIsEmpty('inet', set, IPVS_TABLE),
-    );
-    return isFlushed ? 'unknown' : this.#rules;
   }
 
   async #install(before: Installed, wanted: IpvsElements): Promise<void> {

@@ -7,6 +7,9 @@ import { IPVS_TABLE } from './rules.ts';
 /** IPVS takes packets at priority 99. */
 const BEFORE_IPVS = 96;
 
+/** Each has one rule, and a set of the same name. */
+export const RESET_CHAINS = { 4: 'resets4', 6: 'resets6' } as const;
+
 /**
  * A script that answers these connections with a TCP reset for a moment, before IPVS sees their
  * packets: IPVS cannot delete single connections. The chain exists only after its first use.
@@ -17,17 +20,18 @@ export function resetRules(
 ): string {
   const ip = family === 4 ? 'ip' : 'ip6';
   const end = [ADDRESS_TYPE[family], 'inet_service'] as const;
-  const set = addSet(`inet ${IPVS_TABLE}`, `resets${family}`, [...end, ...end], {
+  const chain = RESET_CHAINS[family];
+  const set = addSet(`inet ${IPVS_TABLE}`, chain, [...end, ...end], {
     settings: ['timeout 5s'],
   });
-  const name = `inet ${IPVS_TABLE} resets${family}`;
+  const name = `inet ${IPVS_TABLE} ${chain}`;
   const tuple = `${ip} saddr . tcp sport . ${ip} daddr . tcp dport`;
   const tuples = connections.map(
     ({ client, to }) => `${client.address} . ${client.port} . ${to.address} . ${to.port}`,
   );
   return `${set}add chain ${name} { type filter hook input priority ${BEFORE_IPVS}; }
 flush chain ${name}
-add rule ${name} ${tuple} @resets${family} tcp flags & syn == 0 reject with tcp reset
+add rule ${name} ${tuple} @${chain} tcp flags & syn == 0 reject with tcp reset
 add element ${name} { ${tuples.join(', ')} }
 `;
 }

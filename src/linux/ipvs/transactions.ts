@@ -13,7 +13,7 @@ const ELEMENTS_PER_TRANSACTION = 512;
 
 /**
  * `unknown`: the table is a former agent's, or an update has failed. `outdated`: it is of an older
- * version, and must be replaced.
+ * version or has lost rules, and must be replaced.
  */
 export type Installed = IpvsElements | 'missing' | 'outdated' | 'unknown';
 

@@ -54,15 +54,22 @@ const BUSY_EVERY_MS: Millis = 20;
 /** Events read per poll. The rest wait for the next one. */
 const EVENTS_PER_POLL = 256;
 
-/** Calls `onChange` from the event loop, once for all events that are there by then. */
-export function watchKernel(clock: Clock, onChange: () => void): { close(): void } {
+/**
+ * Calls `onChange` from the event loop, once for all events that are there by then. Its argument
+ * says whether the fence's tables have had a removal, or nftables events were lost.
+ */
+export function watchKernel(
+  clock: Clock,
+  onChange: (mayLackRules: boolean) => void,
+): { close(): void } {
+  // A host firewall may change constantly, so react only to removals from our tables.
+  const rules = { fd: listenToNftables(), matters: removesOurs };
   const sources = [
     { fd: listenToLinks(), matters: () => true },
     { fd: listenToPrefixes(), matters: () => true },
-    // A host firewall may change constantly, so react only to removals from our tables.
-    { fd: listenToNftables(), matters: removesOurs },
+    rules,
   ];
-  return watch(clock, sources, onChange);
+  return watch(clock, sources, (changed) => onChange(changed.includes(rules)));
 }
 
 interface Source {
@@ -70,11 +77,16 @@ interface Source {
   readonly matters: (datagram: Buffer) => boolean;
 }
 
-function watch(clock: Clock, sources: readonly Source[], onChange: () => void): { close(): void } {
+function watch(
+  clock: Clock,
+  sources: readonly Source[],
+  onChange: (changed: readonly Source[]) => void,
+): { close(): void } {
   const buffer = Buffer.alloc(RECEIVE_BYTES);
   const poll = (): boolean => {
     const news = sources.map(({ fd, matters }) => drain(fd, buffer, matters));
-    if (news.some(({ matters }) => matters)) onChange();
+    const changed = sources.filter((_, at) => news[at]?.matters);
+    if (changed.length > 0) onChange(changed);
     return news.some(({ found }) => found);
   };
   const readiness = new ReadinessWatch({ clock, everyMs: BUSY_EVERY_MS, poll });
@@ -96,7 +108,7 @@ export function watchRules(clock: Clock, onChange: () => void): { close(): void 
     { fd: listen(NETLINK_ROUTE, WAY_GROUPS), matters: () => true },
     { fd: listenToNftables(), matters: concernsOthers },
   ];
-  return watch(clock, sources, onChange);
+  return watch(clock, sources, () => onChange());
 }
 
 /**

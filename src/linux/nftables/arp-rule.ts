@@ -36,6 +36,7 @@ import {
 } from './nft.ts';
 import { isNftFault } from './nft-errors.ts';
 import { deleteTable, deleteTableLater } from './removal.ts';
+import { rulesIn, TableCheck } from './table-check.ts';
 
 const ARP_ANNOUNCE = 'net/ipv4/conf/all/arp_announce';
 /** "Always use the best local address for this target" (ip-sysctl of the kernel). */
@@ -51,7 +52,8 @@ export class WeakHostRule {
   /** Kept open: closing a netfilter socket waits for any nftables commit in progress. */
   readonly #netfilter = new NetlinkSocket(NETLINK_NETFILTER);
   readonly #updates = new BackgroundUpdates();
-  /** The rules that this process installed; valid while the table exists. */
+  readonly #check = new TableCheck('arp', TABLE, this.#netfilter);
+  /** The rules that this process installed; valid while the table is intact. */
   #body: string | null = null;
   #refused: { readonly body: string; readonly gap: Gap; readonly retryAt: Millis } | null = null;
   readonly #retry = new Backoff({ firstMs: FIRST_RETRY_MS, maxMs: MAX_RETRY_MS });
@@ -62,7 +64,7 @@ export class WeakHostRule {
     body: '',
   };
   #mayBlock = true;
-  /** Set while a missing table is being created in the background. */
+  /** Set while a missing or damaged table is being created in the background. */
   #creation: 'normal' | 'urgent' | null = null;
 
   /** If allowed, {@link set} waits for nft to create or remove the table, until it has one. */
@@ -85,15 +87,21 @@ export class WeakHostRule {
     if (this.#refused?.body !== this.#wanted.body || mayRetry) this.#converge(mayWait);
   }
 
+  /** Counts the rules, so that the next {@link set} restores them. */
+  verify(): void {
+    // An update in progress ends with this check.
+    if (this.#updates.isIdle) this.#check.verify();
+  }
+
   #converge(mayWait: () => boolean): void {
     const { body } = this.#wanted;
     const isInstalled = hasTable(this.#netfilter, 'arp');
-    if (this.#body === body && isInstalled === (body !== '')) return;
+    const isMissing = body !== '' && (!isInstalled || this.#check.isDamaged);
+    if (this.#body === body && !isMissing && isInstalled === (body !== '')) return;
     if (this.#mayBlock) {
       this.#writeSync(isInstalled, mayWait);
       return;
     }
-    const isMissing = !isInstalled && body !== '';
     const creates = isMissing && this.#creation === null;
     if (creates) {
       this.#updates.reset(null);
@@ -127,6 +135,7 @@ export class WeakHostRule {
     } else if (isInstalled) deleteTable('arp');
     this.#refused = null;
     this.#body = body;
+    this.#check.expect(rulesIn(body));
     if (body !== '' || mayReturn) this.#updates.reset(this.#update(mayWait));
   }
 
@@ -143,7 +152,9 @@ export class WeakHostRule {
       onSuccess: () => {
         this.#refused = null;
         this.#creation = null;
-        // A table that was removed meanwhile brings no later call of set().
+        this.#check.expect(rulesIn(body));
+        this.#check.verify();
+        // A table that was removed or flushed meanwhile brings no later call of set().
         if (body !== '' && body === this.#wanted.body) this.#converge(mayWait);
       },
       onFailure: (error) => this.#refuse(body, error),
@@ -156,6 +167,7 @@ export class WeakHostRule {
       if (body !== '') await replace();
     } else if (body === '')
       await deleteTableLater('arp', TABLE, (script) => nftPatiently(script, signal));
+    else if (this.#check.isDamaged) await replace();
     else {
       // To delete the chain would drop packets in NFQUEUE.
       const change = `flush chain arp ${TABLE} questions\ntable arp ${TABLE} {\n${body}}\n`;

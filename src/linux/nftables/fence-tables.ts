@@ -28,19 +28,26 @@ import {
   nftPatiently,
   nftSync,
   nftUrgently,
+  removeTable,
   replaceTable,
   setIsEmpty,
   TABLE,
 } from './nft.ts';
 import { deleteTableLater, flushSet } from './removal.ts';
+import { rulesIn, TableCheck } from './table-check.ts';
 import { endTableOwners, endTableOwnersLater, KEPT_TABLE, TableOwner } from './table-owner.ts';
 
 const INGRESS: readonly Direction[] = ['ingress'];
+const LEASE_RULES = rulesIn(leaseRules(PRIORITY));
 
 export class FenceTables {
   readonly #netfilter = new NetlinkSocket(NETLINK_NETFILTER);
   readonly #main = new TableContents(TABLE);
   readonly #kept = new TableContents(KEPT_TABLE);
+  /** Of the main table. The kernel lets no other process change the kept one. */
+  readonly #check = new TableCheck('netdev', TABLE, this.#netfilter);
+  /** How many rules the latest script leaves in the main table. */
+  #ruleCount = 0;
   readonly #beside: boolean;
   readonly #onCreated: () => void;
   #tableOwner: TableOwner | null = null;
@@ -66,9 +73,19 @@ export class FenceTables {
     return this.#tableOwner !== null;
   }
 
-  /** Whether the main table exists, and the kept one if it should. */
-  exist(): boolean {
-    return (this.#tableOwner === null || this.#has(KEPT_TABLE)) && this.#has(TABLE);
+  /** Whether the tables exist, and {@link verify} has found no damage. Lists no rules. */
+  areIntact(): boolean {
+    return (this.#tableOwner === null || this.#has(KEPT_TABLE)) && this.#hasMain();
+  }
+
+  /**
+   * Counts the main table's rules. No write may be in progress.
+   *
+   * @param isOutdated whether a difference has another cause, which the next update removes
+   */
+  verify(isOutdated: () => boolean): void {
+    this.#check.verify();
+    if (this.#check.isDamaged && isOutdated()) this.#check.forget();
   }
 
   anyExists(): boolean {
@@ -96,7 +113,7 @@ export class FenceTables {
       this.#hooks = INGRESS;
     }
     this.#isOwn = true;
-    this.#main.confirm(layout);
+    this.#confirmMain(layout);
     if (this.#beside) return;
     this.#forgetTableOwner();
     this.#tableOwner = TableOwner.start(
@@ -118,12 +135,12 @@ export class FenceTables {
   }
 
   /**
-   * Like {@link update}, for tables in any state. A missing one is created and opened before it
-   * gets its guards, so that they never drop a leased frame.
+   * Like {@link update}, for tables in any state. A missing or damaged one is created and opened
+   * before it gets its guards, so that they never drop a leased frame.
    */
   async build(layout: Layout, signal: AbortSignal): Promise<void> {
     try {
-      if (!this.#has(TABLE)) await this.#createMain(signal);
+      if (!this.#hasMain()) await this.#createMain(signal);
       if (this.#isOwn) await this.#changeMain(layout, signal);
     } catch {
       signal.throwIfAborted();
@@ -142,7 +159,7 @@ export class FenceTables {
 
   /** Fences `layout` in the main table by one transaction, which needs no later turn. */
   async writeUrgently(layout: Layout, signal: AbortSignal): Promise<void> {
-    if (this.#isOwn && this.#has(TABLE)) return nftUrgently(this.#change(layout), signal);
+    if (this.#isOwn && this.#hasMain()) return nftUrgently(this.#change(layout), signal);
     await nftUrgently(this.#replacement(layout, this.#hooks), signal);
     this.#created(signal);
   }
@@ -166,7 +183,8 @@ export class FenceTables {
   async #createMain(signal: AbortSignal): Promise<void> {
     this.#main.replace(null);
     const table = `table netdev ${TABLE}`;
-    await nftPatiently(`create ${table}\n${table} {\n${leaseRules(PRIORITY)}}\n`, signal);
+    const start = this.#has(TABLE) ? removeTable('netdev') : `create ${table}\n`;
+    await nftPatiently(`${start}${table} {\n${leaseRules(PRIORITY)}}\n`, signal);
     this.#created(signal);
   }
 
@@ -179,13 +197,13 @@ export class FenceTables {
       this.#hooks = INGRESS;
     }
     this.#created(signal);
-    this.#main.confirm(layout);
+    this.#confirmMain(layout);
   }
 
   async #changeMain(layout: Layout, signal: AbortSignal): Promise<void> {
     await nftPatiently(() => this.#change(layout), signal);
     signal.throwIfAborted();
-    this.#main.confirm(layout);
+    this.#confirmMain(layout);
   }
 
   async #changeKept(layout: Layout, signal: AbortSignal): Promise<void> {
@@ -200,23 +218,37 @@ export class FenceTables {
     const { vips, macs } = layout.relayed;
     const body = membersSet(vips) + guardChains(layout.places, vips, this.#hooks, PRIORITY);
     const commands = this.#main.change(layout, this.#hooks);
+    this.#ruleCount = LEASE_RULES + rulesIn(body);
     return `${commands}table netdev ${TABLE} {\n${body}}\n${membersAre(vips, macs)}`;
   }
 
   #replacement(layout: Layout, hooks: readonly Direction[]): string {
     const { vips, macs } = layout.relayed;
     this.#main.replace(layout);
-    return replaceTable('netdev', fenceRules(layout.places, vips, hooks)) + membersAre(vips, macs);
+    const body = fenceRules(layout.places, vips, hooks);
+    this.#ruleCount = rulesIn(body);
+    return replaceTable('netdev', body) + membersAre(vips, macs);
+  }
+
+  #confirmMain(layout: Layout): void {
+    this.#main.confirm(layout);
+    this.#check.expect(this.#ruleCount);
   }
 
   #created(signal: AbortSignal): void {
     signal.throwIfAborted();
+    this.#check.forget();
     this.#isOwn = true;
     this.#onCreated();
   }
 
   #mayOmitEgress(error: unknown): boolean {
     return this.#beside && !this.ingressOnly && errorCode(error) === 'nft-failed';
+  }
+
+  /** A damaged table counts as missing. */
+  #hasMain(): boolean {
+    return !this.#check.isDamaged && this.#has(TABLE);
   }
 
   #has(table: string): boolean {

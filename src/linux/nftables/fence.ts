@@ -202,17 +202,18 @@ export class NftFence implements HostFence {
       addresses: new Set([...this.#placeKeys.values()].flat()),
       onSuccess: () => {
         this.#succeeded();
-        this.#repairIfMissing(layout);
+        this.#repairIfBroken(layout);
       },
       onFailure: (error) => {
-        if (builds || !this.#repairIfMissing(layout)) this.#failed(error);
+        if (builds || !this.#repairIfBroken(layout)) this.#failed(error);
       },
     };
   }
 
-  /** A table that is removed during an update brings no later call of {@link arm}. */
-  #repairIfMissing(layout: Layout): boolean {
-    if (this.#tables.exist()) return false;
+  /** A table that is removed or flushed during an update brings no later call of {@link arm}. */
+  #repairIfBroken(layout: Layout): boolean {
+    this.#verifyTables(layout);
+    if (this.#tables.areIntact()) return false;
     this.#beginBuild();
     this.#request(layout, true, false);
     return true;
@@ -281,7 +282,7 @@ export class NftFence implements HostFence {
       gaps.unshift(gapOf('fence-nft', follows, why, 'use Linux 5.12 and nftables 0.9.9 or newer'));
     }
     if (!this.intact()) {
-      const why = 'another process removed its table';
+      const why = 'another process removed its table or changed its rules';
       const remedy =
         'it is restored automatically; if this persists, check what runs `nft flush ruleset`';
       gaps.unshift(gapOf('fence-nft', 'the nftables fence is not installed', why, remedy));
@@ -335,9 +336,21 @@ export class NftFence implements HostFence {
     this.#tables.closeSync();
   }
 
+  verify(): void {
+    this.#weakHost?.verify();
+    // An update in progress ends with this check.
+    if (this.#armed !== null && this.#guards && this.#updates.isIdle)
+      this.#verifyTables(this.#armed);
+  }
+
+  /** Older kernels delete an interface's chains with it, which leaves the others fenced. */
+  #verifyTables({ places, links }: Layout): void {
+    this.#tables.verify(() => linksKey(linksOf(places), this.#linkIndexes()) !== links);
+  }
+
   intact(): boolean {
     if (this.#armed === null) return true;
-    return this.#failure === null && this.#build === null && this.#tables.exist();
+    return this.#failure === null && this.#build === null && this.#tables.areIntact();
   }
 
   /** Leaves the VIPs to the other fence. The table must go soon, or it would block them. */
@@ -394,7 +407,11 @@ function layoutOf(
       facts: { interface: name },
     });
   }
-  return { places, links: JSON.stringify(names.map((name) => [name, indexOf.get(name)])), relayed };
+  return { places, links: linksKey(names, indexOf), relayed };
+}
+
+function linksKey(names: readonly string[], indexOf: ReadonlyMap<string, number>): string {
+  return JSON.stringify(names.map((name) => [name, indexOf.get(name)]));
 }
 
 function sameRules(left: Layout, right: Layout): boolean {

@@ -32,17 +32,9 @@ import {
   NO_RULES,
   type SlotsOf,
 } from './forwarding-rules.ts';
-import {
-  countRules,
-  hasTable,
-  listChains,
-  listSets,
-  NETLINK_NETFILTER,
-  nft,
-  readCounters,
-  rulesetNumber,
-} from './nft.ts';
+import { hasTable, listChains, listSets, NETLINK_NETFILTER, nft, readCounters } from './nft.ts';
 import { deleteTableLater } from './removal.ts';
+import { TableCheck } from './table-check.ts';
 import { changes, isSmall, recreation, replacement } from './transactions.ts';
 import { transitTest } from './transit.ts';
 
@@ -79,8 +71,7 @@ export class NftForwarder implements Forwarder {
   #plans: readonly ForwardPlan[] = [];
   /** The rules as this process set them. */
   #rules: ForwardRules = NO_RULES;
-  /** The installed table's rule count, and the ruleset generation in which it was last verified. */
-  #seen: { readonly rules: number; ruleset: number } | null = null;
+  readonly #check: TableCheck;
   /** Serializes transactions in call order. */
   readonly #inTurn = serial();
   /** What was last listed; null where that may be outdated. */
@@ -92,6 +83,7 @@ export class NftForwarder implements Forwarder {
     this.#slots = slots;
     this.#log = log;
     this.#table = table;
+    this.#check = new TableCheck('inet', table.name, this.#netfilter);
   }
 
   unavailable(): string | null {
@@ -242,7 +234,7 @@ export class NftForwarder implements Forwarder {
       if (hasTable(this.#netfilter, 'inet', this.#table.name)) {
         await deleteTableLater('inet', this.#table.name);
       }
-      this.#forget();
+      this.#check.forget();
     });
   }
 
@@ -250,19 +242,19 @@ export class NftForwarder implements Forwarder {
     for (const family of new Set(plans.map(({ address }) => ipFamily(address)))) {
       if (family !== null) enableForwarding(family, this.#log);
     }
-    const stands = this.#stands();
-    if (stands && plans === this.#plans) return;
+    const isIntact = this.#check.verify();
+    if (isIntact && plans === this.#plans) return;
     // Without a table there is nothing to do, and no need for the binary either.
     const isEmpty = plans.length === 0 && !hasTable(this.#netfilter, 'inet', this.#table.name);
     const rules = this.#table.rulesOf(plans, this.#rules, this.#slots);
-    const scripts = stands ? changes(this.#rules, rules, this.#table) : null;
+    const scripts = isIntact ? changes(this.#rules, rules, this.#table) : null;
     this.#plans = plans;
     if (isEmpty || scripts?.length === 0) return;
-    this.#forget();
+    this.#check.forget();
     this.#listed = null;
     await (scripts === null ? this.#replace(rules) : this.#run(scripts));
     this.#rules = rules;
-    this.#see();
+    this.#confirm();
   }
 
   async #replace(rules: ForwardRules): Promise<void> {
@@ -289,37 +281,20 @@ export class NftForwarder implements Forwarder {
     }
   }
 
-  /** Whether the table is intact. Other programs may flush all or part of it. */
-  #stands(): boolean {
-    if (this.#seen === null) return false;
-    const ruleset = rulesetNumber(this.#netfilter);
-    if (ruleset === this.#seen.ruleset) return true;
-    if (!hasTable(this.#netfilter, 'inet', this.#table.name)) return false;
-    if (countRules(this.#netfilter, 'inet', this.#table.name) !== this.#seen.rules) return false;
-    this.#seen.ruleset = ruleset;
-    return true;
-  }
-
-  #see(): void {
-    const ruleset = rulesetNumber(this.#netfilter);
-    const rules = countRules(this.#netfilter, 'inet', this.#table.name);
+  #confirm(): void {
+    const rules = this.#check.expectCurrent();
     // The fixed chains have rules too, unless the table was flushed between two transactions.
     const { chains, dispatchers } = this.#rules;
     const planned = [...chains.values()]
       .map((chain) => chain.rules)
       .concat([...dispatchers.values()]);
     if (rules <= planned.flat().length) {
+      this.#check.forget();
       throw new OperatingError({
         code: 'nft-flushed',
         message: `another process flushed the nft table ${this.#table.name} during an update`,
       });
     }
-    this.#seen = { rules, ruleset };
-  }
-
-  /** The rotation positions are kept. */
-  #forget(): void {
-    this.#seen = null;
   }
 
   #isHere(address: string): boolean {

@@ -8,7 +8,7 @@ import { readlinkSync, writeSync } from 'node:fs';
 import { assert } from '../../base/assert.ts';
 import type { OperatingError } from '../../base/errors.ts';
 import { inOwnTurn } from '../../base/slices.ts';
-import { NFTA_CHAIN_NAME, NFTA_CHAIN_TABLE, NFTA_RULE_TABLE } from '../constants.ts';
+import { NFTA_CHAIN_NAME, NFTA_CHAIN_TABLE } from '../constants.ts';
 import { check, closeFd, createMemoryFile, Errno, unless } from '../libc.ts';
 import {
   attribute,
@@ -43,7 +43,6 @@ const NFT_MSG_GETTABLE = (10 << 8) | 1;
 const NFT_MSG_GETCHAIN = (10 << 8) | 4;
 const NFT_MSG_GETSET = (10 << 8) | 10;
 const NFT_MSG_GETSETELEM = (10 << 8) | 13;
-const NFT_MSG_GETRULE = (10 << 8) | 7;
 const NFT_MSG_GETGEN = (10 << 8) | 16;
 const NFT_MSG_GETOBJ = (10 << 8) | 19;
 const NFTA_GEN_ID = 1;
@@ -253,15 +252,6 @@ export function rulesetNumber(socket: NetlinkSocket): number {
   const answer = socket.ask({ type: NFT_MSG_GETGEN, payload, what });
   const attributes = decodeAttributes((answer?.payload ?? Buffer.alloc(4)).subarray(4));
   return attributes.get(NFTA_GEN_ID)?.readUInt32BE(0) ?? 0;
-}
-
-/** How many rules a table holds. */
-export function countRules(socket: NetlinkSocket, family: NftFamily, name: string): number {
-  const payload = Buffer.concat([
-    Uint8Array.of(NftFamily[family], 0, 0, 0),
-    attribute(NFTA_RULE_TABLE, cString(name)),
-  ]);
-  return socket.dump({ type: NFT_MSG_GETRULE, payload, what: `list the rules of ${name}` }).length;
 }
 
 /** The names of a table's chains; none if it is missing. */

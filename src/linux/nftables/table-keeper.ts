@@ -1,8 +1,9 @@
 /** Keeps an nftables table that is always replaced as a whole. */
 
 import { serial } from '../../base/serial.ts';
-import { countRules, type NftFamily, nft, querySocket, tableExists } from './nft.ts';
+import { type NftFamily, nft, tableExists } from './nft.ts';
 import { deleteTableLater } from './removal.ts';
+import { TableCheck } from './table-check.ts';
 
 export interface TableScript {
   /** Replaces the table. */
@@ -21,19 +22,14 @@ export function keepTable(
 ): TableKeeper {
   const inTurn = serial();
   let written: string | null = null;
-  const isInstalled = ({ text, ruleCount }: TableScript): boolean => {
-    try {
-      return text === written && countRules(querySocket(), family, name) === ruleCount;
-    } catch {
-      // Another program's transaction can interrupt the dump.
-      return false;
-    }
-  };
+  const check = new TableCheck(family, name);
+  const isInstalled = ({ text }: TableScript): boolean => text === written && check.verify();
   return (script) =>
     inTurn(async () => {
       if (script === null ? !tableExists(family, name) : isInstalled(script)) return;
       written = null;
       await (script === null ? deleteTableLater(family, name, run) : run(script.text));
       written = script?.text ?? null;
+      check.expect(script?.ruleCount ?? 0);
     });
 }

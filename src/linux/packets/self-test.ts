@@ -25,15 +25,9 @@ import type { PlanHost } from '../ipvs/forwarder.ts';
 import { type AddressRow, listAddresses, NETLINK_ROUTE, routeTo } from '../netlink/rtnetlink.ts';
 import { NetlinkSocket } from '../netlink/socket.ts';
 import { Firewall } from '../nftables/host-firewall.ts';
-import {
-  hasTable,
-  NETLINK_NETFILTER,
-  nft,
-  readCounter,
-  removeTable,
-  TABLE,
-} from '../nftables/nft.ts';
+import { NETLINK_NETFILTER, nft, readCounter, removeTable, TABLE } from '../nftables/nft.ts';
 import { deleteTable } from '../nftables/removal.ts';
+import { rulesIn, TableCheck } from '../nftables/table-check.ts';
 import { SELF_TEST_DEVICE, SelfTestDevice } from './self-test-device.ts';
 import { decodePacket, encodeSegment, type Segment, TcpFlag } from './self-test-packets.ts';
 
@@ -88,6 +82,7 @@ interface Endpoint {
 class TunSelfTest implements SelfTest {
   readonly #deps: SelfTestDeps;
   readonly #netfilter = new NetlinkSocket(NETLINK_NETFILTER);
+  readonly #check = new TableCheck('inet', SELF_TEST_TABLE, this.#netfilter);
   readonly #route = new NetlinkSocket(NETLINK_ROUTE);
   readonly #ways = new NetlinkSocket(NETLINK_ROUTE);
   readonly #firewall = new Firewall(this.#netfilter, () => this.#recentLinks());
@@ -143,8 +138,7 @@ class TunSelfTest implements SelfTest {
       );
       if (missed !== null) return missed;
       const device = this.#deviceFor(family);
-      if (!hasTable(this.#netfilter, 'inet', SELF_TEST_TABLE))
-        await nft(selfTestRules(this.#targets));
+      if (!this.#check.verify()) await this.#writeTable();
       const syn = this.#synTo(family, port, ARBITRARY_CLIENT_PORT);
       const before = this.#letIn();
       const answer = await this.#probe(device, syn, () => this.#letIn() > before);
@@ -242,10 +236,17 @@ class TunSelfTest implements SelfTest {
 
   async #portOf({ address, port }: Endpoint): Promise<number> {
     const at = this.#targets.findIndex((each) => each.address === address && each.port === port);
-    if (at >= 0 && hasTable(this.#netfilter, 'inet', SELF_TEST_TABLE)) return at + 1;
+    if (at >= 0 && this.#check.verify()) return at + 1;
     if (at < 0) this.#targets = [...this.#targets, { address, port }].slice(-MAX_TARGETS);
-    await nft(selfTestRules(this.#targets));
+    await this.#writeTable();
     return this.#targets.findIndex((each) => each.address === address && each.port === port) + 1;
+  }
+
+  async #writeTable(): Promise<void> {
+    const script = selfTestRules(this.#targets);
+    this.#check.forget();
+    await nft(script);
+    this.#check.expect(rulesIn(script));
   }
 
   #synTo(family: IpFamily, toPort: number, firstPort = FIRST_PORT): Segment {

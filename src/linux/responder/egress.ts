@@ -10,16 +10,10 @@ import type { Logger } from '../../base/log.ts';
 import { sameData } from '../../base/same-data.ts';
 import type { EgressRule, EgressTable } from '../../vip/responder.ts';
 import { Conntrack, endMatchingSync } from '../netlink/conntrack.ts';
-import {
-  countRules,
-  listChains,
-  nftPatiently,
-  nftSync,
-  querySocket,
-  tableExists,
-} from '../nftables/nft.ts';
+import { listChains, nftPatiently, nftSync, querySocket, tableExists } from '../nftables/nft.ts';
 import { isNftFault } from '../nftables/nft-errors.ts';
 import { deleteTable, deleteTableLater } from '../nftables/removal.ts';
+import { TableCheck } from '../nftables/table-check.ts';
 import { rawNow } from '../process/clock.ts';
 import { outdatedFlows, uncoveredFlows } from './egress-flows.ts';
 import {
@@ -85,7 +79,7 @@ export class NftEgress implements EgressTable {
   #wanted: readonly EgressRule[] = [];
   /** Null if the table's contents are unknown. */
   #written: readonly EgressRule[] | null = [];
-  #ruleCount = 0;
+  readonly #check = new TableCheck('inet', EGRESS_TABLE);
   /** The VIPs that conntrack may still have as a source. */
   readonly #translated = new Set<string>();
   /** Of those, the ones that have left, and when their second sweep is due. */
@@ -101,6 +95,7 @@ export class NftEgress implements EgressTable {
   constructor(ports: Pick<OpenPorts, 'setReplies'>, log?: Logger) {
     this.#ports = ports;
     this.#log = log;
+    this.#check.expect(0);
   }
 
   /** The next {@link set} replaces a previous agent's table, and spares the flows that fit. */
@@ -117,7 +112,7 @@ export class NftEgress implements EgressTable {
     }
     if (this.#running === null && rawNow() >= this.#checkAt) {
       this.#checkAt = rawNow() + CHECK_MS;
-      if (!this.#isIntact()) this.#written = null;
+      if (!this.#check.verify()) this.#written = null;
     }
     this.#openPorts();
     if (this.#running === null && rawNow() >= (this.#failure?.retryAt ?? 0)) void this.#converge();
@@ -161,7 +156,7 @@ export class NftEgress implements EgressTable {
     this.#sweepAt.clear();
     this.#wanted = [];
     this.#written = this.#wanted;
-    this.#ruleCount = 0;
+    this.#check.expect(0);
     this.#failure = null;
   }
 
@@ -171,15 +166,6 @@ export class NftEgress implements EgressTable {
     for (let sweep = 0; sweep < MAX_LAST_SWEEPS; sweep++) {
       await sleep(systemClock(), LAST_SWEEP_MS);
       if (endMatchingSync(querySocket(), vips, uncoveredFlows(vips, [])) === 0) return;
-    }
-  }
-
-  #isIntact(): boolean {
-    try {
-      return countRules(querySocket(), 'inet', EGRESS_TABLE) === this.#ruleCount;
-    } catch {
-      // Other programs' transactions can interrupt the dump, which must not cost the VIPs.
-      return false;
     }
   }
 
@@ -225,7 +211,8 @@ export class NftEgress implements EgressTable {
       throw error;
     }
     signal.throwIfAborted();
-    [this.#written, this.#ruleCount] = [rules, ruleCount];
+    this.#written = rules;
+    this.#check.expect(ruleCount);
     this.#openPorts();
     if (isOutdated === null) return;
     this.#conntrack ??= new Conntrack();

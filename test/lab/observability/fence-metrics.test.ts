@@ -4,6 +4,7 @@ import { fileURLToPath } from 'node:url';
 import { lasting, until } from '../harness/clock.ts';
 import { metric, metricsOf } from '../harness/endpoints.ts';
 import type { Host } from '../harness/host.ts';
+import { shell } from '../harness/proxied-cluster.ts';
 import { type Scene, scenarios } from '../harness/scene.ts';
 
 const scenario = scenarios({});
@@ -137,6 +138,20 @@ for (const { what, play } of reloads) {
     for (const host of [holder, follower]) await host.exec(['nft', 'delete table inet filter']);
   });
 }
+
+scenario('flushed tables get their rules back, and the VIP stays', async (scene) => {
+  const { holder, follower } = await cast(scene);
+  const misses = await value(holder, 'fence_misses_total');
+  for (const host of [holder, follower]) {
+    for (const table of ['table netdev holdfast', 'table arp holdfast']) {
+      await shell(host, `nft flush ${table}`);
+      await until(async () => (await shell(host, `nft list ${table}`)).includes(scene.lab.vip), {
+        what: `the rules of ${table} on ${host.name}`,
+      });
+    }
+  }
+  assert.equal(await value(holder, 'fence_misses_total'), misses);
+});
 
 scenario('a removed address counts as a repair, and is announced again', async (scene) => {
   const { lab, observer } = scene;
