@@ -45,13 +45,13 @@ for (const net of ['10.78.0.', 'fd78::']) {
   const b1 = defined(backends[0], 'b1');
   const probe = (): Promise<string | null | Declined> =>
     selfTest.run(b1, { kind: 'relay', port: PORT, vip, link: 'eth0', macs });
-  const install = async (drained = ''): Promise<void> => {
+  const planOf = (drained = ''): ForwardPlan => {
     const members = backends.map((each) => ({
       ...each,
       alive: true,
       fresh: each.name !== drained,
     }));
-    const plan: ForwardPlan = {
+    return {
       name: 'api',
       address: vip,
       port: PORT,
@@ -60,6 +60,9 @@ for (const net of ['10.78.0.', 'fd78::']) {
       backends,
       relay: { link: 'eth0', leads: true, ownFirst: false, members, macs },
     };
+  };
+  const install = async (drained = ''): Promise<void> => {
+    const plan = planOf(drained);
     await relay.set([plan]);
     for (const { name } of backends) await hosts.do(name, 'relay', { what: 'set', plans: [plan] });
     run(`ip neigh replace ${b1.address} lladdr ${hosts.macOf('b1')} dev eth0`);
@@ -80,6 +83,18 @@ for (const net of ['10.78.0.', 'fd78::']) {
     assert.deepEqual(await probe(), {
       declined: `${b1.address} accepts no new connections for ${vip}`,
     });
+  });
+
+  test(`${vip}: a member declines until its rules have stopped refusing clients`, async () => {
+    await install();
+    await hosts.do('b1', 'relay', { what: 'set', plans: [{ ...planOf('b1'), backends: [] }] });
+    const error = await hosts.do('b1', 'relay', { what: 'set without nft', plans: [planOf()] });
+    assert.match(String(error), /nft/);
+    assert.deepEqual(await probe(), {
+      declined: `${b1.address} accepts no new connections for ${vip}`,
+    });
+    await install();
+    assert.equal(await probe(), null);
   });
 
   test(`${vip}: fails if this host's MTU is smaller by one byte`, async () => {

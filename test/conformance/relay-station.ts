@@ -11,6 +11,8 @@ import { run } from './netns.ts';
 
 export type RelayRequest =
   | { readonly what: 'set'; readonly plans: readonly ForwardPlan[] }
+  /** Stops where the rules would change, and resolves with the error. */
+  | { readonly what: 'set without nft'; readonly plans: readonly ForwardPlan[] }
   | { readonly what: 'resetBackend'; readonly plan: ForwardPlan; readonly backend: ForwardBackend }
   | {
       readonly what: 'endIdle';
@@ -40,6 +42,16 @@ export function askRelay(request: RelayRequest): Promise<unknown> {
   switch (request.what) {
     case 'set':
       return forwarder.set(request.plans);
+    case 'set without nft': {
+      const { PATH } = process.env;
+      process.env.PATH = '/nonexistent';
+      return forwarder
+        .set(request.plans)
+        .catch(String)
+        .finally(() => {
+          process.env.PATH = PATH;
+        });
+    }
     case 'resetBackend':
       return forwarder.resetBackend(request.plan, request.backend);
     case 'endIdle':

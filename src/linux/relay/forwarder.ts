@@ -22,7 +22,7 @@ import { disableBrokenEarlyDemux } from './early-demux.ts';
 import type { HandshakeCount, HandshakeDetails } from './handshakes.ts';
 import { FrontendFlag, type ProbeCounts, SLOTS } from './layout.ts';
 import { Relay, type RelayEnd } from './relay.ts';
-import { type HostedPlan, RELAY_TABLE, relayTable } from './rules.ts';
+import { type HostedPlan, RELAY_TABLE, refusesClients, relayTable } from './rules.ts';
 
 interface OrderedMember {
   readonly key: string;
@@ -64,6 +64,8 @@ export class RelayForwarder implements Forwarder {
   #declared: ReadonlySet<string> = new Set();
   /** Frontends whose new connections are relayed. */
   #active: ReadonlySet<string> = new Set();
+  /** Frontends whose new connections the installed rules reset. */
+  #refusing: ReadonlySet<string> = new Set();
   /** Frontends that may have connections on another data path. */
   readonly #mixed = new Set<string>();
   /** Since when the address of a local backend has been missing from this host. */
@@ -160,14 +162,15 @@ export class RelayForwarder implements Forwarder {
     await this.#rules.set([]);
   }
 
-  #setRules(): Promise<void> {
+  async #setRules(): Promise<void> {
     const links = new Map(listLinks(this.#route).map((link) => [link.name, link]));
     const plans = [...this.#plans].map(([key, plan]): HostedPlan => {
       const { bridge = null, mac = null } = links.get(plan.relay.link) ?? {};
       const kind = bridge === null ? 'other' : 'bridge';
       return { ...plan, attachedTo: this.#declared.has(key) ? kind : null, ownMac: mac };
     });
-    return this.#rules.set(plans);
+    await this.#rules.set(plans);
+    this.#refusing = new Set(plans.filter(refusesClients).map(keyOf));
   }
 
   /** Recovers from conntrack what the previous program kept in its map `remapped`. */
@@ -247,15 +250,19 @@ export class RelayForwarder implements Forwarder {
 
   #endOf(plan: HostedPlan, isActive: boolean, orders: Orders): RelayEnd {
     const { address, port, scheduler, relay } = plan;
-    const { members, own, former, ownFirst } = relay;
+    const { own, former, ownFirst } = relay;
     const key = keyOf(plan);
+    // Until nft has caught up with a backend that is back, its clients go to the next member.
+    const members = this.#refusing.has(key)
+      ? relay.members.map((each) => (each === own ? { ...each, fresh: false } : each))
+      : relay.members;
     if (!isActive) this.#mixed.add(key);
     const flags =
       (scheduler === 'source-hash' ? FrontendFlag.sourceHash : 0) |
       (ownFirst ? FrontendFlag.preferLocal : 0) |
       (isActive ? FrontendFlag.active : 0) |
       (this.#mixed.has(key) ? FrontendFlag.mixed : 0);
-    const server = own && { place: members.indexOf(own), port: own.port, former };
+    const server = own && { place: relay.members.indexOf(own), port: own.port, former };
     // A retired plan's list is no longer updated.
     const allowedSources = plan.isRetired === true ? undefined : plan.allowedSources;
     return { address, port, members, orders, own: server, flags, allowedSources };
@@ -315,6 +322,7 @@ export class RelayForwarder implements Forwarder {
     this.#loaded?.set([], new Set(), new Set());
     this.#plans = new Map();
     this.#declared = new Set();
+    this.#refusing = new Set();
     this.#mixed.clear();
     this.#active = new Set();
     await this.#rules.clear();

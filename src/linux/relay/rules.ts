@@ -168,6 +168,11 @@ function balancesLocalClients({ relay, backends, isRetired = false }: HostedPlan
   return relay.leads || (!isRetired && backends.length > 0);
 }
 
+/** Whether the rules reset the frontend's new connections, even those that the program accepts. */
+export function refusesClients(plan: HostedPlan): boolean {
+  return balancesLocalClients(plan) && plan.backends.length === 0;
+}
+
 function declarations(): string {
   const byFamily = ([4, 6] as const).flatMap((family) => [
     declareSet(`relayed${family}`, [ADDRESS_TYPE[family]]),
