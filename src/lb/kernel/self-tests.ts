@@ -59,6 +59,11 @@ const AFTER_CHANGE_MS: Millis = 300;
 const PROBES_PER_TURN = 16;
 const FAILURES = 2;
 const SUCCESSES = 3;
+/**
+ * How long all members may decline before that counts against a trusted path. After a firewall
+ * reload, this host can see a backend recover before the backend's own host does.
+ */
+const DECLINE_GRACE_MS: Millis = 10_000;
 const FIRST_HOLD_MS: Millis = 10_000;
 const MAX_HOLD_MS: Millis = 600_000;
 /** A loss is forgotten after this time. */
@@ -72,6 +77,8 @@ interface Record {
   row: number;
   losses: readonly Millis[];
   heldUntil: Millis;
+  /** Since when all members have declined every test of a trusted path. */
+  declinedSince: Millis | null;
 }
 
 /** Null if inconclusive. */
@@ -346,23 +353,35 @@ export class SelfTests {
     // The frontend may have been removed meanwhile.
     if (!this.#byName.has(name)) return;
     const conclusive = tried.filter((result) => result !== null);
+    const broken = conclusive.find((each) => each.fault !== null)?.fault;
+    // A member may decline connections, as long as another one accepts them.
+    const declined = targets.length === 0 ? conclusive[0]?.declined : undefined;
+    if (this.#awaitsMembers(name, broken === undefined && declined !== undefined)) return;
     if (conclusive.length === 0) {
       // Without a remote backend, no success would ever lift this fault.
       if (this.lacksListener(name)) this.#records.delete(name);
       return;
     }
-    // A member may decline connections, as long as another one accepts them.
-    const declined = targets.length === 0 ? conclusive[0]?.declined : undefined;
-    const fault = conclusive.find((each) => each.fault !== null)?.fault ?? declined;
     const record = this.#records.get(name) ?? newRecord();
     this.#records.set(name, record);
     const before = { ...record };
+    const fault = broken ?? declined;
     if (fault === undefined) this.#succeeded(record, targets);
     else this.#failed(record, fault);
     if (before.trusted !== record.trusted) this.#notify(name, record);
     if (before.trusted !== record.trusted || before.reason !== record.reason) {
       this.#deps.onChange();
     }
+  }
+
+  /** Notes whether all members have declined, and returns whether that is still tolerated. */
+  #awaitsMembers(name: string, haveDeclined: boolean): boolean {
+    const record = this.#records.get(name);
+    if (record === undefined) return false;
+    const now = this.#deps.clock.now();
+    const since = haveDeclined && record.trusted === true ? (record.declinedSince ?? now) : null;
+    record.declinedSince = since;
+    return since !== null && now - since < DECLINE_GRACE_MS;
   }
 
   #succeeded(record: Record, targets: readonly Target[]): void {
@@ -399,7 +418,8 @@ export class SelfTests {
 
   #pauseMs(): Millis {
     const now = this.#deps.clock.now();
-    const pauses = [...this.#records.values()].map(({ trusted, row, heldUntil }) => {
+    const pauses = [...this.#records.values()].map(({ trusted, row, heldUntil, declinedSince }) => {
+      if (trusted === true && declinedSince !== null) return NEXT_IN_ROW_MS;
       if (row > 0 && (trusted === true || row < SUCCESSES)) return NEXT_IN_ROW_MS;
       if (trusted === true) return EVERY_MS;
       return row > 0 ? Math.max(NEXT_IN_ROW_MS, heldUntil - now) : EVERY_WITHOUT_TRUST_MS;
@@ -449,5 +469,5 @@ const NO_LISTENER = 'has no listening socket here (a NodePort or hostPort?), so 
 const UNTRIED = 'no self-test has reached a remote backend yet';
 
 function newRecord(): Record {
-  return { trusted: null, reason: UNTRIED, row: 0, losses: [], heldUntil: 0 };
+  return { trusted: null, reason: UNTRIED, row: 0, losses: [], heldUntil: 0, declinedSince: null };
 }

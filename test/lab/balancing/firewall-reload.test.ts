@@ -3,13 +3,19 @@
  * self-tests. Established connections work throughout, so no data path may reset them.
  */
 import assert from 'node:assert/strict';
+import { mkdirSync, rmSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
 import { relaying } from '../harness/agent-view.ts';
 import { apiServerPort } from '../harness/api-server.ts';
-import { lasting } from '../harness/clock.ts';
+import { lasting, until } from '../harness/clock.ts';
+import { Cluster } from '../harness/cluster.ts';
 import { waitForPaths, waitForStates } from '../harness/data-paths.ts';
+import { moveTo } from '../harness/hand-over.ts';
 import { Held } from '../harness/held.ts';
+import type { Host } from '../harness/host.ts';
 import { shell } from '../harness/proxied-cluster.ts';
-import { scenarios } from '../harness/scene.ts';
+import { type Scene, scenarios } from '../harness/scene.ts';
+import { untilServedBy } from '../harness/service.ts';
 import { changeSpec } from '../harness/spec.ts';
 
 const COUNT = 24;
@@ -25,7 +31,49 @@ const chains = ['input', 'forward', 'output'].map(
     'ct state established,related accept; };',
 );
 
-scenarios({})('a slow reload on all hosts ends no connection, and keeps relay', async (scene) => {
+/** While this file exists, the host's changes of the relay's table wait, as under overload. */
+const stallFile = (host: Host): string => join(host.directory, 'stall-nft');
+
+const scenario = scenarios({
+  form: async (lab) => {
+    for (const host of lab.hosts) {
+      const directory = join(host.directory, 'path');
+      const script = `#!/bin/sh
+while [ -e ${stallFile(host)} ] && [ "$1" = -f ] && grep -q holdfast_relay /dev/stdin; do
+  sleep 0.1
+done
+exec ${(await shell(host, 'command -v nft')).trim()} "$@"
+`;
+      mkdirSync(directory, { recursive: true });
+      writeFileSync(join(directory, 'nft'), script, { mode: 0o755 });
+      host.agentWrapper = ['env', `PATH=${directory}:${process.env.PATH}`];
+    }
+    return Cluster.form(lab);
+  },
+});
+
+/** Closes all firewalls until every backend is down and `meanwhile` has ended. */
+async function reload(scene: Scene, meanwhile: () => Promise<void>): Promise<void> {
+  const { hosts } = scene.lab;
+  const table = 'table inet reloading';
+  await Promise.all(hosts.map((host) => shell(host, `nft '${table} { ${chains.join(' ')} }'`)));
+  try {
+    await waitForStates(scene, { n1: 'down', n2: 'down', n3: 'down' });
+    await meanwhile();
+  } finally {
+    await Promise.all(hosts.map((host) => shell(host, `nft delete ${table}`)));
+  }
+  await waitForStates(scene, {});
+}
+
+async function untilRefusing(host: Host, isWanted: boolean): Promise<void> {
+  const list = (): Promise<string> => shell(host, 'nft list set inet holdfast_relay refused4');
+  await until(async () => (await list()).includes('elements') === isWanted, {
+    what: `the rules of ${host.name} to ${isWanted ? 'refuse' : 'accept'} clients`,
+  });
+}
+
+scenario('a slow reload on all hosts ends no connection, and keeps relay', async (scene) => {
   const { hosts, client, vip } = scene.lab;
   await changeSpec(scene, (spec) => {
     const [first] = spec.frontends as object[];
@@ -46,18 +94,47 @@ scenarios({})('a slow reload on all hosts ends no connection, and keeps relay', 
     );
   const logged = hosts.map(({ agentLog }) => agentLog.length);
 
-  const table = 'table inet reloading';
-  await Promise.all(hosts.map((host) => shell(host, `nft '${table} { ${chains.join(' ')} }'`)));
-  try {
-    await waitForStates(scene, { n1: 'down', n2: 'down', n3: 'down' });
+  await reload(scene, async () => {
     await lasting(2_000);
     await assertAnswered();
-  } finally {
-    await Promise.all(hosts.map((host) => shell(host, `nft delete ${table}`)));
-  }
-  await waitForStates(scene, {});
+  });
   await assertAnswered();
   for (const [at, { agentLog }] of hosts.entries()) {
     assert.doesNotMatch(agentLog.slice(logged[at]), /lb\.kernel-not-trusted/);
   }
 });
+
+scenario(
+  'members that recover late refuse no client, and the holder keeps relay',
+  async (scene) => {
+    const { lab } = scene;
+    const [holder, late] = [lab.host('n1'), [lab.host('n2'), lab.host('n3')]];
+    await moveTo(holder);
+    await relaying(scene);
+    const logged = holder.agentLog.length;
+    try {
+      await reload(scene, async () => {
+        for (const host of late) {
+          await untilRefusing(host, true);
+          writeFileSync(stallFile(host), '');
+        }
+      });
+      await untilRefusing(holder, false);
+      await using traffic = await scene.traffic({ everyMs: 50 });
+      // Two self-tests of two members that do not answer.
+      await lasting(5_000);
+      const { failures } = await traffic.stop();
+      assert.deepEqual(
+        {
+          refused: failures.filter(({ reason }) => /refused/i.test(reason)).length,
+          distrust: holder.agentLog.slice(logged).match(/lb\.kernel-not-trusted.*/g),
+        },
+        { refused: 0, distrust: null },
+      );
+    } finally {
+      for (const host of late) rmSync(stallFile(host), { force: true });
+    }
+    await using traffic = await scene.traffic({});
+    await untilServedBy(traffic, ['n1', 'n2', 'n3']);
+  },
+);

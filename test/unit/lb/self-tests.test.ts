@@ -313,8 +313,19 @@ test('the relay is trusted while one member accepts, and only that member is nam
   await clock.advance(1);
   assert.deepEqual(selfTests.trust('api'), { works: true, reason: 'n3' });
 
+  // After a firewall reload, all members may recover later than this host.
+  for (const reload of ['first', 'second']) {
+    declining.add(n3.address);
+    selfTests.check();
+    await clock.advance(9_000);
+    assert.equal(selfTests.trust('api').works, true, reload);
+    declining.delete(n3.address);
+    await clock.advance(5_000);
+  }
+
   declining.add(n3.address);
-  await clock.advance(31_000);
+  selfTests.check();
+  await clock.advance(12_000);
   assert.deepEqual(selfTests.trust('api'), { works: false, reason: 'declined' });
 });
 
