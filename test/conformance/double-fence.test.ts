@@ -234,7 +234,7 @@ test('gaps() reports each removed line until arm() has restored it', async () =>
   assert.deepEqual(named(), []);
   run('nft flush ruleset');
   assert.deepEqual(named(), [
-    'fence-nft: the nftables fence is not installed: another process removed its table',
+    'fence-nft: the nftables fence is not installed: another process removed its table or rules',
   ]);
 
   run('tc qdisc del dev eth0 clsact');

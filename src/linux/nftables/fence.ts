@@ -282,7 +282,7 @@ export class NftFence implements HostFence {
       gaps.unshift(gapOf('fence-nft', follows, why, 'use Linux 5.12 and nftables 0.9.9 or newer'));
     }
     if (!this.intact()) {
-      const why = 'another process removed its table or changed its rules';
+      const why = 'another process removed its table or rules';
       const remedy =
         'it is restored automatically; if this persists, check what runs `nft flush ruleset`';
       gaps.unshift(gapOf('fence-nft', 'the nftables fence is not installed', why, remedy));
