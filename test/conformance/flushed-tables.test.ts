@@ -209,7 +209,9 @@ for (const version of nftVersions) {
       const { tick, hold } = holderWith(t, createFence().fence);
       const tables = (): unknown[] => ['netdev', 'arp'].map((it) => handlesOf(`${it} holdfast`)[0]);
       const before = tables();
-      for (const [step, vips] of [1, 20, 3, 30, 2, 20, 1, 25, 2].entries()) {
+      // A known issue: nft 0.9.8 crashes on an update to more than 32 VIPs, which causes a rebuild.
+      const many = version === '0.9.8' ? 16 : 30;
+      for (const [step, vips] of [1, many, 3, many, 2, many, 1, many, 2].entries()) {
         hold(vips);
         changeOtherTable();
         await (step % 3 === 2 ? tick() : lasting(10));

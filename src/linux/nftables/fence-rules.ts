@@ -35,6 +35,9 @@ export const PRIORITY = -500;
 export const KEPT_PRIORITY = -501;
 
 export const SET = 'lease';
+export const LEASE_SET = declareSet(SET, ['integer'], {
+  settings: ['size 4', 'flags dynamic,timeout'],
+});
 const MEMBERS = 'members';
 /** Checks neighbor messages against many VIPs. Old versions of nft have no named set for that. */
 export const TARGETS_CHAIN = 'targets';
@@ -66,8 +69,7 @@ export function fenceRules(
 
 /** The set that holds the lease, and the chains that renew it. */
 export function leaseRules(priority: number): string {
-  const lease = declareSet(SET, ['integer'], { settings: ['size 4', 'flags dynamic,timeout'] });
-  return `${lease}  chain renew {
+  return `${LEASE_SET}  chain renew {
     udp dport ${SHUT_PORT} delete @${SET} { ${KEY} }
 ${RENEWALS}${priority === PRIORITY ? '    drop\n' : ''}  }
   chain loopback {

@@ -16,6 +16,7 @@ import {
   fenceRules,
   guardChains,
   KEPT_PRIORITY,
+  LEASE_SET,
   leaseRules,
   membersAre,
   membersSet,
@@ -216,7 +217,9 @@ export class FenceTables {
 
   #change(layout: Layout): string {
     const { vips, macs } = layout.relayed;
-    const body = membersSet(vips) + guardChains(layout.places, vips, this.#hooks, PRIORITY);
+    // nft 0.9.8 finds only the sets that this script declares. Their elements stay.
+    const sets = LEASE_SET + membersSet(vips);
+    const body = sets + guardChains(layout.places, vips, this.#hooks, PRIORITY);
     const commands = this.#main.change(layout, this.#hooks);
     this.#ruleCount = LEASE_RULES + rulesIn(body);
     return `${commands}table netdev ${TABLE} {\n${body}}\n${membersAre(vips, macs)}`;
