@@ -54,7 +54,7 @@ export const standby: readonly Mutant[] = [
   {
     name: 'standby: the cells are used without the lock',
     stands: 'R15',
-    by: byTest('two real threads never see each other’s half-written state'),
+    by: byTest('a read waits for the write that another thread has begun'),
     patches: [
       { file: shared, find: '(this.#lock, 0, 0, 1) !== 0', replace: '(this.#lock, 0, 0, 1) < 0' },
     ],

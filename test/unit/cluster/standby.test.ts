@@ -1,5 +1,6 @@
 /** Rule R15 for one member: its core, the shared memory and its standby renewer. */
 import assert from 'node:assert/strict';
+import { once } from 'node:events';
 import { describe, test } from 'node:test';
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { Worker } from 'node:worker_threads';
@@ -304,4 +305,26 @@ test('two real threads never see each other’s half-written state', async () =>
   } finally {
     await writer.terminate();
   }
+});
+
+test('a read waits for the write that another thread has begun', async () => {
+  const shared = new SharedLease();
+  shared.publish(1, 10, 0);
+  const module = new URL('../../../src/cluster/standby/shared-lease.ts', import.meta.url);
+  // The writer reads its clock under the lock, and stays there until a thread waits for that.
+  await using writer = new Worker(
+    `import(${JSON.stringify(module.href)}).then(({ SharedLease }) => {
+      const { workerData, parentPort } = require('node:worker_threads');
+      const lock = new Int32Array(workerData, 0, 1);
+      const now = () => {
+        parentPort.postMessage('locked');
+        while (Atomics.notify(lock, 0) === 0);
+        return 0;
+      };
+      new SharedLease(workerData).extendPromise(1, { now }, 20);
+    })`,
+    { eval: true, workerData: shared.memory },
+  );
+  await once(writer, 'message');
+  assert.equal(shared.read().until, 20);
 });
