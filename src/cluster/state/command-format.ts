@@ -46,14 +46,14 @@ function poolRules(format: number): readonly Rule[] {
 }
 
 /** The rules of the format that no release has yet. Add new fields here. */
-export const unreleased: readonly Rule[] = [
-  specRule(12, ({ bgp }) => bgp?.peers.some((peer) => peer.gracefulRestart)),
-  rule(12, 'set-resources', ({ peers }) => peers.some((peer) => peer.gracefulRestart)),
-  rule(12, 'place-vips', ({ forwarding }) => forwarding?.unrouted),
-];
+export const unreleased: readonly Rule[] = [];
 
 /** Members of released versions apply these rules too, so they never change. */
 const released: readonly Rule[] = [
+  specRule(12, ({ bgp }) => bgp?.peers.some((peer) => peer.gracefulRestart)),
+  rule(12, 'set-resources', ({ peers }) => peers.some((peer) => peer.gracefulRestart)),
+  rule(12, 'place-vips', ({ forwarding }) => forwarding?.unrouted),
+
   ...poolRules(11),
   rule(11, 'update-member', ({ poolMacs }) => poolMacs),
   rule(11, 'add-member', ({ hostId }) => hostId),

@@ -54,7 +54,7 @@ function fieldsOf(format: number): readonly string[] {
  * The fields that each released format has added; format 8 includes the earlier ones. These lists
  * never change. A release adds the list of its own format.
  */
-const released = new Map([8, 9, 10, 11].map((format) => [format, fieldsOf(format)]));
+const released = new Map([8, 9, 10, 11, 12].map((format) => [format, fieldsOf(format)]));
 const NEWEST_RELEASED = Math.max(...released.keys());
 
 const preference = {
