@@ -32,6 +32,7 @@ export interface ClusterMemberDeps
   readonly options: NodeOptions;
   /** Replaces {@link ClusterMember.serviceVips} as the holder of grants, for simulations. */
   readonly grantHolder?: GrantHolder;
+  readonly connectingIds?: () => readonly string[];
   readonly gatewayRanks?: () => readonly PoolRank[];
   /** Called with each lease before it is acted on. */
   readonly onLease?: (lease: LeaseView) => void;
@@ -129,6 +130,7 @@ export class ClusterMember {
       proxy: this.proxyWatch,
       poolRanks: () => [...(deps.routing?.ranks().pools ?? []), ...(deps.gatewayRanks?.() ?? [])],
       isWithdrawing: () => this.vips.isWithdrawing(),
+      connectingIds: deps.connectingIds,
       onGrant: (deadline) => this.vips.extendGrant(deadline),
       send: (message) => deps.transport.send(returns.withNotice(message)),
     });

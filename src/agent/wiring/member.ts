@@ -82,6 +82,8 @@ export function wireMember(c: Components, link: AnnounceLink): ClusterMember {
     link,
     table: c.routing.table,
     routing: c.routing,
+    connectingIds: () =>
+      c.rpc.peers().flatMap((it) => (it.connected && it.lastHeardMs === null ? it.id : [])),
     gatewayRanks: () => c.gateways.ranks(),
     avoidedIds: () => c.kubernetes.deadNodes.avoidedIds(),
     refuses: async (address, port) =>

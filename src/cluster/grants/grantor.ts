@@ -11,6 +11,7 @@ import type { ClusterNode } from '../node/node.ts';
 import { usesEcmp } from '../spec/routing.ts';
 import { FRESH_MOVE_MS } from '../state/former-owners.ts';
 import { pathBetween } from '../state/link-test.ts';
+import { votes } from '../state/roles.ts';
 import { noServices, type PlaceVips } from '../state/services.ts';
 import { type ClusterState, clusterSupports, memberById } from '../state/state.ts';
 import type { ClusterView } from '../view.ts';
@@ -31,6 +32,11 @@ const RETRY_MS: Millis = 250;
 const LAPSE_SOON_MS: Millis = 60;
 /** Lets the new holders claim a full batch. Otherwise later batches queue up there while down. */
 const BATCH_PAUSE_MS: Millis = 60;
+/**
+ * A sole voter leads as soon as it starts, while the members' handshakes still wait for its CPU.
+ * With the grace, this stays below the time for which members keep adopted VIPs (rule K5).
+ */
+const CONNECTING_MS: Millis = 7_000;
 
 export interface GrantorDeps {
   readonly clock: Clock;
@@ -41,6 +47,8 @@ export interface GrantorDeps {
   >;
   /** Whether this host still holds VIPs that have left the spec, and so may be in a pool now. */
   readonly isWithdrawing?: () => boolean;
+  /** The members that accept this agent's connection, but have not sent it a message yet. */
+  readonly connectingIds?: (() => readonly NodeId[]) | undefined;
 }
 
 export class Grantor {
@@ -100,6 +108,7 @@ export class Grantor {
     if (view.leader !== null && view.leader !== view.selfId) this.#formerLeader = view.leader;
     const ledger = this.#ledger(view);
     if (ledger === null) return;
+    this.#awaitConnections(ledger, view);
     this.#hasMany = (view.state.services?.allocations.size ?? 0) > MANY_SERVICE_VIPS;
     const isCurrent =
       !this.#rebalance.isDue(view.atMs) &&
@@ -175,6 +184,12 @@ export class Grantor {
     const isFailover = addresses.some((address) => !hosts.has(ownerOf(address)));
     const nowWallMs = this.#deps.clock.wallNow() - (isFailover ? FRESH_MOVE_MS : 0);
     return { planned: { addresses, nowWallMs } };
+  }
+
+  /** With several voters, a silent member may just never have had this one as its leader. */
+  #awaitConnections(ledger: GrantLedger, { state, atMs }: ClusterView): void {
+    if (atMs >= ledger.createdAt + CONNECTING_MS || state.members.filter(votes).length > 1) return;
+    for (const id of this.#deps.connectingIds?.() ?? []) ledger.awaitReport(id, atMs);
   }
 
   /** Rule G3: null unless this node alone may act as leader at the instant of `view`. */

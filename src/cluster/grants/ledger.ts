@@ -2,7 +2,7 @@
  * The grants that one leader has issued in its term, and what each member last reported. Pure:
  * times are arguments, on the leader's clock.
  */
-import { AGENT_ABSENCE_MS } from '../../base/silence.ts';
+import { AGENT_ABSENCE_MS, GRACE_MS } from '../../base/silence.ts';
 import type { Grant, GrantRequest, PoolRank, ProxyReport, VipReport } from '../../raft/message.ts';
 import type { Index, Millis, NodeId } from '../../raft/types.ts';
 import type { Assignment, ForwardingFault } from '../state/services.ts';
@@ -43,6 +43,7 @@ export class GrantLedger {
   grantMs: Millis;
   /** When this leader sent the newest round that a quorum has acknowledged. */
   provenAt: Millis;
+  readonly createdAt: Millis;
   readonly #inheritedUntil: Millis;
   readonly #reportBy: Millis;
   readonly #accounts = new Map<NodeId, Account>();
@@ -51,6 +52,7 @@ export class GrantLedger {
   constructor(now: Millis, grantMs: Millis, grantedAt: Millis = now) {
     this.grantMs = grantMs;
     this.provenAt = now;
+    this.createdAt = now;
     this.#inheritedUntil = grantedAt + grantMs;
     this.#reportBy = now + grantMs;
   }
@@ -59,6 +61,12 @@ export class GrantLedger {
   suspect(id: NodeId, reportBy: Millis): void {
     this.#account(id).liveUntil = Math.max(this.#inheritedUntil, reportBy);
     this.#account(id).isSuspect = true;
+  }
+
+  /** The member's agent runs, but has yet to connect, so its first report may take longer. */
+  awaitReport(id: NodeId, now: Millis): void {
+    const account = this.#account(id);
+    if (account.liveSince === null) account.liveUntil = Math.max(account.liveUntil, now + GRACE_MS);
   }
 
   /** Records a report; returns whether placement may have something new to do. */

@@ -6,6 +6,7 @@ import assert from 'node:assert/strict';
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { after, before, test } from 'node:test';
+import { DEFAULT_GRPC_PORT } from '../../../src/config/endpoint.ts';
 import { ApiServer } from '../harness/api-server.ts';
 import { lasting, until } from '../harness/clock.ts';
 import { Held } from '../harness/held.ts';
@@ -37,12 +38,16 @@ before(async () => {
   sampler = await Sampler.start(lab.client);
   await sampler.untilNodes(plain, /^n\d$/);
   // With the lab's own timing, no VIP would move in so short a silence.
-  const { spec, ...rest } = (await voter.json(['get', 'spec'])) as { spec: object };
-  const file = join(lab.directory, 'spec.json');
-  writeFileSync(file, JSON.stringify({ ...rest, spec: { ...spec, timing: 'balanced' } }));
-  await voter.must(['apply', '-f', file, '--yes']);
+  await setTiming('balanced');
 });
 after(() => lab?.close());
+
+async function setTiming(timing: string | object): Promise<void> {
+  const { spec, ...rest } = (await voter.json(['get', 'spec'])) as { spec: object };
+  const file = join(lab.directory, 'spec.json');
+  writeFileSync(file, JSON.stringify({ ...rest, spec: { ...spec, timing } }));
+  await voter.must(['apply', '-f', file, '--yes']);
+}
 
 async function settled(): Promise<void> {
   await untilStatus(voter, 'HEALTHY', ({ verdict }) => verdict === 'healthy');
@@ -90,6 +95,27 @@ test('agents that stall, as on an overloaded host, keep their connections', asyn
     await settled();
     await streams.assertAlive(`after a stall of the holder of ${vip}`);
   }
+});
+
+test('speakers that connect late to a restarted voter keep their VIPs', async (t) => {
+  // A grant then leaves the voter time to connect, but ends before the speakers can.
+  await setTiming({ heartbeat: '100ms', promise: '1200ms', jitter: '400ms' });
+  t.after(() => setTiming('balanced'));
+  await settled();
+  const lapses = async (): Promise<unknown> =>
+    (await voter.must(['events'])).match(/^.*: n\d is unreachable/gm)?.at(-1);
+  const before = await lapses();
+  await voter.stopAgent();
+  const rule = `tcp dport ${DEFAULT_GRPC_PORT} reject with tcp reset`;
+  await shell(
+    voter,
+    `nft 'table inet late { chain in { type filter hook input priority 0; ${rule}; }; }'`,
+  );
+  await voter.startAgent();
+  await lasting(STALL_MS);
+  await shell(voter, 'nft delete table inet late');
+  await settled();
+  assert.equal(await lapses(), before);
 });
 
 test('a drained holder keeps its connections behind a queue, and through a stall', async () => {

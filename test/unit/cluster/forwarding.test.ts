@@ -48,6 +48,7 @@ class Leader {
   /** Other fields of a member's requests. */
   readonly requests = new Map<string, Partial<GrantRequest>>();
   revocations = 0;
+  connecting: readonly string[] = [];
   readonly #clock = new FakeClock();
   readonly #grantor: Grantor;
   #index = 1;
@@ -68,7 +69,12 @@ class Leader {
       timing: () => ({ timing: { promiseMs: 230 } }),
       propose: async (command: Command) => this.commit(command),
     } as unknown as GrantorDeps['node'];
-    this.#grantor = new Grantor({ clock: this.#clock, log: silentLogger, node });
+    this.#grantor = new Grantor({
+      clock: this.#clock,
+      log: silentLogger,
+      node,
+      connectingIds: () => this.connecting,
+    });
   }
 
   static async withSixVips(health: ProxyHealth | undefined, options = {}): Promise<Leader> {
@@ -529,3 +535,23 @@ test("a VIP in its holder's subnet is served without a session", async () => {
   await leader.run({});
   assert.equal(leader.faults(), '');
 });
+
+for (const [name, role, connecting, ms, kept] of [
+  ['a sole voter that starts waits for a member that is connecting', 'speaker', ['c'], 8_000, 2],
+  ['it waits for at most 10 s', 'speaker', ['c'], 10_500, 0],
+  ['it does not wait for a member that is down', 'speaker', [], 2_000, 0],
+  ['an elected leader waits for no connection', 'voter', ['c'], 2_000, 0],
+] as const) {
+  test(name, async () => {
+    const leader = await Leader.withSixVips('ready');
+    const members = leader.state.members.map(
+      (it, at) => ({ ...it, role: at ? role : 'voter' }) as const,
+    );
+    leader.state = { ...leader.state, members };
+    leader.reelect();
+    leader.health.delete('c');
+    leader.connecting = connecting;
+    await leader.run({}, ms);
+    assert.equal(leader.loads()[2], kept);
+  });
+}
