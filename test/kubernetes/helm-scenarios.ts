@@ -47,7 +47,8 @@ export async function upgradeUnderLoad(
     const wire = await release.observer.report(vip);
     const ports = [...report.failed, ...report.lost].slice(0, 5).map(({ localPort }) => localPort);
     const samePort = attempts.filter(({ localPort }) => ports.includes(localPort));
-    const evidence = { vip, harm: harm(report), samePort, tenures: wire.tenures };
+    const lost = report.lost.slice(0, 5);
+    const evidence = { vip, harm: harm(report), lost, samePort, tenures: wire.tenures };
     assert.deepEqual(evidence.harm, {}, JSON.stringify(evidence));
     assertNeverTwo(wire);
     const counts = `${attempts.length} new and ${established.length} long-lived connections`;
