@@ -128,10 +128,17 @@ export const core: Suite = {
 /**
  * Files that run with no other alongside. A kubeadm cluster needs both cores of a small machine,
  * as do the largest nftables tables, and three real-time agents with 1,024 VIPs. The default timing
- * leaves no slack for other labs.
+ * leaves no slack for other labs. Neither does the proxy, which sheds clients after half a second
+ * without a CPU, in the tests that allow it no failure.
  */
 export function runsAlone(file: string): boolean {
   if (file.startsWith('kubernetes/')) return file !== 'kubernetes/chart';
-  const labs = ['lab/balancing/large-spec', 'lab/vip/many-vips', 'lab/failover/default-timing'];
+  const labs = [
+    'lab/balancing/large-spec',
+    'lab/balancing/lb-kernel',
+    'lab/balancing/lb-places',
+    'lab/vip/many-vips',
+    'lab/failover/default-timing',
+  ];
   return labs.includes(file);
 }
