@@ -44,6 +44,8 @@ export interface ProbeResult {
 export interface LateAnswer {
   /** Whether it arrived before the extended timeout. */
   readonly came: Promise<boolean>;
+  /** Whether it has arrived with the status 200. */
+  wasOk(): boolean;
   giveUp(): void;
 }
 
@@ -178,6 +180,11 @@ export function hasVanished(
   protocol: Protocol,
 ): boolean {
   return gone && !(protocol === 'tcp' && refuses === true);
+}
+
+/** A server that passes its check late, as behind a congested link, is slow but does not hang. */
+export function afterLateSuccess(health: Health): Health {
+  return unlessSame(health, { ...health, hung: false });
 }
 
 /** `health` after the extended timeout for a late response has expired. */

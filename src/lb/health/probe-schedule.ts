@@ -24,6 +24,7 @@ export interface ProbeScheduleDeps {
   readonly onResult: (backend: Backend, result: ProbeResult, way: ConnectionReuse) => void;
   /** A late response did not arrive within the extended timeout. */
   readonly onSilence: (backend: Backend) => void;
+  readonly onLateSuccess: (backend: Backend) => void;
 }
 
 export class ProbeSchedule {
@@ -118,6 +119,7 @@ export class ProbeSchedule {
     void late.came.then((came) => {
       backend.late = null;
       if (!came) this.#deps.onSilence(backend);
+      else if (late.wasOk()) this.#deps.onLateSuccess(backend);
     });
   }
 }

@@ -352,9 +352,13 @@ function lateAnswer(request: http.ClientRequest, clock: Clock): LateAnswer {
     timer.cancel();
     resolve(true);
   };
-  request.on('response', answered);
+  let isOk = false;
+  request.on('response', ({ statusCode }) => {
+    isOk = statusCode === 200;
+    answered();
+  });
   request.on('close', answered);
-  return { came, giveUp: () => void request.destroy() };
+  return { came, wasOk: () => isOk, giveUp: () => void request.destroy() };
 }
 
 function startRequest(

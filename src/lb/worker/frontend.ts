@@ -19,6 +19,7 @@ import { GracePeriods } from '../health/grace-periods.ts';
 import {
   afterConnect,
   afterConnectFailure,
+  afterLateSuccess,
   afterProbe,
   afterSilence,
   type ConnectFailure,
@@ -108,6 +109,7 @@ export class Frontend {
       random: deps.random,
       createProber: deps.createProber,
       onResult: (backend, result, way) => this.#probed(backend, result, way),
+      onLateSuccess: (backend) => this.#know(backend, afterLateSuccess(backend.health)),
       onSilence: (backend) => {
         if (isMajorityBroken([...this.#backends.values()].map(memberOf))) return;
         this.#know(backend, afterSilence(backend.health));

@@ -23,7 +23,7 @@ const LATE: ProbeResult = {
   acceptsTcp: true,
   healthy: false,
   reason: 'connected, but no answer',
-  late: { came: new Promise(() => undefined), giveUp: () => undefined },
+  late: { came: new Promise(() => undefined), wasOk: () => false, giveUp: () => undefined },
 };
 const RESULTS = { '+': OK, s: SICK, d: DEAD, l: LATE };
 const VERDICTS = { unknown: '?', up: 'U', down: 'D' };

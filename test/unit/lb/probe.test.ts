@@ -144,6 +144,7 @@ suite('an HTTP probe', () => {
       reason: 'connected, but no answer within 50 ms',
     });
     assert.equal(await late?.came, true, 'the end of the connection is an answer');
+    assert.equal(late?.wasOk(), false);
   });
 
   test('waits 30 s for a late response', async () => {
@@ -173,6 +174,7 @@ suite('an HTTP probe', () => {
 
       assert.equal(result.acceptsTcp, true);
       assert.equal(await result.late?.came, answers);
+      assert.equal(result.late?.wasOk(), answers);
       server.close();
       server.closeAllConnections();
     }

@@ -20,6 +20,7 @@ const results = {
   slowEtcd: { ...failed, failingChecks: ['etcd'], timedOut: true },
   stopping: { ...failed, failingChecks: ['shutdown', 'etcd'] },
   hung: failed,
+  slow: failed,
   refused: { ...failed, acceptsTcp: false, refused: true },
   silent: { ...failed, acceptsTcp: false },
 } satisfies Record<string, ProbeResult>;
@@ -87,10 +88,11 @@ class Fixture {
   #probe(port: number, isKeptAlive: boolean): ProbeResult {
     const mode = this.#modes[port] ?? 'ok';
     if (mode === 'blocked') return isKeptAlive ? results.ok : results.silent;
-    if (mode !== 'hung') return results[mode];
+    if (mode !== 'hung' && mode !== 'slow') return results[mode];
     const { promise: came, resolve } = Promise.withResolvers<boolean>();
-    this.clock.after(30_000, () => resolve(false));
-    return { ...results.hung, late: { came, giveUp: () => resolve(true) } };
+    const isSlow = mode === 'slow';
+    this.clock.after(isSlow ? 1_500 : 30_000, () => resolve(isSlow));
+    return { ...failed, late: { came, wasOk: () => isSlow, giveUp: () => resolve(true) } };
   }
 
   #record(): void {
@@ -107,6 +109,7 @@ const table: readonly [modes: readonly Mode[], serving: string, reset: string][]
   [['etcd', 'ok', 'ok'], 'bc', 'a'],
   [['slowEtcd', 'ok', 'ok'], 'bc', 'a'],
   [['hung', 'ok', 'ok'], 'bc', 'a'],
+  [['slow', 'ok', 'ok'], 'bc', ''],
   [['hung', 403, 403], 'bc', 'a'],
   [['hung', 'refused', 'ok'], 'c', 'a'],
   [['hung', 'etcd', 'ok'], 'c', ''],
@@ -161,6 +164,14 @@ test('a hung etcd leader is bypassed as soon as the others have elected a new on
   await fixture.run(1_000, 'etcd');
   assert.equal(fixture.serving, 'bc');
   await fixture.run(5_000, 'etcd');
+  assert.deepEqual([...fixture.reset], ['a']);
+});
+
+test('a slow server that then hangs loses its connections', async () => {
+  const fixture = new Fixture();
+  await fixture.run(60_000, 'slow');
+  assert.equal(fixture.reset.size, 0);
+  await fixture.run(7_000, 'hung');
   assert.deepEqual([...fixture.reset], ['a']);
 });
 
