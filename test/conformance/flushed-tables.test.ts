@@ -236,6 +236,16 @@ test('without eBPF, a holder releases its VIPs until the flushed fence is back',
   assert.equal(controller.counters().fenceLosses, 1);
 });
 
+test('a trace rule in the fence costs no VIP', async (t) => {
+  const fence = new NftFence();
+  const { controller, tick } = holderWith(t, fence);
+  run('nft insert rule netdev holdfast ingress0 meta nftrace set 1');
+  // As after a large transaction of kube-proxy, whose events overflow the socket.
+  fence.verify();
+  await tick();
+  assert.equal(controller.counters().fenceLosses, 0);
+});
+
 test('the chains that go with a deleted interface are no damage', async (t) => {
   const fence = new NftFence();
   t.after(() => fence.disarm());

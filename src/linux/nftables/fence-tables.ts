@@ -235,7 +235,8 @@ export class FenceTables {
 
   #confirmMain(layout: Layout): void {
     this.#main.confirm(layout);
-    this.#check.expect(this.#ruleCount);
+    // A repair can cost the VIPs, which a trace rule or a ruleset that was loaded twice must not.
+    this.#check.expectAtLeast(this.#ruleCount);
   }
 
   #created(signal: AbortSignal): void {

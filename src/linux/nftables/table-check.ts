@@ -16,7 +16,7 @@ export class TableCheck {
   readonly #family: NftFamily;
   readonly #name: string;
   readonly #socket: NetlinkSocket | undefined;
-  #expected: (() => number) | null = null;
+  #isExpected: ((rules: number) => boolean) | null = null;
   #last: { readonly generation: number; readonly isIntact: boolean } | null = null;
 
   /** @param socket by default, that of the caller's network namespace */
@@ -28,7 +28,13 @@ export class TableCheck {
 
   /** The table has been written with this many rules. A function is called at each count. */
   expect(rules: number | (() => number)): void {
-    this.#expected = typeof rules === 'number' ? () => rules : rules;
+    this.#isExpected = (found) => found === (typeof rules === 'number' ? rules : rules());
+    this.#last = null;
+  }
+
+  /** Like {@link expect}, but rules that another program adds are no damage. */
+  expectAtLeast(rules: number): void {
+    this.#isExpected = (found) => found >= rules;
     this.#last = null;
   }
 
@@ -44,18 +50,18 @@ export class TableCheck {
 
   /** The table's contents are unknown: it is neither intact nor damaged. */
   forget(): void {
-    this.#expected = null;
+    this.#isExpected = null;
     this.#last = null;
   }
 
   /** Whether the table is intact. None of the writer's own transactions may be in progress. */
   verify(): boolean {
-    if (this.#expected === null) return false;
+    if (this.#isExpected === null) return false;
     try {
       const socket = this.#socket ?? querySocket();
       const generation = rulesetNumber(socket);
       if (generation !== this.#last?.generation) {
-        this.#last = { generation, isIntact: this.#count(socket) === this.#expected() };
+        this.#last = { generation, isIntact: this.#isExpected(this.#count(socket)) };
       }
       return this.#last.isIntact;
     } catch (error) {
