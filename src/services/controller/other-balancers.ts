@@ -193,9 +193,9 @@ function foreignServices(services: readonly Service[], input: OtherBalancersInpu
 }
 
 /** A class that was taken over from another load balancer is that one's too. */
-function hasOwnClass({ loadBalancerClass, annotatedBy }: Service): boolean {
+function hasOwnClass({ loadBalancerClass, annotatedBy, competitor }: Service): boolean {
   if (loadBalancerClass === undefined) return false;
-  return loadBalancerClass === defaultClass || annotatedBy === undefined;
+  return loadBalancerClass === defaultClass || (annotatedBy ?? competitor) === undefined;
 }
 
 function foreignAddresses(

@@ -193,6 +193,12 @@ test('a custom class yields only to a load balancer that has annotated the Servi
   assert.equal(decide(outside, byNode, { ...given, annotations }), left);
 });
 
+test('a class that was taken over from Cilium yields to it, although it annotates nothing', () => {
+  const ownClass = 'io.cilium/l2-announcer';
+  const given = { ownClass, spec: { loadBalancerClass: ownClass }, allocated: inPool };
+  assert.equal(decide(outside, byNode, { ...given, managers: ['cilium-operator-lb-ipam'] }), left);
+});
+
 test('the command that takes a Service over also overrides its own request', () => {
   const commandFor = (more: Partial<Service>): string =>
     takeoverCommand({ namespace: 'x', name: 'a', pool: '', requested: [], ...more } as Service);
