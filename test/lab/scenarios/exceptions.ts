@@ -45,6 +45,8 @@ const PROXY_SEEN_MS = 5_000;
 const HANDSHAKE_RETRY_MS = 1_500;
 /** The probe has compared all members by then. */
 const PROBED_MS = 30_000;
+/** The self-test of a new pool has confirmed a filter by then, even after an election. */
+const FIRST_SELF_TEST_MS = 20_000;
 /** A run of failures that is less likely than this is an outage, and not bad luck. */
 const LEAST_CHANCE = 1e-4;
 
@@ -319,6 +321,19 @@ export const exceptions: readonly Exception[] = [
       violation.client?.service != null &&
       stateAt(history, violation.at).onQuorumLoss === 'release' &&
       faultsOfAcceptor(violation, history).some(({ step }) => step?.kind === 'hung-agent'),
+  },
+  {
+    name: 'Without a quorum, a filter that the self-test has not found yet hangs forwarded connections',
+    rules: [12],
+    limit: 'docs/design/link-self-test.md#rare-cases',
+    applies: (violation, history) =>
+      currentState(history).network === 'anti-spoofing' &&
+      faultsOfAcceptor(violation, history).some(
+        ({ step, from }) => step?.kind === 'lost-quorum' && from < FIRST_SELF_TEST_MS,
+      ) &&
+      !within(history.samples, { since: 0, at: violation.at }).some(({ warnings }) =>
+        warnings.some((it) => it.includes('anti-spoofing filter')),
+      ),
   },
   {
     name: 'The clients that a stale announcement misleads can fail until the holder announces again',

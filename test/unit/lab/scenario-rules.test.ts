@@ -649,3 +649,21 @@ test('an idle connection that sends must get a reply or a reset', () => {
   assert.ok(hangs('power', cluster), 'its holder has died too');
   assert.ok(!hangs('power', { ...cluster, holders: () => ['n1'] }));
 });
+
+test('rule 12 excuses a filter only before the first self-test has found it', () => {
+  const lost: Step = { kind: 'lost-quorum', host: 'n1', overlaps: false };
+  const rulesAfter = (from: number, warnings: string[]): number[] => {
+    const history = historyOf({
+      seconds: 40,
+      n2: () => ({ warnings }),
+      steps: [[lost, from, null]],
+      states: [[{ network: 'anti-spoofing' }, 0]],
+    });
+    const times = { openedAt: 1_000, at: 30_000, answeredAt: null };
+    history.wakes.push({ client: service, server: 'n2', ...times });
+    return findings(history).map(({ rule }) => rule);
+  };
+  assert.deepEqual(rulesAfter(5, []), []);
+  assert.deepEqual(rulesAfter(5, ['an anti-spoofing filter drops the client packets']), [12]);
+  assert.deepEqual(rulesAfter(25, []), [12]);
+});
