@@ -302,6 +302,13 @@ export const exceptions: readonly Exception[] = [
       }),
   },
   {
+    name: 'An earlier holder without a pod drops the connections of a failed one, while it has its own',
+    rules: [12],
+    limit: 'docs/design/silence.md#rare-cases',
+    applies: (violation, history) =>
+      faultsOfAcceptor(violation, history).length > 0 && hasHolderWithoutPod(violation, history),
+  },
+  {
     name: 'While the only voter hangs, its Service connections wait for 40 s',
     rules: [12],
     limit: 'docs/design/silence.md#a-host-that-answers-again',
@@ -359,6 +366,20 @@ function faultsOfAcceptor(violation: Violation, history: History): Period[] {
   const acceptors = acceptorsOf(violation, history);
   return periodsDuring(history, { since: at, at }).filter(({ hosts }) =>
     hosts.some((it) => acceptors.has(it)),
+  );
+}
+
+/** Whether a host has held the VIP under `Cluster`, and has no pod now that it is `Local`. */
+function hasHolderWithoutPod(violation: Violation, history: History): boolean {
+  const { client, since } = violation;
+  const changes = periodsDuring(history, { since: 0, at: since }).filter(
+    ({ step }) => step?.kind === 'set-policy' && step.service === client?.service,
+  );
+  const holders = changes.flatMap(({ from }) => [
+    ...holdersDuring(history, client?.vip ?? '', { since: 0, at: from }),
+  ]);
+  return plansOf(violation, history).some(
+    ([{ policy, pods }]) => policy === 'Local' && holders.some((it) => !pods.includes(it)),
   );
 }
 

@@ -12,6 +12,7 @@ import {
   currentState,
   type History,
   hasFailed,
+  holdersDuring,
   type Period,
   periodAt,
   periodsDuring,
@@ -21,8 +22,10 @@ import {
 } from './history.ts';
 import { hangingConnections } from './idle-rule.ts';
 import { misdirectedReplies } from './reply-rule.ts';
-import { type Client, isFault, membersOf } from './scenario.ts';
+import { type Client, clientsOf, isFault, membersOf } from './scenario.ts';
 import { outagesAfterYes, refusedTurns } from './stop-rule.ts';
+
+const FLAPPING_FAILOVERS = 4;
 
 export interface Violation extends Span {
   readonly rule: 1 | 2 | 3 | 4 | 5 | 6 | 7 | 8 | 9 | 10 | 11 | 12;
@@ -238,6 +241,20 @@ function delaysAttempt({ step, to }: Period, at: number): boolean {
   return step?.kind === 'silence' && at <= (to ?? at) + AFTER_SILENCE_MS;
 }
 
+/** Flapping outlasts a recovery, and is no false alarm if the scenario has caused the failovers. */
+function withoutTrueFlapping(sample: Sample, history: History): Sample {
+  if (!sample.faults.includes('vip-flapping')) return sample;
+  const { vip = '' } = clientsOf(currentState(history)).find((it) => it.service === null) ?? {};
+  const failovers = history.periods.filter(({ step, hosts, from }) => {
+    const holders = holdersDuring(history, vip, { since: from - 1_000, at: from });
+    const isUnplanned = step !== null && (isFault(step) || step.kind === 'silence');
+    return isUnplanned && hosts.some((host) => holders.has(host));
+  });
+  if (failovers.length < FLAPPING_FAILOVERS) return sample;
+  const faults = sample.faults.filter((code) => code !== 'vip-flapping');
+  return { ...sample, faults, verdict: faults.length === 0 ? 'healthy' : sample.verdict };
+}
+
 /** What is still missing for a recovery, judged by what followed `quietSince`. */
 export function unrecovered(history: History, quietSince: number): Violation[] {
   const { attempts, samples, now } = history;
@@ -252,7 +269,8 @@ export function unrecovered(history: History, quietSince: number): Violation[] {
   });
   const ofMembers = membersOf(currentState(history)).flatMap((member): Violation[] => {
     const since = Math.max(quietSince, now - RECOVERY_MS / 4);
-    const last = samples.findLast((sample) => sample.member === member && sample.at > since);
+    const newest = samples.findLast((sample) => sample.member === member && sample.at > since);
+    const last = newest && withoutTrueFlapping(newest, history);
     if (last?.verdict === 'healthy') return [];
     const reply = last && `says ${last.verdict.toUpperCase()}: ${last.warnings[0]}`;
     const message = `${member} ${reply ?? 'does not reply to status'}`;

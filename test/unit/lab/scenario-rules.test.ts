@@ -667,3 +667,17 @@ test('rule 12 excuses a filter only before the first self-test has found it', ()
   assert.deepEqual(rulesAfter(5, ['an anti-spoofing filter drops the client packets']), [12]);
   assert.deepEqual(rulesAfter(25, []), [12]);
 });
+
+test('rule 4 accepts flapping only after four faults of the holder', () => {
+  const rulesAfter = (starts: readonly number[]): number[] => {
+    const history = historyOf({
+      seconds: 70,
+      n2: () => ({ verdict: 'degraded', faults: ['vip-flapping'] }),
+      holders: () => ['n2'],
+      steps: starts.map((at) => [power, at, at + 1]),
+    });
+    return findings(history).map(({ rule }) => rule);
+  };
+  assert.deepEqual(rulesAfter([2, 4, 6]), [4]);
+  assert.deepEqual(rulesAfter([2, 4, 6, 8]), []);
+});
