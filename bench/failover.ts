@@ -33,11 +33,11 @@ if (!Number.isInteger(runs) || runs < 1) throw new Error('RUNS must be a positiv
 /** A cluster is slow to form, so each turn measures several rounds. */
 const ROUNDS_IN_TURN = 5;
 
-/** `auto` is measured once it has chosen `lan`. */
-const profiles = ['auto', 'balanced', 'wan'] as const;
+/** `auto` is measured once it has chosen `lan`, which it leaves beside a second cluster. */
+const clusters = [holdfast('auto'), released(latestRelease), holdfast('balanced'), holdfast('wan')];
 const lanes = isBrief
   ? [[holdfast('auto')], [keepalived(1)]]
-  : [profiles.map(holdfast), [keepalived(1), keepalived(0.1), released(latestRelease)]];
+  : [clusters, [keepalived(1), keepalived(0.1)]];
 const everybody = lanes.flat();
 const wanted = process.env.ONLY ?? '';
 
