@@ -171,11 +171,15 @@ export class TimingChoice {
 
   view(): TimingView {
     const name = timingName(this.#spec);
+    const delayMs = (): Millis | null => (this.#count === 0 ? null : this.#delay());
     return {
       name: this.#isAuto ? `${name} (${this.#step})` : name,
       timing: this.timing,
       reason: this.#isAuto ? this.#reason : 'set in the spec',
-      delayMs: this.#count === 0 ? null : this.#delay(),
+      // It takes a sort, and the leader reads its timing for each message.
+      get delayMs() {
+        return delayMs();
+      },
       changes: this.#changes,
     };
   }
