@@ -259,3 +259,14 @@ test('a prompt re-election after an expired lease lengthens the promises', () =>
   assert.equal(reelected(50, 550), false, 'an abandoned transfer');
   assert.equal(reelected(400, 60_000), false, 'a long loss of quorum');
 });
+
+test('reading the active timing sorts no delays', (t) => {
+  const choice = new TimingChoice('lan');
+  choice.proved(0, 1_000);
+  const { mock } = t.mock.method(Float64Array.prototype, 'sort');
+  const view = choice.view();
+  assert.equal(view.timing, choice.timing);
+  assert.equal(mock.callCount(), 0);
+  assert.notEqual(view.delayMs, null);
+  assert.equal(mock.callCount(), 1);
+});

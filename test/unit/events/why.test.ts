@@ -416,14 +416,3 @@ function claimants(row: Case, { clock, kernel, vip, onChange }: Wiring) {
   });
   return { rivals, conflicts };
 }
-
-test('reading the active timing sorts no delays', (t) => {
-  const choice = new TimingChoice('lan');
-  choice.proved(0, 1_000);
-  const { mock } = t.mock.method(Float64Array.prototype, 'sort');
-  const view = choice.view();
-  assert.equal(view.timing, choice.timing);
-  assert.equal(mock.callCount(), 0);
-  assert.notEqual(view.delayMs, null);
-  assert.equal(mock.callCount(), 1);
-});
