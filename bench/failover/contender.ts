@@ -34,6 +34,8 @@ export interface Contestants {
 
 /** `auto` begins as `balanced`, and is measured where it settles on a quiet network. */
 const autoSettlesAt: TimingProfile = 'lan';
+/** Each slowdown doubles the wait of `auto` for a faster profile, up to 640 s. */
+const SPEEDUP_MS = 900_000;
 
 export function holdfast(timing: TimingProfile): Contender {
   return {
@@ -93,7 +95,7 @@ async function hasSettledAt(cluster: Cluster, timing: TimingProfile): Promise<vo
       if (leader === null) return false;
       return (await cluster.status(leader)).cluster.timing?.profile === wanted;
     },
-    { everyMs: 250, what: `the timing to be ${wanted}` },
+    { everyMs: 250, timeoutMs: SPEEDUP_MS, what: `the timing to be ${wanted}` },
   );
 }
 

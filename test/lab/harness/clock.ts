@@ -24,6 +24,8 @@ export interface WaitOptions {
   readonly what: string;
   /** The polling interval; default 50. */
   readonly everyMs?: number;
+  /** For an event that by design can take longer than {@link patienceMs}. */
+  readonly timeoutMs?: number;
   /** Returns the last observed state, for the timeout error. */
   readonly saw?: () => unknown;
 }
@@ -34,9 +36,9 @@ export interface WaitOptions {
  */
 export async function until<T>(
   look: () => Promise<T | undefined | false> | T | undefined | false,
-  { what, everyMs = 50, saw }: WaitOptions,
+  { what, everyMs = 50, timeoutMs = patienceMs, saw }: WaitOptions,
 ): Promise<T> {
-  const deadline = monotonicMs() + patienceMs;
+  const deadline = monotonicMs() + timeoutMs;
   for (;;) {
     let cause: unknown;
     try {
@@ -47,7 +49,7 @@ export async function until<T>(
     }
     if (monotonicMs() >= deadline) {
       const last = cause === undefined ? described(saw?.()) : String(cause);
-      throw new Error(`waited ${patienceMs / 1_000} s in vain for ${what}${last && `: ${last}`}`, {
+      throw new Error(`waited ${timeoutMs / 1_000} s in vain for ${what}${last && `: ${last}`}`, {
         cause,
       });
     }
