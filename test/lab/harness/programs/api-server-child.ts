@@ -25,7 +25,7 @@ export interface ApiServerConfig {
 
 /**
  * `ok`; a number: what the HTTPS endpoints answer; `slow`: they take 5 s; `flap`: every second
- * answer to the same client is 500; `hang`: takes connections and never answers; `refuse`: does not
+ * answer to the same client is 500; `hang`: takes connections, but is silent; `refuse`: does not
  * listen; `deaf`: does not listen, but serves the connections that it has. The line protocol keeps
  * working in all numeric modes, and while the endpoints are slow or flap.
  *
@@ -55,6 +55,8 @@ const TLS_HANDSHAKE_BYTE = 0x16;
 
 const config = stationConfig<ApiServerConfig>();
 const sockets = new Set<Socket>();
+/** Accepted during a hang. A process that resumes serves them. */
+const waiting: Socket[] = [];
 let mode: ApiServerMode = 'ok';
 let accepted = 0;
 let floodedBytes = 0;
@@ -71,7 +73,11 @@ const listener = createServer({ allowHalfOpen: true, noDelay: true }, (socket) =
   sockets.add(socket);
   socket.on('close', () => sockets.delete(socket));
   socket.on('error', () => socket.destroy());
-  if (mode === 'hang') return;
+  if (mode === 'hang') waiting.push(socket);
+  else serve(socket);
+});
+
+function serve(socket: Socket): void {
   socket.once('readable', () => {
     const first = socket.read() as Buffer | null;
     if (first === null) {
@@ -86,7 +92,7 @@ const listener = createServer({ allowHalfOpen: true, noDelay: true }, (socket) =
     }
     converse(socket, first);
   });
-});
+}
 
 function converse(socket: Socket, first: Buffer): void {
   const line = first.subarray(0, first.indexOf(10)).toString('latin1');
@@ -191,6 +197,7 @@ function listen(): Promise<void> {
 
 async function setMode(wanted: ApiServerMode): Promise<null> {
   mode = wanted;
+  if (wanted !== 'hang') for (const socket of waiting.splice(0)) serve(socket);
   if (listener.listening && (wanted === 'refuse' || wanted === 'deaf')) listener.close();
   if (wanted === 'refuse') {
     for (const socket of sockets) {
