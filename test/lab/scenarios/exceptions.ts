@@ -369,17 +369,30 @@ function faultsOfAcceptor(violation: Violation, history: History): Period[] {
   );
 }
 
-/** Whether a host has held the VIP under `Cluster`, and has no pod now that it is `Local`. */
+/**
+ * Whether a host has held the VIP under `Cluster`, and has no pod now that it is `Local`. The
+ * clients never close their long connections, so it has them until they break.
+ */
 function hasHolderWithoutPod(violation: Violation, history: History): boolean {
-  const { client, since } = violation;
-  const changes = periodsDuring(history, { since: 0, at: since }).filter(
-    ({ step }) => step?.kind === 'set-policy' && step.service === client?.service,
+  const { client, since, at } = violation;
+  if (client === undefined || !isOutside(client)) return false;
+  const { from } =
+    periodsDuring(history, { since: 0, at: since }).findLast(
+      ({ step }) => step?.kind === 'set-policy' && step.service === client.service,
+    ) ?? {};
+  if (from === undefined) return false;
+  const planAt = (time: number): ServicePlan | undefined =>
+    stateAt(history, time).services.find(({ name }) => name === client.service);
+  const plan = planAt(at);
+  const holders = [...holdersDuring(history, client.vip, { since: 0, at: from })];
+  const hasLostConnections = within(history.breaks, { since: from, at: since }).some(
+    (it) => it.client === client && it.openedAt < from,
   );
-  const holders = changes.flatMap(({ from }) => [
-    ...holdersDuring(history, client?.vip ?? '', { since: 0, at: from }),
-  ]);
-  return plansOf(violation, history).some(
-    ([{ policy, pods }]) => policy === 'Local' && holders.some((it) => !pods.includes(it)),
+  return (
+    planAt(from - 1)?.policy === 'Cluster' &&
+    plan?.policy === 'Local' &&
+    holders.some((it) => !plan.pods.includes(it)) &&
+    !hasLostConnections
   );
 }
 

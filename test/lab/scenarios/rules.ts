@@ -245,10 +245,12 @@ function delaysAttempt({ step, to }: Period, at: number): boolean {
 function withoutTrueFlapping(sample: Sample, history: History): Sample {
   if (!sample.faults.includes('vip-flapping')) return sample;
   const { vip = '' } = clientsOf(currentState(history)).find((it) => it.service === null) ?? {};
-  const failovers = history.periods.filter(({ step, hosts, from }) => {
+  const failovers = history.periods.filter(({ step, hosts, from, to }) => {
     const holders = holdersDuring(history, vip, { since: from - 1_000, at: from });
     const isUnplanned = step !== null && (isFault(step) || step.kind === 'silence');
-    return isUnplanned && hosts.some((host) => holders.has(host));
+    const span = { since: from, at: (to ?? history.now) + AFTER_SILENCE_MS };
+    const hasMoved = [...holdersDuring(history, vip, span)].some((host) => !holders.has(host));
+    return isUnplanned && hosts.some((host) => holders.has(host)) && hasMoved;
   });
   if (failovers.length < FLAPPING_FAILOVERS) return sample;
   const faults = sample.faults.filter((code) => code !== 'vip-flapping');

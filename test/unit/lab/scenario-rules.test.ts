@@ -668,16 +668,41 @@ test('rule 12 excuses a filter only before the first self-test has found it', ()
   assert.deepEqual(rulesAfter(25, []), [12]);
 });
 
-test('rule 4 accepts flapping only after four faults of the holder', () => {
-  const rulesAfter = (starts: readonly number[]): number[] => {
+test('rule 12 excuses an earlier holder only without a pod, and with its connections', () => {
+  const hangs = (before: ServicePlan['policy'], pods: string[], script: Script = {}): boolean => {
+    const history = historyOf({
+      holders: (at) => at < 3 && ['n1'],
+      steps: [
+        [{ kind: 'set-policy', service: 'web', to: 'Local' }, 3, 4],
+        [{ kind: 'hung-host', host: 'n2', overlaps: false }, 8, null],
+      ],
+      states: [
+        [{ services: [{ ...web, policy: before, pods }] }, 0],
+        [{ services: [{ ...web, pods }] }, 4],
+      ],
+      ...script,
+    });
+    const times = { openedAt: 6_000, at: 15_000, answeredAt: null };
+    history.wakes.push({ client: service, server: 'n2', ...times });
+    return findings(history).some(({ rule }) => rule === 12);
+  };
+  assert.ok(!hangs('Cluster', ['n2']));
+  assert.ok(hangs('Cluster', ['n1', 'n2']));
+  assert.ok(hangs('spread', ['n2']));
+  assert.ok(hangs('Cluster', ['n2'], { breaks: [[service, 1, 5]] }));
+});
+
+test('rule 4 accepts flapping only after four faults that moved the VIP', () => {
+  const rulesAfter = (starts: readonly number[], successor = 'n1'): number[] => {
     const history = historyOf({
       seconds: 70,
       n2: () => ({ verdict: 'degraded', faults: ['vip-flapping'] }),
-      holders: () => ['n2'],
+      holders: (at) => [starts.includes(at - 0.5) ? successor : 'n2'],
       steps: starts.map((at) => [power, at, at + 1]),
     });
     return findings(history).map(({ rule }) => rule);
   };
   assert.deepEqual(rulesAfter([2, 4, 6]), [4]);
   assert.deepEqual(rulesAfter([2, 4, 6, 8]), []);
+  assert.deepEqual(rulesAfter([2, 4, 6, 8], 'n2'), [4]);
 });
