@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { fileURLToPath } from 'node:url';
 import { withAgentOf } from '../harness/agent-view.ts';
-import { until } from '../harness/clock.ts';
+import { monotonicMs, until } from '../harness/clock.ts';
 import { untilCleared, untilFinding } from '../harness/findings.ts';
 import type { Host } from '../harness/host.ts';
 import { addNode } from '../harness/kube-node.ts';
@@ -125,15 +125,24 @@ test("a deleted Service's finalizer is named as the reason for its successor's w
   await untilCleared(cluster.members, 'service-pending');
 });
 
-test('a restart causes no NoHolder Event, and a longer stop names the agent', async () => {
+test('only a stop of more than 10 s causes a NoHolder Event, which names the agent', async () => {
+  const graceMs = 10_000;
+  const count = async (pattern: RegExp): Promise<number> =>
+    (await eventsOf('web')).match(pattern)?.length ?? 0;
+  const stoppedAt = monotonicMs();
   await n2.stopAgent();
   await n2.startAgent();
   await cluster.served(['web']);
+  const restartMs = monotonicMs() - stoppedAt;
   await untilHealthy(cluster.members);
-  assert.doesNotMatch(await eventsOf('web'), /NoHolder/);
+  if (restartMs < graceMs) assert.doesNotMatch(await eventsOf('web'), /NoHolder/);
 
+  const namesAgent = /^NoHolder .*Holdfast is not running on n2/gm;
+  const earlier = await count(namesAgent);
+  const killedAt = monotonicMs();
   await n2.killAgent();
-  await untilText(() => eventsOf('web'), /^NoHolder .*Holdfast is not running on n2/m);
+  await until(async () => (await count(namesAgent)) > earlier, { what: 'a NoHolder Event' });
+  assert.ok(monotonicMs() - killedAt >= graceMs, 'the Event came before the grace had ended');
   await n2.startAgent();
   await cluster.served(['web']);
   assert.doesNotMatch(await eventsOf('web'), /subnets/);
