@@ -45,11 +45,14 @@ export class Neighbor {
     /** The addresses of both ends. */
     readonly ends: string;
   } | null = null;
+  /** Decided at once, because the restart can end before the first connection starts BFD. */
+  readonly #mayResumeBfd: boolean;
   #bfdError: { readonly message: string; readonly retryTimer: Timer } | null = null;
 
   constructor(peer: BgpPeer, deps: NeighborDeps) {
     this.#peer = peer;
     this.#deps = deps;
+    this.#mayResumeBfd = peer.restartMs !== undefined && deps.isRestarting();
     this.#delays = new Backoff(retry, deps.random);
     this.#retryTimer = deps.clock.after(0, () => this.#connect());
   }
@@ -128,7 +131,6 @@ export class Neighbor {
     const { clock, random, network } = this.#deps;
     if (this.#peer.bfd === undefined || this.#bfd?.ends === ends) return;
     this.#stopBfd('admin-down');
-    const mayResume = this.#peer.restartMs !== undefined && this.#deps.isRestarting();
     try {
       const socket = network.openBfd({ ...this.#peer, address }, source, (packet) =>
         session.receive(packet),
@@ -141,7 +143,7 @@ export class Neighbor {
           send: (packet) => socket.send(packet),
           onChange: (hasFailed) => this.#bfdChanged(hasFailed),
         },
-        mayResume,
+        this.#mayResumeBfd,
       );
       this.#bfd = { session, socket, ends };
     } catch (error) {

@@ -295,3 +295,19 @@ test('BFD stays up through a restart, and is as fast as before afterwards', asyn
   await clock.advance(302);
   assert.equal(failures, 1);
 });
+
+test('a process that starts only after End-of-RIB is due still resumes BFD', async () => {
+  const fixture = new Fixture();
+  const previous = await Fixture.start({ ...graceful, bfd });
+  await previous.startRouterBfd();
+  const fromRouter: Buffer[] = [];
+  previous.toHostBfd = (packet) => fromRouter.push(packet);
+  await previous.runAgent(100);
+
+  fixture.daemon.handle({ kind: 'peers', peers: [{ ...graceful, bfd }] });
+  fixture.daemon.handle({ kind: 'end-restart' });
+  await fixture.runAgent(100);
+  assert.equal(fixture.bfdState, undefined, 'a packet with Down would drop the routes');
+  fixture.toHostBfd(defined(fromRouter.at(-1), "the router's packet"));
+  assert.equal(fixture.bfdState, 'up');
+});
