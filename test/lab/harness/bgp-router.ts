@@ -183,7 +183,9 @@ export class BgpRouter {
   }
 
   #spawn(argv: readonly string[]): void {
-    const daemon = new Child(inNamespace(this.namespace, argv), { logFile: this.#path('log') });
+    // A real router has its own CPU. Behind the clients' priority, it would miss BFD deadlines.
+    const command = inNamespace(this.namespace, ['nice', '-n', '-20', ...argv]);
+    const daemon = new Child(command, { logFile: this.#path('log') });
     this.#daemons.push(daemon);
     this.#lab.client.adopt(daemon);
   }
