@@ -3,6 +3,7 @@ import assert from 'node:assert/strict';
 import { defined } from '../../../src/base/assert.ts';
 import { monotonicMs, until } from '../../lab/harness/clock.ts';
 import { assertNeverTwo } from '../../lab/harness/observer.ts';
+import { isReturnTo } from '../../lab/harness/tenures.ts';
 import { describeLoss, type LostRequest } from './evidence.ts';
 import { HTTP_PORT, workers } from './manifests.ts';
 import { AgentPod, localPorts } from './node-view.ts';
@@ -113,6 +114,17 @@ function withoutThoseOn(
   }, lost);
 }
 
+/** Only the loss of the sole voter ends the grants, so only its VIPs are adopted. */
+async function assertOneHolder({ application, victim }: Outage, vip: string): Promise<void> {
+  const wire = await application.balancer.observer.report(vip);
+  const announcements = wire.records.filter(({ kind }) => kind === 'announce');
+  const wasVoter = victim === application.cluster.controlPlane[0];
+  const overlaps = wasVoter
+    ? wire.overlaps.filter((it) => !isReturnTo(victim.name, it, announcements))
+    : wire.overlaps;
+  assertNeverTwo({ ...wire, overlaps });
+}
+
 /**
  * Ends the outage's record, checks it, and returns its figures.
  *
@@ -152,8 +164,7 @@ export async function assertSurvived(
     unexcused.filter(({ startedAt }) => isHealthyAt(startedAt)),
     'while `status` was HEALTHY',
   );
-  for (const vip of application.balancer.vips)
-    assertNeverTwo(await application.balancer.observer.report(vip));
+  for (const vip of application.balancer.vips) await assertOneHolder(outage, vip);
 
   const seconds = ((avoidedAt - faultAt) / 1_000).toFixed(1);
   const excused = `${lost.length - unexcused.length} of them on established connections`;

@@ -69,6 +69,25 @@ export function overlapsOf(tenures: readonly Tenure[]): readonly Overlap[] {
   return overlaps;
 }
 
+/** One round of announcements, as docs/design/grants.md guarantees for a `keep` pool. */
+const ANNOUNCED_WITHIN_MS = 1_500;
+/** A reply can be on its way when the announcement arrives. */
+const IN_FLIGHT_MS = 1;
+
+/**
+ * Whether `owner` took its VIP back from a host that had adopted it in a `keep` pool. The owner
+ * answers just before its first announcement, and the other host until it receives that.
+ */
+export function isReturnTo(
+  owner: string,
+  { hosts: [, newcomer], from, to }: Overlap,
+  announcements: readonly Seen[],
+): boolean {
+  const first = announcements.find(({ host, at }) => host === owner && at >= from);
+  if (newcomer !== owner || first === undefined) return false;
+  return first.at <= from + ANNOUNCED_WITHIN_MS && to <= first.at + IN_FLIGHT_MS;
+}
+
 /** The first claim by a host other than `former` after `since`, or null. */
 export function firstClaimAfter(seen: readonly Seen[], since: number, former: string): Seen | null {
   const later = seen.filter(({ at, host }) => at > since && host !== former);

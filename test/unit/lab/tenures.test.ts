@@ -1,7 +1,13 @@
 /** Tenures and overlaps of hand-written claims. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { firstClaimAfter, overlapsOf, type Seen, tenuresOf } from '../../lab/harness/tenures.ts';
+import {
+  firstClaimAfter,
+  isReturnTo,
+  overlapsOf,
+  type Seen,
+  tenuresOf,
+} from '../../lab/harness/tenures.ts';
 
 /** `'A0 A5 B200'`: host A claimed at 0 and at 5 ms, B at 200. */
 function claims(text: string): readonly Seen[] {
@@ -59,4 +65,14 @@ test('firstClaimAfter() is the first claim of another host after the instant', (
 
   assert.deepEqual(firstClaimAfter(seen, 4, 'A'), { host: 'B', at: 8 });
   assert.equal(firstClaimAfter(seen, 9, 'A'), null);
+});
+
+test("isReturnTo() allows an overlap only until the owner's first announcement", () => {
+  const verdicts = (seen: string, announced: string): readonly boolean[] =>
+    overlapsOf(tenuresOf(claims(seen))).map((it) => isReturnTo('A', it, claims(announced)));
+  assert.deepEqual(verdicts('A0 B300 B380 A400 B400.006 A420', 'A0 B300 A402'), [true]);
+  assert.deepEqual(verdicts('B380 A400 B400 B420 A440', 'A402 A430'), [false], 'B goes on');
+  assert.deepEqual(verdicts('B380 A400 B401 A420', 'B402'), [false], 'A never announces');
+  assert.deepEqual(verdicts('B380 A400 B401 A420', 'A2000'), [false], 'A announces late');
+  assert.deepEqual(verdicts('A380 B400 A401 B420', 'A402'), [false], 'B adopts too early');
 });
