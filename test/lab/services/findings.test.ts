@@ -125,7 +125,7 @@ test("a deleted Service's finalizer is named as the reason for its successor's w
   await untilCleared(cluster.members, 'service-pending');
 });
 
-test('only a stop of more than 10 s causes a NoHolder Event, which names the agent', async () => {
+test('only a stop of more than 10 s causes a NoHolder Event, which names the agent', async (t) => {
   const graceMs = 10_000;
   const count = async (pattern: RegExp): Promise<number> =>
     (await eventsOf('web')).match(pattern)?.length ?? 0;
@@ -136,6 +136,7 @@ test('only a stop of more than 10 s causes a NoHolder Event, which names the age
   const restartMs = monotonicMs() - stoppedAt;
   await untilHealthy(cluster.members);
   if (restartMs < graceMs) assert.doesNotMatch(await eventsOf('web'), /NoHolder/);
+  else t.diagnostic(`the restart took ${Math.round(restartMs)} ms, so an Event was allowed`);
 
   const namesAgent = /^NoHolder .*Holdfast is not running on n2/gm;
   const earlier = await count(namesAgent);
