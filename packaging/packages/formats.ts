@@ -109,7 +109,8 @@ export const rpm: Format = async (source, target) => {
   );
   const built = join(top, 'RPMS', rpmNames[architecture]);
   const [name = ''] = await readdir(built);
-  await rename(join(built, name), join(target, name));
+  // The target can be on another file system.
+  await cp(join(built, name), join(target, name));
   await rm(top, { recursive: true });
   await rm(staged, { recursive: true });
   return join(target, name);
