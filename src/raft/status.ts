@@ -15,6 +15,8 @@ export interface PeerStatus {
   readonly recentlyActive: boolean;
   /** Time since its last heartbeat ack; null for none in this term. */
   readonly lastAckMs: Millis | null;
+  /** The same, but without an ack it counts from the election, or from a later join. */
+  readonly silentMs: Millis;
   /** How long its acks have been regular enough to sustain a lease. */
   readonly steadyMs: Millis;
   readonly eligibility: Eligibility | null;
@@ -76,6 +78,7 @@ function peerStatuses(core: Core): PeerStatus[] {
       isLearner: peer.isLearner,
       recentlyActive: peer.lastHeardAt !== null && now - peer.lastHeardAt <= timing.promiseMs,
       lastAckMs: peer.lastAckAt === null ? null : now - peer.lastAckAt,
+      silentMs: now - (peer.lastAckAt ?? peer.firstHeartbeatAt ?? now),
       steadyMs: steadyMs(core, peer),
       eligibility: peer.eligibility,
     }));

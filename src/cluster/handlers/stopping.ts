@@ -115,15 +115,12 @@ async function ask(ports: ControlPorts, id: NodeId, hasTurn: boolean): Promise<V
 function turnFacts({ node, clock, grantor }: ControlPorts, voters: readonly Voter[]): TurnFacts {
   const view = node.view();
   const { peers } = node.raftStatus();
-  // A member that this leader has never heard may be the former leader, which is restarting.
-  const termMs = view.atMs - view.lease.leaderlessSince;
   return {
     state: view.state,
     voters,
     hosts: grantor?.hosts(view) ?? null,
     unreachableIds: unreachableIdsOf(peers),
-    isLost: (id) =>
-      peers.some((it) => it.id === id && (it.lastAckMs ?? termMs) >= RESTARTS_WITHIN_MS),
+    isLost: (id) => peers.some((it) => it.id === id && it.silentMs >= RESTARTS_WITHIN_MS),
     isStopping: (id) => grantor?.isStopping(id) === true,
     nowMs: view.atMs,
     nowWallMs: clock.wallNow(),

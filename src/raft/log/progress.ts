@@ -41,6 +41,8 @@ export class Progress {
 
   /** The newest heartbeat round of this leadership that the member acknowledged; 0 for none. */
   ackedRound = 0;
+  /** When this leadership sent it the first heartbeat. */
+  firstHeartbeatAt: Millis | null = null;
   /** When its last heartbeat ack arrived, on the leader's clock. */
   lastAckAt: Millis | null = null;
   /** Since when its acks have been regular enough to sustain a lease. */

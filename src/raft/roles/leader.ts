@@ -88,6 +88,7 @@ export function startRound(core: Core, leadership: Leadership): void {
       peer.ackedRound = round;
       continue;
     }
+    peer.firstHeartbeatAt ??= core.now;
     // Beyond `match`, the member's entries may be missing or in conflict.
     const commit = Math.min(peer.match, core.log.committed);
     core.messages.push({

@@ -228,6 +228,7 @@ function peer(id: string, fields: Partial<PeerStatus> = {}): PeerStatus {
     isLearner: false,
     recentlyActive: true,
     lastAckMs: 5,
+    silentMs: 0,
     steadyMs: 60_000,
     eligibility: { eligible: true, reason: '' },
     ...fields,

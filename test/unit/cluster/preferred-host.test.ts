@@ -17,6 +17,7 @@ const peer: PeerStatus = {
   isLearner: false,
   recentlyActive: true,
   lastAckMs: 5,
+  silentMs: 0,
   steadyMs: 60_000,
   eligibility: { eligible: true, reason: '' },
 };

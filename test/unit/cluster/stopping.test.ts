@@ -62,6 +62,24 @@ test('a new leader waits for a member that it has never heard, but only for a re
   assert.equal((await request(cluster, 'n2')).ok, true);
 });
 
+test('the silence of a new member counts from its join, however old the leader is', async (t) => {
+  const cluster = await clusterWith();
+  await cluster.join('holder', 'speaker');
+  await cluster.clock.advance(RESTARTS_WITHIN_MS);
+  await cluster.join('new', 'voter');
+  cluster.kill('new');
+  const refusal = t.mock.method(StopTurns.prototype, 'refusal');
+  const isLost = async (): Promise<boolean | undefined> => {
+    await request(cluster, 'holder');
+    return refusal.mock.calls.at(-1)?.arguments[1].isLost('new');
+  };
+  assert.equal(await isLost(), false);
+  await cluster.clock.advance(RESTARTS_WITHIN_MS - 5_000);
+  assert.equal(await isLost(), false);
+  await cluster.clock.advance(6_000);
+  assert.equal(await isLost(), true);
+});
+
 test('a voter with the turn takes over as a last resort, and keeps its turn', async () => {
   const cluster = await clusterWith('voter', 'witness');
   assert.equal((await request(cluster, 'n2')).ok, true);
