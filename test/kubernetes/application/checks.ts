@@ -118,7 +118,7 @@ function withoutThoseOn(
 async function assertOneHolder({ application, victim }: Outage, vip: string): Promise<void> {
   const wire = await application.balancer.observer.report(vip);
   const announcements = wire.records.filter(({ kind }) => kind === 'announce');
-  const wasVoter = victim === application.cluster.controlPlane[0];
+  const wasVoter = victim.name === 'n1';
   const overlaps = wasVoter
     ? wire.overlaps.filter((it) => !isReturnTo(victim.name, it, announcements))
     : wire.overlaps;
