@@ -203,7 +203,7 @@ const silent = {
   isLearner: false,
   recentlyActive: false,
   lastAckMs: 5000.4,
-  silentMs: 0,
+  silentMs: 5000.4,
   steadyMs: 0,
   eligibility: null,
 } as const;
