@@ -6,7 +6,7 @@
 import type { Millis } from './clock.ts';
 
 /** The longest silence that resets nothing. It ends before TCP's retransmission at about 3 s. */
-export const GRACE_MS: Millis = 2_500;
+export const SILENCE_GRACE_MS: Millis = 2_500;
 /** The longest stall of the whole network in which no host is gone. */
 export const STALL_MS: Millis = 10_000;
 /** Outlasts an agent's restart. After that, its host is gone if its Node is not ready either. */
@@ -35,7 +35,7 @@ export class Silence {
 
   /** Counts unanswered heartbeats, but leaves the host's kernel time to answer a probe. */
   presume(now: Millis, forMs: Millis): void {
-    this.miss(now - Math.min(forMs, GRACE_MS - LATE_REPLY_MS), false);
+    this.miss(now - Math.min(forMs, SILENCE_GRACE_MS - LATE_REPLY_MS), false);
   }
 
   hear(): void {
@@ -54,6 +54,8 @@ export class Silence {
   }
 
   isGone(): boolean {
-    return this.#wasCutOff ? this.hasLasted(STALL_MS + GRACE_MS) : this.hasLastedAlone(GRACE_MS);
+    return this.#wasCutOff
+      ? this.hasLasted(STALL_MS + SILENCE_GRACE_MS)
+      : this.hasLastedAlone(SILENCE_GRACE_MS);
   }
 }

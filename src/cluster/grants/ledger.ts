@@ -2,7 +2,7 @@
  * The grants that one leader has issued in its term, and what each member last reported. Pure:
  * times are arguments, on the leader's clock.
  */
-import { AGENT_ABSENCE_MS, GRACE_MS } from '../../base/silence.ts';
+import { AGENT_ABSENCE_MS, SILENCE_GRACE_MS } from '../../base/silence.ts';
 import type { Grant, GrantRequest, PoolRank, ProxyReport, VipReport } from '../../raft/message.ts';
 import type { Index, Millis, NodeId } from '../../raft/types.ts';
 import type { Assignment, ForwardingFault } from '../state/services.ts';
@@ -66,7 +66,8 @@ export class GrantLedger {
   /** The member's agent runs, but has yet to connect, so its first report may take longer. */
   awaitReport(id: NodeId, now: Millis): void {
     const account = this.#account(id);
-    if (account.liveSince === null) account.liveUntil = Math.max(account.liveUntil, now + GRACE_MS);
+    if (account.liveSince === null)
+      account.liveUntil = Math.max(account.liveUntil, now + SILENCE_GRACE_MS);
   }
 
   /** Records a report; returns whether placement may have something new to do. */

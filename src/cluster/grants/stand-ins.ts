@@ -3,7 +3,7 @@
  * next hop otherwise. Each change of routes resets connections, so this *stand-in* gets a VIP only
  * as a last resort, and only until a regular member is back. For one term. Pure.
  */
-import { GRACE_MS } from '../../base/silence.ts';
+import { SILENCE_GRACE_MS } from '../../base/silence.ts';
 import type { Millis, NodeId, RouteRank } from '../../raft/types.ts';
 import { bestRank, isNoWorse, rankSubject, UNROUTED } from '../route-rank.ts';
 import { isSentTo, RESTART_MS } from '../spec/graceful-restart.ts';
@@ -17,7 +17,7 @@ import { isRankedPool, nextHopRule, poolsKeptInRestart } from './ecmp.ts';
 import { allVips, type Host, responderFailed } from './placement.ts';
 
 /** After a silence, TCP's backoff delays the member's next report by up to as long again. */
-export const RETURN_MS: Millis = 2 * GRACE_MS;
+export const RETURN_MS: Millis = 2 * SILENCE_GRACE_MS;
 /** A detection time up to this has passed before the leader's probes find a node dead. */
 const FAST_BFD_MS: Millis = 1_000;
 

@@ -8,7 +8,7 @@ import { defined } from '../../base/assert.ts';
 import type { Millis } from '../../base/clock.ts';
 import { OperatingError } from '../../base/errors.ts';
 import { sameData } from '../../base/same-data.ts';
-import { GRACE_MS } from '../../base/silence.ts';
+import { SILENCE_GRACE_MS } from '../../base/silence.ts';
 import { atOnce, mapping, type Work } from '../../base/slices.ts';
 import type { Fd } from '../../lb/tcp/sockets.ts';
 import { Attachment, linksWithProgram, removeProgram } from '../bpf/attachment.ts';
@@ -83,7 +83,7 @@ export interface RelayEnd extends Endpoint {
 }
 
 /** A paused virtual machine returns the packets in its queue when it resumes. */
-const REORDER_MS: Millis = GRACE_MS;
+const REORDER_MS: Millis = SILENCE_GRACE_MS;
 
 export class Relay {
   readonly #socket = new NetlinkSocket(NETLINK_ROUTE);

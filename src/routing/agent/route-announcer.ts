@@ -5,7 +5,7 @@
  * forwards their traffic after the deadline, so they outlast a short stall of the agent.
  */
 import type { Clock, Millis, Timer } from '../../base/clock.ts';
-import { GRACE_MS } from '../../base/silence.ts';
+import { SILENCE_GRACE_MS } from '../../base/silence.ts';
 import { aggregateOf } from '../../cluster/spec/aggregation.ts';
 import { type Announcement, announcementOf } from '../../cluster/spec/routing.ts';
 import type { PoolSpec } from '../../cluster/spec/spec.ts';
@@ -94,9 +94,9 @@ export class RouteAnnouncer implements VipAnnouncer {
   end(address: string): void {
     const { clock, isNextHop } = this.#deps;
     const held = this.#held.get(address);
-    const isRouted = clock.now() < this.#deadline + GRACE_MS;
+    const isRouted = clock.now() < this.#deadline + SILENCE_GRACE_MS;
     if (held && lasts(held.announcement) && isRouted && isNextHop(address)) {
-      const timer = clock.after(GRACE_MS, () => this.#dropLapsed(address));
+      const timer = clock.after(SILENCE_GRACE_MS, () => this.#dropLapsed(address));
       this.#lapsed.set(address, { ...held, timer });
       this.#lapsedAt = clock.now();
     }
@@ -111,7 +111,7 @@ export class RouteAnnouncer implements VipAnnouncer {
     if (this.#isDirty) return;
     for (const channel of this.#active) {
       const { method, isLasting } = channel;
-      const until = isLasting ? Math.max(deadline, this.#lapsedAt) + GRACE_MS : deadline;
+      const until = isLasting ? Math.max(deadline, this.#lapsedAt) + SILENCE_GRACE_MS : deadline;
       this.#deps.sinks[method].renew(this.#groupOf(channel), until, isLasting);
     }
   }

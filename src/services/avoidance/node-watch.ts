@@ -14,7 +14,7 @@ export const RETURN_TIMEOUT_MS: Millis = 60_000;
 /** Afterward: a live kubelet logs each probe, and its agent may stay stopped for long. */
 const SLOW_PAUSE_MS: Millis = 3_000;
 /** A verdict outlasts the time that a new leader needs to reach its own. */
-const GRACE_MS: Millis = 4_000;
+const KEEP_VERDICT_MS: Millis = 4_000;
 
 /** `returning`: the node answers again, but it may have rebooted, and lost its pods. */
 export type NodeState = 'alive' | 'unreachable' | 'refusing' | 'returning';
@@ -127,7 +127,7 @@ export class NodeWatch {
     entry.misses = condition === 'unreachable' ? entry.misses + 1 : 0;
     if (condition === 'refusing' || condition === 'unreachable') {
       const isProven = condition === 'refusing' || entry.misses >= this.#missesNeeded;
-      const staysDown = isDown(entry) && now - entry.silentAt < GRACE_MS;
+      const staysDown = isDown(entry) && now - entry.silentAt < KEEP_VERDICT_MS;
       const goesDown = !isDown(entry) && isSilent && isProven;
       // An earlier reboot no longer matters once the node's endpoints are current.
       const wasCurrent = entry.state === 'alive' || this.#deps.hasReported(entry.kubelet.node);

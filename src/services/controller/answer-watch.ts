@@ -4,7 +4,7 @@
  */
 import { type Millis, sleep } from '../../base/clock.ts';
 import { sameData } from '../../base/same-data.ts';
-import { GRACE_MS } from '../../base/silence.ts';
+import { SILENCE_GRACE_MS } from '../../base/silence.ts';
 import {
   type Answer,
   type Answered,
@@ -128,7 +128,7 @@ export class AnswerWatch {
       if (replies[at] === 'silent') {
         const { count = 0, from = startedAt } = watched.missed ?? {};
         watched.missed = { count: count + 1, from, to: endedAt };
-        if (startedAt - from >= GRACE_MS) watched.answer = 'silent';
+        if (startedAt - from >= SILENCE_GRACE_MS) watched.answer = 'silent';
       } else {
         watched.missed = null;
         watched.answer = replies[at] ?? 'unknown';

@@ -13,7 +13,7 @@ const PAUSE_MS: Millis = 500;
 const REPEAT_MS: Millis = 45 * 60_000;
 const CHECK_MS: Millis = 60_000;
 /** Covers an agent's restart, whose stop alone can take 3 s. A new VIP has a holder much sooner. */
-const GRACE_MS: Millis = 10_000;
+const UNHELD_EVENT_DELAY_MS: Millis = 10_000;
 /** The longest wait for members that are starting, which includes the pull of their image. */
 const STARTUP_MS: Millis = 120_000;
 /** Covers the time between two checks, and a new member's first probe of its service proxy. */
@@ -76,7 +76,7 @@ export class HolderEvents {
           unheldSince.set(service.uid, since);
           const settledAt = last === undefined ? this.#settledAt : since;
           const from = Math.min(Math.max(since, settledAt), since + STARTUP_MS);
-          if (clock.now() < from + GRACE_MS) continue;
+          if (clock.now() < from + UNHELD_EVENT_DELAY_MS) continue;
         }
         const reason = isServed ? 'Holder' : isHeld ? 'NotForwarded' : 'NoHolder';
         const message = addresses.map((address) => this.#describe(address)).join('; ');
@@ -87,7 +87,10 @@ export class HolderEvents {
         );
       }
       this.#unheldSince = unheldSince;
-      const timer = clock.after(unheldSince.size > 0 ? GRACE_MS : CHECK_MS, this.#changed.resolve);
+      const timer = clock.after(
+        unheldSince.size > 0 ? UNHELD_EVENT_DELAY_MS : CHECK_MS,
+        this.#changed.resolve,
+      );
       await this.#changed.promise;
       timer.cancel();
       await sleep(clock, PAUSE_MS);

@@ -20,7 +20,7 @@ const MAX_BACKOFF_MS: Millis = 60_000;
 /** A status that stays correct for this long ends a conflict. */
 const SETTLED_MS: Millis = 30_000;
 /** A new Service has its address and a holder long before this. */
-const GRACE_MS: Millis = 5_000;
+const NEW_SERVICE_MS: Millis = 5_000;
 
 /** A merge patch gets its field manager from the user agent. */
 const managerQueries = {
@@ -175,7 +175,7 @@ export class Publisher {
     if (service.isOtherClass && progress.isDisowned) return null;
     if (service.isManaged && wanted.length > 0 && addresses.join() !== service.ingress.join())
       return null;
-    const isNew = actual.length === 0 && now < progress.firstSeenAt + GRACE_MS;
+    const isNew = actual.length === 0 && now < progress.firstSeenAt + NEW_SERVICE_MS;
     const conditions = conditionChanges(actual, wanted, this.#clock.wallNow());
     if (conditions.length === 0 || (isNew && wanted.some(isTransient))) return null;
     const patch = { metadata: { resourceVersion }, status: { conditions } };

@@ -6,7 +6,7 @@
 import { type Clock, type Millis, sleep, type Timer } from '../../base/clock.ts';
 import { describeError } from '../../base/errors.ts';
 import type { Logger } from '../../base/log.ts';
-import { GRACE_MS } from '../../base/silence.ts';
+import { SILENCE_GRACE_MS } from '../../base/silence.ts';
 import { startSlices } from '../../base/slices.ts';
 import {
   type FormerOwner,
@@ -89,7 +89,7 @@ export async function untilAnsweredElsewhere(
   }
   // A router can miss the first announcements, or apply them late.
   // If no host seems to answer, the rounds have taken as long.
-  if (waiting.length < vips.length) await sleep(clock, GRACE_MS);
+  if (waiting.length < vips.length) await sleep(clock, SILENCE_GRACE_MS);
 }
 
 export class Handover {

@@ -5,7 +5,7 @@
  */
 import type { Clock, Millis, Timer } from '../../base/clock.ts';
 import type { Logger } from '../../base/log.ts';
-import { GRACE_MS } from '../../base/silence.ts';
+import { SILENCE_GRACE_MS } from '../../base/silence.ts';
 import { type Allocation, DEFAULT_GRANT_MS } from '../../cluster/state/services.ts';
 import { type ClusterState, emptyState } from '../../cluster/state/state.ts';
 import { AGENT_MARGIN_MS } from '../../cluster/timing/timing.ts';
@@ -254,7 +254,7 @@ export class Keeper {
     }
     // After a short silence, an announcement would draw the new holder's clients here, to be reset.
     const { grantDeadline } = this.#grant;
-    const mayHaveMoved = now >= grantDeadline && now < grantDeadline + GRACE_MS;
+    const mayHaveMoved = now >= grantDeadline && now < grantDeadline + SILENCE_GRACE_MS;
     for (const address of this.#unannounced.splice(0, BATCH_SIZE)) {
       this.#deps.target.withVips((vips) => {
         if (mayHaveMoved && vips.stateOf(address)?.basis === 'kept') this.#probe(address);

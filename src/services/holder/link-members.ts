@@ -6,7 +6,7 @@
 import type { Clock, Millis } from '../../base/clock.ts';
 import { hostOf, ipFamily } from '../../base/ip.ts';
 import type { Logger } from '../../base/log.ts';
-import { AGENT_ABSENCE_MS, GRACE_MS, LATE_REPLY_MS, Silence } from '../../base/silence.ts';
+import { AGENT_ABSENCE_MS, LATE_REPLY_MS, SILENCE_GRACE_MS, Silence } from '../../base/silence.ts';
 import type { Member } from '../../cluster/state/state.ts';
 import { hostIdOf } from '../../cluster/state/succession.ts';
 import type { NodeId } from '../../raft/types.ts';
@@ -88,7 +88,7 @@ class Peer {
 
   /** Gone while the network works, and for so long that no reply was merely late. */
   isLost(): boolean {
-    return this.silence.hasLastedAlone(GRACE_MS + LATE_REPLY_MS);
+    return this.silence.hasLastedAlone(SILENCE_GRACE_MS + LATE_REPLY_MS);
   }
 
   isForgotten(now: Millis): boolean {
@@ -400,7 +400,8 @@ export class LinkMembers {
       for (const other of this.#peers.values()) if (other.isSilent(0)) other.nextRequestAt = NEVER;
     }
     // With two NICs on the link, the other one may answer first.
-    if (!peer.member.macs.includes(peer.mac ?? '') || peer.isSilent(GRACE_MS)) peer.mac = mac;
+    if (!peer.member.macs.includes(peer.mac ?? '') || peer.isSilent(SILENCE_GRACE_MS))
+      peer.mac = mac;
     peer.silence.hear();
     peer.isReported = false;
     peer.heardAt = this.#deps.clock.now();

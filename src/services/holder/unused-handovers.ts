@@ -4,7 +4,7 @@
  * instead of being reset. The leader ends these handovers.
  */
 import type { Clock, Millis } from '../../base/clock.ts';
-import { GRACE_MS } from '../../base/silence.ts';
+import { SILENCE_GRACE_MS } from '../../base/silence.ts';
 import { type FormerOwner, isRecent } from '../../cluster/state/former-owners.ts';
 import { noServices, type ServiceState } from '../../cluster/state/services.ts';
 import type { ClusterState } from '../../cluster/state/state.ts';
@@ -67,7 +67,7 @@ export class UnusedHandovers {
       const known = before.get(address);
       const isKnown = known?.record === record;
       this.#candidates.set(address, isKnown ? known : { record, since, isUnused: false });
-      if (!isKnown) this.#checkAt = Math.min(this.#checkAt, since + GRACE_MS);
+      if (!isKnown) this.#checkAt = Math.min(this.#checkAt, since + SILENCE_GRACE_MS);
     }
   }
 
@@ -87,9 +87,9 @@ export class UnusedHandovers {
     for (const [address, candidate] of this.#candidates) {
       const ageMs = now - candidate.since;
       if (!isRecent(candidate.record, this.#clock.wallNow())) this.#candidates.delete(address);
-      pauseMs = Math.min(pauseMs, ageMs < GRACE_MS ? GRACE_MS - ageMs : ageMs);
+      pauseMs = Math.min(pauseMs, ageMs < SILENCE_GRACE_MS ? SILENCE_GRACE_MS - ageMs : ageMs);
       // A router that learns of the move late still sends new connections here.
-      if (ageMs < GRACE_MS) continue;
+      if (ageMs < SILENCE_GRACE_MS) continue;
       void table.hasConnections(address).then(
         (isOpen) => {
           candidate.isUnused = !isOpen;

@@ -4,7 +4,7 @@
  */
 import assert from 'node:assert/strict';
 import { type TestContext, test } from 'node:test';
-import { GRACE_MS } from '../../../src/base/silence.ts';
+import { SILENCE_GRACE_MS } from '../../../src/base/silence.ts';
 import { relaying } from '../harness/agent-view.ts';
 import { apiServerPort } from '../harness/api-server.ts';
 import { lasting, until } from '../harness/clock.ts';
@@ -37,7 +37,7 @@ async function assertResets(held: Held, ...lost: readonly Host[]): Promise<void>
 
 async function leave(host: Host, held: Held): Promise<void> {
   await host.must(['leave']);
-  await lasting(2 * GRACE_MS);
+  await lasting(2 * SILENCE_GRACE_MS);
   await assertResets(held);
 }
 

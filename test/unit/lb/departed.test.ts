@@ -1,7 +1,7 @@
 /** Departed members are still tried for their established connections, for a while. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { GRACE_MS, STALL_MS } from '../../../src/base/silence.ts';
+import { SILENCE_GRACE_MS, STALL_MS } from '../../../src/base/silence.ts';
 import { Departed } from '../../../src/lb/kernel/departed.ts';
 import type { ForwardPlan, RelayMember } from '../../../src/lb/ports.ts';
 import { ManualClock } from './manual-clock.ts';
@@ -61,7 +61,7 @@ test('a member that was dead when it left is never tried or probed', async () =>
   const world = new World();
   world.tried([one, member(2, false)]);
   assert.deepEqual(world.tried([one]), ['n1']);
-  await world.clock.advance(GRACE_MS);
+  await world.clock.advance(SILENCE_GRACE_MS);
   assert.equal(world.probes, 0);
 });
 
@@ -70,12 +70,12 @@ test('a departed member outlasts a short silence, and is skipped after a long on
   world.tried([one, two, three]);
   world.tried([one]);
   world.silent.add(two.address).add(three.address);
-  await world.clock.advance(GRACE_MS - 1);
+  await world.clock.advance(SILENCE_GRACE_MS - 1);
   assert.equal(world.ends, 0);
   world.silent.delete(two.address);
-  await world.clock.advance(GRACE_MS);
+  await world.clock.advance(SILENCE_GRACE_MS);
   world.silent.add(two.address);
-  await world.clock.advance(GRACE_MS - 1);
+  await world.clock.advance(SILENCE_GRACE_MS - 1);
   assert.equal(world.ends, 1);
   assert.deepEqual(world.tried([one]), ['n1', 'n2, established only']);
 });
@@ -88,7 +88,7 @@ test('frontends share the probes of a host, which end when the agent stops', asy
   }
   await world.clock.advance(0);
   world.departed.stop();
-  await world.clock.advance(GRACE_MS);
+  await world.clock.advance(SILENCE_GRACE_MS);
   assert.equal(world.probes, 1);
 });
 
@@ -100,8 +100,8 @@ test('a departed member outlasts a stall of the network, and then gets its grace
   world.isCutOff = true;
   await world.clock.advance(STALL_MS);
   world.isCutOff = false;
-  await world.clock.advance(GRACE_MS);
+  await world.clock.advance(SILENCE_GRACE_MS);
   assert.deepEqual(world.tried([one]), ['n1', 'n2, established only']);
-  await world.clock.advance(GRACE_MS);
+  await world.clock.advance(SILENCE_GRACE_MS);
   assert.deepEqual(world.tried([one]), ['n1']);
 });
