@@ -9,7 +9,7 @@ import type { Grant, GrantNotice, GrantRequest } from '../../raft/message.ts';
 import type { Millis, NodeId, Term } from '../../raft/types.ts';
 import type { ClusterNode } from '../node/node.ts';
 import { usesEcmp } from '../spec/routing.ts';
-import { FRESH_MOVE_MS } from '../state/former-owners.ts';
+import { revocationTime } from '../state/former-owners.ts';
 import { pathBetween } from '../state/link-test.ts';
 import { votes } from '../state/roles.ts';
 import { noServices, type PlaceVips } from '../state/services.ts';
@@ -181,8 +181,8 @@ export class Grantor {
     const ownerOf = (address: string): NodeId => assignments.get(address)?.owner ?? '';
     const addresses = revoke.filter((address) => memberById(state, ownerOf(address)) !== undefined);
     if (addresses.length === 0 || !clusterSupports(state, 'planned-moves')) return {};
-    const isFailover = addresses.some((address) => !hosts.has(ownerOf(address)));
-    const nowWallMs = this.#deps.clock.wallNow() - (isFailover ? FRESH_MOVE_MS : 0);
+    const haveFailed = addresses.map((address) => !hosts.has(ownerOf(address)));
+    const nowWallMs = revocationTime(this.#deps.clock.wallNow(), haveFailed);
     return { planned: { addresses, nowWallMs } };
   }
 

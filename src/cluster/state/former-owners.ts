@@ -16,6 +16,12 @@ export const HANDOVER_MS: Millis = 3_600_000;
 export const FRESH_MOVE_MS: Millis = 30_000;
 /** A renewal to this time ends a handover, which members of all versions understand. */
 export const ENDED_WALL_MS = 0;
+/**
+ * The time of a record is a whole number of milliseconds, except that the leader adds this fraction
+ * if the owner has failed. A record's age would not tell, because it depends on two hosts' clocks.
+ * The time is stored as a double, so members of all versions preserve the fraction.
+ */
+const FAILURE_MARK_MS: Millis = 0.5;
 const CLOCK_SKEW_MS: Millis = 2_000;
 /** Equals MAX_HOPS in linux/responder/handover.h. */
 export const MAX_FORMER_OWNERS = 4;
@@ -44,9 +50,20 @@ export function isFreshFailover({ releasedWallMs }: FormerOwner, nowWallMs: numb
   return Math.abs(nowWallMs - releasedWallMs - FRESH_MOVE_MS) < CLOCK_SKEW_MS;
 }
 
-/** Whether a record that has just arrived is more like a failover than a planned move. */
-export function isFailover({ releasedWallMs }: FormerOwner, nowWallMs: number): boolean {
-  return Math.abs(nowWallMs - releasedWallMs - FRESH_MOVE_MS) < FRESH_MOVE_MS / 2;
+/**
+ * The time that the leader records for the revocations of one command, given whether each VIP's
+ * owner has failed. The records share that time. If the command has both kinds, no owner is marked
+ * as failed, because the mark could cost a drained host its connections.
+ */
+export function revocationTime(nowWallMs: number, haveFailed: readonly boolean[]): number {
+  const wholeMs = Math.floor(nowWallMs);
+  if (!haveFailed.includes(true)) return wholeMs;
+  return wholeMs - FRESH_MOVE_MS + (haveFailed.includes(false) ? 0 : FAILURE_MARK_MS);
+}
+
+/** Whether the leader has marked the owner as failed. Leaders before 0.12.0 mark no owner. */
+export function isFailover({ releasedWallMs }: FormerOwner): boolean {
+  return releasedWallMs % 1 === FAILURE_MARK_MS;
 }
 
 export interface Renewal {

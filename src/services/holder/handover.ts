@@ -99,8 +99,8 @@ export class Handover {
   readonly #displaced = new Map<string, FormerOwner>();
   /** Records of former owners that were gone, and stay out of the ring if they answer again. */
   readonly #abandoned = new WeakSet<FormerOwner>();
-  /** By record, whether the VIP has moved because that owner failed. */
-  readonly #hasFailed = new WeakMap<FormerOwner, boolean>();
+  /** By record of a failover, when this agent learned of it; -Infinity if it was there at startup. */
+  readonly #failedAt = new WeakMap<FormerOwner, Millis>();
   #state: ClusterState = emptyState;
   #places: PoolPlaces;
   #timer: Timer | null = null;
@@ -116,7 +116,7 @@ export class Handover {
   follow(state: ClusterState, places = this.#places): void {
     const isFirst = this.#state === emptyState;
     if (state.services?.formerOwners !== this.#state.services?.formerOwners)
-      this.#classify(state, isFirst);
+      this.#noteFailovers(state, isFirst);
     this.#state = state;
     this.#places = places;
     const moved = state.services?.formerOwners?.keys() ?? [];
@@ -127,15 +127,23 @@ export class Handover {
     this.#steer();
   }
 
-  /** Only its age on arrival shows why a record was made, so those at startup count as planned. */
-  #classify({ services }: ClusterState, isFirst: boolean): void {
-    const nowWallMs = this.#deps.clock.wallNow();
+  #noteFailovers({ services }: ClusterState, isFirst: boolean): void {
+    const at = isFirst ? Number.NEGATIVE_INFINITY : this.#deps.clock.now();
     for (const owners of services?.formerOwners?.values() ?? []) {
       for (const former of owners) {
-        if (!this.#hasFailed.has(former))
-          this.#hasFailed.set(former, !isFirst && isFailover(former, nowWallMs));
+        if (isFailover(former) && !this.#failedAt.has(former)) this.#failedAt.set(former, at);
       }
     }
+  }
+
+  /**
+   * Whether a silence of this former owner probably belongs to the failure that moved the VIP, and
+   * so ends in a reboot. A host that is still in the ring long after its failure has recovered:
+   * this agent abandons a dead host, and the leader ends the handover of a hung one.
+   */
+  #isStillFailing(former: FormerOwner): boolean {
+    const failedAt = this.#failedAt.get(former) ?? Number.NEGATIVE_INFINITY;
+    return this.#deps.clock.now() - failedAt < ABANDON_AFTER_MS;
   }
 
   /** A member answers for a VIP that this host holds, or is about to claim. */
@@ -374,7 +382,7 @@ export class Handover {
         const isAdoption =
           former.id === this.#deps.selfId && former === this.#displaced.get(address);
         const id = isAdoption ? (owner ?? '') : former.id;
-        const hasFailed = isAdoption || this.#hasFailed.get(former);
+        const hasFailed = isAdoption || this.#isStillFailing(former);
         const isLost = hasFailed ? table?.isLost(id) : table?.isSilentAlone(id, ABANDON_AFTER_MS);
         const isHung =
           isAdoption && this.#isMissingSoleVoter(id) && table?.isHung(id, ABANDON_AFTER_MS);

@@ -9,9 +9,13 @@ import { Grantor, type GrantorDeps } from '../../../src/cluster/grants/grantor.t
 import { Grants, type GrantsDeps } from '../../../src/cluster/grants/grants.ts';
 import { GrantLedger } from '../../../src/cluster/grants/ledger.ts';
 import { hasShortGrants, mayShortenGrants } from '../../../src/cluster/grants/length.ts';
-import { allVips } from '../../../src/cluster/grants/placement.ts';
+import { allVips, type Host } from '../../../src/cluster/grants/placement.ts';
 import { decodeCommand, encodeCommand } from '../../../src/cluster/state/codec.ts';
-import { HANDOVER_MS } from '../../../src/cluster/state/former-owners.ts';
+import {
+  HANDOVER_MS,
+  isFailover,
+  isFreshFailover,
+} from '../../../src/cluster/state/former-owners.ts';
 import {
   type Allocation,
   noServices,
@@ -231,6 +235,27 @@ test('a leader renews the handover of a former owner that reports connections', 
   const command = defined(proposals[0], 'a proposal');
   assert.deepEqual(command.renewed?.owners, [{ address, id: 'a' }]);
   assert.deepEqual(decodeCommand(encodeCommand(command)), command);
+});
+
+test('a leader marks a move as a failover only if it has lost all owners in the command', () => {
+  const clock = new FakeClock();
+  const members = ['lost', 'live'].map((id) => ({ id, formatVersion: 8 }) as Member);
+  const assignments = new Map(
+    members.map(({ id }) => [`of-${id}`, { owner: id, revoked: false, index: 1 }]),
+  );
+  const state = { ...emptyState, members, services: { ...noServices, assignments } };
+  const grantor = new Grantor({ clock, log: silentLogger, node: {} as GrantorDeps['node'] });
+  /** Whether it is marked, and whether members of earlier versions see a failover. */
+  const recorded = (...revoke: string[]): boolean[] => {
+    const planned = grantor.planned(state, revoke, new Map([['live', {} as Host]]));
+    const command: PlaceVips = { type: 'place-vips', revoke, assign: [], grantMs: null };
+    const decoded = decodeCommand(encodeCommand({ ...command, ...planned })) as PlaceVips;
+    const former = { id: '', releasedWallMs: defined(decoded.planned, 'the record').nowWallMs };
+    return [isFailover(former), isFreshFailover(former, clock.wallNow())];
+  };
+  assert.deepEqual(recorded('of-lost'), [true, true]);
+  assert.deepEqual(recorded('of-live'), [false, false]);
+  assert.deepEqual(recorded('of-lost', 'of-live'), [false, true]);
 });
 
 test('a reelected leader sends no notice about a placement of its earlier term', () => {

@@ -3,7 +3,7 @@ import { setImmediate as turn } from 'node:timers/promises';
 import { type Millis, sleep } from '../../../src/base/clock.ts';
 import { silentLogger } from '../../../src/base/log.ts';
 import type { PoolSpec } from '../../../src/cluster/spec/spec.ts';
-import { FRESH_MOVE_MS } from '../../../src/cluster/state/former-owners.ts';
+import { revocationTime } from '../../../src/cluster/state/former-owners.ts';
 import { type Allocation, noServices } from '../../../src/cluster/state/services.ts';
 import { type ClusterState, emptyState, type Member } from '../../../src/cluster/state/state.ts';
 import { ServiceVips } from '../../../src/services/holder/service-vips.ts';
@@ -270,7 +270,7 @@ export class SegmentCluster {
 
   /** Moves the VIPs of a host whose grant has ended. That host does not learn of it. */
   failOver(host: SegmentHost): void {
-    const releasedWallMs = this.#segment.clock.wallNow() - FRESH_MOVE_MS;
+    const releasedWallMs = revocationTime(this.#segment.clock.wallNow(), [true]);
     for (const vip of this.vipsOf(host))
       this.#formerOwners.set(vip, [{ id: host.id, releasedWallMs }]);
     const { agent } = host;
@@ -279,10 +279,10 @@ export class SegmentCluster {
     host.agent = agent;
   }
 
-  /** A planned move between running agents. */
-  move(vip: string, to: SegmentHost): void {
+  /** A planned move between running agents, whose clocks may be ahead of the leader's. */
+  move(vip: string, to: SegmentHost, aheadMs: Millis = 0): void {
     const id = this.#owners.get(vip)?.id ?? '';
-    const former = { id, releasedWallMs: this.#segment.clock.wallNow() };
+    const former = { id, releasedWallMs: this.#segment.clock.wallNow() - aheadMs };
     this.#formerOwners.set(vip, [former, ...(this.#formerOwners.get(vip) ?? [])]);
     this.#owners.set(vip, to);
     this.#publish();

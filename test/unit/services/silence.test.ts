@@ -95,6 +95,29 @@ for (const passesPings of [true, false]) {
   });
 }
 
+for (const aheadMs of [16_000, 30_000, 44_000]) {
+  test(`a drained host outlasts a silence of 4 s, with a clock ${aheadMs} ms ahead`, async () => {
+    const { segment, cluster, first, second, resets } = await begin();
+    cluster.move(vip, second, aheadMs);
+    await segment.run(5_000);
+    first.isPlugged = false;
+    await segment.run(4_800);
+    first.isPlugged = true;
+    assert.ok((await segment.until(() => !resets())) <= 2_000);
+  });
+}
+
+test('a holder that has recovered from a failure outlasts a later silence of 4 s', async () => {
+  const { segment, first, resets, failOver } = await begin();
+  await failOver();
+  first.isPlugged = true;
+  await segment.run(60_000);
+  first.isPlugged = false;
+  await segment.run(4_800);
+  first.isPlugged = true;
+  assert.ok((await segment.until(() => !resets())) <= 2_000);
+});
+
 test('after a stall of 10 s, a former holder gets its grace afresh', async () => {
   const { segment, cluster, first, resets } = await begin();
   await cluster.stop(first);
@@ -104,6 +127,18 @@ test('after a stall of 10 s, a former holder gets its grace afresh', async () =>
     Object.assign(host, { isPlugged: true, hasGrant: true });
   const goneMs = await segment.until(resets);
   assert.ok(goneMs >= 2_500 && goneMs <= 4_000, `${goneMs} ms`);
+});
+
+test('a holder that hangs and is then reset stays gone', async () => {
+  const { segment, cluster, first, resets } = await begin();
+  cluster.kill(Object.assign(first, { isHung: true }));
+  cluster.failOver(first);
+  await segment.run(20_000);
+  assert.ok(!resets());
+  first.isPlugged = false;
+  await segment.run(6_000);
+  first.isPlugged = true;
+  assert.equal(await segment.until(() => !resets(), 5_000), Infinity);
 });
 
 test('a node of a spread VIP has the same grace', async () => {
