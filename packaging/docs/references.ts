@@ -4,12 +4,12 @@ import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { parse } from 'yaml';
 import { catalogSections } from '../../src/cluster/findings/catalog.ts';
-import type { Definitions } from '../../src/cluster/findings/definition.ts';
 import { documentSchema } from '../../src/cluster/spec/schema.ts';
 import { agentSchema } from '../../src/config/agent-config.ts';
 import { LOOP_DELAY, METRICS, PREFIX } from '../../src/http/metrics.ts';
 import { describedProgram } from '../host-files.ts';
 import { commandReference } from './commands.ts';
+import { findingReference, type Urgencies } from './findings.ts';
 import { code, table } from './markdown.ts';
 import { resourceSchemas } from './resources.ts';
 import { type Descriptions, schemaReference } from './schema.ts';
@@ -27,6 +27,9 @@ export async function references(): Promise<readonly GeneratedFile[]> {
   const fields = parse(text) as Record<'cluster' | 'agent', Descriptions>;
   const cluster = schemaReference(documentSchema, fields.cluster);
   const agent = schemaReference(agentSchema, fields.agent);
+  const urgencies = parse(
+    readFileSync(join(import.meta.dirname, 'findings.yaml'), 'utf8'),
+  ) as Urgencies;
   return [
     { path: join(directory, 'cluster.schema.json'), contents: cluster.json },
     { path: join(directory, 'agent.schema.json'), contents: agent.json },
@@ -36,7 +39,7 @@ export async function references(): Promise<readonly GeneratedFile[]> {
     page('commands.md', commandReference(await describedProgram())),
     page('metrics.md', metricReference()),
     page('alerts.md', alertReference()),
-    page('findings.md', findingReference()),
+    page('findings.md', findingReference(catalogSections, urgencies)),
   ];
 }
 
@@ -45,26 +48,6 @@ function page(name: string, body: string): GeneratedFile {
   const [introduction, previous] = readFileSync(path, 'utf8').split(marker);
   if (previous === undefined) throw new Error(`${path} lacks the line ${marker}`);
   return { path, contents: `${introduction}${marker}\n\n${body}\n` };
-}
-
-function findingReference(): string {
-  const text = (remedy: string): string =>
-    remedy.replaceAll('{subject}', 'SUBJECT').replaceAll('{host}', 'HOST');
-  const section = ([heading, definitions]: [string, Definitions]): string => {
-    const rows = Object.entries(definitions).map(
-      ([name, { severity, scope, sharedBy, meaning, remedy }]) => [
-        code(name),
-        severity,
-        sharedBy === undefined ? scope : `${scope}, shared`,
-        meaning,
-        text(remedy.systemd),
-        remedy.pod === remedy.systemd ? 'the same' : text(remedy.pod),
-      ],
-    );
-    const header = ['Code', 'Severity', 'Scope', 'Meaning', 'Remedy', 'Remedy in a pod'];
-    return `## ${heading}\n\n${table(header, rows)}`;
-  };
-  return Object.entries(catalogSections).map(section).join('\n\n');
 }
 
 function metricReference(): string {
@@ -81,7 +64,7 @@ interface AlertRule {
   readonly alert: string;
   readonly for?: string;
   readonly labels: { readonly severity: string };
-  readonly annotations: { readonly summary: string };
+  readonly annotations: { readonly summary: string; readonly manual: string };
 }
 
 function alertReference(): string {
@@ -90,11 +73,19 @@ function alertReference(): string {
   const placeholder = /\{\{ \$(?:labels\.)?(\w+).*?\}\}/g;
   const rows = groups
     .flatMap(({ rules }) => rules)
-    .map(({ alert, labels, for: wait = 'at once', annotations: { summary } }) => [
+    .map(({ alert, labels, for: wait = 'at once', annotations: { summary, manual } }) => [
       alert,
       labels.severity,
       wait,
       summary.replaceAll(placeholder, (_, name: string) => `\`<${name}>\``),
+      findingLink(manual),
     ]);
-  return table(['Alert', 'Severity', 'After', 'Summary'], rows);
+  return table(['Alert', 'Severity', 'After', 'Summary', 'Finding'], rows);
+}
+
+/** @param manual an alert's annotation, whose anchor is a finding's code or a template for one */
+function findingLink(manual: string): string {
+  const [, name = ''] = manual.split('#');
+  if (name.startsWith('{{')) return '[the one that it names](findings.md)';
+  return `[${code(name)}](findings.md#${name})`;
 }

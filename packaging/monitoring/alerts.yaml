@@ -4,6 +4,9 @@
 # Clusters are identified by `job`, which must contain "holdfast", and an optional `cluster` label.
 # One cause raises one specific alert: those for its consequences are suppressed. HoldfastDegraded
 # fires in addition, for every finding that changes the verdict of `holdfast status`.
+#
+# The annotation `manual` names the section of the manual that says whether the alert can wait.
+# The packages install the manual in /usr/share/doc/holdfast.
 groups:
   - name: holdfast
     rules:
@@ -14,6 +17,7 @@ groups:
           severity: critical
         annotations:
           summary: Prometheus cannot scrape any agent of {{ $labels.job }}
+          manual: docs/reference/findings.md#agent-stopped
           runbook: >-
             Check `systemctl status holdfast` on the control-plane hosts and start any
             stopped agent. If the agents are running, check `http.listen` in their
@@ -26,6 +30,7 @@ groups:
           severity: critical
         annotations:
           summary: The VIP {{ $labels.vip }} is down because no host holds it
+          manual: docs/reference/findings.md#vip-not-held
           runbook: >-
             Run `holdfast status` on a control-plane host for the cause. Usually the quorum
             is lost: start the stopped agents and check that they can reach each other.
@@ -40,6 +45,7 @@ groups:
           severity: critical
         annotations:
           summary: The VIP {{ $labels.vip }} is held, but no other member can reach it
+          manual: docs/reference/findings.md#vip-unreachable
           runbook: >-
             Run `holdfast status` on the holder to see what the other members report. Check
             for port security, ARP suppression, a wrong VLAN or a firewall. Meanwhile,
@@ -57,6 +63,7 @@ groups:
           severity: critical
         annotations:
           summary: All backends of {{ $labels.frontend }} are down, and clients are refused
+          manual: docs/reference/findings.md#all-backends-down
           runbook: >-
             Run `holdfast status` to see why each health check fails. For API servers, check
             `crictl ps -a --name kube-apiserver` and the container logs. Common causes are a
@@ -76,6 +83,7 @@ groups:
           severity: warning
         annotations:
           summary: The backend {{ $labels.backend }} of {{ $labels.frontend }} is down
+          manual: docs/reference/findings.md#backend-down
           runbook: >-
             Run `holdfast status` to see why its health check fails, and fix the server. If it is
             permanently gone, use `holdfast backend remove` or `holdfast member remove`.
@@ -91,6 +99,7 @@ groups:
           severity: warning
         annotations:
           summary: Backend {{ $labels.backend }} of {{ $labels.frontend }} fails its {{ $labels.check }} check
+          manual: docs/reference/findings.md#backend-degraded
           runbook: >-
             Run `holdfast status`, and read the API server's log on that host for the cause. If all
             backends fail the etcd check, etcd has lost its quorum; if one does, check its etcd member.
@@ -106,6 +115,7 @@ groups:
           severity: critical
         annotations:
           summary: At least one Service VIP has no holder that forwards its traffic
+          manual: docs/reference/findings.md#service-no-holder
           runbook: >-
             `holdfast service list` shows the affected Services and the reason for each.
 
@@ -119,6 +129,7 @@ groups:
           severity: warning
         annotations:
           summary: Some connections to a Service VIP fail or may fail, although it has a holder
+          manual: docs/reference/findings.md#service-at-risk
           runbook: >-
             `holdfast status` names the Services, and the node that is dead or whose kube-proxy has stopped.
 
@@ -132,6 +143,7 @@ groups:
           severity: critical
         annotations:
           summary: At least one Service has lost its address
+          manual: docs/reference/findings.md#service-address-lost
           runbook: >-
             `holdfast status` shows which, and why.
 
@@ -145,6 +157,7 @@ groups:
           severity: warning
         annotations:
           summary: At least one Service cannot get an address
+          manual: docs/reference/findings.md#service-pending
           runbook: >-
             `holdfast status` shows which, and why.
 
@@ -158,6 +171,7 @@ groups:
           severity: warning
         annotations:
           summary: At least one pool or BGP peer resource is refused
+          manual: docs/reference/findings.md#resource-refused
           runbook: >-
             `holdfast status` shows which, and why.
 
@@ -171,6 +185,7 @@ groups:
           description: >-
             Reason: {{ with printf "holdfast_bgp_session_down_reason{job=%q,instance=%q,peer=%q}"
             $labels.job $labels.instance $labels.peer | query }}{{ . | first | label "reason" }}{{ else }}bfd-down{{ end }}
+          manual: docs/reference/findings.md#bgp-session
           runbook: >-
             `holdfast bgp status` shows the reason and the remedy.
 
@@ -185,6 +200,7 @@ groups:
           severity: warning
         annotations:
           summary: Voter {{ $labels.member }} is unreachable, and one more failure takes the VIP down
+          manual: docs/reference/findings.md#no-spare-voter
           runbook: >-
             Do not restart other hosts. Check power, network and `systemctl status holdfast`
             on {{ $labels.member }}. If it is permanently lost, run `holdfast token create
@@ -202,6 +218,7 @@ groups:
           severity: warning
         annotations:
           summary: Member {{ $labels.member }} is unreachable from the leader
+          manual: docs/reference/findings.md#member-unreachable
           runbook: >-
             Check power, network and `systemctl status holdfast` on that host. If it is
             permanently lost, run `holdfast member remove {{ $labels.member }}`.
@@ -214,6 +231,7 @@ groups:
           severity: warning
         annotations:
           summary: The guard {{ $labels.guard }} is missing on {{ $labels.instance }}
+          manual: docs/reference/findings.md#guard-missing
           runbook: >-
             Run `holdfast status` on that host for the impact and the remedy.
 
@@ -223,6 +241,7 @@ groups:
           severity: warning
         annotations:
           summary: Address conflict for a VIP on {{ $labels.instance }}
+          manual: docs/reference/findings.md#vip-conflict
           runbook: >-
             Run `holdfast status` or `journalctl -u holdfast -g vip.conflict` on that host
             to find the conflicting MAC address or configuration file, and remove the VIP
@@ -234,6 +253,7 @@ groups:
           severity: warning
         annotations:
           summary: The VIP moved {{ $value | printf "%.0f" }} times in the last hour
+          manual: docs/reference/findings.md#vip-flapping
           runbook: >-
             Run `holdfast events` for the reason of each move. `holdfast member drain NAME`
             keeps the VIP off an unstable host until it is fixed.
@@ -245,6 +265,7 @@ groups:
           severity: warning
         annotations:
           summary: The certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}
+          manual: docs/reference/findings.md#certificate-expiring
           runbook: >-
             Automatic renewal has failed. Run `holdfast cert renew` on that host to retry
             and see the error.
@@ -259,5 +280,6 @@ groups:
           description: >-
             Reported by {{ with printf "holdfast_findings{job=%q,cluster=%q,code=%q}"
             $labels.job $labels.cluster $labels.code | query }}{{ . | first | label "instance" }}{{ end }}
+          manual: docs/reference/findings.md#{{ $labels.code }}
           runbook: >-
             Run `holdfast status` on the reporting host for the details and the remedy.

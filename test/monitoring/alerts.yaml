@@ -219,6 +219,7 @@ tests:
             exp_annotations:
               summary: The BGP or BFD session of n1 with 10.0.0.2 is down
               description: "Reason: as-mismatch"
+              manual: docs/reference/findings.md#bgp-session
               runbook: "`holdfast bgp status` shows the reason and the remedy."
 
   - name: a copied member fires, but advice and a short fault do not
@@ -238,4 +239,5 @@ tests:
             exp_annotations:
               summary: The verdict is DEGRADED or DOWN because of member-copied
               description: Reported by n2
+              manual: docs/reference/findings.md#member-copied
               runbook: Run `holdfast status` on the reporting host for the details and the remedy.
