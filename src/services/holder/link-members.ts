@@ -6,7 +6,7 @@
 import type { Clock, Millis } from '../../base/clock.ts';
 import { hostOf, ipFamily } from '../../base/ip.ts';
 import type { Logger } from '../../base/log.ts';
-import { AGENT_ABSENCE_MS, LATE_REPLY_MS, SILENCE_GRACE_MS, Silence } from '../../base/silence.ts';
+import { AGENT_ABSENCE_MS, LATE_REPLY_MS } from '../../base/silence.ts';
 import type { Member } from '../../cluster/state/state.ts';
 import { hostIdOf } from '../../cluster/state/succession.ts';
 import type { NodeId } from '../../raft/types.ts';
@@ -22,26 +22,19 @@ import type {
 } from '../../vip/ports.ts';
 import type { SpreadPeer } from '../../vip/responder.ts';
 import { HangWatch } from './hang-watch.ts';
+import { NEVER, Peer, SILENT_MS } from './peer.ts';
 import { PingSources } from './ping-sources.ts';
 
 /** A round waits this long. A later reply counts when it arrives. */
 const WAIT_MS: Millis = 25;
 /** Longer than the time between two beacons. */
 const BEACON_VALID_MS: Millis = 300;
-/** Unanswered probes in two rounds, after which a member gets no new connections. */
-const SILENT_MS: Millis = 100;
-/** The grace of a host that has only ever been heard by its beacons: its agent may be down. */
-const UNPROBED_GONE_MS: Millis = 300_000;
 /** Times the other members, the interval of ARP requests. A host then answers 2 a second. */
 const REQUEST_SPACING_MS: Millis = 500;
 /** One member with beacons is pinged this often, to learn whether it would answer without them. */
 const GREET_EVERY_MS: Millis = 1_000;
 /** A first ping makes both kernels send ARP, so after this many there is one in each check. */
 const FIRST_CONTACTS = 3;
-const FORGET_MS: Millis = 10_000;
-/** A ring stops probing a lost host, which may be back by the time of the next ring. */
-const FORGET_LOST_MS: Millis = 1_500;
-const NEVER: Millis = -1e15;
 
 export interface LinkMembersDeps {
   readonly clock: Clock;
@@ -55,46 +48,6 @@ export interface LinkMembersDeps {
   readonly refuses?: (address: string, port: number) => Promise<boolean>;
   /** Resolves a member's DNS name from the cache. */
   readonly ipOf?: (host: string) => string | null;
-}
-
-class Peer {
-  member: Member;
-  /** Its MAC on this link: null if it has never been heard, undefined until it has been probed. */
-  mac: string | null | undefined;
-  readonly silence = new Silence();
-  /** Whether an event has said that it is gone, since it was last heard. */
-  isReported = false;
-  answers: 'ping' | 'request' | null = null;
-  /** Whether it has been gone since its last beacon. */
-  wasGone = false;
-  /** Whether its beacons have ended in a silence in which it was lost, as in a reset. */
-  hasFailed = false;
-  hang: HangWatch | null = null;
-  usedAt = NEVER;
-  heardAt = NEVER;
-  beaconAt = NEVER;
-  probedAt = NEVER;
-  nextRequestAt = NEVER;
-  /** Counts by MAC. */
-  readonly beacons = new Map<string, number>();
-
-  constructor(member: Member) {
-    this.member = member;
-  }
-
-  isSilent(forMs: Millis): boolean {
-    return this.silence.hasLasted(forMs);
-  }
-
-  /** Gone while the network works, and for so long that no reply was merely late. */
-  isLost(): boolean {
-    return this.silence.hasLastedAlone(SILENCE_GRACE_MS + LATE_REPLY_MS);
-  }
-
-  isForgotten(now: Millis): boolean {
-    const isOfRing = this.beacons.size === 0;
-    return now - this.usedAt > (isOfRing && this.isLost() ? FORGET_LOST_MS : FORGET_MS);
-  }
 }
 
 /** Returns the table of a link. A new MAC starts a new one. */
@@ -184,7 +137,7 @@ export class LinkMembers {
 
   /** After a reboot, the kernel answers probes long before the node can serve a client. */
   mayBeBooting(id: NodeId): boolean {
-    return this.#peers.get(id)?.wasGone === true;
+    return this.#peers.get(id)?.mayBeBooting === true;
   }
 
   readBeacons(members: readonly Member[], countOf: (mac: string) => number): void {
@@ -194,12 +147,7 @@ export class LinkMembers {
         const count = countOf(mac);
         if (count > (peer.beacons.get(mac) ?? count)) {
           this.#hear(peer, mac);
-          peer.mac = mac;
-          peer.beaconAt = this.#beaconsReadAt;
-          peer.nextRequestAt = NEVER;
-          peer.wasGone = false;
-          peer.hasFailed = false;
-          peer.hang = null;
+          peer.noteBeacon(mac, this.#beaconsReadAt);
         }
         peer.beacons.set(mac, count);
       }
@@ -321,12 +269,12 @@ export class LinkMembers {
       this.macOf(member.id) ? Math.min(beaconAt, activeSince) : 2 * NEVER;
     const isHung = ({ member, beaconAt }: Peer): boolean =>
       beaconAt > NEVER && lacksReadyNode(member.id) && this.isHung(member.id, AGENT_ABSENCE_MS);
-    const stateOf = (peer: Peer, mac: string): SpreadPeer['state'] => {
-      if (peer.mac !== mac) return 'unheard';
-      if (peer.beaconAt > activeSince) return 'active';
-      if (peer.answers === null && !peer.isSilent(UNPROBED_GONE_MS)) return 'passive';
-      return this.#givesUp(peer) || peer.hasFailed || isHung(peer) ? 'gone' : 'passive';
-    };
+    const stateOf = (peer: Peer, mac: string): SpreadPeer['state'] =>
+      peer.spreadState(
+        mac,
+        activeSince,
+        () => this.#givesUp(peer) || peer.hasFailed || isHung(peer),
+      );
     return this.#peersOf(members)
       .sort((a, b) => rankOf(b) - rankOf(a))
       .flatMap((peer) => peer.member.macs.map((mac) => ({ mac, state: stateOf(peer, mac) })));
@@ -399,24 +347,13 @@ export class LinkMembers {
     if (peer.isSilent(SILENT_MS)) {
       for (const other of this.#peers.values()) if (other.isSilent(0)) other.nextRequestAt = NEVER;
     }
-    // With two NICs on the link, the other one may answer first.
-    if (!peer.member.macs.includes(peer.mac ?? '') || peer.isSilent(SILENCE_GRACE_MS))
-      peer.mac = mac;
-    peer.silence.hear();
-    peer.isReported = false;
-    peer.heardAt = this.#deps.clock.now();
+    peer.hear(mac, this.#deps.clock.now());
     this.#contactAt = peer.heardAt;
   }
 
   #miss(peer: Peer): void {
     const now = this.#deps.clock.now();
-    peer.mac ??= null;
-    peer.silence.miss(now, this.#mayBeStalled(LATE_REPLY_MS));
-    peer.hasFailed ||=
-      peer.isLost() && peer.beaconAt > Math.max(NEVER, peer.heardAt - LATE_REPLY_MS);
-    // Where the network drops beacons, nothing would clear the mark.
-    if (peer.beaconAt > NEVER && peer.silence.isGone() && !this.#areAllSilent())
-      peer.wasGone = true;
+    peer.miss(now, this.#mayBeStalled(LATE_REPLY_MS), () => this.#areAllSilent());
   }
 
   #mayBeStalled(withinMs: Millis): boolean {
