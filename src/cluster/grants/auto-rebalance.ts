@@ -3,7 +3,8 @@ import type { Millis, NodeId } from '../../raft/types.ts';
 import { isRecent } from '../state/former-owners.ts';
 import { type ProbeFailure, tenantOf } from '../state/probes.ts';
 import type { ServiceState } from '../state/services.ts';
-import { automaticMoves, type Host } from './placement.ts';
+import type { Host } from './host.ts';
+import { automaticMoves } from './rebalancing.ts';
 
 export const REBALANCE_EVERY_MS: Millis = 5_000;
 

@@ -9,7 +9,8 @@ import {
 } from '../state/services.ts';
 import { type ClusterState, clusterSupports } from '../state/state.ts';
 import { nextHopRule } from './ecmp.ts';
-import { type Host, outrankedIds } from './placement.ts';
+import type { Host } from './host.ts';
+import { outrankedIds } from './placement.ts';
 
 /**
  * What an agent has seen of its node's service proxy, such as kube-proxy:

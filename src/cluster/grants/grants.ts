@@ -26,7 +26,7 @@ import { leaseMs } from '../timing/timing.ts';
 import { type ClusterView, withoutMember } from '../view.ts';
 import { ecmpVipsOf } from './ecmp.ts';
 import { Grantor, type GrantorDeps } from './grantor.ts';
-import { allVips } from './placement.ts';
+import { allVips } from './host.ts';
 
 /** How long a stopping member waits for the next batch of its VIPs to move. */
 const LEAVE_STEP_MS: Millis = 300;

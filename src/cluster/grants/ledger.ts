@@ -8,8 +8,8 @@ import type { Index, Millis, NodeId } from '../../raft/types.ts';
 import type { Assignment, ForwardingFault } from '../state/services.ts';
 import { CLOCK_DRIFT } from '../timing/timing.ts';
 import type { ProxyHealth } from './forwarding.ts';
+import { allVips, type Host } from './host.ts';
 import { isShortGrant } from './length.ts';
-import { allVips, type Host } from './placement.ts';
 
 /** Outlasts a restart of kube-proxy, and the skew between nodes that fail or recover together. */
 export const STEADY_AFTER_MS: Millis = 30_000;

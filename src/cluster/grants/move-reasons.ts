@@ -9,7 +9,7 @@ import {
   noServices,
 } from '../state/services.ts';
 import { type ClusterState, memberById } from '../state/state.ts';
-import { allVips, type Host } from './placement.ts';
+import { allVips, type Host } from './host.ts';
 
 const faults: Readonly<Record<ForwardingFault, string>> = {
   'proxy-not-synced': 'has a service proxy that has not synchronized',

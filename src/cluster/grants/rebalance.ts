@@ -5,7 +5,8 @@ import type { ServiceMoves } from '../operations.ts';
 import { noServices } from '../state/services.ts';
 import { memberById } from '../state/state.ts';
 import type { Grantor } from './grantor.ts';
-import { MAX_PLANNED_MOVES, rebalancingMoves } from './placement.ts';
+import { MAX_PLANNED_MOVES } from './placement.ts';
+import { rebalancingMoves } from './rebalancing.ts';
 
 /** Lists the moves to an even spread, and revokes the first batch, which placement reassigns. */
 export async function rebalanceServices(

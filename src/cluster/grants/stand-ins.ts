@@ -14,7 +14,7 @@ import { isNodeDead } from '../state/ready-nodes.ts';
 import { type Allocation, isEligible, noServices } from '../state/services.ts';
 import { type ClusterState, memberById } from '../state/state.ts';
 import { isRankedPool, nextHopRule, poolsKeptInRestart } from './ecmp.ts';
-import { allVips, type Host, responderFailed } from './placement.ts';
+import { allVips, type Host, responderFailed } from './host.ts';
 
 /** After a silence, TCP's backoff delays the member's next report by up to as long again. */
 export const RETURN_MS: Millis = 2 * SILENCE_GRACE_MS;

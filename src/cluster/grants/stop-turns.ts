@@ -12,7 +12,7 @@ import { recentOwners } from '../state/former-owners.ts';
 import { votes } from '../state/roles.ts';
 import { type Allocation, isEligible, noServices } from '../state/services.ts';
 import type { ClusterState, Member } from '../state/state.ts';
-import { allVips, type Host, responderFailed } from './placement.ts';
+import { allVips, type Host, responderFailed } from './host.ts';
 
 /** A member that has not stopped by then loses its turn. */
 export const TURN_MS: Millis = 10_000;

@@ -6,7 +6,7 @@ import type { Millis, NodeId } from '../../raft/types.ts';
 import { noServices } from '../state/services.ts';
 import { SOLE_MS, soleHolders } from '../state/sole-vips.ts';
 import { type ClusterState, clusterSupports } from '../state/state.ts';
-import { allVips, type Host, responderFailed } from './placement.ts';
+import { allVips, type Host, responderFailed } from './host.ts';
 
 export class Unattended {
   /** When each member was first seen without a working agent. */

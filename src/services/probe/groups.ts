@@ -1,5 +1,5 @@
 /** Divides the Service VIPs into the groups that are probed together. Pure. */
-import { allVips, type Host } from '../../cluster/grants/placement.ts';
+import { allVips, type Host } from '../../cluster/grants/host.ts';
 import { rankSubject } from '../../cluster/route-rank.ts';
 import type { Probe } from '../../cluster/service-probes.ts';
 import type { PoolSpec } from '../../cluster/spec/spec.ts';

@@ -1,8 +1,9 @@
 /** Which VIPs leave a Node that is cordoned or labeled before a reboot. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import type { Host } from '../../../src/cluster/grants/host.ts';
 import { Maintenance } from '../../../src/cluster/grants/maintenance.ts';
-import { type Host, place } from '../../../src/cluster/grants/placement.ts';
+import { place } from '../../../src/cluster/grants/placement.ts';
 import type { KubernetesConnection } from '../../../src/cluster/state/kubernetes.ts';
 import {
   type Allocation,

@@ -1,8 +1,8 @@
 /** The reason that a move's event gives. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { allVips, type Host } from '../../../src/cluster/grants/host.ts';
 import { MoveReasons } from '../../../src/cluster/grants/move-reasons.ts';
-import { allVips, type Host } from '../../../src/cluster/grants/placement.ts';
 import { type Allocation, noServices } from '../../../src/cluster/state/services.ts';
 import { type ClusterState, emptyState, type Member } from '../../../src/cluster/state/state.ts';
 import { serviceChanges } from '../../../src/events/agent/services.ts';

@@ -2,14 +2,9 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { AutoRebalance, REBALANCE_EVERY_MS } from '../../../src/cluster/grants/auto-rebalance.ts';
-import {
-  allVips,
-  automaticMoves,
-  type Host,
-  place,
-  placementReason,
-  rebalancingMoves,
-} from '../../../src/cluster/grants/placement.ts';
+import { allVips, type Host } from '../../../src/cluster/grants/host.ts';
+import { place, placementReason } from '../../../src/cluster/grants/placement.ts';
+import { automaticMoves, rebalancingMoves } from '../../../src/cluster/grants/rebalancing.ts';
 import { UNROUTED } from '../../../src/cluster/route-rank.ts';
 import { apply } from '../../../src/cluster/state/apply.ts';
 import { decodeState, encodeState } from '../../../src/cluster/state/codec.ts';

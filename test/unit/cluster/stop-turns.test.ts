@@ -3,12 +3,8 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { defined } from '../../../src/base/assert.ts';
 import { intBetween, type Prng, prng } from '../../../src/base/prng.ts';
-import {
-  allVips,
-  type Host,
-  place,
-  responderFailed,
-} from '../../../src/cluster/grants/placement.ts';
+import { allVips, type Host, responderFailed } from '../../../src/cluster/grants/host.ts';
+import { place } from '../../../src/cluster/grants/placement.ts';
 import { RESTARTS_WITHIN_MS, StopTurns, TURN_MS } from '../../../src/cluster/grants/stop-turns.ts';
 import type { Verdict } from '../../../src/cluster/operations.ts';
 import { recentOwners } from '../../../src/cluster/state/former-owners.ts';

@@ -1,7 +1,7 @@
 /** Which members may still serve a sole VIP without their agent. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { allVips, type Host, responderFailed } from '../../../src/cluster/grants/placement.ts';
+import { allVips, type Host, responderFailed } from '../../../src/cluster/grants/host.ts';
 import { Unattended } from '../../../src/cluster/grants/unattended.ts';
 import { noServices } from '../../../src/cluster/state/services.ts';
 import { founded, member } from './status-facts.ts';

@@ -3,7 +3,8 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { Logger } from '../../../src/base/log.ts';
 import { prng } from '../../../src/base/prng.ts';
-import { automaticMoves, type Host } from '../../../src/cluster/grants/placement.ts';
+import type { Host } from '../../../src/cluster/grants/host.ts';
+import { automaticMoves } from '../../../src/cluster/grants/rebalancing.ts';
 import { apply } from '../../../src/cluster/state/apply.ts';
 import {
   decodeCommand,

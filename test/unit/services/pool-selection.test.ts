@@ -2,7 +2,9 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { ecmpVipsOf } from '../../../src/cluster/grants/ecmp.ts';
-import { type Host, place, rebalancingMoves } from '../../../src/cluster/grants/placement.ts';
+import type { Host } from '../../../src/cluster/grants/host.ts';
+import { place } from '../../../src/cluster/grants/placement.ts';
+import { rebalancingMoves } from '../../../src/cluster/grants/rebalancing.ts';
 import { needsConfirmation, sameSpec } from '../../../src/cluster/spec/diff.ts';
 import { specBody } from '../../../src/cluster/spec/document.ts';
 import {
