@@ -1,6 +1,6 @@
 /**
- * Released programs, charts and alert rules print paths of the manual, and stay installed for years.
- * Those paths must keep working. If a page or a section moves, leave a short one that points onward.
+ * Released programs and charts print paths of the manual, and stay installed for years. Those paths
+ * must keep working. If a page or a section moves, leave a short one that points onward.
  */
 import assert from 'node:assert/strict';
 import { existsSync, readFileSync } from 'node:fs';

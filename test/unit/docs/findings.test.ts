@@ -1,4 +1,4 @@
-/** An operator who was paged can get from each alert to its finding, and learn whether it can wait. */
+/** Each alert leads to a finding, and each finding says whether it can wait. */
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { test } from 'node:test';
@@ -11,7 +11,7 @@ test('the generator rejects a finding without an answer, and an answer without a
   const sections = { Backends: { 'backend-down': catalog['backend-down'] } };
   assert.throws(
     () => findingReference(sections, { gone: 'Yes.' }),
-    /findings\.yaml: say whether the finding backend-down can wait; remove gone, which is no finding/,
+    /findings\.yaml: say whether the finding backend-down can wait; remove gone,/,
   );
 });
 
