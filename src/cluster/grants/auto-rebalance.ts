@@ -1,4 +1,14 @@
-/** Paces the moves that the leader makes by itself, for one term. Pure: times are arguments. */
+/**
+ * Decides when the leader makes the optional moves that rebalancing.ts finds. Pure: times are
+ * arguments. The leader creates one instance for each term.
+ *
+ * The leader searches for moves in *rounds*, which are at least 5 s apart. Suppose that one round
+ * wants to move a VIP from n1 to n2. Nothing happens yet. If the next round wants the same move,
+ * the VIP is revoked from n1, and placement then assigns it to n2.
+ *
+ * No VIP is moved to a member that has failed the *Service probe*, in which other members test a
+ * VIP as a client would, by SYN and by ARP.
+ */
 import type { Millis, NodeId } from '../../raft/types.ts';
 import { isRecent } from '../state/former-owners.ts';
 import { type ProbeFailure, tenantOf } from '../state/probes.ts';
@@ -9,24 +19,29 @@ import { automaticMoves } from './rebalancing.ts';
 export const REBALANCE_EVERY_MS: Millis = 5_000;
 
 export class AutoRebalance {
-  /** By address, where the VIPs of the last round are going. */
+  /** By address, the destination of each VIP that the last round revoked. Placement reads this. */
   targets: ReadonlyMap<string, NodeId> = new Map();
+  /** By address, the destination of every move that the last round wanted. */
   #proposed: ReadonlyMap<string, NodeId> = new Map();
   #nextRoundAt: Millis = 0;
+  /**
+   * Whether another round is needed. Set by each call of {@link round}, and cleared by a round that
+   * finds no move and expects none.
+   */
   #isWaiting = false;
-  /** The current probe failures, and the ARP failures that have expired without a new test. */
+  /** The failures of the Service probe that rebalancing respects; see {@link #noteFailures}. */
   #failures: readonly ProbeFailure[] = [];
 
-  /** Whether a round is needed although nothing else has changed. */
+  /** Whether the leader should call {@link round} now, although the cluster has not changed. */
   isDue(now: Millis): boolean {
     return this.#isWaiting && now >= this.#nextRoundAt;
   }
 
   /**
-   * The VIPs to revoke now. Two rounds in a row must want a move, so that the target's service
-   * proxy has had time to confirm a new Service or endpoint.
+   * Returns the VIPs to revoke now. Two rounds in a row must want the same move. The pause gives
+   * the destination time to report that its kube-proxy does not know a new Service or pod yet.
    *
-   * @param hosts null while placement has other steps to take
+   * @param hosts the live members; null while necessary moves are under way, which come first
    */
   round(
     services: ServiceState,
@@ -44,13 +59,19 @@ export class AutoRebalance {
     );
     this.targets = new Map(moves.filter(([address, to]) => this.#proposed.get(address) === to));
     this.#proposed = new Map(moves);
-    // The end of a handover may allow a move.
+    // A VIP may be held in place because its previous holders still serve old connections. That
+    // ends with time and without any other change, so the rounds must go on until then.
     const formers = [...(services.formerOwners?.values() ?? [])].flat();
     this.#isWaiting = moves.length > 0 || formers.some((it) => isRecent(it, nowWallMs));
     return [...this.targets.keys()];
   }
 
-  /** Only a holder answers ARP, so moving VIPs back on expiry would interrupt them each time. */
+  /**
+   * Remembers a member's ARP failure beyond its expiry. Only a holder answers ARP, so the probe
+   * cannot test a member again once its VIPs have left, and the failure expires untested. If
+   * rebalancing then moved VIPs back, they would be interrupted at every expiry. The failure is
+   * forgotten when placement gives the member such a VIP for another reason.
+   */
   #noteFailures(services: ServiceState): void {
     const current = services.probes?.failures ?? [];
     const untested = this.#failures.filter(
@@ -68,6 +89,7 @@ export class AutoRebalance {
     this.#failures = [...current, ...untested];
   }
 
+  /** Returns the members as if each refused the VIPs that its probe failures cast doubt on. */
   #withRefusals(
     services: ServiceState,
     hosts: ReadonlyMap<NodeId, Host>,
@@ -83,7 +105,11 @@ export class AutoRebalance {
   }
 }
 
-/** The probe only samples VIPs, so a member that fails for one gets no other of that namespace. */
+/**
+ * The addresses, or the whole pool, that a member should not be given after this failure. The probe
+ * tests only a sample of the VIPs, so a failure for one VIP counts for all VIPs of the same pool
+ * and namespace. A failure that is general, or whose VIP is gone, counts for the whole pool.
+ */
 function doubtfulOf(
   { allocations }: ServiceState,
   { pool, addresses, isGeneral }: ProbeFailure,
@@ -95,6 +121,7 @@ function doubtfulOf(
     .map(({ address }) => address);
 }
 
+/** Whether the failed member has a VIP of that pool and IP family again, and so can be tested. */
 function holdsVipOfGroup(
   { allocations, assignments }: ServiceState,
   { id, pool, isIpv6 }: ProbeFailure,

@@ -1,3 +1,18 @@
+/**
+ * Answers the questions that placement asks about the live members: which of them can hold a
+ * Service VIP, which is best, and whether the VIP should leave its holder. Pure. placement-order.ts
+ * lists the comparisons that decide between two members.
+ *
+ * - A member's *load* is the number of VIPs that are assigned to it.
+ * - A member's *rank* says how reliably it forwards a VIP's traffic to the pods. That is the job of
+ *   its *service proxy*, usually kube-proxy.
+ * - A member is *steady* once it has been live for 30 s, without a change in its health.
+ * - A *pair* is the two VIPs of a dual-stack Service whose pods connect out from the VIP (egress).
+ *   Both VIPs must be on the pods' host, so the IPv6 VIP, the *follower*, goes where the IPv4 VIP
+ *   goes.
+ * - In a *handover*, the new holder of a VIP forwards the packets of older connections to the host
+ *   on which they began, so that those connections survive the move.
+ */
 import type { Index, NodeId, RouteRank } from '../../raft/types.ts';
 import { bestRank, outranks, rankSubject, UNROUTED } from '../route-rank.ts';
 import { MAX_FORMER_OWNERS } from '../state/former-owners.ts';
@@ -6,18 +21,28 @@ import { type Allocation, isEligible, type ServiceState } from '../state/service
 import { allVips, type Host } from './host.ts';
 import { type Candidate, isBetter } from './placement-order.ts';
 
-/** Lower is better. A `doubtful` host still has its forwarding rules, but they may be outdated. */
+/**
+ * The ranks; lower is better. A member that `forwards` is healthy. A `doubtful` member has a
+ * failing service proxy or a Node that is not ready: its forwarding rules are still in the kernel,
+ * but may be outdated. A member that `drops` is known not to deliver the VIP's traffic.
+ */
 export const Rank = { forwards: 0, doubtful: 1, drops: 2 } as const;
 
-/** Whether a planned move away from this holder interrupts none of the VIP's traffic. */
+/**
+ * Whether the VIP can leave this holder without interrupting any traffic. The VIP's pool and
+ * Services must allow that, and the holder must keep its connections in conntrack, where a handover
+ * can find them.
+ */
 export function isSeamless({ isMovable }: Allocation, holder: Host | undefined): boolean {
   return isMovable === true && holder?.usesConntrack === true;
 }
 
+/** How well the member's Node matches the pool's `preferredNodeSelectors`; higher is better. */
 export function scoreOf(id: NodeId, { nodeScores }: Vip): number {
   return nodeScores?.find((it) => it.id === id)?.score ?? 0;
 }
 
+/** The member that the VIP is assigned to; null if there is none, or the VIP has been revoked. */
 export function ownerOf({ assignments }: ServiceState, { address }: Allocation): NodeId | null {
   const current = assignments.get(address);
   return current?.revoked === false ? current.owner : null;
@@ -28,13 +53,18 @@ type Vip = Pick<
   'address' | 'pool' | 'localMembers' | 'selectedMembers' | 'nodeScores' | 'isIdle' | 'egress'
 >;
 
-/** The live Kubernetes nodes, compared by the placement order. */
+/**
+ * The live members that are Kubernetes Nodes. An instance serves one round of decisions. The caller
+ * records each decision with {@link assign} or {@link add}, so that later decisions see the new
+ * loads.
+ */
 export class Candidates {
   readonly #hosts: ReadonlyMap<NodeId, Host>;
   readonly #findings: Pick<ServiceState, 'probes'>;
   readonly #loads = new Map<NodeId, number>();
+  /** The members whose Node has the label that excludes it from load balancers. */
   readonly #excluded: ReadonlySet<NodeId>;
-  /** By address, the VIP that follows it, and its own holder if it has one. */
+  /** By the address of a pair's IPv4 VIP: the pair's follower, and the owner of the IPv4 VIP. */
   readonly #pairs = new Map<string, { readonly follower: Vip; owner: NodeId | null }>();
 
   constructor(services: ServiceState, hosts: ReadonlyMap<NodeId, Host>) {
@@ -57,16 +87,20 @@ export class Candidates {
     if (pair !== undefined) pair.owner = id;
   }
 
+  /** Changes a member's load. `count` is negative for VIPs that leave the member. */
   add(id: NodeId, count: number): void {
     this.#loads.set(id, (this.#loads.get(id) ?? 0) + count);
   }
 
-  /** The number of VIPs that move with this one, including itself. */
+  /** How many VIPs move if this VIP moves: two if it has a follower, and otherwise one. */
   size({ address }: Vip): number {
     return this.#pairs.has(address) ? 2 : 1;
   }
 
-  /** The two VIPs of a pair are separated only if no member can hold both. */
+  /**
+   * Whether the member may be given the VIP. For a pair, only a member that can hold both VIPs
+   * qualifies. The two are separated only if no such member exists.
+   */
   canHold(id: NodeId, vip: Vip): boolean {
     if (!this.#accepts(id, vip)) return false;
     if (vip.egress === undefined) return true;
@@ -86,7 +120,10 @@ export class Candidates {
     return !(refuses.has(allVips) || refuses.has(vip.pool) || refuses.has(vip.address));
   }
 
-  /** Also covers the VIP that follows this one, which cannot leave by itself. */
+  /**
+   * The member's {@link Rank} for the VIP. A follower cannot move by itself, so the IPv4 VIP of a
+   * pair gets the worse of the two VIPs' ranks, and takes the follower along.
+   */
   rank(id: NodeId, vip: Vip): number {
     const follower = vip.egress && this.#pairs.get(vip.address)?.follower;
     return Math.max(this.#ownRank(id, vip), follower ? this.#ownRank(id, follower) : Rank.forwards);
@@ -101,12 +138,19 @@ export class Candidates {
     return host.fault === null ? Rank.forwards : Rank.doubtful;
   }
 
-  /** A cordon counts for more than the label, as in the placement order. */
+  /**
+   * How strongly VIPs should keep away from the member: 0 for not at all, 1 if its Node is excluded
+   * from load balancers, 2 if the Node is cordoned, and 3 for both. placement-order.ts also ranks a
+   * cordon above the exclusion.
+   */
   avoidance(id: NodeId): number {
     return (this.#hosts.get(id)?.isCordoned ? 2 : 0) + Number(this.#excluded.has(id));
   }
 
-  /** Whether another member has at least two VIPs fewer, or is less to be avoided. */
+  /**
+   * Whether rebalancing may want to take a VIP from this member. That is so if another member has a
+   * lower {@link avoidance}, or has the same avoidance and at least two VIPs fewer.
+   */
   isOverloaded(id: NodeId): boolean {
     const load = this.#loads.get(id) ?? 0;
     for (const other of this.#hosts.keys()) {
@@ -116,7 +160,15 @@ export class Candidates {
     return false;
   }
 
-  /** Whether a VIP should leave at once, because its holder may be about to reboot. */
+  /**
+   * Whether the VIP should leave its holder now, because the holder's Node may be about to reboot
+   * (maintenance.ts). After a cordon, the VIP leaves only if the move interrupts no traffic. After
+   * the Node was newly excluded from load balancers, the VIP leaves even if the move does. Both
+   * need a better member to go to.
+   *
+   * @param assignedAt the log index of the VIP's assignment. A VIP that was assigned after the
+   *   cordon or the exclusion had no better place, and stays.
+   */
   shouldVacate(id: NodeId, vip: Allocation, assignedAt: Index): boolean {
     const host = this.#hosts.get(id);
     if (host?.markedAt === undefined || assignedAt > host.markedAt) return false;
@@ -126,7 +178,10 @@ export class Candidates {
     return to !== null && this.avoidance(to) < this.avoidance(id) && this.improves(id, to, vip);
   }
 
-  /** Whether `to` forwards, and is better than the holder would be without this VIP. */
+  /**
+   * Whether moving the VIP from its holder `from` to the member `to` is a gain: `to` must be
+   * healthy, and must win the comparison with `from`.
+   */
   improves(from: NodeId, to: NodeId, vip: Vip): boolean {
     const target = this.candidate(to, vip);
     return target.rank === Rank.forwards && isBetter(target, this.asHolder(from, vip));
@@ -146,7 +201,10 @@ export class Candidates {
     };
   }
 
-  /** The VIP's holder, without that VIP and its follower in its load. */
+  /**
+   * Like {@link candidate}, for the VIP's present holder. The VIP and its follower are left out of
+   * the holder's load, because the load of the member that it is compared with lacks them too.
+   */
   asHolder(id: NodeId, vip: Vip): Candidate {
     const candidate = this.candidate(id, vip);
     return { ...candidate, load: candidate.load - this.size(vip) };
@@ -157,7 +215,13 @@ export class Candidates {
     return (ranks?.size && ranks.get(rankSubject(pool, address))) || bestRank;
   }
 
-  /** @param preferred members that come first, in this order, among equals in rank and routes */
+  /**
+   * The best member that can hold the VIP, or null.
+   *
+   * @param preferred members that win, in this order, over others with the same rank and the same
+   *   BGP sessions
+   * @param accepts leaves out the members for which it returns false
+   */
   best(
     vip: Vip,
     preferred: readonly NodeId[] = [],
@@ -175,12 +239,16 @@ export class Candidates {
     return best;
   }
 
-  /** The best of the members that {@link inherits} accepts. */
+  /** The best of the members that can take the VIP from `from` without losing its connections. */
   bestSuccessor(from: NodeId, vip: Allocation, preferred: readonly NodeId[] = []): NodeId | null {
     return this.best(vip, preferred, (to) => this.inherits(from, to, vip));
   }
 
-  /** Whether the network lets `to` forward to every host that has connections through `from`. */
+  /**
+   * Whether the VIP's open connections would survive a move from `from` to `to`, as far as the
+   * network is concerned. `to` must be able to forward packets to `from`. For a spread VIP, `to`
+   * must also reach every node that `from` can forward connections to.
+   */
   inherits(from: NodeId, to: NodeId, vip: Allocation): boolean {
     const forwards = (holder: NodeId, id: NodeId): boolean =>
       this.#hosts.get(holder)?.forwardsTo?.(id, vip) !== false;
@@ -188,11 +256,15 @@ export class Candidates {
     return forwards(to, from) && nodes.every(({ id }) => forwards(to, id) || !forwards(from, id));
   }
 
-  /** Whether a better member should take over. */
+  /** Whether the holder `id` should lose the VIP to a member that forwards or routes it better. */
   isOutranked(id: NodeId, vip: Vip): boolean {
     return this.#hasBetterProxy(id, vip) || this.#hasBetterRoutes(id, vip);
   }
 
+  /**
+   * Whether another member has lost fewer BGP sessions than the holder. That member must also
+   * forward as well as the holder, unless the holder has no session at all.
+   */
   #hasBetterRoutes(id: NodeId, vip: Vip): boolean {
     const own = this.#routeRank(id, vip);
     if (own.asHolder === 0) return false;
@@ -207,8 +279,11 @@ export class Candidates {
   }
 
   /**
-   * A doubtful holder yields only after a lasting
-   * difference, because a signal that fails on all nodes neither fails nor recovers in step.
+   * Whether another member has a better rank than the holder. A holder that drops traffic loses the
+   * VIP at once. A doubtful holder loses it only when both members have been steady for 30 s. The
+   * reason is that an outage of the API server makes all nodes doubtful, one after the other, and
+   * they also recover one after the other. Without the wait, VIPs would chase the last healthy
+   * node.
    */
   #hasBetterProxy(id: NodeId, vip: Vip): boolean {
     const rank = this.rank(id, vip);

@@ -1,4 +1,11 @@
-/** Judges which members can forward Service traffic, from their reports and their Nodes. Pure. */
+/**
+ * Judges, on the leader, which members can forward Service traffic to the pods. Pure.
+ *
+ * A host can hold a VIP and still serve no client. After a reboot, for example, n1's agent runs
+ * before n1's *service proxy*, usually kube-proxy, has written its rules. n1 reports that to the
+ * leader, which finds the *fault* `proxy-not-synced` and gives n1 no VIP for now. The leader also
+ * records its findings in the Raft log, because every member needs them for `status` and ECMP.
+ */
 import type { NodeId } from '../../raft/types.ts';
 import { rankSubject, UNROUTED } from '../route-rank.ts';
 import {
@@ -23,12 +30,22 @@ import { outrankedIds } from './placement.ts';
  */
 export type ProxyHealth = 'pending' | 'absent' | 'starting' | 'ready' | 'failing';
 
-/** Whether a member's health endpoint has worked, so that a silent one means a fault. */
+/**
+ * Whether the service proxy's health endpoint has ever answered on any member, since Holdfast was
+ * last connected to Kubernetes. Some proxies have no such endpoint, so a silent endpoint is a fault
+ * only in a cluster where one has answered.
+ */
 export function hasSeenProxy({ services, kubernetes }: ClusterState): boolean {
   return kubernetes !== undefined && services?.forwarding?.proxySeenBy === kubernetes.id;
 }
 
-/** @param health undefined for a member that does not report it; unknown values count as good */
+/**
+ * The fault of one member, or null.
+ *
+ * @param health a {@link ProxyHealth}. Older members report none, and newer members may report a
+ *   value that this version does not know. Both count as healthy.
+ * @param expectsProxy whether a health endpoint that has never answered is a fault
+ */
 export function faultOf(
   health: string | undefined,
   expectsProxy: boolean,
@@ -39,7 +56,12 @@ export function faultOf(
   return isNodeReady ? null : 'node-not-ready';
 }
 
-/** What the leader should record for the other members to see; null if that is recorded already. */
+/**
+ * The findings that the leader should record in the Raft log; null if the log has them already.
+ *
+ * @param seesProxy whether the health endpoint of any member's service proxy answers now
+ * @param unattendedIds the members whose kernel may serve VIPs while their agent is down
+ */
 export function nextForwarding(
   state: ClusterState,
   hosts: ReadonlyMap<NodeId, Host>,
@@ -54,7 +76,9 @@ export function nextForwarding(
     if (fault === null && unserved.size === 0) continue;
     if (services.nodeIds.length > 0 && !services.nodeIds.includes(id)) continue;
     const before = recorded.impaired.find((it) => it.id === id);
-    // It does not come back merely because the better members fail too.
+    // A faulty member is avoided once a healthier member can take over, and then stays avoided
+    // until its own fault ends. Otherwise it would announce ECMP VIPs again as soon as the others
+    // failed too.
     const isAvoided = fault !== null && (before?.isAvoided === true || outranked.has(id));
     const hasLasted = stability === 'steady' || (before?.fault === fault && !before.isRecent);
     const isRecent =
@@ -62,6 +86,8 @@ export function nextForwarding(
     impaired.push({ id, fault, unserved: [...unserved], isAvoided, ...(isRecent && { isRecent }) });
   }
   const lists = { standingBy: recorded.standingBy, ...recorded.egressFaults };
+  // Collects one list from all members' reports, but only the VIPs that each member is assigned.
+  // For a member that has not reported to this leader yet, the recorded list stands.
   const owned = (list: 'standingBy' | 'bypassed' | 'untranslated'): string[] =>
     [...hosts].flatMap(([id, { stability, vips }]) => {
       const reported = (stability === 'unconfirmed' ? lists : vips)?.[list];
@@ -82,7 +108,10 @@ export function nextForwarding(
   return JSON.stringify(next) === JSON.stringify(recorded) ? null : next;
 }
 
-/** The VIPs that only BGP announces, and whose holders all lack a session. */
+/**
+ * The VIPs that no client can reach, because only BGP announces them and none of their holders has
+ * a BGP session.
+ */
 function unroutedVips(state: ClusterState, hosts: ReadonlyMap<NodeId, Host>): readonly string[] {
   const { spec, services = noServices } = state;
   const pools = spec.pools?.filter(({ announce, arp }) => announce === 'bgp' && !arp) ?? [];

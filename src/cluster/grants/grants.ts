@@ -1,6 +1,14 @@
 /**
- * A member's side of grants: requests them on its heartbeat acks, and tells the holder which
- * Service VIPs to hold until when. Inactive while the cluster has no pool and no ECMP VIP.
+ * A member's side of grants. A grant lets a member hold, for a short time, the Service VIPs that
+ * the Raft log assigns to it. The rules G1 to G7 are in docs/design/grants.md.
+ *
+ * Grants travel with Raft's heartbeats. Suppose that n1 leads. n2 adds a *request* to each
+ * heartbeat ack. The request also *reports* how far n2 has applied the log, and which VIPs n2
+ * cannot hold. n1's next heartbeat brings the grant, and n2 passes the new deadline to its
+ * {@link GrantHolder}. To move a VIP away from n2, n1 commits a *revocation*. n2 stops answering
+ * for the VIP and reports that, and only then does n1 assign the VIP to another member.
+ *
+ * grantor.ts is the leader's side. A cluster without Service VIPs or ECMP sends no requests.
  */
 
 import { sleep } from '../../base/clock.ts';
@@ -28,41 +36,47 @@ import { ecmpVipsOf } from './ecmp.ts';
 import { Grantor, type GrantorDeps } from './grantor.ts';
 import { allVips } from './host.ts';
 
-/** How long a stopping member waits for the next batch of its VIPs to move. */
+/** A stopping agent waits for its VIPs to move, but gives up after this long without progress. */
 const LEAVE_STEP_MS: Millis = 300;
-/** How long a sole voter then waits for the new owners to learn of their VIPs. */
+/** The longest that a stopping sole voter waits for other members to learn of their new VIPs. */
 const LAST_MOVES_MS: Millis = 3_000;
 const LAST_MOVES_POLL_MS: Millis = 20;
 
 export interface GrantedVip extends Allocation {
-  /** Larger for each later owner. */
+  /** The log index of the VIP's assignment, which grows with each move; 0 without one (ECMP). */
   readonly epoch: number;
 }
 
-/** Holds Service VIPs in the kernel. */
+/** What makes this host's kernel answer for Service VIPs; see services/holder/service-vips.ts. */
 export interface GrantHolder {
-  /** Holds exactly `vips` while the grant lasts. On return the kernel answers for no other. */
+  /**
+   * Sets the VIPs that this host may hold under its grant. When the call returns, the kernel must
+   * have stopped answering for the VIPs that were revoked, because the member then reports that to
+   * the leader.
+   */
   assign(vips: readonly GrantedVip[], state: ClusterState): void;
-  /** The grant lasts until `deadline`. Called for each heartbeat. */
+  /** The grant now lasts until `deadline`, on this host's clock. Called for each heartbeat. */
   extend(deadline: Millis): void;
   /** Addresses and pool names that this host cannot hold now. Called for each heartbeat. */
   refusals(): readonly string[];
-  /** Called for each heartbeat. */
+  /** What the leader should know about single VIPs, if anything. Called for each heartbeat. */
   report?(): VipReport | undefined;
+  /** Receives a message that the leader has added to a heartbeat; see notices.ts. */
   notice?(notice: GrantNotice): void;
   /**
-   * False if a previous agent's VIPs could not be removed. The member then reports nothing, so
-   * that the leader waits for that agent's grant to expire.
+   * False while the kernel may still answer for VIPs that a previous agent has left there. The
+   * member must not confirm any revocation then, so it sends no requests. The leader waits until
+   * the previous agent's grant has expired.
    */
   controlsKernel?(): boolean;
 }
 
 export interface GrantsDeps extends GrantorDeps {
-  /** Called for each heartbeat. */
+  /** How many BGP sessions this host lacks for each pool. Called for each heartbeat. */
   readonly poolRanks?: () => readonly PoolRank[];
   readonly rng: Prng;
   readonly holder: GrantHolder;
-  /** Watches this node's service proxy. */
+  /** Watches whether this node's service proxy, such as kube-proxy, can forward Service traffic. */
   readonly proxy?: {
     follow(state: ClusterState, selfId: NodeId): void;
     report(): ProxyReport | undefined;
@@ -72,18 +86,46 @@ export interface GrantsDeps extends GrantorDeps {
   readonly send: (message: Message) => void;
 }
 
+/**
+ * Sits between Raft and the network, and adds requests and grants to the messages that pass.
+ *
+ * Invariants:
+ *
+ * - A request never reports a log index before the holder has been given the state at that index.
+ * - The deadline that the holder gets only grows, and comes only from this process's own requests.
+ */
 export class Grants {
   readonly grantor: Grantor;
   readonly #deps: GrantsDeps;
+  /** Whether the cluster uses grants at all. Recomputed for each new state. */
   #isActive = false;
+  /**
+   * A random number that identifies this process, chosen for the first request. The leader copies
+   * it into each grant, so that a restarted agent can ignore grants for its predecessor.
+   */
   #incarnation: number | null = null;
+  /** The cluster state that {@link #settle} saw last; null before the first. */
   #state: ClusterState | null = null;
-  /** Rule G4: the applied index as far as the kernel has followed it. */
+  /**
+   * The log index up to which the kernel has stopped answering for revoked VIPs. Requests report
+   * this index (rule G4). {@link #settle} advances it after it has called the holder.
+   */
   #settled: Index = 0;
+  /** The end of the latest grant, on this host's clock. Only {@link #accept} raises it. */
   #deadline: Millis = 0;
+  /**
+   * The last heartbeat ack, which {@link #report} sends again. Cleared when `#divergence` is set.
+   */
   #lastAck: HeartbeatReply | null = null;
+  /**
+   * Set while this member's log may differ from the leader's, as after a disk was restored from a
+   * backup. The member's log indexes then mean nothing to the leader, so the member sends no
+   * requests. Copied from each view.
+   */
   #divergence: ClusterView['divergence'];
+  /** Set for good by {@link leave}. From then on, each request refuses all VIPs. */
   #isLeaving = false;
+  /** Wakes {@link #moveOwnVips} when the state has changed. Null until the agent stops. */
   #onChange: (() => void) | null = null;
 
   constructor(deps: GrantsDeps) {
@@ -91,7 +133,7 @@ export class Grants {
     this.grantor = new Grantor(deps);
   }
 
-  /** Call after each change of the view and of the lease. */
+  /** Call whenever the cluster state, this member's Raft role or its lease has changed. */
   update(): void {
     const view = this.#deps.node.view();
     const hasRevocation = this.#settle(view);
@@ -100,7 +142,7 @@ export class Grants {
     this.grantor.check(view);
   }
 
-  /** Sends a Raft message, with the request or grant that rides on it. */
+  /** Sends a Raft message. Adds a grant to a heartbeat, and a request to a heartbeat ack. */
   send(message: Message): void {
     this.#deps.send(this.#isActive ? this.#withGrant(message) : message);
   }
@@ -115,9 +157,10 @@ export class Grants {
   }
 
   /**
-   * Hands this member's VIPs over before the agent stops.
+   * Has the leader move this member's VIPs to other members, before the agent stops.
    *
-   * @param asSoleVoter runs after that in a sole voter, whose stop ends the lease and all grants
+   * @param asSoleVoter runs after the moves if this member is the only voter, and leads. When such
+   *   a member stops, the whole cluster loses its leader, so work that needs one must come first.
    */
   async leave(asSoleVoter?: () => Promise<void>): Promise<void> {
     const { clock, node } = this.#deps;
@@ -125,7 +168,8 @@ export class Grants {
     await this.#moveOwnVips();
     if (!this.#isActive || this.#state?.members.filter(votes).length !== 1) return;
     if (node.view().leader === node.view().selfId) await asSoleVoter?.();
-    // A sole voter commits without the new owners, and no later leader would tell them.
+    // The only voter commits a move by itself, possibly before the VIP's new owner has received the
+    // entry. Once this agent has stopped, no other leader could deliver that entry, so wait for it.
     const deadline = clock.now() + LAST_MOVES_MS;
     while (node.isRunning() && clock.now() < deadline && this.grantor.isMoving(node.view())) {
       await sleep(clock, LAST_MOVES_POLL_MS);
@@ -136,8 +180,9 @@ export class Grants {
   async #moveOwnVips(): Promise<void> {
     const { clock, node } = this.#deps;
     if (!this.#isActive || !node.isRunning()) return;
-    // Also without a VIP. Otherwise the leader takes this member for live until its grant ends, and
-    // could give it the VIPs of the next one that stops.
+    // Report the stop even if this member has no VIP. Otherwise the leader would count the member
+    // as live until its grant ends, and could give it the VIPs of another member that stops just
+    // then.
     this.#report(node.view());
     let before = Number.POSITIVE_INFINITY;
     for (let left = this.#stepsLeft(); left > 0 && left < before; left = this.#stepsLeft()) {
@@ -153,7 +198,11 @@ export class Grants {
     }
   }
 
-  /** A move takes a revocation and an assignment, which a new leader could delay by a grant. */
+  /**
+   * How many revocations and assignments remain until all of this member's VIPs have moved. The
+   * agent also waits for the assignments. If it is the leader and stopped after a revocation, the
+   * next leader might have to wait a whole grant before it assigns the VIP.
+   */
   #stepsLeft(): number {
     const { selfId } = this.#deps.node.view();
     let steps = 0;
@@ -163,7 +212,10 @@ export class Grants {
     return steps;
   }
 
-  /** Rule G1: makes the kernel follow the state. Returns whether a revocation took effect. */
+  /**
+   * Gives the holder the VIPs that the current state assigns to this member (rule G1). Returns
+   * whether the member has just applied a revocation, which the leader is waiting to hear of.
+   */
   #settle({ state, selfId, appliedIndex, removed, divergence }: ClusterView): boolean {
     const isExcluded = divergence === 'excluded';
     const isNewlyExcluded = isExcluded && this.#divergence !== 'excluded';
@@ -175,7 +227,9 @@ export class Grants {
       const wasActive = this.#isActive;
       this.#isActive = usesGrants(state);
       if (isExcluded && this.#isActive) {
-        // A host that is no member adopts nothing either.
+        // This host is shut out because its log differs from the leader's. With an empty list
+        // alone, the holder could still take over VIPs whose holder seems dead. A state without
+        // this member prevents that.
         this.#deps.holder.assign([], withoutMember(state, selfId));
       } else if (wasActive || this.#isActive) {
         const assigned = removed ? [] : assignedTo(selfId, state);
@@ -189,7 +243,10 @@ export class Grants {
     return hasRevocation;
   }
 
-  /** Reports without waiting for a heartbeat. Raft treats the repeated ack as a duplicate. */
+  /**
+   * Sends a request now, without waiting for the next heartbeat. A follower does so by sending its
+   * last ack again, which Raft ignores as a duplicate. The leader calls its own grantor.
+   */
   #report({ role, selfId, term }: ClusterView): void {
     if (!this.#mayReport()) return;
     if (role === 'leader') {
@@ -232,7 +289,11 @@ export class Grants {
     };
   }
 
-  /** Rule G2: a grant counts from its request, and only for the process that made it. */
+  /**
+   * Passes a grant on to the holder (rule G2). The grant may have been delayed on its way, so its
+   * length counts from the time of the request, and is shortened to allow for clock drift. A grant
+   * that a previous agent on this host has requested is ignored.
+   */
   #accept(grant: Grant | undefined, notice: GrantNotice | undefined): void {
     if (notice !== undefined) this.#deps.holder.notice?.(notice);
     if (grant === undefined || grant.incarnation !== this.#incarnation) return;
@@ -246,7 +307,8 @@ export class Grants {
 
 function usesGrants({ spec, services }: ClusterState): boolean {
   if (spec.pools !== undefined || usesEcmp(spec)) return true;
-  // The requests also report the health of kube-proxy.
+  // Services that share a control-plane VIP need no grant. But the leader needs to know the health
+  // of kube-proxy, which members report in their requests.
   if (hasVipServices(spec)) return true;
   return services !== undefined && services.allocations.size + services.assignments.size > 0;
 }

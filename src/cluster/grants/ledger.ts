@@ -1,6 +1,14 @@
 /**
- * The grants that one leader has issued in its term, and what each member last reported. Pure:
- * times are arguments, on the leader's clock.
+ * The grants that one leader has issued in its term, and what each member has last reported. Pure:
+ * times are arguments, on the leader's clock. The rules G1 to G7 are in docs/design/grants.md.
+ *
+ * The ledger is what keeps a Service VIP from having two holders. Suppose that the leader *revokes*
+ * a VIP from n1, in the log entry 40. n1 gets no further grant until it reports that it has applied
+ * entry 40. The VIP is *released*, and may go to n2, once n1 has reported that, or once n1's last
+ * grant has expired.
+ *
+ * A member reports with each request for a grant. It is *live* while its reports arrive and show
+ * that it keeps up with the log. Only live members are given VIPs.
  */
 import { AGENT_ABSENCE_MS, SILENCE_GRACE_MS } from '../../base/silence.ts';
 import type { Grant, GrantRequest, PoolRank, ProxyReport, VipReport } from '../../raft/message.ts';
@@ -11,44 +19,84 @@ import type { ProxyHealth } from './forwarding.ts';
 import { allVips, type Host } from './host.ts';
 import { isShortGrant } from './length.ts';
 
-/** Outlasts a restart of kube-proxy, and the skew between nodes that fail or recover together. */
+/**
+ * A member counts as steady once it has been live, with the same fault or none, for this long. That
+ * is longer than a restart of kube-proxy, and longer than the time between the first and the last
+ * node when a common cause makes all of them fail or recover.
+ */
 export const STEADY_AFTER_MS: Millis = 30_000;
-/** A member that refuses all VIPs for longer has another reason than a stop. */
+/**
+ * A stopping agent refuses all VIPs, and exits within this time. A member that goes on refusing all
+ * VIPs for longer is not stopping, but has some other problem.
+ */
 const STOPPING_MS: Millis = 10_000;
 
+/** What the ledger knows about one member. Fields without a comment copy its last report. */
 interface Account {
+  /** The last grant that the member was issued in this term. */
   grant: Grant | undefined;
+  /** When that grant was issued. */
   issuedAt: Millis;
+  /** When all of the member's grants have ended, including any from earlier leaders. Only grows. */
   expiresAt: Millis;
+  /** The highest log index that the member has reported as applied. Only grows. */
   applied: Index;
   refuses: readonly string[];
-  /** When it last reported that it would hold VIPs. */
+  /** The time of the member's last report that did not refuse all VIPs. */
   acceptedAt?: Millis;
   proxy: ProxyReport | undefined;
   poolRanks: readonly PoolRank[] | undefined;
   vips: VipReport | undefined;
   usesConntrack?: boolean | undefined;
+  /** Why the member may not forward Service traffic. Set by `noteFault`, like the next field. */
   fault: ForwardingFault | null;
   faultChangedAt: Millis;
-  /** A member is live while it keeps up with the log; heartbeats go on when its disk hangs. */
+  /**
+   * The log index that the member must report next in order to stay live. This is the leader's own
+   * applied index at the time when the member last caught up. Reports alone would not prove enough:
+   * a member whose disk hangs still answers heartbeats, but never learns of a new VIP.
+   */
   mustReach: Index;
+  /**
+   * The member is live until then: one grant length after its last report that reached `mustReach`.
+   */
   liveUntil: Millis;
+  /**
+   * When the member last became live by a report; null until its first such report in this term.
+   */
   liveSince: Millis | null;
-  /** It led the previous term. */
+  /** Set if the member was the previous leader, whose failure has probably caused the election. */
   isSuspect?: true;
 }
 
+/**
+ * Invariants:
+ *
+ * - A member gets no grant while it reports a log index before its latest revocation.
+ * - No grant outlasts its member's `expiresAt`, so {@link hasExpired} is never true too early.
+ * - No member's grant counts as expired until the grants of earlier leaders must have ended.
+ */
 export class GrantLedger {
-  /** The length of new grants. */
+  /** The length of new grants. The grantor changes it when the cluster's timing or size changes. */
   grantMs: Millis;
-  /** When this leader sent the newest round that a quorum has acknowledged. */
+  /**
+   * When this leader sent the latest heartbeat that a quorum has acknowledged. The grantor copies
+   * it from the lease before each use of the ledger.
+   */
   provenAt: Millis;
   readonly createdAt: Millis;
+  /** When the last grant of any earlier leader has ended. */
   readonly #inheritedUntil: Millis;
+  /** A member that has not reported to this leader by then is not live. */
   readonly #reportBy: Millis;
   readonly #accounts = new Map<NodeId, Account>();
 
-  /** Rule G6: a former leader may have given every member a grant that counts from `grantedAt`. */
+  /**
+   * A new leader does not know which grants the previous leader has issued. So it assumes that
+   * every member got one (rule G6).
+   *
+   * @param grantedAt the latest time from which such a grant can count
+   */
   constructor(now: Millis, grantMs: Millis, grantedAt: Millis = now) {
     this.grantMs = grantMs;
     this.provenAt = now;
@@ -57,20 +105,27 @@ export class GrantLedger {
     this.#reportBy = now + grantMs;
   }
 
-  /** A member that has been silent since before the election gets less time than the others. */
+  /**
+   * Shortens the wait for the first report of the previous leader. That member has probably been
+   * silent since before the election, so its VIPs should move as soon as its grant has expired. It
+   * gets until `reportBy` in any case.
+   */
   suspect(id: NodeId, reportBy: Millis): void {
     this.#account(id).liveUntil = Math.max(this.#inheritedUntil, reportBy);
     this.#account(id).isSuspect = true;
   }
 
-  /** The member's agent runs, but has yet to connect, so its first report may take longer. */
+  /**
+   * Extends the wait for a member's first report. Call while the member's agent is known to run,
+   * but has not finished connecting to the leader.
+   */
   awaitReport(id: NodeId, now: Millis): void {
     const account = this.#account(id);
     if (account.liveSince === null)
       account.liveUntil = Math.max(account.liveUntil, now + SILENCE_GRACE_MS);
   }
 
-  /** Records a report; returns whether placement may have something new to do. */
+  /** Records a member's report. Returns whether anything has changed that could move a VIP. */
   note(id: NodeId, request: GrantRequest, leaderApplied: Index, now: Millis): boolean {
     const account = this.#account(id);
     const before = { ...account };
@@ -98,14 +153,18 @@ export class GrantLedger {
     );
   }
 
-  /** A change makes the member `recent` again. */
+  /** Records why the member may not forward traffic. After a change, it is not steady for 30 s. */
   noteFault(id: NodeId, fault: ForwardingFault | null, now: Millis): void {
     const account = this.#account(id);
     if (account.fault !== fault) account.faultChangedAt = now;
     account.fault = fault;
   }
 
-  /** Rules G3 and G4. The caller has checked its lease at `now`. */
+  /**
+   * Issues a grant, unless the member has yet to apply its latest revocation, at the log index
+   * `revokedAt` (rule G4). The caller must have checked that it has the leader's lease at `now`
+   * (rule G3).
+   */
   issue(id: NodeId, request: GrantRequest, revokedAt: Index, now: Millis): void {
     if (request.applied < revokedAt) return;
     const account = this.#account(id);
@@ -115,7 +174,13 @@ export class GrantLedger {
     account.expiresAt = Math.max(account.expiresAt, now + this.grantMs);
   }
 
-  /** Rule G7: a short grant counts from the last acknowledged round, if that came before it. */
+  /**
+   * The grant to send in the member's next heartbeat, if any.
+   *
+   * If grants are shorter than 1 s, the next leader waits for them only for one grant length after
+   * this leader's last contact with a quorum, `provenAt` (rule G7). So a grant that was issued
+   * 50 ms after that contact is sent 50 ms shorter, and a little more for clock drift.
+   */
   latest(id: NodeId): Grant | undefined {
     const { grant, issuedAt = 0 } = this.#accounts.get(id) ?? {};
     if (grant === undefined || !isShortGrant(grant.lengthMs)) return grant;
@@ -124,7 +189,7 @@ export class GrantLedger {
     return lengthMs > 0 ? { ...grant, lengthMs } : undefined;
   }
 
-  /** The highest index that the member has reported as in effect in its kernel. */
+  /** The log index up to which the member has confirmed that it has given up its revoked VIPs. */
   applied(id: NodeId): Index {
     return this.#account(id).applied;
   }
@@ -133,7 +198,10 @@ export class GrantLedger {
     return now >= this.#account(id).expiresAt;
   }
 
-  /** Rule G5. */
+  /**
+   * Whether a revoked VIP may go to another member (rule G5). That is so once its owner has applied
+   * the revocation, or has no grant left.
+   */
   isReleased({ owner, index }: Assignment, now: Millis): boolean {
     return this.applied(owner) >= index || this.hasExpired(owner, now);
   }
@@ -144,7 +212,9 @@ export class GrantLedger {
     return Math.max(this.#inheritedUntil, ...issued);
   }
 
-  /** When the next member counts as silent, unless it reports first; Infinity if all do. */
+  /**
+   * The next time at which a member stops being live unless it reports; Infinity if none is live.
+   */
   nextLapse(now: Millis): Millis {
     let next = Number.POSITIVE_INFINITY;
     for (const { liveUntil } of this.#accounts.values()) {
@@ -153,7 +223,7 @@ export class GrantLedger {
     return next;
   }
 
-  /** Null for a member that is silent or stuck. */
+  /** How far the leader can rely on the member (see host.ts); null if the member is not live. */
   stability(id: NodeId, now: Millis): Host['stability'] | null {
     const { liveUntil, liveSince, proxy, faultChangedAt } = this.#account(id);
     if (now >= liveUntil) return null;
@@ -161,16 +231,23 @@ export class GrantLedger {
     return now - Math.max(liveSince, faultChangedAt) >= STEADY_AFTER_MS ? 'steady' : 'recent';
   }
 
-  /** A stopping agent begins to refuse all VIPs, some time before it falls silent. */
+  /**
+   * Whether the member's agent is shutting down, or has just done so. An agent announces its stop
+   * by refusing all VIPs.
+   */
   isStopping(id: NodeId, now: Millis): boolean {
     const { refuses = [], acceptedAt = Number.NEGATIVE_INFINITY } = this.#accounts.get(id) ?? {};
     return refuses.includes(allVips) && now - acceptedAt < STOPPING_MS;
   }
 
-  /** Whether it has been silent for longer than a restart takes, and had not begun to stop. */
+  /**
+   * Whether the member has not been live for longer than a restart of its agent takes, and had not
+   * announced a stop. Its host has then probably crashed or hung.
+   */
   hasFailed(id: NodeId, now: Millis): boolean {
     const { liveUntil, liveSince, refuses, isSuspect } = this.#account(id);
-    // It may have stopped in an earlier term.
+    // This leader has never heard the member, which may have announced its stop to an earlier
+    // leader.
     if (liveSince === null && !isSuspect) return false;
     return now >= liveUntil + AGENT_ABSENCE_MS && !refuses.includes(allVips);
   }
@@ -179,7 +256,9 @@ export class GrantLedger {
     return this.#account(id).proxy;
   }
 
-  /** Whether a live member reports one of these states. */
+  /**
+   * Whether any live member reports one of these states for its service proxy, such as kube-proxy.
+   */
   anyProxyIs(healths: readonly ProxyHealth[], now: Millis): boolean {
     return [...this.#accounts.values()].some(
       ({ liveUntil, proxy }) => now < liveUntil && healths.some((it) => it === proxy?.health),
@@ -199,7 +278,10 @@ export class GrantLedger {
     return this.#account(id).refuses;
   }
 
-  /** Changes whenever the passing of time changes a standing or ends a grant. */
+  /**
+   * Summarizes the verdicts that can change with time alone, such as a grant that expires. The
+   * grantor compares two fingerprints to see whether placement must run again.
+   */
   fingerprint(now: Millis): string {
     const ids = [...this.#accounts.keys()];
     return ids

@@ -1,4 +1,13 @@
-/** How long a grant lasts, and how much of that a failover leaves unused. */
+/**
+ * How long a grant lasts.
+ *
+ * When a holder dies, its Service VIPs cannot move until its grant has expired, so a short grant
+ * means a fast failover. But only a leader renews grants, so a grant must outlast an election.
+ * Otherwise the death of the leader would interrupt the VIPs of every healthy member.
+ *
+ * The unit for elections is the *promise*: the time for which a voter refuses to elect another
+ * leader after a heartbeat. A grant of less than 1 s is called *short*.
+ */
 import { MANY_SERVICE_VIPS } from '../../base/thresholds.ts';
 import { idleHeartbeatMs } from '../../raft/config.ts';
 import type { Millis, Timing } from '../../raft/types.ts';
@@ -7,24 +16,39 @@ import { DEFAULT_GRANT_MS } from '../state/services.ts';
 import { type ClusterState, clusterSupports } from '../state/state.ts';
 import { leaseMs } from '../timing/timing.ts';
 
-/** A grant outlasts an election, so that losing the leader interrupts no other member's VIPs. */
+/** An election begins one promise after the leader's death. The other two are a reserve. */
 const PROMISES_PER_GRANT = 3;
-/** The age of the last request, the election, the new leader's first round and its grant. */
+/**
+ * When the leader dies, about this many heartbeat intervals of a member's grant pass in addition to
+ * the promise. One has passed since the member's last request. The election takes one, the new
+ * leader's first heartbeat takes one, and the last brings the new grant.
+ */
 const ROUNDS_PER_FAILOVER = 4;
-/** A dead holder's VIPs are then back before a client's first SYN retransmission, after 1 s. */
+/**
+ * A client retransmits a lost SYN after 1 s. With a grant of this length, the VIPs of a dead holder
+ * are back just in time for that retransmission.
+ */
 const SHORT_GRANT_MS: Millis = 730;
 
 export function isShortGrant(grantMs: Millis): boolean {
   return grantMs < DEFAULT_GRANT_MS;
 }
 
-/** Whether every member that may have led under this state's grant length has followed rule G7. */
+/**
+ * Whether a new leader may shorten its wait for the grants of the previous leader. A leader makes
+ * each short grant end within one grant length of its last contact with the quorum (rule G7 in
+ * docs/design/grants.md). The new leader can then count from that contact, and not from its own
+ * election. Older versions do not follow the rule, so all members must be new enough.
+ */
 export function hasShortGrants(state: ClusterState): boolean {
   const { grantMs = DEFAULT_GRANT_MS } = state.services ?? {};
   return isShortGrant(grantMs) && clusterSupports(state, 'short-grants');
 }
 
-/** The main thread renews grants, and its pauses grow with the configuration. */
+/**
+ * Whether the cluster may use short grants. The agent's main thread renews the grants, and with
+ * many VIPs or a large spec that thread pauses for so long that a short grant could run out.
+ */
 export function mayShortenGrants(state: ClusterState): boolean {
   const isLarge =
     (state.services?.allocations.size ?? 0) > MANY_SERVICE_VIPS || hasLargeSpec(state);
@@ -36,7 +60,11 @@ export function grantLengthMs({ promiseMs }: Timing, mayBeShort = false): Millis
   return Math.max(leastMs, Math.ceil(PROMISES_PER_GRANT * promiseMs));
 }
 
-/** How long a failover can be put off without a grant running out; negative if not at all. */
+/**
+ * How much of a member's grant is left after the leader has been replaced. A hung leader may stay
+ * in office for this long before healthy members would lose their VIPs. Negative if even an
+ * immediate election takes longer than a grant.
+ */
 export function grantSlackMs(timing: Timing, mayBeShort: boolean): Millis {
   const failoverMs =
     timing.promiseMs + timing.jitterMs + ROUNDS_PER_FAILOVER * idleHeartbeatMs(timing);

@@ -1,7 +1,12 @@
 /**
- * Notices, for one term, the Nodes that are being prepared for a reboot: by a cordon, or by the
- * label that excludes them from load balancers. kubeadm sets that label permanently, so only its
- * appearance counts. Pure.
+ * Notices the Nodes that are being prepared for a reboot, so that their VIPs can leave first. Pure.
+ * The leader creates one instance for each term.
+ *
+ * A Node is *marked* when it is cordoned, or when it gets the label
+ * `node.kubernetes.io/exclude-from-external-load-balancers`, which reboot tools set. kubeadm leaves
+ * that label on control-plane Nodes permanently, so the label counts only if this leader has seen
+ * it appear. Suppose that n1 is cordoned at the log index 40. The VIPs that n1 was given before
+ * entry 40 should then leave. A VIP that n1 is given later had no better place, and stays.
  */
 import type { Index, NodeId } from '../../raft/types.ts';
 import { nodeStateOf } from '../state/kubernetes.ts';
@@ -10,16 +15,19 @@ import type { ClusterState } from '../state/state.ts';
 
 export interface Marks {
   readonly isCordoned?: boolean;
-  /** The log index at which it was last marked. It should give up the VIPs that it had by then. */
+  /** The log index at which the Node was last marked; absent while it is not marked. */
   readonly markedAt?: Index;
-  /** The index at which it got the label. Only this justifies moves that interrupt traffic. */
+  /**
+   * The log index at which the Node got the label; absent unless this leader saw that. A cordon
+   * moves only the VIPs that can move without an interruption, but the label moves all VIPs.
+   */
   readonly labeledAt?: Index;
 }
 
 export class Maintenance {
   #nodes = new Map<NodeId, Marks & { readonly isExcluded: boolean }>();
 
-  /** To be called with each new state. */
+  /** Call with each new state and its log index. */
   follow({ kubernetes, services = noServices }: ClusterState, index: Index): void {
     const marks = services.nodeIds.map((id) => {
       const before = this.#nodes.get(id);

@@ -1,4 +1,8 @@
-/** Remembers why the leader revoked each Service VIP, for the events that report the moves. */
+/**
+ * Remembers why the leader took each Service VIP from its holder, so that the event that reports
+ * the move can give a reason, such as "n1 is drained". To take a VIP away is to *revoke* it. The
+ * reasons are kept only in the leader's memory.
+ */
 import type { NodeId } from '../../raft/types.ts';
 import { rankSubject } from '../route-rank.ts';
 import { probeFailureOf, probeReason } from '../state/probes.ts';
@@ -20,12 +24,12 @@ const faults: Readonly<Record<ForwardingFault, string>> = {
 export class MoveReasons {
   readonly #reasons = new Map<string, string>();
 
-  /** Why the VIP was last revoked, if this member did that. */
+  /** Why the VIP was last revoked; undefined if this member has never revoked it as the leader. */
   of(address: string): string | undefined {
     return this.#reasons.get(address);
   }
 
-  /** For the VIPs that placement revokes because their holder should not keep them. */
+  /** Records the reasons for VIPs that must leave their holder, because it is down or unfit. */
   noteNeeded(
     state: ClusterState,
     addresses: readonly string[],
@@ -47,7 +51,11 @@ export class MoveReasons {
     });
   }
 
-  /** @param targets where the VIPs that the leader moves by itself are going */
+  /**
+   * Records the reasons for VIPs that automatic rebalancing moves.
+   *
+   * @param targets by address, the member that each VIP is going to
+   */
   noteOptional(
     state: ClusterState,
     addresses: readonly string[],
@@ -82,7 +90,7 @@ export class MoveReasons {
   }
 }
 
-/** Why a live member cannot hold the VIP, or null. */
+/** Why a live member cannot hold the VIP at all, in words that follow its name; null if it can. */
 function obstacleOf(state: ClusterState, vip: Allocation, id: NodeId, host: Host): string | null {
   const { nodeIds } = state.services ?? noServices;
   const { refuses } = host;
@@ -94,7 +102,7 @@ function obstacleOf(state: ClusterState, vip: Allocation, id: NodeId, host: Host
   return nodeIds.length > 0 && !nodeIds.includes(id) ? 'is not a Kubernetes node' : null;
 }
 
-/** Why another member is better than one that could hold the VIP. */
+/** Why a member loses a VIP that it could still hold, in words that follow the member's name. */
 function weaknessOf({ spec }: ClusterState, { address, pool }: Allocation, host: Host): string {
   if (host.unserved.has(address)) return 'has a service proxy without the local endpoint';
   if (host.fault !== null) return faults[host.fault];

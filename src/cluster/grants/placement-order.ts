@@ -1,27 +1,41 @@
-/** The order of the candidates for a Service VIP: a list of comparisons, the first that differs. */
+/**
+ * Decides which of two members is the better holder for a Service VIP. The comparisons are tried in
+ * order, and the first one in which the members differ decides. For example, if n1 is cordoned and
+ * holds no VIP, while n2 is not cordoned and holds five, n2 is better: the cordon comes earlier in
+ * the list than the number of VIPs.
+ */
 
 /** What placement knows about one member, for one VIP. */
 export interface Candidate {
-  /** It has a BGP session, or the pool needs none. */
+  /** Whether the member has a BGP session for the VIP's pool. True if the pool needs none. */
   readonly isRouted: boolean;
-  /** How well it forwards the VIP's traffic; lower is better. */
+  /**
+   * How reliably the member forwards the VIP's traffic (`Rank` in candidates.ts); lower is better.
+   */
   readonly rank: number;
-  /** A silent gateway counts as one. */
+  /** How many of its BGP sessions for the pool are down. A silent pool gateway counts as one. */
   readonly lostSessions: number;
-  /** Its position among the members that still have the VIP's connections, or after all of them. */
+  /**
+   * A VIP should go back to a member that held it recently and still has its connections. This is 0
+   * for the most recent such member, 1 for the one before, and so on. All other members get the
+   * same higher number. Rebalancing uses 0 for the member that it has chosen.
+   */
   readonly handoverPosition: number;
   readonly isCordoned: boolean;
+  /** Whether the member's Node has the label that excludes it from load balancers. */
   readonly isExcluded: boolean;
-  /** The sum of the weights of the pool's `preferredNodeSelectors` that its Node matches. */
+  /**
+   * The sum of the weights of the pool's `preferredNodeSelectors` that the member's Node matches.
+   */
   readonly score: number;
-  /** The number of VIPs that it holds. */
+  /** The number of VIPs that are assigned to the member. */
   readonly load: number;
 }
 
 export interface Criterion {
   /** Negative if the first candidate is better. */
   readonly compare: (a: Candidate, b: Candidate) => number;
-  /** Completes a sentence whose subject is the better candidate. */
+  /** The reason that `holdfast service check` prints, after the words "because it". */
   readonly advantage: string;
 }
 

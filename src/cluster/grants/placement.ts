@@ -1,3 +1,18 @@
+/**
+ * Decides which member holds which Service VIP. Pure.
+ *
+ * The member that the Raft log assigns a VIP to is its *owner*. A move takes two log entries.
+ * Suppose that n1 owns a VIP and is drained. A first call of {@link place} *revokes* the VIP. The
+ * VIP is *released* once n1 has confirmed that it no longer answers, or n1's grant has expired.
+ * Only then does a later call assign the VIP to n2.
+ *
+ * n1 is now a *former owner*. For a while, n2 forwards the packets of n1's open connections to n1,
+ * which is called a *handover*. An owner is *marked* if its Node was cordoned or newly excluded
+ * from load balancers, and so may reboot soon (maintenance.ts).
+ *
+ * A bad choice in this file cannot give a VIP two holders, because ledger.ts decides when a VIP is
+ * released.
+ */
 import type { NodeId } from '../../raft/types.ts';
 import { recentOwners } from '../state/former-owners.ts';
 import type { Allocation, Assignment, Reassignment, ServiceState } from '../state/services.ts';
@@ -7,28 +22,42 @@ import { type Candidate, decidingCriterion, isBetter } from './placement-order.t
 
 export { allVips, type Host, responderFailed } from './host.ts';
 
-/** VIPs are down between the two entries of a move, so those that still work move in batches. */
+/**
+ * A VIP is down from its revocation until its new owner answers. When many working VIPs must move,
+ * only this many are revoked at a time, so that none waits long for its new owner.
+ */
 export const MAX_PLANNED_MOVES = 24;
 
+/** The contents of the next log entry: the addresses to revoke, and the new owners. */
 export interface Placement {
   readonly revoke: readonly string[];
   readonly assign: readonly Reassignment[];
 }
 
+/** The inputs of one call of {@link place}. */
 interface Round {
   readonly services: ServiceState;
   readonly hosts: ReadonlyMap<NodeId, Host>;
   readonly candidates: Candidates;
   readonly nowWallMs: number;
+  /** By address, the member that automatic rebalancing has revoked the VIP for. */
   readonly targets: ReadonlyMap<string, NodeId>;
 }
 
+/** A VIP that needs an owner. */
 interface Unowned {
   readonly address: string;
+  /** The revocation of the previous owner; undefined if the VIP had no owner. */
   readonly released: Assignment | undefined;
 }
 
-/** The next steps; none once every VIP has a holder that it need not leave. */
+/**
+ * Returns the next revocations and assignments. Both lists are empty once no VIP needs to move.
+ *
+ * Urgent work comes first: assigning the VIPs that have no owner, and revoking those whose owner is
+ * no longer live or whose Service is gone. VIPs leave a live owner only in a call that has no such
+ * work.
+ */
 export function place(
   services: ServiceState,
   hosts: ReadonlyMap<NodeId, Host>,
@@ -42,7 +71,8 @@ export function place(
   const revoke: string[] = [];
   const unowned: Unowned[] = [];
   let moving = 0;
-  // This runs for each batch of a move, and forEach allocates nothing per VIP.
+  // The leader runs this for each batch of a move, with thousands of VIPs. Unlike a `for` loop over
+  // a Map, forEach allocates no array for each entry.
   assignments.forEach((current, address) => {
     if (!current.revoked) {
       if (!allocations.has(address) || !hosts.has(current.owner)) revoke.push(address);
@@ -57,6 +87,11 @@ export function place(
   return { revoke: misplacedVips(round, MAX_PLANNED_MOVES - moving), assign };
 }
 
+/**
+ * Chooses an owner for each VIP. A dual-stack Service with egress needs both of its VIPs on one
+ * host, so its IPv6 VIP *follows* its IPv4 VIP. Followers are placed last, when the owner of the
+ * VIP that they follow is known.
+ */
 function chooseOwners(round: Round, unowned: readonly Unowned[]): readonly Reassignment[] {
   const { services, candidates } = round;
   const isFollower = ({ address }: Unowned): boolean =>
@@ -76,6 +111,13 @@ function chooseOwners(round: Round, unowned: readonly Unowned[]): readonly Reass
   return assign;
 }
 
+/**
+ * The next owner of a VIP, or null if no member can hold the VIP.
+ *
+ * This is normally the best candidate. If a marked owner has given up the VIP, its connections are
+ * still open. A member that can forward packets to the marked owner is then chosen instead, if that
+ * member is healthy and no more likely to reboot than the best candidate.
+ */
 function successorOf(round: Round, vip: Allocation, released?: Assignment): NodeId | null {
   const { hosts, candidates } = round;
   const preferred = preferredFor(round, vip, released);
@@ -92,7 +134,14 @@ function successorOf(round: Round, vip: Allocation, released?: Assignment): Node
   return isAsGood ? successor : best;
 }
 
-/** A handover ring of two needs no agent on the host that is leaving, unlike a longer one. */
+/**
+ * The members that should get the VIP ahead of equally healthy ones, the best first.
+ *
+ * A VIP that must leave its owner goes back to a former owner if it can. Suppose that the VIP has
+ * moved from n1 to n2, and n2's agent now stops. On n3, the VIP's oldest connections would travel
+ * from n3 through n2 to n1, and n2 cannot pass them on without its agent. Back on n1, only n2's own
+ * connections go to n2, whose kernel serves them without an agent.
+ */
 function preferredFor(round: Round, vip: Allocation, released?: Assignment): readonly NodeId[] {
   const { services, hosts, candidates, nowWallMs, targets } = round;
   const formers = (): readonly NodeId[] =>
@@ -103,6 +152,10 @@ function preferredFor(round: Round, vip: Allocation, released?: Assignment): rea
   return [targets.get(vip.address) ?? []].flat();
 }
 
+/**
+ * Returns `best`, unless that member is a former owner that {@link losesConnections}. Then returns
+ * a member that has not owned the VIP recently, if one is as good apart from its number of VIPs.
+ */
 function sparingFormers(round: Round, best: NodeId | null, vip: Allocation): NodeId | null {
   const { services, candidates, nowWallMs } = round;
   if (best === null || !losesConnections(round, best)) return best;
@@ -113,11 +166,17 @@ function sparingFormers(round: Round, best: NodeId | null, vip: Allocation): Nod
   return other === null || isBetter(apartFromLoad(best), apartFromLoad(other)) ? best : other;
 }
 
-/** A former owner that cannot list its connections would pass them on, and so reset them. */
+/**
+ * Whether the member would break its old connections if a VIP returned to it. A holder forwards
+ * every connection that it does not know to the previous owner. With a service proxy such as
+ * Cilium, the agent cannot list the member's own old connections, so those would be forwarded too,
+ * and be reset.
+ */
 function losesConnections({ hosts }: Round, id: NodeId): boolean {
   return hosts.get(id)?.usesConntrack === false;
 }
 
+/** Up to `limit` VIPs that should leave their owner although that owner is live. */
 function misplacedVips({ services, candidates }: Round, limit: number): readonly string[] {
   const misplaced: string[] = [];
   for (const vip of services.allocations.values()) {
@@ -133,7 +192,10 @@ function misplacedVips({ services, candidates }: Round, limit: number): readonly
   return misplaced;
 }
 
-/** Why the VIP is on its holder, compared with the best other candidate; null without a holder. */
+/**
+ * Explains, for `holdfast service check`, why the VIP is on its owner and not on the best other
+ * member. Null if the VIP has no owner.
+ */
 export function placementReason(
   services: ServiceState,
   hosts: ReadonlyMap<NodeId, Host>,
@@ -165,7 +227,11 @@ export function placementReason(
   return `it has not been moved to ${nameOf(next)}, which ${advantage}${why}`;
 }
 
-/** The members whose fault makes them give up a VIP that any member could hold. */
+/**
+ * The members that have a fault while a healthier member could take over from them. To judge the
+ * members apart from any one Service, this asks whether each would lose an imaginary VIP that every
+ * member may hold.
+ */
 export function outrankedIds(
   services: ServiceState,
   hosts: ReadonlyMap<NodeId, Host>,

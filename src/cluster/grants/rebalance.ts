@@ -1,4 +1,8 @@
-/** The leader's side of `holdfast service rebalance`. It keeps no state between two requests. */
+/**
+ * Handles `holdfast service rebalance` on the leader. Each request starts one batch of moves, and
+ * the command repeats the request until no move is left. The leader keeps no state between two
+ * requests.
+ */
 import type { NodeId } from '../../raft/types.ts';
 import type { ClusterNode } from '../node/node.ts';
 import type { ServiceMoves } from '../operations.ts';
@@ -8,7 +12,11 @@ import type { Grantor } from './grantor.ts';
 import { MAX_PLANNED_MOVES } from './placement.ts';
 import { rebalancingMoves } from './rebalancing.ts';
 
-/** Lists the moves to an even spread, and revokes the first batch, which placement reassigns. */
+/**
+ * Returns all moves that would even out the VIPs, and revokes the VIPs of the first batch from
+ * their holders. The leader's next placement then gives those VIPs new holders. The reply is
+ * `isBusy` while any VIP is still moving, or the leader has not heard from every live member yet.
+ */
 export async function rebalanceServices(
   node: Pick<ClusterNode, 'view' | 'propose'>,
   grantor: Pick<Grantor, 'hosts' | 'planned' | 'reasons'>,

@@ -1,3 +1,14 @@
+/**
+ * Finds the optional moves of Service VIPs, which even out the number of VIPs on each member or
+ * bring a VIP to a Node that its pool prefers. Pure. placement.ts makes the moves that are
+ * necessary.
+ *
+ * Suppose that n1 founded the cluster and holds six VIPs, and that n2 and n3 have joined since.
+ * Placement leaves all six on n1, because n1 works. Rebalancing moves two VIPs to n2 and two to n3.
+ *
+ * After a move, the new holder forwards the packets of older connections to the VIP's previous
+ * holders. A member is *steady* once it has been live for 30 s, without a change in its health.
+ */
 import type { NodeId } from '../../raft/types.ts';
 import { FRESH_MOVE_MS, recentOwners } from '../state/former-owners.ts';
 import type { ServiceState } from '../state/services.ts';
@@ -11,7 +22,10 @@ export interface Move {
   readonly to: NodeId;
 }
 
-/** The moves that would spread the VIPs evenly over the best members that forward. */
+/**
+ * The moves for `holdfast service rebalance`, which even out the VIPs over the best healthy
+ * members. The operator has asked for these moves, so they may interrupt traffic.
+ */
 export function rebalancingMoves(
   services: ServiceState,
   hosts: ReadonlyMap<NodeId, Host>,
@@ -29,8 +43,9 @@ export function rebalancingMoves(
 }
 
 /**
- * The moves that the leader makes by itself: to a preferred Node, and, once all members are steady,
- * those that improve the balance without interrupting any traffic.
+ * The moves that the leader makes without being asked. There are two kinds. A VIP moves to a Node
+ * that its pool prefers, even if that interrupts traffic. A VIP moves for a better balance only if
+ * no traffic is interrupted, and only while every live member is steady.
  */
 export function automaticMoves(
   services: ServiceState,
@@ -58,7 +73,8 @@ export function automaticMoves(
     ]);
     const to = choices.find((id) => {
       if (id === null || !candidates.improves(from, id, vip)) return false;
-      // A longer handover ring would depend on the agent of the host in its middle.
+      // If the VIP has gone from n1 to n2, a move on to n3 would send n1's connections through n2.
+      // They would then break whenever n2's agent stops. So the VIP may only go back to n1.
       const keepsRing = formers.length === 0 || formers.includes(id);
       const keepsClients = keepsRing && candidates.inherits(from, id, vip);
       return (mayBalance && keepsClients) || scoreOf(id, vip) > scoreOf(from, vip);

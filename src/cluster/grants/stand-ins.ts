@@ -1,7 +1,16 @@
 /**
- * An owner announces its routed VIP, even if its Node is excluded from load balancers or it is no
- * next hop otherwise. Each change of routes resets connections, so this *stand-in* gets a VIP only
- * as a last resort, and only until a regular member is back. For one term. Pure.
+ * Keeps routed VIPs away from members that should not attract their traffic. Pure.
+ *
+ * The leader assigns each VIP to an *owner*, and an owner always announces the VIP's route, even if
+ * its Node is excluded from load balancers. In ECMP mode, the other *regular* members announce the
+ * route too: those that are not excluded and can forward (ecmp.ts). An owner that is not regular is
+ * a *stand-in*.
+ *
+ * Suppose that the worker n2 is the only regular member, and that the control-plane Node n1 is
+ * excluded. When n2's agent restarts, the router may keep n2's route. If n1 stood in at once, the
+ * router would move connections to n1 and later back, which resets them. So n1 gets the VIP only
+ * when n2's route has stopped working or n2 stays away, and n1 loses the VIP as soon as a regular
+ * member announces it.
  */
 import { SILENCE_GRACE_MS } from '../../base/silence.ts';
 import type { Millis, NodeId, RouteRank } from '../../raft/types.ts';
@@ -16,35 +25,55 @@ import { type ClusterState, memberById } from '../state/state.ts';
 import { isRankedPool, nextHopRule, poolsKeptInRestart } from './ecmp.ts';
 import { allVips, type Host, responderFailed } from './host.ts';
 
-/** After a silence, TCP's backoff delays the member's next report by up to as long again. */
+/**
+ * How long the leader waits for a silent member before a stand-in takes over. A pause of up to
+ * `SILENCE_GRACE_MS` must change no route. After such a pause, TCP's backoff can delay the member's
+ * next report by as long again.
+ */
 export const RETURN_MS: Millis = 2 * SILENCE_GRACE_MS;
-/** A detection time up to this has passed before the leader's probes find a node dead. */
+/**
+ * If BFD detects a failure within this time, a router has already dropped a dead node's route when
+ * the leader's own probes find the node dead.
+ */
 const FAST_BFD_MS: Millis = 1_000;
 
 type Hosts = ReadonlyMap<NodeId, Host>;
 
+/** A member whose agent is stopping, silent, or has not reported to this leader yet. */
 interface Absence {
+  /** When the leader stops waiting for the member. */
   readonly until: Millis;
-  /** For an agent that has stopped, the pools whose routes stay. Null if it is silent. */
+  /**
+   * If the agent has announced its stop: the pools whose routes the routers keep meanwhile, by BGP
+   * graceful restart. Null if the member has just fallen silent.
+   */
   readonly keptPools: ReadonlySet<string> | null;
 }
 
+/** The leader creates one instance for each term. */
 export class StandIns {
+  /**
+   * By member. Rebuilt by each {@link restrict} while any pool is routed; null before the first.
+   */
   #absences: ReadonlyMap<NodeId, Absence> | null = null;
-  /** The absences that have not run out. */
+  /** The absent members that the leader was still waiting for at the last {@link restrict}. */
   #awaited: readonly (readonly [NodeId, Absence])[] = [];
 
-  /** Whether a wait has ended since the last call of {@link restrict}. */
+  /** Whether the wait for an absent member has ended since the last call of {@link restrict}. */
   isDue(now: Millis): boolean {
     return this.#awaited.some(([, { until }]) => now >= until);
   }
 
-  /** The members that are in a graceful restart. */
+  /** The members whose agent is restarting while routers keep their routes. */
   restartingIds(): readonly NodeId[] {
     return this.#awaited.filter(([, { keptPools }]) => keptPools?.size).map(([id]) => id);
   }
 
-  /** The hosts for a placement, in which stand-ins refuse the VIPs that do not need them. */
+  /**
+   * Returns the live members for placement to choose from. In the result, a possible stand-in
+   * refuses each VIP that does not need a stand-in, so placement will not put or leave the VIP
+   * there.
+   */
   restrict(state: ClusterState, hosts: Hosts, now: Millis): Hosts {
     const routed = state.spec.pools?.filter(({ announce }) => announce !== undefined) ?? [];
     this.#awaited = [];
@@ -55,6 +84,7 @@ export class StandIns {
     const { allocations, assignments, excludedIds } = services;
     const isNextHop = nextHopRule(state);
     const live = [...hosts];
+    // Whether this member would be a stand-in for the VIP, and is not needed as one.
     const isSpare = (id: NodeId, host: Host, vip: Allocation): boolean => {
       const pool = pools.get(vip.pool);
       if (pool === undefined || !isEligible(id, vip)) return false;
@@ -73,10 +103,14 @@ export class StandIns {
           accepts(it, vip) && isNextHop(other, vip) && !probeFailureOf(services, other, vip),
       );
       const owner = assignments.get(vip.address)?.owner ?? '';
-      // A stand-in's route may be the only one, so it stays or is replaced until there is another.
+      // The VIP already has a stand-in: this member, or one that has just failed. A stand-in's
+      // route may be the only one, so the VIP needs a stand-in until a regular member really
+      // announces it.
       if (owner === id || (excludedIds.includes(owner) && !hosts.has(owner)))
         return regular.some(([, it]) => announces(it));
-      // A leader that is cut off also finds all nodes dead, but then BFD ends its own sessions.
+      // Whether the router must have dropped the route of a member that the leader finds dead. A
+      // leader that is itself cut off also finds all nodes dead, but BFD then ends the leader's
+      // sessions too. So the verdict counts only if the possible stand-in still has a session.
       const hasLostRoute = (other: NodeId): boolean =>
         isRankedPool(state, pool) && announces(host) && hasFastBfd(state, other, pool);
       const isAwaited = ([other, absence]: readonly [NodeId, Absence]): boolean => {
@@ -115,7 +149,12 @@ export class StandIns {
   }
 }
 
-/** @param host has the member's last report, unless it stopped in an earlier term */
+/**
+ * The pools whose routes stay in the routers while this member's agent restarts. A router can keep
+ * only the routes of a session that was up.
+ *
+ * @param host the member's last report; absent if the member stopped under an earlier leader
+ */
 function keptPoolsOf(state: ClusterState, id: NodeId, host?: Host): ReadonlySet<string> {
   const kept = poolsKeptInRestart(id, state);
   const isRouted = ({ name: pool, addresses }: PoolSpec): boolean =>
@@ -129,7 +168,11 @@ function hasFastBfd(state: ClusterState, id: NodeId, pool: PoolSpec): boolean {
     .every(({ bfd }) => bfd !== undefined && bfd.intervalMs * bfd.multiplier <= FAST_BFD_MS);
 }
 
-/** Only a running agent answers ARP, so a pool with `arp` cannot wait for a restart. */
+/**
+ * Whether an absent member probably still serves the pool's clients. A silent member does so only
+ * in a `keep` pool. A restarting member does so if the routers keep its routes, unless the pool
+ * also uses ARP, which a stopped agent does not answer.
+ */
 function keepsServing({ keptPools }: Absence, { name, onQuorumLoss, arp }: PoolSpec): boolean {
   return keptPools === null ? onQuorumLoss === 'keep' : keptPools.has(name) && !arp;
 }
@@ -145,7 +188,11 @@ function rankOf(
   return routeRanks?.get(rankSubject(pool, address)) ?? bestRank;
 }
 
-/** Whether a member can take a VIP with one holder from a stand-in, and would keep it. */
+/**
+ * For a VIP that is not in ECMP mode: whether this member can take the VIP from a stand-in. The
+ * member must be healthy, and have BGP sessions as good as the stand-in's. Otherwise placement
+ * would move the VIP straight back.
+ */
 function relieves(
   { services = noServices }: ClusterState,
   [id, host]: readonly [NodeId, Host],

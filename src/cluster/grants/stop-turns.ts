@@ -1,8 +1,15 @@
 /**
- * Lets many agents restart at once without resetting a connection. The leader allows one handover
- * at a time, and makes a member wait while another one that it depends on is down. Turns are advice
- * that the leader keeps in memory: who may hold a VIP does not depend on them. Unless the cluster
- * cannot spare the member, every wait must end by itself or name the command that ends it.
+ * Makes agents stop one after the other, so that an upgrade of all of them resets no connection.
+ *
+ * Suppose that n1 and n2 stop at the same time. n1's VIP could move to n2 and at once on to n3. The
+ * VIP's oldest connections would then have to pass from n3 through n2 to n1, and would be reset
+ * because n2's agent is gone. So an agent first asks the leader for a *turn*. The leader gives out
+ * one turn at a time. It also makes a member wait while another member is down whose vote is
+ * needed, or which should take over the first member's VIPs.
+ *
+ * Turns are only advice, and the leader keeps them in memory. The right to hold a VIP does not
+ * depend on them. Every wait must end by itself, or its reason must name the command that ends it.
+ * The one exception is a voter without which the cluster would fail.
  */
 
 import type { Millis, NodeId } from '../../raft/types.ts';
@@ -14,17 +21,20 @@ import { type Allocation, isEligible, noServices } from '../state/services.ts';
 import type { ClusterState, Member } from '../state/state.ts';
 import { allVips, type Host, responderFailed } from './host.ts';
 
-/** A member that has not stopped by then loses its turn. */
+/** A member loses its turn if it has not stopped within this time. */
 export const TURN_MS: Millis = 10_000;
-/** A member gets one turn in this time, so that it cannot keep the others waiting. */
+/** A member gets at most one turn in this time, so that it cannot keep the others waiting. */
 const TURN_EVERY_MS: Millis = 2 * TURN_MS;
-/** A member that has been silent, or unable to take VIPs, for less than this is expected back. */
+/**
+ * The longest that a restart is assumed to take. Other members wait this long for a member that is
+ * silent or cannot take VIPs, and then stop without it.
+ */
 export const RESTARTS_WITHIN_MS: Millis = 30_000;
 
 export interface TurnFacts {
   readonly state: Pick<ClusterState, 'members' | 'services'>;
   readonly voters: readonly Voter[];
-  /** The live members; null while the leader issues no grants. */
+  /** The live members; null while the leader cannot issue grants, as just after its election. */
   readonly hosts: ReadonlyMap<NodeId, Host> | null;
   readonly unreachableIds: ReadonlySet<NodeId>;
   /** Whether the member has been silent for longer than a restart takes. */
@@ -36,18 +46,26 @@ export interface TurnFacts {
 }
 
 export class StopTurns {
+  /**
+   * The latest turn. Set by {@link request}; cleared when another member finds that it has ended.
+   */
   #turn: { readonly member: Member; readonly untilMs: Millis } | null = null;
-  /** When the recent turns began, by member. */
+  /** By member, when its last turn began. Entries are dropped after `TURN_EVERY_MS`. */
   readonly #startedAt = new Map<NodeId, Millis>();
-  /** Since when each request has found a member running, but unable to take VIPs. */
+  /**
+   * By member, since when it has been reachable but unable to take VIPs. The members are examined
+   * only when one of them asks for a turn, so this is the first of an unbroken series of such
+   * findings.
+   */
   readonly #unreadySince = new Map<NodeId, Millis>();
+  /** When any member last asked for a turn. */
   #askedAt = Number.NEGATIVE_INFINITY;
 
   hasTurn(id: NodeId, nowMs: Millis): boolean {
     return this.#turn?.member.id === id && nowMs < this.#turn.untilMs;
   }
 
-  /** Why the member must wait; null if it would get the turn. */
+  /** Why the member must wait; null if it would get the turn. This does not take the turn. */
   refusal(member: Member, facts: TurnFacts): string | null {
     const { nowMs } = facts;
     this.#noteUnready(facts);
@@ -70,7 +88,8 @@ export class StopTurns {
 
   #noteUnready(facts: TurnFacts): void {
     const { nowMs } = facts;
-    // Since then, a member may have recovered and restarted.
+    // The last findings are too old to continue. A member that was unready then and is unready now
+    // may have recovered in between, and just be restarting again.
     if (nowMs - this.#askedAt > RESTARTS_WITHIN_MS) this.#unreadySince.clear();
     this.#askedAt = nowMs;
     for (const member of facts.state.members) {
@@ -79,7 +98,10 @@ export class StopTurns {
     }
   }
 
-  /** Waiting does not bring back a member that is switched off, or has a lasting fault. */
+  /**
+   * Whether an absent member is likely to be back soon. Waiting is pointless for a member that is
+   * switched off or has a lasting fault.
+   */
   #isExpected(id: NodeId, { hosts, isLost, nowMs }: TurnFacts): boolean {
     if (isLost(id) || hosts?.get(id)?.refuses.has(responderFailed)) return false;
     return nowMs - (this.#unreadySince.get(id) ?? nowMs) < RESTARTS_WITHIN_MS;
@@ -103,26 +125,33 @@ export class StopTurns {
 }
 
 /**
- * Silence may be a stall of the member or of the leader. The next member would then stop at the
- * same time, and could get this one's VIPs just before. Without VIPs, members may send no reports.
+ * Whether the member that has the turn has really stopped, so that the next member may go.
+ *
+ * Silence alone does not prove that, because the member or the leader may only have stalled. Both
+ * members would then stop at the same time. So the member must also have reported that it is
+ * stopping. In a cluster without Service VIPs, members may send no reports, and silence must do.
  */
 function hasStopped({ id }: Member, { state, unreachableIds, isStopping }: TurnFacts): boolean {
   const hasVips = (state.services ?? noServices).allocations.size > 0;
   return unreachableIds.has(id) && (!hasVips || isStopping(id));
 }
 
-/** Whether the member is down, or stopping and no longer accepts VIPs. */
+/** Whether the member is unreachable, or refuses all VIPs without being drained, as in a stop. */
 function hasLeft({ id, draining }: Member, { hosts, unreachableIds }: TurnFacts): boolean {
   return unreachableIds.has(id) || (!draining && hosts?.get(id)?.refuses.has(allVips) === true);
 }
 
-/** Whether the member answers, but takes no VIPs: it starts or stops, or its disk hangs. */
+/**
+ * Whether the member answers heartbeats but cannot take VIPs, as when its agent is starting or
+ * stopping, or its disk hangs.
+ */
 function isUnready(member: Member, facts: TurnFacts): boolean {
   if (facts.hosts === null || facts.unreachableIds.has(member.id)) return false;
   const host = facts.hosts.get(member.id);
   return host === undefined || host.stability === 'unconfirmed' || hasLeft(member, facts);
 }
 
+/** Why it would do harm if the member stopped now, apart from other members' turns; else null. */
 function obstacle(
   member: Member,
   facts: TurnFacts,
@@ -150,7 +179,8 @@ function obstacle(
     if (revoked || absentIds.has(owner)) return `${address} is moving`;
     const vip = owner === member.id ? services.allocations.get(address) : undefined;
     if (vip === undefined) continue;
-    // On a third host, the VIP's older connections would have to pass through the stopped member.
+    // If the VIP has had another holder recently, only that host will do as the next holder. On any
+    // third host, that holder's connections would have to pass through the member that stops.
     const formerIds = recentOwners(services, address, nowWallMs);
     const eligible = candidates.filter(({ id }) => isEligible(id, vip));
     const [latest] = formerIds.flatMap((former) => eligible.filter(({ id }) => id === former));
@@ -158,14 +188,18 @@ function obstacle(
     const [first] = successors;
     const isAway = ({ id }: Member): boolean => absentIds.has(id) || isStarting(hosts.get(id), vip);
     if (first === undefined || !successors.every(isAway)) continue;
-    // It lasts while that member's agent keeps restarting.
+    // If the awaited member's agent keeps crashing and restarting, this wait never ends by itself.
     const remedy = `if that lasts, run \`holdfast member drain ${first.name}\``;
     return `${first.name} cannot take ${address} over yet; ${remedy}`;
   }
   return null;
 }
 
-/** A voter that the cluster needs even while all others are well has nothing to wait for. */
+/**
+ * Why a voter must wait for the other voters; null if it need not. It waits while another voter is
+ * restarting, or if the absence of another voter makes this one indispensable. A voter that is
+ * indispensable even with all others healthy, as in a cluster of two, has nothing to wait for.
+ */
 function voteObstacle(
   member: Member,
   returning: readonly Member[],
@@ -178,7 +212,10 @@ function voteObstacle(
   return spareVotes < 0 || (holders === 0 && mayHold) ? (absences[0] ?? null) : null;
 }
 
-/** A lasting fault does not count, because waiting would not help. */
+/**
+ * Whether the member cannot take the VIP yet, but probably soon will. A fault that has lasted for
+ * 30 s does not count, because waiting would not help.
+ */
 function isStarting(host: Host | undefined, { address, pool }: Allocation): boolean {
   if (host === undefined) return true;
   const { stability, fault, refuses, unserved } = host;

@@ -1,6 +1,11 @@
 /**
- * Tracks, for one term, the members whose kernel may still serve sole VIPs although their agent
- * does not. `status` must not call those VIPs unserved. Pure.
+ * Tracks the members whose kernel may still serve VIPs although their agent is down. Pure. The
+ * leader creates one instance for each term.
+ *
+ * A VIP of a `keep` pool is *sole* if only one member can hold it, as when a `Local` Service has
+ * its only pod on n1. When n1's agent stops, n1's kernel goes on answering for that VIP for up to
+ * 10 min. The leader records n1 as *unattended* for that time, so that `status` does not report the
+ * VIP as down while its clients are served.
  */
 import type { Millis, NodeId } from '../../raft/types.ts';
 import { noServices } from '../state/services.ts';
@@ -9,16 +14,22 @@ import { type ClusterState, clusterSupports } from '../state/state.ts';
 import { allVips, type Host, responderFailed } from './host.ts';
 
 export class Unattended {
-  /** When each member was first seen without a working agent. */
+  /**
+   * By member, when the leader first found its agent stopping or absent. Rebuilt by {@link ids}.
+   */
   #since = new Map<NodeId, Millis>();
+  /** The next time at which the 10 min of an absent member end. Set by {@link ids}. */
   #expiresAt = Number.POSITIVE_INFINITY;
 
-  /** Whether the time of a member has run out since the last call of {@link ids}. */
+  /** Whether the 10 min of an absent member have ended since the last call of {@link ids}. */
   isDue(now: Millis): boolean {
     return now >= this.#expiresAt;
   }
 
-  /** To be called before each placement, which may revoke the VIPs. */
+  /**
+   * Returns the unattended members. Call this before the leader takes an absent member's VIPs away,
+   * because a member is first recognized by the sole VIP that is still assigned to it.
+   */
   ids(state: ClusterState, hosts: ReadonlyMap<NodeId, Host>, now: Millis): NodeId[] {
     const { allocations, assignments, forwarding } = state.services ?? noServices;
     const recorded = forwarding?.unattendedIds ?? [];
