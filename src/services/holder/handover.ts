@@ -99,7 +99,7 @@ export class Handover {
   readonly #displaced = new Map<string, FormerOwner>();
   /** Records of former owners that were gone, and stay out of the ring if they answer again. */
   readonly #abandoned = new WeakSet<FormerOwner>();
-  /** By record of a failover, when this agent learned of it; -Infinity if it was there at startup. */
+  /** When this agent learned of each failover. One before its start counts as long ago. */
   readonly #failedAt = new WeakMap<FormerOwner, Millis>();
   #state: ClusterState = emptyState;
   #places: PoolPlaces;
