@@ -19,6 +19,8 @@ export interface ProbeFailure extends ProbeGroup {
   readonly addresses: readonly string[];
   /** The failure applies to all VIPs of the group, and not only to `addresses`. */
   readonly isGeneral: boolean;
+  /** A NetworkPolicy may explain this general failure, so it spares `Local` VIPs. */
+  readonly sparesLocal?: true;
 }
 
 export interface ProbeFindings {
@@ -37,12 +39,25 @@ interface Tenant {
 interface PoolVip {
   readonly address: string;
   readonly pool: string;
+  readonly localMembers: readonly NodeId[] | null;
+  readonly services?: readonly Tenant[];
 }
 
 /** The namespace of the Service whose port is probed. Its pods decide whether a SYN is answered. */
 export function tenantOf(vip: { readonly services: readonly Tenant[] } | undefined): string {
-  const probed = vip?.services.find(({ ports }) => ports.some((it) => it.protocol === 'tcp'));
+  const probed = vip?.services.find(hasTcp);
   return (probed ?? vip?.services[0])?.key.split('/', 1)[0] ?? '';
+}
+
+function hasTcp({ ports }: Tenant): boolean {
+  return ports.some(({ protocol }) => protocol === 'tcp');
+}
+
+function covers({ addresses, isGeneral, sparesLocal }: ProbeFailure, vip: PoolVip): boolean {
+  if (addresses.includes(vip.address)) return true;
+  if (!sparesLocal || vip.localMembers === null) return isGeneral;
+  // No probe would ever move a `Local` VIP without TCP, so it leaves if another node has a pod.
+  return vip.localMembers.length > 1 && vip.services?.some(hasTcp) === false;
 }
 
 function isInGroup({ address, pool }: PoolVip, group: ProbeGroup): boolean {
@@ -55,16 +70,13 @@ export function probeFailureOf(
   id: NodeId,
   vip: PoolVip,
 ): ProbeFailure | undefined {
-  return probes?.failures.find(
-    (it) =>
-      it.id === id && isInGroup(vip, it) && (it.isGeneral || it.addresses.includes(vip.address)),
-  );
+  return probes?.failures.find((it) => it.id === id && isInGroup(vip, it) && covers(it, vip));
 }
 
 /** Completes a sentence about the member, such as "n1 holds it, but ...". */
 export function probeReason({ kind, addresses, isIpv6 }: ProbeFailure): string {
-  const policy = ' (a NetworkPolicy that excludes the nodes can cause this)';
+  const causes = ' (it may drop forwarded packets, or a NetworkPolicy may exclude the nodes)';
   return kind === 'syn'
-    ? `it does not answer probes for ${abridged(addresses)} that another node answers${policy}`
+    ? `it does not answer probes for ${abridged(addresses)} that another node answers${causes}`
     : `it did not answer ${isIpv6 ? 'NDP' : 'ARP'} requests for ${abridged(addresses)}`;
 }

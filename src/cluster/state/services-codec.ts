@@ -1,7 +1,7 @@
 /** Converts the state and commands of Service VIPs to and from their protobuf messages. */
 import type * as pb from '../../../proto/gen/state.ts';
 import { type ControllerFindings, type FindingList, noFindings } from './controller-findings.ts';
-import type { ProbeFindings } from './probes.ts';
+import type { ProbeFailure, ProbeFindings } from './probes.ts';
 import type {
   Allocation,
   Egress,
@@ -103,16 +103,29 @@ export function placeVipsFromProto(command: pb.PlaceVips): PlaceVips {
   };
 }
 
+/**
+ * A failure that spares `Local` VIPs is stored twice in a row: as general, and then as limited to
+ * its addresses. Versions before 0.12.0 preserve both entries and apply the general one, so this
+ * needs no state format. No other failure has two entries.
+ */
 function probesToProto({ failures, silent }: ProbeFindings): pb.ProbeFindings {
   return {
-    failures: failures.map((it) => ({ ...it, addresses: [...it.addresses] })),
+    failures: failures.flatMap(({ sparesLocal, ...it }) => {
+      const entry = { ...it, addresses: [...it.addresses] };
+      return sparesLocal ? [entry, { ...entry, isGeneral: false }] : entry;
+    }),
     silent: [...silent],
   };
 }
 
 function probesFromProto({ failures, silent }: pb.ProbeFindings): ProbeFindings {
+  const keys = failures.map(({ id, kind, pool, isIpv6 }) => `${id} ${kind} ${pool} ${isIpv6}`);
   return {
-    failures: failures.map((it) => ({ ...it, kind: it.kind === 'arp' ? 'arp' : 'syn' })),
+    failures: failures.flatMap((it, at): ProbeFailure | [] => {
+      if (keys[at] === keys[at - 1]) return [];
+      const kind = it.kind === 'arp' ? 'arp' : 'syn';
+      return { ...it, kind, ...(keys[at] === keys[at + 1] && { sparesLocal: true }) };
+    }),
     silent,
   };
 }

@@ -6,6 +6,7 @@
 import type { Millis } from '../../base/clock.ts';
 import type { ProbeFailure, ProbeGroup } from '../../cluster/state/probes.ts';
 import type { NodeId } from '../../raft/types.ts';
+import type { Scope } from './generalization.ts';
 
 /** Only a holder answers ARP, so a member that has lost its VIPs cannot be tested again. */
 export const ARP_PENALTY_MS: Millis = 600_000;
@@ -15,8 +16,7 @@ interface SynFailure {
   readonly addresses: Map<string, boolean>;
   /** Whether it has answered for another VIP since it last failed. */
   answersOthers: boolean;
-  /** Whether it counts for all VIPs of the group, and not only for `addresses`. */
-  isGeneral: boolean;
+  scope: Scope;
 }
 
 export class Failures {
@@ -27,14 +27,16 @@ export class Failures {
   /** @param recorded the findings of the previous leader */
   constructor({ pool, isIpv6 }: ProbeGroup, recorded: readonly ProbeFailure[], now: Millis) {
     this.#group = { pool, isIpv6 };
-    for (const { id, kind, addresses, isGeneral, ...group } of recorded) {
+    for (const { id, kind, addresses, isGeneral, sparesLocal, ...group } of recorded) {
       if (group.pool !== pool || group.isIpv6 !== isIpv6) continue;
+      const general: Scope = sparesLocal ? 'all-but-local' : 'all';
+      const scope = isGeneral ? general : 'failed';
       if (kind === 'arp') this.#arp.set(id, { addresses, until: now + ARP_PENALTY_MS });
       else
         this.#syn.set(id, {
-          addresses: new Map(addresses.map((it) => [it, !isGeneral])),
+          addresses: new Map(addresses.map((it) => [it, scope !== 'all'])),
           answersOthers: !isGeneral,
-          isGeneral,
+          scope,
         });
     }
   }
@@ -43,12 +45,13 @@ export class Failures {
     const group = this.#group;
     return [
       ...[...this.#syn].map(
-        ([id, { addresses, isGeneral }]): ProbeFailure => ({
+        ([id, { addresses, scope }]): ProbeFailure => ({
           ...group,
           id,
           kind: 'syn',
           addresses: [...addresses.keys()],
-          isGeneral,
+          isGeneral: scope !== 'failed',
+          ...(scope === 'all-but-local' && { sparesLocal: true }),
         }),
       ),
       ...[...this.#arp].map(
@@ -73,7 +76,13 @@ export class Failures {
 
   failsSyn(id: NodeId, address: string): boolean {
     const failure = this.#syn.get(id);
-    return failure !== undefined && (failure.isGeneral || failure.addresses.has(address));
+    return failure !== undefined && (failure.scope !== 'failed' || failure.addresses.has(address));
+  }
+
+  /** Whether the member's silence for this VIP is no news. Other silence may widen the scope. */
+  explains(id: NodeId, address: string): boolean {
+    const failure = this.#syn.get(id);
+    return failure !== undefined && (failure.scope === 'all' || failure.addresses.has(address));
   }
 
   failsArp(id: NodeId): boolean {
@@ -82,8 +91,8 @@ export class Failures {
 
   /** @param answersOthers whether the member has just answered for another VIP */
   synFailed(id: NodeId, address: string, answersOthers: boolean, mayBePolicy: boolean): void {
-    const { addresses = new Map<string, boolean>(), isGeneral = false } = this.#syn.get(id) ?? {};
-    this.#syn.set(id, { addresses: addresses.set(address, mayBePolicy), answersOthers, isGeneral });
+    const { addresses = new Map<string, boolean>(), scope = 'failed' } = this.#syn.get(id) ?? {};
+    this.#syn.set(id, { addresses: addresses.set(address, mayBePolicy), answersOthers, scope });
   }
 
   synPassed(id: NodeId, address: string): void {
@@ -95,8 +104,8 @@ export class Failures {
   }
 
   /** Decides again which SYN failures apply to all VIPs of the group. */
-  generalize(isGeneral: (id: NodeId, answersOthers: boolean) => boolean): void {
-    for (const [id, failure] of this.#syn) failure.isGeneral = isGeneral(id, failure.answersOthers);
+  generalize(scopeOf: (id: NodeId, answersOthers: boolean) => Scope): void {
+    for (const [id, failure] of this.#syn) failure.scope = scopeOf(id, failure.answersOthers);
   }
 
   /** Also extends the others' penalties, so that VIPs do not circle among members that all fail. */
@@ -115,9 +124,9 @@ export class Failures {
     isTestable: (id: NodeId, address: string, isGeneral: boolean) => boolean,
   ): void {
     for (const [id, { until }] of this.#arp) if (now >= until) this.#arp.delete(id);
-    for (const [id, { addresses, isGeneral }] of this.#syn) {
+    for (const [id, { addresses, scope }] of this.#syn) {
       for (const address of addresses.keys())
-        if (!isTestable(id, address, isGeneral)) addresses.delete(address);
+        if (!isTestable(id, address, scope !== 'failed')) addresses.delete(address);
       if (addresses.size === 0) this.#syn.delete(id);
     }
   }

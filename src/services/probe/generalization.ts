@@ -32,19 +32,24 @@ export interface Evidence {
    * through this node, because the others masquerade it first.
    */
   readonly mayBePolicy: boolean;
-  /** Its node has a pod of a `Local` Service, which a wrong verdict would report as failing. */
-  readonly hasLocal: boolean;
 }
 
-export function isGeneral({
-  all,
-  testable,
-  failed,
-  answersOthers,
-  mayBePolicy,
-  hasLocal,
-}: Evidence): boolean {
-  if (mayBePolicy && (answersOthers || (hasLocal && failed.length < MANY_FAILURES))) return false;
+/** Which VIPs a member's failure covers: those that it has failed, or its whole group. */
+export type Scope = 'failed' | 'all-but-local' | 'all';
+
+/**
+ * A node that has all pods and answers for no VIP is either broken, or has a NetworkPolicy that
+ * excludes the probers. Its `Cluster` VIPs move in both cases, because a needless move costs
+ * little. Its `Local` VIPs may have nowhere to go, and under a policy would be reported as failing
+ * although their clients are served. They are spared until many VIPs have failed.
+ */
+export function scopeOf(evidence: Evidence): Scope {
+  const { failed, answersOthers, mayBePolicy } = evidence;
+  if ((mayBePolicy && answersOthers) || !isGeneral(evidence)) return 'failed';
+  return mayBePolicy && failed.length < MANY_FAILURES ? 'all-but-local' : 'all';
+}
+
+function isGeneral({ all, testable, failed, answersOthers }: Evidence): boolean {
   const tenants = new Set(failed.map(tenantOf));
   const hasFailedTenant = (vip: Allocation): boolean => tenants.has(tenantOf(vip));
   const isOnlyTenant = tenants.size === 1 && all.every(hasFailedTenant);

@@ -29,7 +29,7 @@ import {
   suspectsIn,
 } from './comparison.ts';
 import { Failures } from './failures.ts';
-import { hasCapacity, isGeneral } from './generalization.ts';
+import { hasCapacity, scopeOf } from './generalization.ts';
 import {
   chooseProbers,
   type Group,
@@ -127,7 +127,7 @@ export class Sampler {
     this.#notePasses(round, results);
     this.#generalize(round);
     const unexplained = results.filter(
-      (it) => it.outcome === 'silent' && !this.#failures.failsSyn(it.target, it.address),
+      (it) => it.outcome === 'silent' && !this.#failures.explains(it.target, it.address),
     );
     const vipsOf = (kind: string): ProbedVip[] =>
       unexplained.flatMap((it) => (it.kind === kind && group.vips.get(it.address)) || []);
@@ -154,13 +154,12 @@ export class Sampler {
 
   #generalize({ group, snapshot, working }: Round): void {
     this.#failures.generalize((id, answersOthers) =>
-      isGeneral({
+      scopeOf({
         all: [...group.vips.values()],
         testable: working.filter((vip) => isCandidate(snapshot, id, vip)),
         failed: this.#failedVips(group, id),
         answersOthers,
         mayBePolicy: this.#failures.mayBePolicy(id),
-        hasLocal: [...group.vips.values()].some(({ localMembers }) => localMembers?.includes(id)),
       }),
     );
   }
@@ -348,7 +347,7 @@ export class Sampler {
       vip.localMembers === null &&
       (await this.#deps.shouldAnswer(vip)) === true;
     const suspects = suspectsIn(results, isPair).filter(
-      ({ failed }) => !this.#failures.failsSyn(failed.target, vip.address),
+      ({ failed }) => !this.#failures.explains(failed.target, vip.address),
     );
     return { vip, suspects };
   }

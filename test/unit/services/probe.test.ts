@@ -1,6 +1,7 @@
 /** What the leader concludes from probes, on a virtual clock and a modeled network. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { defined } from '../../../src/base/assert.ts';
 import { sleep } from '../../../src/base/clock.ts';
 import { silentLogger } from '../../../src/base/log.ts';
 import { prng } from '../../../src/base/prng.ts';
@@ -9,6 +10,7 @@ import { place } from '../../../src/cluster/grants/placement.ts';
 import type { Probe, ProbeOutcome } from '../../../src/cluster/service-probes.ts';
 import { decodeCommand, encodeCommand } from '../../../src/cluster/state/codec.ts';
 import { commandFormat } from '../../../src/cluster/state/command-format.ts';
+import { probeFailureOf } from '../../../src/cluster/state/probes.ts';
 import {
   type Allocation,
   noServices,
@@ -223,8 +225,8 @@ test('a holder that does not forward is empty in 5 s, however the namespaces sha
   }
 });
 
-test('a failure through the node with all pods covers no other VIP, unless another fails too', async () => {
-  for (const [vips, isGeneral] of [
+test('a failure through the node with all pods covers no Local VIP, unless another fails too', async () => {
+  for (const [vips, coversLocal] of [
     [2, false],
     [3, true],
   ] as const) {
@@ -238,10 +240,10 @@ test('a failure through the node with all pods covers no other VIP, unless anoth
       ({ kind, target, address }) => kind === 'syn' && (target === 'm0' || address === '10.1.0.1'),
     );
     for (const leader of ['m1', 'm2']) {
-      assert.deepEqual(
-        model.state.services.probes?.failures.map((it) => it.isGeneral),
-        [isGeneral],
-      );
+      const { services } = model.state;
+      const local = defined(services.allocations.get('10.1.0.1'), 'the Local VIP');
+      assert.deepEqual(model.failures(), ['m0 syn']);
+      assert.equal(probeFailureOf(services, 'm0', local) !== undefined, coversLocal);
       model.elect(leader);
       await model.clock.advance(10_000);
     }
@@ -258,6 +260,34 @@ test('a node that has all pods and does not forward still loses its VIPs', async
   await model.run(5_000, noForwarding('m0'));
   assert.equal(model.load('m0'), 0);
 });
+
+for (const [policy, protocol, localMembers] of [
+  ['Cluster', 'udp', null],
+  ['Local', 'udp', ['m0', 'm1']],
+  ['Local', 'tcp', ['m0', 'm1']],
+] as const) {
+  test(`a broken node with a Local pod loses its ${protocol} ${policy} VIPs`, async () => {
+    // The first three are TCP Cluster VIPs, and the fourth can only be on m0.
+    const model = await Model.settled(3, 12, (vip, at) => ({
+      ...tenants(0, at > 3 ? protocol : 'tcp')(vip, at),
+      ...(at >= 3 && { localMembers: at === 3 ? ['m0'] : localMembers }),
+    }));
+    for (const at of [0, 1, 2, 3]) model.soleMembers.set(`10.1.0.${at}`, 'm0');
+    const movable = (): string[] =>
+      [...model.state.services.assignments].flatMap(([address, { owner }]) =>
+        owner === 'm0' && address !== '10.1.0.3' ? address : [],
+      );
+    assert.ok(movable().some((address) => !model.soleMembers.has(address)));
+    await model.run(10_000, noForwarding('m0'));
+    assert.deepEqual(movable(), []);
+    model.elect('m1');
+    const { commits } = model;
+    await model.clock.advance(10_000);
+    assert.ok(model.commits <= commits + 3, 'the findings are stable');
+    await model.run(10_000, () => false);
+    assert.deepEqual(model.failures(), []);
+  });
+}
 
 const random = prng(1);
 const harmless: Record<string, Model['drops']> = {
