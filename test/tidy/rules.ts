@@ -255,6 +255,7 @@ export const rules: readonly Rule[] = [
       'http-proxy-3',
       'node:fs',
       'node:crypto',
+      'node:os',
       'node:stream',
     ],
     why: 'runs in worker processes, independently of Raft and the VIP',

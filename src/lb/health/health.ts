@@ -74,6 +74,8 @@ export interface Health {
   readonly failingChecks?: readonly string[];
   /** The last probe connected and got no response. */
   readonly hung?: boolean;
+  /** The last probe timed out, but its response has since arrived with the status 200. */
+  readonly slow?: boolean;
   /** The server has announced a graceful shutdown, and has not responded otherwise since. */
   readonly stopping?: boolean;
   /** It has been {@link isOutranked} for a whole grace period. */
@@ -130,6 +132,7 @@ export function afterProbe(health: Health, result: ProbeResult, thresholds: Thre
     refuses: result.refused === true,
     failingChecks,
     hung,
+    ...(health.slow === true && { slow: false }),
     stopping: failingChecks.includes(SHUTDOWN_CHECK) || (hung && health.stopping === true),
     passed: healthy,
     cannotProbe: result.cannotProbe === true,
@@ -184,7 +187,11 @@ export function hasVanished(
 
 /** A server that passes its check late, as behind a congested link, is slow but does not hang. */
 export function afterLateSuccess(health: Health): Health {
-  return unlessSame(health, { ...health, hung: false });
+  return unlessSame(health, {
+    ...health,
+    hung: false,
+    slow: health.slow === true || health.hung === true,
+  });
 }
 
 /** `health` after the extended timeout for a late response has expired. */
@@ -322,9 +329,10 @@ export function isOutage(members: readonly Member[]): boolean {
   return bestTier(members) === 'ready-except-etcd';
 }
 
-/** The remaining backends could not take the clients of a majority. */
+/** The remaining backends could not take the clients of a majority. Nor could slow ones. */
 export function isMajorityBroken(members: readonly Member[]): boolean {
-  return members.filter(({ health }) => isBroken(health)).length * 2 > members.length;
+  const unfit = members.filter(({ health }) => isBroken(health) || health.slow === true);
+  return unfit.length * 2 > members.length;
 }
 
 /** An error status that names no check does not count: many servers ask to be drained that way. */

@@ -56,6 +56,7 @@ export interface FrontendDeps {
   readonly isLarge?: () => boolean;
   /** Whether this host has lost contact with the other members. */
   readonly isCutOff?: () => boolean;
+  readonly isOwnAddress?: (address: string) => boolean;
   /** A state, a reason or the port changed. */
   readonly onChange: () => void;
   /** Only counters changed. */
@@ -109,7 +110,7 @@ export class Frontend {
       random: deps.random,
       createProber: deps.createProber,
       onResult: (backend, result, way) => this.#probed(backend, result, way),
-      onLateSuccess: (backend) => this.#know(backend, afterLateSuccess(backend.health)),
+      onLateSuccess: (backend) => this.#passedLate(backend),
       onSilence: (backend) => {
         if (isMajorityBroken([...this.#backends.values()].map(memberOf))) return;
         this.#know(backend, afterSilence(backend.health));
@@ -374,6 +375,15 @@ export class Frontend {
     const silent = isMissing && !health.acceptsTcp && !health.refuses;
     const gone = isMissing && (hadVanished || !silent || this.#resetVeto.isGraceOver(backend));
     this.#know(backend, unlessSame(before, { ...health, gone, silent }));
+  }
+
+  /**
+   * A congested link can delay the health checks of a server that works. No link lies between this
+   * host and its own server, so there a late response shows that the server itself is too slow.
+   */
+  #passedLate(backend: Backend): void {
+    if (this.#deps.isOwnAddress?.(backend.address) === true) return;
+    this.#know(backend, afterLateSuccess(backend.health));
   }
 
   #failed(name: string, failure: ConnectFailure): void {

@@ -7,6 +7,7 @@ import type { Clock, Millis, Timer } from '../../base/clock.ts';
 import type { Logger } from '../../base/log.ts';
 import type { Prng } from '../../base/prng.ts';
 import { hasManyBackends } from '../../base/thresholds.ts';
+import { isOwnAddress } from '../health/own-address.ts';
 import { createProber } from '../health/probe.ts';
 import { ProbeQueue } from '../health/probe-queue.ts';
 import type { DesiredFrontend } from '../ports.ts';
@@ -162,6 +163,7 @@ export class Frontends {
       log,
       isLarge: () => this.#isLarge,
       isCutOff: () => this.isCutOff,
+      isOwnAddress,
       listeners: listenersOf(frontend),
       createProxy: (events) => createProxy(frontend, events),
       createProber: (check) => {

@@ -337,6 +337,7 @@ const isVerdict = isShape<BackendVerdict>({
     tier: optional(oneOf(...TIERS)),
     failingChecks: optional(isTexts),
     hung: optional(isFlag),
+    slow: optional(isFlag),
     stopping: optional(isFlag),
     resetDue: optional(isFlag),
     overdue: optional(isFlag),

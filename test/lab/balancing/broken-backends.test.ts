@@ -3,6 +3,7 @@
  * through `holdfast local`, with the capabilities of the systemd unit.
  */
 import assert from 'node:assert/strict';
+import { defined } from '../../../src/base/assert.ts';
 import { statusOf } from '../harness/agent-view.ts';
 import { apiServerPort } from '../harness/api-server.ts';
 import { assertUnitRights, asUnit } from '../harness/as-unit.ts';
@@ -108,6 +109,18 @@ scenario('a hung API server on the holder is reset', async (scene) => {
   await scene.server(name).setMode('hang');
 
   await assertReset(held, name);
+});
+
+scenario('a server that passes its check late is reset by its own host on relay', async (scene) => {
+  const holder = await scene.holder();
+  const slow = members.find((name) => name !== holder.name) ?? '';
+  const [relayed, ...others] = await hold(scene);
+
+  await scene.server(slow).setMode('slow');
+
+  await assertReset([defined(relayed, 'the relayed connections')], slow);
+  // The holder and the worker check that server over a link, which may be congested.
+  await assertIntact(others);
 });
 
 scenario('an etcd outage, a broken majority and a shutdown reset nothing', async (scene) => {

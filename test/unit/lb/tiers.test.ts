@@ -11,6 +11,7 @@ import { ManualClock } from './manual-clock.ts';
 import { Backend, frontendOf, TCP_CHECK } from './world.ts';
 
 const failed = { acceptsTcp: true, healthy: false, reason: 'failed' };
+const FIRST = '192.0.2.1';
 const nothing = (): void => undefined;
 const results = {
   ok: { acceptsTcp: true, healthy: true, reason: '200 OK' },
@@ -34,9 +35,13 @@ class Fixture {
   readonly reset = new Set<string>();
   fewestServing = 3;
   isCutOff = false;
+  /** The address of this host. That of backend `a` is {@link FIRST}. */
+  ownAddress = '';
   #modes: readonly Mode[] = [];
   readonly #desired = frontendOf(
-    ['a', 'b', 'c'].map((name, port) => new Backend(name).desired({ port })),
+    ['a', 'b', 'c'].map((name, port) =>
+      new Backend(name).desired({ port, address: `192.0.2.${port + 1}` }),
+    ),
     { healthCheck: { ...TCP_CHECK, intervalMs: 1_000, rise: 2, fall: 2 } },
   );
   readonly frontend = new Frontend(
@@ -52,6 +57,7 @@ class Fixture {
           this.#probe(port, way === 'any connection'),
       onChange: () => queueMicrotask(() => this.#record()),
       isCutOff: () => this.isCutOff,
+      isOwnAddress: (address) => address === this.ownAddress,
       onCount: nothing,
       onFailure: nothing,
       listeners: {
@@ -166,6 +172,18 @@ test('a hung etcd leader is bypassed as soon as the others have elected a new on
   await fixture.run(5_000, 'etcd');
   assert.deepEqual([...fixture.reset], ['a']);
 });
+
+for (const [modes, reset] of [
+  [['slow', 'ok', 'ok'], 'a'],
+  [['slow', 'slow', 'ok'], ''],
+  [['slow', 'slow', 'slow'], ''],
+] as const) {
+  test(`${modes.join(', ')}, with a on this host: ${reset || 'none'} is reset`, async () => {
+    const fixture = Object.assign(new Fixture(), { ownAddress: FIRST });
+    await fixture.run(30_000, ...modes);
+    assert.equal([...fixture.reset].join(''), reset);
+  });
+}
 
 test('a slow server that then hangs loses its connections', async () => {
   const fixture = new Fixture();
