@@ -31,6 +31,11 @@ export function anywhere(remedy: string): Definition['remedy'] {
   return { systemd: remedy, pod: remedy };
 }
 
+/** A host that was restored to before the rightful holder joined takes it for a non-member. */
+export const unlessRolledBack =
+  'but if that host has joined this cluster, the reporting host may have been rolled back, as to ' +
+  'a VM snapshot, so stop its agent instead';
+
 export const listPods = '`kubectl get pods -A -o wide -l app.kubernetes.io/name=holdfast`';
 
 export const readLog: Definition['remedy'] = {

@@ -1,5 +1,5 @@
 /** The findings about Services, their pools and the connection to Kubernetes. */
-import { anywhere, type Definitions, readLog } from './definition.ts';
+import { anywhere, type Definitions, readLog, unlessRolledBack } from './definition.ts';
 
 const checkService = anywhere('run `holdfast service check`');
 const checkNode = anywhere('check the kubelet, kube-proxy and CNI of that node');
@@ -145,7 +145,7 @@ export const serviceCodes = {
     scope: 'host',
     sharedBy: 'any',
     meaning: 'A host that is not a member uses a Service VIP.',
-    remedy: anywhere('remove the address from that host or from the pool'),
+    remedy: anywhere(`remove the address from that host or from the pool; ${unlessRolledBack}`),
   },
   'service-link-down': {
     severity: 'degraded',

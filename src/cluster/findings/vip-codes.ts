@@ -1,5 +1,5 @@
 /** The findings about control-plane VIPs, their load balancing, and routing. */
-import { anywhere, type Definitions, readLog } from './definition.ts';
+import { anywhere, type Definitions, readLog, unlessRolledBack } from './definition.ts';
 
 export const vipCodes = {
   'vip-not-held': {
@@ -42,7 +42,7 @@ export const vipCodes = {
     scope: 'host',
     sharedBy: 'leader',
     meaning: 'Another host uses or has claimed a control-plane VIP.',
-    remedy: anywhere('find that host and remove the address from it'),
+    remedy: anywhere(`find that host and remove the address from it; ${unlessRolledBack}`),
   },
   'vip-unmanaged': {
     severity: 'degraded',
