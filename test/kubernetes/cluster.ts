@@ -14,11 +14,12 @@ import { architecture, holderAmong, statusOn } from '../packages/debian.ts';
 import { binary } from './binaries.ts';
 import { buildImage, pauseImage } from './image.ts';
 import { KubernetesNode } from './node.ts';
-import { followRecipe } from './recipe.ts';
+import { followRecipe, type RecipeOptions } from './recipe.ts';
 
 type ControlPlane = readonly [KubernetesNode, KubernetesNode, KubernetesNode];
 type Nodes = readonly [...ControlPlane, KubernetesNode];
 type OnProgress = (step: string) => void;
+type Recipe = (options: RecipeOptions) => Promise<void>;
 
 /** Stops the API server as `crictl stop --timeout 3` does, and waits for its replacement. */
 const restartApiServer = `pid=$(pidof -s kube-apiserver) && kill $pid || exit 1
@@ -40,7 +41,10 @@ export class KubernetesCluster implements AsyncDisposable {
   }
 
   /** Packs the current build and follows the recipe. Resolves when all nodes are Ready. */
-  static async start(onProgress: OnProgress): Promise<KubernetesCluster> {
+  static async start(
+    onProgress: OnProgress,
+    recipe: Recipe = followRecipe,
+  ): Promise<KubernetesCluster> {
     binary('kubeadm');
     process.umask(0o022);
     const lab = await createLab({ hosts: 4 });
@@ -53,7 +57,7 @@ export class KubernetesCluster implements AsyncDisposable {
         pack({ architecture, formats: [deb], target: packages, quick: true }),
       ]);
       const cluster = new KubernetesCluster(lab, nodes as [...Nodes]);
-      await cluster.#install(packages, onProgress).catch(async (error: unknown) => {
+      await cluster.#install(recipe, packages, onProgress).catch(async (error: unknown) => {
         throw new Error(`${String(error)}\n${await cluster.diagnostics()}`);
       });
       return cluster;
@@ -74,9 +78,9 @@ export class KubernetesCluster implements AsyncDisposable {
     );
   }
 
-  async #install(packages: string, onProgress: OnProgress): Promise<void> {
+  async #install(recipe: Recipe, packages: string, onProgress: OnProgress): Promise<void> {
     const { controlPlane, worker } = this;
-    await followRecipe({ controlPlane, worker, packages, onProgress });
+    await recipe({ controlPlane, worker, packages, onProgress });
     const admin = await controlPlane[0].system.sh('cat /etc/kubernetes/admin.conf');
     writeFileSync(this.#kubeconfig, admin, { mode: 0o600 });
     await this.waitUntilReady('nodes', '--all');

@@ -18,14 +18,30 @@ export interface TypedLine {
 const block = /^```[^\n]*\n([\s\S]*?)^```/gm;
 const ours = /(?:^|[ /])holdfast/;
 
+/** A recipe ends with this section, which starts from other hosts than the sections before it. */
+const existingCluster = /^## Existing cluster/m;
+
 /** The commands that concern Holdfast, without those of kubeadm and other tools. */
 export function typedLines(page: string): readonly TypedLine[] {
   return promptLines(page).filter(({ line }) => ours.test(line));
 }
 
-/** @param page relative to the project's root */
+/**
+ * The page's commands, except those for an existing cluster.
+ * @param page relative to the project's root
+ */
 export function promptLines(page: string): readonly TypedLine[] {
-  const text = readFileSync(join(root, page), 'utf8');
+  return promptLinesIn(readFileSync(join(root, page), 'utf8').split(existingCluster)[0] ?? '');
+}
+
+/** The text of a recipe's section for an existing cluster. */
+export function existingClusterSection(page: string): string {
+  const [, section] = readFileSync(join(root, page), 'utf8').split(existingCluster);
+  if (section === undefined) throw new Error(`${page} has no section for an existing cluster`);
+  return section;
+}
+
+export function promptLinesIn(text: string): readonly TypedLine[] {
   const lines = [...text.matchAll(block)].flatMap(([, inside = '']) => inside.split('\n'));
   return lines.flatMap((each) => {
     const [, host, line] = /^((?:node|worker)\d)# (.*)$/.exec(each) ?? [];
