@@ -188,5 +188,6 @@ function answerProblem(reply: Reply, { address, server }: Binding): string | nul
   if (reply.type === 'nak')
     return reply.server === server ? null : `sent a NAK for a lease from ${server}`;
   if (reply.type !== 'ack' || reply.address !== address) return `did not acknowledge ${address}`;
+  if (reply.leaseSeconds === 0) return 'sent no lease time';
   return reply.leaseSeconds < MIN_LEASE_SECONDS ? `leases for under ${MIN_LEASE_SECONDS} s` : null;
 }

@@ -15,6 +15,7 @@ const Option = {
   hostname: 12,
   requestedAddress: 50,
   leaseTime: 51,
+  overload: 52,
   messageType: 53,
   server: 54,
   parameters: 55,
@@ -24,8 +25,20 @@ const Option = {
   end: 255,
 } as const;
 /** Offsets in a BOOTP message. */
-const Field = { xid: 4, secs: 8, flags: 10, ciaddr: 12, yiaddr: 16, chaddr: 28, cookie: 236 };
+const Field = {
+  xid: 4,
+  secs: 8,
+  flags: 10,
+  ciaddr: 12,
+  yiaddr: 16,
+  chaddr: 28,
+  sname: 44,
+  file: 108,
+  cookie: 236,
+};
 const OPTIONS_OFFSET = 240;
+/** The bits of the overload option: which fields hold further options (RFC 2132, 9.3). */
+const Overload = { file: 1, sname: 2 } as const;
 const MAGIC_COOKIE = 0x63825363;
 const BROADCAST_FLAG = 0x8000;
 /** Relay agents may drop shorter messages (RFC 1542, 2.1). */
@@ -118,14 +131,16 @@ export function decodeReply(frame: Buffer, request: Request): Reply | null {
     message.readUInt32BE(Field.cookie) === MAGIC_COOKIE &&
     identityOf(request.clientId).mac.equals(message.subarray(Field.chaddr, Field.chaddr + 6));
   if (!isOurs) return null;
-  const options = readOptions(message.subarray(OPTIONS_OFFSET));
+  const options = optionsOf(message);
   const type = replyTypes[options.get(Option.messageType)?.[0] ?? 0];
-  const server = options.get(Option.server);
-  if (type === undefined || server?.length !== 4) return null;
-  const seconds = (code: number): number => {
+  // Some servers repeat an option instead of splitting it. The first copy then counts.
+  const fourBytes = (code: number): Buffer | undefined => {
     const value = options.get(code);
-    return value?.length === 4 ? value.readUInt32BE() : 0;
+    return value !== undefined && value.length >= 4 ? value.subarray(0, 4) : undefined;
   };
+  const server = fourBytes(Option.server);
+  if (type === undefined || server === undefined) return null;
+  const seconds = (code: number): number => fourBytes(code)?.readUInt32BE() ?? 0;
   return {
     type,
     address: formatIp(message.subarray(Field.yiaddr, Field.yiaddr + 4)),
@@ -136,14 +151,30 @@ export function decodeReply(frame: Buffer, request: Request): Reply | null {
   };
 }
 
-function readOptions(bytes: Buffer): ReadonlyMap<number, Buffer> {
+/**
+ * A server that is short of space continues its options in the fields `file` and `sname`, and says
+ * so with the overload option (RFC 2131, 4.1). It may also split any option into parts with the
+ * same code, which are joined in the order of these three fields (RFC 3396).
+ */
+function optionsOf(message: Buffer): ReadonlyMap<number, Buffer> {
   const options = new Map<number, Buffer>();
+  readOptions(message.subarray(OPTIONS_OFFSET), options);
+  const overload = options.get(Option.overload)?.[0] ?? 0;
+  if (overload & Overload.file) readOptions(message.subarray(Field.file, Field.cookie), options);
+  if (overload & Overload.sname) readOptions(message.subarray(Field.sname, Field.file), options);
+  return options;
+}
+
+/** Appends each option in `bytes` to the earlier parts of it in `options`. */
+function readOptions(bytes: Buffer, options: Map<number, Buffer>): void {
   for (let at = 0; ; ) {
     const code = bytes[at++] ?? Option.end;
-    if (code === Option.end) return options;
+    if (code === Option.end) return;
     if (code === Option.pad) continue;
     const length = bytes[at++] ?? 0;
-    if (!options.has(code)) options.set(code, bytes.subarray(at, at + length));
+    const part = bytes.subarray(at, at + length);
+    const earlier = options.get(code);
+    options.set(code, earlier === undefined ? part : Buffer.concat([earlier, part]));
     at += length;
   }
 }

@@ -5,7 +5,7 @@ import { test } from 'node:test';
 import fc from 'fast-check';
 import { type DhcpRequest, noLan } from '../../../src/cluster/state/lan.ts';
 import { DhcpClient } from '../../../src/lan/dhcp/client.ts';
-import { decodeReply, encodeRequest } from '../../../src/lan/dhcp/frames.ts';
+import { decodeReply, encodeRequest, type Reply } from '../../../src/lan/dhcp/frames.ts';
 import { Leases } from '../../../src/lan/dhcp/leases.ts';
 import type { DhcpSocket } from '../../../src/linux/packets/dhcp-socket.ts';
 import type { ProbeRequest } from '../../../src/vip/ports.ts';
@@ -237,4 +237,45 @@ test('any reply decodes to nothing or to short, printable text', () => {
     },
   );
   fc.assert(property, { seed: 1, numRuns: 300 });
+});
+
+/** Decodes a reply whose fields `options`, `file` and `sname` begin with these bytes. */
+function decodeFields(tail: number[], file: number[] = [], sname: number[] = []): Reply | null {
+  const sent = { type: 'request', xid: 7, clientId: 'web', address: '', server: '' } as const;
+  const reply = replyTo(encodeRequest(sent, '02:00:00:00:00:01'), '10.0.0.50', [...tail, 255]);
+  reply.set([...file, 255], bootp + 108);
+  reply.set([...sname, 255], bootp + 44);
+  return decodeReply(reply, sent);
+}
+
+const ackOfServer = [53, 1, ack, 54, 4, 10, 0, 0, 1];
+const anHour = [51, 4, 0, 0, 14, 16];
+
+test('options are read from the fields that the overload option names, and only those', () => {
+  const renewal = [58, 4, 0, 0, 0, 90];
+  const times = (overload: number[]): unknown => {
+    const reply = decodeFields([...ackOfServer, ...overload], anHour, renewal);
+    return [reply?.leaseSeconds, reply?.renewalSeconds];
+  };
+  assert.deepEqual(times([52, 1, 1]), [3_600, 0]);
+  assert.deepEqual(times([52, 1, 2]), [0, 90]);
+  assert.deepEqual(times([52, 1, 3]), [3_600, 90]);
+  assert.deepEqual(times([]), [0, 0]);
+  assert.equal(decodeFields([52, 1, 1], ackOfServer)?.server, '10.0.0.1');
+});
+
+test('the parts of a split option are joined in the order options, file, sname', () => {
+  assert.equal(decodeFields([...ackOfServer, 51, 3, 0, 0, 14, 51, 1, 16])?.leaseSeconds, 3_600);
+  const text = (part: string): number[] => [56, part.length, ...Buffer.from(part)];
+  const reply = decodeFields(
+    [53, 1, nak, 52, 1, 3, 54, 1, 10, ...text('no ')],
+    [54, 2, 0, 0, ...text('such ')],
+    [54, 1, 7, ...text('lease')],
+  );
+  assert.deepEqual([reply?.server, reply?.message], ['10.0.0.7', 'no such lease']);
+});
+
+test('an option that a server repeats whole still counts', () => {
+  const reply = decodeFields([...ackOfServer, ...anHour, ...ackOfServer, ...anHour]);
+  assert.deepEqual([reply?.type, reply?.server, reply?.leaseSeconds], ['ack', '10.0.0.1', 3_600]);
 });
