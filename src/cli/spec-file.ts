@@ -116,8 +116,11 @@ function placed(text: string, parsed: ParsedYaml): Mistake {
 /** Hints for mistakes that are not obvious from the value. */
 const hints: readonly (readonly [pattern: RegExp, hint: string])[] = [
   [/ must be a whole number \(is \d+\)$/, ': leave out the quotes'],
+  [/ must be a boolean \(is (true|false|True|False|TRUE|FALSE)\)$/, ': leave out the quotes'],
   [/ \(is null\)$/, ': the key has no value'],
   [/ must be a string \(is \d+\)$/, ': write it with its unit, or in quotes'],
+  [/ must be a string \(is (true|false|-?[\d.]+)\)$/, ': write it in quotes'],
+  [/ must be a boolean \(is .*\)$/, ': write true or false'],
 ];
 
 const lineComment = /(?:^|\s)#.*$/;

@@ -194,7 +194,8 @@ function explain(issue: z.core.$ZodIssue): string[] {
     case 'unrecognized_keys':
       return issue.keys.map((key) => `${[...issue.path, key].join('.')}: unknown key`);
     case 'invalid_type':
-      return [missing ? `${at}: is missing` : `${at}: must be ${kindWord(issue.expected)}`];
+      if (missing) return [`${at}: is missing`];
+      return [`${at}: must be ${kindWord(issue.expected)}${quotesHint(issue)}`];
     case 'invalid_value':
       return [
         missing
@@ -204,6 +205,14 @@ function explain(issue: z.core.$ZodIssue): string[] {
     default:
       return [`${at}: ${issue.message}${is(issue.input)}`];
   }
+}
+
+/** YAML reads `"5"` as a string, and a bare `5` or `true` as something else. */
+function quotesHint({ expected, input }: z.core.$ZodIssueInvalidType): string {
+  const isBare = typeof input === 'number' || typeof input === 'boolean';
+  if (expected === 'string' && isBare) return ': write it in quotes';
+  const isQuotedNumber = typeof input === 'string' && /^\d+$/.test(input);
+  return expected === 'number' && isQuotedNumber ? ': leave out the quotes' : '';
 }
 
 function kindWord(expected: string): string {

@@ -97,6 +97,10 @@ test('what cannot be read is refused in one line that names the cause', async ()
       clean.replace(port, 'port: "6443"'),
       /line 9: .*must be a whole number .*leave out the quotes/,
     ],
+    [`${clean}      backends: { allBackups: "true" }\n`, /boolean .*leave out the quotes/],
+    [`${clean}      backends: { allBackups: 'False' }\n`, /boolean .*leave out the quotes/],
+    [`${clean}      backends: { allBackups: yes }\n`, /\(is yes\): write true or false/],
+    [clean.replace('name: kube-apiserver', 'name: true'), /line 7: .*write it in quotes/],
     [clean.replace(port, 'port:'), /line 9: .*port.*the key has no value/],
     [
       Buffer.from(clean.replace('type: tcp', 'caFile: /etc/schl\xfcssel'), 'latin1'),

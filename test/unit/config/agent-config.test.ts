@@ -227,3 +227,10 @@ test('readEnvironment() takes the watchdog only where it is meant for this proce
   assert.equal(readEnvironment(variables, 7).notifySocket, '@x');
   assert.equal(readEnvironment({ HOLDFAST_TOKEN: '' }, 7).token, null);
 });
+
+test('a value of the wrong type gets a hint about its quotes', () => {
+  const parse = (fields: object) => () => parseAgentConfig({ ...least, ...fields }, 'agent.yaml');
+  assert.throws(parse({ arpRateLimit: '100' }), /arpRateLimit: .*: leave out the quotes/);
+  assert.throws(parse({ node: { id: 'a1', name: 1 } }), /node\.name: .*: write it in quotes/);
+  assert.throws(parse({ arpRateLimit: 'fast' }), /arpRateLimit: must be a number$/);
+});
