@@ -22,6 +22,7 @@ import { UsageError } from '../../cli-common/usage.ts';
 import { durationValue } from '../../cli-common/values.ts';
 import type { Operations, Verdict } from '../../cluster/operations.ts';
 import { withoutSpeakers } from '../../cluster/state/roles.ts';
+import { caRemedy } from '../../cluster/status/ca-remedy.ts';
 import type { StatusDocument } from '../../cluster/status/document.ts';
 import { connectionsTo } from '../rebalance/connections.ts';
 import { requestTurn, waitForYes } from '../stop-turn.ts';
@@ -152,7 +153,7 @@ function missingOther(status: StatusDocument, name: string): Obstacle | null {
       `${why}, and that of ${name} is needed`,
       down.state === 'draining'
         ? `end that first: \`holdfast backend undrain ${down.name}\``
-        : 'see `holdfast status` for the reason',
+        : (caRemedy(down.reason) ?? 'see `holdfast status` for the reason'),
     );
   }
   return null;
@@ -258,5 +259,9 @@ function whyNotBack({ members, frontends }: StatusDocument, name: string): strin
   const down = frontends
     .flatMap(({ backends }) => backends)
     .find((each) => each.name === name && each.state !== 'up');
-  return down === undefined ? null : `the API server of ${name} is ${down.state}: ${down.reason}`;
+  if (down === undefined) return null;
+  const why = `the API server of ${name} is ${down.state}: ${down.reason}`;
+  // The wait is long, so the remedy is printed with the reason and not only at the end.
+  const remedy = caRemedy(down.reason);
+  return remedy === null ? why : `${why}; ${remedy}`;
 }

@@ -6,6 +6,7 @@ import type { Detection } from '../findings/finding.ts';
 import { isKubernetesApi } from '../spec/defaults.ts';
 import { unbalancedNames } from '../spec/frontend-options.ts';
 import type { Spec } from '../spec/spec.ts';
+import { caRemedy } from './ca-remedy.ts';
 import type { LocalBackend, LocalFacts, LocalFrontend } from './local-facts.ts';
 import { endpointOf } from './words.ts';
 
@@ -48,7 +49,7 @@ function downBackends(frontend: LocalFrontend): Detection[] {
     code: 'backend-down',
     subject: `${name}/${backend.name}`,
     message: `backend ${backend.name} of ${name} is down: ${backend.reason}`,
-    remedy: `${remedyFor(backend)}, its clients go to the others`,
+    remedy: withCaRemedy(`${remedyFor(backend)}, its clients go to the others`, backend),
   }));
 }
 
@@ -60,13 +61,22 @@ function degradedBackends(frontend: LocalFrontend): Detection[] {
       code: 'backend-degraded',
       subject: `${frontend.name}/${backend.name}`,
       message: `backend ${backend.name} of ${frontend.name} is degraded: ${backend.reason}`,
-      remedy: `${remedyFor(backend)}, clients of ${endpointOf(frontend)} may see errors`,
+      remedy: withCaRemedy(
+        `${remedyFor(backend)}, clients of ${endpointOf(frontend)} may see errors`,
+        backend,
+      ),
     }));
+}
+
+function withCaRemedy(remedy: string, { reason }: LocalBackend): string {
+  const forCa = caRemedy(reason);
+  return forCa === null ? remedy : `${remedy}; ${forCa}`;
 }
 
 function remedyFor(backend: LocalBackend): string {
   const { address, state, failingChecks = [], unauthorized, badCertificate } = backend;
-  if (badCertificate === true) return `replace the certificate on ${address}`;
+  if (badCertificate === true || caRemedy(backend.reason) !== null)
+    return `replace the certificate on ${address}`;
   if (unauthorized === true) return 'run `holdfast kubernetes connect` if this lasts';
   if (failingChecks.includes('shutdown')) return 'wait for it to restart';
   if (failingChecks.some((name) => name.startsWith('etcd'))) return `check the etcd of ${address}`;

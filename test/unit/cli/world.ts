@@ -19,6 +19,8 @@ export interface Outcome {
 export interface WorldOptions {
   /** The agent's handlers. Other operations must not be called. */
   readonly agent?: Partial<Operations>;
+  /** Replaces the clock that does not advance. */
+  readonly now?: Clock['now'];
   readonly input?: string | Uint8Array;
   /** The reader closes the output after the first result. */
   readonly readerGoes?: boolean;
@@ -42,7 +44,7 @@ export async function command(args: readonly string[], options: WorldOptions = {
   let err = '';
   let closed = 0;
   const context: Context = {
-    clock,
+    clock: { ...clock, now: options.now ?? clock.now },
     hostAddresses: async () => ['10.0.0.1/24'],
     environment: readEnvironment(options.variables ?? {}, 1),
     terminal: {

@@ -1,0 +1,22 @@
+/**
+ * While the Kubernetes CA is rotated, a restarted API server has a certificate from the new CA, and
+ * its health check counts it as down until the check trusts both CAs. Pure.
+ */
+
+/** From a check without a CA, which compares the servers' certificates with each other. */
+const differsFromPeers = /its certificate is from another CA/;
+/** OpenSSL's reasons, from a check that verifies certificates. */
+const isNotTrusted =
+  /unable to (verify the first|get (local )?issuer) cert|signature failure|in certificate chain/;
+
+/**
+ * The remedy for a backend that fails for its CA, or null.
+ * @param reason the backend's reason in `status`, which may come from an agent of another version
+ */
+export function caRemedy(reason: string): string | null {
+  const remedy = 'if its CA is being rotated, list both CAs in healthCheck.caFile on every voter';
+  if (differsFromPeers.test(reason)) return remedy;
+  return isNotTrusted.test(reason)
+    ? `${remedy}, or repeat \`holdfast kubernetes connect\` if that gave the check its CA`
+    : null;
+}
