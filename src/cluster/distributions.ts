@@ -18,6 +18,11 @@ export interface Distribution {
   readonly title: string;
   /** The TCP ports that the VIP must serve in addition to the API's. */
   readonly ports: readonly number[];
+  /**
+   * A server listens on those ports before it has joined, and could get its own join request back
+   * from the VIP. Their health check then probes the API server, which starts after the join.
+   */
+  readonly listensBeforeJoin?: true;
   /** The administrator's kubeconfig on a control-plane host. */
   readonly kubeconfig: string;
   /** One phrase that makes the VIP its endpoint. */
@@ -89,6 +94,7 @@ const rke2: Distribution = {
   name: 'rke2',
   title: 'RKE2',
   ports: [RKE2_SUPERVISOR_PORT],
+  listensBeforeJoin: true,
   kubeconfig: '/etc/rancher/rke2/rke2.yaml',
   summary: ({ host }) => `install RKE2 with \`tls-san: ["${host}"]\``,
   first: (api) => [...rke2Steps(api, []), 'cat /var/lib/rancher/rke2/server/node-token'],

@@ -47,7 +47,11 @@ export function withPortsOf(
   const taken = [request.vipPort, ...request.frontends.map(({ port }) => port)];
   const added = (distribution?.ports ?? [])
     .filter((port) => !taken.includes(port))
-    .map((port) => ({ port, check: 'tcp' as const }));
+    .map((port) => ({
+      port,
+      check: 'tcp' as const,
+      ...(distribution?.listensBeforeJoin && { followsApi: true }),
+    }));
   return { ...request, frontends: [...request.frontends, ...added] };
 }
 

@@ -143,13 +143,20 @@ function healthCheckBody(check: HealthCheckSpec): Readonly<Record<string, unknow
   };
 }
 
+/** A further port (`--frontend 8443:tcp`), served by the same port of every member. */
+export interface ExtraFrontend {
+  readonly port: number;
+  readonly check: 'tcp' | 'https';
+  /** In place of `check`, the health check probes the member's API server. */
+  readonly followsApi?: boolean;
+}
+
 export interface DefaultSpecInit {
   /** Canonical addresses. */
   readonly vips: readonly { readonly address: string; readonly interface: string | null }[];
   readonly vipPort: number;
   readonly backendPort: number;
-  /** Further ports (`--frontend 9345:tcp`), each served by the same port of every member. */
-  readonly frontends: readonly { readonly port: number; readonly check: 'tcp' | 'https' }[];
+  readonly frontends: readonly ExtraFrontend[];
 }
 
 /** The spec of `init`: on each VIP, the API server's frontend and the additional ports. */
@@ -163,7 +170,7 @@ export function defaultSpec(init: DefaultSpecInit): Spec {
         name: string,
         port: number,
         backendPort: number,
-        check: 'tcp' | 'https',
+        check: Pick<HealthCheckSpec, 'type' | 'port'>,
       ) => ({
         name: `${name}${suffix}`,
         vip: vip.address,
@@ -173,12 +180,19 @@ export function defaultSpec(init: DefaultSpecInit): Spec {
         scheduler: 'round-robin' as const,
         prefer: 'any' as const,
         backends: { members: { port: backendPort }, drainedMembers: [], static: [] },
-        healthCheck: { ...defaultHealthCheck, type: check },
+        healthCheck: { ...defaultHealthCheck, ...check },
         http: null,
       });
       return [
-        frontend('kube-apiserver', init.vipPort, init.backendPort, 'https'),
-        ...init.frontends.map(({ port, check }) => frontend(`port-${port}`, port, port, check)),
+        frontend('kube-apiserver', init.vipPort, init.backendPort, { type: 'https' }),
+        ...init.frontends.map(({ port, check, followsApi }) =>
+          frontend(
+            `port-${port}`,
+            port,
+            port,
+            followsApi ? { type: 'https', port: init.backendPort } : { type: check },
+          ),
+        ),
       ];
     }),
   };
