@@ -9,7 +9,7 @@ import { describeError, OperatingError } from '../base/errors.ts';
 import { type RoutingRequest, withPeers } from '../cli-common/routing-flags.ts';
 import { isDhcpVip } from '../cli-common/values.ts';
 import { resolveVipName, vipNameOf } from '../cli-common/vip-name.ts';
-import { defaultSpec, specToDocument } from '../cluster/spec/document.ts';
+import { defaultSpec, type ExtraFrontend, specToDocument } from '../cluster/spec/document.ts';
 import { isoTime } from '../cluster/spec/duration.ts';
 import { parseSpecDocument } from '../cluster/spec/parse.ts';
 import { usesRouting } from '../cluster/spec/routing.ts';
@@ -57,7 +57,7 @@ export interface InitRequest {
   readonly vips: readonly string[];
   readonly vipPort: number;
   readonly backendPort: number;
-  readonly frontends: readonly { readonly port: number; readonly check: 'tcp' | 'https' }[];
+  readonly frontends: readonly ExtraFrontend[];
   /** Null: the interface of the VIP's subnet. */
   readonly interface: string | null;
   /** Null: this host's address in the VIP's subnet. */
@@ -325,7 +325,9 @@ function takenHere(unmanaged: UnmanagedVip): OperatingError {
   return new OperatingError({
     code: 'vip-in-use',
     message: `the VIP ${vip} is an address of this host already (on ${link})`,
-    hint: `choose another address, or ${remedy}; \`holdfast cleanup\` removes one left by Holdfast`,
+    hint: unmanaged.isOnlyAddress
+      ? `it is the only address of ${link}; choose an unused address of that subnet as the VIP`
+      : `choose another address, or ${remedy}; \`holdfast cleanup\` removes one left by Holdfast`,
     facts: { vip, interface: link },
   });
 }

@@ -3,10 +3,13 @@
  * keepalived. The fence blocks them, except during boot, but local clients reach this host instead
  * of the holder. Pure.
  */
+import { isOnlyAddress } from '../base/only-address.ts';
 import type { Link, VipPlacement } from './ports.ts';
 
 export interface UnmanagedVip extends VipPlacement {
   readonly prefixLength: number;
+  /** See {@link isOnlyAddress}. */
+  readonly isOnlyAddress?: true;
 }
 
 /** @param ours the addresses that Holdfast added; one may also exist with another prefix length */
@@ -24,9 +27,12 @@ export function unmanagedOf(
       const own = oursByAddress.get(address)?.filter((vip) => vip.interface === name).length ?? 0;
       // Holdfast's own address has the longest prefix.
       const foreign = here.sort((a, b) => a.prefixLength - b.prefixLength);
-      return foreign
-        .slice(0, Math.max(0, here.length - own))
-        .map(({ prefixLength }) => ({ address, interface: name, prefixLength }));
+      return foreign.slice(0, Math.max(0, here.length - own)).map(({ prefixLength }) => ({
+        address,
+        interface: name,
+        prefixLength,
+        ...(isOnlyAddress(address, { addresses }, vips) && { isOnlyAddress: true as const }),
+      }));
     });
   });
 }
@@ -34,6 +40,9 @@ export function unmanagedOf(
 /** The remedy for the operator. `files` are the configuration files that name the address. */
 export function unmanagedRemedy(unmanaged: UnmanagedVip, files: readonly string[]): string {
   const { address, prefixLength, interface: link } = unmanaged;
+  if (unmanaged.isOnlyAddress) {
+    return `it is the only address of ${link}, so use another VIP or give ${link} another address`;
+  }
   const source =
     files.length > 0
       ? `remove it from ${files.join(' and ')}`

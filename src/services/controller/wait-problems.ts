@@ -1,4 +1,5 @@
 /** Says why a Service waits for another load balancer, who answers, and what to do. Pure. */
+import { ONLY_ADDRESS } from '../../base/only-address.ts';
 import type { Answerer } from '../../cluster/service-probes.ts';
 import { type Answered, type ForeignAddress, isOutsider } from './foreign-addresses.ts';
 import { HEAD_START_MS } from './head-start.ts';
@@ -48,14 +49,18 @@ export function answeredProblem(
   const steps = [
     ...(pool === '' ? ['add that address to a pool'] : []),
     competitor?.remedy ?? `stop ${balancer}`,
-    ...(configured
-      ? [`run \`ip address del ${insteadOf ?? address}/${configured}\` on ${host}`]
-      : []),
+    ...(configured ? [removalStep(insteadOf ?? address, configured, host)] : []),
   ].join(' and ');
   const mayUseClass = pool === '' && loadBalancerClass === undefined;
   const other = mayUseClass ? `create it again with \`loadBalancerClass: ${ownClass}\`, or ` : '';
   const message = `${fact} ${subject}; to take it over, ${other}${steps}`;
   return { reason: 'OtherLoadBalancer', message };
+}
+
+function removalStep(address: string, configured: string, host: string): string {
+  return configured === ONLY_ADDRESS
+    ? `give ${host} another address in place of ${address}, the only one of its interface`
+    : `run \`ip address del ${address}/${configured}\` on ${host}`;
 }
 
 /** Makes a Service leave the address in its status, and any request that leads to no pool. */

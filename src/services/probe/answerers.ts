@@ -1,5 +1,6 @@
 /** On the leader: names the members that answer for addresses, and asks where they have them. */
 import { type Clock, type Millis, within } from '../../base/clock.ts';
+import { ONLY_ADDRESS } from '../../base/only-address.ts';
 import type { Operations } from '../../cluster/operations.ts';
 import { type AddressReply, MAX_PROBES_PER_REQUEST } from '../../cluster/service-probes.ts';
 import type { Member } from '../../cluster/state/state.ts';
@@ -63,7 +64,8 @@ export class Answerers {
     for (const [index, { address }] of probes.entries()) {
       const key = `${target} ${address}`;
       const text = reply?.details[index] ?? this.#known.get(key)?.configured ?? '';
-      this.#known.set(key, { configured: configuredPattern.test(text) ? text : '', at });
+      const isValid = text === ONLY_ADDRESS || configuredPattern.test(text);
+      this.#known.set(key, { configured: isValid ? text : '', at });
     }
   }
 }

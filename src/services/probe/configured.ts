@@ -4,6 +4,7 @@
  */
 import type { Alarm } from '../../base/alarm.ts';
 import type { Clock, Millis } from '../../base/clock.ts';
+import { isOnlyAddress, ONLY_ADDRESS } from '../../base/only-address.ts';
 import type { Link } from '../../vip/ports.ts';
 
 /** While a Service waits, the leader asks again within this time. */
@@ -44,7 +45,10 @@ export class ConfiguredAddresses {
         continue;
       }
       const message = `a Service waits for ${address}, which another program has added here`;
-      const remedy = `once that has stopped, run \`ip address del ${address}/${configured}\``;
+      const remedy =
+        configured === ONLY_ADDRESS
+          ? "it is its interface's only address, so give the Service or the interface another"
+          : `once that has stopped, run \`ip address del ${address}/${configured}\``;
       return [{ code: 'service-address-on-host', subject: address, message, remedy }];
     }
     return [];
@@ -54,8 +58,11 @@ export class ConfiguredAddresses {
     // In IPVS mode, kube-proxy has the addresses of all Services there, and would restore them.
     const links = this.#deps.links().filter(({ name }) => name !== 'kube-ipvs0');
     return new Map(
-      links.flatMap(({ name, addresses }) =>
-        addresses.map((it) => [it.address, `${it.prefixLength} dev ${name}`] as const),
+      links.flatMap((link) =>
+        link.addresses.map(({ address, prefixLength }) => [
+          address,
+          isOnlyAddress(address, link) ? ONLY_ADDRESS : `${prefixLength} dev ${link.name}`,
+        ]),
       ),
     );
   }

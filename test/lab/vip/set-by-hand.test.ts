@@ -88,6 +88,15 @@ scenario('init refuses an address that the host has, and says where it may come 
   await batch(client.namespace, ['addr del 10.77.0.200/24 dev eth0']);
 });
 
+scenario("init does not offer to delete the host's only address", async () => {
+  const { client } = lab;
+  const { code, stderr } = await client.cli(['init', '--vip', client.address]);
+
+  assert.equal(code, 1);
+  assert.match(stderr, /the only address of eth0; choose an unused address/);
+  assert.doesNotMatch(stderr, /ip addr del|holdfast cleanup/);
+});
+
 scenario('join warns, and status and doctor do as long as the address is there', async () => {
   await batch(netplan.namespace, byNetplan);
   // A control: without the fence, the host does reply.

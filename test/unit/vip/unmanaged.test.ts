@@ -31,7 +31,7 @@ test('our own address is not unmanaged, but a second copy is', () => {
 
   assert.deepEqual(unmanagedOf([VIP], links, ours), [
     { address: VIP, interface: 'eth0', prefixLength: 24 },
-    { address: VIP, interface: 'eth1', prefixLength: 32 },
+    { address: VIP, interface: 'eth1', prefixLength: 32, isOnlyAddress: true },
   ]);
   assert.deepEqual(unmanagedOf([VIP], [link(0, `${VIP}/32`)], ours), []);
   assert.deepEqual(unmanagedOf(['10.0.0.7'], links, ours), []);
@@ -73,4 +73,18 @@ test('a link with only a link-local address is another place for a link-local VI
     otherPlaces([{ address, interface: 'eth0' }], kernel.links()).map((it) => it.interface);
 
   assert.deepEqual([placesOf('fd00::100'), placesOf('fe80::100')], [[], ['pod']]);
+});
+
+test("no remedy deletes an interface's only address", () => {
+  const remedy = (vips: readonly string[], ...addresses: string[]): string => {
+    const [unmanaged] = unmanagedOf(vips, [link(0, ...addresses)], []);
+    assert.ok(unmanaged !== undefined);
+    return unmanagedRemedy(unmanaged, []);
+  };
+  const refusal = /^it is the only address of eth0, so use another VIP/;
+  assert.match(remedy([VIP], `${VIP}/24`), refusal);
+  assert.match(remedy([VIP], `${VIP}/24`, `${VIP}/32`, 'fd00::1/64'), refusal);
+  assert.match(remedy([VIP, '10.0.0.101'], `${VIP}/24`, '10.0.0.101/32'), refusal);
+  assert.match(remedy(['fd00::1'], 'fd00::1/64', 'fe80::1/64', '10.0.0.1/24'), refusal);
+  assert.match(remedy([VIP], `${VIP}/24`, '10.0.0.1/24'), /ip addr del/);
 });
