@@ -18,6 +18,7 @@ import {
   Ethertype,
   type FilterStep,
   FRAME_BYTES,
+  fromOwnNetwork,
   listenOn,
   NA_TARGET,
   openPacketSocket,
@@ -154,8 +155,9 @@ function wantedListeners(vips: readonly VipPlacement[]): Wanted[] {
   return wanted;
 }
 
-function filterOf({ family, addresses }: Wanted): readonly FilterStep[] {
-  return family === 4 ? arpFilter(addresses) : advertisementFilter(addresses);
+function filterOf({ index, family, addresses }: Wanted): readonly FilterStep[] {
+  const claims = family === 4 ? arpFilter(addresses) : advertisementFilter(addresses);
+  return [...fromOwnNetwork(index), ...claims];
 }
 
 /** Frames of ARP whose sender is one of the addresses. */

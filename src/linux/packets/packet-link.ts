@@ -20,6 +20,7 @@ import {
   type FilterStep,
   FRAME_BYTES,
   forget,
+  fromOwnNetwork,
   listenOn,
   openPacketSocket,
   received,
@@ -139,6 +140,7 @@ async function probe(
 ): Promise<ReadonlyMap<string, readonly string[]>> {
   const loopback = includesOwnHost ? await import('./loopback.ts') : null;
   const { index, mac, own } = ethernetLink(name);
+  const ownNetwork = fromOwnNetwork(index);
   /** By EtherType. */
   const sockets = new Map<number, number>();
   const answers = new Map(addresses.map((address) => [address, new Set<string>()]));
@@ -169,9 +171,10 @@ async function probe(
     }
   };
   const request = (address: string): void => {
-    const [type, filter] = address.includes(':')
+    const [type, replies] = address.includes(':')
       ? [Ethertype.ipv6, ADVERTISEMENTS_ONLY]
       : [Ethertype.arp, EVERYTHING];
+    const filter = [...ownNetwork, ...replies];
     const fd =
       sockets.get(type) ??
       (includesOwnHost ? openTap(type, filter) : listeners.take(index, type, filter));

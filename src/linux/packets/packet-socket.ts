@@ -24,6 +24,7 @@ const AF_PACKET = 17;
 const SOCKET_TYPE = 3 | 0x800 | 0x80000;
 /** struct sockaddr_ll */
 const ADDRESS_BYTES = 20;
+const PACKET_OTHERHOST = 3;
 const PACKET_OUTGOING = 4;
 export const ETH_P_ALL = 3;
 export const SOL_PACKET = 263;
@@ -40,6 +41,50 @@ export const Ethertype = { ipv4: 0x0800, arp: 0x0806, ipv6: 0x86dd } as const;
 
 /** Classic BPF (linux/filter.h): code, jump if true, jump if false, operand. */
 export type FilterStep = readonly [code: number, ifTrue: number, ifFalse: number, operand: number];
+
+/** Where a filter loads what the kernel knows of a frame: SKF_AD_* in linux/filter.h. */
+const SKF_AD_OFF = 2 ** 32 - 0x1000;
+const Ancillary = {
+  packetType: SKF_AD_OFF + 4,
+  interfaceIndex: SKF_AD_OFF + 8,
+  vlanTag: SKF_AD_OFF + 44,
+  hasVlanTag: SKF_AD_OFF + 48,
+} as const;
+const VLAN_VID_MASK = 0x0fff;
+
+/** Drops a frame that has a VLAN ID. A tag with ID 0 only sets a priority, and passes. */
+export const WITHOUT_VLAN_ID: readonly FilterStep[] = [
+  [0x20, 0, 0, Ancillary.hasVlanTag],
+  [0x15, 3, 0, 0],
+  [0x20, 0, 0, Ancillary.vlanTag],
+  [0x45, 0, 1, VLAN_VID_MASK],
+  [0x06, 0, 0, 0],
+];
+
+/**
+ * The start of a filter that drops what arrives from outside the network of interface `index`.
+ *
+ * On a trunk port, a socket also receives the frames of other VLANs, where the same address may
+ * belong to an unrelated host. The kernel has taken the tag out of the frame's bytes, and leaves
+ * one of three signs:
+ *
+ * - A socket for all protocols still sees the tag as ancillary data.
+ * - If the host has an interface for that VLAN, the frame has that interface's index.
+ * - If it has none, the frame is marked as PACKET_OTHERHOST.
+ *
+ * Frames that this host sends pass on any interface, unless they have a VLAN ID.
+ */
+export function fromOwnNetwork(index: number): readonly FilterStep[] {
+  return [
+    ...WITHOUT_VLAN_ID,
+    [0x20, 0, 0, Ancillary.packetType],
+    [0x15, 4, 0, PACKET_OUTGOING],
+    [0x15, 2, 0, PACKET_OTHERHOST],
+    [0x20, 0, 0, Ancillary.interfaceIndex],
+    [0x15, 1, 0, index],
+    [0x06, 0, 0, 0],
+  ];
+}
 
 /** Opens a packet socket that receives nothing yet. */
 export function openPacketSocket(): number {
@@ -97,6 +142,16 @@ export function* received(fd: number, withOutgoing = false): Generator<Uint8Arra
     if (length < 0) return;
     if (withOutgoing || from.readUInt8(10) !== PACKET_OUTGOING) yield buffer.subarray(0, length);
   }
+}
+
+export interface Arrival {
+  readonly frame: Uint8Array;
+  readonly interfaceIndex: number;
+}
+
+/** As {@link received}, for a socket that listens on all interfaces. */
+export function* arrivals(fd: number): Generator<Arrival> {
+  for (const frame of received(fd)) yield { frame, interfaceIndex: scratch.from.readInt32LE(4) };
 }
 
 /** Offsets of the claimed address in a frame. */

@@ -3,14 +3,16 @@
  * the other host's routes, and ahead of tc and netfilter, to which the reply is unsolicited.
  */
 import {
+  type Arrival,
+  arrivals,
   closePacketSocket,
   Ethertype,
   type FilterStep,
   FRAME_BYTES,
   listenOnAll,
   openPacketSocket,
-  received,
   sendFrame,
+  WITHOUT_VLAN_ID,
 } from './packet-socket.ts';
 
 /** The upper half of a probe's sequence number, by which the filter recognizes the reply. */
@@ -51,21 +53,22 @@ export interface ProbeSocket {
   /** Returns whether the frame was sent. */
   send(interfaceIndex: number, frame: Uint8Array): boolean;
   /** The waiting ARP replies, neighbor advertisements and answers to marked SYNs. */
-  receive(): Iterable<Uint8Array>;
+  receive(): Iterable<Arrival>;
   close(): void;
 }
 
 export function openProbeSocket(): ProbeSocket {
   const fd = openPacketSocket();
   try {
-    listenOnAll(fd, REPLIES);
+    // A tagged frame for one of this host's VLAN interfaces arrives again there, without its tag.
+    listenOnAll(fd, [...WITHOUT_VLAN_ID, ...REPLIES]);
   } catch (error) {
     closePacketSocket(fd);
     throw error;
   }
   return {
     send: (index, frame) => sendFrame(fd, index, frame) === null,
-    receive: () => received(fd),
+    receive: () => arrivals(fd),
     close: () => closePacketSocket(fd),
   };
 }

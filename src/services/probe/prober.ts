@@ -58,7 +58,7 @@ export class Prober {
   readonly #deps: ProberDeps;
   /** By `VIP port` of a SYN. */
   readonly #syns = new Map<string, (fromMac: string, isReset: boolean) => void>();
-  readonly #resolutions = new Set<(frame: Uint8Array) => void>();
+  readonly #resolutions = new Set<(frame: Uint8Array, interfaceIndex: number) => void>();
   /** Which of a member's MACs answered last, by interface index. */
   readonly #macs = new WeakMap<Member, Map<number, string>>();
   #socket: ProbeSocket | null = null;
@@ -171,7 +171,11 @@ export class Prober {
       return { outcome: 'unknown', exceedsBudget: true };
     if (!this.#send(path, probeCodec.question(address, path.mac, source))) return null;
     const attempt: Attempt = { outcome: 'silent', finish: () => this.#resolutions.delete(onFrame) };
-    const onFrame = (frame: Uint8Array): void => {
+    // A neighbor advertisement to `source` follows the other host's routes. Every other reply comes
+    // back on the probe's link, and on another link the address may belong to an unrelated host.
+    const isRouted = source !== undefined && ipFamily(address) === 6;
+    const onFrame = (frame: Uint8Array, interfaceIndex: number): void => {
+      if (!isRouted && interfaceIndex !== path.link.index) return;
       const mac = probeCodec.claimant(address, frame, source);
       if (mac !== null && expectedMacs?.includes(mac) !== false) attempt.outcome = 'answered';
     };
@@ -233,13 +237,13 @@ export class Prober {
   }
 
   #read(): void {
-    for (const bytes of this.#socket?.receive() ?? []) {
+    for (const { frame: bytes, interfaceIndex } of this.#socket?.receive() ?? []) {
       const frame = Buffer.from(bytes);
       const segment = decodePacket(frame.subarray(ETHERNET_BYTES));
       if (segment !== null && segment !== 'unreachable') {
         const onReply = this.#syns.get(`${segment.from} ${segment.toPort}`);
         onReply?.(formatMac(frame.subarray(6, 12)), (segment.flags & TcpFlag.rst) !== 0);
-      } else for (const onFrame of this.#resolutions) onFrame(frame);
+      } else for (const onFrame of this.#resolutions) onFrame(frame, interfaceIndex);
     }
   }
 }
