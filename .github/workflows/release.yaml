@@ -1,4 +1,4 @@
-# docs/design/releasing.md describes the variables and secrets. All are optional.
+# docs/contributing/releasing.md describes the variables and secrets. All are optional.
 name: release
 
 on:

@@ -1,4 +1,4 @@
-/** `make release` and `make publish`. docs/design/releasing.md describes their settings. */
+/** `make release` and `make publish`. docs/contributing/releasing.md describes their settings. */
 import { readdir, rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { binary } from '../../test/kubernetes/binaries.ts';

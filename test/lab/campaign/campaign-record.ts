@@ -54,27 +54,36 @@ export function isDone(records: readonly RunRecord[], run: Partial<RunRecord>): 
 
 const intro = `# Fault campaign
 
-\`make campaign RUNS=N\` injects each fault at least N times into real agents in network namespaces,
-checks for split-brain, and generates this page. An observer in the switch probes for each VIP by
-ARP and NDP every 5 ms. It also sends packets for the VIP directly to each host's MAC address: an
-echo request every 10 ms and a TCP segment every 20 ms. Any reply counts its sender as a holder at
-that instant. Each run's seed is derived from its setting, fault and number. An interrupted campaign
-resumes if the build is unchanged. Tables for each setting go to \`.cache/campaign.md\`, and every
-run with its seed to \`.cache/campaign.jsonl\`.
+The campaign tries to make two hosts answer for one VIP. \`make campaign RUNS=N\` starts real agents
+in network namespaces, injects each fault at least N times, and generates this page.
 
-*Downtime* is the longest time without a reply. *Fenced after* is the time from a SIGSTOP or SIGKILL
-to that host's last reply for either VIP. Wall-clock jumps affect only the agents, through a
-preloaded library; the [test VM](testing.md#the-test-vm) changes a whole machine's clock.
+An observer in the switch finds out who holds each VIP. It asks by ARP and NDP every 5 ms. A client
+with an old ARP entry would not ask, so the observer also sends packets for the VIP straight to
+each host's MAC address: an echo request every 10 ms, and a TCP segment every 20 ms. A host that
+replies to any of these counts as a holder at that instant.
 
-The setting with Service VIPs also watches six of a \`release\` pool, which count for two holders
-and downtime. These and six of a \`keep\` pool must each have exactly one holder after every run.
+In the results, *downtime* is the longest time in which no host replied. *Fenced after* is the time
+from a SIGSTOP or SIGKILL of the agent to its host's last reply, for the IPv4 or the IPv6 VIP.
 
-Several clusters run at once and saturate the CPUs. The guarantee must hold under that load too, but
-downtime is longer than on dedicated hosts, and a run can time out. \`timing: auto\` also backs
-off to [longer leases](lease.md#starved-hosts), which delays fencing. See the
-[benchmarks](../reference/benchmarks.md#failover) for failover times on an idle machine. Where all
-nodes are killed, each is killed again as soon as it has started, so the downtime spans all three
-rounds of starting agents on those CPUs.
+The faults are repeated in several *settings*, which are listed under the results. The setting with
+Service VIPs has two pools of six VIPs each. The VIPs of the \`release\` pool count toward "two
+holders" and downtime, like the control-plane VIP. Those of the \`keep\` pool do not, because that
+pool allows two holders during a partition. After each run, all twelve must have exactly one holder.
+
+Do not read the downtimes as failover times; the
+[benchmarks](../reference/benchmarks.md#failover) measure those on an idle machine. Here, several
+clusters run at once and saturate the CPUs, because the guarantee must hold under such load too.
+That makes downtime longer, and a run can time out. \`timing: auto\` also responds to the load with
+[longer leases](../design/lease.md#starved-hosts), so the fence closes later. In the fault that
+kills all nodes, each node is killed again as soon as it has started, so that downtime spans three
+rounds of starting agents.
+
+The wall-clock jumps affect only the agents, through a preloaded library. The
+[test VM](testing.md#the-test-vm) changes the clock of a whole machine.
+
+Each run's seed is derived from its setting, its fault and its number. An interrupted campaign
+resumes if the build is unchanged. It writes a table for each setting to \`.cache/campaign.md\`, and
+every run with its seed to \`.cache/campaign.jsonl\`.
 `;
 
 function newest(records: readonly RunRecord[]): readonly RunRecord[] {

@@ -29,7 +29,7 @@ import { createSpreadScene } from './spread-scene.ts';
 
 const root = join(import.meta.dirname, '../../..');
 const stateFile = join(root, '.cache/campaign.jsonl');
-const page = join(root, 'docs/design/campaign.md');
+const page = join(root, 'docs/contributing/campaign.md');
 const runs = Number(process.env.RUNS ?? 30);
 const lanes = Number(process.env.LANES ?? 3);
 const only = process.env.ONLY;
@@ -52,7 +52,7 @@ for (const setting of settings) {
 }
 const all = records.filter((record) => record.build === build);
 const bad = all.filter(({ failure, overlapMs }) => failure !== null || overlapMs > 0);
-console.log(`${all.length} runs, ${bad.length} of them bad; see docs/design/campaign.md`);
+console.log(`${all.length} runs, ${bad.length} of them bad; see docs/contributing/campaign.md`);
 process.exitCode = bad.length === 0 ? 0 : 1;
 
 async function playSetting(setting: Setting): Promise<void> {

@@ -109,7 +109,7 @@ test('every version with a date in the changelog has a frozen format', () => {
     assert.ok(format, `add ${version} to the table of versions in compatibility.md`);
     // Without an undated section above it, the sources are that version.
     if (index === changelog.search(/^## /m)) assert.equal(format, FORMAT_VERSION, version);
-    const advice = `freeze format ${format} of ${version}, as docs/design/releasing.md describes`;
+    const advice = `freeze format ${format} of ${version}; see docs/contributing/releasing.md`;
     assert.ok(format <= NEWEST_RELEASED, advice);
     for (const rule of unreleased) assert.ok(rule.format > format, advice);
   }

@@ -525,7 +525,10 @@ test('switching `spread` may reset only the connections that are not on the hold
 });
 
 test('the manual lists each exception with its rules and its limit', () => {
-  const page = readFileSync(new URL('../../../docs/design/testing.md', import.meta.url), 'utf8');
+  const page = readFileSync(
+    new URL('../../../docs/contributing/testing.md', import.meta.url),
+    'utf8',
+  );
   const rows = exceptions.map(
     ({ name, rules, limit }) =>
       `| [${name}](${limit.replace('docs/', '../')}) | ${rules.join(', ')} |`,
