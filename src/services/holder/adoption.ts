@@ -1,11 +1,15 @@
 /**
- * Without a grant: watches the VIPs that this host could adopt, and reports those that no host has
- * answered for since it became this host's turn. Rules K3 and K4 in docs/design/grants.md.
+ * Without a quorum, no leader replaces a dead holder. In a `keep` pool, another member then
+ * *adopts* the VIP: it starts to answer for the VIP although the log does not assign it there. This
+ * file watches the VIPs that this host could adopt, and reports those whose holder has gone silent.
+ * keeper.ts calls it once in each *round* of 250 ms. Rules K3 and K4 in
+ * docs/design/without-quorum.md.
  *
  * No leader decides, so all hosts compute the same order for each VIP, and take turns by counting
- * rounds. Say the order is a, b, c, and the holder a has died. b finds no live host ahead of it, so
- * it sends an ARP probe in each of the next two rounds, and adopts the VIP if both are unanswered.
- * c finds b alive and waits two rounds first, by the end of which b answers.
+ * rounds. Suppose that the order is n1, n2, n3, and that the holder n1 has died. n2 and n3 both
+ * notice that their pings of the VIP get no answer. n2 finds no live host ahead of it in the order.
+ * So n2 sends an ARP probe in each of two rounds, and adopts the VIP if both are unanswered. n3
+ * finds n2 alive and waits two rounds first, by the end of which n2 answers for the VIP.
  */
 import type { Clock, Millis } from '../../base/clock.ts';
 import { parseIp } from '../../base/ip.ts';
@@ -17,16 +21,29 @@ import type { NodeId } from '../../raft/types.ts';
 import type { AnnounceLink, Claim, ClaimSource, Link } from '../../vip/ports.ts';
 import type { LinkMembers } from './link-members.ts';
 
+/** How long an ARP or NDP probe waits for its answer. */
 const WAIT_MS: Millis = 100;
 const VIPS_PER_ROUND = 128;
-/** Unanswered ARP or NDP probes before an adoption, and silent rounds for each member ahead. */
+/** A VIP is adopted after this many unanswered ARP or NDP probes. */
 const PROBES = 2;
+/** This host waits this many rounds for each live host that is ahead of it in the order. */
 const ROUNDS_PER_RANK = 2;
-/** Hosts that are later in the order check the members ahead one round later for each place. */
+/**
+ * A host with at most this many members ahead of it checks at once whether they are alive. A host
+ * that is further back waits one more round for each further place, so that the members of a large
+ * cluster do not all send their probes at the same moment.
+ */
 const PROMPT_RANKS = 3;
-/** Where pings do not pass, an announcement counts until the next one is overdue. */
+/**
+ * A holder without a grant announces its VIP by gratuitous ARP or NDP once a second. Where a
+ * firewall drops pings, that is the holder's only sign of life, so each announcement counts for
+ * this many rounds, until the next one is overdue.
+ */
 const ANNOUNCEMENT_ROUNDS = 5;
-/** A holder's second announcement follows 3 s after the end of its grant (rule K5). */
+/**
+ * A holder does not begin its regular announcements until about 3 s after its grant has ended (rule
+ * K5). So no announcement is overdue in the first rounds for which a VIP is watched.
+ */
 const FIRST_ANNOUNCEMENT_ROUNDS = 14;
 
 export interface AdoptionDeps {
@@ -37,6 +54,7 @@ export interface AdoptionDeps {
   readonly openClaimSource?: () => ClaimSource;
 }
 
+/** A VIP that this host could adopt. */
 export interface Candidate {
   readonly address: string;
   readonly link: Link;
@@ -44,13 +62,19 @@ export interface Candidate {
   readonly ahead: readonly NodeId[];
 }
 
+/** What this host has heard from the holder of one VIP. */
 class Watch {
-  /** The MAC that was heard last. */
+  /** The MAC that last answered for the VIP, or announced it. */
   holder: string | null = null;
+  /** Whether that sign of life was a timely reply to a ping. If so, the next one is due at once. */
   answersPing = false;
+  /** The round of the last sign of life. */
   heardRound = Number.NEGATIVE_INFINITY;
+  /** The round in which the VIP is pinged next. */
   dueRound = 0;
+  /** Raised by {@link countSilence}, and reset by {@link hear}. */
   silentRounds = 0;
+  /** The unanswered ARP or NDP probes since the last sign of life. */
   unansweredProbes = 0;
   readonly #firstRound: number;
 
@@ -58,6 +82,7 @@ class Watch {
     this.#firstRound = firstRound;
   }
 
+  /** Whether the holder should have given another sign of life by this round. */
   isOverdue(round: number): boolean {
     if (this.answersPing || this.holder === null) return round > this.heardRound;
     const dueRound = this.heardRound + ANNOUNCEMENT_ROUNDS;
@@ -68,10 +93,15 @@ class Watch {
     Object.assign(this, { holder, heardRound, answersPing, silentRounds: 0, unansweredProbes: 0 });
   }
 
-  /** Counts a silent round. Returns whether the live hosts ahead have had their turns. */
+  /**
+   * Counts a round in which the VIP was silent. Returns whether it is now this host's turn, because
+   * the live hosts ahead of it have had theirs.
+   */
   countSilence(liveHostsAhead: number): boolean {
     const waitRounds = liveHostsAhead * ROUNDS_PER_RANK;
-    // The count stops at the turn, so that a host that is cut off does not get ahead of the others.
+    // The count stops just past this host's turn. A host that was cut off saw all others as dead,
+    // and would otherwise return with so many silent rounds that it skips the wait for the hosts
+    // ahead.
     this.silentRounds = Math.min(this.silentRounds, waitRounds) + 1;
     return this.silentRounds > waitRounds;
   }
@@ -80,9 +110,13 @@ class Watch {
 type Watched = Candidate & { readonly watch: Watch };
 
 /**
- * The members that may adopt a VIP, in the same order on every host: its owner, which may have
- * restarted, then the others from a position that depends on the address, then excluded nodes,
- * and last those that failed the probe.
+ * The members that may adopt a VIP, in an order that every host computes alike:
+ *
+ * 1. The member that the VIP is assigned to, whose agent may just have restarted.
+ * 2. The other Nodes, beginning with those that the pool prefers. The starting point depends on the
+ * address, so that the VIPs of a dead host go to different members.
+ * 3. The Nodes that are excluded from load balancers.
+ * 4. The Nodes that have failed the Service probe, in which other members act as clients.
  */
 export function adoptionOrder(state: ClusterState, vip: Allocation): readonly NodeId[] {
   const { assignments, excludedIds, nodeIds } = state.services ?? noServices;
@@ -113,16 +147,19 @@ function poolGateways({ spec, services }: ClusterState, vips: readonly Candidate
 
 export class Adoption {
   readonly #deps: AdoptionDeps;
+  /** By address, the VIPs of the last round. Rebuilt by {@link round}, emptied by {@link reset}. */
   #watches = new Map<string, Watch>();
+  /** Listens for other hosts' announcements, from the first round until {@link reset}. */
   #announcements: ClaimSource | undefined;
   #round = 0;
+  /** Set while a round's pings and probes are under way. No further round begins meanwhile. */
   #isProbing = false;
 
   constructor(deps: AdoptionDeps) {
     this.#deps = deps;
   }
 
-  /** Returns the candidates to adopt now, and starts the next round for the others. */
+  /** Returns the addresses to adopt now, and starts the next round for the other candidates. */
   round(candidates: readonly Candidate[], state: ClusterState): readonly string[] {
     const { orphans = [], rest = [] } = Object.groupBy(
       candidates.map((it) => ({
@@ -141,7 +178,7 @@ export class Adoption {
     return orphans.map(({ address }) => address);
   }
 
-  /** The MAC that answers for a VIP. */
+  /** The MAC that answers for a VIP; null if the VIP is silent, or is not being watched. */
   holderOf(address: string): string | null {
     const watch = this.#watches.get(address);
     return watch?.silentRounds === 0 ? watch.holder : null;
@@ -153,19 +190,29 @@ export class Adoption {
     this.#announcements = undefined;
   }
 
-  /** A ping is more recent than an announcement by the same host. */
+  /**
+   * Records an announcement, unless it comes from a holder that also answers pings. Counting it
+   * then would make this host wait for the next announcement, whereas one missed ping already shows
+   * that the holder is gone.
+   */
   #hearAnnouncement({ address, mac }: Claim): void {
     const watch = this.#watches.get(address);
     if (watch?.answersPing === false || watch?.holder !== mac)
       watch?.hear(mac, this.#round + 1, false);
   }
 
-  /** The next pings will be late too, so this counts for as long as an announcement. */
+  /**
+   * Records a reply that came after its ping or probe had timed out. On such a slow network the
+   * next replies will be late too, so this one counts for as long as an announcement does.
+   */
   #hearLate(address: string, mac: string): void {
     this.#watches.get(address)?.hear(mac, this.#round, false);
   }
 
-  /** One round: pings the VIPs, and probes the silent ones for which it is this host's turn. */
+  /**
+   * One round: pings the VIPs, and sends an ARP or NDP probe for each silent VIP whose turn has
+   * come.
+   */
   async #probe(all: readonly Watched[], state: ClusterState): Promise<void> {
     const round = ++this.#round;
     const due = all
@@ -179,7 +226,8 @@ export class Adoption {
       if (silent.length === 0) continue;
       const turns = await this.#ownTurns(members, silent, state);
       if (turns.length === 0) continue;
-      // Rule K4: a host that hears nothing at all is probably the one that is cut off.
+      // If this host hears no other VIP, member or gateway either, the fault is probably its own
+      // cable, and it must not adopt anything (rule K4).
       const others = state.members.filter(({ id }) => id !== this.#deps.selfId);
       const isConnected =
         all.some((it) => it.link === link && it.watch.heardRound >= round) ||
@@ -189,14 +237,17 @@ export class Adoption {
     this.#isProbing = false;
   }
 
-  /** Checks which hosts ahead of this one are alive, and returns the VIPs whose turn has come. */
+  /**
+   * Checks which hosts ahead of this one are alive. Returns the VIPs that this host may now probe.
+   */
   async #ownTurns(
     members: LinkMembers,
     silent: readonly Watched[],
     state: ClusterState,
   ): Promise<readonly Watched[]> {
     const near = silent.filter((it) => it.ahead.length <= it.watch.silentRounds + PROMPT_RANKS);
-    // The nearest first, so that each host begins with another member.
+    // Only a few members are checked in the first round. Each host starts with the member just
+    // ahead of it, so that the hosts do not all probe the same one.
     const ids = new Set(near.flatMap((it) => it.ahead.toReversed()));
     await members.check([...ids].flatMap((id) => memberById(state, id) ?? []));
     const turns: Watched[] = [];
@@ -207,7 +258,7 @@ export class Adoption {
     return turns;
   }
 
-  /** Returns the VIPs that show no sign of a holder. */
+  /** Pings each VIP at the MAC of its presumed holder. Returns the VIPs with no sign of life. */
   async #ping(
     members: LinkMembers,
     group: readonly Watched[],
@@ -224,14 +275,18 @@ export class Adoption {
     const round = this.#round;
     for (const { address, ahead, watch } of group) {
       const mac = answers.get(address);
-      // Hosts that are late in the order ping less often, which bounds the total rate.
+      // While the VIP answers, a host with n members ahead pings it only every n rounds. The holder
+      // then gets few pings even in a large cluster.
       watch.dueRound = round + (mac === undefined ? 1 : Math.max(1, ahead.length));
       if (mac !== undefined) watch.hear(mac, round, true);
     }
     return group.filter(({ watch }) => watch.isOverdue(round));
   }
 
-  /** Asks by ARP or NDP, which every holder answers, even behind a firewall that drops pings. */
+  /**
+   * Probes the VIPs by ARP or NDP. Unlike a ping, that also finds a holder with an unknown MAC, or
+   * one behind a firewall that drops pings.
+   */
   async #resolve(link: Link, turns: readonly Watched[]): Promise<void> {
     const addresses = turns
       .toSorted((a, b) => b.watch.unansweredProbes - a.watch.unansweredProbes)

@@ -1,14 +1,24 @@
 /**
- * Pools with both `ecmp` and `arp`: every member holds their VIPs, but only the owner answers and
- * announces them on the link. Without a grant there is no reliable owner, so each holder answers
- * and none announces: an announcement would make the others yield (rule K2).
+ * Decides which host answers ARP and NDP in a pool that has both `ecmp` and `arp`.
+ *
+ * With ECMP, n1, n2 and n3 all hold the VIP and serve the packets that a router sends them. But
+ * clients on the same link need a single MAC. So only the *owner*, the member that the leader has
+ * assigned the VIP to, answers ARP and sends gratuitous ARP announcements.
+ *
+ * A host without a grant cannot know whether the owner is still alive, so that host answers ARP
+ * too. It does not announce the VIP, because every other holder without a grant would hear the
+ * announcement and give the VIP up (rule K2 in docs/design/without-quorum.md).
  */
 import type { Allocation } from '../../cluster/state/services.ts';
 import type { ClusterState } from '../../cluster/state/state.ts';
 import type { NodeId } from '../../raft/types.ts';
 import type { Place, VipAnnouncer } from '../../vip/ports.ts';
 
-/** VIPs without a role are both answered and announced. */
+/**
+ * By address, how this host holds back. For a `silent` VIP, it neither answers ARP or NDP nor
+ * announces. For an `answers-only` VIP, it only answers. For a VIP that is not listed, it does
+ * both.
+ */
 export type ArpRoles = ReadonlyMap<string, 'silent' | 'answers-only'>;
 
 export function arpRolesOf(
@@ -29,9 +39,13 @@ export function arpRolesOf(
   return roles;
 }
 
-/** Holds back the announcements of VIPs that have a role, and starts them when it ends. */
+/**
+ * Suppresses the announcements of the VIPs in {@link ArpRoles}. When a VIP leaves that list, as
+ * when this host becomes its owner, the announcements begin.
+ */
 export class ArpOwners {
   #roles: ArpRoles = new Map();
+  /** By address, the link of each VIP that this host holds, whether or not the VIP is announced. */
   readonly #places = new Map<string, Place>();
   #neighbors: VipAnnouncer | null = null;
 
@@ -39,6 +53,7 @@ export class ArpOwners {
     return this.#roles.get(address) === 'silent';
   }
 
+  /** Wraps the announcer that sends ARP and NDP, so that it skips the VIPs that have a role. */
   filter(neighbors: VipAnnouncer): VipAnnouncer {
     this.#neighbors = neighbors;
     return {
@@ -61,7 +76,12 @@ export class ArpOwners {
     };
   }
 
-  /** @param updateKernel called with the VIPs whose role has changed, before any is announced */
+  /**
+   * Replaces the roles, and starts or ends the announcements accordingly.
+   *
+   * @param updateKernel receives the VIPs whose role has changed. It runs first, so that the kernel
+   *   answers for a VIP by the time that the VIP is announced.
+   */
   set(roles: ArpRoles, updateKernel: (addresses: readonly string[]) => void): void {
     const before = this.#roles;
     const changed = [...new Set([...before.keys(), ...roles.keys()])].filter(

@@ -1,4 +1,12 @@
-/** Sends the ARP or NDP probes before the claim of a Service VIP, within the link's budget. */
+/**
+ * Before this host *claims* a Service VIP, that is, starts to answer for it, the host sends an ARP
+ * or NDP probe to find out whether another device uses the address. This file decides whether that
+ * probe is needed, and sends it. other-claims.ts handles the answers.
+ *
+ * Some switches disable a port that sends too much ARP, so each link has a *budget* of packets per
+ * second. A probe with the urgency `claim` may use most of the budget. One with the urgency `check`
+ * is sent only if the link is quiet.
+ */
 import type { Clock, Millis } from '../../base/clock.ts';
 import type { FormerOwners } from '../../cluster/state/former-owners.ts';
 import { probeCodec } from '../../vip/frames.ts';
@@ -7,7 +15,10 @@ import type { SharedRounds } from './shared-rounds.ts';
 import type { Entry } from './vip-entries.ts';
 import { isRefused } from './vip-state.ts';
 
-/** A VIP that a live member has served so recently is probed only if the budget allows. */
+/**
+ * If a running member has given a VIP up within this time, no other device is likely to use the
+ * address. The claim then does not wait for the budget, which would lengthen a planned move.
+ */
 const HANDED_OVER_MS: Millis = 10_000;
 
 interface ClaimProbesDeps {
@@ -24,11 +35,13 @@ export class ClaimProbes {
     this.#deps = deps;
   }
 
-  /** Returns false if the claim must wait for the link's budget. */
+  /**
+   * Sends the probe if one is needed. Returns false if the claim must wait for the link's budget.
+   */
   beforeClaim(entry: Entry, formerOwners: FormerOwners | undefined): boolean {
     if (isRefused(entry.state)) return this.send(entry, 'check');
     if (this.#deps.shared.claimOf(entry) !== undefined) return this.send(entry, 'claim');
-    // The adoption has just probed it.
+    // This host takes the VIP without a leader only after probes that got no answer (adoption.ts).
     if (entry.state?.basis === 'adopted') return true;
     const [former] = formerOwners?.get(entry.address) ?? [];
     const sinceMs =
@@ -38,7 +51,10 @@ export class ClaimProbes {
     return true;
   }
 
-  /** Returns false if the link's budget has not admitted the probe. */
+  /**
+   * Sends one probe. Returns false if the link's budget does not allow one now. A VIP that is only
+   * routed needs no probe, so the result is then true.
+   */
   send(entry: Entry, urgency: Urgency): boolean {
     const { link } = this.#deps;
     const { name, mac } = this.#deps.linkOf(entry) ?? {};

@@ -1,4 +1,8 @@
-/** Derives the source NAT of the Service VIPs that this host holds. Pure. */
+/**
+ * With *egress*, the pods of a Service make their outgoing connections from the Service's VIP, so
+ * that a partner's firewall can allow that one address. The VIP's holder does this by source NAT.
+ * This file derives the NAT rules for the VIPs that this host holds. Pure.
+ */
 import { ipFamily } from '../../base/ip.ts';
 import { gatewaySlots, gatewaysOf } from '../../cluster/spec/pool-gateway.ts';
 import type { Allocation } from '../../cluster/state/services.ts';
@@ -8,8 +12,12 @@ import type { EgressRule } from '../../vip/responder.ts';
 import type { PoolPlaces } from './pool-places.ts';
 
 export class EgressVips {
+  /** The Service VIPs of the cluster, as of the last call of {@link rules}. */
   #allocations: ReadonlyMap<string, Allocation> | undefined;
-  /** Those with egress. Cached, because {@link rules} runs with each renewal and each claim. */
+  /**
+   * Those of `#allocations` that have egress. The list is cached because {@link rules} runs for
+   * every heartbeat, and a cluster may have thousands of VIPs.
+   */
   #vips: readonly Allocation[] = [];
 
   rules(
@@ -36,7 +44,10 @@ export class EgressVips {
   }
 }
 
-/** Undefined unless the pool has a gateway in the address's family. */
+/**
+ * The number that selects the routing table of the pool's own gateway. Undefined if the pool has no
+ * gateway in the address's IP family.
+ */
 function slotOf(
   pools: ClusterState['spec']['pools'],
   name: string,
@@ -47,7 +58,12 @@ function slotOf(
   return hasGateway ? gatewaySlots(pools).get(name) : undefined;
 }
 
-/** The VIPs whose pods' connections would leave untranslated if they followed the default route. */
+/**
+ * The VIPs whose egress does not work for destinations behind the default route. A rule translates
+ * only what leaves through the VIP's interfaces. If the VIP is on eth1 and the default route uses
+ * eth0, the pods' connections leave without the VIP as their source. A pool with its own gateway
+ * does not have this problem.
+ */
 export function bypassedVips(
   rules: readonly EgressRule[],
   { spec, services }: ClusterState,

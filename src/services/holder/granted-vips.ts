@@ -1,6 +1,17 @@
 /**
- * Takes each Service VIP that this host wants through its states (`vip-state.ts`) to a VIP
- * controller. Revocations take effect at once; all else runs in batches.
+ * Takes each Service VIP that this host wants through the states of vip-state.ts, until the host
+ * answers for the VIP.
+ *
+ * To *claim* a VIP is to start answering ARP or NDP for it. The *responder* is the eBPF program
+ * that answers. The *controller* (vip/controller.ts) writes the claimed VIPs into the responder,
+ * and announces them. A VIP is *sole* if no other member can hold it, and *adopted* if this host
+ * holds it without an assignment. The rules, such as K2, are in docs/design/without-quorum.md.
+ *
+ * Suppose that the leader assigns 100 VIPs to n2. {@link GrantedVips.assign} only queues them. A
+ * timer then runs *steps*, a few milliseconds apart. Each step chooses the interfaces for a batch
+ * of VIPs and probes those VIPs, and claims the previous batch unless another device has answered.
+ * When the leader *revokes* a VIP, however, the responder stops answering before `assign` returns,
+ * because the leader gives the VIP to another host as soon as it hears of that.
  */
 
 import type { Clock, Millis, Timer } from '../../base/clock.ts';
@@ -42,15 +53,21 @@ import { Tenures } from './tenures.ts';
 import { Entry, isHeld, isWanted, VipEntries } from './vip-entries.ts';
 import { isRefused, type VipEvent, type VipState } from './vip-state.ts';
 
-/** A neighbor answers a probe within this time. A later answer only raises an alarm. */
+/**
+ * How long a claim waits for an answer to its probe. A device on the link answers within this time.
+ * If its answer comes later, the VIP stays claimed, and the answer raises an alarm.
+ */
 const PROBE_MS: Millis = 5;
-/** Refused VIPs are examined again, and claims are read, this often. */
+/** Refused VIPs are probed again this often. Other hosts' claims are read at least as often. */
 const RECHECK_MS: Millis = 1_000;
-/** A conflict or failure blocks its VIP this long, which covers one lost probe. */
+/**
+ * After an address conflict or a kernel error, the VIP stays refused for this long. That spans two
+ * rechecks, so that one lost probe does not make the address look free.
+ */
 const BLOCK_MS: Millis = 2_500;
-/** Claims are read this often while a VIP is held. */
+/** While this host holds any VIP, it reads other hosts' claims from the responder this often. */
 const READ_CLAIMS_MS: Millis = 200;
-/** An adopted VIP that is not claimed within this time is given up. */
+/** An adopted VIP is given up if this host has not managed to claim it within this time. */
 const CLAIM_WITHIN_MS: Millis = 2_000;
 
 export interface GrantedVipsDeps {
@@ -62,10 +79,16 @@ export interface GrantedVipsDeps {
   readonly selfId: NodeId;
   readonly membersOn: (link: Link) => LinkMembers;
   readonly responder: Responder;
+  /** Forwards the connections that began on other hosts. A claim waits until this is ready. */
   readonly handover: Pick<Handover, 'adopt' | 'displace' | 'isReady'>;
-  /** Whether the previous agent's responder still answers for the sole VIPs being claimed. */
+  /**
+   * True just after a restart, while the previous agent's responder still answers for the sole
+   * VIPs, and this agent's responder is not attached yet. See takeover.ts.
+   */
   readonly isTakingOver?: () => boolean;
-  /** Whether this host's service proxy can forward a VIP's traffic. */
+  /**
+   * Whether this host's kube-proxy, or its replacement, can forward a VIP's traffic to the pods.
+   */
   readonly canForward?: (address: string) => boolean;
 }
 
@@ -75,34 +98,64 @@ export interface RefusedVip {
   readonly reason: string;
 }
 
+/**
+ * Invariants, between two calls or steps:
+ *
+ * - The responder answers only for VIPs in the phase `held`.
+ * - A VIP that is not assigned to this host has the basis `adopted` or `revoked`, or no state.
+ * - The responder has open ports, or a tenure other than `exclusive`, only for VIPs with a state.
+ *
+ * See also the invariants of {@link Entry}.
+ */
 export class GrantedVips {
   readonly controller: VipController;
   readonly #deps: GrantedVipsDeps;
   readonly #entries = new VipEntries();
-  /** To be placed, or to be placed again. */
+  /**
+   * The VIPs whose interface the next steps will choose. A VIP is added when it is new, when its
+   * Services or the host's links change, and for each recheck. {@link #step} removes it.
+   */
   readonly #queue = new Set<Entry>();
-  /** Without a state, but still known to the responder. */
+  /**
+   * The VIPs that have lost their state, but whose ports are still open in the responder. Added by
+   * {@link #on}, and removed by {@link #closeGone}.
+   */
   readonly #gone = new Set<Entry>();
-  /** Whether the controller may still want a VIP that must not be held. */
+  /**
+   * Set by {@link #on} when a VIP must no longer be held, and cleared when {@link #apply} has told
+   * the controller. Every call that can take a VIP away checks this before it returns.
+   */
   #isOutdated = false;
   readonly #arpOwners = new ArpOwners();
   readonly #otherLinks = new OtherLinks();
   readonly #table: AddressTable;
+  /** The interfaces for each pool. Replaced by {@link setPlaces}. */
   #places: PoolPlaces;
+  /**
+   * The links as the controller sees them. Rebuilt from `#places` when a VIP's interface may
+   * change.
+   */
   #links: Link[];
+  /** Until when this host may hold VIPs, as last given to {@link extend}. No step runs after it. */
   #deadline: Millis = 0;
+  /** The length of a grant. {@link assign} copies it from the cluster state. */
   #grantMs: Millis = DEFAULT_GRANT_MS;
+  /** When refused VIPs are next probed again. {@link extend} checks and advances it. */
   #recheckAt: Millis = 0;
+  /** When other hosts' claims are next read. {@link extend} checks and advances it. */
   #readClaimsAt: Millis = 0;
-  /** The pools whose VIPs another member may hold at the same time. */
+  /** The names of the `keep` pools. {@link assign} copies them from the cluster state. */
   #keptPools: ReadonlySet<string> = new Set();
+  /** Which members held each VIP recently. {@link assign} copies this from the cluster state. */
   #formerOwners: FormerOwners | undefined;
   readonly #shared: SharedRounds;
   readonly #probes: ClaimProbes;
   readonly #otherClaims: OtherClaims;
   readonly #extra: ExtraAnnouncements;
   readonly #tenures: Tenures;
+  /** Whether this host is the only member that can hold a VIP. Replaced by {@link assign}. */
   #isSole: (vip: Allocation) => boolean = () => false;
+  /** The next step. Null while no VIP waits for one. Set by {@link #schedule}. */
   #timer: Timer | null = null;
 
   constructor(deps: GrantedVipsDeps, places: PoolPlaces) {
@@ -168,6 +221,10 @@ export class GrantedVips {
     this.controller.start();
   }
 
+  /**
+   * Sets the VIPs that the log assigns to this host. The host gives up all others before the call
+   * returns, except adopted and sole VIPs.
+   */
   assign(vips: readonly Allocation[], state: ClusterState, hasGrant: boolean): void {
     const { selfId, clock } = this.#deps;
     const pools = state.spec.pools?.filter(({ onQuorumLoss }) => onQuorumLoss === 'keep');
@@ -186,7 +243,9 @@ export class GrantedVips {
         entry.state?.basis === 'adopted' &&
         keptPools.has(vip.pool) &&
         adoptionOrder(state, vip).includes(selfId);
-      // The leader revokes a sole VIP when this agent stops or stalls, but can give it to no other.
+      // When this agent stops or stalls, the leader revokes even a sole VIP, although no other
+      // member can take it. Giving the VIP up would only cut its clients off, so it stays, as an
+      // adopted VIP.
       const isServed = entry.wasClaimed || this.#isInherited(entry);
       const stays = staysAdopted || (vip !== undefined && isServed && this.#isSole(vip));
       if (stays) this.#want(vip, 'adopted');
@@ -204,7 +263,11 @@ export class GrantedVips {
     this.#schedule(0);
   }
 
-  /** Writing a VIP that the kernel has yielded would claim it again, so those are left out. */
+  /**
+   * Writes held VIPs into the responder again, after a change in where or whether they answer ARP.
+   * A VIP that the responder has given up to another host is skipped, because writing it would take
+   * it back.
+   */
   #answerAgain(addresses: readonly string[]): void {
     const answered = addresses.filter(
       (it) => this.controller.holds(it) && this.#deps.responder.isAnswering(it),
@@ -215,15 +278,19 @@ export class GrantedVips {
     );
   }
 
-  /** Must be followed by {@link assign}. */
+  /**
+   * Takes a VIP without a grant. The caller must call {@link assign} next, which starts the claim.
+   */
   adopt(vip: Allocation): void {
     this.#want(vip, 'adopted').adoptedAt = this.#deps.clock.now();
     this.#deps.handover.adopt(vip.address);
   }
 
   /**
-   * Gives up the VIPs that the kernel has yielded, and those without a grant that are over or not
-   * held. Returns whether there were any.
+   * Gives up the VIPs of `keep` pools that this host has lost, and returns whether there were any.
+   * A VIP is lost if the responder has heard another host claim it, and has stopped answering (rule
+   * K2). A VIP that no grant covers, and that is not sole, is also lost if its claim has taken too
+   * long, or if `isOver` says so.
    */
   dropLost(isOver: (address: string) => boolean): boolean {
     const { clock, log, responder } = this.#deps;
@@ -244,6 +311,10 @@ export class GrantedVips {
     return lost.length > 0;
   }
 
+  /**
+   * Extends the time for which this host may hold its VIPs. This is called for every heartbeat, so
+   * it also does the periodic work, which then needs no timer of its own.
+   */
   extend(deadline: Millis): void {
     const now = this.#deps.clock.now();
     this.#deadline = deadline;
@@ -260,13 +331,18 @@ export class GrantedVips {
     this.#schedule(0);
   }
 
-  /** Rule R17: announces now, and when the grant of a resumed owner must have ended. */
+  /**
+   * Announces VIPs again because their previous holder is back after a silence. If that host is a
+   * virtual machine that was paused, it believes in its old grant, and may have answered clients'
+   * ARP requests. So the VIPs are announced now, and again when that grant must have ended (rule
+   * R17 in docs/design/lease.md).
+   */
   announceAgain(addresses: readonly string[]): void {
     const held = addresses.filter((it) => this.controller.holds(it));
     this.#extra.add(held, [0, this.#grantMs]);
   }
 
-  /** The host, the spec or the members have changed. */
+  /** Call when the host's links, the spec or the members have changed, which may move VIPs. */
   setPlaces(places: PoolPlaces): void {
     const hasChanged = places.fingerprint !== this.#places.fingerprint;
     this.#places = places;
@@ -286,25 +362,25 @@ export class GrantedVips {
     return [...this.#entries.all()].map(addressOf).filter((it) => this.controller.holds(it));
   }
 
-  /** Whether the kernel keeps this VIP even while the controller has no valid deadline. */
+  /** Whether the responder keeps this VIP even after the deadline, because it is sole. */
   isSole(address: string): boolean {
     const entry = this.#entries.get(address);
     return entry !== undefined && this.#tenures.sole.has(entry);
   }
 
-  /** The same array until they change. */
+  /** The addresses of the sole VIPs. Returns the same array object until they change. */
   soleVips(): readonly string[] {
     return this.#tenures.soleAddresses();
   }
 
-  /** Whether a VIP is on its way to being held. */
+  /** Whether any VIP that this host wants, and has not refused, has yet to be claimed. */
   isClaiming(): boolean {
     return [...this.#entries.all()].some(
       (entry) => isWanted(entry) && !isRefused(entry.state) && !entry.wasClaimed,
     );
   }
 
-  /** The VIPs that this host wants although no grant covers them. */
+  /** The VIPs that this host wants although no grant covers them: the kept and the adopted ones. */
   uncovered(): readonly string[] {
     return this.#entries.in('kept', 'adopted').map(addressOf);
   }
@@ -316,17 +392,20 @@ export class GrantedVips {
       .sort((a, b) => (a.address < b.address ? -1 : 1));
   }
 
-  /** Shared VIPs that this host leaves to another cluster for now. */
+  /** The VIPs of pools that two clusters share, for which the other cluster answers at present. */
   standingBy(): readonly string[] {
     return this.#shared.standingBy();
   }
 
-  /** Held VIPs that another host has claimed recently. */
+  /** The VIPs that a non-member has claimed recently, while this host held them. */
   contested(): readonly { readonly address: string; readonly mac: string }[] {
     return this.#otherClaims.contested();
   }
 
-  /** Returns the VIPs that stay in the kernel: the sole ones, if `leavesSole`. */
+  /**
+   * Releases the VIPs for good. With `leavesSole`, the sole VIPs stay in the kernel, so that they
+   * outlast the agent. Returns the VIPs that stay.
+   */
   stop(leavesSole = false): readonly VipPlacement[] {
     this.#timer?.cancel();
     this.#shared.stop();
@@ -339,12 +418,18 @@ export class GrantedVips {
     return [...this.#tenures.sole].flatMap(({ vip }) => vip ?? []);
   }
 
-  /** Whether only the previous agent's responder answers for it so far. */
+  /**
+   * Whether this is a sole VIP that the previous agent's responder still serves, and that this
+   * agent has yet to claim. Such a VIP must not be dropped just because it is unclaimed.
+   */
   #isInherited({ isSole, wasClaimed }: Entry): boolean {
     return isSole && !wasClaimed && this.#deps.isTakingOver?.() === true;
   }
 
-  /** Applies an event that decides whether this host wants the VIP. */
+  /**
+   * Updates a VIP's entry from the cluster state, and applies an event that sets the VIP's basis.
+   * Queues the VIP if it is newly wanted, or if its pool or Services have changed.
+   */
   #want(allocation: Allocation, event: VipEvent): Entry {
     const entry = this.#entries.get(allocation.address) ?? new Entry(allocation);
     const { services, pool } = entry.allocation;
@@ -357,6 +442,7 @@ export class GrantedVips {
     return entry;
   }
 
+  /** Applies an event to a VIP, and updates everything that follows from the VIP's state. */
   #on(entry: Entry, event: VipEvent): void {
     const before = entry.state;
     const state = this.#entries.apply(entry, event);
@@ -377,19 +463,27 @@ export class GrantedVips {
     );
   }
 
-  /** Clients still send to this host, so the ports close only once the responder ignores a VIP. */
+  /**
+   * Closes the ports of the VIPs that this host has given up. This must come after the responder
+   * has stopped handling those VIPs. Clients still send to this host for a moment, and while the
+   * responder handles a VIP, it drops the packets for closed ports.
+   */
   #closeGone(): void {
     for (const entry of this.#gone) {
       this.#tenures.set(entry, 'exclusive');
       this.#deps.responder.allow(entry.address, []);
-      // The address may have a new entry by now.
+      // If this host already wants the address again, the links belong to its new entry.
       if (!this.#entries.get(entry.address))
         this.#otherLinks.set(entry.address, [], () => undefined);
       this.#gone.delete(entry);
     }
   }
 
-  /** Waits for a grant: without one the assignments may be outdated, as after a restart. */
+  /**
+   * Schedules the next step, if any VIP needs one. No step runs after the deadline, nor before the
+   * first one. An agent that has just restarted may have outdated assignments, and must not probe
+   * or claim their VIPs.
+   */
   #schedule(delayMs: Millis): void {
     const { clock } = this.#deps;
     const pending =
@@ -407,7 +501,10 @@ export class GrantedVips {
         : clock.after(delayMs, step);
   }
 
-  /** Claims the batch that was probed, and probes the next. Returns the time to the next step. */
+  /**
+   * Claims the VIPs that the previous step probed, unless they were refused meanwhile, and probes
+   * the next batch. Returns the time until the next step.
+   */
   #step(): Millis {
     const { clock } = this.#deps;
     this.#readClaims();
@@ -441,6 +538,7 @@ export class GrantedVips {
     return !defers && handover.isReady(address);
   }
 
+  /** Chooses the VIP's interface and opens its ports, or refuses the VIP if that is impossible. */
   #place(entry: Entry): void {
     const { address, pool, services } = entry.allocation;
     const { interface: name, problem, isRouted = false } = this.#places.place(address, pool);
@@ -469,6 +567,9 @@ export class GrantedVips {
     this.#on(entry, 'placed');
   }
 
+  /**
+   * Gives the controller the VIPs to hold, and those for which it should only listen for claims.
+   */
   #apply(): void {
     const vips: VipPlacement[] = [];
     const awaited: VipPlacement[] = [];
@@ -486,7 +587,14 @@ export class GrantedVips {
     if (this.#isOutdated) this.#apply();
   }
 
-  /** Rule R17: of two members that claim a VIP under a grant, only one outlasts that grant. */
+  /**
+   * Returns the claims that the responder has heard since the last call.
+   *
+   * If another member claims a VIP that this host holds under its grant, one of the two is probably
+   * a virtual machine that has just resumed with an outdated grant. Neither host knows which. So
+   * each schedules an announcement for one grant length later. By then, the outdated grant has
+   * ended, and only the rightful holder's announcement goes out (rule R17 in docs/design/lease.md).
+   */
   #takeClaims(): readonly Claim[] {
     const claims = this.#deps.responder.claims();
     const disputed = claims.filter(({ address, mac }) => {
@@ -523,8 +631,10 @@ function addressOf({ address }: Entry): string {
 }
 
 /**
- * Without addresses, because the responder needs no fence on other links of the same subnet. It
- * does on all interfaces of a pool, as on an uplink.
+ * The links as the controller should see them. The controller fences a VIP on its own link, on the
+ * uplinks, and on other links with an address in the VIP's subnet. The last kind matters only for
+ * VIPs that are addresses of the host, which Service VIPs are not, so the addresses are removed
+ * here. The interfaces that a pool lists do need the fence, so they are marked as uplinks.
  */
 function linksOf({ links, listedLinks }: PoolPlaces): Link[] {
   return links.map((link) => ({

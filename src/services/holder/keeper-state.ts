@@ -1,51 +1,79 @@
 /**
- * Where this host stands with its grant, and all transitions. Pure.
+ * Whether this host has a grant, as a state machine. Pure. keeper.ts feeds it events and acts on
+ * the result. The rules K1 to K8 are in docs/design/without-quorum.md.
  *
- * A grant lets a host hold its Service VIPs until a deadline, and the leader normally extends it in
- * every heartbeat. With a grant of 1 s that arrives at 0 and is never extended, the host is
- * `granted` until 0.6 s. It is then `overdue`: it renews the kernel's deadline itself, for the VIPs
- * of `keep` pools. Shortly before 1 s it is `ungranted`, and also adopts VIPs that no other host
- * answers for. Rules K1 to K8 in docs/design/grants.md.
+ * A grant lets a host hold its Service VIPs until a deadline, and the leader normally extends that
+ * deadline with every heartbeat. Suppose that n1 gets a grant of 1 s at the time 0, and that the
+ * quorum is then lost:
+ *
+ * - Until 0.6 s, n1 is `granted`.
+ * - From 0.6 s, n1 is `overdue`. Its agent now extends the kernel's deadline by itself for the VIPs
+ *   of `keep` pools, so that those VIPs have no gap when the grant ends.
+ * - From shortly before 1 s, n1 is `ungranted`. It also *adopts* VIPs: it takes over those of
+ *   `keep` pools that no other host answers for.
+ *
+ * The next grant makes n1 `granted` again.
  */
 import type { Millis } from '../../base/clock.ts';
 import { AGENT_MARGIN_MS } from '../../cluster/timing/timing.ts';
 
-/** A grant is overdue once this part of it has passed. */
+/** The next grant is overdue when this fraction of the current grant has passed. */
 const OVERDUE_AFTER = 0.6;
-/** A starting agent waits this long for a grant. */
+/**
+ * A starting agent waits this long for its first grant, before it assumes that there is no leader.
+ */
 const FIRST_GRANT_MS: Millis = 3_000;
-/** The leader repeats a notice in each heartbeat, so one counts only this long. */
+/**
+ * A leader that cannot commit says so in every heartbeat, and never says that it has recovered. So
+ * each such notice counts for this long.
+ */
 const NOTICE_MS: Millis = 1_000;
-/** Once there is a grant again, the leader has this long to assign an adopted VIP. */
+/**
+ * When the leader is back, this host keeps the VIPs that it has adopted for this long, so that they
+ * stay up until the leader has assigned them to a live member.
+ */
 const REASSIGN_WITHIN_MS: Millis = 10_000;
 
 export interface KeeperState {
   readonly phase: 'starting' | 'granted' | 'overdue' | 'ungranted';
   /** The end of the latest grant; 0 before the first. */
   readonly grantDeadline: Millis;
-  /** When the next grant is overdue. */
+  /** When the phase changes to `overdue`, unless another grant arrives first. */
   readonly overdueAt: Millis;
-  /** No VIP is adopted for lack of a grant before this time. */
+  /**
+   * An agent that has inherited VIPs is `ungranted` from its start, although a leader may well
+   * exist. So it adopts no further VIP before this time.
+   */
   readonly adoptFrom: Millis;
-  /** When the leader last became able to assign the VIPs that this host has adopted. */
+  /**
+   * When this host last got a grant after having none, or last heard that the leader cannot commit.
+   * `REASSIGN_WITHIN_MS` counts from then.
+   */
   readonly regainedAt: Millis;
-  /** Rule K6: until this time, the leader is known to be unable to commit placements. */
+  /** Until this time, the leader is known to be unable to commit a move of a VIP (rule K6). */
   readonly stalledUntil: Millis;
-  /** Rule K7: the only routed VIPs that this host may keep; null if the leader has named none. */
+  /**
+   * Set when the leader says that this host lags behind the log, as with a full disk (rule K7). The
+   * host may then keep only these of its routed VIPs. Null otherwise, and cleared by the next
+   * grant.
+   */
   readonly irreplaceable: ReadonlySet<string> | null;
 }
 
 export type KeeperEvent =
-  /** The wait for the first grant begins. */
+  /** The agent begins to wait for its first grant. */
   | { readonly kind: 'started' }
-  /** Rule K8: the previous agent has left VIPs in the kernel, which need no grant. */
+  /**
+   * The previous agent has left VIPs in the kernel that no other member can hold. This agent takes
+   * them over without waiting for a grant (rule K8).
+   */
   | { readonly kind: 'inherited' }
   | { readonly kind: 'grant'; readonly deadline: Millis }
-  /** Time has passed, and at least one pool keeps its VIPs. */
+  /** Time has passed. Sent only if the cluster has a `keep` pool. */
   | { readonly kind: 'tick' }
-  /** The leader cannot commit placements. */
+  /** The leader says that it cannot commit a move of a VIP, as when the voters' disks are full. */
   | { readonly kind: 'stalled' }
-  /** This host has not applied a revocation, and other members have taken all VIPs but these. */
+  /** The leader says that this host lags behind the log, and may keep only these routed VIPs. */
   | { readonly kind: 'behind'; readonly keep: readonly string[] };
 
 export const starting: KeeperState = {
@@ -69,7 +97,8 @@ export function transition(state: KeeperState, event: KeeperEvent, now: Millis):
       const overdueAt = now + (event.deadline - now) * OVERDUE_AFTER;
       const next = { ...state, grantDeadline: event.deadline, overdueAt };
       if (phase !== 'ungranted') return { ...next, phase: 'granted' };
-      // A grant that arrives too late to be used changes nothing else.
+      // The grant was delayed for so long that it has already run out, so the host stays
+      // `ungranted`.
       if (usableMs(next, now) <= 0) return next;
       return { ...next, phase: 'granted', regainedAt: now, irreplaceable: null };
     }
@@ -83,7 +112,10 @@ export function transition(state: KeeperState, event: KeeperEvent, now: Millis):
   }
 }
 
-/** How much longer the agent may rely on the grant. The kernel's deadline is a little later. */
+/**
+ * How much longer the agent may rely on the grant. The agent stops a little before the deadline at
+ * which the kernel would fence the VIPs.
+ */
 export function usableMs({ grantDeadline }: KeeperState, now: Millis): Millis {
   return grantDeadline - AGENT_MARGIN_MS - now;
 }
@@ -92,12 +124,18 @@ export function isLeaderStalled({ stalledUntil }: KeeperState, now: Millis): boo
   return now < stalledUntil;
 }
 
-/** Rules K3 and K6: no leader replaces a dead holder, so the members must. */
+/**
+ * Whether this host should take over the VIPs of a dead holder by itself. That is so if the host
+ * has no grant (rule K3), or if the leader cannot commit a move (rule K6).
+ */
 export function mayAdopt(state: KeeperState, now: Millis): boolean {
   return (state.phase === 'ungranted' && now >= state.adoptFrom) || isLeaderStalled(state, now);
 }
 
-/** Rule K5: the leader has had its time to assign the VIPs that this host has adopted. */
+/**
+ * Whether this host must give up the VIPs that it has adopted, because the leader has been back for
+ * long enough to assign them (rule K5).
+ */
 export function adoptionsHaveEnded({ phase, regainedAt }: KeeperState, now: Millis): boolean {
   return phase !== 'ungranted' && now - regainedAt > REASSIGN_WITHIN_MS;
 }

@@ -1,7 +1,17 @@
 /**
- * Decides until when this host holds Service VIPs. Without a grant, it keeps and adopts those of
- * `onQuorumLoss: keep` pools. keeper-state.ts has the states, and this file the timer and the
- * actions. Rules K1 to K8 in docs/design/grants.md.
+ * Decides until when this host holds its Service VIPs, above all when it has no grant.
+ *
+ * While grants arrive, the keeper only passes each deadline on to the kernel. Suppose that the
+ * quorum is then lost. n1's grant ends, and with it n1's VIPs, except those of `keep` pools:
+ *
+ * - n1 *keeps* the VIPs that are assigned to it, by extending the kernel's deadline itself.
+ * - If n2 dies, n1 *adopts* n2's VIPs, once adoption.ts has found them silent.
+ * - No grant *covers* a kept or adopted VIP, so another host may hold it too. n1 therefore
+ *   announces these VIPs regularly. A host without a grant *yields* a VIP, that is, its kernel
+ *   stops answering, as soon as it hears another host announce or answer for that VIP.
+ *
+ * keeper-state.ts has the states, and this file has the timer and the actions. The rules K1 to K8
+ * are in docs/design/without-quorum.md.
  */
 import type { Clock, Millis, Timer } from '../../base/clock.ts';
 import type { Logger } from '../../base/log.ts';
@@ -31,13 +41,17 @@ import type { PoolPlaces } from './pool-places.ts';
 const TICK_MS: Millis = 250;
 const ANNOUNCE_EVERY_MS: Millis = 1_000;
 
-/** What holds the VIPs in the kernel. */
+/** Carries out the keeper's decisions in the kernel; see service-vips.ts. */
 export interface KeeperTarget {
   assign(vips: readonly Allocation[], state: ClusterState, hasGrant: boolean): void;
+  /** The VIPs of `keep` pools last until `deadline`, and all others until `grantDeadline`. */
   renew(deadline: Millis, grantDeadline: Millis): void;
-  /** Confines the errors of `act`, and skips it while this host cannot hold any Service VIP. */
+  /**
+   * Runs `act` on this host's VIPs. Returns undefined if `act` throws, and without running it while
+   * this host cannot hold any Service VIP.
+   */
   withVips<T>(act: (vips: GrantedVips) => T): T | undefined;
-  /** Null while this host cannot hold any Service VIP. */
+  /** The interfaces for each pool; null while this host cannot hold any Service VIP. */
   places(): PoolPlaces | null;
 }
 
@@ -51,20 +65,38 @@ export interface KeeperDeps {
   readonly canForward: (address: string) => boolean;
 }
 
+/**
+ * Invariants:
+ *
+ * - The deadline for all VIPs never moves back, and is never earlier than that of the last grant.
+ * - Only the leader's grants extend the VIPs of pools without `keep`.
+ * - If the agent stalls until the deadline has passed, it does not simply resume the VIPs that no
+ *   grant covered, because another host may have adopted them. It has to adopt them again.
+ */
 export class Keeper {
   readonly #deps: KeeperDeps;
+  /** The cluster state, and the VIPs that it assigns to this host. {@link assign} sets both. */
   #state: ClusterState = emptyState;
   #assigned: readonly Allocation[] = [];
-  /** By name, the pools that keep their VIPs, and whether each is in ECMP mode. */
+  /** The `keep` pools, by name, each with whether it is in ECMP mode. Follows the spec. */
   #pools: ReadonlyMap<string, boolean> = new Map();
+  /** Changed only by {@link #on}. */
   #grant: KeeperState = starting;
-  /** The latest deadline that the kernel has got, from a grant or from this agent itself. */
+  /** The latest deadline that the kernel has been given. Only {@link #renew} raises it. */
   #deadline: Millis = 0;
+  /**
+   * The uncovered VIPs that remain to be announced in the current pass. {@link #announce} takes a
+   * batch in each tick. When the list is empty, it refills the list, at most once a second.
+   */
   #unannounced: string[] = [];
+  /** When `#unannounced` was last refilled. */
   #announcedAt: Millis = 0;
+  /** Caches the result of {@link #allCandidates}, together with the inputs that it came from. */
   #candidates: { readonly of: readonly unknown[]; readonly all: readonly Candidate[] } | null =
     null;
+  /** The next tick. Set by {@link #schedule}; null if there is no `keep` pool. */
   #timer: Timer | null = null;
+  /** Set for good by {@link stop}. No tick is scheduled after that. */
   #isStopped = false;
 
   constructor(deps: KeeperDeps) {
@@ -84,7 +116,10 @@ export class Keeper {
     this.#schedule();
   }
 
-  /** Rule K8: holds the sole VIPs of the previous agent, before the first grant. */
+  /**
+   * Holds VIPs that the previous agent has left in the kernel because no other member can hold them
+   * (rule K8). This happens before the first grant, so they count as adopted.
+   */
   inherit(vips: readonly Allocation[]): void {
     const { clock, target } = this.#deps;
     const now = clock.now();
@@ -95,10 +130,13 @@ export class Keeper {
     this.#schedule();
   }
 
+  /** Call for each grant. */
   extend(grantDeadline: Millis): void {
     const { clock, log, adoption } = this.#deps;
     const now = clock.now();
-    // After a stall of this process, the timer has not yet noticed that the grant was overdue.
+    // If this process has stalled, the grant may arrive before the timer has noticed that the
+    // previous one ran out. VIPs that were lost meanwhile must go before the new deadline opens the
+    // fence.
     const wasOverdue = this.#pools.size > 0 && now >= this.#grant.overdueAt;
     if (wasOverdue || this.lacksGrant()) this.#dropLost(now);
     const before = this.#on({ kind: 'grant', deadline: grantDeadline }, now);
@@ -111,6 +149,11 @@ export class Keeper {
     if (!this.#isBusy(now) || this.#timer === null) this.#schedule();
   }
 
+  /**
+   * Handles a message in the leader's heartbeat. `behind` and `stalled` are explained in
+   * cluster/grants/notices.ts. `returned` means that a previous holder is back after a silence, and
+   * may have misled clients, so the VIPs in `keep` are announced again.
+   */
   notice({ kind, keep }: GrantNotice): void {
     const now = this.#deps.clock.now();
     if (kind === 'behind') this.#on({ kind, keep }, now);
@@ -122,7 +165,9 @@ export class Keeper {
     this.#schedule();
   }
 
-  /** Whether this host keeps and adopts VIPs because it has no grant. */
+  /**
+   * Whether this host acts without a grant. Never true in a cluster that has had no `keep` pool.
+   */
   lacksGrant(): boolean {
     return this.#grant.phase === 'ungranted';
   }
@@ -138,13 +183,16 @@ export class Keeper {
     this.#timer?.cancel();
   }
 
-  /** Returns the state before the event. */
+  /** Applies an event to the state machine, and returns the state before the event. */
   #on(event: KeeperEvent, now: Millis): KeeperState {
     const before = this.#grant;
     this.#grant = transition(before, event, now);
     return before;
   }
 
+  /**
+   * Whether ticks are needed even under a valid grant: to adopt VIPs, or to announce adopted ones.
+   */
   #isBusy(now: Millis): boolean {
     return isLeaderStalled(this.#grant, now) || this.#uncovered().length > 0;
   }
@@ -154,7 +202,10 @@ export class Keeper {
     return this.#deps.target.withVips((vips) => vips.uncovered()) ?? [];
   }
 
-  /** Rule K7: whether this is a routed VIP that the leader says another member has taken. */
+  /**
+   * Whether this host must withdraw the route of a VIP, because it lags behind the log and the
+   * leader has not listed the VIP among those that it may keep (rule K7).
+   */
   #isSuperseded(address: string): boolean {
     if (this.#grant.irreplaceable?.has(address) !== false) return false;
     const { spec, services } = this.#state;
@@ -193,12 +244,16 @@ export class Keeper {
     this.#announce(now);
   }
 
-  /** Forgets the VIPs that the kernel has fenced or yielded: another host may hold them by now. */
+  /**
+   * Gives up the VIPs that the kernel has fenced or yielded, because another host may hold them by
+   * now. Also gives up those whose time without a grant is over.
+   */
   #dropLost(now: Millis): void {
     const hasLapsed = now >= this.#deadline - AGENT_MARGIN_MS;
     const areAllOver = hasLapsed || adoptionsHaveEnded(this.#grant, now);
     const isOver = (address: string): boolean => areAllOver || this.#isSuperseded(address);
-    // One that is still granted is claimed afresh.
+    // A dropped VIP may still be assigned to this host. Publishing the assignments again then
+    // claims it anew, if there is a grant.
     if (this.#deps.target.withVips((vips) => vips.dropLost(isOver))) this.#publish();
   }
 
@@ -228,7 +283,10 @@ export class Keeper {
     if (ecmp.length + orphans.length > 0) this.#publish();
   }
 
-  /** Omits routed VIPs: silence on the link says nothing about their holder. */
+  /**
+   * The VIPs that this host could adopt. Routed VIPs are left out: their holder does not answer ARP
+   * or NDP, so silence on the link does not show that it is dead.
+   */
   #allCandidates(places: PoolPlaces): readonly Candidate[] {
     const [state, cached] = [this.#state, this.#candidates];
     if (cached?.of[0] === state && cached.of[1] === places) return cached.all;
@@ -246,13 +304,20 @@ export class Keeper {
     return all;
   }
 
-  /** Makes a second holder yield, or object, soon after the two can hear each other again. */
+  /**
+   * Announces each VIP that no grant covers about once a second. If a partition has given such a
+   * VIP two holders, one of them hears the other soon after the partition ends, and one of the two
+   * yields.
+   */
   #announce(now: Millis): void {
     if (this.#unannounced.length === 0 && now - this.#announcedAt >= ANNOUNCE_EVERY_MS) {
       this.#unannounced = [...this.#uncovered()];
       if (this.#unannounced.length > 0) this.#announcedAt = now;
     }
-    // After a short silence, an announcement would draw the new holder's clients here, to be reset.
+    // Suppose that only this host was cut off, for a second or two, and that the leader has moved
+    // its VIP to n2. An announcement would draw n2's clients back here, where their new connections
+    // are unknown and would be reset. So just after the grant's end, the host sends a probe
+    // instead, which changes no client's ARP cache.
     const { grantDeadline } = this.#grant;
     const mayHaveMoved = now >= grantDeadline && now < grantDeadline + SILENCE_GRACE_MS;
     for (const address of this.#unannounced.splice(0, BATCH_SIZE)) {
@@ -263,7 +328,10 @@ export class Keeper {
     }
   }
 
-  /** Another holder's reply makes the responder yield (rule K2). */
+  /**
+   * Asks by ARP or NDP who has this host's own VIP. If another holder replies, this host's kernel
+   * hears the reply and yields the VIP (rule K2).
+   */
   #probe(address: string): void {
     const { link, target } = this.#deps;
     const pool = this.#state.services?.allocations.get(address)?.pool ?? '';
@@ -275,7 +343,10 @@ export class Keeper {
     link.send(name, probeCodec.question(address, mac));
   }
 
-  /** Rule K1. The kernel applies this deadline only to the VIPs of `keep` pools. */
+  /**
+   * Extends the kernel's deadline by one grant length, on this agent's own authority (rule K1). The
+   * kernel applies that deadline only to the VIPs of `keep` pools.
+   */
   #renewWithoutGrant(now: Millis): void {
     this.#renew(now + (this.#state.services?.grantMs ?? DEFAULT_GRANT_MS));
   }

@@ -1,7 +1,15 @@
 /**
- * The one table of the other members on a link. The evidence is a beacon, then a ping to a member's
- * MAC, and only then ARP or NDP, whose replies count against the switch port of the member that is
- * asked. See docs/design/link.md.
+ * Finds out, without the leader, which other members are alive on one link, and at which MAC.
+ * Spreading, connection handover and the adoption of VIPs without a quorum all share this table, so
+ * that no member is probed three times over. peer.ts has the record of one member, and defines
+ * *silent*, *gone*, *lost* and *stalled*. See docs/design/probes.md.
+ *
+ * Some switches disable a port that sends too much ARP, and replies count too. So the table uses
+ * the cheapest evidence that it can get. Suppose that n1 watches n2:
+ *
+ * 1. While n2's agent broadcasts *beacons*, n1 needs to send nothing.
+ * 2. When the beacons end, or if there are none, n1 pings n2 at its MAC.
+ * 3. Only if the ping gets no answer does n1 send an ARP or NDP *request*.
  */
 import type { Clock, Millis } from '../../base/clock.ts';
 import { hostOf, ipFamily } from '../../base/ip.ts';
@@ -25,15 +33,26 @@ import { HangWatch } from './hang-watch.ts';
 import { NEVER, Peer, SILENT_MS } from './peer.ts';
 import { PingSources } from './ping-sources.ts';
 
-/** A round waits this long. A later reply counts when it arrives. */
+/**
+ * How long a probe waits for its reply. A later reply still counts, from the time of its arrival.
+ */
 const WAIT_MS: Millis = 25;
-/** Longer than the time between two beacons. */
+/** A member needs no probe for this long after a beacon. Beacons are 200 ms apart. */
 const BEACON_VALID_MS: Millis = 300;
-/** Times the other members, the interval of ARP requests. A host then answers 2 a second. */
+/**
+ * This host's requests to one member are this far apart, multiplied by the number of other members.
+ * All members together then make a host send about two replies a second, in a cluster of any size.
+ */
 const REQUEST_SPACING_MS: Millis = 500;
-/** One member with beacons is pinged this often, to learn whether it would answer without them. */
+/**
+ * At this interval, one of the members that send beacons is *greeted* with a ping that is not
+ * needed. If its beacons end later, this host already knows whether a missed ping means anything.
+ */
 const GREET_EVERY_MS: Millis = 1_000;
-/** A first ping makes both kernels send ARP, so after this many there is one in each check. */
+/**
+ * The first ping to a member causes ARP traffic, because the member's kernel has to resolve the
+ * sender. So only this many members get their first ping at once, and then one more in each check.
+ */
 const FIRST_CONTACTS = 3;
 
 export interface LinkMembersDeps {
@@ -42,7 +61,9 @@ export interface LinkMembersDeps {
   readonly link: AnnounceLink;
   readonly table: Pick<AddressTable, 'defaultRoute' | 'links'>;
   readonly memberCount: () => number;
-  /** Whether this host has lost contact with the other members' agents. */
+  /**
+   * Whether this host has lost contact with the other agents, and so may itself be disconnected.
+   */
   readonly isCutOff?: () => boolean;
   /** Whether a TCP connection to this port is refused. */
   readonly refuses?: (address: string, port: number) => Promise<boolean>;
@@ -50,7 +71,10 @@ export interface LinkMembersDeps {
   readonly ipOf?: (host: string) => string | null;
 }
 
-/** Returns the table of a link. A new MAC starts a new one. */
+/**
+ * Returns a function that finds or creates the table of a link. If the link's own MAC has changed,
+ * the interface has probably been recreated, so it gets a new table.
+ */
 export function memberTables(deps: LinkMembersDeps): (link: Link) => LinkMembers {
   const tables = new Map<number, LinkMembers>();
   return (link) => {
@@ -63,13 +87,17 @@ export function memberTables(deps: LinkMembersDeps): (link: Link) => LinkMembers
 }
 
 export class LinkMembers {
+  /** The link's latest description. {@link memberTables} replaces it with each lookup. */
   link: Link;
   readonly #deps: LinkMembersDeps;
+  /** Added and, once forgotten, removed by {@link #peersOf}. */
   readonly #peers = new Map<NodeId, Peer>();
   readonly #sources: PingSources;
+  /** When {@link readBeacons} last ran. */
   #beaconsReadAt = NEVER;
+  /** When a member was last greeted; see `GREET_EVERY_MS`. */
   #greetedAt = NEVER;
-  /** When any member or gateway last answered. */
+  /** When any member or gateway last answered, which shows that this host's own link works. */
   #contactAt = NEVER;
 
   constructor(deps: LinkMembersDeps, link: Link) {
@@ -78,20 +106,27 @@ export class LinkMembers {
     this.#sources = new PingSources(() => deps.table.links());
   }
 
-  /** Null once the member has been silent for so long, and undefined until it has been probed. */
+  /**
+   * The MAC to which new connections for the member may go. Null if the member has been silent for
+   * `silentMs`, or has never answered. Undefined if the member has not been probed yet.
+   */
   macOf(id: NodeId, silentMs = SILENT_MS): string | null | undefined {
     const peer = this.#recent(id);
     return peer?.isSilent(silentMs) ? null : peer?.mac;
   }
 
-  /** Where its established connections go; null once it is gone. This needs no probe. */
+  /**
+   * The MAC to which the packets of the member's open connections go; null once the member is gone.
+   * For a member that has not answered a probe yet, this is the first MAC in the cluster state, so
+   * that a new holder can forward packets at once.
+   */
   connectionsMacOf({ id, macs }: Member): string | null {
     const peer = this.#recent(id);
     if (peer !== undefined && this.#givesUp(peer)) return null;
     return peer?.mac ?? macs[0] ?? null;
   }
 
-  /** Whether the member has been silent for so long while the network worked. */
+  /** Whether the member has been silent for this long, not counting any stall of the network. */
   isSilentAlone(id: NodeId, forMs: Millis): boolean {
     return this.#recent(id)?.silence.hasLastedAlone(forMs) === true;
   }
@@ -100,7 +135,10 @@ export class LinkMembers {
     return this.#recent(id)?.isLost() === true;
   }
 
-  /** For a member whose agent is not heard; see {@link HangWatch.hasLasted}. */
+  /**
+   * Whether the member's host has hung for this long. Call this only while the member's agent is
+   * not heard, and then at least once a second; see hang-watch.ts.
+   */
   isHung(id: NodeId, forMs: Millis): boolean {
     const { clock, refuses } = this.#deps;
     const peer = this.#recent(id);
@@ -116,7 +154,10 @@ export class LinkMembers {
     return peer?.isForgotten(this.#deps.clock.now()) ? undefined : peer;
   }
 
-  /** Whether it is gone, for a caller that then resets its connections. */
+  /**
+   * Whether the member is gone. The caller resets the member's connections if so, and therefore
+   * this logs the event `host.gone`, once for each silence.
+   */
   #givesUp(peer: Peer): boolean {
     if (!peer.silence.isGone()) return false;
     if (!peer.isReported) this.#deps.log.warn('host.gone', { name: peer.member.name });
@@ -124,7 +165,10 @@ export class LinkMembers {
     return true;
   }
 
-  /** Keeps what is known about a host whose member has been replaced by a successor. */
+  /**
+   * A host gets a new member ID when it joins again, as in a promotion from speaker to voter. This
+   * carries the host's record over to the new ID.
+   */
   followSuccessors(members: readonly Member[]): void {
     for (const member of members) {
       if (member.hostId === undefined || this.#peers.has(member.id)) continue;
@@ -135,11 +179,16 @@ export class LinkMembers {
     }
   }
 
-  /** After a reboot, the kernel answers probes long before the node can serve a client. */
+  /** Whether the member was gone and has sent no beacon since; see {@link Peer.mayBeBooting}. */
   mayBeBooting(id: NodeId): boolean {
     return this.#peers.get(id)?.mayBeBooting === true;
   }
 
+  /**
+   * Notes which members have sent a beacon since the last call.
+   *
+   * @param countOf how many beacons the kernel has received from a MAC
+   */
   readBeacons(members: readonly Member[], countOf: (mac: string) => number): void {
     this.#beaconsReadAt = this.#deps.clock.now();
     for (const peer of this.#peersOf(members)) {
@@ -155,9 +204,10 @@ export class LinkMembers {
   }
 
   /**
-   * Probes those of the members that are due.
+   * One round of probes. Pings the members that have sent no beacon lately, and sends a request to
+   * those that do not answer, as far as one is due.
    *
-   * @param delayMs from the end of a member's beacons to the first ARP or NDP request
+   * @param delayMs how long after a member's last beacon the first request to it may go out
    */
   async check(members: readonly Member[], delayMs: Millis = 0): Promise<void> {
     const now = this.#deps.clock.now();
@@ -167,7 +217,10 @@ export class LinkMembers {
     const quiet = peers.filter((peer) => !isActive(peer));
     if (quiet.length === 0 && !isGreetingDue) return;
     const all = [...this.#peers.values()];
-    // At the end of a partition, hosts without an agent must be found as soon as the others.
+    // A lost member is normally probed only now and then. But if all members are silent, this host
+    // may be the one that is cut off, so it probes all of them in every round. Otherwise, when the
+    // partition ends, it would hear the beacons of some at once, and take those without an agent
+    // for gone.
     const areAllSilent = this.#areAllSilent();
     let contacts = Math.max(1, FIRST_CONTACTS - all.filter((it) => it.probedAt > NEVER).length);
     const due = quiet.filter((peer) =>
@@ -182,11 +235,15 @@ export class LinkMembers {
     const needsRequest = (peer: Peer): boolean => {
       if (peer === greeted) return peer.answers === null;
       const [wasGone, wasLost] = [peer.silence.isGone(), peer.isLost()];
-      // One that has answered nothing so far misses the ping too, because requests are far apart.
+      // A missed ping counts as silence if the member usually answers pings. It also counts if the
+      // member has never been heard, because the requests alone are too far apart to time a
+      // silence.
       if (peer.answers === 'ping' || peer.mac === null) this.#miss(peer);
-      // A last request decides.
+      // This missed ping has made the member gone or lost. Give it a last chance to answer a
+      // request.
       if ((peer.silence.isGone() && !wasGone) || (peer.isLost() && !wasLost)) return true;
-      // One lost ping means nothing, but a firewall may have begun to drop them.
+      // One missed ping needs no request. Several do, because a firewall may have begun to drop
+      // pings.
       if (peer.answers === 'ping' && !peer.isSilent(SILENT_MS)) return false;
       if (areAllSilent && peer.answers === 'request') return true;
       return now >= Math.max(peer.nextRequestAt, peer.beaconAt + delayMs);
@@ -194,24 +251,34 @@ export class LinkMembers {
     await this.#request(unanswered.filter(needsRequest), 'check');
   }
 
-  /** Counts the time for which the leader has not heard a member, unless it answers a probe. */
+  /**
+   * Counts these members as silent for the past `forMs`. Call this when the leader has just taken
+   * their VIPs away for missed heartbeats, so that their clients do not wait through the whole
+   * grace a second time. An answer to the next probe still ends the silence.
+   */
   presumeSilent(members: readonly Member[], forMs: Millis): void {
     for (const { silence } of this.#peersOf(members))
       silence.presume(this.#deps.clock.now(), forMs);
   }
 
-  /** Probes members of which nothing is known, ahead of the link's other requests. */
+  /**
+   * Probes members that have not been probed yet, when their MAC is needed at once. These requests
+   * take precedence in the link's ARP rate limit.
+   */
   async probe(members: readonly Member[]): Promise<void> {
     const peers = this.#peersOf(members);
-    // With `arp_ignore`, a host answers ARP only for the addresses that it has on this link.
+    // With `arp_ignore`, a host answers ARP only for the addresses that it has on this link. So a
+    // member whose address is on another link gets a ping as well.
     const elsewhere = peers.filter((peer) => !isNear(this.#ipOf(peer), this.link));
     await Promise.all([this.#ping(elsewhere), this.#request(peers, 'claim')]);
   }
 
   /**
-   * Whether one of the members or a gateway has answered since that time, or does so now.
+   * Whether this host's link works: whether any member or gateway has answered at `since` or later.
+   * If none has, this probes a few of them now.
    *
-   * @param poolGateways on this link, in addition to those of the default routes
+   * @param poolGateways the pools' gateways on this link, which are tried along with those of the
+   *   default routes
    */
   async hearsAny(
     members: readonly Member[],
@@ -240,14 +307,22 @@ export class LinkMembers {
     return isHeard() || [...answers.values()].some((macs) => macs.length > 0);
   }
 
-  /** Without contact with the cluster, looks for another host that shows that the link works. */
+  /**
+   * Call while a member is silent. If this host has also lost contact with the cluster, the whole
+   * network may have stalled, which delays the verdict on that member. An answer from any other
+   * host or gateway rules that out, so this looks for one.
+   */
   async ruleOutStall(members: readonly Member[]): Promise<void> {
     if (!this.#mayBeStalled(LATE_REPLY_MS / 2)) return;
     const now = this.#deps.clock.now();
     if (await this.hearsAny(members, now).catch(() => false)) this.#contactAt = now;
   }
 
-  /** Pings VIPs at the MACs of their presumed holders. Returns those that a responder answers. */
+  /**
+   * Pings each VIP at the MAC of its presumed holder. Returns the VIPs that answer, with their
+   * MACs. Only a reply from Holdfast's eBPF program counts, because with kube-proxy in IPVS mode,
+   * every node's kernel answers a ping to a Service VIP.
+   */
   pingVips(
     vips: readonly Claim[],
     onLateAnswer?: PingRequest['onLateAnswer'],
@@ -259,7 +334,14 @@ export class LinkMembers {
     );
   }
 
-  /** A search ends at the first host without a responder, so the likeliest to have one lead. */
+  /**
+   * The members' MACs and states, in the order in which the kernel should search them for the host
+   * that has a connection of a spread VIP.
+   *
+   * A member's eBPF program returns the packet if the connection is not there. A host without that
+   * program keeps the packet, and so ends the search. The members whose beacons are the most recent
+   * come first, because they are the likeliest to still have the program.
+   */
   spreadPeers(
     members: readonly Member[],
     lacksReadyNode: (id: NodeId) => boolean,
@@ -280,6 +362,7 @@ export class LinkMembers {
       .flatMap((peer) => peer.member.macs.map((mac) => ({ mac, state: stateOf(peer, mac) })));
   }
 
+  /** The records of these members, created if need be, and marked as in use. */
   #peersOf(members: readonly Member[]): Peer[] {
     const now = this.#deps.clock.now();
     for (const [id, peer] of this.#peers) if (peer.isForgotten(now)) this.#peers.delete(id);
@@ -292,7 +375,7 @@ export class LinkMembers {
     });
   }
 
-  /** Returns those that do not answer. */
+  /** Pings the members, and returns those that do not answer in time. */
   async #ping(peers: readonly Peer[]): Promise<Peer[]> {
     const targets = peers.flatMap((peer) => {
       peer.probedAt = this.#deps.clock.now();
@@ -314,6 +397,7 @@ export class LinkMembers {
     return peers.filter((peer) => !hear(peer, answers.get(this.#ipOf(peer))));
   }
 
+  /** Sends each member an ARP or NDP request, and records its answer or its silence. */
   async #request(peers: readonly Peer[], urgency: Urgency): Promise<void> {
     if (peers.length === 0) return;
     const { clock, memberCount } = this.#deps;
@@ -327,7 +411,8 @@ export class LinkMembers {
       this.#hear(peer, mac);
       Object.assign(peer, { answers: peer.answers ?? 'request', nextRequestAt });
     });
-    // A router with proxy ARP answers for members on other links.
+    // Go by the MAC of an answer, not by its address. If a member is on another link, a router with
+    // proxy ARP may answer for it.
     const heard = new Set([...answers.values()].flat());
     for (const peer of peers) {
       if (urgency !== 'claim' && !answers.has(this.#ipOf(peer))) continue;
@@ -344,6 +429,7 @@ export class LinkMembers {
   }
 
   #hear(peer: Peer, mac: string): void {
+    // When one silent member is back, the others may be too, so their next requests need not wait.
     if (peer.isSilent(SILENT_MS)) {
       for (const other of this.#peers.values()) if (other.isSilent(0)) other.nextRequestAt = NEVER;
     }
@@ -356,6 +442,10 @@ export class LinkMembers {
     peer.miss(now, this.#mayBeStalled(LATE_REPLY_MS), () => this.#areAllSilent());
   }
 
+  /**
+   * Whether this host has no contact with the cluster, and has heard nothing on the link for so
+   * long.
+   */
   #mayBeStalled(withinMs: Millis): boolean {
     const { clock, isCutOff } = this.#deps;
     return clock.now() - this.#contactAt >= withinMs && isCutOff?.() === true;
@@ -365,7 +455,7 @@ export class LinkMembers {
     return [...this.#peers.values()].every((peer) => peer.isSilent(SILENT_MS));
   }
 
-  /** Empty if its name is unresolved. */
+  /** The member's IP address; empty if the member has a DNS name that is not resolved yet. */
   #ipOf({ member }: Peer): string {
     const { ipOf = (host) => host } = this.#deps;
     return ipOf(hostOf(member.address)) ?? '';
@@ -389,9 +479,11 @@ export class LinkMembers {
   }
 
   /**
-   * Omits what the budget has not admitted. Requests have a source where possible: a booting host
-   * would take one without it for an address conflict. On a link without addresses, Linux answers
-   * ARP for those of its other links, unless `arp_ignore` is set.
+   * Sends ARP or NDP requests, and returns for each address the MACs that have answered. An address
+   * is missing from the result if the link's rate limit has not let its request through.
+   *
+   * The requests carry a source address where possible. An ARP request without one looks like the
+   * probe of a host that wants the address, and a booting member could take that for a conflict.
    */
   async #resolve(
     all: readonly string[],

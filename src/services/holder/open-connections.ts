@@ -1,6 +1,13 @@
 /**
- * Compares handovers with conntrack: finds the VIPs whose handover must be renewed because this
- * host still has connections, and frees the connections that have ended unnoticed.
+ * Keeps a handover going for as long as it is needed.
+ *
+ * After a VIP has moved from n1 to n2, n2 forwards the packets of n1's old connections to n1. This
+ * *handover* ends after an hour, unless n1 asks the leader to renew it. So from half an hour on, n1
+ * checks every 5 min whether conntrack still has a connection to the VIP, and reports the VIP if
+ * so.
+ *
+ * The kernel records the connections of each handover in a table of limited size. The same check
+ * frees the entries of connections that have ended without a FIN or a reset.
  */
 import type { Clock, Millis } from '../../base/clock.ts';
 import { startSlices } from '../../base/slices.ts';
@@ -15,6 +22,7 @@ export class OpenConnections {
   readonly #clock: Clock;
   readonly #selfId: NodeId;
   #checkAt: Millis = 0;
+  /** The VIPs that had connections at the last check. Filled as the answers arrive. */
   #addresses: string[] = [];
 
   constructor(clock: Clock, selfId: NodeId) {
@@ -22,7 +30,10 @@ export class OpenConnections {
     this.#selfId = selfId;
   }
 
-  /** Returns what the last check found, and starts the next one when it is due. */
+  /**
+   * Returns the VIPs whose handover the leader should renew, according to the last check. Starts
+   * the next check in the background when it is due.
+   */
   poll(
     { services }: ClusterState,
     table: Pick<HandoverTable, 'hasConnections' | 'findEnded'>,
@@ -37,13 +48,13 @@ export class OpenConnections {
       this.#addresses = [];
       void table.findEnded(CHECK_EVERY_MS).then(
         (removal) => startSlices(this.#clock, removal),
-        // Without a conntrack table, they are freed when the handover ends.
+        // If conntrack cannot be read, the entries are freed when the handover ends.
         () => undefined,
       );
       for (const address of [...formers.keys()].filter(isDue)) {
         void table
           .hasConnections(address)
-          // Without a conntrack table, the handover ends on time.
+          // If conntrack cannot be read, the handover is not renewed, and ends after its hour.
           .catch(() => false)
           .then((isOpen) => isOpen && this.#addresses.push(address));
       }

@@ -1,4 +1,15 @@
-/** Reacts to other hosts' claims of the Service VIPs that this host wants. */
+/**
+ * Reacts when another host *claims* a Service VIP that this host holds or is about to hold, that
+ * is, announces the VIP or answers ARP or NDP for it. The kernel records such claims. The reaction
+ * depends on who has made the claim:
+ *
+ * - Another member, in a `keep` pool. Suppose that n2 adopted n1's VIP while n1 was cut off, and
+ *   that n1 now has its grant back. n1 first sets up a *handover*, which forwards the connections
+ *   that began on n2 to n2. Then n1 *defends* the VIP by announcing it, and n2 gives the VIP up.
+ * - A host of the other cluster, in a pool that two clusters share. shared-claim.ts decides.
+ * - Any other device. If this host does not hold the VIP yet, it refuses the VIP. Otherwise it
+ *   defends the VIP and raises an alarm.
+ */
 import type { Clock, Millis } from '../../base/clock.ts';
 import type { Logger } from '../../base/log.ts';
 import type { Responder } from '../../vip/responder.ts';
@@ -8,9 +19,17 @@ import type { SharedClaim } from './shared-claim.ts';
 import type { SharedRounds } from './shared-rounds.ts';
 import { type Entry, isHeld, type VipEntries } from './vip-entries.ts';
 
+/**
+ * A VIP is defended against a non-member at most this often, so that the two do not flood the link.
+ */
 const DEFEND_EVERY_MS: Millis = 10_000;
-/** Both hosts answer meanwhile, so this is part of the guarantee in docs/design/grants.md. */
+/**
+ * The longest that a defense against a member waits for the handover to be set up. Both hosts
+ * answer for the VIP meanwhile, so this time counts toward the guarantee in
+ * docs/design/without-quorum.md.
+ */
 const MAX_DEFENSE_DELAY_MS: Millis = 200;
+/** The alarm about a conflict lasts this long after the last defense. */
 const ALARM_MS: Millis = 60_000;
 
 interface OtherClaimsDeps {
@@ -21,21 +40,25 @@ interface OtherClaimsDeps {
   readonly entries: Pick<VipEntries, 'get' | 'all'>;
   readonly shared: Pick<SharedRounds, 'claimOf'>;
   readonly defend: (address: string) => void;
+  /** Refuses the VIP for a while, so that the leader tries another member. */
   readonly block: (address: string, reason: string) => void;
-  /** Leaves the VIP to the other cluster of its shared pool. */
+  /** Stops answering for the VIP, and leaves it to the other cluster of its shared pool. */
   readonly standBy: (entry: Entry) => void;
 }
 
 export class OtherClaims {
   readonly #deps: OtherClaimsDeps;
-  /** Held VIPs that a member has claimed, and until when the answer may wait for the handover. */
+  /**
+   * The held VIPs that another member has claimed and that this host has yet to defend, each with
+   * the latest time for the defense. {@link read} adds and removes them.
+   */
   readonly #undefended = new Map<string, Millis>();
 
   constructor(deps: OtherClaimsDeps) {
     this.#deps = deps;
   }
 
-  /** Handles the claims since the last call. */
+  /** Handles the claims that the kernel has recorded since the last call. */
   read(places: Pick<PoolPlaces, 'ownMacs' | 'isMember'>): void {
     const { clock, responder, handover, entries, shared, defend, block } = this.#deps;
     for (const { address, mac } of responder.claims()) {
@@ -53,7 +76,7 @@ export class OtherClaims {
       } else if (!isHeld(entry)) {
         block(address, `a non-member host, ${mac}, answers for ${address}`);
       } else if (entry.conflict === null || clock.now() - entry.conflict.at >= DEFEND_EVERY_MS) {
-        // A single forged frame must not take a VIP down.
+        // Keep the VIP. If this host gave way, any device could take a Service down with one frame.
         entry.conflict = { mac, at: clock.now() };
         defend(address);
       }
@@ -61,17 +84,18 @@ export class OtherClaims {
     for (const [address, dueAt] of this.#undefended) {
       if (clock.now() < dueAt && !handover.isReady(address)) continue;
       this.#undefended.delete(address);
-      // Rule K2. If this host has yielded instead, the fence drops the announcement.
+      // If this host has no grant, its kernel has already given the VIP up on hearing the claim
+      // (rule K2). The fence then drops this announcement.
       defend(address);
     }
   }
 
-  /** Whether an answer waits for the next {@link read}. */
+  /** Whether a defense is still waiting, so that {@link read} must be called again soon. */
   isDefending(): boolean {
     return this.#undefended.size > 0;
   }
 
-  /** Held VIPs that another host has claimed recently. */
+  /** The VIPs that a non-member has claimed in the last minute while this host held them. */
   contested(): readonly { readonly address: string; readonly mac: string }[] {
     const since = this.#deps.clock.now() - ALARM_MS;
     return [...this.#deps.entries.all()].flatMap(({ address, conflict }) =>

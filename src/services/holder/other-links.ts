@@ -1,12 +1,17 @@
-/** The further links of VIPs whose pool has several interfaces, and the announcements on them. */
+/**
+ * Announces a VIP on more than one link. If a pool lists the interfaces eth0 and eth1, the holder
+ * places each VIP on one of them, say eth0, which is the VIP's *own* link. Clients on eth1 must
+ * reach the VIP too, so this file repeats every ARP or NDP announcement on the *other* links.
+ */
 import { placeOf } from '../../vip/announcing.ts';
 import type { Link, VipAnnouncer } from '../../vip/ports.ts';
 
 export class OtherLinks {
+  /** By address, the VIP's other links. Has no entry for a VIP without any. */
   readonly #links = new Map<string, readonly Link[]>();
-  /** The VIPs that are announced on their own link. */
+  /** The VIPs that are being announced on their own link, from their `begin` to their `end`. */
   readonly #announced = new Set<string>();
-  /** By interface, because an announcer knows one link for each VIP. */
+  /** One announcer for each other link, because an announcer can have only one link for a VIP. */
   readonly #announcers = new Map<string, VipAnnouncer>();
   #create: (() => VipAnnouncer) | null = null;
 
@@ -14,7 +19,12 @@ export class OtherLinks {
     return this.#links.get(address) ?? [];
   }
 
-  /** @param updateKernel called before anything is announced, unless there are and were none */
+  /**
+   * Replaces a VIP's other links, and starts or ends the announcements on them.
+   *
+   * @param updateKernel makes the kernel answer on the new links. It runs before the VIP is
+   *   announced there, and not at all for a VIP that neither has nor had other links.
+   */
   set(address: string, links: readonly Link[], updateKernel: () => void): void {
     const before = this.of(address);
     if (before.length + links.length === 0) return;
@@ -32,7 +42,12 @@ export class OtherLinks {
     }
   }
 
-  /** Repeats on the further links what `own` does on each VIP's own link. */
+  /**
+   * Wraps `own`, the announcer for the VIPs' own links, so that each call also reaches the other
+   * links.
+   *
+   * @param create makes the announcer for one other link
+   */
   extend(own: VipAnnouncer, create: () => VipAnnouncer): VipAnnouncer {
     this.#create = create;
     return {

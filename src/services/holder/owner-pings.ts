@@ -1,6 +1,10 @@
 /**
- * A stopping agent waits until other hosts answer for its VIPs. Their ARP replies would add to the
- * claims that they have just sent, so this link pings each VIP at its owner instead.
+ * Lets a stopping agent check that its VIPs have arrived at their new holders, with little ARP.
+ *
+ * Suppose that n1 stops, and its VIPs move to n2. n1 waits until n2 answers for each of them. n2
+ * has just sent gratuitous ARP for all those VIPs. If n2 also had to reply to an ARP probe for
+ * each, it could exceed the switch's ARP rate limit, and the switch would disable n2's port. So n1
+ * pings each VIP at the MAC of the *owner*, the member that the log now assigns the VIP to.
  */
 import { type ClusterState, memberById } from '../../cluster/state/state.ts';
 import type { NodeId } from '../../raft/types.ts';
@@ -14,7 +18,10 @@ export interface OwnerPingsDeps {
   readonly membersOf: (interfaceName: string) => LinkMembers | undefined;
 }
 
-/** A VIP is probed by ARP or NDP from its second unanswered ping on. */
+/**
+ * Returns a link whose `probe` tries a ping first. A firewall may drop pings, so from a VIP's
+ * second unanswered ping on, the VIP is also probed by ARP or NDP.
+ */
 export function withOwnerPings({ selfId, link, state, membersOf }: OwnerPingsDeps): AnnounceLink {
   const missed = new Set<string>();
   const probe: AnnounceLink['probe'] = async (name, request) => {

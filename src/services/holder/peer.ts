@@ -1,46 +1,117 @@
-/** One other member on a link: the evidence, and the verdicts. */
+/**
+ * What this host has heard from one other member on one link, and what it concludes from that.
+ * link-members.ts sends the probes.
+ *
+ * There are two kinds of evidence. A *beacon* is a broadcast that the member's agent sends five
+ * times a second, on links with a spread VIP. A reply to a ping, or to an ARP or NDP *request*,
+ * comes from the member's kernel, and says nothing about its agent or its pods.
+ *
+ * Suppose that n2 loses power, and that its probes go unanswered from the time 0:
+ *
+ * - From 0.1 s, n2 is *silent*. It gets no new connections, but its open connections wait.
+ * - From 2.5 s, n2 is *gone*, and its connections are reset.
+ * - From 3.5 s, n2 is *lost*. No reply can still be on its way, so this host stops expecting n2's
+ *   connections to survive, even if n2 answers again.
+ *
+ * If this host hears nobody at all, the network may have *stalled*. A member is then gone only much
+ * later, and is never lost; see base/silence.ts.
+ */
 import type { Millis } from '../../base/clock.ts';
 import { LATE_REPLY_MS, SILENCE_GRACE_MS, Silence } from '../../base/silence.ts';
 import type { Member } from '../../cluster/state/state.ts';
 import type { SpreadPeer } from '../../vip/responder.ts';
 import type { HangWatch } from './hang-watch.ts';
 
-/** Unanswered probes in two rounds, after which a member gets no new connections. */
+/**
+ * A member is silent once its unanswered probes span this time, which takes two rounds of probes.
+ */
 export const SILENT_MS: Millis = 100;
-/** The grace of a host that has only ever been heard by its beacons: its agent may be down. */
+/**
+ * Some hosts send beacons but never answer a probe, as behind a strict firewall. When the beacons
+ * of such a host end, perhaps only its agent has stopped. So it counts as gone only after this
+ * long.
+ */
 const UNPROBED_GONE_MS: Millis = 300_000;
+/** What is known about a member is discarded when no caller has asked to probe it for this long. */
 const FORGET_MS: Millis = 10_000;
-/** A ring stops probing a lost host, which may be back by the time of the next ring. */
+/**
+ * A lost member is forgotten sooner on a link without beacons. There, only connection handovers
+ * probe a member, and they stop once it is lost. By the next handover the member may be back, and
+ * the old verdict would reset its new connections.
+ */
 const FORGET_LOST_MS: Millis = 1_500;
+/**
+ * The time of an event that has not happened. It is finite, so that it can be sorted and doubled.
+ */
 export const NEVER: Millis = -1e15;
 
+/**
+ * Invariants:
+ *
+ * - `mayBeBooting` and `hasFailed` are set only if a beacon has been heard, because only a beacon
+ *   clears them.
+ * - A member that is lost is also gone, and a member that is gone is also silent.
+ * - Any sign of life ends all three verdicts.
+ */
 export class Peer {
+  /** The member's entry in the cluster state. Replaced whenever a caller passes a newer one. */
   member: Member;
-  /** Its MAC on this link: null if it has never been heard, undefined until it has been probed. */
+  /**
+   * The MAC from which the member was heard on this link. Undefined until the first probe has
+   * ended, and null if the member has never answered. The MAC stays while the member is silent.
+   */
   mac: string | null | undefined;
+  /** The unanswered probes since the last sign of life. */
   readonly silence = new Silence();
-  /** Whether an event has said that it is gone, since it was last heard. */
+  /**
+   * Set when the event `host.gone` is logged, so that it is logged once. Cleared by {@link hear}.
+   */
   isReported = false;
+  /**
+   * The kind of probe that the member last answered; null if it has answered none. A missed ping
+   * counts as silence only if the member is known to answer pings, or has never been heard. Set by
+   * LinkMembers, and never cleared.
+   */
   answers: 'ping' | 'request' | null = null;
-  /** Whether it has been gone since its last beacon. */
+  /**
+   * A rebooting host answers pings long before it can serve, so it gets no new connections while
+   * this is set. Set when the host is gone while other members answer. Cleared only by a beacon.
+   */
   mayBeBooting = false;
-  /** Whether its beacons have ended in a silence in which it was lost, as in a reset. */
+  /**
+   * Set when the beacons and the replies have ended together, and the member was then lost, as when
+   * its host is reset. Its old connections then stay reset although its kernel answers again. Not
+   * set if the agent had stopped earlier, because no beacon might follow. Cleared only by a beacon.
+   */
   hasFailed = false;
+  /**
+   * Probes the agent's port. Created when a caller first suspects a hang, and dropped at a beacon.
+   */
   hang: HangWatch | null = null;
+  /** When a caller last asked to probe the member; see {@link isForgotten}. */
   usedAt = NEVER;
+  /** When the member last gave any sign of life. */
   heardAt = NEVER;
+  /** When a new beacon from the member was last found. */
   beaconAt = NEVER;
+  /** When the member was last pinged. */
   probedAt = NEVER;
+  /**
+   * Routine ARP or NDP requests to the member wait until then. LinkMembers sets this after each
+   * request. A beacon or a reply to a ping resets it, as does the return of any silent member.
+   */
   nextRequestAt = NEVER;
-  /** Counts by MAC. */
+  /** For each of the member's MACs, the kernel's count of its beacons at the last reading. */
   readonly beacons = new Map<string, number>();
 
   constructor(member: Member) {
     this.member = member;
   }
 
+  /** Records any sign of life. */
   hear(mac: string, now: Millis): void {
-    // With two NICs on the link, the other one may answer first.
+    // If the member has two NICs on the link, either may answer first. A change of the MAC would
+    // redirect its connections, so the known MAC stays, unless it was silent for long.
     if (!this.member.macs.includes(this.mac ?? '') || this.isSilent(SILENCE_GRACE_MS))
       this.mac = mac;
     this.silence.hear();
@@ -48,6 +119,7 @@ export class Peer {
     this.heardAt = now;
   }
 
+  /** Records a beacon, after {@link hear}. The agent runs, so the host neither boots nor hangs. */
   noteBeacon(mac: string, now: Millis): void {
     this.mac = mac;
     this.beaconAt = now;
@@ -57,15 +129,31 @@ export class Peer {
     this.hang = null;
   }
 
+  /**
+   * Records an unanswered probe.
+   *
+   * @param mayBeStalled whether this host has lost contact with all others, and may itself be at
+   *   fault
+   * @param areAllSilent whether every member that this host probes on the link is silent
+   */
   miss(now: Millis, mayBeStalled: boolean, areAllSilent: () => boolean): void {
     this.mac ??= null;
     this.silence.miss(now, mayBeStalled);
     this.hasFailed ||=
       this.isLost() && this.beaconAt > Math.max(NEVER, this.heardAt - LATE_REPLY_MS);
-    // Where the network drops beacons, nothing would clear the mark.
+    // Only a beacon clears the flag, so it must not be set where the network drops beacons.
     if (this.beaconAt > NEVER && this.silence.isGone() && !areAllSilent()) this.mayBeBooting = true;
   }
 
+  /**
+   * How the kernel should treat one of the member's MACs when it looks for the host that has a
+   * connection of a spread VIP. An `active` member sends beacons, and returns the packets of
+   * connections that it does not know. A `passive` member may have connections, but no agent. An
+   * `unheard` MAC is not known to be on this link.
+   *
+   * @param activeSince a beacon after this time makes the member `active`
+   * @param isGone whether the member's connections should be reset; called only if that matters
+   */
   spreadState(mac: string, activeSince: Millis, isGone: () => boolean): SpreadPeer['state'] {
     if (this.mac !== mac) return 'unheard';
     if (this.beaconAt > activeSince) return 'active';
@@ -77,11 +165,12 @@ export class Peer {
     return this.silence.hasLasted(forMs);
   }
 
-  /** Gone while the network works, and for so long that no reply was merely late. */
+  /** Whether the member has been silent for 3.5 s, not counting any stall of the network. */
   isLost(): boolean {
     return this.silence.hasLastedAlone(SILENCE_GRACE_MS + LATE_REPLY_MS);
   }
 
+  /** Whether this record is too old to be used, because the member has not been probed lately. */
   isForgotten(now: Millis): boolean {
     const isOfRing = this.beacons.size === 0;
     return now - this.usedAt > (isOfRing && this.isLost() ? FORGET_LOST_MS : FORGET_MS);

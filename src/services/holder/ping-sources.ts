@@ -1,6 +1,11 @@
 /**
- * Chooses the source of a ping or of an ARP or NDP request. A link for Services often has no
- * address of the host, and with kube-proxy's `strictARP` no host answers ARP on it.
+ * Chooses the source address for the pings and the ARP or NDP requests by which this host checks
+ * other members and their VIPs.
+ *
+ * That is easy if the host has an address on the link. But a VLAN for Service VIPs often has none
+ * of the hosts' addresses, and with kube-proxy's `strictARP`, no host answers ARP there for an
+ * address of another link. The host then pings from its IPv6 link-local address, or *borrows* an
+ * address from another link.
  */
 import { inSubnet, ipFamily, isLinkLocal6 } from '../../base/ip.ts';
 import type { Claim, Link, PingTarget } from '../../vip/ports.ts';
@@ -9,27 +14,38 @@ const ALL_NODES = 'ff02::1';
 
 export class PingSources {
   readonly #listLinks: () => readonly Link[];
-  /** The host's links, listed again only when the caller's `link` has been replaced. */
+  /**
+   * Caches the list of the host's links. When the host's network changes, callers pass a new `link`
+   * object, and that renews the list.
+   */
   #listed: { readonly link: Link; readonly all: readonly Link[] } | null = null;
 
   constructor(listLinks: () => readonly Link[]) {
     this.#listLinks = listLinks;
   }
 
-  /** An address of the link in the family of `peer`. A link-local one is the last choice. */
+  /**
+   * An address of this host on the link, in the same IP family as `peer`. For IPv6, the link-local
+   * address is used if there is no other.
+   */
   onLink(link: Link, peer: string): string | undefined {
     return ownAddress(link, peer) ?? (ipFamily(peer) === 6 ? this.#linkLocal(link) : undefined);
   }
 
-  /** A responder returns the request to its sender's MAC, whatever its source. */
+  /**
+   * The ping for a VIP, if this host has any usable source. The holder's eBPF program replies
+   * straight to the sender's MAC, without routing, so a borrowed source works too.
+   */
   toVip(link: Link, vip: Claim): readonly PingTarget[] {
     const source = this.onLink(link, vip.address) ?? this.#borrowed(link, vip.address);
     return source === undefined ? [] : [{ ...vip, source }];
   }
 
   /**
-   * Without an address on the link, two requests go to the host's MAC. One is link-local, and needs
-   * IPv6. The other is from an address on another link, and `rp_filter` may drop it.
+   * The pings for another member's host. If this host has no address on the link, there are two,
+   * because either can fail. The first goes from the link-local address to the all-nodes address,
+   * at the member's MAC, and needs IPv6. The second has a borrowed source, and the member's
+   * `rp_filter` may drop it.
    */
   toHost(link: Link, host: Claim): readonly PingTarget[] {
     const own = ownAddress(link, host.address);
@@ -46,7 +62,10 @@ export class PingSources {
     return addresses.find(({ address }) => isLinkLocal6(address))?.address;
   }
 
-  /** From the subnet of `peer`, or else from the link with the default route. Never a VIP. */
+  /**
+   * An address of this host from any link: one in the subnet of `peer`, or else one of the link
+   * with the default route. A /32 or /128 is never chosen, because it may be a VIP that moves away.
+   */
   #borrowed(link: Link, peer: string): string | undefined {
     const family = ipFamily(peer);
     const usable = ({ addresses }: Link): Link['addresses'] =>

@@ -1,4 +1,14 @@
-/** Where the addresses of each pool belong on this host, given its links and the spec. Pure. */
+/**
+ * Decides on which of this host's interfaces each Service VIP belongs, or why the host cannot hold
+ * it. Pure.
+ *
+ * For example, if eth1 has the address 10.0.0.11/24, the VIP 10.0.0.200 goes on eth1, because that
+ * interface is in the VIP's subnet. A pool, a Service or the host's agent.yaml can name another
+ * interface. To *place* a VIP is to make this choice.
+ *
+ * An instance never changes. The holder builds a new one when the links, the spec or the members
+ * change.
+ */
 
 import { defined } from '../../base/assert.ts';
 import { autoInterface, nowhere } from '../../base/interface-selector.ts';
@@ -20,30 +30,43 @@ type LocalChoice = Pick<AgentConfig, 'interface' | 'interfaces'>;
 const noLocalChoice: LocalChoice = { interface: null, interfaces: {} };
 
 export class PoolPlaces {
-  /** The links that could carry a Service VIP. Omits those of pods, which change often. */
+  /**
+   * The links that could carry a Service VIP. The interfaces of pods are left out, because they
+   * come and go often, and each change would make the holder place all VIPs again.
+   */
   readonly links: Link[];
   /** The names of the links that a pool lists in its `interfaces`. */
   readonly listedLinks = new Set<string>();
-  /** By the name of one of `links`, its IPv6 link-local address. */
+  /** By interface name, the IPv6 link-local address of each of `links` that has one. */
   readonly linkLocals = new Map<string, string>();
   readonly ownMacs: ReadonlySet<string>;
-  /** Of the links on which it would hold them. */
+  /** The MACs of the interfaces on which this host would hold Service VIPs. */
   readonly carrierMacs: readonly string[];
-  /** Including former members, whose MACs a switch with ARP suppression may still give out. */
+  /**
+   * The MACs of all members, including removed ones. A switch with ARP suppression answers from its
+   * own cache, and so may still answer for a VIP with the MAC of a removed member.
+   */
   readonly memberMacs: ReadonlySet<string>;
   /** This host's subnets that overlap a pool, as CIDRs. */
   readonly subnets: readonly string[];
   /** By name, the pools of which this host can hold no address, and why. */
   readonly refusedPools = new Map<string, string>();
-  /** Equal for two instances that place every address alike. */
+  /** If two instances have the same fingerprint, they place every VIP in the same way. */
   readonly fingerprint: string;
   readonly #currentMacs: ReadonlySet<string>;
   readonly #pools: ReadonlyMap<string, PoolSpec>;
   readonly #config: LocalChoice;
   readonly #routing: Pick<VipRouting, 'problem'> | undefined;
-  /** By address. Empty until the pools have been placed, which one Service must not affect. */
+  /**
+   * By address, the interface that the VIP's Service has chosen from its pool's `interfaces`. The
+   * constructor fills this last, so that one Service's choice cannot make the host refuse a whole
+   * pool.
+   */
   readonly #chosen: ReadonlyMap<string, string> = new Map();
-  /** Fencing one of these would cut off the control plane. */
+  /**
+   * The addresses that must never become Service VIPs, each with the reason: those of this host, of
+   * the members and of the control plane. The fence would drop their traffic.
+   */
   readonly #reserved = new Map<string, string>();
 
   constructor(
@@ -100,20 +123,24 @@ export class PoolPlaces {
     ]);
   }
 
-  /** Whether the Services still choose the same interfaces in this state. */
+  /** Whether the Services in `state` choose the same interfaces as when this instance was built. */
   hasChoicesOf(state: ClusterState): boolean {
     const chosen = chosenInterfaces(state);
     if (chosen.size !== this.#chosen.size) return false;
     return [...chosen].every(([address, name]) => this.#chosen.get(address) === name);
   }
 
+  /** The VIP's interface on this host, or the problem that keeps the host from holding the VIP. */
   place(address: string, pool: string): Pick<PlacedVip, 'interface' | 'problem' | 'isRouted'> {
     const use = this.#reserved.get(address);
     if (use !== undefined) return { interface: null, problem: `${address} is ${use}` };
     return this.#place(address, pool, this.links);
   }
 
-  /** The links on which a holder answers in addition to that of {@link place}. */
+  /**
+   * If the pool lists several interfaces, the holder answers on all that are up. Returns those
+   * links, apart from the one that {@link place} has chosen.
+   */
   otherLinks(address: string, pool: string): readonly Link[] {
     const listed = this.#listed(address, pool, this.links);
     if (listed.length < 2) return [];
@@ -121,13 +148,17 @@ export class PoolPlaces {
     return listed.filter(({ name, up }) => up && name !== own);
   }
 
-  /** The pool's interfaces that have an address, and so are in use, but are down. */
+  /**
+   * The names of the pool's listed interfaces that are down. An interface without an address is
+   * left out, because it is probably unused on this host.
+   */
   failedLinks(address: string, pool: string): readonly string[] {
     return this.#listed(address, pool, this.links)
       .filter(({ up, addresses }) => !up && addresses.length > 0)
       .map(({ name }) => name);
   }
 
+  /** Whether the pool only gives Services their addresses, and no host is meant to hold them. */
   isAssignOnly(pool: string): boolean {
     return this.#pools.get(pool)?.interface === nowhere;
   }
@@ -136,7 +167,10 @@ export class PoolPlaces {
     return this.#pools.get(pool)?.shared;
   }
 
-  /** A removed host may have joined the other cluster of a shared pool. */
+  /**
+   * Whether the MAC belongs to this cluster. A removed member still counts, except in a pool that
+   * two clusters share, because the removed host may have joined the other cluster.
+   */
   isMember(mac: string, pool: string): boolean {
     return (this.sharedRole(pool) === undefined ? this.memberMacs : this.#currentMacs).has(mac);
   }
@@ -154,8 +188,11 @@ export class PoolPlaces {
   }
 
   /**
-   * The host's `interface` was chosen for the control-plane VIP, so a pool's interface and subnet
-   * come first. Null selects by subnet.
+   * The interface that is asked for; null means the one in the VIP's subnet.
+   *
+   * A choice for this one address comes first, from agent.yaml or else from the Service. Next is
+   * the pool's interface, and then a link in the VIP's subnet. The general `interface` in
+   * agent.yaml was chosen for the control-plane VIP, so it is only a fallback.
    */
   #selector(address: string, pool: PoolSpec | undefined, links: readonly Link[]): string | null {
     const { interface: hostChoice, interfaces } = this.#config;
@@ -179,7 +216,10 @@ export class PoolPlaces {
     return hostChoice ?? (isAuto ? autoInterface : null);
   }
 
-  /** Of several interfaces, one that is up, preferably in the address's subnet. */
+  /**
+   * The interface that the pool names. If the pool lists several, this prefers one that is up, and
+   * among those one in the VIP's subnet.
+   */
   #named(address: string, pool: PoolSpec, links: readonly Link[]): string | null {
     const listed = this.#listed(address, pool.name, links);
     const up = listed.filter((link) => link.up);
@@ -187,7 +227,10 @@ export class PoolPlaces {
     return first?.name ?? pool.interfaces?.[0] ?? pool.interface;
   }
 
-  /** Those of the pool's `interfaces` that this host has, unless it chooses for the address. */
+  /**
+   * This host's links among the pool's `interfaces`, or only the one that the Service has chosen.
+   * Empty if agent.yaml names an interface for this address, which overrides the list.
+   */
   #listed(address: string, pool: string, links: readonly Link[]): readonly Link[] {
     const chosen = this.#chosen.get(address);
     const selectors = chosen === undefined ? this.#pools.get(pool)?.interfaces : [chosen];
@@ -215,7 +258,11 @@ function subnetsOf(links: readonly Link[], pools: readonly PoolSpec[]): string[]
   return [...new Set(all)].filter((it) => pools.some((pool) => poolOverlapsSubnet(pool, it)));
 }
 
-/** In IPVS mode, kube-proxy binds every Service VIP to its dummy interface on every node. */
+/**
+ * The link's addresses that really belong to this host. Control-plane VIPs and link-local addresses
+ * are left out. So is all of `kube-ipvs0`, to which kube-proxy in IPVS mode adds every Service VIP
+ * on every node.
+ */
 function hostAddresses(link: Link, vips: ClusterState['spec']['vips']): Link['addresses'] {
   if (link.name === 'kube-ipvs0') return [];
   return link.addresses.filter(

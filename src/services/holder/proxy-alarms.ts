@@ -1,4 +1,7 @@
-/** Explains what a service proxy other than kube-proxy keeps this host from doing. Pure. */
+/**
+ * The *service proxy* forwards a Service's packets to its pods. It is usually kube-proxy. This file
+ * raises the alarms for two problems that arise with another proxy, such as Cilium. Pure.
+ */
 import type { Alarm } from '../../base/alarm.ts';
 import { count } from '../../base/words.ts';
 import { firstAddresses } from '../../cluster/spec/pools.ts';
@@ -11,10 +14,12 @@ import type { ProxyKind } from './proxy-watch.ts';
 export interface ProxyFacts {
   readonly state: ClusterState;
   readonly selfId: NodeId;
-  /** Undefined until it has been probed. */
+  /** Which service proxy runs on this host; undefined until the first probe. */
   readonly kind: ProxyKind | undefined;
   readonly places: () => Pick<PoolPlaces, 'place' | 'links'>;
-  /** Whether another program than Holdfast's runs at the interface's ingress. */
+  /**
+   * Whether an eBPF program other than Holdfast's handles the packets that arrive on the interface.
+   */
   readonly hasForeignProgram: (link: string) => boolean;
 }
 
@@ -25,6 +30,10 @@ export function proxyAlarms(
   return [...keptVips(facts), ...(facts.kind === 'cilium' ? missingDevices(facts) : [])];
 }
 
+/**
+ * VIPs normally leave a cordoned Node before it reboots. They stay if the agent cannot list the
+ * proxy's connections, because the move might reset some. The alarm tells the operator so.
+ */
 function keptVips({ state, selfId, kind }: ProxyFacts): Alarm<'cordon-keeps-vips'>[] {
   const { kubernetes, services } = state;
   if (services === undefined || nodeStateOf(kubernetes, selfId) !== 'cordoned') return [];
@@ -44,7 +53,11 @@ function keptVips({ state, selfId, kind }: ProxyFacts): Alarm<'cordon-keeps-vips
   return [{ code: 'cordon-keeps-vips', subject: name, message }];
 }
 
-/** Cilium skips an interface without addresses or routes, unless its `devices` names it. */
+/**
+ * Cilium attaches no program to an interface without addresses or routes, unless its `devices`
+ * setting names the interface. Packets for a VIP on such an interface arrive, but never reach a
+ * pod.
+ */
 function missingDevices(facts: ProxyFacts): Alarm<'cilium-device-missing'>[] {
   const { state, hasForeignProgram } = facts;
   const places = facts.places();
@@ -55,7 +68,8 @@ function missingDevices(facts: ProxyFacts): Alarm<'cilium-device-missing'>[] {
       .flatMap((place) => (place.problem === null && !place.isRouted && place.interface) || []),
   );
   const others = [...new Set(names)].filter((name) => name !== uplink);
-  // Without a program on the uplink, Cilium is starting, or leaves Services to kube-proxy.
+  // If even the default route's interface has no program, Cilium is still starting, or leaves
+  // Services to kube-proxy. A missing program on another interface then means nothing.
   if (uplink === undefined || others.length === 0 || !hasForeignProgram(uplink)) return [];
   return others
     .filter((name) => !hasForeignProgram(name))

@@ -1,19 +1,25 @@
-/** Queries the HTTP endpoints of kube-proxy on this host. Cilium and Calico serve the same ones. */
+/**
+ * Queries the HTTP endpoints of this host's *service proxy*, the program that forwards a Service's
+ * packets to its pods. The endpoints are those of kube-proxy, which Cilium and Calico imitate.
+ */
 import { get } from 'node:http';
 import type { Millis } from '../../base/clock.ts';
 
 const LOOPBACK = '127.0.0.1';
-/** k3s and RKE2 bind the health endpoint to it on a node whose first address is IPv6. */
+/** On a node whose first address is IPv6, k3s and RKE2 serve the health endpoint only here. */
 const LOOPBACK_V6 = '::1';
 const HEALTH_PORT = 10_256;
 const METRICS_PORT = 10_249;
 const TIMEOUT_MS: Millis = 3_000;
-/** k3s serves the metrics of all its components there, which are megabytes. */
+/** k3s serves the metrics of all its components on kube-proxy's port, which makes megabytes. */
 const METRICS_TIMEOUT_MS: Millis = 10_000;
 const metricPrefix = 'kubeproxy_';
 const MAX_BODY_CHARS = 512 * 1024;
 
-/** Before the first synchronization it is 0, or missing in versions that label it by family. */
+/**
+ * Matches kube-proxy's metrics once it has written its rules for the first time. Before that, this
+ * metric is 0, or is missing in the versions that label it by IP family.
+ */
 const hasSynced = /^kubeproxy_sync_proxy_rules_last_timestamp_seconds(?:\{[^}]*\})? [1-9]/m;
 
 export interface HttpAnswer {
@@ -22,9 +28,11 @@ export interface HttpAnswer {
 }
 
 /**
- * Resolves with null unless a complete answer arrives in time. Never rejects.
+ * Sends a GET request. Resolves with null unless a complete answer arrives in time, and never
+ * rejects.
  *
- * @param linePrefix keeps only the lines that start with it, so the answer may have any size
+ * @param linePrefix keeps only the lines that start with this text. The size limit then applies
+ *   only to those lines.
  */
 export type HttpGet = (
   host: string,
@@ -59,11 +67,14 @@ export const httpGet: HttpGet = (host, port, path, linePrefix) =>
   });
 
 /**
- * kube-proxy reports 200 from its start, before it has written any rule; only its metrics show the
- * first synchronization. Where they are not served, the status must do.
+ * Whether the service proxy is ready to forward traffic.
  *
- * @param wasReady the last probe found it ready, so the metrics need not be read again
- * @param onMetrics receives whether they are those of kube-proxy itself
+ * kube-proxy's health endpoint answers 200 from the start, before any rule is written. Only its
+ * metrics show when the rules are there, so this reads the metrics too. If no such metrics are
+ * served, the health endpoint alone decides.
+ *
+ * @param wasReady whether the last probe found the proxy ready; the metrics are then not read again
+ * @param onMetrics learns whether the metrics are kube-proxy's, whenever they are read
  */
 export async function probeProxy(
   get: HttpGet,
@@ -84,7 +95,7 @@ export async function probeProxy(
   return isKubeProxy && !hasSynced.test(metrics) ? 'starting' : 'ready';
 }
 
-/** kube-proxy's configuration, as JSON; empty without an answer. */
+/** kube-proxy's configuration, as JSON text; empty if kube-proxy does not answer. */
 export async function readProxyConfig(get: HttpGet, nodeAddress: string): Promise<string> {
   for (const host of [LOOPBACK, LOOPBACK_V6, nodeAddress]) {
     const answer = await get(host, METRICS_PORT, '/configz');
@@ -93,7 +104,10 @@ export async function readProxyConfig(get: HttpGet, nodeAddress: string): Promis
   return '';
 }
 
-/** How many endpoints of a `Local` Service the proxy has on this node; null without an answer. */
+/**
+ * Asks the `healthCheckNodePort` of a `Local` Service how many of the Service's endpoints the proxy
+ * knows on this node. Null if the port gives no such answer.
+ */
 export async function probeLocalEndpoints(
   get: HttpGet,
   host: string,

@@ -1,7 +1,14 @@
 /**
- * This node's own evidence that it can forward Service traffic: the service proxy's health
- * endpoint, and the `healthCheckNodePort` of each `Local` Service that has an endpoint here.
- * Inactive unless the cluster is connected to Kubernetes and has addresses for Services.
+ * Watches whether this node can forward Service traffic to the pods. That is the job of the
+ * *service proxy*, usually kube-proxy.
+ *
+ * After a reboot, n1's agent may run long before n1's kube-proxy does, and a VIP on n1 would
+ * attract clients only to drop them. So each agent probes the proxy's health endpoint. It also
+ * probes the `healthCheckNodePort` of each `Local` Service that has a pod on its node, to see
+ * whether the proxy knows that pod. The agent reports the results to the leader, which places VIPs
+ * accordingly.
+ *
+ * Nothing is probed unless the cluster is connected to Kubernetes and has addresses for Services.
  */
 import { atBeat, type Clock, type Millis, type Timer } from '../../base/clock.ts';
 import { ipFamily } from '../../base/ip.ts';
@@ -15,23 +22,27 @@ import type { NodeId } from '../../raft/types.ts';
 import { type HttpGet, probeLocalEndpoints, probeProxy } from './proxy-probes.ts';
 
 const PROBE_EVERY_MS: Millis = 2_000;
-/** For a health check port that has confirmed its endpoints. */
+/** Once a `healthCheckNodePort` has reported a local endpoint, it is probed only this often. */
 const RECHECK_MS: Millis = 30_000;
 const MAX_PORTS_PER_ROUND = 16;
-/** The proxy and the controller learn of an endpoint at different moments. */
+/**
+ * A VIP is reported as unserved after this many probes without a local endpoint. A single one means
+ * little, because Holdfast may learn of a new pod a moment before the proxy does.
+ */
 const MISSES_TO_REPORT = 2;
 export const ciliumInterface = 'cilium_host';
 
 export interface ProxyWatchDeps {
   readonly clock: Clock;
   readonly log: Logger;
-  /** Without it, as in simulations, nothing is probed or reported. */
+  /** Absent in simulations. Nothing is then probed or reported. */
   readonly httpGet?: HttpGet;
   readonly hasInterface?: (name: string) => boolean;
 }
 
 export type ProxyKind = 'kube-proxy' | 'cilium' | 'unknown';
 
+/** The probing of one Service's `healthCheckNodePort`. */
 interface PortCheck {
   readonly port: number;
   readonly vip: string;
@@ -40,13 +51,19 @@ interface PortCheck {
   misses: number;
 }
 
-/** What is known under one connection to Kubernetes. Connecting again starts afresh. */
+/**
+ * What the probes have found. All of it is forgotten if the cluster is connected to Kubernetes
+ * again, because that may be another cluster with another proxy.
+ */
 interface Evidence {
   readonly connectionId: string;
   report: ProxyReport & { readonly health: ProxyHealth };
-  /** By VIP. */
+  /** By VIP, the `Local` Services that have an endpoint on this node. */
   checks: ReadonlyMap<string, PortCheck>;
-  /** Until one has answered, the proxy may serve these ports on another address, or not at all. */
+  /**
+   * Set once any `healthCheckNodePort` has answered. Until then, a silent port is no fault: the
+   * proxy may serve these ports on another address, or not at all.
+   */
   servesPorts: boolean;
   isKubeProxy?: boolean;
   kind?: ProxyKind;
@@ -57,6 +74,9 @@ export class ProxyWatch {
   readonly #deps: ProxyWatchDeps;
   #state: ClusterState = emptyState;
   #selfId: NodeId = '';
+  /**
+   * Null while there is nothing to watch. {@link follow} replaces it, which ends the old probes.
+   */
   #evidence: Evidence | null = null;
   #isStopped = false;
 
@@ -64,7 +84,7 @@ export class ProxyWatch {
     this.#deps = deps;
   }
 
-  /** Call after each change of the state. */
+  /** Call after each change of the cluster state. */
   follow(state: ClusterState, selfId: NodeId): void {
     const { httpGet } = this.#deps;
     if (httpGet === undefined || this.#isStopped) return;
@@ -88,14 +108,15 @@ export class ProxyWatch {
     this.#probeAfter(this.#evidence, httpGet, (round) => this.#deps.clock.after(0, round));
   }
 
-  /** For the leader; undefined while inactive. */
+  /** What this member tells the leader about its proxy; undefined while nothing is probed. */
   report(): Evidence['report'] | undefined {
     return this.#evidence?.report;
   }
 
   /**
-   * Whether this host can forward the VIP's traffic now, as far as it can tell without a quorum.
-   * A proxy that fails after it has synchronized leaves its rules in the kernel, and so counts.
+   * Whether this host can forward the VIP's traffic now, judged without the leader. A proxy that
+   * was ready and has failed since still counts as forwarding, because its rules stay in the
+   * kernel.
    */
   canForward(address: string): boolean {
     const report = this.report();
@@ -104,12 +125,16 @@ export class ProxyWatch {
     return faultOf(report.health, hasSeenProxy(this.#state), true) !== 'proxy-not-synced';
   }
 
-  /** Undefined until the first probe. */
+  /** Which proxy runs on this node; undefined until the first probe. */
   kind(): ProxyKind | undefined {
     return this.#evidence?.kind;
   }
 
-  /** eBPF proxies keep their connections in tables of their own, which the handover cannot read. */
+  /**
+   * Whether the proxy is known to keep its connections in conntrack. To keep connections alive when
+   * a VIP moves, the agent must list them. It cannot list those of an eBPF proxy such as Cilium,
+   * which has tables of its own.
+   */
   usesConntrack(): boolean {
     return this.kind() === 'kube-proxy';
   }
@@ -119,7 +144,10 @@ export class ProxyWatch {
     return { 'kube-proxy': true, cilium: false, unknown: undefined }[this.kind() ?? 'unknown'];
   }
 
-  /** The last report stays, so that a stopping member does not appear to have recovered. */
+  /**
+   * Ends the probes. The last report stays, because the leader takes a member without a report for
+   * healthy, and would think that a faulty proxy had recovered.
+   */
   stop(): void {
     this.#isStopped = true;
     this.#evidence?.timer?.cancel();
@@ -150,8 +178,9 @@ export class ProxyWatch {
 
   async #probePorts(evidence: Evidence, get: HttpGet): Promise<void> {
     const { clock } = this.#deps;
-    // In nftables mode, kube-proxy serves such a port only on the node's primary address in the
-    // Service's family. Silence on an address of the other family therefore proves nothing.
+    // In nftables mode, kube-proxy serves a `healthCheckNodePort` only on the node's address in the
+    // Service's IP family. So if the member's address is IPv4, the silence of an IPv6 Service's
+    // port there is no fault; see `isExpected` below.
     const host = hostOf(memberById(this.#state, this.#selfId)?.address ?? '');
     evidence.checks = this.#currentChecks(evidence.checks);
     const due = [...evidence.checks.values()]

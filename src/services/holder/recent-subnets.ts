@@ -1,6 +1,10 @@
 /**
- * A network manager removes a host's address briefly when it reapplies its configuration. A pool
- * that finds its interface by that address would leave it, and forget the connections there.
+ * Hides the brief loss of a host's address from the choice of interfaces.
+ *
+ * `netplan apply` and `nmcli con up` remove an interface's addresses for a moment. Most pools find
+ * their interface by the subnet of such an address. Without this file, the host would drop the
+ * pool's VIPs in that moment, and forget the connections that it forwards for them. So an address
+ * that has vanished is treated as present for another 5 s.
  */
 import type { Clock, Millis, Timer } from '../../base/clock.ts';
 import { isNear } from '../../vip/placement.ts';
@@ -11,18 +15,24 @@ const KEEP_MS: Millis = 5_000;
 export class RecentSubnets {
   readonly #clock: Clock;
   readonly #onExpiry: () => void;
-  /** The last result, by interface index. */
+  /** What {@link addTo} returned last, by interface index. */
   #before: ReadonlyMap<number, Link> = new Map();
-  /** By lost address. */
+  /** For each address that has vanished, until when it is treated as present. */
   #deadlines: ReadonlyMap<string, Millis> = new Map();
   #timer: Timer | null = null;
 
+  /**
+   * @param onExpiry called when a vanished address stops counting, so that the caller asks again
+   */
   constructor(clock: Clock, onExpiry: () => void) {
     this.#clock = clock;
     this.#onExpiry = onExpiry;
   }
 
-  /** Adds the addresses of subnets that the host has just left, and their default routes. */
+  /**
+   * Returns the links with their recently vanished addresses put back. A link that has lost an
+   * address also keeps its default routes, which the kernel removes along with the address.
+   */
   addTo(links: readonly Link[]): readonly Link[] {
     const now = this.#clock.now();
     const deadlineOf = ({ address }: LinkAddress): Millis =>
@@ -50,7 +60,10 @@ export class RecentSubnets {
   }
 }
 
-/** A /32 or /128 is no subnet, and may be a VIP that another program has just released. */
+/**
+ * Whether no link is in this address's subnet any more. A /32 or /128 does not count: it has no
+ * subnet, and may be a VIP that another program has just released for Holdfast to take.
+ */
 function isLost({ address, prefixLength }: LinkAddress, links: readonly Link[]): boolean {
   const isSubnet = prefixLength < (address.includes(':') ? 128 : 32);
   const covers = (link: Link): boolean =>

@@ -1,7 +1,11 @@
 /**
- * Runs the rounds for the VIPs of shared pools, which another cluster on the link serves too. In
- * each round a holder may announce its VIP, and a host that stands by checks whether the other
- * cluster still answers. shared-claim.ts decides for each VIP. Without such VIPs there is no timer.
+ * Runs the timer for the VIPs of *shared* pools, which a second cluster on the same link can serve
+ * too. Only one of the two clusters answers for such a VIP at a time, and the other *stands by*.
+ *
+ * In each *round* of 200 ms, shared-claim.ts decides what to do for each VIP, and this file does
+ * it. A holder may announce its VIP. A host that stands by checks whether the other cluster still
+ * answers, and otherwise *claims* the VIP, that is, starts to answer for it. Without shared VIPs,
+ * no timer runs.
  */
 import type { Clock, Timer } from '../../base/clock.ts';
 import type { SharedRole } from '../../cluster/spec/spec.ts';
@@ -12,25 +16,31 @@ import { type Entry, isHeld, isWaiting } from './vip-entries.ts';
 
 const VIPS_PER_ROUND = 64;
 
-/** What the rounds need from the owner of the entries. */
+/** Supplied by granted-vips.ts, which keeps an `Entry` for each VIP that this host wants. */
 export interface SharedRoundsDeps {
   readonly clock: Clock;
   readonly membersOn: (link: Link) => LinkMembers;
   readonly linkOf: (entry: Entry) => Link | undefined;
   readonly canForward: (entry: Entry) => boolean;
-  /** Reads the claims that other hosts have made since the last call. */
+  /**
+   * Handles other hosts' answers and announcements that the kernel has recorded since the last
+   * call.
+   */
   readonly readClaims: () => void;
   readonly announce: (entry: Entry) => void;
   readonly probe: (entry: Entry, urgency: Urgency) => void;
-  /** The entries whose claim begins at the next step. */
+  /** Adding a VIP to this set makes this host probe the VIP, and then claim it. */
   readonly queue: Set<Entry>;
-  /** Starts the claims of the queued entries. */
+  /** Starts the work on the VIPs that the round has added to `queue`. */
   readonly onRoundEnd: () => void;
 }
 
 export class SharedRounds {
   readonly #deps: SharedRoundsDeps;
-  /** In the order of their next round. */
+  /**
+   * The shared VIPs. A round handles only the first 64 and moves them to the end, so that all take
+   * turns.
+   */
   readonly #claims = new Map<Entry, SharedClaim>();
   #timer: Timer | null = null;
 
@@ -38,7 +48,7 @@ export class SharedRounds {
     this.#deps = deps;
   }
 
-  /** Undefined unless the VIP is shared. */
+  /** The VIP's state between the two clusters; undefined if the VIP's pool is not shared. */
   claimOf(entry: Entry): SharedClaim | undefined {
     return this.#claims.get(entry);
   }
@@ -56,7 +66,11 @@ export class SharedRounds {
     this.#claims.delete(entry);
   }
 
-  /** Routers choose between two clusters' routes, so a route must only be one that works. */
+  /**
+   * Whether this host may hold the VIP now, as far as the other cluster is concerned. For a routed
+   * VIP, both clusters announce a route and the router chooses. This host then only has to be able
+   * to forward the traffic.
+   */
   isOwnTurn(entry: Entry): boolean {
     const claim = this.#claims.get(entry);
     if (claim === undefined) return true;

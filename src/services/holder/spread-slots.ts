@@ -1,24 +1,30 @@
 /**
- * Divides the hash slots of a spread VIP among its nodes, alike on every member. Each node draws a
- * score for each slot from its ID, times its number of endpoints, and the highest wins (rendezvous
- * hashing). So when one of three nodes leaves, only its own third of the slots moves. Pure.
+ * Decides which node gets which share of a spread VIP's new connections. Pure.
+ *
+ * The holder's kernel hashes each new connection to one of a fixed number of *slots*, and this file
+ * gives each slot to a node. For each slot, every node draws a pseudo-random score from its ID,
+ * multiplied by its number of endpoints, and the highest score wins (rendezvous hashing). All
+ * members therefore compute the same table. If n3 leaves the nodes n1, n2 and n3, only n3's slots
+ * change, and n1 and n2 keep theirs.
  */
 import { hashOf, scoreOf } from '../../base/rendezvous.ts';
 import type { Spread } from '../../cluster/state/services.ts';
 
-/** More than a cluster has members. */
+/**
+ * Bounds the cache of scores. A cluster has fewer members, so only members that have left fill it.
+ */
 const MAX_CACHED = 256;
 
 export class SlotTables {
   readonly #size: number;
-  /** By member, its score for each slot at weight 1. */
+  /** By member, the score that it would have in each slot with a single endpoint. */
   readonly #scores = new Map<string, Float32Array>();
 
   constructor(size: number) {
     this.#size = size;
   }
 
-  /** For each slot, an index into `nodes`. */
+  /** Returns, for each slot, the index in `nodes` of the node that gets the slot. */
   of(nodes: Spread['nodes']): Uint8Array {
     const slots = new Uint8Array(this.#size);
     const best = new Float64Array(this.#size);

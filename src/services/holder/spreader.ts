@@ -1,9 +1,16 @@
 /**
- * The holder of a spread VIP sends each connection to one of the nodes with an endpoint. This keeps
- * the responder, the eBPF program that does so, supplied with each VIP's *plan* (which hash slot
- * goes to which MAC) and with the state of the other members. Every member does that for every
- * spread VIP on its links, so that it is ready before it becomes the holder. A *beacon* is the
- * broadcast by which it shows that its responder runs. See docs/design/spread.md.
+ * Supplies the kernel with what it needs to spread a VIP's connections over the nodes that have
+ * pods. The packets themselves are handled by the *responder*, the eBPF program that answers for
+ * Service VIPs. See docs/design/connections.md.
+ *
+ * Suppose that n1 holds a spread VIP whose pods run on n2 and n3. n1's responder hashes each new
+ * connection to n2 or n3, according to the VIP's *plan*. It caches that choice as the connection's
+ * *route*. If n1 dies and n2 becomes the holder, n2 has no routes. n2 then *searches*: it passes a
+ * packet to one member after the other, until the member that has the connection keeps the packet.
+ *
+ * Every member maintains the plan of every spread VIP on its links, so that it is ready before it
+ * becomes the holder. In each *round* of 200 ms, a member also broadcasts a *beacon*, which shows
+ * that its responder can take part in a search, and checks which other members are alive.
  */
 import { type Clock, type Millis, sleep, type Timer } from '../../base/clock.ts';
 import { describeError } from '../../base/errors.ts';
@@ -35,16 +42,31 @@ import { RouteEpoch } from './route-epoch.ts';
 import { SlotTables } from './spread-slots.ts';
 
 const ROUND_MS: Millis = 200;
-/** Rounds without a beacon after which the other members know that they have ended. */
+/**
+ * After this many rounds without a beacon, the other members know that a host's beacons have ended.
+ */
 const PASSIVE_ROUNDS = 2;
-/** So many members may send ARP at once to a host whose beacons have ended, as may the holders. */
+/**
+ * When a host's beacons end, the other members may have to probe it by ARP, and its replies count
+ * against its switch port's ARP rate limit. So only the first few members, and the holders, probe
+ * at once. Each other member waits one round for each place that it has in the list of members.
+ */
 const PROMPT_MEMBERS = 4;
-/** A claim waits no longer than this for the VIP's plan. */
+/**
+ * A new holder waits at most this long for the VIP's plan, before it answers for the VIP anyway.
+ */
 const MAX_PREPARE_MS: Millis = 2_000;
-/** kube-proxy learns of a node's first endpoint up to a second after the controller. */
+/**
+ * A node that has just got its first pod of a Service gets no connections for this long. Its
+ * kube-proxy may learn of the pod a second later than Holdfast does, and would drop them.
+ */
 const WARM_UP_MS: Millis = 2_000;
-/** Connections that are idle this long are compared with conntrack, as often. */
+/**
+ * The responder misses the end of a connection that gets no FIN or reset. So at this interval, it
+ * frees the connections that have been idle for as long, and that conntrack no longer has.
+ */
 const IDLE_MS: Millis = 300_000;
+/** The responder is attached again this often, in case other software has removed it. */
 const ATTACH_EVERY_ROUNDS = 10;
 
 export interface SpreaderDeps {
@@ -52,40 +74,57 @@ export interface SpreaderDeps {
   readonly membersOn: (link: Link) => LinkMembers;
   readonly holds: (address: string) => boolean;
   readonly lacksGrant: () => boolean;
-  /** The members whose pods may be dead although their host answers, as in a shutdown. */
+  /** The members whose pods may be dead although their host still answers, as during a shutdown. */
   readonly avoidedIds?: () => readonly NodeId[];
   readonly clock: Clock;
-  /** Runs a step as the clock runs timers, so that its errors affect only Service VIPs. */
+  /**
+   * Runs a step so that an error in it stops only the Service VIPs, and not the whole agent. The
+   * clock already does that for timers, but not for code that continues after a promise.
+   */
   readonly contain: (step: () => void) => void;
   readonly log: Logger;
   readonly selfId: NodeId;
   readonly link: AnnounceLink;
+  /** A file that tells the next agent that this one was spreading, should this one be killed. */
   readonly marker?: SpreadMarker | undefined;
 }
 
+/** One of this host's links that has at least one spread VIP. */
 interface SpreadLink {
   readonly members: LinkMembers;
+  /** The rounds that have ended on this link; no longer counted once `isSettled` is set. */
   rounds: number;
-  /** Whether every live member has had time to be heard. */
+  /**
+   * Set for good once every other member has been heard or probed. No plan is made before that,
+   * because it would leave out members that simply have not been heard yet.
+   */
   isSettled: boolean;
-  /** Null until the first one is sent. */
+  /** This host's beacon frame; null until the first beacon has been sent on this link. */
   beacon: Uint8Array | null;
-  /** Null when the state or the link's VIPs have changed. */
+  /** Caches {@link Spreader.#blockedMacs}. Reset to null whenever a VIP is updated. */
   blockedMacs: ReadonlySet<string> | null;
-  /** Identifies the members in the kernel. */
+  /** The members' states as last written to the kernel, in JSON, to detect a change. */
   published: string;
+  /** The MACs of the members that were written to the kernel as `gone`. */
   goneMacs: readonly string[];
 }
 
+/** One spread VIP. */
 interface Entry {
   readonly peers: SpreadLink;
   readonly startedAt: Millis;
-  /** Whether the kernel knows the connections that this host accepted earlier. */
+  /**
+   * This host may have connections to the VIP from before, which a search must find. The kernel
+   * learns them from conntrack, once. The field goes from `unknown` through `loading` to `known`.
+   */
   existing: 'unknown' | 'loading' | 'known';
-  /** By host, when it may get connections. */
+  /** For each host with a pod, the time from which it may get connections; see `WARM_UP_MS`. */
   warmAt: ReadonlyMap<NodeId, Millis>;
-  /** Identifies the plan in the kernel; empty for none. */
+  /**
+   * The plan as last written to the kernel, in JSON, to detect a change. Empty before the first.
+   */
   plan: string;
+  /** Whether that plan sends connections to any other host. */
   hasOtherNodes: boolean;
   readonly routes: RouteEpoch;
 }
@@ -94,21 +133,42 @@ function canServe({ joinsAs }: Member): boolean {
   return joinsAs !== 'witness';
 }
 
+/**
+ * Invariants:
+ *
+ * - A VIP has a plan in the kernel only after the kernel has been given this host's existing
+ *   connections to the VIP, or the attempt has failed.
+ * - A plan always has a node. If no other is usable, that node is this host.
+ * - After {@link stop}, the kernel spreads no VIP.
+ */
 export class Spreader {
   readonly #deps: SpreaderDeps;
+  /** By address. {@link #updateVip} adds and removes them as the cluster state changes. */
   readonly #entries = new Map<string, Entry>();
-  /** By interface index. */
+  /** By interface index. A link is added with its first VIP, and removed after its last. */
   readonly #links = new Map<number, SpreadLink>();
   readonly #slots: SlotTables;
+  /** The cluster state, and the interfaces for each pool. {@link follow} sets both. */
   #state: ClusterState = emptyState;
   #places: PoolPlaces;
+  /** The result of `avoidedIds` at the end of the last round. */
   #avoided: readonly NodeId[] = [];
+  /** Set when the plans must be computed again, and cleared when a pass over all VIPs begins. */
   #isOutdated = false;
+  /** Set while such a pass runs. A pass yields after each VIP, so that other work can go on. */
   #isUpdating = false;
+  /**
+   * The first round that ends after this time starts a pass. Each pass resets it to infinity, and
+   * lowers it again if a node is still warming up. 0 asks for a pass after the next round.
+   */
   #updateAt: Millis = Number.POSITIVE_INFINITY;
+  /** When idle connections are next compared with conntrack; 0 before the first round. */
   #expireAt: Millis = 0;
+  /** Counts the rounds, for `ATTACH_EVERY_ROUNDS`. */
   #rounds = 0;
+  /** Starts the next round. Set with the first link, and cleared by a round that finds no link. */
   #timer: Timer | null = null;
+  /** {@link linger} sets `leaving`, which ends the beacons, and {@link stop} sets `stopped`. */
   #phase: 'running' | 'leaving' | 'stopped' = 'running';
 
   constructor(deps: SpreaderDeps, places: PoolPlaces) {
@@ -124,14 +184,20 @@ export class Spreader {
     this.#update();
   }
 
-  /** Whether claiming the VIP now resets no connection of another node. */
+  /**
+   * Whether this host may start to answer for the VIP. Without a plan, the kernel would deliver the
+   * packets of other nodes' connections locally, and so reset those connections.
+   */
   isReady(address: string): boolean {
     const entry = this.#entries.get(address);
     if (entry === undefined) return !this.#isUpdating || this.#vip(address) === undefined;
     return entry.plan !== '' || this.#deps.clock.now() - entry.startedAt > MAX_PREPARE_MS;
   }
 
-  /** False also if this host cannot tell. */
+  /**
+   * Whether the member should get no new connections of this VIP, because it does not answer on the
+   * VIP's link or may be booting. False while this host has not probed all members yet.
+   */
   isSilent(address: string, id: NodeId): boolean {
     const peers = this.#entries.get(address)?.peers;
     if (id === this.#deps.selfId || peers?.isSettled !== true) return false;
@@ -143,7 +209,11 @@ export class Spreader {
     return [...this.#entries.keys()].map((address) => ({ address, ...table.counts(address) }));
   }
 
-  /** Before the agent stops: waits until neither clients nor members rely on this responder. */
+  /**
+   * Call before the agent stops. Ends the beacons, and waits until the other members have noticed
+   * that. Also waits until other hosts answer for the VIPs, because until then clients may still
+   * send to this host the packets of other nodes' connections.
+   */
   async linger(): Promise<void> {
     if (this.#entries.size === 0) return;
     this.#phase = 'leaving';
@@ -235,7 +305,8 @@ export class Spreader {
   async #addExisting(address: string, entry: Entry): Promise<void> {
     const { table, log } = this.#deps;
     entry.existing = 'loading';
-    // After a failure, the hash still finds most of these connections.
+    // If conntrack cannot be read, spreading goes on. Most of the existing connections are still
+    // found, because their hash selects the same node as when they began.
     await table.addExisting(address).catch((error: unknown) => {
       log.warn('services.handover-failed', { address, reason: describeError(error) });
     });
@@ -272,8 +343,11 @@ export class Spreader {
   }
 
   /**
-   * While several hosts have no responder, only an unchanged hash finds their connections. So a
-   * promotion, which gives the member a new ID, must not change it.
+   * The ID by which a member's hash slots are computed: the first ID that its host had.
+   *
+   * A speaker that is promoted to a voter gets a new member ID, and its agent restarts. A search
+   * cannot find the connections of several hosts without agents, so those connections survive only
+   * if their hash still selects the same host.
    */
   #hostOf(id: NodeId): NodeId {
     return hostIdOf(memberById(this.#state, id) ?? { id });
@@ -298,7 +372,8 @@ export class Spreader {
     const { clock, selfId, table } = this.#deps;
     const startedAt = clock.now();
     const all = this.#state.members.filter(canServe);
-    // Each host begins with another member.
+    // Each host lists the members starting after itself, so that they do not all probe the same one
+    // first.
     const at = all.findIndex(({ id }) => id === selfId);
     const others = [...all.slice(at + 1), ...all.slice(0, Math.max(0, at))];
     const isPrompt = at < PROMPT_MEMBERS || [...this.#entries.keys()].some(this.#deps.holds);
@@ -329,6 +404,7 @@ export class Spreader {
     );
   }
 
+  /** Discards a VIP's cached routes if another host may have held the VIP; see route-epoch.ts. */
   #expireRoutes(others: readonly Member[]): void {
     const { holds, lacksGrant } = this.#deps;
     const adopters = lacksGrant() ? others.map(({ id }) => id) : [];
@@ -339,7 +415,9 @@ export class Spreader {
     }
   }
 
-  /** Updates the kernel's members at the end of a round. Returns whether anything changed. */
+  /**
+   * Writes the other members' states to the kernel, after a round. Returns whether any has changed.
+   */
   #publish(link: SpreadLink, others: readonly Member[]): boolean {
     link.blockedMacs ??= this.#blockedMacs(link);
     const blocked = link.blockedMacs;
@@ -356,7 +434,11 @@ export class Spreader {
     return true;
   }
 
-  /** A cached route delivers unconditionally, and a member that was gone may have rebooted. */
+  /**
+   * Discards the link's cached routes when a member that was gone is back. That member may have
+   * rebooted and lost its connections. A cached route would deliver their packets to it regardless,
+   * whereas a search finds out that no member has them, and resets the clients.
+   */
   #searchAfterReturn(link: SpreadLink, peers: readonly SpreadPeer[]): void {
     const before = link.goneMacs;
     link.goneMacs = peers.flatMap(({ mac, state }) => (state === 'gone' ? mac : []));
@@ -364,7 +446,11 @@ export class Spreader {
     for (const entry of this.#entries.values()) if (entry.peers === link) entry.routes.expire();
   }
 
-  /** A search that went to one of these members would end there, and its client would hang. */
+  /**
+   * The MACs of the members that this host cannot forward packets to, according to the link
+   * self-test, as behind an anti-spoofing filter. A search must skip them, because the network
+   * would drop the packet on its way there, and the client would hang.
+   */
   #blockedMacs(link: SpreadLink): ReadonlySet<string> {
     const vips = new Map<string, Allocation>();
     for (const [address, { peers }] of this.#entries) {
@@ -384,7 +470,11 @@ export class Spreader {
     );
   }
 
-  /** The first one waits until the responder knows all connections on the link. */
+  /**
+   * A beacon invites other holders to search this host. So the first beacon waits until all VIPs of
+   * the link have a plan. Before that, the responder does not know this host's own connections, and
+   * would deny having them.
+   */
   #sendBeacon(peers: SpreadLink): void {
     const { name, mac } = peers.members.link;
     if (this.#phase !== 'running' || mac === null) return;
@@ -407,7 +497,7 @@ export class Spreader {
     }
   }
 
-  /** Continues after a promise. */
+  /** Runs the code that follows a promise, unless the spreader has been stopped meanwhile. */
   #resume(step: () => void): void {
     if (this.#phase !== 'stopped') this.#deps.contain(step);
   }

@@ -1,4 +1,17 @@
-/** Tells the responder how long each Service VIP may stay, and tracks the sole ones (rule K8). */
+/**
+ * Tells the *responder*, the eBPF program that answers for Service VIPs, on which terms this host
+ * holds each VIP. These terms are the VIP's *tenure*:
+ *
+ * - `exclusive`: the VIP ends with the grant.
+ * - `kept`: the VIP, of a `keep` pool, outlasts the grant for as long as the agent runs. Without a
+ *   grant, the responder gives the VIP up if another host answers for it.
+ * - `adopted`: the VIP is not assigned to this host. The responder always gives it up if another
+ *   host answers for it.
+ *
+ * A kept or adopted VIP can also be *sole*: no other member can hold it, as when a `Local` Service
+ * has its only pod on this host. Releasing a sole VIP would help no client, so the responder serves
+ * it for 10 min even without an agent (rule K8 in docs/design/without-quorum.md).
+ */
 import type { Clock } from '../../base/clock.ts';
 import { SOLE_MS } from '../../cluster/state/sole-vips.ts';
 import type { Responder, Tenure } from '../../vip/responder.ts';
@@ -11,24 +24,30 @@ interface TenuresDeps {
 
 export class Tenures {
   readonly #deps: TenuresDeps;
+  /** The VIPs that the responder has been told are sole. Only VIPs that this host answers for. */
   readonly #sole = new Set<Entry>();
+  /** Caches {@link soleAddresses}. Reset to null when {@link set} changes `#sole`. */
   #soleList: readonly string[] | null = null;
 
   constructor(deps: TenuresDeps) {
     this.#deps = deps;
   }
 
-  /** The held VIPs that the kernel keeps by itself. */
+  /** The VIPs that the kernel would go on serving without the agent. */
   get sole(): ReadonlySet<Entry> {
     return this.#sole;
   }
 
-  /** The same array until they change. */
+  /**
+   * The addresses of the sole VIPs. Returns the same array object until they change, so that a
+   * caller can cheaply skip writing them to disk again.
+   */
   soleAddresses(): readonly string[] {
     this.#soleList ??= [...this.#sole].map(({ address }) => address);
     return this.#soleList;
   }
 
+  /** Sets the VIP's tenure, and works out whether the VIP is sole. Writes only what has changed. */
   set(entry: Entry, tenure: Tenure): void {
     const { clock, responder } = this.#deps;
     const isSole = entry.isSole && entry.wasClaimed && tenure !== 'exclusive';
@@ -42,12 +61,13 @@ export class Tenures {
     this.#soleList = null;
   }
 
+  /** Restarts the 10 min for which the sole VIPs would outlast this agent. */
   extendSole(): void {
     const { clock, responder } = this.#deps;
     if (this.#sole.size > 0) responder.extendSole(clock.now() + SOLE_MS);
   }
 
-  /** Before a stop that leaves no VIP in the kernel. */
+  /** Call before a stop that must remove all VIPs from the kernel, including the sole ones. */
   forgetSole(): void {
     this.#sole.clear();
   }

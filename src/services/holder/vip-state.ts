@@ -1,47 +1,74 @@
-/** The states of a Service VIP on a host, and all transitions. See docs/design/grants.md. Pure. */
+/**
+ * The states of one Service VIP on one host, and all transitions between them. Pure.
+ *
+ * A state has two parts. The *basis* says why the host wants the VIP. The *phase* says how far the
+ * host has come toward *claiming* the VIP, which means answering ARP or NDP for it.
+ *
+ * Suppose that the leader assigns a VIP to n2, which has a grant. The basis is then `granted`. n2
+ * finds the VIP's interface (`unplaced`), and asks whether another device uses the address
+ * (`probing`). It arranges to forward the connections that began on the previous holder
+ * (`preparing`), and then answers for the VIP (`held`). If n2 loses its grant in a `keep` pool, the
+ * phase stays `held`, and the basis becomes `kept`. See docs/design/grants.md.
+ */
 
 export interface VipState {
-  /** How far the claim has come. */
+  /**
+   * How far this host has come toward answering for the VIP. While the phase is `unplaced`, the
+   * VIP's interface has yet to be chosen.
+   */
   readonly phase:
     | 'unplaced'
+    /** An ARP or NDP probe checks that no other device uses the address. */
     | 'probing'
-    /** No host objects, but the connections of former holders cannot be passed on yet. */
+    /** The address is free, but the kernel cannot forward other hosts' connections to them yet. */
     | 'preparing'
-    /** It is the turn of the other cluster of a shared pool. */
+    /** Two clusters share the VIP's pool, and the other cluster answers for the VIP at present. */
     | 'standing-by'
     | 'held'
+    /**
+     * This host cannot hold the VIP, as when another device uses the address. It tells the leader.
+     */
     | 'refused'
-    /** Still refused, and probed again. */
+    /** The VIP is still refused, while a new probe checks whether the obstacle has gone. */
     | 'rechecking';
   /** Why this host wants the VIP. */
   readonly basis:
     | 'granted'
-    /** Assigned to this host, which has no grant. */
+    /** The VIP is assigned to this host, which has lost its grant but may keep the VIP. */
     | 'kept'
-    /** Not assigned to this host, but no other answered for it. */
+    /** The VIP is not assigned to this host, which holds it because no other host does. */
     | 'adopted'
-    /** Only the refusal remains, so that the leader does not send the VIP back. */
+    /**
+     * The leader has taken away a VIP that this host refused. The host goes on reporting its
+     * refusal until a probe passes. Otherwise the leader would assign the VIP to it again.
+     */
     | 'revoked';
 }
 
 export type VipEvent =
-  /** It is assigned to this host, which has a grant. */
+  /** The VIP is assigned to this host, and the host has a grant. */
   | 'granted'
-  /** It is assigned to this host, which has none, and its pool keeps VIPs. */
+  /** The VIP is assigned to this host, the host has no grant, and the pool is a `keep` pool. */
   | 'ungranted'
   | 'adopted'
-  /** Also: it has lapsed or was yielded (rules K1 and K2). */
+  /**
+   * This host may no longer hold the VIP. The leader has taken the VIP away, or its deadline has
+   * passed, or the kernel has given it up to another host.
+   */
   | 'revoked'
+  /** No Service has the address any more, or this host is releasing all of its VIPs. */
   | 'freed'
   | 'placed'
-  /** The VIP now belongs on another interface. */
+  /** The VIP now belongs on another interface of this host. */
   | 'moved'
   | 'refused'
   | 'probe-passed'
   | 'other-cluster'
   | 'ready';
 
-/** Null: this host has nothing to do with the VIP. */
+/**
+ * The state after an event. Null, before or after, means that the VIP is no concern of this host.
+ */
 export function transition(state: VipState | null, event: VipEvent): VipState | null {
   if (state === null)
     return event === 'granted' || event === 'adopted' ? { phase: 'unplaced', basis: event } : null;
@@ -79,7 +106,7 @@ export function isRefused(state: VipState | null): boolean {
   return state?.phase === 'refused' || state?.phase === 'rechecking';
 }
 
-/** As `service check` prints it. */
+/** The state as `holdfast service check` prints it, such as `held` or `held (kept)`. */
 export function stateName({ phase, basis }: VipState): string {
   return basis === 'granted' ? phase : `${phase} (${basis})`;
 }
