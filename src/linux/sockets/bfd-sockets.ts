@@ -1,7 +1,8 @@
 /** UDP transport for single-hop (RFC 5881) and multihop (RFC 5883) BFD. */
 import { createSocket, type Socket } from 'node:dgram';
 import { canonicalIp, splitZone } from '../../base/ip.ts';
-import { intBetween, type Prng } from '../../base/prng.ts';
+import { intBetween, prng } from '../../base/prng.ts';
+import { hashOf } from '../../base/rendezvous.ts';
 import { SO_ATTACH_FILTER, SOL_SOCKET } from '../constants.ts';
 import {
   addressOf,
@@ -42,13 +43,8 @@ interface Listener {
 }
 
 export class BfdSockets {
-  readonly #random: Prng;
   /** By local address and port. */
   readonly #listeners = new Map<string, Listener>();
-
-  constructor(random: Prng) {
-    this.#random = random;
-  }
 
   open(peer: Peer, localAddress: string, onPacket: OnPacket): BfdSocket {
     const port = peer.multihop ? MULTIHOP_PORT : SINGLE_HOP_PORT;
@@ -57,7 +53,7 @@ export class BfdSockets {
     const { ip } = splitZone(peer.address);
     const target = scopedAddress(peer.address, port);
     return withRoutingSocket(localAddress, 'udp', (fd): BfdSocket => {
-      this.#bindSourcePort(fd, localAddress);
+      bindSourcePort(fd, localAddress, peer);
       const listener = this.#listeners.get(key) ?? listen(localAddress, port);
       this.#listeners.set(key, listener);
       listener.receivers.set(ip, onPacket);
@@ -74,15 +70,21 @@ export class BfdSockets {
       };
     });
   }
+}
 
-  #bindSourcePort(fd: number, address: string): void {
-    for (let attempt = 1; ; attempt++) {
-      const source = scopedAddress(address, intBetween(this.#random, ...sourcePorts));
-      if (bind(fd, source, source.length) === 0) return;
-      const errno = lastErrno();
-      if (errno !== Errno.EADDRINUSE || attempt === MAX_BIND_ATTEMPTS) {
-        throw new KernelError(`bind to ${address}`, errno);
-      }
+/**
+ * A session must keep its source port (RFC 5881, section 4), also when the next process resumes it
+ * after a graceful restart. The port is therefore derived from the two addresses. If another socket
+ * has that port, every process tries the same further ports in the same order.
+ */
+function bindSourcePort(fd: number, localAddress: string, peer: Peer): void {
+  const ports = prng(hashOf(`${localAddress} ${peer.address}`));
+  for (let attempt = 1; ; attempt++) {
+    const source = scopedAddress(localAddress, intBetween(ports, ...sourcePorts));
+    if (bind(fd, source, source.length) === 0) return;
+    const errno = lastErrno();
+    if (errno !== Errno.EADDRINUSE || attempt === MAX_BIND_ATTEMPTS) {
+      throw new KernelError(`bind to ${localAddress}`, errno);
     }
   }
 }

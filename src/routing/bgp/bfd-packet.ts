@@ -18,6 +18,10 @@ export interface BfdPacket {
 
 const VERSION = 1;
 const PACKET_BYTES = 24;
+/**
+ * The C bit, "control plane independent", is never set. It would promise that BFD keeps running
+ * when BGP fails (RFC 5880, section 4.1), but one process runs both.
+ */
 const Flag = {
   poll: 0x20,
   final: 0x10,

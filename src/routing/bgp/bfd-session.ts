@@ -12,7 +12,12 @@ import type { BfdSettings } from './ports.ts';
 
 /** The shortest transmit interval of a session that is not up. */
 const SLOW_INTERVAL_MS: Millis = 1_000;
-/** A session that may be resumed waits this many intervals for the router's packet. */
+/**
+ * A new session begins with a packet in state Down. If the router still has the previous process's
+ * session, that packet would end it, and the routes with it. So a session that may be resumed first
+ * listens for this many intervals. The router's first packet ends the wait. A passive router
+ * without a session sends none, and only a packet in state Down would make it begin.
+ */
 const LISTEN_INTERVALS = 3;
 const Diagnostic = { none: 0, expired: 1, neighborDown: 3, pathDown: 5, adminDown: 7 } as const;
 

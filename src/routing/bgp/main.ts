@@ -39,7 +39,7 @@ function main(): void {
   takeRaisedPriority();
   const clock = inputFirst(systemClock(rawNow));
   const random = prng(crypto.getRandomValues(Buffer.alloc(4)).readUInt32BE(0));
-  const bfd = new BfdSockets(random);
+  const bfd = new BfdSockets();
   const routers = new RouterDiscovery();
   const parent = parentChannel<ToBgp, FromBgp>();
   const daemon = new BgpDaemon({

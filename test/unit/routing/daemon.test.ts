@@ -311,3 +311,8 @@ test('a process that starts only after End-of-RIB is due still resumes BFD', asy
   fixture.toHostBfd(defined(fromRouter.at(-1), "the router's packet"));
   assert.equal(fixture.bfdState, 'up');
 });
+
+test('without graceful restart, BFD does not wait for the router, which may be passive', async () => {
+  const fixture = await Fixture.start({ ...peer, bfd });
+  assert.equal(fixture.bfdState, 'down');
+});
