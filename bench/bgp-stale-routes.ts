@@ -21,7 +21,7 @@ const sequences = [
   ],
   [
     { name: 'power loss', isGraceful: true, stops: false, halts: true },
-    { name: 'shutdown', isGraceful: true, stops: true, halts: true },
+    { name: 'stop, then power loss', isGraceful: true, stops: true, halts: true },
   ],
 ] as const;
 

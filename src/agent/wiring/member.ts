@@ -17,6 +17,7 @@ import { filesNaming } from '../../linux/host/address-files.ts';
 import { noteUnmanaged } from '../../linux/host/unmanaged-vips.ts';
 import { createClaimSource } from '../../linux/packets/claim-source.ts';
 import { createPacketLink } from '../../linux/packets/packet-link.ts';
+import { isHostShuttingDown } from '../../linux/process/systemd.ts';
 import { ebpfResponders } from '../../linux/responder/responder.ts';
 import { soleRecord } from '../../linux/responder/sole-record.ts';
 import { spreadMarker } from '../../linux/responder/spread-marker.ts';
@@ -44,6 +45,7 @@ export function wireRouting(c: Components): Routing {
     view: () => c.node.view(),
     ipOf: (host) => c.addresses.ipOf(host),
     passwordFileOf: (version) => storedPasswordPath(c.deps.paths.pki, version),
+    isHostShuttingDown,
     onChange: () => c.member.routingChanged(),
   });
 }

@@ -1,8 +1,10 @@
 /**
  * Notifies systemd of the agent's state (sd_notify(3)) with a Unix datagram, which Node itself
- * cannot send. Does nothing without a notification socket.
+ * cannot send. Does nothing without a notification socket. Also asks systemd for the host's state.
  */
+import { execFile } from 'node:child_process';
 import { writeFile } from 'node:fs';
+import type { Millis } from '../../base/clock.ts';
 import { AF_UNIX } from '../constants.ts';
 import { closeFd, sendTo, socket } from '../libc.ts';
 
@@ -47,6 +49,20 @@ export function createNotifier(path: string | undefined, watchdogFile?: string):
       if (watchdogFile !== undefined) writeFile(watchdogFile, '', () => undefined);
     },
   };
+}
+
+/**
+ * Whether systemd is powering off or rebooting this host. False if it does not say so in time, or
+ * if there is no `systemctl`, as in a pod.
+ */
+export function isHostShuttingDown(limitMs: Millis): Promise<boolean> {
+  const options = { timeout: limitMs, killSignal: 'SIGKILL' } as const;
+  return new Promise((resolve) => {
+    // The exit status is 1 for every state but `running`, so only the output counts.
+    execFile('systemctl', ['is-system-running'], options, (_error, state) =>
+      resolve(state.trim() === 'stopping'),
+    );
+  });
 }
 
 /** `@name` is in the abstract namespace, where the length counts; null for an invalid path. */

@@ -3,7 +3,7 @@
  * routes. It starts no timer and no process until the spec uses routing.
  */
 import type { Alarm } from '../../base/alarm.ts';
-import { atBeat, type Clock, type Millis, sleep, type Timer } from '../../base/clock.ts';
+import { atBeat, type Clock, type Millis, sleep, type Timer, within } from '../../base/clock.ts';
 import { hostOf, type IpFamily, ipFamily, isLinkLocal6 } from '../../base/ip.ts';
 import { sameData } from '../../base/same-data.ts';
 import { isRankedPool, nextHopRule, poolsKeptInRestart } from '../../cluster/grants/ecmp.ts';
@@ -55,6 +55,8 @@ export interface RoutingDeps extends UplinksDeps {
   readonly ipOf: (host: string) => string | null;
   /** The file in which this member keeps a version of a password from a Secret. */
   readonly passwordFileOf: (version: string) => string;
+  /** False if that is unknown after `limitMs`. */
+  readonly isHostShuttingDown: (limitMs: Millis) => Promise<boolean>;
   /** The uplinks, the peers or the ranks have changed. */
   readonly onChange: () => void;
 }
@@ -179,21 +181,35 @@ export class Routing {
   /**
    * Begins a graceful restart where that applies, and marks all other routes for graceful shutdown
    * (RFC 8326). The VIPs are still served afterwards.
+   *
+   * A host that is shutting down begins no graceful restart, because routers would send it clients
+   * for a minute after it is off. Asking for that uses the time that routers get to react to the
+   * mark, so it never delays the handover that follows.
    */
   async leave(): Promise<void> {
     const { bgp, clock, view } = this.#deps;
     const { state, selfId } = view();
-    const kept = poolsKeptInRestart(selfId, state);
-    const lost = state.spec.pools?.filter((it) => kept.has(it.name) && !this.#mayKeep(it)) ?? [];
-    if (kept.size > 0) bgp.beginRestart();
     this.#isLeaving = true;
     this.#rankTimer?.cancel();
     this.#timer?.cancel();
-    bgp.setGracefulShutdown(true);
+    const kept = poolsKeptInRestart(selfId, state);
     const hasEcmp = [...this.#announcers.values()].some((each) => each.hasEcmp);
-    if (hasEcmp) await sleep(clock, GRACEFUL_SHUTDOWN_MS);
+    const routersHaveSwitched = hasEcmp ? sleep(clock, GRACEFUL_SHUTDOWN_MS) : null;
+    const isShutdown = hasEcmp && kept.size > 0 && (await this.#isHostShuttingDown());
+    const isLost = (pool: PoolSpec): boolean =>
+      kept.has(pool.name) && (isShutdown || !this.#mayKeep(pool));
+    const lost = state.spec.pools?.filter(isLost) ?? [];
+    if (kept.size > 0 && !isShutdown) bgp.beginRestart();
+    bgp.setGracefulShutdown(true);
+    await routersHaveSwitched;
     // From the spec alone, the leader would expect their routes to stay.
     this.#ranks = { ...this.#ranks, pools: [...this.#ranks.pools, ...lost.flatMap(unroutedRanks)] };
+  }
+
+  async #isHostShuttingDown(): Promise<boolean> {
+    const { clock, isHostShuttingDown } = this.#deps;
+    const answer = isHostShuttingDown(GRACEFUL_SHUTDOWN_MS);
+    return (await within(clock, GRACEFUL_SHUTDOWN_MS, answer)) === true;
   }
 
   /** False if no router of the pool has offered graceful restart. */
