@@ -107,6 +107,7 @@ export interface CheckStep {
     | 'service-proxy'
     | 'endpoints'
     | 'nodes'
+    | 'routes'
     | 'network'
     | 'egress'
     | 'return-route';

@@ -48,9 +48,15 @@ export function ecmpVipsOf(id: NodeId, state: ClusterState): readonly Allocation
  * whole host is probably stopping.
  */
 export function poolsKeptInRestart(id: NodeId, state: ClusterState): ReadonlySet<string> {
+  const isWithdrawing = memberById(state, id)?.draining || isLeaving(state.kubernetes, id);
+  return isWithdrawing ? new Set() : gracefulPoolsOf(id, state);
+}
+
+/** The pools that the member announces to at least one peer with graceful restart. */
+export function gracefulPoolsOf(id: NodeId, state: ClusterState): ReadonlySet<string> {
   const { spec, kubernetes } = state;
   const member = memberById(state, id);
-  if (member === undefined || member.draining || isLeaving(kubernetes, id)) return new Set();
+  if (member === undefined) return new Set();
   const peers = peersOf(spec, member.name, kubernetes?.peerHosts).filter((peer) =>
     restartsGracefully(peer, spec),
   );

@@ -3,6 +3,7 @@
 import { ipFamily } from '../../base/ip.ts';
 import { abridged } from '../../base/words.ts';
 import type { Finding } from '../../cluster/findings/finding.ts';
+import { gracefulPoolsOf } from '../../cluster/grants/ecmp.ts';
 import {
   type CheckStep,
   type EgressDescription,
@@ -11,6 +12,7 @@ import {
   type ServiceCheck,
   type ServiceDescription,
 } from '../../cluster/service-probes.ts';
+import { RESTART_MS } from '../../cluster/spec/graceful-restart.ts';
 import { gatewaysOf } from '../../cluster/spec/pool-gateway.ts';
 import { type ClusterState, memberById } from '../../cluster/state/state.ts';
 import { controlPlanePool } from '../../cluster/state/vip-services.ts';
@@ -115,6 +117,8 @@ export function checkOf(evidence: Evidence): ServiceCheck {
     }
     const nodes = vip && nodesStep(vip, evidence);
     if (nodes) steps.push({ step: 'nodes', address: vip.status.address, ...nodes });
+    const routes = vip && keptRoutesStep(vip, evidence);
+    if (routes) steps.push({ step: 'routes', address: vip.status.address, ...routes });
     const address = vip?.status.address ?? '';
     const allocation = evidence.state.services?.allocations.get(address);
     for (const { message, hint } of networkProblems(evidence.state, allocation ? [allocation] : []))
@@ -329,6 +333,24 @@ function nodesStep({ status }: VipEvidence, { state, description }: Evidence): S
   }
   const names = status.spread.filter(({ reason }) => reason === '').map(({ name }) => name);
   return names.length === 0 ? null : ok(`spread over ${abridged(names)}`);
+}
+
+/**
+ * Null unless a member is in a graceful restart. Its agent cannot withdraw a route meanwhile, so
+ * routers still send it clients if its last pod leaves, or if it is drained. The state does not
+ * record what it had announced, so this warns for all VIPs of its pools.
+ */
+function keptRoutesStep({ status }: VipEvidence, { state }: Evidence): StepResult | null {
+  const restarting = (state.services?.forwarding?.unattendedIds ?? []).filter((id) =>
+    gracefulPoolsOf(id, state).has(status.pool),
+  );
+  if (restarting.length === 0) return null;
+  const names = namesOf(state, restarting);
+  return warn(
+    `the agent on ${names} is stopped, and routers keep its routes; they may be stale, ` +
+      'so connections can fail if a pod has left that node since',
+    `start the agent on ${names}, or wait up to ${RESTART_MS / 1_000} s until the routes expire`,
+  );
 }
 
 /** What concerns the whole VIP, and then the source of each pod. */
