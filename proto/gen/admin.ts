@@ -59,6 +59,7 @@ export interface ApplySpecReply {
   revision: number;
   changed: boolean;
   changes: string[];
+  warnings: string[];
 }
 
 export interface ConnectKubernetesRequest {
@@ -726,7 +727,7 @@ export const ApplySpecRequest: MessageFns<ApplySpecRequest> = {
 };
 
 function createBaseApplySpecReply(): ApplySpecReply {
-  return { revision: 0, changed: false, changes: [] };
+  return { revision: 0, changed: false, changes: [], warnings: [] };
 }
 
 export const ApplySpecReply: MessageFns<ApplySpecReply> = {
@@ -739,6 +740,9 @@ export const ApplySpecReply: MessageFns<ApplySpecReply> = {
     }
     for (const v of message.changes) {
       writer.uint32(26).string(v!);
+    }
+    for (const v of message.warnings) {
+      writer.uint32(34).string(v!);
     }
     return writer;
   },
@@ -778,6 +782,14 @@ export const ApplySpecReply: MessageFns<ApplySpecReply> = {
             }
 
             message.changes.push(reader.string());
+            continue;
+          }
+          case 4: {
+            if (tag !== 34) {
+              break;
+            }
+
+            message.warnings.push(reader.string());
             continue;
           }
         }

@@ -3,7 +3,12 @@
  * overwrites a concurrent change. On a conflict, it is retried on the new revision.
  */
 import { errorCode } from '../base/errors.ts';
-import type { ApplySpecResult, Operations, SpecDocument } from '../cluster/operations.ts';
+import type {
+  ApplySpecRequest,
+  ApplySpecResult,
+  Operations,
+  SpecDocument,
+} from '../cluster/operations.ts';
 import { ignoredWeights } from '../cluster/spec/frontend-options.ts';
 import type { FrontendSpec } from '../cluster/spec/spec.ts';
 import { type Context, type OutputOptions, print, withAgent } from './context.ts';
@@ -13,6 +18,9 @@ export interface EditOptions extends OutputOptions {
   readonly yes?: boolean;
   readonly dryRun?: boolean;
 }
+
+/** The operations that an edit needs. */
+type SpecOperations = Pick<Operations, 'getSpec' | 'applySpec'>;
 
 /** The maximum number of attempts when edits conflict. */
 const MAX_ATTEMPTS = 5;
@@ -24,10 +32,16 @@ export async function editSpec(
   edit: SpecEdit,
 ): Promise<ApplySpecResult> {
   let changed: readonly FrontendSpec[] = [];
-  const result = await applyEdit(context, options, (spec) => {
-    const edited = edit(spec);
-    changed = [...new Set(edited.frontends).difference(new Set(spec.frontends))];
-    return edited;
+  const result = await withAgent(context, options, (agent) => {
+    const operations: SpecOperations = {
+      getSpec: (request) => agent.getSpec(request),
+      applySpec: (request) => applyWithWarnings(context, agent, request),
+    };
+    return applyEditBy(operations, options, (spec) => {
+      const edited = edit(spec);
+      changed = [...new Set(edited.frontends).difference(new Set(spec.frontends))];
+      return edited;
+    });
   });
   warnOfFrontends(context, changed);
   print(context, options, result, changesText(result, options.dryRun === true));
@@ -45,7 +59,7 @@ export async function applyEdit(
 
 /** Edits the spec over an existing connection. */
 export async function applyEditBy(
-  agent: Operations,
+  agent: SpecOperations,
   how: Pick<EditOptions, 'dryRun' | 'yes'>,
   edit: SpecEdit,
 ): Promise<ApplySpecResult> {
@@ -54,7 +68,7 @@ export async function applyEditBy(
 
 /** Reads and edits now, and applies later, so that applying takes only one call. */
 export async function prepareEdit(
-  agent: Operations,
+  agent: SpecOperations,
   { dryRun = false, yes = false }: Pick<EditOptions, 'dryRun' | 'yes'>,
   edit: SpecEdit,
 ): Promise<() => Promise<ApplySpecResult>> {
@@ -82,6 +96,23 @@ export async function prepareEdit(
       document = await edited();
     }
   };
+}
+
+/**
+ * Applies a document, and prints the leader's warnings about it. To print them before the change is
+ * made takes a dry run, which is slow for a large spec. All warnings concern BGP, so only a
+ * document that mentions BGP gets that dry run.
+ */
+export async function applyWithWarnings(
+  { terminal }: Context,
+  agent: SpecOperations,
+  request: ApplySpecRequest,
+): Promise<ApplySpecResult> {
+  const mentionsBgp = JSON.stringify(request.document ?? null).includes('"bgp"');
+  const dryRun = request.dryRun || mentionsBgp;
+  const first = await agent.applySpec({ ...request, dryRun });
+  for (const warning of first.warnings ?? []) terminal.err(`warning: ${warning}\n`);
+  return dryRun === request.dryRun ? first : agent.applySpec(request);
 }
 
 /** What an apply did, or would do. */

@@ -26,6 +26,8 @@ export interface ApplySpecResult {
   readonly changed: boolean;
   /** One line per difference: `+ vips[10.0.0.101].address: …`, `- …`, `~ path: old → new`. */
   readonly changes: readonly string[];
+  /** Side effects that the differences do not show. Absent if there are none. */
+  readonly warnings?: readonly string[];
 }
 
 /** The spec document with all defaults, ready to be written as YAML or JSON. */

@@ -10,7 +10,7 @@ import {
   withAgent,
   withOutput,
 } from '../../cli-common/context.ts';
-import { changesText, warnOfFrontends } from '../../cli-common/spec-change.ts';
+import { applyWithWarnings, changesText, warnOfFrontends } from '../../cli-common/spec-change.ts';
 import { single } from '../../cli-common/values.ts';
 import type { ApplySpecResult } from '../../cluster/operations.ts';
 
@@ -56,7 +56,7 @@ async function applyFile(
   const file = await readSpecFile(context.terminal, options.file);
   return file.checkedBy(async (document) => {
     const result = await withAgent(context, options, (agent) =>
-      agent.applySpec({ document, ...how }),
+      applyWithWarnings(context, agent, { document, ...how }),
     );
     const { parseSpecDocument } = await import('../../cluster/spec/parse.ts');
     try {

@@ -7,7 +7,8 @@ import { checkOwners, checkSpecRevision, checkUntranslated } from '../requests.t
 import { frontendCache } from '../spec/codec.ts';
 import { diffingSpecs, needsConfirmation } from '../spec/diff.ts';
 import { buildingDocument } from '../spec/document.ts';
-import { withoutResources } from '../spec/ownership.ts';
+import { sessionRestartWarnings } from '../spec/graceful-restart.ts';
+import { resourcesOf, withoutResources, withResources } from '../spec/ownership.ts';
 import { isLargeDocument, parsingSpec } from '../spec/parse.ts';
 import { memberAddressProblem, vipProblem } from '../spec/vip-address.ts';
 import { findVip } from '../spec/vip-index.ts';
@@ -47,8 +48,14 @@ export async function applySpec(
     checkOwners(state, parsed.spec);
     const before = withoutResources(state.spec);
     const changes = await inSlices(ports.clock, diffingSpecs(before, parsed.spec));
-    const unchanged = { revision: state.specRevision, changed: changes.length > 0, changes };
-    if (changes.length === 0 || request.dryRun) return unchanged;
+    const after = withResources(parsed.spec, resourcesOf(state.spec));
+    const warnings = sessionRestartWarnings(state.spec, after);
+    const outcome = {
+      changed: changes.length > 0,
+      changes,
+      ...(warnings.length > 0 && { warnings }),
+    };
+    if (changes.length === 0 || request.dryRun) return { revision: state.specRevision, ...outcome };
     if (!request.yes) refuseUnconfirmed(needsConfirmation(before, parsed.spec));
     await inSlices(ports.clock, frontendCache.prepare(parsed.spec.frontends));
     try {
@@ -58,7 +65,7 @@ export async function applySpec(
         spec: parsed.spec,
         expectedRevision: state.specRevision,
       });
-      return { revision: index, changed: true, changes };
+      return { revision: index, ...outcome };
     } catch (error) {
       const overtaken = errorCode(error) === 'stale-revision' && parsed.revision === null;
       if (!overtaken || attempt >= APPLY_ATTEMPTS) throw error;

@@ -70,7 +70,10 @@ export const operations: { readonly [K in OperationName]: OperationRecord<K> } =
       write: ([{ document, ...rest }]) => ({ ...rest, documentJson: toJson(document ?? null) }),
       read: ({ documentJson, ...rest }) => [{ ...rest, document: fromJson(documentJson) }],
     },
-    reply: same,
+    reply: {
+      write: ({ warnings = [], ...rest }) => ({ ...rest, warnings }),
+      read: ({ warnings, ...rest }) => ({ ...rest, ...(warnings.length > 0 && { warnings }) }),
+    },
   },
   createToken: {
     access: 'change',

@@ -50,7 +50,7 @@ const samples: {
   getSpec: { args: [{ local: true }], result: { kind: 'Cluster', spec: { vips: [null, 1] } } },
   applySpec: {
     args: [{ document: { a: ['x', null, 1.5] }, dryRun: true, yes: false }],
-    result: { revision: 2 ** 40, changed: true, changes: ['+ a', '- b'] },
+    result: { revision: 2 ** 40, changed: true, changes: ['+ a', '- b'], warnings: ['w'] },
   },
   createToken: {
     args: [{ ttlMs: 86_400_000, uses: null, description: 'd', token: 'abcdef.0123456789abcdef' }],
