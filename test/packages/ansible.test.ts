@@ -83,6 +83,27 @@ test('a second run changes nothing', async () => {
   assert.deepEqual(await play(3, '--check'), [0, 0, 0]);
 });
 
+test('a changed VIP or frontend fails the run until it is applied to the cluster', async () => {
+  const [first] = hosts as [Booted];
+  const changed = (fields: object): string[] => ['-e', JSON.stringify(fields)];
+  const withPort = changed({ holdfast_init_args: ['--frontend', '8443'] });
+  await assert.rejects(play(1, ...withPort), /lacks a frontend on port 8443.*holdfast apply/);
+
+  await first.sh('holdfast frontend add web --port 8443');
+  assert.deepEqual(await play(1), [0], 'the variables need not follow the cluster');
+  await play(1, ...withPort);
+  await first.sh('holdfast frontend remove web --yes');
+  assert.deepEqual(await play(1, ...withPort), [0]);
+
+  // Up to 0.11.0, the role left no record.
+  await first.sh('rm /etc/holdfast/ansible.json');
+  await assert.rejects(
+    play(1, '--check', ...changed({ holdfast_vips: '10.77.0.101' })),
+    /lacks the VIP 10.77.0.101 and still has the VIP 10.77.0.100/,
+  );
+  await play(1);
+});
+
 test('it takes a host back after a reset, but only when told to', async () => {
   const [first] = hosts as [Booted];
   await first.sh('systemctl disable --now holdfast && holdfast reset --yes');

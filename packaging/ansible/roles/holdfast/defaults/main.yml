@@ -1,6 +1,6 @@
-# The VIPs, separated by commas. Used only when the cluster is created.
+# The VIPs, separated by commas. A later run fails if a change is not in the cluster yet.
 holdfast_vips: ""
-# Further arguments of `holdfast init`, as a list: ["--frontend", "9345:tcp"].
+# Further arguments of `holdfast init`, as a list: ["--for", "rke2"].
 holdfast_init_args: []
 # Further arguments of `holdfast join`, as a list: ["--for", "k3s"]. Can be set for each host.
 holdfast_join_args: []
