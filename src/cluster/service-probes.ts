@@ -49,7 +49,10 @@ export interface Answerer {
   readonly mac: string;
   /** The member or Node that has this MAC. */
   readonly host?: string;
-  /** If that member has the address: its prefix length and interface, as `32 dev eth0`. */
+  /**
+   * If that member has the address: its prefix length and interface, as `32 dev eth0`, or
+   * `ONLY_ADDRESS` (base/only-address.ts) if that interface has no other.
+   */
   readonly configured?: string;
 }
 
