@@ -18,12 +18,13 @@ import type { ClusterView } from '../view.ts';
 import { AutoRebalance } from './auto-rebalance.ts';
 import { faultOf, hasSeenProxy, nextForwarding } from './forwarding.ts';
 import { handoverTimes } from './handover-times.ts';
+import { allVips, type Host } from './host.ts';
 import { GrantLedger } from './ledger.ts';
 import { grantLengthMs, hasShortGrants, mayShortenGrants } from './length.ts';
 import { Maintenance } from './maintenance.ts';
 import { MoveReasons } from './move-reasons.ts';
 import { Notices } from './notices.ts';
-import { allVips, type Host, MAX_PLANNED_MOVES, place } from './placement.ts';
+import { MAX_PLANNED_MOVES, place } from './placement.ts';
 import { StandIns } from './stand-ins.ts';
 import { Unattended } from './unattended.ts';
 

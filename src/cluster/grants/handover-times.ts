@@ -4,7 +4,7 @@ import { ENDED_WALL_MS, needsRenewal, type Renewal, recentOwners } from '../stat
 import { lacksReadyNode } from '../state/ready-nodes.ts';
 import { noServices, type PlaceVips } from '../state/services.ts';
 import { type ClusterState, clusterSupports } from '../state/state.ts';
-import type { Host } from './placement.ts';
+import type { Host } from './host.ts';
 
 /**
  * The part of a command that ends handovers or, if none is to end, extends those of the former

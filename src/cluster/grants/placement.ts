@@ -20,8 +20,6 @@ import { Candidates, ownerOf, Rank } from './candidates.ts';
 import type { Host } from './host.ts';
 import { type Candidate, decidingCriterion, isBetter } from './placement-order.ts';
 
-export { allVips, type Host, responderFailed } from './host.ts';
-
 /**
  * A VIP is down from its revocation until its new owner answers. When many working VIPs must move,
  * only this many are revoked at a time, so that none waits long for its new owner.

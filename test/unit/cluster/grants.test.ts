@@ -7,9 +7,9 @@ import { silentLogger } from '../../../src/base/log.ts';
 import { prng } from '../../../src/base/prng.ts';
 import { Grantor, type GrantorDeps } from '../../../src/cluster/grants/grantor.ts';
 import { Grants, type GrantsDeps } from '../../../src/cluster/grants/grants.ts';
+import { allVips, type Host } from '../../../src/cluster/grants/host.ts';
 import { GrantLedger } from '../../../src/cluster/grants/ledger.ts';
 import { hasShortGrants, mayShortenGrants } from '../../../src/cluster/grants/length.ts';
-import { allVips, type Host } from '../../../src/cluster/grants/placement.ts';
 import { decodeCommand, encodeCommand } from '../../../src/cluster/state/codec.ts';
 import {
   HANDOVER_MS,
