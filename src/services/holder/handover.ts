@@ -13,7 +13,6 @@ import {
   isFailover,
   isFreshFailover,
   isRecent,
-  MAX_FORMER_OWNERS,
 } from '../../cluster/state/former-owners.ts';
 import { pathBetween } from '../../cluster/state/link-test.ts';
 import { votes } from '../../cluster/state/roles.ts';
@@ -29,6 +28,7 @@ import type { AnnounceLink, Link, VipPlacement } from '../../vip/ports.ts';
 import type { HandoverTable } from '../../vip/responder.ts';
 import type { LinkMembers } from './link-members.ts';
 import type { PoolPlaces } from './pool-places.ts';
+import { ringOf } from './ring.ts';
 
 const PROBE_EVERY_MS: Millis = 1_000;
 /** While a host is silent, so that its grace ends on time. */
@@ -198,25 +198,27 @@ export class Handover {
     const { clock, selfId, table, holds, hasAdopted } = this.#deps;
     const formers = this.#formers(address).map(({ id }) => id);
     const assignment = this.#state.services?.assignments.get(address);
-    const owner = assignment?.revoked === false ? [assignment.owner] : [];
-    const adopter = formers.includes(selfId) && hasAdopted(address) ? [selfId] : [];
-    const lost = this.#hasLostOwner(address) ? owner : [];
-    const ids = [...new Set([...adopter, ...owner, ...formers])]
-      .filter((id) => !lost.includes(id))
-      .slice(0, MAX_FORMER_OWNERS);
-    const at = ids.indexOf(selfId);
-    const others = [...ids.slice(at + 1), ...ids.slice(0, at)];
+    const owner = assignment?.revoked === false ? assignment.owner : null;
+    const isOwnerLost = owner !== null && this.#hasLostOwner(address);
+    const position = ringOf({
+      selfId,
+      owner,
+      isOwnerLost,
+      formers,
+      hasAdopted: hasAdopted(address),
+    });
     const known = this.#rings.get(address);
-    const isInRing = at >= 0 && others.length > 0;
+    const isInRing = position !== null;
     const link = isInRing ? this.#linkOf(address) : undefined;
     // A recreated interface has a new index, and may have a new MAC.
     const isNewLink = link && (link.index !== known?.link.index || link.mac !== known.link.mac);
     if ((!isInRing || isNewLink) && this.#rings.delete(address)) table.untrack(address);
-    const isRecorded = owner.includes(this.#displaced.get(address)?.id ?? '');
-    if ((!isInRing && lost.length === 0) || isRecorded) this.#displaced.delete(address);
+    const isRecorded = owner === this.#displaced.get(address)?.id;
+    if ((!isInRing && !isOwnerLost) || isRecorded) this.#displaced.delete(address);
     if (!isInRing) return;
+    const { others, isLast } = position;
     if (known !== undefined && !isNewLink) known.others = others;
-    else if (at < ids.length - 1) {
+    else if (!isLast) {
       // The last host needs no table, and so no agent: whatever reaches it is its own or unknown.
       if (link?.mac == null) return;
       const mayBeUsed = mayHaveConnections || known !== undefined;
