@@ -3,40 +3,34 @@
  * plane: any error closes the responder's fence, and the host refuses Service VIPs for a while.
  */
 
-import type { Alarm } from '../../base/alarm.ts';
-import type { Millis, Timer } from '../../base/clock.ts';
+import type { Millis } from '../../base/clock.ts';
 import { describeError } from '../../base/errors.ts';
 import { guardedClock } from '../../base/slices.ts';
 import type { GrantedVip, GrantHolder } from '../../cluster/grants/grants.ts';
-import { allVips, responderFailed } from '../../cluster/grants/placement.ts';
-import { type Allocation, DEFAULT_GRANT_MS } from '../../cluster/state/services.ts';
+import { allVips, responderFailed } from '../../cluster/grants/host.ts';
+import type { Allocation } from '../../cluster/state/services.ts';
 import { type ClusterState, emptyState } from '../../cluster/state/state.ts';
 import type { AgentConfig } from '../../config/agent-config.ts';
-import { type GrantNotice, MAX_REFUSALS, type VipReport } from '../../raft/message.ts';
+import type { GrantNotice, VipReport } from '../../raft/message.ts';
 import type { VipRouting } from '../../routing/agent/routing.ts';
 import type { VipPlacement, VipTransition } from '../../vip/ports.ts';
 import type { EgressRule, Responder, ResponderHost } from '../../vip/responder.ts';
 import { Adoption, type AdoptionDeps } from './adoption.ts';
-import { bypassedVips, EgressVips } from './egress.ts';
+import { type HolderAlarm, holderAlarms } from './alarms.ts';
+import { EgressVips } from './egress.ts';
 import { GrantedVips, type GrantedVipsDeps } from './granted-vips.ts';
 import { Handover } from './handover.ts';
 import { Keeper } from './keeper.ts';
 import { type LinkMembersDeps, memberTables } from './link-members.ts';
-import { OpenConnections } from './open-connections.ts';
 import { withOwnerPings } from './owner-pings.ts';
 import { PoolPlaces } from './pool-places.ts';
-import { ciliumInterface } from './proxy-watch.ts';
 import { RecentSubnets } from './recent-subnets.ts';
+import { problemsOf, refusalsOf, type ServiceProblem, VipReports } from './reports.ts';
 import { Spreader, type SpreaderDeps } from './spreader.ts';
-import { Takeover } from './takeover.ts';
-import { UnusedHandovers } from './unused-handovers.ts';
+import { needsEbpf, Takeover } from './takeover.ts';
 import { stateName } from './vip-state.ts';
 
 const RETRY_MS: Millis = 10_000;
-/** After its grant, the time in which the VIPs of a killed agent get their next holder. */
-const TAKEOVER_MS: Millis = 2_000;
-const RENEWALS_AT_ONCE = 64;
-const MAX_ALARMS = 5;
 const noVips: readonly string[] = [];
 
 export interface ServiceVipsDeps
@@ -50,33 +44,19 @@ export interface ServiceVipsDeps
   readonly routing?: VipRouting;
 }
 
-export interface ServiceProblem {
-  /** An address, a pool name, or `*` for all Service VIPs. */
-  readonly subject: string;
-  readonly reason: string;
-}
-
-function needsEbpf(error: unknown): string {
-  return `Service VIPs need eBPF (see \`holdfast doctor\`): ${describeError(error)}`;
-}
-
 export class ServiceVips implements GrantHolder {
   readonly #deps: ServiceVipsDeps;
   readonly #listeners: ((transition: VipTransition) => void)[] = [];
   readonly #membersOn: GrantedVipsDeps['membersOn'];
   readonly #adoption: Adoption;
   readonly #keeper: Keeper;
-  readonly #connections: OpenConnections;
-  readonly #unused: UnusedHandovers;
+  readonly #takeover: Takeover;
+  readonly #reports: VipReports;
   readonly #recentSubnets: RecentSubnets;
   readonly #egressVips = new EgressVips();
   #responder: Responder | null = null;
   #handover: Handover | null = null;
   #spreader: Spreader | null = null;
-  #pendingSweep: Timer | null = null;
-  /** Set while the previous agent's responder still serves its sole VIPs. */
-  #takeover: Takeover | null = null;
-  #isStaging = false;
   #lingering: Promise<unknown> | null = null;
   #isStopped = false;
   #egressRules: readonly EgressRule[] = [];
@@ -84,15 +64,13 @@ export class ServiceVips implements GrantHolder {
   #places: PoolPlaces | null = null;
   #assigned: readonly Allocation[] = [];
   #state: ClusterState = emptyState;
-  #sweepFailure: string | null = null;
   #failure: { readonly reason: string; readonly retryAt: Millis } | null = null;
 
   constructor(deps: ServiceVipsDeps) {
     const { canForward = () => true } = deps;
     this.#deps = deps;
-    this.#connections = new OpenConnections(deps.clock, deps.selfId);
-    this.#unused = new UnusedHandovers(deps.clock, deps.selfId);
-    this.onChange(({ address, held }) => held && this.#unused.noteHeld(address));
+    this.#reports = new VipReports(deps.clock, deps.selfId);
+    this.onChange(({ address, held }) => held && this.#reports.noteHeld(address));
     this.#recentSubnets = new RecentSubnets(deps.clock, () => this.hostChanged());
     this.#membersOn = memberTables({ ...deps, memberCount: () => this.#state.members.length });
     this.#adoption = new Adoption({ ...deps, membersOn: this.#membersOn });
@@ -107,73 +85,38 @@ export class ServiceVips implements GrantHolder {
         places: () => this.#places,
       },
     });
+    this.#takeover = new Takeover({
+      ...deps,
+      state: () => this.#state,
+      places: () => this.places(),
+      stage: (vips) => this.#keeper.inherit(vips),
+      isStaged: () => this.#isStaged(),
+      activate: () => this.#activate(),
+    });
   }
 
   /** Removes or replaces a previous agent's responder, whose grant may still be valid (rule G4). */
   start(): void {
-    const { clock, responders } = this.#deps;
-    this.#trySweep(() => {
-      const left = responders?.soleRecord?.left() ?? [];
-      if (left.length > 0) this.#takeover = this.#newTakeover(left);
-      if (responders?.marker?.isLeftSpreading() !== true) this.#replacePrevious();
-      // Without it, kube-proxy would reset the other nodes' connections. So it stays, and this
-      // host requests no grant, until its VIPs have moved.
-      else {
-        this.#pendingSweep = clock.after(TAKEOVER_MS, () => {
-          const grantMs = this.#state.services?.grantMs ?? DEFAULT_GRANT_MS;
-          this.#pendingSweep = clock.after(grantMs, () => this.#finishSweep());
-        });
-      }
-    });
+    this.#takeover.start();
   }
 
-  #finishSweep(): void {
-    if (this.#pendingSweep === null) return;
-    this.#pendingSweep.cancel();
-    this.#pendingSweep = null;
-    this.#deps.responders?.marker?.set(false);
-    this.#trySweep(() => this.#replacePrevious());
+  /** The egress table is written only with all VIPs, because it would end the others' flows. */
+  #isStaged(): boolean {
+    if (this.#granted?.isClaiming() === true) return false;
+    this.#contain(() => this.#writeEgress());
+    return this.#responder?.egress?.isBusy() !== true;
   }
 
-  #replacePrevious(): void {
-    if (this.#takeover === null) this.#deps.responders?.sweep();
-    else this.#takeover.start();
-  }
-
-  #newTakeover(left: readonly string[]): Takeover {
-    const stage = (vips: readonly Allocation[]): void => {
-      this.#isStaging = true;
-      this.#keeper.inherit(vips);
-    };
-    // The egress table is written only with all VIPs, because it would end the others' flows.
-    const isStaged = (): boolean => {
-      if (this.#granted?.isClaiming() === true) return false;
-      this.#contain(() => this.#writeEgress());
-      return this.#responder?.egress?.isBusy() !== true;
-    };
-    const finish = (): void => {
-      this.#takeover = null;
-      this.#isStaging = false;
-      this.#contain(() => this.#responder?.activate());
-      if (this.#granted === null) this.#trySweep(() => this.#deps.responders?.sweep());
-      // The previous responder may have dropped the first announcements.
-      for (const address of this.held()) this.#granted?.controller.defend(address);
-      this.#deps.log.info('services.taken-over', { left: left.length, held: this.held().length });
-    };
-    const [state, places] = [() => this.#state, () => this.places()];
-    return new Takeover({ ...this.#deps, state, places, stage, isStaged, finish }, left);
-  }
-
-  #trySweep(sweep: () => void): void {
-    try {
-      sweep();
-    } catch (error) {
-      this.#sweepFailure = needsEbpf(error);
-    }
+  #activate(): readonly string[] | null {
+    this.#contain(() => this.#responder?.activate());
+    if (this.#granted === null) return null;
+    // The previous responder may have dropped the first announcements.
+    for (const address of this.held()) this.#granted?.controller.defend(address);
+    return this.held();
   }
 
   controlsKernel(): boolean {
-    return this.#pendingSweep === null && this.#takeover === null && this.#sweepFailure === null;
+    return this.#takeover.isDone();
   }
 
   assign(vips: readonly GrantedVip[], state: ClusterState): void {
@@ -190,27 +133,13 @@ export class ServiceVips implements GrantHolder {
 
   report(): VipReport | undefined {
     if (this.#granted === null || this.#responder === null) return undefined;
-    const standingBy = this.#granted.standingBy().slice(0, MAX_REFUSALS);
-    const connected = this.#connections
-      .poll(this.#state, this.#responder.handovers)
-      .slice(0, RENEWALS_AT_ONCE);
-    // Cilium may serve the connections although kube-proxy runs too.
-    const hasCilium = this.places().links.some(({ name }) => name === ciliumInterface);
-    const unused = hasCilium
-      ? noVips
-      : this.#unused.poll(this.#state, this.#responder.handovers).slice(0, RENEWALS_AT_ONCE);
-    const rules = this.#egressRules;
-    const bypassed = bypassedVips(rules, this.#state, this.places().links).slice(0, MAX_REFUSALS);
-    const failing = this.#responder.egress?.problem() ? rules.slice(0, MAX_REFUSALS) : [];
-    if ([standingBy, connected, unused, bypassed, failing].every((it) => it.length === 0))
-      return undefined;
-    return {
-      standingBy,
-      connected,
-      ...(unused.length > 0 && { unused }),
-      ...(bypassed.length > 0 && { bypassed }),
-      ...(failing.length > 0 && { untranslated: failing.map(({ address }) => address) }),
-    };
+    return this.#reports.report({
+      state: this.#state,
+      standingBy: this.#granted.standingBy(),
+      responder: this.#responder,
+      links: this.places().links,
+      egressRules: this.#egressRules,
+    });
   }
 
   #assign(vips: readonly Allocation[], state: ClusterState, hasGrant: boolean): void {
@@ -242,11 +171,11 @@ export class ServiceVips implements GrantHolder {
   }
 
   #record(sole: readonly string[]): Promise<void> | undefined {
-    return this.#takeover === null ? this.#deps.responders?.soleRecord?.set(sole) : undefined;
+    return this.#takeover.hasSoleVips() ? undefined : this.#deps.responders?.soleRecord?.set(sole);
   }
 
   #followEgress(): void {
-    if (this.#takeover === null && !this.#isStopped) this.#writeEgress();
+    if (!this.#takeover.hasSoleVips() && !this.#isStopped) this.#writeEgress();
   }
 
   #writeEgress(): void {
@@ -275,11 +204,7 @@ export class ServiceVips implements GrantHolder {
   refusals(): readonly string[] {
     if (this.#isStopped || this.#deps.responders === undefined) return [allVips];
     if (this.#failure !== null) return [allVips, responderFailed];
-    const pools = [...(this.#places?.refusedPools.keys() ?? [])];
-    const vips = this.#granted?.refused().filter(({ pool }) => !pools.includes(pool)) ?? [];
-    if (pools.length + vips.length <= MAX_REFUSALS)
-      return [...pools, ...vips.map(({ address }) => address)];
-    return [...pools, ...new Set(vips.map(({ pool }) => pool))];
+    return refusalsOf(this.#places?.refusedPools, this.#granted?.refused());
   }
 
   /** The Service VIPs for which this host answers now. */
@@ -323,57 +248,20 @@ export class ServiceVips implements GrantHolder {
 
   /** What this host cannot hold, and why. */
   problems(): readonly ServiceProblem[] {
-    if (this.#sweepFailure !== null && this.#state.spec.pools !== undefined) {
-      return [{ subject: allVips, reason: this.#sweepFailure }];
-    }
-    if (this.#failure !== null) return [{ subject: allVips, reason: this.#failure.reason }];
-    const pools = this.#places?.refusedPools ?? new Map<string, string>();
-    const vips = this.#granted?.refused().filter(({ pool }) => !pools.has(pool)) ?? [];
-    return [
-      ...[...pools].map(([subject, reason]) => ({ subject, reason })),
-      ...vips.map(({ address, reason }) => ({ subject: address, reason })),
-    ];
+    const sweepFailure = this.#state.spec.pools === undefined ? null : this.#takeover.failure();
+    const reason = sweepFailure ?? this.#failure?.reason;
+    if (reason !== undefined) return [{ subject: allVips, reason }];
+    return problemsOf(this.#places?.refusedPools, this.#granted?.refused());
   }
 
-  alarms(): readonly Alarm<
-    'service-vip-conflict' | 'service-link-down' | 'service-egress-failing'
-  >[] {
-    const remedy = (address: string): string | undefined =>
-      this.#places?.sharedRole(this.#state.services?.allocations.get(address)?.pool ?? '')
-        ? 'if that host is in the other cluster, set `shared: standby` on one of the two pools'
-        : undefined;
-    const conflicts = (this.#granted?.contested() ?? []).slice(0, MAX_ALARMS).map(
-      ({ address, mac }): Alarm<'service-vip-conflict'> => ({
-        code: 'service-vip-conflict',
-        subject: address,
-        message: `Service VIP ${address} is also in use by ${mac}, which is not a member`,
-        remedy: remedy(address),
-      }),
-    );
-    const failure = this.#responder?.egress?.problem();
-    const message = `pods may not connect out from their Service VIPs: ${failure}`;
-    const egress = failure ? [{ code: 'service-egress-failing', message } as const] : [];
-    return [...conflicts, ...this.#linkAlarms(), ...egress];
-  }
-
-  /** A VIP stays while one of its pool's interfaces is up, so the others' clients lose it. */
-  #linkAlarms(): readonly Alarm<'service-link-down'>[] {
-    const places = this.#places;
-    if (places === null || places.listedLinks.size === 0) return [];
-    const alarms = this.held().flatMap((address) => {
-      const pool = this.#state.services?.allocations.get(address)?.pool ?? '';
-      return places.failedLinks(address, pool).map(
-        (name) =>
-          ({
-            code: 'service-link-down',
-            subject: `${name} of ${pool}`,
-            message:
-              `interface ${name} is down, so its clients cannot reach ` +
-              `the VIPs of pool ${pool} on this host`,
-          }) as const,
-      );
+  alarms(): readonly HolderAlarm[] {
+    return holderAlarms({
+      state: this.#state,
+      places: this.#places,
+      held: () => this.held(),
+      contested: this.#granted?.contested() ?? [],
+      egressProblem: this.#responder?.egress?.problem() ?? null,
     });
-    return [...new Map(alarms.map((it) => [it.subject, it])).values()].slice(0, MAX_ALARMS);
   }
 
   /** Waits until clients no longer depend on this host to pass their connections on. */
@@ -387,11 +275,10 @@ export class ServiceVips implements GrantHolder {
     this.#isStopped = true;
     this.#failure = { reason: 'the agent is stopping', retryAt: Number.POSITIVE_INFINITY };
     this.#keeper.stop();
-    this.#takeover?.cancel();
-    this.#finishSweep();
+    this.#takeover.stop();
     const sole = this.#release(this.#deps.responders?.soleRecord !== undefined);
     // The previous agent's responder is still attached, and stays.
-    if (this.#takeover !== null) return;
+    if (this.#takeover.hasSoleVips()) return;
     if (sole.length > 0) this.#responder?.leave(sole);
     else this.#responder?.disarm();
     await this.#record(sole.map(({ address }) => address));
@@ -406,7 +293,7 @@ export class ServiceVips implements GrantHolder {
     const { clock } = this.#deps;
     if (this.#state.spec.pools === undefined && this.#assigned.length === 0) return null;
     if (this.#failure !== null && clock.now() < this.#failure.retryAt) return null;
-    if (this.#pendingSweep !== null || (this.#takeover !== null && !this.#isStaging)) return null;
+    if (!this.#takeover.allowsResponder()) return null;
     this.#responder ??= this.#load();
     const responder = this.#responder;
     if (responder === null) return null;
@@ -444,7 +331,7 @@ export class ServiceVips implements GrantHolder {
       displace: (address, mac) => handover.displace(address, mac),
       isReady: (address) => handover.isReady(address) && spreader.isReady(address),
     };
-    const isTakingOver = (): boolean => this.#isStaging;
+    const isTakingOver = (): boolean => this.#takeover.isStaging();
     const granted: GrantedVips = new GrantedVips(
       { ...deps, responder, handover: both, isTakingOver, ...(announcer && { announcer }) },
       places,
@@ -462,7 +349,7 @@ export class ServiceVips implements GrantHolder {
 
   #load(): Responder | null {
     try {
-      return this.#deps.responders?.create(this.#deps.log, this.#isStaging) ?? null;
+      return this.#deps.responders?.create(this.#deps.log, this.#takeover.isStaging()) ?? null;
     } catch (error) {
       this.#fail(needsEbpf(error), Number.POSITIVE_INFINITY);
       return null;
