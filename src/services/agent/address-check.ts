@@ -3,7 +3,7 @@ import type { Millis } from '../../base/clock.ts';
 import { subnetBounds } from '../../cluster/spec/pools.ts';
 import type { AnnounceLink } from '../../vip/ports.ts';
 import type { AddressInUse, PoolAddress } from '../controller/protocol.ts';
-import type { PoolPlaces } from '../holder/pool-places.ts';
+import type { PoolInterfaces } from '../holder/pool-interfaces.ts';
 
 /**
  * Three probes, as in RFC 5227. A late reply counts in a later round. The first round is short, so
@@ -14,7 +14,7 @@ const roundsMs: readonly Millis[] = [50, 250, 700];
 /** An address that this host cannot probe counts as free: its holder probes again. */
 export async function findAddressesInUse(
   wire: Pick<AnnounceLink, 'probe'>,
-  places: Pick<PoolPlaces, 'place' | 'memberMacs' | 'subnets'>,
+  places: Pick<PoolInterfaces, 'place' | 'memberMacs' | 'subnets'>,
   addresses: readonly PoolAddress[],
 ): Promise<readonly AddressInUse[]> {
   const found = new Map<string, string>();

@@ -14,7 +14,7 @@ import type { ReturnPathProblem } from '../../cluster/status/document.ts';
 import type { PoolRank } from '../../raft/message.ts';
 import type { NodeId } from '../../raft/types.ts';
 import type { GatewayKernel, GatewayRoute, RouteFacts } from '../../vip/gateway.ts';
-import type { PoolPlaces } from '../holder/pool-places.ts';
+import type { PoolInterfaces } from '../holder/pool-interfaces.ts';
 import { CONFIRM_EVERY_MS, isSilent, type Liveness, observe, rankOf } from './liveness.ts';
 import { gatewayRoutes } from './plan.ts';
 import {
@@ -37,7 +37,7 @@ export interface GatewaysDeps {
   readonly selfId: NodeId;
   readonly kernel: GatewayKernel;
   readonly state: () => ClusterState;
-  readonly places: () => Pick<PoolPlaces, 'place' | 'links'>;
+  readonly places: () => Pick<PoolInterfaces, 'place' | 'links'>;
   /** Resolves a member's DNS name from the cache. */
   readonly ipOf: (host: string) => string | null;
 }

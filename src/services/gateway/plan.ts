@@ -7,11 +7,11 @@ import type { ClusterState } from '../../cluster/state/state.ts';
 import type { GatewayRoute } from '../../vip/gateway.ts';
 import { isNear } from '../../vip/placement.ts';
 import type { Link } from '../../vip/ports.ts';
-import type { PoolPlaces } from '../holder/pool-places.ts';
+import type { PoolInterfaces } from '../holder/pool-interfaces.ts';
 
 const MAX_SUBNETS = 16;
 
-type Places = Pick<PoolPlaces, 'place' | 'links'>;
+type Places = Pick<PoolInterfaces, 'place' | 'links'>;
 
 /** @param ownAddress the one at which the other members reach this host */
 export function gatewayRoutes(

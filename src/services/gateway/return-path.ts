@@ -4,12 +4,12 @@ import { gatewaysOf } from '../../cluster/spec/pool-gateway.ts';
 import { firstAddresses } from '../../cluster/spec/pools.ts';
 import type { ClusterState } from '../../cluster/state/state.ts';
 import type { ReturnPathProblem } from '../../cluster/status/document.ts';
-import type { PoolPlaces } from '../holder/pool-places.ts';
+import type { PoolInterfaces } from '../holder/pool-interfaces.ts';
 
 /** One for each pool and IP family. A routed pool has its routers' routes, and none. */
 export function returnPathProblems(
   { spec, services }: ClusterState,
-  places: Pick<PoolPlaces, 'place' | 'links' | 'otherLinks'>,
+  places: Pick<PoolInterfaces, 'place' | 'links' | 'otherLinks'>,
 ): ReturnPathProblem[] {
   const pools = spec.pools?.filter(({ announce }) => announce === undefined) ?? [];
   return pools.flatMap((pool) => {

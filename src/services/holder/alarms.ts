@@ -1,7 +1,7 @@
 /** The alarms that `status` shows about the Service VIPs that this host holds. Pure. */
 import type { Alarm } from '../../base/alarm.ts';
 import type { ClusterState } from '../../cluster/state/state.ts';
-import type { PoolPlaces } from './pool-places.ts';
+import type { PoolInterfaces } from './pool-interfaces.ts';
 
 /** The most alarms of one kind. A single cause can affect hundreds of VIPs. */
 const MAX_ALARMS = 5;
@@ -13,7 +13,7 @@ export type HolderAlarm = Alarm<
 export interface AlarmFacts {
   readonly state: ClusterState;
   /** The interfaces for each pool; null while this host cannot hold any Service VIP. */
-  readonly places: PoolPlaces | null;
+  readonly places: PoolInterfaces | null;
   readonly held: () => readonly string[];
   /** The held VIPs that a non-member has recently answered for too, each with that device's MAC. */
   readonly contested: readonly { readonly address: string; readonly mac: string }[];

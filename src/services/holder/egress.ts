@@ -9,7 +9,7 @@ import type { Allocation } from '../../cluster/state/services.ts';
 import type { ClusterState } from '../../cluster/state/state.ts';
 import type { Link } from '../../vip/ports.ts';
 import type { EgressRule } from '../../vip/responder.ts';
-import type { PoolPlaces } from './pool-places.ts';
+import type { PoolInterfaces } from './pool-interfaces.ts';
 
 export class EgressVips {
   /** The Service VIPs of the cluster, as of the last call of {@link rules}. */
@@ -22,7 +22,7 @@ export class EgressVips {
 
   rules(
     { spec, services }: ClusterState,
-    places: PoolPlaces | null,
+    places: PoolInterfaces | null,
     holds: (address: string) => boolean,
   ): EgressRule[] {
     if (services?.allocations !== this.#allocations) {

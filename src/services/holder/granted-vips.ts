@@ -43,11 +43,11 @@ import { responderTable } from '../../vip/responder-table.ts';
 import { adoptionOrder } from './adoption.ts';
 import { ArpOwners, arpRolesOf } from './arp-owners.ts';
 import { ClaimProbes } from './claim-probes.ts';
-import type { Handover } from './handover.ts';
+import type { ConnectionHandover } from './handover.ts';
 import type { LinkMembers } from './link-members.ts';
 import { OtherClaims } from './other-claims.ts';
 import { OtherLinks } from './other-links.ts';
-import type { PoolPlaces } from './pool-places.ts';
+import type { PoolInterfaces } from './pool-interfaces.ts';
 import { SharedRounds } from './shared-rounds.ts';
 import { Tenures } from './tenures.ts';
 import { Entry, isHeld, isWanted, VipEntries } from './vip-entries.ts';
@@ -80,7 +80,7 @@ export interface GrantedVipsDeps {
   readonly membersOn: (link: Link) => LinkMembers;
   readonly responder: Responder;
   /** Forwards the connections that began on other hosts. A claim waits until this is ready. */
-  readonly handover: Pick<Handover, 'adopt' | 'displace' | 'isReady'>;
+  readonly handover: Pick<ConnectionHandover, 'adopt' | 'displace' | 'isReady'>;
   /**
    * True just after a restart, while the previous agent's responder still answers for the sole
    * VIPs, and this agent's responder is not attached yet. See takeover.ts.
@@ -130,7 +130,7 @@ export class GrantedVips {
   readonly #otherLinks = new OtherLinks();
   readonly #table: AddressTable;
   /** The interfaces for each pool. Replaced by {@link setPlaces}. */
-  #places: PoolPlaces;
+  #places: PoolInterfaces;
   /**
    * The links as the controller sees them. Rebuilt from `#places` when a VIP's interface may
    * change.
@@ -158,7 +158,7 @@ export class GrantedVips {
   /** The next step. Null while no VIP waits for one. Set by {@link #schedule}. */
   #timer: Timer | null = null;
 
-  constructor(deps: GrantedVipsDeps, places: PoolPlaces) {
+  constructor(deps: GrantedVipsDeps, places: PoolInterfaces) {
     const { clock, log, link, announcer, responder } = deps;
     this.#deps = deps;
     this.#tenures = new Tenures(deps);
@@ -343,7 +343,7 @@ export class GrantedVips {
   }
 
   /** Call when the host's links, the spec or the members have changed, which may move VIPs. */
-  setPlaces(places: PoolPlaces): void {
+  setPlaces(places: PoolInterfaces): void {
     const hasChanged = places.fingerprint !== this.#places.fingerprint;
     this.#places = places;
     this.#deps.responder.setOwnMacs(places.ownMacs);
@@ -636,7 +636,7 @@ function addressOf({ address }: Entry): string {
  * VIPs that are addresses of the host, which Service VIPs are not, so the addresses are removed
  * here. The interfaces that a pool lists do need the fence, so they are marked as uplinks.
  */
-function linksOf({ links, listedLinks }: PoolPlaces): Link[] {
+function linksOf({ links, listedLinks }: PoolInterfaces): Link[] {
   return links.map((link) => ({
     ...link,
     addresses: [],

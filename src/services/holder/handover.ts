@@ -27,7 +27,7 @@ import type { NodeId } from '../../raft/types.ts';
 import type { AnnounceLink, Link, VipPlacement } from '../../vip/ports.ts';
 import type { HandoverTable } from '../../vip/responder.ts';
 import type { LinkMembers } from './link-members.ts';
-import type { PoolPlaces } from './pool-places.ts';
+import type { PoolInterfaces } from './pool-interfaces.ts';
 import { ringOf } from './ring.ts';
 
 const PROBE_EVERY_MS: Millis = 1_000;
@@ -42,7 +42,7 @@ const LINGER_ROUNDS = 15;
 const LINGER_PROBE_MS: Millis = 25;
 const LINGER_ROUND_MS: Millis = 175;
 
-export interface HandoverDeps {
+export interface ConnectionHandoverDeps {
   readonly clock: Clock;
   readonly log: Logger;
   readonly selfId: NodeId;
@@ -69,7 +69,7 @@ interface Ring {
 
 /** Waits a few seconds at most for other hosts to answer for the VIPs, and routers to learn it. */
 export async function untilAnsweredElsewhere(
-  { clock, link }: Pick<HandoverDeps, 'clock' | 'link'>,
+  { clock, link }: Pick<ConnectionHandoverDeps, 'clock' | 'link'>,
   vips: readonly VipPlacement[],
 ): Promise<void> {
   if (vips.length === 0) return;
@@ -92,8 +92,8 @@ export async function untilAnsweredElsewhere(
   if (waiting.length < vips.length) await sleep(clock, SILENCE_GRACE_MS);
 }
 
-export class Handover {
-  readonly #deps: HandoverDeps;
+export class ConnectionHandover {
+  readonly #deps: ConnectionHandoverDeps;
   readonly #rings = new Map<string, Ring>();
   /** Members that have served a VIP without a record in the log, having kept or adopted it. */
   readonly #displaced = new Map<string, FormerOwner>();
@@ -102,13 +102,13 @@ export class Handover {
   /** When this agent learned of each failover. One before its start counts as long ago. */
   readonly #failedAt = new WeakMap<FormerOwner, Millis>();
   #state: ClusterState = emptyState;
-  #places: PoolPlaces;
+  #places: PoolInterfaces;
   #timer: Timer | null = null;
   #pruning: Timer | null = null;
   #isProbing = false;
   #isStopped = false;
 
-  constructor(deps: HandoverDeps, places: PoolPlaces) {
+  constructor(deps: ConnectionHandoverDeps, places: PoolInterfaces) {
     this.#deps = deps;
     this.#places = places;
   }

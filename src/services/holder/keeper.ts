@@ -36,7 +36,7 @@ import {
   transition,
   usableMs,
 } from './keeper-state.ts';
-import type { PoolPlaces } from './pool-places.ts';
+import type { PoolInterfaces } from './pool-interfaces.ts';
 
 const TICK_MS: Millis = 250;
 const ANNOUNCE_EVERY_MS: Millis = 1_000;
@@ -52,7 +52,7 @@ export interface KeeperTarget {
    */
   withVips<T>(act: (vips: GrantedVips) => T): T | undefined;
   /** The interfaces for each pool; null while this host cannot hold any Service VIP. */
-  places(): PoolPlaces | null;
+  places(): PoolInterfaces | null;
 }
 
 export interface KeeperDeps {
@@ -287,7 +287,7 @@ export class Keeper {
    * The VIPs that this host could adopt. Routed VIPs are left out: their holder does not answer ARP
    * or NDP, so silence on the link does not show that it is dead.
    */
-  #allCandidates(places: PoolPlaces): readonly Candidate[] {
+  #allCandidates(places: PoolInterfaces): readonly Candidate[] {
     const [state, cached] = [this.#state, this.#candidates];
     if (cached?.of[0] === state && cached.of[1] === places) return cached.all;
     const all = [...(state.services?.allocations.values() ?? [])].flatMap((vip) => {

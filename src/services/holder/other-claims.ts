@@ -13,8 +13,8 @@
 import type { Clock, Millis } from '../../base/clock.ts';
 import type { Logger } from '../../base/log.ts';
 import type { Responder } from '../../vip/responder.ts';
-import type { Handover } from './handover.ts';
-import type { PoolPlaces } from './pool-places.ts';
+import type { ConnectionHandover } from './handover.ts';
+import type { PoolInterfaces } from './pool-interfaces.ts';
 import type { SharedClaim } from './shared-claim.ts';
 import type { SharedRounds } from './shared-rounds.ts';
 import { type Entry, isHeld, type VipEntries } from './vip-entries.ts';
@@ -36,7 +36,7 @@ interface OtherClaimsDeps {
   readonly clock: Clock;
   readonly log: Logger;
   readonly responder: Pick<Responder, 'claims'>;
-  readonly handover: Pick<Handover, 'displace' | 'isReady'>;
+  readonly handover: Pick<ConnectionHandover, 'displace' | 'isReady'>;
   readonly entries: Pick<VipEntries, 'get' | 'all'>;
   readonly shared: Pick<SharedRounds, 'claimOf'>;
   readonly defend: (address: string) => void;
@@ -59,7 +59,7 @@ export class OtherClaims {
   }
 
   /** Handles the claims that the kernel has recorded since the last call. */
-  read(places: Pick<PoolPlaces, 'ownMacs' | 'isMember'>): void {
+  read(places: Pick<PoolInterfaces, 'ownMacs' | 'isMember'>): void {
     const { clock, responder, handover, entries, shared, defend, block } = this.#deps;
     for (const { address, mac } of responder.claims()) {
       const entry = entries.get(address);

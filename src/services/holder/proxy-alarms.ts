@@ -8,7 +8,7 @@ import { firstAddresses } from '../../cluster/spec/pools.ts';
 import { nodeStateOf } from '../../cluster/state/kubernetes.ts';
 import { type ClusterState, memberById } from '../../cluster/state/state.ts';
 import type { NodeId } from '../../raft/types.ts';
-import type { PoolPlaces } from './pool-places.ts';
+import type { PoolInterfaces } from './pool-interfaces.ts';
 import type { ProxyKind } from './proxy-watch.ts';
 
 export interface ProxyFacts {
@@ -16,7 +16,7 @@ export interface ProxyFacts {
   readonly selfId: NodeId;
   /** Which service proxy runs on this host; undefined until the first probe. */
   readonly kind: ProxyKind | undefined;
-  readonly places: () => Pick<PoolPlaces, 'place' | 'links'>;
+  readonly places: () => Pick<PoolInterfaces, 'place' | 'links'>;
   /**
    * Whether an eBPF program other than Holdfast's handles the packets that arrive on the interface.
    */

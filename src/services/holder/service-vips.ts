@@ -19,11 +19,11 @@ import { Adoption, type AdoptionDeps } from './adoption.ts';
 import { type HolderAlarm, holderAlarms } from './alarms.ts';
 import { EgressVips } from './egress.ts';
 import { GrantedVips, type GrantedVipsDeps } from './granted-vips.ts';
-import { Handover } from './handover.ts';
+import { ConnectionHandover } from './handover.ts';
 import { Keeper } from './keeper.ts';
 import { type LinkMembersDeps, memberTables } from './link-members.ts';
 import { withOwnerPings } from './owner-pings.ts';
-import { PoolPlaces } from './pool-places.ts';
+import { PoolInterfaces } from './pool-interfaces.ts';
 import { RecentSubnets } from './recent-subnets.ts';
 import { problemsOf, refusalsOf, type ServiceProblem, VipReports } from './reports.ts';
 import { Spreader, type SpreaderDeps } from './spreader.ts';
@@ -55,13 +55,13 @@ export class ServiceVips implements GrantHolder {
   readonly #recentSubnets: RecentSubnets;
   readonly #egressVips = new EgressVips();
   #responder: Responder | null = null;
-  #handover: Handover | null = null;
+  #handover: ConnectionHandover | null = null;
   #spreader: Spreader | null = null;
   #lingering: Promise<unknown> | null = null;
   #isStopped = false;
   #egressRules: readonly EgressRule[] = [];
   #granted: GrantedVips | null = null;
-  #places: PoolPlaces | null = null;
+  #places: PoolInterfaces | null = null;
   #assigned: readonly Allocation[] = [];
   #state: ClusterState = emptyState;
   #failure: { readonly reason: string; readonly retryAt: Millis } | null = null;
@@ -236,9 +236,9 @@ export class ServiceVips implements GrantHolder {
     return this.#spreader;
   }
 
-  places(): PoolPlaces {
+  places(): PoolInterfaces {
     const { table, config, routing } = this.#deps;
-    return this.#places ?? new PoolPlaces(this.#state, table.links(), config, routing);
+    return this.#places ?? new PoolInterfaces(this.#state, table.links(), config, routing);
   }
 
   /** Subscribes to claims and withdrawals. Call before the first grant. */
@@ -316,7 +316,7 @@ export class ServiceVips implements GrantHolder {
         this.#places?.links.filter((it) => it.name === name).map(this.#membersOn)[0],
     });
     const hasAdopted = (address: string): boolean => granted.stateOf(address)?.basis === 'adopted';
-    const handover = new Handover(
+    const handover = new ConnectionHandover(
       { ...deps, link, table: responder.handovers, holds, hasAdopted },
       places,
     );
@@ -356,10 +356,10 @@ export class ServiceVips implements GrantHolder {
     }
   }
 
-  #findPlaces(): PoolPlaces {
+  #findPlaces(): PoolInterfaces {
     const { table, config, log, routing } = this.#deps;
     const links = this.#recentSubnets.addTo(table.links());
-    const places = new PoolPlaces(this.#state, links, config, routing);
+    const places = new PoolInterfaces(this.#state, links, config, routing);
     for (const [pool, reason] of places.refusedPools) {
       if (!this.#places?.refusedPools.has(pool) && !places.isAssignOnly(pool))
         log.warn('services.pool-refused', { pool, reason });

@@ -37,7 +37,7 @@ import type {
 } from '../../vip/responder.ts';
 import { untilAnsweredElsewhere } from './handover.ts';
 import type { LinkMembers } from './link-members.ts';
-import type { PoolPlaces } from './pool-places.ts';
+import type { PoolInterfaces } from './pool-interfaces.ts';
 import { RouteEpoch } from './route-epoch.ts';
 import { SlotTables } from './spread-slots.ts';
 
@@ -150,7 +150,7 @@ export class Spreader {
   readonly #slots: SlotTables;
   /** The cluster state, and the interfaces for each pool. {@link follow} sets both. */
   #state: ClusterState = emptyState;
-  #places: PoolPlaces;
+  #places: PoolInterfaces;
   /** The result of `avoidedIds` at the end of the last round. */
   #avoided: readonly NodeId[] = [];
   /** Set when the plans must be computed again, and cleared when a pass over all VIPs begins. */
@@ -171,13 +171,13 @@ export class Spreader {
   /** {@link linger} sets `leaving`, which ends the beacons, and {@link stop} sets `stopped`. */
   #phase: 'running' | 'leaving' | 'stopped' = 'running';
 
-  constructor(deps: SpreaderDeps, places: PoolPlaces) {
+  constructor(deps: SpreaderDeps, places: PoolInterfaces) {
     this.#deps = deps;
     this.#places = places;
     this.#slots = new SlotTables(deps.table.slotCount);
   }
 
-  follow(state: ClusterState, places: PoolPlaces): void {
+  follow(state: ClusterState, places: PoolInterfaces): void {
     this.#state = state;
     this.#places = places;
     for (const { members } of this.#links.values()) members.followSuccessors(state.members);

@@ -12,7 +12,7 @@ import { type ClusterState, emptyState } from '../../cluster/state/state.ts';
 import type { NodeId } from '../../raft/types.ts';
 import type { AnnounceLink } from '../../vip/ports.ts';
 import type { ResponderHost } from '../../vip/responder.ts';
-import type { PoolPlaces } from './pool-places.ts';
+import type { PoolInterfaces } from './pool-interfaces.ts';
 
 /** After its grant, the time in which the VIPs of a killed agent get their next holder. */
 const TAKEOVER_MS: Millis = 2_000;
@@ -34,7 +34,7 @@ export interface TakeoverDeps {
   readonly selfId: NodeId;
   readonly link: AnnounceLink;
   readonly state: () => ClusterState;
-  readonly places: () => PoolPlaces;
+  readonly places: () => PoolInterfaces;
   /** Starts to claim the VIPs in a responder that is not attached yet. */
   readonly stage: (vips: readonly Allocation[]) => void;
   readonly isStaged: () => boolean;

@@ -9,14 +9,14 @@ import type { Logger } from '../../base/log.ts';
 import type { AddressReply } from '../../cluster/service-probes.ts';
 import { isNear } from '../../vip/placement.ts';
 import type { AnnounceLink, Link } from '../../vip/ports.ts';
-import type { PoolPlaces } from '../holder/pool-places.ts';
+import type { PoolInterfaces } from '../holder/pool-interfaces.ts';
 
 const WAIT_MS: Millis = 350;
 
 export interface AnswersDeps {
   readonly log: Logger;
   readonly link: Pick<AnnounceLink, 'probe'>;
-  readonly places: () => Pick<PoolPlaces, 'place' | 'links' | 'linkLocals' | 'memberMacs'>;
+  readonly places: () => Pick<PoolInterfaces, 'place' | 'links' | 'linkLocals' | 'memberMacs'>;
 }
 
 /** Sends one probe for each address. The result omits those that this host cannot probe. */

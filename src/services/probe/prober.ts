@@ -16,7 +16,7 @@ import { probeCodec } from '../../vip/frames.ts';
 import { BUDGET_RETRY_MS } from '../../vip/paced-link.ts';
 import { isNear } from '../../vip/placement.ts';
 import type { AnnounceLink, Link } from '../../vip/ports.ts';
-import type { PoolPlaces } from '../holder/pool-places.ts';
+import type { PoolInterfaces } from '../holder/pool-interfaces.ts';
 import { tcpPortsOf } from './groups.ts';
 
 /** The pauses before each read of the replies. Their sum is the timeout. */
@@ -35,7 +35,7 @@ export interface ProberDeps {
   readonly rng: Prng;
   readonly selfId: string;
   readonly state: () => ClusterState;
-  readonly places: () => Pick<PoolPlaces, 'place' | 'links'>;
+  readonly places: () => Pick<PoolInterfaces, 'place' | 'links'>;
   readonly held: () => readonly string[];
   /** Resolves a member's DNS name from the cache. */
   readonly ipOf: (host: string) => string | null;

@@ -4,7 +4,7 @@ import { gatewaysOf } from '../../cluster/spec/pool-gateway.ts';
 import { firstAddresses } from '../../cluster/spec/pools.ts';
 import type { ClusterState } from '../../cluster/state/state.ts';
 import type { ReversePathProblem } from '../../cluster/status/document.ts';
-import type { PoolPlaces } from '../holder/pool-places.ts';
+import type { PoolInterfaces } from '../holder/pool-interfaces.ts';
 
 const STRICT = 1;
 
@@ -16,7 +16,7 @@ const STRICT = 1;
  */
 export function reversePathProblems(
   { spec, services }: ClusterState,
-  places: Pick<PoolPlaces, 'place' | 'links'>,
+  places: Pick<PoolInterfaces, 'place' | 'links'>,
   rpFilterOf: (link: string) => number,
 ): ReversePathProblem[] {
   const uplink = places.links.find(({ defaultRouteOf }) => defaultRouteOf.includes(4));

@@ -12,7 +12,7 @@ import { DEFAULT_GRANT_MS } from '../../cluster/state/services.ts';
 import type { ClusterState } from '../../cluster/state/state.ts';
 import type { NodeId } from '../../raft/types.ts';
 import type { AnnounceLink } from '../../vip/ports.ts';
-import type { PoolPlaces } from '../holder/pool-places.ts';
+import type { PoolInterfaces } from '../holder/pool-interfaces.ts';
 import { usesArp } from './groups.ts';
 
 const ROUND_MS: Millis = 5_000;
@@ -32,7 +32,7 @@ export interface SecondAnswersDeps {
   readonly selfId: NodeId;
   readonly link: Pick<AnnounceLink, 'probe'>;
   readonly state: () => ClusterState;
-  readonly places: () => Pick<PoolPlaces, 'place' | 'linkLocals'>;
+  readonly places: () => Pick<PoolInterfaces, 'place' | 'linkLocals'>;
   readonly held: () => readonly string[];
   readonly isGranted: () => boolean;
   /** Whether kube-proxy makes this node, and so presumably all, answer ARP for every VIP. */

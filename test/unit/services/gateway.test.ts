@@ -19,7 +19,7 @@ import {
 } from '../../../src/services/gateway/liveness.ts';
 import { gatewayRoutes } from '../../../src/services/gateway/plan.ts';
 import { returnPathProblems } from '../../../src/services/gateway/return-path.ts';
-import { PoolPlaces } from '../../../src/services/holder/pool-places.ts';
+import { PoolInterfaces } from '../../../src/services/holder/pool-interfaces.ts';
 import type { Link } from '../../../src/vip/ports.ts';
 
 const link = (index: number, name: string, cidrs: readonly string[]): Link => ({
@@ -61,8 +61,8 @@ function stateOf(pools: readonly PoolSpec[], leased: readonly string[] = []): Cl
   };
 }
 
-const placesOf = (state: ClusterState): PoolPlaces =>
-  new PoolPlaces(state, links, { interface: null, interfaces: {} });
+const placesOf = (state: ClusterState): PoolInterfaces =>
+  new PoolInterfaces(state, links, { interface: null, interfaces: {} });
 
 function routesOf(state: ClusterState, ownAddress = '10.0.0.1'): string[] {
   return gatewayRoutes(state, placesOf(state), ownAddress).map((route) => {

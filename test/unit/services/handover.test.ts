@@ -4,8 +4,11 @@ import { test } from 'node:test';
 import { setImmediate } from 'node:timers/promises';
 import { silentLogger } from '../../../src/base/log.ts';
 import type { ClusterState } from '../../../src/cluster/state/state.ts';
-import { Handover, type HandoverDeps } from '../../../src/services/holder/handover.ts';
-import type { PoolPlaces } from '../../../src/services/holder/pool-places.ts';
+import {
+  ConnectionHandover,
+  type ConnectionHandoverDeps,
+} from '../../../src/services/holder/handover.ts';
+import type { PoolInterfaces } from '../../../src/services/holder/pool-interfaces.ts';
 
 const vip = '10.0.0.200';
 const otherMac = '02:00:00:00:00:02';
@@ -22,7 +25,7 @@ const state = {
 const places = {
   links: [{ name: 'eth0', index: 2, mac: '02:00:00:00:00:01' }],
   place: () => ({ interface: 'eth0' }),
-} as unknown as PoolPlaces;
+} as unknown as PoolInterfaces;
 
 function begin(macOf: () => string | undefined) {
   const due: (() => void)[] = [];
@@ -65,8 +68,8 @@ function begin(macOf: () => string | undefined) {
         return true;
       },
     },
-  } as unknown as HandoverDeps;
-  const handover = new Handover(deps, places);
+  } as unknown as ConnectionHandoverDeps;
+  const handover = new ConnectionHandover(deps, places);
   handover.follow(state);
   return { handover, tracked, runTimers, endDump: () => endDump(), next: () => next };
 }
@@ -99,7 +102,7 @@ test('a ring outlasts a missing interface, and follows one that is recreated', (
   const { handover, tracked } = begin(() => otherMac);
   const mac = '02:00:00:00:00:01';
   const follow = (...links: object[]): unknown[] => {
-    handover.follow(state, { ...places, links } as unknown as PoolPlaces);
+    handover.follow(state, { ...places, links } as unknown as PoolInterfaces);
     return tracked;
   };
   assert.deepEqual(follow(), [{ index: 2, mac }]);

@@ -5,7 +5,7 @@ import { parseSpecDocument } from '../../../src/cluster/spec/parse.ts';
 import { noServices } from '../../../src/cluster/state/services.ts';
 import { emptyState } from '../../../src/cluster/state/state.ts';
 import { findAddressesInUse } from '../../../src/services/agent/address-check.ts';
-import { PoolPlaces } from '../../../src/services/holder/pool-places.ts';
+import { PoolInterfaces } from '../../../src/services/holder/pool-interfaces.ts';
 import type { AnnounceLink, Link } from '../../../src/vip/ports.ts';
 
 const links = ['10.0.0.1', '10.0.1.1'].map(
@@ -22,14 +22,18 @@ const links = ['10.0.0.1', '10.0.1.1'].map(
   }),
 );
 
-function placesOf(named: string | null, hostChoice: string | null, state = emptyState): PoolPlaces {
+function placesOf(
+  named: string | null,
+  hostChoice: string | null,
+  state = emptyState,
+): PoolInterfaces {
   const addresses = ['10.0.0.0/16'];
   const pool = { name: 'p', addresses, namespaces: [], interface: named, autoAssign: true };
   const config = { interface: hostChoice, interfaces: { '10.0.1.7': 'eth0' } };
-  return new PoolPlaces({ ...state, spec: { ...state.spec, pools: [pool] } }, links, config);
+  return new PoolInterfaces({ ...state, spec: { ...state.spec, pools: [pool] } }, links, config);
 }
 
-function linkOf(places: PoolPlaces, address: string): string | null {
+function linkOf(places: PoolInterfaces, address: string): string | null {
   const { interface: name, problem } = places.place(address, 'p');
   return problem === null ? name : null;
 }
@@ -65,7 +69,7 @@ test('a pool on several interfaces uses those that the host has and that are up'
     };
     const { spec } = parseSpecDocument(document, { unsupportedDataPath: () => null });
     const all = links.map((link) => ({ ...link, up: link.name !== down }));
-    const places = new PoolPlaces({ ...emptyState, spec }, all, {
+    const places = new PoolInterfaces({ ...emptyState, spec }, all, {
       interface: null,
       interfaces: {},
     });
@@ -91,7 +95,7 @@ test("a Service's choice applies to its own address, and has no stand-in", () =>
     };
   };
   const [chosen, missing] = ['eth0', 'ens9'].map(
-    (link) => new PoolPlaces(stateOf(link), links, { interface: 'eth1', interfaces: {} }),
+    (link) => new PoolInterfaces(stateOf(link), links, { interface: 'eth1', interfaces: {} }),
   );
   assert.ok(chosen && missing);
   assert.deepEqual([linkOf(chosen, address), chosen.otherLinks(address, 'p')], ['eth0', []]);
@@ -128,7 +132,7 @@ test('spaces in a range do not keep a host from holding it', () => {
       autoAssign: true,
     };
     const state = { ...emptyState, spec: { ...emptyState.spec, pools: [pool] } };
-    const places = new PoolPlaces(state, links, { interface: null, interfaces: {} });
+    const places = new PoolInterfaces(state, links, { interface: null, interfaces: {} });
     assert.deepEqual([...places.refusedPools], [], range);
     assert.deepEqual(places.carrierMacs, ['02:00:00:00:00:01'], range);
   }

@@ -29,7 +29,7 @@ type LocalChoice = Pick<AgentConfig, 'interface' | 'interfaces'>;
 
 const noLocalChoice: LocalChoice = { interface: null, interfaces: {} };
 
-export class PoolPlaces {
+export class PoolInterfaces {
   /**
    * The links that could carry a Service VIP. The interfaces of pods are left out, because they
    * come and go often, and each change would make the holder place all VIPs again.
