@@ -1,4 +1,15 @@
-/** The leader's side of grants: issues them, and proposes the moves that placement asks for. */
+/**
+ * The leader's side of grants: answers the members' requests for grants, and moves Service VIPs.
+ * The rules G1 to G7 are in docs/design/grants.md.
+ *
+ * Each request also *reports* the member's health, and how far the member has applied the log. The
+ * *ledger* (ledger.ts) records the reports and the grants. Whenever something has changed, the
+ * grantor runs a *placement* (placement.ts), and proposes its result as one log entry.
+ *
+ * Suppose that n1 holds a VIP and loses power. One grant length after its last report, n1 is no
+ * longer *live*, and a placement *revokes* its VIP. By then n1's last grant has expired too, so the
+ * next placement assigns the VIP to n2.
+ */
 
 import type { Clock, Timer } from '../../base/clock.ts';
 import { describeError } from '../../base/errors.ts';
@@ -28,14 +39,26 @@ import { MAX_PLANNED_MOVES, place } from './placement.ts';
 import { StandIns } from './stand-ins.ts';
 import { Unattended } from './unattended.ts';
 
+/** After a proposal has failed, the next placement waits this long. */
 const RETRY_MS: Millis = 250;
-/** A heartbeat interval of `lan`: the next check would notice the lapse late. */
+/**
+ * The grantor checks at every heartbeat whether a member is still live. If a member will stop being
+ * live within this time, about one heartbeat on a LAN, a timer is set for that moment. Waiting for
+ * the next heartbeat would lengthen the failover.
+ */
 const LAPSE_SOON_MS: Millis = 60;
-/** Lets the new holders claim a full batch. Otherwise later batches queue up there while down. */
+/**
+ * After a full batch of VIPs has been assigned, the next batch is revoked only after this pause.
+ * Otherwise VIPs would be revoked faster than their new holders can bring them up, and each batch
+ * would be down for longer than the one before.
+ */
 const BATCH_PAUSE_MS: Millis = 60;
 /**
- * A sole voter leads as soon as it starts, while the members' handshakes still wait for its CPU.
- * With the grace, this stays below the time for which members keep adopted VIPs (rule K5).
+ * A sole voter becomes leader as soon as it starts. On a busy host, the other members' TLS
+ * handshakes can then take longer than a grant, and the leader would revoke all their VIPs. So for
+ * this long, it keeps extending its wait for members that are connecting. The whole wait must stay
+ * below the 10 s for which members keep the VIPs that they took over without a leader (rule K5 in
+ * docs/design/without-quorum.md).
  */
 const CONNECTING_MS: Millis = 7_000;
 
@@ -46,34 +69,63 @@ export interface GrantorDeps {
     ClusterNode,
     'view' | 'propose' | 'timing' | 'hasAppliedCommitted' | 'isRunning'
   >;
-  /** Whether this host still holds VIPs that have left the spec, and so may be in a pool now. */
+  /**
+   * Whether this host is still releasing control-plane VIPs that were removed from the spec. A pool
+   * may now contain those addresses, so no Service VIP is placed until they are released.
+   */
   readonly isWithdrawing?: () => boolean;
-  /** The members that accept this agent's connection, but have not sent it a message yet. */
+  /** The members whose agent has accepted this agent's connection, but has sent no message yet. */
   readonly connectingIds?: (() => readonly NodeId[]) | undefined;
 }
 
+/**
+ * Every member has a grantor, which acts only while that member leads.
+ *
+ * Invariants:
+ *
+ * - No grant is issued, and no placement begins, unless this member has the leader's lease.
+ * - At most one of this class's proposals is under way at a time, so each placement sees the result
+ *   of the one before.
+ * - Nothing that the members have reported outlasts the term. The first call of {@link #ledger} in
+ *   a term replaces `#current` and the five helpers from `#notices` to `#standIns`.
+ */
 export class Grantor {
   readonly reasons = new MoveReasons();
   readonly #deps: GrantorDeps;
+  /** The ledger of the last term in which this member led; null if it has never led. */
   #current: { readonly term: Term; readonly ledger: GrantLedger } | null = null;
-  /** The inputs of the last placement; null forces the next one. */
+  /**
+   * What the last placement saw. {@link check} runs no new one while that is unchanged. Set by
+   * {@link #place}, and cleared by {@link #schedule} and in a new term.
+   */
   #placed: { readonly state: ClusterState; readonly fingerprint: string } | null = null;
-  /** The last other member that this one has followed. */
+  /**
+   * The last other member that this one has seen as leader. Set by {@link check}, and cleared when
+   * this member begins to lead and has told its new ledger.
+   */
   #formerLeader: NodeId | null = null;
+  /** Starts the next placement. Set by {@link #schedule}, and cleared when it fires. */
   #timer: Timer | null = null;
   #notices = new Notices();
   #rebalance = new AutoRebalance();
   #maintenance = new Maintenance();
   #unattended = new Unattended();
   #standIns = new StandIns();
+  /** Set while {@link #propose} waits for its entry to be committed. */
   #isProposing = false;
+  /**
+   * Whether there are so many VIPs that a placement takes long, and must queue with other long work
+   * so that the lease is renewed in between. Recomputed by {@link check}.
+   */
   #hasMany = false;
 
   constructor(deps: GrantorDeps) {
     this.#deps = deps;
   }
 
-  /** Handles a member's request; {@link latest} has the answer. */
+  /**
+   * Records a member's report, and issues a grant if the member may have one; see {@link latest}.
+   */
   request(id: NodeId, request: GrantRequest): void {
     const view = this.#deps.node.view();
     const ledger = this.#ledger(view);
@@ -81,14 +133,20 @@ export class Grantor {
     const revokedAt = view.state.services?.revokedAt.get(id) ?? 0;
     const releases = ledger.applied(id) < Math.min(revokedAt, request.applied);
     if (ledger.note(id, request, view.appliedIndex, view.atMs) || releases) this.#schedule(0);
-    // No revocation would take ECMP VIPs from a member that has stopped applying the log.
+    // In ECMP mode, a member decides from its own copy of the state which VIPs it holds, so the
+    // leader has no assignment to revoke. If such a member stops applying the log, withholding its
+    // grant is the only way to take the VIPs away.
     const isStuck = ledger.stability(id, view.atMs) === null && usesEcmp(view.state.spec);
     this.#notices.noteMember(id, isStuck || request.applied < revokedAt, view.atMs);
     if (isStuck) return;
-    // A member may have applied a revocation before the leader, and lost it again in a restart.
+    // Issue no grant while this leader has committed entries left to apply (rule G3). One of them
+    // may revoke a VIP. The member may already have reported that revocation as applied, and then
+    // have restarted with an older state. With a grant, it would hold the VIP again just as the
+    // leader, trusting the report, gives the VIP to another member.
     if (this.#deps.node.hasAppliedCommitted()) ledger.issue(id, request, revokedAt, view.atMs);
   }
 
+  /** The grant to send to the member in the next heartbeat, if any. */
   latest(id: NodeId): Grant | undefined {
     return this.#current?.ledger.latest(id);
   }
@@ -97,14 +155,19 @@ export class Grantor {
     return this.#current?.ledger.isStopping(id, this.#deps.clock.now()) === true;
   }
 
+  /** The notice to send to the member in the next heartbeat, if any; see notices.ts. */
   notice(id: NodeId): GrantNotice | undefined {
     const { clock, node } = this.#deps;
     const notice = this.#notices.noticeFor(id, () => node.view().state, clock.now());
-    // Heartbeats of a new term start before its ledger, which resets the notices.
+    // A reelected leader sends heartbeats before its new ledger exists. Until then, `#notices` is
+    // still that of the earlier term, and must not be sent.
     return notice && node.view().term === this.#current?.term ? notice : undefined;
   }
 
-  /** Schedules a placement if its inputs have changed. Independent of the number of VIPs. */
+  /**
+   * Schedules a placement if anything has changed that could move a VIP. This runs for every
+   * heartbeat, so its cost must not depend on the number of VIPs.
+   */
   check(view: ClusterView): void {
     if (view.leader !== null && view.leader !== view.selfId) this.#formerLeader = view.leader;
     const ledger = this.#ledger(view);
@@ -122,7 +185,9 @@ export class Grantor {
     else if (lapseInMs < LAPSE_SOON_MS) this.#schedule(Math.ceil(lapseInMs) + 1);
   }
 
-  /** The members that are live; null unless this node is the leader and has its lease. */
+  /**
+   * What the leader knows about each live member; null unless this member leads and has its lease.
+   */
   hosts(view: ClusterView): ReadonlyMap<NodeId, Host> | null {
     const ledger = this.#ledger(view);
     if (ledger === null) return null;
@@ -131,13 +196,15 @@ export class Grantor {
     const { paths } = state;
     const { notReadyIds = [], forwarding } = state.services ?? noServices;
     this.#maintenance.follow(state, view.appliedIndex);
-    // Some service proxies have no health endpoint, so silence is a fault only where one has.
+    // Not every replacement for kube-proxy has a health endpoint. So a silent endpoint is a fault
+    // only if the endpoint has answered on some member of this cluster.
     const expectsProxy =
       hasSeenProxy(state) || ledger.anyProxyIs(['starting', 'ready', 'failing'], atMs);
     for (const { id, joinsAs, draining } of state.members) {
       const proxy = ledger.proxy(id);
       const isNodeReady = state.kubernetes === undefined || !notReadyIds.includes(id);
-      // Until a member has reported, what an earlier leader recorded stands.
+      // Until the member has reported to this leader, use what an earlier leader recorded in the
+      // log.
       const { fault = null, unserved = [] } =
         ledger.stability(id, atMs) === 'unconfirmed'
           ? (forwarding?.impaired.find((it) => it.id === id) ?? {})
@@ -161,18 +228,25 @@ export class Grantor {
     return hosts;
   }
 
-  /** Whether a placement is under way, or has yet to take effect on a member. */
+  /**
+   * Whether a placement is under way, or a member has yet to learn of a VIP that it got or lost.
+   */
   isMoving(view: ClusterView): boolean {
     const ledger = this.#ledger(view);
     if (ledger === null) return false;
     if (this.#isProposing || this.#timer !== null) return true;
-    // For an assignment as for a revocation: its owner has applied it, or has no grant left.
+    // `isReleased` fits assignments too: it is true once the owner has applied the entry, or has no
+    // grant left.
     return [...(view.state.services ?? noServices).assignments.values()].some(
       (assignment) => !ledger.isReleased(assignment, view.atMs),
     );
   }
 
-  /** The part of a command that records the former owners. A silent one may yet return. */
+  /**
+   * The part of a log entry that records the owners of the revoked VIPs as *former owners*. A VIP's
+   * next holder forwards the packets of older connections to them. An owner that has fallen silent
+   * is recorded too, because it may only be pausing.
+   */
   planned(
     state: ClusterState,
     revoke: readonly string[],
@@ -187,13 +261,20 @@ export class Grantor {
     return { planned: { addresses, nowWallMs } };
   }
 
-  /** With several voters, a silent member may just never have had this one as its leader. */
+  /**
+   * Lets a sole voter that has just started wait for members that are still connecting. With
+   * several voters, this sign would mislead: a member that has sent this one no message may simply
+   * never have had it as its leader.
+   */
   #awaitConnections(ledger: GrantLedger, { state, atMs }: ClusterView): void {
     if (atMs >= ledger.createdAt + CONNECTING_MS || state.members.filter(votes).length > 1) return;
     for (const id of this.#deps.connectingIds?.() ?? []) ledger.awaitReport(id, atMs);
   }
 
-  /** Rule G3: null unless this node alone may act as leader at the instant of `view`. */
+  /**
+   * The ledger of the current term, which is created on first use. Null unless this member is
+   * certain to be the only leader at the instant of the view (rule G3).
+   */
   #ledger({ lease, ownTermApplied, term, state, atMs }: ClusterView): GrantLedger | null {
     if (!ownTermApplied || lease.released || lease.wantsRelease) return null;
     if (atMs >= lease.deadline || atMs < lease.claimNotBefore) return null;
@@ -210,7 +291,9 @@ export class Grantor {
     return this.#current.ledger;
   }
 
-  /** Rules G6 and G7. */
+  /**
+   * Creates the ledger of a new term, which waits out the previous leader's grants (rules G6, G7).
+   */
   #inherit(state: ClusterState, now: Millis, leaderlessSince: Millis): GrantLedger {
     const { grantMs } = state.services ?? noServices;
     const ledger = new GrantLedger(now, grantMs, hasShortGrants(state) ? leaderlessSince : now);
@@ -221,8 +304,11 @@ export class Grantor {
   }
 
   /**
-   * The grant length to propose, if any (rule G6). Shorter grants start at once and are recorded
-   * when the longer ones have passed; longer grants start only after they are recorded.
+   * The new grant length to record in the log now, or null.
+   *
+   * A next leader waits for the recorded length, so no running grant may be longer than that (rule
+   * G6). The leader therefore issues shorter grants at once, but records the shorter length only
+   * when the longer grants have run out. It records a longer length first, and uses it afterward.
    */
   #nextGrantMs(ledger: GrantLedger, { state, atMs }: ClusterView): Millis | null {
     const wanted = grantLengthMs(this.#deps.node.timing().timing, mayShortenGrants(state));
@@ -231,7 +317,10 @@ export class Grantor {
     return ledger.lastExpiry() <= atMs + wanted ? wanted : null;
   }
 
-  /** Placement runs in a turn of its own, never inside a lease renewal. */
+  /**
+   * Runs a placement from a timer. Placing thousands of VIPs takes a while, and the caller may be
+   * in the middle of renewing the lease.
+   */
   #schedule(delayMs: Millis): void {
     this.#placed = null;
     if (this.#isProposing || this.#timer !== null) return;

@@ -1,4 +1,12 @@
-/** Which former owners the leader keeps in their handover rings, and which it takes out. Pure. */
+/**
+ * Decides, on the leader, when a handover is extended or ended early. Pure.
+ *
+ * After a VIP has moved from n1 to n2, n2 forwards the packets of older connections to the *former
+ * owner* n1. This *handover* lasts an hour from the time in n1's record in the log. If n1 reports
+ * that it still has connections, the leader renews that time. If n1 hangs, or reports that it has
+ * no connections left, forwarding only makes clients hang. The leader then sets the time to 0,
+ * which ends the handover, and those clients are reset.
+ */
 import type { NodeId } from '../../raft/types.ts';
 import { ENDED_WALL_MS, needsRenewal, type Renewal, recentOwners } from '../state/former-owners.ts';
 import { lacksReadyNode } from '../state/ready-nodes.ts';
@@ -7,10 +15,11 @@ import { type ClusterState, clusterSupports } from '../state/state.ts';
 import type { Host } from './host.ts';
 
 /**
- * The part of a command that ends handovers or, if none is to end, extends those of the former
- * owners that still have connections.
+ * The part of a log entry that ends or extends handovers. An entry can carry only one time, so
+ * ending comes first, and extensions wait for the next entry.
  *
- * @param hasFailed whether a member's agent has been absent for a while, without having stopped
+ * @param hasFailed whether a member's agent has been absent for longer than a restart takes,
+ *   without having announced a stop
  */
 export function handoverTimes(
   state: ClusterState,
@@ -25,7 +34,8 @@ export function handoverTimes(
   const hung = state.members
     .filter(({ id }) => hasFailed(id) && lacksReadyNode(state, id))
     .flatMap(({ id }) => [...formerOwners.keys()].map((address) => ({ address, id })));
-  // Other service proxies keep their connections where the member cannot see them.
+  // A member finds its connections in conntrack. If its service proxy keeps them elsewhere, as
+  // Cilium does, its report that there are none means nothing.
   const unused = reported(({ vips, usesConntrack }) => (usesConntrack ? vips?.unused : []));
   const ended = [...hung, ...unused].filter(({ address, id }) =>
     recentOwners(state.services, address, nowWallMs).includes(id),

@@ -21,7 +21,10 @@ import type { NodeId } from '../../raft/types.ts';
 import type { AnnounceLink, Claim, ClaimSource, Link } from '../../vip/ports.ts';
 import type { LinkMembers } from './link-members.ts';
 
-/** How long an ARP or NDP probe waits for its answer. */
+/**
+ * How long a round waits for the answer to an ARP or NDP probe. A later answer still counts, until
+ * the VIP has been adopted.
+ */
 const WAIT_MS: Millis = 100;
 const VIPS_PER_ROUND = 128;
 /** A VIP is adopted after this many unanswered ARP or NDP probes. */

@@ -1,7 +1,20 @@
 /**
- * Keeps TCP connections alive after a VIP has moved. The holder and its recent predecessors form a
- * ring, and each passes on the packets of connections that it does not know. This decides where
- * this host sends them. See "Connection handover" in docs/design/grants.md.
+ * Keeps TCP connections alive after a Service VIP has moved. See "Connection handover" in
+ * docs/design/connections.md.
+ *
+ * Suppose that a VIP moves from n1 to n2. Clients now send all packets to n2, but their open
+ * connections exist only on n1, and n2 would reset them. So n2's kernel keeps a *table* of the
+ * connections that began on n2, and forwards all other TCP packets to n1. If the VIP moves on to
+ * n3, then n3 forwards to n2, and n2 forwards to n1. These hosts are the VIP's *ring* (ring.ts).
+ * This file decides to which *next hop* this host forwards, and skips hosts that have died.
+ *
+ * - The *owner* is the member that the log assigns the VIP to. The log also has a *record* of each
+ *   recent *former owner*.
+ * - To *claim* a VIP is to start answering for it. To *adopt* a VIP is to claim it without a
+ *   leader, which leaves no record in the log.
+ * - A host is *silent* as soon as it misses probes. It is *gone* after 2.5 s, and is then skipped.
+ *   It is *lost* after 3.5 s (peer.ts). A host that is *abandoned* stays out of the ring even if it
+ *   answers again.
  */
 import { type Clock, type Millis, sleep, type Timer } from '../../base/clock.ts';
 import { describeError } from '../../base/errors.ts';
@@ -30,15 +43,26 @@ import type { LinkMembers } from './link-members.ts';
 import type { PoolInterfaces } from './pool-interfaces.ts';
 import { ringOf } from './ring.ts';
 
+/** How often this host pings the other hosts of its rings while they answer. */
 const PROBE_EVERY_MS: Millis = 1_000;
-/** While a host is silent, so that its grace ends on time. */
+/** How often it pings them while one is silent, so that a dead host is found to be gone on time. */
 const PROBE_SILENT_MS: Millis = 200;
-/** By then, Kubernetes gives up on a paused or hung host too. */
+/**
+ * A former owner that has given its VIP up in good health is abandoned only after this much
+ * silence, because it may just be paused. After about this time, Kubernetes gives up on a node too.
+ */
 const ABANDON_AFTER_MS: Millis = 40_000;
+/** The longest time between two heartbeats, in any timing profile. */
 const LONGEST_HEARTBEAT_MS: Millis = autoSteps.wan.idleIntervalMs ?? 0;
-/** A claim waits no longer than this for its handover. */
+/**
+ * A new holder waits at most this long for its table and next hop, before it claims the VIP anyway.
+ */
 const MAX_PREPARE_MS: Millis = 1_000;
+/** A stopping agent asks this many times whether its VIPs have a new holder, for 3 s in all. */
 const LINGER_ROUNDS = 15;
+/**
+ * How long it waits for each answer. It ignores a later answer, and asks again in the next round.
+ */
 const LINGER_PROBE_MS: Millis = 25;
 const LINGER_ROUND_MS: Millis = 175;
 
@@ -50,24 +74,38 @@ export interface ConnectionHandoverDeps {
   readonly link: AnnounceLink;
   readonly membersOn: (link: Link) => LinkMembers;
   readonly holds: (address: string) => boolean;
-  /** Whether this host has the VIP without an assignment. */
+  /** Whether this host has adopted the VIP, and so holds it without an assignment. */
   readonly hasAdopted: (address: string) => boolean;
+  /** Whether this host has lost contact with the other members' agents. */
   readonly isCutOff?: () => boolean;
 }
 
+/** This host's part in the ring of one VIP. It exists while the kernel has a table for the VIP. */
 interface Ring {
   readonly link: Link;
   readonly startedAt: Millis;
-  /** The other hosts, in the order in which a packet visits them from here. */
+  /** The ring's other hosts, in the order in which a packet visits them from here. */
   others: readonly NodeId[];
-  /** Whether the kernel knows all of this host's connections. */
+  /**
+   * Whether the table has all of this host's own connections. False at first if the host may have
+   * served the VIP before, and set once those connections have been copied from conntrack.
+   */
   isComplete: boolean;
-  /** Where the kernel sends the other packets. */
+  /**
+   * The MAC to which the kernel forwards the packets of unknown connections. Null while it delivers
+   * them locally. Only `#steer` changes this.
+   */
   next: string | null;
+  /**
+   * Set for good if conntrack could not be read, or the table is full. Nothing is forwarded then.
+   */
   hasFailed: boolean;
 }
 
-/** Waits a few seconds at most for other hosts to answer for the VIPs, and routers to learn it. */
+/**
+ * For a stopping agent: waits up to 3 s until other hosts answer for all of the VIPs. Then waits a
+ * little longer, until clients and routers have learned the new MACs.
+ */
 export async function untilAnsweredElsewhere(
   { clock, link }: Pick<ConnectionHandoverDeps, 'clock' | 'link'>,
   vips: readonly VipPlacement[],
@@ -87,25 +125,52 @@ export async function untilAnsweredElsewhere(
     waiting = waiting.filter(({ address }) => !answered.has(address));
     if (waiting.length > 0) await sleep(clock, LINGER_ROUND_MS);
   }
-  // A router can miss the first announcements, or apply them late.
-  // If no host seems to answer, the rounds have taken as long.
+  // A router can miss the new holder's first announcements, or apply them late, and meanwhile still
+  // sends to this host. If no VIP got any answer, the rounds above have already taken long enough.
   if (waiting.length < vips.length) await sleep(clock, SILENCE_GRACE_MS);
 }
 
+/**
+ * Invariants:
+ *
+ * - The kernel has a table for exactly the VIPs in `#rings`.
+ * - The kernel forwards a VIP's packets only once its table is complete. Otherwise this host would
+ *   forward its own connections, and another host would reset them.
+ * - The next hop is another member, never this host.
+ * - A VIP that is spread or in ECMP mode has no ring.
+ */
 export class ConnectionHandover {
   readonly #deps: ConnectionHandoverDeps;
+  /** By address. {@link #update} adds and removes them, and {@link stop} removes all. */
   readonly #rings = new Map<string, Ring>();
-  /** Members that have served a VIP without a record in the log, having kept or adopted it. */
+  /**
+   * By address, a member that has served the VIP although the log has no record of that. This is
+   * another member that was heard answering for the VIP, or this host itself if it has adopted the
+   * VIP. Set by {@link #addUnrecorded}. Cleared when this host leaves the ring, when that member
+   * becomes the owner, and by {@link #complete} if forwarding to that member would be unsafe.
+   */
   readonly #displaced = new Map<string, FormerOwner>();
-  /** Records of former owners that were gone, and stay out of the ring if they answer again. */
+  /**
+   * The records of the former owners that have been abandoned. Such a host has probably rebooted,
+   * and would drop the packets of its lost connections, so that their clients hang. Added by
+   * {@link #abandonLost}. A new record of the same host is a new object, and so starts afresh.
+   */
   readonly #abandoned = new WeakSet<FormerOwner>();
-  /** When this agent learned of each failover. One before its start counts as long ago. */
+  /**
+   * For each record that says that its owner failed, when this agent first saw the record. A record
+   * from before the agent's start counts as infinitely old.
+   */
   readonly #failedAt = new WeakMap<FormerOwner, Millis>();
+  /** The cluster state, and the interfaces for each pool. {@link follow} sets both. */
   #state: ClusterState = emptyState;
   #places: PoolInterfaces;
+  /** Starts the next round of probes. Set by {@link #steer}, and cleared when a round begins. */
   #timer: Timer | null = null;
+  /** The background job that frees the kernel's connections of VIPs that no longer have a ring. */
   #pruning: Timer | null = null;
+  /** Set while a round of probes is under way, so that no second round begins. */
   #isProbing = false;
+  /** Set for good by {@link stop}. Work that was waiting for a promise is then dropped. */
   #isStopped = false;
 
   constructor(deps: ConnectionHandoverDeps, places: PoolInterfaces) {
@@ -113,6 +178,9 @@ export class ConnectionHandover {
     this.#places = places;
   }
 
+  /**
+   * Updates all rings. Call after each change of the cluster state or of this host's interfaces.
+   */
   follow(state: ClusterState, places = this.#places): void {
     const isFirst = this.#state === emptyState;
     if (state.services?.formerOwners !== this.#state.services?.formerOwners)
@@ -146,15 +214,23 @@ export class ConnectionHandover {
     return this.#deps.clock.now() - failedAt < ABANDON_AFTER_MS;
   }
 
-  /** A member answers for a VIP that this host holds, or is about to claim. */
+  /**
+   * Call when another member answers for a VIP that this host holds or is about to claim. That
+   * member has served the VIP without a grant and may have connections, so it joins the ring.
+   */
   displace(address: string, mac: string): void {
     const id = this.#state.members.find(({ macs }) => macs.includes(mac))?.id;
-    // That member may have no ring, and would then cut off the hosts behind it.
+    // If this host already forwards the VIP's connections to a former owner, the ring stays as it
+    // is. The other member may have no ring of its own. Placed ahead of that former owner, it would
+    // then reset the former owner's connections instead of passing them on.
     const isInUse = this.#deps.holds(address) && this.#rings.has(address);
     if (id !== undefined && !isInUse) this.#addUnrecorded(address, id);
   }
 
-  /** This host is about to claim a VIP without a leader. Its owner may only be silent. */
+  /**
+   * Call before this host claims a VIP without a leader. The owner may only be pausing, so this
+   * host puts itself ahead of the owner in the ring, and forwards the owner's connections.
+   */
   adopt(address: string): void {
     const { selfId } = this.#deps;
     const isOwn = this.#state.services?.assignments.get(address)?.owner === selfId;
@@ -167,16 +243,22 @@ export class ConnectionHandover {
     this.#steer([address]);
   }
 
-  /** Whether claiming the VIP now resets no connection that could be saved. */
+  /**
+   * Whether this host may claim the VIP now. A claim before the kernel forwards to the next hop
+   * would reset the other hosts' connections. True also if waiting longer would not help.
+   */
   isReady(address: string): boolean {
     const ring = this.#rings.get(address);
     if (ring === undefined || ring.hasFailed) return true;
     if (this.#deps.clock.now() - ring.startedAt > MAX_PREPARE_MS) return true;
-    // The table of members learns of an answer before the kernel does.
+    // A probe may just have found another next hop, which the kernel has not been given yet.
     return ring.isComplete && ring.next === this.#nextHop(address, ring);
   }
 
-  /** Before the agent stops: waits until clients no longer send to this host what it passes on. */
+  /**
+   * Call before the agent stops. After a VIP has left this host, some clients still send here, and
+   * rely on this host to forward their packets. Waits until they have learned of the new holder.
+   */
   async linger(): Promise<void> {
     const vips = [...this.#rings]
       .filter(([, { next, isComplete }]) => next !== null || !isComplete)
@@ -193,7 +275,12 @@ export class ConnectionHandover {
     this.#rings.clear();
   }
 
-  /** @param mayHaveConnections whether this host may have served the VIP without a record of it */
+  /**
+   * Creates, updates or removes this host's part in the ring of one VIP.
+   *
+   * @param mayHaveConnections whether this host may have served the VIP although the log does not
+   *   show that, as before a restart of its agent
+   */
   #update(address: string, mayHaveConnections: boolean): void {
     const { clock, selfId, table, holds, hasAdopted } = this.#deps;
     const formers = this.#formers(address).map(({ id }) => id);
@@ -210,7 +297,7 @@ export class ConnectionHandover {
     const known = this.#rings.get(address);
     const isInRing = position !== null;
     const link = isInRing ? this.#linkOf(address) : undefined;
-    // A recreated interface has a new index, and may have a new MAC.
+    // If the interface was recreated, the kernel's table has its old index or MAC, and is replaced.
     const isNewLink = link && (link.index !== known?.link.index || link.mac !== known.link.mac);
     if ((!isInRing || isNewLink) && this.#rings.delete(address)) table.untrack(address);
     const isRecorded = owner === this.#displaced.get(address)?.id;
@@ -219,7 +306,9 @@ export class ConnectionHandover {
     const { others, isLast } = position;
     if (known !== undefined && !isNewLink) known.others = others;
     else if (!isLast) {
-      // The last host needs no table, and so no agent: whatever reaches it is its own or unknown.
+      // The last host of a ring gets no new table. Any packet that reaches it belongs to its own
+      // connections or to none, and kube-proxy handles both. So the last host needs no agent
+      // either.
       if (link?.mac == null) return;
       const mayBeUsed = mayHaveConnections || known !== undefined;
       const isComplete = !(mayBeUsed || formers.includes(selfId) || holds(address));
@@ -237,7 +326,7 @@ export class ConnectionHandover {
     }
   }
 
-  /** Whether this host has adopted the VIP, and has since given up on its owner. */
+  /** Whether this host has adopted the VIP, and has since abandoned the VIP's owner as dead. */
   #hasLostOwner(address: string): boolean {
     const { selfId, hasAdopted } = this.#deps;
     const record = this.#displaced.get(address);
@@ -245,10 +334,11 @@ export class ConnectionHandover {
     return record?.id === selfId && this.#abandoned.has(record) && !isOwn && hasAdopted(address);
   }
 
+  /** The records of the hosts that may still have connections to the VIP, the most recent first. */
   #formers(address: string): readonly FormerOwner[] {
     const { spec, services } = this.#state;
     const { pool, spread } = services?.allocations.get(address) ?? {};
-    // The search of a spread VIP covers its former owners.
+    // A spread VIP needs no ring. Its holder searches all members for a connection (spreader.ts).
     if (spread !== undefined) return [];
     if (pool === undefined || spec.pools?.some((it) => it.name === pool && it.ecmp)) return [];
     const nowWallMs = this.#deps.clock.wallNow();
@@ -258,7 +348,11 @@ export class ConnectionHandover {
     );
   }
 
-  /** The other hosts do not know of a displaced member, so later owners come before it. */
+  /**
+   * Adds the member in `#displaced` to the log's records. If that member is this host, it comes
+   * first. Any other goes behind the owners that have released the VIP since. Those owners do not
+   * know of the member, and it does not know of them, so it would not pass their packets on.
+   */
   #withUnrecorded(address: string, recorded: readonly FormerOwner[]): readonly FormerOwner[] {
     const displaced = this.#displaced.get(address);
     if (displaced === undefined) return recorded;
@@ -273,9 +367,15 @@ export class ConnectionHandover {
     return this.#places.links.find((link) => link.name === name);
   }
 
+  /**
+   * Copies this host's earlier connections from conntrack into the table, and starts forwarding.
+   */
   async #complete(address: string, ring: Ring): Promise<void> {
     const { table, holds } = this.#deps;
-    // A service proxy may not use conntrack. A holder would then pass its own connections on.
+    // Suppose that this host has held the VIP all along, and that the ring exists only because
+    // another member has answered for the VIP too. If conntrack shows no connection at all, the
+    // service proxy may keep its connections elsewhere, as Cilium does. This host would then
+    // forward all of its own connections, so it drops the ring instead.
     let risksOwn = holds(address) && this.#displaced.has(address);
     try {
       await table.addExisting(address);
@@ -283,7 +383,8 @@ export class ConnectionHandover {
     } catch (error) {
       this.#fail(address, ring, describeError(error));
     }
-    // In one step, because a claim between the two would reset the other hosts' connections.
+    // Mark the table complete and set the next hop in the same step. If this host claimed the VIP
+    // between the two, it would reset the other hosts' connections.
     this.#resume(() => {
       ring.isComplete = true;
       if (risksOwn && this.#displaced.delete(address)) this.#update(address, false);
@@ -296,7 +397,11 @@ export class ConnectionHandover {
     this.#deps.log.warn('services.handover-failed', { address, reason });
   }
 
-  /** Omits the hosts that the network blocks, whose clients would hang instead of being reset. */
+  /**
+   * The ring's other hosts that this host can forward to. If the link self-test has found that the
+   * network drops packets that are forwarded to a host, that host is left out. Its clients then get
+   * a reset, instead of hanging.
+   */
   #hopsOf(address: string, ring: Ring): readonly Member[] {
     const { paths, services } = this.#state;
     const vip = services?.allocations.get(address) ?? { address };
@@ -305,14 +410,19 @@ export class ConnectionHandover {
       .flatMap((id) => memberById(this.#state, id) ?? []);
   }
 
-  /** The MAC of the first host that is not gone. */
+  /** The MAC of the first of those hosts that is not gone; null if all are. */
   #nextHop(address: string, ring: Ring): string | null {
     const table = this.#membersOn(ring.link.name);
     const macs = this.#hopsOf(address, ring).map((member) => table?.connectionsMacOf(member));
     return macs.find((mac) => mac != null) ?? null;
   }
 
-  /** Points each VIP at its next host, and keeps the probes going. */
+  /**
+   * Gives the kernel each VIP's next hop, and makes sure that a round of probes is scheduled.
+   *
+   * @param checksKernel also writes a next hop that has not changed, because the result shows
+   *   whether the kernel's table has filled up
+   */
   #steer(addresses: Iterable<string> = this.#rings.keys(), checksKernel = false): void {
     let needsProbe = false;
     let delayMs = PROBE_EVERY_MS;
@@ -335,11 +445,14 @@ export class ConnectionHandover {
     else this.#timer ??= this.#deps.clock.after(delayMs, () => void this.#probe());
   }
 
+  /** One round: probes the other hosts of all rings, and then updates the rings and next hops. */
   async #probe(): Promise<void> {
     this.#isProbing = true;
     this.#timer?.cancel();
     this.#timer = null;
-    // A member loses its VIPs a grant after the last heartbeat that it has answered.
+    // The leader takes a VIP from a failed member one grant length after that member's last
+    // heartbeat ack. The member may have failed up to one heartbeat after the ack, and has been
+    // silent since.
     const silentMs = (this.#state.services?.grantMs ?? 0) - LONGEST_HEARTBEAT_MS;
     for (const [name, rings] of Map.groupBy(this.#rings.values(), ({ link }) => link.name)) {
       const table = this.#membersOn(name);
@@ -360,12 +473,15 @@ export class ConnectionHandover {
     this.#resume(() => {
       this.#isProbing = false;
       this.#abandonLost();
-      // Former owners expire.
+      // The state is the same, but records expire with time, and hosts may have been abandoned.
       this.follow(this.#state);
       this.#steer(this.#rings.keys(), true);
     });
   }
 
+  /**
+   * Whether the leader has taken a VIP from this member within the last seconds, for its silence.
+   */
   #hasJustFailed(id: NodeId): boolean {
     const nowWallMs = this.#deps.clock.wallNow();
     return [...this.#rings.keys()].some((address) =>
@@ -375,11 +491,17 @@ export class ConnectionHandover {
     );
   }
 
+  /**
+   * Abandons the hosts whose connections cannot have survived. A host that lost the VIP because it
+   * failed is abandoned as soon as it is lost. Any other gets `ABANDON_AFTER_MS`.
+   */
   #abandonLost(): void {
     for (const [address, { link }] of this.#rings) {
       const table = this.#membersOn(link.name);
       for (const former of this.#formers(address)) {
-        // The record of this host's adoption stands for the owner.
+        // If this host has adopted the VIP, the host to watch is the silent owner, which has no
+        // record yet. So the record of the adoption is abandoned in the owner's place; see
+        // `#hasLostOwner`.
         const owner = this.#state.services?.assignments.get(address)?.owner;
         const isAdoption =
           former.id === this.#deps.selfId && former === this.#displaced.get(address);
@@ -393,7 +515,10 @@ export class ConnectionHandover {
     }
   }
 
-  /** No leader can then end its handover. */
+  /**
+   * Whether the member is the only voter, and its agent is not heard. The leader normally ends the
+   * handover of a hung host. Without the only voter there is no leader, so this host must do it.
+   */
   #isMissingSoleVoter(id: NodeId): boolean {
     const isSole = this.#state.members.filter(votes).every((it) => it.id === id);
     return isSole && this.#deps.isCutOff?.() === true;
@@ -404,7 +529,10 @@ export class ConnectionHandover {
     return link && this.#deps.membersOn(link);
   }
 
-  /** Continues in a timer, whose errors the clock confines to Service VIPs. */
+  /**
+   * Runs the code that follows a promise. It runs in a timer, because the clock catches a timer's
+   * errors, which then stop only the Service VIPs and not the whole agent.
+   */
   #resume(step: () => void): void {
     if (!this.#isStopped) this.#deps.clock.after(0, step);
   }

@@ -1,6 +1,19 @@
 /**
- * This host's holder of Service VIPs, and the boundary that keeps its failures from the control
- * plane: any error closes the responder's fence, and the host refuses Service VIPs for a while.
+ * The entry point of this directory: holds the Service VIPs that the leader assigns to this host.
+ *
+ * The *responder* is the eBPF program that answers ARP and NDP for the VIPs, until a deadline. This
+ * file loads the responder, and connects the parts that drive it:
+ *
+ * - keeper.ts decides until when the host holds its VIPs, with or without a grant.
+ * - granted-vips.ts *claims* each VIP, that is, makes the responder answer for it.
+ * - handover.ts and spreader.ts forward connections to other hosts.
+ * - takeover.ts replaces a previous agent's responder. That responder may still serve *sole* VIPs,
+ *   which no other member can hold.
+ *
+ * This file also keeps errors in those parts away from the control-plane VIP, which the same
+ * process holds. Suppose that a write to the responder fails on n1. n1's agent does not exit. It
+ * closes the responder's fence and *refuses* all Service VIPs, so that the leader moves them to
+ * other members. After 10 s, n1 starts afresh.
  */
 
 import type { Millis } from '../../base/clock.ts';
@@ -30,6 +43,7 @@ import { Spreader, type SpreaderDeps } from './spreader.ts';
 import { needsEbpf, Takeover } from './takeover.ts';
 import { stateName } from './vip-state.ts';
 
+/** After an error, this host refuses all Service VIPs for this long. */
 const RETRY_MS: Millis = 10_000;
 const noVips: readonly string[] = [];
 
@@ -39,11 +53,21 @@ export interface ServiceVipsDeps
     Pick<SpreaderDeps, 'avoidedIds'>,
     Pick<LinkMembersDeps, 'ipOf' | 'isCutOff' | 'refuses'> {
   readonly config: Pick<AgentConfig, 'interface' | 'interfaces'>;
-  /** Without it, the host refuses all Service VIPs. */
+  /** Loads and removes responders. If absent, this host refuses all Service VIPs. */
   readonly responders?: ResponderHost;
   readonly routing?: VipRouting;
 }
 
+/**
+ * Invariants:
+ *
+ * - `#granted`, `#handover` and `#spreader` exist together or not at all. {@link #begin} creates
+ *   them at a renewal of the deadline. {@link #release} drops them after an error, when the last
+ *   pool is deleted, and when the agent stops.
+ * - While `#failure` is set, those three are null, the host refuses all VIPs, and the responder
+ *   answers for none. The exception is the sole VIPs that a stopping agent leaves behind.
+ * - Each VIP that {@link held} lists is in the phase `held` (vip-state.ts).
+ */
 export class ServiceVips implements GrantHolder {
   readonly #deps: ServiceVipsDeps;
   readonly #listeners: ((transition: VipTransition) => void)[] = [];
@@ -54,16 +78,26 @@ export class ServiceVips implements GrantHolder {
   readonly #reports: VipReports;
   readonly #recentSubnets: RecentSubnets;
   readonly #egressVips = new EgressVips();
+  /** Loaded by the first {@link #begin}, and then kept, even after an error. */
   #responder: Responder | null = null;
   #handover: ConnectionHandover | null = null;
   #spreader: Spreader | null = null;
+  /** Set by the first call of {@link linger}, so that later calls share the same wait. */
   #lingering: Promise<unknown> | null = null;
+  /** Set for good by {@link stop}. */
   #isStopped = false;
+  /** The NAT rules for egress (egress.ts), as {@link #writeEgress} last gave them to the kernel. */
   #egressRules: readonly EgressRule[] = [];
   #granted: GrantedVips | null = null;
+  /** The interfaces for each pool. Set by {@link #findPlaces}, and cleared by {@link #release}. */
   #places: PoolInterfaces | null = null;
+  /** The VIPs that the log assigns to this host. {@link #assign} sets them, along with `#state`. */
   #assigned: readonly Allocation[] = [];
   #state: ClusterState = emptyState;
+  /**
+   * Why this host refuses all Service VIPs, and when it may try again. Set by {@link #fail} and by
+   * {@link stop}, and cleared when {@link #begin} succeeds.
+   */
   #failure: { readonly reason: string; readonly retryAt: Millis } | null = null;
 
   constructor(deps: ServiceVipsDeps) {
@@ -95,22 +129,31 @@ export class ServiceVips implements GrantHolder {
     });
   }
 
-  /** Removes or replaces a previous agent's responder, whose grant may still be valid (rule G4). */
+  /**
+   * Removes or replaces a previous agent's responder. That agent's grant may still be valid, so its
+   * responder may still answer for VIPs that this agent knows nothing of.
+   */
   start(): void {
     this.#takeover.start();
   }
 
-  /** The egress table is written only with all VIPs, because it would end the others' flows. */
+  /**
+   * Whether the new responder is ready to replace the previous agent's. The egress rules are
+   * written only when all VIPs have been claimed. Each write replaces the previous agent's whole
+   * table, and would end the outgoing connections of any VIP that is still missing.
+   */
   #isStaged(): boolean {
     if (this.#granted?.isClaiming() === true) return false;
     this.#contain(() => this.#writeEgress());
     return this.#responder?.egress?.isBusy() !== true;
   }
 
+  /** Attaches the new responder in place of the previous agent's; see takeover.ts. */
   #activate(): readonly string[] | null {
     this.#contain(() => this.#responder?.activate());
     if (this.#granted === null) return null;
-    // The previous responder may have dropped the first announcements.
+    // Announce the VIPs again. The previous responder was still attached when they were first
+    // announced, and its fence may have dropped those packets.
     for (const address of this.held()) this.#granted?.controller.defend(address);
     return this.held();
   }
@@ -142,6 +185,7 @@ export class ServiceVips implements GrantHolder {
     });
   }
 
+  /** Receives the assignments from the keeper, which adds whether this host has a grant. */
   #assign(vips: readonly Allocation[], state: ClusterState, hasGrant: boolean): void {
     const before = this.#state;
     this.#assigned = vips;
@@ -160,6 +204,10 @@ export class ServiceVips implements GrantHolder {
     if (state !== before) this.#contain(() => this.#followMoves());
   }
 
+  /**
+   * Extends the VIPs of `keep` pools until `deadline`, and all others until `grantDeadline`. Also
+   * starts this host's work on Service VIPs, at first and after an error.
+   */
   #renew(deadline: Millis, grantDeadline: Millis): void {
     this.#contain(() => {
       const granted = this.#granted ?? this.#begin();
@@ -170,6 +218,7 @@ export class ServiceVips implements GrantHolder {
     });
   }
 
+  /** Lists the sole VIPs on disk, for the next agent. During a takeover, the old list stays. */
   #record(sole: readonly string[]): Promise<void> | undefined {
     return this.#takeover.hasSoleVips() ? undefined : this.#deps.responders?.soleRecord?.set(sole);
   }
@@ -186,6 +235,9 @@ export class ServiceVips implements GrantHolder {
     this.#responder?.egress?.set(this.#egressRules);
   }
 
+  /**
+   * Updates spreading, handovers and egress, after a change of the cluster state or of this host.
+   */
   #followMoves(): void {
     if (this.#places === null) return;
     this.#spreader?.follow(this.#state, this.#places);
@@ -193,6 +245,7 @@ export class ServiceVips implements GrantHolder {
     this.#followEgress();
   }
 
+  /** Call when this host's interfaces, addresses or routes have changed. */
   hostChanged(): void {
     this.#contain(() => {
       this.#granted?.setPlaces(this.#findPlaces());
@@ -201,6 +254,7 @@ export class ServiceVips implements GrantHolder {
     });
   }
 
+  /** The addresses and pool names that this host cannot hold now, for the leader. */
   refusals(): readonly string[] {
     if (this.#isStopped || this.#deps.responders === undefined) return [allVips];
     if (this.#failure !== null) return [allVips, responderFailed];
@@ -212,7 +266,7 @@ export class ServiceVips implements GrantHolder {
     return this.#granted?.held() ?? [];
   }
 
-  /** The VIP's named state on this host, if it has one. */
+  /** The VIP's state on this host, as `service check` prints it; undefined if it has none. */
   stateOf(address: string): string | undefined {
     const state = this.#granted?.stateOf(address);
     return state ? stateName(state) : undefined;
@@ -222,12 +276,18 @@ export class ServiceVips implements GrantHolder {
     return this.#keeper.isGranted();
   }
 
-  /** While this host has no grant: the MAC that answers for a VIP. */
+  /**
+   * The MAC of the host that answers for a VIP. Known only while this host watches the other
+   * members' VIPs because no leader does, as without a quorum (adoption.ts).
+   */
   answeringMac(address: string): string | null {
     return this.#adoption.holderOf(address);
   }
 
-  /** Of the interfaces that carry Service VIPs, so that other members recognize its claims. */
+  /**
+   * The MACs of the interfaces on which this host would hold Service VIPs. The other members need
+   * them in order to tell this host's ARP replies from those of a non-member.
+   */
   macs(): readonly string[] {
     return this.#state.spec.pools === undefined ? [] : this.places().carrierMacs;
   }
@@ -241,7 +301,9 @@ export class ServiceVips implements GrantHolder {
     return this.#places ?? new PoolInterfaces(this.#state, table.links(), config, routing);
   }
 
-  /** Subscribes to claims and withdrawals. Call before the first grant. */
+  /**
+   * Calls `listener` whenever this host starts or stops holding a VIP. Call before the first grant.
+   */
   onChange(listener: (transition: VipTransition) => void): void {
     this.#listeners.push(listener);
   }
@@ -264,31 +326,42 @@ export class ServiceVips implements GrantHolder {
     });
   }
 
-  /** Waits until clients no longer depend on this host to pass their connections on. */
+  /**
+   * Call before {@link stop}. For a moment after this host's VIPs have moved, clients still send it
+   * packets that belong to other hosts' connections. Waits until that has ended.
+   */
   async linger(): Promise<void> {
     this.#lingering ??= Promise.all([this.#handover?.linger(), this.#spreader?.linger()]);
     await this.#lingering;
   }
 
-  /** Releases all Service VIPs permanently and removes the responder, except for sole VIPs. */
+  /**
+   * Releases all Service VIPs for good, and removes the responder. If there are sole VIPs, the
+   * responder stays and goes on serving those.
+   */
   async stop(): Promise<void> {
     this.#isStopped = true;
     this.#failure = { reason: 'the agent is stopping', retryAt: Number.POSITIVE_INFINITY };
     this.#keeper.stop();
     this.#takeover.stop();
     const sole = this.#release(this.#deps.responders?.soleRecord !== undefined);
-    // The previous agent's responder is still attached, and stays.
+    // The takeover has not finished. The previous agent's responder stays, for the next agent.
     if (this.#takeover.hasSoleVips()) return;
     if (sole.length > 0) this.#responder?.leave(sole);
     else this.#responder?.disarm();
     await this.#record(sole.map(({ address }) => address));
   }
 
-  /** Call after {@link stop}. Takes a moment if this host has just given up an egress VIP. */
+  /**
+   * Call after {@link stop}. If this host has just given up a VIP with egress, a late UDP reply can
+   * recreate a conntrack entry that keeps the VIP as a pod's source. This deletes such entries,
+   * which takes a moment.
+   */
   async sweepEgress(): Promise<void> {
     await this.#responder?.egress?.sweepDropped();
   }
 
+  /** Creates the parts that hold VIPs. Returns null if there is no pool, or if it is too early. */
   #begin(): GrantedVips | null {
     const { clock } = this.#deps;
     if (this.#state.spec.pools === undefined && this.#assigned.length === 0) return null;
@@ -297,9 +370,11 @@ export class ServiceVips implements GrantHolder {
     this.#responder ??= this.#load();
     const responder = this.#responder;
     if (responder === null) return null;
-    // A failure may have left VIPs behind, which must go before the fence opens again.
+    // An earlier error may have left VIPs in the responder. Remove them before the fence opens
+    // again.
     responder.arm([]);
-    // Otherwise this host would be given VIPs again, only to refuse them.
+    // This throws while another program on an interface still runs ahead of the responder. Without
+    // the check, this host would accept VIPs after every retry, only to drop them again.
     responder.retryBlocked?.();
     const contain = (step: () => void): void => {
       if (this.#granted === granted) this.#contain(step);
@@ -368,6 +443,10 @@ export class ServiceVips implements GrantHolder {
     return places;
   }
 
+  /**
+   * Runs `act`. If it throws, or the fence turns out to be broken, this host gives up all Service
+   * VIPs for a while, and the result is undefined.
+   */
   #contain<T>(act: () => T): T | undefined {
     let problem: string | null;
     try {
@@ -383,7 +462,8 @@ export class ServiceVips implements GrantHolder {
 
   #fail(reason: string, retryMs: Millis): void {
     const { clock, log } = this.#deps;
-    // Not caught: an agent that cannot close the fence must not report a revocation as applied.
+    // If closing the fence fails too, the error ends the agent. That is intended: an agent that
+    // went on would tell the leader that it has released VIPs for which its kernel still answers.
     this.#responder?.shut();
     this.#responder?.extendSole(0);
     void this.#record(noVips);
@@ -396,7 +476,7 @@ export class ServiceVips implements GrantHolder {
     }
   }
 
-  /** Returns the VIPs that stay in the kernel. */
+  /** Releases the VIPs and drops the parts that hold them. Returns the sole VIPs that stay. */
   #release(leavesSole = false): readonly VipPlacement[] {
     const [granted, handover, spreader] = [this.#granted, this.#handover, this.#spreader];
     this.#spreader = null;
@@ -410,6 +490,7 @@ export class ServiceVips implements GrantHolder {
     return sole;
   }
 
+  /** Removes the responder from the interfaces, because the cluster has no pool any more. */
   #detach(): void {
     this.#release();
     this.#responder?.disarm();

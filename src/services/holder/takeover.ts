@@ -1,7 +1,15 @@
 /**
- * Takes over the sole VIPs (rule K8 in docs/design/grants.md) that the previous agent has left in
- * the kernel. The maps of its responder cannot be opened without CAP_SYS_ADMIN. So it goes on
- * serving while a new one is filled, which then replaces it without a gap.
+ * Replaces the *responder* that a previous agent has left in the kernel. The responder is the eBPF
+ * program that answers for Service VIPs, and it can outlast its agent. Usually the new agent just
+ * removes it. In two cases, that would cut clients off:
+ *
+ * - The previous agent on n1 was killed while it spread connections over other nodes. Its responder
+ *   still forwards their packets, which kube-proxy on n1 would reset. So the responder stays, and
+ *   n1 requests no grant, until n1's VIPs have moved to other members.
+ * - n1 has *sole* VIPs, which no other member can hold, and which the old responder still serves.
+ *   The new agent cannot take over that responder's maps without CAP_SYS_ADMIN. So it *stages* the
+ *   VIPs: it writes them into a second responder that is not attached yet. It then attaches that
+ *   responder and removes the old one, without a gap (rule K8 in docs/design/without-quorum.md).
  */
 import { type Clock, type Millis, type Timer, within } from '../../base/clock.ts';
 import { describeError } from '../../base/errors.ts';
@@ -14,17 +22,23 @@ import type { AnnounceLink } from '../../vip/ports.ts';
 import type { ResponderHost } from '../../vip/responder.ts';
 import type { PoolInterfaces } from './pool-interfaces.ts';
 
-/** After its grant, the time in which the VIPs of a killed agent get their next holder. */
+/** After the grant of a killed agent has ended, its VIPs have a new holder within this time. */
 const TAKEOVER_MS: Millis = 2_000;
 const POLL_MS: Millis = 20;
-/** How long a state that lacks some of the VIPs may take to catch up with the previous agent's. */
+/**
+ * The cluster state may not show all of the previous agent's sole VIPs yet, because this agent is
+ * still replaying the log. It waits this long for them, and then takes over only those that it
+ * sees.
+ */
 const CATCH_UP_MS: Millis = 1_000;
-/** No state arrives if the cluster has no pool any more. */
+/**
+ * The longest wait for any cluster state. None arrives if the last pool has been deleted meanwhile.
+ */
 const NO_STATE_MS: Millis = 30_000;
 const PROBE_MS: Millis = 50;
-/** For the link's budget to admit all probes. */
+/** The longest wait for the ARP or NDP probes, which the link's rate limit may delay. */
 const MAX_PROBING_MS: Millis = 2_000;
-/** For the claims and the egress table. */
+/** The new responder replaces the old one after this long, even if it is not completely filled. */
 const MAX_STAGING_MS: Millis = 10_000;
 
 export interface TakeoverDeps {
@@ -35,15 +49,33 @@ export interface TakeoverDeps {
   readonly link: AnnounceLink;
   readonly state: () => ClusterState;
   readonly places: () => PoolInterfaces;
-  /** Starts to claim the VIPs in a responder that is not attached yet. */
+  /** Starts to write the VIPs into a responder that is not attached yet. */
   readonly stage: (vips: readonly Allocation[]) => void;
+  /** Whether that responder has all the VIPs, and their egress rules are in place. */
   readonly isStaged: () => boolean;
+  /**
+   * Attaches the new responder in place of the old one, and returns the VIPs that it holds. Returns
+   * null if there is no working new responder, in which case the old one must still be removed.
+   */
   readonly activate: () => readonly string[] | null;
 }
 
 interface TakeoverState {
+  /**
+   * - `waiting`: the old responder still spreads connections, until the VIPs have moved.
+   * - `checking`: this agent finds out which of the sole VIPs it should still hold.
+   * - `staging`: the new responder is being filled.
+   * - `done`: the old responder is gone, or there was none.
+   * - `failed`: the old responder could not be inspected or removed. This phase is final.
+   *
+   * The first three phases come in this order, and each may be skipped.
+   */
   readonly phase: 'waiting' | 'checking' | 'staging' | 'done' | 'failed';
+  /**
+   * The sole VIPs that the old responder serves. Read from disk at the start; empty once `done`.
+   */
   readonly left: readonly string[];
+  /** What went wrong; present only in the phase `failed`. */
   readonly reason?: string;
 }
 
@@ -53,10 +85,21 @@ export function needsEbpf(error: unknown): string {
   return `Service VIPs need eBPF (see \`holdfast doctor\`): ${describeError(error)}`;
 }
 
+/**
+ * Invariants:
+ *
+ * - From {@link start} until the old responder is gone, {@link isDone} is false. The member then
+ *   confirms no revocation to the leader, because the old responder may still answer for the VIP.
+ * - While the old responder serves sole VIPs, their list on disk stays unchanged. If this agent
+ *   stops too, the next one can therefore take over in the same way.
+ */
 export class Takeover {
   readonly #deps: TakeoverDeps;
+  /** Replaced at each change of the phase. */
   #state: TakeoverState = done;
+  /** Ends the phase `waiting`, or polls for the end of the phases `checking` and `staging`. */
   #timer: Timer | null = null;
+  /** Set for good by {@link stop}. No staging begins or finishes after that. */
   #isStopped = false;
 
   constructor(deps: TakeoverDeps) {
@@ -72,6 +115,9 @@ export class Takeover {
     });
   }
 
+  /**
+   * Ends the takeover because the agent stops. The old responder stays only if it has sole VIPs.
+   */
   stop(): void {
     this.#isStopped = true;
     this.#timer?.cancel();
@@ -86,18 +132,28 @@ export class Takeover {
     return this.#state.phase === 'staging';
   }
 
+  /** Whether the old responder still serves sole VIPs. */
   hasSoleVips(): boolean {
     return this.#state.left.length > 0;
   }
 
+  /**
+   * Whether this agent may create its own responder now. Except while staging, a new responder
+   * would displace the old one, so this is false for as long as clients need the old one.
+   */
   allowsResponder(): boolean {
     return this.isStaging() || (this.#state.phase !== 'waiting' && !this.hasSoleVips());
   }
 
+  /** Why the old responder could not be removed, or null. */
   failure(): string | null {
     return this.#state.reason ?? null;
   }
 
+  /**
+   * Waits for `TAKEOVER_MS` and one grant length. The length is read only after the first part,
+   * because the agent has no cluster state yet when it starts.
+   */
   #waitForMoves(): void {
     const { clock, state } = this.#deps;
     this.#timer = clock.after(TAKEOVER_MS, () => {
@@ -121,7 +177,10 @@ export class Takeover {
     }
   }
 
-  /** Waits for a state that is no longer being replayed from the log. */
+  /**
+   * Waits until the agent has replayed its log: until the cluster state has stopped changing, and
+   * shows all of the previous agent's VIPs as sole.
+   */
   #awaitState(): void {
     const { clock, state } = this.#deps;
     let giveUpAt = clock.now() + NO_STATE_MS;
@@ -176,7 +235,10 @@ export class Takeover {
     }
   }
 
-  /** The state may be outdated: another member may have got a pod, and the VIP, in the meantime. */
+  /**
+   * Adds to `taken` the VIPs that another host answers for. This host's log may be outdated: while
+   * its agent was down, another member may have got a pod of the Service, and then the VIP.
+   */
   async #probe(taken: Set<string>): Promise<void> {
     const { link, state } = this.#deps;
     if (state().members.length < 2) return;
@@ -197,6 +259,7 @@ export class Takeover {
     }
   }
 
+  /** Polls `isDue`, and calls `act` once it is true. */
   #when(isDue: () => boolean, act: () => void): void {
     if (this.#isStopped) return;
     this.#timer = this.#deps.clock.after(POLL_MS, () => (isDue() ? act() : this.#when(isDue, act)));

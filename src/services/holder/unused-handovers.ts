@@ -1,7 +1,16 @@
 /**
- * Finds the `Local` VIPs whose packets other members still pass to this host, although it has none
- * of their connections. Without a pod, kube-proxy drops those packets, so their clients would hang
- * instead of being reset. The leader ends these handovers.
+ * Finds the handovers that only do harm, so that the leader can end them.
+ *
+ * After a VIP has moved from n1 to n2, n2 forwards to n1 the packets of every connection that n2
+ * does not know. This is a *handover*, and the log has a *record* of n1 as a former owner. After
+ * several moves, the packets pass through several such hosts, which form a *ring*.
+ *
+ * Suppose that the Service is `Local`, and that n1 has rebooted or has no pod any more. kube-proxy
+ * on n1 then drops those packets, so their clients hang instead of being reset. When n1 finds no
+ * connection to the VIP in conntrack, it reports the handover as *unused*.
+ *
+ * A half-closed connection counts as open. In conntrack, an unclosed socket to a pod that has ended
+ * looks the same as a client that is still sending to a terminating pod.
  */
 import type { Clock, Millis } from '../../base/clock.ts';
 import { SILENCE_GRACE_MS } from '../../base/silence.ts';
@@ -11,21 +20,30 @@ import type { ClusterState } from '../../cluster/state/state.ts';
 import type { NodeId } from '../../raft/types.ts';
 import type { HandoverTable } from '../../vip/responder.ts';
 
+/** The longest time between two checks of conntrack. */
 const MAX_PAUSE_MS: Millis = 60_000;
 
+/** A VIP whose handover to this host may be unused. */
 interface Candidate {
   readonly record: FormerOwner;
+  /** When this host first saw the record. */
   readonly since: Millis;
+  /** The result of the last check; false before the first. */
   isUnused: boolean;
 }
 
 export class UnusedHandovers {
   readonly #clock: Clock;
   readonly #selfId: NodeId;
-  /** Since this agent started. The others were held before what may have been a reboot. */
+  /**
+   * The VIPs that this agent has held since it started. For any other VIP, the record is from
+   * before the agent's start, so the host may have rebooted and lost the connections.
+   */
   readonly #held = new Set<string>();
   #services: ServiceState = noServices;
+  /** By address. Rebuilt for each new state; a VIP also leaves when this host holds it again. */
   #candidates = new Map<string, Candidate>();
+  /** When conntrack is checked next. Set by each check, and brought forward by a new candidate. */
   #checkAt: Millis = 0;
 
   constructor(clock: Clock, selfId: NodeId) {
@@ -33,12 +51,16 @@ export class UnusedHandovers {
     this.#selfId = selfId;
   }
 
+  /** Call when this host begins to answer for a VIP. */
   noteHeld(address: string): void {
     this.#held.add(address);
     this.#candidates.delete(address);
   }
 
-  /** Returns what the last check found, and starts the next one when it is due. */
+  /**
+   * Returns the VIPs whose handover was unused at the last check. Starts the next check in the
+   * background when it is due.
+   */
   poll(
     { services = noServices }: ClusterState,
     table: Pick<HandoverTable, 'hasConnections'>,
@@ -59,7 +81,8 @@ export class UnusedHandovers {
     }
     for (const [address, owners] of services.formerOwners ?? []) {
       const owner = services.assignments.get(address)?.owner;
-      // The others pass packets on, and must not stop before the hosts ahead of them skip them.
+      // Only the ring's last host may report its handover as unused. An earlier host also forwards
+      // to those behind it, and might stop doing so before the holder has learned to skip it.
       const record = owners.findLast(
         (it) => it.id !== owner && isRecent(it, this.#clock.wallNow()),
       );
@@ -71,16 +94,24 @@ export class UnusedHandovers {
     }
   }
 
+  /**
+   * Whether kube-proxy on this host may be dropping the packets that are forwarded here. That needs
+   * a `Local` VIP that another member now holds, and either no pod here or a possible reboot.
+   */
   #mayDrop(address: string): boolean {
     const { localMembers, spread, egress } = this.#services.allocations.get(address) ?? {};
     const assignment = this.#services.assignments.get(address);
     const hasMoved = assignment?.revoked === false && assignment.owner !== this.#selfId;
-    // A spread VIP has no ring, and the check does not see the connections of egress.
+    // A spread VIP has no ring. A VIP with egress may have outgoing connections, which the check
+    // would miss, because it looks only for connections to the VIP.
     if (!hasMoved || !localMembers || spread || egress) return false;
     return !localMembers.includes(this.#selfId) || !this.#held.has(address);
   }
 
-  /** The pauses double, because each check lists the conntrack table. */
+  /**
+   * Checks conntrack for each candidate. Each check lists the whole table, so the pause until the
+   * next check is as long as the youngest candidate is old, which doubles it each time.
+   */
   #check(table: Pick<HandoverTable, 'hasConnections'>): void {
     const now = this.#clock.now();
     let pauseMs = MAX_PAUSE_MS;
@@ -88,13 +119,15 @@ export class UnusedHandovers {
       const ageMs = now - candidate.since;
       if (!isRecent(candidate.record, this.#clock.wallNow())) this.#candidates.delete(address);
       pauseMs = Math.min(pauseMs, ageMs < SILENCE_GRACE_MS ? SILENCE_GRACE_MS - ageMs : ageMs);
-      // A router that learns of the move late still sends new connections here.
+      // Just after the move, a router that has not learned of it may still send new connections
+      // here.
       if (ageMs < SILENCE_GRACE_MS) continue;
       void table.hasConnections(address).then(
         (isOpen) => {
           candidate.isUnused = !isOpen;
         },
-        // Without a conntrack table, the handover ends on time.
+        // If conntrack cannot be read, nothing is reported, and the handover ends after its usual
+        // hour.
         () => undefined,
       );
     }
