@@ -27,7 +27,7 @@ export interface OtherBalancersInput {
   readonly allocations: ReadonlyMap<string, Allocation>;
   readonly memory: AddressMemory;
   readonly reserved: ReadonlySet<string>;
-  readonly topology: Pick<Topology, 'isServing' | 'runsMember'>;
+  readonly topology: Pick<Topology, 'hasEndpoint' | 'isServing' | 'runsMember'>;
   readonly nodes: readonly KubeNode[];
   readonly wallNowMs: number;
   /** Without it, every address counts as silent. */
@@ -47,6 +47,8 @@ export interface OtherBalancersInput {
 export interface Contest {
   /** It is known to run. Otherwise it only gets a head start. */
   readonly isCertain: boolean;
+  /** The answer may be a node's, and so that of a load balancer in the cluster. */
+  readonly isFromNode: boolean;
   readonly problem: Problem;
 }
 
@@ -74,11 +76,11 @@ export function withOtherBalancers(
     (service.isManaged && service.ingress.length === 0 && contestedPools.size > 0) ||
     occupiedOf(service).some((it) => asksToLeave(service, it));
   const needy = occupied.size === 0 ? [] : services.filter(needsAddress);
-  const waiting = input.stillWaiting?.(needy.map(({ uid }) => uid));
+  const waiting = waitingAmong(needy, contestedPools, input);
   if (foreign.size === 0) return { services, contestedPools };
   const allocated = allocatedUids(input);
   const mark = (plain: Service): Service => {
-    const service = waiting?.has(plain.uid) ? { ...plain, givesHeadStart: true } : plain;
+    const service = waiting.has(plain.uid) ? { ...plain, givesHeadStart: true } : plain;
     if (!foreign.has(plain)) return service;
     const own = occupiedOf(service);
     const marked = { ...service, wroteIngress: false, occupied: own.map(({ address }) => address) };
@@ -95,6 +97,24 @@ export function withOtherBalancers(
     return { ...marked, isYielded: true, leftTo: leftToOf(service, obstacle, input) };
   };
   return { services: services.map(mark), contestedPools };
+}
+
+/**
+ * The UIDs of the Services whose head start has not ended. kube-vip serves a new Service only once
+ * it has a ready endpoint, however long its pod takes to start. While a node answers, the head
+ * start of a Service without an address therefore begins with that endpoint.
+ */
+function waitingAmong(
+  needy: readonly Service[],
+  contestedPools: ReadonlyMap<string, Contest>,
+  { topology, stillWaiting }: OtherBalancersInput,
+): ReadonlySet<string> {
+  const nodeAnswers = [...contestedPools.values()].some(({ isFromNode }) => isFromNode);
+  const awaitsEndpoint = ({ key, ingress }: Service): boolean =>
+    nodeAnswers && ingress.length === 0 && !topology.hasEndpoint(key);
+  const uidsOf = (some: readonly Service[]): string[] => some.map(({ uid }) => uid);
+  const timed = stillWaiting?.(uidsOf(needy.filter((it) => !awaitsEndpoint(it)))) ?? [];
+  return new Set([...uidsOf(needy.filter(awaitsEndpoint)), ...timed]);
 }
 
 function occupiedAmong(
@@ -129,14 +149,17 @@ function contestsOf(
     const isMetalLb = balancer === 'MetalLB';
     // MetalLB answers from user space, so it leaves nothing behind that could answer.
     const isCertain = isMetalLb && answer.host !== undefined && answer.configured === undefined;
+    const isFromNode = !isOutsider(answer);
     const evidence = { ...target, address: answer.insteadOf ?? target.address };
     // MetalLB replaces every address outside its ranges. If its controller finds one as it starts,
     // it can choose the address of a Service that it has not read yet, and renumber that one too.
     for (const { name } of config.pools.filter((it) => isMetalLb || it.name === pool)) {
       const known = contests.get(name);
-      if (known === undefined || (isCertain && !known.isCertain))
+      const isStronger = (isCertain && !known?.isCertain) || (isFromNode && !known?.isFromNode);
+      if (known === undefined || isStronger)
         contests.set(name, {
           isCertain,
+          isFromNode,
           problem: contestedPoolProblem(evidence, answer, isCertain),
         });
     }
@@ -182,7 +205,7 @@ function foreignServices(services: readonly Service[], input: OtherBalancersInpu
   const isForeign = (service: Service): boolean => {
     const { uid, ingress, wroteIngress, allocatedWallMs } = service;
     const isNew = wallNowMs < (allocatedWallMs ?? wallNowMs) + NEW_FOR_MS;
-    if (uids.has(uid)) return !wroteIngress && isNew && !hasOwnClass(service);
+    if (uids.has(uid)) return !wroteIngress && isNew && !hasOwnClass(service, input);
     // A field manager outlives its installation, so only this cluster's own record counts.
     const isLeaving = ingress.some((address) =>
       memory.of(service, ipFamily(address)).some((it) => it.uid === uid && it.address === address),
@@ -192,10 +215,15 @@ function foreignServices(services: readonly Service[], input: OtherBalancersInpu
   return new Set(candidates.filter(isForeign));
 }
 
-/** A class that was taken over from another load balancer is that one's too. */
-function hasOwnClass({ loadBalancerClass, annotatedBy, competitor }: Service): boolean {
+/**
+ * Whether only Holdfast serves the Service's class. Another controller may serve any class but the
+ * default one. That shows when it is a known load balancer, or writes the status a second time.
+ */
+function hasOwnClass(service: Service, { wasRestored }: OtherBalancersInput): boolean {
+  const { loadBalancerClass, annotatedBy, competitor } = service;
   if (loadBalancerClass === undefined) return false;
-  return loadBalancerClass === defaultClass || (annotatedBy ?? competitor) === undefined;
+  if (loadBalancerClass === defaultClass) return true;
+  return (annotatedBy ?? competitor) === undefined && wasRestored?.(service) !== true;
 }
 
 function foreignAddresses(

@@ -226,6 +226,12 @@ export class Topology {
     );
   }
 
+  /** Whether the Service has a ready endpoint, of any address family. */
+  hasEndpoint(service: string): boolean {
+    const slices = this.#slices.get(service) ?? [];
+    return slices.some((it) => it.hasExternal || it.readyNodes.length > 0);
+  }
+
   /** The members that match a preference, with the sum of the weights. */
   scores(preferences: readonly NodePreference[]): readonly { id: string; score: number }[] {
     const sums = new Map<string, number>();

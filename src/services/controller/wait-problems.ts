@@ -16,13 +16,22 @@ export function contestedPoolProblem(
   isCertain: boolean,
 ): Problem {
   const evidence = `${nameOf(answerer)} answers for ${address}`;
-  const message = isCertain
-    ? `${balancer} still serves Services (${evidence}), and would announce or replace an address ` +
+  const reason = 'OtherLoadBalancer';
+  if (isCertain) {
+    const message =
+      `${balancer} still serves Services (${evidence}), and would announce or replace an address ` +
       "from Holdfast; to take this one over, create it again with Holdfast's " +
-      `\`loadBalancerClass\`, or stop ${balancer}`
-    : `${balancer} may still run (${evidence}); Holdfast assigns an address unless ${balancer} ` +
-      `does within ${HEAD_START_MS / 1_000} s`;
-  return { reason: 'OtherLoadBalancer', message };
+      `\`loadBalancerClass\`, or stop ${balancer}`;
+    return { reason, message };
+  }
+  const wait =
+    `${balancer} may still run (${evidence}); Holdfast assigns an address unless ${balancer} ` +
+    `does within ${HEAD_START_MS / 1_000} s`;
+  if (isOutsider(answerer)) return { reason, message: wait };
+  const { configured } = answerer;
+  const removal = configured ? ` and ${removalStep(address, configured, nameOf(answerer))}` : '';
+  const remedy = `to end the wait, stop ${balancer}${removal}`;
+  return { reason, message: `${wait} of this Service's first ready endpoint; ${remedy}` };
 }
 
 export function unverifiedProblem({ address, pool, balancer }: ForeignAddress): WaitProblem {

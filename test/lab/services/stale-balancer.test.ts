@@ -11,6 +11,7 @@ import { startMetalLb } from '../harness/metallb.ts';
 import { ProxiedCluster, shell } from '../harness/proxied-cluster.ts';
 
 const services = '/api/v1/namespaces/default/services';
+const slices = '/apis/discovery.k8s.io/v1/namespaces/default/endpointslices';
 const spec = { ipFamilyPolicy: 'SingleStack' };
 const elsewhere = '192.0.2.7';
 
@@ -84,15 +85,23 @@ test('a printer with an address of MetalLB closes no pool, and its Service can l
 });
 
 test('an address that kube-vip has left on a node is named, and closes no pool', async (t) => {
-  t.after(() => cluster.remove('left'));
+  t.after(() => cluster.remove('left', 'starting'));
   await shell(lab.host('n2'), 'ip addr add 10.77.0.218/32 dev eth0');
   await inherit('left', 'kube-vip', '10.77.0.218');
   await untilFinding(cluster.members, 'healthy', 'other-load-balancer', /kube-vip on n2/);
+  await cluster.expose('starting', [], { spec });
   await cluster.expose('second', [4], { spec });
   const command = /ip address del [^`]+/;
   await printed('n1', 'kubernetes status', command);
   await printed('n2', 'doctor', command);
   await served('second');
+  // kube-vip would serve this Service once its pod is ready, so that begins its head start.
+  assert.deepEqual(await cluster.vips('starting'), []);
+  await printed('n1', 'status', /starting.*first ready endpoint/);
+  await cluster.api.call('PATCH', `${slices}/starting-4`, {
+    endpoints: [{ addresses: ['10.244.4.2'], nodeName: 'n4' }],
+  });
+  await served('starting');
   await shell(lab.host('n2'), await printed('n3', 'status', command));
   assert.equal(await served('left'), '10.77.0.218');
   await untilCleared(cluster.members, 'service-address-on-host');

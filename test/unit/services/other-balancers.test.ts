@@ -7,6 +7,7 @@ import type { Answer } from '../../../src/services/controller/foreign-addresses.
 import type { ControllerConfig } from '../../../src/services/controller/protocol.ts';
 import { reconcile } from '../../../src/services/controller/reconcile.ts';
 import { type Service, summarizeService } from '../../../src/services/controller/service.ts';
+import { summarizeSlice } from '../../../src/services/controller/topology.ts';
 import { takeoverCommand } from '../../../src/services/controller/wait-problems.ts';
 import { type AnswersDeps, findAnswers } from '../../../src/services/probe/answers.ts';
 
@@ -31,10 +32,19 @@ interface Given {
   readonly wasAllocated?: boolean;
   /** The spec of a Service without an address, whose result is returned instead. */
   readonly newcomer?: object;
+  /** The pod of that Service is not ready. */
+  readonly isStarting?: boolean;
+  /** Collects the UIDs of the Services whose head start is running. */
+  readonly timed?: string[];
 }
 
 /** The address that the Service gets, or else the reason. */
 function decide(ip: string, answer: Answer, given: Given = {}): string | undefined {
+  const outcome = outcomeOf(ip, answer, given);
+  return outcome?.addresses[0] ?? outcome?.problem?.reason;
+}
+
+function outcomeOf(ip: string, answer: Answer, given: Given) {
   const { managers = ['other'], annotations = {}, allocated, allocatedAtMs, newcomer } = given;
   const settings = { loadBalancerClass: given.ownClass ?? 'holdfast', isDefault: true };
   const pool = { name: 'p', addresses: ['10.0.0.200/30'], namespaces: [], autoAssign: true };
@@ -65,20 +75,30 @@ function decide(ip: string, answer: Answer, given: Given = {}): string | undefin
       metadata: { namespace: 'x', name: 'b', uid: 'b' },
       spec: { ...spec, ...newcomer },
     });
+  const slice = summarizeSlice({
+    metadata: { namespace: 'x', name: 'b', labels: { 'kubernetes.io/service-name': 'b' } },
+    addressType: 'IPv4',
+    endpoints: [
+      { addresses: ['10.244.0.2'], nodeName: 'n1', conditions: { ready: !given.isStarting } },
+    ],
+  });
   const use = { key: 'x/a', uid: 'a', ports: [] };
   const vip = { pool: 'p', services: [use], sharingKey: '', localMembers: null };
   const allocations = new Map(allocated ? [[allocated, { ...vip, address: allocated }]] : []);
   const { outcomes } = reconcile(config, allocations, {
     services: objects.flatMap((it) => summarizeService(it, settings) ?? []),
     nodes: [],
-    slices: [],
+    slices: slice ? [slice] : [],
     former: given.wasAllocated ? [{ ...use, address: ip, displacedBy: '', atWallMs: 0 }] : [],
     wallNowMs: NOW_MS,
-    stillWaiting: (uids) => new Set(given.hasWaited ? [] : uids),
+    stillWaiting: (uids) => {
+      given.timed?.push(...uids);
+      return new Set(given.hasWaited ? [] : uids);
+    },
     wasRestored: () => given.wasRestored === true,
     answersFor: (targets) => new Map(targets.map(({ address }) => [address, answer])),
   });
-  return outcomes.at(-1)?.addresses[0] ?? outcomes.at(-1)?.problem?.reason;
+  return outcomes.at(-1);
 }
 
 test('an address in a pool is adopted only once it is known to be silent', () => {
@@ -148,6 +168,27 @@ test('only MetalLB on a node keeps a new Service waiting after the head start', 
   }
 });
 
+test('beside kube-vip, a new Service waits for as long as its pod starts', () => {
+  const onInterface = { ...byNode, configured: '32 dev eth0' };
+  const newcomer = { loadBalancerIP: firstFree };
+  const timed: string[] = [];
+  const given = { managers: ['kube-vip'], newcomer, hasWaited: true, isStarting: true, timed };
+  assert.equal(decide(inPool, onInterface, given), left);
+  assert.deepEqual(timed, [], 'its head start has not begun');
+});
+
+test('a Service without endpoints is told the remedy, and waits only for a node', () => {
+  const given = { managers: ['kube-vip'], newcomer: {}, hasWaited: true, isStarting: true };
+  const leftover = { ...byNode, configured: '32 dev eth0' };
+  assert.match(
+    `${outcomeOf(inPool, leftover, given)?.problem?.message}`,
+    /ready endpoint.*`ip address del 10.0.0.202\/32 dev eth0` on n1/,
+  );
+  assert.equal(decide(inPool, byDevice, given), firstFree);
+  const newcomer = { loadBalancerClass: 'holdfast' };
+  assert.equal(decide(inPool, leftover, { ...given, newcomer }), firstFree);
+});
+
 test('a Service can leave an address that a device has or that cannot be probed', () => {
   const given = { spec: { loadBalancerIP: firstFree }, hasWaited: true };
   for (const address of [inPool, outside]) {
@@ -185,10 +226,17 @@ test('one write costs no allocation, and none does with a class', () => {
   assert.equal(decide(inPool, byNode, { spec }), left);
 });
 
-test('a custom class yields only to a load balancer that has annotated the Service', () => {
+test('a custom class yields to any controller that writes the status again', () => {
   const ownClass = 'example.com/l2';
   const given = { ownClass, spec: { loadBalancerClass: ownClass }, allocated: inPool };
-  assert.equal(decide(outside, 'unknown', { ...given, wasRestored: true }), inPool);
+  assert.equal(decide(outside, byNode, { ...given, wasRestored: true }), left);
+});
+
+test('one write costs a custom class no address, unless MetalLB has annotated the Service', () => {
+  const ownClass = 'example.com/l2';
+  const given = { ownClass, spec: { loadBalancerClass: ownClass }, allocated: inPool };
+  for (const answer of ['checking', 'silent', 'unknown', byDevice, byNode] as const)
+    assert.equal(decide(outside, answer, given), inPool);
   const annotations = { 'metallb.io/ip-allocated-from-pool': 'p' };
   assert.equal(decide(outside, byNode, { ...given, annotations }), left);
 });
