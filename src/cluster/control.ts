@@ -35,7 +35,7 @@ import type { LinkTestReply, LinkTestRequest } from './link-test.ts';
 import { admit } from './membership/admission.ts';
 import { caKeyFor, caStatus, rotateCa } from './membership/ca-rotation.ts';
 import { memberNamed, promoteMember, removeMember, setMember } from './membership/changes.ts';
-import { requireSessions } from './membership/hand-over.ts';
+import { requireSessions } from './membership/leadership-transfer.ts';
 import type {
   AdmitRequest,
   AdmitResult,

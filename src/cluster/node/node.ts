@@ -26,8 +26,8 @@ import { isShortGrant } from '../grants/length.ts';
 import type { OtherHistories } from '../history/alarms.ts';
 import { withChecksums } from '../history/checksums.ts';
 import { HistoryCheck } from '../history/history-check.ts';
-import { HandOver } from '../membership/hand-over.ts';
 import { LeaderTasks } from '../membership/leader-tasks.ts';
+import { LeadershipTransfer } from '../membership/leadership-transfer.ts';
 import { defaultHoldDown } from '../membership/preferred-host.ts';
 import type { SavedSnapshot } from '../operations.ts';
 import { isTrustedWithRaft, maySend } from '../permissions.ts';
@@ -84,7 +84,7 @@ export class ClusterNode {
   readonly #timer: DeadlineTimer;
   readonly #listeners = new Set<(view: ClusterView) => void>();
   readonly #outstanding = new OutstandingWrites();
-  readonly #handOver: HandOver;
+  readonly #leadershipTransfer: LeadershipTransfer;
 
   #lease: LeaseView = idleLease;
   #published: ClusterView;
@@ -135,10 +135,10 @@ export class ClusterNode {
       log: ports.log,
       holdDown: options.holdDown ?? defaultHoldDown,
       propose: (command) => this.propose(command),
-      handOn: (to, why) => this.#handOver.transfer(to, why),
+      handOn: (to, why) => this.#leadershipTransfer.transfer(to, why),
       canStop: ports.canStop,
     });
-    this.#handOver = new HandOver({
+    this.#leadershipTransfer = new LeadershipTransfer({
       clock,
       log: ports.log,
       selfId: options.selfId,
@@ -229,7 +229,7 @@ export class ClusterNode {
    * @throws OperatingError (as a rejection) not-leader, transfer-refused, transfer-failed
    */
   async transfer(to: NodeId | null, why = 'an operator requested it'): Promise<NodeId> {
-    return this.#handOver.transfer(to, why, SILENT_SUCCESSOR_MS);
+    return this.#leadershipTransfer.transfer(to, why, SILENT_SUCCESSOR_MS);
   }
 
   /**
@@ -240,7 +240,7 @@ export class ClusterNode {
     if (this.#state === 'running' && this.#lease.role === 'leader') {
       this.#isLeaving = true;
       this.#reportEligibility();
-      await this.#handOver.leave();
+      await this.#leadershipTransfer.leave();
     }
     if (this.#state === 'running') this.#close();
     await this.#ports.storage.close();

@@ -15,7 +15,7 @@ import { bestSuccessor } from './promotion.ts';
 
 const STOPPING = 'its agent is stopping';
 
-export interface HandOverDeps {
+export interface LeadershipTransferDeps {
   readonly clock: Clock;
   readonly log: Logger;
   readonly selfId: NodeId;
@@ -31,10 +31,10 @@ export interface HandOverDeps {
   readonly releaseVip: () => void;
 }
 
-export class HandOver {
-  readonly #deps: HandOverDeps;
+export class LeadershipTransfer {
+  readonly #deps: LeadershipTransferDeps;
 
-  constructor(deps: HandOverDeps) {
+  constructor(deps: LeadershipTransferDeps) {
     this.#deps = deps;
   }
 
