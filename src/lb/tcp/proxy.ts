@@ -20,9 +20,9 @@ import { PipePool } from './pipe-pool.ts';
 import {
   flush,
   isWaiting,
-  type Means,
   newSide,
   type Progress,
+  type PumpResources,
   pump,
   release,
   type Side,
@@ -98,7 +98,7 @@ interface FrontendProxy {
   targets: ReadonlyMap<string, Target>;
   /** Connections by backend, including backends that are no longer in the plan. */
   readonly loads: Map<string, { open: number; total: number }>;
-  readonly links: Set<Link>;
+  readonly connections: Set<Connection>;
   readonly counters: { -readonly [name in keyof ProxyCounters]: number };
   /** Since when the accept queue has been longer than one batch, or null. */
   queuedSince: Millis | null;
@@ -108,7 +108,7 @@ interface FrontendProxy {
 }
 
 /** A client and its backend connection, established or pending. */
-interface Link {
+interface Connection {
   readonly proxy: FrontendProxy;
   readonly client: Side;
   /** Null while no attempt is in progress. */
@@ -116,12 +116,12 @@ interface Link {
   target: Target | null;
   connected: boolean;
   /** Client events that occurred before the backend was connected. */
-  clientNews: number;
+  pendingClientEvents: number;
   readonly tried: Set<string>;
 }
 
 interface Attempt {
-  readonly link: Link;
+  readonly connection: Connection;
   readonly upstream: Side;
   readonly at: Millis;
   readonly timeoutMs: Millis;
@@ -134,17 +134,17 @@ export class TcpProxyEngine {
   readonly #proxies = new Map<number, FrontendProxy>();
   readonly #listeners = new Map<Fd, FrontendProxy>();
   /** By descriptor; the tag of an event must match, or it is about a former socket. */
-  readonly #links: (Link | undefined)[] = [];
+  readonly #connections: (Connection | undefined)[] = [];
   readonly #tags: number[] = [];
   #nextTag = 1;
-  readonly #means: Means;
+  readonly #resources: PumpResources;
   /** Pending connection attempts, oldest first for each timeout. */
   readonly #attempts: ReadonlyMap<Millis, Attempt[]> = new Map([
     [CONNECT_TIMEOUT_MS, []],
     [FINAL_CONNECT_TIMEOUT_MS, []],
   ]);
   /** Sides that still have data after using their quota for one iteration. */
-  #again: { readonly link: Link; readonly from: Side }[] = [];
+  #again: { readonly connection: Connection; readonly from: Side }[] = [];
   readonly #shortListeners: {
     readonly proxy: FrontendProxy;
     readonly listener: Fd;
@@ -160,7 +160,7 @@ export class TcpProxyEngine {
     this.#sockets = deps.sockets;
     const { sockets } = deps;
     const pipes = new PipePool(() => sockets.createPipe());
-    this.#means = { sockets, buffer: new Uint8Array(BUFFER_BYTES), pipes };
+    this.#resources = { sockets, buffer: new Uint8Array(BUFFER_BYTES), pipes };
   }
 
   plan(id: number, plan: ProxyPlan): void {
@@ -196,29 +196,31 @@ export class TcpProxyEngine {
 
   /** Resets every client of the proxy, if it still exists. */
   reset(id: number): void {
-    for (const link of [...(this.#proxies.get(id)?.links ?? [])]) this.#end(link, 'failed');
+    for (const connection of [...(this.#proxies.get(id)?.connections ?? [])])
+      this.#end(connection, 'failed');
   }
 
   /** Resets the clients of the proxy that are connected to this backend. */
   resetBackend(id: number, backend: string): void {
-    for (const link of [...(this.#proxies.get(id)?.links ?? [])]) {
-      if (link.connected && link.target?.name === backend) this.#end(link, 'failed');
+    for (const connection of [...(this.#proxies.get(id)?.connections ?? [])]) {
+      if (connection.connected && connection.target?.name === backend)
+        this.#end(connection, 'failed');
     }
   }
 
   /** Resets this backend's longest-idle clients; returns how many. */
   endIdle(id: number, backend: string, { connections, silentMs }: IdleLimit): number {
-    const idle: { readonly link: Link; readonly ms: Millis }[] = [];
-    for (const link of this.#proxies.get(id)?.links ?? []) {
-      const { client, upstream, connected, target } = link;
+    const idle: { readonly connection: Connection; readonly ms: Millis }[] = [];
+    for (const connection of this.#proxies.get(id)?.connections ?? []) {
+      const { client, upstream, connected, target } = connection;
       if (!connected || upstream === null || target?.name !== backend) continue;
       const silences = [client, upstream].map(({ fd }) => this.#sockets.silentMs(fd));
       const ms = Math.min(...silences);
       // Skip half-closed connections, whose other direction may stay in use for a long time.
-      if (ms >= silentMs && silences.every(Number.isFinite)) idle.push({ link, ms });
+      if (ms >= silentMs && silences.every(Number.isFinite)) idle.push({ connection, ms });
     }
     const longest = idle.sort((one, other) => other.ms - one.ms).slice(0, connections);
-    for (const { link } of longest) this.#end(link, 'failed');
+    for (const { connection } of longest) this.#end(connection, 'failed');
     return longest.length;
   }
 
@@ -234,7 +236,7 @@ export class TcpProxyEngine {
   close(): void {
     for (const proxy of this.#proxies.values()) {
       this.#shut(proxy);
-      for (const link of [...proxy.links]) this.#end(link, 'failed');
+      for (const connection of [...proxy.connections]) this.#end(connection, 'failed');
     }
   }
 
@@ -247,12 +249,12 @@ export class TcpProxyEngine {
         const proxy = this.#listeners.get(fd);
         if (proxy !== undefined) this.#accept(proxy, fd);
       } else if (this.#tags[fd] === tag) {
-        this.#moved(defined(this.#links[fd], 'a link'), fd, readiness);
+        this.#onReady(defined(this.#connections[fd], 'a connection'), fd, readiness);
       }
     });
     const again = this.#again;
     this.#again = [];
-    for (const { link, from } of again) this.#proceed(link, from, true);
+    for (const { connection, from } of again) this.#proceed(connection, from, true);
     this.#expire();
     this.#notify();
   }
@@ -266,7 +268,7 @@ export class TcpProxyEngine {
       allows: null,
       header: undefined,
       loads: new Map(),
-      links: new Set(),
+      connections: new Set(),
       counters: { accepted: 0, unserved: 0, overLimit: 0, connectFailures: 0 },
       queuedSince: null,
       changed: false,
@@ -331,18 +333,18 @@ export class TcpProxyEngine {
       }
       this.#open++;
       const client = newSide(fd);
-      const link: Link = {
+      const connection: Connection = {
         proxy,
         client,
         upstream: null,
         target: null,
         connected: false,
-        clientNews: 0,
+        pendingClientEvents: 0,
         tried: new Set(),
       };
-      proxy.links.add(link);
-      this.#watch(link, fd);
-      this.#attempt(link);
+      proxy.connections.add(connection);
+      this.#watch(connection, fd);
+      this.#attempt(connection);
     }
     proxy.queuedSince ??= this.#deps.clock.now();
   }
@@ -354,58 +356,58 @@ export class TcpProxyEngine {
     this.#shortListeners.push({ proxy, listener, at: this.#deps.clock.now() + SHORTAGE_MS });
   }
 
-  #watch(link: Link, fd: Fd): void {
+  #watch(connection: Connection, fd: Fd): void {
     const tag = this.#nextTag;
     this.#nextTag = tag === 0xffff_ffff ? 1 : tag + 1;
-    this.#links[fd] = link;
+    this.#connections[fd] = connection;
     this.#tags[fd] = tag;
     this.#poller.watch(fd, tag);
   }
 
-  #attempt(link: Link): void {
-    const { proxy } = link;
+  #attempt(connection: Connection): void {
+    const { proxy } = connection;
     for (;;) {
       const choice = pick(proxy.picker, {
-        client: () => this.#sockets.peerAddress(link.client.fd),
+        client: () => this.#sockets.peerAddress(connection.client.fd),
         connections: (name) => proxy.loads.get(name)?.open ?? 0,
-        tried: link.tried,
+        tried: connection.tried,
       });
       if (choice === null) {
         proxy.counters.unserved++;
-        this.#end(link, 'failed');
+        this.#end(connection, 'failed');
         return;
       }
       proxy.picker = choice.next;
       const target = defined(proxy.targets.get(choice.name), 'the backend of a candidate');
-      link.target = target;
+      connection.target = target;
       const fd = this.#sockets.connect(target.to);
       if (fd >= 0) {
-        this.#wait(link, fd, choice.final ? FINAL_CONNECT_TIMEOUT_MS : CONNECT_TIMEOUT_MS);
+        this.#wait(connection, fd, choice.final ? FINAL_CONNECT_TIMEOUT_MS : CONNECT_TIMEOUT_MS);
         return;
       }
-      this.#failed(link, this.#failureOf(-fd));
+      this.#failed(connection, this.#failureOf(-fd));
     }
   }
 
-  #wait(link: Link, fd: Fd, timeoutMs: Millis): void {
+  #wait(connection: Connection, fd: Fd, timeoutMs: Millis): void {
     const upstream = newSide(fd);
-    link.upstream = upstream;
-    this.#watch(link, fd);
-    const attempt = { link, upstream, at: this.#deps.clock.now(), timeoutMs };
+    connection.upstream = upstream;
+    this.#watch(connection, fd);
+    const attempt = { connection, upstream, at: this.#deps.clock.now(), timeoutMs };
     defined(this.#attempts.get(timeoutMs), 'a queue').push(attempt);
   }
 
   /** The current connection attempt has failed. */
-  #failed(link: Link, failure: ConnectFailure): void {
-    const { proxy } = link;
-    const { name } = defined(link.target, 'a target');
-    if (link.upstream !== null) {
-      this.#release(link.upstream.fd);
-      this.#sockets.close(link.upstream.fd);
-      link.upstream = null;
+  #failed(connection: Connection, failure: ConnectFailure): void {
+    const { proxy } = connection;
+    const { name } = defined(connection.target, 'a target');
+    if (connection.upstream !== null) {
+      this.#release(connection.upstream.fd);
+      this.#sockets.close(connection.upstream.fd);
+      connection.upstream = null;
     }
     proxy.counters.connectFailures++;
-    link.tried.add(name);
+    connection.tried.add(name);
     // Report earlier successes first, so that they do not override this failure.
     this.#reportProxy(proxy);
     this.#count(proxy);
@@ -418,104 +420,106 @@ export class TcpProxyEngine {
     return { kind: reason === 'ETIMEDOUT' ? 'timeout' : 'refused', reason };
   }
 
-  #moved(link: Link, fd: Fd, readiness: number): void {
-    const { client, upstream } = link;
-    if (!link.connected) {
-      if (fd === client.fd) this.#clientMoved(link, readiness);
-      else if (upstream !== null && fd === upstream.fd) this.#decided(link, upstream, readiness);
+  #onReady(connection: Connection, fd: Fd, readiness: number): void {
+    const { client, upstream } = connection;
+    if (!connection.connected) {
+      if (fd === client.fd) this.#onClientReady(connection, readiness);
+      else if (upstream !== null && fd === upstream.fd)
+        this.#decided(connection, upstream, readiness);
       return;
     }
     if (upstream === null) return;
     const [from, to] = fd === client.fd ? [client, upstream] : [upstream, client];
     if ((readiness & Readiness.writable) !== 0 && isWaiting(from)) {
       // The data queued for this socket came from the other side.
-      const progress = flush(this.#means, to, from);
-      if (this.#concluded(link, to, progress)) return;
+      const progress = flush(this.#resources, to, from);
+      if (this.#concluded(connection, to, progress)) return;
     }
-    this.#hear(link, from, readiness);
+    this.#hear(connection, from, readiness);
   }
 
   /** Before the backend is connected: drops a disconnected client, and defers its other events. */
-  #clientMoved(link: Link, readiness: number): void {
-    link.clientNews |= readiness;
-    if ((readiness & (Readiness.failed | Readiness.over)) !== 0) this.#end(link, 'failed');
+  #onClientReady(connection: Connection, readiness: number): void {
+    connection.pendingClientEvents |= readiness;
+    if ((readiness & (Readiness.failed | Readiness.over)) !== 0) this.#end(connection, 'failed');
   }
 
-  #decided(link: Link, upstream: Side, readiness: number): void {
+  #decided(connection: Connection, upstream: Side, readiness: number): void {
     const isSuspect = (readiness & (Readiness.failed | Readiness.over)) !== 0;
     const errno = isSuspect ? this.#sockets.failure(upstream.fd) : 0;
     if (errno !== 0) {
-      this.#failed(link, this.#failureOf(errno));
-      this.#attempt(link);
+      this.#failed(connection, this.#failureOf(errno));
+      this.#attempt(connection);
       return;
     }
-    link.connected = true;
-    const { load } = defined(link.target, 'a target');
+    connection.connected = true;
+    const { load } = defined(connection.target, 'a target');
     load.open++;
     load.total++;
-    this.#count(link.proxy);
-    if (this.#concluded(link, link.client, this.#sendHeader(link, upstream))) return;
-    this.#hear(link, link.client, link.clientNews);
-    this.#hear(link, upstream, readiness);
+    this.#count(connection.proxy);
+    if (this.#concluded(connection, connection.client, this.#sendHeader(connection, upstream)))
+      return;
+    this.#hear(connection, connection.client, connection.pendingClientEvents);
+    this.#hear(connection, upstream, readiness);
   }
 
   /** Sends the PROXY protocol header without waiting for data: some servers speak first. */
-  #sendHeader({ proxy: { header }, client }: Link, upstream: Side): Progress {
+  #sendHeader({ proxy: { header }, client }: Connection, upstream: Side): Progress {
     if (header === undefined) return 'open';
     const port = this.#sockets.peerPort(client.fd);
     const address = this.#sockets.peerAddress(client.fd);
     upstream.waiting = proxyHeader(header.version, { address, port }, header);
-    return upstream.waiting === null ? 'failed' : flush(this.#means, client, upstream);
+    return upstream.waiting === null ? 'failed' : flush(this.#resources, client, upstream);
   }
 
-  #hear(link: Link, from: Side, readiness: number): void {
+  #hear(connection: Connection, from: Side, readiness: number): void {
     if ((readiness & NEWS) !== 0) {
-      this.#proceed(link, from, (readiness & Readiness.ended) !== 0);
+      this.#proceed(connection, from, (readiness & Readiness.ended) !== 0);
     }
     // After a FIN, no read reports a reset or a keepalive timeout. Its data must still arrive, so
     // the other side is closed, and not reset.
-    if (from.readEnded && (readiness & Readiness.failed) !== 0) this.#end(link, 'over');
+    if (from.readEnded && (readiness & Readiness.failed) !== 0) this.#end(connection, 'over');
   }
 
-  /** Forwards data from `from`, unless the link has ended. */
-  #proceed(link: Link, from: Side, toTheEnd: boolean): void {
-    const { client, upstream } = link;
-    if (upstream === null || this.#links[from.fd] !== link) return;
+  /** Forwards data from `from`, unless the connection has ended. */
+  #proceed(connection: Connection, from: Side, toTheEnd: boolean): void {
+    const { client, upstream } = connection;
+    if (upstream === null || this.#connections[from.fd] !== connection) return;
     const to = from === client ? upstream : client;
-    this.#concluded(link, from, pump(this.#means, from, to, toTheEnd));
+    this.#concluded(connection, from, pump(this.#resources, from, to, toTheEnd));
   }
 
-  /** Whether the link is over. */
-  #concluded(link: Link, from: Side, progress: Progress): boolean {
+  /** Whether the connection is over. */
+  #concluded(connection: Connection, from: Side, progress: Progress): boolean {
     switch (progress) {
       case 'open':
         return false;
       case 'more':
-        this.#again.push({ link, from });
+        this.#again.push({ connection, from });
         return false;
       case 'over':
       case 'failed':
-        this.#end(link, progress);
+        this.#end(connection, progress);
         return true;
     }
   }
 
-  #end(link: Link, how: 'over' | 'failed'): void {
-    const { proxy, client, upstream } = link;
-    if (!proxy.links.delete(link)) return;
+  #end(connection: Connection, how: 'over' | 'failed'): void {
+    const { proxy, client, upstream } = connection;
+    if (!proxy.connections.delete(connection)) return;
     this.#open--;
     for (const side of upstream === null ? [client] : [client, upstream]) {
       this.#release(side.fd);
-      release(this.#means.pipes, side);
+      release(this.#resources.pipes, side);
       if (how === 'over') this.#sockets.close(side.fd);
       else this.#sockets.reset(side.fd);
     }
-    if (link.connected && link.target !== null) link.target.load.open--;
+    if (connection.connected && connection.target !== null) connection.target.load.open--;
     this.#count(proxy);
   }
 
   #release(fd: Fd): void {
-    this.#links[fd] = undefined;
+    this.#connections[fd] = undefined;
     this.#tags[fd] = LISTENER_TAG;
   }
 
@@ -524,15 +528,17 @@ export class TcpProxyEngine {
     const now = this.#deps.clock.now();
     for (const [timeoutMs, queue] of this.#attempts) {
       let passed = 0;
-      for (const { link, upstream, at } of queue) {
+      for (const { connection, upstream, at } of queue) {
         const isPending =
-          link.upstream === upstream && !link.connected && link.proxy.links.has(link);
+          connection.upstream === upstream &&
+          !connection.connected &&
+          connection.proxy.connections.has(connection);
         if (isPending && now < at + timeoutMs) break;
         passed++;
         if (!isPending) continue;
         const reason = `connect timed out after ${timeoutMs} ms`;
-        this.#failed(link, { kind: 'timeout', reason });
-        this.#attempt(link);
+        this.#failed(connection, { kind: 'timeout', reason });
+        this.#attempt(connection);
       }
       if (passed > 0) queue.splice(0, passed);
     }
@@ -559,7 +565,7 @@ export class TcpProxyEngine {
   #reportProxy(proxy: FrontendProxy): void {
     proxy.changed = false;
     const counts = {
-      clients: proxy.links.size,
+      clients: proxy.connections.size,
       counters: { ...proxy.counters },
       backends: new Map([...proxy.loads].map(([name, load]) => [name, { ...load }])),
     };
@@ -567,6 +573,6 @@ export class TcpProxyEngine {
     for (const [name, { open }] of proxy.loads) {
       if (open === 0 && !proxy.targets.has(name)) proxy.loads.delete(name);
     }
-    if (proxy.left && proxy.links.size === 0) this.#proxies.delete(proxy.id);
+    if (proxy.left && proxy.connections.size === 0) this.#proxies.delete(proxy.id);
   }
 }

@@ -33,7 +33,7 @@ export function newSide(fd: Fd): Side {
 }
 
 /** What all connections share. */
-export interface Means {
+export interface PumpResources {
   readonly sockets: StreamSockets;
   /** Scratch space. */
   readonly buffer: Uint8Array;
@@ -64,20 +64,20 @@ const TURN_BYTES = 1024 * 1024;
  * @param toTheEnd whether a FIN may follow the data. Events are edge-triggered, so data and a FIN
  *   that arrived together must be read together.
  */
-export function pump(means: Means, from: Side, to: Side, toTheEnd: boolean): Progress {
+export function pump(resources: PumpResources, from: Side, to: Side, toTheEnd: boolean): Progress {
   let moved = 0;
   while (!isWaiting(to) && !from.readEnded) {
     if (moved >= TURN_BYTES) return 'more';
-    const pipe = from.isBulky ? means.pipes.take() : null;
-    const count = pipe === null ? copy(means, from, to) : lead(means, pipe, from, to);
+    const pipe = from.isBulky ? resources.pipes.take() : null;
+    const count = pipe === null ? copy(resources, from, to) : splice(resources, pipe, from, to);
     if (count === WOULD_BLOCK) return 'open';
     if (count < 0) return 'failed';
     if (count === 0) {
       from.readEnded = true;
-      return endOf(means.sockets, from, to);
+      return endOf(resources.sockets, from, to);
     }
     moved += count;
-    from.isBulky = count >= means.buffer.length;
+    from.isBulky = count >= resources.buffer.length;
     // A short read has drained the socket, and new data will trigger an event. That does not hold
     // for a pipe, which many small segments can fill early.
     if (pipe === null && !from.isBulky && !toTheEnd) return 'open';
@@ -86,7 +86,7 @@ export function pump(means: Means, from: Side, to: Side, toTheEnd: boolean): Pro
 }
 
 /** Returns the bytes read, 0 at the end of the stream, or an error of either side. */
-function copy({ sockets, buffer }: Means, from: Side, to: Side): Result {
+function copy({ sockets, buffer }: PumpResources, from: Side, to: Side): Result {
   const count = sockets.receive(from.fd, buffer);
   if (count <= 0) return count;
   const sent = sockets.send(to.fd, buffer, count);
@@ -96,7 +96,7 @@ function copy({ sockets, buffer }: Means, from: Side, to: Side): Result {
 }
 
 /** Like {@link copy}, but zero-copy through a pipe. */
-function lead({ pipes }: Means, pipe: Pipe, from: Side, to: Side): Result {
+function splice({ pipes }: PumpResources, pipe: Pipe, from: Side, to: Side): Result {
   const count = pipe.fill(from.fd);
   const sent = count > 0 ? pipe.drain(to.fd) : 0;
   const isOver = sent < 0 && sent !== WOULD_BLOCK;
@@ -106,15 +106,15 @@ function lead({ pipes }: Means, pipe: Pipe, from: Side, to: Side): Result {
 }
 
 /** Writes the data queued for `to`, then resumes reading `from`. */
-export function flush(means: Means, from: Side, to: Side): Progress {
+export function flush(resources: PumpResources, from: Side, to: Side): Progress {
   if (!isWaiting(to)) return 'open';
-  const sent = write(means, to);
+  const sent = write(resources, to);
   if (sent < 0 && sent !== WOULD_BLOCK) return 'failed';
   if (isWaiting(to)) return 'open';
-  return from.readEnded ? endOf(means.sockets, from, to) : pump(means, from, to, true);
+  return from.readEnded ? endOf(resources.sockets, from, to) : pump(resources, from, to, true);
 }
 
-function write({ sockets, pipes }: Means, to: Side): Result {
+function write({ sockets, pipes }: PumpResources, to: Side): Result {
   if (to.pipe !== null) {
     const sent = to.pipe.drain(to.fd);
     if (to.pipe.held === 0) release(pipes, to);
