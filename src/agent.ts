@@ -10,6 +10,7 @@ import { warmUp } from './agent/warm-up/warm-up.ts';
 import { beat } from './agent/watchdog.ts';
 import { assemble } from './agent/wiring/assemble.ts';
 import type { AgentDeps, Components } from './agent/wiring/components.ts';
+import { checkRules } from './agent/wiring/rule-check.ts';
 import { sleep, systemClock, type Timer } from './base/clock.ts';
 import { describeError } from './base/errors.ts';
 import { createLogger } from './base/log.ts';
@@ -186,7 +187,7 @@ class Agent {
     c.node.onView((view) => c.unreachableMembers.viewChanged(view));
     c.monitors.start(version);
     // A VIP that comes or goes changes a route.
-    const ruleCheck = new QuietPeriod(c.deps.clock, CLAIM_MS, () => c.lb.hostChanged());
+    const ruleCheck = new QuietPeriod(c.deps.clock, CLAIM_MS, () => checkRules(c));
     this.#ruleWatch = watchRules(c.deps.clock, () => ruleCheck.act());
     c.vips.onChange(() => ruleCheck.begin());
     handOverClients({

@@ -41,6 +41,7 @@ export const RT_SCOPE_UNIVERSE = 0;
 export const NFTA_CHAIN_NAME = 3;
 export const NFTA_CHAIN_TABLE = 1;
 export const NFTA_RULE_TABLE = 1;
+export const NFTA_RULE_CHAIN = 2;
 
 // signal.h and time.h
 export const CLOCK_MONOTONIC = 1;

@@ -78,6 +78,7 @@ function holderWith(t: TestContext, fence: HostFence): Holder {
     });
   const tick = (): Promise<unknown> => {
     controller.renew(rawNow() + LEASE_MS);
+    if (fence.hasSavedCopy?.() === true) fence.verify?.();
     controller.check();
     return updated(fence);
   };
@@ -128,6 +129,7 @@ const writers: Readonly<Record<string, (t: TestContext) => Tick>> = {
     return async () => {
       const before = readInstalled(check, null);
       await nft(atOnce(ipvsTransactions(before, atOnce(ipvsElements([])))).join(''));
+      check.noteHandle();
       if (before !== 'unknown') await nft(resetRules(4, [{ client: end, to: end }]));
     };
   },
@@ -202,6 +204,26 @@ for (const version of nftVersions) {
         await tick();
         assert.deepEqual(handlesOf(table), handles);
       });
+
+      test(`${table} is restored after a saved copy with other addresses is loaded`, async (t) => {
+        process.env.PATH = pathWithNft(version);
+        const tick = start(t);
+        await tick();
+        const rules = rulesOf(table);
+        const copy = run('nft list ruleset')
+          .replaceAll('10.1.0.', '10.9.0.')
+          .replaceAll(/ (?:accept|drop|return|0\.0\.0\.0)$/gm, '$& comment "saved"');
+        assert.match(copy, /saved/);
+        const isRestored = async (): Promise<boolean> => {
+          await tick();
+          const isStale = /saved|10\.9\.0\./.test(run(`nft list table ${table}`));
+          return !isStale && rulesOf(table).join() === rules.join();
+        };
+        for (const flush of ['flush ruleset\n', '']) {
+          await nft(flush + copy);
+          await until(isRestored, { what: `the copy to be replaced after "${flush}"` });
+        }
+      });
     }
 
     test('the fence does not take its own changes for damage', async (t) => {
@@ -234,6 +256,21 @@ test('without eBPF, a holder releases its VIPs until the flushed fence is back',
   assert.deepEqual([...seen], ['false fence-nft', 'true ']);
   assert.deepEqual(rulesOf('netdev holdfast'), rules);
   assert.equal(controller.counters().fenceLosses, 1);
+});
+
+test('a saved copy of the fence costs no VIP, and is closed on a follower', async (t) => {
+  const { fence } = createFence();
+  const { controller, tick } = holderWith(t, fence);
+  await tick();
+  const reload = `flush ruleset\n${run('nft --stateless list ruleset')}`;
+  await nft(reload);
+  await until(() => tick().then(() => fence.hasSavedCopy?.() === false), { what: 'the fence' });
+  assert.equal(controller.counters().fenceLosses, 0);
+
+  controller.set({ vips: layoutOf(2).places, hold: null, reason: 'follower' });
+  await nft(reload);
+  fence.verify?.();
+  assert.doesNotMatch(run('nft list set netdev holdfast lease'), /elements/);
 });
 
 test('a trace rule in the fence costs no VIP', async (t) => {

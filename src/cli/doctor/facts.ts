@@ -3,6 +3,7 @@
  * reason instead of a value.
  */
 import type { GuardStatus, StatusDocument } from '../../cluster/status/document.ts';
+import type { SavedTables } from '../../linux/host/firewall-files.ts';
 
 /**
  * A value, or why it is unknown. `cause` is set if its source is absent, denied access or timed
@@ -163,6 +164,8 @@ export interface ForeignFacts {
   }[];
   /** Network configuration files that contain a VIP. */
   readonly files?: readonly { readonly address: string; readonly file: string }[];
+  /** Firewall files that contain our tables. */
+  readonly savedTables?: readonly SavedTables[];
   /** Programs that also manage VIPs: `keepalived`, `kube-vip`. */
   readonly otherVipManagers: readonly string[];
 }

@@ -22,6 +22,7 @@ import type { Paths } from '../../config/paths.ts';
 import { PROBED_GUARDS, probeGuards } from '../../linux/fence/guard-probe.ts';
 import { filesNaming } from '../../linux/host/address-files.ts';
 import { bridgeBeforePods } from '../../linux/host/bridge-filter.ts';
+import { savedTables } from '../../linux/host/firewall-files.ts';
 import {
   clockSynchronized,
   conntrackUsage,
@@ -166,6 +167,7 @@ export async function gather(context: Context, paths: Paths): Promise<DoctorFact
       programs: foreignPrograms(on),
       addresses: unmanaged(vips, host),
       files: vips.flatMap(({ address }) => filesNaming(address).map((file) => ({ address, file }))),
+      savedTables: savedTables(),
       otherVipManagers: running(OTHER_VIP_MANAGERS),
     },
     apiServer: agent.agentRuns ? await apiServerOf(context, paths) : null,

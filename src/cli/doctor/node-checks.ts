@@ -13,6 +13,7 @@ import { credentialChecks } from './health-checks.ts';
 import { agentHint, known, withLoadHint } from './host-checks.ts';
 import { lanChecks } from './lan.ts';
 import { returnPathChecks } from './return-path.ts';
+import { savedFirewall } from './saved-firewall.ts';
 import { serviceChecks, servicesOnlyChecks } from './services.ts';
 
 const DAY_MS = 86_400_000;
@@ -374,6 +375,7 @@ function foreign(facts: DoctorFacts): readonly Check[] {
         'remove the address from the file, or delete the file',
       ),
     ),
+    ...(found.savedTables ?? []).map(savedFirewall),
     ...found.otherVipManagers.map((manager) =>
       warn(
         'foreign-rival',

@@ -4,22 +4,30 @@ import type { Clock } from '../../base/clock.ts';
 import type { Logger } from '../../base/log.ts';
 import { enableForwarding } from '../../linux/host/forwarding-sysctls.ts';
 import { createIpvsForwarder } from '../../linux/ipvs/forwarder.ts';
+import { IPVS_TABLE } from '../../linux/ipvs/rules.ts';
 import { turnOnSettings } from '../../linux/ipvs/settings.ts';
 import { NftForwarder } from '../../linux/nftables/forwarder.ts';
-import { familyOf } from '../../linux/nftables/forwarding-rules.ts';
-import { relayTable } from '../../linux/relay/rules.ts';
+import { FORWARD_TABLE, familyOf } from '../../linux/nftables/forwarding-rules.ts';
+import { markUnused, markUsed } from '../../linux/nftables/unused-tables.ts';
+import { RELAY_TABLE, relayTable } from '../../linux/relay/rules.ts';
 import { entryPath } from '../../process/entries.ts';
 import { processHost } from '../../process/process-host.ts';
 import { slotsOf } from '../kernel/slots.ts';
 import { OffloadedForwarder } from './offloaded.ts';
 import type { TableName } from './protocol.ts';
 
+const TABLES: Readonly<Record<TableName, string>> = {
+  forward: FORWARD_TABLE,
+  relay: RELAY_TABLE,
+  ipvs: IPVS_TABLE,
+};
+
 export function createTableForwarder(
   table: TableName,
   clock: Clock,
   log: Logger,
 ): OffloadedForwarder {
-  return new OffloadedForwarder({
+  const forwarder: OffloadedForwarder = new OffloadedForwarder({
     clock,
     table,
     local:
@@ -31,5 +39,10 @@ export function createTableForwarder(
       for (const family of new Set(plans.map(familyOf))) enableForwarding(family, log);
       if (table === 'ipvs' && plans.length > 0) turnOnSettings();
     },
+    onUse: (isUsed) => {
+      if (isUsed) markUsed('inet', TABLES[table]);
+      else markUnused('inet', TABLES[table], () => forwarder.set([]));
+    },
   });
+  return forwarder;
 }

@@ -107,6 +107,10 @@ export class DoubleFence implements HostFence {
     this.#nft.verify();
   }
 
+  hasSavedCopy(): boolean {
+    return this.#nft.hasSavedCopy();
+  }
+
   intact(): boolean {
     const lines = this.#count();
     // A line that was restored in the background counts from then on.

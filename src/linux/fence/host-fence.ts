@@ -17,6 +17,8 @@ export interface HostFence extends Fence {
   problem(): string | null;
   /** Whether a change has failed in the background. The next `arm` retries it. */
   hasFailed?(): boolean;
+  /** Whether a firewall reload has brought a saved copy of the fence. `verify` replaces it. */
+  hasSavedCopy?(): boolean;
   /** The guards that are currently missing or degraded. */
   gaps(): readonly Gap[];
 }

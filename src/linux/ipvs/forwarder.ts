@@ -298,6 +298,7 @@ class IpvsForwarder implements VirtualServerForwarder {
     this.#marks.clear();
     this.#targets.clear();
     this.#rules = null;
+    this.#check.forgetHandle();
   }
 
   #isThere(): boolean {
@@ -329,9 +330,11 @@ class IpvsForwarder implements VirtualServerForwarder {
 
   /** Adds services before the rules refer to them, and removes them after no rule does. */
   async #apply(plans: readonly ForwardPlan[]): Promise<void> {
-    // A host without IPVS has nothing to remove, so that is not an error without plans.
+    // A host without IPVS has no services to remove, so that is not an error without plans.
     if (plans.length === 0 && !this.#isThere()) {
       this.#plans = plans;
+      // A saved ruleset brings the table back without loading IPVS.
+      if (tableExists('inet', IPVS_TABLE)) await deleteTableLater('inet', IPVS_TABLE);
       return;
     }
     const servers = this.#prepare(plans);
@@ -395,6 +398,7 @@ class IpvsForwarder implements VirtualServerForwarder {
     for (const script of await inSlices(this.#clock, ipvsTransactions(before, wanted))) {
       await nft(script);
     }
+    this.#check.noteHandle();
     this.#rules = wanted;
   }
 

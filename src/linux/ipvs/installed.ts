@@ -11,7 +11,7 @@ const has = (chain: string): boolean => hasChain(querySocket(), 'inet', IPVS_TAB
 /** Plans change no rule, so this also checks the table of a former agent. */
 export function ipvsTableCheck(): TableCheck {
   const check = new TableCheck('inet', IPVS_TABLE);
-  check.expect(() => rulesIn(TABLE_BODY) + Object.values(RESET_CHAINS).filter(has).length);
+  check.expectComputed(() => rulesIn(TABLE_BODY) + Object.values(RESET_CHAINS).filter(has).length);
   return check;
 }
 

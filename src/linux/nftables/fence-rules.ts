@@ -43,10 +43,24 @@ const MEMBERS = 'members';
 export const TARGETS_CHAIN = 'targets';
 /** Ends each guard. Every VIP frame reaches it, and one rule is cheaper than a separate chain. */
 const UNLESS_LEASED = `${KEY} != @${SET} drop`;
-const RENEWALS = STEPS_MS.map((stepMs, step) => {
-  const port = SHUT_PORT + step + 1;
-  return `    udp dport ${port} update @${SET} { ${KEY} timeout ${stepMs}ms }\n`;
-}).join('');
+/** Sends renewals to the chain `renew`. It has exactly one rule. */
+export const LOOPBACK_CHAIN = 'loopback';
+
+/**
+ * One rule for each step. An element keeps the timeout that it was created with, and `update` moves
+ * only its expiry. After a short renewal and a longer one, nft would list the lease as `timeout
+ * 292ms expires 372ms`. The kernel rejects such an element, and with it a whole saved ruleset.
+ *
+ * So `add` first creates a missing element with the longest timeout, and `update` sets the real
+ * expiry for the same datagram. `add` does nothing to an element that exists.
+ */
+function renewals(verdict: 'accept' | 'drop'): string {
+  const create = `add @${SET} { ${KEY} timeout ${STEPS_MS.at(-1)}ms }`;
+  return STEPS_MS.map((stepMs, step) => {
+    const renew = `update @${SET} { ${KEY} timeout ${stepMs}ms }`;
+    return `    udp dport ${SHUT_PORT + step + 1} ${create} ${renew} ${verdict}\n`;
+  }).join('');
+}
 
 /** Sets the MACs whose frames for relayed VIPs pass, in one transaction. */
 export function membersAre(relayed: ReadonlySet<string>, macs: ReadonlySet<string>): string {
@@ -69,14 +83,25 @@ export function fenceRules(
 
 /** The set that holds the lease, and the chains that renew it. */
 export function leaseRules(priority: number): string {
+  const isLast = priority === PRIORITY;
   return `${LEASE_SET}  chain renew {
     udp dport ${SHUT_PORT} delete @${SET} { ${KEY} }
-${RENEWALS}${priority === PRIORITY ? '    drop\n' : ''}  }
-  chain loopback {
+${renewals(isLast ? 'drop' : 'accept')}${isLast ? '    drop\n' : ''}  }
+  chain ${LOOPBACK_CHAIN} {
     type filter hook ingress device "lo" priority ${priority}; policy accept;
     ip daddr ${RENEWAL_ADDRESS} meta priority ${RENEWAL_PRIORITY.text} goto renew
   }
 `;
+}
+
+/** Whether {@link guardChains} attaches a chain of this name to an interface. */
+export function isGuardChain(name: string): boolean {
+  return /^(?:in|e)gress\d+$/.test(name);
+}
+
+/** Whether a set of this name holds VIPs or the members' MACs. */
+export function isAddressSet(name: string): boolean {
+  return [MEMBERS, PAIR_SET, VIP_SETS[4], VIP_SETS[6]].includes(name);
 }
 
 export function membersSet(relayed: ReadonlySet<string>): string {

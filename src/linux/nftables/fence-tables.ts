@@ -15,8 +15,11 @@ import { type Layout, TableContents } from './fence-contents.ts';
 import {
   fenceRules,
   guardChains,
+  isAddressSet,
+  isGuardChain,
   KEPT_PRIORITY,
   LEASE_SET,
+  LOOPBACK_CHAIN,
   leaseRules,
   membersAre,
   membersSet,
@@ -25,6 +28,8 @@ import {
 } from './fence-rules.ts';
 import {
   hasTable,
+  listChains,
+  listSets,
   NETLINK_NETFILTER,
   nftPatiently,
   nftSync,
@@ -89,6 +94,15 @@ export class FenceTables {
     if (this.#check.isDamaged && isOutdated()) this.#check.forget();
   }
 
+  /**
+   * Whether a firewall reload has replaced the main table by a saved copy, or has added a copy's
+   * rules to it. Lists only one rule, so it may be called after every change of the ruleset.
+   */
+  isSavedCopy(): boolean {
+    if (!this.#isOwn) return false;
+    return this.#check.isReplaced() || this.#check.rulesOfChain(LOOPBACK_CHAIN) > 1;
+  }
+
   anyExists(): boolean {
     return this.#tableOwner !== null || this.#has(TABLE);
   }
@@ -114,6 +128,7 @@ export class FenceTables {
       this.#hooks = INGRESS;
     }
     this.#isOwn = true;
+    this.#check.noteHandle();
     this.#confirmMain(layout);
     if (this.#beside) return;
     this.#forgetTableOwner();
@@ -201,7 +216,39 @@ export class FenceTables {
     this.#confirmMain(layout);
   }
 
+  /**
+   * Replaces everything in a saved copy except the lease's element, in one transaction. The fence
+   * therefore neither opens nor closes, and the holder keeps its VIPs.
+   */
+  async #overwriteCopy(layout: Layout, signal: AbortSignal): Promise<void> {
+    try {
+      await nftPatiently(() => this.#overwriting(layout), signal);
+    } catch {
+      signal.throwIfAborted();
+      // The copy may be of a version with other declarations.
+      return this.#replaceMain(layout, signal);
+    }
+    signal.throwIfAborted();
+    this.#check.noteHandle();
+    this.#confirmMain(layout);
+  }
+
+  #overwriting(layout: Layout): string {
+    const table = `netdev ${TABLE}`;
+    const chains = [...listChains(this.#netfilter, 'netdev', TABLE)];
+    const sets = [...listSets(this.#netfilter, 'netdev', TABLE)];
+    const commands = [
+      `flush table ${table}\n`,
+      // A guard's interface may have changed since the copy was saved.
+      ...chains.filter(isGuardChain).map((chain) => `delete chain ${table} ${chain}\n`),
+      ...sets.filter(isAddressSet).map((set) => `flush set ${table} ${set}\n`),
+    ];
+    const { vips, macs } = layout.relayed;
+    return `${commands.join('')}table ${table} {\n${this.#body(layout, this.#hooks)}}\n${membersAre(vips, macs)}`;
+  }
+
   async #changeMain(layout: Layout, signal: AbortSignal): Promise<void> {
+    if (this.isSavedCopy()) return this.#overwriteCopy(layout, signal);
     await nftPatiently(() => this.#change(layout), signal);
     signal.throwIfAborted();
     this.#confirmMain(layout);
@@ -227,10 +274,15 @@ export class FenceTables {
 
   #replacement(layout: Layout, hooks: readonly Direction[]): string {
     const { vips, macs } = layout.relayed;
+    return replaceTable('netdev', this.#body(layout, hooks)) + membersAre(vips, macs);
+  }
+
+  /** The whole main table, for a script that replaces its contents. */
+  #body(layout: Layout, hooks: readonly Direction[]): string {
     this.#main.replace(layout);
-    const body = fenceRules(layout.places, vips, hooks);
+    const body = fenceRules(layout.places, layout.relayed.vips, hooks);
     this.#ruleCount = rulesIn(body);
-    return replaceTable('netdev', body) + membersAre(vips, macs);
+    return body;
   }
 
   #confirmMain(layout: Layout): void {
@@ -242,6 +294,7 @@ export class FenceTables {
   #created(signal: AbortSignal): void {
     signal.throwIfAborted();
     this.#check.forget();
+    this.#check.noteHandle();
     this.#isOwn = true;
     this.#onCreated();
   }

@@ -202,7 +202,7 @@ export class NftFence implements HostFence {
       addresses: new Set([...this.#placeKeys.values()].flat()),
       onSuccess: () => {
         this.#succeeded();
-        this.#repairIfBroken(layout);
+        if (!this.#repairIfBroken(layout)) this.#replaceSavedCopy();
       },
       onFailure: (error) => {
         if (builds || !this.#repairIfBroken(layout)) this.#failed(error);
@@ -339,8 +339,30 @@ export class NftFence implements HostFence {
   verify(): void {
     this.#weakHost?.verify();
     // An update in progress ends with this check.
-    if (this.#armed !== null && this.#guards && this.#updates.isIdle)
-      this.#verifyTables(this.#armed);
+    if (!this.#updates.isIdle) return;
+    if (this.#armed !== null && this.#guards) this.#verifyTables(this.#armed);
+    this.#replaceSavedCopy();
+  }
+
+  hasSavedCopy(): boolean {
+    if (this.#guards) return this.#tables.isSavedCopy();
+    // Before the first call of arm(), the table is the previous agent's, and has to stay.
+    return (this.#armed !== null || this.#isSuspended) && this.#tables.anyExists();
+  }
+
+  /**
+   * A saved copy guards the VIPs, and admits the members, of the day on which it was saved. It does
+   * not count as damage, because a repair can cost the VIPs. The other fence guards meanwhile.
+   */
+  #replaceSavedCopy(): void {
+    if (!this.hasSavedCopy()) return;
+    if (this.#armed === null || !this.#guards) {
+      this.#updates.request(this.#removal(() => undefined));
+      return;
+    }
+    // A copy that was saved on a holder starts open. This sends the datagram that closes it.
+    if (this.#deadline === null) this.maySend();
+    if (this.intact()) this.#request(this.#armed, true, false);
   }
 
   /** Older kernels delete an interface's chains with it, which leaves the others fenced. */

@@ -8,7 +8,12 @@
  */
 
 import { ipFamily, parseIp } from '../../base/ip.ts';
-import { NFTA_CHAIN_NAME, NFTA_CHAIN_TABLE, NFTA_RULE_TABLE } from '../constants.ts';
+import {
+  NFTA_CHAIN_NAME,
+  NFTA_CHAIN_TABLE,
+  NFTA_RULE_CHAIN,
+  NFTA_RULE_TABLE,
+} from '../constants.ts';
 import type { ClientLink } from '../host/client-links.ts';
 import { Errno, KernelError } from '../libc.ts';
 import { attribute, cString, decodeAttributes, fromCString } from '../netlink/message.ts';
@@ -27,7 +32,6 @@ const NFT_MSG_GETRULE = (10 << 8) | 7;
 const NFTA_CHAIN_HOOK = 4;
 const NFTA_CHAIN_TYPE = 7;
 const NFTA_HOOK_HOOKNUM = 1;
-const NFTA_RULE_CHAIN = 2;
 const NFTA_RULE_EXPRESSIONS = 4;
 const HOOKS = { input: 1, forward: 2 } as const;
 

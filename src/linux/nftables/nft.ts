@@ -17,7 +17,7 @@ import {
   fromCString,
   visitAttributes,
 } from '../netlink/message.ts';
-import { NetlinkSocket } from '../netlink/socket.ts';
+import { type NetlinkRequest, NetlinkSocket } from '../netlink/socket.ts';
 import {
   NOT_FOUND_STATUS,
   type Stdio,
@@ -47,6 +47,7 @@ const NFT_MSG_GETGEN = (10 << 8) | 16;
 const NFT_MSG_GETOBJ = (10 << 8) | 19;
 const NFTA_GEN_ID = 1;
 export const NFTA_TABLE_NAME = 1;
+const NFTA_TABLE_HANDLE = 4;
 const NFTA_OBJ_TABLE = 1;
 const NFTA_OBJ_NAME = 2;
 const NFTA_OBJ_TYPE = 3;
@@ -222,11 +223,25 @@ export function tableExists(family: NftFamily, name = TABLE): boolean {
 
 /** Like {@link tableExists}, on the caller's netfilter socket. */
 export function hasTable(socket: NetlinkSocket, family: NftFamily, name = TABLE): boolean {
+  return unless(ABSENT, () => socket.acknowledge(tableQuery(family, name)));
+}
+
+/** Null if the table is missing. A table that is created again gets a new handle. */
+export function tableHandle(socket: NetlinkSocket, family: NftFamily, name: string): bigint | null {
+  let handle: bigint | null = null;
+  unless(ABSENT, () => {
+    const attributes = socket.ask(tableQuery(family, name))?.payload.subarray(4);
+    if (attributes === undefined) return;
+    handle = decodeAttributes(attributes).get(NFTA_TABLE_HANDLE)?.readBigUInt64BE(0) ?? null;
+  });
+  return handle;
+}
+
+function tableQuery(family: NftFamily, name: string): NetlinkRequest {
   // struct nfgenmsg: family, version, resource id.
   const header = Uint8Array.of(NftFamily[family], 0, 0, 0);
   const payload = Buffer.concat([header, attribute(NFTA_TABLE_NAME, cString(name))]);
-  const what = `look for the nft table ${family} ${name}`;
-  return unless(ABSENT, () => socket.acknowledge({ type: NFT_MSG_GETTABLE, payload, what }));
+  return { type: NFT_MSG_GETTABLE, payload, what: `look for the nft table ${family} ${name}` };
 }
 
 /** False also if the table is missing. */

@@ -1,13 +1,17 @@
 /**
  * Whether a table still has the rules that its writer gave it. Other programs may delete or flush
  * all or part of it. The rules are counted at most once per generation of the ruleset.
+ *
+ * A firewall reload may also bring a copy of the table that was saved earlier, with other backends.
+ * If the file begins with `flush ruleset`, the copy may have the right number of rules, but it has
+ * a new handle. If not, the copy's rules are appended to ours, which changes their number.
  */
 
 import { OperatingError } from '../../base/errors.ts';
-import { NFTA_RULE_TABLE } from '../constants.ts';
+import { NFTA_RULE_CHAIN, NFTA_RULE_TABLE } from '../constants.ts';
 import { attribute, cString } from '../netlink/message.ts';
 import type { NetlinkSocket } from '../netlink/socket.ts';
-import { NftFamily, querySocket, rulesetNumber } from './nft.ts';
+import { NftFamily, querySocket, rulesetNumber, tableHandle } from './nft.ts';
 
 /** linux/netfilter/nf_tables.h */
 const NFT_MSG_GETRULE = (10 << 8) | 7;
@@ -17,6 +21,8 @@ export class TableCheck {
   readonly #name: string;
   readonly #socket: NetlinkSocket | undefined;
   #isExpected: ((rules: number) => boolean) | null = null;
+  /** The handle of the writer's own table; null if a table with any handle will do. */
+  #handle: bigint | null = null;
   #last: { readonly generation: number; readonly isIntact: boolean } | null = null;
 
   /** @param socket by default, that of the caller's network namespace */
@@ -26,13 +32,43 @@ export class TableCheck {
     this.#socket = socket;
   }
 
-  /** The table has been written with this many rules. A function is called at each count. */
-  expect(rules: number | (() => number)): void {
-    this.#isExpected = (found) => found === (typeof rules === 'number' ? rules : rules());
+  /** The table has just been written with this many rules. */
+  expect(rules: number): void {
+    this.expectComputed(() => rules);
+    if (rules > 0) this.noteHandle();
+    else this.forgetHandle();
+  }
+
+  /** Like {@link expect}, for a table that may not exist yet. `rules` is called at each count. */
+  expectComputed(rules: () => number): void {
+    this.#isExpected = (found) => found === rules() && !this.isReplaced();
     this.#last = null;
   }
 
-  /** Like {@link expect}, but rules that another program adds are no damage. */
+  /** The table that exists now is the writer's own. */
+  noteHandle(): void {
+    this.#handle = unlessQueryFails(() => this.#readHandle(), null);
+    this.#last = null;
+  }
+
+  forgetHandle(): void {
+    this.#handle = null;
+    this.#last = null;
+  }
+
+  /** Whether another table has taken the place of the writer's own. Lists no rules. */
+  isReplaced(): boolean {
+    if (this.#handle === null) return false;
+    const handle = unlessQueryFails(() => this.#readHandle(), null);
+    return handle !== null && handle !== this.#handle;
+  }
+
+  /** The number of rules in one chain; 0 if it is missing. */
+  rulesOfChain(chain: string): number {
+    return unlessQueryFails(() => this.#count(this.#socket ?? querySocket(), chain), 0);
+  }
+
+  /** Like {@link expect}, but neither additional rules nor a new handle count as damage. */
   expectAtLeast(rules: number): void {
     this.#isExpected = (found) => found >= rules;
     this.#last = null;
@@ -56,34 +92,46 @@ export class TableCheck {
 
   /** Whether the table is intact. None of the writer's own transactions may be in progress. */
   verify(): boolean {
-    if (this.#isExpected === null) return false;
-    try {
+    const isExpected = this.#isExpected;
+    if (isExpected === null) return false;
+    return unlessQueryFails(() => {
       const socket = this.#socket ?? querySocket();
       const generation = rulesetNumber(socket);
       if (generation !== this.#last?.generation) {
-        this.#last = { generation, isIntact: this.#isExpected(this.#count(socket)) };
+        this.#last = { generation, isIntact: isExpected(this.#count(socket)) };
       }
       return this.#last.isIntact;
-    } catch (error) {
-      if (!(error instanceof OperatingError)) throw error;
-      // A failed query is no evidence of damage, and must not cost the VIPs.
-      return false;
-    }
+    }, false);
   }
 
-  /** Whether {@link verify} has found the wrong number of rules. Makes no system call. */
+  /** Whether {@link verify} has found other rules than the writer's. Makes no system call. */
   get isDamaged(): boolean {
     return this.#last?.isIntact === false;
   }
 
+  #readHandle(): bigint | null {
+    return tableHandle(this.#socket ?? querySocket(), this.#family, this.#name);
+  }
+
   /** A missing table has none. */
-  #count(socket: NetlinkSocket): number {
+  #count(socket: NetlinkSocket, chain?: string): number {
     const payload = Buffer.concat([
       Uint8Array.of(NftFamily[this.#family], 0, 0, 0),
       attribute(NFTA_RULE_TABLE, cString(this.#name)),
+      ...(chain === undefined ? [] : [attribute(NFTA_RULE_CHAIN, cString(chain))]),
     ]);
-    const what = `list the rules of ${this.#name}`;
+    const what = `list the rules of ${chain === undefined ? this.#name : `the chain ${chain}`}`;
     return socket.dumpAs({ type: NFT_MSG_GETRULE, payload, what }, () => null).length;
+  }
+}
+
+/** A failed query is no evidence of damage, and must not cost the VIPs. */
+function unlessQueryFails<T>(query: () => T, otherwise: T): T {
+  try {
+    return query();
+  } catch (error) {
+    if (!(error instanceof OperatingError)) throw error;
+    return otherwise;
   }
 }
 

@@ -14,6 +14,7 @@ import { listChains, nftPatiently, nftSync, querySocket, tableExists } from '../
 import { isNftFault } from '../nftables/nft-errors.ts';
 import { deleteTable, deleteTableLater } from '../nftables/removal.ts';
 import { TableCheck } from '../nftables/table-check.ts';
+import { markUnused, markUsed } from '../nftables/unused-tables.ts';
 import { rawNow } from '../process/clock.ts';
 import { outdatedFlows, uncoveredFlows } from './egress-flows.ts';
 import {
@@ -43,6 +44,7 @@ const MAX_LAST_SWEEPS = 5;
 export function removeEgress(known: Iterable<string> = []): string[] {
   const addresses = new Set([...known, ...vipsInTable()]);
   const removed = deleteTable('inet', EGRESS_TABLE);
+  markUnused('inet', EGRESS_TABLE, removeEgress);
   endMatchingSync(querySocket(), addresses, uncoveredFlows(addresses, []));
   return removed;
 }
@@ -101,7 +103,9 @@ export class NftEgress implements EgressTable {
   /** The next {@link set} replaces a previous agent's table, and spares the flows that fit. */
   inherit(): void {
     for (const address of vipsInTable()) this.#translated.add(address);
-    if (this.#translated.size > 0) this.#written = null;
+    if (this.#translated.size === 0) return;
+    markUsed('inet', EGRESS_TABLE);
+    this.#written = null;
   }
 
   set(rules: readonly EgressRule[]): void {
@@ -136,6 +140,7 @@ export class NftEgress implements EgressTable {
     const rules = this.#wanted.filter(({ address }) => addresses.has(address));
     const dropped = this.#translated.difference(addresses);
     this.#running?.abort();
+    if (rules.length > 0) markUsed('inet', EGRESS_TABLE);
     if (rules.length > 0 && tryNft(egressScript(rules).text)) {
       this.#ports.setReplies(vipsOf(rules));
       endMatchingSync(querySocket(), this.#translated, uncoveredFlows(this.#translated, rules));
@@ -194,6 +199,7 @@ export class NftEgress implements EgressTable {
   async #write(rules: readonly EgressRule[], signal: AbortSignal): Promise<void> {
     const vips = vipsOf(rules);
     const beganAt = rawNow();
+    if (rules.length > 0) markUsed('inet', EGRESS_TABLE);
     for (const address of vips) {
       this.#translated.add(address);
       this.#sweepAt.delete(address);
@@ -213,6 +219,7 @@ export class NftEgress implements EgressTable {
     signal.throwIfAborted();
     this.#written = rules;
     this.#check.expect(ruleCount);
+    if (rules.length === 0) markUnused('inet', EGRESS_TABLE, removeEgress);
     this.#openPorts();
     if (isOutdated === null) return;
     this.#conntrack ??= new Conntrack();

@@ -1,0 +1,64 @@
+/**
+ * Finds copies of our tables in the files from which distributions load nftables rules at boot. An
+ * operator puts them there by accident, with `nft list ruleset > /etc/nftables.conf`.
+ */
+import { globSync, readFileSync, statSync } from 'node:fs';
+import { dirname, isAbsolute, join } from 'node:path';
+
+export interface SavedTables {
+  readonly file: string;
+  /** Each name once, although a name may be in use in several families. */
+  readonly tables: readonly string[];
+}
+
+/** Of Debian, Ubuntu and Arch; Red Hat and Fedora; openSUSE; Alpine; and Gentoo. */
+const BOOT_FILES: readonly string[] = [
+  '/etc/nftables.conf',
+  '/etc/sysconfig/nftables.conf',
+  '/etc/nftables/rules/main.nft',
+  '/etc/nftables.nft',
+  '/var/lib/nftables/rules-save',
+];
+const MAX_FILES = 256;
+const MAX_FILE_BYTES = 64 * 2 ** 20;
+
+/** Not every name with this prefix: an operator may have a table such as `holdfast_ports`. */
+const OUR_TABLE =
+  /^[ \t]*table[ \t]+\w+[ \t]+(holdfast(?:_(?:access|avoid|egress|forward|gateway|ipvs|kept|local|relay|trial))?)[ \t]*\{/gm;
+const INCLUDE = /^[ \t]*include[ \t]+"([^"\n]+)"/gm;
+
+/**
+ * The boot files, and the files that they include, which contain tables of ours.
+ *
+ * @param root the file system root, for tests
+ */
+export function savedTables(root = '/'): readonly SavedTables[] {
+  const files = new Set(BOOT_FILES.map((file) => join(root, file)));
+  const found: SavedTables[] = [];
+  // The loop also visits the files that it adds.
+  for (const file of files) {
+    const text = textOf(file);
+    const tables = [...new Set(captures(text, OUR_TABLE))];
+    if (tables.length > 0) found.push({ file, tables });
+    for (const pattern of captures(text, INCLUDE)) {
+      const folders = isAbsolute(pattern) ? [root] : [dirname(file), join(root, 'etc')];
+      const included = globSync(folders.map((folder) => join(folder, pattern))).sort();
+      for (const each of included.slice(0, MAX_FILES - files.size)) files.add(each);
+    }
+  }
+  return found;
+}
+
+function captures(text: string, pattern: RegExp): string[] {
+  return [...text.matchAll(pattern)].flatMap(([, capture]) => capture ?? []);
+}
+
+/** Empty for a file that is missing, unreadable or implausibly large. */
+function textOf(file: string): string {
+  try {
+    const stats = statSync(file);
+    return stats.isFile() && stats.size <= MAX_FILE_BYTES ? readFileSync(file, 'utf8') : '';
+  } catch {
+    return '';
+  }
+}
