@@ -6,6 +6,8 @@ export HOLDFAST_INVOCATION := $(strip make $(MAKECMDGOALS) $(MAKEOVERRIDES))
 # Hundreds of processes run the same sources; the cache compiles them once.
 export NODE_COMPILE_CACHE := $(CURDIR)/.cache/tests
 node := node_modules/.bin/node
+# The newest HAProxy and keepalived, from the group `peers` of packaging/setup.sh.
+with_peers := PATH=$(CURDIR)/.cache/peers/haproxy/path:$(CURDIR)/.cache/peers/keepalived/path:$$PATH
 runner := $(node) test/runner/main.ts $(if $(RECORD),--record) $(if $(LANES),--lanes=$(LANES))
 
 .PHONY: help format docs site ok test test-packages test-vm sim mutants conformance unit-file lab soak campaign scenarios demo pictures build install uninstall \
@@ -23,8 +25,8 @@ help:
 	@echo '  make format               format the code'
 	@echo '  make test                 what CI runs: the quick checks, the core labs and one Kubernetes cluster (root)'
 	@echo '  make test AREA=bgp        one area in full; CONTRIBUTING.md lists them (root)'
-	@echo '  make test-all             all areas but four; resumes after an interruption, unless FRESH=1 (root)'
-	@echo '  make test-extra           those four, likewise: scenarios, setup, windows and vm (root)'
+	@echo '  make test-all             all areas but five; resumes after an interruption, unless FRESH=1 (root)'
+	@echo '  make test-extra           those five, likewise: scenarios, setup, versions, windows and vm (root)'
 	@echo '  make cleanup              remove what an interrupted lab left behind (root)'
 	@echo
 	@echo 'Test one level:'
@@ -206,7 +208,8 @@ bench: root
 	@$(node) bench/all.ts
 
 bench-failover: tools build
-	@RUNS=$(or $(RUNS),10) $(node) bench/failover.ts
+	@packaging/setup.sh peers
+	@$(with_peers) RUNS=$(or $(RUNS),10) $(node) bench/failover.ts
 
 bench-idle: root
 	@packaging/setup.sh balancers
@@ -224,9 +227,9 @@ bench-proposals: root
 	@ROUNDS=$(or $(ROUNDS),5) $(node) bench/proposals.ts
 
 bench-lb: root
-	@packaging/setup.sh balancers
+	@packaging/setup.sh balancers peers
 	@$(node) --run bundle
-	@ROUNDS=$(or $(ROUNDS),20) $(node) bench/balancing.ts
+	@$(with_peers) ROUNDS=$(or $(ROUNDS),20) $(node) bench/balancing.ts
 
 bench-relay: tools build
 	@STREAMS=$(or $(STREAMS),1000) RATE=$(or $(RATE),500) $(node) bench/relay.ts

@@ -25,6 +25,7 @@ import { createScenes } from './balancing/scene.ts';
 import { type Standing, setting, takeTurns } from './balancing/turns.ts';
 import { isBrief, noteHeadlines } from './brief.ts';
 import { Ledger } from './ledger.ts';
+import { peerVersion } from './peer-version.ts';
 import { picture } from './picture.ts';
 
 /** A balancer's resource use; absent in rounds that did not measure it. */
@@ -85,7 +86,7 @@ function print(): void {
   console.log(`${rounds} rounds of ${seconds} s each: median (lowest–highest)\n`);
   console.log(comparison.medians(figures));
   if (!contenders.includes(haproxy)) return;
-  console.log("\nas shares of HAProxy's in the same round\n");
+  console.log(`\nas shares of ${peerVersion('haproxy')} in the same round\n`);
   console.log(comparison.shares());
   for (const path of ['relay', 'nftables', 'proxy']) {
     noteHeadlines(comparison.headlines(`holdfast ${path}`, path));

@@ -25,6 +25,7 @@ import {
 } from './failover/contender.ts';
 import { type Measurement, measureAll } from './failover/measure.ts';
 import { Ledger } from './ledger.ts';
+import { peerVersion } from './peer-version.ts';
 import { picture } from './picture.ts';
 
 const runs = Number(process.env.RUNS ?? process.argv[2] ?? 10);
@@ -104,6 +105,7 @@ const head = ['fault', 'who', 'runs', 'gap p50', 'p95', 'max', 'new holder p50',
 const rows = faultKinds.flatMap((fault) => measured(fault).map((who) => row(who, fault)));
 console.log("The client's longest gap (a new connection every 5 ms)\n");
 console.log(table([head, ...rows]));
+console.log(`\nCompared with ${peerVersion('keepalived')}.`);
 const panels = faultKinds.map((fault) => ({
   title: fault,
   series: measured(fault).map((who) => ({

@@ -7,6 +7,8 @@
 #   demo        what `make demo` runs
 #   kubernetes  what `make test` runs, with a Debian 12 node image, Kubernetes, etcd, Helm and two versions of nft
 #   old-nft     the nft of Debian 11
+#   old-kubernetes  the older versions of Kubernetes that `make test-extra` runs
+#   peers       the HAProxy and keepalived of Debian testing, for the benchmarks
 #   lab         the tools and servers of all labs and most benchmarks
 #   browser     Chromium, for the status page
 #   pictures    the lab, Chromium and a font
@@ -159,6 +161,11 @@ debian_host() {
   mv "$target.new" "$target"
 }
 
+# debian_nft RELEASE
+debian_nft() {
+  test/lab/harness/debian-program.sh "$1" nftables nft ".cache/nft/$1"
+}
+
 # fresh_debian TARGET. debootstrap cannot resolve npm's dependencies, so apt installs it.
 fresh_debian() {
   [ ! -e "$1" ] || return 0
@@ -224,7 +231,7 @@ tools_of() {
     lab) echo "$for_the_lab" ;;
     browser) echo "$for_the_page" ;;
     pictures) echo "$for_the_lab $for_the_page /usr/share/fonts/opentype/inter=fonts-inter" ;;
-    bpf | old-nft) echo "$for_debian" ;;
+    bpf | old-nft | old-kubernetes | peers) echo "$for_debian" ;;
     image) echo "$for_the_image" ;;
     packaging) echo "$for_packaging" ;;
     release) echo "$for_releases" ;;
@@ -253,10 +260,16 @@ prepare() {
       raise_limit fs.inotify.max_user_instances 1024
       debian_host .cache/kubernetes/debian-12 "$on_nodes"
       node_modules/.bin/node test/kubernetes/prepare.ts
-      test/lab/harness/nft.sh bookworm
-      test/lab/harness/nft.sh trixie
+      debian_nft bookworm
+      debian_nft trixie
       ;;
-    old-nft) test/lab/harness/nft.sh bullseye ;;
+    old-nft) debian_nft bullseye ;;
+    old-kubernetes) node_modules/.bin/node test/kubernetes/prepare-older.ts ;;
+    peers)
+      for peer in haproxy keepalived; do
+        test/lab/harness/debian-program.sh testing $peer $peer .cache/peers/$peer
+      done
+      ;;
     bpf) packaging/bpf/clang.sh --version >/dev/null ;;
     release) node_modules/.bin/node test/kubernetes/prepare.ts helm ;;
     hosts)

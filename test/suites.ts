@@ -1,4 +1,5 @@
 /** The areas of the test suite, and the explicit list that `make test` runs. */
+import { olderKubernetes } from './kubernetes/binaries.ts';
 import {
   FIRST_KEEP_SEED,
   FIRST_REPAIR_SEED,
@@ -41,6 +42,13 @@ function inVm(path: string): string {
   return `npm run -s vm -- ${path}`;
 }
 
+/** @param titles a regular expression for the tests to run, without spaces */
+function onKubernetes(version: string, file: string, titles?: string): string {
+  const only = titles === undefined ? '' : ` --test-name-pattern=${titles}`;
+  const command = `node --single-threaded-gc --test --test-reporter=spec${only}`;
+  return `env KUBERNETES_VERSION=${version} ${command} test/${file}.test.ts`;
+}
+
 /** Every test file belongs to exactly one area. */
 export const areas: Readonly<Record<string, Suite>> = {
   unit: { setup: ['unit'], gates: [quickChecks], covers: [...unitFiles, 'tidy'] },
@@ -69,6 +77,21 @@ export const areas: Readonly<Record<string, Suite>> = {
     files: ['packages/*'],
   },
   setup: { setup: ['fresh'], builds: [bundle], files: ['setup/*'] },
+  versions: {
+    setup: ['lab', 'kubernetes', 'old-kubernetes'],
+    builds: [bundle],
+    last: [
+      ...['continuity', 'controller', 'policies', 'resources', 'speakers'].map((name) =>
+        onKubernetes(olderKubernetes.services, `lab/services/${name}`),
+      ),
+      onKubernetes(
+        olderKubernetes.kubeadm,
+        'kubernetes/kubeadm',
+        'the.recipe.gives|survive.a.transfer|kubectl.expose.gets.a.VIP',
+      ),
+      onKubernetes(olderKubernetes.kubeadm, 'kubernetes/helm'),
+    ],
+  },
   windows: { setup: ['windows'], builds: [bundle], files: ['windows/*'] },
   vm: {
     setup: ['kubernetes', 'vm'],
@@ -80,7 +103,7 @@ export const areas: Readonly<Record<string, Suite>> = {
 };
 
 /** `make test-extra`: slow areas that few changes affect. `make test-all` runs the others. */
-export const extraAreas: readonly string[] = ['scenarios', 'setup', 'windows', 'vm'];
+export const extraAreas: readonly string[] = ['scenarios', 'setup', 'versions', 'windows', 'vm'];
 
 /** What `make test` may take after setup, on two idle cores. */
 export const CORE_BUDGET_SECONDS = 720;

@@ -35,6 +35,7 @@ jobs:
           - kubernetes
           - packages
           - setup
+          - versions
           - windows
           - vm
     runs-on: ubuntu-24.04
