@@ -1,4 +1,4 @@
-/** The version of a program that a benchmark compares Holdfast with, for the heading of its table. */
+/** The version of a program that a benchmark compares Holdfast with. */
 import { spawnSync } from 'node:child_process';
 
 export function peerVersion(program: 'haproxy' | 'keepalived'): string {

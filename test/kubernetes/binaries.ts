@@ -6,7 +6,7 @@ import { fileURLToPath } from 'node:url';
 export const newestKubernetes = 'v1.34.3';
 /** What the area `versions` runs. The lab's kubeadm configuration needs 1.31 or later. */
 export const olderKubernetes = { services: 'v1.29.4', kubeadm: 'v1.31.4' } as const;
-/** The version that all labs use. `KUBERNETES_VERSION=v1.32.3` selects another, also in the setup. */
+/** What all labs use. `KUBERNETES_VERSION=v1.32.3` selects another, also in the setup. */
 export const kubernetesVersion =
   process.env.KUBERNETES_VERSION?.replace(/^v?/, 'v') ?? newestKubernetes;
 export const helmVersion = 'v4.2.0';

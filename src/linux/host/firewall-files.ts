@@ -23,8 +23,8 @@ const MAX_FILES = 256;
 const MAX_FILE_BYTES = 64 * 2 ** 20;
 
 /** Not every name with this prefix: an operator may have a table such as `holdfast_ports`. */
-const OUR_TABLE =
-  /^[ \t]*table[ \t]+\w+[ \t]+(holdfast(?:_(?:access|avoid|egress|forward|gateway|ipvs|kept|local|relay|trial))?)[ \t]*\{/gm;
+const SUFFIXES = 'access|avoid|egress|forward|gateway|ipvs|kept|local|relay|trial';
+const OUR_TABLE = new RegExp(`^[ \\t]*table +\\w+ +(holdfast(?:_(?:${SUFFIXES}))?) *\\{`, 'gm');
 const INCLUDE = /^[ \t]*include[ \t]+"([^"\n]+)"/gm;
 
 /**

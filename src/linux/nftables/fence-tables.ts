@@ -244,7 +244,8 @@ export class FenceTables {
       ...sets.filter(isAddressSet).map((set) => `flush set ${table} ${set}\n`),
     ];
     const { vips, macs } = layout.relayed;
-    return `${commands.join('')}table ${table} {\n${this.#body(layout, this.#hooks)}}\n${membersAre(vips, macs)}`;
+    const body = this.#body(layout, this.#hooks);
+    return `${commands.join('')}table ${table} {\n${body}}\n${membersAre(vips, macs)}`;
   }
 
   async #changeMain(layout: Layout, signal: AbortSignal): Promise<void> {

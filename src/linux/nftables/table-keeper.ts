@@ -15,7 +15,7 @@ export interface TableScript {
 /** Null removes the table. Calls take effect in their order. */
 export type TableKeeper = (script: TableScript | null) => Promise<void>;
 
-/** Runs nft only if the script has changed, or another program has changed or replaced the table. */
+/** Runs nft only if the script has changed, or another program has touched the table. */
 export function keepTable(
   family: NftFamily,
   name: string,
