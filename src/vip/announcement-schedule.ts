@@ -1,12 +1,17 @@
 /**
- * The announcement schedule of one VIP: a burst after the claim, because frames can be lost, and
- * then periodic refreshes. The caller sets the timer and checks that the VIP is still held.
+ * Says when a held VIP is next announced. A single announcement can be lost, so a claim is followed
+ * by a *burst* of several. After the burst, periodic *refreshes* correct any neighbor that still
+ * has the wrong MAC address. The caller sets the timer, and checks that the VIP is still held.
  */
 import type { Millis } from '../base/clock.ts';
 
-/** Times after the claim. The later ones cover a switch port that is still coming up. */
+/**
+ * The burst's times after the claim. The later ones are for a switch port that is still coming up.
+ */
 const BURST_MS: readonly Millis[] = [0, 100, 500, 1000, 2000];
-/** Below the shortest common neighbor cache lifetime (15–45 s on Linux). */
+/**
+ * The interval of refreshes. Linux trusts a neighbor's address for 15 to 45 s, and this is less.
+ */
 const REFRESH_MS: Millis = 10_000;
 
 export class AnnouncementSchedule {
@@ -35,7 +40,8 @@ export class AnnouncementSchedule {
   }
 
   /**
-   * Whether to announce now. Several that are overdue count as one.
+   * Whether an announcement is due. If so, the schedule advances, and the caller must send it. If
+   * several are overdue, as after a stall, one announcement stands for all of them.
    *
    * @param slowdown multiplies the time until the next refresh
    */

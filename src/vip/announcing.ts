@@ -1,4 +1,14 @@
-/** Announces held VIPs by gratuitous ARP and unsolicited NA, each on its own schedule. */
+/**
+ * Tells the hosts on a link where the VIPs are that this host holds. An *announcement* is a
+ * gratuitous ARP for IPv4, or an unsolicited neighbor advertisement for IPv6.
+ *
+ * When n2 takes a VIP over from n1, clients still have n1's MAC address cached. n2 announces the
+ * VIP at once, and repeats that on the VIP's schedule (announcement-schedule.ts). n2 also *defends*
+ * the VIP with an extra announcement when another host has claimed it.
+ *
+ * Switches may limit the rate of ARP, so each frame must fit into the interface's *budget*
+ * (paced-link.ts). Frames that do not fit wait here, and the most urgent are sent first.
+ */
 import type { Clock, Millis, Timer } from '../base/clock.ts';
 import type { Logger } from '../base/log.ts';
 import { AnnouncementSchedule } from './announcement-schedule.ts';
@@ -15,16 +25,33 @@ import type {
   VipPlacement,
 } from './ports.ts';
 
-/** VIPs handled in one turn of the event loop, and the pause in which the lease can be renewed. */
+/**
+ * How many VIPs are claimed or announced in one turn of the event loop. This thread also renews the
+ * lease, so it must not work on many VIPs without a break.
+ */
 export const BATCH_SIZE = 32;
+/** The break between two batches, in which the lease can be renewed. */
 export const BATCH_PAUSE_MS: Millis = 2;
 
-/** A VIP is defended ahead of other traffic once in this time, and in all forms once in that. */
+/**
+ * A host that keeps claiming a VIP must not use up the budget. So only one defense of a VIP in this
+ * time gets the urgency `defense`, and further ones get the lower `failover`.
+ */
 const URGENT_DEFENSE_MS: Millis = 900;
+/**
+ * Only one defense of a VIP in this time is sent in all {@link forms}. The others send the first.
+ */
 const FULL_DEFENSE_MS: Millis = 10_000;
 
-/** Nearly every host learns from the first form. The others are for those that do not. */
+/**
+ * The frames that make up one announcement:
+ * - `first` is a gratuitous ARP request or an unsolicited advertisement, and enough for most hosts.
+ * - `reply` is a gratuitous ARP reply, for hosts that ignore the request. IPv6 has none.
+ * - `gateway` asks for the router's MAC address in the VIP's name. A router that ignores
+ *   announcements still learns the VIP's MAC address from that request.
+ */
 const forms = ['first', 'reply', 'gateway'] as const;
+/** For each stage of the schedule, the urgency of the form `first` and that of the other forms. */
 const urgencyByStage = {
   first: ['claim', 'failover'],
   burst: ['failover', 'repeat'],
@@ -40,6 +67,7 @@ export interface NeighborAnnouncerDeps {
   readonly mayAnnounce: (now: Millis) => boolean;
 }
 
+/** A held VIP, with the state that its interface had when last seen, to detect a change. */
 interface Announced {
   readonly vip: VipPlacement;
   readonly schedule: AnnouncementSchedule;
@@ -47,7 +75,9 @@ interface Announced {
   up: boolean;
   carrierChanges: number;
   carriers: readonly string[];
+  /** The earliest time of the next urgent defense. Absent until the first defense. */
   urgentDefenseAt?: Millis;
+  /** The earliest time of the next defense in all forms. Absent until the first defense. */
   fullDefenseAt?: Millis;
 }
 
@@ -57,11 +87,20 @@ interface Unsent {
   readonly urgency: Urgency;
 }
 
+/**
+ * Invariant: frames are sent only for VIPs between `begin` and `end`. Each timer checks the lease
+ * before it sends, because the process may have been paused since the timer was set.
+ */
 export class NeighborAnnouncer implements VipAnnouncer {
   readonly #deps: NeighborAnnouncerDeps;
+  /** By address. Added by {@link begin}, and removed by {@link end}. */
   readonly #announced = new Map<string, Announced>();
-  /** By VIP and form, so that a frame which waits for the budget stands for later ones. */
+  /**
+   * The frames that wait for the budget, by VIP and form. If the same frame becomes due again while
+   * it waits, it is still sent only once.
+   */
   readonly #unsent = new Map<string, Unsent>();
+  /** Fires for the next scheduled or waiting frame. Cancelled when the last VIP ends. */
   #timer: Timer | null = null;
 
   constructor(deps: NeighborAnnouncerDeps) {
@@ -85,8 +124,9 @@ export class NeighborAnnouncer implements VipAnnouncer {
   }
 
   /**
-   * Repeats the burst if the link came back, changed its MAC, or uses another lower link. A bond
-   * fails over without losing its carrier.
+   * Takes in the current state of a held VIP's interface, and repeats the burst of announcements if
+   * the switches may have lost track of the VIP. That is so if the interface was down, has a new
+   * MAC address, or now sends through another port, as a bond does after its own failover.
    */
   see(vip: VipPlacement, link: Link): void {
     const entry = this.#announced.get(vip.address);
@@ -145,7 +185,10 @@ export class NeighborAnnouncer implements VipAnnouncer {
     });
   }
 
-  /** Sends one batch. Refreshes slow down as VIPs are added, so their total rate is bounded. */
+  /**
+   * Announces up to one batch of the VIPs that are due. A host with several batches of VIPs
+   * refreshes each VIP less often, so that its total rate of refreshes stays the same.
+   */
   #sendDue(entries: Iterable<Announced>, now: Millis): void {
     const slowdown = Math.ceil(this.#announced.size / BATCH_SIZE);
     let count = 0;
@@ -205,7 +248,10 @@ export class NeighborAnnouncer implements VipAnnouncer {
   }
 }
 
-/** Of equally urgent frames, requests to the gateway go last, because it must be looked up. */
+/**
+ * The order of sending; lower goes first. Among equally urgent frames, requests to the gateway go
+ * last, because finding the gateway's address takes a query to the kernel.
+ */
 function rankOf({ urgency, form }: Unsent): number {
   return 2 * urgencies.indexOf(urgency) + Number(form === 'gateway');
 }
@@ -216,7 +262,9 @@ function frameOf({ entry, form }: Unsent, gateway: string | null): Uint8Array | 
   return gateway === null ? undefined : gatewayRequest(address, entry.mac, gateway);
 }
 
-/** The VIP and its link, if that link has a MAC. */
+/**
+ * The VIP with its interface, as a list of one. Empty if the interface is missing or has no MAC.
+ */
 export function placeOf(vip: VipPlacement, links: readonly Link[]): Place[] {
   const link = links.find(({ name }) => name === vip.interface);
   const mac = link?.mac ?? null;

@@ -87,12 +87,16 @@ export function arpRequest(target: string, mac: string, source: string): Uint8Ar
   });
 }
 
-/** An ARP probe (RFC 5227). Its sender is 0.0.0.0, so it changes no cache. */
+/** Asks who has `address` (RFC 5227). The sender is 0.0.0.0, so no host's ARP cache changes. */
 export function arpProbe(address: string, mac: string): Uint8Array {
   return arpRequest(address, mac, NO_ADDRESS);
 }
 
-/** The MAC that claims `address` in this frame, or null. With `asker`, only replies to it count. */
+/**
+ * If the frame says that some host has `address`, returns that host's MAC address, and else null.
+ *
+ * @param asker if given, only an ARP reply to this IP address counts
+ */
 export function arpClaimant(address: string, frame: Uint8Array, asker?: string): string | null {
   const packet = decodeArp(frame);
   if ('invalid' in packet || packet.senderAddress !== address) return null;
@@ -101,7 +105,9 @@ export function arpClaimant(address: string, frame: Uint8Array, asker?: string):
   return counts ? packet.senderMac : null;
 }
 
-/** The MAC that claims `address`, or null. Replies to probes do not count. */
+/**
+ * Like {@link arpClaimant}, but ignores replies to ARP probes, which the probe's sender handles.
+ */
 export function arpUnsolicitedClaimant(address: string, frame: Uint8Array): string | null {
   const packet = decodeArp(frame);
   if ('invalid' in packet || packet.senderAddress !== address) return null;

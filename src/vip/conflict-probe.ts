@@ -1,10 +1,14 @@
 /**
- * Probes for address conflicts (RFC 5227) before this host claims a VIP. A reply from a MAC that no
- * member has or had blocks the claim until the replies stop. A reply from a member's MAC is
- * ignored, because the lease already excludes that member.
+ * Asks by ARP or NDP whether another device uses a VIP, before this host claims it (RFC 5227).
  *
- * The probe is sent when a campaign begins, so it adds no delay. A reply after the claim only
- * raises an alarm: one spoofed frame must not take the VIP down.
+ * Suppose that a printer has been given the VIP's address. n1 sends a probe when it starts an
+ * election, so that the printer's reply is there by the time n1 could claim. The printer's MAC
+ * address belongs to no present or former member, so n1 does not claim. n1 then probes every
+ * second, until the printer no longer replies.
+ *
+ * A reply from a member is ignored. That member is the previous holder, and the lease already keeps
+ * the two from overlapping. A reply that arrives after the claim only raises an alarm, because a
+ * single forged frame must not take the VIP down.
  */
 import type { Alarm } from '../base/alarm.ts';
 import type { Clock, Millis, Timer } from '../base/clock.ts';
@@ -12,7 +16,10 @@ import { describeError } from '../base/errors.ts';
 import type { Logger } from '../base/log.ts';
 import type { AnnounceLink, VipPlacement } from './ports.ts';
 
-/** How long replies count. Most arrive within 1 ms, and a campaign takes at least 3 ms. */
+/**
+ * How long a probe listens for replies. A claim does not wait this long: most replies arrive within
+ * 1 ms, and the election that runs meanwhile takes at least 3 ms.
+ */
 const WAIT_MS: Millis = 250;
 /** The probe interval while a non-member replies. */
 const RETRY_MS: Millis = 1_000;
@@ -24,7 +31,7 @@ export interface ConflictProbeDeps {
   /** MACs of present and former members. */
   readonly known: () => ReadonlySet<string>;
   readonly holds: (address: string) => boolean;
-  /** For the log. */
+  /** The current Raft term, for the log. */
   readonly term: () => number;
   /** Called when {@link ConflictProbe.problem} changed. */
   readonly onChange: () => void;
@@ -34,15 +41,23 @@ export interface ConflictProbeDeps {
 
 interface NonMember {
   readonly mac: string;
+  /** Whether it forbids a claim. False if this host already held the VIP when the reply came. */
   readonly blocks: boolean;
 }
 
+/**
+ * Invariants:
+ * - At most one {@link run} is in progress.
+ * - While `#nonMembers` has an entry, a run is in progress or scheduled, until {@link stop}.
+ */
 export class ConflictProbe {
   readonly #deps: ConflictProbeDeps;
+  /** By VIP, the non-member that uses it. Set by a reply, and removed by a probe without one. */
   readonly #nonMembers = new Map<string, NonMember>();
+  /** The next run, while a non-member replies. */
   #timer: Timer | null = null;
   #isProbing = false;
-  /** The number of probed links whose immediate replies have not been read yet. */
+  /** How many interfaces have sent a probe, but have not yet read the replies that came at once. */
   #unreadLinks = 0;
   #conflicts = 0;
   #stopped = false;
@@ -68,7 +83,9 @@ export class ConflictProbe {
     return this.#isProbing;
   }
 
-  /** Whether immediate replies have not been read yet. A claim waits for them. */
+  /**
+   * Whether a probe has been sent whose prompt replies are still unread. A claim waits for them.
+   */
   get awaitsReplies(): boolean {
     return this.#unreadLinks > 0;
   }
@@ -121,7 +138,8 @@ export class ConflictProbe {
       onRepliesRead();
     } catch (error) {
       onRepliesRead();
-      // A missing link also prevents the claim, and is reported elsewhere.
+      // A failed probe blocks nothing. The usual cause is a missing interface, and the choice of
+      // interfaces already reports that and prevents the claim.
       this.#deps.log.warn('vip.probe-failed', { addresses, why: describeError(error) });
       return;
     }
@@ -140,7 +158,8 @@ export class ConflictProbe {
 
   #replied(address: string, mac: string): void {
     if (this.#stopped || !this.#isNonMember(mac)) return;
-    // One MAC is enough. A second is reported once the first stops replying.
+    // If two non-members reply, keep the first, so that the alarm does not flip between them. The
+    // second is reported once the first has stopped replying.
     const before = this.#nonMembers.get(address);
     if (before === undefined || before.mac === mac) this.#record(address, mac);
   }
@@ -148,7 +167,8 @@ export class ConflictProbe {
   #record(address: string, mac: string): void {
     const { log, holds, term, onChange } = this.#deps;
     const before = this.#nonMembers.get(address);
-    // A conflict that began while the VIP was held blocks the next claim.
+    // A reply does not take a held VIP down. But if the non-member still replies after this host
+    // has released the VIP, it blocks the next claim.
     const blocks = !holds(address);
     if (before?.mac === mac && before.blocks === blocks) return;
     this.#nonMembers.set(address, { mac, blocks });
@@ -160,7 +180,7 @@ export class ConflictProbe {
     onChange();
   }
 
-  /** No non-member replied in time. */
+  /** Ends the VIP's conflict, because a whole probe has passed without a non-member's reply. */
   #clear(address: string): void {
     const before = this.#nonMembers.get(address);
     if (before === undefined) return;

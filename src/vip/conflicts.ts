@@ -1,13 +1,19 @@
 /**
- * Handles another host's claim of a VIP (R12). A member's claim means that one of the two has an
- * outdated lease, so this host acts only once a quorum has confirmed its own. It then announces
- * again. Claims that outlast a lease make it release and hold nothing for a while.
+ * Reacts when another host claims a control-plane VIP by ARP or NDP (rule R12 in
+ * docs/design/lease.md). Replies to this host's own probes are handled in conflict-probe.ts.
  *
- * For a non-member, the VIP's policy applies.
- * `defend` announces again, rate-limited, because one forged frame must not take the VIP down. With
- * `yield`, no member holds the VIP for a while, since all of them receive the claim.
+ * **A member claims the VIP.** Suppose that n1, a virtual machine, was paused while it held the
+ * VIP, and that n2 has taken over. n1 resumes and announces the VIP. Each host now sees the other's
+ * claim, and neither knows whose lease is outdated. So each waits until a quorum acknowledges a
+ * heartbeat that it sent after the claim. Only n2 gets that acknowledgment, and n2 then *defends*
+ * the VIP: it announces the VIP again.
  *
- * Only unsolicited claims arrive here. Replies to probes go to {@link ConflictProbe}.
+ * n1's claims should end with its old lease. If they go on for longer, something else is wrong, and
+ * n2 ends the conflict by a *hold-off*: it releases all VIPs, and holds none for a while.
+ *
+ * **A non-member claims the VIP.** The VIP's `onConflict` policy decides. With `defend`, the holder
+ * announces the VIP again, because one forged frame must not take the VIP down. With `yield`, every
+ * member that hears the claim leaves the VIP alone for a while.
  */
 import type { Alarm } from '../base/alarm.ts';
 import type { Clock, Millis, Timer } from '../base/clock.ts';
@@ -16,48 +22,63 @@ import type { Claim } from './ports.ts';
 
 export type ConflictPolicy = 'defend' | 'yield';
 
-/** How long a VIP is yielded, and how long a host holds nothing after a member's claim. */
+/** How long a hold-off lasts, and how long a VIP is yielded after a non-member's last claim. */
 const HOLD_OFF_MS: Millis = 10_000;
-/** A VIP is defended, and its conflict logged, at most once in this time. */
+/** If a non-member keeps claiming a VIP, the defense and the log line come only this often. */
 const DEFEND_EVERY_MS: Millis = 10_000;
-/** An older claim no longer raises an alarm. */
+/**
+ * After this long without another claim, the alarm ends, and a member's next claim counts as new.
+ */
 const FORGET_AFTER_MS: Millis = 60_000;
 
 export interface ConflictDeps {
   readonly clock: Clock;
   readonly log: Logger;
-  /** Whether this host has the MAC. A bridge or a bond can reflect its own frames. */
+  /** Whether the MAC is this host's. A bridge or a bond can send a host its own frames back. */
   readonly isOwn: (mac: string) => boolean;
   /** The name of the other member with this MAC, or null. */
   readonly memberOf: (mac: string) => string | null;
   readonly policyOf: (address: string) => ConflictPolicy;
   readonly holds: (address: string) => boolean;
   readonly term: () => number;
-  /** How long a former holder that resumes can go on claiming. */
+  /** The longest time for which a paused holder can go on claiming after it has resumed. */
   readonly staleLeaseMs: () => Millis;
-  /** A sole voter confirms its own rounds, even if it was restored and others lead by now. */
+  /**
+   * Whether the cluster has only one voter. That voter is its own quorum, so an acknowledged
+   * heartbeat proves nothing: it may run from an old disk image while another member leads. It
+   * therefore never defends against a member.
+   */
   readonly isSoleVoter: () => boolean;
-  /** Whether a probe is running, whose replies must not count as claims. */
+  /**
+   * Whether this host's conflict probe is running. The previous holder may answer that probe, and
+   * its answer must not count as a member's claim.
+   */
   readonly isProbing: () => boolean;
   /** Announces the VIP again. */
   readonly defend: (address: string) => void;
-  /** Probes the VIPs before one of them is claimed again. */
+  /** Asks whether the VIPs are still in use. Runs before a hold-off or a yield ends. */
   readonly probe: () => Promise<void>;
   /** Called when {@link Conflicts.problem} or {@link Conflicts.yielded} changed. */
   readonly onChange: () => void;
 }
 
+/**
+ * The host that last claimed a VIP, for the alarm and the log. `member` is null for a non-member.
+ */
 interface Conflict {
   mac: string;
   member: string | null;
   claims: number;
-  /** The time of the first counted claim. */
+  /** When this MAC address made the first of its `claims`. */
   readonly firstAt: Millis;
   lastAt: Millis;
   loggedAt: Millis;
 }
 
-/** A member's claims of one VIP in one term, with pauses of less than {@link FORGET_AFTER_MS}. */
+/**
+ * A series of claims of one VIP by one member. Its length tells a resumed machine from a lasting
+ * conflict. A new series begins in a new term, or after {@link FORGET_AFTER_MS} without a claim.
+ */
 interface Dispute {
   readonly term: number;
   readonly firstAt: Millis;
@@ -71,17 +92,29 @@ interface MemberClaim extends Claim {
   readonly dispute: Dispute;
 }
 
+/**
+ * Invariants:
+ * - A member's claim causes neither a defense nor a hold-off until a quorum has acknowledged a
+ *   heartbeat that was sent after the claim, in the same term.
+ * - A hold-off or a yield ends only after the VIPs have been probed again, or while a probe is
+ *   running.
+ */
 export class Conflicts {
   readonly #deps: ConflictDeps;
-  /** The latest claimant of each VIP. */
+  /** By VIP, the last conflict. A member's claim is entered only if it causes a hold-off. */
   readonly #conflicts = new Map<string, Conflict>();
-  /** By VIP and member. */
+  /** By VIP and member, the current series of claims. Each claim extends or replaces its entry. */
   readonly #disputes = new Map<string, Dispute>();
-  /** Of each dispute, the oldest claim that no acknowledged round has followed. */
+  /**
+   * By VIP and member, the oldest claim that still waits for a quorum's acknowledgment. Added when
+   * the claim arrives, and removed by {@link confirmed}.
+   */
   readonly #unanswered = new Map<string, MemberClaim>();
-  /** When the yielding of each VIP ends. */
+  /** By VIP, until when it is left to a non-member. Set by each claim, and removed by `#expire`. */
   readonly #yielded = new Map<string, Millis>();
+  /** Set by `#answer` when this host gives way to a member, and cleared by `#expire`. */
   #holdOff: { readonly reason: string; readonly until: Millis } | null = null;
+  /** Fires when the first yield or the hold-off is due to end. */
   #timer: Timer | null = null;
   #stopped = false;
   #total = 0;
@@ -90,7 +123,10 @@ export class Conflicts {
     this.#deps = deps;
   }
 
-  /** The number of other hosts' claims of VIPs that were held here, except a resumed member's. */
+  /**
+   * How often another host has claimed a VIP that this host held, for the metrics. A member's
+   * claims count only if they cause a hold-off, so those of a resumed machine do not.
+   */
   get total(): number {
     return this.#total;
   }
@@ -104,12 +140,15 @@ export class Conflicts {
       this.#claimedByMember(address, mac, member);
   }
 
-  /** Whether a claim waits for {@link confirmed}. */
+  /** Whether a member's claim is waiting for the next call of {@link confirmed}. */
   get awaitsQuorum(): boolean {
     return this.#unanswered.size > 0;
   }
 
-  /** A quorum has acknowledged the round that this host sent at `sentAt`. */
+  /**
+   * A quorum has acknowledged the heartbeat that this host sent at `sentAt`. So this host was the
+   * rightful holder when it received any earlier claim, and can now react to those claims.
+   */
   confirmed(sentAt: Millis): void {
     const { holds, term } = this.#deps;
     for (const [key, claim] of this.#unanswered) {
@@ -169,6 +208,7 @@ export class Conflicts {
       this.#unanswered.set(key, { address, mac, member, at, dispute });
   }
 
+  /** Reacts to a member's claim once a quorum has confirmed this host: defends, or holds off. */
   #answer({ address, mac, member, dispute }: MemberClaim): void {
     const { clock, log, staleLeaseMs, isSoleVoter, defend, onChange } = this.#deps;
     if (isSoleVoter() || dispute.lastAt - dispute.firstAt > staleLeaseMs()) {
@@ -202,7 +242,10 @@ export class Conflicts {
     if (!wasYielded) onChange();
   }
 
-  /** Records the conflict. Returns whether it is due to be logged and defended against. */
+  /**
+   * Records a conflict for the alarm, and logs it unless the same conflict was logged within
+   * {@link DEFEND_EVERY_MS}. Returns whether it logged, which is also when a defense is due.
+   */
   #record(address: string, mac: string, member: string | null): boolean {
     const { clock, log, holds, term } = this.#deps;
     const now = clock.now();
@@ -249,7 +292,10 @@ export class Conflicts {
     this.#timer = clock.after(Math.min(...ends) - clock.now(), () => void this.#expire());
   }
 
-  /** Probes, and then ends the hold-offs that have expired. */
+  /**
+   * Ends the hold-off and the yields whose time is up. It probes first, so that a non-member which
+   * still uses a VIP blocks the claim that would follow.
+   */
   async #expire(): Promise<void> {
     this.#timer = null;
     await this.#deps.probe();

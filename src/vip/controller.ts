@@ -1,14 +1,15 @@
 /**
- * Holds the VIPs while its owner's lease lasts, and releases them before it ends. The owner sets
- * the desired state and renews the deadline (`hold.ts`). This file decides when that needs a pass
- * (`reconciler.ts`), which claims and withdraws addresses (`held-vips.ts`).
+ * Keeps VIPs on this host until a deadline, and removes them before that deadline passes.
  *
- * Invariants:
- * - An address is added only behind an armed fence, and announced only if the lease is valid at a
- *   time read after it was added.
- * - This process holds nothing past `deadline - marginMs`. If it stalls, the fence blocks the VIP.
- * - Every entry point reads the clock first, because the process may have been paused.
- * - A failed release throws, and the caller must end the process.
+ * The caller decides who may hold what. Suppose that n1 wins an election. Its agent calls `set`
+ * with the VIPs and a *hold*, which is the permission to hold them until the end of the lease
+ * (hold.ts). It then calls `renew` with a later deadline after each acknowledged heartbeat. If the
+ * renewals stop, the controller releases the VIPs by itself. Service VIPs and ECMP VIPs use the
+ * same class, with a grant in place of the lease.
+ *
+ * A *pass* compares the kernel with the desired state, and corrects the kernel (reconciler.ts).
+ * Passes are too slow to run at each heartbeat, so this file decides when one is needed. Rules such
+ * as R11 are in docs/design/lease.md.
  */
 import type { Millis } from '../base/clock.ts';
 import type { HeldVips } from './held-vips.ts';
@@ -20,11 +21,22 @@ import { type VipControllerDeps, VipReconciler } from './reconciler.ts';
 
 export type VipCounters = HeldVips['counters'];
 
+/**
+ * Invariants (test/unit/vip/invariants.test.ts checks the first three in random runs):
+ * - An address is added only after the fence covers it. It is announced only if the lease is still
+ *   valid at a time that was read after the address was added.
+ * - A VIP is held only under the current hold's epoch, and never without a hold.
+ * - While this process runs, it holds nothing past `deadline - marginMs`. If the process stalls,
+ *   the fence blocks the VIPs at the deadline.
+ * - The process may have been paused at any point, so no call acts on a time that was read earlier.
+ * - If a VIP cannot be removed, the call throws, and the caller must end the process.
+ */
 export class VipController {
   readonly #deps: VipControllerDeps;
   readonly #hold: HoldState;
   readonly #reconciler: VipReconciler;
   readonly #held: HeldVips;
+  /** The subscription to changes of addresses and links. Set by `start`, and cleared by `stop`. */
   #watch: { close(): void } | null = null;
 
   constructor(deps: VipControllerDeps) {
@@ -44,8 +56,12 @@ export class VipController {
   }
 
   /**
-   * Sets the desired state; idempotent. When a withdrawal returns, the kernel has closed the fence
-   * and deleted the address. {@link isWithdrawing} reports the one exception.
+   * Sets the desired state. Repeating a call changes nothing.
+   *
+   * If the call takes a VIP away, the kernel has deleted the address by the time it returns. If it
+   * ends the hold, the fence is closed too. The exception is a large number of VIPs that leave
+   * while the hold goes on: those are removed in batches, and {@link isWithdrawing} is true
+   * meanwhile.
    */
   set(desired: VipDesired): void {
     const before = this.#hold.desired;
@@ -53,6 +69,7 @@ export class VipController {
     const isSameTenure = hold !== null && hold.epoch === before.hold?.epoch;
     this.#hold.desired = desired;
     if (isSameTenure && this.#deps.fence.amend !== undefined) {
+      // This fence can be changed address by address, so the pass covers only what has changed.
       const changed = changedAddresses(before, desired);
       if (changed.size > 0) this.#reconciler.pass(changed);
       this.renew(hold.deadline);
@@ -62,21 +79,24 @@ export class VipController {
       samePlacements(desired.vips, before.vips) &&
       samePlacements(desired.awaited ?? [], before.awaited ?? []);
     if (hold === null && before.hold === null && sameVips) {
-      // Only the leader has changed. Querying the kernel now would delay the election.
+      // This host held nothing and still holds nothing, so only the reason for `status` can differ.
+      // That happens during an election, which a pass with its kernel queries would delay.
       for (const vip of desired.vips) this.#held.explain(vip.address, desired.reason);
       return;
     }
     this.#held.reports.keepOnly(desired.vips.map(({ address }) => address));
     if (isSameTenure) {
       if (sameVips && this.#held.size === desired.vips.length) {
-        // Only the deadline can have changed. A renewal checks the clock and the fence.
+        // All desired VIPs are held already, so no pass is needed. A renewal takes in a later
+        // deadline, and also releases the VIPs if the lease has ended or the fence is gone.
         if (hold.deadline > this.#hold.deadline || !this.#hold.isSafe()) this.renew(hold.deadline);
         return;
       }
       this.#hold.extend(hold.deadline);
       if (this.#reconciler.deferChange()) return;
     } else if (hold !== null) {
-      // A new tenure inherits no VIP, even briefly.
+      // Another host may have held the VIPs between the old hold and the new one. So they are
+      // released, and then claimed and announced afresh.
       this.#reconciler.releaseAll('a new term began');
       this.#hold.deadline = hold.deadline;
     } else if (before.hold !== null) {
@@ -87,7 +107,11 @@ export class VipController {
     this.#reconciler.pass();
   }
 
-  /** A round was acknowledged, so the lease lasts until `deadline`. Cheap; no-op without a hold. */
+  /**
+   * Extends the hold until `deadline`, and keeps the fence open for that long. This runs at every
+   * heartbeat, so it starts a pass only if one is due or something is wrong. Ignored without a
+   * hold.
+   */
   renew(deadline: Millis): void {
     if (this.#hold.desired.hold === null) return;
     const isExtension = this.#hold.extend(deadline);
@@ -95,7 +119,8 @@ export class VipController {
     const now = clock.now();
     const allowed = this.#hold.forbidden(now) === null;
     const isPassDue = now >= this.#reconciler.nextPassAt;
-    // Each round causes two calls: when it is sent and when it is acknowledged.
+    // The caller renews twice for each heartbeat: when it sends the heartbeat, and when a quorum
+    // acknowledges it. Only the second call brings a later deadline, so the first ends here.
     if (allowed && !isExtension && !isPassDue) return;
     if (this.#held.size === 0) {
       if (allowed && isPassDue) this.#reconciler.passSoon();
@@ -112,18 +137,18 @@ export class VipController {
     return this.#held.size > 0;
   }
 
-  /** Whether it holds so many VIPs that a pass needs a turn of its own. */
+  /** Whether so many VIPs are held that a pass needs a turn of the event loop to itself. */
   hasMany(): boolean {
     return this.#held.areMany();
   }
 
-  /** Whether this VIP is held here, in any tenure or in the given one. */
+  /** Whether this VIP is held here. With `epoch`, only if it was claimed under that hold. */
   holds(address: string, epoch?: number): boolean {
     const held = this.#held.byAddress.get(address);
     return held !== undefined && (epoch === undefined || held.epoch === epoch);
   }
 
-  /** Whether VIPs that may leave later are still held. */
+  /** Whether some VIPs that are no longer desired are still held, and wait for their batch. */
   isWithdrawing(): boolean {
     return this.#reconciler.isWithdrawing;
   }
@@ -138,7 +163,7 @@ export class VipController {
     return vipEligibility(this.#hold.desired.vips, this.#deps.table.links());
   }
 
-  /** The error of the last attempt to arm the fence, or null. */
+  /** Why the last attempt to set up the fence failed, or null if it succeeded. */
   unfenced(): string | null {
     return this.#reconciler.guard.error;
   }
@@ -167,9 +192,12 @@ export class VipController {
     if (!fenceStays) this.#deps.fence.disarm();
   }
 
-  /** Reconciles as if an address or a link had changed. No-op before {@link start}. */
+  /**
+   * Makes sure that a pass follows, as after a change of the host. Ignored before {@link start}.
+   */
   check(): void {
-    // Until a state is desired, the previous process's fence keeps covering its VIPs.
+    // Before the first `set`, a pass would set up the fence for no VIPs. That would replace the
+    // previous agent's fence, which may still be blocking a VIP.
     if (this.#watch !== null && this.#hold.desired !== NOTHING) this.#reconciler.wake();
   }
 }

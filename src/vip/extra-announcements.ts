@@ -1,14 +1,23 @@
-/** Announcements outside the schedule, for neighbors that a former holder may have misled. */
+/**
+ * Announces held VIPs outside their regular schedule, in batches.
+ *
+ * Suppose that n1 resumes from a pause, and answers for a VIP that n2 holds by now. Some clients
+ * then send to n1. n2 wins them back with one announcement at once, and another when n1's old lease
+ * must have ended.
+ */
 import type { Clock, Millis, Timer } from '../base/clock.ts';
 import { BATCH_SIZE } from './announcing.ts';
 
-/** Between two batches. */
+/** The pause between two batches of announcements. */
 const PAUSE_MS: Millis = 10;
 
 export class ExtraAnnouncements {
   readonly #clock: Clock;
   readonly #announce: (address: string) => void;
-  /** By VIP, the earliest and the latest request. The latest stands for those in between. */
+  /**
+   * By VIP, the earliest and the latest time for which an announcement has been requested. Requests
+   * for times in between are dropped, because the last announcement corrects the same clients.
+   */
   readonly #due = new Map<string, readonly [first: Millis, last: Millis]>();
   #timer: Timer | null = null;
 

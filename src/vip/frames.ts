@@ -16,7 +16,10 @@ export function announcement(address: string, mac: string): readonly Uint8Array[
   return [unsolicitedAdvertisement(address, mac)];
 }
 
-/** Resolves the gateway with the VIP as source. This updates routers that ignore announcements. */
+/**
+ * A request for the gateway's MAC address, with the VIP `address` as its sender. A router that
+ * ignores announcements still learns from this request that the VIP is at `mac`.
+ */
 export function gatewayRequest(address: string, mac: string, gateway: string): Uint8Array {
   if (ipFamily(address) === 4) return arpRequest(gateway, mac, address);
   return neighborSolicitation(gateway, mac, address);
@@ -37,7 +40,10 @@ export const probeCodec: ProbeCodec = {
   },
 };
 
-/** The MAC that claims `address` in an unsolicited frame, or null. */
+/**
+ * The MAC that claims `address` in this frame, or null. Ignores ARP replies to a probe, and
+ * solicited neighbor advertisements.
+ */
 export function unsolicitedClaimant(address: string, frame: Uint8Array): string | null {
   return ipFamily(address) === 4
     ? arpUnsolicitedClaimant(address, frame)

@@ -1,11 +1,17 @@
-/** The port that routes the replies of a pool's VIPs through the pool's own gateway. */
+/**
+ * The interface to the kernel for a pool that has a gateway of its own.
+ *
+ * Suppose that a pool is on a DMZ VLAN, while n1's default route leads to the office network.
+ * Replies from the pool's VIPs must go back through the DMZ's router. So n1 marks those packets,
+ * and routes them by a separate routing table, whose default route is the pool's gateway.
+ */
 import type { IpFamily } from '../base/ip.ts';
 import type { LinkAddress } from './ports.ts';
 
 /** The gateway of one pool and IP family, on this host. */
 export interface GatewayRoute {
   readonly pool: string;
-  /** From 1 to 63. Selects the packet mark and the routing table. */
+  /** A number from 1 to 63, from which the packet mark and the routing table's number follow. */
   readonly slot: number;
   readonly family: IpFamily;
   readonly gateway: string;
@@ -13,18 +19,25 @@ export interface GatewayRoute {
   readonly index: number;
   /** The VIPs, as single addresses and `FIRST-LAST`. */
   readonly ranges: readonly string[];
-  /** The link's subnets, whose clients get their replies directly. */
+  /**
+   * The subnets on the interface. Clients in them get their replies directly, not by the gateway.
+   */
   readonly subnets: readonly LinkAddress[];
   /** Whether this host has an address of the family on the link. */
   readonly hasAddress: boolean;
-  /** Whether the members reach each other over the link, as their pods then may. */
+  /**
+   * Whether the members reach each other over this interface. Traffic between pods may then too.
+   */
   readonly isNodeLink: boolean;
 }
 
 /** What the kernel's rules and routes show about a route. */
 export interface RouteFacts {
   readonly route: GatewayRoute;
-  /** Whether the pool, an address or a route tells which clients are on the link. */
+  /**
+   * Whether this host knows the link's subnet, from the pool, an address or a route. Without the
+   * subnet, it cannot tell which clients to answer directly.
+   */
   readonly hasSubnet: boolean;
   /** Another program's routing rule that matches the pool's marks. */
   readonly clashingRule: string | null;
@@ -32,14 +45,15 @@ export interface RouteFacts {
 
 export interface GatewayKernel {
   /**
-   * Makes the kernel match, whatever a previous agent or another program has left. Changes nothing
-   * that is already as wanted. Calls must not overlap.
+   * Makes the kernel's rules and routes match `routes`, whatever a previous agent or another
+   * program has left there. What is already correct is not touched. Calls must not overlap.
    */
   apply(routes: readonly GatewayRoute[]): Promise<readonly RouteFacts[]>;
   /**
-   * Whether the kernel has the gateway's MAC. If not, it sends ARP or NDP requests.
+   * Whether the kernel knows the gateway's MAC address. If not, this makes the kernel ask for it.
    *
-   * @param confirms also probes a known gateway, whose unused entry would last indefinitely
+   * @param confirms makes the kernel ask even for a gateway that it knows. The kernel does not
+   *   check an unused entry by itself, so a dead gateway would otherwise go unnoticed.
    */
   answers(route: GatewayRoute, confirms?: boolean): boolean;
   /** Leaves the rules in place, because connections outlive the agent. */

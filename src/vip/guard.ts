@@ -1,4 +1,14 @@
-/** Arms the fence for this host's VIPs, and remembers what it covers and why it failed. */
+/**
+ * Tells the fence which VIPs to cover, and on which interfaces. That is called *arming* the fence,
+ * and is separate from opening and closing it (docs/design/fence.md).
+ *
+ * Linux answers for an address on any interface. If n1 holds a VIP on eth0, and eth1 is in the same
+ * subnet, clients can reach the VIP through eth1 too. So the fence must cover each VIP on its own
+ * interface, and also *elsewhere*.
+ *
+ * On a host without eBPF, covering another interface takes a run of `nft` in the background. If
+ * eth1 comes up while n1 holds the VIP, the VIP is *exposed* there until that run has ended.
+ */
 import { InvariantViolation } from '../base/assert.ts';
 import { describeError } from '../base/errors.ts';
 import type { Logger } from '../base/log.ts';
@@ -6,10 +16,14 @@ import { otherPlaces } from './placement.ts';
 import { memberOf, samePlacements } from './plan.ts';
 import type { Fence, Link, VipPlacement } from './ports.ts';
 
+/** What the fence must cover: each VIP on its own interface, and on the others that reach it. */
 interface Coverage {
   readonly vips: readonly VipPlacement[];
   readonly elsewhere: readonly VipPlacement[];
-  /** The indexes of their links. A recreated link has a new index, and no fence. */
+  /**
+   * The kernel's indexes of all those interfaces, joined. An interface that was deleted and created
+   * again has the same name but has lost its fence, and only its new index shows that.
+   */
   readonly indexes: string;
 }
 
@@ -17,11 +31,11 @@ export class Guard {
   readonly #fence: Fence;
   readonly #log: Logger;
   readonly #holds: (address: string) => boolean;
-  /** What the fence was last armed for; null if that failed. */
+  /** What the last {@link arm} has covered. Null if that call failed, and after {@link amend}. */
   #armedFor: Coverage | null = null;
-  /** Caches the last coverage, which a pass needs several times. */
+  /** The last arguments and result of `#coverage`, which one pass asks for several times. */
   #cached: readonly [readonly VipPlacement[], readonly Link[], Coverage] | null = null;
-  /** The last error, so that it is logged only once. */
+  /** Set when arming fails, and cleared when it succeeds. Only a new error is logged. */
   #error: string | null = null;
 
   constructor(fence: Fence, log: Logger, holds = (_address: string): boolean => false) {
@@ -36,8 +50,10 @@ export class Guard {
   }
 
   /**
-   * Arms the fence for the VIPs whose link exists. Returns the error, or null. An {@link exposed}
-   * VIP is fenced on the other link only after it has been released.
+   * Arms the fence for the VIPs whose interface exists. Returns the error, or null.
+   *
+   * If a held VIP is {@link exposed} on an interface, that interface is left out for now. The
+   * caller releases the VIP first, and a later call then covers the interface.
    */
   arm(vips: readonly VipPlacement[], links: readonly Link[]): string | null {
     const wanted = this.#coverage(vips, links);
@@ -50,9 +66,11 @@ export class Guard {
   }
 
   /**
-   * Like {@link arm}, for a fence that has {@link Fence.amend}.
+   * Like {@link arm}, but passes on only the addresses that change. For a fence that has
+   * {@link Fence.amend}.
    *
-   * @param all the VIPs after the change, which are guarded on their own links and on the uplinks
+   * @param all all VIPs after the change. The fence is attached to their interfaces, and to every
+   *   interface on which routed traffic can arrive.
    */
   amend(
     { added, removed }: { readonly added: readonly string[]; readonly removed: readonly string[] },
@@ -80,8 +98,10 @@ export class Guard {
   }
 
   /**
-   * Leaves out new VIPs until the whole fence covers them. One that is already on its link waits
-   * only for a part of it.
+   * Returns those of the VIPs that may be claimed now. The fence can consist of an eBPF part and an
+   * nftables part, and a part may still be updating in the background. A VIP normally waits until
+   * all parts cover it. If another tool has already put the VIP on its interface, waiting would
+   * interrupt its clients, so one part is enough.
    */
   claimable(vips: readonly VipPlacement[], links: readonly Link[]): readonly VipPlacement[] {
     const covered = vips.filter(({ address }) => this.#fence.lacks?.(address) !== true);
@@ -95,7 +115,9 @@ export class Guard {
     return covered.filter((vip) => !lags(vip) || isHere(vip));
   }
 
-  /** The held VIPs that are reachable on another link, which the fence cannot cover at once. */
+  /**
+   * The held VIPs that clients can reach through an interface which the fence cannot cover at once.
+   */
   exposed(vips: readonly VipPlacement[], links: readonly Link[]): readonly string[] {
     return [...new Set(this.#exposedOf(this.#coverage(vips, links)).map(({ address }) => address))];
   }

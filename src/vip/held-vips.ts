@@ -1,4 +1,15 @@
-/** The VIPs that this host holds: adds, announces, refreshes and removes their addresses. */
+/**
+ * Adds, announces, refreshes and removes the addresses of the VIPs that this host holds.
+ *
+ * The reconciler decides what to change, and this file does it in a safe order. To *claim* a VIP is
+ * to add its address, open the fence and announce the VIP. To *withdraw* a VIP is to delete its
+ * address. Each address has a lifetime of a few seconds, so that the kernel deletes it if the agent
+ * is gone, and to *refresh* a VIP is to renew that lifetime.
+ *
+ * This thread also renews the lease. If n2 takes over 100 VIPs, it therefore claims them in
+ * batches, and checks the lease again before each batch. Rules such as R7 are in
+ * docs/design/lease.md.
+ */
 import { InvariantViolation } from '../base/assert.ts';
 import type { Millis, Timer } from '../base/clock.ts';
 import { describeError, OperatingError } from '../base/errors.ts';
@@ -18,7 +29,7 @@ import type {
 } from './ports.ts';
 import { Reports } from './reports.ts';
 
-/** Refreshing an address costs less than adding and announcing it. */
+/** Refreshes come in larger batches than claims, because a refresh sends no announcement. */
 const REFRESH_BATCH_SIZE = 4 * BATCH_SIZE;
 
 export interface HeldVipsDeps extends HoldDeps {
@@ -35,6 +46,12 @@ interface HeldVip {
   readonly claimedAt: Millis;
 }
 
+/**
+ * Invariants:
+ * - A VIP is in `#held` from just before its first announcement until its address is deleted.
+ * - The listeners hear of each claim and each withdrawal once, so for one VIP the two alternate.
+ * - When {@link releaseAll} returns, the fence is closed, nothing is held, and no timer is left.
+ */
 export class HeldVips {
   readonly reports: Reports;
   readonly announcer: VipAnnouncer;
@@ -43,9 +60,9 @@ export class HeldVips {
     claims: 0,
     withdrawals: 0,
     fenceRenewals: 0,
-    /** The fence was found missing or bypassed while a VIP was held. */
+    /** How often the fence was found missing or bypassed while a VIP was held. */
     fenceLosses: 0,
-    /** Releases after the lease had ended, when only the fence blocked the VIP. */
+    /** Releases that came after the lease had ended, so that only the fence had blocked the VIP. */
     lateDrops: 0,
     /** Addresses added again after another process removed them. */
     repairs: 0,
@@ -53,12 +70,19 @@ export class HeldVips {
   readonly #deps: HeldVipsDeps;
   readonly #hold: HoldState;
   readonly #onUnsafe: () => void;
+  /** By address. Added by `#claim`, and removed by {@link withdraw}. */
   readonly #held = new Map<string, HeldVip>();
+  /** Releases the VIPs shortly before the deadline. Each {@link scheduleRelease} replaces it. */
   #dropTimer: Timer | null = null;
+  /** The next batch of claims. Null after the last batch, and after {@link cancelClaims}. */
   #batchTimer: Timer | null = null;
+  /** The next batch of refreshes. Null after the last batch, and after {@link releaseAll}. */
   #refreshTimer: Timer | null = null;
 
-  /** @param onUnsafe called when a timer finds the lease expired or the fence gone; must release */
+  /**
+   * @param onUnsafe must release the VIPs. Called when a timer finds that the lease has expired or
+   *   that the fence is gone.
+   */
   constructor(deps: HeldVipsDeps, hold: HoldState, onUnsafe: () => void) {
     this.#deps = deps;
     this.#hold = hold;
@@ -86,7 +110,7 @@ export class HeldVips {
     return [...this.#held.values()].map(({ vip }) => vip);
   }
 
-  /** Whether there are so many that a pass needs its own turn of the event loop. */
+  /** Whether so many VIPs are held that checking them needs a turn of the event loop to itself. */
   areMany(): boolean {
     return this.#held.size > MANY_VIPS;
   }
@@ -101,7 +125,10 @@ export class HeldVips {
     this.#batchTimer = null;
   }
 
-  /** The next call or a release cancels the remaining batches. */
+  /**
+   * Claims one batch of the VIPs now, and the others from timers. Another call, or
+   * {@link releaseAll}, cancels the batches that are still waiting.
+   */
   claimInBatches(vips: readonly VipPlacement[], links: readonly Link[]): void {
     this.cancelClaims();
     if (vips.length > BATCH_SIZE) {
@@ -113,7 +140,11 @@ export class HeldVips {
     this.#claim(vips.slice(0, BATCH_SIZE), links);
   }
 
-  /** R7: add the address, read the clock again, open the fence, announce. */
+  /**
+   * Claims one batch (R7). The process can be paused while it adds the addresses, and another host
+   * may hold the VIPs by the time it resumes. So it reads the clock again afterward, and opens the
+   * fence and announces only if the lease is still valid.
+   */
   #claim(vips: readonly VipPlacement[], links: readonly Link[]): void {
     const { hold } = this.#hold.desired;
     if (hold === null || vips.length === 0) return;
@@ -136,7 +167,7 @@ export class HeldVips {
     for (const { vip } of added) this.#claimed(vip, former.get(vip.address) === undefined, now);
   }
 
-  /** Returns the places whose address was added, and withdraws the others. */
+  /** Adds the addresses to the kernel, and returns those that succeeded. Withdraws the others. */
   #add(places: readonly Place[]): readonly Place[] {
     const { table, log } = this.#deps;
     const vips = places.map(({ vip }) => vip);
@@ -164,7 +195,10 @@ export class HeldVips {
     this.#notify({ address: vip.address, held: true, reason, epoch });
   }
 
-  /** Extends the lifetimes of those still held, one batch per turn. No-op during a refresh. */
+  /**
+   * Renews the lifetimes of these VIPs in batches, and skips any that are no longer held. Does
+   * nothing while an earlier call still has batches waiting.
+   */
   refresh(vips: readonly VipPlacement[]): void {
     if (this.#refreshTimer !== null) return;
     const { clock, table } = this.#deps;
@@ -182,7 +216,11 @@ export class HeldVips {
     });
   }
 
-  /** R10. Resetting the timer at each renewal costs an idle host less than being woken by it. */
+  /**
+   * Sets the timer that releases the VIPs `marginMs` before the deadline (R10). Each renewal
+   * replaces the timer. Letting an outdated timer fire and then setting a new one would also work,
+   * but those wake-ups would cost an idle host more CPU.
+   */
   scheduleRelease(): void {
     this.announcer.renew?.(this.#hold.deadline);
     this.#dropTimer?.cancel();
@@ -220,7 +258,9 @@ export class HeldVips {
     });
     for (const vip of this.#hold.desired.vips) this.explain(vip.address, reason);
     if (failures.length === 0) return;
-    // An address that remains must be fenced, even if another process removed the fence.
+    // A step has failed, so an address may still be on this host, and the agent is about to exit.
+    // Arm the fence for what is left, in case another program has removed the fence. This may
+    // block.
     fence.allowBlocking?.(true);
     attempt(() => fence.arm(table.ours()));
     throw new OperatingError({
@@ -256,7 +296,10 @@ export class HeldVips {
     }
   }
 
-  /** The end of a hold cannot be spread over turns, so the log counts what exceeds one batch. */
+  /**
+   * Logs one line for each VIP, up to one batch, and only a count for the rest. When the lease
+   * ends, all VIPs go at once, and a line for each of many VIPs would stall this thread.
+   */
   #logWithdrawn(gone: readonly HeldVip[], reason: string): void {
     const { clock, log } = this.#deps;
     const now = clock.now();
@@ -269,7 +312,7 @@ export class HeldVips {
     if (count > 0) log.info('vip.withdrawn-more', { count, reason });
   }
 
-  /** Records the reason for a VIP's state. Returns whether it changed. */
+  /** Records why a VIP is held or not held, for `status`. Returns whether the reason is new. */
   explain(address: string, reason: string): boolean {
     return this.reports.explain(address, reason, this.#hold.desired.reason);
   }

@@ -1,12 +1,24 @@
-/** The desired VIPs and the deadline until which they may be held. Opens the fence up to it. */
+/**
+ * Stores which VIPs this host should hold, and until when. That permission is a *hold*: the lease
+ * or a grant, with its deadline. The fence is opened from here, and never beyond that deadline.
+ *
+ * The deadline can come from two threads. While the main thread on the leader n1 is busy, n1's
+ * *standby thread* renews the lease and the fence in its place (rule R15 in docs/design/lease.md).
+ * So before the main thread judges the lease, it asks that thread, the `extender`, for a later
+ * deadline.
+ */
 import type { Clock, Millis } from '../base/clock.ts';
 import type { Fence, LeaseExtender, VipDesired } from './ports.ts';
 
 const LEASE_OVER = 'the lease has expired';
-/** Two refreshes may be missed before the kernel removes an address that is still leased. */
+/**
+ * A VIP is added with a lifetime, so that the kernel deletes it if the agent is gone. The agent
+ * refreshes the lifetime every second. It lasts this much longer than the lease, so that two missed
+ * refreshes do not remove a VIP whose lease is valid.
+ */
 const SPARE_LIFETIME_SECONDS = 2;
 
-/** The desired state until the controller's owner sets one. */
+/** The desired state until the first call of `VipController.set`. */
 export const NOTHING: VipDesired = { vips: [], hold: null, reason: 'starting' };
 
 export interface HoldDeps {
@@ -17,19 +29,24 @@ export interface HoldDeps {
   readonly extender?: LeaseExtender | undefined;
 }
 
+/** Invariant: within one hold, `deadline` never decreases. */
 export class HoldState {
   readonly #deps: HoldDeps;
+  /** Written only by the controller, in `set` and `stop`. */
   desired: VipDesired = NOTHING;
-  /** The latest known end of the lease. Meaningful only while a hold is desired. */
+  /**
+   * The latest known end of the hold. The controller sets it when a hold begins, and `extend` and
+   * the standby thread raise it. It means nothing while `desired.hold` is null.
+   */
   deadline: Millis = 0;
-  /** Another thread has extended the deadline since this one last opened the fence. */
+  /** Set when a later deadline is taken from the standby thread, and cleared by `openFence`. */
   #isExtended = false;
 
   constructor(deps: HoldDeps) {
     this.#deps = deps;
   }
 
-  /** Never shortens the deadline. Returns whether the fence can now be opened for longer. */
+  /** Raises the deadline, and never lowers it. Returns whether the fence needs a new deadline. */
   extend(deadline: Millis): boolean {
     const isExtension = deadline > this.deadline || this.#isExtended;
     this.deadline = Math.max(this.deadline, deadline);
@@ -54,12 +71,13 @@ export class HoldState {
     this.#adoptExtension();
     this.#isExtended = false;
     this.#deps.fence.open(this.deadline);
-    // After a pause, that call may have overwritten the other thread's later deadline.
+    // If this thread was paused just before that call, the standby thread may have written a later
+    // deadline meanwhile, which the call has now overwritten. Write the later deadline again.
     this.#adoptExtension();
     if (this.#isExtended) this.#deps.fence.open(this.deadline);
   }
 
-  /** Rounded, for the log. */
+  /** The time until the deadline, rounded for the log. Negative once the deadline has passed. */
   leftMs(now: Millis): Millis {
     return Math.round(this.deadline - now);
   }

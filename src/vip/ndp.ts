@@ -20,9 +20,9 @@ export interface Advertisement {
   readonly source: string;
   readonly target: string;
   readonly override: boolean;
-  /** A reply to a solicitation that had a source address. */
+  /** Whether the advertisement is a reply to a solicitation that had a source address. */
   readonly solicited: boolean;
-  /** From the option, or else the frame's source. */
+  /** The target's MAC address: from the link-layer address option, or else the frame's source. */
   readonly mac: string;
 }
 
@@ -34,7 +34,10 @@ const MESSAGE_BYTES = 24;
 const OPTION_BYTES = 8;
 const ETHERTYPE_IPV6 = 0x86dd;
 const NEXT_HEADER_ICMPV6 = 58;
-/** Proves that no router has forwarded the packet (RFC 4861 section 7.1). */
+/**
+ * NDP is sent with this hop limit. A lower one shows that a router has forwarded the packet, which
+ * is then invalid (RFC 4861 section 7.1).
+ */
 const HOP_LIMIT = 255;
 const TYPE_SOLICITATION = 135;
 const TYPE_ADVERTISEMENT = 136;
@@ -57,7 +60,7 @@ export function unsolicitedAdvertisement(address: string, mac: string): Uint8Arr
   return encode({ mac, source: address, destination: ALL_NODES, message });
 }
 
-/** A solicitation from `::`, which changes no cache. */
+/** Asks who has `address`. The source is `::`, so no host's neighbor cache changes. */
 export function neighborProbe(address: string, mac: string): Uint8Array {
   const message = new Uint8Array(MESSAGE_BYTES);
   const target = ipv6Bytes(address);
@@ -108,7 +111,11 @@ export function decodeNdp(frame: Uint8Array): Solicitation | Advertisement | Inv
   };
 }
 
-/** The MAC that claims `address` in this frame, or null. With `solicited`, only replies count. */
+/**
+ * If the frame advertises `address`, returns the advertised MAC address, and else null.
+ *
+ * @param solicited if true, only a reply to a solicitation counts
+ */
 export function ndpClaimant(address: string, frame: Uint8Array, solicited = false): string | null {
   const message = decodeNdp(frame);
   if ('invalid' in message || message.kind !== 'advertisement') return null;
@@ -166,7 +173,10 @@ function targetMac(options: Uint8Array): Uint8Array | null {
   return null;
 }
 
-/** ff02::1:ff00:0/104 and the last three bytes (RFC 4291 section 2.7.1). */
+/**
+ * The multicast group to which solicitations for `target` go: ff02::1:ff00:0/104, followed by the
+ * target's last three bytes (RFC 4291 section 2.7.1).
+ */
 function solicitedNode(target: Uint8Array): string {
   const bytes = ipv6Bytes('ff02::1:ff00:0');
   bytes.set(target.subarray(13), 13);

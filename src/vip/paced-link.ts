@@ -1,26 +1,40 @@
 /**
- * The owner of this host's ARP and NDP traffic: one budget for each interface and family, because
- * switches with ARP inspection disable a port that sends more than 15 packets in a second.
- * See docs/design/link.md.
+ * Limits the rate of the ARP and NDP packets that the agent sends.
+ *
+ * A switch with ARP inspection typically disables a port that sends more than 15 ARP packets in a
+ * second. If n2 took over 20 VIPs and announced them all at once, it would lose its network. So
+ * each packet must be *admitted* by a *budget*, of which each interface has one for each IP family.
+ * Every packet has an *urgency*, and routine packets get only a part of the budget, so that a
+ * failover finds the rest unused. See "The ARP budget" in docs/design/probes.md.
  */
 import { type Clock, type Millis, sleep } from '../base/clock.ts';
 import type { AnnounceLink, ProbeRequest, Urgency } from './ports.ts';
 
-/** A second, and the jitter on the way to the switch. */
+/** Packets are counted over a little more than a second, as they can bunch up on the way. */
 const WINDOW_MS: Millis = 1_050;
 /** A sender that was not admitted tries again after this time. */
 export const BUDGET_RETRY_MS: Millis = 50;
+/** The usual limit of switches, in packets per second, and the default budget. */
 const SWITCH_LIMIT = 15;
-/** Without a configured limit, each VIP of the family beyond these raises the budget. */
+/**
+ * Without `arpRateLimit`, the default budget applies up to this many VIPs of one IP family. Each
+ * further VIP adds {@link PACKETS_PER_FURTHER_VIP} to the budget.
+ */
 const QUIET_VIPS = 10;
 const PACKETS_PER_FURTHER_VIP = 5;
-/** No `floor` applies beyond this, so that a claim finds room. */
+/**
+ * Once this many packets are in the window, the floors below no longer apply. Otherwise they could
+ * together use up the packets that are reserved for claims.
+ */
 const FLOORS_UP_TO = 10;
 
 /**
- * A packet is admitted while the link has carried fewer than `ceiling` of any kind, or fewer than
- * `floor` of its own, so that no kind starves. Both are shares of {@link SWITCH_LIMIT}, whose rest
- * is for the kernel's requests and replies.
+ * How much of the budget each urgency may use. A packet is admitted if the window has fewer than
+ * `ceiling` packets of all urgencies together. So that routine packets are not starved, it is also
+ * admitted if the window has fewer than `floor` packets of its own urgency.
+ *
+ * The numbers are for a budget of {@link SWITCH_LIMIT}, and scale with the budget. Even the highest
+ * ceiling leaves some packets for the kernel, whose own requests and replies are not counted.
  */
 const shares: Readonly<Record<Urgency, { readonly ceiling: number; readonly floor: number }>> = {
   claim: { ceiling: 12, floor: 0 },
@@ -33,14 +47,19 @@ export const urgencies = Object.keys(shares) as readonly Urgency[];
 
 export interface PacedLinkDeps {
   readonly clock: Clock;
+  /** Sends the packets, without any limit. */
   readonly wire: AnnounceLink;
-  /** Packets per second. Without it, claims and defenses never wait. */
+  /**
+   * The setting `arpRateLimit`, in packets per second. If unset, claims and defenses never wait.
+   */
   readonly limit?: number | undefined;
   readonly vipCount: (isIpv6: boolean) => number;
 }
 
 export function pacedLink({ clock, wire, limit, vipCount }: PacedLinkDeps): AnnounceLink {
-  /** When the packets of the current window were sent, by link and then in order of urgency. */
+  /**
+   * By interface and IP family, the times of the recently sent packets: a list for each urgency.
+   */
   const windows = new Map<string, Millis[][]>();
 
   function admit(name: string, address: string, urgency: Urgency, atLeastVips = 0): boolean {
@@ -63,6 +82,7 @@ export function pacedLink({ clock, wire, limit, vipCount }: PacedLinkDeps): Anno
     return isAdmitted;
   }
 
+  /** Probes as many addresses as the budget admits, and the rest in later attempts. */
   async function probe(name: string, request: ProbeRequest): ReturnType<AnnounceLink['probe']> {
     const { onRepliesRead, urgency = 'check', skipsExcess = false, ...common } = request;
     const answers = new Map<string, readonly string[]>();

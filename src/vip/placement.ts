@@ -1,4 +1,10 @@
-/** Chooses the interface for a VIP, and checks whether this host could hold its VIPs. Pure. */
+/**
+ * Chooses the interface for a VIP, and checks whether this host could hold its VIPs. Pure.
+ *
+ * Unless an interface is configured, the subnet decides. If n1 has 10.0.0.1/24 on eth0, the VIP
+ * 10.0.0.100 is *near* eth0, and goes there. A routed VIP may be near no interface. It then goes on
+ * an *uplink*, an interface on which traffic from routers arrives. A `Link` is one interface.
+ */
 import { unreachable } from '../base/assert.ts';
 import { parseInterfaceSelector } from '../base/interface-selector.ts';
 import { type IpFamily, inSubnet, ipFamily, subnetTest } from '../base/ip.ts';
@@ -44,8 +50,9 @@ export function placeVip(
 }
 
 /**
- * The links with the VIP in one of their subnets. A subnet that exists only because the VIP itself
- * was configured with a prefix counts only if there is no other.
+ * The interfaces that have the VIP in one of their subnets. Another tool may have put the VIP
+ * itself on the wrong interface, as 10.0.0.100/24, which makes that interface look right. Such an
+ * interface counts only if no interface has the subnet through another address.
  */
 function linksNear(address: string, links: readonly Link[]): readonly Link[] {
   const near = links.filter((link) => !link.loopback && isNear(address, link));
@@ -56,8 +63,9 @@ function linksNear(address: string, links: readonly Link[]): readonly Link[] {
 }
 
 /**
- * The other links on which this host could answer for a VIP: a second NIC in the same subnet, every
- * uplink, and any link on which the address is configured.
+ * Where the fence is needed in addition to each VIP's own interface. Linux accepts packets for an
+ * address on any interface, so clients could also reach a VIP through a second NIC in its subnet,
+ * through any uplink, and through an interface on which another program has configured the VIP.
  */
 export function otherPlaces(
   vips: readonly VipPlacement[],
@@ -68,7 +76,7 @@ export function otherPlaces(
     address.startsWith('fe80:');
   const hasLinkLocal = vips.some(isLinkLocal);
   for (const link of links) {
-    // A Kubernetes node has a link for each pod, with a link-local address only.
+    // Skip interfaces with only a link-local address early. A Kubernetes node has one for each pod.
     const hasAddress = link.addresses.some((each) => hasLinkLocal || !isLinkLocal(each));
     if (!link.isUplink && (link.mac === null || link.loopback || !hasAddress)) continue;
     const { all, hasInSubnet } = indexOf(link);
@@ -113,7 +121,8 @@ function select(wanted: string, { family, links, near }: Choice): Link | { refus
     }
     case 'mac': {
       const same = links.filter(({ mac }) => mac === selector.mac);
-      // A bond's slaves and VLANs share its MAC, so the subnet decides.
+      // A bond shares its MAC address with its ports and its VLANs. Prefer the interface in the
+      // VIP's subnet, and otherwise the one that is stacked on top of the others.
       const link = best(same.filter((each) => near.includes(each))) ?? topmost(same);
       return link ?? { refused: `no interface has the MAC ${selector.mac}` };
     }
@@ -142,13 +151,16 @@ function select(wanted: string, { family, links, near }: Choice): Link | { refus
   }
 }
 
-/** An Ethernet link, preferably one that is up. */
+/** The first Ethernet interface that is up, or else the first that is down. */
 function best(links: readonly Link[]): Link | undefined {
   const ethernet = links.filter((link) => link.mac !== null);
   return ethernet.find((link) => link.up) ?? ethernet[0];
 }
 
-/** Only the agent marks uplinks. Commands go by the default route, or else by any address. */
+/**
+ * The interface for a routed VIP. Only a running agent sets `isUplink`. Commands such as `init`
+ * fall back on the interface of the default route, and then on any interface with an address.
+ */
 function bestUplink(links: readonly Link[]): Link | undefined {
   return (
     best(links.filter(({ isUplink }) => isUplink)) ??
@@ -157,7 +169,7 @@ function bestUplink(links: readonly Link[]): Link | undefined {
   );
 }
 
-/** A link that is not a lower link of any of the others. */
+/** An interface on which none of the others is stacked: a bond, for example, and not its ports. */
 function topmost(links: readonly Link[]): Link | undefined {
   return best(links.filter(({ name }) => !links.some(({ carriers }) => carriers.includes(name))));
 }
@@ -197,7 +209,10 @@ interface AddressIndex {
   readonly hasInSubnet: (address: string) => boolean;
 }
 
-/** A holder's link lists every VIP, so scanning it once per VIP would be quadratic. */
+/**
+ * Caches a look-up structure for each interface's addresses. On a holder, those include every VIP,
+ * so searching the plain list once for each VIP would take quadratic time.
+ */
 const indexes = new WeakMap<Addresses, AddressIndex>();
 
 function indexOf({ addresses }: Pick<Link, 'addresses'>): AddressIndex {

@@ -1,35 +1,44 @@
 /**
- * Computes the steps from the kernel's state to the desired one. Pure. Each pass starts from the
- * kernel's state, so it also repairs a missed event, a restart or an `ip addr del`.
+ * Compares the VIPs that this host should hold with the addresses in its kernel, and lists the
+ * steps that remove the difference. Pure.
+ *
+ * A plan starts from what the kernel really has, and not from what the agent last did. So if an
+ * operator runs `ip addr del` on the holder n1, the next plan restores the VIP, even if n1's agent
+ * has missed the event.
  */
 import { linkProblem } from './placement.ts';
 import type { Link, VipDesired, VipPlacement } from './ports.ts';
 
 export interface PlanInput {
+  /** The VIPs that this host should hold. */
   readonly vips: readonly VipPlacement[];
   readonly links: readonly Link[];
   /** The addresses in the kernel that Holdfast added. */
   readonly ours: readonly VipPlacement[];
   /** What this process has recorded as held. */
   readonly held: readonly VipPlacement[];
-  /** Whether a VIP that is no longer wanted where it is may stay until a later plan. */
+  /** Whether a VIP that must leave its interface can wait for a later plan, if many must leave. */
   readonly mayLeaveLater?: (address: string) => boolean;
 }
 
-/** Of the VIPs that may leave later, each plan withdraws this many. */
+/**
+ * Deleting many addresses at once would delay the lease's renewal. Of the VIPs that can wait
+ * (`mayLeaveLater`), one plan therefore withdraws only this many.
+ */
 export const WITHDRAWALS_PER_PLAN = 64;
 
 export const UNWANTED = 'no longer assigned to this host';
 
 export type Step =
-  /** Present or held, but no longer desired. Comes first, so that a VIP is never on two links. */
+  /** Deletes a VIP's address. Comes before its claim, so that a VIP is never on two interfaces. */
   | { readonly kind: 'withdraw'; readonly address: string; readonly reason: string }
+  /** A VIP must be withdrawn, but is left to a later plan. */
   | { readonly kind: 'withdraw-later' }
   | { readonly kind: 'claim'; readonly vip: VipPlacement }
-  /** Held, but removed by another process. */
+  /** Adds a held VIP again, because another program has deleted its address. */
   | { readonly kind: 'restore'; readonly vip: VipPlacement }
   | { readonly kind: 'keep'; readonly vip: VipPlacement }
-  /** Desired, but its link is unusable. */
+  /** A desired VIP cannot be claimed, because its interface is missing or down. */
   | { readonly kind: 'wait'; readonly vip: VipPlacement; readonly reason: string };
 
 /** The steps to take, in order, while the lease is valid. */
@@ -45,14 +54,15 @@ export function plan(situation: PlanInput): Step[] {
   });
   for (const vip of vips) {
     if (later.has(vip.address)) continue;
-    // A stale duplicate on another link is withdrawn by address, which removes this one too.
+    // A withdrawal deletes the address from all interfaces. If this VIP also has a stale copy on
+    // another interface, its correct copy goes too, and the VIP has to be claimed again.
     const stays = !leaving.has(vip.address);
     steps.push(...stepsFor(vip, links, stays && isPresent(vip), stays && isHeld(vip)));
   }
   return steps;
 }
 
-/** A constant-time membership test. */
+/** Returns a constant-time test of whether `vips` has a given address on a given interface. */
 export function memberOf(vips: readonly VipPlacement[]): (vip: VipPlacement) => boolean {
   const byLink = new Map<string, Set<string>>();
   for (const { address, interface: link } of vips) {
@@ -67,7 +77,8 @@ function stepsFor(
   present: boolean,
   held: boolean,
 ): Step[] {
-  // An address without carrier does no harm, and local clients may still use it.
+  // Keep a held VIP even if its interface has lost the carrier. It can conflict with no other host
+  // then, and clients on this host can still use it.
   if (present && held) return [{ kind: 'keep', vip }];
   const reason = linkProblem(vip.interface, links);
   if (reason === null) return [held ? { kind: 'restore', vip } : { kind: 'claim', vip }];
@@ -94,7 +105,10 @@ export function samePlacements(
   );
 }
 
-/** The addresses whose entries differ between the two states, compared by identity. */
+/**
+ * The addresses that were added, removed or changed between two desired states. Entries are
+ * compared as objects, so an equal entry in a new object counts as changed.
+ */
 export function changedAddresses(before: VipDesired, after: VipDesired): ReadonlySet<string> {
   const changed = (['vips', 'awaited'] as const).flatMap((list) => {
     const gone = new Set(before[list]);
@@ -104,7 +118,7 @@ export function changedAddresses(before: VipDesired, after: VipDesired): Readonl
   return new Set(changed.map(({ address }) => address));
 }
 
-/** The VIPs of the steps of these kinds. */
+/** Picks the steps of the given kinds, and returns their VIPs. */
 export function vipsOf(
   steps: readonly Step[],
   ...kinds: readonly Extract<Step, { vip: VipPlacement }>['kind'][]

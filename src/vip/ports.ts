@@ -1,8 +1,15 @@
 /**
- * The inputs and ports of the `vip` module. Its owner decides on leadership and sets the desired
- * state, and the module makes the kernel match it.
+ * The types through which the `vip` module talks to its caller and to the kernel. The caller
+ * decides which VIPs this host should hold, and the module makes the kernel match that. The
+ * interfaces to the kernel are the module's *ports*: `src/linux` implements them, and tests use
+ * fakes.
  *
- * Calls are synchronous: when a release returns, the kernel has acknowledged it.
+ * Changes to addresses and to the fence are synchronous. When a release returns, the kernel has
+ * carried it out, so the caller can safely let another host claim the VIP.
+ *
+ * A `Link` is a network interface of this host. The *controller* is the class in controller.ts. To
+ * *arm* the fence is to tell it which VIPs to cover. An armed fence blocks those VIPs, except while
+ * it is *open*. The *budget* limits an interface's rate of ARP and NDP packets (paced-link.ts).
  */
 import type { Millis } from '../base/clock.ts';
 import type { IpFamily } from '../base/ip.ts';
@@ -14,20 +21,22 @@ export interface VipPlacement {
   readonly interface: string;
 }
 
-/** The right to hold, until `deadline` on the agent's clock unless renewed. */
+/** The permission to hold VIPs, from the lease or a grant. It ends at `deadline` unless renewed. */
 export interface Hold {
-  /** Increases with each tenure. */
+  /** Identifies one uninterrupted hold. For the lease, this is the Raft term. */
   readonly epoch: number;
   readonly deadline: Millis;
 }
 
 export interface VipDesired {
   readonly vips: readonly VipPlacement[];
-  /** Soon to be desired. They are fenced in advance, so that a claim does not wait. */
+  /**
+   * VIPs that this host may soon hold. They are fenced in advance, so that a claim need not wait.
+   */
   readonly awaited?: readonly VipPlacement[];
-  /** Null: hold nothing. */
+  /** Null if this host must hold nothing. The VIPs are then only fenced. */
   readonly hold: Hold | null;
-  /** For the log and `status`. */
+  /** Why this host holds the VIPs or does not, for the log and `status`. */
   readonly reason: string;
 }
 
@@ -36,7 +45,7 @@ export interface VipTransition {
   readonly address: string;
   readonly held: boolean;
   readonly reason: string;
-  /** The tenure's epoch; null for an address of a previous process. */
+  /** The epoch of the hold under which the VIP was claimed, if there is one. */
   readonly epoch: number | null;
 }
 
@@ -44,7 +53,7 @@ export interface VipView {
   readonly address: string;
   readonly interface: string;
   readonly heldHere: boolean;
-  /** Wall-clock ms since 1970 of the last change. */
+  /** When the VIP was last claimed or withdrawn here, in milliseconds since 1970. */
   readonly sinceWallMs: number;
   readonly reason: string;
   /** The number of claims and withdrawals. */
@@ -65,18 +74,18 @@ export interface Link {
   readonly up: boolean;
   readonly loopback: boolean;
   readonly addresses: readonly LinkAddress[];
-  /** The number of carrier changes, which reveals a loss that has already ended. */
+  /** How often the carrier has come or gone. A higher count reveals an outage that is over. */
   readonly carrierChanges: number;
   /**
    * The lower links that currently carry its frames: the active slave of a bond, the ports of a
    * bridge, the parent of a VLAN.
    */
   readonly carriers: readonly string[];
-  /** The ports' MACs of a `balance-alb` or `balance-tlb` bond, which answers from any of them. */
+  /** For a `balance-alb` or `balance-tlb` bond, its ports' MACs. Its frames can come from any. */
   readonly portMacs?: readonly string[];
-  /** The families whose default route uses it. */
+  /** The IP families whose default route uses this interface. */
   readonly defaultRouteOf: readonly IpFamily[];
-  /** Routed traffic can arrive on it. Set only while the cluster has routed VIPs. */
+  /** Whether traffic from routers can arrive here. Set only while the cluster has routed VIPs. */
   readonly isUplink?: boolean;
 }
 
@@ -90,9 +99,9 @@ export interface DefaultRoute {
 export interface AddressTable {
   links(): Link[];
   /**
-   * Adds the VIPs as /32 or /128 (no DAD, no prefix route) with Holdfast's mark and this lifetime,
-   * or refreshes the lifetime of existing ones. Tries all, and returns the error of each that
-   * failed.
+   * Adds the VIPs with this lifetime, or renews the lifetime of those that exist. A VIP is added as
+   * /32 or /128, without duplicate address detection or a prefix route, and with a mark by which
+   * {@link ours} recognizes it. Tries all VIPs, and returns the error of each that failed.
    */
   put(vips: readonly VipPlacement[], lifetimeSeconds: number): ReadonlyMap<VipPlacement, unknown>;
   /** Removes the VIPs from all links; idempotent. Tries all, then throws the first error. */
@@ -101,7 +110,10 @@ export interface AddressTable {
   ours(): VipPlacement[];
   /** The default route, optionally of one interface, or null. */
   defaultRoute(family: IpFamily, interfaceName?: string): DefaultRoute | null;
-  /** Calls back after changes of addresses, links or the fence's rules, coalesced. */
+  /**
+   * Calls `onChange` after addresses, interfaces or the fence have changed, once for a burst of
+   * changes. `mayLackRules` is true if some of the fence's nftables rules may have been deleted.
+   */
   watch(onChange: (mayLackRules?: boolean) => void): { close(): void };
 }
 
@@ -109,46 +121,63 @@ export interface AddressTable {
  * Blocks all frames for or from a VIP after the deadline, in the kernel, even if the agent hangs.
  */
 export interface Fence {
-  /** `ebpf`, `nft`: named in status. */
+  /** The mechanism, such as `ebpf` or `nft`, as `status` shows it. */
   readonly kind: string;
   /**
-   * Covers exactly these VIPs, closed until the first {@link open}; idempotent. `elsewhere` names
-   * the other links on which this host could answer for them.
+   * Makes the fence cover exactly these VIPs. A new fence is closed until the first {@link open}.
+   * Repeating a call changes nothing.
+   *
+   * @param elsewhere the other interfaces through which clients could reach the VIPs
    */
   arm(vips: readonly VipPlacement[], elsewhere?: readonly VipPlacement[]): void;
   /**
-   * Like {@link arm}, but names only the addresses that change. Every VIP is then guarded on all of
-   * `interfaces`. With this, the controller reconciles many VIPs over several turns.
+   * Like {@link arm}, but takes only the addresses that change, and covers every VIP on all of
+   * `interfaces`. The fence of the Service VIPs offers this, so that the controller can work
+   * through thousands of VIPs a few at a time.
    */
   amend?(added: readonly string[], removed: readonly string[], interfaces: readonly string[]): void;
-  /** Whether a part of the fence is still being armed for this VIP, which must wait for it. */
+  /**
+   * Whether a part of the fence, eBPF or nftables, is still being armed for this VIP in the
+   * background. The VIP's claim normally waits for that.
+   */
   lags?(address: string): boolean;
-  /** Whether no part of it is certain to cover this VIP yet. */
+  /** Whether it is possible that no part of the fence covers this VIP yet. A claim must wait. */
   lacks?(address: string): boolean;
-  /** Those of the places that would stay unfenced for a moment after {@link arm}. */
+  /** Which of these VIPs and interfaces {@link arm} could cover only later, in the background. */
   uncovered?(elsewhere: readonly VipPlacement[]): readonly VipPlacement[];
   /**
-   * Whether {@link arm} may wait for a program that installs the fence. It may at first and after
-   * {@link disarm}, for one installation.
+   * Sets whether {@link arm} may block until `nft` has installed the fence. Blocking could cost a
+   * leader its lease, so by default only the first installation may, and the first after
+   * {@link disarm}.
    */
   allowBlocking?(isAllowed: boolean): void;
-  /** Lets frames pass until `deadline` on the agent's clock. About 2 microseconds. */
+  /**
+   * Lets the VIPs' frames pass until `deadline` on the agent's clock. Takes about 2 microseconds.
+   */
   open(deadline: Millis): void;
   /** Closes the fence. */
   shut(): void;
   /** Whether each interface still has the fence. If not, the VIPs must be released at once. */
   intact(): boolean;
-  /** Looks for missing rules, for `intact` and `arm`. Too slow for a renewal. */
+  /**
+   * Checks whether another program has deleted rules of the fence, so that {@link intact} reports
+   * the loss and {@link arm} repairs it. This is too slow to run at each renewal.
+   */
   verify?(): void;
   /** Removes the fence. The addresses must have been removed first. */
   disarm(): void;
 }
 
-/** Another thread that renews the lease, and an open fence, while the controller's is busy. */
+/**
+ * The standby thread, which renews the lease and the fence while the main thread is busy (rule R15
+ * in docs/design/lease.md).
+ */
 export interface LeaseExtender {
-  /** The end of this tenure's lease as known to that thread, or 0. */
+  /** Until when the standby thread has extended the lease of the term `epoch`, or 0. */
   leaseUntil(epoch: number): Millis;
-  /** After a call with false, that thread leaves the fence alone. */
+  /**
+   * Allows or forbids the standby thread to renew the fence. Forbid it before closing the fence.
+   */
   setFenceOpen(isOpen: boolean): void;
 }
 
@@ -158,30 +187,42 @@ export interface Place {
   readonly link: Link & { readonly mac: string };
 }
 
-/** Announces the VIPs that this host holds. Runs on the lease's thread and must not block. */
+/**
+ * Tells the network about the VIPs that this host holds, by ARP, NDP or routes. Its methods run on
+ * the thread that renews the lease, and must not block.
+ */
 export interface VipAnnouncer {
-  /** The VIPs are held from now on. Repeated for a VIP that had to be restored. */
+  /** Starts to announce newly claimed VIPs. Called again if a VIP's address had to be restored. */
   begin(places: readonly Place[]): void;
-  /** The current state of a held VIP's link. */
+  /** Reports the current state of a held VIP's interface, whose change may need an announcement. */
   see(vip: VipPlacement, link: Link): void;
-  /** Another host has claimed the VIP. */
+  /** Announces a held VIP again, because another host has claimed it. */
   defend(address: string): void;
   /** The VIP is about to be released. Also called for VIPs that were never announced. */
   end(address: string): void;
-  /** Announcements that would outlive a hung agent must end at `deadline`. */
+  /**
+   * The hold now lasts until `deadline`. A route stays announced while the agent hangs, so an
+   * announcer of routes must arrange for them to be withdrawn at that time.
+   */
   renew?(deadline: Millis): void;
 }
 
 /**
- * Builds a controller's announcer, which may delegate VIPs to `neighbors` (ARP and NDP). Before a
- * delayed announcement it must call `mayAnnounce`, which releases the VIPs if the deadline is past.
+ * Builds a controller's announcer, for example one that announces some VIPs by BGP and passes the
+ * others to `neighbors`, which uses ARP and NDP.
+ *
+ * An announcer that sends from a timer must call `mayAnnounce` first, because the process may have
+ * been paused. If the hold has ended, that call releases the VIPs and returns false.
  */
 export type AnnouncerFactory = (
   neighbors: VipAnnouncer,
   mayAnnounce: (now: Millis) => boolean,
 ) => VipAnnouncer;
 
-/** How long an ARP or NDP packet can wait, from least to most. See docs/design/link.md. */
+/**
+ * How urgent an ARP or NDP packet is, from most to least. See "The ARP budget" in
+ * docs/design/probes.md.
+ */
 export type Urgency = 'claim' | 'defense' | 'failover' | 'check' | 'repeat';
 
 /** Announcement frames that were sent, and those that the kernel refused. */
@@ -190,9 +231,11 @@ export interface AnnouncementCounts {
   failed: number;
 }
 
-/** Raw frames on the VIP's links. */
+/** Sends ARP, NDP and ping frames on this host's interfaces, and receives the replies. */
 export interface AnnounceLink {
-  /** Shared by all announcers that use this link, so that it outlasts each of them. */
+  /**
+   * For the metrics. The counts are kept here, so that they go on when an announcer is replaced.
+   */
   readonly announcements?: AnnouncementCounts;
   /** Sends one frame. Errors of a disappearing link are returned, not thrown. */
   send(interfaceName: string, frame: Uint8Array): { readonly ok: boolean; readonly error?: string };
@@ -204,17 +247,24 @@ export interface AnnounceLink {
     interfaceName: string,
     question: ProbeRequest,
   ): Promise<ReadonlyMap<string, readonly string[]>>;
-  /** Takes one packet about `address` from the link's budget, if there is one, before `send`. */
+  /**
+   * Call before {@link send}. Returns whether the budget allows one more packet for `address` now,
+   * and if so counts the packet. Absent if there is no budget.
+   */
   admit?(interfaceName: string, address: string, urgency: Urgency): boolean;
   /** Sends ICMP echo requests, and resolves with the MAC that replied for each address. */
   ping?(request: PingRequest): Promise<ReadonlyMap<string, string>>;
 }
 
+/** A host to ping. The frame goes straight to `mac`, so no ARP request is needed. */
 export interface PingTarget extends Claim {
   readonly source: string;
-  /** Where the request goes, if not to `address`. */
+  /** The ping's destination IP address, if that differs from `address`. */
   readonly destination?: string;
-  /** `source` is on another link, on which the reply arrives, and from another MAC. */
+  /**
+   * Set if `source` is borrowed from another interface of this host. The reply then arrives on that
+   * interface, and from another MAC address of the target.
+   */
   readonly repliesElsewhere?: true;
 }
 
@@ -227,7 +277,11 @@ export interface PingRequest extends LateAnswers {
   readonly from: { readonly index: number; readonly mac: string };
   readonly targets: readonly PingTarget[];
   readonly waitMs: Millis;
-  /** Ignores the kernel's replies: in IPVS mode, every node has the Service VIPs. */
+  /**
+   * Counts only replies from Holdfast's responder (responder.ts). With kube-proxy in IPVS mode,
+   * every node's kernel answers a ping to a Service VIP, so its reply does not show who holds the
+   * VIP.
+   */
   readonly needsResponder: boolean;
 }
 
@@ -235,20 +289,25 @@ export interface ProbeRequest extends LateAnswers {
   readonly addresses: readonly string[];
   /** Default: `check`. */
   readonly urgency?: Urgency;
-  /** Does not wait for the budget. The result omits the addresses that were not probed. */
+  /** Skips the addresses that do not fit into the budget now. The result then omits them. */
   readonly skipsExcess?: boolean;
   /** How long replies count. */
   readonly waitMs: Millis;
   /**
-   * Sends an ordinary request from this address of the interface. Waits only for the first reply,
-   * and briefly for a conflicting one.
+   * Sends an ordinary request from this IP address of the interface, instead of a probe without a
+   * sender. The wait then ends shortly after the first reply, which leaves time for a second host
+   * that also answers.
    */
   readonly source?: string;
-  /** This host receives the request too, and its own reply counts. Waits for one reply only. */
+  /**
+   * Also delivers the request to this host, whose own reply counts. The first reply ends the wait.
+   */
   readonly includesOwnHost?: boolean;
-  /** With `source`: uses the first reply, as a client does. */
+  /** With `source`: the first reply ends the wait at once, as it would for a client. */
   readonly firstOnly?: boolean;
-  /** Called once the immediate replies have been read. */
+  /**
+   * Called soon after sending, when the replies that came at once have been passed to `onAnswer`.
+   */
   readonly onRepliesRead?: () => void;
   /** Called for each reply as it arrives. */
   readonly onAnswer?: (address: string, mac: string) => void;
@@ -269,7 +328,7 @@ export interface ClaimSource {
   close(): void;
 }
 
-/** Builds probes and parses replies, so that packet links need no codec of their own. */
+/** Builds ARP and NDP requests and parses the replies, for the socket code in `src/linux`. */
 export interface ProbeCodec {
   /** The request for `address` from `mac`. Without `source` it is a probe, and changes no cache. */
   question(address: string, mac: string, source?: string): Uint8Array;

@@ -1,6 +1,18 @@
 /**
- * Makes the kernel match the desired VIPs. Each pass checks the lease and the fence, arms the
- * fence, plans from the kernel's current state, and carries out the plan.
+ * Makes the kernel match the desired VIPs. One run of that is a *pass*:
+ *
+ * 1. If the lease or grant has ended, or the fence is gone, release all VIPs.
+ * 2. *Arm* the fence, which tells it the VIPs and interfaces to cover (guard.ts).
+ * 3. Compare the kernel's addresses with the desired VIPs (plan.ts).
+ * 4. Withdraw, claim and refresh addresses accordingly (held-vips.ts).
+ *
+ * For example, if an operator deletes the VIP on the holder n1, the kernel's notification starts a
+ * pass, which adds the VIP again.
+ *
+ * This thread also renews the lease, so no *turn* of the event loop may take long. With many VIPs,
+ * a pass is therefore queued for a turn of its own. Service VIPs can be too many even for that.
+ * Their fence can be *amended* address by address, so a pass *visits* only some of them, and leaves
+ * the others to the following turns.
  */
 import type { Millis, Timer } from '../base/clock.ts';
 import { queueAfterRest } from '../base/slices.ts';
@@ -13,51 +25,89 @@ import { areConfiguredHere, linkProblem } from './placement.ts';
 import { memberOf, plan, type Step, UNWANTED, vipsOf } from './plan.ts';
 import type { Link, VipPlacement } from './ports.ts';
 
-/** The interval of full passes, which also refresh the addresses' lifetimes. */
+/**
+ * The interval of passes while all desired VIPs are held. These refresh the addresses' lifetimes.
+ */
 const PASS_EVERY_MS: Millis = 1000;
 /** The interval of passes while a desired VIP is not held. */
 const RETRY_EVERY_MS: Millis = 100;
-/** A fence that is removed twice within this time is restored only after the same time. */
+/**
+ * If another program removes the fence twice within this time, the agent waits this long before it
+ * restores the fence, so that the VIPs do not flap as fast as the two programs can run.
+ */
 const FENCE_RETRY_MS: Millis = 1000;
 /**
- * The delay of the pass after a release. This host's vote is needed to elect the successor, and an
- * outdated closed fence does no harm.
+ * How long a host that holds nothing puts off a pass. After a release, the next holder needs this
+ * host's vote at once. The pass would only update a closed fence, which can wait.
  */
 const CLEANUP_AFTER_MS: Millis = 100;
+/**
+ * Without eBPF, a held VIP is released while clients can reach it through an interface that has no
+ * fence yet. One pass releases at most this many such VIPs.
+ */
 const EXPOSED_PER_PASS = 8 * BATCH_SIZE;
+/**
+ * After a change on the host, all Service VIPs must be visited. One turn visits this many, so that
+ * the lease is renewed in between.
+ */
 const VISITS_PER_TURN = 8 * BATCH_SIZE;
 
 const FENCE_GONE = 'another process removed the fence, and no VIP is held without one';
 const EXPOSED = 'waiting for the fence on another interface';
 
 export interface VipControllerDeps extends HeldVipsDeps {
-  /** Infinite for a table whose entries neither expire nor can be changed by other processes. */
+  /**
+   * Replaces {@link PASS_EVERY_MS}. Service VIPs set it to infinity: they are entries in an eBPF
+   * map, which neither expire nor get deleted by other programs.
+   */
   readonly passEveryMs?: Millis;
   /**
-   * Whether a held VIP that is no longer desired may stay for a few turns while the hold lasts.
-   * Many such VIPs are then withdrawn in batches.
+   * Whether a held VIP that is no longer desired may stay for a few more turns, behind the fence.
+   * If many such VIPs leave at once, they are withdrawn in batches. If absent, none may stay.
    */
   readonly mayLeaveLater?: (address: string) => boolean;
 }
 
+/**
+ * Invariants:
+ * - The fence is armed for every held VIP, including those that wait to be withdrawn.
+ * - Whatever is put off to a later turn runs through {@link pass}, which checks the deadline first.
+ */
 export class VipReconciler {
   readonly held: HeldVips;
   readonly guard: Guard;
-  /** A renewal at or after this time starts a pass. */
+  /**
+   * When the next periodic pass is due. There is no timer for it: the first renewal from then on
+   * starts the pass. Each pass sets it, and {@link releaseAll} makes a pass due at once.
+   */
   nextPassAt: Millis = Number.NEGATIVE_INFINITY;
-  /** Whether VIPs that may leave later are still held. */
+  /**
+   * Whether VIPs that are no longer desired still wait for their batch. Set by a pass or by
+   * {@link deferChange}. Cleared by the pass that withdraws the last of them, or by a full release.
+   */
   isWithdrawing = false;
   readonly #deps: VipControllerDeps;
   readonly #hold: HoldState;
+  /** From this time on, the next pass also renews the addresses' lifetimes, and sets a new time. */
   #refreshAt: Millis = Number.NEGATIVE_INFINITY;
+  /** When the fence was last found missing while VIPs were held. */
   #fenceLostAt: Millis = Number.NEGATIVE_INFINITY;
+  /**
+   * Until this time, a pass claims nothing. Set when the fence is lost twice in quick succession.
+   */
   #fenceRetryAt: Millis = Number.NEGATIVE_INFINITY;
+  /** The pass that {@link cleanUpLater} has put off. Null again once it fires. */
   #cleanupTimer: Timer | null = null;
+  /** A full pass that waits for its own turn. Cleared when it runs, and by {@link releaseAll}. */
   #queuedPass: Timer | null = null;
+  /** Likewise, the visit of the next addresses from `#unvisited`. */
   #queuedVisit: Timer | null = null;
-  /** With a fence that can be amended, the addresses that later turns must reconcile. */
+  /**
+   * The addresses that still need a visit. An address is added when its desired state or the host
+   * changes, and removed by a visit, unless its claim has to wait for the next batch.
+   */
   readonly #unvisited = new Set<string>();
-  /** Fenced although no longer desired. */
+  /** The VIPs that are no longer desired, but that the fence still covers. Kept by `#toFence`. */
   #outgoing: readonly VipPlacement[] = [];
 
   constructor(deps: VipControllerDeps, hold: HoldState) {
@@ -71,7 +121,8 @@ export class VipReconciler {
   wake(): void {
     const now = this.#deps.clock.now();
     if (this.#isLarge() && this.#hold.isSafe()) {
-      // Each batch of claims wakes it, and a pass takes longer than a batch.
+      // While VIPs are being claimed in batches, each batch causes a notification of its own. A
+      // pass after each would take longer than the claims, so one pass is made due for later.
       if (!this.held.isClaiming()) this.#queuePass();
       else this.nextPassAt = Math.min(this.nextPassAt, now + RETRY_EVERY_MS);
     } else if (this.#hold.forbidden(now) === null || this.held.size > 0) this.pass();
@@ -84,6 +135,7 @@ export class VipReconciler {
     else this.pass();
   }
 
+  /** Schedules a pass that is not urgent. See {@link CLEANUP_AFTER_MS}. */
   cleanUpLater(): void {
     this.#cleanupTimer ??= this.#deps.clock.after(CLEANUP_AFTER_MS, () => {
       this.#cleanupTimer = null;
@@ -95,7 +147,11 @@ export class VipReconciler {
     this.#cleanupTimer?.cancel();
   }
 
-  /** Renews now and queues the pass for a change, unless a VIP must be withdrawn at once. */
+  /**
+   * Tries to put off the pass for a change of many VIPs: renews the fence now, and queues the pass
+   * for its own turn. Returns false if the caller must run the pass at once, because few VIPs are
+   * held, the lease or the fence is gone, or a VIP has to leave immediately.
+   */
   deferChange(): boolean {
     const { mayLeaveLater } = this.#deps;
     if (mayLeaveLater === undefined || !this.held.areMany() || !this.#hold.isSafe()) return false;
@@ -109,7 +165,12 @@ export class VipReconciler {
     return true;
   }
 
-  /** @param scope the addresses to visit, if the fence can be amended; default: all, in turns */
+  /**
+   * Runs a pass.
+   *
+   * @param scope the addresses to visit, for a fence that can be amended. By default all addresses
+   *   are visited, over several turns. With any other fence, a pass always covers all VIPs.
+   */
   pass(scope?: ReadonlySet<string>): void {
     const { clock, table, fence } = this.#deps;
     for (const address of scope ?? []) this.#unvisited.add(address);
@@ -122,7 +183,7 @@ export class VipReconciler {
     if (this.held.size > 0 && !fence.intact()) {
       const hadMany = this.held.areMany();
       this.#releaseUnfenced();
-      // Releasing many VIPs is enough for one turn.
+      // Releasing many VIPs has used up this turn, so a later turn claims them again.
       if (hadMany) {
         this.#queuePass();
         return;
@@ -141,7 +202,7 @@ export class VipReconciler {
     this.nextPassAt = clock.now() + RETRY_EVERY_MS;
   }
 
-  /** Also cancels queued passes. Throws if an address cannot be removed. */
+  /** Closes the fence, removes all VIPs and cancels queued passes. Throws if a VIP remains. */
   releaseAll(reason: string): void {
     this.#queuedPass?.cancel();
     this.#queuedPass = null;
@@ -163,7 +224,7 @@ export class VipReconciler {
     });
   }
 
-  /** Marks all VIPs for a visit, and returns the first of them. */
+  /** Marks all VIPs for a visit, and returns those that this turn visits. */
   #beginSweep(): ReadonlySet<string> {
     const { vips, awaited = [] } = this.#hold.desired;
     for (const { address } of [...vips, ...awaited]) this.#unvisited.add(address);
@@ -174,7 +235,10 @@ export class VipReconciler {
     return new Set([...this.#unvisited].slice(0, VISITS_PER_TURN));
   }
 
-  /** Reconciles these addresses, and queues the unvisited ones. Returns the fence's error. */
+  /**
+   * Does the work of a pass for these addresses only, and queues another visit if any address is
+   * still unvisited. Returns the error if the fence could not be amended, and else null.
+   */
   #visit(scope: ReadonlySet<string>, links: readonly Link[]): string | null {
     const { clock, table } = this.#deps;
     const { vips, awaited = [] } = this.#hold.desired;
@@ -201,7 +265,7 @@ export class VipReconciler {
     return null;
   }
 
-  /** Another process removed the fence. The VIPs are claimed again behind a new one. */
+  /** Releases all VIPs because another program has removed the fence. A pass then restores both. */
   #releaseUnfenced(): void {
     const { clock, fence, log } = this.#deps;
     const now = clock.now();
@@ -228,7 +292,8 @@ export class VipReconciler {
     if (this.isWithdrawing) this.#queuePass();
     this.#execute(steps, vipsOf(steps, 'claim', 'restore'), links);
     const leaving = steps.filter((step) => step.kind === 'withdraw');
-    // Fencing addresses that are gone does no harm, so after many it can wait for another turn.
+    // The fence still covers the withdrawn addresses. That does no harm for a moment, so if this
+    // turn has already withdrawn many, the fence is updated later.
     if (leaving.length > BATCH_SIZE) this.cleanUpLater();
     else if (leaving.length > 0) this.guard.arm(this.#toFence(), links);
   }
@@ -263,24 +328,34 @@ export class VipReconciler {
     }
   }
 
-  /** Returns the fence's error. A fence that was armed as a follower is reused without delay. */
+  /**
+   * Arms the fence, and returns the error or null. A follower keeps its fence armed, so a new
+   * leader usually finds nothing to do here, and its claim is not delayed.
+   */
   #armFence(links: readonly Link[]): string | null {
     const vips = this.#toFence();
     if (this.held.size === 0 && this.guard.isReady(vips, links)) return null;
-    // R7: if another tool has configured the VIPs here, the fence starts open to keep traffic.
+    // In a migration, a tool such as keepalived has already put the VIPs on this host. A closed
+    // fence would interrupt their clients, so the fence starts open (R7 in docs/design/lease.md).
     if (this.held.size === 0 && areConfiguredHere(vips, links)) this.#hold.openFence();
-    // Waiting for the fence would leave them exposed for longer, and could outlast the lease.
+    // A held VIP may have become reachable through an interface that the fence cannot cover at
+    // once. If the agent hung now, nothing would block the VIP there, so release it. Waiting for
+    // `nft` instead would leave the VIP unfenced for longer, and could outlast the lease.
     const exposed = this.guard.exposed(vips, links);
     if (exposed.length > 0) this.held.withdraw(exposed.slice(0, EXPOSED_PER_PASS), EXPOSED);
     if (exposed.length > EXPOSED_PER_PASS) this.#queuePass();
     return this.guard.arm(vips, links);
   }
 
-  /** The desired and awaited VIPs, and those that are still held although no longer desired. */
+  /**
+   * The VIPs that the fence must cover: those that are desired or awaited, and those that are no
+   * longer desired but still held.
+   */
   #toFence(): readonly VipPlacement[] {
     const { vips, awaited = [] } = this.#hold.desired;
     const [leaving, isDesired] = [this.#leaving(), memberOf(vips)];
-    // One change of the fence after the last batch is enough.
+    // While VIPs are withdrawn in batches, keep the list from the first batch. The fence then
+    // changes once after the last batch, instead of once for each.
     const keeps = this.isWithdrawing && leaving.every(memberOf(this.#outgoing));
     this.#outgoing = keeps ? this.#outgoing.filter((vip) => !isDesired(vip)) : leaving;
     return [...vips, ...awaited, ...this.#outgoing];

@@ -38,7 +38,11 @@ export class Reports {
     return report;
   }
 
-  /** Records the reason for a VIP's state. Returns whether it changed. */
+  /**
+   * Records why a VIP is held or not held, and returns whether that differs from the last reason.
+   *
+   * @param before stands in for the last reason if the VIP has no report yet
+   */
   explain(address: string, reason: string, before: string): boolean {
     const report = this.of(address, before);
     const isChanged = report.reason !== reason;

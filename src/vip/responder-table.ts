@@ -1,4 +1,12 @@
-/** Presents a responder to the VIP controller as an address table that needs no kernel dumps. */
+/**
+ * Lets the controller (controller.ts) hold Service VIPs with the code that it uses for
+ * control-plane VIPs. The controller adds and removes addresses in an `AddressTable`. A Service VIP
+ * is not an address of the host: an eBPF program, the *responder*, answers ARP and NDP for it. In
+ * this table, adding an address therefore makes the responder answer, and removing the address
+ * makes it stop.
+ *
+ * The table remembers its entries, so listing them needs no query to the kernel.
+ */
 import { defined } from '../base/assert.ts';
 import { announcement } from './frames.ts';
 import type { AddressTable, Link, VipPlacement } from './ports.ts';
@@ -6,16 +14,22 @@ import type { Responder } from './responder.ts';
 
 export interface ResponderTableDeps extends Pick<AddressTable, 'links' | 'defaultRoute'> {
   readonly responder: Responder;
-  /** Whether another holder of the VIP answers its ARP and NDP requests. */
+  /**
+   * Whether this host serves the VIP without answering ARP or NDP for it. With ECMP, several hosts
+   * hold a VIP, and only one of them answers.
+   */
   readonly isSilent?: (address: string) => boolean;
-  /** The links on which it answers in addition to the VIP's own. */
+  /** The interfaces on which this host answers for the VIP, in addition to the VIP's own. */
   readonly otherLinks?: (address: string) => readonly Link[];
-  /** Whether the kernel must go on answering for a VIP that the controller releases. */
+  /**
+   * Whether the responder must go on answering after the controller has released the VIP. That is
+   * so for a VIP which no other member can hold.
+   */
   readonly stays?: (address: string) => boolean;
   readonly onFailure: (address: string, error: unknown) => void;
 }
 
-/** The table reports no changes: its owner calls the controller when `links` changes. */
+/** The table's `watch` never fires. The caller must notify the controller when `links` changes. */
 export function responderTable(deps: ResponderTableDeps): AddressTable {
   const { responder, links, defaultRoute, onFailure } = deps;
   const answered = new Map<string, { readonly vip: VipPlacement; readonly link: Link }>();
@@ -51,7 +65,11 @@ export function responderTable(deps: ResponderTableDeps): AddressTable {
         answered.delete(address);
       }
     },
-    /** Omits entries with an outdated MAC or index, so that the controller restores them. */
+    /**
+     * Omits a VIP whose interface has a new MAC address or index, since its prepared reply is then
+     * wrong. The controller takes the VIP for deleted and adds it again, which prepares a new
+     * reply.
+     */
     ours() {
       const macs = new Map(links().map(({ index, mac }) => [index, mac]));
       return [...answered.values()]

@@ -1,6 +1,18 @@
 /**
- * The port for VIPs that are not addresses of the host: the kernel answers ARP and NDP for them
- * until the fence's deadline, and lets packets to their ports through to the host's DNAT rules.
+ * The interface to the *responder*, the eBPF program that holds Service VIPs in the kernel.
+ *
+ * A Service VIP is not an address of its holder. If n1 holds the VIP, the responder on n1 answers
+ * ARP and NDP for it, and lets packets for the Service's ports through to kube-proxy's rules. The
+ * responder is also the VIP's fence: it stops at a deadline, even if the agent hangs. A VIP is
+ * *armed* once the responder knows it, whether or not this host answers for it.
+ *
+ * The responder can also pass TCP packets on to other members (docs/design/connections.md). In a
+ * *handover*, the new holder n2 passes on the connections that began on n1. With *spreading*, the
+ * holder also divides new connections among the members.
+ *
+ * A VIP is *sole* if no other member can hold it, as when a `Local` Service has its only pod on n1.
+ * Releasing such a VIP would help no client, so the responder serves it for a while even without an
+ * agent (rule K8 in docs/design/without-quorum.md).
  */
 import type { Millis } from '../base/clock.ts';
 import type { Logger } from '../base/log.ts';
@@ -14,12 +26,15 @@ export interface OpenPort {
 }
 
 /**
- * An `exclusive` VIP needs a grant. A `kept` one outlasts the grant, and is then yielded when
- * another host claims it. An `adopted` one is not assigned to this host and is always yielded.
+ * On which terms this host holds a VIP:
+ * - `exclusive`: the VIP ends with this host's grant.
+ * - `kept`: the VIP outlasts the grant. Without a grant, the responder gives it up, or *yields*, as
+ *   soon as another host claims it.
+ * - `adopted`: the leader has not assigned the VIP to this host, so the responder always yields.
  */
 export type Tenure = 'exclusive' | 'kept' | 'adopted';
 
-/** The reply for a VIP on a further interface, with that interface's MAC. */
+/** The ARP or NDP reply for a VIP on an additional interface, with that interface's MAC address. */
 export interface OtherReply {
   readonly index: number;
   readonly reply: Uint8Array;
@@ -30,39 +45,51 @@ export interface HandoverLink {
   readonly mac: string;
 }
 
-/** Sends the TCP packets of connections that began on other hosts to another member. */
+/**
+ * Tells this host's own TCP connections to a VIP from those that began on another host, so that the
+ * responder can pass the latter on. A VIP is *tracked* while its connections are recorded.
+ */
 export interface HandoverTable {
   /** From now on, records the connections that this host accepts for the VIP. */
   track(address: string, link: HandoverLink): void;
-  /** Also records those that it accepted earlier. */
+  /** Also records the connections that this host accepted before {@link track} was called. */
   addExisting(address: string): Promise<void>;
-  /** Whether conntrack has an open TCP connection to the VIP, which need not be tracked. */
+  /** Whether conntrack has an open TCP connection to the VIP. Also works for an untracked VIP. */
   hasConnections(address: string): Promise<boolean>;
   /**
-   * Sends the packets of all other connections to `mac`; null delivers them here. Returns false if
-   * the kernel has ended the handover because its table is full.
+   * Sends the packets of connections that are not recorded here to the member with `mac`. With
+   * null, this host handles those packets itself. Returns false if the table of connections has
+   * overflowed, which has ended the handover.
    */
   forward(address: string, mac: string | null): boolean;
   untrack(address: string): void;
   /** Frees the connections of VIPs that are no longer tracked. */
   prune(): Work;
-  /** Finds idle connections that ended without a FIN or RST. The result frees them. */
+  /**
+   * Finds recorded connections that are idle and have ended without a FIN or RST, as when a client
+   * has vanished. Running the returned work deletes their records.
+   */
   findEnded(idleMs: Millis): Promise<Work>;
 }
 
+/** How the new connections to a VIP are divided among the members. */
 export interface SpreadPlan {
   /** Changes whenever the VIP may have moved. */
   readonly epoch: number;
-  /** All connections of a client go to one node. */
+  /** Whether all connections of one client go to the same node (`sessionAffinity: ClientIP`). */
   readonly hasAffinity: boolean;
   readonly macs: readonly string[];
-  /** For each hash value, an index into `macs`. */
+  /** A connection is hashed to a slot. The slot's value is the index in `macs` of its node. */
   readonly slots: Uint8Array;
 }
 
 export interface SpreadPeer {
   readonly mac: string;
-  /** An `active` member returns the packets of unknown connections. A `passive` one may not. */
+  /**
+   * Whether the member can be asked about a connection that this host does not know. An `active`
+   * member's agent runs, and the member sends back any packet that is not its own. A `passive`
+   * member's host is up, but might not send the packet back.
+   */
   readonly state: 'active' | 'passive' | 'gone' | 'unheard';
 }
 
@@ -77,57 +104,82 @@ export interface SpreadTable extends Omit<HandoverTable, 'forward' | 'hasConnect
   readonly slotCount: number;
   /** Starts or changes the spreading of a tracked VIP. */
   setPlan(address: string, plan: SpreadPlan): void;
-  /** All MACs of the other members. Those in the same state are searched in this order. */
+  /**
+   * Sets the MAC addresses of the other members on the interface `index`. The packet of an unknown
+   * connection goes from member to member until one has the connection. Among members in the same
+   * state, it follows the order of `peers`.
+   */
   setPeers(index: number, peers: readonly SpreadPeer[]): void;
-  /** The frame that tells the other members that this one is active. */
+  /**
+   * Builds a *beacon*, the broadcast frame that tells the other members that this one is active.
+   */
   beacon(mac: string): Uint8Array;
+  /** How many beacons the responder has received from `mac` on the interface `index`. */
   beaconsFrom(index: number, mac: string): number;
   /** Restores the program on an interface if other software has displaced it. */
   attach(index: number): void;
   counts(address: string): ConnectionCounts;
 }
 
-/** Outlives the agent. */
+/** Records whether this host spreads connections, so that the next agent on the host can tell. */
 export interface SpreadMarker {
   set(isSpreading: boolean): void;
   /** Whether a killed agent's responder is still attached and spreading. */
   isLeftSpreading(): boolean;
 }
 
-/** The sole VIPs, which no other member can hold. Outlives the agent. */
+/** Records this host's sole VIPs, so that the next agent on the host can take them over. */
 export interface SoleRecord {
-  /** Does nothing if given the same array again. Resolves once it is written, or has failed. */
+  /**
+   * Writes the list, unless given the same array as last time. Resolves even if the write fails.
+   */
   set(addresses: readonly string[]): Promise<void>;
-  /** Those that a previous agent's responder may still serve. */
+  /**
+   * The sole VIPs that the previous agent has recorded, which its responder may still be serving.
+   */
   left(): readonly string[];
 }
 
-/** Source NAT from pods to a VIP that this host holds. Addresses are of the VIP's family. */
+/**
+ * Makes the connections that pods open leave this host with a held VIP as their source address
+ * (SNAT). All addresses in a rule are of the VIP's IP family.
+ */
 export interface EgressRule {
   readonly address: string;
   readonly pods: readonly string[];
-  /** Those that keep a source port from `ports`. Two pods on one host would collide there. */
+  /**
+   * The pods that may keep their source port even if it is one of the Service's `ports`. A pod is
+   * listed only if no other of `pods` is on its node, because the two could collide on such a port.
+   */
   readonly singlePods?: readonly string[];
-  /** Only what leaves through these is translated. The responder must fence them. */
+  /** Only packets that leave through these interfaces are translated. The fence must cover them. */
   readonly interfaces: readonly string[];
-  /** What is sent to or through these addresses is not translated. */
+  /** Packets to these addresses, or with one of them as the next hop, keep their source address. */
   readonly hosts: readonly string[];
-  /** Nor is what is sent to these CIDRs. */
+  /** Packets to these CIDRs keep their source address too. */
   readonly networks: readonly string[];
   /** The VIP's Service ports. */
   readonly ports: readonly OpenPort[];
-  /** Of the pool's gateway (gateway.ts), which then replaces the host's default route. */
+  /**
+   * Set if the packets leave through the pool's own gateway: that gateway's `slot` (gateway.ts).
+   */
   readonly gatewaySlot?: number;
 }
 
 export interface EgressTable {
-  /** Takes effect in the background. Must be repeated, so that a lost table is restored. */
+  /**
+   * Installs the rules in the background. Call it regularly, even with unchanged rules: that is
+   * what restores them after a firewall reload.
+   */
   set(rules: readonly EgressRule[]): void;
   /** Whether a change is under way. */
   isBusy(): boolean;
   /** Why the rules are not in effect, or null. */
   problem(): string | null;
-  /** At shutdown, deletes the flows that late replies have created since the rules were removed. */
+  /**
+   * For a stopping agent. Replies that arrive after a rule was removed create new conntrack entries
+   * for the VIP, and this deletes those entries.
+   */
   sweepDropped(): Promise<void>;
 }
 
@@ -136,25 +188,38 @@ export interface Responder extends Fence {
   readonly egress?: EgressTable;
   readonly spreads: SpreadTable;
   readonly handovers: HandoverTable;
-  /** Exclusive VIPs need this deadline in addition to that of {@link open}. */
+  /**
+   * Sets the end of this host's grant. An `exclusive` VIP is served only until then, even if the
+   * deadline of {@link open}, which applies to kept and adopted VIPs too, is later.
+   */
   grant(deadline: Millis): void;
-  /** Sole VIPs last until this deadline, even after {@link shut}, unless they are yielded. */
+  /** Sole VIPs are served until this deadline, even after {@link shut}, unless they are yielded. */
   extendSole(deadline: Millis): void;
-  /** VIPs are exclusive by default. Only the others can be sole. */
+  /** Sets the terms on which a VIP is held. The default is `exclusive`, which cannot be sole. */
   setTenure(address: string, tenure: Tenure, isSole?: boolean): void;
-  /** Throws while the obstacle remains that has kept it from running first on an interface. */
+  /**
+   * Another program's tc filter may have kept the responder from running first on an interface.
+   * This tries again, and throws if that filter is still in the way.
+   */
   retryBlocked?(): void;
-  /** Attaches a staged responder, and removes what remains of the previous agent's. */
+  /** Attaches a responder that was created with `isStaged`, and removes the previous agent's. */
   activate(): void;
   /** Like {@link disarm}, but leaves these sole VIPs and their egress in the kernel. */
   leave(vips: readonly VipPlacement[]): void;
-  /** The MACs whose claims do not make this host yield. */
+  /** Sets the MAC addresses that count as this host's own, so that their claims cause no yield. */
   setOwnMacs(macs: ReadonlySet<string>): void;
-  /** Whether {@link answer} is in effect, regardless of the deadlines. False after a yield. */
+  /**
+   * Whether {@link answer} was called for the VIP, and it has been neither silenced nor yielded
+   * since. The deadlines are not taken into account.
+   */
   isAnswering(address: string): boolean;
   /**
-   * Answers for an armed VIP on `link`. `reply` is its gratuitous ARP reply or unsolicited NA.
-   * Without a link, it passes the VIP's packets but answers no ARP or NDP request.
+   * Starts to answer ARP or NDP for an armed VIP.
+   *
+   * @param link the interface to answer on. With null, the responder lets the VIP's packets
+   *   through, but answers no ARP or NDP request.
+   * @param reply the template for the answers: a gratuitous ARP reply or an unsolicited
+   *   advertisement
    */
   answer(
     address: string,
@@ -174,9 +239,10 @@ export interface ResponderHost {
   readonly marker?: SpreadMarker;
   readonly soleRecord?: SoleRecord;
   /**
-   * Throws if this host cannot have a responder.
+   * Loads a responder. Throws if this host cannot have one.
    *
-   * @param isStaged the previous agent's stays attached until {@link Responder.activate}
+   * @param isStaged leaves the previous agent's responder attached and serving, until
+   *   {@link Responder.activate} replaces it with this one
    */
   create(log?: Logger, isStaged?: boolean): Responder;
   /** Removes the responder of a previous agent. */

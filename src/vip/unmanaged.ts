@@ -1,18 +1,26 @@
 /**
- * Finds VIPs that were configured on this host outside Holdfast: by hand, by a network daemon or by
- * keepalived. The fence blocks them, except during boot, but local clients reach this host instead
- * of the holder. Pure.
+ * Finds *unmanaged* VIPs: those that were configured on this host outside Holdfast, by hand, by a
+ * network daemon or by keepalived. Pure.
+ *
+ * Suppose that n1 holds the VIP, and that n2 has an unmanaged copy. The fence on n2 hides that copy
+ * from the network, except during a boot, before the agent has started. But programs on n2 that
+ * connect to the VIP reach n2 itself instead of n1.
  */
 import { isOnlyAddress } from '../base/only-address.ts';
 import type { Link, VipPlacement } from './ports.ts';
 
 export interface UnmanagedVip extends VipPlacement {
   readonly prefixLength: number;
-  /** See {@link isOnlyAddress}. */
+  /** Set if deleting this address would leave its interface without one, and cut the host off. */
   readonly isOnlyAddress?: true;
 }
 
-/** @param ours the addresses that Holdfast added; one may also exist with another prefix length */
+/**
+ * Lists the copies of the VIPs that Holdfast has not added.
+ *
+ * @param ours the addresses that Holdfast has added. An interface can have a VIP twice, for example
+ *   as Holdfast's /32 and as keepalived's /24.
+ */
 export function unmanagedOf(
   vips: readonly string[],
   links: readonly Link[],
@@ -25,7 +33,7 @@ export function unmanagedOf(
       const here = byAddress.get(address);
       if (here === undefined) return [];
       const own = oursByAddress.get(address)?.filter((vip) => vip.interface === name).length ?? 0;
-      // Holdfast's own address has the longest prefix.
+      // Holdfast adds a /32 or /128, so its own copy sorts last, and the slice leaves it out.
       const foreign = here.sort((a, b) => a.prefixLength - b.prefixLength);
       return foreign.slice(0, Math.max(0, here.length - own)).map(({ prefixLength }) => ({
         address,

@@ -1,19 +1,34 @@
 /**
- * Spreads many new interfaces over several turns, because attaching a fence to each cannot be
- * sliced. To the cluster, this host has merely applied the spec late.
+ * Limits how many new interfaces the control-plane VIPs start to use at once.
+ *
+ * Attaching the fence to an interface blocks the thread that also renews the lease. Suppose that a
+ * new spec moves five VIPs from eth0 to five VLANs on n1. Attaching five fences in one turn of the
+ * event loop could cost n1 its lease. So n1 moves two VIPs in each turn, and the others stay on
+ * eth0 until their turn comes. To the other members, n1 has merely applied the spec a little late.
  */
 import type { Link } from '../ports.ts';
 import type { PlacedVip } from './placement.ts';
 
+/**
+ * How many new interfaces get VIPs in one turn of the event loop. VIPs for further interfaces stay
+ * on their previous interface meanwhile.
+ */
 const NEW_LINKS_PER_TURN = 2;
 
 export class Admission {
-  /** Null at the start, when no lease depends on this thread yet. */
+  /**
+   * The last result of {@link admitLinks}. Null before the first call, which admits all interfaces:
+   * the agent is still starting then, and has no lease to lose.
+   */
   #placed: readonly PlacedVip[] | null = null;
 
   /**
-   * Returns `placed` itself unless it has many new interfaces. A VIP whose interface must wait then
-   * stays where it was. A new one is left out, unless it is already on this host.
+   * Returns the VIPs with the interfaces that they may use in this turn. If no interface has to
+   * wait, the result is the array `placed` itself. Otherwise the caller must call again later.
+   *
+   * A VIP whose interface has to wait keeps its previous interface. A new VIP has no previous
+   * interface, and is left out. The exception is a new VIP that is already an address of this host,
+   * which needs its fence at once.
    */
   admitLinks(
     placed: readonly PlacedVip[],

@@ -1,6 +1,11 @@
 /**
- * Detects address conflicts: probes before a claim (R7) and listens for other hosts' claims (R12),
- * with the members' MACs and the VIPs' policies from the cluster state.
+ * Finds other hosts that use a control-plane VIP, by connecting two detectors to the cluster state:
+ *
+ * - {@link ConflictProbe} asks by ARP or NDP whether a VIP is in use, before this host claims it.
+ * - {@link Conflicts} listens for other hosts' claims of a VIP.
+ *
+ * The cluster state tells both detectors which MAC addresses belong to members, and gives each
+ * VIP's `onConflict` policy. See rules R7 and R12 in docs/design/lease.md.
  */
 
 import type { Alarm } from '../../base/alarm.ts';
@@ -20,12 +25,14 @@ export interface ClaimantDeps {
   readonly link: AnnounceLink;
   readonly source: ClaimSource;
   readonly view: () => ClusterView;
+  /** How long a voter's promise lasts with the current timing, which is about one lease. */
   readonly promiseMs: () => Millis;
   readonly holds: (address: string) => boolean;
+  /** Announces a held VIP again. */
   readonly defend: (address: string) => void;
-  /** Called when this host's eligibility may have changed. */
+  /** Called when a conflict begins or ends, which can change what this host may hold. */
   readonly onChange: () => void;
-  /** Called when the immediate replies to a probe have been read. */
+  /** Called when {@link Claimants.awaitsReplies} becomes false. */
   readonly onRepliesRead: () => void;
 }
 
@@ -57,7 +64,8 @@ export class Claimants {
       term,
       defend,
       onChange,
-      // `auto` may have shortened the timing during the pause.
+      // A paused holder resumes with the lease that it had before its pause. `timing: auto` may
+      // have chosen shorter leases since, so allow at least for those of the slower profile `wan`.
       staleLeaseMs: () => Math.max(deps.promiseMs(), timingOf('wan').promiseMs),
       isSoleVoter: () => deps.view().state.members.filter(votes).length === 1,
       isOwn: (mac) => this.#ownMacs.has(mac),
@@ -68,46 +76,52 @@ export class Claimants {
     });
   }
 
-  /** The number of conflicting claims and of non-members that replied to a probe. */
+  /** For the metrics: other hosts' conflicting claims, plus non-members that answered a probe. */
   get conflicts(): number {
     return this.#conflicts.total + this.#probe.conflicts();
   }
 
-  /** Listens for claims of exactly these VIPs. */
+  /** Listens for other hosts' claims of these VIPs, and stops listening for any other VIP. */
   listen(vips: readonly VipPlacement[], links: readonly Link[]): void {
     this.#vips = vips;
     this.#ownMacs = new Set(links.flatMap(({ mac }) => (mac === null ? [] : [mac])));
     this.#deps.source.listen(vips, (claim) => this.#conflicts.handleClaim(claim));
   }
 
-  /** This host has claimed a VIP, so the previous holder's earlier frames are not conflicts. */
+  /**
+   * Call when this host has claimed a VIP. The previous holder's last announcements may still be
+   * queued in the socket, and would look like a conflict, so this discards them.
+   */
   claimed(): void {
     this.#deps.source.forget();
   }
 
-  /** The round that was sent at `sentAt` has renewed the lease. */
+  /** A quorum has acknowledged the heartbeat that this host sent at `sentAt`. */
   confirmed(sentAt: Millis): void {
-    // A release changes this host's eligibility, which must not happen inside a step of Raft.
+    // Raft is in the middle of a step when it calls this. Settling a conflict can make this host
+    // give up its leadership, which calls back into Raft, so that is left to a timer.
     if (sentAt > 0 && this.#conflicts.awaitsQuorum)
       this.#deps.clock.after(0, () => this.#conflicts.confirmed(sentAt));
   }
 
-  /** Probes all VIPs, at the start of a campaign. */
+  /** Asks whether another host uses any of the VIPs. Called when this host starts an election. */
   probe(): void {
     void this.#probe.run(this.#vips);
   }
 
-  /** Whether a claim must wait for the immediate replies to a probe. */
+  /**
+   * Whether a probe has been sent whose prompt replies are still unread. A claim waits for them.
+   */
   get awaitsReplies(): boolean {
     return this.#probe.awaitsReplies;
   }
 
-  /** Why this host must hold nothing, or null. */
+  /** The conflict that forbids this host to hold any control-plane VIP, or null. */
   problem(): string | null {
     return this.#probe.problem() ?? this.#conflicts.problem();
   }
 
-  /** Why no member may currently hold this VIP, or null. */
+  /** Why this VIP is left to a non-member for now (`onConflict: yield`), or null if it is not. */
   yielded(address: string): string | null {
     return this.#conflicts.yielded(address);
   }

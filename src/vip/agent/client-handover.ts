@@ -1,4 +1,11 @@
-/** Notifies the load balancer of claimed and released VIPs, after a delay and in batches. */
+/**
+ * Tells the load balancer when this host has claimed or released a control-plane VIP.
+ *
+ * Suppose that a VIP moves from n1 to n2. n1 must reset the connections that it can no longer
+ * serve, so that their clients reconnect. n2 must delete the conntrack entries that it has for the
+ * VIP from before the move. Neither may slow down the move itself, so both happen after a delay,
+ * and in batches if there are many VIPs.
+ */
 import type { Clock, Millis } from '../../base/clock.ts';
 import type { LbController } from '../../lb/controller.ts';
 import { BATCH_PAUSE_MS, BATCH_SIZE } from '../announcing.ts';
@@ -8,9 +15,12 @@ export interface ClientHandoverDeps {
   readonly clock: Clock;
   readonly vip: Pick<VipController, 'onChange' | 'holds'>;
   readonly lb: Pick<LbController, 'receiveClients' | 'releaseClients'>;
-  /** Until conntrack entries from before a VIP's arrival are deleted. */
+  /** How long after a claim the VIP's old conntrack entries are deleted. */
   readonly receiveAfterMs: Millis;
-  /** Until a departed VIP's clients are reset. The successor needs this host's vote first. */
+  /**
+   * How long after a release the VIP's connections are reset. The next holder needs this host's
+   * vote to be elected, and the resets must not delay that vote.
+   */
   readonly releaseAfterMs: Millis;
   readonly afterBatch: () => void;
 }

@@ -1,6 +1,12 @@
 /**
- * Control-plane VIPs in ECMP mode, which every ready voter holds under its grant. They are not
- * exclusive and so have no fence: a hung host keeps serving until its route is withdrawn.
+ * Holds the control-plane VIPs that have `ecmp: true`.
+ *
+ * Such a VIP has several holders. n1, n2 and n3 each announce a route to it, and the router divides
+ * the clients among them. Each ready voter holds the VIP for as long as it has a grant from the
+ * leader, so these VIPs get a controller of their own, apart from the VIPs under the lease.
+ *
+ * Several holders are intended here, so there is no fence. A host whose agent hangs goes on serving
+ * clients until its route is withdrawn.
  */
 import type { Millis } from '../../base/clock.ts';
 import { VipController } from '../controller.ts';
@@ -8,7 +14,10 @@ import type { AddressTable, Fence, VipPlacement } from '../ports.ts';
 import { quiet } from '../quiet-log.ts';
 import type { VipControllerDeps } from '../reconciler.ts';
 
-/** One frontend that cannot start must not keep the VIPs down. */
+/**
+ * A starting agent announces no route until its load balancer is ready for clients. After this time
+ * it stops waiting, so that one frontend which cannot start does not keep all VIPs down.
+ */
 const MAX_START_MS: Millis = 30_000;
 const STARTING = 'waiting for the load balancer and a grant';
 
@@ -21,17 +30,30 @@ const noFence: Fence = {
   disarm: () => undefined,
 };
 
+/**
+ * Invariants:
+ * - The controller is started only once there is an ECMP VIP, so an unused feature costs nothing.
+ * - Each address that Holdfast has added is visible to only one of the two controllers.
+ */
 export class EcmpVips {
   readonly controller: VipController;
-  /** The address table without these VIPs, which the lease's controller would remove. */
+  /**
+   * The address table for the controller of the VIPs under the lease. It hides the ECMP VIPs,
+   * because a controller deletes every address of Holdfast that is not meant for it.
+   */
   readonly rest: AddressTable;
   readonly #clock: VipControllerDeps['clock'];
   readonly #isBalancing: () => boolean;
   readonly #readyAt: Millis;
+  /** This and `#refusal` are the last arguments of {@link set}, kept for the first grant. */
   #vips: readonly VipPlacement[] = [];
   #refusal: string | null = null;
-  /** 0 until the first grant after the load balancer has started. */
+  /**
+   * The end of this member's grant. It stays 0, and no VIP is held, until {@link extend} is called
+   * with the load balancer ready, or after {@link MAX_START_MS}.
+   */
   #deadline: Millis = 0;
+  /** Whether the controller runs. Set by the first {@link set} with a VIP, cleared by `stop`. */
   #isUsed = false;
 
   constructor(deps: Omit<VipControllerDeps, 'fence'>, isBalancing = (): boolean => true) {
@@ -67,7 +89,11 @@ export class EcmpVips {
     });
   }
 
-  /** @param refusal why this host holds none of them, or null */
+  /**
+   * Sets the ECMP VIPs.
+   *
+   * @param refusal why this host must hold none of them, such as a drain; null if it may hold them
+   */
   set(vips: readonly VipPlacement[], refusal: string | null): void {
     if (!this.#isUsed) {
       if (vips.length === 0) return;
@@ -81,6 +107,7 @@ export class EcmpVips {
     this.controller.set({ vips, hold, reason: reason ?? 'every ready member holds it (ECMP)' });
   }
 
+  /** The leader has extended this member's grant until `deadline`. */
   extend(deadline: Millis): void {
     if (!this.#isUsed) return;
     const isFirst = this.#deadline === 0;

@@ -1,6 +1,22 @@
 /**
- * Connects this host's VIP duty to the controller: chooses the interface of each VIP, detects
- * address conflicts, and decides which VIPs may be held.
+ * Decides which control-plane VIPs this host holds, and on which interfaces.
+ *
+ * The cluster calls this in two steps. Suppose that the spec has the VIP 10.0.0.100:
+ *
+ * 1. After each change of the spec or of the host's interfaces, every member calls `place`. On n1,
+ *    that chooses eth0 for the VIP, and reports anything that would keep n1 from holding it.
+ * 2. Then `take` brings this host's *duty*, which says whether the host has the lease. If n1 is the
+ *    leader, it claims the VIP on eth0. Otherwise it only prepares a closed fence there.
+ *
+ * A {@link VipController} makes the changes in the kernel. There is one controller for the
+ * *exclusive* VIPs, which only the leader holds, and one for the ECMP VIPs (ecmp-vips.ts).
+ *
+ * A VIP of the spec is *forbidden* if no member may hold it yet. Either it has `interface: none`,
+ * because a tool such as keepalived still holds it, or it lacks its DHCP lease. An *unmanaged* VIP
+ * is one that another program has configured on this host (unmanaged.ts).
+ *
+ * A *turn* is one turn of the event loop. This thread also renews the lease, so work on many VIPs
+ * is divided among several turns. Rules such as R7 are in docs/design/lease.md.
  */
 
 import type { Alarm } from '../../base/alarm.ts';
@@ -45,63 +61,92 @@ export interface LocalVipsDeps {
   readonly config: Pick<AgentConfig, 'interface' | 'interfaces'>;
   readonly table: AddressTable;
   readonly fence: HostFence;
+  /** The standby thread, which renews the lease while this thread is busy. */
   readonly extender?: LeaseExtender;
   readonly link: AnnounceLink;
   readonly announcer?: AnnouncerFactory;
-  /** Without it, all VIPs are announced by ARP or NDP. */
+  /** Announces the routed VIPs. If absent, all VIPs are announced by ARP or NDP. */
   readonly routing?: VipRouting;
   /** Whether the load balancer has started, so that ECMP VIPs may attract clients. */
   readonly isBalancing?: () => boolean;
   readonly source: ClaimSource;
   readonly view: () => ClusterView;
-  /** Of the active timing. */
+  /** How long a voter's promise lasts with the current timing, which is about one lease. */
   readonly promiseMs: () => Millis;
-  /** Called when this host's eligibility may have changed. */
+  /** Asks the cluster to call `place` and `take` again, because their result may have changed. */
   readonly onChange: () => void;
   /** Requests another call of {@link LocalVips.place}, in a later turn. */
   readonly placeLater: () => void;
-  /** Without it, unmanaged VIPs are not stored or traced to their configuration files. */
+  /** If absent, unmanaged VIPs are neither recorded on disk nor looked up in network files. */
   readonly unmanaged?: UnmanagedDeps;
 }
 
-/** How often a host with a missing fence tries to restore it. */
+/** How often the fence is checked, and a missing or failed fence is set up again. */
 const POLL_FENCE_MS: Millis = 1_000;
 
 const NO_UNMANAGED_DEPS: UnmanagedDeps = { filesNaming: () => [], note: () => undefined };
 
 const PROBING = { hold: null, reason: 'probing for address conflicts' };
 
+/**
+ * Invariants (test/conformance/vip-invariants.ts checks them for unit tests and the simulator):
+ * - Each exclusive VIP is carried, which means that it has an interface here. Each carried VIP is
+ *   placed, and no placed VIP is forbidden.
+ * - The two controllers never hold the same VIP.
+ * - When {@link take} returns, no forbidden VIP is held. The controller of the exclusive VIPs then
+ *   holds VIPs only if the duty has the lease, and only under the duty's term.
+ * - After {@link retire}, nothing is held.
+ */
 export class LocalVips implements VipHolder {
   readonly #deps: LocalVipsDeps;
   readonly #vip: VipController;
   readonly #ecmp: EcmpVips;
+  /** The VIPs with `ecmp: true`. Rebuilt by each placement. */
   #ecmpAddresses: ReadonlySet<string> = new Set();
-  /** By address, why this host cannot announce a routed VIP. */
+  /** By address, why this host cannot announce a routed VIP. Rebuilt by each placement. */
   readonly #unannounced = new Map<string, string>();
   readonly #claimants: Claimants;
   readonly #extra: ExtraAnnouncements;
   readonly #places: Places;
   readonly #admission = new Admission();
   readonly #unmanaged: UnmanagedVips;
+  /**
+   * The VIPs that are not forbidden, each with its interface or the reason why it has none. Each
+   * placement (`#place`) replaces this field and the next five together.
+   */
   #placed: readonly PlacedVip[] = [];
+  /** The placed VIPs that have an interface here. */
   #carried: readonly VipPlacement[] = [];
+  /** The carried VIPs that are not in ECMP mode. */
   #exclusive: readonly VipPlacement[] = [];
-  /** The placements of VIPs that another tool still holds. */
+  /**
+   * The VIPs that another tool still holds, each with the interface that it will use here. They are
+   * fenced in advance, so that the takeover does not wait for the fence.
+   */
   #awaited: readonly VipPlacement[] = [];
-  /** The VIPs of the spec that another tool holds or that lack their DHCP lease. */
+  /** The addresses of the forbidden VIPs. */
   #forbidden: ReadonlySet<string> = new Set();
+  /** Whether {@link Admission} has made some VIPs wait for their new interface. */
   #isPlacing = false;
-  /** The last argument and result of {@link place}. */
+  /** The last argument and result of {@link place}. Null until the first call. */
   #seen: { readonly state: ClusterState; readonly problem: string | null } | null = null;
-  /** Placing the last state has been left for a later turn. */
+  /**
+   * Whether the fields above still describe an older spec. Set when {@link place} puts off a change
+   * of many VIPs, and cleared by the later call that places them.
+   */
   #isBehind = false;
+  /** Set by {@link retire}, and never cleared. */
   #retired = false;
-  /** A claim is waiting for the immediate replies to a probe. */
+  /**
+   * Set by {@link take} if this host has the lease, but must first read the replies to its conflict
+   * probe. Those replies cause another `take`, which clears the flag.
+   */
   #awaitsProbe = false;
+  /** The next poll of the fence. Runs from {@link start} until {@link stopMonitoring}. */
   #fenceTimer: Timer | null = null;
-  /** How many polls in a row have found no fence. */
+  /** How many polls in a row have found that the fence cannot be set up. A good poll resets it. */
   #unfencedPolls = 0;
-  /** The fence problem that was last logged. */
+  /** The fence's problem at the last poll, so that only a change is logged. */
   #loggedProblem: string | null = null;
 
   constructor(deps: LocalVipsDeps) {
@@ -109,6 +154,8 @@ export class LocalVips implements VipHolder {
     this.#deps = deps;
     this.#places = new Places(clock);
     this.#unmanaged = new UnmanagedVips(deps.unmanaged ?? NO_UNMANAGED_DEPS);
+    // VIPs that leave the spec may be removed in batches. A forbidden or yielded VIP must go at
+    // once, because another host may be using it already.
     const mayLeaveLater = (address: string): boolean =>
       !this.#forbidden.has(address) && !this.#claimants.yielded(address);
     const common = { clock, link, log, marginMs: AGENT_MARGIN_MS, mayLeaveLater };
@@ -162,7 +209,7 @@ export class LocalVips implements VipHolder {
     this.#ecmp.controller.onChange(listener);
   }
 
-  /** Removes the VIPs of a previous process (R11). */
+  /** Removes the VIPs that a killed agent may have left (R11), and starts to poll the fence. */
   start(): void {
     this.#vip.onChange(({ held, address }) => {
       if (held) this.#claimants.claimed();
@@ -173,8 +220,11 @@ export class LocalVips implements VipHolder {
   }
 
   /**
-   * Polls, because the cause of a fence failure can end without an event, as a firewall reload
-   * does. With an unmanaged VIP, a follower needs its fence too.
+   * Tries to restore a fence that is missing or has failed. This has to poll, because no event says
+   * when the cause has ended, for example when a firewall has finished reloading.
+   *
+   * A follower normally has no VIP to block. If it has an unmanaged VIP, only the fence keeps it
+   * from answering, so the poll also checks that the fence is still attached.
    */
   #pollFence(): void {
     const { clock, fence, log } = this.#deps;
@@ -199,11 +249,15 @@ export class LocalVips implements VipHolder {
     if (this.#isUnfenceable !== wasImpaired) this.#deps.onChange();
   }
 
-  /** One failure may be a firewall's reload. */
+  /**
+   * Whether this host should let another member lead, because it cannot set up a fence. That takes
+   * two failed polls in a row, since a firewall reload can cause a single failure.
+   */
   get #isUnfenceable(): boolean {
     return this.#unfencedPolls > 1;
   }
 
+  /** Claims or releases the exclusive VIPs, depending on whether the duty includes the lease. */
   take(duty: VipDuty): void {
     if (this.#retired) return;
     const { vips = [], waiting = [] } = Object.groupBy(
@@ -212,28 +266,35 @@ export class LocalVips implements VipHolder {
       ),
       ({ address }) => (this.#mustWait(address, duty) ? 'waiting' : 'vips'),
     );
-    // The immediate replies to the probe decide whether this host may claim (R7).
+    // This host sent a conflict probe when its election began. If a non-member has answered, the
+    // host must not claim (R7), so a new leader holds nothing until it has read the replies.
     this.#awaitsProbe = duty.hold !== null && !this.#vip.holding() && this.#claimants.awaitsReplies;
     const { hold, reason } = this.#awaitsProbe ? PROBING : duty;
     this.#vip.set({ vips, awaited: [...this.#elsewhere(), ...waiting], hold, reason });
     if (this.#ecmpAddresses.size > 0) this.#holdEcmp();
   }
 
-  /** Whether the VIP is only fenced, although this host has the lease. */
+  /** Whether the leader must leave this VIP unclaimed for now, and only keep it fenced. */
   #mustWait(address: string, { hold }: VipDuty): boolean {
     if (hold === null) return false;
-    // An outdated placement may keep a VIP, but must not claim one.
+    // The newer spec that has not been placed yet may have removed this VIP. Keeping the VIP for
+    // another turn is harmless, but claiming it from the old spec is not.
     if (this.#isBehind && !this.#vip.holds(address, hold.epoch)) return true;
     return this.#unannounced.has(address);
   }
 
-  /** A VIP that changes its mode leaves one controller before the other claims it. */
+  /**
+   * Passes the ECMP VIPs to their controller. A VIP whose `ecmp` setting has just been turned on is
+   * left out until the controller of the exclusive VIPs has released it.
+   */
   #holdEcmp(): void {
     const all = this.carried().filter(
       ({ address }) => this.#ecmpAddresses.has(address) && !this.#vip.holds(address),
     );
     const vips = all.filter(({ address }) => !this.#unannounced.has(address));
-    // Ending the hold would withdraw all VIPs in one turn.
+    // If the spec has lost its last ECMP VIPs while they are still held, the controller gets an
+    // empty list but no refusal. It then removes the VIPs in batches. A refusal would make it
+    // remove all of them in one turn.
     const isIdle = vips.length === 0 && (all.length > 0 || !this.#ecmp.controller.holding());
     const problem = isIdle ? (this.impairment() ?? 'no VIP is in ECMP mode') : null;
     const { eligible, reason } = eligibilityOf(this.#deps.view(), { marginMs: 0, problem });
@@ -245,7 +306,10 @@ export class LocalVips implements VipHolder {
     this.#ecmp.extend(deadline);
   }
 
-  /** Omits the VIPs that the other tool holds on this host, which a fence would block. */
+  /**
+   * The awaited VIPs that can be fenced in advance. If keepalived holds one of them on this very
+   * host, a closed fence would cut off its clients, so that VIP is left out.
+   */
   #elsewhere(): readonly VipPlacement[] {
     if (this.#awaited.length === 0) return [];
     const here = this.#deps.table.links().flatMap(({ addresses }) => addresses);
@@ -256,18 +320,27 @@ export class LocalVips implements VipHolder {
     this.#vip.renew(deadline);
   }
 
-  /** Rule R12: a quorum has acknowledged the round that was sent at `sentAt`. */
+  /**
+   * A quorum has acknowledged the heartbeat sent at `sentAt`, which can settle a conflict (R12).
+   */
   confirmed(sentAt: Millis): void {
     this.#claimants.confirmed(sentAt);
   }
 
-  /** Rule R17: announces now, and when the lease of a resumed leader must have ended. */
+  /**
+   * A former leader is back after a silence (R17). If it was a paused virtual machine, it may
+   * answer for the VIPs until its old lease runs out, and mislead clients. So this host announces
+   * the VIPs now, and once more when that lease must have ended.
+   */
   announceAgain(): void {
     const addresses = this.#exclusive.map(({ address }) => address);
     this.#extra.add(addresses, [0, this.#deps.promiseMs()]);
   }
 
-  /** Releases the VIPs and ignores all further duties. A failed node may still believe it leads. */
+  /**
+   * Releases all VIPs for good, because the agent is stopping. Later duties are ignored: if the
+   * Raft node has failed, it may still report that this host leads.
+   */
   retire(): void {
     this.take({ vips: [], hold: null, reason: 'stopped' });
     this.#retired = true;
@@ -275,7 +348,10 @@ export class LocalVips implements VipHolder {
     this.#ecmp.stop();
   }
 
-  /** Chooses the interfaces again. Returns why this host could not hold every VIP, or null. */
+  /**
+   * Chooses the interface of each VIP. Returns why this host cannot hold the VIPs, such as an
+   * interface that is down, or null.
+   */
   place(state: ClusterState): string | null {
     this.#isBehind = this.#mayPlaceLater(state);
     if (this.#isBehind) this.#deps.placeLater();
@@ -284,7 +360,11 @@ export class LocalVips implements VipHolder {
     return problem;
   }
 
-  /** Applying a change and placing many VIPs would be too much for one turn. */
+  /**
+   * Whether to put off the placement. This turn has already applied a new spec or member list, and
+   * placing many VIPs as well could delay the lease's renewal. A change of the forbidden VIPs is
+   * never put off.
+   */
   #mayPlaceLater(state: ClusterState): boolean {
     const hasMany = this.#vip.hasMany() || this.#carried.length > MANY_VIPS;
     if (this.#seen === null || !hasMany) return false;
@@ -316,12 +396,15 @@ export class LocalVips implements VipHolder {
     return misplaced?.problem ?? this.#claimants.problem();
   }
 
-  /** Whether some VIPs have been left for a later turn. */
+  /** Whether some VIPs still wait for a later turn to get their interface. */
   isPlacing(): boolean {
     return this.#isPlacing || this.#isBehind;
   }
 
-  /** Whether some removed VIPs may still be held. */
+  /**
+   * Whether this host may still hold VIPs that have left the spec. The leader assigns no Service
+   * VIP meanwhile, because one of those addresses may now belong to a pool.
+   */
   isWithdrawing(): boolean {
     return this.#isBehind || this.#vip.isWithdrawing() || this.#ecmp.controller.isWithdrawing();
   }
@@ -337,7 +420,10 @@ export class LocalVips implements VipHolder {
     if (this.#deps.routing !== undefined && !this.#retired) this.#holdEcmp();
   }
 
-  /** Why this host cannot fence or announce some VIP, or null. It keeps trying. */
+  /**
+   * Why this host cannot fence the VIPs or cannot announce a routed VIP, or null. A host with such
+   * an *impairment* keeps trying, but leads only if no other member can do better.
+   */
   impairment(): string | null {
     if (this.#isUnfenceable) return 'this host cannot fence the VIPs';
     return this.#unannounced.values().next().value ?? null;
@@ -358,12 +444,14 @@ export class LocalVips implements VipHolder {
     return this.#carried;
   }
 
-  /** Of those, the ones with a single holder. */
+  /**
+   * The VIPs that have an interface here and are held only by the leader: all but the ECMP VIPs.
+   */
   exclusive(): readonly VipPlacement[] {
     return this.#exclusive;
   }
 
-  /** Of those, the ones that neighbors resolve by ARP or NDP. */
+  /** The VIPs that have an interface here, and that clients find by ARP or NDP, not by a route. */
   onLink(): readonly VipPlacement[] {
     return carriedOf(this.#placed.filter(({ isRouted }) => !isRouted));
   }
@@ -376,13 +464,17 @@ export class LocalVips implements VipHolder {
     });
   }
 
-  /** The MACs of the VIPs' interfaces, and of other interfaces in their subnets. */
+  /**
+   * The MAC addresses from which this host might answer for a VIP, so that other members can
+   * recognize its frames. Linux answers ARP on any interface, so these include not only the VIPs'
+   * interfaces, but also other interfaces in the same subnets.
+   */
   macs(links: readonly Link[] = this.#deps.table.links()): readonly string[] {
     const carriers = new Set([
       ...this.#placed.map((vip) => vip.interface),
       ...this.#awaited.map((vip) => vip.interface),
     ]);
-    // Link-local addresses are in one subnet on every link.
+    // Every interface has an address in fe80::/64, so that subnet does not show a shared link.
     const own = links
       .filter(({ name }) => carriers.has(name))
       .flatMap((link) => link.addresses.filter(({ address }) => !address.startsWith('fe80:')));
@@ -400,9 +492,13 @@ export class LocalVips implements VipHolder {
     return [...this.#claimants.alarms(), ...this.#unmanaged.alarms()];
   }
 
-  /** Releases all VIPs. Removes the fence too, unless it blocks an unmanaged VIP. */
+  /**
+   * Releases the exclusive VIPs and removes the fence. If this host has an unmanaged VIP, the fence
+   * stays, closed, because the host would otherwise answer for that VIP beside the next holder.
+   */
   stop(): void {
-    // An unmanaged VIP may be back by now: keepalived restores one within a second.
+    // Check again: the release has deleted any unmanaged copy of a VIP, but keepalived, for one,
+    // adds its copy back within a second.
     this.#findUnmanaged(this.#deps.view().state, this.#deps.table.links());
     this.#vip.stop({ fenceStays: this.#unmanaged.any() });
   }

@@ -1,5 +1,8 @@
 /**
- * Chooses the interface of each VIP: by the local configuration, else the spec, else the subnet.
+ * Chooses this host's interface for each VIP. An interface that is named in `agent.yaml` comes
+ * first, and then one that is named in the spec. If neither names one, the VIP goes on the
+ * interface whose subnet contains it. A routed VIP outside all subnets goes on an *uplink*, an
+ * interface that leads to a router.
  */
 
 import type { Clock, Millis, Timer } from '../../base/clock.ts';
@@ -8,39 +11,43 @@ import type { AgentConfig } from '../../config/agent-config.ts';
 import { isNear, linkProblem, placeVip } from '../placement.ts';
 import type { Link } from '../ports.ts';
 
+/** What decided the interface. `config` stands for `agent.yaml`. */
 export type InterfaceSource = 'config' | 'spec' | 'subnet' | 'uplink';
 
 export interface PlacedVip {
   readonly address: string;
-  /** Null if none was found. */
+  /** Null if no interface fits the VIP. */
   readonly interface: string | null;
   readonly from: InterfaceSource;
-  /** Why it cannot be held here now, or null. */
+  /** Why this host cannot hold the VIP now, such as an interface that is down, or null. */
   readonly problem: string | null;
-  /** Only routers deliver it, so ARP and NDP cannot find its holder. */
+  /** Set if clients reach the VIP only through a router, so ARP and NDP cannot find its holder. */
   readonly isRouted?: true;
 }
 
 type LocalChoice = Pick<AgentConfig, 'interface' | 'interfaces'>;
 
-/**
- * How long a VIP stays on an interface that has lost the address by which it was chosen. A
- * restarting network daemon removes that address briefly.
- */
+/** How long a VIP keeps its interface after that interface has stopped matching. */
 const KEEP_MS: Millis = 3_000;
 
-/** Places VIPs, and keeps a placement through a brief loss of the interface's address. */
+/**
+ * Chooses interfaces as {@link placeVips} does, but bridges a short gap. Suppose that n1 chose eth0
+ * for the VIP 10.0.0.100 because eth0 has 10.0.0.1/24. A restart of the network daemon removes that
+ * address for a moment. The VIP should not fail over for that, so it keeps eth0 for
+ * {@link KEEP_MS}.
+ */
 export class Places {
   readonly #clock: Clock;
-  /** Each VIP's last interface, and since when that no longer matches. */
+  /** By VIP, the interface last chosen. `lostAt` is null while that interface still matches. */
   readonly #found = new Map<string, { interface: string; lostAt: Millis | null }>();
+  /** Fires when the first of the kept interfaces runs out of time. Each {@link find} resets it. */
   #timer: Timer | null = null;
 
   constructor(clock: Clock) {
     this.#clock = clock;
   }
 
-  /** @param again called when a retained placement expires */
+  /** @param again called when a VIP's {@link KEEP_MS} are over, so that the caller chooses again */
   find(
     vips: readonly VipSpec[],
     links: readonly Link[],
@@ -91,7 +98,8 @@ export function placeVips(
     const placed = placeVip(vip.address, links, { wanted, isRouted: vip.announce !== undefined });
     const { address } = vip;
     if ('refused' in placed) {
-      // A selector that matched nothing is not an interface name.
+      // Report the wanted interface if it is a plain name. A selector with a colon, such as one by
+      // MAC address or by subnet, names no interface when nothing matches it.
       const name = wanted === null || wanted.includes(':') ? null : wanted;
       return { address, interface: name, from, problem: placed.refused };
     }

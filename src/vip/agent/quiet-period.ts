@@ -1,6 +1,10 @@
 /**
- * Defers an action for a short time after a release, when the successor needs this host's vote, and
- * after a claim, when clients reconnect.
+ * Keeps routine work out of the way while a VIP moves.
+ *
+ * When a VIP moves from n1 to n2, both hosts see their addresses change, and would react with
+ * checks that take time. But n1 must vote for n2 just then, and n2 must serve the clients that
+ * reconnect. So each claim or release begins a short *quiet period*, and the check runs once at its
+ * end.
  */
 import type { Clock, Millis, Timer } from '../../base/clock.ts';
 
@@ -17,12 +21,14 @@ export class QuietPeriod {
     this.#act = act;
   }
 
-  /** A VIP was released or claimed. */
+  /** Starts a quiet period, or prolongs the current one. Call when a VIP is claimed or released. */
   begin(): void {
     this.#endsAt = this.#clock.now() + this.#durationMs;
   }
 
-  /** Acts now, or once at the end of the period. */
+  /**
+   * Runs the action now. During a quiet period, all calls result in one run at the period's end.
+   */
   act(): void {
     const waitMs = this.#endsAt - this.#clock.now();
     if (waitMs <= 0) {
@@ -35,7 +41,7 @@ export class QuietPeriod {
     });
   }
 
-  /** Starts a period and acts at its end, unless an action is already waiting. */
+  /** Like {@link act}, but starts a quiet period first, so that a burst of calls causes one run. */
   actLater(): void {
     if (this.#timer !== null) return;
     this.begin();

@@ -1,7 +1,13 @@
 /**
- * Tests the VIPs that another member holds, as a client would: resolves each with its own ARP or
- * NDP request, bypassing the cache, and connects. The results go to the leader, because port
- * security, ARP suppression or a wrong VLAN are visible only from another host.
+ * Checks from a follower that the leader's control-plane VIPs can be reached.
+ *
+ * n1 may hold a VIP and see nothing wrong, while port security on its switch, ARP suppression or a
+ * wrong VLAN keeps all clients out. Only another host can notice that. So n2 and n3 act like
+ * clients: each asks for the VIP's MAC address, and then connects to a frontend's port. They send
+ * their own ARP or NDP requests, because the kernel's cache could hide the fault.
+ *
+ * The followers report their results to the leader, which may hand over because of them
+ * (unreached-holder.ts). Speakers do not take part.
  */
 
 import { type Clock, type Millis, sleep, type Timer } from '../../base/clock.ts';
@@ -29,17 +35,25 @@ import type { ClusterView } from '../../cluster/view.ts';
 import { DEFAULT_GRPC_PORT, parseEndpoint } from '../../config/endpoint.ts';
 import type { AnnounceLink, Link, ProbeRequest, VipPlacement } from '../ports.ts';
 
-/** A new holder has claimed its VIPs by then. */
+/** The first test waits this long after a change, so that a new leader has claimed its VIPs. */
 const FIRST_AFTER_MS: Millis = 100;
+/** The interval between tests while all VIPs are reached. */
 const EVERY_MS: Millis = 10_000;
 /** The interval after a failure, so that recovery is reported soon. */
 const RETRY_MS: Millis = 1_000;
-/** Retry once before reporting a VIP as unreachable. */
+/** A failed test is repeated after this time, and only the second result is reported. */
 const CONFIRM_AFTER_MS: Millis = 200;
-/** The holder's kernel answers in less than a millisecond. The retry allows for a queue. */
+/**
+ * How long a test waits for an ARP or NDP reply, which normally takes less than a millisecond. If
+ * the test has to be repeated, it waits `LATE_REPLY_MS`, in case the network is congested.
+ */
 const ANSWER_MS: Millis = 100;
-/** During an outage, polls share a probe for this long, except just after a new leader. */
+/**
+ * During an outage, `currentProblem` is called over and over. To limit ARP traffic, it reuses the
+ * result of a probe for this long.
+ */
 const POLL_MS: Millis = 250;
+/** For this long after an election, no result is reused, because the VIP is about to come back. */
 const NEW_LEADER_MS: Millis = 60;
 const CONNECT_MS: Millis = 500;
 const CONNECTS_AT_ONCE = 32;
@@ -51,29 +65,48 @@ export interface ReachabilityDeps {
   readonly link: AnnounceLink;
   /** The VIPs that have an interface here. */
   readonly vips: () => readonly VipPlacement[];
-  /** Those that ARP or NDP can find; the others are routed. Default: all. */
+  /** The VIPs that ARP or NDP can find, as opposed to routed VIPs. If absent, all VIPs count. */
   readonly onLink?: () => readonly VipPlacement[];
   readonly links: () => readonly Link[];
-  /** Connects and closes. Resolves with the error, or null. */
+  /** Opens a TCP connection and closes it again. Resolves with the error, or null on success. */
   readonly connect: Connect;
+  /** Sends the results to the leader. */
   readonly report: Operations['observe'];
 }
 
 export type Connect = (address: string, port: number, timeoutMs: Millis) => Promise<Reason | null>;
 
+/**
+ * Invariants:
+ * - `#results` are all from the current leader and term.
+ * - A periodic test is scheduled only on a member that is no speaker, while another member leads.
+ */
 export class Reachability {
   readonly #deps: ReachabilityDeps;
+  /** By VIP, the last test's result. Replaced by each test, and emptied when the leader changes. */
   #results: ReadonlyMap<string, OwnObservation> = new Map();
-  /** The VIPs that have answered under any holder, which shows that probing them works. */
+  /**
+   * The VIPs that this host has reached at some time, under any leader. On some networks members
+   * can never reach a VIP although clients do, so a failure means more if the VIP is listed here.
+   */
   #everReached: ReadonlySet<string> = new Set();
+  /**
+   * The leader whose VIPs are tested. A running test remembers this object, and drops its results
+   * if the object has been replaced meanwhile, by a change of the leader or VIPs or by `recheck`.
+   */
   #leader: { readonly term: number; readonly id: string | null } = { term: 0, id: null };
   /** The spec's VIPs as text, to detect a change. */
   #vips = '';
   #timer: Timer | null = null;
+  /** When the leader or the VIPs last changed. */
   #changedAt: Millis = 0;
+  /** By VIP, the last probe of {@link currentProblem}, and until when its result is reused. */
   readonly #polls = new Map<string, { until: Millis; readonly problem: Promise<string | null> }>();
   #stopWatching: () => void = () => undefined;
-  /** Whether the last probes had a failure, confirmed or not. */
+  /**
+   * Whether the first attempt of the last test had a failure. Cleared by {@link recheck}, and when
+   * the leader or the VIPs change.
+   */
   #hasFailed = false;
   #stopped = false;
 
@@ -97,7 +130,7 @@ export class Reachability {
     return this.#results.get(address) ?? null;
   }
 
-  /** An outage has ended, so a failed result is out of date. */
+  /** Call when an outage has ended. If the last test failed, tests again now instead of later. */
   recheck(): void {
     if (!this.#hasFailed) return;
     this.#hasFailed = false;
@@ -105,7 +138,10 @@ export class Reachability {
     this.#testAfter(0);
   }
 
-  /** Tests now whether the VIP resolves to its holder. Returns the problem, or null. */
+  /**
+   * Why a client would not find the VIP's holder right now, or null. Checks only the ARP or NDP
+   * reply, or the route of a routed VIP, and not the frontend.
+   */
   async currentProblem(address: string): Promise<string | null> {
     const view = this.#deps.node.view();
     const isIt = (vip: VipPlacement): boolean => vip.address === address;
@@ -114,7 +150,7 @@ export class Reachability {
       return (await this.#routeProblem(address, view))?.reason ?? null;
     }
     if (vips.length === 0) return null;
-    // The caller polls until the problem has ended.
+    // The caller asks repeatedly until the problem has ended, so a recent probe is reused.
     const now = this.#deps.clock.now();
     const last = this.#polls.get(address);
     const isNewLeader = view.leader !== null && now - this.#changedAt < NEW_LEADER_MS;
@@ -134,8 +170,11 @@ export class Reachability {
   }
 
   /**
-   * Whether the routers deliver the VIP. This host may balance a frontend's port by itself, so it
-   * tries the holder's gRPC port, which firewalls open to members. A reset is an answer too.
+   * Tests whether the routers deliver a routed VIP, and returns the problem or null.
+   *
+   * A connection to a frontend's port would prove nothing, because this host's own load balancer
+   * may serve it. So this connects to the VIP at the port of the holder's agent, which firewalls
+   * leave open for members. Even a refused connection shows that the packet has arrived.
    */
   async #routeProblem(address: string, { state, leader }: ClusterView): Promise<Reason | null> {
     const holder = parseEndpoint(memberById(state, leader ?? '')?.address ?? '', DEFAULT_GRPC_PORT);
@@ -148,7 +187,7 @@ export class Reachability {
     return { reason: `${failure.reason}; check that the router accepts the route` };
   }
 
-  /** A new leader or a new VIP means a new claim to test. */
+  /** Starts the tests afresh if the leader or the spec's VIPs have changed. */
   #viewChanged({ term, leader, state }: ClusterView): void {
     const isSameLeader = term === this.#leader.term && leader === this.#leader.id;
     const vips = state.spec.vips
@@ -187,7 +226,7 @@ export class Reachability {
       beganAt = clock.now();
       observations = await this.#observe(node.view(), LATE_REPLY_MS);
     }
-    // Results under a previous leader do not apply to the current one.
+    // The leader or the VIPs may have changed during the test. Its results are outdated then.
     if (this.#stopped || leader !== this.#leader) return;
     this.#record(observations);
     const retryMs = Math.max(FIRST_AFTER_MS, beganAt + RETRY_MS - clock.now());
@@ -239,14 +278,18 @@ export class Reachability {
     };
     const observations: Observation[] = [];
     for (let at = 0; at < vips.length && !this.#stopped; at += CONNECTS_AT_ONCE) {
-      // A connection may be refused without a turn of the event loop.
+      // Let other work run between batches. Awaiting the connections does not ensure that, because
+      // a connection can fail at once, without a turn of the event loop.
       if (at > 0) await new Promise<void>((resolve) => queueSlice(this.#deps.clock, resolve));
       observations.push(...(await Promise.all(vips.slice(at, at + CONNECTS_AT_ONCE).map(observe))));
     }
     return observations;
   }
 
-  /** The MACs that reply for each VIP, or the probe's error. One probe per link and family. */
+  /**
+   * Asks for the VIPs by ARP or NDP, with one call for each interface and IP family. Returns for
+   * each VIP the MAC addresses that replied, or a string with the error if the request failed.
+   */
   async #resolve(
     vips: readonly VipPlacement[],
     view: ClusterView,
@@ -305,7 +348,7 @@ interface ProbeGroup {
   readonly addresses: string[];
 }
 
-/** An address of this host on the link that is not a VIP. */
+/** A source address for requests on the interface `name`: one of this host's own, and no VIP. */
 function ownAddress(
   name: string,
   family: IpFamily | null,
@@ -319,7 +362,7 @@ function ownAddress(
   return own?.address;
 }
 
-/** Why the address does not resolve to the holder, or null. */
+/** What is wrong with the ARP or NDP replies for a VIP, or null if only the leader has replied. */
 function resolutionProblem(
   address: string,
   answers: readonly string[] | string,

@@ -1,7 +1,13 @@
 /**
- * Tracks VIPs that were configured on this host outside Holdfast, including those that a release
- * removed but a configuration file will restore. While there are any, the fence outlives the agent,
- * because nothing else would block them.
+ * Tracks *unmanaged* VIPs: those that another program, or an operator, has configured on this host.
+ *
+ * Suppose that a netplan file on n2 still lists the VIP, while n1 is the holder. Only the closed
+ * fence on n2 keeps n2 from answering too. So `status` warns, and the fence on n2 stays in place
+ * even when its agent stops.
+ *
+ * If n2 becomes the holder and later releases the VIP, the release deletes netplan's copy as well.
+ * But netplan will add the address again, so the VIP counts as unmanaged for as long as a network
+ * configuration file names it.
  */
 import type { Alarm } from '../../base/alarm.ts';
 import type { Link, VipPlacement } from '../ports.ts';
@@ -10,25 +16,32 @@ import { type UnmanagedVip, unmanagedOf, unmanagedRemedy } from '../unmanaged.ts
 export interface UnmanagedDeps {
   /** The network configuration files that name an address. */
   readonly filesNaming: (address: string) => readonly string[];
-  /** Stores the list for the cleanup after this process. */
+  /** Writes the list to disk, so that the cleanup after the agent's exit also leaves the fence. */
   readonly note: (unmanaged: readonly UnmanagedVip[]) => void;
 }
 
 export class UnmanagedVips {
   readonly #deps: UnmanagedDeps;
+  /** The unmanaged VIPs that are on an interface now. Each {@link update} replaces the list. */
   #present: readonly UnmanagedVip[] = [];
-  /** Removed by a release, but restored when their configuration file is next read. */
+  /**
+   * Unmanaged VIPs that Holdfast has deleted or taken over, but that a configuration file may bring
+   * back. An entry ends when the address is back, when no file names it, or when it is no VIP.
+   */
   #removed: readonly UnmanagedVip[] = [];
+  /** The list as last written to disk, as JSON, so that only a change is written. */
   #stored: string | null = null;
 
   constructor(deps: UnmanagedDeps) {
     this.#deps = deps;
   }
 
+  /** @param ours the addresses that Holdfast itself has added */
   update(vips: readonly string[], links: readonly Link[], ours: readonly VipPlacement[]): void {
     const before = this.#present;
     this.#present = unmanagedOf(vips, links, ours);
-    // A claim adopts an address with the same prefix length, and the release removes it.
+    // If the unmanaged address had the prefix length that Holdfast uses, a claim has turned it into
+    // Holdfast's own address. It no longer looks unmanaged, but its file can still bring it back.
     const adopted = before.filter(
       (unmanaged) =>
         ours.some(({ address }) => address === unmanaged.address) &&
@@ -39,8 +52,8 @@ export class UnmanagedVips {
   }
 
   /**
-   * Releasing a VIP has also removed unmanaged copies of it. A successor is waiting, so this does
-   * no I/O.
+   * Call when this host has released a VIP, which also deletes unmanaged copies of the address. The
+   * next holder is waiting at that moment, so reading and writing files is left to {@link settle}.
    */
   released(address: string): void {
     const [gone, left] = [true, false].map((isIt) =>
@@ -54,7 +67,7 @@ export class UnmanagedVips {
     this.#present = left;
   }
 
-  /** Forgets addresses that will not come back, and updates the stored list. */
+  /** Forgets deleted addresses that no file will bring back, and writes the list if it changed. */
   settle(): void {
     const isBack = (address: string): boolean =>
       this.#present.some((unmanaged) => unmanaged.address === address);

@@ -1,21 +1,29 @@
 /**
- * Decides that a holder gives its VIPs up because no member can reach one of them. The result is
- * an impairment, so the move is an ordinary handover (rule R8) to a member that has none.
+ * Decides that the leader should hand over, because the other members cannot reach its VIP.
  *
- * The impairment lasts until this host leads again. That bounds the moves: if no holder can be
- * reached, each is tried once and the last keeps the VIPs.
+ * Suppose that n1 leads, but its switch port drops frames for the VIP. n2 and n3 test the VIP
+ * (reachability.ts), and keep reporting that nothing answers. n1 then declares itself *impaired*:
+ * it leads only if no other member can do better. That causes an ordinary planned handover, say to
+ * n2 (rule R8 in docs/design/lease.md).
+ *
+ * n1 stays impaired until it becomes the leader again. So if no member's VIP can be reached, the
+ * VIPs do not circle forever: each member is tried once, and the last one keeps them.
  */
 import type { Clock, Millis } from '../../base/clock.ts';
 import { hasCode } from '../../cluster/reasons.ts';
 import type { Observation, ObservationReport } from '../../cluster/status/observations.ts';
 import type { ClusterView } from '../../cluster/view.ts';
 
-/** Consecutive reports, a second or more apart, each of two failed probes. */
+/**
+ * How many reports in a row from one member must say that the VIP does not answer. Reports come
+ * about a second apart, and each stands for two failed attempts.
+ */
 const FAILED_REPORTS = 4;
-/** The fault between two hosts may be on either side. */
+/** How many members must agree. If only n2 cannot reach n1, the fault may just as well be n2's. */
 const MIN_OBSERVERS = 2;
-/** Members probe every ten seconds while the VIP answers, and every second otherwise. */
+/** How long a report of success counts. A member repeats a successful test every 10 s. */
 const ANSWER_FRESH_MS: Millis = 15_000;
+/** How long a report of failure counts. A member repeats a failed test every second. */
 const FAILURE_FRESH_MS: Millis = 4_000;
 
 export interface UnreachedHolderDeps {
@@ -25,20 +33,23 @@ export interface UnreachedHolderDeps {
   readonly onChange: () => void;
 }
 
+/** What one member has last reported about one VIP. */
 interface Evidence {
   readonly at: Millis;
-  /** Consecutive reports without any answer. */
+  /** How many of the member's reports in a row have said that nothing answered. */
   readonly failures: number;
+  /** Whether the member has ever reached this VIP, under any leader. */
   readonly reachedBefore: boolean;
   readonly reason: string;
 }
 
 export class UnreachedHolder {
   readonly #deps: UnreachedHolderDeps;
-  /** The current term's, by VIP and member. */
+  /** By VIP and then by reporting member. Emptied when this host gains or loses the leadership. */
   readonly #evidence = new Map<string, Map<string, Evidence>>();
   /** The term in which this host leads; null while it does not. */
   #term: ClusterView['term'] | null = null;
+  /** Recomputed at each report while this host leads. Kept afterward, until it leads again. */
   #reason: string | null = null;
 
   constructor(deps: UnreachedHolderDeps) {
@@ -58,7 +69,12 @@ export class UnreachedHolder {
     if (leading !== null) this.#setReason(null);
   }
 
-  /** @param withBackends the VIPs to which a connection can be expected to succeed */
+  /**
+   * Takes in one member's test results.
+   *
+   * @param withBackends returns the VIPs whose frontend should accept connections. For any other
+   *   VIP, a connection that times out is no evidence against this host.
+   */
   note(report: ObservationReport, withBackends: () => ReadonlySet<string>): void {
     if (report.term !== this.#term) return;
     const { clock, holds } = this.#deps;
@@ -88,7 +104,8 @@ export class UnreachedHolder {
       );
       const isUnreached =
         fresh.length >= MIN_OBSERVERS && fresh.every(({ failures }) => failures >= FAILED_REPORTS);
-      // On some networks, members can never probe the VIP although clients reach it.
+      // On some networks, members can never reach the VIP although clients do. So the failures
+      // count only if one of these members has reached the VIP before.
       const proof = fresh.find(({ reachedBefore }) => reachedBefore);
       if (isUnreached && proof) return `no member could reach ${address}: ${proof.reason}`;
     }
