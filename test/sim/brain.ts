@@ -36,6 +36,7 @@ import {
   type Snapshot,
   type Timing,
 } from '../../src/raft/types.ts';
+import { checkInvariants } from '../conformance/vip-invariants.ts';
 import { bytesHash } from './checkers/raft.ts';
 import { INTERFACE, macOf, VIP } from './kernel.ts';
 import type { Options } from './options.ts';
@@ -149,6 +150,7 @@ export class NodeBrain implements Brain, Transport {
       guarded: (act) => this.#guarded(act),
       onFatal: (error) => around.died(error),
     });
+    checkInvariants(this.#member.vips, (invariant) => around.died(new Error(invariant)));
     this.#node = this.#member.node;
     this.#node.setStandby(around.standby);
     this.#member.clean();

@@ -8,6 +8,7 @@ import { emptyState } from '../../../src/cluster/state/state.ts';
 import type { ClusterView } from '../../../src/cluster/view.ts';
 import { LocalVips } from '../../../src/vip/agent/local-vips.ts';
 import { FakeClock, FakeKernel } from '../../conformance/fakes.ts';
+import { checkInvariants } from '../../conformance/vip-invariants.ts';
 
 const VIP = '10.0.0.100';
 const DUTY = { vips: [], hold: { epoch: 3, deadline: 400 }, reason: 'leads' };
@@ -38,6 +39,7 @@ function stage(link: string | null = null) {
       changes++;
     },
   });
+  checkInvariants(localVips, assert.fail);
   localVips.start();
   assert.equal(localVips.place(state), null);
   return { localVips, look: () => looked?.(), changes: () => changes };
@@ -95,6 +97,7 @@ function holderOfMany() {
     placeLater: () => undefined,
     onChange: () => undefined,
   });
+  checkInvariants(localVips, assert.fail);
   localVips.start();
   localVips.place(stateOf(vips));
   localVips.take(DUTY);
@@ -170,6 +173,7 @@ test('VIPs that move to many interfaces are all held there after a few placement
     } while (isAskedAgain && held.length < 10);
     return held;
   };
+  checkInvariants(localVips, assert.fail);
   localVips.start();
   moveTo(names.map(() => 'eth0'));
 
