@@ -1,5 +1,5 @@
 /** Reads what a Service with a load balancer or external IPs requests. */
-import type { V1Service } from '@kubernetes/client-node';
+import type { V1ObjectMeta, V1Service, V1ServiceSpec } from '@kubernetes/client-node';
 import { isHostName } from '../../base/host-name.ts';
 import { canonicalIp, type IpFamily, ipFamily } from '../../base/ip.ts';
 import { canonicalSubnet } from '../../base/subnet.ts';
@@ -136,16 +136,59 @@ export interface Service extends ServiceUse, Ingress, Surroundings {
   readonly annotatedBy?: string;
 }
 
+type ClassSettings = Pick<KubernetesSettings, 'loadBalancerClass' | 'isDefault'>;
+
+/** The settings that one Service makes by annotation, and what is wrong with its request. */
+interface RequestReader {
+  readonly annotations: Readonly<Record<string, string>>;
+  /** A setting's value, under whichever of its names it is set. Empty if unset or too long. */
+  readonly read: (setting: Setting) => string;
+  /** In the order in which they were found. The Service reports only the first. */
+  readonly errors: string[];
+}
+
+/**
+ * Reduces a Service to what the controller needs. Returns null for a Service that does not concern
+ * Holdfast: one with no load balancer, no external IP and no condition that Holdfast has written.
+ */
 export function summarizeService(
   { metadata = {}, spec = {}, status }: V1Service,
-  settings: Pick<KubernetesSettings, 'loadBalancerClass' | 'isDefault'>,
+  settings: ClassSettings,
 ): Service | null {
   const isBalanced = spec.type === 'LoadBalancer';
   const externalIps = (spec.externalIPs ?? []).flatMap((address) => canonicalIp(address) ?? []);
   const conditions = ownConditions(status?.conditions);
   if (!isBalanced && externalIps.length + conditions.length === 0) return null;
-  const { name = '', namespace = '', annotations = {}, managedFields = [] } = metadata;
-  const key = `${namespace}/${name}`;
+  const { annotations = {}, managedFields = [] } = metadata;
+  const identity = identityOf(metadata);
+  const reader = requestReader(annotations);
+  const addresses = addressRequestOf(spec, reader);
+  const options = optionsOf(reader);
+  const isOfKubeVip = Boolean(annotations[kubeVipAddresses]) && !addresses.wantsDhcp;
+  const sharing = sharingOf(reader.read, identity.namespace, isOfKubeVip);
+  const traffic = trafficOf(spec, identity, reader);
+  const ingress = summarizeIngress(status?.loadBalancer?.ingress ?? [], managedFields);
+  const written = { hasConditions: conditions.length > 0, wroteIngress: ingress.wroteIngress };
+  const ownership = ownershipOf(spec, settings, reader, written);
+  const allocatedWallMs = allocatedSince(status?.conditions);
+  const annotatedBy = annotatingBalancer(annotations);
+  return {
+    ...identity,
+    ...ownership,
+    ...addresses,
+    ...options,
+    ...sharing,
+    ...traffic,
+    invalid: reader.errors[0] ?? null,
+    ...(externalIps.length > 0 && !ownership.isIgnored && { externalIps }),
+    ...(conditions.length > 0 && { conditions }),
+    ...(allocatedWallMs !== undefined && { allocatedWallMs }),
+    ...(annotatedBy && { annotatedBy }),
+    ...ingress,
+  };
+}
+
+function requestReader(annotations: RequestReader['annotations']): RequestReader {
   const errors: string[] = [];
   const read = (setting: Setting): string => {
     const found = annotationNames[setting].find((each) => annotations[each]) ?? '';
@@ -154,6 +197,84 @@ export function summarizeService(
     errors.push(`${found} is longer than ${MAX_ANNOTATION_CHARS} characters`);
     return '';
   };
+  return { annotations, read, errors };
+}
+
+type Identity = Pick<
+  Service,
+  | 'key'
+  | 'namespace'
+  | 'name'
+  | 'uid'
+  | 'resourceVersion'
+  | 'created'
+  | 'keptBy'
+  | 'labels'
+  | 'hasCleanupFinalizer'
+>;
+
+function identityOf(metadata: V1ObjectMeta): Identity {
+  const { name = '', namespace = '' } = metadata;
+  return {
+    key: `${namespace}/${name}`,
+    namespace,
+    name,
+    uid: metadata.uid ?? '',
+    resourceVersion: metadata.resourceVersion ?? '',
+    created: String(metadata.creationTimestamp ?? ''),
+    ...(metadata.deletionTimestamp && {
+      keptBy: (metadata.finalizers ?? []).slice(0, MAX_FINALIZERS),
+    }),
+    ...(metadata.labels && { labels: metadata.labels }),
+    ...(metadata.finalizers?.includes(cleanupFinalizer) && { hasCleanupFinalizer: true }),
+  };
+}
+
+/**
+ * Whether the Service is Holdfast's to serve, and if not, why not.
+ *
+ * @param written what Holdfast has written into the Service's status earlier
+ */
+function ownershipOf(
+  { type, loadBalancerClass }: V1ServiceSpec,
+  settings: ClassSettings,
+  { annotations, read }: RequestReader,
+  written: { readonly hasConditions: boolean; readonly wroteIngress: boolean },
+): Pick<
+  Service,
+  | 'loadBalancerClass'
+  | 'isManaged'
+  | 'isIgnored'
+  | 'isOtherClass'
+  | 'needsCleanup'
+  | 'unreadAnnotations'
+> {
+  const isBalanced = type === 'LoadBalancer';
+  const isOfClass = loadBalancerClass
+    ? loadBalancerClass === settings.loadBalancerClass
+    : settings.isDefault;
+  const isIgnored = isOfClass && read('ignore').toLowerCase() === 'true';
+  const isManaged = isBalanced && isOfClass && !isIgnored;
+  const unread = isManaged ? unreadAnnotations(annotations) : [];
+  const hasLeftovers = written.hasConditions || (isBalanced && isOfClass && written.wroteIngress);
+  return {
+    ...(loadBalancerClass && { loadBalancerClass }),
+    isManaged,
+    ...(isIgnored && { isIgnored }),
+    ...(isBalanced && !isOfClass && { isOtherClass: true as const }),
+    ...(!isManaged && hasLeftovers && { needsCleanup: true as const }),
+    ...(unread.length > 0 && { unreadAnnotations: unread }),
+  };
+}
+
+/** Which addresses the Service asks for: their families, and specific ones or one from DHCP. */
+function addressRequestOf(
+  spec: V1ServiceSpec,
+  { read, errors }: RequestReader,
+): Pick<
+  Service,
+  'families' | 'needsAllFamilies' | 'requested' | 'wantsDhcp' | 'dhcpMac' | 'dhcpHostname'
+> {
   const families = (spec.ipFamilies ?? ['IPv4']).map((family) => (family === 'IPv6' ? 6 : 4));
   const requested = parseAddresses(read('addresses') || spec.loadBalancerIP, families);
   if (typeof requested === 'string') errors.push(requested);
@@ -164,73 +285,60 @@ export function summarizeService(
   const isValidHostname = isHostName(dhcpHostname);
   if (wantsDhcp && dhcpHostname !== '' && !isValidHostname)
     errors.push(`the DHCP host name "${dhcpHostname.slice(0, 64)}" is not a DNS name`);
-  const wantsUpnp = read('upnp').toLowerCase() === 'true';
-  const spread = read('spread').toLowerCase();
-  const egress = read('egress').toLowerCase() === 'true' && parseEgress(read('egressExcept'));
-  const pool = read('pool');
-  const link = printable(read('interface'), MAX_ANNOTATION_CHARS);
-  const sharing = sharingOf(read, namespace, Boolean(annotations[kubeVipAddresses]) && !wantsDhcp);
-  const { ports = [], loadBalancerClass } = spec;
-  if (ports.length > MAX_PORTS_PER_ADDRESS)
-    errors.push(`an address has at most ${MAX_PORTS_PER_ADDRESS} ports`);
-  const isOfClass = loadBalancerClass
-    ? loadBalancerClass === settings.loadBalancerClass
-    : settings.isDefault;
-  const isIgnored = isOfClass && read('ignore').toLowerCase() === 'true';
-  const isManaged = isBalanced && isOfClass && !isIgnored;
-  const unread = isManaged ? unreadAnnotations(annotations) : [];
-  const ingress = summarizeIngress(status?.loadBalancer?.ingress ?? [], managedFields);
-  const hasLeftovers = conditions.length > 0 || (isBalanced && isOfClass && ingress.wroteIngress);
-  const allocatedWallMs = allocatedSince(status?.conditions);
-  const annotatedBy = annotatingBalancer(annotations);
-  const pods = spec.selector ? `${namespace}/${JSON.stringify(spec.selector)}` : key;
   return {
-    key,
-    namespace,
-    name,
-    uid: metadata.uid ?? '',
-    resourceVersion: metadata.resourceVersion ?? '',
-    created: String(metadata.creationTimestamp ?? ''),
-    ...(metadata.deletionTimestamp && {
-      keptBy: (metadata.finalizers ?? []).slice(0, MAX_FINALIZERS),
-    }),
-    ...(metadata.labels && { labels: metadata.labels }),
-    ...(loadBalancerClass && { loadBalancerClass }),
-    ...(metadata.finalizers?.includes(cleanupFinalizer) && { hasCleanupFinalizer: true }),
-    isManaged,
-    ...(isIgnored && { isIgnored }),
-    ...(isBalanced && !isOfClass && { isOtherClass: true as const }),
-    ...(!isManaged && hasLeftovers && { needsCleanup: true as const }),
-    ports: ports
-      .slice(0, MAX_PORTS_PER_ADDRESS)
-      .map(({ protocol = 'TCP', port }) => ({ protocol: protocol.toLowerCase(), port })),
     families,
     needsAllFamilies: spec.ipFamilyPolicy !== 'PreferDualStack',
     requested: addresses.filter((address) => address !== dhcpAddress),
     wantsDhcp,
     ...(/^([0-9a-f]{2}:){5}[0-9a-f]{2}$/.test(dhcpMac) && { dhcpMac }),
     ...(isValidHostname && { dhcpHostname }),
+  };
+}
+
+/** The pool, the interface and the features that the Service chooses by annotation. */
+function optionsOf({
+  annotations,
+  read,
+}: RequestReader): Pick<
+  Service,
+  'wantsUpnp' | 'pool' | 'namesOwnPool' | 'interface' | 'spread' | 'egress'
+> {
+  const wantsUpnp = read('upnp').toLowerCase() === 'true';
+  const spread = read('spread').toLowerCase();
+  const egress = read('egress').toLowerCase() === 'true' && parseEgress(read('egressExcept'));
+  const pool = read('pool');
+  const link = printable(read('interface'), MAX_ANNOTATION_CHARS);
+  return {
     wantsUpnp,
     pool,
     ...(annotations['holdfast/pool'] && { namesOwnPool: true as const }),
     // With `auto`, kube-vip chooses by subnet, as a pool does.
     ...(link !== '' && link !== 'auto' && { interface: link }),
-    ...sharing,
+    ...((spread === 'true' || spread === 'false') && { spread: spread === 'true' }),
+    ...(egress && { egress }),
+  };
+}
+
+/** Which traffic the Service takes, and how the service proxy passes it to the pods. */
+function trafficOf(
+  spec: V1ServiceSpec,
+  { key, namespace }: Identity,
+  { annotations, errors }: RequestReader,
+): Pick<Service, 'ports' | 'localPods' | 'healthCheckPort' | 'hasSourceRanges' | 'hasAffinity'> {
+  const { ports = [] } = spec;
+  if (ports.length > MAX_PORTS_PER_ADDRESS)
+    errors.push(`an address has at most ${MAX_PORTS_PER_ADDRESS} ports`);
+  const pods = spec.selector ? `${namespace}/${JSON.stringify(spec.selector)}` : key;
+  return {
+    ports: ports
+      .slice(0, MAX_PORTS_PER_ADDRESS)
+      .map(({ protocol = 'TCP', port }) => ({ protocol: protocol.toLowerCase(), port })),
     localPods: spec.externalTrafficPolicy === 'Local' ? pods : null,
     ...(spec.healthCheckNodePort && { healthCheckPort: spec.healthCheckNodePort }),
     ...((spec.loadBalancerSourceRanges?.length || annotations[sourceRangesAnnotation]) && {
       hasSourceRanges: true,
     }),
-    ...((spread === 'true' || spread === 'false') && { spread: spread === 'true' }),
-    ...(egress && { egress }),
     ...(spec.sessionAffinity === 'ClientIP' && { hasAffinity: true }),
-    invalid: errors[0] ?? null,
-    ...(externalIps.length > 0 && !isIgnored && { externalIps }),
-    ...(unread.length > 0 && { unreadAnnotations: unread }),
-    ...(conditions.length > 0 && { conditions }),
-    ...(allocatedWallMs !== undefined && { allocatedWallMs }),
-    ...(annotatedBy && { annotatedBy }),
-    ...ingress,
   };
 }
 
