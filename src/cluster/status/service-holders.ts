@@ -6,7 +6,7 @@ import type { NodeId } from '../../raft/types.ts';
 import { ecmpVipsOf, nextHopRule, poolsKeptInRestart } from '../grants/ecmp.ts';
 import { hasSeenProxy } from '../grants/forwarding.ts';
 import { RESTART_MS } from '../spec/graceful-restart.ts';
-import type { Spec } from '../spec/spec.ts';
+import type { PoolSpec, Spec } from '../spec/spec.ts';
 import { findVip } from '../spec/vip-index.ts';
 import { probeFailureOf, probeReason } from '../state/probes.ts';
 import { isNodeDead } from '../state/ready-nodes.ts';
@@ -59,44 +59,148 @@ export function hasRules({ fault }: ImpairedMember): boolean {
 const unheld = (reason: string): Holding => ({ state: 'no-holder', holder: null, reason });
 const moving = (reason: string): Holding => ({ ...unheld(reason), isMoving: true });
 
-export function holdings(facts: Facts): (vip: Allocation) => Holding {
+/** The facts, with look-up tables that are built once and then used for every VIP. */
+interface Context extends Facts {
+  readonly services: NonNullable<ClusterState['services']>;
+  readonly pools: ReadonlyMap<string, PoolSpec>;
+  /** The members' names, by ID. */
+  readonly names: ReadonlyMap<NodeId, string>;
+  /** By VIP, pool or `*`, why this host cannot hold it. */
+  readonly problems: ReadonlyMap<string, string>;
+  /** The VIPs of shared pools that another cluster serves. */
+  readonly standingBy: ReadonlySet<string>;
+  /** The state of a VIP that `owner` holds, which depends on whether `owner` forwards traffic. */
+  readonly heldBy: (owner: NodeId, vip: Allocation) => Holding;
+}
+
+function contextOf(facts: Facts): Context {
   const { view, local } = facts;
   const { spec, members, services = noServices } = view.state;
-  const pools = new Map(spec.pools?.map((pool) => [pool.name, pool]));
   const names = new Map(members.map(({ id, name }) => [id, name]));
-  const heldBy = forwardingOf(facts, names);
-  const standingBy = new Set(services.forwarding?.standingBy);
+  return {
+    view,
+    local,
+    services,
+    pools: new Map(spec.pools?.map((pool) => [pool.name, pool])),
+    names,
+    problems: new Map(local.serviceVips?.problems.map((it) => [it.subject, it.reason])),
+    standingBy: new Set(services.forwarding?.standingBy),
+    heldBy: forwardingOf(facts, names),
+  };
+}
+
+/**
+ * Returns a function that gives a VIP's state and holder. What this host holds itself is certain.
+ * For any other VIP it relies on the leader's assignment, unless its copy of that may be outdated.
+ */
+export function holdings(facts: Facts): (vip: Allocation) => Holding {
+  const context = contextOf(facts);
+  const { view, local, services, pools, heldBy } = context;
   const held = new Set(local.serviceVips?.held);
-  const problems = new Map(local.serviceVips?.problems.map((it) => [it.subject, it.reason]));
-  const whyUnassigned = (vip: Allocation): string => {
-    const { address, pool, localMembers, selectedMembers } = vip;
-    if (localMembers?.every((id) => !names.has(id))) {
-      return `no ready endpoint is on a member; ${speakerRemedy(local, 'their nodes')}`;
+  const unattended = unattendedHoldings(context);
+  // A follower that cannot write applies no new assignments.
+  const isOutdated = view.leader !== view.selfId && local.eligibility?.code === 'disk-unwritable';
+  const assigning = assignOnlyPools(view.state.spec);
+  return (vip) => {
+    if (vip.pool === controlPlanePool) return leaderHolding(facts, vip, heldBy);
+    if (assigning.has(vip.pool))
+      return { state: 'unannounced', holder: null, reason: 'its pool only assigns addresses' };
+    if (vip.isIdle || vip.localMembers?.length === 0) {
+      return { state: 'no-endpoints', holder: null, reason: 'no ready endpoint' };
     }
-    const unselected = selectionProblem(vip);
-    if (unselected !== null) return unselected;
-    const problem = problems.get(address) ?? problems.get(pool) ?? problems.get('*');
-    if (problem !== undefined && isEligible(view.selfId, vip)) return problem;
-    const ids = (localMembers ?? selectedMembers)?.filter((id) => isEligible(id, vip));
-    const candidates = ids?.flatMap((id) => names.get(id) ?? []) ?? ['the members'];
-    return `no member can hold it; run \`holdfast status\` on ${abridged(candidates)}`;
+    if (held.has(vip.address)) {
+      const assignment = services.assignments.get(vip.address);
+      const owner = pools.get(vip.pool)?.ecmp ? assignment?.owner : undefined;
+      return heldBy(owner ?? view.selfId, vip);
+    }
+    if (!view.quorum) return withoutQuorum(context, vip);
+    if (isOutdated) return withOutdatedState(context, vip);
+    return unattended(vip) ?? byAssignment(context, vip);
   };
-  const withoutQuorum = (vip: Allocation): Holding => {
-    const mac = local.serviceVips?.answeringMac?.(vip.address) ?? '';
-    const answering = members.find(({ macs }) => macs.includes(mac));
-    if (answering !== undefined) return heldBy(answering.id, vip);
-    const mayBeKept =
-      pools.get(vip.pool)?.onQuorumLoss === 'keep' &&
-      members.some(({ id }) => id !== view.selfId && isEligible(id, vip));
-    // The owner's grant ends at about the same time as this host's.
-    const assignment = services.assignments.get(vip.address);
-    const mayBeGranted =
-      local.serviceVips?.isGranted === true &&
-      assignment?.revoked === false &&
-      assignment.owner !== view.selfId;
-    if (!mayBeKept && !mayBeGranted) return unheld('no quorum');
-    return { state: 'unknown', holder: null, reason: 'no quorum, so this host cannot tell' };
-  };
+}
+
+/** The usual case: this host does not hold the VIP, and knows the leader's current assignment. */
+function byAssignment(context: Context, vip: Allocation): Holding {
+  const { view, services, names, standingBy, heldBy } = context;
+  const assignment = services.assignments.get(vip.address);
+  if (assignment === undefined) return unheld(whyUnassigned(context, vip));
+  const holder = names.get(assignment.owner);
+  if (holder === undefined) return moving('moving from a removed member');
+  if (assignment.revoked) return moving(`moving from ${holder}`);
+  if (standingBy.has(vip.address)) {
+    const ready = heldBy(assignment.owner, vip);
+    const reason = `another cluster serves it, and ${holder} is standing by`;
+    return ready.state === 'held' ? { state: 'standby', holder: null, reason } : ready;
+  }
+  if (assignment.owner === view.selfId) return moving(`${holder} has not claimed it yet`);
+  return heldBy(assignment.owner, vip);
+}
+
+function whyUnassigned({ view, local, names, problems }: Context, vip: Allocation): string {
+  const { address, pool, localMembers, selectedMembers } = vip;
+  if (localMembers?.every((id) => !names.has(id))) {
+    return `no ready endpoint is on a member; ${speakerRemedy(local, 'their nodes')}`;
+  }
+  const unselected = selectionProblem(vip);
+  if (unselected !== null) return unselected;
+  const problem = problems.get(address) ?? problems.get(pool) ?? problems.get('*');
+  if (problem !== undefined && isEligible(view.selfId, vip)) return problem;
+  const ids = (localMembers ?? selectedMembers)?.filter((id) => isEligible(id, vip));
+  const candidates = ids?.flatMap((id) => names.get(id) ?? []) ?? ['the members'];
+  return `no member can hold it; run \`holdfast status\` on ${abridged(candidates)}`;
+}
+
+/**
+ * Without a quorum, the assignments may no longer be true. This host names a holder only if it has
+ * seen a member answer for the VIP. Otherwise it can only say whether a holder is possible.
+ */
+function withoutQuorum(
+  { view, local, services, pools, heldBy }: Context,
+  vip: Allocation,
+): Holding {
+  const { members } = view.state;
+  const mac = local.serviceVips?.answeringMac?.(vip.address) ?? '';
+  const answering = members.find(({ macs }) => macs.includes(mac));
+  if (answering !== undefined) return heldBy(answering.id, vip);
+  const mayBeKept =
+    pools.get(vip.pool)?.onQuorumLoss === 'keep' &&
+    members.some(({ id }) => id !== view.selfId && isEligible(id, vip));
+  // The owner's grant ends at about the same time as this host's.
+  const assignment = services.assignments.get(vip.address);
+  const mayBeGranted =
+    local.serviceVips?.isGranted === true &&
+    assignment?.revoked === false &&
+    assignment.owner !== view.selfId;
+  if (!mayBeKept && !mayBeGranted) return unheld('no quorum');
+  return { state: 'unknown', holder: null, reason: 'no quorum, so this host cannot tell' };
+}
+
+/** This host cannot write its log, so it misses new assignments, and can only point out risks. */
+function withOutdatedState({ view, services, names, heldBy }: Context, vip: Allocation): Holding {
+  const reason = 'this host cannot write its log';
+  const unknown = { state: 'unknown', holder: null, reason } as const;
+  const owner = services.assignments.get(vip.address)?.owner ?? '';
+  const last = owner !== view.selfId && names.has(owner) ? heldBy(owner, vip) : null;
+  if (last?.state === 'not-forwarded') {
+    const cause = `${reason}, and last knew that ${names.get(owner)} drops traffic`;
+    return { ...unknown, risk: { cause, remedy: 'run `holdfast status` on the leader' } };
+  }
+  const nodeIds = services.nodeIds.length > 0 ? services.nodeIds : [...names.keys()];
+  if (nodeIds.some((id) => id !== view.selfId && isEligible(id, vip))) return unknown;
+  const cause = `${reason}, and knows of no other member that can take over`;
+  return { ...unknown, risk: { cause, remedy: 'free space or repair its file system' } };
+}
+
+/**
+ * A host can serve a VIP for a while after its agent has stopped: if no other member can hold the
+ * VIP, or if routers keep its route during a graceful restart. The returned function gives the
+ * state of such a VIP, and null for any other.
+ */
+function unattendedHoldings({
+  view,
+  services,
+  names,
+}: Context): (vip: Allocation) => Holding | null {
   const soleHolderOf = soleHolders(view.state);
   const { unattendedIds = [] } = services.forwarding ?? {};
   const keptPools = new Map(unattendedIds.map((id) => [id, poolsKeptInRestart(id, view.state)]));
@@ -107,8 +211,7 @@ export function holdings(facts: Facts): (vip: Allocation) => Holding {
       unattendedIds.find((id) => keptPools.get(id)?.has(vip.pool) && isNextHop(id, vip)) ?? null
     );
   };
-  /** Null unless the VIP's host may be serving it without an agent. */
-  const unattended = (vip: Allocation): Holding | null => {
+  return (vip) => {
     if (unattendedIds.length === 0) return null;
     const sole = soleHolderOf(vip);
     const id = sole ?? restartingHopOf(vip);
@@ -119,51 +222,6 @@ export function holdings(facts: Facts): (vip: Allocation) => Holding {
       `the agent on ${names.get(id)} is down, and no other member can take over; ` +
       `if that host is up, it serves clients by itself for ${limit}`;
     return { state: 'unknown', holder: null, reason: cause, risk: { cause } };
-  };
-  // A follower that cannot write applies no new assignments.
-  const isOutdated = view.leader !== view.selfId && local.eligibility?.code === 'disk-unwritable';
-  const withOutdatedState = (vip: Allocation): Holding => {
-    const reason = 'this host cannot write its log';
-    const unknown = { state: 'unknown', holder: null, reason } as const;
-    const owner = services.assignments.get(vip.address)?.owner ?? '';
-    const last = owner !== view.selfId && names.has(owner) ? heldBy(owner, vip) : null;
-    if (last?.state === 'not-forwarded') {
-      const cause = `${reason}, and last knew that ${names.get(owner)} drops traffic`;
-      return { ...unknown, risk: { cause, remedy: 'run `holdfast status` on the leader' } };
-    }
-    const nodeIds = services.nodeIds.length > 0 ? services.nodeIds : [...names.keys()];
-    if (nodeIds.some((id) => id !== view.selfId && isEligible(id, vip))) return unknown;
-    const cause = `${reason}, and knows of no other member that can take over`;
-    return { ...unknown, risk: { cause, remedy: 'free space or repair its file system' } };
-  };
-  const assigning = assignOnlyPools(spec);
-  return (vip) => {
-    if (vip.pool === controlPlanePool) return leaderHolding(facts, vip, heldBy);
-    if (assigning.has(vip.pool))
-      return { state: 'unannounced', holder: null, reason: 'its pool only assigns addresses' };
-    if (vip.isIdle || vip.localMembers?.length === 0) {
-      return { state: 'no-endpoints', holder: null, reason: 'no ready endpoint' };
-    }
-    const assignment = services.assignments.get(vip.address);
-    if (held.has(vip.address)) {
-      const owner = pools.get(vip.pool)?.ecmp ? assignment?.owner : undefined;
-      return heldBy(owner ?? view.selfId, vip);
-    }
-    if (!view.quorum) return withoutQuorum(vip);
-    if (isOutdated) return withOutdatedState(vip);
-    const withoutAgent = unattended(vip);
-    if (withoutAgent !== null) return withoutAgent;
-    if (assignment === undefined) return unheld(whyUnassigned(vip));
-    const holder = names.get(assignment.owner);
-    if (holder === undefined) return moving('moving from a removed member');
-    if (assignment.revoked) return moving(`moving from ${holder}`);
-    if (standingBy.has(vip.address)) {
-      const ready = heldBy(assignment.owner, vip);
-      const reason = `another cluster serves it, and ${holder} is standing by`;
-      return ready.state === 'held' ? { state: 'standby', holder: null, reason } : ready;
-    }
-    if (assignment.owner === view.selfId) return moving(`${holder} has not claimed it yet`);
-    return heldBy(assignment.owner, vip);
   };
 }
 
