@@ -9,8 +9,8 @@ import type { LocalVips } from '../../src/vip/agent/local-vips.ts';
 import type { Hold } from '../../src/vip/ports.ts';
 
 /**
- * Makes `vips` check its invariants after each `place`, `take` and `retire`. The checks read no
- * clock and call no kernel, so they do not change the course of a simulation.
+ * Makes `vips` check its invariants at each claim, and after each `place`, `take` and `retire`.
+ * The checks read no clock and call no kernel, so they do not change the course of a simulation.
  */
 export function checkInvariants(vips: LocalVips, onBroken: (invariant: string) => void): void {
   const place = vips.place.bind(vips);
@@ -34,6 +34,12 @@ export function checkInvariants(vips: LocalVips, onBroken: (invariant: string) =
       expect(hasLease, `${address} is held without the lease of the duty's term`);
     }
   };
+  const claimed = new Set<string>();
+  vips.onChange(({ address, held }) => {
+    expect(!held || !claimed.has(address), `both controllers hold ${address}`);
+    if (held) claimed.add(address);
+    else claimed.delete(address);
+  });
   vips.place = (state) => {
     for (const { address } of state.spec.vips) known.add(address);
     forbidden = forbiddenIn(state);
