@@ -1,7 +1,7 @@
 /**
  * When a host counts as dead. A host is *silent* from its first unanswered probe: VIPs and new
  * connections leave it, but its established connections wait. They are reset once it is *gone*.
- * See docs/design/silence.md. Pure.
+ * See "Silent hosts" in docs/design/connections.md. Pure.
  */
 import type { Millis } from './clock.ts';
 

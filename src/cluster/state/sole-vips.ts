@@ -1,6 +1,7 @@
 /**
  * A *sole* VIP is one of a `keep` pool that only one member can hold. Releasing it would help no
- * client, so it stays on that host without an agent. Rule K8 in docs/design/grants.md. Pure.
+ * client, so it stays on that host without an agent. Rule K8 in docs/design/without-quorum.md.
+ * Pure.
  */
 import type { Millis, NodeId } from '../../raft/types.ts';
 import { type Allocation, isEligible, noServices } from './services.ts';

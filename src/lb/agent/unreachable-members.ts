@@ -36,6 +36,10 @@ interface Watch {
 const CHECK_EVERY_MS: Millis = 100;
 /** A new leader has not had an ack from every member yet. */
 const NEW_LEADER_MS: Millis = 200;
+/**
+ * A member whose kernel does not answer in this time gets no new connections. A later answer,
+ * within {@link LATE_REPLY_MS}, still keeps its open connections from being reset.
+ */
 const PROBE_TIMEOUT_MS: Millis = 200;
 const PROBE_EVERY_MS: Millis = 100;
 /** A longer time without a leader was a stall of the network. */

@@ -13,6 +13,7 @@ import type { ForwardPlan, RelayMember, RelayPlan, ReturnProbe } from '../ports.
 
 /** Long enough for requests to finish. A removed control-plane node cannot serve properly. */
 const KEEP_MS: Millis = 300_000;
+/** How often a removed member is probed while it may still have relayed connections. */
 const PROBE_EVERY_MS: Millis = 500;
 
 interface Departure {

@@ -82,7 +82,11 @@ export interface RelayEnd extends Endpoint {
   readonly allowedSources?: readonly string[] | undefined;
 }
 
-/** A paused virtual machine returns the packets in its queue when it resumes. */
+/**
+ * A packet that is between two members when their order changes can skip its backend. This is how
+ * long such packets are expected: a paused virtual machine returns those in its queue when it
+ * resumes.
+ */
 const REORDER_MS: Millis = SILENCE_GRACE_MS;
 
 export class Relay {

@@ -55,6 +55,10 @@ interface Endpoint {
 /** One packet may be lost. */
 const SEND_AFTER_MS: readonly Millis[] = [0, 250, 500];
 const PATIENCE_MS: Millis = 1_000;
+/**
+ * How long the relay of a removed member has to return a probe. Without a reply in this time the
+ * host counts as silent, and a later reply is ignored.
+ */
 const RETURN_PATIENCE_MS: Millis = 450;
 const POLL_EVERY_MS: Millis = 5;
 const FAST_POLL_WINDOW_MS: Millis = 50;

@@ -1,6 +1,6 @@
 /*
  * Sends the packets of connections that this host does not serve to another member: along the ring
- * of former holders ("Connection handover" in docs/design/grants.md), or as spread.h decides.
+ * of former holders ("Connection handover" in docs/design/connections.md), or as spread.h decides.
  */
 #pragma once
 

@@ -1,6 +1,6 @@
 /*
  * Chooses the node for a packet to a spread VIP, and searches for the node of a TCP connection that
- * this host did not see open. See docs/design/spread.md. Mirrored in spread.ts.
+ * this host did not see open. See docs/design/connections.md. Mirrored in spread.ts.
  */
 #pragma once
 

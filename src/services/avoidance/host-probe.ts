@@ -2,6 +2,10 @@
 import { type Clock, type Millis, sleep, within } from '../../base/clock.ts';
 import type { MemberKubelet, Target } from '../../cluster/avoidance.ts';
 
+/**
+ * How long a node has to answer a probe. New connections avoid a slower node. But if it answers
+ * within the time of two attempts, its Node is not marked and its connections are not reset.
+ */
 export const ATTEMPT_MS: Millis = 400;
 /** One lost packet must not make a node unreachable. */
 export const ATTEMPTS = 2;

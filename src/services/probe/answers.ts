@@ -11,6 +11,10 @@ import { isNear } from '../../vip/placement.ts';
 import type { AnnounceLink, Link } from '../../vip/ports.ts';
 import type { PoolInterfaces } from '../holder/pool-interfaces.ts';
 
+/**
+ * How long another load balancer has to answer. A later answer counts for the next probe, which
+ * follows at once.
+ */
 const WAIT_MS: Millis = 350;
 
 export interface AnswersDeps {

@@ -12,6 +12,7 @@ import { type Group, groupsOf, inTurn } from './groups.ts';
 import { Sampler, type SamplerDeps } from './sampler.ts';
 
 const ROUND_MS: Millis = 1_000;
+/** A group is one pool and IP family. With more groups than this, they take turns. */
 const GROUPS_PER_ROUND = 8;
 const MAX_SILENT_VIPS = 256;
 

@@ -40,6 +40,7 @@ import {
   type Snapshot,
 } from './groups.ts';
 
+/** How many VIPs that are new on their holder are tried in one round. */
 const NEW_VIPS_PER_ROUND = 3;
 const COMPARISONS_PER_ROUND = 4;
 /** How many of the VIPs that a member has failed are tried again. */

@@ -16,12 +16,16 @@ import type { PoolInterfaces } from '../holder/pool-interfaces.ts';
 import { usesArp } from './groups.ts';
 
 const ROUND_MS: Millis = 5_000;
+/**
+ * Each held VIP is probed once in this many rounds. A VIP that another member has answered for is
+ * probed in every round.
+ */
 const ROUNDS_PER_SWEEP = 6;
 /** Few VIPs are probed together, so that most rounds have nothing to do. */
 const MIN_BATCH = 8;
 /** Later replies count too, but are polled for less often. */
 const WAIT_MS: Millis = 2;
-/** After its grant, a member can keep a VIP this long (docs/design/grants.md). */
+/** After its grant, a member can keep a VIP this long (docs/design/without-quorum.md). */
 const OVERLAP_MS: Millis = 10_000;
 const MAX_MISSES = 2;
 const MAX_SUSPECTS = 3;

@@ -69,7 +69,7 @@ export function overlapsOf(tenures: readonly Tenure[]): readonly Overlap[] {
   return overlaps;
 }
 
-/** One round of announcements, as docs/design/grants.md guarantees for a `keep` pool. */
+/** One round of announcements, as docs/design/without-quorum.md guarantees for a `keep` pool. */
 const ANNOUNCED_WITHIN_MS = 1_500;
 /** A reply can be on its way when the announcement arrives. */
 const IN_FLIGHT_MS = 1;
