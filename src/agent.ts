@@ -34,7 +34,7 @@ import { isRealTime, takeHighestPriority } from './linux/process/priority.ts';
 import { createNotifier } from './linux/process/systemd.ts';
 import { readPki } from './pki/files.ts';
 import { openLogStorage } from './storage/log-storage.ts';
-import { handOverClients } from './vip/agent/client-handover.ts';
+import { notifyLbOfMoves } from './vip/agent/lb-notifier.ts';
 import { QuietPeriod } from './vip/agent/quiet-period.ts';
 
 /** How long to wait for a `status` command that has the data directory open. */
@@ -190,7 +190,7 @@ class Agent {
     const ruleCheck = new QuietPeriod(c.deps.clock, CLAIM_MS, () => checkRules(c));
     this.#ruleWatch = watchRules(c.deps.clock, () => ruleCheck.act());
     c.vips.onChange(() => ruleCheck.begin());
-    handOverClients({
+    notifyLbOfMoves({
       clock: c.deps.clock,
       vip: c.vips,
       lb: c.lb,

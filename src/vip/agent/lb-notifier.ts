@@ -11,7 +11,7 @@ import type { LbController } from '../../lb/controller.ts';
 import { BATCH_PAUSE_MS, BATCH_SIZE } from '../announcing.ts';
 import type { VipController } from '../controller.ts';
 
-export interface ClientHandoverDeps {
+export interface LbNotifierDeps {
   readonly clock: Clock;
   readonly vip: Pick<VipController, 'onChange' | 'holds'>;
   readonly lb: Pick<LbController, 'receiveClients' | 'releaseClients'>;
@@ -25,7 +25,7 @@ export interface ClientHandoverDeps {
   readonly afterBatch: () => void;
 }
 
-export function handOverClients(deps: ClientHandoverDeps): void {
+export function notifyLbOfMoves(deps: LbNotifierDeps): void {
   const { clock, vip, lb, afterBatch } = deps;
   const queue = (delayMs: Millis, act: (address: string) => void): ((address: string) => void) => {
     const pending: string[] = [];
