@@ -21,7 +21,8 @@ function stage() {
     },
   });
   const look = (isSet: boolean, isOurs = false): void => {
-    const addresses = isSet ? [{ address: VIP, prefixLength: 32 }] : [];
+    const own = { address: '10.0.0.1', prefixLength: 24 };
+    const addresses = isSet ? [own, { address: VIP, prefixLength: 32 }] : [own];
     const ours = isOurs ? [{ address: VIP, interface: 'eth0' }] : [];
     unmanaged.update([VIP], [{ name: 'eth0', addresses } as unknown as Link], ours);
   };
