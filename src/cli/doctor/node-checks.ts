@@ -1,6 +1,7 @@
 /** Evaluates the facts about this node's cluster membership and network. Pure. */
 
 import { ipFamily } from '../../base/ip.ts';
+import { unlessRolledBack } from '../../cluster/findings/definition.ts';
 import type { FrontendStatus } from '../../cluster/status/document.ts';
 import { YEAR_AHEAD_MS } from '../../cluster/status/expiry.ts';
 import { apiServerChecks } from './api-server.ts';
@@ -139,7 +140,7 @@ function duplicate({ address, answering }: VipFacts, { status, isRoot }: DoctorF
     return fail(
       name,
       `${whose} answers for ${address} as well`,
-      'remove the address from that host',
+      `remove the address from that host; ${unlessRolledBack}`,
     );
   }
   if (macs.length === 0) return ok(name, `no other host answers for ${address}`);
