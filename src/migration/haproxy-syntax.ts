@@ -24,6 +24,8 @@ export interface ProxySection extends Section {
 
 /** Every proxy copies its defaults. */
 const MAX_DEFAULT_LINES = 1_000;
+/** Every finding about a section repeats the section's name. */
+const MAX_NAME_CHARS = 512;
 
 const kinds = new Set(
   'global defaults frontend backend listen resolvers userlist peers program cache ring mailers'
@@ -45,6 +47,9 @@ export function readSections(
     if (kinds.has(first)) {
       const at = words.indexOf('from');
       const [, name = '', address] = at < 0 ? words : words.slice(0, at);
+      if (name.length > MAX_NAME_CHARS) {
+        throw refused(place, `the section's name has more than ${MAX_NAME_CHARS} characters`);
+      }
       // Old versions take a bind address after the name.
       const lines = address?.includes(':') ? [{ ...place, words: ['bind', address] }] : [];
       const parent = at < 0 ? {} : { from: words[at + 1] ?? '' };

@@ -14,7 +14,7 @@ import { allowedSources } from './haproxy-access.ts';
 import { backendOf } from './haproxy-backend.ts';
 import { bindOptions, optionsOf, reviewGlobal, reviewProxy } from './haproxy-directives.ts';
 import { type ProxySection, proxiesOf, readSections, startingWith } from './haproxy-syntax.ts';
-import { note, type Place, placeOf, type Remark } from './source.ts';
+import { Expansion, note, type Place, placeOf, type Remark, refused } from './source.ts';
 
 export type { OldFrontend, OldServer } from './balancer.ts';
 export type Haproxy = OldBalancer;
@@ -22,6 +22,9 @@ export type Haproxy = OldBalancer;
 interface Bind extends Place {
   readonly listener: Listener | null;
 }
+
+/** In the `bind` lines of one section. A spec has far fewer frontends. */
+const MAX_BINDS = 4_096;
 
 export function parseHaproxy(
   text: string,
@@ -38,6 +41,7 @@ export function parseHaproxy(
   const left: string[] = [];
   const statusPorts: number[] = [];
   const remarks: Remark[] = [];
+  const expansion = new Expansion();
   // Other kinds of section take effect only where a proxy refers to them.
   for (const section of sections) {
     if (section.kind === 'global') remarks.push(...reviewGlobal(section.lines));
@@ -54,7 +58,7 @@ export function parseHaproxy(
       remarks.push(note(proxy, label, 'ignored: it is disabled or has no bind line'));
       continue;
     }
-    const found = frontendsOf(proxy, binds, backends, findings);
+    const found = frontendsOf(proxy, binds, backends, findings, expansion);
     if (findings.obstacles.length === 0) {
       frontends.push(...found);
       remarks.push(...findings.remarks);
@@ -85,9 +89,14 @@ function isStatusPage({ all }: ProxySection): boolean {
 }
 
 function bindsOf(proxy: ProxySection, findings: Findings): readonly Bind[] {
+  let count = 0;
   return startingWith(proxy.lines, 'bind').flatMap((line) => {
+    const addresses = (line.words[1] ?? '').split(',');
+    count += addresses.length;
+    if (count > MAX_BINDS)
+      throw refused(line, `its section binds more than ${MAX_BINDS} addresses`);
     const options = new Map(optionsOf(line, 2, bindOptions, findings));
-    return (line.words[1] ?? '').split(',').map((text) => {
+    return addresses.map((text) => {
       const plain = text.replace(/^ipv6@\*?(?=:\d+$)/, '::').replace(/^ipv[46]@/, '');
       // Linux sockets are dual-stack by default.
       const listener = listenerAt(plain, !options.has('v6only'));
@@ -102,11 +111,14 @@ function frontendsOf(
   binds: readonly Bind[],
   backends: ReadonlyMap<string, ProxySection>,
   findings: Findings,
+  expansion: Expansion,
 ): readonly OldFrontend[] {
   if (!isTcp(proxy, findings)) return [];
   const target = targetOf(proxy, backends, findings);
   if (target === null || !isTcp(target, findings)) return [];
   const parts = [...new Set([proxy, target])].map(({ all }) => all);
+  const serverCopies = binds.length * startingWith(target.all, 'server').length;
+  expansion.add(proxy, parts.flat().length + serverCopies);
   reviewProxy([...new Set(parts.flat())], findings);
   const allowed = allowedSources(parts, findings);
   const backend = backendOf(target, findings);

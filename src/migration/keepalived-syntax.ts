@@ -89,7 +89,7 @@ function readFile(reading: Reading, { file, text }: IncludedFile, depth: number)
 }
 
 function readLine(reading: Reading, line: string, place: Place, depth: number): void {
-  const definition = /^\s*\$([A-Za-z_]\w*)\s*=\s*(.*?)\s*$/.exec(line);
+  const definition = /^\s*\$([A-Za-z_]\w*)\s*=(.*)$/s.exec(line);
   if (definition !== null) {
     const [, name = '', value = ''] = definition;
     reading.definitions.set(name, wordsOf(value, place).join(' '));

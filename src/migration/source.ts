@@ -38,6 +38,26 @@ export function linesOf(text: string, file: string): readonly string[] {
   throw refused({ file, line: MAX_LINES }, `it has more than ${MAX_LINES} lines`);
 }
 
+/** Enough for the most frontends that a spec can have, each with the most backends. */
+const MAX_EXPANDED_LINES = 600_000;
+
+/**
+ * Many listeners can share one backend, and each listener gets its own copy of the backend's
+ * servers. A short file can therefore describe millions of servers, so a reader counts the lines
+ * that it is about to read again or to copy.
+ */
+export class Expansion {
+  #lines = 0;
+
+  /** @throws OperatingError `old-tool-unreadable` once the file's total exceeds the limit */
+  add(place: Place, lines: number): void {
+    this.#lines += lines;
+    if (this.#lines <= MAX_EXPANDED_LINES) return;
+    const why = `its listeners and their backends expand to more than ${MAX_EXPANDED_LINES} lines`;
+    throw refused(place, why);
+  }
+}
+
 export function refused({ file, line }: Place, why: string, hint?: string): OperatingError {
   return new OperatingError({
     code: 'old-tool-unreadable',

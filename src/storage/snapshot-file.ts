@@ -32,7 +32,10 @@ export function encodeSnapshotFile({ index, term, state }: SnapshotFile): string
 
 /** @throws OperatingError `snapshot-foreign`, `snapshot-damaged`, `snapshot-newer` */
 export function decodeSnapshotFile(text: string): SnapshotFile {
-  const lines = text.trim().split(/\s*\n/);
+  const lines = text
+    .trim()
+    .split('\n')
+    .map((line) => line.trimEnd());
   if (lines[0] !== begin) throw foreign();
   if (lines.at(-1) !== end) throw damaged('it is truncated');
   const base64 = lines.slice(1, -1).join('');

@@ -11,6 +11,8 @@ import { VarintReader } from './varint-reader.ts';
 
 const FOOTER_BYTES = 48;
 const TRAILER_BYTES = 5;
+/** Even an empty block ends with the number of its restart offsets. */
+const RESTART_COUNT_BYTES = 4;
 const MAGIC = 0xdb4775248b80fb57n;
 
 interface Block {
@@ -32,7 +34,7 @@ export function damagedBlock(table: Uint8Array): number | null {
   const places = new VarintReader(table.subarray(footer, table.length - 8));
   // The first index lists the metadata blocks, the second the data blocks.
   for (const index of [readPlace(places), readPlace(places)]) {
-    if (!isWhole(table, index)) return index.offset;
+    if (index.size < RESTART_COUNT_BYTES || !isWhole(table, index)) return index.offset;
     const damaged = listed(table, index).find((block) => !isWhole(table, block));
     if (damaged !== undefined) return damaged.offset;
   }
@@ -58,7 +60,7 @@ function isWhole(table: Uint8Array, { offset, size }: Block): boolean {
 /** The blocks listed in an index block: key and block handle entries, then restart offsets. */
 function listed(table: Uint8Array, { offset, size }: Block): readonly Block[] {
   const index = table.subarray(offset, offset + size);
-  const restarts = viewOf(index).getUint32(size - 4, true);
+  const restarts = viewOf(index).getUint32(size - RESTART_COUNT_BYTES, true);
   const reader = new VarintReader(index.subarray(0, size - 4 * (restarts + 1)));
   const places: Block[] = [];
   while (!reader.done) {

@@ -75,8 +75,10 @@ export function soapFields(response: string): ReadonlyMap<string, string> {
 
 /** The parser expands no custom entities and loads nothing. */
 function elementsOf(xml: string): XmlElement[] {
+  // XML reads every line break as `\n`. The parser would copy the whole text for each `\r`.
+  const text = xml.trim().replace(/\r\n?/g, '\n');
   try {
-    const { root } = parseXml(xml.trim(), { ignoreUndefinedEntities: true });
+    const { root } = parseXml(text, { ignoreUndefinedEntities: true });
     const elements = root === null ? [] : [root];
     for (const element of elements) elements.push(...childrenOf(element));
     return elements;

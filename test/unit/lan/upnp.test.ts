@@ -58,6 +58,17 @@ test('arguments stay text, and entities are not expanded', () => {
   assert.throws(() => soapFields('<a>'.repeat(20_000)), /not valid XML/);
 });
 
+test('a response full of carriage returns is not copied once for each of them', (t) => {
+  const response = `<a>b${'\r\r\n'.repeat(1_000)}c</a>`;
+  const slice = t.mock.method(String.prototype, 'slice');
+  const fields = soapFields(response);
+  slice.mock.restore();
+
+  const copied = slice.mock.calls.reduce((sum, { result = '' }) => sum + result.length, 0);
+  assert.equal(fields.get('a'), `b${'\n'.repeat(2_000)}c`);
+  assert.ok(copied > 0 && copied <= 2 * response.length, `${copied} characters were copied`);
+});
+
 test('redirects, upgrades and oversized responses are refused', async (t) => {
   const cases: [RequestListener, RegExp][] = [
     [(_, response) => response.writeHead(302, { location: '/' }).end(), /HTTP 302/],

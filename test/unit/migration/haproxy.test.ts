@@ -167,3 +167,31 @@ test('any text gives a result or an error message', () => {
     { seed: 1, numRuns: 1_000 },
   );
 });
+
+const binds = (count: number): string => `bind ${Array(count).fill(':80')}\n`;
+const serverLines = (count: number): string => 'server a 192.0.2.1:80\n'.repeat(count);
+
+test('a short file cannot expand to millions of servers', () => {
+  const sharing = (count: number): string =>
+    `${`frontend a\n${binds(1)}default_backend b\n`.repeat(count)}backend b\n`;
+  assert.throws(
+    () => read(`listen a\n${binds(2_000)}${serverLines(500)}`),
+    /line 1: its listeners and their backends expand to more than 600000 lines/,
+  );
+  assert.throws(
+    () => read(`${sharing(2)}${serverLines(400)}`.replaceAll(binds(1), binds(1_000))),
+    /line 4: .* more than 600000 lines/,
+  );
+});
+
+test('the most frontends that a spec can have are read, each with the most backends', () => {
+  const { frontends } = read(`listen a\n${binds(1_024)}${serverLines(256)}`);
+  assert.equal(frontends.length, 1_024);
+  assert.ok(frontends.every(({ servers }) => servers.length === 256));
+});
+
+test("a section's addresses and the length of its name are bounded", () => {
+  assert.equal(read(`listen a\n${binds(4_096)}${serverLines(1)}`).frontends.length, 4_096);
+  assert.throws(() => read(`listen a\n${binds(4_096)}${binds(1)}`), /line 3: .* 4096 addresses/);
+  assert.throws(() => read(`listen ${'a'.repeat(513)}`), /line 1: .* more than 512 characters/);
+});

@@ -5,6 +5,7 @@ import fc from 'fast-check';
 import { OperatingError } from '../../../src/base/errors.ts';
 import { parseKeepalived } from '../../../src/migration/keepalived.ts';
 import type { Include, IncludedFile } from '../../../src/migration/keepalived-syntax.ts';
+import { readStatements } from '../../../src/migration/keepalived-syntax.ts';
 
 const none: Include = () => [];
 const read = (text: string, include = none) => parseKeepalived(text, 'k.conf', include);
@@ -182,4 +183,11 @@ test('keepalived: apostrophes and backslashes are part of a password, but quote 
     const text = script + instance(`authentication {\n auth_type PASS\n auth_pass ${written}\n }`);
     assert.equal(parseKeepalived(text, 'k.conf', () => []).instances[0]?.password, sent);
   }
+});
+
+test('megabytes of spaces in a definition are read once, not once for each space', () => {
+  // A reader that takes quadratic time would need hours for these.
+  const text = `$NAME = a${' '.repeat(2_000_000)}b \n$NAME`;
+  const { statements } = readStatements(text, 'k.conf', () => []);
+  assert.deepEqual(statements[0]?.words, ['a', 'b']);
 });

@@ -109,3 +109,11 @@ test('truncated, modified and unrelated snapshot files each get the right error'
   assert.equal(refusal(lines.toSpliced(3, 1).join('\n')), 'snapshot-damaged');
   assert.equal(refusal(lines.with(1, '<<<<').join('\n')), 'snapshot-damaged');
 });
+
+test('megabytes of spaces in a snapshot file are read once, not once for each space', () => {
+  // A reader that takes quadratic time would need hours for these.
+  const spaces = ' '.repeat(4_000_000);
+  const text = encodeSnapshotFile({ index: 1, term: 1, state: Uint8Array.of(1) });
+  assert.equal(refusal(text.replace('\n', `\n${spaces}`)), 'snapshot-damaged');
+  assert.equal(refusal(text.replace('\n', `${spaces}\n\n`)), 'accepted');
+});
