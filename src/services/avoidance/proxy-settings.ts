@@ -5,6 +5,8 @@
 import { canonicalSubnet, commonSubnet } from '../../base/subnet.ts';
 
 const DEFAULT_MASQUERADE_BIT = 14;
+/** The keywords of `nodePortAddresses` that cover the primary address. `all` is from 1.37. */
+const primaryKeywords = ['primary', 'all'];
 
 export interface ProxySettings {
   /** kube-proxy masquerades a packet with this mark, and lets it pass the FORWARD chain. */
@@ -46,7 +48,7 @@ export function parseProxySettings(text: string, primaryAddress: string): ProxyS
     podNetworks: usesNetworks ? networks.flatMap((it) => canonicalSubnet(it) ?? []) : null,
     hasPrimaryNodePorts:
       nodePorts.length === 0 ||
-      nodePorts.some((it) => it === 'primary' || commonSubnet(it, primaryAddress)),
+      nodePorts.some((it) => primaryKeywords.includes(it) || commonSubnet(it, primaryAddress)),
   };
 }
 

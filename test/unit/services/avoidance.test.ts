@@ -236,3 +236,22 @@ test("kube-proxy's settings are read in each of their layouts", () => {
   });
   fc.assert(neverThrows, { seed: 1 });
 });
+
+test("kube-proxy's settings are read in the layout of 1.36, with the keywords of 1.37", () => {
+  const settingsWith = (...nodePortAddresses: string[]): unknown => {
+    const config = {
+      apiVersion: 'kubeproxy.config.k8s.io/v1alpha1',
+      kind: 'KubeProxyConfiguration',
+      mode: 'iptables',
+      iptables: { masqueradeBit: 14, masqueradeAll: false },
+      detectLocalMode: 'ClusterCIDR',
+      detectLocal: { bridgeInterface: '', interfaceNamePrefix: '' },
+      clusterCIDR: kubeadmProxy.podNetworks?.join(','),
+      nodePortAddresses,
+    };
+    return parseProxySettings(JSON.stringify({ 'kubeproxy.config.k8s.io': config }), '10.0.0.1');
+  };
+  assert.deepEqual(settingsWith('all'), kubeadmProxy);
+  assert.deepEqual(settingsWith('localhost', 'primary'), kubeadmProxy);
+  assert.deepEqual(settingsWith('localhost'), { ...kubeadmProxy, hasPrimaryNodePorts: false });
+});
