@@ -10,7 +10,7 @@ node := node_modules/.bin/node
 with_peers := PATH=$(CURDIR)/.cache/peers/haproxy/path:$(CURDIR)/.cache/peers/keepalived/path:$$PATH
 runner := $(node) test/runner/main.ts $(if $(RECORD),--record) $(if $(LANES),--lanes=$(LANES))
 
-.PHONY: help format docs site ok test test-packages test-vm sim mutants conformance unit-file lab soak campaign scenarios demo pictures build install uninstall \
+.PHONY: help format docs site ok test test-packages test-vm sim mutants fuzz conformance unit-file lab soak campaign scenarios demo pictures build install uninstall \
   bench bench-failover bench-idle bench-idle-services bench-stability bench-proposals bench-lb bench-relay bench-ipvs bench-storage cleanup setup \
   release release-tools publish audit \
   packages image tools root kubernetes test-all test-extra test-kubernetes test-kubernetes-vm demo-kubernetes bench-kubernetes bench-services bench-spread bench-service-probe bench-bgp bench-large-spec
@@ -32,6 +32,7 @@ help:
 	@echo 'Test one level:'
 	@echo '  make sim SEEDS=500        the deterministic simulator; SEED=17 replays one seed'
 	@echo '  make mutants              inject each known bug and report what catches it'
+	@echo '  make fuzz MINUTES=30      call the parsers with damaged inputs; TARGET=bgp,bfd SEED=17'
 	@echo '  make lab                  real agents in network namespaces (root)'
 	@echo '  make test-kubernetes      the kubeadm recipe and fault scenarios on a real cluster (root)'
 	@echo '  make test-kubernetes-vm   that cluster on cgroup v2, in QEMU; takes 10 GB and half an hour (root)'
@@ -149,6 +150,10 @@ uninstall: setup
 
 sim: setup
 	@$(node) --run sim -- $(if $(SEED),--seed=$(SEED) $(if $(TRACE),--trace=$(TRACE)),--seeds=$(or $(SEEDS),100))
+
+fuzz: setup
+	@$(node) test/fuzz/main.ts $(if $(MINUTES),--minutes=$(MINUTES)) $(if $(SEED),--seed=$(SEED)) \
+	  $(if $(TARGET),--target=$(TARGET)) $(if $(INPUT),--input=$(INPUT))
 
 mutants: setup
 	@$(node) --run mutants
