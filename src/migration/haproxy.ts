@@ -14,7 +14,7 @@ import { allowedSources } from './haproxy-access.ts';
 import { backendOf } from './haproxy-backend.ts';
 import { bindOptions, optionsOf, reviewGlobal, reviewProxy } from './haproxy-directives.ts';
 import { type ProxySection, proxiesOf, readSections, startingWith } from './haproxy-syntax.ts';
-import { Expansion, note, type Place, placeOf, type Remark, refused } from './source.ts';
+import { append, Expansion, note, type Place, placeOf, type Remark, refused } from './source.ts';
 
 export type { OldFrontend, OldServer } from './balancer.ts';
 export type Haproxy = OldBalancer;
@@ -44,7 +44,7 @@ export function parseHaproxy(
   const expansion = new Expansion();
   // Other kinds of section take effect only where a proxy refers to them.
   for (const section of sections) {
-    if (section.kind === 'global') remarks.push(...reviewGlobal(section.lines));
+    if (section.kind === 'global') append(remarks, reviewGlobal(section.lines));
     if (section.kind !== 'program' && section.kind !== 'log-forward') continue;
     const label = `${section.kind} ${section.name}`;
     left.push(label);
@@ -60,12 +60,12 @@ export function parseHaproxy(
     }
     const found = frontendsOf(proxy, binds, backends, findings, expansion);
     if (findings.obstacles.length === 0) {
-      frontends.push(...found);
-      remarks.push(...findings.remarks);
+      append(frontends, found);
+      append(remarks, findings.remarks);
       continue;
     }
     left.push(label);
-    remarks.push(...findings.obstacles);
+    append(remarks, findings.obstacles);
     const listeners = binds.map((each) => each.listener);
     if (isStatusPage(proxy)) statusPorts.push(...listeners.flatMap((each) => each?.port ?? []));
     else unmigrated.push({ ...placeOf(proxy), label, listeners });

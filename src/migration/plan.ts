@@ -9,7 +9,7 @@ import type { Keepalived } from './keepalived.ts';
 import { unreplacedChecks } from './keepalived-tracking.ts';
 import type { KubeVip } from './kube-vip.ts';
 import type { KubernetesTool } from './kubernetes/services.ts';
-import { blocker, note, type Remark, refused } from './source.ts';
+import { append, blocker, note, type Remark, refused } from './source.ts';
 
 export interface OldTools {
   readonly keepalived: Keepalived | null;
@@ -139,7 +139,7 @@ function leftWith(
       .flatMap((at) =>
         vips.filter((vip) => listensOn(at, vip)).map((vip) => ({ vip, port: at.port })),
       );
-    otherPorts.push(...ports);
+    append(otherPorts, ports);
     if (ports.length === 0 && !old.listeners.includes(null)) continue;
     const why = `stays with ${tool}, which must run on every member: its failure moves no VIP`;
     remarks.push(blocker(old, old.label, why));

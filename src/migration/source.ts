@@ -29,6 +29,14 @@ export function note({ file, line }: Place, what: string, why: string): Remark {
   return { file, line, what, why, blocking: false };
 }
 
+/**
+ * For lists that grow with the file. `list.push(...items)` passes each item as an argument, and
+ * overflows the stack at about 120,000 of them.
+ */
+export function append<T>(list: T[], items: readonly T[]): void {
+  for (const item of items) list.push(item);
+}
+
 /** The largest real files have a few thousand lines. */
 const MAX_LINES = 50_000;
 

@@ -7,7 +7,7 @@ import {
 import { type PoolSelection, selectionOf } from '../../cluster/spec/pool-selection.ts';
 import { formatRange, MAX_POOLS, parseRange } from '../../cluster/spec/pools.ts';
 import type { PoolSpec } from '../../cluster/spec/spec.ts';
-import { blocker, note, type Remark, refused } from '../source.ts';
+import { append, blocker, note, type Remark, refused } from '../source.ts';
 import {
   type Advertisement,
   anyOf,
@@ -58,7 +58,10 @@ export function readCilium(documents: readonly Field[], file: string): Kubernete
       blocker(each, kindOf(each), 'not translated: write BGPPeers, and set announce: bgp'),
     );
   const all = ofKind(policyKind);
-  remarks.push(...all.flatMap((each) => policyFindings(each.at('spec'))));
+  append(
+    remarks,
+    all.flatMap((each) => policyFindings(each.at('spec'))),
+  );
   const policies = all.filter((each) => booleanOf(each.at('spec', 'loadBalancerIPs'), false));
   const pools = ofKind(poolKind).map((pool) => poolOf(pool, policies, remarks));
   return {

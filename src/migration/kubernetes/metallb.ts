@@ -2,7 +2,7 @@
 import { MAX_POOLS } from '../../cluster/spec/pools.ts';
 import { MAX_UINT32 } from '../../cluster/spec/routing.ts';
 import type { PoolSpec } from '../../cluster/spec/spec.ts';
-import { blocker, note, type Remark, refused } from '../source.ts';
+import { append, blocker, note, type Remark, refused } from '../source.ts';
 import { interfacesOf, mergeable } from './advertisements.ts';
 import { chartOf, releaseValues } from './helm.ts';
 import {
@@ -57,7 +57,7 @@ export function readMetalLb(documents: readonly Field[], file: string): Kubernet
   }
   const excess = ofKind('IPAddressPool')[MAX_POOLS];
   if (excess !== undefined) throw refused(excess, `a spec has at most ${MAX_POOLS} pools`);
-  remarks.push(...objects.flatMap(objectFindings), ...unknownFieldFindings(ofKind));
+  append(remarks, [...objects.flatMap(objectFindings), ...unknownFieldFindings(ofKind)]);
   const translated = peersOf(ofKind, remarks);
   const { peers, passwords } = translated;
   const pools = ofKind('IPAddressPool')
