@@ -8,10 +8,10 @@ import { silentLogger } from '../../src/base/log.ts';
 import type { GrantHolder } from '../../src/cluster/grants/grants.ts';
 import { DEFAULT_GRANT_MS } from '../../src/cluster/state/services.ts';
 import type { ClusterState } from '../../src/cluster/state/state.ts';
-import { ServiceVips } from '../../src/services/holder/service-vips.ts';
 import { decodeArp } from '../../src/vip/arp.ts';
 import { pacedLink } from '../../src/vip/paced-link.ts';
 import type { AnnounceLink, Claim, ClaimSource } from '../../src/vip/ports.ts';
+import { CheckedHolder } from '../conformance/checked-holder.ts';
 import { FakeResponder } from '../conformance/fake-responder.ts';
 import type { SimHost } from './host.ts';
 import { type KernelState, macOf } from './kernel.ts';
@@ -81,33 +81,38 @@ export class SimKeptVips {
         };
       },
     });
-    const holder = new ServiceVips({
-      selfId: host.id,
-      clock: process,
-      log: silentLogger,
-      config: { interface: null, interfaces: {} },
-      table: { links: () => kernel.links(kernel.state, process.time), defaultRoute: () => null },
-      link: pacedLink({
+    const holder = new CheckedHolder(
+      {
+        selfId: host.id,
         clock: process,
-        wire: this.#linkOf(host, process),
-        vipCount: () => this.#addresses.length,
-      }),
-      openClaimSource: (): ClaimSource => ({
-        listen(_vips, onClaim) {
-          tables.onClaim = onClaim;
-        },
-        forget: () => undefined,
-        close() {
-          tables.onClaim = undefined;
-        },
-      }),
-      ipOf: (name) => this.#ipOf(this.#hosts.find(({ id }) => id === name)),
-      responders: { create: () => responder, sweep: () => undefined },
-    });
+        log: silentLogger,
+        config: { interface: null, interfaces: {} },
+        table: { links: () => kernel.links(kernel.state, process.time), defaultRoute: () => null },
+        link: pacedLink({
+          clock: process,
+          wire: this.#linkOf(host, process),
+          vipCount: () => this.#addresses.length,
+        }),
+        openClaimSource: (): ClaimSource => ({
+          listen(_vips, onClaim) {
+            tables.onClaim = onClaim;
+          },
+          forget: () => undefined,
+          close() {
+            tables.onClaim = undefined;
+          },
+        }),
+        ipOf: (name) => this.#ipOf(this.#hosts.find(({ id }) => id === name)),
+        responders: { create: () => responder, sweep: () => undefined },
+      },
+      () => tables.seen,
+      (broken) => this.#world.fail('holder-invariant', broken),
+    );
     let wasUp = kernel.linkUp;
     const watchLink = (): void => {
       if (wasUp !== kernel.linkUp) holder.hostChanged();
       wasUp = kernel.linkUp;
+      holder.check();
       process.after(100, watchLink);
     };
     watchLink();

@@ -12,7 +12,7 @@ import type { GrantHolder } from '../../src/cluster/grants/grants.ts';
 import type { PoolSpec } from '../../src/cluster/spec/spec.ts';
 import type { Allocation, SetAllocations } from '../../src/cluster/state/services.ts';
 import type { ClusterState } from '../../src/cluster/state/state.ts';
-import { ServiceVips } from '../../src/services/holder/service-vips.ts';
+import { CheckedHolder } from '../conformance/checked-holder.ts';
 import { FakeResponder } from '../conformance/fake-responder.ts';
 import type { SimHost } from './host.ts';
 import { SimKeptVips } from './kept-vips.ts';
@@ -75,7 +75,7 @@ export class SimServices {
         this.#check(held.addresses);
       });
     change({});
-    if (hasRealHolder(this.#world.seed)) return realHolder(host, process, change);
+    if (hasRealHolder(this.#world.seed)) return realHolder(this.#world, host, process, change);
     return {
       assign: (vips) => change({ addresses: new Set(vips.map(({ address }) => address)) }),
       extend: (deadline) => change({ deadline }),
@@ -148,6 +148,7 @@ export class SimServices {
 }
 
 function realHolder(
+  world: World,
   { id, kernel }: SimHost,
   process: SimProcess,
   change: (held: Held) => void,
@@ -155,15 +156,19 @@ function realHolder(
   const responder = new FakeResponder();
   responder.onChange = () =>
     change({ addresses: new Set(responder.replies.keys()), deadline: responder.deadline });
-  const holder = new ServiceVips({
-    selfId: id,
-    clock: process,
-    log: silentLogger,
-    config: { interface: null, interfaces: {} },
-    table: { links: () => kernel.links(kernel.state, process.time), defaultRoute: () => null },
-    link: { send: () => ({ ok: true }), probe: () => Promise.resolve(new Map()) },
-    responders: { create: () => responder, sweep: () => undefined },
-  });
+  const holder = new CheckedHolder(
+    {
+      selfId: id,
+      clock: process,
+      log: silentLogger,
+      config: { interface: null, interfaces: {} },
+      table: { links: () => kernel.links(kernel.state, process.time), defaultRoute: () => null },
+      link: { send: () => ({ ok: true }), probe: () => Promise.resolve(new Map()) },
+      responders: { create: () => responder, sweep: () => undefined },
+    },
+    () => responder,
+    (broken) => world.fail('holder-invariant', broken),
+  );
   let wasUp = kernel.linkUp;
   return {
     assign: (vips, state) => holder.assign(vips, state),

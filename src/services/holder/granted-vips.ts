@@ -104,6 +104,7 @@ export interface RefusedVip {
  * - The responder answers only for VIPs in the phase `held`.
  * - A VIP that is not assigned to this host has the basis `adopted` or `revoked`, or no state.
  * - The responder has open ports, or a tenure other than `exclusive`, only for VIPs with a state.
+ *   The exception is what an earlier instance left behind because an error interrupted its stop.
  *
  * See also the invariants of {@link Entry}.
  */

@@ -68,7 +68,8 @@ export interface KeeperDeps {
 /**
  * Invariants:
  *
- * - The deadline for all VIPs never moves back, and is never earlier than that of the last grant.
+ * - The deadline that the keeper passes on never moves back, and is never earlier than the end of
+ *   the last grant.
  * - Only the leader's grants extend the VIPs of pools without `keep`.
  * - If the agent stalls until the deadline has passed, it does not simply resume the VIPs that no
  *   grant covered, because another host may have adopted them. It has to adopt them again.

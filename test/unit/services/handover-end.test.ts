@@ -68,6 +68,16 @@ test('a Cluster VIP, and one without a next owner, are left alone', async () => 
     assert.deepEqual(await reportOf(state, { hasHeld: false }), { second: null, lists: 0 });
 });
 
+test('a spread VIP, and one with egress, are left alone', async () => {
+  const reportWith = (more: object) => {
+    const allocations = new Map([[vip, { localMembers: ['a'], ...more }]]);
+    return reportOf(stateWith(null, { allocations }));
+  };
+  assert.deepEqual(await reportWith({}), { second: 4, lists: 1 });
+  assert.deepEqual(await reportWith({ spread: {} }), { second: null, lists: 0 });
+  assert.deepEqual(await reportWith({ egress: {} }), { second: null, lists: 0 });
+});
+
 test('a host in the middle of a ring stays in it', async () => {
   const owners = ['b', 'c'].map((id) => ({ id, releasedWallMs: nowWallMs }));
   const state = stateWith(['a'], { formerOwners: new Map([[vip, owners]]) });

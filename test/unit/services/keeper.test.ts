@@ -8,7 +8,8 @@ import { HANDOVER_MS } from '../../../src/cluster/state/former-owners.ts';
 import { noServices } from '../../../src/cluster/state/services.ts';
 import { type ClusterState, emptyState, type Member } from '../../../src/cluster/state/state.ts';
 import { adoptionOrder } from '../../../src/services/holder/adoption.ts';
-import { ServiceVips } from '../../../src/services/holder/service-vips.ts';
+import { decodeArp } from '../../../src/vip/arp.ts';
+import { CheckedHolder } from '../../conformance/checked-holder.ts';
 import { FakeResponder } from '../../conformance/fake-responder.ts';
 import { FakeClock, FakeKernel } from '../../conformance/fakes.ts';
 
@@ -47,28 +48,35 @@ class Fixture {
   readonly responder = new FakeResponder();
   /** By address, the MAC that answers probes. */
   readonly neighbors = new Map([2, 3].map((n) => [`10.0.0.${n}`, macOf(`n${n}`)]));
-  readonly holder: ServiceVips;
+  readonly holder: CheckedHolder;
   state: ClusterState = emptyState;
   canForward = true;
   announcements = 0;
+  readonly frames: Uint8Array[] = [];
 
   constructor(owners: Readonly<Record<string, string>>, formers: readonly string[] = []) {
     const table = new FakeKernel(this.clock);
     table.plug('eth0', { addresses: [{ address: '10.0.0.1', prefixLength: 16 }], isUplink: true });
-    this.holder = new ServiceVips({
-      selfId: 'n1',
-      clock: this.clock,
-      log: silentLogger,
-      table,
-      link: {
-        send: () => ({ ok: ++this.announcements > 0 }),
-        probe: async (_name, { addresses }) =>
-          new Map(addresses.map((it) => [it, [this.neighbors.get(it) ?? []].flat()])),
+    this.holder = new CheckedHolder(
+      {
+        selfId: 'n1',
+        clock: this.clock,
+        log: silentLogger,
+        table,
+        link: {
+          send: (_name, frame) => {
+            this.frames.push(frame);
+            return { ok: ++this.announcements > 0 };
+          },
+          probe: async (_name, { addresses }) =>
+            new Map(addresses.map((it) => [it, [this.neighbors.get(it) ?? []].flat()])),
+        },
+        config: { interface: null, interfaces: {} },
+        responders: { create: () => this.responder, sweep: () => undefined },
+        canForward: () => this.canForward,
       },
-      config: { interface: null, interfaces: {} },
-      responders: { create: () => this.responder, sweep: () => undefined },
-      canForward: () => this.canForward,
-    });
+      () => this.responder,
+    );
     this.assign(owners, formers);
   }
 
@@ -99,6 +107,7 @@ class Fixture {
     for (let passed = 0; passed < forMs; passed += 25) {
       if (isGranted && passed % 100 === 0) this.holder.extend(this.clock.now() + 1_000);
       this.clock.advance(25);
+      this.holder.check();
       await turn();
       for (const vip of [KEPT, OTHER, STRICT, ECMP]) if (!this.answers(vip)) down.add(vip);
     }
@@ -367,8 +376,47 @@ test('a former holder asks for a renewal only while it has connections', async (
 test('a revoked VIP leaves the responder before its ports close', async (t) => {
   const it = await granted({ [KEPT]: 'n1' });
   const wasArmed: boolean[] = [];
-  for (const method of ['allow', 'setTenure'] as const)
-    t.mock.method(it.responder, method, () => void wasArmed.push(it.responder.armed.has(KEPT)));
+  for (const method of ['allow', 'setTenure'] as const) {
+    const original = it.responder[method];
+    t.mock.method(it.responder, method, (...args: unknown[]) => {
+      wasArmed.push(it.responder.armed.has(KEPT));
+      Reflect.apply(original, it.responder, args);
+    });
+  }
   it.assign({ [KEPT]: 'n2' }, ['n1']);
   assert.deepEqual(wasArmed, [false, false]);
+});
+
+test('just after its grant has ended, a host probes its own VIP instead of announcing it', async () => {
+  const it = await granted({ [KEPT]: 'n1' });
+  const sentIn = async (forMs: number): Promise<ReadonlySet<string>> => {
+    it.frames.length = 0;
+    await it.run(forMs, false);
+    const packets = it.frames
+      .map(decodeArp)
+      .flatMap((packet) => ('invalid' in packet ? [] : packet));
+    const own = packets.filter(({ targetAddress }) => targetAddress === KEPT);
+    return new Set(own.map(({ senderAddress }) => (senderAddress === KEPT ? 'claim' : 'probe')));
+  };
+  // The repeated announcements of the first claim end, and then the grant does.
+  await it.run(12_000, true);
+  await it.run(900, false);
+  assert.deepEqual(await sentIn(2_400), new Set(['probe']));
+  await it.run(200, false);
+  assert.deepEqual(await sentIn(2_400), new Set(['claim']));
+});
+
+test("a member that claims a held VIP does not come between a ring's hosts", async () => {
+  const it = await granted({ [KEPT]: 'n1' }, ['n2']);
+  it.hear(KEPT, 'n3');
+  await it.run(500, true);
+  assert.equal(it.responder.handovers.next.get(KEPT), macOf('n2'));
+});
+
+test('a member that claims a held VIP without a ring gets its connections forwarded', async () => {
+  const it = await granted({ [KEPT]: 'n1' });
+  it.responder.handovers.connected.add(KEPT);
+  it.hear(KEPT, 'n3');
+  await it.run(500, true);
+  assert.equal(it.responder.handovers.next.get(KEPT), macOf('n3'));
 });

@@ -6,10 +6,10 @@ import type { PoolSpec } from '../../../src/cluster/spec/spec.ts';
 import { revocationTime } from '../../../src/cluster/state/former-owners.ts';
 import { type Allocation, noServices } from '../../../src/cluster/state/services.ts';
 import { type ClusterState, emptyState, type Member } from '../../../src/cluster/state/state.ts';
-import { ServiceVips } from '../../../src/services/holder/service-vips.ts';
 import { decodeArp } from '../../../src/vip/arp.ts';
 import { pacedLink } from '../../../src/vip/paced-link.ts';
 import type { AnnounceLink, Claim, PingRequest, ProbeRequest } from '../../../src/vip/ports.ts';
+import { CheckedHolder } from '../../conformance/checked-holder.ts';
 import { FakeResponder } from '../../conformance/fake-responder.ts';
 import { FakeClock, FakeKernel } from '../../conformance/fakes.ts';
 
@@ -21,7 +21,7 @@ export class SegmentHost {
   readonly address: string;
   readonly mac: string;
   responder = new FakeResponder();
-  agent: ServiceVips | null = null;
+  agent: CheckedHolder | null = null;
   isPlugged = true;
   hasGrant = true;
   /** Its agent's port stays open without an agent. */
@@ -65,6 +65,7 @@ export class Segment {
         for (const it of this.hosts) if (it.hasGrant) it.agent?.extend(this.clock.now() + 1_000);
       }
       this.clock.advance(STEP_MS);
+      for (const { agent } of this.hosts) agent?.check();
       await turn();
     }
   }
@@ -230,28 +231,31 @@ export class SegmentCluster {
     const addresses = [{ address: host.address, prefixLength: 16 }];
     table.plug('eth0', { addresses, mac: host.mac, defaultRouteOf: [4] });
     host.responder = new FakeResponder();
-    host.agent = new ServiceVips({
-      selfId: host.id,
-      clock,
-      log: { ...silentLogger, warn: (event) => void host.warnings.push(event) },
-      isCutOff: () => !host.hasGrant,
-      refuses: async (address) =>
-        this.hosts.some((it) => it.address === address && it.agent === null && !it.isHung),
-      table,
-      config: { interface: null, interfaces: {} },
-      link: pacedLink({
+    host.agent = new CheckedHolder(
+      {
+        selfId: host.id,
         clock,
-        wire: this.#segment.wireOf(host),
-        limit,
-        vipCount: () => vips.length,
-      }),
-      responders: { create: () => host.responder, sweep: () => undefined },
-      openClaimSource: () => ({
-        listen: (_vips, onClaim) => void Object.assign(host, { onClaim }),
-        forget: () => undefined,
-        close: () => void Object.assign(host, { onClaim: null }),
-      }),
-    });
+        log: { ...silentLogger, warn: (event) => void host.warnings.push(event) },
+        isCutOff: () => !host.hasGrant,
+        refuses: async (address) =>
+          this.hosts.some((it) => it.address === address && it.agent === null && !it.isHung),
+        table,
+        config: { interface: null, interfaces: {} },
+        link: pacedLink({
+          clock,
+          wire: this.#segment.wireOf(host),
+          limit,
+          vipCount: () => vips.length,
+        }),
+        responders: { create: () => host.responder, sweep: () => undefined },
+        openClaimSource: () => ({
+          listen: (_vips, onClaim) => void Object.assign(host, { onClaim }),
+          forget: () => undefined,
+          close: () => void Object.assign(host, { onClaim: null }),
+        }),
+      },
+      () => host.responder,
+    );
     this.#publish();
   }
 

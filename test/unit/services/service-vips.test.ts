@@ -7,7 +7,7 @@ import { prng } from '../../../src/base/prng.ts';
 import { queueSlice } from '../../../src/base/slices.ts';
 import { noServices } from '../../../src/cluster/state/services.ts';
 import { emptyState } from '../../../src/cluster/state/state.ts';
-import { ServiceVips } from '../../../src/services/holder/service-vips.ts';
+import { CheckedHolder } from '../../conformance/checked-holder.ts';
 import { FakeResponder } from '../../conformance/fake-responder.ts';
 import { FakeClock, FakeKernel } from '../../conformance/fakes.ts';
 import { linesOf } from '../cluster/alarm-lines.ts';
@@ -34,15 +34,18 @@ class Fixture {
   readonly kernel = new FakeKernel(this.clock);
   readonly responder = new FakeResponder();
   readonly responders = { create: () => this.responder, sweep: () => undefined };
-  readonly holder = new ServiceVips({
-    selfId: 'n1',
-    clock: this.clock,
-    log: silentLogger,
-    table: this.kernel,
-    link: this.kernel,
-    config: { interface: null, interfaces: {} },
-    responders: this.responders,
-  });
+  readonly holder: CheckedHolder = new CheckedHolder(
+    {
+      selfId: 'n1',
+      clock: this.clock,
+      log: silentLogger,
+      table: this.kernel,
+      link: this.kernel,
+      config: { interface: null, interfaces: {} },
+      responders: this.responders,
+    },
+    () => this.responder,
+  );
 
   constructor(assigned: readonly string[]) {
     this.kernel.plug('eth0', { addresses });

@@ -7,7 +7,7 @@ import type { PoolSpec } from '../../../src/cluster/spec/spec.ts';
 import { noServices } from '../../../src/cluster/state/services.ts';
 import { SOLE_MS } from '../../../src/cluster/state/sole-vips.ts';
 import { emptyState, type Member } from '../../../src/cluster/state/state.ts';
-import { ServiceVips } from '../../../src/services/holder/service-vips.ts';
+import { CheckedHolder } from '../../conformance/checked-holder.ts';
 import { FakeResponder } from '../../conformance/fake-responder.ts';
 import { FakeClock, FakeKernel } from '../../conformance/fakes.ts';
 
@@ -35,40 +35,43 @@ class Fixture {
   isAnsweredElsewhere = false;
   holder = this.start();
 
-  start(): ServiceVips {
+  start(): CheckedHolder {
     const table = new FakeKernel(this.clock);
     table.plug('eth0', { addresses: [{ address: '10.0.0.1', prefixLength: 16 }] });
-    this.holder = new ServiceVips({
-      selfId: 'n1',
-      clock: this.clock,
-      log: silentLogger,
-      table,
-      link: {
-        send: () => ({ ok: true }),
-        probe: async (_name, { addresses }) =>
-          new Map(addresses.map((it) => [it, this.isAnsweredElsewhere ? [OTHER_MAC] : []])),
-      },
-      config: { interface: null, interfaces: {} },
-      responders: {
-        create: (_log, isStaged) => {
-          const responder = new FakeResponder();
-          responder.activate = () => {
-            this.responder = responder;
-          };
-          if (!isStaged) responder.activate();
-          return responder;
+    this.holder = new CheckedHolder(
+      {
+        selfId: 'n1',
+        clock: this.clock,
+        log: silentLogger,
+        table,
+        link: {
+          send: () => ({ ok: true }),
+          probe: async (_name, { addresses }) =>
+            new Map(addresses.map((it) => [it, this.isAnsweredElsewhere ? [OTHER_MAC] : []])),
         },
-        sweep: () => {
-          this.responder = null;
-        },
-        soleRecord: {
-          set: async (all) => {
-            this.recorded = all;
+        config: { interface: null, interfaces: {} },
+        responders: {
+          create: (_log, isStaged) => {
+            const responder = new FakeResponder();
+            responder.activate = () => {
+              this.responder = responder;
+            };
+            if (!isStaged) responder.activate();
+            return responder;
           },
-          left: () => this.recorded,
+          sweep: () => {
+            this.responder = null;
+          },
+          soleRecord: {
+            set: async (all) => {
+              this.recorded = all;
+            },
+            left: () => this.recorded,
+          },
         },
       },
-    });
+      () => this.responder,
+    );
     this.holder.start();
     this.assign();
     return this.holder;
@@ -97,6 +100,7 @@ class Fixture {
       if (isGranted && passed % 100 === 0 && this.holder.controlsKernel())
         this.holder.extend(this.clock.now() + 1_000);
       this.clock.advance(5);
+      this.holder.check();
       await turn();
       isUp &&= this.answered().includes(SOLE);
     }
@@ -192,4 +196,19 @@ test('an agent that stops before it has taken over leaves the VIP to the next', 
   await it.holder.stop();
   await it.start().stop();
   assert.deepEqual([await it.run(500, false), it.recorded], [true, [SOLE]]);
+});
+
+test('an agent that stops in any phase of its takeover leaves the VIP to the next', async () => {
+  const it = await holding();
+  await it.holder.stop();
+  const previous = it.responder;
+  let stops = 0;
+  for (it.start(); ; it.start()) {
+    await it.run(5 * stops++, false);
+    if (it.holder.controlsKernel()) break;
+    await it.holder.stop();
+    assert.deepEqual([it.responder === previous, it.recorded], [true, [SOLE]]);
+  }
+  assert.ok(stops > 5);
+  assert.deepEqual([it.responder === previous, it.answered()], [false, [SOLE]]);
 });
