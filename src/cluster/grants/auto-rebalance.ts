@@ -8,6 +8,9 @@
  *
  * No VIP is moved to a member that has failed the *Service probe*, in which other members test a
  * VIP as a client would, by SYN and by ARP.
+ *
+ * To *revoke* a VIP is to take it from its holder. *Placement* (placement.ts) makes the necessary
+ * moves, and finds a new holder for every revoked VIP.
  */
 import type { Millis, NodeId } from '../../raft/types.ts';
 import { isRecent } from '../state/former-owners.ts';

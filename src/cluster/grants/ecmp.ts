@@ -1,6 +1,11 @@
 /**
- * Service VIPs in ECMP mode. The leader still assigns each one to a member, which shows that it is
- * served and keeps it if the pool leaves ECMP mode. Every other ready member holds it as well.
+ * Decides which members hold a Service VIP in ECMP mode, where the router divides the clients among
+ * all members that announce a route. Such a member is a *next hop* of the VIP.
+ *
+ * The leader still assigns each VIP to one member, its *owner*. The assignment shows that the VIP
+ * is served, and says which member keeps the VIP if the pool leaves ECMP mode. Suppose that n1, n2
+ * and n3 are healthy, and n1 is the owner. n1 holds the VIP because of the assignment. n2 and n3
+ * hold it because each finds, from the cluster state, that it is a next hop.
  */
 import type { Index, NodeId } from '../../raft/types.ts';
 import { isSentTo, restartsGracefully } from '../spec/graceful-restart.ts';
@@ -10,7 +15,11 @@ import { probeFailureOf } from '../state/probes.ts';
 import { type Allocation, isEligible, noServices } from '../state/services.ts';
 import { type ClusterState, clusterSupports, memberById } from '../state/state.ts';
 
-/** Decides whether a member holds a VIP in ECMP mode, regardless of the VIP's owner. */
+/**
+ * Returns a test of whether a member is a next hop of a VIP. The member must be a Node that is not
+ * drained, and must be able to forward the VIP's traffic. A Node that is excluded from load
+ * balancers qualifies only if no other Node does. Being the owner plays no part.
+ */
 export function nextHopRule(state: ClusterState): (id: NodeId, vip: Allocation) => boolean {
   const { spec, members, services = noServices } = state;
   const pools = new Set(spec.pools?.filter(({ ecmp }) => ecmp).map(({ name }) => name));
@@ -31,7 +40,7 @@ export function nextHopRule(state: ClusterState): (id: NodeId, vip: Allocation) 
   };
 }
 
-/** The VIPs that a member holds under its grant without being their owner. */
+/** The VIPs of which the member is a next hop, apart from those that are assigned to it. */
 export function ecmpVipsOf(id: NodeId, state: ClusterState): readonly Allocation[] {
   const { spec, services } = state;
   if (services === undefined || !usesEcmp(spec)) return [];
@@ -44,8 +53,9 @@ export function ecmpVipsOf(id: NodeId, state: ClusterState): readonly Allocation
 }
 
 /**
- * The pools whose routes a member leaves in a router when its agent stops. On a cordoned Node, the
- * whole host is probably stopping.
+ * With BGP graceful restart, a router keeps a member's routes while that member's agent restarts.
+ * Returns the pools to which this applies. There are none for a member that is drained or whose
+ * Node is cordoned: the whole host is then probably going down, and its routes must go.
  */
 export function poolsKeptInRestart(id: NodeId, state: ClusterState): ReadonlySet<string> {
   const isWithdrawing = memberById(state, id)?.draining || isLeaving(state.kubernetes, id);
@@ -64,7 +74,10 @@ export function gracefulPoolsOf(id: NodeId, state: ClusterState): ReadonlySet<st
   return new Set(pools?.map(({ name }) => name));
 }
 
-/** Whether the member is in a graceful restart, in which routers still send it clients. */
+/**
+ * Whether routers still send clients to this member although its agent is down, because they keep
+ * its routes during a BGP graceful restart.
+ */
 export function hasKeptRoutes(id: NodeId, state: ClusterState): boolean {
   const { allocations, forwarding } = state.services ?? noServices;
   if (!forwarding?.unattendedIds?.includes(id)) return false;
@@ -73,14 +86,20 @@ export function hasKeptRoutes(id: NodeId, state: ClusterState): boolean {
 }
 
 /**
- * Whether members report their BGP sessions for a pool. In ECMP mode, these ranks show whether any
- * member announces. They must not move an ARP owner.
+ * Whether members report to the leader how many BGP sessions they lack for this pool. With a single
+ * holder, the leader uses the reports to move a VIP to a member with more sessions. In ECMP mode,
+ * the reports show whether any member announces the VIP at all. An ECMP pool that also uses ARP
+ * gets no reports, because a lost BGP session must not move the owner, which answers ARP.
  */
 export function isRankedPool(state: ClusterState, { announce, ecmp, arp }: Announcement): boolean {
   return announce === 'bgp' && (!ecmp || (!arp && clusterSupports(state, 'unrouted-vips')));
 }
 
-/** A new spec may end ECMP mode, so members get no grant until they have applied it (rule G4). */
+/**
+ * Call when the spec changes. The new spec may end a pool's ECMP mode, and every next hop but the
+ * owner must then stop holding the VIP. So the change counts as a revocation for all members: none
+ * gets another grant until it has applied the entry at `index` (rule G4 in docs/design/grants.md).
+ */
 export function revokeEcmp(state: ClusterState, index: Index): ClusterState {
   const { spec, services = noServices, members } = state;
   if (!usesEcmp(spec)) return state;

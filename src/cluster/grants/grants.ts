@@ -9,6 +9,9 @@
  * for the VIP and reports that, and only then does n1 assign the VIP to another member.
  *
  * grantor.ts is the leader's side. A cluster without Service VIPs or ECMP sends no requests.
+ *
+ * Below, *the holder* is the object that holds this host's VIPs in the kernel, and the *view* is
+ * this member's current picture of Raft and of the cluster state.
  */
 
 import { sleep } from '../../base/clock.ts';

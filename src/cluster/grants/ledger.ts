@@ -9,6 +9,9 @@
  *
  * A member reports with each request for a grant. It is *live* while its reports arrive and show
  * that it keeps up with the log. Only live members are given VIPs.
+ *
+ * The *grantor* (grantor.ts) owns the ledger, and runs a *placement*, which decides on moves of
+ * VIPs, whenever the ledger shows a change.
  */
 import { AGENT_ABSENCE_MS, SILENCE_GRACE_MS } from '../../base/silence.ts';
 import type { Grant, GrantRequest, PoolRank, ProxyReport, VipReport } from '../../raft/message.ts';

@@ -32,9 +32,9 @@ const PROBES = 2;
 /** This host waits this many rounds for each live host that is ahead of it in the order. */
 const ROUNDS_PER_RANK = 2;
 /**
- * A host with at most this many members ahead of it checks at once whether they are alive. A host
- * that is further back waits one more round for each further place, so that the members of a large
- * cluster do not all send their probes at the same moment.
+ * When a VIP falls silent, a host with at most this many members ahead of it in the order checks at
+ * once whether those members are alive. A host that is further back waits one more round for each
+ * further place, so that the members of a large cluster do not all send their probes at once.
  */
 const PROMPT_RANKS = 3;
 /**

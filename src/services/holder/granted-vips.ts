@@ -12,6 +12,9 @@
  * of VIPs and probes those VIPs, and claims the previous batch unless another device has answered.
  * When the leader *revokes* a VIP, however, the responder stops answering before `assign` returns,
  * because the leader gives the VIP to another host as soon as it hears of that.
+ *
+ * A VIP's *phase* says how far its claim has come, and its *basis* says why this host wants it. A
+ * VIP is *kept* if it is assigned to this host, which has lost its grant.
  */
 
 import type { Clock, Millis, Timer } from '../../base/clock.ts';

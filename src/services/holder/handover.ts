@@ -45,7 +45,7 @@ import { ringOf } from './ring.ts';
 
 /** How often this host pings the other hosts of its rings while they answer. */
 const PROBE_EVERY_MS: Millis = 1_000;
-/** How often it pings them while one is silent, so that a dead host is found to be gone on time. */
+/** How often this host pings them while one is silent, so that a dead host is skipped on time. */
 const PROBE_SILENT_MS: Millis = 200;
 /**
  * A former owner that has given its VIP up in good health is abandoned only after this much
@@ -61,7 +61,8 @@ const MAX_PREPARE_MS: Millis = 1_000;
 /** A stopping agent asks this many times whether its VIPs have a new holder, for 3 s in all. */
 const LINGER_ROUNDS = 15;
 /**
- * How long it waits for each answer. It ignores a later answer, and asks again in the next round.
+ * How long a stopping agent waits for a new holder's answer. It ignores a later answer, and asks
+ * again in the next round.
  */
 const LINGER_PROBE_MS: Millis = 25;
 const LINGER_ROUND_MS: Millis = 175;

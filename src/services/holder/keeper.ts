@@ -12,6 +12,9 @@
  *
  * keeper-state.ts has the states, and this file has the timer and the actions. The rules K1 to K8
  * are in docs/design/without-quorum.md.
+ *
+ * To *claim* a VIP is to start answering for it. A *routed* VIP is announced by BGP or a kernel
+ * route, and not by ARP or NDP. A *tick* is one run of the timer.
  */
 import type { Clock, Millis, Timer } from '../../base/clock.ts';
 import type { Logger } from '../../base/log.ts';

@@ -496,7 +496,7 @@ export class LinkMembers {
       if (family === null || (family === 6 && source === undefined)) return silence;
       const how = { waitMs: WAIT_MS, firstOnly: true, urgency, skipsExcess: urgency !== 'claim' };
       const request = { addresses, ...(source && { source }), ...how, onLateAnswer };
-      // A link that has gone has no neighbors.
+      // The probe fails if the interface has been deleted. That counts as getting no answer.
       return this.#deps.link.probe(this.link.name, request).catch(() => silence);
     });
     return new Map((await Promise.all(probes)).flatMap((answers) => [...answers]));

@@ -15,6 +15,9 @@
  *
  * If this host hears nobody at all, the network may have *stalled*. A member is then gone only much
  * later, and is never lost; see base/silence.ts.
+ *
+ * In a *connection handover*, a VIP's new holder forwards older connections to the previous holder,
+ * and probes that member for as long as it does so.
  */
 import type { Millis } from '../../base/clock.ts';
 import { LATE_REPLY_MS, SILENCE_GRACE_MS, Silence } from '../../base/silence.ts';

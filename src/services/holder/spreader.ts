@@ -11,6 +11,9 @@
  * Every member maintains the plan of every spread VIP on its links, so that it is ready before it
  * becomes the holder. In each *round* of 200 ms, a member also broadcasts a *beacon*, which shows
  * that its responder can take part in a search, and checks which other members are alive.
+ *
+ * A *pass* computes the plans of all VIPs again. A member is *gone* once it has not answered for so
+ * long that its connections are reset (peer.ts).
  */
 import { type Clock, type Millis, sleep, type Timer } from '../../base/clock.ts';
 import { describeError } from '../../base/errors.ts';

@@ -5,6 +5,10 @@
  * To *claim* a VIP is to start answering ARP or NDP for it. The *responder* is the eBPF program
  * that answers, and the *controller* (vip/controller.ts) writes the VIPs into it and announces
  * them.
+ *
+ * A VIP's state has two parts. The *phase* says how far the claim has come, and ends in `held`. The
+ * *basis* says why this host wants the VIP, such as `granted`, or `adopted` if the host took the
+ * VIP without an assignment. A VIP is *sole* if no other member can hold it.
  */
 import type { Millis } from '../../base/clock.ts';
 import type { Allocation } from '../../cluster/state/services.ts';
