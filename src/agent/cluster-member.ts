@@ -33,6 +33,7 @@ export interface ClusterMemberDeps
   /** Replaces {@link ClusterMember.serviceVips} as the holder of grants, for simulations. */
   readonly grantHolder?: GrantHolder;
   readonly connectingIds?: () => readonly string[];
+  readonly refusingIds?: () => readonly string[];
   readonly gatewayRanks?: () => readonly PoolRank[];
   /** Called with each lease before it is acted on. */
   readonly onLease?: (lease: LeaseView) => void;
@@ -131,6 +132,7 @@ export class ClusterMember {
       poolRanks: () => [...(deps.routing?.ranks().pools ?? []), ...(deps.gatewayRanks?.() ?? [])],
       isWithdrawing: () => this.vips.isWithdrawing(),
       connectingIds: deps.connectingIds,
+      refusingIds: deps.refusingIds,
       onGrant: (deadline) => this.vips.extendGrant(deadline),
       send: (message) => deps.transport.send(returns.withNotice(message)),
     });

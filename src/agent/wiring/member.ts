@@ -86,6 +86,7 @@ export function wireMember(c: Components, link: AnnounceLink): ClusterMember {
     routing: c.routing,
     connectingIds: () =>
       c.rpc.peers().flatMap((it) => (it.connected && it.lastHeardMs === null ? it.id : [])),
+    refusingIds: () => c.rpc.peers().flatMap(({ id, isRefused }) => (isRefused ? id : [])),
     gatewayRanks: () => c.gateways.ranks(),
     avoidedIds: () => c.kubernetes.deadNodes.avoidedIds(),
     refuses: async (address, port) =>

@@ -76,6 +76,8 @@ export interface GrantorDeps {
   readonly isWithdrawing?: () => boolean;
   /** The members whose agent has accepted this agent's connection, but has sent no message yet. */
   readonly connectingIds?: (() => readonly NodeId[]) | undefined;
+  /** The members whose host refuses this agent's connection, because no agent runs there. */
+  readonly refusingIds?: (() => readonly NodeId[]) | undefined;
 }
 
 /**
@@ -344,7 +346,7 @@ export class Grantor {
     const nowWallMs = this.#deps.clock.wallNow();
     const services = state.services ?? noServices;
     const { targets } = this.#rebalance;
-    const open = this.#standIns.restrict(state, hosts, atMs);
+    const open = this.#standIns.restrict(state, hosts, atMs, this.#deps.refusingIds?.() ?? []);
     const needed = place(services, open, (it) => ledger.isReleased(it, atMs), nowWallMs, targets);
     const isQuiet = needed.revoke.length + needed.assign.length === 0;
     const optional = this.#rebalance.round(services, isQuiet ? open : null, atMs, nowWallMs);

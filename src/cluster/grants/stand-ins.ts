@@ -73,8 +73,10 @@ export class StandIns {
    * Returns the live members for placement to choose from. In the result, a possible stand-in
    * refuses each VIP that does not need a stand-in, so placement will not put or leave the VIP
    * there.
+   *
+   * @param refusingIds the members whose host is up, but has no agent
    */
-  restrict(state: ClusterState, hosts: Hosts, now: Millis): Hosts {
+  restrict(state: ClusterState, hosts: Hosts, now: Millis, refusingIds: readonly NodeId[]): Hosts {
     const routed = state.spec.pools?.filter(({ announce }) => announce !== undefined) ?? [];
     this.#awaited = [];
     if (routed.length === 0) return hosts;
@@ -116,7 +118,10 @@ export class StandIns {
       const isAwaited = ([other, absence]: readonly [NodeId, Absence]): boolean => {
         const isGone =
           isNodeDead(state, other) && (absence.keptPools !== null || hasLostRoute(other));
-        return !isGone && keepsServing(absence, pool) && isNextHop(other, vip);
+        // The routes of a killed agent end with it, unless the routers wait for its restart.
+        const hasEnded =
+          refusingIds.includes(other) && !poolsKeptInRestart(other, state).has(pool.name);
+        return !isGone && !hasEnded && keepsServing(absence, pool) && isNextHop(other, vip);
       };
       return regular.length > 0 || this.#awaited.some(isAwaited);
     };

@@ -56,6 +56,7 @@ export class PeerLink {
   #lastHeard: Millis | null = null;
   #unansweredSince: Millis | null = null;
   #unanswered = 0;
+  #isRefused = false;
 
   constructor(options: PeerLinkOptions) {
     this.peer = options.peer;
@@ -78,6 +79,11 @@ export class PeerLink {
     return this.#control.open;
   }
 
+  /** Whether the peer's host refused the last attempt to connect, so no agent runs there. */
+  get isRefused(): boolean {
+    return this.#isRefused && !this.connected;
+  }
+
   /** When the peer's last message arrived; null if none has. */
   get lastHeard(): Millis | null {
     return this.#lastHeard;
@@ -93,6 +99,7 @@ export class PeerLink {
   /** A message of this peer has arrived. */
   heard(): void {
     this.#lastHeard = this.#options.clock.now();
+    this.#isRefused = false;
     this.#unansweredSince = null;
     this.#unanswered = 0;
   }
@@ -157,7 +164,10 @@ export class PeerLink {
       maxPendingBytes: kind === 'control' ? MAX_CONTROL_BYTES * 4 : MAX_PENDING_LOG_BYTES,
       onOpen: kind === 'control' ? onConnected : () => undefined,
       onLost: onUnreachable,
-      onFailure,
+      onFailure: (error) => {
+        if (kind === 'control') this.#isRefused = 'code' in error && error.code === 'ECONNREFUSED';
+        onFailure(error);
+      },
     });
   }
 

@@ -68,6 +68,8 @@ export interface PeerView {
   readonly id: NodeId;
   readonly address: string;
   readonly connected: boolean;
+  /** Its host is up, but refuses connections to the agent's port. */
+  readonly isRefused: boolean;
   /** Since its last message; null for never. */
   readonly lastHeardMs: Millis | null;
 }
@@ -153,6 +155,7 @@ export class RaftTransport implements Transport {
       id: link.peer.id,
       address: link.peer.address,
       connected: link.connected,
+      isRefused: link.isRefused,
       lastHeardMs: link.lastHeard === null ? null : now - link.lastHeard,
     }));
   }

@@ -86,6 +86,20 @@ test('a VIP that no session announces is not served', async () => {
   await announced('True');
 });
 
+test('the excluded voter stands in for killed agents, whose routes have ended', async (t) => {
+  await site.configure({});
+  await site.routedTo(web, workers);
+  const startedAt = performance.now();
+  await Promise.all(site.cluster.workers.map((host) => host.killAgent()));
+  try {
+    await site.routedTo(web, ['n1']);
+    t.diagnostic(`it had the routes after ${Math.round(performance.now() - startedAt)} ms`);
+  } finally {
+    await Promise.all(site.cluster.workers.map((host) => host.startAgent()));
+  }
+  await site.routedTo(web, workers);
+});
+
 for (const ecmp of [true, false]) {
   test(`the excluded voter stands in only while all workers hang (ecmp: ${ecmp})`, async () => {
     await site.configure({ bfd: { interval: '300ms' } }, { ecmp });

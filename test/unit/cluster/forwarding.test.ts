@@ -49,6 +49,7 @@ class Leader {
   readonly requests = new Map<string, Partial<GrantRequest>>();
   revocations = 0;
   connecting: readonly string[] = [];
+  refusing: readonly string[] = [];
   readonly #clock = new FakeClock();
   readonly #grantor: Grantor;
   #index = 1;
@@ -74,6 +75,7 @@ class Leader {
       log: silentLogger,
       node,
       connectingIds: () => this.connecting,
+      refusingIds: () => this.refusing,
     });
   }
 
@@ -423,6 +425,16 @@ test('an excluded node waits for a stopped agent only if its routes stay', async
       await leader.run({}, RESTART_MS);
     }
     assert.deepEqual(leader.loads(), [1, 0, 0]);
+  }
+});
+
+test('an excluded node waits for a killed agent only if its routes stay', async () => {
+  for (const gracefulRestart of [false, true]) {
+    const leader = await routedLeader(true, ['a', 'b'], { gracefulRestart });
+    leader.refusing = ['c'];
+    leader.health.delete('c');
+    await leader.run({}, 2_500);
+    assert.deepEqual(leader.loads(), [gracefulRestart ? 0 : 1, 0, 0]);
   }
 });
 

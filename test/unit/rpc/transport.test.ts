@@ -352,6 +352,25 @@ test('an unresponsive peer delays no other peer', patience, async (t) => {
   assert.equal(a.rpc.counters().transport.control.droppedMessages >= 500, true);
 });
 
+test('a peer without an agent is refused, unlike a silent one', patience, async (t) => {
+  const cluster = await TestCluster.create();
+  t.after(() => cluster.close());
+  const a = await cluster.start({ id: 'a' });
+  const b = await cluster.start({ id: 'b' });
+  const relay = await Relay.open(defined(b.rpc.port, 'port'));
+  t.after(() => relay.close());
+  const isRefused = (): boolean => a.rpc.peers().some((it) => it.isRefused);
+  a.rpc.transport.setPeers([{ ...b.peer, address: `127.0.0.1:${relay.port}` }]);
+  await exchange(a, b);
+
+  relay.cut();
+  const accepted = relay.accepted;
+  await callUntil(a, 'b', () => relay.accepted > accepted + 2);
+  assert.equal(isRefused(), false);
+  await relay.close();
+  await callUntil(a, 'b', isRefused);
+});
+
 test('a peer is reconnected after a silent partition', patience, async (t) => {
   const cluster = await TestCluster.create();
   t.after(() => cluster.close());
