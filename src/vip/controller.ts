@@ -66,9 +66,9 @@ export class VipController {
   set(desired: VipDesired): void {
     const before = this.#hold.desired;
     const { hold } = desired;
-    const isSameTenure = hold !== null && hold.epoch === before.hold?.epoch;
+    const isSameHold = hold !== null && hold.epoch === before.hold?.epoch;
     this.#hold.desired = desired;
-    if (isSameTenure && this.#deps.fence.amend !== undefined) {
+    if (isSameHold && this.#deps.fence.amend !== undefined) {
       // This fence can be changed address by address, so the pass covers only what has changed.
       const changed = changedAddresses(before, desired);
       if (changed.size > 0) this.#reconciler.pass(changed);
@@ -85,7 +85,7 @@ export class VipController {
       return;
     }
     this.#held.reports.keepOnly(desired.vips.map(({ address }) => address));
-    if (isSameTenure) {
+    if (isSameHold) {
       if (sameVips && this.#held.size === desired.vips.length) {
         // All desired VIPs are held already, so no pass is needed. A renewal takes in a later
         // deadline, and also releases the VIPs if the lease has ended or the fence is gone.

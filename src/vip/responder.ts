@@ -32,7 +32,7 @@ export interface OpenPort {
  *   soon as another host claims it.
  * - `adopted`: the leader has not assigned the VIP to this host, so the responder always yields.
  */
-export type Tenure = 'exclusive' | 'kept' | 'adopted';
+export type HoldMode = 'exclusive' | 'kept' | 'adopted';
 
 /** The ARP or NDP reply for a VIP on an additional interface, with that interface's MAC address. */
 export interface OtherReply {
@@ -196,7 +196,7 @@ export interface Responder extends Fence {
   /** Sole VIPs are served until this deadline, even after {@link shut}, unless they are yielded. */
   extendSole(deadline: Millis): void;
   /** Sets the terms on which a VIP is held. The default is `exclusive`, which cannot be sole. */
-  setTenure(address: string, tenure: Tenure, isSole?: boolean): void;
+  setHoldMode(address: string, holdMode: HoldMode, isSole?: boolean): void;
   /**
    * Another program's tc filter may have kept the responder from running first on an interface.
    * This tries again, and throws if that filter is still in the way.

@@ -88,16 +88,16 @@ export class CheckedHolder extends ServiceVips {
   }
 
   /** GrantedVips and Entry. */
-  #checkStates({ replies, sole, ports, tenures }: FakeResponder): void {
+  #checkStates({ replies, sole, ports, holdModes }: FakeResponder): void {
     for (const address of new Set([...replies.keys(), ...sole, ...this.held()]))
       this.#expect(/^held/.test(this.stateOf(address) ?? ''), 'answered, but not held', address);
     for (const address of this.#hasFailed ? [] : ports.keys())
       this.#expect(this.stateOf(address) !== undefined, 'open ports without a state', address);
-    for (const [address, tenure] of tenures) {
+    for (const [address, holdMode] of holdModes) {
       const basis = this.#basisOf(address);
-      const fits = tenure === 'adopted' ? basis === 'adopted' : /^(granted|kept)$/.test(basis);
+      const fits = holdMode === 'adopted' ? basis === 'adopted' : /^(granted|kept)$/.test(basis);
       const isKept = this.#poolOf(address)?.onQuorumLoss === 'keep';
-      this.#expect(fits && isKept, `the tenure ${tenure} with the basis ${basis}`, address);
+      this.#expect(fits && isKept, `the hold mode ${holdMode} with the basis ${basis}`, address);
     }
     for (const address of this.#state.services?.allocations.keys() ?? []) {
       const needsAssignment = /^(granted|kept)$/.test(this.#basisOf(address));

@@ -6,12 +6,12 @@ import type { Claim, VipPlacement } from '../../src/vip/ports.ts';
 import type {
   ConnectionCounts,
   HandoverTable,
+  HoldMode,
   OpenPort,
   Responder,
   SpreadPeer,
   SpreadPlan,
   SpreadTable,
-  Tenure,
 } from '../../src/vip/responder.ts';
 
 export class FakeHandovers implements HandoverTable {
@@ -92,7 +92,7 @@ export class FakeResponder implements Responder {
   readonly heard: Claim[] = [];
   readonly handovers = new FakeHandovers();
   readonly spreads = new FakeSpreads();
-  readonly tenures = new Map<string, Tenure>();
+  readonly holdModes = new Map<string, HoldMode>();
   readonly sole = new Set<string>();
   soleDeadline: Millis = 0;
   isActive = false;
@@ -126,11 +126,11 @@ export class FakeResponder implements Responder {
     return this.replies.has(address);
   }
 
-  setTenure(address: string, tenure: Tenure, isSole = false): void {
+  setHoldMode(address: string, holdMode: HoldMode, isSole = false): void {
     if (isSole) this.sole.add(address);
     else this.sole.delete(address);
-    if (tenure === 'exclusive') this.tenures.delete(address);
-    else this.tenures.set(address, tenure);
+    if (holdMode === 'exclusive') this.holdModes.delete(address);
+    else this.holdModes.set(address, holdMode);
     this.onChange();
   }
 
@@ -160,7 +160,7 @@ export class FakeResponder implements Responder {
 
   /** Whether the kernel would answer at `now`. */
   answers(address: string, now: Millis): boolean {
-    const isCovered = now < this.grantDeadline || this.tenures.has(address);
+    const isCovered = now < this.grantDeadline || this.holdModes.has(address);
     const isSole = this.sole.has(address) && now < this.soleDeadline;
     return this.replies.has(address) && (isSole || (now < this.deadline && isCovered));
   }
@@ -169,9 +169,9 @@ export class FakeResponder implements Responder {
   hear({ address, mac }: Claim, now: Millis): void {
     if (!this.armed.has(address)) return;
     this.heard.push({ address, mac });
-    const tenure = this.tenures.get(address);
-    if (tenure === undefined || this.ownMacs.has(mac)) return;
-    if (tenure === 'adopted' || now >= this.grantDeadline) this.silence(address);
+    const holdMode = this.holdModes.get(address);
+    if (holdMode === undefined || this.ownMacs.has(mac)) return;
+    if (holdMode === 'adopted' || now >= this.grantDeadline) this.silence(address);
   }
 
   allow(address: string, ports: readonly OpenPort[]): void {

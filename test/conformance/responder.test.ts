@@ -14,7 +14,7 @@ import { UNIT_RIGHTS, withRights } from '../../src/linux/process/capabilities.ts
 import { rawNow } from '../../src/linux/process/clock.ts';
 import { ebpfResponders, removeResponder } from '../../src/linux/responder/responder.ts';
 import { announcement, probeCodec } from '../../src/vip/frames.ts';
-import type { Tenure } from '../../src/vip/responder.ts';
+import type { HoldMode } from '../../src/vip/responder.ts';
 import { until } from '../lab/harness/clock.ts';
 import {
   addNamespace,
@@ -100,7 +100,7 @@ for (const { vip, host, type } of families) {
   });
 
   test(`the fence of ${vip} passes its flows if it is kept, but no announcement`, async (t) => {
-    t.after(() => responder.setTenure(vip, 'exclusive'));
+    t.after(() => responder.setHoldMode(vip, 'exclusive'));
     hold([vip]);
     responder.allow(vip, [{ protocol: 'udp', port: 55 }]);
     await using server = createSocket(type).bind(55, vip);
@@ -114,9 +114,9 @@ for (const { vip, host, type } of families) {
     run(`ip -n ${peer} neigh replace ${vip} lladdr ${mac} nud reachable dev eth0`);
 
     responder.shut();
-    for (const tenure of ['exclusive', 'kept'] as const) {
-      responder.setTenure(vip, tenure);
-      await new Promise((resolve) => client.send(tenure, 55, vip, resolve));
+    for (const holdMode of ['exclusive', 'kept'] as const) {
+      responder.setHoldMode(vip, holdMode);
+      await new Promise((resolve) => client.send(holdMode, 55, vip, resolve));
       assert.equal(await answers(vip), false);
     }
     await until(() => echoes.length > 0, { what: 'an echo' });
@@ -127,13 +127,13 @@ for (const { vip, host, type } of families) {
   });
 
   test(`a sole ${vip} lasts until its own deadline, or until another host claims it`, async (t) => {
-    t.after(() => responder.setTenure(vip, 'exclusive'));
+    t.after(() => responder.setHoldMode(vip, 'exclusive'));
     hold([vip]);
     responder.extendSole(rawNow() + HOUR_MS);
     responder.leave([{ address: vip, interface: 'eth0' }]);
-    responder.setTenure(vip, 'kept');
+    responder.setHoldMode(vip, 'kept');
     assert.equal(await answers(vip), false);
-    responder.setTenure(vip, 'kept', true);
+    responder.setHoldMode(vip, 'kept', true);
     assert.equal(await answers(vip), true);
     responder.extendSole(0);
     assert.equal(await answers(vip), false);
@@ -209,10 +209,10 @@ for (const { vip, host, type } of families) {
   });
 
   test(`${vip} is kept without a grant, and yielded to another host`, async (t) => {
-    t.after(() => responder.setTenure(vip, 'exclusive'));
-    const answersAfterClaim = async (tenure: Tenure, isGranted: boolean): Promise<boolean> => {
+    t.after(() => responder.setHoldMode(vip, 'exclusive'));
+    const answersAfterClaim = async (holdMode: HoldMode, isGranted: boolean): Promise<boolean> => {
       hold([vip]);
-      responder.setTenure(vip, tenure);
+      responder.setHoldMode(vip, holdMode);
       if (!isGranted) responder.grant(0);
       assert.ok(await answers(vip));
       for (const frame of announcement(vip, peerMac)) wire.send(frame);
@@ -271,7 +271,7 @@ test('a staged responder replaces the previous one only when it is activated', a
   staged.arm([{ address: next, interface: 'eth0' }]);
   const reply = defined(announcement(next, mac).at(-1), next);
   staged.answer(next, { index: interfaceIndex('eth0') }, reply);
-  staged.setTenure(next, 'adopted', true);
+  staged.setHoldMode(next, 'adopted', true);
   staged.extendSole(rawNow() + HOUR_MS);
   withRights(UNIT_RIGHTS, () => staged.arm([{ address: next, interface: 'eth0' }]));
   assert.deepEqual([responder.intact(), await answers(previous)], [true, true]);

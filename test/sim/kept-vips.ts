@@ -24,7 +24,7 @@ const CHECK_EVERY_MS: Millis = 50;
 /** One round of announcements. A stalled agent adds the time until its kernel fences it. */
 const SETTLES_WITHIN_MS: Millis = 1_500;
 const WRITES = new Set<unknown>(
-  'amend answer silence setTenure setOwnMacs grant open shut arm'.split(' '),
+  'amend answer silence setHoldMode setOwnMacs grant open shut arm'.split(' '),
 );
 
 /** A process that stalls runs ahead of the world, so it has a copy of the kernel's tables. */
@@ -127,7 +127,7 @@ export class SimKeptVips {
     Reflect.apply(call, kernel, args);
     for (const address of this.#addresses) {
       const holders = this.holders(address);
-      const isKept = holders.some((host) => this.#kernelOf(host)?.tenures.has(address));
+      const isKept = holders.some((host) => this.#kernelOf(host)?.holdModes.has(address));
       const granted = holders.filter((host) => !isKept || this.#isGranted(host, address));
       if (granted.length < 2) continue;
       const names = granted.map(({ id }) => id).join(' and ');
@@ -205,8 +205,8 @@ export class SimKeptVips {
     for (const address of this.#addresses) {
       const holders = this.holders(address);
       for (const host of holders.filter((it) => !this.#isGranted(it, address))) {
-        const tenure = this.#kernelOf(host)?.tenures.get(address);
-        this.#world.exercise(`${tenure} VIP`);
+        const holdMode = this.#kernelOf(host)?.holdModes.get(address);
+        this.#world.exercise(`${holdMode} VIP`);
         for (const other of holders.filter(
           (it) => this.#reaches(host, it) && this.#reaches(it, host),
         )) {
@@ -233,7 +233,7 @@ export class SimKeptVips {
 
   #isGranted(host: SimHost, address: string): boolean {
     const kernel = this.#kernelOf(host);
-    if (kernel === undefined || kernel.tenures.get(address) === 'adopted') return false;
+    if (kernel === undefined || kernel.holdModes.get(address) === 'adopted') return false;
     return host.localNow() < kernel.grantDeadline;
   }
 

@@ -27,8 +27,8 @@
 #define NA_FRAME_SIZE 86
 
 /* Flags, mirrored in responder.ts. */
-#define TENURE_ADOPTED 2
-#define TENURE_SOLE 4
+#define HOLD_MODE_ADOPTED 2
+#define HOLD_MODE_SOLE 4
 
 /* Mirrored in responder.ts. */
 struct service_vip {
@@ -60,7 +60,7 @@ extern struct bpf_map ports;
 /* Hash: struct ip_address -> MAC of another host that claimed it. The agent drains it. */
 extern struct bpf_map claims;
 /* Hash: struct ip_address -> __u32, for the VIPs that may be held without a grant. */
-extern struct bpf_map tenures;
+extern struct bpf_map hold_modes;
 /* Hash used as a set: this host's MACs. A bridge or bond can return its own frames. */
 extern struct bpf_map own_macs;
 /* Hash: __u64 index of a bridge port -> __u64 index of its bridge. */
@@ -76,14 +76,15 @@ static __always_inline bool is_held(struct ip_address address, const struct serv
   bool is_renewed = deadline_is_valid(CELL_HOLD_DEADLINE);
   if (is_renewed && deadline_is_valid(CELL_GRANT_DEADLINE))
     return true;
-  const __u32 *tenure = bpf_map_lookup_elem(&tenures, &address);
-  return tenure && (is_renewed || (*tenure & TENURE_SOLE && deadline_is_valid(CELL_SOLE_DEADLINE)));
+  const __u32 *mode = bpf_map_lookup_elem(&hold_modes, &address);
+  return mode &&
+         (is_renewed || (*mode & HOLD_MODE_SOLE && deadline_is_valid(CELL_SOLE_DEADLINE)));
 }
 
 /* The fence of a VIP that may be held without a grant only stops it from attracting traffic. */
 static __always_inline bool drops_traffic(struct ip_address address,
                                           const struct service_vip *vip) {
-  return !is_held(address, vip) && !bpf_map_lookup_elem(&tenures, &address);
+  return !is_held(address, vip) && !bpf_map_lookup_elem(&hold_modes, &address);
 }
 
 /* NULL unless this host may answer for the VIP on the packet's interface. */
@@ -106,10 +107,10 @@ static __always_inline void note_claim(struct ip_address address, __u64 mac) {
   if (!vip)
     return;
   bpf_map_update_elem(&claims, &address, &mac, BPF_ANY);
-  const __u32 *tenure = bpf_map_lookup_elem(&tenures, &address);
-  if (!tenure || bpf_map_lookup_elem(&own_macs, &mac))
+  const __u32 *mode = bpf_map_lookup_elem(&hold_modes, &address);
+  if (!mode || bpf_map_lookup_elem(&own_macs, &mac))
     return;
-  if (*tenure & TENURE_ADOPTED || !deadline_is_valid(CELL_GRANT_DEADLINE))
+  if (*mode & HOLD_MODE_ADOPTED || !deadline_is_valid(CELL_GRANT_DEADLINE))
     vip->ifindex = 0;
 }
 
@@ -298,8 +299,8 @@ int responder_uplink(struct __sk_buff *skb) {
  */
 static __always_inline bool is_yielded_udp(struct __sk_buff *skb, struct ip_address address,
                                            const struct service_vip *vip) {
-  const __u32 *tenure = bpf_map_lookup_elem(&tenures, &address);
-  if (vip->ifindex != 0 || !tenure || !(*tenure & TENURE_SOLE))
+  const __u32 *mode = bpf_map_lookup_elem(&hold_modes, &address);
+  if (vip->ifindex != 0 || !mode || !(*mode & HOLD_MODE_SOLE))
     return false;
   if (has_ipv6(skb))
     return load_u8(skb, offsetof(struct ipv6hdr, nexthdr)) == IPPROTO_UDP;

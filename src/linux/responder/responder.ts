@@ -10,11 +10,11 @@ import { formatIp } from '../../base/ip.ts';
 import type { Logger } from '../../base/log.ts';
 import type { Claim, Link, VipPlacement } from '../../vip/ports.ts';
 import type {
+  HoldMode,
   OpenPort,
   OtherReply,
   Responder,
   ResponderHost,
-  Tenure,
 } from '../../vip/responder.ts';
 import {
   Attachment,
@@ -57,7 +57,7 @@ function hash(name: string, keyBytes: number, valueBytes: number, maxEntries: nu
 /** struct service_vip. Has room for every allocation, and for a batch that replaces some. */
 const VIPS = hash('holdfast_svc', KEY_BYTES, 92, 4_352);
 const CLAIMS = hash('holdfast_claims', KEY_BYTES, 8, 256);
-const TENURES: MapShape = { ...VIPS, name: 'holdfast_kept', valueBytes: 4, growsOnDemand: true };
+const HOLD_MODES: MapShape = { ...VIPS, name: 'holdfast_kept', valueBytes: 4, growsOnDemand: true };
 const OWN_MACS: MapShape = {
   ...hash('holdfast_own', MEMBER_KEY_BYTES, 4, 4_096),
   growsOnDemand: true,
@@ -66,8 +66,8 @@ const CELLS: MapShape = { ...hash('holdfast_grant', 4, 8, CELL_COUNT), type: Map
 const NOT_HELD = Buffer.alloc(VIPS.valueBytes);
 /** Counts as held, but equals no interface index, because those are positive as signed integers. */
 const NO_INTERFACE = 0xffff_ffff;
-const TENURE_VALUES = { kept: 1, adopted: 2 } as const;
-const TENURE_SOLE = 4;
+const HOLD_MODE_VALUES = { kept: 1, adopted: 2 } as const;
+const HOLD_MODE_SOLE = 4;
 
 export const ebpfResponders: ResponderHost = {
   create: (log, isStaged) => new EbpfResponder(log, isStaged),
@@ -112,7 +112,7 @@ class EbpfResponder implements Responder {
   readonly #maps = {
     ...this.spreads.maps,
     ...this.handovers.maps,
-    tenures: createMap(TENURES),
+    hold_modes: createMap(HOLD_MODES),
     own_macs: createMap(OWN_MACS),
     vips: createMap(VIPS),
     ports: this.#ports.map,
@@ -246,10 +246,10 @@ class EbpfResponder implements Responder {
     return value.readUInt32LE(0) !== 0;
   }
 
-  setTenure(address: string, tenure: Tenure, isSole = false): void {
-    const [{ tenures }, key] = [this.#maps, keyOf(address)];
-    if (tenure === 'exclusive') unless([Errno.ENOENT], () => deleteFromMap(tenures, key));
-    else updateMap(tenures, key, u32(TENURE_VALUES[tenure] | (isSole ? TENURE_SOLE : 0)));
+  setHoldMode(address: string, holdMode: HoldMode, isSole = false): void {
+    const [holdModes, key] = [this.#maps.hold_modes, keyOf(address)];
+    if (holdMode === 'exclusive') unless([Errno.ENOENT], () => deleteFromMap(holdModes, key));
+    else updateMap(holdModes, key, u32(HOLD_MODE_VALUES[holdMode] | (isSole ? HOLD_MODE_SOLE : 0)));
   }
 
   setOwnMacs(macs: ReadonlySet<string>): void {

@@ -47,12 +47,12 @@ import { adoptionOrder } from './adoption.ts';
 import { ArpOwners, arpRolesOf } from './arp-owners.ts';
 import { ClaimProbes } from './claim-probes.ts';
 import type { ConnectionHandover } from './handover.ts';
+import { HoldModes } from './hold-modes.ts';
 import type { LinkMembers } from './link-members.ts';
 import { OtherClaims } from './other-claims.ts';
 import { OtherLinks } from './other-links.ts';
 import type { PoolInterfaces } from './pool-interfaces.ts';
 import { SharedRounds } from './shared-rounds.ts';
-import { Tenures } from './tenures.ts';
 import { Entry, isHeld, isWanted, VipEntries } from './vip-entries.ts';
 import { isRefused, type VipEvent, type VipState } from './vip-state.ts';
 
@@ -106,7 +106,8 @@ export interface RefusedVip {
  *
  * - The responder answers only for VIPs in the phase `held`.
  * - A VIP that is not assigned to this host has the basis `adopted` or `revoked`, or no state.
- * - The responder has open ports, or a tenure other than `exclusive`, only for VIPs with a state.
+ * - The responder has open ports, or a hold mode other than `exclusive`, only for VIPs that have a
+ *   state.
  *   The exception is what an earlier instance left behind because an error interrupted its stop.
  *
  * See also the invariants of {@link Entry}.
@@ -156,7 +157,7 @@ export class GrantedVips {
   readonly #probes: ClaimProbes;
   readonly #otherClaims: OtherClaims;
   readonly #extra: ExtraAnnouncements;
-  readonly #tenures: Tenures;
+  readonly #holdModes: HoldModes;
   /** Whether this host is the only member that can hold a VIP. Replaced by {@link assign}. */
   #isSole: (vip: Allocation) => boolean = () => false;
   /** The next step. Null while no VIP waits for one. Set by {@link #schedule}. */
@@ -165,7 +166,7 @@ export class GrantedVips {
   constructor(deps: GrantedVipsDeps, places: PoolInterfaces) {
     const { clock, log, link, announcer, responder } = deps;
     this.#deps = deps;
-    this.#tenures = new Tenures(deps);
+    this.#holdModes = new HoldModes(deps);
     this.#places = places;
     this.#links = linksOf(places);
     this.#table = responderTable({
@@ -220,7 +221,7 @@ export class GrantedVips {
       const entry = held ? this.#entries.get(address) : undefined;
       if (entry === undefined) return;
       entry.wasClaimed = true;
-      this.#tenures.set(entry, entry.tenure);
+      this.#holdModes.set(entry, entry.holdMode);
     });
     this.controller.start();
   }
@@ -299,8 +300,8 @@ export class GrantedVips {
   dropLost(isOver: (address: string) => boolean): boolean {
     const { clock, log, responder } = this.#deps;
     const lost = [...this.#entries.all()].filter((entry) => {
-      const { address, state, tenure, adoptedAt } = entry;
-      if (tenure === 'exclusive' || this.#isInherited(entry)) return false;
+      const { address, state, holdMode, adoptedAt } = entry;
+      if (holdMode === 'exclusive' || this.#isInherited(entry)) return false;
       const isSole = this.isSole(address);
       const isClaimed = isSole || this.controller.holds(address);
       if (isClaimed && !responder.isAnswering(address)) {
@@ -329,7 +330,7 @@ export class GrantedVips {
     }
     if (now >= this.#recheckAt) {
       this.#recheckAt = now + RECHECK_MS;
-      this.#tenures.extendSole();
+      this.#holdModes.extendSole();
       for (const entry of this.#entries.in('refused')) this.#queue.add(entry);
     }
     this.#schedule(0);
@@ -369,12 +370,12 @@ export class GrantedVips {
   /** Whether the responder keeps this VIP even after the deadline, because it is sole. */
   isSole(address: string): boolean {
     const entry = this.#entries.get(address);
-    return entry !== undefined && this.#tenures.sole.has(entry);
+    return entry !== undefined && this.#holdModes.sole.has(entry);
   }
 
   /** The addresses of the sole VIPs. Returns the same array object until they change. */
   soleVips(): readonly string[] {
-    return this.#tenures.soleAddresses();
+    return this.#holdModes.soleAddresses();
   }
 
   /** Whether any VIP that this host wants, and has not refused, has yet to be claimed. */
@@ -414,12 +415,12 @@ export class GrantedVips {
     this.#timer?.cancel();
     this.#shared.stop();
     this.#extra.cancel();
-    if (!leavesSole) this.#tenures.forgetSole();
+    if (!leavesSole) this.#holdModes.forgetSole();
     this.controller.stop({ fenceStays: true });
     for (const entry of this.#entries.all())
-      if (!this.#tenures.sole.has(entry)) this.#on(entry, 'freed');
+      if (!this.#holdModes.sole.has(entry)) this.#on(entry, 'freed');
     this.#closeGone();
-    return [...this.#tenures.sole].flatMap(({ vip }) => vip ?? []);
+    return [...this.#holdModes.sole].flatMap(({ vip }) => vip ?? []);
   }
 
   /**
@@ -457,11 +458,11 @@ export class GrantedVips {
     this.#isOutdated ||= this.#gone.size > 0 || (before?.phase === 'held' && !isHeld(entry));
     entry.wasClaimed &&= isHeld(entry);
     if (state === null) {
-      this.#tenures.set(entry, entry.tenure);
+      this.#holdModes.set(entry, entry.holdMode);
       return;
     }
     const isKept = isWanted(entry) && this.#keptPools.has(entry.allocation.pool);
-    this.#tenures.set(
+    this.#holdModes.set(
       entry,
       isKept ? (state.basis === 'adopted' ? 'adopted' : 'kept') : 'exclusive',
     );
@@ -474,7 +475,7 @@ export class GrantedVips {
    */
   #closeGone(): void {
     for (const entry of this.#gone) {
-      this.#tenures.set(entry, 'exclusive');
+      this.#holdModes.set(entry, 'exclusive');
       this.#deps.responder.allow(entry.address, []);
       // If this host already wants the address again, the links belong to its new entry.
       if (!this.#entries.get(entry.address))
@@ -603,7 +604,7 @@ export class GrantedVips {
     const claims = this.#deps.responder.claims();
     const disputed = claims.filter(({ address, mac }) => {
       const entry = this.#entries.get(address);
-      if (entry?.tenure !== 'exclusive' || !isHeld(entry)) return false;
+      if (entry?.holdMode !== 'exclusive' || !isHeld(entry)) return false;
       return !this.#places.ownMacs.has(mac) && this.#places.isMember(mac, entry.allocation.pool);
     });
     this.#extra.add(

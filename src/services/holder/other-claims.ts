@@ -66,7 +66,7 @@ export class OtherClaims {
       if (entry === undefined || entry.isRouted || places.ownMacs.has(mac)) continue;
       const claim = shared.claimOf(entry);
       if (places.isMember(mac, entry.allocation.pool)) {
-        if (entry.tenure === 'exclusive') continue;
+        if (entry.holdMode === 'exclusive') continue;
         handover.displace(address, mac);
         const dueAt = this.#undefended.get(address) ?? clock.now() + MAX_DEFENSE_DELAY_MS;
         if (isHeld(entry)) this.#undefended.set(address, dueAt);

@@ -13,7 +13,7 @@
 import type { Millis } from '../../base/clock.ts';
 import type { Allocation } from '../../cluster/state/services.ts';
 import type { VipPlacement } from '../../vip/ports.ts';
-import type { Tenure } from '../../vip/responder.ts';
+import type { HoldMode } from '../../vip/responder.ts';
 import { isRefused, transition, type VipEvent, type VipState } from './vip-state.ts';
 
 /**
@@ -29,7 +29,7 @@ const DEFER_MS: Millis = 5_000;
  * Invariants:
  *
  * - The responder answers for the VIP only in the phase `held`.
- * - `tenure` is `exclusive` unless this host wants the VIP and its pool is a `keep` pool. It is
+ * - `holdMode` is `exclusive` unless this host wants the VIP and its pool is a `keep` pool. It is
  *   `adopted` only while the basis is `adopted`.
  * - The responder treats the VIP as sole only while `isSole` and `wasClaimed` are both set.
  */
@@ -39,8 +39,8 @@ export class Entry {
   allocation: Allocation;
   /** Null before the first event and after the last. Only {@link VipEntries.apply} changes it. */
   state: VipState | null = null;
-  /** What the responder has been told about the VIP's right to outlast a grant. Set by Tenures. */
-  tenure: Tenure = 'exclusive';
+  /** Whether the VIP may outlast a grant, as the responder has been told. Set by HoldModes. */
+  holdMode: HoldMode = 'exclusive';
   /** Whether no other member can hold the VIP. Recomputed from each new cluster state. */
   isSole = false;
   /**

@@ -376,7 +376,7 @@ test('a former holder asks for a renewal only while it has connections', async (
 test('a revoked VIP leaves the responder before its ports close', async (t) => {
   const it = await granted({ [KEPT]: 'n1' });
   const wasArmed: boolean[] = [];
-  for (const method of ['allow', 'setTenure'] as const) {
+  for (const method of ['allow', 'setHoldMode'] as const) {
     const original = it.responder[method];
     t.mock.method(it.responder, method, (...args: unknown[]) => {
       wasArmed.push(it.responder.armed.has(KEPT));

@@ -1,11 +1,11 @@
 // Generated from responder.bpf.c by `npm run bpf`. Do not edit.
 import type { CompiledProgram } from '../../bpf/loader.ts';
 
-export const responderIngressProgram: CompiledProgram<'vips' | 'claims' | 'tenures' | 'own_macs' | 'cells' | 'beacons' | 'handovers' | 'peers' | 'replies' | 'ports' | 'spreads' | 'recent' | 'flows' | 'searches'> = {
+export const responderIngressProgram: CompiledProgram<'vips' | 'claims' | 'hold_modes' | 'own_macs' | 'cells' | 'beacons' | 'handovers' | 'peers' | 'replies' | 'ports' | 'spreads' | 'recent' | 'flows' | 'searches'> = {
   relocations: {
     vips: [62, 116, 228, 366, 438],
     claims: [71, 375],
-    tenures: [76, 380, 488, 514, 521, 544, 575, 601, 671, 2655, 2679, 2865, 2889],
+    hold_modes: [76, 380, 488, 514, 521, 544, 575, 601, 671, 2655, 2679, 2865, 2889],
     own_macs: [84, 388],
     cells: [95, 149, 163, 243, 257, 399, 461, 475, 499, 532, 586, 2479, 2493, 2666, 2714, 2728, 2876],
     beacons: [300],
@@ -628,11 +628,11 @@ b704000006000000 b705000000000000 8500000044000000 79a1f8ff00000000 798210000000
 bf60000000000000 9500000000000000`,
 };
 
-export const responderEgressProgram: CompiledProgram<'vips' | 'cells' | 'tenures' | 'handovers' | 'recent' | 'flows'> = {
+export const responderEgressProgram: CompiledProgram<'vips' | 'cells' | 'hold_modes' | 'handovers' | 'recent' | 'flows'> = {
   relocations: {
     vips: [56],
     cells: [70, 84, 109, 221, 235, 266],
-    tenures: [98, 158, 185, 248, 255, 278],
+    hold_modes: [98, 158, 185, 248, 255, 278],
     handovers: [205, 295],
     recent: [412],
     flows: [430, 442],

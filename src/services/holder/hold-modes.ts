@@ -1,6 +1,6 @@
 /**
  * Tells the *responder*, the eBPF program that answers for Service VIPs, on which terms this host
- * holds each VIP. These terms are the VIP's *tenure*:
+ * holds each VIP. These terms are the VIP's *hold mode*:
  *
  * - `exclusive`: the VIP ends with the grant.
  * - `kept`: the VIP, of a `keep` pool, outlasts the grant for as long as the agent runs. Without a
@@ -14,22 +14,22 @@
  */
 import type { Clock } from '../../base/clock.ts';
 import { SOLE_MS } from '../../cluster/state/sole-vips.ts';
-import type { Responder, Tenure } from '../../vip/responder.ts';
+import type { HoldMode, Responder } from '../../vip/responder.ts';
 import type { Entry } from './vip-entries.ts';
 
-interface TenuresDeps {
+interface HoldModesDeps {
   readonly clock: Clock;
-  readonly responder: Pick<Responder, 'extendSole' | 'setTenure'>;
+  readonly responder: Pick<Responder, 'extendSole' | 'setHoldMode'>;
 }
 
-export class Tenures {
-  readonly #deps: TenuresDeps;
+export class HoldModes {
+  readonly #deps: HoldModesDeps;
   /** The VIPs that the responder has been told are sole. Only VIPs that this host answers for. */
   readonly #sole = new Set<Entry>();
   /** Caches {@link soleAddresses}. Reset to null when {@link set} changes `#sole`. */
   #soleList: readonly string[] | null = null;
 
-  constructor(deps: TenuresDeps) {
+  constructor(deps: HoldModesDeps) {
     this.#deps = deps;
   }
 
@@ -47,14 +47,15 @@ export class Tenures {
     return this.#soleList;
   }
 
-  /** Sets the VIP's tenure, and works out whether the VIP is sole. Writes only what has changed. */
-  set(entry: Entry, tenure: Tenure): void {
+  /** Sets the VIP's hold mode, and works out whether the VIP is sole. Writes only changes. */
+  set(entry: Entry, holdMode: HoldMode): void {
     const { clock, responder } = this.#deps;
-    const isSole = entry.isSole && entry.wasClaimed && tenure !== 'exclusive';
+    const isSole = entry.isSole && entry.wasClaimed && holdMode !== 'exclusive';
     const hasChanged = isSole !== this.#sole.has(entry);
     if (isSole && this.#sole.size === 0) responder.extendSole(clock.now() + SOLE_MS);
-    if (hasChanged || entry.tenure !== tenure) responder.setTenure(entry.address, tenure, isSole);
-    entry.tenure = tenure;
+    if (hasChanged || entry.holdMode !== holdMode)
+      responder.setHoldMode(entry.address, holdMode, isSole);
+    entry.holdMode = holdMode;
     if (!hasChanged) return;
     if (isSole) this.#sole.add(entry);
     else this.#sole.delete(entry);
