@@ -1,6 +1,6 @@
 /** Chooses the interface on which to reach a DHCP server or a gateway. Pure. */
 import { ipFamily } from '../base/ip.ts';
-import { isNear, placeVip } from '../vip/placement.ts';
+import { isNear, placeVip } from '../vip/interface-choice.ts';
 import type { Link } from '../vip/ports.ts';
 import type { LanConfig } from './protocol.ts';
 

@@ -9,7 +9,7 @@ import { withoutSpeakers } from '../cluster/state/roles.ts';
 import type { ClusterState, Member } from '../cluster/state/state.ts';
 import type { AgentConfig } from '../config/agent-config.ts';
 import { DEFAULT_GRPC_PORT, parseEndpoint } from '../config/endpoint.ts';
-import { placeVip } from '../vip/placement.ts';
+import { placeVip } from '../vip/interface-choice.ts';
 import { findConflict } from './conflicts.ts';
 import { hostLinks, vipUse } from './host.ts';
 

@@ -34,7 +34,7 @@ import { writePki } from '../pki/files.ts';
 import { parseCertificates } from '../pki/inspect.ts';
 import { createCa, createKey, createRequest, type KeyedCertificate } from '../pki/issue.ts';
 import { createDataDir } from '../storage/data-dir.ts';
-import { isNear, placeVip } from '../vip/placement.ts';
+import { isNear, placeVip } from '../vip/interface-choice.ts';
 import type { Link, VipPlacement } from '../vip/ports.ts';
 import { type UnmanagedVip, unmanagedOf, unmanagedRemedy } from '../vip/unmanaged.ts';
 import type { AgentSettings } from './agent-settings.ts';

@@ -23,7 +23,7 @@ import { readNodeKey, writePki } from '../pki/files.ts';
 import { createKey, createRequest } from '../pki/issue.ts';
 import { requestAdmission } from '../rpc/join/client.ts';
 import { createDataDir } from '../storage/data-dir.ts';
-import { placeVip } from '../vip/placement.ts';
+import { placeVip } from '../vip/interface-choice.ts';
 import type { Link } from '../vip/ports.ts';
 import { unmanagedOf, unmanagedRemedy } from '../vip/unmanaged.ts';
 import type { AgentSettings } from './agent-settings.ts';

@@ -14,7 +14,7 @@
 import type { Millis } from '../base/clock.ts';
 import type { HeldVips } from './held-vips.ts';
 import { HoldState, NOTHING } from './hold.ts';
-import { type Eligibility, vipEligibility } from './placement.ts';
+import { type Eligibility, vipEligibility } from './interface-choice.ts';
 import { changedAddresses, samePlacements } from './plan.ts';
 import type { VipDesired, VipTransition, VipView } from './ports.ts';
 import { type VipControllerDeps, VipReconciler } from './reconciler.ts';

@@ -12,7 +12,7 @@
 import { InvariantViolation } from '../base/assert.ts';
 import { describeError } from '../base/errors.ts';
 import type { Logger } from '../base/log.ts';
-import { otherPlaces } from './placement.ts';
+import { otherPlaces } from './interface-choice.ts';
 import { memberOf, samePlacements } from './plan.ts';
 import type { Fence, Link, VipPlacement } from './ports.ts';
 

@@ -6,7 +6,7 @@
  * operator runs `ip addr del` on the holder n1, the next plan restores the VIP, even if n1's agent
  * has missed the event.
  */
-import { linkProblem } from './placement.ts';
+import { linkProblem } from './interface-choice.ts';
 import type { Link, VipDesired, VipPlacement } from './ports.ts';
 
 export interface PlanInput {

@@ -21,7 +21,7 @@ import { BATCH_SIZE } from './announcing.ts';
 import { Guard } from './guard.ts';
 import { HeldVips, type HeldVipsDeps } from './held-vips.ts';
 import type { HoldState } from './hold.ts';
-import { areConfiguredHere, linkProblem } from './placement.ts';
+import { areConfiguredHere, linkProblem } from './interface-choice.ts';
 import { memberOf, plan, type Step, UNWANTED, vipsOf } from './plan.ts';
 import type { Link, VipPlacement } from './ports.ts';
 

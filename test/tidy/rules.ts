@@ -224,7 +224,7 @@ export const rules: readonly Rule[] = [
       'cluster/state/lan.ts',
       'type vip',
       'vip/arp.ts',
-      'vip/placement.ts',
+      'vip/interface-choice.ts',
       '@rgrove/parse-xml',
       'node:crypto',
       'node:dgram',

@@ -4,7 +4,7 @@ import type { StatusDocument } from '../../cluster/status/document.ts';
 import { NetlinkSocket } from '../../linux/netlink/socket.ts';
 import { Firewall, type Syn } from '../../linux/nftables/host-firewall.ts';
 import { NETLINK_NETFILTER } from '../../linux/nftables/nft.ts';
-import { isNear } from '../../vip/placement.ts';
+import { isNear } from '../../vip/interface-choice.ts';
 import type { Link } from '../../vip/ports.ts';
 
 /** The chains that let the other members reach `memberPort` and the frontends over TCP. */

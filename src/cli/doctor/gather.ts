@@ -50,7 +50,7 @@ import { readPki } from '../../pki/files.ts';
 import { parseCertificates } from '../../pki/inspect.ts';
 import { placeVips } from '../../vip/agent/placement.ts';
 import { probeCodec } from '../../vip/frames.ts';
-import { isNear } from '../../vip/placement.ts';
+import { isNear } from '../../vip/interface-choice.ts';
 import type { Link, VipPlacement } from '../../vip/ports.ts';
 import { unmanagedOf, unmanagedRemedy } from '../../vip/unmanaged.ts';
 import { askAgent } from './agent.ts';

@@ -4,7 +4,7 @@ import { randomInt } from 'node:crypto';
 import { type Clock, type Millis, sleep } from '../../base/clock.ts';
 import { subnetProblem, vipProblem } from '../../cluster/spec/vip-address.ts';
 import type { DhcpSocket } from '../../linux/packets/dhcp-socket.ts';
-import { isNear } from '../../vip/placement.ts';
+import { isNear } from '../../vip/interface-choice.ts';
 import type { AnnounceLink, Link } from '../../vip/ports.ts';
 import { ipv4Subnets } from '../links.ts';
 import { decodeReply, encodeRequest, type Reply, type Request } from './frames.ts';

@@ -3,7 +3,7 @@ import { createSocket } from 'node:dgram';
 import { once } from 'node:events';
 import { type Clock, type Millis, sleep } from '../../base/clock.ts';
 import { describeError } from '../../base/errors.ts';
-import { isNear } from '../../vip/placement.ts';
+import { isNear } from '../../vip/interface-choice.ts';
 import type { Link } from '../../vip/ports.ts';
 import { ipv4Subnets } from '../links.ts';
 import { Gateway } from './gateway.ts';

@@ -6,7 +6,7 @@ import type { Spec } from '../../cluster/spec/spec.ts';
 import { readAgentConfigIfThere } from '../../config/agent-file.ts';
 import { hostLinks } from '../../prepare/host.ts';
 import { type PlacedVip, placeVips } from '../../vip/agent/placement.ts';
-import { isNear } from '../../vip/placement.ts';
+import { isNear } from '../../vip/interface-choice.ts';
 import type { Link, VipPlacement } from '../../vip/ports.ts';
 import type { VrrpInstance } from '../keepalived.ts';
 import type { KubeVip } from '../kube-vip.ts';

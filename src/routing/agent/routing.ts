@@ -27,7 +27,7 @@ import { type ClusterState, clusterSupports, memberById } from '../../cluster/st
 import type { ClusterView } from '../../cluster/view.ts';
 import type { PoolRank } from '../../raft/message.ts';
 import type { RouteRank } from '../../raft/types.ts';
-import { isNear } from '../../vip/placement.ts';
+import { isNear } from '../../vip/interface-choice.ts';
 import type { AddressTable, AnnouncerFactory } from '../../vip/ports.ts';
 import type { BgpAnnouncer, BgpPeer, BgpSessionStatus } from '../bgp/ports.ts';
 import { unsafeAggregates } from './aggregates.ts';

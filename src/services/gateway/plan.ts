@@ -5,7 +5,7 @@ import { formatRange, parseRange } from '../../cluster/spec/pools.ts';
 import type { PoolSpec } from '../../cluster/spec/spec.ts';
 import type { ClusterState } from '../../cluster/state/state.ts';
 import type { GatewayRoute } from '../../vip/gateway.ts';
-import { isNear } from '../../vip/placement.ts';
+import { isNear } from '../../vip/interface-choice.ts';
 import type { Link } from '../../vip/ports.ts';
 import type { PoolInterfaces } from '../holder/pool-interfaces.ts';
 

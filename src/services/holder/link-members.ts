@@ -18,7 +18,7 @@ import { AGENT_ABSENCE_MS, LATE_REPLY_MS } from '../../base/silence.ts';
 import type { Member } from '../../cluster/state/state.ts';
 import { hostIdOf } from '../../cluster/state/succession.ts';
 import type { NodeId } from '../../raft/types.ts';
-import { isNear } from '../../vip/placement.ts';
+import { isNear } from '../../vip/interface-choice.ts';
 import type {
   AddressTable,
   AnnounceLink,

@@ -22,7 +22,7 @@ import type { AgentConfig } from '../../config/agent-config.ts';
 import { findLink } from '../../lan/links.ts';
 import type { VipRouting } from '../../routing/agent/routing.ts';
 import { type PlacedVip, placeVips } from '../../vip/agent/placement.ts';
-import { isNear } from '../../vip/placement.ts';
+import { isNear } from '../../vip/interface-choice.ts';
 import type { Link } from '../../vip/ports.ts';
 
 type LocalChoice = Pick<AgentConfig, 'interface' | 'interfaces'>;

@@ -7,7 +7,7 @@
  * that has vanished is treated as present for another 5 s.
  */
 import type { Clock, Millis, Timer } from '../../base/clock.ts';
-import { isNear } from '../../vip/placement.ts';
+import { isNear } from '../../vip/interface-choice.ts';
 import type { Link, LinkAddress } from '../../vip/ports.ts';
 
 const KEEP_MS: Millis = 5_000;

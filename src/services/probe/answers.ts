@@ -7,7 +7,7 @@ import { describeError } from '../../base/errors.ts';
 import { ipFamily } from '../../base/ip.ts';
 import type { Logger } from '../../base/log.ts';
 import type { AddressReply } from '../../cluster/service-probes.ts';
-import { isNear } from '../../vip/placement.ts';
+import { isNear } from '../../vip/interface-choice.ts';
 import type { AnnounceLink, Link } from '../../vip/ports.ts';
 import type { PoolInterfaces } from '../holder/pool-interfaces.ts';
 

@@ -13,8 +13,8 @@ import { PROBE_MARK, PROBE_TTL, type ProbeSocket } from '../../linux/packets/pro
 import { decodePacket, encodeSegment, TcpFlag } from '../../linux/packets/self-test-packets.ts';
 import { formatMac, parseMac } from '../../vip/arp.ts';
 import { probeCodec } from '../../vip/frames.ts';
+import { isNear } from '../../vip/interface-choice.ts';
 import { BUDGET_RETRY_MS } from '../../vip/paced-link.ts';
-import { isNear } from '../../vip/placement.ts';
 import type { AnnounceLink, Link } from '../../vip/ports.ts';
 import type { PoolInterfaces } from '../holder/pool-interfaces.ts';
 import { tcpPortsOf } from './groups.ts';

@@ -37,7 +37,7 @@ import type { HostFence } from '../../linux/fence/host-fence.ts';
 import type { VipRouting } from '../../routing/agent/routing.ts';
 import { VipController, type VipCounters } from '../controller.ts';
 import { ExtraAnnouncements } from '../extra-announcements.ts';
-import { reaches } from '../placement.ts';
+import { reaches } from '../interface-choice.ts';
 import type {
   AddressTable,
   AnnounceLink,

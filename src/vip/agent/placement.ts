@@ -8,7 +8,7 @@
 import type { Clock, Millis, Timer } from '../../base/clock.ts';
 import type { VipSpec } from '../../cluster/spec/spec.ts';
 import type { AgentConfig } from '../../config/agent-config.ts';
-import { isNear, linkProblem, placeVip } from '../placement.ts';
+import { isNear, linkProblem, placeVip } from '../interface-choice.ts';
 import type { Link } from '../ports.ts';
 
 /** What decided the interface. `config` stands for `agent.yaml`. */

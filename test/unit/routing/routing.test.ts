@@ -7,7 +7,7 @@ import type { Announcement } from '../../../src/cluster/spec/routing.ts';
 import { RouteAnnouncer } from '../../../src/routing/agent/route-announcer.ts';
 import { LeasedRoutes } from '../../../src/routing/kernel/leased-routes.ts';
 import { EcmpVips } from '../../../src/vip/agent/ecmp-vips.ts';
-import { otherPlaces, placeVip } from '../../../src/vip/placement.ts';
+import { otherPlaces, placeVip } from '../../../src/vip/interface-choice.ts';
 import type { Place } from '../../../src/vip/ports.ts';
 import { FakeClock } from '../../conformance/fakes.ts';
 

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { AnnouncementSchedule } from '../../../src/vip/announcement-schedule.ts';
-import { placeVip, vipEligibility } from '../../../src/vip/placement.ts';
+import { placeVip, vipEligibility } from '../../../src/vip/interface-choice.ts';
 import { type PlanInput, plan, type Step } from '../../../src/vip/plan.ts';
 import type { Link, VipPlacement } from '../../../src/vip/ports.ts';
 

@@ -1,7 +1,7 @@
 // Unmanaged VIPs are distinguished from ours, and each has a remedy.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { otherPlaces, placeVip } from '../../../src/vip/placement.ts';
+import { otherPlaces, placeVip } from '../../../src/vip/interface-choice.ts';
 import type { Link, LinkAddress } from '../../../src/vip/ports.ts';
 import { unmanagedOf, unmanagedRemedy } from '../../../src/vip/unmanaged.ts';
 import { FakeClock, FakeKernel } from '../../conformance/fakes.ts';

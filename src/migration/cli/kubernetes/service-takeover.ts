@@ -15,7 +15,7 @@ import type { ServiceVipStatus } from '../../../cluster/status/document.ts';
 import { createAddressTable } from '../../../linux/netlink/address-table.ts';
 import { hostLinks, vipAnswers } from '../../../prepare/host.ts';
 import { createAccount } from '../../../services/controller/setup.ts';
-import { placeVip } from '../../../vip/placement.ts';
+import { placeVip } from '../../../vip/interface-choice.ts';
 import type { VipPlacement } from '../../../vip/ports.ts';
 import { staticPoolPrefix } from '../../kubernetes/kube-vip-pools.ts';
 import type { OldServices } from '../../kubernetes/services.ts';
