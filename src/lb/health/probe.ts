@@ -25,7 +25,14 @@ import { CertificateWatch } from './certificate-watch.ts';
 import type { LateAnswer, ProbeResult } from './health.ts';
 import { pathWithoutEtcd } from './kubernetes-checks.ts';
 import { sendHeader, withHeader } from './proxy-header.ts';
-import { type Judgment, judgeBody, judgeStatus, MAX_PIECES, readBody } from './response.ts';
+import {
+  type Judgment,
+  judgeBody,
+  judgeStatus,
+  MAX_PIECES,
+  ResponseStart,
+  readBody,
+} from './response.ts';
 import { type TrustDeps, type TrustOptions, trustReader } from './tls-trust.ts';
 
 export interface ProbeTarget {
@@ -263,6 +270,12 @@ function probeHttp(
     let acceptsTcp = false;
     let lost: Promise<void> | undefined;
     const request = startRequest(target, check, way);
+    const expected = {
+      expectStatus: check.expectStatus,
+      hasCredentials: check.certFile !== undefined || check.tokenFile !== undefined,
+      withoutEtcd: way.withoutEtcd === true,
+    };
+    const start = new ResponseStart();
     /** Known once the headers have arrived; it is the result if the body does not follow. */
     let judgment: Judgment | undefined;
     const conclude = (found: Judgment): void =>
@@ -284,6 +297,7 @@ function probeHttp(
     });
     signal.addEventListener('abort', abort);
     request.on('socket', (socket: Socket) => {
+      start.watch(socket);
       acceptsTcp = request.reusedSocket || check.proxyHeader !== undefined;
       if (!acceptsTcp) {
         socket.once('connect', () => {
@@ -297,11 +311,6 @@ function probeHttp(
     request.on('response', (response) => {
       if (response.socket instanceof TLSSocket)
         way.onCertificate?.(response.socket.getPeerX509Certificate());
-      const expected = {
-        expectStatus: check.expectStatus,
-        hasCredentials: check.certFile !== undefined || check.tokenFile !== undefined,
-        withoutEtcd: way.withoutEtcd === true,
-      };
       const byStatus = judgeStatus(response, expected);
       judgment = byStatus;
       if (byStatus.healthy && !expected.withoutEtcd) conclude(byStatus);
@@ -311,12 +320,15 @@ function probeHttp(
       if (request.reusedSocket && !signal.aborted && errorCode(error) === 'ECONNRESET') {
         resolve('lost');
       }
+      const status = start.statusDespite(error);
+      if (status !== null) judgment ??= judgeStatus(status, expected);
       if (acceptsTcp) fail(answerErrorReason(error));
       else fail(connectErrorReason(error), isRefusal(error));
     });
     request.on('close', () => {
       // A protocol upgrade emits neither a response nor an error.
       fail(NO_HTTP);
+      start.stop();
       timer.cancel();
       signal.removeEventListener('abort', abort);
     });
@@ -372,6 +384,9 @@ function startRequest(
     path: check.path,
     agent,
     autoSelectFamily: false,
+    // A health endpoint is often a script, whose lines end in LF alone. The strict parser guards
+    // against request smuggling, which needs a response that is passed on to a client.
+    insecureHTTPParser: true,
     ...(check.serverName !== null && { servername: check.serverName }),
     headers: {
       host: check.host ?? endpoint(target.address, target.port),

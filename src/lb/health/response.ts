@@ -1,5 +1,7 @@
 /** Reads the HTTP response to a probe, and determines what it says about the backend. */
 import type { IncomingMessage } from 'node:http';
+import type { Socket } from 'node:net';
+import { errorCode } from '../../base/errors.ts';
 import type { ProbeResult } from './health.ts';
 import { excludedEtcd, failingChecksIn } from './kubernetes-checks.ts';
 
@@ -16,8 +18,10 @@ export interface Expectation {
   readonly withoutEtcd: boolean;
 }
 
+type StatusLine = Pick<IncomingMessage, 'statusCode' | 'statusMessage'>;
+
 /** The judgment by status code alone. */
-export function judgeStatus(response: IncomingMessage, expected: Expectation): Judgment {
+export function judgeStatus(response: StatusLine, expected: Expectation): Judgment {
   const { expectStatus, hasCredentials } = expected;
   const status = response.statusCode ?? 0;
   const text = `${status} ${response.statusMessage?.slice(0, 80) ?? ''}`.trim();
@@ -56,4 +60,44 @@ export function readBody(response: IncomingMessage, onBody: (body: string) => vo
     onBody(body);
     response.destroy();
   });
+}
+
+/** The parser's errors for a status line with extra blanks, and for a repeated `Content-Length`. */
+const TOLERATED_ERRORS: ReadonlySet<string> = new Set([
+  'HPE_INVALID_VERSION',
+  'HPE_INVALID_STATUS',
+  'HPE_UNEXPECTED_CONTENT_LENGTH',
+  'HPE_INVALID_CONTENT_LENGTH',
+]);
+const STATUS_LINE = /^[\r\n]*HTTP\/\d\.\d[ \t]+(\d{3})(?:[ \t]+([ -~]*)|[\r\n])/;
+const MAX_STATUS_LINE_BYTES = 256;
+
+/**
+ * Keeps the start of the next response on a socket. HAProxy's health checks accept a few responses
+ * that even Node's lenient parser rejects, such as `HTTP/1.1  200 OK` with two spaces. The probe
+ * then judges the backend by the status line alone.
+ */
+export class ResponseStart {
+  #text = '';
+  #socket: Socket | undefined;
+  readonly #append = (chunk: Buffer): void => {
+    this.#text += chunk.toString('latin1', 0, MAX_STATUS_LINE_BYTES - this.#text.length);
+  };
+
+  /** Sees each chunk before the parser does. */
+  watch(socket: Socket): void {
+    this.#socket = socket.prependListener('data', this.#append);
+  }
+
+  /** The socket may carry further probes. */
+  stop(): void {
+    this.#socket?.off('data', this.#append);
+  }
+
+  /** The status line of a response that the parser has rejected; null if the error stands. */
+  statusDespite(error: Error): StatusLine | null {
+    if (!TOLERATED_ERRORS.has(errorCode(error) ?? '')) return null;
+    const [, code, statusMessage] = STATUS_LINE.exec(this.#text) ?? [];
+    return code === undefined ? null : { statusCode: Number(code), statusMessage };
+  }
 }

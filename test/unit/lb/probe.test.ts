@@ -20,6 +20,7 @@ import { patienceMs } from '../../lab/harness/clock.ts';
 import { pauseProcess } from '../pause.ts';
 import { certificateFor } from './certificates.ts';
 import { ManualClock } from './manual-clock.ts';
+import { readableReplies, serveScript, unreadableReplies } from './script-replies.ts';
 import { closedPort, TCP_CHECK } from './world.ts';
 
 const directory = mkdtempSync(join(tmpdir(), 'holdfast-probe-'));
@@ -428,4 +429,27 @@ test('the Host header is also the SNI name, unless serverName is set', async () 
     await probing(server, { type: 'https', path: '/', host: 'shop.test:8443', serverName });
   }
   assert.deepEqual(seen, ['shop.test:8443 shop.test', 'shop.test:8443 other.test']);
+});
+
+suite('a health endpoint that is a script', () => {
+  for (const [name, reply] of Object.entries(readableReplies)) {
+    test(`is judged by its status despite ${name}`, async () => {
+      for (const status of [200, 503]) {
+        using script = await serveScript(reply, status);
+        const { healthy, reason } = await probe(script.port, { type: 'http' });
+
+        assert.deepEqual([healthy, reason.slice(0, 3)], [status === 200, `${status}`], reason);
+      }
+    });
+  }
+
+  for (const [name, reply] of Object.entries(unreadableReplies)) {
+    test(`fails with ${name}`, async () => {
+      using script = await serveScript(reply);
+      const { healthy, reason } = await probe(script.port, { type: 'http' });
+
+      assert.equal(healthy, false);
+      assert.match(reason, /^connected, but/);
+    });
+  }
 });
