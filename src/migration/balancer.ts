@@ -45,7 +45,11 @@ export interface OldFrontend extends Place, Listener {
   readonly proxyProtocol?: 'v1' | 'v2';
   readonly allowedSources?: readonly string[];
   readonly allBackups?: boolean;
+  /** The directives that make the old tool retry a failed connection. */
+  readonly retries?: readonly Directive[];
 }
+
+export type Directive = Place & Pick<Remark, 'what'>;
 
 /** A frontend that forwards traffic and that only the old load balancer can serve. */
 export interface Unmigrated extends Place {

@@ -3,6 +3,7 @@ import { canonicalIp } from '../base/ip.ts';
 import { defaultHealthCheck, MAX_STATIC_BACKENDS } from '../cluster/spec/defaults.ts';
 import type { FrontendSpec, HealthCheckSpec, StaticBackend } from '../cluster/spec/spec.ts';
 import type { OldFrontend, OldServer } from './balancer.ts';
+import { retryNotes } from './retries.ts';
 import { blocker, note, type Remark, refused } from './source.ts';
 
 const MAX_WEIGHT = 256;
@@ -15,6 +16,7 @@ export function frontendSpecOf(
   const { proxyProtocol } = old;
   const allowedSources = sourcesOf(old, vip, remarks);
   const backends = backendsOf(old, vip, remarks);
+  remarks.push(...retryNotes(old));
   const hasBackups = backends.some(({ backup }) => backup);
   const needsCheck = hasBackups && old.check.type === 'none';
   if (needsCheck) {

@@ -3,6 +3,7 @@ import { canonicalIp } from '../base/ip.ts';
 import {
   backendHost,
   commonCheck,
+  type Directive,
   type Findings,
   noCheck,
   type OldFrontend,
@@ -14,7 +15,7 @@ import {
 import { checkOf, type Options, probeOf } from './haproxy-check.ts';
 import { noConnectionLimit, optionsOf, serverOptions } from './haproxy-directives.ts';
 import { type Line, type ProxySection, startingWith } from './haproxy-syntax.ts';
-import { wholeNumber } from './source.ts';
+import { placeOf, wholeNumber } from './source.ts';
 
 interface Server extends Omit<OldServer, 'port'> {
   /** Null: the port that the client connected to. */
@@ -23,7 +24,7 @@ interface Server extends Omit<OldServer, 'port'> {
 }
 
 export interface Backend
-  extends Pick<OldFrontend, 'scheduler' | 'check' | 'proxyProtocol' | 'allBackups'> {
+  extends Pick<OldFrontend, 'scheduler' | 'check' | 'proxyProtocol' | 'allBackups' | 'retries'> {
   readonly servers: readonly Server[];
 }
 
@@ -49,13 +50,31 @@ export function backendOf(section: ProxySection, findings: Findings): Backend {
     findings.reject(server, 'the servers differ in their use of the PROXY protocol');
   }
   const allBackups = section.all.findLast(({ words }) => words.at(-1) === 'allbackups');
+  const retries = retriesOf(section);
   return {
     servers,
+    ...(retries.length > 0 && { retries }),
     scheduler: schedulerOf(section, servers, findings),
     check: backendCheck(section, servers, findings),
     ...(proxyProtocol !== undefined && { proxyProtocol }),
     ...(allBackups?.words[0] === 'option' && { allBackups: true }),
   };
+}
+
+/** The last line of each kind counts, and `retries 0` disables the others too. */
+function retriesOf({ all }: ProxySection): readonly Directive[] {
+  const last = (pattern: RegExp): Line | undefined =>
+    all.findLast(({ words }) => pattern.test(words.join(' ')));
+  const lines = {
+    retries: last(/^retries /),
+    'retry-on': last(/^retry-on /),
+    'option redispatch': last(/^(?:no )?option redispatch\b/),
+  };
+  if (lines.retries?.words[1] === '0' || lines['retry-on']?.words[1] === 'none') return [];
+  return Object.entries(lines).flatMap(([what, line]) => {
+    const isOff = line === undefined || line.words[0] === 'no' || line.words[2] === '0';
+    return isOff ? [] : [{ ...placeOf(line), what }];
+  });
 }
 
 function backendCheck(

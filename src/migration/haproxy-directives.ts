@@ -16,17 +16,19 @@ export const isCheckOption = keywords('httpchk smtpchk ssl-hello-chk *-check');
 
 /** Evaluated by the readers, which report what they cannot translate. */
 const isTranslated = keywords(`bind mode default_backend use_backend server default-server balance
-  acl tcp-request http-check tcp-check enabled disabled`);
+  acl tcp-request http-check tcp-check enabled disabled retries retry-on`);
+
+const isTranslatedOption = keywords('allbackups redispatch');
 
 /** Logging, timeouts, socket tuning, and HTTP settings that have no effect in TCP mode. */
 const isIgnorable =
   keywords(`log log-* error-log-format description id timeout contimeout clitimeout
-  srvtimeout retries retry-on backlog bind-process clitcpka-* srvtcpka-* fullconn hash-type stats
+  srvtimeout backlog bind-process clitcpka-* srvtcpka-* fullconn hash-type stats
   load-server-state-from-file server-state-file-name errorfile* errorloc* http-error http-reuse
   compression unique-id-* capture max-keep-alive-queue monitor-uri stick-table`);
 
 const isIgnorableOption = keywords(`tcplog httplog httpslog dontlog* log* socket-stats contstats
-  redispatch abortonclose *tcpka tcp-smart-* splice-* nolinger independent-streams forwardfor
+  abortonclose *tcpka tcp-smart-* splice-* nolinger independent-streams forwardfor
   forwarded originalto http-* httpclose forceclose accept-invalid-* h1-* prefer-last-server
   idle-close-on-response checkcache`);
 
@@ -44,7 +46,8 @@ export function reviewProxy(lines: readonly Line[], findings: Findings): void {
   for (const line of lines) {
     const [keyword = '', option = ''] = line.words.slice(line.words[0] === 'no' ? 1 : 0);
     if (keyword === 'option') {
-      const isKnown = isIgnorableOption(option) || isCheckOption(option) || option === 'allbackups';
+      const isKnown =
+        isIgnorableOption(option) || isCheckOption(option) || isTranslatedOption(option);
       if (!isKnown) findings.reject(line, `option ${option} is not supported`);
     } else if (keyword === 'maxconn') findings.note(line, keyword, noConnectionLimit);
     else if (keyword === 'email-alert') findings.note(line, keyword, 'Holdfast sends no mail');

@@ -5,6 +5,7 @@
 import {
   backendHost,
   checkDuration,
+  type Directive,
   Findings,
   isSource,
   type Listener,
@@ -25,10 +26,10 @@ import { blocker, keywords, note, placeOf, type Remark, wholeNumber } from './so
 
 const isIgnorableGlobal = keywords(`user worker_* error_log pid events load_module daemon env
   master_process lock_file pcre_jit thread_pool timer_resolution working_directory ssl_engine`);
-const isTranslated = keywords('listen proxy_pass proxy_protocol allow deny');
+const isTranslated = keywords('listen proxy_pass proxy_protocol proxy_next_upstream* allow deny');
 /** Logging, timeouts, buffers, and definitions that take effect only where they are used. */
 const isIgnorable = keywords(`access_log error_log log_format open_log_file_cache proxy_timeout
-  proxy_connect_timeout proxy_next_upstream* proxy_buffer_size proxy_socket_keepalive tcp_nodelay
+  proxy_connect_timeout proxy_buffer_size proxy_socket_keepalive tcp_nodelay
   proxy_half_close proxy_responses preread_* ssl_* resolver* map map_hash_* geo variables_hash_*
   limit_conn_zone`);
 const isListenOption = keywords(`udp reuseport bind deferred backlog=* rcvbuf=* sndbuf=* fastopen=*
@@ -133,6 +134,7 @@ function frontendsOf(
   const check: OldCheck = active
     ? { ...activeCheck(active, findings), ...(sendsProxy && { proxyProtocol: false }) }
     : { ...noCheck, type: 'tcp', intervalMs: 1_000, fall: 2 };
+  const retries = servers.length > 1 ? retriesOf(scope, pass) : [];
   return all(server, 'listen').flatMap((listen): OldFrontend[] => {
     const listener = listenerOf(listen);
     const isUdp = listen.words.includes('udp');
@@ -157,11 +159,20 @@ function frontendsOf(
         servers,
         check: isUdp ? noCheck : check,
         allBackups: true,
+        ...(!isUdp && retries.length > 0 && { retries }),
         ...(sendsProxy && { proxyProtocol: 'v1' }),
         ...(allowed !== null && { allowedSources: allowed }),
       },
     ];
   });
+}
+
+/** nginx tries the next server by default, so the note may have only `proxy_pass` to point at. */
+function retriesOf(scope: Pick<Statement, 'block'>, pass: Statement): readonly Directive[] {
+  const next = all(scope, 'proxy_next_upstream').at(-1);
+  const tries = all(scope, 'proxy_next_upstream_tries').at(-1);
+  if (next?.words[1] === 'off' || tries?.words[1] === '1') return [];
+  return [{ ...placeOf(next ?? tries ?? pass), what: 'proxy_next_upstream' }];
 }
 
 /** The `check` directive of Tengine and of the third-party health check modules. */
