@@ -16,6 +16,7 @@ import { GoneHosts } from './gone-hosts.ts';
 import { Resets } from './health/resets.ts';
 import { KernelDirector } from './kernel/director.ts';
 import { type KernelDeps, KernelPaths } from './kernel/paths.ts';
+import { Refusals } from './kernel/refusals.ts';
 import { RelayPlanner } from './kernel/relay-planner.ts';
 import type {
   AbsentHosts,
@@ -61,6 +62,7 @@ export class LbController {
   readonly #kernel: KernelPaths;
   readonly #kernelDirector: KernelDirector;
   readonly #relay: RelayPlanner;
+  readonly #refusals: Refusals;
   readonly #resets: Resets;
   readonly #goneHosts: GoneHosts;
   readonly #pacedJob: PacedJob;
@@ -108,12 +110,21 @@ export class LbController {
       onChange: () => this.#requestReconcile(),
       onCount: () => this.#changed(),
       onLed: (frontend, backend, led) => this.#tally.addKernelConnections(frontend, backend, led),
+      onRetried: (name) => this.#refusals.check(this.#kernelDirector.planOf(name)?.backends ?? []),
+    });
+    this.#refusals = new Refusals({
+      clock,
+      log,
+      connects: deps.kernel.connects,
+      isEligible: (backend) => this.#kernelDirector.isEligible(backend),
+      onChange: () => this.#requestReconcile(),
     });
     this.#relay = new RelayPlanner(clock, this.#kernel, () => this.#membersChanged());
     this.#kernelDirector = new KernelDirector({
       state: this.#state,
       kernel: this.#kernel,
       relay: this.#relay,
+      refusals: this.#refusals,
       formerlyRelayed: deps.kernel.formerlyRelayed,
       localAddresses: deps.localAddresses,
     });
@@ -302,6 +313,7 @@ export class LbController {
     this.#started = false;
     this.#pacedJob.cancel();
     this.#relay.stop();
+    this.#refusals.stop();
     this.#resets.follow([]);
     await this.#pool.stop(graceMs);
     await this.#steering.stop();

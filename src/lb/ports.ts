@@ -235,6 +235,11 @@ export interface ForwardPlan {
    * counted. Defaults to the eligible ones.
    */
   readonly servers?: readonly Pick<ForwardBackend, 'name' | 'address' | 'port'>[];
+  /**
+   * A client that a backend refuses gets no answer, so that its next SYN is balanced afresh. `ipvs`
+   * cannot do that, and `relay` needs it only for the clients on this host.
+   */
+  readonly retries?: boolean;
   /** For the kind `relay`. */
   readonly relay?: RelayPlan;
   /** Enforced by the {@link SourceFilter}, and by the relay, which runs before it. */
@@ -332,6 +337,8 @@ export interface Forwarder {
    * @param mayLagMs how late closed connections may be reported, if that is cheaper
    */
   counts(mayLagMs?: Millis): Promise<readonly ForwardCount[]>;
+  /** How many refusals each frontend has retried, if any. Restarts like {@link counts}. */
+  retried?(): Promise<Readonly<Record<string, number>>>;
   /** Removes everything that Holdfast installed, and nothing else. */
   clear(): Promise<void>;
   /** Another member's agent is unreachable. Returns whether {@link set} must be called again. */

@@ -49,6 +49,7 @@ export function plansOf(shift = 0): ForwardPlan[] {
       port: 6443 + ((at + shift) % schedulers.length),
       protocol: 'tcp',
       scheduler,
+      retries: scheduler !== 'source-hash',
       backends: [1, 2, 3].map((weight) => ({
         name: `b${weight}`,
         address: ip(family, 100 + weight),

@@ -79,6 +79,8 @@ async function perform(target: Target, call: Call): Promise<unknown> {
       return target.release(call.address, new Set(call.relayed));
     case 'receive':
       return target.receive(call.address);
+    case 'retried':
+      return target.retried?.();
     case 'counts':
       return withoutUnused(await target.counts(call.mayLagMs));
   }

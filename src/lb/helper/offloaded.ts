@@ -113,6 +113,11 @@ export class OffloadedForwarder implements Forwarder, PlanHost {
     return this.#helper?.call({ method: 'counts', mayLagMs }) ?? this.#deps.local.counts(mayLagMs);
   }
 
+  async retried(): Promise<Readonly<Record<string, number>>> {
+    if (this.#running !== null) return this.#running.call({ method: 'retried' });
+    return (await this.#deps.local.retried?.()) ?? {};
+  }
+
   clear(): Promise<void> {
     // This ends a change that waits for the helper.
     this.#helper?.kill();

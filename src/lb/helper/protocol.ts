@@ -13,6 +13,7 @@ export type Call =
   | { readonly method: 'endIdle'; readonly args: Parameters<Forwarder['endIdle']> }
   | { readonly method: 'release'; readonly address: string; readonly relayed: readonly number[] }
   | { readonly method: 'receive'; readonly address: string }
+  | { readonly method: 'retried' }
   | { readonly method: 'counts'; readonly mayLagMs: number };
 
 export type ToHelper =

@@ -8,12 +8,15 @@ import type { LbState } from '../state.ts';
 import { candidateOf, pathsToTest } from './candidates.ts';
 import type { KernelPaths } from './paths.ts';
 import { planOf, planOfAll } from './plans.ts';
+import type { Refusals } from './refusals.ts';
 import { awaitedIn, type RelayPlanner } from './relay-planner.ts';
+import type { Target } from './self-tests.ts';
 
 export interface KernelDirectorDeps {
   readonly state: LbState;
   readonly kernel: KernelPaths;
   readonly relay: RelayPlanner;
+  readonly refusals: Refusals;
   /** The VIPs that the previous agent relayed. */
   readonly formerlyRelayed: ReadonlySet<string> | undefined;
   readonly localAddresses: () => HomeAddresses;
@@ -36,6 +39,13 @@ export class KernelDirector {
 
   planOf(name: string): ForwardPlan | undefined {
     return this.#plans.get(name);
+  }
+
+  /** Whether any frontend's health checks admit this backend. */
+  isEligible({ address, port }: Target): boolean {
+    return [...this.#plans.values()].some(({ backends }) =>
+      backends.some((it) => it.port === port && it.address === address),
+    );
   }
 
   keepOnly(names: ReadonlySet<string>): void {
@@ -86,7 +96,7 @@ export class KernelDirector {
 
   /** Sets the plans of the kernel paths, and ends the connections to vanished backends. */
   *forward(): Work {
-    const { state, kernel, relay, localAddresses } = this.#deps;
+    const { state, kernel, relay, refusals, localAddresses } = this.#deps;
     kernel.access.want(state.frontends);
     const plans = new Map<Forwarder['kind'], ForwardPlan[]>();
     const add = (kind: Forwarder['kind'], plan: ForwardPlan): void => {
@@ -110,12 +120,15 @@ export class KernelDirector {
       }
       this.#plans.set(name, plan);
       if (relayed !== null) {
-        add('relay', relayed);
+        add('relay', refusals.adjust(relayed));
         const ports = this.#relayedPorts.get(relayed.address) ?? new Set();
         this.#relayedPorts.set(relayed.address, ports.add(relayed.port));
       }
       if (kind === null) continue;
-      if (kind !== 'relay') add(kind, preferring(plan, preferredBackends(frontend, state.home)));
+      if (kind !== 'relay') {
+        const adjusted = kind === 'nftables' ? refusals.adjust(plan) : plan;
+        add(kind, preferring(adjusted, preferredBackends(frontend, state.home)));
+      }
       active.push([kind, plan]);
     }
     kernel.want(plans);

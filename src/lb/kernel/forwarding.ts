@@ -13,6 +13,7 @@ import { hasManyBackends } from '../../base/thresholds.ts';
 import type { ForwardBackend, ForwardCount, Forwarder, ForwardPlan, IdleLimit } from '../ports.ts';
 import { Reconciler } from '../reconciler.ts';
 import type { Access } from './access.ts';
+import { RetryCounts, type RetryCountsDeps } from './retry-counts.ts';
 
 export interface ForwardingDeps {
   readonly clock: Clock;
@@ -26,6 +27,7 @@ export interface ForwardingDeps {
   readonly onCount: () => void;
   /** Reports connections newly forwarded to a backend. */
   readonly onLed: (frontend: string, backend: string, connections: number) => void;
+  readonly onRetried: RetryCountsDeps['onRetried'];
 }
 
 /** Counting runs at most this often, and takes at most 1% of the time. */
@@ -38,6 +40,7 @@ const RECEIVE_BATCH = 32;
 export class Forwarding {
   readonly #deps: ForwardingDeps;
   readonly #reconciler: Reconciler<ForwardPlan>;
+  readonly #retryCounts: RetryCounts;
   #plans: readonly ForwardPlan[] = [];
   #isLarge = false;
   /** The frontends of the plans that were set last. */
@@ -63,6 +66,7 @@ export class Forwarding {
   constructor(deps: ForwardingDeps) {
     const { clock, random, log, forwarder, onChange } = deps;
     this.#deps = deps;
+    this.#retryCounts = new RetryCounts(deps);
     this.#reconciler = new Reconciler({
       clock,
       random,
@@ -95,6 +99,7 @@ export class Forwarding {
       plans.map((plan) => ({ backends: plan.servers ?? plan.backends })),
     );
     this.#reconciler.want(plans);
+    this.#retryCounts.follow(plans);
     if (plans.length === 0 || this.#counting !== null) return;
     this.#counting = this.#deps.clock.after(0, () => void this.#keepCounting());
   }
@@ -212,6 +217,7 @@ export class Forwarding {
   /** Removes everything; rejects when that failed. */
   async stop(): Promise<void> {
     this.#stopped = true;
+    this.#retryCounts.stop();
     this.#counting?.cancel();
     await this.#reconciler.stop();
   }

@@ -51,6 +51,7 @@ export interface KernelPathsDeps extends KernelDeps {
   /** Only something that is reported has changed, such as a count. */
   readonly onCount: () => void;
   readonly onLed: ForwardingDeps['onLed'];
+  readonly onRetried: ForwardingDeps['onRetried'];
 }
 
 type Kind = Forwarder['kind'];
@@ -72,7 +73,7 @@ export class KernelPaths implements HostPaths {
   readonly #answers = new Map<Kind, { readonly until: Millis; readonly answer: string | null }>();
 
   constructor(deps: KernelPathsDeps) {
-    const { clock, random, log, onChange, onCount, onLed } = deps;
+    const { clock, random, log, onChange, onCount, onLed, onRetried, nftFault } = deps;
     this.#deps = deps;
     this.access = new Access({
       ...deps,
@@ -82,7 +83,7 @@ export class KernelPaths implements HostPaths {
       },
     });
     for (const forwarder of deps.forwarders) {
-      const common = { clock, random, log, onChange, onCount, onLed, nftFault: deps.nftFault };
+      const common = { clock, random, log, onChange, onCount, onLed, onRetried, nftFault };
       const forwarding = new Forwarding({ ...common, forwarder, access: this.access });
       this.#forwardings.set(forwarder.kind, forwarding);
       // Checked before the lease depends on this thread. The relay's check allocates its maps, so

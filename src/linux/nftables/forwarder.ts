@@ -30,6 +30,7 @@ import {
   type ForwardTable,
   forwardTable,
   NO_RULES,
+  retryCounterOf,
   type SlotsOf,
 } from './forwarding-rules.ts';
 import { hasTable, listChains, listSets, NETLINK_NETFILTER, nft, readCounters } from './nft.ts';
@@ -179,6 +180,14 @@ export class NftForwarder implements Forwarder {
     );
   }
 
+  async retried(): Promise<Readonly<Record<string, number>>> {
+    const counters = await this.#counters();
+    const counts = this.#plans.map(
+      (plan) => [plan.name, counters.get(retryCounterOf(plan)) ?? 0] as const,
+    );
+    return Object.fromEntries(counts.filter(([, count]) => count > 0));
+  }
+
   /**
    * A conntrack dump takes 10 ms even if the table is nearly empty. If the counters are unchanged,
    * no connection has opened since the last dump, although some may have closed.
@@ -261,7 +270,7 @@ export class NftForwarder implements Forwarder {
     const recreated = recreation(rules, this.#table);
     const chains = listChains(this.#netfilter, 'inet', this.#table.name);
     // Up to 0.8.0 there were none, and the sets had declarations that crash an older nft.
-    const hasDispatchers = [...rules.dispatchers.keys()].every((name) => chains.has(name));
+    const hasDispatchers = [...rules.dispatchers.keys()].some((name) => chains.has(name));
     if (!hasDispatchers || (recreated.length === 1 && isSmall(chains))) return this.#run(recreated);
     const counters = new Set((await this.#counters()).keys());
     const sets = listSets(this.#netfilter, 'inet', this.#table.name);

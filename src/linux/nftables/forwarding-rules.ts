@@ -17,6 +17,7 @@ import {
   type Frontend,
 } from './dispatch.ts';
 import { TABLE } from './nft.ts';
+import { RETRY_CHAIN, retryChains, retryRule } from './retry-rules.ts';
 import { ADDRESS_TYPE, declareSet, endpointKey } from './sets.ts';
 
 /** Separate from the steering table, which is replaced whenever a redirect changes. */
@@ -81,6 +82,7 @@ export function forwardRules(
   const counters = new Map<string, ReadonlySet<string>>();
   const sets = new Map<string, Set<string>>();
   const dispatching: string[] = [];
+  const retrying: string[] = [];
   const put = (set: string, element: string): void => {
     const elements = sets.get(set) ?? new Set();
     sets.set(set, elements.add(element));
@@ -100,6 +102,10 @@ export function forwardRules(
     const made = (): ChainRules => ({ meaning, turn, ...translation(plan, slots(plan, turn)) });
     chains.set(chain, isSame ? stands : made());
     const counting = plan.backends.map((backend) => counterOf(plan, backend));
+    if (plan.retries === true) {
+      counting.push(retryCounterOf(plan));
+      retrying.push(retryRule(plan, retryCounterOf(plan)));
+    }
     counters.set(chain, new Set([...(before.counters.get(chain) ?? []), ...counting]));
     put(`frontends${family}`, at);
     dispatching.push(dispatchRule(plan, chain));
@@ -113,7 +119,11 @@ export function forwardRules(
     if (!name.startsWith('backends')) continue;
     for (const element of before.sets.get(name) ?? []) elements.add(element);
   }
-  return { chains, counters, sets, dispatchers: new Map([['frontends', dispatching]]) };
+  const dispatchers = new Map([
+    ['frontends', dispatching],
+    [RETRY_CHAIN, retrying],
+  ]);
+  return { chains, counters, sets, dispatchers };
 }
 
 export function familyOf({ address }: Frontend): 4 | 6 {
@@ -130,6 +140,11 @@ export function counterOf(
   { address, port }: Pick<ForwardBackend, 'address' | 'port'>,
 ): string {
   return `${chainOf(plan)}_${worded(address)}_${port}`;
+}
+
+/** The name of the counter of the refusals that a frontend has retried. */
+export function retryCounterOf(plan: Frontend): string {
+  return `${chainOf(plan)}_retried`;
 }
 
 function worded(address: string): string {
@@ -248,7 +263,7 @@ ${CHOOSING}  }
     type nat hook output priority ${NAT_PRIORITY}; policy accept;
     jump choose
   }
-${SENDING}${REFUSING}`,
+${SENDING}${REFUSING}${retryChains()}`,
 };
 
 function sending(family: 4 | 6): string {

@@ -297,6 +297,10 @@ export class RelayForwarder implements Forwarder {
     return this.#rules.counts(mayLagMs);
   }
 
+  async retried(): Promise<Readonly<Record<string, number>>> {
+    return (await this.#rules.retried?.()) ?? {};
+  }
+
   armProbe(member: string, sequence: number, acknowledges: number): void {
     this.#loaded?.armProbe(member, sequence, acknowledges);
   }
@@ -361,7 +365,10 @@ function hostedOn(
   return [[keyOf(plan), { ...plan, relay: { ...relay, members, own, former } }]];
 }
 
-/** Keeps relaying existing connections, and accepting packets from other members. */
+/**
+ * Keeps relaying existing connections, and accepting packets from other members. Retries end,
+ * because no agent may be left to notice that all backends refuse.
+ */
 function abandoned(plan: HostedPlan): HostedPlan {
-  return { ...plan, isRetired: true, relay: { ...plan.relay, leads: false } };
+  return { ...plan, isRetired: true, retries: false, relay: { ...plan.relay, leads: false } };
 }

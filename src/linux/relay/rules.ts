@@ -8,6 +8,7 @@
  *   foreign program hides the relay, the holder would otherwise reset other members' connections.
  * - `choose` balances clients on this host and in its pods, as the `nftables` data path does.
  *   A holder that uses another data path (`standby`) leaves them to that path.
+ * - `retried` serves only those clients. For clients on the link, the program tries the members.
  * - `unknown` resets forwarded packets that were not translated. They belong to a connection that
  *   this host had on another data path. It drops those for the VIP's other ports: the fence
  *   admits members per VIP, and two hosts with stale neighbor entries would route them in a loop.
@@ -34,6 +35,7 @@ import {
   SENDING,
 } from '../nftables/forwarding-rules.ts';
 import { nftInterface, TABLE } from '../nftables/nft.ts';
+import { retryChains } from '../nftables/retry-rules.ts';
 import { ADDRESS_TYPE, declareSet, endpointKey } from '../nftables/sets.ts';
 
 export const RELAY_TABLE = `${TABLE}_relay`;
@@ -157,7 +159,7 @@ ${CHOOSING}  }
     type nat hook output priority ${PRIORITY}; policy accept;
     jump choose
   }
-${SENDING}${REFUSING}`,
+${SENDING}${REFUSING}${retryChains('oifname != @links')}`,
 };
 
 /**

@@ -48,9 +48,9 @@ scenario('a dead backend gets no connections until it returns', async (scene) =>
   await scene.server(aside).setMode('refuse');
   await clients.servedBy(members);
 
-  await clients.stop((report, dataPath) => {
+  await clients.stop((report) => {
     const refused = report.failures.filter(({ reason }) => reason === 'ECONNREFUSED');
-    if (dataPath === 'proxy') assert.deepEqual(refused, [], 'the next backend was tried');
+    assert.deepEqual(refused, [], 'the next backend was tried');
   });
   await waitForStates(scene, { [aside]: 'down' });
   const metrics = await metricsOf(holder);

@@ -7,6 +7,8 @@ import { suite, test } from 'node:test';
 import { silentLogger } from '../../../src/base/log.ts';
 import { prng } from '../../../src/base/prng.ts';
 import { LbController } from '../../../src/lb/controller.ts';
+import { RECONNECT_MS } from '../../../src/lb/kernel/refusals.ts';
+import { POLL_MS } from '../../../src/lb/kernel/retry-counts.ts';
 import type {
   DesiredBackend,
   DesiredFrontend,
@@ -39,6 +41,8 @@ class FakeForwarder implements Forwarder {
   open: readonly ForwardCount[] = [];
   /** Whether the last caller of `counts` accepted stale values. */
   mayLag = false;
+  /** What the retry counter of each plan shows. */
+  refusals = 0;
 
   constructor(kind: Forwarder['kind']) {
     this.kind = kind;
@@ -79,6 +83,11 @@ class FakeForwarder implements Forwarder {
     return this.open;
   }
 
+  async retried(): Promise<Readonly<Record<string, number>>> {
+    const plans = this.refusals > 0 ? this.plans : [];
+    return Object.fromEntries(plans.map(({ name }) => [name, this.refusals]));
+  }
+
   async clear(): Promise<void> {
     this.log.push('clear');
   }
@@ -94,6 +103,9 @@ class World {
   /** The data paths that were self-tested. */
   readonly ways = new Set<string>();
   home: ReadonlySet<string> = new Set();
+  /** The backends that refuse the agent's own connections, and all that it has connected to. */
+  refusing: ReadonlySet<string> = new Set();
+  readonly connected: string[] = [];
   readonly formerlyRelayed = new Set<string>();
   say: (message: unknown) => void = () => undefined;
   exit: (reason: string) => void = () => undefined;
@@ -120,7 +132,10 @@ class World {
         },
         close: () => undefined,
       },
-      connects: async () => true,
+      connects: async ({ name }) => {
+        this.connected.push(name);
+        return !this.refusing.has(name);
+      },
       formerlyRelayed: this.formerlyRelayed,
     },
     localAddresses: () => this.home,
@@ -629,5 +644,78 @@ suite('prefer: local', () => {
 
     assert.equal(world.chosen, 'n1 n2 n3');
     assert.doesNotMatch(world.reason, /prefer/);
+  });
+});
+
+suite('refused connections', () => {
+  async function started(frontend = ASKED, world = new World()): Promise<World> {
+    await world.begin(frontend);
+    await world.report(frontend, 'up', 'up', 'up');
+    return world;
+  }
+
+  /** These backends close their ports, and the kernel counts a refusal. */
+  async function refuse(world: World, ...names: readonly string[]): Promise<void> {
+    world.refusing = new Set(names);
+    world.forwarder.refusals++;
+    await world.clock.advance(POLL_MS);
+  }
+
+  function planIn({ chosen, forwarder }: World): string {
+    return `${chosen}${forwarder.plans[0]?.retries === true ? ', retries' : ''}`;
+  }
+
+  test('are retried only while the next SYN can reach another backend', async () => {
+    const world = await started();
+    assert.equal(planIn(world), 'n1 n2 n3, retries');
+    await world.report(ASKED, 'up', 'down', 'down');
+    assert.equal(planIn(world), 'n1');
+
+    for (const other of [{ scheduler: 'source-hash' }, { protocol: 'udp' }] as const) {
+      assert.equal(planIn(await started({ ...ASKED, ...other })), 'n1 n2 n3');
+    }
+  });
+
+  test('take their backend out of the plan until it accepts again', async () => {
+    const world = await started();
+    await refuse(world, 'n2');
+    assert.equal(planIn(world), 'n1 n3, retries');
+    world.refusing = new Set();
+    await world.clock.advance(RECONNECT_MS);
+
+    assert.equal(planIn(world), 'n1 n2 n3, retries');
+  });
+
+  test('are passed on while all backends refuse, although their checks still pass', async () => {
+    const world = await started();
+    await refuse(world, 'n1', 'n2', 'n3');
+    assert.equal(planIn(world), 'n1 n2 n3');
+    world.refusing = new Set(['n1', 'n2']);
+    await world.clock.advance(RECONNECT_MS);
+
+    assert.equal(planIn(world), 'n3, retries');
+  });
+
+  test('move from the preferred local backend to the others', async () => {
+    const world = new World();
+    world.home = new Set(['10.0.0.11']);
+    await started({ ...ASKED, prefer: 'local' }, world);
+    assert.equal(planIn(world), 'n1, retries');
+    await refuse(world, 'n1');
+
+    assert.equal(planIn(world), 'n2 n3, retries');
+  });
+
+  test('cause no more connections once the health check has taken the backend out', async () => {
+    const world = await started();
+    await refuse(world, 'n2');
+    await world.report(ASKED, 'up', 'down', 'up');
+    await world.clock.advance(RECONNECT_MS);
+    world.connected.length = 0;
+    await world.clock.advance(10 * POLL_MS);
+    assert.deepEqual(world.connected, []);
+    await world.report(ASKED, 'up', 'up', 'up');
+
+    assert.equal(planIn(world), 'n1 n2 n3, retries');
   });
 });

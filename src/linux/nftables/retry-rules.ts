@@ -1,0 +1,49 @@
+/**
+ * The rules that give a refused connection another backend. Pure text.
+ *
+ * A server that has just stopped still gets its share of new connections, and its host answers each
+ * SYN with a reset. NAT cannot send that SYN elsewhere, but the client can: these rules drop the
+ * reset, so the client retransmits its SYN a second later, and the SYN is balanced afresh.
+ *
+ * That works because conntrack deletes a connection whose first reply is a reset. The reset then
+ * has the status `dying`, which tells it from the reset of an established connection.
+ *
+ * The rules run after the reply's source has been translated back to the frontend. Each frontend
+ * that retries has one rule, which only refusals reach. Its counter tells the agent to look for the
+ * backend that refuses (lb/kernel/refusals.ts).
+ */
+import type { Frontend } from './dispatch.ts';
+
+/** The chain with a {@link retryRule} for each frontend. */
+export const RETRY_CHAIN = 'retried';
+
+/** After `srcnat` (100), where the kernel restores a reply's source. */
+const PRIORITY = 101;
+
+const IS_REFUSAL = 'tcp flags & rst == rst ct direction reply ct status dnat ct status dying';
+
+export function retryRule({ address, port }: Frontend, counter: string): string {
+  const ip = address.includes(':') ? 'ip6' : 'ip';
+  return `${ip} saddr ${address} tcp sport ${port} counter name "${counter}" drop`;
+}
+
+/**
+ * For a table's body. A reset for a client on this host passes `input`, and any other passes
+ * `postrouting`.
+ *
+ * @param leaving a further condition for resets that leave this host
+ */
+export function retryChains(leaving?: string): string {
+  const isLeavingRefusal = leaving === undefined ? IS_REFUSAL : `${IS_REFUSAL} ${leaving}`;
+  return `  chain ${RETRY_CHAIN} {
+  }
+  chain retry_input {
+    type filter hook input priority ${PRIORITY}; policy accept;
+    ${IS_REFUSAL} goto ${RETRY_CHAIN}
+  }
+  chain retry_postrouting {
+    type filter hook postrouting priority ${PRIORITY}; policy accept;
+    ${isLeavingRefusal} goto ${RETRY_CHAIN}
+  }
+`;
+}
