@@ -11,7 +11,7 @@ with_peers := PATH=$(CURDIR)/.cache/peers/haproxy/path:$(CURDIR)/.cache/peers/ke
 runner := $(node) test/runner/main.ts $(if $(RECORD),--record) $(if $(LANES),--lanes=$(LANES))
 
 .PHONY: help format docs site ok test test-packages test-vm sim mutants fuzz conformance unit-file lab soak campaign scenarios demo pictures build install uninstall \
-  bench bench-failover bench-idle bench-idle-services bench-stability bench-proposals bench-lb bench-relay bench-ipvs bench-storage cleanup setup \
+  bench bench-failover bench-idle bench-idle-services bench-stability bench-proposals bench-lb bench-relay bench-restart bench-ipvs bench-storage cleanup setup \
   release release-tools publish audit \
   packages image tools root kubernetes test-all test-extra test-kubernetes test-kubernetes-vm demo-kubernetes bench-kubernetes bench-services bench-spread bench-service-probe bench-bgp bench-large-spec
 
@@ -68,6 +68,7 @@ help:
 	@echo '  make bench-proposals      write throughput and latency compared with etcd; ROUNDS=5 (root)'
 	@echo '  make bench-lb             load balancing compared with HAProxy and nginx; ROUNDS=20 (root)'
 	@echo '  make bench-relay          connections lost in faults, compared with keepalived and HAProxy; STREAMS=1000 RATE=500 (root)'
+	@echo '  make bench-restart        API server restarts behind nftables, compared with HAProxy; RATE=100 ROUNDS=10 (root)'
 	@echo '  make bench-kubernetes     faults on a kubeadm cluster, compared with keepalived and HAProxy; METALLB=DIR (root)'
 	@echo '  make bench-services       allocation, failover and idle cost of Service VIPs; SERVICES=100,1000 (root)'
 	@echo '  make bench-service-probe  how soon a node that does not forward loses its VIPs; RUNS=3 (root)'
@@ -238,6 +239,11 @@ bench-lb: root
 
 bench-relay: tools build
 	@STREAMS=$(or $(STREAMS),1000) RATE=$(or $(RATE),500) $(node) bench/relay.ts
+
+bench-restart: root
+	@packaging/setup.sh balancers
+	@$(node) --run bundle
+	@RATE=$(or $(RATE),100) ROUNDS=$(or $(ROUNDS),10) $(node) bench/restart.ts
 
 bench-kubernetes: kubernetes build
 	@$(node) bench/kubernetes.ts
