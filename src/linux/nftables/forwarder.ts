@@ -52,7 +52,7 @@ export function createNftForwarder(slots: SlotsOf, log: Logger = silentLogger): 
 
 /** The connections that were open at a time, and the counters just before. */
 interface Listed {
-  readonly led: string;
+  readonly counters: string;
   readonly at: Millis;
   readonly open: ReadonlyMap<string, number>;
 }
@@ -168,14 +168,14 @@ export class NftForwarder implements Forwarder {
 
   async counts(mayLagMs: Millis = 0): Promise<readonly ForwardCount[]> {
     const plans = this.#plans;
-    const led = await this.#counters();
-    const open = await this.#openAfter(JSON.stringify([...led]), plans, mayLagMs);
+    const counters = await this.#counters();
+    const open = await this.#openAfter(JSON.stringify([...counters]), plans, mayLagMs);
     return plans.flatMap((plan) =>
       (plan.servers ?? plan.backends).map((backend) => ({
         frontend: plan.name,
         backend: backend.name,
         connections: open.get(keyOf(plan, backend)) ?? 0,
-        total: led.get(counterOf(plan, backend)) ?? 0,
+        total: counters.get(counterOf(plan, backend)) ?? 0,
       })),
     );
   }
@@ -193,17 +193,17 @@ export class NftForwarder implements Forwarder {
    * no connection has opened since the last dump, although some may have closed.
    */
   async #openAfter(
-    led: string,
+    counters: string,
     plans: readonly ForwardPlan[],
     mayLagMs: Millis,
   ): Promise<ReadonlyMap<string, number>> {
     const [listed, now] = [this.#listed, rawNow()];
-    if (listed?.led === led && (listed.open.size === 0 || now < listed.at + mayLagMs)) {
+    if (listed?.counters === counters && (listed.open.size === 0 || now < listed.at + mayLagMs)) {
       return listed.open;
     }
     const rules = this.#rules;
     const open = await this.#open(plans);
-    this.#listed = rules === this.#rules ? { led, at: now, open } : null;
+    this.#listed = rules === this.#rules ? { counters, at: now, open } : null;
     return open;
   }
 
