@@ -1,6 +1,7 @@
 /** Decides which kernel data paths to self-test for a frontend. Pure. */
 import { type HostPaths, isKernel, kernelChoice, mayRelay } from '../data-path.ts';
-import type { DataPath, DesiredFrontend, Forwarder } from '../ports.ts';
+import type { BackendView, DataPath, DesiredFrontend, Forwarder } from '../ports.ts';
+import type { FrontendReport } from '../worker/protocol.ts';
 import type { Candidate, Target } from './self-tests.ts';
 
 /** The kernel paths that `auto` might select, or the configured one. */
@@ -17,10 +18,17 @@ export function pathsToTest(
   return canRelay ? ['relay', ...rest] : rest;
 }
 
+/** A backend that is down for no reason of its own may only have been behind a closed firewall. */
+function mayServe({ state, refuses, failingChecks, resetting }: BackendView): boolean {
+  if (state !== 'down') return state !== 'draining';
+  return refuses !== true && resetting !== true && failingChecks === undefined;
+}
+
 export function candidateOf(
   frontend: DesiredFrontend,
   kind: Forwarder['kind'],
   backends: readonly Target[],
+  report?: FrontendReport,
 ): Candidate {
   const { name, address: vip, port, relay } = frontend;
   const isChosen = frontend.dataPath === 'auto';
@@ -36,6 +44,7 @@ export function candidateOf(
     isChosen,
     isSourceHash,
     backends: ready,
+    ...(report && { mayServe: report.backends.filter(mayServe).map(({ address }) => address) }),
     way: { kind, port, vip, link, macs },
   };
 }

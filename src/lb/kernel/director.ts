@@ -89,7 +89,7 @@ export class KernelDirector {
       }
       const { backends } = planOf(frontend, state.reports.get(name), this.#plans.get(name));
       const kinds = pathsToTest(frontend, state.pathOf(name), kernel);
-      return kinds.map((kind) => candidateOf(frontend, kind, backends));
+      return kinds.map((kind) => candidateOf(frontend, kind, backends, state.reports.get(name)));
     });
     kernel.consider(candidates.flat());
   }

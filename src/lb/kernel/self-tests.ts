@@ -33,6 +33,8 @@ export interface Candidate {
   /** Selected by `auto`, not named in the spec. */
   readonly isChosen?: boolean;
   readonly isSourceHash?: boolean;
+  /** For `relay`: the addresses of the backends that are neither drained nor known to be broken. */
+  readonly mayServe?: readonly string[];
 }
 
 export interface SelfTestsDeps {
@@ -379,7 +381,11 @@ export class SelfTests {
     const record = this.#records.get(name);
     if (record === undefined) return false;
     const now = this.#deps.clock.now();
-    const since = haveDeclined && record.trusted === true ? (record.declinedSince ?? now) : null;
+    // The backend on this host takes the clients meanwhile. Without it, they are being refused.
+    const canWait = (): boolean =>
+      this.#byName.get(name)?.mayServe?.some((address) => !this.#isRemote(address)) !== false;
+    const isTolerated = haveDeclined && record.trusted === true && canWait();
+    const since = isTolerated ? (record.declinedSince ?? now) : null;
     record.declinedSince = since;
     return since !== null && now - since < DECLINE_GRACE_MS;
   }

@@ -329,6 +329,32 @@ test('the relay is trusted while one member accepts, and only that member is nam
   assert.deepEqual(selfTests.trust('api'), { works: false, reason: 'declined' });
 });
 
+test('the relay is given up at once if all members decline and this host cannot serve', async () => {
+  for (const mayServe of [[N2.address], [HERE.address, N2.address]]) {
+    const clock = new ManualClock();
+    let declines = false;
+    const selfTests = new SelfTests({
+      clock,
+      log: silentLogger,
+      selfTest: {
+        isRemote: (address) => address !== HERE.address,
+        run: async () => (declines ? { declined: 'declined' } : null),
+        close: () => undefined,
+      },
+      success: (names) => names,
+      connects: async () => true,
+      onChange: () => undefined,
+    });
+    selfTests.consider([{ ...API, way: { kind: 'relay', port: 6443 }, backends: [N2], mayServe }]);
+    await clock.advance(1);
+    assert.equal(selfTests.trust('api').works, true);
+    declines = true;
+    selfTests.check();
+    await clock.advance(1_000);
+    assert.equal(selfTests.trust('api').works, mayServe.includes(HERE.address));
+  }
+});
+
 test('a round in progress asks and concludes nothing once the self-tests are stopped', async () => {
   const world = new World();
   const answer = Promise.withResolvers<void>();
