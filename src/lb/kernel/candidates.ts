@@ -33,7 +33,7 @@ export function candidateOf(
   const { name, address: vip, port, relay } = frontend;
   const isChosen = frontend.dataPath === 'auto';
   if (kind !== 'relay' || relay === undefined || 'problem' in relay) {
-    return { name, vip, isChosen, backends, way: { kind, port } };
+    return { name, vip, isChosen, backends, path: { kind, port } };
   }
   const { link, macs, awaited } = relay;
   const ready = backends.filter(({ address }) => !awaited.includes(address));
@@ -45,6 +45,6 @@ export function candidateOf(
     isSourceHash,
     backends: ready,
     ...(report && { mayServe: report.backends.filter(mayServe).map(({ address }) => address) }),
-    way: { kind, port, vip, link, macs },
+    path: { kind, port, vip, link, macs },
   };
 }

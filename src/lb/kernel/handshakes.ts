@@ -208,7 +208,7 @@ function isAnswered(stall: Stall, { answered }: HandshakeDetails, withinMs: Mill
 }
 
 function endpointOf({ candidate }: Watched): Pick<Target, 'address' | 'port'> {
-  return { address: candidate.vip ?? '', port: candidate.way.port };
+  return { address: candidate.vip ?? '', port: candidate.path.port };
 }
 
 function newWatched(candidate: Candidate): Watched {

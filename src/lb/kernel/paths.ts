@@ -114,10 +114,10 @@ export class KernelPaths implements HostPaths {
     const { selfTest } = this.#deps;
     return {
       ...probe,
-      run: async (backend, way) => {
+      run: async (backend, path) => {
         // The probe passes through this host's relay program, which may still be being installed.
         await this.#forwardings.get('relay')?.settled();
-        return probe.run(backend, way);
+        return probe.run(backend, path);
       },
       keepsOut: async (vip, port) => selfTest.keepsOut?.(vip, port) ?? null,
       bypassesFirewall: async (vip, backend) => selfTest.bypassesFirewall?.(vip, backend) ?? null,
@@ -194,10 +194,10 @@ export class KernelPaths implements HostPaths {
 
   /** Self-tests exactly these frontends. */
   consider(candidates: readonly Candidate[]): void {
-    const relayed = candidates.filter(({ way }) => way.kind === 'relay');
+    const relayed = candidates.filter(({ path }) => path.kind === 'relay');
     this.#relaySelfTests?.consider(relayed);
     this.#handshakes?.consider(relayed);
-    this.#selfTests.consider(candidates.filter(({ way }) => way.kind !== 'relay'));
+    this.#selfTests.consider(candidates.filter(({ path }) => path.kind !== 'relay'));
   }
 
   #selfTestsOf(kind: Kind): SelfTests | null {

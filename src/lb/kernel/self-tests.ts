@@ -28,7 +28,7 @@ export interface Candidate {
   readonly name: string;
   /** Without it, only connections to the backends are tried. */
   readonly vip?: string;
-  readonly way: Path;
+  readonly path: Path;
   readonly backends: readonly Target[];
   /** Selected by `auto`, not named in the spec. */
   readonly isChosen?: boolean;
@@ -54,7 +54,7 @@ export interface SelfTestsDeps {
 const EVERY_MS: Millis = 30_000;
 const EVERY_WITHOUT_TRUST_MS: Millis = 10_000;
 /** The interval while a streak of successes or failures is still too short to decide. */
-const NEXT_IN_ROW_MS: Millis = 500;
+const NEXT_IN_STREAK_MS: Millis = 500;
 /** Rule changes come in bursts. */
 const AFTER_CHANGE_MS: Millis = 300;
 /** For a large spec. A probe may be answered without a turn of the event loop. */
@@ -71,12 +71,12 @@ const MAX_HOLD_MS: Millis = 600_000;
 /** A loss is forgotten after this time. */
 const MEMORY_MS: Millis = 3_600_000;
 
-interface Record {
+interface TrustRecord {
   /** Null until the first self-test. */
   trusted: boolean | null;
   reason: string;
   /** Consecutive results that contradict `trusted`. */
-  row: number;
+  streak: number;
   losses: readonly Millis[];
   heldUntil: Millis;
   /** Since when all members have declined every test of a trusted path. */
@@ -93,7 +93,7 @@ type Question = readonly [string, () => Promise<Result>, (Target | 'firewall')?]
 
 export class SelfTests {
   readonly #deps: SelfTestsDeps;
-  readonly #records = new Map<string, Record>();
+  readonly #records = new Map<string, TrustRecord>();
   /** Each candidate as it was last tested. */
   readonly #tried = new Map<string, Candidate>();
   /** The backends that passed their last test, by frontend and endpoint. */
@@ -219,12 +219,12 @@ export class SelfTests {
 
   /** @param results of this round, shared between frontends */
   async #test(candidate: Candidate, results: Map<string, Promise<Result>>): Promise<void> {
-    const { name, way, isChosen } = candidate;
+    const { name, path, isChosen } = candidate;
     this.#tried.set(name, candidate);
     const remote = this.#remoteOf(candidate);
     // An explicit relay keeps serving through the members that pass. Otherwise the first fault
     // settles it, and each further probe may take a second.
-    const testsAll = way.kind === 'relay' && isChosen !== true;
+    const testsAll = path.kind === 'relay' && isChosen !== true;
     const outcomes = new Map<Target | string, Result>();
     let asked = 0;
     let hasReply = false;
@@ -245,7 +245,7 @@ export class SelfTests {
     }
     const replied = remote.filter((each) => isReply(outcomes.get(each)));
     this.#judge(name, [...outcomes.values()], replied);
-    if (way.kind === 'relay' && hasReachChanged) this.#deps.onChange();
+    if (path.kind === 'relay' && hasReachChanged) this.#deps.onChange();
   }
 
   #remoteOf({ backends }: Candidate): readonly Target[] {
@@ -273,29 +273,29 @@ export class SelfTests {
     }
     const [first] = remote;
     if (first === undefined) return;
-    const { vip, way, isChosen = false } = candidate;
+    const { vip, path, isChosen = false } = candidate;
     const { selfTest } = this.#deps;
     // Relayed clients use each member's own routes, like its other clients.
-    if (vip !== undefined && way.kind !== 'relay') {
+    if (vip !== undefined && path.kind !== 'relay') {
       const ends = remote.map(({ address, port }) => endpoint(address, port));
       yield [`detour ${vip} ${ends}`, () => objection(selfTest.detour?.(vip, remote))];
     }
     // IPVS runs after the input hook, so it bypasses no rule.
-    if (vip !== undefined && (way.kind === 'nftables' || (way.kind === 'relay' && isChosen))) {
-      const name = `firewall ${vip} ${way.port}`;
+    if (vip !== undefined && (path.kind === 'nftables' || (path.kind === 'relay' && isChosen))) {
+      const name = `firewall ${vip} ${path.port}`;
       yield [name, () => this.#checkFirewall(candidate, vip, first), 'firewall'];
-    } else if (vip !== undefined && way.kind === 'relay') {
+    } else if (vip !== undefined && path.kind === 'relay') {
       // Each member's input rules still apply, but they see the backend's address and port.
       const backend = candidate.backends.find((each) => !remote.includes(each)) ?? first;
-      const front = { address: vip, port: way.port };
+      const front = { address: vip, port: path.port };
       yield [
-        `bypass ${vip} ${way.port}`,
+        `bypass ${vip} ${path.port}`,
         () => objection(selfTest.bypassesFirewall?.(front, backend)),
       ];
     }
     for (const target of remote) {
-      const name = `${pathOf(way, hasReply())} ${endpoint(target.address, target.port)}`;
-      yield [name, () => this.#try(target, way), target];
+      const name = `${pathOf(path, hasReply())} ${endpoint(target.address, target.port)}`;
+      yield [name, () => this.#try(target, path), target];
     }
   }
 
@@ -333,17 +333,17 @@ export class SelfTests {
     return { fault: `port ${target.port} ${NO_LISTENER}` };
   }
 
-  async #checkFirewall({ name, way }: Candidate, vip: string, remote: Target): Promise<Result> {
+  async #checkFirewall({ name, path }: Candidate, vip: string, remote: Target): Promise<Result> {
     const { selfTest, connects } = this.#deps;
-    const result = await objection(selfTest.keepsOut?.(vip, way.port));
+    const result = await objection(selfTest.keepsOut?.(vip, path.port));
     if (result === null || !this.trust(name).works) return result;
     // A firewall that reloads drops all new connections, and no other path would do better.
     return (await connects(remote)) ? result : null;
   }
 
-  async #try(target: Target, way: Path): Promise<Result> {
+  async #try(target: Target, path: Path): Promise<Result> {
     const { selfTest, connects } = this.#deps;
-    const fault = await selfTest.run(target, way);
+    const fault = await selfTest.run(target, path);
     if (fault === null) return { fault };
     // A failure of the backend itself is not a fault of the data path.
     if (this.#stopped || !(await connects(target))) return null;
@@ -390,33 +390,33 @@ export class SelfTests {
     return since !== null && now - since < DECLINE_GRACE_MS;
   }
 
-  #succeeded(record: Record, targets: readonly Target[]): void {
+  #succeeded(record: TrustRecord, targets: readonly Target[]): void {
     const names = targets.map(({ name }) => name).join(', ');
     const reason = this.#deps.success(names);
     if (record.trusted !== false) {
-      Object.assign(record, { trusted: true, row: 0, reason });
+      Object.assign(record, { trusted: true, streak: 0, reason });
       return;
     }
-    record.row = Math.min(record.row + 1, SUCCESSES);
-    if (record.row < SUCCESSES || this.#deps.clock.now() < record.heldUntil) return;
-    Object.assign(record, { trusted: true, row: 0, reason });
+    record.streak = Math.min(record.streak + 1, SUCCESSES);
+    if (record.streak < SUCCESSES || this.#deps.clock.now() < record.heldUntil) return;
+    Object.assign(record, { trusted: true, streak: 0, reason });
   }
 
-  #failed(record: Record, fault: string): void {
+  #failed(record: TrustRecord, fault: string): void {
     if (record.trusted !== true) {
-      Object.assign(record, { trusted: false, row: 0, reason: fault });
+      Object.assign(record, { trusted: false, streak: 0, reason: fault });
       return;
     }
-    record.row++;
-    if (record.row < FAILURES) return;
+    record.streak++;
+    if (record.streak < FAILURES) return;
     const now = this.#deps.clock.now();
     const losses = [...record.losses.filter((at) => at > now - MEMORY_MS), now];
     const holdMs = Math.min(MAX_HOLD_MS, FIRST_HOLD_MS * 2 ** (losses.length - 1));
     const heldUntil = now + holdMs;
-    Object.assign(record, { trusted: false, row: 0, reason: fault, losses, heldUntil });
+    Object.assign(record, { trusted: false, streak: 0, reason: fault, losses, heldUntil });
   }
 
-  #notify(frontend: string, { trusted, reason }: Record): void {
+  #notify(frontend: string, { trusted, reason }: TrustRecord): void {
     const { log } = this.#deps;
     if (trusted === true) log.info('lb.kernel-trusted', { frontend, reason });
     else log.warn('lb.kernel-not-trusted', { frontend, reason });
@@ -424,12 +424,14 @@ export class SelfTests {
 
   #pauseMs(): Millis {
     const now = this.#deps.clock.now();
-    const pauses = [...this.#records.values()].map(({ trusted, row, heldUntil, declinedSince }) => {
-      if (trusted === true && declinedSince !== null) return NEXT_IN_ROW_MS;
-      if (row > 0 && (trusted === true || row < SUCCESSES)) return NEXT_IN_ROW_MS;
-      if (trusted === true) return EVERY_MS;
-      return row > 0 ? Math.max(NEXT_IN_ROW_MS, heldUntil - now) : EVERY_WITHOUT_TRUST_MS;
-    });
+    const pauses = [...this.#records.values()].map(
+      ({ trusted, streak, heldUntil, declinedSince }) => {
+        if (trusted === true && declinedSince !== null) return NEXT_IN_STREAK_MS;
+        if (streak > 0 && (trusted === true || streak < SUCCESSES)) return NEXT_IN_STREAK_MS;
+        if (trusted === true) return EVERY_MS;
+        return streak > 0 ? Math.max(NEXT_IN_STREAK_MS, heldUntil - now) : EVERY_WITHOUT_TRUST_MS;
+      },
+    );
     return Math.min(EVERY_MS, ...pauses);
   }
 }
@@ -445,10 +447,10 @@ async function objection(asked: Promise<string | null> | undefined): Promise<Res
 }
 
 function isSameTest(one: Candidate, other: Candidate | undefined): boolean {
-  const settings = ({ way, vip, isChosen }: Candidate) => [
-    way.kind,
-    way.port,
-    way.link,
+  const settings = ({ path, vip, isChosen }: Candidate) => [
+    path.kind,
+    path.port,
+    path.link,
     vip,
     isChosen,
   ];
@@ -474,6 +476,13 @@ function pathOf({ kind, port, vip, link }: Path, isPortOpen: boolean): string {
 const NO_LISTENER = 'has no listening socket here (a NodePort or hostPort?), so it needs the proxy';
 const UNTRIED = 'no self-test has reached a remote backend yet';
 
-function newRecord(): Record {
-  return { trusted: null, reason: UNTRIED, row: 0, losses: [], heldUntil: 0, declinedSince: null };
+function newRecord(): TrustRecord {
+  return {
+    trusted: null,
+    reason: UNTRIED,
+    streak: 0,
+    losses: [],
+    heldUntil: 0,
+    declinedSince: null,
+  };
 }

@@ -70,8 +70,8 @@ class World {
   /** Whether the frontend falls back after `ms`; undefined without a verdict. */
   async run(ms: number, isChosen = true): Promise<boolean | undefined> {
     const backends = [{ name: 'n2', address: N2, port: 6443 }];
-    const way = { kind: 'relay', port: 6443 } as const;
-    this.monitor.consider([{ name: 'api', vip: '10.0.0.100', way, backends, isChosen }]);
+    const path = { kind: 'relay', port: 6443 } as const;
+    this.monitor.consider([{ name: 'api', vip: '10.0.0.100', path, backends, isChosen }]);
     await this.clock.advance(ms);
     return this.monitor.verdict('api')?.fallsBack;
   }

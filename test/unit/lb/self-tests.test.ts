@@ -9,7 +9,7 @@ import { ManualClock } from './manual-clock.ts';
 const N2 = { name: 'n2', address: '10.0.0.12', port: 6443 };
 const HERE = { name: 'n1', address: '10.0.0.11', port: 6443 };
 const NFTABLES = { kind: 'nftables', port: 6443 } as const;
-const API = { name: 'api', vip: '10.0.0.100', way: NFTABLES, backends: [HERE, N2] };
+const API = { name: 'api', vip: '10.0.0.100', path: NFTABLES, backends: [HERE, N2] };
 const DROPPED = 'a firewall drops it';
 
 class World implements SelfTest {
@@ -42,10 +42,10 @@ class World implements SelfTest {
     return address !== HERE.address;
   }
 
-  async run({ address }: { readonly address: string }, way: Path): Promise<string | null> {
+  async run({ address }: { readonly address: string }, path: Path): Promise<string | null> {
     this.tried.push(address);
-    this.ways.push(`${way.kind} ${way.port}`);
-    const fault = this.down.has(address) || way.port === this.blockedPort ? DROPPED : this.fault;
+    this.ways.push(`${path.kind} ${path.port}`);
+    const fault = this.down.has(address) || path.port === this.blockedPort ? DROPPED : this.fault;
     await this.answering;
     return fault;
   }
@@ -123,7 +123,7 @@ suite('SelfTests', () => {
   test('test each path to a backend separately, because their rules differ', async () => {
     const world = await trusting();
     const ways = [6443, 7443, 7443].map((port) => ({ kind: 'ipvs', port }) as const);
-    const others = ways.map((way, at) => ({ ...API, name: `count${at}`, way }));
+    const others = ways.map((path, at) => ({ ...API, name: `count${at}`, path }));
     world.selfTests.consider([API, { ...API, name: 'duplicate' }, ...others]);
     await world.clock.advance(1);
 
@@ -136,7 +136,7 @@ suite('SelfTests', () => {
     const backends = [2, 3, 4, 5].map((at) => ({ ...N2, name: `n${at}`, address: `10.0.1.${at}` }));
     const ports = [7001, 7002, 7003];
     world.selfTests.consider(
-      ports.map((port) => ({ ...API, name: `f${port}`, backends, way: { kind: 'ipvs', port } })),
+      ports.map((port) => ({ ...API, name: `f${port}`, backends, path: { kind: 'ipvs', port } })),
     );
     await world.clock.advance(1);
 
@@ -151,7 +151,7 @@ suite('SelfTests', () => {
     world.blockedPort = 7002;
     const ports = [7001, 7002, 7003];
     world.selfTests.consider(
-      ports.map((port) => ({ ...API, name: `f${port}`, backends, way: { kind: 'ipvs', port } })),
+      ports.map((port) => ({ ...API, name: `f${port}`, backends, path: { kind: 'ipvs', port } })),
     );
     await world.clock.advance(1);
 
@@ -193,7 +193,7 @@ suite('SelfTests', () => {
   test('skip the firewall check for IPVS, which runs after the firewall', async () => {
     const world = new World();
     world.strangerFault = 'not for everybody';
-    world.selfTests.consider([{ ...API, way: { kind: 'ipvs', port: 6443 } }]);
+    world.selfTests.consider([{ ...API, path: { kind: 'ipvs', port: 6443 } }]);
     await world.clock.advance(1);
 
     assert.equal(world.works, true);
@@ -239,7 +239,7 @@ suite('SelfTests', () => {
 
   test("rerun immediately if a frontend's port changes", async () => {
     const world = await trusting();
-    world.selfTests.consider([{ ...API, way: { ...NFTABLES, port: 7443 } }]);
+    world.selfTests.consider([{ ...API, path: { ...NFTABLES, port: 7443 } }]);
     await world.clock.advance(1);
 
     assert.equal(world.asked.at(-1), '7443');
@@ -309,7 +309,7 @@ test('the relay is trusted while one member accepts, and only that member is nam
     connects: async () => true,
     onChange: () => undefined,
   });
-  selfTests.consider([{ ...API, way: { kind: 'relay', port: 6443 }, backends: [N2, n3] }]);
+  selfTests.consider([{ ...API, path: { kind: 'relay', port: 6443 }, backends: [N2, n3] }]);
   await clock.advance(1);
   assert.deepEqual(selfTests.trust('api'), { works: true, reason: 'n3' });
 
@@ -345,7 +345,7 @@ test('the relay is given up at once if all members decline and this host cannot 
       connects: async () => true,
       onChange: () => undefined,
     });
-    selfTests.consider([{ ...API, way: { kind: 'relay', port: 6443 }, backends: [N2], mayServe }]);
+    selfTests.consider([{ ...API, path: { kind: 'relay', port: 6443 }, backends: [N2], mayServe }]);
     await clock.advance(1);
     assert.equal(selfTests.trust('api').works, true);
     declines = true;
@@ -396,7 +396,7 @@ test('a local backend that has just died does not rule out the kernel', async ()
 
 test('a forgotten member is tested again soon, and its result is announced', async () => {
   const world = new World();
-  world.selfTests.consider([{ ...API, way: { kind: 'relay', port: 6443 } }]);
+  world.selfTests.consider([{ ...API, path: { kind: 'relay', port: 6443 } }]);
   await world.clock.advance(1);
 
   for (const isProbeInFlight of [false, true]) {
