@@ -22,7 +22,16 @@ import {
 } from './balancer.ts';
 import { all, type Include, type Statement } from './keepalived-syntax.ts';
 import { readDirectives } from './nginx-syntax.ts';
-import { blocker, keywords, note, placeOf, type Remark, wholeNumber } from './source.ts';
+import {
+  append,
+  blocker,
+  Expansion,
+  keywords,
+  note,
+  placeOf,
+  type Remark,
+  wholeNumber,
+} from './source.ts';
 
 const isIgnorableGlobal = keywords(`user worker_* error_log pid events load_module daemon env
   master_process lock_file pcre_jit thread_pool timer_resolution working_directory ssl_engine`);
@@ -46,6 +55,7 @@ export function parseNginx(text: string, file: string, include: Include): OldBal
   const unmigrated: Unmigrated[] = [];
   const left: string[] = [];
   const remarks: Remark[] = [];
+  const expansion = new Expansion();
   for (const context of readDirectives(text, file, include)) {
     const [kind = ''] = context.words;
     if (!['stream', 'http', 'mail'].includes(kind)) {
@@ -60,14 +70,15 @@ export function parseNginx(text: string, file: string, include: Include): OldBal
       const listens = all(server, 'listen');
       const findings = new Findings(`${kind} server ${listens[0]?.words[1] ?? 80}`);
       if (kind !== 'stream') findings.reject(server, 'only stream servers are translated');
-      const found = kind === 'stream' ? frontendsOf(server, inherited, upstreams, findings) : [];
+      const found =
+        kind === 'stream' ? frontendsOf(server, inherited, upstreams, findings, expansion) : [];
       if (findings.obstacles.length === 0) {
-        frontends.push(...found);
-        remarks.push(...findings.remarks);
+        append(frontends, found);
+        append(remarks, findings.remarks);
         continue;
       }
       left.push(findings.label);
-      remarks.push(...findings.obstacles);
+      append(remarks, findings.obstacles);
       if (isStatusPage(server)) continue;
       const listeners = listens.length > 0 ? listens.map(listenerOf) : [listenerAt(':80', false)];
       unmigrated.push({ ...placeOf(server), label: findings.label, listeners });
@@ -110,15 +121,18 @@ function frontendsOf(
   inherited: readonly Statement[],
   upstreams: ReadonlyMap<string | undefined, Statement>,
   findings: Findings,
+  expansion: Expansion,
 ): readonly OldFrontend[] {
   const scope = { block: [...inherited, ...server.block] };
+  const [pass] = all(server, 'proxy_pass');
+  const upstream = upstreams.get(pass?.words[1]);
+  // The listeners of one `server` block share its list of backends.
+  expansion.add(server, scope.block.length + (upstream?.block.length ?? 0));
   for (const directive of scope.block) {
     const [keyword = ''] = directive.words;
     if (isTranslated(keyword) || isIgnorable(keyword)) continue;
     findings.reject(directive, `${keyword} is not supported`);
   }
-  const [pass] = all(server, 'proxy_pass');
-  const upstream = upstreams.get(pass?.words[1]);
   const targets = upstream ? all(upstream, 'server') : all(server, 'proxy_pass');
   const servers = targets.flatMap((each) => serverOf(each, findings));
   if (pass === undefined || servers.length === 0) {
