@@ -275,13 +275,13 @@ function probeHttp(
       hasCredentials: check.certFile !== undefined || check.tokenFile !== undefined,
       withoutEtcd: way.withoutEtcd === true,
     };
-    const start = new ResponseStart();
     /** Known once the headers have arrived; it is the result if the body does not follow. */
     let judgment: Judgment | undefined;
     const conclude = (found: Judgment): void =>
       resolve({ acceptsTcp, ...found, ...(lost && { lost }) });
     const fail = (reason: string, refused = false): void =>
       conclude(judgment ?? { healthy: false, reason, ...(refused && { refused }) });
+    const start = new ResponseStart((status) => conclude(judgeStatus(status, expected)));
     const abort = (): void => {
       fail('cancelled');
       request.destroy();

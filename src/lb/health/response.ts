@@ -70,19 +70,37 @@ const TOLERATED_ERRORS: ReadonlySet<string> = new Set([
   'HPE_INVALID_CONTENT_LENGTH',
 ]);
 const STATUS_LINE = /^[\r\n]*HTTP\/\d\.\d[ \t]+(\d{3})(?:[ \t]+([ -~]*)|[\r\n])/;
+/** Matches if a line ends in LF alone before the headers have ended. */
+const BARE_LF = /^(?:[^\r\n]+\r\n)*[^\r\n]*\n/;
 const MAX_STATUS_LINE_BYTES = 256;
 
 /**
  * Keeps the start of the next response on a socket. HAProxy's health checks accept a few responses
  * that even Node's lenient parser rejects, such as `HTTP/1.1  200 OK` with two spaces. The probe
  * then judges the backend by the status line alone.
+ *
+ * The same goes for a response with a line that ends in LF alone. Its server is usually a script
+ * such as `echo … | nc -l`, which refuses all other connections until the client has closed this
+ * one. So the probe must neither wait for the rest of the response, nor keep the connection.
  */
 export class ResponseStart {
   #text = '';
   #socket: Socket | undefined;
+  readonly #onScript: (status: StatusLine) => void;
   readonly #append = (chunk: Buffer): void => {
     this.#text += chunk.toString('latin1', 0, MAX_STATUS_LINE_BYTES - this.#text.length);
+    const status = BARE_LF.test(this.#text) ? this.#status() : null;
+    // After an informational status, the final one is still to come.
+    if (status === null || (status.statusCode ?? 0) < 200) return;
+    this.#onScript(status);
+    // The parser reads this chunk next, and must still have its socket.
+    process.nextTick(() => this.#socket?.destroy());
   };
+
+  /** @param onScript called when a script's status line has arrived; the socket then closes */
+  constructor(onScript: (status: StatusLine) => void) {
+    this.#onScript = onScript;
+  }
 
   /** Sees each chunk before the parser does. */
   watch(socket: Socket): void {
@@ -96,7 +114,10 @@ export class ResponseStart {
 
   /** The status line of a response that the parser has rejected; null if the error stands. */
   statusDespite(error: Error): StatusLine | null {
-    if (!TOLERATED_ERRORS.has(errorCode(error) ?? '')) return null;
+    return TOLERATED_ERRORS.has(errorCode(error) ?? '') ? this.#status() : null;
+  }
+
+  #status(): StatusLine | null {
     const [, code, statusMessage] = STATUS_LINE.exec(this.#text) ?? [];
     return code === undefined ? null : { statusCode: Number(code), statusMessage };
   }

@@ -443,6 +443,32 @@ suite('a health endpoint that is a script', () => {
     });
   }
 
+  // `echo … | nc -l` accepts the next connection only after the client has closed this one.
+  for (const [name, reply] of Object.entries({
+    'a body of unknown length': 'HTTP/1.1 200 OK\n\nok\n',
+    'a complete response': 'HTTP/1.1 200 OK\nContent-Length: 3\n\nok\n',
+    'only a status line': 'HTTP/1.1 200 OK\n',
+    'a first line that ends in CRLF': 'HTTP/1.1 200 OK\r\nServer: sh\n\nok\n',
+  })) {
+    test(`is not kept waiting after ${name}`, async (t) => {
+      const server = net.createServer((socket) => socket.resume().write(reply));
+      t.after(() => server.close());
+      await once(server.listen(0, '127.0.0.1'), 'listening');
+      const target = { address: '127.0.0.1', port: (server.address() as net.AddressInfo).port };
+      // This clock stands still, so no timeout can end the connection.
+      const prober = createProber(
+        { ...TCP_CHECK, type: 'http' },
+        { clock: new ManualClock(), readFile: (path) => readFile(path, 'utf8') },
+      );
+      const result = prober(target, new AbortController().signal, 'any connection');
+      const [socket] = await once(server, 'connection');
+      t.after(() => socket.destroy());
+
+      await once(socket, 'close', { signal: AbortSignal.timeout(patienceMs) });
+      assert.equal((await result).reason, '200 OK');
+    });
+  }
+
   for (const [name, reply] of Object.entries(unreadableReplies)) {
     test(`fails with ${name}`, async () => {
       using script = await serveScript(reply);

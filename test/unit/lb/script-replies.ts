@@ -24,8 +24,8 @@ export const readableReplies: Readonly<Record<string, string>> = {
 /** HAProxy's health checks reject these. */
 export const unreadableReplies: Readonly<Record<string, string>> = {
   'the option of echo in the output': '-e HTTP/1.1 200 OK\n\n',
-  'no end of the headers': 'HTTP/1.1 200 OK\n',
-  'a body in place of the headers': 'HTTP/1.1 200 OK\nhello\n\n',
+  'no end of the headers': 'HTTP/1.1 200 OK\r\n',
+  'a body in place of the headers': 'HTTP/1.1 200 OK\r\nhello\r\n\r\n',
   'no space after the status code': 'HTTP/1.1 200OK\n\n',
   'a version without a dot': 'HTTP/2 200 OK\n\n',
 };
