@@ -1,6 +1,7 @@
 /** Gives the API servers' health checks the token that `kubernetes connect` has obtained. Pure. */
+import { startsWithKubernetes } from '../../cluster/distributions.ts';
 import { isKubernetesApi } from '../../cluster/spec/defaults.ts';
-import type { Spec } from '../../cluster/spec/spec.ts';
+import type { FrontendSpec, Spec } from '../../cluster/spec/spec.ts';
 import type { DesiredFrontend, HealthCheck } from '../ports.ts';
 
 export type ProbeFiles = Required<Pick<HealthCheck, 'caFile' | 'tokenFile' | 'serverName'>>;
@@ -15,8 +16,15 @@ export function withProbeCredentials(
   files: ProbeFiles | null,
 ): readonly DesiredFrontend[] {
   if (files === null) return frontends;
+  const onMembers = spec.frontends.filter(({ backends }) => backends.members);
+  const apiPorts = new Set(
+    onMembers.filter(isKubernetesApi).map((it) => it.backends.members?.port),
+  );
+  // The check of RKE2's port for joins asks the API server.
+  const followsApi = (frontend: FrontendSpec): boolean =>
+    startsWithKubernetes(frontend) && apiPorts.has(frontend.healthCheck.port);
   const names = new Set(
-    spec.frontends.flatMap((it) => (isKubernetesApi(it) && it.backends.members ? it.name : [])),
+    onMembers.filter((it) => isKubernetesApi(it) || followsApi(it)).map(({ name }) => name),
   );
   return frontends.map((frontend) =>
     names.has(frontend.name) && isAnonymous(frontend.healthCheck)
