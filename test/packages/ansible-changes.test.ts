@@ -53,3 +53,25 @@ test('an applied change, another spelling, and a change made only in the spec pa
   ] as const)
     assert.deepEqual(await unapplied(before, now), [], now);
 });
+
+test("without a record of the last run, ports that init's record explains pass", async () => {
+  const sinceInit = `import holdfast, json, sys
+now, origin, spec = json.load(sys.stdin)
+before = holdfast.holdfast_origin_arguments(origin, now)
+print(json.dumps(holdfast.holdfast_unapplied(now, before, spec)))`;
+  for (const [created, flags, expected] of [
+    // The operator has removed a distribution's frontend on purpose.
+    [{ frontends: '8132:tcp,9443:tcp' }, ['--for', 'k0s'], []],
+    [{ frontends: '9345:tcp' }, ['--frontend', '9345:tcp'], []],
+    // The operator ran init by hand, and uses the role only to add hosts.
+    [{ frontends: '8443:tcp' }, [], []],
+    [{ 'VIP port': '8443', 'backend port': '8443' }, [], []],
+    [{}, ['--for', 'rke2'], ['lacks a frontend on port 9345']],
+  ] as const) {
+    const ports = { 'VIP port': '6443', 'backend port': '6443', frontends: 'none' };
+    const origin = { vips: '10.0.0.100', ...ports, ...created };
+    const input = JSON.stringify([['--vip', origin.vips, ...flags], origin, spec]);
+    const output = await must(['python3', '-B', '-c', sinceInit], { cwd, input });
+    assert.deepEqual(JSON.parse(output), expected, JSON.stringify(created));
+  }
+});

@@ -93,16 +93,24 @@ def holdfast_uncompared(arguments):
     return others + [it for it in values["--frontend"] if it.endswith(":https")]
 
 
-def holdfast_origin_arguments(origin):
-    """The arguments of `holdfast init`, from the origin.json that it has left on the first host."""
-    detected = [str(port) for ports in DISTRIBUTION_PORTS.values() for port in ports]
-    arguments = ["--vip", origin["vips"]]
-    arguments += ["--vip-port", origin["VIP port"], "--backend-port", origin["backend port"]]
+def holdfast_origin_arguments(origin, arguments):
+    """The arguments of the role's first run, from the origin.json that `holdfast init` has left.
+
+    That file also has ports that the role never passed: `init` adds an installed distribution's
+    ports by itself, and the operator may have run it by hand. So a recorded port counts only if
+    today's `arguments` set that port too.
+    """
+    values, _ = split_arguments(arguments)
+    wanted = described_by_arguments(arguments)
+    first = ["--vip", origin["vips"]]
+    for flag, key in [("--vip-port", "VIP port"), ("--backend-port", "backend port")]:
+        if values[flag]:
+            first += [flag, origin[key]]
     for frontend in origin["frontends"].split(","):
-        # `init` adds an installed distribution's ports by itself, so the role may never have.
-        if frontend != "none" and frontend.split(":")[0] not in detected:
-            arguments += ["--frontend", frontend]
-    return arguments
+        port = frontend.split(":")[0]
+        if frontend != "none" and describe_frontend(port, port) in wanted:
+            first += ["--frontend", frontend]
+    return first
 
 
 class FilterModule:

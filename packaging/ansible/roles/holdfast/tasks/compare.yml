@@ -22,7 +22,8 @@
   ansible.builtin.set_fact:
     holdfast_previous: >-
       {{ holdfast_record.content | b64decode | from_json if holdfast_record.content is defined
-      else created | map('holdfast_origin_arguments') | first | default(holdfast_arguments) }}
+      else created | map('holdfast_origin_arguments', holdfast_arguments) | first
+      | default(holdfast_arguments) }}
   vars:
     created: >-
       {{ holdfast_origins.results | selectattr('content', 'defined') | map(attribute='content')
