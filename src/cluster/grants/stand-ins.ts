@@ -22,7 +22,7 @@ import { probeFailureOf } from '../state/probes.ts';
 import { isNodeDead } from '../state/ready-nodes.ts';
 import { type Allocation, isEligible, noServices } from '../state/services.ts';
 import { type ClusterState, memberById } from '../state/state.ts';
-import { isRankedPool, nextHopRule, poolsKeptInRestart } from './ecmp.ts';
+import { gracefulPoolsOf, isRankedPool, nextHopRule, poolsKeptInRestart } from './ecmp.ts';
 import { allVips, type Host, responderFailed } from './host.ts';
 
 /**
@@ -120,7 +120,7 @@ export class StandIns {
           isNodeDead(state, other) && (absence.keptPools !== null || hasLostRoute(other));
         // The routes of a killed agent end with it, unless the routers wait for its restart.
         const hasEnded =
-          refusingIds.includes(other) && !poolsKeptInRestart(other, state).has(pool.name);
+          refusingIds.includes(other) && !gracefulPoolsOf(other, state).has(pool.name);
         return !isGone && !hasEnded && keepsServing(absence, pool) && isNextHop(other, vip);
       };
       return regular.length > 0 || this.#awaited.some(isAwaited);

@@ -438,6 +438,22 @@ test('an excluded node waits for a killed agent only if its routes stay', async 
   }
 });
 
+test('an excluded node waits for the kept routes of a cordoned node too', async () => {
+  for (const isKilled of [true, false]) {
+    const leader = await routedLeader(true, ['a', 'b'], { gracefulRestart: true });
+    if (!isKilled) {
+      leader.requests.set('c', { refuses: ['*'] });
+      await leader.run({});
+    }
+    const kubernetes = { id: 'first', memberNodes: [{ id: 'c', state: 'cordoned' }] };
+    leader.state = { ...leader.state, kubernetes } as unknown as ClusterState;
+    leader.refusing = ['c'];
+    leader.health.delete('c');
+    await leader.run({}, 2_500);
+    assert.deepEqual(leader.loads(), [0, 0, 0], `killed: ${isKilled}`);
+  }
+});
+
 test('if all nodes are excluded, all announce an ECMP VIP', async () => {
   const leader = await routedLeader(true, ids);
   const shared = ids.map((id) => ecmpVipsOf(id, leader.state).length);
