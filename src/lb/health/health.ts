@@ -185,13 +185,14 @@ export function hasVanished(
   return gone && !(protocol === 'tcp' && refuses === true);
 }
 
-/** A server that passes its check late, as behind a congested link, is slow but does not hang. */
-export function afterLateSuccess(health: Health): Health {
-  return unlessSame(health, {
-    ...health,
-    hung: false,
-    slow: health.slow === true || health.hung === true,
-  });
+/**
+ * `health` after a probe that timed out has passed after all. A congested link can delay the checks
+ * of a server that works, so that server is slow but does not hang. No link lies between this host
+ * and its own server, which therefore still counts as hung.
+ */
+export function afterLateSuccess(health: Health, isOnThisHost: boolean): Health {
+  if (health.hung !== true) return health;
+  return unlessSame(health, { ...health, hung: isOnThisHost, slow: true });
 }
 
 /** `health` after the extended timeout for a late response has expired. */
@@ -321,7 +322,7 @@ export function isOutranked({ health }: Member, members: readonly Member[]): boo
 
 /** Whether `member` is broken while the others can take its clients. */
 export function isBrokenAlone(member: Member, members: readonly Member[]): boolean {
-  return isBroken(member.health) && isOutranked(member, members) && !isMajorityBroken(members);
+  return isBroken(member.health) && isOutranked(member, members) && !isMajorityUnfit(members);
 }
 
 /** Whether no backend reaches etcd. */
@@ -330,9 +331,18 @@ export function isOutage(members: readonly Member[]): boolean {
 }
 
 /** The remaining backends could not take the clients of a majority. Nor could slow ones. */
-export function isMajorityBroken(members: readonly Member[]): boolean {
+function isMajorityUnfit(members: readonly Member[]): boolean {
   const unfit = members.filter(({ health }) => isBroken(health) || health.slow === true);
   return unfit.length * 2 > members.length;
+}
+
+/**
+ * Whether even a server that never responds keeps its clients. Slow servers do not count here,
+ * because they would serve those clients better.
+ */
+export function isMajorityBroken(members: readonly Member[]): boolean {
+  const broken = members.filter(({ health }) => isBroken(health) && health.slow !== true);
+  return broken.length * 2 > members.length;
 }
 
 /** An error status that names no check does not count: many servers ask to be drained that way. */
@@ -354,6 +364,7 @@ export function unlessSame(before: Health, after: Health): Health {
     before.verdict === after.verdict &&
     before.tier === after.tier &&
     before.hung === after.hung &&
+    before.slow === after.slow &&
     before.stopping === after.stopping &&
     before.passed === after.passed &&
     before.cannotProbe === after.cannotProbe &&

@@ -377,13 +377,9 @@ export class Frontend {
     this.#know(backend, unlessSame(before, { ...health, gone, silent }));
   }
 
-  /**
-   * A congested link can delay the health checks of a server that works. No link lies between this
-   * host and its own server, so there a late response shows that the server itself is too slow.
-   */
   #passedLate(backend: Backend): void {
-    if (this.#deps.isOwnAddress?.(backend.address) === true) return;
-    this.#know(backend, afterLateSuccess(backend.health));
+    const isOnThisHost = this.#deps.isOwnAddress?.(backend.address) === true;
+    this.#know(backend, afterLateSuccess(backend.health, isOnThisHost));
   }
 
   #failed(name: string, failure: ConnectFailure): void {

@@ -185,6 +185,15 @@ for (const [modes, reset] of [
   });
 }
 
+for (const ownAddress of ['', FIRST]) {
+  const where = ownAddress === '' ? 'another host' : 'this host';
+  test(`a hung server is reset beside a slow one on ${where}`, async () => {
+    const fixture = Object.assign(new Fixture(), { ownAddress });
+    await fixture.run(120_000, 'slow', 'hung', 'ok');
+    assert.deepEqual([...fixture.reset], ['b']);
+  });
+}
+
 test('a slow server that then hangs loses its connections', async () => {
   const fixture = new Fixture();
   await fixture.run(60_000, 'slow');
