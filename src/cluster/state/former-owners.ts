@@ -17,11 +17,12 @@ export const FRESH_MOVE_MS: Millis = 30_000;
 /** A renewal to this time ends a handover, which members of all versions understand. */
 export const ENDED_WALL_MS = 0;
 /**
- * The time of a record is a whole number of milliseconds, except that the leader adds this fraction
- * if the owner has failed. A record's age would not tell, because it depends on two hosts' clocks.
- * The time is stored as a double, so members of all versions preserve the fraction.
+ * The leader says whether an owner has failed by adding one of these fractions to the whole
+ * milliseconds of the record's time. A record's age tells less, because it depends on two hosts'
+ * clocks. The time is stored as a double, so members of all versions preserve the fraction.
  */
 const FAILURE_MARK_MS: Millis = 0.5;
+const PLANNED_MARK_MS: Millis = 0.25;
 const CLOCK_SKEW_MS: Millis = 2_000;
 /** Equals MAX_HOPS in linux/responder/handover.h. */
 export const MAX_FORMER_OWNERS = 4;
@@ -50,20 +51,29 @@ export function isFreshFailover({ releasedWallMs }: FormerOwner, nowWallMs: numb
   return Math.abs(nowWallMs - releasedWallMs - FRESH_MOVE_MS) < CLOCK_SKEW_MS;
 }
 
-/**
- * The time that the leader records for the revocations of one command, given whether each VIP's
- * owner has failed. The records share that time. If the command has both kinds, no owner is marked
- * as failed, because the mark could cost a drained host its connections.
- */
-export function revocationTime(nowWallMs: number, haveFailed: readonly boolean[]): number {
-  const wholeMs = Math.floor(nowWallMs);
-  if (!haveFailed.includes(true)) return wholeMs;
-  return wholeMs - FRESH_MOVE_MS + (haveFailed.includes(false) ? 0 : FAILURE_MARK_MS);
+/** The time that the leader records for an owner that has not failed. */
+export function plannedTime(nowWallMs: number): number {
+  return Math.floor(nowWallMs) + PLANNED_MARK_MS;
 }
 
-/** Whether the leader has marked the owner as failed. Leaders before 0.12.0 mark no owner. */
-export function isFailover({ releasedWallMs }: FormerOwner): boolean {
-  return releasedWallMs % 1 === FAILURE_MARK_MS;
+/**
+ * The time that the leader records for the revocations of one command, given whether each VIP's
+ * owner has failed. The records share that time, so a command with both kinds gets no mark. Its
+ * age then shows a failover: that can reset a drained host's clients, but lets no client hang.
+ */
+export function revocationTime(nowWallMs: number, haveFailed: readonly boolean[]): number {
+  if (!haveFailed.includes(true)) return plannedTime(nowWallMs);
+  return Math.floor(nowWallMs) - FRESH_MOVE_MS + (haveFailed.includes(false) ? 0 : FAILURE_MARK_MS);
+}
+
+/**
+ * Whether the owner in a record that has just arrived has failed. Leaders before 0.12.0 mark no
+ * record, so only the age can tell for theirs.
+ */
+export function isFailover({ releasedWallMs }: FormerOwner, nowWallMs: number): boolean {
+  const mark = releasedWallMs % 1;
+  if (mark !== 0) return mark === FAILURE_MARK_MS;
+  return Math.abs(nowWallMs - releasedWallMs - FRESH_MOVE_MS) < FRESH_MOVE_MS / 2;
 }
 
 export interface Renewal {

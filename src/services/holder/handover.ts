@@ -158,8 +158,8 @@ export class ConnectionHandover {
    */
   readonly #abandoned = new WeakSet<FormerOwner>();
   /**
-   * For each record that says that its owner failed, when this agent first saw the record. A record
-   * from before the agent's start counts as infinitely old.
+   * For each record that says that its owner failed, when this agent first saw the record. Any other
+   * record, and one from before the agent's start, counts as infinitely old.
    */
   readonly #failedAt = new WeakMap<FormerOwner, Millis>();
   /** The cluster state, and the interfaces for each pool. {@link follow} sets both. */
@@ -197,10 +197,12 @@ export class ConnectionHandover {
   }
 
   #noteFailovers({ services }: ClusterState, isFirst: boolean): void {
-    const at = isFirst ? Number.NEGATIVE_INFINITY : this.#deps.clock.now();
+    const { clock } = this.#deps;
     for (const owners of services?.formerOwners?.values() ?? []) {
       for (const former of owners) {
-        if (isFailover(former) && !this.#failedAt.has(former)) this.#failedAt.set(former, at);
+        if (this.#failedAt.has(former)) continue;
+        const hasFailed = !isFirst && isFailover(former, clock.wallNow());
+        this.#failedAt.set(former, hasFailed ? clock.now() : Number.NEGATIVE_INFINITY);
       }
     }
   }

@@ -237,7 +237,7 @@ test('a leader renews the handover of a former owner that reports connections', 
   assert.deepEqual(decodeCommand(encodeCommand(command)), command);
 });
 
-test('a leader marks a move as a failover only if it has lost all owners in the command', () => {
+test('a leader says whether the owners have failed, unless a command has both kinds', () => {
   const clock = new FakeClock();
   const members = ['lost', 'live'].map((id) => ({ id, formatVersion: 8 }) as Member);
   const assignments = new Map(
@@ -245,17 +245,19 @@ test('a leader marks a move as a failover only if it has lost all owners in the 
   );
   const state = { ...emptyState, members, services: { ...noServices, assignments } };
   const grantor = new Grantor({ clock, log: silentLogger, node: {} as GrantorDeps['node'] });
-  /** Whether it is marked, and whether members of earlier versions see a failover. */
+  /** Whether a member sees a failover, with a right clock and with one that is 30 s ahead. */
   const recorded = (...revoke: string[]): boolean[] => {
     const planned = grantor.planned(state, revoke, new Map([['live', {} as Host]]));
     const command: PlaceVips = { type: 'place-vips', revoke, assign: [], grantMs: null };
     const decoded = decodeCommand(encodeCommand({ ...command, ...planned })) as PlaceVips;
     const former = { id: '', releasedWallMs: defined(decoded.planned, 'the record').nowWallMs };
-    return [isFailover(former), isFreshFailover(former, clock.wallNow())];
+    const isOldEnough = isFreshFailover(former, clock.wallNow());
+    assert.equal(isOldEnough, revoke.includes('of-lost'), 'for members of earlier versions');
+    return [0, 30_000].map((aheadMs) => isFailover(former, clock.wallNow() + aheadMs));
   };
   assert.deepEqual(recorded('of-lost'), [true, true]);
   assert.deepEqual(recorded('of-live'), [false, false]);
-  assert.deepEqual(recorded('of-lost', 'of-live'), [false, true]);
+  assert.deepEqual(recorded('of-lost', 'of-live'), [true, false]);
 });
 
 test('a reelected leader sends no notice about a placement of its earlier term', () => {

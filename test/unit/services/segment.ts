@@ -273,8 +273,10 @@ export class SegmentCluster {
   }
 
   /** Moves the VIPs of a host whose grant has ended. That host does not learn of it. */
-  failOver(host: SegmentHost): void {
-    const releasedWallMs = revocationTime(this.#segment.clock.wallNow(), [true]);
+  failOver(
+    host: SegmentHost,
+    releasedWallMs = revocationTime(this.#segment.clock.wallNow(), [true]),
+  ): void {
     for (const vip of this.vipsOf(host))
       this.#formerOwners.set(vip, [{ id: host.id, releasedWallMs }]);
     const { agent } = host;
@@ -286,7 +288,8 @@ export class SegmentCluster {
   /** A planned move between running agents, whose clocks may be ahead of the leader's. */
   move(vip: string, to: SegmentHost, aheadMs: Millis = 0): void {
     const id = this.#owners.get(vip)?.id ?? '';
-    const former = { id, releasedWallMs: this.#segment.clock.wallNow() - aheadMs };
+    const releasedWallMs = revocationTime(this.#segment.clock.wallNow() - aheadMs, [false]);
+    const former = { id, releasedWallMs };
     this.#formerOwners.set(vip, [former, ...(this.#formerOwners.get(vip) ?? [])]);
     this.#owners.set(vip, to);
     this.#publish();

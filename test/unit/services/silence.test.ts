@@ -1,6 +1,7 @@
 /** For how long the connections of a Service wait for a silent host, on a virtual clock. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { FRESH_MOVE_MS } from '../../../src/cluster/state/former-owners.ts';
 import { type ClusterOptions, Segment } from './segment.ts';
 
 const vip = '10.0.1.1';
@@ -106,6 +107,16 @@ for (const aheadMs of [16_000, 30_000, 44_000]) {
     assert.ok((await segment.until(() => !resets())) <= 2_000);
   });
 }
+
+test('under a leader of 0.11.0, a failed holder that reboots stays gone', async () => {
+  const { segment, cluster, first, resets } = await begin();
+  Object.assign(first, { isPlugged: false, hasGrant: false });
+  await segment.run(GRANT_MS);
+  cluster.failOver(first, Math.floor(segment.clock.wallNow()) - FRESH_MOVE_MS);
+  await segment.run(10_000);
+  first.isPlugged = true;
+  assert.equal(await segment.until(() => !resets(), 5_000), Infinity);
+});
 
 test('a holder that has recovered from a failure outlasts a later silence of 4 s', async () => {
   const { segment, first, resets, failOver } = await begin();
