@@ -104,15 +104,17 @@ export function placeVipsFromProto(command: pb.PlaceVips): PlaceVips {
 }
 
 /**
- * A failure that spares `Local` VIPs is stored twice in a row: as general, and then as limited to
- * its addresses. Versions before 0.12.0 preserve both entries and apply the general one, so this
- * needs no state format. No other failure has two entries.
+ * A failure that spares `Local` VIPs is stored twice in a row, both times as limited to its
+ * addresses. Versions before 0.12.0 preserve both entries, so this needs no state format. They
+ * would apply a general entry to `Local` VIPs too, and withdraw those routes. No other failure has
+ * two entries.
  */
 function probesToProto({ failures, silent }: ProbeFindings): pb.ProbeFindings {
   return {
     failures: failures.flatMap(({ sparesLocal, ...it }) => {
       const entry = { ...it, addresses: [...it.addresses] };
-      return sparesLocal ? [entry, { ...entry, isGeneral: false }] : entry;
+      const limited = { ...entry, isGeneral: false };
+      return sparesLocal ? [limited, limited] : entry;
     }),
     silent: [...silent],
   };
@@ -124,7 +126,8 @@ function probesFromProto({ failures, silent }: pb.ProbeFindings): ProbeFindings 
     failures: failures.flatMap((it, at): ProbeFailure | [] => {
       if (keys[at] === keys[at - 1]) return [];
       const kind = it.kind === 'arp' ? 'arp' : 'syn';
-      return { ...it, kind, ...(keys[at] === keys[at + 1] && { sparesLocal: true }) };
+      const isTwice = keys[at] === keys[at + 1];
+      return { ...it, kind, ...(isTwice && { isGeneral: true, sparesLocal: true }) };
     }),
     silent,
   };

@@ -32,6 +32,8 @@ export interface Evidence {
    * through this node, because the others masquerade it first.
    */
   readonly mayBePolicy: boolean;
+  /** Its node has a pod of a `Local` Service, so there is a VIP to spare. */
+  readonly hasLocal: boolean;
 }
 
 /** Which VIPs a member's failure covers: those that it has failed, or its whole group. */
@@ -44,9 +46,9 @@ export type Scope = 'failed' | 'all-but-local' | 'all';
  * although their clients are served. They are spared until many VIPs have failed.
  */
 export function scopeOf(evidence: Evidence): Scope {
-  const { failed, answersOthers, mayBePolicy } = evidence;
+  const { failed, answersOthers, mayBePolicy, hasLocal } = evidence;
   if ((mayBePolicy && answersOthers) || !isGeneral(evidence)) return 'failed';
-  return mayBePolicy && failed.length < MANY_FAILURES ? 'all-but-local' : 'all';
+  return mayBePolicy && hasLocal && failed.length < MANY_FAILURES ? 'all-but-local' : 'all';
 }
 
 function isGeneral({ all, testable, failed, answersOthers }: Evidence): boolean {

@@ -161,6 +161,7 @@ export class Sampler {
         failed: this.#failedVips(group, id),
         answersOthers,
         mayBePolicy: this.#failures.mayBePolicy(id),
+        hasLocal: [...group.vips.values()].some(({ localMembers }) => localMembers?.includes(id)),
       }),
     );
   }

@@ -18,6 +18,7 @@ import {
   type ServiceState,
   withPlacement,
 } from '../../../src/cluster/state/services.ts';
+import { servicesToProto } from '../../../src/cluster/state/services-codec.ts';
 import { type ClusterState, emptyState } from '../../../src/cluster/state/state.ts';
 import { ARP_PENALTY_MS } from '../../../src/services/probe/failures.ts';
 import { Monitor } from '../../../src/services/probe/monitor.ts';
@@ -225,6 +226,11 @@ test('a holder that does not forward is empty in 5 s, however the namespaces sha
   }
 });
 
+/** Versions before 0.12.0 apply a stored general failure to all VIPs, including `Local` ones. */
+function isGeneralForOlderMembers(services: ServiceState): boolean {
+  return servicesToProto(services).probes?.failures.some((it) => it.isGeneral) === true;
+}
+
 test('a failure through the node with all pods covers no Local VIP, unless another fails too', async () => {
   for (const [vips, coversLocal] of [
     [2, false],
@@ -244,6 +250,7 @@ test('a failure through the node with all pods covers no Local VIP, unless anoth
       const local = defined(services.allocations.get('10.1.0.1'), 'the Local VIP');
       assert.deepEqual(model.failures(), ['m0 syn']);
       assert.equal(probeFailureOf(services, 'm0', local) !== undefined, coversLocal);
+      assert.equal(isGeneralForOlderMembers(services), coversLocal);
       model.elect(leader);
       await model.clock.advance(10_000);
     }
@@ -259,6 +266,7 @@ test('a node that has all pods and does not forward still loses its VIPs', async
     model.soleMembers.set(address, 'm0');
   await model.run(5_000, noForwarding('m0'));
   assert.equal(model.load('m0'), 0);
+  assert.ok(isGeneralForOlderMembers(model.state.services));
 });
 
 for (const [policy, protocol, localMembers] of [
