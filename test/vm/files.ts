@@ -15,6 +15,7 @@ export const guards: readonly string[] = [
   conformance('client-ways'),
   conformance('conntrack-dumps'),
   conformance('loopback'),
+  conformance('saved-ruleset'),
   conformance('retry'),
   ...['fence-port', 'steering', 'unprivileged', 'relay-connections', 'handover', 'spread'].map(
     conformance,

@@ -1,19 +1,54 @@
-/** What the agent does after another program has changed this host's firewall rules or routes. */
-import { describeError } from '../../base/errors.ts';
+/**
+ * What the agent does after another program has changed this host's firewall rules or routes. The
+ * change may have loaded a saved ruleset, which contains outdated copies of our tables.
+ */
+import { describeError, OperatingError } from '../../base/errors.ts';
+import { tableExists } from '../../linux/nftables/nft.ts';
+import { currentRuleset } from '../../linux/nftables/nft-monitor.ts';
 import { removeUnusedTables } from '../../linux/nftables/unused-tables.ts';
 import type { Components } from './components.ts';
 
 export function checkRules(c: Components): void {
   c.lb.hostChanged();
-  if (c.nft.fault !== null) return;
-  // The change may have been a firewall reload, with a saved ruleset that contains our tables.
-  const { fence } = c.guards;
-  if (fence.hasSavedCopy?.() === true) {
-    c.deps.log.warn('agent.saved-tables-loaded');
-    fence.verify?.();
-    c.vips.vip.check();
-  }
-  removeUnusedTables().catch((error: unknown) => {
+  replaceSavedTables(c);
+}
+
+/**
+ * Returns a function to call every few seconds, because two kinds of load cause no event: a load at
+ * boot, before the agent started, and some loads without `flush ruleset`. The kernel reports those
+ * in datagrams that begin with an addition to our tables, and our socket filter drops them.
+ */
+export function pollSavedTables(c: Components): () => void {
+  let cleanRuleset: number | null = null;
+  return () => {
+    const ruleset = currentRuleset();
+    if (ruleset !== cleanRuleset && !replaceSavedTables(c)) cleanRuleset = ruleset;
+  };
+}
+
+/** Returns whether it has found a saved fence, which may need another attempt. */
+function replaceSavedTables(c: Components): boolean {
+  // A witness writes no tables, and may lack the privilege to list them.
+  if (c.deps.config.role === 'witness' || c.nft.fault !== null) return false;
+  const warn = (error: unknown): void =>
     c.deps.log.warn('agent.cleanup-failed', { why: describeError(error) });
-  });
+  removeUnusedTables().catch(warn);
+  try {
+    return replaceSavedFence(c);
+  } catch (error) {
+    if (!(error instanceof OperatingError)) throw error;
+    warn(error);
+    return false;
+  }
+}
+
+function replaceSavedFence({ guards: { fence }, vips }: Components): boolean {
+  const isCopy = fence.hasSavedCopy?.() === true;
+  // A host without a control-plane VIP may never have armed its fence, so the fence cannot tell.
+  const isUnarmed = vips.placed().length === 0;
+  const isFound = isCopy || (isUnarmed && (tableExists('netdev') || tableExists('arp')));
+  if (!isFound) return false;
+  fence.verify?.();
+  vips.vip.check();
+  return true;
 }

@@ -24,6 +24,7 @@ import { type FactSources, frontendFacts, httpFacts, livez, readyz } from '../fa
 import { listenAt } from '../start-stop.ts';
 import type { Components } from './components.ts';
 import { wireHostSettings } from './host-settings.ts';
+import { pollSavedTables } from './rule-check.ts';
 
 /** Long enough to connect to every peer that is up, and for an election. */
 const STARTING_MS = 4_000;
@@ -162,9 +163,11 @@ function wireFindingsSender(c: Components): (guards: readonly GuardStatus[]) => 
       check();
     });
   });
+  const checkSavedTables = pollSavedTables(c);
   return (current) => {
     guards = current;
     c.nft.poll();
+    checkSavedTables();
     check();
   };
 }

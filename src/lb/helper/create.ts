@@ -39,9 +39,11 @@ export function createTableForwarder(
       for (const family of new Set(plans.map(familyOf))) enableForwarding(family, log);
       if (table === 'ipvs' && plans.length > 0) turnOnSettings();
     },
-    onUse: (isUsed) => {
-      if (isUsed) markUsed('inet', TABLES[table]);
-      else markUnused('inet', TABLES[table], () => forwarder.set([]));
+    onPlans: (plans) => {
+      // After its last frontend has left the relay, that table keeps plans for the connections that
+      // are still open. The load balancer no longer checks the table then.
+      if (plans.length > 0 && table !== 'relay') markUsed('inet', TABLES[table]);
+      else markUnused('inet', TABLES[table], () => forwarder.set(plans));
     },
   });
   return forwarder;

@@ -32,8 +32,8 @@ export interface OffloadedDeps {
   readonly helpers: ChildHost;
   /** Sets the sysctls for these plans. Only the agent records their previous values. */
   readonly prepareHost: (plans: readonly ForwardPlan[]) => void;
-  /** Called before each change, with whether the table is to have any plan. */
-  readonly onUse?: (isUsed: boolean) => void;
+  /** Called before each change, with the plans that the table is to have. */
+  readonly onPlans?: (plans: readonly ForwardPlan[]) => void;
 }
 
 const HUNG_AFTER_MS: Millis = 60_000;
@@ -70,7 +70,7 @@ export class OffloadedForwarder implements Forwarder, PlanHost {
   set(plans: readonly ForwardPlan[]): Promise<void> {
     const { local, table } = this.#deps;
     const isLarge = plans.reduce((sum, plan) => sum + costOf(plan, table), 0) > MANY_BACKENDS;
-    this.#deps.onUse?.(plans.length > 0);
+    this.#deps.onPlans?.(plans);
     return this.#enqueue(async () => {
       this.#plans = plans;
       if (!isLarge && this.#helper === null) await local.set(plans);
@@ -119,6 +119,7 @@ export class OffloadedForwarder implements Forwarder, PlanHost {
   }
 
   clear(): Promise<void> {
+    this.#deps.onPlans?.([]);
     // This ends a change that waits for the helper.
     this.#helper?.kill();
     return this.#enqueue(() => {

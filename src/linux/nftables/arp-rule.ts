@@ -90,7 +90,10 @@ export class WeakHostRule {
   /** Counts the rules, so that the next {@link set} restores them. */
   verify(): void {
     // An update in progress ends with this check.
-    if (this.#updates.isIdle) this.#check.verify();
+    if (!this.#updates.isIdle) return;
+    this.#check.verify();
+    // Without a VIP, no further call of set() would remove a table that a saved ruleset has loaded.
+    if (this.#body === '') this.#converge(() => true);
   }
 
   #converge(mayWait: () => boolean): void {

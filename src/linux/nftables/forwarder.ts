@@ -35,7 +35,7 @@ import {
 } from './forwarding-rules.ts';
 import { hasTable, listChains, listSets, NETLINK_NETFILTER, nft, readCounters } from './nft.ts';
 import { deleteTableLater } from './removal.ts';
-import { TableCheck } from './table-check.ts';
+import { rulesIn, TableCheck } from './table-check.ts';
 import { changes, isSmall, recreation, replacement } from './transactions.ts';
 import { transitTest } from './transit.ts';
 
@@ -297,7 +297,11 @@ export class NftForwarder implements Forwarder {
     const planned = [...chains.values()]
       .map((chain) => chain.rules)
       .concat([...dispatchers.values()]);
-    if (rules <= planned.flat().length) {
+    const fixed = rules - planned.flat().length;
+    // A saved ruleset that was loaded just after the update has added the fixed rules again. The
+    // next check must not take them for ours.
+    if (fixed >= 2 * rulesIn(this.#table.frame)) this.#check.forget();
+    if (fixed <= 0) {
       this.#check.forget();
       throw new OperatingError({
         code: 'nft-flushed',

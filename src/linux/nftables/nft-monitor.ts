@@ -110,8 +110,8 @@ export class NftMonitor implements FaultMonitor {
   }
 }
 
-/** Null on a kernel without nftables. */
-function currentRuleset(): number | null {
+/** The ruleset's generation; null on a kernel without nftables. */
+export function currentRuleset(): number | null {
   try {
     return rulesetNumber(querySocket());
   } catch {

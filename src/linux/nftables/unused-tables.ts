@@ -20,7 +20,7 @@ interface UnusedTable {
 /** By family and name. */
 const unused = new Map<string, UnusedTable>();
 
-/** @param remove removes the table or its rules, in turn with the writer's other changes */
+/** @param remove removes the saved rules, in turn with the writer's other changes */
 export function markUnused(family: NftFamily, name: string, remove: () => unknown): void {
   unused.set(`${family} ${name}`, { family, name, remove });
 }

@@ -47,13 +47,16 @@ async function balance(scene: Scene, dataPath: string, server: string): Promise<
 
 async function untilOnly(scene: Scene, server: string, from = scene.lab.client): Promise<void> {
   await using traffic = await scene.traffic({}, from);
+  const holder = await scene.holder();
+  let rules = '';
   await until(
     async () => {
+      rules = await shell(holder, "nft list ruleset inet | grep -E '^table|dnat ip'");
       await traffic.forget();
       await until(async () => (await traffic.report()).successes.length >= 20, { what: 'replies' });
       return [...perServer(await traffic.report()).keys()].join() === server;
     },
-    { what: `only ${server} to serve ${from.name}` },
+    { what: `only ${server} to serve ${from.name}`, saw: () => rules },
   );
 }
 
@@ -95,22 +98,25 @@ for (const [how, reload] of Object.entries(reloads)) {
   });
 }
 
-scenario('a speaker removes the tables of its time as a voter', async (scene) => {
-  const { cluster, lab } = scene;
+scenario('a host without a VIP removes the tables of its former cluster', async (scene) => {
+  const { lab } = scene;
   const holder = await scene.holder();
-  const speaker = lab.host('n4');
+  const host = lab.host('n4');
   const files = ['nftables', 'relay'].map((name) => join(holder.directory, `${name}.nft`));
-  const untilRemoved = (): Promise<unknown> =>
-    until(async () => !(await shell(speaker, 'nft list ruleset')).includes(lab.vip), {
-      what: 'no rule to name the VIP',
-    });
+  let naming: readonly string[] = [];
+  const areRemoved = async (): Promise<boolean> => {
+    const tables = (await shell(host, 'nft list ruleset')).split(/^table /m);
+    naming = tables.filter((it) => it.includes(lab.vip)).map((it) => it.split(' {')[0] ?? '');
+    return naming.length === 0;
+  };
+  const untilRemoved = (when: string): Promise<unknown> =>
+    until(areRemoved, { what: `no table to name the VIP ${when}`, saw: () => naming });
 
-  for (const file of files) await shell(speaker, `nft -f ${file}`);
-  await speaker.must([...cluster.joinArgs(speaker), '--role', 'speaker']);
-  await speaker.startAgent();
-  await untilRemoved();
+  for (const file of files) await shell(host, `nft -f ${file}`);
+  await host.must(['init', '--name', host.name]);
+  await host.startAgent();
+  await untilRemoved('after the start');
 
-  for (const file of files) await shell(speaker, `nft -f ${file}`);
-  await untilRemoved();
-  await cluster.settled();
+  for (const file of files) await shell(host, `nft -f ${file}`);
+  await untilRemoved('after a reload');
 });
