@@ -23,6 +23,7 @@ export const releases = [
   { commit: '565d9352', version: '0.8.0', format: 11 },
   { commit: '4514ad3c', version: '0.9.0', format: 11 },
   { commit: '099d49ec', version: '0.10.0', format: 11 },
+  { commit: 'dbfc1053', version: '0.11.0', format: 12 },
 ] as const satisfies readonly Release[];
 
 const cache = join(root, '.cache/released');
