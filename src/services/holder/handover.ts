@@ -158,8 +158,8 @@ export class ConnectionHandover {
    */
   readonly #abandoned = new WeakSet<FormerOwner>();
   /**
-   * For each record that says that its owner failed, when this agent first saw the record. Any other
-   * record, and one from before the agent's start, counts as infinitely old.
+   * For each record that says that its owner failed, when this agent first saw the record. Any
+   * other record, and one from before the agent's start, counts as infinitely old.
    */
   readonly #failedAt = new WeakMap<FormerOwner, Millis>();
   /** The cluster state, and the interfaces for each pool. {@link follow} sets both. */
