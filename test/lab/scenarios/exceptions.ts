@@ -81,7 +81,8 @@ export const exceptions: readonly Exception[] = [
   {
     name: 'With `br_netfilter`, a bridged holder cannot forward to the pods of other nodes',
     rules: [2, 4, 6, 7],
-    limit: 'docs/reference/limits.md#known-issues',
+    limit:
+      'docs/reference/known-issues.md#some-connections-to-a-cluster-service-time-out-on-bridged-nics',
     applies: (violation, history) =>
       currentState(history).network === 'bridged-nics' &&
       (reportsOnlyBridge(violation, history) || isDroppedByBridge(violation, history)),
@@ -96,7 +97,7 @@ export const exceptions: readonly Exception[] = [
   {
     name: 'An agent that was killed while a Service was spread does not see adopted VIPs at first',
     rules: [2],
-    limit: 'docs/design/spread.md#rare-cases',
+    limit: 'docs/design/connections.md#a-status-that-is-briefly-wrong',
     applies: (violation, history) => {
       const { sample, at } = violation;
       const { services, onQuorumLoss } = stateAt(history, at);
@@ -115,19 +116,19 @@ export const exceptions: readonly Exception[] = [
   {
     name: 'A VIP that answers no probe counts as not forwarded while kube-proxy is down',
     rules: [2],
-    limit: 'docs/design/service-probe.md#rare-cases',
+    limit: 'docs/reference/known-issues.md#a-vip-that-works-is-not-forwarded',
     applies: reportsOnlyEmptyPorts,
   },
   {
     name: 'A VIP that a member with an unwritable disk keeps counts as moving for one grant',
     rules: [2],
-    limit: 'docs/design/grants.md#rare-cases',
+    limit: 'docs/reference/known-issues.md#a-vip-that-works-is-shown-without-a-holder',
     applies: reportsOnlyUnconfirmedMoves,
   },
   {
     name: 'For one grant after a lost quorum, the VIPs of such an agent count as held',
     rules: [1],
-    limit: 'docs/design/spread.md#rare-cases',
+    limit: 'docs/design/connections.md#a-status-that-is-briefly-wrong',
     applies: ({ client, sample, at }, history) => {
       if (client?.service == null) return false;
       const holder = sample?.holders[client.vip] ?? '';
@@ -224,7 +225,7 @@ export const exceptions: readonly Exception[] = [
   {
     name: 'A handshake that loses a packet just before its VIP moves can be reset',
     rules: [3, 6],
-    limit: 'docs/design/grants.md#rare-cases',
+    limit: 'docs/design/connections.md#a-move-at-a-bad-moment',
     applies: ({ client, since, error, server = null }, history) =>
       currentState(history).network === 'packet-loss' &&
       client?.service != null &&
@@ -236,7 +237,7 @@ export const exceptions: readonly Exception[] = [
   {
     name: 'In a pool with `keep`, two hosts answer while they cannot hear each other',
     rules: [5],
-    limit: 'docs/design/grants.md#without-a-grant',
+    limit: 'docs/design/without-quorum.md',
     applies: ({ vip = '', hosts = [], at }, history) => {
       const { services, onQuorumLoss } = stateAt(history, at);
       return (
@@ -292,7 +293,7 @@ export const exceptions: readonly Exception[] = [
   {
     name: 'A host that is reset after a planned move gets its former connections until its agent runs',
     rules: [12],
-    limit: 'docs/design/silence.md#rare-cases',
+    limit: 'docs/design/connections.md#a-host-that-gets-connections-that-it-cannot-serve',
     applies: (violation, history) =>
       violation.client?.service != null &&
       faultsOfAcceptor(violation, history).some(({ step, hosts: [host = ''], from }) => {
@@ -304,14 +305,14 @@ export const exceptions: readonly Exception[] = [
   {
     name: 'An earlier holder without a pod drops the connections of a failed one, while it has its own',
     rules: [12],
-    limit: 'docs/design/silence.md#rare-cases',
+    limit: 'docs/design/connections.md#a-host-that-gets-connections-that-it-cannot-serve',
     applies: (violation, history) =>
       faultsOfAcceptor(violation, history).length > 0 && hasHolderWithoutPod(violation, history),
   },
   {
     name: 'While the only voter hangs, its Service connections wait for 40 s',
     rules: [12],
-    limit: 'docs/design/silence.md#a-host-that-answers-again',
+    limit: 'docs/design/connections.md#a-host-that-answers-again',
     applies: (violation, history) => {
       const voters = stateAt(history, violation.at).hosts.filter(({ role }) => role === 'voter');
       return faultsOfServer(violation, history).some(
@@ -323,7 +324,7 @@ export const exceptions: readonly Exception[] = [
   {
     name: 'In a pool with `release`, the fence of a hung agent stops its connections',
     rules: [12],
-    limit: 'docs/design/silence.md#rare-cases',
+    limit: 'docs/design/connections.md#an-agent-that-is-not-running',
     applies: (violation, history) =>
       violation.client?.service != null &&
       stateAt(history, violation.at).onQuorumLoss === 'release' &&
@@ -332,7 +333,7 @@ export const exceptions: readonly Exception[] = [
   {
     name: 'Without a quorum, a filter that the self-test has not found yet hangs forwarded connections',
     rules: [12],
-    limit: 'docs/design/link-self-test.md#rare-cases',
+    limit: 'docs/reference/known-issues.md#connections-hang-after-a-drain',
     applies: (violation, history) =>
       currentState(history).network === 'anti-spoofing' &&
       faultsOfAcceptor(violation, history).some(
