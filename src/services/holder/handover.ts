@@ -158,10 +158,14 @@ export class ConnectionHandover {
    */
   readonly #abandoned = new WeakSet<FormerOwner>();
   /**
-   * For each record that says that its owner failed, when this agent first saw the record. Any
-   * other record, and one from before the agent's start, counts as infinitely old.
+   * For each record, whether its owner lost the VIP because it failed. Set when this agent first
+   * sees the record; a record from before the agent's start counts as a planned move.
+   *
+   * The failure counts for as long as the record exists. A host that has recovered therefore loses
+   * its old connections in a later silence of a few seconds. But this host cannot tell it from one
+   * whose agent was killed and that reboots later, and the clients of that host would hang.
    */
-  readonly #failedAt = new WeakMap<FormerOwner, Millis>();
+  readonly #hasFailed = new WeakMap<FormerOwner, boolean>();
   /** The cluster state, and the interfaces for each pool. {@link follow} sets both. */
   #state: ClusterState = emptyState;
   #places: PoolInterfaces;
@@ -200,21 +204,10 @@ export class ConnectionHandover {
     const { clock } = this.#deps;
     for (const owners of services?.formerOwners?.values() ?? []) {
       for (const former of owners) {
-        if (this.#failedAt.has(former)) continue;
-        const hasFailed = !isFirst && isFailover(former, clock.wallNow());
-        this.#failedAt.set(former, hasFailed ? clock.now() : Number.NEGATIVE_INFINITY);
+        if (this.#hasFailed.has(former)) continue;
+        this.#hasFailed.set(former, !isFirst && isFailover(former, clock.wallNow()));
       }
     }
-  }
-
-  /**
-   * Whether a silence of this former owner probably belongs to the failure that moved the VIP, and
-   * so ends in a reboot. A host that is still in the ring long after its failure has recovered:
-   * this agent abandons a dead host, and the leader ends the handover of a hung one.
-   */
-  #isStillFailing(former: FormerOwner): boolean {
-    const failedAt = this.#failedAt.get(former) ?? Number.NEGATIVE_INFINITY;
-    return this.#deps.clock.now() - failedAt < ABANDON_AFTER_MS;
   }
 
   /**
@@ -509,7 +502,7 @@ export class ConnectionHandover {
         const isAdoption =
           former.id === this.#deps.selfId && former === this.#displaced.get(address);
         const id = isAdoption ? (owner ?? '') : former.id;
-        const hasFailed = isAdoption || this.#isStillFailing(former);
+        const hasFailed = isAdoption || this.#hasFailed.get(former) === true;
         const isLost = hasFailed ? table?.isLost(id) : table?.isSilentAlone(id, ABANDON_AFTER_MS);
         const isHung =
           isAdoption && this.#isMissingSoleVoter(id) && table?.isHung(id, ABANDON_AFTER_MS);

@@ -118,15 +118,16 @@ test('under a leader of 0.11.0, a failed holder that reboots stays gone', async 
   assert.equal(await segment.until(() => !resets(), 5_000), Infinity);
 });
 
-test('a holder that has recovered from a failure outlasts a later silence of 4 s', async () => {
-  const { segment, first, resets, failOver } = await begin();
-  await failOver();
-  first.isPlugged = true;
+test('a holder whose agent was killed, and that reboots a minute later, stays gone', async () => {
+  const { segment, cluster, first, resets } = await begin();
+  cluster.kill(first);
+  cluster.failOver(first);
   await segment.run(60_000);
+  assert.ok(!resets());
   first.isPlugged = false;
-  await segment.run(4_800);
+  await segment.run(6_000);
   first.isPlugged = true;
-  assert.ok((await segment.until(() => !resets())) <= 2_000);
+  assert.equal(await segment.until(() => !resets(), 5_000), Infinity);
 });
 
 test('after a stall of 10 s, a former holder gets its grace afresh', async () => {
