@@ -9,6 +9,7 @@ import type { ConnectedStatus } from '../../../src/cluster/kubernetes.ts';
 import { decodeState } from '../../../src/cluster/state/codec.ts';
 import { noServices, type ServiceState } from '../../../src/cluster/state/services.ts';
 import { withoutPools, withPools } from '../../../src/migration/cli/kubernetes/pool-edits.ts';
+import { kubernetesVersion } from '../../kubernetes/binaries.ts';
 import { askStatus, withAgentOf } from '../harness/agent-view.ts';
 import { asUnit } from '../harness/as-unit.ts';
 import { until, untilEqual } from '../harness/clock.ts';
@@ -19,6 +20,8 @@ import { createLab, logTails } from '../harness/lab.ts';
 import { must, run } from '../harness/shell.ts';
 import { selectByLabels } from './pool-selection.ts';
 
+/** The API server adds this to each address in a Service's status, from Kubernetes 1.30 on. */
+const defaultIpMode = Number(kubernetesVersion.split('.')[1]) >= 30 ? { ipMode: 'VIP' } : {};
 const services = '/api/v1/namespaces/default/services';
 
 async function stateOf(host: Host): Promise<ServiceState> {
@@ -107,7 +110,7 @@ test('the Service controller', async (t) => {
   const ingressOf = async (name: string): Promise<unknown> =>
     (await api.call<V1Service>('GET', `${services}/${name}`)).status?.loadBalancer?.ingress;
   const has = (name: string, ip: string): Promise<void> =>
-    untilEqual(`${ip} in ${name}`, () => ingressOf(name), [{ ip, ipMode: 'VIP' }]);
+    untilEqual(`${ip} in ${name}`, () => ingressOf(name), [{ ip, ...defaultIpMode }]);
   const writeStatus = (name: string, entry: object): Promise<unknown> =>
     api.call('PATCH', `${services}/${name}/status?fieldManager=other`, {
       status: { loadBalancer: { ingress: [entry] } },
