@@ -44,7 +44,10 @@ export function frontendSpecOf(
   };
 }
 
-/** The spec requires an entry of the VIP's family. The VIP itself admits no other host. */
+/**
+ * The allow-list of the frontend on `vip`. The spec requires an entry of the VIP's address family.
+ * If the old list has none, it becomes just the VIP, which likewise admits no other host.
+ */
 function sourcesOf(
   old: OldFrontend,
   vip: string,
@@ -91,7 +94,7 @@ function checkOf({ check }: OldFrontend): HealthCheckSpec {
     ...defaultHealthCheck,
     type,
     intervalMs,
-    // HAProxy gives a probe its whole interval.
+    // Without a timeout of its own, a check may take its whole interval, as in HAProxy.
     timeoutMs: check.timeoutMs ?? Math.max(intervalMs, defaultHealthCheck.timeoutMs),
     rise,
     fall,

@@ -12,7 +12,8 @@ export function allowedSources(
 ): readonly string[] | null {
   let allowed: readonly string[] | null = null;
   for (const lines of proxies) {
-    // `accept` ends only the rules of its own stage.
+    // The second word of a rule is its stage, such as `connection` or `content`. `accept` skips
+    // only the remaining rules of its own stage, so each stage is translated by itself.
     const stages = Map.groupBy(startingWith(lines, 'tcp-request'), ({ words }) => words[1]);
     stages.delete('inspect-delay');
     for (const rules of stages.values()) {
@@ -27,7 +28,10 @@ export function allowedSources(
   return allowed;
 }
 
-/** Any number of `accept if SOURCES`, then one rule that rejects all or all other sources. */
+/**
+ * The allowed sources, or null unless the rules have this form: any number of `accept if SOURCES`,
+ * and then one rule that rejects everyone, or everyone but some sources.
+ */
 function allowListOf(rules: readonly Line[], lines: readonly Line[]): readonly string[] | null {
   return union(
     rules.map(({ words: [, , action, mode, ...condition] }, index) => {
@@ -50,7 +54,10 @@ function anyOf(condition: readonly string[], lines: readonly Line[]): readonly s
   return union(terms.map((term) => sourcesOf(term, lines)));
 }
 
-/** @param term `{ src … }`, or the name of an ACL, whose lines are alternatives */
+/**
+ * The source addresses that a condition matches, or null if it tests anything else.
+ * @param term `{ src … }`, or the name of an ACL, whose lines are alternatives
+ */
 function sourcesOf(term: string, lines: readonly Line[]): readonly string[] | null {
   const words = term.trim().split(' ');
   const tests =

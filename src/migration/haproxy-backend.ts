@@ -18,7 +18,7 @@ import { type Line, type ProxySection, startingWith } from './haproxy-syntax.ts'
 import { placeOf, wholeNumber } from './source.ts';
 
 interface Server extends Omit<OldServer, 'port'> {
-  /** Null: the port that the client connected to. */
+  /** Null if the server uses the port that the client connected to. */
   readonly port: number | null;
   readonly options: Options;
 }
@@ -61,7 +61,10 @@ export function backendOf(section: ProxySection, findings: Findings): Backend {
   };
 }
 
-/** The last line of each kind counts, and `retries 0` disables the others too. */
+/**
+ * The directives that enable retries. Of each kind, the last line counts. `retries 0` and `retry-on
+ * none` turn all retries off.
+ */
 function retriesOf({ all }: ProxySection): readonly Directive[] {
   const last = (pattern: RegExp): Line | undefined =>
     all.findLast(({ words }) => pattern.test(words.join(' ')));

@@ -55,7 +55,10 @@ export function probeOf(backend: ProxySection, findings: Findings): Probe {
   };
 }
 
-/** At most one rule for each action. A backend's own rules replace those of its defaults. */
+/**
+ * The backend's `http-check` or `tcp-check` rules by their action, such as `connect`. Only one rule
+ * for each action is supported. A backend's own rules replace those of its `defaults` section.
+ */
 function rulesOf(
   backend: ProxySection,
   keyword: string,
@@ -95,7 +98,8 @@ function requestOf(
   const expect = rules.get('expect');
   const expected = expect?.words.slice(2).join(' ') ?? '';
   const status = wholeNumber(/^r?status (\d+)$/.exec(expected)?.[1], 100, 599);
-  // Kubernetes sends the body "ok" with status 200, and no other 2xx or 3xx status.
+  // A healthy Kubernetes endpoint answers "ok" with status 200, and never with another 2xx or 3xx
+  // status. For its paths, expecting status 200 is therefore an exact translation.
   const isExact = kubernetesPath.test(path) && ['', 'string ok'].includes(expected);
   if (status === null && !isExact) {
     if (expect) findings.reject(expect, 'a health check can expect only one status code');

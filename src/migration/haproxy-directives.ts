@@ -3,7 +3,7 @@ import type { Findings } from './balancer.ts';
 import type { Line } from './haproxy-syntax.ts';
 import { blocker, keywords, type Remark } from './source.ts';
 
-/** Settings of the process, its logs and its TLS library. */
+/** Global settings of the process, its logs and its TLS library, which need no translation. */
 const isIgnorableGlobal = keywords(`log log-* chroot user group uid gid daemon pidfile stats node
   description master-worker mworker-* nbproc nbthread thread-group* cpu-* ulimit-n fd-hard-limit
   maxconn maxpipes maxssl* maxcomp* maxzlibmem tune.* ssl-* ca-base crt-base issuers-chain-path
@@ -14,13 +14,19 @@ const isIgnorableGlobal = keywords(`log log-* chroot user group uid gid daemon p
 /** Options that select the kind of health check. The last one counts. */
 export const isCheckOption = keywords('httpchk smtpchk ssl-hello-chk *-check');
 
-/** Evaluated by the readers, which report what they cannot translate. */
+/**
+ * Directives that the other `haproxy*.ts` files translate. Those files report any use that they
+ * cannot translate.
+ */
 const isTranslated = keywords(`bind mode default_backend use_backend server default-server balance
   acl tcp-request http-check tcp-check enabled disabled retries retry-on`);
 
 const isTranslatedOption = keywords('allbackups redispatch');
 
-/** Logging, timeouts, socket tuning, and HTTP settings that have no effect in TCP mode. */
+/**
+ * Directives that need no translation: logging, timeouts, socket tuning, and HTTP settings that
+ * have no effect in TCP mode.
+ */
 const isIgnorable =
   keywords(`log log-* error-log-format description id timeout contimeout clitimeout
   srvtimeout backlog bind-process clitcpka-* srvtcpka-* fullconn hash-type stats

@@ -18,13 +18,13 @@ export interface Section extends Place {
 
 /** A `frontend`, `backend` or `listen` section. */
 export interface ProxySection extends Section {
-  /** The lines of its defaults, then its own. */
+  /** The lines of the `defaults` section that it inherits from, followed by its own lines. */
   readonly all: readonly Line[];
 }
 
-/** Every proxy copies its defaults. */
+/** A `defaults` section is limited, because its lines are copied into every proxy section. */
 const MAX_DEFAULT_LINES = 1_000;
-/** Every finding about a section repeats the section's name. */
+/** A section's name is limited, because every finding about the section repeats it. */
 const MAX_NAME_CHARS = 512;
 
 const kinds = new Set(
@@ -50,7 +50,7 @@ export function readSections(
       if (name.length > MAX_NAME_CHARS) {
         throw refused(place, `the section's name has more than ${MAX_NAME_CHARS} characters`);
       }
-      // Old versions take a bind address after the name.
+      // Old versions of HAProxy accept a bind address after the section's name.
       const lines = address?.includes(':') ? [{ ...place, words: ['bind', address] }] : [];
       const parent = at < 0 ? {} : { from: words[at + 1] ?? '' };
       sections.push({ ...place, kind: first, name, lines, ...parent });

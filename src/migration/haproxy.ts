@@ -23,7 +23,10 @@ interface Bind extends Place {
   readonly listener: Listener | null;
 }
 
-/** In the `bind` lines of one section. A spec has far fewer frontends. */
+/**
+ * The most addresses in the `bind` lines of one section. This is far more than the number of
+ * frontends that a spec can have.
+ */
 const MAX_BINDS = 4_096;
 
 export function parseHaproxy(
@@ -42,7 +45,8 @@ export function parseHaproxy(
   const statusPorts: number[] = [];
   const remarks: Remark[] = [];
   const expansion = new Expansion();
-  // Other kinds of section take effect only where a proxy refers to them.
+  // Only `global`, `program` and `log-forward` sections are reviewed here. Other kinds, such as
+  // `resolvers`, take effect only where a proxy refers to them.
   for (const section of sections) {
     if (section.kind === 'global') append(remarks, reviewGlobal(section.lines));
     if (section.kind !== 'program' && section.kind !== 'log-forward') continue;
@@ -79,7 +83,7 @@ function isDisabled({ all }: ProxySection): boolean {
   return last?.words[0] === 'disabled';
 }
 
-/** It only reports on HAProxy itself. */
+/** Whether the proxy only reports on HAProxy itself, and forwards to no server. */
 function isStatusPage({ all }: ProxySection): boolean {
   const has = (pattern: RegExp): boolean => all.some(({ words }) => pattern.test(words.join(' ')));
   return (

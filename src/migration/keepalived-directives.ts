@@ -79,7 +79,8 @@ export function reviewFile(block: readonly Statement[]): readonly Remark[] {
 
 function reviewInstance(instance: Statement): readonly Remark[] {
   const link = valueIn(instance, 'interface');
-  // Holdfast tracks the VIP's own interface.
+  // A `track_interface` that names only the VIP's own interface needs no finding, because Holdfast
+  // tracks that interface too.
   const tracksOwnLink = ({ words, block }: Statement): boolean =>
     words[0] === 'track_interface' && block.every((each) => each.words[0] === link);
   const inside = (keyword: string): readonly Statement[] =>
@@ -90,7 +91,7 @@ function reviewInstance(instance: Statement): readonly Remark[] {
       instance.block.filter((each) => !tracksOwnLink(each)),
       known.instance,
     ),
-    // The word is not quoted: it may be a password on a line of its own.
+    // The finding does not quote the unknown word, which may be a password on a line of its own.
     ...inside('authentication')
       .filter(({ words }) => words[0] !== 'auth_type' && words[0] !== 'auth_pass')
       .map((each) => blocker(each, 'authentication', 'unsupported directive')),

@@ -1,6 +1,6 @@
 /**
- * Translates keepalived's `virtual_server` blocks. They end with keepalived, so whatever cannot be
- * translated blocks the migration.
+ * Translates keepalived's `virtual_server` blocks. Virtual servers stop working when keepalived
+ * stops, so whatever cannot be translated blocks the migration.
  */
 import { canonicalIp } from '../base/ip.ts';
 import {
@@ -89,7 +89,8 @@ function realServer(entry: Statement, servicePort: number, isNat: boolean): OldS
   if (address === null || own === null || weight === null) {
     throw refused(entry, `${entry.words[0]} has an invalid address, port or weight`);
   }
-  // Only NAT rewrites the port.
+  // Only the NAT method rewrites the port. With the others, a real server gets the packets on the
+  // virtual server's port, whichever port its line names.
   const port = isNat && own !== 0 ? own : servicePort;
   const state = { weight: Math.max(1, weight), disabled: weight === 0 };
   return { ...placeOf(entry), name: address, address, port, ...state };

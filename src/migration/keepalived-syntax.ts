@@ -67,7 +67,7 @@ export function all({ block }: Parent, ...keys: readonly string[]): readonly Sta
   return block.filter(({ words }) => keys.includes(words[0] ?? ''));
 }
 
-/** The last one, which overrides the others. */
+/** The last statement of a block that starts with one of `keys`. It overrides earlier ones. */
 export function find(parent: Parent, ...keys: readonly string[]): Statement | undefined {
   return all(parent, ...keys).at(-1);
 }
@@ -144,7 +144,10 @@ function addWords(reading: Reading, words: readonly string[], place: Place): voi
 const OPENS = '\u0000{';
 const CLOSES = '\u0000}';
 
-/** Only a command has apostrophes as quotes, and backslashes as escapes. */
+/**
+ * The directives whose value is a command. Only in these does an apostrophe act as a quote, and a
+ * backslash as an escape.
+ */
 const takesCommand = keywords('script *_script notify* *_notify misc_path quorum_up quorum_down');
 
 /** Splits a line; what follows `#` or `!` outside of quotes is a comment. */

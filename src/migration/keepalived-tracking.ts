@@ -2,7 +2,10 @@
 import type { FrontendSpec } from '../cluster/spec/spec.ts';
 import { all, find, type Statement } from './keepalived-syntax.ts';
 
-/** What a command is seen to check. The command itself may contain a password, and is not kept. */
+/**
+ * What a tracked script or process appears to check, judging by the text of its command. The
+ * command itself may contain a password, and is not kept.
+ */
 export interface TrackedCheck {
   readonly name: string;
   readonly ports: readonly number[];
@@ -13,9 +16,12 @@ export interface TrackedCheck {
 
 export interface TrackingInstance {
   readonly checks: readonly TrackedCheck[];
-  /** Of its VIPs. */
+  /** The frontends on the VIPs of this VRRP instance. */
   readonly frontends: readonly FrontendSpec[];
-  /** A load balancer binds one of its VIPs explicitly, and not only through a wildcard. */
+  /**
+   * Whether a load balancer binds one of the instance's VIPs by its address, and not only through a
+   * wildcard.
+   */
   readonly isBound: boolean;
 }
 
@@ -47,11 +53,15 @@ export function trackedChecksIn(block: readonly Statement[]): TrackedCheck[] {
 }
 
 /**
- * The checks of an instance that watch something else than its frontends. A wildcard does not say
- * which VIP it is meant for, so there an opaque script counts if another instance's could be the
- * one for the load balancer.
+ * The scripts and processes that a VRRP instance tracks and that no health check replaces, because
+ * they watch a port or process that does not belong to the instance's frontends.
  *
- * @param statusPorts those on which the old load balancer reports on itself
+ * A script is opaque if its command does not show what it watches. It is normally assumed to watch
+ * the load balancer. But a load balancer that binds a wildcard may be meant for another instance's
+ * VIP. In that case, an opaque script is returned too if another instance has a check that could be
+ * the one for the load balancer.
+ *
+ * @param statusPorts the ports on which the old load balancer reports on itself
  */
 export function unreplacedChecks(
   instance: TrackingInstance,

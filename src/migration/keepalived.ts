@@ -16,7 +16,7 @@ import { blocker, note, type Place, type Remark, refused, wholeNumber } from './
 
 export interface OldAddress {
   readonly address: string;
-  /** As in keepalived, a host prefix by default. */
+  /** As in keepalived, this is 32 or 128 if the file gives no length. */
   readonly prefixLength: number;
   readonly interface: string | null;
 }
@@ -30,12 +30,15 @@ export interface VrrpInstance extends Place {
   readonly advertMs: number;
   /** The secret for simple authentication. */
   readonly password: string | null;
-  /** Holdfast cannot send advertisements that this instance accepts. */
+  /**
+   * True if Holdfast cannot send advertisements that this instance accepts, as with AH
+   * authentication.
+   */
   readonly isSealed: boolean;
   readonly source: string | null;
-  /** Empty: by multicast. */
+  /** The unicast peers. Empty if the instance advertises by multicast. */
   readonly peers: readonly string[];
-  /** Absent for the standard multicast group. */
+  /** The multicast group. Absent if it is the standard one. */
   readonly group?: string;
   /** The addresses in its advertisements. */
   readonly addresses: readonly OldAddress[];
@@ -46,7 +49,7 @@ export interface VrrpInstance extends Place {
 
 export interface Keepalived {
   readonly file?: string;
-  /** Null for a virtual server that cannot be translated. */
+  /** The frontend for each virtual server, or null for one that cannot be translated. */
   readonly virtualServers?: readonly (OldFrontend | null)[];
   readonly instances: readonly VrrpInstance[];
   readonly checks?: readonly TrackedCheck[];
@@ -54,7 +57,10 @@ export interface Keepalived {
 }
 
 const MAX_INSTANCES = 255;
-/** Addresses per advertisement: its count is one byte, and it must fit an MTU of 1,500. */
+/**
+ * The most addresses in an advertisement, by IP version. Their count must fit one byte, and the
+ * packet must fit an MTU of 1,500.
+ */
 const maxAdvertised = { 4: 255, 6: 90 } as const;
 
 export function parseKeepalived(text: string, file: string, include: Include): Keepalived {
@@ -144,7 +150,8 @@ function authenticationOf(
     const why = 'keepalived may drop packets that are addressed to the VIP; Holdfast accepts them';
     remarks.push(blocker(strict, strict.words[0] ?? '', why));
   }
-  // In these cases keepalived ignores the block, and drops advertisements that carry a password.
+  // In strict mode and with VRRP version 3, keepalived ignores the `authentication` block, and
+  // drops advertisements that carry a password.
   const auth = strict || version === 3 ? undefined : find(instance, 'authentication');
   const password = auth && valueIn(auth, 'auth_pass');
   const type = auth && password ? find(auth, 'auth_type') : undefined;

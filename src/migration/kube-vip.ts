@@ -44,15 +44,17 @@ export interface KubeVip extends KubernetesTool {
     readonly vip: Omit<VipSpec, 'address'>;
   };
   readonly interface: string | null;
-  /** Of the API servers. */
+  /** The port on which the API servers listen. */
   readonly port: number;
   /** The VIP's ports that lead to the API servers. */
   readonly apiPorts: readonly number[];
-  /** Elects the holder of the VIP; null if there is no such election. */
+  /**
+   * The Kubernetes Lease with which kube-vip elects the VIP's holder. Null if it has no election.
+   */
   readonly lease: LeaseName | null;
   readonly frontends: readonly OldFrontend[];
   readonly services: (OldServices & { readonly defaults: PoolDefaults }) | null;
-  /** Absent for the legacy `config.yaml`. */
+  /** How kube-vip is deployed. Absent if the file is the legacy `config.yaml`. */
   readonly installation?: Installation;
 }
 
@@ -70,7 +72,10 @@ export function parseKubeVip(document: unknown, file: string): KubeVip {
   return readKubeVip([new Field(document, file)], file);
 }
 
-/** `liveConfigMap` takes precedence over the cloud provider's pools among the documents. */
+/**
+ * @param liveConfigMap the ConfigMap with the pools of kube-vip's cloud provider, as read from the
+ *   cluster. It takes precedence over one among the documents.
+ */
 export function readKubeVip(
   documents: readonly Field[],
   file: string,
@@ -90,7 +95,8 @@ export function readKubeVip(
   const named = settings.get('vip_interface').text;
   const link = (mode.announce === undefined && named) || null;
   const isElected = mode.announce === undefined || settings.isOn('vip_leaderelection');
-  // Each host has its own static pod manifest, which may name another interface.
+  // Each host has its own static pod manifest, which may name another interface. The spec is for
+  // all hosts, so it does not take the interface from a static pod.
   const vip = {
     interface: isStaticPod ? null : link,
     onConflict: 'defend',
@@ -117,7 +123,10 @@ export function readKubeVip(
   };
 }
 
-/** The namespace comes from `namespace/name`, then the service account, then `cp_namespace`. */
+/**
+ * The Lease of kube-vip's election. Its namespace comes from the first of these that applies: a
+ * lease name of the form `namespace/name`, the pod's service account, and `cp_namespace`.
+ */
 export function leaseOf(settings: Settings, object: Field): LeaseName {
   const setting = settings.get('vip_leasename');
   const [first = '', second] = (setting.text || 'plndr-cp-lock').split('/');
@@ -247,7 +256,10 @@ function servicesOf(
   };
 }
 
-/** Without an election, every kube-vip pod announces the route. */
+/**
+ * How the spec announces a routed VIP or pool. Without an election, every kube-vip pod announces
+ * the route, which corresponds to `ecmp`.
+ */
 function announced({ announce }: Mode, isElected: boolean): Announcement {
   return announce === undefined ? {} : { announce, ...(!isElected && { ecmp: true }) };
 }

@@ -1,12 +1,12 @@
 /**
- * Takes part in kube-vip's election, in which a Kubernetes Lease names the VIP's holder. A holder
- * that finds another name there steps down after its renew deadline. The others wait while the
- * Lease keeps changing, or for its duration.
+ * Takes part in kube-vip's election, in which a Kubernetes Lease names the VIP's holder. A kube-vip
+ * that holds the VIP and finds another name in the Lease steps down after its renew deadline. The
+ * kube-vips on the other hosts wait until the Lease has not changed for its duration.
  */
 import type { Clock, Millis, Timer } from '../base/clock.ts';
 import { describeError, OperatingError } from '../base/errors.ts';
 
-/** GET or PUT of a Lease, with its status. */
+/** Sends a GET or PUT request for the Lease, and returns the HTTP status and the body. */
 export type AskLease = (
   method: 'GET' | 'PUT',
   lease?: unknown,
@@ -23,7 +23,10 @@ interface LeaseObject {
 const RENEW_EVERY_MS: Millis = 2_000;
 /** kube-vip's lease duration. */
 const USUAL_SECONDS = 15;
-/** Until every host has run its part of the migration. */
+/**
+ * The duration that `leave` writes. It keeps kube-vip from taking the Lease back until every host
+ * has run its part of the migration.
+ */
 const LONG_SECONDS = 7 * 24 * 3_600;
 const CONFLICT = 409;
 const MISSING = 404;
@@ -75,7 +78,10 @@ export class LeaseHolder {
     this.#timer = this.#clock.after(RENEW_EVERY_MS, () => void this.hold());
   }
 
-  /** Stops renewing. The Lease stays ours until it is handed over. */
+  /**
+   * Stops renewing, after a last write with a long duration, so that the Lease stays ours until it
+   * is handed over.
+   */
   async leave(): Promise<void> {
     await this.#close();
     await this.#write(this.#identity, LONG_SECONDS);
@@ -93,7 +99,10 @@ export class LeaseHolder {
     await this.#writing;
   }
 
-  /** Sends the resourceVersion that was read, so that no concurrent change is lost. */
+  /**
+   * Updates the Lease. The PUT carries the resourceVersion that the GET returned, so the API
+   * refuses it after a concurrent change, and the update starts again.
+   */
   async #write(holderIdentity: string, leaseDurationSeconds: number): Promise<void> {
     for (let attempt = 1; ; attempt++) {
       const { status, body } = await this.#ask('GET');

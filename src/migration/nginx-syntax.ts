@@ -24,7 +24,8 @@ export function readDirectives(text: string, file: string, include: Include): St
 
   function readIncluded({ words, ...place }: Statement, depth: number): Statement[] {
     const pattern = words[1] ?? '';
-    // Relative paths start at the main file, also in included files.
+    // nginx resolves a relative path from the directory of the main file, even if the `include` is
+    // in an included file.
     const found = include(pattern, file);
     if (found.length === 0 && !/[*?[]|mime\.types$|_params$/.test(pattern)) {
       throw refused(place, 'the included file does not exist');

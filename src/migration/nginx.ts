@@ -36,7 +36,10 @@ import {
 const isIgnorableGlobal = keywords(`user worker_* error_log pid events load_module daemon env
   master_process lock_file pcre_jit thread_pool timer_resolution working_directory ssl_engine`);
 const isTranslated = keywords('listen proxy_pass proxy_protocol proxy_next_upstream* allow deny');
-/** Logging, timeouts, buffers, and definitions that take effect only where they are used. */
+/**
+ * Directives that need no translation: logging, timeouts, buffers, and definitions that take effect
+ * only where they are used.
+ */
 const isIgnorable = keywords(`access_log error_log log_format open_log_file_cache proxy_timeout
   proxy_connect_timeout proxy_buffer_size proxy_socket_keepalive tcp_nodelay
   proxy_half_close proxy_responses preread_* ssl_* resolver* map map_hash_* geo variables_hash_*
@@ -90,7 +93,7 @@ export function parseNginx(text: string, file: string, include: Include): OldBal
   return { frontends, left, unmigrated, remarks };
 }
 
-/** It only reports on nginx itself. */
+/** Whether the server only reports on nginx itself. */
 function isStatusPage(server: Statement): boolean {
   const locations = all(server, 'location');
   const isHandler = ({ words }: Statement): boolean => isStatusHandler(words[0] ?? '');
@@ -181,7 +184,10 @@ function frontendsOf(
   });
 }
 
-/** nginx tries the next server by default, so the note may have only `proxy_pass` to point at. */
+/**
+ * The directive that enables retries, if they are on. nginx tries the next server by default, so
+ * there may be no such directive. The finding about retries then points at `proxy_pass`.
+ */
 function retriesOf(scope: Pick<Statement, 'block'>, pass: Statement): readonly Directive[] {
   const next = all(scope, 'proxy_next_upstream').at(-1);
   const tries = all(scope, 'proxy_next_upstream_tries').at(-1);
@@ -265,7 +271,10 @@ function isAccessRule({ words }: Statement): boolean {
   return words[0] === 'allow' || words[0] === 'deny';
 }
 
-/** Null if all clients are accepted. The first matching rule counts. */
+/**
+ * Turns `allow` and `deny` rules into an allow-list, or null if all clients are accepted. As in
+ * nginx, the first matching rule counts.
+ */
 function allowListOf(block: readonly Statement[], findings: Findings): readonly string[] | null {
   const allowed: string[] = [];
   for (const rule of block.filter(isAccessRule)) {

@@ -33,7 +33,10 @@ export interface Plan {
   readonly left?: Readonly<Record<BalancerProgram, readonly string[]>>;
   /** Ports of the VIPs that an old load balancer keeps. */
   readonly otherPorts?: readonly VipPort[];
-  /** No file defines the frontends, so `migrate run` adds only those whose port responds. */
+  /**
+   * True if the frontends are a guess, because no load balancer's file was read. `migrate run` then
+   * adds only those whose port responds.
+   */
   readonly isAssumed?: boolean;
 }
 
@@ -116,7 +119,10 @@ function addressesOf({ instances, remarks, file = 'keepalived.conf' }: Keepalive
   );
 }
 
-/** Reports and returns what stays with a load balancer. */
+/**
+ * Returns the labels of the frontends that are not migrated, for which HAProxy or nginx must keep
+ * running. Adds the findings about them to the draft.
+ */
 function leftWith(
   program: BalancerProgram,
   balancer: OldBalancer | null,
@@ -147,7 +153,10 @@ function leftWith(
   return [...left];
 }
 
-/** One frontend for each VIP and port. As for sockets, a specific address precedes a wildcard. */
+/**
+ * Builds one frontend for each VIP and port. If two old frontends listen there, one that binds the
+ * VIP's address wins over one that binds a wildcard, as with sockets.
+ */
 function frontendsOf(all: readonly OldFrontend[], draft: Draft): FrontendSpec[] {
   const { vips, remarks, otherPorts, names } = draft;
   const kept = new Set(otherPorts.map(({ vip, port }) => `${vip} tcp ${port}`));
@@ -180,7 +189,10 @@ interface Balancing {
   readonly isAssumed: boolean;
 }
 
-/** Adds the findings about VIPs whose service no file describes. */
+/**
+ * Adds a finding for each VRRP instance whose tracked scripts no health check replaces, or whose
+ * frontends are only a guess. In both cases, no file describes the service behind the VIP.
+ */
 function withTracking(
   remarks: readonly Remark[],
   { instances, checks = [] }: Keepalived,
@@ -216,11 +228,14 @@ function withTracking(
       : `${instance.addresses[0]?.address} has no frontend for what ${abridged(names)} checks`;
     return [blocker(instance, what, `${cause}, so no health check replaces its tracking`)];
   });
-  // The note on a script says that health checks replace it.
+  // Every tracked script already has a note which says that health checks replace it. The note is
+  // dropped where that is not true.
   return [...remarks.filter(({ what }) => !unreplaced.has(what)), ...blockers];
 }
 
-/** By file and line, without the repetitions that inherited directives cause. */
+/**
+ * Sorts the findings by file and line, and drops the repetitions that inherited directives cause.
+ */
 function ordered(remarks: readonly Remark[]): readonly Remark[] {
   const distinct = new Map(remarks.map((each) => [JSON.stringify(each), each]));
   const byFile = Map.groupBy(distinct.values(), ({ file }) => file);
@@ -258,7 +273,8 @@ function nameFor(old: string, names: Set<string>): string {
 }
 
 /**
- * If the servers are exactly the members, uses member backends so that later members serve too.
+ * If a frontend's static backends are exactly the members, replaces them with `backends.members`,
+ * so that members that join later become backends too.
  *
  * @param members addresses of the members that may hold a VIP
  */

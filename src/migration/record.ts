@@ -1,6 +1,7 @@
 /**
- * The record of a migration that can still be rolled back: how the old tool elects, so that the
- * agent can keep it a backup, and what was added. It may contain a password.
+ * The record of a migration that can still be rolled back. It says what was added to the spec. It
+ * also has the settings of the old tool's election, in which the agent takes part so that the old
+ * tool does not take the VIP back. It may contain a password.
  */
 import { mkdirSync, readFileSync, rmSync, statSync } from 'node:fs';
 import * as z from 'zod';
@@ -11,7 +12,7 @@ import type { Election } from './vrrp-advertiser.ts';
 
 export interface MigratedPools {
   readonly pools: readonly string[];
-  /** Those among them that only assign addresses. */
+  /** Those of `pools` that only assign addresses, and do not announce them. */
   readonly unannounced?: readonly string[] | undefined;
 }
 
@@ -26,7 +27,10 @@ export interface KubernetesRecord extends MigratedPools {
 
 export interface MigrationRecord {
   readonly version: 1;
-  /** Whether the old tool was stopped here. */
+  /**
+   * `begun` while `migrate run` is under way. `taken` once it has stopped the old tool on this host
+   * and passed its checks.
+   */
   readonly phase: 'begun' | 'taken';
   readonly vips: readonly string[];
   readonly elections: readonly Election[];
@@ -38,7 +42,7 @@ export interface MigrationRecord {
     /** The identity of this host's kube-vip. */
     readonly identity?: string | undefined;
   } | null;
-  /** For kube-vip and MetalLB. */
+  /** Present if the old tool runs in Kubernetes, as kube-vip and MetalLB do. */
   readonly kubernetes?: KubernetesRecord | undefined;
   /** Frontends that only HAProxy can serve. */
   readonly left: readonly string[];
@@ -101,7 +105,8 @@ const recordSchema = z.object({
 export function readMigration(paths: Pick<Paths, 'dataDir'>): MigrationRecord | null {
   const file = migrationNote(paths);
   try {
-    // The holder checks every second, and exceptions are expensive.
+    // The VIP's holder calls this every second, and there is usually no file. Testing for the file
+    // first avoids an expensive exception.
     if (statSync(file, { throwIfNoEntry: false }) === undefined) return null;
     return recordSchema.parse(JSON.parse(readFileSync(file, 'utf8')));
   } catch (error) {

@@ -1,4 +1,7 @@
-/** Says what becomes of an old load balancer's retries on another server. */
+/**
+ * An old load balancer may retry a failed connection on another server. These findings say whether
+ * Holdfast does so too.
+ */
 import type { OldFrontend } from './balancer.ts';
 import { note, type Remark } from './source.ts';
 
@@ -11,7 +14,10 @@ export function retryNotes(old: OldFrontend): readonly Remark[] {
   return (old.retries ?? []).map((directive) => note(directive, directive.what, why));
 }
 
-/** Null if the proxy serves the frontend anyway, which retries as the old tool does. */
+/**
+ * How retries differ after the migration. Null if they do not: a frontend with the PROXY protocol
+ * uses the `proxy` data path, which retries as the old tool does.
+ */
 function fateOfRetries({ scheduler, servers, proxyProtocol }: OldFrontend): string | null {
   if (servers.filter(({ backup, disabled }) => !backup && !disabled).length < 2) {
     return 'with one backend in service, a refused connection is not retried';

@@ -30,8 +30,8 @@ export function note({ file, line }: Place, what: string, why: string): Remark {
 }
 
 /**
- * For lists that grow with the file. `list.push(...items)` passes each item as an argument, and
- * overflows the stack at about 120,000 of them.
+ * Appends items whose number grows with the size of the file. `list.push(...items)` would pass each
+ * item as an argument, and overflows the stack at about 120,000 of them.
  */
 export function append<T>(list: T[], items: readonly T[]): void {
   for (const item of items) list.push(item);
@@ -86,7 +86,10 @@ export function placeOf({ file, line }: Place): Place {
   return { file, line };
 }
 
-/** A test for the words of a whitespace-separated list, in which `*` matches any text. */
+/**
+ * Returns a function that tests whether a word is in `list`. The list is separated by whitespace,
+ * and a `*` in it matches any text.
+ */
 export function keywords(list: string): (word: string) => boolean {
   const alternatives = list.replaceAll('.', '\\.').replaceAll('*', '.*').split(/\s+/);
   const pattern = new RegExp(`^(?:${alternatives.join('|')})$`);

@@ -20,8 +20,8 @@ export type OpenElectionSocket = (election: Election) => ElectionSocket;
 /** The highest priority, which normally configured routers do not use. */
 const HIGHEST = 255;
 /**
- * After its master resigns, a backup takes over in as little as 1% of the interval. While that can
- * happen, we advertise faster.
+ * After the VRRP master resigns, a backup takes over in as little as 1% of the advertisement
+ * interval. While that can happen, Holdfast advertises at this shorter interval.
  */
 export const FAST_ADVERT_MS: Millis = 10;
 
@@ -64,7 +64,10 @@ export class VrrpAdvertiser {
     return this.#problem;
   }
 
-  /** Starts advertising. Null uses the routers' own interval. */
+  /**
+   * Starts advertising every `everyMs`. With null, it uses the interval that keepalived is
+   * configured with, but at most a second.
+   */
   speak(everyMs: Millis | null): void {
     const usual = Math.min(...this.#sockets.map(([{ advertMs }]) => advertMs), 1_000);
     this.#everyMs = everyMs ?? usual;

@@ -1,6 +1,7 @@
 /**
- * Messages of the Virtual Router Redundancy Protocol: version 2 (RFC 2338 with its simple password,
- * as keepalived has kept it) and version 3 (RFC 5798). They are only ever sent.
+ * Encodes messages of the Virtual Router Redundancy Protocol: version 2 (RFC 2338, with the simple
+ * password that keepalived still supports) and version 3 (RFC 5798). Holdfast only sends them, so
+ * there is no decoder.
  */
 
 import { defined } from '../base/assert.ts';
@@ -26,7 +27,7 @@ export interface Advertisement {
 const HEADER_BYTES = 8;
 const PASSWORD_BYTES = 8;
 const SIMPLE_PASSWORD = 1;
-/** Twelve bits of hundredths of a second. */
+/** Version 3 states the advertisement interval in hundredths of a second, in a field of 12 bits. */
 const LONGEST_ADVERT = 0xfff;
 
 /** @param from, to addresses of the packet, which the checksum of version 3 covers */

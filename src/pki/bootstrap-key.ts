@@ -1,4 +1,7 @@
-/** The key derived from the bootstrap secret. A member stores it to admit hosts that have it. */
+/**
+ * The key derived from the secret of `holdfast bootstrap`. A member stores the key, and admits
+ * hosts that prove that they know the secret.
+ */
 import { scrypt } from 'node:crypto';
 import { readFile } from 'node:fs/promises';
 import { join } from 'node:path';
@@ -9,7 +12,10 @@ import { OperatingError } from '../base/errors.ts';
 const fileName = 'bootstrap.key';
 const secretPattern = /^[\x20-\x7e\n]{32,}$/;
 
-/** A host that receives a probe can test guesses offline, hence scrypt and the minimum length. */
+/**
+ * A host that receives a bootstrap request can use it to test guesses of the secret offline. The
+ * secret therefore has a minimum length, and the key is derived with scrypt, which is slow.
+ */
 export async function deriveBootstrapKey(text: string): Promise<string> {
   const secret = text.trim();
   if (!secretPattern.test(secret)) {

@@ -1,6 +1,6 @@
 /**
- * The cluster CA: validation when it is loaded, and the signer that admission uses. Every voter
- * has the CA key, so that any leader can sign.
+ * The cluster CA: its validation when it is loaded, and the signer that issues the members'
+ * certificates. Every voter has the CA key, so that any leader can sign.
  */
 import {
   createPrivateKey,
@@ -30,9 +30,11 @@ export interface Ca {
 }
 
 /**
- * Checks a CA given in PEM: its certificate is a CA's and in time, and its key is its own.
+ * Checks a CA given in PEM: the certificate must be a CA certificate that is valid now, and the key
+ * must belong to it.
  *
- * @param wallNowMs null to leave the time alone (a node's own CA, whose clock may be at 1970).
+ * @param wallNowMs null skips the check of the validity period. That is for a host that loads its
+ *   stored CA, because its clock may still be at 1970.
  * @throws OperatingError `ca-invalid`, `ca-key-invalid`, `ca-key-mismatch`, `ca-key-unsupported`,
  *   `ca-expired`
  */
@@ -100,7 +102,9 @@ export function certificateSigner(
         });
       }
       const { admits, nodeId: id, clusterId } = request;
-      // An endorsement lets an unknown peer act as the leader, which a speaker never is.
+      // An endorsement is this member's signed statement that it admitted the new member. With it,
+      // members that do not know the new one yet accept it as their leader. A speaker never leads,
+      // so it gets none.
       const endorsement =
         admits?.joinsAs === 'speaker'
           ? ''
@@ -126,7 +130,10 @@ export function certificateSigner(
   };
 }
 
-/** A self-signed CA must carry its own signature; an intermediate cannot be judged from here. */
+/**
+ * A self-signed CA certificate must have a valid signature by its own key. An intermediate one
+ * always passes, because its issuer's key is not at hand.
+ */
 function isSelfConsistent(certificate: X509Certificate): boolean {
   return certificate.issuer !== certificate.subject || isSignedBy(certificate, certificate);
 }

@@ -30,7 +30,7 @@ export interface OldToolOptions {
 
 export interface FoundTools extends OldTools {
   readonly inventory?: Inventory | undefined;
-  /** Where each was found. */
+  /** The path of each tool's configuration file, or null if it has none. */
   readonly files: {
     readonly keepalived: string | null;
     readonly haproxy: string | null;
@@ -81,7 +81,8 @@ export async function readOldTools(context: Host, options: OldToolOptions): Prom
           nameOf(kubeVip),
           options.kubeconfig,
         );
-  // Helm values and exports only describe a DaemonSet, so there is no file to move.
+  // Helm values and the output of `kubectl get` only describe a DaemonSet. Moving such a file away
+  // would not stop kube-vip, so its path is not kept.
   const isCopy =
     tool?.installation?.isStaticPod === false && !isDeployedFrom(absolute(kubeVip) ?? '');
   return {
@@ -103,7 +104,9 @@ export async function readOldTools(context: Host, options: OldToolOptions): Prom
   };
 }
 
-/** `rollback` and `finish` may run in another directory. */
+/**
+ * The recorded paths are absolute, because `rollback` and `finish` may run in another directory.
+ */
 function absolute(path: string | null): string | null {
   return path === null || path === '-' ? path : resolve(path);
 }
@@ -118,7 +121,7 @@ function nothingFound(haproxy: string | null): OperatingError {
   });
 }
 
-/** `NAME=VALUE`, for the variables that haproxy.cfg takes from its environment. */
+/** Parses the `--set NAME=VALUE` flags, which supply the environment variables of haproxy.cfg. */
 function variablesOf(given: readonly string[]): Readonly<Record<string, string>> {
   return Object.fromEntries(
     given.map((each) => {
@@ -129,7 +132,7 @@ function variablesOf(given: readonly string[]): Readonly<Record<string, string>>
   );
 }
 
-/** As in keepalived, a pattern without matches is not an error. */
+/** Reads the files that an `include` names. As in keepalived, a pattern need not match any file. */
 function included(pattern: string, from: string): readonly IncludedFile[] {
   const path = isAbsolute(pattern) ? pattern : join(dirname(from), pattern);
   const files = globSync(path).sort();
@@ -152,7 +155,7 @@ function included(pattern: string, from: string): readonly IncludedFile[] {
   });
 }
 
-/** MetalLB's or Cilium's resources. */
+/** Reads the address pools in a file of MetalLB's or Cilium's resources. */
 async function poolsIn(
   { terminal, hostAddresses }: Host,
   path: string,
@@ -188,7 +191,8 @@ async function poolsIn(
   const own = await hostAddresses();
   const nodes = nodeAddresses(inventory?.nodes ?? []);
   const ofNodes = nodes.length > 0 ? nodeSubnets(nodes, own) : null;
-  // Resources are often printed on a workstation, whose own subnets say nothing.
+  // `migrate plan --resources` often runs on a workstation, whose subnets say nothing about the
+  // cluster. The pools are then compared with the subnets of the Nodes instead.
   const judged = withLinkFindings(tool, options.resources ? ofNodes : hostSubnets(own));
   return {
     ...none,

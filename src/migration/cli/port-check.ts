@@ -12,10 +12,13 @@ import { hostLinks } from '../../prepare/host.ts';
 import type { Plan } from '../plan.ts';
 import { type PortResponse, type PortTarget, probePort } from './port-probe.ts';
 
-/** Several connections, so that more than one backend responds. */
+/** A balanced port is probed with this many connections, so that more than one backend responds. */
 const SAMPLES = 3;
 const CONCURRENT_PORTS = 64;
-/** A difference must persist, because data paths and neighbor caches settle after a change. */
+/**
+ * A port counts as changed only if it differs in this many rounds of probes, because data paths and
+ * neighbor caches need time to settle.
+ */
 const ROUNDS = 4;
 const ROUND_PAUSE_MS: Millis = 500;
 
@@ -23,14 +26,18 @@ export interface PortState extends PortTarget {
   readonly responses: readonly PortResponse[];
 }
 
-/** The ports of the old and new frontends, and all others on which this host listens. */
+/**
+ * The TCP ports to check on each VIP: those of the old and new frontends, and all others on which
+ * this host listens.
+ */
 export function portTargets(clock: Clock, plan: Plan): readonly PortTarget[] {
   const vips = new Set(plan.spec.vips.map(({ address }) => address));
   const own = hostLinks(clock)
     .flatMap(({ addresses }) => addresses)
     .filter(({ address }) => !vips.has(address));
-  // kube-vip's metrics port is expected to close, and so is the internal port of a proxy that a
-  // kernel path replaces. Asking before and after covers one that opens or closes meanwhile.
+  // Two kinds of port are expected to close, and are left out: kube-vip's metrics port, and the
+  // internal port of a Holdfast proxy that a kernel data path replaces. Their sockets are looked up
+  // before and after the listeners are read, in case one opens or closes meanwhile.
   const expectedToClose = (): ReadonlySet<string> =>
     socketInodesOf('kube-vip').union(socketInodesOfChildren('holdfast agent'));
   const before = expectedToClose();
@@ -40,7 +47,8 @@ export function portTargets(clock: Clock, plan: Plan): readonly PortTarget[] {
   const frontends = plan.spec.frontends.filter(({ protocol }) => protocol === 'tcp');
   const balanced = Map.groupBy([...frontends, ...(plan.otherPorts ?? [])], ({ vip }) => vip);
   return [...vips].flatMap((address) => {
-    // A fixed source, for allow-lists: on the holder the kernel would choose the VIP itself.
+    // The probes come from this host's own address in the VIP's subnet, so that an allow-list
+    // always sees the same client. On the holder, the kernel would choose the VIP as the source.
     const near = own.find((each) => inSubnet(address, each.address, each.prefixLength));
     const ports = new Set(balanced.get(address)?.map(({ port }) => port));
     const others = sockets.filter((each) => (each.address ?? address) === address);
@@ -50,7 +58,10 @@ export function portTargets(clock: Clock, plan: Plan): readonly PortTarget[] {
   });
 }
 
-/** Omits closed ports that no load balancer uses: they belong to this host, not to the holder. */
+/**
+ * Records how the ports respond now. A port that is closed and that no load balancer uses is left
+ * out: its listener is on this host only, and the VIP's holder does not serve it.
+ */
 export async function recordPorts(
   clock: Clock,
   targets: readonly PortTarget[],
@@ -59,7 +70,10 @@ export async function recordPorts(
   return states.filter((state) => state.sendsData || !isClosed(state));
 }
 
-/** @throws OperatingError `migration-port-changed` */
+/**
+ * Probes the ports again, and compares their responses with those in `before`.
+ * @throws OperatingError `migration-port-changed`
+ */
 export async function verifyPorts(clock: Clock, before: readonly PortState[]): Promise<void> {
   let changed = before.map((state) => ({ ...state, before: state.responses }));
   for (let round = 0; round < ROUNDS; round++) {
@@ -84,7 +98,8 @@ export function isClosed({ responses }: PortState): boolean {
 }
 
 function differs(before: readonly PortResponse[], after: readonly PortResponse[]): boolean {
-  // A server that was too slow to respond may respond now.
+  // `open` means that the port accepted the connection but sent nothing. Its server may only have
+  // been slow, so any later response other than `closed` counts as unchanged.
   const isKnown = (response: PortResponse): boolean =>
     before.includes(response) || (before.includes('open') && response !== 'closed');
   const works = (response: PortResponse): boolean => response !== 'closed';

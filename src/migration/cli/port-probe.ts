@@ -1,11 +1,17 @@
-/** Classifies how a TCP port responds. A proxy accepts connections even if its backends fail. */
+/**
+ * Classifies how a TCP port responds. Connecting is not enough to tell, because a proxy accepts
+ * connections even if its backends fail.
+ */
 import type { Socket } from 'node:net';
 import { connect as startTls } from 'node:tls';
 import type { Clock, Millis } from '../../base/clock.ts';
 import { errorCode } from '../../base/errors.ts';
 import { probeTcp } from '../../base/tcp-probe.ts';
 
-/** `closed` covers refused, dropped, and ended without data. `open`: connected, and no data. */
+/**
+ * `closed` means that the connection was refused, dropped, or ended without data. `open` means that
+ * it was accepted, and that no data came.
+ */
 export type PortResponse = 'closed' | 'open' | 'data' | 'TLS' | `HTTP ${string}xx`;
 
 export interface PortTarget {
@@ -13,7 +19,7 @@ export interface PortTarget {
   readonly port: number;
   /** The local address; null lets the kernel choose. */
   readonly source: string | null;
-  /** False: only connect, because the port does not belong to a load balancer. */
+  /** False for a port that does not belong to a load balancer. The probe then only connects. */
   readonly sendsData: boolean;
 }
 
@@ -27,7 +33,7 @@ export async function probePort(clock: Clock, target: PortTarget): Promise<PortR
   return second === null || second === 'closed' ? first : second;
 }
 
-/** Null if the connection fails. */
+/** Connects, and lets `talk` classify the response. Returns null if the connection fails. */
 async function exchange(
   clock: Clock,
   target: PortTarget,
@@ -37,7 +43,7 @@ async function exchange(
   return outcome.kind === 'connected' ? (outcome.reply ?? 'open') : null;
 }
 
-/** Sends nothing after the handshake, so the certificate does not matter. */
+/** Tries a TLS handshake. Nothing is sent afterwards, so the certificate need not be verified. */
 function handshake(socket: Socket): Promise<PortResponse> {
   return new Promise((resolve) => {
     startTls({ socket, rejectUnauthorized: false }, () => resolve('TLS'))

@@ -5,7 +5,7 @@ import type { StatusDocument } from '../../cluster/status/document.ts';
 import type { OldTools, Plan } from '../plan.ts';
 import { hasTaken, type MigrationDeps, refusal, waitUntil } from './deps.ts';
 
-/** A host that has just joined is promoted within this time. */
+/** A host that has just joined as a learner becomes a voter within this time. */
 const SETTLED_WITHIN_MS = 20_000;
 
 export const witnessAdvice =
@@ -28,7 +28,8 @@ export async function requireRedundancy(
       `nothing was changed; join every host of the old tool; ${witnessAdvice}`,
     );
   }
-  // The later hosts only add redundancy: with BGP, each can hold the VIP once its old tool stops.
+  // If Holdfast already holds the VIPs, a run on a further host only adds redundancy, so the check
+  // below is skipped. With BGP, that host can hold the VIP only once its old tool has stopped.
   if (
     hasTaken(
       status,
@@ -56,7 +57,10 @@ export async function requireRedundancy(
   });
 }
 
-/** Multicast VRRP names no peers, but a host that is one of several servers has some. */
+/**
+ * Whether the old tool also runs on other hosts. keepalived names its peers only if it uses
+ * unicast. Otherwise, peers are assumed if this host is one of several servers of a frontend.
+ */
 function hasPeers({ keepalived }: OldTools, { spec }: Plan, own: string): boolean {
   if (keepalived?.instances.some(({ peers }) => peers.length > 0)) return true;
   return spec.frontends.some(({ backends }) => {

@@ -8,7 +8,7 @@ import { vipProblem } from '../../cluster/spec/vip-address.ts';
 import { type OldTools, type Plan, planOf } from '../plan.ts';
 import type { Remark } from '../source.ts';
 
-/** A plan whose spec `holdfast apply` accepts. */
+/** Builds the plan, and throws unless `holdfast apply` would accept its spec. */
 export function validPlan(tools: OldTools): Plan {
   const plan = planOf(tools);
   try {

@@ -1,6 +1,7 @@
 /**
- * `migrate rollback`: returns the VIP to the old tool on this host. In between, the VIP is on the
- * loopback interface, so that this host, and no other, answers throughout.
+ * `migrate rollback`: returns the VIP to the old tool on this host. After Holdfast has released the
+ * VIP and until the old tool has taken it, the VIP is on the loopback interface, so that this host,
+ * and no other, answers throughout.
  */
 
 import { type Millis, sleep } from '../../base/clock.ts';
@@ -25,7 +26,10 @@ import { joined, only, without } from './spec-edits.ts';
 
 /** Enough for a keepalived with long advertisement intervals to become master. */
 const TAKEOVER_TIMEOUT_MS: Millis = 50_000;
-/** Shorter than a Lease handed to this host keeps the other hosts out. */
+/**
+ * How long the VIP may stay on the loopback interface. This is shorter than the 60 s for which
+ * kube-vip's Lease, once handed to this host, keeps the other hosts from taking the VIP.
+ */
 const LOOPBACK_LIFETIME_SECONDS = 55;
 const POLL_MS: Millis = 1;
 
@@ -46,7 +50,8 @@ export async function giveBack(
   await returnToKubernetes(deps, record, async () => {
     if (moved)
       return (record.kubernetes?.isRouted ? returnRouted : returnHere)(deps, record, start);
-    // An interrupted `run` may have left frontends for a VIP that was never claimed.
+    // An interrupted `migrate run` may have added the VIP and its frontends to the spec, although
+    // Holdfast never took the VIP from the old tool.
     const isOurs = (await readStatus(deps)).vips.some(({ address }) => vips.includes(address));
     if (isOurs) {
       await applyEditBy(deps.agent, { yes: true }, (spec) => without(spec, new Set(vips)));
@@ -70,7 +75,8 @@ async function returnHere(
   const standIn = new StandIn(vips, LOOPBACK_LIFETIME_SECONDS);
   const removed: Spec[] = [];
   try {
-    // Keeps the other hosts' old tools from taking the VIP before this host's has started.
+    // Holdfast takes part in the old tool's election, so that the old tools of the other hosts
+    // cannot take the VIP before the one on this host has started.
     await contest.begin();
     printLine('releasing the VIP …');
     await keepingOnLoopback(deps, standIn, async () => {
@@ -106,7 +112,10 @@ async function returnHere(
   }
 }
 
-/** The agent removes the VIP from every interface, so keep restoring it while `act` runs. */
+/**
+ * Keeps the VIP on the loopback interface while `act` runs. The agent removes a released VIP from
+ * every interface, so the address has to be added again and again.
+ */
 async function keepingOnLoopback(
   { clock }: MigrationDeps,
   standIn: StandIn,

@@ -45,33 +45,42 @@ import { joined, without } from './spec-edits.ts';
 
 export { without };
 
-/** For the first health check. Clients already use the new frontends meanwhile. */
+/**
+ * How long to wait for the first successful health check. Clients already use the new frontends
+ * meanwhile.
+ */
 const SERVED_WITHIN_MS: Millis = 20_000;
 /** Twice as long as the self-tests of the largest spec take. */
 const INSTALLED_WITHIN_MS: Millis = 180_000;
 /**
- * keepalived releases at once on a higher priority. kube-vip does at its renew deadline, which is
- * ten seconds by default.
+ * How long to wait for the old holder to release the VIP. keepalived does so as soon as it hears a
+ * higher priority. kube-vip does so at its renew deadline, which is ten seconds by default.
  */
 const RELEASED_WITHIN_MS: Millis = 30_000;
 /** How long a kubelet takes to stop a pod. */
 const POD_STOPS_WITHIN_MS: Millis = 15_000;
-/** The agent checks every second whether it must advertise in the old election. */
+/**
+ * Once it holds the VIP, the agent sends VRRP advertisements so that the remaining keepaliveds stay
+ * backups. It checks only once a second whether it has to.
+ */
 const AGENT_ADVERTISES_WITHIN_MS: Millis = 2_000;
 const PROBES_AT_ONCE = 64;
 
 export interface TakeOver {
   readonly tools: FoundTools;
   readonly plan: Plan;
-  /** Stops the old tool on this host. */
+  /** The command that stops the old tool on this host. */
   readonly stop: string;
-  /** Starts it again; without this, the last step cannot be undone automatically. */
+  /**
+   * The command that starts the old tool again. Without it, the stop cannot be undone
+   * automatically.
+   */
   readonly start?: string | undefined;
   /** The blocking findings that the user has accepted. */
   readonly accepted?: readonly string[];
   /** Ports that may change or lack a healthy backend. */
   readonly ignoredPorts?: readonly number[];
-  /** Must allow updating kube-vip's Lease. */
+  /** The path of a kubeconfig, which must allow updating kube-vip's Lease. */
   readonly kubeconfig: string;
 }
 
@@ -103,7 +112,8 @@ export async function takeOver(deps: MigrationDeps, given: TakeOver): Promise<Ta
   const record = { ...recordOf(move, vips), ...cluster?.record };
   const contest = await openContest(deps, record);
   const progress: Progress = { record, contest, cluster, already, step: 'balancing' };
-  // A routed VIP gets its session only when the old tool has stopped.
+  // For a routed VIP, Holdfast gets its session with the router only when the old tool has stopped.
+  // The wait for a holder then comes after the stop.
   const isRouted = record.kubernetes?.isRouted === true;
   let services: ServicesTaken | undefined;
   writeMigration(paths, record);
@@ -117,7 +127,8 @@ export async function takeOver(deps: MigrationDeps, given: TakeOver): Promise<Ta
       if (!isRouted) await waitForRelease(deps, placements, contest);
       await claim();
       if (!isRouted) await waitForHolder(deps, vips);
-      // Otherwise the check after the stop suffices, and the old tool is stopped without delay.
+      // Without a start command, the stop cannot be undone, so the ports are checked first. With
+      // one, the check after the stop suffices, and the old tool is stopped without delay.
       if (move.start === undefined && !isRouted) await verifyPorts(clock, before);
     }
     await cluster?.beforeStop();
@@ -153,7 +164,8 @@ async function preflight(
   const already = hasTaken(status, vips);
   requireHealthyCluster(status);
   if (vips.length > 0) await requireRedundancy(deps, status, { tools, plan });
-  // A learner, such as a fourth host, only has to stop the old tool.
+  // If Holdfast already holds the VIPs, this run only has to stop the old tool. A learner, such as
+  // a fourth host, can do that too.
   if (!already || vips.length === 0) requireVoter(await readStatus(deps));
   const earlier = readMigration(deps.paths);
   if (earlier !== null && (earlier.vips.length === 0) !== (vips.length === 0)) {
@@ -174,7 +186,8 @@ async function preflight(
   const remarks = [...moved, ...kubeVipFindings(tools.kubeVip, placements)];
   if (remarks.length > 0) deps.printLine(remarksText({ remarks }));
   requireAccepted(remarks, accepted);
-  // The frontends of an interrupted run would respond in place of the old tool.
+  // An interrupted run may have left frontends in the spec. They are removed, or they would answer
+  // the probes that record how the old tool responds.
   if (!already && status.vips.some(({ address }) => vips.includes(address))) {
     await applyEditBy(deps.agent, { yes: true }, (spec) => without(spec, new Set(vips)));
   }
@@ -194,7 +207,7 @@ async function baseline(
   return states;
 }
 
-/** Returns a description of the resulting state. */
+/** Undoes a failed run as far as possible, and returns a description of the resulting state. */
 async function undo(
   deps: MigrationDeps,
   { start }: TakeOver,
@@ -202,7 +215,8 @@ async function undo(
 ): Promise<string> {
   const { vips } = record;
   const rolledBack = 'the migration was rolled back';
-  // The contest's timer would keep this process alive if the agent were unreachable.
+  // If the agent is unreachable, stop taking part in the old tool's election (`contest`) before
+  // failing. Its timer would keep this process alive.
   const status = await readStatus(deps).catch(async (error: unknown) => {
     await contest.handBack();
     throw error;
@@ -266,7 +280,10 @@ function waitForRoutes(deps: MigrationDeps, vips: readonly string[]): Promise<vo
   return waitForHolder(deps, vips, 60_000);
 }
 
-/** A stopped kube-vip may leave the VIP behind, without a lifetime. */
+/**
+ * A stopped kube-vip may leave the VIP on this host, as an address that never expires. Unless
+ * Holdfast holds the VIP here, this waits for the address to go, and removes it if it stays.
+ */
 async function removeLeftovers(deps: MigrationDeps, vips: readonly string[]): Promise<void> {
   const table = createAddressTable(deps.clock);
   try {
@@ -285,7 +302,10 @@ async function removeLeftovers(deps: MigrationDeps, vips: readonly string[]): Pr
   }
 }
 
-/** Returns the prepared change that claims the VIPs. */
+/**
+ * Adds the frontends to the spec while the old tool still holds the VIPs, and checks them. Returns
+ * a function that applies the second change to the spec, with which Holdfast claims the VIPs.
+ */
 async function startBalancing(
   deps: MigrationDeps,
   { plan, ignoredPorts = [] }: TakeOver,
@@ -339,7 +359,10 @@ async function served(deps: MigrationDeps, wanted: Spec['frontends']): Promise<v
   });
 }
 
-/** Until then the old tool answers the port check in place of Holdfast. */
+/**
+ * Waits until every frontend has its data path. Before that, the old tool would answer the port
+ * check in place of Holdfast.
+ */
 function dataPathsInstalled(deps: MigrationDeps): Promise<void> {
   let pending: string | undefined;
   const isInstalled = async (): Promise<boolean> => {
@@ -352,7 +375,10 @@ function dataPathsInstalled(deps: MigrationDeps): Promise<void> {
   });
 }
 
-/** Waits until no other host answers for the VIPs. Those on this host are taken over in place. */
+/**
+ * Waits until no other host answers for the VIPs. A VIP that is on this host need not be released,
+ * because Holdfast takes it over where it is.
+ */
 async function waitForRelease(
   deps: MigrationDeps,
   vips: readonly VipPlacement[],
@@ -361,7 +387,8 @@ async function waitForRelease(
   const { clock } = deps;
   let mac = '';
   const isSilent = async (): Promise<boolean> => {
-    // In parallel: clients have no VIP from the release until the last probe ends.
+    // The probes run in parallel, because nobody serves the VIPs from their release until the last
+    // probe has ended.
     for (let at = 0; at < vips.length; at += PROBES_AT_ONCE) {
       const probes = vips.slice(at, at + PROBES_AT_ONCE).map((vip) => vipAnswers(vip, clock));
       mac = (await Promise.all(probes)).find((answer) => answer !== null) ?? '';

@@ -19,7 +19,7 @@ export function stopCommand(files: OldFiles): string {
   if (files.kubeVip === null)
     return files.keepalived === null ? 'true' : 'systemctl stop keepalived';
   const manifest = manifestIn(files.kubeVip, '--stop');
-  // The kubelet stops a pod whose manifest is gone. Idempotent.
+  // The kubelet stops a static pod whose manifest is gone. The command can safely run twice.
   return `[ ! -e ${quoted(manifest)} ] || mv ${quoted(manifest)} ${quoted(keptAs(manifest))}`;
 }
 
@@ -30,7 +30,10 @@ export function startCommand(files: OldFiles): string {
   return `[ -e ${quoted(manifest)} ] || mv ${quoted(keptAs(manifest))} ${quoted(manifest)}`;
 }
 
-/** Null if moving its file suffices. */
+/**
+ * The command that disables the old tools' systemd units. Null if they have none, as with kube-vip,
+ * for which moving the manifest suffices.
+ */
 export function disableCommand({ keepalived, haproxy, nginx }: OldFiles): string | null {
   const services = [keepalived && 'keepalived', haproxy && 'haproxy', nginx && 'nginx'].filter(
     Boolean,

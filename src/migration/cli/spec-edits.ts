@@ -3,7 +3,11 @@
 import type { Spec } from '../../cluster/spec/spec.ts';
 import { parked, withRouting } from './kubernetes/pool-edits.ts';
 
-/** Replaces these VIPs and their frontends in `spec` with the planned ones. */
+/**
+ * Adds the VIPs and frontends of `planned` to `spec`, in place of any that it has for those VIPs.
+ * @param link an interface that replaces the planned one, so that the VIPs are not announced yet;
+ *   null adds the VIPs and the routing settings as planned
+ */
 export function joined(spec: Spec, planned: Spec, link: string | null): Spec {
   const others = without(spec, new Set(planned.vips.map(({ address }) => address)));
   const names = new Set(others.frontends.map(({ name }) => name));

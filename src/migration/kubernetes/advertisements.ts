@@ -1,6 +1,7 @@
 /**
- * MetalLB and Cilium can announce a pool in several ways, each for its own Services, nodes and
- * targets. A Holdfast pool has one of each, so merging them could announce more. Pure.
+ * MetalLB and Cilium can have several advertisements for a pool. Each selects its own Services,
+ * nodes and targets (interfaces or BGP peers). A Holdfast pool has only one selection of each, so
+ * merging the advertisements could announce an address where the old tool did not. Pure.
  */
 import { autoInterface, nowhere } from '../../base/interface-selector.ts';
 import { formatSelector, type LabelSelector } from '../../cluster/spec/label-selector.ts';
@@ -12,23 +13,29 @@ import { type Field, kindOf, objectName } from './manifest.ts';
 
 const MAX_PER_POOL = 64;
 
-/** Stands for ARP and NDP on every interface. */
+/** The name of the target that stands for ARP and NDP on every interface. */
 const allLinks = 'link';
 
 export interface Advertisement {
   readonly object: Field;
-  /** Empty for all, as are `nodes`. */
+  /** The selectors for Services and, below, for nodes. An empty list selects all. */
   readonly services: readonly LabelSelector[];
   readonly nodes: readonly LabelSelector[];
-  /** For ARP and NDP; empty for all. Absent for BGP. */
+  /** The interfaces for ARP and NDP; an empty list means all. Absent in a BGP advertisement. */
   readonly interfaces?: readonly string[];
   /** For BGP: each peer's name, with the nodes that connect to it. */
   readonly peers?: ReadonlyMap<string, readonly LabelSelector[]>;
-  /** For BGP: the lengths of its prefixes, and a text that is equal for equal attributes. */
+  /**
+   * For BGP: the lengths of the announced prefixes, and the communities and local preference as a
+   * text that can be compared.
+   */
   readonly routes?: { readonly lengths: readonly number[]; readonly attributes: string };
 }
 
-/** The advertisements that can be merged. The others are left out, with a finding. */
+/**
+ * The advertisements that can be merged into one without announcing more than they do separately.
+ * Each of the rest is left out, with a finding.
+ */
 export function mergeable<T extends Advertisement>(
   pool: Field,
   all: readonly T[],
@@ -50,19 +57,28 @@ export function mergeable<T extends Advertisement>(
   return all.filter((each) => kept.includes(each));
 }
 
-/** What at least one of the lists selects; empty for all. */
+/**
+ * Joins lists of selectors into one that selects whatever any of them selects. An empty list
+ * selects everything.
+ */
 export function anyOf(lists: readonly (readonly LabelSelector[])[]): LabelSelector[] {
   const byText = new Map(lists.flat().map((selector) => [JSON.stringify(selector), selector]));
   if (byText.has('{}') || lists.some((list) => list.length === 0)) return [];
   return [...byText.values()];
 }
 
-/** Equal for lists that select alike, and empty for all. */
+/**
+ * A text for comparing lists of selectors. It is equal for lists with the same selectors, and empty
+ * for a list that selects everything.
+ */
 export function selectionKey(selectors: readonly LabelSelector[]): string {
   return anyOf([selectors]).map(formatSelector).sort().join(';');
 }
 
-/** Both tools answer on every interface by default, so they need no subnet of the nodes. */
+/**
+ * The interfaces on which the pool is announced. By default, MetalLB and Cilium answer on every
+ * interface, so their pools need not lie in a subnet of the nodes.
+ */
 export function interfacesOf(
   pool: Field,
   advertisements: readonly Advertisement[],
@@ -91,7 +107,10 @@ export function restrictionFinding(selector: Field): Remark {
   return blocker(selector, selector.key, why);
 }
 
-/** Those for all Services first, then those from all nodes, then those with shorter prefixes. */
+/**
+ * Sorts the widest advertisements first: those for all Services, then those from all nodes, then
+ * those with shorter prefixes.
+ */
 function byReach(a: Advertisement, b: Advertisement): number {
   const isLimited = (selectors: readonly LabelSelector[]): number =>
     Number(selectionKey(selectors) !== '');
@@ -104,7 +123,10 @@ function byReach(a: Advertisement, b: Advertisement): number {
   );
 }
 
-/** Whether each combination of their Services, nodes and targets is in one of them. */
+/**
+ * Whether merging the advertisements changes nothing. The merged one announces every combination of
+ * their Services, nodes and targets, so each combination must already be in one advertisement.
+ */
 function isExact(advertisements: readonly Advertisement[]): boolean {
   const all = advertisements.map((each) => ({
     services: selectionKey(each.services),
@@ -113,7 +135,9 @@ function isExact(advertisements: readonly Advertisement[]): boolean {
     routes: each.routes,
   }));
   const routed = all.flatMap(({ services, routes }) => (routes ? [{ services, ...routes }] : []));
-  // A community for some Services may be what exports them.
+  // Routes with different prefix lengths cannot be merged. Nor can routes whose attributes depend
+  // on the Service: a community that only some Services have may be what makes a router export
+  // them.
   const differs = routed.some((a) =>
     routed.some(
       (b) =>
@@ -139,7 +163,10 @@ function isExact(advertisements: readonly Advertisement[]): boolean {
   );
 }
 
-/** Each with the key of the only nodes that reach it. */
+/**
+ * The peers or interfaces that an advertisement is sent to. Each maps to the `selectionKey` of the
+ * nodes that can reach it, which is empty if all can.
+ */
 function targetsOf({ interfaces, peers }: Advertisement): ReadonlyMap<string, string> {
   if (peers)
     return new Map([...peers].map(([name, nodes]) => [`peer ${name}`, selectionKey(nodes)]));

@@ -29,7 +29,11 @@ export function apiServiceFindings(
   });
 }
 
-/** Its endpoints are kubeadm's static pods, or are copied from those of `default/kubernetes`. */
+/**
+ * Whether a Service appears to lead to the API servers. Either it selects kubeadm's static pods, or
+ * it has no selector and uses port 6443, as when its endpoints are copied from
+ * `default/kubernetes`.
+ */
 function leadsToApiServers(spec: Field): boolean {
   const selector = spec.at('selector');
   if (selector.isSet) return selector.at('component').text === 'kube-apiserver';

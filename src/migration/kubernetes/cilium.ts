@@ -96,7 +96,7 @@ function poolOf(pool: Field, policies: readonly Field[], remarks: Remark[]): Poo
   remarks.push(
     ...spec.others(['blocks', 'cidrs', 'allowFirstLastIPs', 'serviceSelector', 'disabled']),
   );
-  // Without quotes, kubectl reads No as false.
+  // kubectl reads an unquoted `No` in YAML as false, so both spellings occur.
   const skipsEnds = /^(?:No|false)$/.test(spec.at('allowFirstLastIPs').text);
   const ranges = [...spec.at('blocks').items, ...spec.at('cidrs').items].map((block) =>
     blockRange(block, skipsEnds),
@@ -132,13 +132,18 @@ function blockRange(block: Field, skipsEnds: boolean): string {
 }
 
 interface Policy extends Advertisement {
-  /** Its interfaces are patterns that name no single one. */
+  /**
+   * True if the policy's interface patterns cannot be reduced to names. Each address then uses the
+   * interface of its subnet.
+   */
   readonly isBySubnet: boolean;
 }
 
 /**
- * Those that cover all Services of the pool, or else those for the first policy's Services. Several
- * selectors cannot be split into one for namespaces and one for Services.
+ * The announcement policies to translate for a pool: those that cover all its Services. If none
+ * does, they are the first policy and those with the same Service selector. Only one selector can
+ * be kept, because it must be split into a part for namespaces and a part for Services, which is
+ * not possible for several.
  */
 function policiesFor(
   pool: Field,
@@ -165,7 +170,10 @@ function policiesFor(
   return mergeable(pool, all, remarks);
 }
 
-/** Cilium takes regular expressions, but most are plain names: anchored, or ending in a number. */
+/**
+ * Cilium selects interfaces by regular expression, and Holdfast by name. Most expressions are plain
+ * names, so one is taken as a name if it has no wildcard and ends in `$` or a digit.
+ */
 function namedInterfaces(
   list: Field,
   remarks: Remark[],

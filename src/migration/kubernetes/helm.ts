@@ -2,7 +2,7 @@
 import { Field, kindOf, objectName } from './manifest.ts';
 
 export interface HelmValues {
-  /** Later ones override earlier ones. */
+  /** The sets of values. Later ones override earlier ones. */
   readonly layers: readonly Field[];
   /** Fields that name values in other objects, which are not read. */
   readonly references: readonly Field[];
@@ -15,7 +15,7 @@ export function chartOf(release: Field): string {
   );
 }
 
-/** `objects` may contain the release's HelmChartConfig. */
+/** The values of the release `object`, with those of its HelmChartConfig if `objects` has one. */
 export function releaseValues(object: Field, objects: readonly Field[]): HelmValues {
   const overrides = objects.filter(
     (each) => kindOf(each) === 'HelmChartConfig' && objectName(each) === objectName(object),

@@ -5,7 +5,10 @@
 import { chartOf, type HelmValues, releaseValues } from './helm.ts';
 import { containersOf, Field, kindOf, objectName } from './manifest.ts';
 
-/** Null unless `object` configures kube-vip. `objects` may contain its HelmChartConfig. */
+/**
+ * kube-vip's Helm values in `object`, or null if `object` does not configure kube-vip. If `objects`
+ * has a HelmChartConfig for it, those values are included.
+ */
 export function helmValuesOf(object: Field, objects: readonly Field[]): HelmValues | null {
   const plain = [object, object.at('kube-vip')].find(configuresKubeVip);
   if (plain !== undefined) return { layers: [plain], references: [] };
@@ -31,7 +34,7 @@ export function providerConfigMapIn(objects: readonly Field[]): Field | undefine
   const written = objects.find((each) => kindOf(each) === 'ConfigMap' && objectName(each) === name);
   const entries = layers.flatMap((values) => [
     ...values.at('cm', 'data').entries.map((each) => [each.key, each] as const),
-    // As from `set` in a HelmChart.
+    // `set` in a HelmChart leaves the entries flat, as `data.KEY` under `cm`.
     ...values
       .at('cm')
       .entries.filter(({ key }) => key.startsWith('data.'))
@@ -51,7 +54,7 @@ export function providerContainerIn(objects: readonly Field[]): Field | undefine
     .find((each) => each.at('image').text.includes('kube-vip-cloud-provider'));
 }
 
-/** Empty if it is not set. */
+/** The value of an environment variable of the cloud provider. Empty if it is not set. */
 export function providerVariable(container: Field | undefined, name: string): string {
   const found = container?.at('env').items.find((each) => each.at('name').text === name);
   return found?.at('value').text ?? '';
@@ -64,7 +67,10 @@ function configuresKubeVip(values: Field): boolean {
   );
 }
 
-/** Does not parse `valuesContent`, so that a mistake in another chart stops nothing. */
+/**
+ * Whether the spec of a release may hold kube-vip's values. `valuesContent` is only searched, not
+ * parsed, so that invalid YAML in an unrelated chart does not stop the migration.
+ */
 function mayConfigureKubeVip(spec: Field): boolean {
   return (
     configuresKubeVip(spec.at('values')) ||

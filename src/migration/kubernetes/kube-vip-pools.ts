@@ -1,4 +1,7 @@
-/** Pools from the `kubevip` ConfigMap, and for addresses that Services use outside of them. */
+/**
+ * Builds pools from the `kubevip` ConfigMap, and further pools for the addresses that Services use
+ * outside its ranges.
+ */
 import { MAX_POOL_RANGES, MAX_POOLS, poolContains } from '../../cluster/spec/pools.ts';
 import type { PoolSpec } from '../../cluster/spec/spec.ts';
 import { blocker, note, type Remark, refused } from '../source.ts';
@@ -82,7 +85,10 @@ function optionFindings(entry: Field, data: Field): Remark[] {
   return [blocker(entry, key, unsupported)];
 }
 
-/** kube-vip announces any address that a Service requests; Holdfast only those in a pool. */
+/**
+ * Builds pools for the `used` addresses that are in none of `pools`. kube-vip announces any address
+ * that a Service requests, but Holdfast announces only those in a pool.
+ */
 export function staticPools(
   used: readonly string[],
   pools: readonly PoolSpec[],
@@ -101,10 +107,14 @@ export function staticPools(
   }));
 }
 
-/** For `svc_namespace`, with which kube-vip announces no Service of another namespace. */
+/**
+ * Limits the pools to one namespace. This translates `svc_namespace`, with which kube-vip announces
+ * no Service of another namespace.
+ */
 export function limitedTo(namespace: string, pools: readonly PoolSpec[]): PoolSpec[] {
   const own = pools.filter(({ namespaces }) => namespaces.includes(namespace));
-  // The pools become equal in precedence, so their order decides.
+  // Once all pools name the namespace, only their order decides which is used first. The
+  // namespace's own pools therefore come before the global ones.
   return [...own, ...pools.filter(({ namespaces }) => namespaces.length === 0)].map((pool) => ({
     ...pool,
     namespaces: [namespace],

@@ -78,7 +78,11 @@ function singlePeer(settings: Settings, remarks: Remark[]): Peer[] {
   return [{ ...peer, passwordFile: passwordFileFor(address, password, remarks) }];
 }
 
-/** `ADDRESS:AS:PASSWORD:MULTIHOP:PORT:MP-BGP:BFD`; some versions put MP-BGP after a slash. */
+/**
+ * Parses one entry of `bgp_peers`, which has the form
+ * `ADDRESS:AS:PASSWORD:MULTIHOP:PORT:MP-BGP:BFD`. Some versions of kube-vip put the MP-BGP part
+ * after a slash.
+ */
 function listedPeer(setting: Setting, remarks: Remark[]): Peer {
   const [text = '', slashed] = setting.text.trim().split('/mpbgp_');
   const [, v6, v4, rest = ''] = /^(?:\[([^\]]*)\]|([^:]*)):(.*)$/s.exec(text) ?? [];

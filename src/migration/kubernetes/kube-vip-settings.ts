@@ -53,7 +53,10 @@ const flags = new Map(
   }),
 );
 
-/** They concern kube-vip's own election, logging and API access, or what Holdfast always does. */
+/**
+ * Settings that need no translation. They concern kube-vip's own election, logging and API access,
+ * or something that Holdfast always does.
+ */
 const ignorable = new Set(
   `vip_arp vip_arpRate vip_leaderelection vip_leasename vip_leaseduration vip_renewdeadline
   vip_retryperiod vip_leaseannotations vip_loglevel vip_nodename vip_singlenode vip_startleader
@@ -72,7 +75,7 @@ const retired = new Set(
   lb_backendport lb_bindtovip vip_configmap vip_autointerface vip_packetproject vip_packetprojectid
   provider_config bgp_routerID bgp_source_if bgp_source_ip`.split(/\s+/),
 );
-/** These affect routing until version 0.8, which is still in use. */
+/** Variables that kube-vip 0.9 removed. They affect routing up to 0.8, which is still in use. */
 const retiredIn09 = new Set(['vip_packet', 'vip_cidr']);
 
 /** Settings that have no effect while their switch is off. */
@@ -113,7 +116,10 @@ const explained = new Map<string, readonly [typeof note, string]>([
   ['valuesSecrets', [blocker, unreadValues]],
 ]);
 
-/** Fields of kube-vip's configuration and misspelled variables. Its variables are in lower case. */
+/**
+ * Matches names that kube-vip does not read from its environment, because its variables are in
+ * lower case: camelCase fields of its configuration file, and variables misspelled in upper case.
+ */
 const unread = /^[a-z]+[A-Z][a-zA-Z]*$|^(?:VIP|CP|SVC|LB|BGP)_/;
 
 const chartDefaults = {
@@ -143,7 +149,8 @@ export class Settings {
     const settings = new Settings(container.place);
     settings.#tag = /:(v?\d+\.[^/]*)$/.exec(container.at('image').text)?.[1] ?? '';
     const words = [...container.at('command').items, ...container.at('args').items];
-    // Only the `start` command of early versions held the VIP without being asked to.
+    // The commands `manager` and `service` hold the control-plane VIP only if `cp_enable` is set.
+    // The `start` command of early versions held it by default.
     const isManager = words.some(({ text }) => text === 'manager' || text === 'service');
     settings.#set(container, 'cp_enable', `${!isManager}`);
     for (const [index, word] of words.entries()) {
@@ -162,7 +169,10 @@ export class Settings {
     return settings;
   }
 
-  /** The chart's other values shape the pod, not what kube-vip does. */
+  /**
+   * Reads the settings from Helm values. The values that are not read here only shape the pod, and
+   * do not change what kube-vip does.
+   */
   static ofHelmValues({ layers, references }: HelmValues, place: Place): Settings {
     const settings = new Settings(layers[0]?.place ?? place);
     const entries = (key: string): Field[] => layers.flatMap((values) => values.at(key).entries);
@@ -181,7 +191,10 @@ export class Settings {
     return settings;
   }
 
-  /** Marks the setting as translated. Its text is empty if it is missing or indirect. */
+  /**
+   * Returns a setting, and counts it as translated, so that {@link leftOver} does not report it.
+   * Its text is empty if it is missing or comes from `valueFrom`.
+   */
   lookUp(key: string): Variable {
     this.#unused.delete(key);
     return this.#variables.get(key) ?? { ...this.#place, key, text: '' };
@@ -190,7 +203,8 @@ export class Settings {
   /** Like {@link lookUp}, for a setting whose value must be known. */
   get(key: string): Setting {
     const variable = this.lookUp(key);
-    // A password in the list of peers may look like a placeholder.
+    // `renderedText` refuses template placeholders such as `${NAME}`. The list of peers is exempt,
+    // because a password in it may look like one.
     if (key !== 'bgp_peers') renderedText(variable);
     if (!variable.isIndirect) return variable;
     throw refused(
@@ -220,7 +234,8 @@ export class Settings {
       if (retired.has(key) || (retiredIn09.has(key) && !/^v?0\.[0-8]\./.test(this.#tag)))
         return [note(variable, key, 'left out: current kube-vip no longer reads this variable')];
       if (why !== hostPrefix) return [report(variable, key, why)];
-      // Routers would receive another prefix.
+      // kube-vip gives the VIP a shorter prefix than Holdfast's /32 or /128. If the VIP is routed,
+      // routers would receive a different route after the migration, so the finding blocks.
       const isRouted = this.isOn('bgp_enable') || this.isOn('vip_routingtable');
       return [(isRouted ? blocker : note)(variable, key, why)];
     });
@@ -244,7 +259,7 @@ function isFalse(text: string): boolean {
   return /^(?:false|f|0|)$/i.test(text);
 }
 
-/** By its image or, since mirrors rename images, by its variables. */
+/** Finds kube-vip's container by its image or, since mirrors rename images, by its variables. */
 export function kubeVipContainer(object: Field): Field | undefined {
   return containersOf(object).find(
     (container) =>

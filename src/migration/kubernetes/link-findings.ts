@@ -1,6 +1,7 @@
 /**
- * Findings for the pools whose link no subnet reveals. MetalLB and Cilium answer on all links, and
- * their clients may be on one where the nodes have no address. Pure.
+ * Reports the pools that lie outside all known subnets, so that Holdfast cannot tell on which link
+ * to announce them. MetalLB and Cilium answer on all links, and their clients may be on one where
+ * the nodes have no address. Pure.
  */
 import { autoInterface } from '../../base/interface-selector.ts';
 import { ipFamily } from '../../base/ip.ts';
@@ -11,7 +12,7 @@ import type { KubernetesTool } from './services.ts';
 
 export interface KnownSubnets {
   readonly cidrs: readonly string[];
-  /** Whose they are, for the finding. */
+  /** Whose subnets these are, such as "this host", as the finding prints it. */
   readonly owner: string;
 }
 
@@ -20,7 +21,10 @@ export function hostSubnets(hostAddresses: readonly string[]): KnownSubnets {
   return { cidrs: subnetsAround(hostAddresses), owner: 'this host' };
 }
 
-/** Kubernetes records no prefix lengths, so they are known only where this host is a neighbor. */
+/**
+ * The subnets of the Nodes. Kubernetes records no prefix lengths, so a Node's subnet is known only
+ * if this host is in it too. Otherwise it is taken to be a /24 or a /64.
+ */
 export function nodeSubnets(
   nodeAddresses: readonly string[],
   hostAddresses: readonly string[],
@@ -36,7 +40,7 @@ export function nodeSubnets(
   return { cidrs, owner: `the Nodes (taken to be ${abridged(cidrs)})` };
 }
 
-/** @param subnets null if they are unknown, which blocks nothing */
+/** @param subnets null if the subnets are unknown. The findings then do not block the migration. */
 export function withLinkFindings<T extends KubernetesTool>(
   tool: T,
   subnets: KnownSubnets | null,

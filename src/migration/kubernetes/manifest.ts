@@ -11,7 +11,10 @@ import { blocker, keywords, type Place, type Remark, refused } from '../source.t
 
 export const unsupported = 'Holdfast has no equivalent';
 
-/** A value may contain other Fields, which then keep their own key and line. */
+/**
+ * A value in a manifest, with its file, line and path. The value may contain other Fields, which
+ * then keep their own key and line.
+ */
 export class Field implements Place {
   readonly value: unknown;
   readonly file: string;
@@ -42,12 +45,12 @@ export class Field implements Place {
     return this.path.findLast((key) => typeof key === 'string') ?? '';
   }
 
-  /** Empty unless it is a scalar. */
+  /** The value as text. Empty unless the value is a scalar. */
   get text(): string {
     return typeof this.value === 'object' ? '' : String(this.value ?? '');
   }
 
-  /** Neither missing, empty, false nor zero. */
+  /** Whether the value is neither missing, empty, false nor zero. */
   get isSet(): boolean {
     const { value } = this;
     return typeof value === 'object' ? Object.keys(value ?? {}).length > 0 : Boolean(value);
@@ -149,7 +152,7 @@ export function namespaceOf(object: Field): string {
   return object.at('metadata', 'namespace').text;
 }
 
-/** Of a Pod, or of an object with a pod template. */
+/** The pod spec of a Pod, or of an object with a pod template. */
 export function podSpecOf(object: Field): Field {
   const template = object.at('spec', 'template', 'spec');
   return template.isSet ? template : object.at('spec');

@@ -47,7 +47,7 @@ export function unknownFieldFindings(ofKind: OfKind): Remark[] {
   );
 }
 
-/** Omits a BGPAdvertisement that reaches no peer. */
+/** The advertisements that apply to a pool, except for a BGPAdvertisement that reaches no peer. */
 export function advertisementsOf(
   pool: OldPool,
   ofKind: OfKind,
@@ -125,7 +125,7 @@ function specsOf(advertisements: readonly Advertisement[]): Field[] {
   return advertisements.map(({ object }) => object.at('spec'));
 }
 
-/** Empty unless one of the advertisements is for BGP. */
+/** The pool's BGP settings in the spec. Empty unless one of the advertisements is for BGP. */
 export function announcementFrom(
   pool: OldPool,
   advertisements: readonly Advertisement[],
@@ -149,7 +149,8 @@ export function announcementFrom(
   if (differ(chosen.map(forPeer))) block('peers', 'all peers of a pool get the same attributes');
   else if (differ(Map.groupBy(routed, ({ nodes }) => selectionKey(nodes)).values()))
     block('nodeSelectors', 'all nodes announce a pool with the same attributes');
-  // An address also fits a peer that the spec already has under another name.
+  // The pool refers to a peer by its address if no other peer shares that address. The reference
+  // then also works if the spec already has the peer under another name.
   const referenceTo = ({ name, address }: BgpPeerSpec): string =>
     peers.filter((peer) => peer.address === address).length === 1 ? address : (name ?? address);
   const [preference, ...others] = preferencesOf(specs);
@@ -189,7 +190,10 @@ function aggregationOf(
   return Object.fromEntries(kept);
 }
 
-/** Before 0.15, MetalLB's FRR modes sent both families over every session. */
+/**
+ * Reports an address family of the pool that no peer receives. This may surprise the user, because
+ * before 0.15, MetalLB's FRR modes sent both families over every session.
+ */
 function familyFindings(pool: OldPool, peers: readonly BgpPeerSpec[]): Remark[] {
   return lengthFields
     .filter(({ family }) => hasFamily(pool, family))

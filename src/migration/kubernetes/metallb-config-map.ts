@@ -50,7 +50,8 @@ export function isMetalLbConfigMap(object: Field): boolean {
 }
 
 export function resourcesOf(configMap: Field, remarks: Remark[]): Field[] {
-  // MetalLB reads `no` as false only where it expects a boolean, so a pool can have that name.
+  // MetalLB reads `no` as false only where it expects a boolean, so a pool can be named `no`. The
+  // text is therefore parsed twice: `config` keeps such words as strings, and `booleans` does not.
   const text = configMap.at('data', 'config');
   const [config, booleans] = [text.embedded('core'), text.embedded('kubectl')];
   const renamed = (entry: Field, names: Names, handled: readonly string[] = []): object => {

@@ -31,7 +31,9 @@ const hostLabel = 'kubernetes.io/hostname';
 
 export interface Peers {
   readonly peers: readonly BgpPeerSpec[];
-  /** The names of each peer's BGPPeers, of which there are several if they are identical. */
+  /**
+   * For each peer, the names of the BGPPeers that it came from. Identical BGPPeers become one peer.
+   */
   readonly objectNames: ReadonlyMap<BgpPeerSpec, readonly string[]>;
   readonly passwords: readonly PeerPassword[];
 }
@@ -46,7 +48,8 @@ export function peersOf(ofKind: OfKind, remarks: Remark[]): Peers {
     const address = addressOf(spec);
     if (address === null || !spec.at('peerASN').isSet)
       throw refused(peer, 'a BGPPeer needs peerASN, and a valid peerAddress or interface');
-    // Without its VRF, the session would be in another network.
+    // Holdfast supports no VRFs. Outside its VRF, the session would be in another network, so the
+    // peer is left out.
     if (spec.at('vrf').isSet) {
       remarks.push(blocker(spec.at('vrf'), 'vrf', 'the peer is left out: VRFs are not supported'));
       continue;
@@ -138,7 +141,7 @@ function bfdOf(name: Field, ofKind: OfKind, remarks: Remark[]): BfdSpec {
   };
 }
 
-/** A duration as Go prints it; 0 if it is missing. */
+/** Parses a duration in Go's format, such as `1m30s`. Returns 0 if the field is missing. */
 function durationMs(field: Field): number {
   const match = /^(?:(\d{1,9})h)?(?:(\d{1,9})m)?(?:(\d{1,9})s)?$/.exec(field.text);
   if (match === null) throw refused(field, `${field.key} must be a duration like 90s or 1m30s`);

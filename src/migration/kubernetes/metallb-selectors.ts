@@ -18,7 +18,11 @@ export const allocationFields = [
   'priority',
 ];
 
-/** MetalLB adds up the weights of all advertisements, each on the nodes that it selects. */
+/**
+ * The preferred nodes of one advertisement. MetalLB applies an advertisement's weights only to the
+ * nodes and Services that it selects. Holdfast applies them to the whole pool, so a finding says
+ * when that differs.
+ */
 function preferencesOf(
   { object, nodes, services }: Advertisement,
   pool: Pick<Advertisement, 'nodes' | 'services'>,

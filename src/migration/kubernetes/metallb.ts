@@ -38,7 +38,10 @@ const kinds = [
   'Community',
 ];
 
-/** Nodes among the documents name the host of a peer, and MetalLB's workloads supply its class. */
+/**
+ * Translates MetalLB's resources. Other objects among the documents help: Nodes show which host a
+ * BGPPeer selects, and MetalLB's own workloads show its load balancer class.
+ */
 export function readMetalLb(documents: readonly Field[], file: string): KubernetesTool {
   const remarks: Remark[] = [];
   const objects = withConfigMap(inOwnNamespace(objectsOf(documents), remarks), remarks);
@@ -113,7 +116,10 @@ function helmValues(objects: readonly Field[], remarks: Remark[]): readonly Fiel
   return layers;
 }
 
-/** FRR-K8s counts, because it keeps announcing after the speakers have stopped. */
+/**
+ * Whether a workload is part of MetalLB. FRR-K8s counts as a part, because it keeps announcing
+ * routes after MetalLB's speakers have stopped.
+ */
 export function isMetalLb(workload: Field): boolean {
   return runs(workload, 'speaker|controller|frr-k8s');
 }
@@ -123,7 +129,10 @@ function runs(workload: Field, programs: string): boolean {
   return containersOf(workload).some((each) => image.test(each.at('image').text));
 }
 
-/** MetalLB reads only its own namespace. An object without a namespace is taken to be in it. */
+/**
+ * Leaves out the configuration in namespaces other than MetalLB's own, because MetalLB does not
+ * read it. An object without a namespace is taken to be in MetalLB's.
+ */
 function inOwnNamespace(objects: readonly Field[], remarks: Remark[]): readonly Field[] {
   const namespacesOf = (list: readonly Field[]): string[] => [
     ...new Set(list.map(namespaceOf).filter((name) => name !== '')),
@@ -146,7 +155,10 @@ function inOwnNamespace(objects: readonly Field[], remarks: Remark[]): readonly 
   });
 }
 
-/** The versions that have IPAddressPools ignore the ConfigMap. */
+/**
+ * Adds the resources that correspond to the ConfigMap of MetalLB before 0.13. If there are
+ * IPAddressPools, the ConfigMap is left out, because the versions that read those ignore it.
+ */
 function withConfigMap(objects: readonly Field[], remarks: Remark[]): readonly Field[] {
   const [configMap, second] = objects.filter(isMetalLbConfigMap);
   if (configMap === undefined) return objects;
@@ -174,7 +186,10 @@ function objectFindings(object: Field): Remark[] {
   return [blocker(object, kind, unsupported)];
 }
 
-/** MetalLB tries pools by rising priority, then other restricted pools, then the rest. */
+/**
+ * A sort key for the order in which MetalLB tries pools: first those with a priority, lowest number
+ * first, then others with a `serviceAllocation`, then the rest.
+ */
 function rankOf(pool: Field): number {
   const allocation = pool.at('spec', 'serviceAllocation');
   if (!allocation.isSet) return MAX_UINT32 + 2;

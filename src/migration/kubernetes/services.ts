@@ -23,9 +23,9 @@ export const anyMember = 'any member can hold the addresses, not only the nodes 
 export interface OldServices extends Place {
   readonly pools: readonly PoolSpec[];
   readonly loadBalancerClass: string;
-  /** Also serves Services without a class. */
+  /** Whether the old tool also serves Services without a class. */
   readonly isDefault: boolean;
-  /** The only namespace whose Services it serves. */
+  /** If set, the old tool serves only the Services of this namespace. */
   readonly namespace?: string;
 }
 
@@ -43,7 +43,10 @@ export interface KubernetesTool {
   readonly remarks: readonly Remark[];
 }
 
-/** Both tools accept a CIDR with host bits, which the spec does not. */
+/**
+ * Converts an address range for the spec. kube-vip and MetalLB accept a CIDR with host bits, such
+ * as 10.0.0.5/24. The spec does not, so those bits are cleared.
+ */
 export function rangeOf(setting: Setting, written: string = setting.text): string {
   let range = written.replaceAll(/\s/g, '');
   const [address = '', prefix] = range.split('/');
@@ -57,7 +60,7 @@ export function rangeOf(setting: Setting, written: string = setting.text): strin
   return range;
 }
 
-/** Joins adjacent ranges if a pool could not hold them otherwise. */
+/** Joins adjacent ranges if there are more ranges than a pool may have. */
 export function withinLimit(setting: Setting, ranges: readonly string[]): readonly string[] {
   if (ranges.length <= MAX_POOL_RANGES) return ranges;
   const sorted = ranges
@@ -79,8 +82,9 @@ export function withinLimit(setting: Setting, ranges: readonly string[]): readon
 }
 
 /**
- * Adds a peer unless it repeats an earlier one, and returns the one in the list. A host has one
- * session with each address.
+ * Adds a BGP peer unless it repeats an earlier one, and returns the entry in the list. Two peers
+ * with different settings are refused if a host would connect to both at one address, because a
+ * host has only one session with each address.
  */
 export function addPeer(peers: BgpPeerSpec[], peer: BgpPeerSpec, place: Place): BgpPeerSpec {
   const same = peers.filter(({ address }) => address === peer.address);
@@ -97,7 +101,10 @@ export function overlap(one: string, other: string): boolean {
   return a !== null && a.family === b?.family && a.first <= b.last && b.first <= a.last;
 }
 
-/** The spec names a file on each host, so a password is never copied or printed. */
+/**
+ * The path of the file that must hold a BGP peer's password, with a finding that tells the user to
+ * write it. The spec only names this file, so the password is never copied or printed.
+ */
 export function passwordFileFor(address: string, setting: Setting, remarks: Remark[]): string {
   const file = `/etc/holdfast/bgp-${address}.password`;
   remarks.push(

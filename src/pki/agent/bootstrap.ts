@@ -14,7 +14,8 @@ export function bootstrapService(
   leader: () => Pick<Operations, 'createToken'>,
 ): BootstrapService {
   return {
-    // Read for each request, so that the secret can be changed or revoked without a restart.
+    // The key is read for each request, so that the bootstrap secret from which it is derived can
+    // be changed or revoked without a restart.
     key: () => readBootstrapKey(pkiFolder),
     async reply(request) {
       if (request === 'probe') {

@@ -1,6 +1,7 @@
 /**
- * Switches this member to the CA in the replicated state, then confirms the switch. Members
- * authenticate each other by pinned keys, so they can switch in any order and at any time.
+ * After a CA rotation, switches this member to the CA in the replicated state, and confirms the
+ * switch to the leader. Members recognize each other by the public keys that this state records
+ * (pinned keys), not by the CA, so they can switch in any order and at any time.
  */
 import type { Alarm } from '../../base/alarm.ts';
 import { Backoff } from '../../base/backoff.ts';
@@ -71,7 +72,8 @@ export class CaFollower {
     } catch (error) {
       this.#retry.next();
       const why = describeError(error);
-      // The first attempts often fail only because the other members have not switched yet.
+      // The first attempts often fail only because the other members have not switched yet. A
+      // failure is therefore reported only once the delay between retries is at its maximum.
       if (this.#retry.isAtMax && why !== this.#failure) {
         this.#failure = why;
         this.#options.log.warn('certificate.ca-install-failed', { why });

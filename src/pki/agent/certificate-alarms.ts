@@ -1,4 +1,7 @@
-/** Warns of members that were accepted by their pinned key with a certificate that is not valid. */
+/**
+ * Warns of members whose certificate is expired or not yet valid. Such a member is still accepted,
+ * because its public key is the one that the cluster has recorded for it (its pinned key).
+ */
 import type { Alarm } from '../../base/alarm.ts';
 import type { Millis } from '../../base/clock.ts';
 import type { Logger } from '../../base/log.ts';
@@ -36,7 +39,11 @@ export class CertificateAlarms {
     this.#log.warn('certificate.out-of-time', { member, validity });
   }
 
-  /** Warnings for `status`. Connections are long-lived, so no handshake would clear an alarm. */
+  /**
+   * The warnings for `status`. Connections are long-lived, so no new handshake would show that a
+   * certificate is valid again. Each alarm is therefore checked against the `present` members and
+   * time.
+   */
   list(present?: Present): readonly Alarm<'certificate-invalid'>[] {
     return [...this.#alarms.values()]
       .filter((alarm) => present === undefined || stillApplies(alarm, present))

@@ -61,11 +61,11 @@ interface Situation extends Inventory {
   readonly api: ClusterApi;
   readonly installation: Installation | undefined;
   readonly routing: RoutingSpec;
-  /** This host's Node. */
+  /** The name of this host's Kubernetes Node. */
   readonly node: string | undefined;
-  /** Null if there are no pools and no Services. */
+  /** The pools and Services that Holdfast takes over. Null if the old tool has neither. */
   readonly move: ServiceMove | null;
-  /** An earlier run has moved the Services. */
+  /** Whether Holdfast already serves the old tool's Services, because an earlier run moved them. */
   readonly isServed: boolean;
 }
 
@@ -92,7 +92,10 @@ export class KubernetesTakeover {
     this.record = record;
   }
 
-  /** Checks the cluster and changes nothing. Null for other old tools. */
+  /**
+   * Checks the Kubernetes cluster, and changes nothing. Returns null if the old tool does not run
+   * in Kubernetes.
+   */
   static async open(deps: MigrationDeps, request: Request): Promise<KubernetesTakeover | null> {
     const { tools, plan } = request;
     if (!tools.kubeVip?.installation && !tools.metalLb) return null;
@@ -129,7 +132,11 @@ export class KubernetesTakeover {
       await this.#adopt();
   }
 
-  /** Removing a manifest does not end a DaemonSet, so this does, and waits for its pods. */
+  /**
+   * Runs after the stop command, which at most removes a manifest and so does not end a DaemonSet.
+   * Suspends the old tool's workloads, waits for their pods to end, and then takes over the
+   * Services.
+   */
   async afterStop(): Promise<ServicesTaken | undefined> {
     const { api, workloads, move, isServed, installation, routing } = this.#situation;
     if (installation?.isStaticPod && routing.bgp)
@@ -156,7 +163,10 @@ export class KubernetesTakeover {
     this.#isAdopted = true;
   }
 
-  /** Returns the other nodes that still have the static pod. */
+  /**
+   * Waits until the pods of the old tool's workloads have ended, and this node's static pod too.
+   * Returns the other nodes that still run kube-vip's static pod.
+   */
   async #waitForPods(): Promise<readonly string[]> {
     const { api, workloads, node } = this.#situation;
     let staticPods: readonly string[] = [];
@@ -189,7 +199,10 @@ export class KubernetesTakeover {
     return this.#nodesOf(pods.filter((pod) => belongsTo(installation, pod)));
   }
 
-  /** The pods of a node that is down stay in the API indefinitely. */
+  /**
+   * The names of the nodes that run these pods. A node that is down is left out, because its pods
+   * stay in the API indefinitely.
+   */
   #nodesOf(pods: readonly Field[]): string[] {
     const names = new Set(pods.map((pod) => pod.at('spec', 'nodeName').text));
     const isDown = (node: Field): boolean =>
@@ -205,7 +218,10 @@ export class KubernetesTakeover {
   }
 }
 
-/** A static pod's BGP peers are those of its host, so each host's run adds its own. */
+/**
+ * If kube-vip is a static pod, its manifest names the BGP peers of this host only. This limits the
+ * planned peers to this host; the run on each other host adds that host's peers.
+ */
 export async function withOwnPeers<T extends Request>(deps: MigrationDeps, request: T): Promise<T> {
   const { plan, tools } = request;
   if (plan.spec.bgp === undefined || !tools.kubeVip?.installation?.isStaticPod) return request;
@@ -221,7 +237,8 @@ async function situationOf(
   const api = await ClusterApi.open(deps.clock, kubeconfig);
   await checkOwner(deps, api, kubeconfig);
   const installation = tools.kubeVip?.installation;
-  // For a static pod without Services, the kubeconfig needs access to the Lease only.
+  // If kube-vip is a static pod that serves no Services, the kubeconfig needs access only to its
+  // Lease. A failure to list the Nodes is therefore ignored.
   const inventory = tools.inventory ?? {
     workloads: [],
     services: [],
@@ -262,7 +279,10 @@ async function situationOf(
   return { ...inventory, api, installation, move, isServed, node, routing: plan.spec };
 }
 
-/** The old tool runs on every node, but only members can hold a Service's address. */
+/**
+ * Refuses if a `Local` Service has pods only on nodes that are not members. The old tool runs on
+ * every node and can serve it there, but in Holdfast only members can hold a Service's address.
+ */
 async function requireLocalEndpoints(
   api: ClusterApi,
   services: readonly KeptService[],

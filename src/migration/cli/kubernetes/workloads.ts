@@ -15,7 +15,10 @@ import {
 import { type MigrationDeps, refusal, waitUntil } from '../deps.ts';
 import type { ClusterApi } from './api.ts';
 
-/** A node selector that no node matches, or an annotation with a Deployment's former replicas. */
+/**
+ * The key that shows a workload to be suspended. A DaemonSet gets it as a node selector, which no
+ * node matches. A Deployment gets it as an annotation, which stores its former number of replicas.
+ */
 const marker = 'holdfast/suspended';
 
 export async function listWorkloads(api: ClusterApi): Promise<Field[]> {
@@ -30,7 +33,11 @@ export function pathOf(workload: Field): string {
   return `/apis/apps/v1/namespaces/${namespaceOf(workload)}/${collection}/${objectName(workload)}`;
 }
 
-/** @throws OperatingError if stopping `live` would end more or less than the file describes */
+/**
+ * Whether `live`, an object in the cluster, runs the kube-vip that the user's file describes.
+ * @throws OperatingError if stopping `live` would end more or fewer VIPs and Services than the file
+ *   describes
+ */
 export function belongsTo({ object, duties }: Installation, live: Field): boolean {
   const container = kubeVipContainer(live);
   if (container === undefined) return false;
