@@ -88,7 +88,10 @@ export interface AdmitResult {
   readonly members: readonly AdmittedPeer[];
   /** This name and key were already admitted, so nothing was added. */
   readonly already: boolean;
-  /** As far as the leader knows; absent from an older version. */
+  /**
+   * Whether the cluster has never had a healthy API server, as far as the leader knows. Absent if
+   * the leader runs an older version.
+   */
   readonly awaitsFirstServer?: boolean;
   /** The state format that every member supports; absent from an older leader. */
   readonly formatVersion?: number;
@@ -111,7 +114,10 @@ export interface SelfReport {
   readonly certExpires: string;
   /** MACs of its VIP interfaces, so that peers can tell members from other hosts. */
   readonly macs: readonly string[];
-  /** Those of `macs` that the relay does not use: of pools' links and of bond ports. */
+  /**
+   * Those of `macs` that the `relay` data path does not use: the MACs of interfaces that only pools
+   * use, and of the ports of bonds.
+   */
   readonly poolMacs?: readonly string[];
 }
 
@@ -172,7 +178,7 @@ export interface MemberCaRequest {
 
 export interface CaStatus {
   readonly caHash: string;
-  /** A member was removed after the latest rotation began, and may have the current key. */
+  /** A member was removed after the latest rotation began, and may have the current CA's key. */
   readonly memberRemoved: boolean;
   readonly members: readonly {
     readonly name: string;
@@ -231,7 +237,7 @@ export interface RebalanceRequest {
 /** One member's connections to one backend. */
 export interface Carried {
   readonly server: string;
-  /** Before any was closed. */
+  /** The number of connections before this request closed any. */
   readonly connections: number;
   readonly ended: number;
 }
@@ -239,7 +245,7 @@ export interface Carried {
 export interface ServiceMoves {
   /** VIPs are moving, or a member has yet to report. Nothing was planned or done. */
   readonly isBusy: boolean;
-  /** All that an even spread needs, including the batch that has begun. */
+  /** All moves that are needed to even out the members' VIPs, including those that have begun. */
   readonly moves: readonly {
     readonly address: string;
     readonly from: string;
@@ -276,9 +282,15 @@ export interface Operations
   ): Promise<{ readonly name: string; readonly changed: boolean }>;
   /** Whether `name` (null: the receiving node) can stop without losing the quorum or the VIP. */
   canStop(name: string | null): Promise<Verdict>;
-  /** Whether the member may stop now. If so, others are refused until it has handed over. */
+  /**
+   * Asks for permission to stop the member's agent now. If it is given, other members are refused
+   * until this one has handed over.
+   */
   requestStopTurn(request: { readonly name: string }): Promise<Verdict>;
-  /** For the leader: the receiving voter notes that it has the turn, or else probes its disk. */
+  /**
+   * The leader's call to a voter. With `hasTurn`, the voter notes that it has been allowed to stop.
+   * Otherwise it tests its disk. The reply says whether it could hold the VIP.
+   */
   checkVoter(request: { readonly hasTurn: boolean }): Promise<VoterCheck>;
   /** Transfers leadership and the VIP; null picks the best successor. Resolves with the leader. */
   transfer(to: string | null): Promise<{ readonly leader: string }>;

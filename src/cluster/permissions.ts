@@ -45,7 +45,10 @@ const table = {
     admin: ['read', 'change-self', 'agent', 'observe'],
   },
   speaker: { raft: 'acks', admin: ['read', 'change-self', 'agent'] },
-  /** Authenticated but not in the local state: possibly a leader that joined in the meantime. */
+  /**
+   * A peer with a valid certificate that this member's state does not list. It may be a leader that
+   * joined while this member was away.
+   */
   guest: { raft: 'all' },
   /** Local users: root, and the group `holdfast`. */
   root: { admin: ['read', 'change', 'change-member'] },

@@ -2,7 +2,7 @@
 import type { Message } from '../raft/message.ts';
 import type { Entry, HardState, LeaseView, LogReader, NodeId, Snapshot } from '../raft/types.ts';
 
-/** One Ready's writes, stored atomically. */
+/** The writes of one output (Ready) of the Raft core, which are stored atomically. */
 export interface LogBatch {
   readonly hard?: HardState;
   /** Replaces everything from `entries[0].index` on. */
@@ -28,7 +28,10 @@ export interface LogStorage extends LogReader {
   close(): Promise<void>;
 }
 
-/** Best effort. Only messages of one class to one peer are ordered. */
+/**
+ * Sends Raft's messages, any of which may be lost. Messages keep their order only if they go to the
+ * same peer and belong to the same class, such as heartbeats or appends.
+ */
 export interface Transport {
   /** Never blocks and never throws; what cannot be sent is dropped. */
   send(message: Message): void;
@@ -45,11 +48,13 @@ export interface PeerAddress {
 }
 
 /**
- * Applies the lease to the kernel. Called synchronously before any message of the same Ready is
- * sent. On return, the VIP is gone if the lease was lost (rule R9) or `wantsRelease` is set (rule
- * R8), and the node then announces the release. It throws if it cannot remove the VIP, which ends
- * the process. During the call, the node's view has this lease, with a later deadline if it has
- * been extended (rule R15).
+ * Applies the lease to the kernel. The node calls it synchronously for each output of the Raft
+ * core, before it sends that output's messages. The rules are those of docs/design/lease.md.
+ *
+ * When `update` returns, the VIP must be gone if the lease was lost (rule R9) or `wantsRelease` is
+ * set (rule R8), because the node then announces the release. If it cannot remove the VIP, it
+ * throws, which ends the process. During the call, the node's view has this lease, with a later
+ * deadline if the standby thread has extended it (rule R15).
  */
 export interface LeaseSink {
   update(lease: LeaseView): void;
@@ -73,7 +78,10 @@ export interface SignRequest {
   readonly name: string;
   /** `host:port` of the node's gRPC listener. */
   readonly address: string;
-  /** Set for a joiner, which the signing member then endorses. */
+  /**
+   * Set if the certificate is for a joining host. The signing member then also vouches that this
+   * key was admitted with this role.
+   */
   readonly admits?: {
     readonly publicKeyHash: string;
     readonly joinsAs: 'voter' | 'witness' | 'speaker';

@@ -1,5 +1,6 @@
 /**
- * Reasons that code acts on. Logic tests the code; the text is for people.
+ * The reasons for a failure that the program acts on. Each has a `code`, which the program tests,
+ * and a text for people.
  *
  * Members before state format 7 send no code and match on the text, so the wording below is part of
  * the protocol with them and must not change.

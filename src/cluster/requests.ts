@@ -37,7 +37,9 @@ export function checkReport(state: ClusterState, report: SelfReport): void {
   if (!areMacs || !versionPattern.test(version) || !expiryPattern.test(certExpires)) {
     throw badRequest("the member's version, certificate expiry or MAC addresses are malformed");
   }
-  // The lowest version decides what the leader may propose, and whether peers need endorsements.
+  // The lowest format among the members decides what the leader may propose, and whether a peer's
+  // key must be vouched for by the member that admitted it. So only a member that may change the
+  // cluster may report a format below the cluster's.
   const member = memberById(state, report.nodeId);
   const mayLower = member !== undefined && mayCall(roleOf(member), 'change');
   checkVersion(formatVersion, mayLower ? 1 : clusterFormatVersion(state));
@@ -93,7 +95,8 @@ export function checkSpecRevision(state: ClusterState, parsed: ParsedDocument): 
 }
 
 /**
- * Refuses direct server return to a member: it would need the VIP, and so be a second holder.
+ * Refuses a backend that is a member and has the mode `direct` or `tunnel`. These modes do not
+ * translate the destination address, so the member would need the VIP, and be a second holder.
  *
  * @throws OperatingError `member-untranslated`
  */
@@ -117,7 +120,10 @@ export function checkUntranslated(
   }
 }
 
-/** @throws OperatingError `owned-by-kubernetes` if the spec collides with a resource */
+/**
+ * @throws OperatingError `owned-by-kubernetes` if the spec collides with an AddressPool or a
+ *   BGPPeer
+ */
 export function checkOwners(state: ClusterState, spec: Spec): void {
   const conflict = ownerConflict(withResources(spec, resourcesOf(state.spec)));
   if (conflict !== null) throw new OperatingError(ownerRefusal(conflict));

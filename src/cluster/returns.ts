@@ -1,7 +1,8 @@
 /**
- * Notices on the leader that a silent member is back. A paused machine resumes with its lease and
- * its grant, and its replies reach only the clients that have asked. So the VIPs that it may have
- * held are announced again (rule R17).
+ * Notices on the leader that a silent member is back. A paused virtual machine resumes believing
+ * that its lease and its grant still hold, and answers ARP requests for VIPs that have moved. Those
+ * replies reach only the clients that asked, so the new holder sees no conflict. The VIPs that the
+ * member may have held are therefore announced again (rule R17 of docs/design/lease.md).
  */
 import { type GrantNotice, MAX_REFUSALS, type Message } from '../raft/message.ts';
 import type { Index, Millis, NodeId, Term } from '../raft/types.ts';
@@ -16,7 +17,7 @@ export interface ReturnsDeps {
   readonly promiseMs: () => Millis;
   /** A member is back that may have the lease of an earlier term. */
   readonly onFormerLeader: () => void;
-  /** Takes the notice about the leader's own Service VIPs. */
+  /** Tells the leader's own host which of its Service VIPs to announce again. */
   readonly onNotice: (notice: GrantNotice) => void;
 }
 
@@ -29,7 +30,7 @@ interface Contact {
 export class Returns {
   readonly #deps: ReturnsDeps;
   readonly #contacts = new Map<NodeId, Contact>();
-  /** By owner, the Service VIPs that its next heartbeat names. */
+  /** For each member, the Service VIPs that the next heartbeat will tell it to announce again. */
   readonly #unsent = new Map<NodeId, string[]>();
   #leadership: { readonly term: Term; readonly since: Millis; readonly sinceIndex: Index } | null =
     null;
@@ -51,18 +52,23 @@ export class Returns {
       this.#unsent.clear();
     }
     const { since, sinceIndex } = this.#leadership;
-    // After a shorter silence, the announcements of the claim itself are still to come.
+    // After a silence of at most `promiseMs`, nothing needs doing: a new holder is still repeating
+    // the announcements of its claim.
     if (atMs - Math.max(last.atMs, since) <= this.#deps.promiseMs()) return;
     if (last.atMs < since && memberById(state, id)?.joinsAs === 'voter')
       this.#deps.onFormerLeader();
     const revokedAt = state.services?.revokedAt.get(id) ?? 0;
-    // Followers do not hear each other, so before this term only its own log dates its silence.
+    // Find the log index at which the member fell silent. Followers do not hear each other, so if
+    // the silence began before this node led, only the member's own log position shows when.
     const committed = 'history' in message ? (message.history?.position.index ?? 0) : 0;
     const silentAfter = Math.max(last.appliedIndex, Math.min(committed, sinceIndex));
     if (revokedAt > silentAfter) this.#notifyOwners(silentAfter);
   }
 
-  /** Adds a waiting notice to a heartbeat that has no other. */
+  /**
+   * Adds the VIPs that the recipient should announce again to a heartbeat, unless the heartbeat
+   * already carries another notice.
+   */
   withNotice(message: Message): Message {
     if (message.type !== 'heartbeat' || message.notice !== undefined) return message;
     const unsent = this.#unsent.get(message.to);

@@ -1,7 +1,10 @@
-/** Compares members by their BGP sessions. routing/agent/session-ranks.ts computes a rank. Pure. */
+/**
+ * Compares members by their BGP sessions. A member's rank is the number of sessions that it lacks,
+ * so lower is better. routing/agent/session-ranks.ts computes it. Pure.
+ */
 import type { RouteRank } from '../raft/types.ts';
 
-/** The rank of a member without a session. Worse than any number of lost ones. */
+/** The rank of a member that has no session at all. It is worse than lacking only some sessions. */
 export const UNROUTED = 1_024;
 
 /** Also stands for a member that reports no rank. */
@@ -12,7 +15,11 @@ export function outranks(successor: RouteRank = bestRank, holder: RouteRank = be
   return successor.asSuccessor < holder.asHolder;
 }
 
-/** Whether an optional move loses no route. A router may have kept that of an unrouted holder. */
+/**
+ * Whether a VIP can move from `holder` to `successor` without losing a route. A successor with no
+ * session never qualifies, even if the holder has none either, because a router may have kept the
+ * holder's route.
+ */
 export function isNoWorse(successor: RouteRank = bestRank, holder: RouteRank = bestRank): boolean {
   return successor.asSuccessor < UNROUTED && successor.asSuccessor <= holder.asHolder;
 }

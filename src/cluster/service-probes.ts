@@ -39,7 +39,10 @@ export interface ProbeRequest {
 export interface ProbeReply {
   /** A {@link ProbeOutcome} for each probe. */
   readonly outcomes: readonly string[];
-  /** Per probe, the `mac` or the `configured` of an {@link Answerer}. Empty up to 0.10.0. */
+  /**
+   * For each probe, the field `mac` or `configured` of an {@link Answerer}, depending on the
+   * probe's kind. Members up to 0.10.0 send an empty list.
+   */
   readonly details: readonly string[];
 }
 
@@ -59,7 +62,10 @@ export interface Answerer {
 /** `unknown`: no member can probe the address. */
 export type AddressReply = Answerer | 'silent' | 'unknown';
 
-/** The reasons of a Service's Events about egress. */
+/**
+ * The values of `reason` in the Kubernetes Events that report a problem with a Service's egress,
+ * which lets its pods connect out from its VIP.
+ */
 export const egressReasons = [
   'EgressNotApplied',
   'EgressBypassed',
@@ -93,7 +99,7 @@ export interface ServiceDescription {
   readonly readyTypes: readonly string[];
   /** The nodes of its ready endpoints. */
   readonly readyNodes?: readonly string[];
-  /** Those among them that run no member. */
+  /** The nodes in `readyNodes` that run no member. */
   readonly nonMemberNodes?: readonly string[];
   /** The member whose node has all of its ready endpoints. */
   readonly soleMember?: NodeId | undefined;

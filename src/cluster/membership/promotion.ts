@@ -8,7 +8,10 @@ import { type ClusterState, clusterSupports, type Member, memberById } from '../
 /** More voters slow down every commit without making a control plane safer. */
 export const MAX_VOTERS = 5;
 
-/** A member this close catches up within the round that promotes it or hands over to it. */
+/**
+ * A member that lacks at most this many log entries counts as caught up. It gets the rest within
+ * the round trip that promotes it or makes it the leader.
+ */
 const MAX_LAG_ENTRIES = 16;
 
 /**
@@ -29,14 +32,18 @@ export function learnersToPromote(status: RaftStatus, state: ClusterState): read
     .sort((left, right) => joinedAt(left) - joinedAt(right));
   const holders = voters.map((id) => memberById(state, id)).filter((member) => mayHold(member));
   const hasUnreachable = status.peers.some((peer) => !peer.isLearner && !peer.recentlyActive);
-  // Repair swaps that voter for a learner. A larger set would only need a larger quorum.
+  // Member repair (repair.ts) will swap the unreachable voter for a learner. Adding voters instead
+  // would only make the quorum larger.
   if (hasUnreachable && holders.length > 0 && repairDelayMs(state) !== null) return [];
   const missing = voters.length % 2 === 0 || holders.length === 0 ? 1 : 2;
   if (ready.length < missing) return [];
   return ready.slice(0, missing).map((member) => member?.id ?? '');
 }
 
-/** Null while member repair is turned off, or a member is too old to understand a demotion. */
+/**
+ * How long a voter must be unreachable before the leader replaces it (repair.ts). Null while that
+ * repair is turned off, or while a member's version is too old to understand a demotion.
+ */
 export function repairDelayMs(state: ClusterState): Millis | null {
   const { enabled, delayMs } = state.spec.memberRepair ?? defaultMemberRepair;
   return enabled && clusterSupports(state, 'member-repair') ? delayMs : null;
@@ -90,8 +97,9 @@ function hasTurnToStop({ eligibility }: PeerStatus): boolean {
 }
 
 /**
- * The best eligible voter: by impairment, BGP sessions, priority, log length and latest ack. One
- * that has the turn to stop comes last.
+ * The best voter to lead next. A voter that has been allowed to stop its agent comes last. The
+ * others are ranked by these criteria, in order: it can announce all VIPs, it lacks the fewest BGP
+ * sessions, it has the highest priority, the longest log and the latest ack.
  */
 export function bestSuccessor(status: RaftStatus, state: ClusterState): NodeId | null {
   const lost = ({ eligibility }: PeerStatus): number => eligibility?.routeRank?.current ?? 0;

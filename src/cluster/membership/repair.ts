@@ -16,7 +16,10 @@ import { type ClusterState, type Member, memberById } from '../state/state.ts';
 import { bestSuccessor, isCaughtUp, mayHold, repairDelayMs } from './promotion.ts';
 import { ackedReports, presumedWell, survival, votersOf } from './survival.ts';
 
-/** Failed voters are not demoted below this: they would still be of use if they returned. */
+/**
+ * Demoting failed voters never leaves fewer voters than this. In so small a cluster, their votes
+ * are still of use if they return.
+ */
 const MIN_VOTERS = 3;
 
 export interface Repair {
@@ -42,7 +45,11 @@ interface Survey {
   readonly isOverdue: (member: Member) => boolean;
 }
 
-/** @param leadingMs how long this member has led, which bounds what it knows about silence */
+/**
+ * The next step of the repair, or null if there is none to take now.
+ * @param leadingMs how long this member has led. A peer that has never answered it counts as
+ *   unreachable for that long.
+ */
 export function nextRepair(
   status: RaftStatus,
   state: ClusterState,
@@ -129,7 +136,10 @@ function isDeleted(state: ClusterState, { id }: Member): boolean {
   return nodeStateOf(state.kubernetes, id) === 'deleted';
 }
 
-/** Swaps a failed voter for a learner. Without one, shrinks to the next odd number. */
+/**
+ * Swaps a failed voter for a learner. If there is no learner, it demotes failed voters so that the
+ * number of voters shrinks to the next odd one.
+ */
 function replaceFailed(survey: Survey): Repair | null {
   const { voters, failed, spares, state, delayMs } = survey;
   const [[voter], [spare]] = [failed, spares];
@@ -169,8 +179,10 @@ function relieveLeaving(survey: Survey): Repair | null {
 }
 
 /**
- * A cordon is routine, and a failed voter may return. So the third vote is given up only for a
- * deleted Node, or for a held drain, which would otherwise never end.
+ * Demotes a failed voter although no learner can take its vote. A cordon is routine, and the failed
+ * voter may return, so a cordon alone does not shrink the cluster below three voters. That takes a
+ * voter whose Node was deleted, or the option that makes `kubectl drain` wait while a voter is
+ * needed (`drainHoldImage`), because such a drain would otherwise never end.
  */
 function demoteFailed({ state, voters, failed }: Survey, why: string): Repair | null {
   const mayShrink =
@@ -181,7 +193,8 @@ function demoteFailed({ state, voters, failed }: Survey, why: string): Repair | 
 }
 
 function removeDeleted({ status, state, delayMs, isOverdue }: Survey): Repair | null {
-  // A leader that may hold the VIP is proof that the last such member is not the one removed.
+  // The last member that may hold the VIP must not be removed. The leader never removes itself
+  // here, so a removal is safe if the leader may hold the VIP.
   if (!mayHold(memberById(state, status.id))) return null;
   const member = state.members.find(
     (each) => each.joinsAs !== 'witness' && isDeleted(state, each) && isOverdue(each),
@@ -212,7 +225,8 @@ function returnVote(survey: Survey): Repair | null {
     if ((peerOf(status, spare.id)?.steadyMs ?? 0) < delayMs) continue;
     const why = `${spare.name} has been reachable again for ${formatDuration(delayMs)}`;
     if (replacement.id !== status.id) return swap(replacement, spare, why);
-    // Only a preferred host is worth moving the VIP for.
+    // The leader itself has the vote that is to be returned, so it must hand over first. That moves
+    // the VIP, which is worthwhile only if the returning member has a higher priority.
     if (spare.priority > replacement.priority) return transfer(status, state, why);
   }
   return null;

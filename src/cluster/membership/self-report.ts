@@ -10,7 +10,7 @@ import type { Operations, SelfReport } from '../operations.ts';
 import { memberById } from '../state/state.ts';
 
 const RETRY_MS: Millis = 1_000;
-/** The delay after a view change. */
+/** How long after a change of the node's view the record is checked again. */
 const SOON_MS: Millis = 100;
 
 export interface SelfReporterDeps {

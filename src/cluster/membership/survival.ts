@@ -1,6 +1,6 @@
 /**
- * What survives if a member stops. `status`, `can-stop`, turns to stop and removals all get their
- * answer here. Pure.
+ * Computes whether the quorum and the VIP survive if a member stops. `status`, `can-stop`, the
+ * leader's permission to stop an agent and the removal of a member all get their answer here. Pure.
  */
 import type { RaftStatus } from '../../raft/rawnode.ts';
 import type { Eligibility, NodeId } from '../../raft/types.ts';
@@ -15,7 +15,10 @@ export interface Voter {
   readonly name: string;
   /** Why its vote cannot be counted on; null if it can. */
   readonly absence: string | null;
-  /** It still votes, but has been allowed to stop. */
+  /**
+   * The voter still votes, but is not counted on, because it is in maintenance or has been allowed
+   * to stop.
+   */
   readonly isExcused: boolean;
   readonly canHold: boolean;
 }
@@ -92,7 +95,11 @@ export function survival(voters: readonly Voter[], stopped: NodeId | null = null
   };
 }
 
-/** A removal also shrinks the quorum. That of a failed voter takes nothing from an excused one. */
+/**
+ * What survives if a member is removed, which also shrinks the quorum. Removing a voter that has
+ * already failed loses no working vote, so in that case the voters that have only been allowed to
+ * stop (`isExcused`) are counted as present.
+ */
 export function survivalOfRemoval(voters: readonly Voter[], removed: NodeId): Survival {
   const hasFailed = voters.some((it) => it.id === removed && it.absence !== null && !it.isExcused);
   const others = voters.filter(({ id }) => id !== removed);

@@ -1,7 +1,8 @@
 /**
- * Decides when and where to compact the log. The state is immutable, so a checkpoint from half a
- * log ago costs only a reference. Compacting there rather than at the end lets a follower that is
- * slightly behind catch up without a snapshot.
+ * Decides when and where to compact the log. Each time that half of the limit has been applied, it
+ * remembers the state as a checkpoint, and compacts up to the previous checkpoint. The state is
+ * immutable, so a checkpoint costs only a reference. The newer entries stay in the log, which lets
+ * a follower that is slightly behind catch up without a snapshot.
  */
 import type { Entry, MemberConfig, Snapshot, SnapshotMeta } from '../../raft/types.ts';
 import { encodeState } from '../state/codec.ts';
@@ -10,7 +11,7 @@ import type { ClusterState } from '../state/state.ts';
 export interface CompactionLimits {
   /** The most applied entries to keep after the snapshot. */
   readonly maxEntries: number;
-  /** The same limit for their payload. */
+  /** The most bytes of payload that those entries may have in total. */
   readonly maxBytes: number;
 }
 

@@ -7,7 +7,10 @@ import type { Clock, Millis, Timer } from '../../base/clock.ts';
 
 /** A timer this late indicates an event-loop stall. */
 const LATE_MS: Millis = 10;
-/** A timer this early is kept. An earlier one is rearmed, to avoid needless wake-ups. */
+/**
+ * When the deadline moves, the timer is kept if it would fire less than this much too early. If it
+ * would fire earlier than that, it is set again, to avoid a needless wake-up.
+ */
 const EARLY_MS: Millis = 5;
 
 export interface DeadlineEvents {

@@ -1,6 +1,7 @@
 /**
- * Rule R13: detects a full, read-only or stalled disk. Unlike a failed write of the log, this is
- * not fatal, because lease renewal needs no disk. A member with a healthy disk is preferred.
+ * Rule R13 of docs/design/lease.md: detects a full, read-only or stalled disk. Unlike a failed
+ * write of the log, this is not fatal, because lease renewal needs no disk. But a member with a
+ * healthy disk is preferred as the leader.
  */
 import type { Alarm } from '../../base/alarm.ts';
 import type { Millis } from '../../base/clock.ts';
@@ -35,7 +36,11 @@ export class DiskWatch {
     return true;
   }
 
-  /** All disks may fill up on the same write, and followers report that slightly later. */
+  /**
+   * Whether this disk's problem has only just begun. The leader then waits before it hands over:
+   * all members' disks may have filled up on the same write, and the followers report that slightly
+   * later.
+   */
   isRecent(now: Millis): boolean {
     return this.#problem !== null && now - this.#since < REPORT_DELAY_MS;
   }
@@ -50,13 +55,19 @@ export function isDiskIneligible(eligibility: Eligibility): boolean {
   return !eligibility.eligible && hasCode(eligibility, 'disk-unwritable');
 }
 
-/** A vote must be persisted, which a member that has written the last entry can probably do. */
+/**
+ * Whether a peer could vote in an election. A vote must be written to disk, which the peer can
+ * probably do if it has written the last log entry.
+ */
 function canVote({ eligibility, recentlyActive, match }: PeerStatus, lastIndex: Index): boolean {
   const canWrite = eligibility === null || !isDiskIneligible(eligibility);
   return recentlyActive && canWrite && match === lastIndex;
 }
 
-/** Whether the others could elect a leader without this node's vote. If not, it keeps the VIP. */
+/**
+ * Whether the other voters could elect a leader without this node's vote. If they cannot, this node
+ * keeps the VIP despite its disk problem.
+ */
 export function othersCanElect({ config, id, peers, lastIndex }: RaftStatus): boolean {
   const writing = peers.filter((peer) => canVote(peer, lastIndex));
   const voters = new Set(writing.map((peer): NodeId => peer.id));
@@ -65,9 +76,9 @@ export function othersCanElect({ config, id, peers, lastIndex }: RaftStatus): bo
 }
 
 /**
- * Whether too many voters cannot persist a vote for any election to succeed.
+ * Whether so many voters cannot write a vote to disk that no election could succeed.
  *
- * @param isOwn whether this leader is one of them
+ * @param isOwn whether this leader cannot write to its own disk either
  */
 export function isElectionBlocked({ config, id, peers }: RaftStatus, isOwn: boolean): boolean {
   const barred = peers.filter(
@@ -85,7 +96,7 @@ export function hasFollowerDiskProblem({ peers }: RaftStatus): boolean {
   );
 }
 
-/** For `status`. */
+/** The alarm that `status` shows for this host's disk problem, if there is one. */
 export function diskAlarms(problem: string | null): readonly Alarm<'disk-unwritable'>[] {
   if (problem === null) return [];
   return [{ code: 'disk-unwritable', message: `this host cannot write its log: ${problem}` }];

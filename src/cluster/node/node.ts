@@ -68,7 +68,10 @@ export class ClusterNode {
   readonly mandates = new Mandates();
   readonly #ports: NodePorts;
   readonly #selfId: NodeId;
-  /** Replaced only on a speaker, which never hands over. */
+  /**
+   * The Raft core. It is replaced only when a speaker discards its log. `#leadershipTransfer` keeps
+   * the old core then, which is harmless because a speaker never leads.
+   */
   #raw: RawNode;
   readonly #history: HistoryCheck;
   readonly #machine: StateMachine;
@@ -215,7 +218,10 @@ export class ClusterNode {
     return confirmed;
   }
 
-  /** As {@link confirmRead}. Resolves with the members that stand behind this leader. */
+  /**
+   * As {@link confirmRead}, but resolves with this leader's backers: itself, and the members that
+   * can vote for no other leader (history/peer-histories.ts).
+   */
   async confirmBackers(): Promise<readonly NodeId[]> {
     await this.confirmRead();
     return this.#history.peers.backers(this.raftStatus());
@@ -262,16 +268,20 @@ export class ClusterNode {
     return problem === null ? this.#eligibility : withProblem(problem);
   }
 
-  /** A stopping node is ineligible, because its successor may stop too and look for a successor. */
+  /**
+   * The eligibility that this node reports to the leader. A node that is stopping reports itself as
+   * ineligible. Otherwise its successor, if that stops too, could hand the VIP back to it.
+   */
   reportedEligibility(): Eligibility {
     if (this.#isLeaving || this.#state === 'stopped') return { eligible: false, ...stopping };
     if (!this.#turn.isActive || this.#disk.problem !== null) return this.eligibility();
-    // The code keeps its turn in effect, even while it is the last resort for the VIP.
+    // This member has been allowed to stop, but stays eligible while the leader may not hold the
+    // VIP itself. The code in `aboutToStop` tells the leader in either case that it will stop.
     const isLastResort = this.#eligibility.eligible && leaderMustHandOver(this.#published);
     return { eligible: isLastResort, ...aboutToStop };
   }
 
-  /** This member has got the turn to stop, so no leader may count on it for a while. */
+  /** The leader has allowed this member to stop, so no leader may count on it for a while. */
   expectStop(): void {
     this.#turn.begin(this.#ports.clock.now());
     this.#run(() => this.#reportEligibility());
@@ -302,7 +312,10 @@ export class ClusterNode {
     return true;
   }
 
-  /** A leader with a quorum has no record of this member. Only a speaker acts on that. */
+  /**
+   * The leader `from`, which has a quorum, has no record of this member. A speaker then considers
+   * itself removed. Any other member ignores the report.
+   */
   reportUnknown(from: NodeId, backers: readonly NodeId[]): void {
     const { isSpeaker, disputes } = this.#history.own;
     const claim = { from, backers, isReversible: false };
@@ -349,8 +362,8 @@ export class ClusterNode {
   }
 
   /**
-   * Resolves when every member has acknowledged a heartbeat, or after E. Until then, a new leader
-   * would consider them all unreachable.
+   * Resolves when every member has acknowledged a heartbeat, or at the latest after the election
+   * timeout (`promiseMs`). Until then, a new leader would consider them all unreachable.
    */
   async membersHeard(): Promise<void> {
     const allAcked = (): true | undefined =>
@@ -384,7 +397,7 @@ export class ClusterNode {
     return this.#state === 'stopped';
   }
 
-  /** Since this node started. */
+  /** How many commands this node has proposed since it started. */
   proposalsMade(): number {
     return this.#proposals.made;
   }
@@ -400,7 +413,7 @@ export class ClusterNode {
     return now - Math.max(confirmedAt, this.#startedAt);
   }
 
-  /** Since this node started. */
+  /** How many leader changes this node has seen since it started. */
   leaderChanges(): number {
     return this.#transitions.leaderChanges();
   }
@@ -431,7 +444,12 @@ export class ClusterNode {
     return new RawNode(config, storage, clock.now());
   }
 
-  /** Every later ack waits for a later write, so nothing needs to wait for this one. */
+  /**
+   * Discards a speaker's log, which has diverged from the leader's, and starts again from
+   * `snapshot`. Returns false, and does nothing, while a write is pending. Nothing waits for the
+   * snapshot to reach the disk: writes finish in order, and every later ack waits for a later
+   * write.
+   */
   #replaceLog(snapshot: Snapshot): boolean {
     if (this.#outstanding.oldestAt() !== null) return false;
     const batch = { hard: emptyHardState, snapshot, entries: [] };
@@ -448,9 +466,10 @@ export class ClusterNode {
     return this.#removedState ?? this.#history.own.keptState ?? this.#machine.state;
   }
 
-  /** For a speaker's message. */
+  /** Whether an ack from a speaker, which is trusted less than a voter, may reach the core. */
   #isPlausibleAck(message: Message): boolean {
-    // A speaker learns terms only from leaders, so a voter reports any higher term as well.
+    // An ack with a higher term would depose this leader. Dropping it loses nothing: a speaker
+    // learns terms only from leaders, so a voter reports any real higher term as well.
     if (message.term !== this.#lease.term) return false;
     const request = message.type === 'heartbeat-reply' ? message.grantRequest : undefined;
     return request === undefined || request.applied <= this.#ports.storage.lastIndex();
@@ -472,7 +491,8 @@ export class ClusterNode {
     if (this.#processing) return;
     this.#processing = true;
     try {
-      // Outside the Ready loop, because an ack that does not extend the lease produces no Ready.
+      // This is outside the loop below, because an ack that does not extend the lease produces no
+      // output (Ready) from the core, but still counts for the choice of timing.
       const { provenAt, extendedAt } = this.#raw;
       this.#retimed(this.#timingWatch.proof(provenAt, this.#ports.clock.now(), extendedAt));
       do {
@@ -495,7 +515,8 @@ export class ClusterNode {
     const { grantMs } = this.#machine.state.services ?? noServices;
     this.mandates.follow(this.#raw, isShortGrant(grantMs));
     sink.update(ready.lease);
-    // Rule R8: the sink has returned, so the kernel has acknowledged the VIP's removal.
+    // Rule R8: the lease may be released only once the VIP is gone. `sink.update` has returned, so
+    // the kernel has acknowledged the VIP's removal.
     if (ready.lease.wantsRelease) this.#raw.releaseLease(clock.now());
 
     const writes =
@@ -535,7 +556,10 @@ export class ClusterNode {
     this.#ports.log.info('node.timing', { timing: name, promiseMs: timing.promiseMs, reason });
   }
 
-  /** Advances the Readys that are durable, oldest first. */
+  /**
+   * Finishes the core's outputs (Readys) whose writes are on disk, oldest first: sends the replies
+   * that waited for each write, and tells the core.
+   */
   #settle(): void {
     const { clock, transport } = this.#ports;
     for (let next = this.#outstanding.take(); next !== null; next = this.#outstanding.take()) {
@@ -601,7 +625,8 @@ export class ClusterNode {
       this.#ports.log.info('node.role', { role, term, leader });
     }
     for (const listener of this.#listeners) listener(view);
-    // An ineligible or outranked leader hands over as soon as its first entry is applied.
+    // A leader that is ineligible, or that lacks BGP sessions, looks for a better successor as soon
+    // as the first entry of its term is applied.
     const termBegan = view.ownTermApplied && !before.ownTermApplied;
     if (termBegan && (!this.#eligibility.eligible || this.#eligibility.routeRank))
       this.#doLeaderTasks();

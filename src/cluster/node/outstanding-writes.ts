@@ -1,4 +1,7 @@
-/** The Readys that have not been advanced yet, oldest first. */
+/**
+ * The Raft core hands out its work in batches (Readys), and must be told in the same order when
+ * each is on disk. This is the queue of the batches that it has not been told about, oldest first.
+ */
 import type { Millis } from '../../base/clock.ts';
 import type { Message } from '../../raft/message.ts';
 import type { Snapshot } from '../../raft/types.ts';
@@ -9,7 +12,9 @@ export interface Outstanding {
   readonly afterAppend: readonly Message[];
   readonly snapshot: Snapshot | undefined;
   readonly since: Millis;
-  /** How many directly following Readys also needed no write. */
+  /**
+   * If this Ready needs no write: how many more such Readys followed it and were merged into it.
+   */
   repeats: number;
   durable: boolean;
 }
@@ -39,7 +44,7 @@ export class OutstandingWrites {
   }
 }
 
-/** Whether it only waits for the Readys before it. */
+/** Whether a Ready has no work of its own, and only waits for the Readys before it. */
 function isEmpty({ appends, afterAppend, snapshot, durable }: Outstanding): boolean {
   return durable && !appends && afterAppend.length === 0 && snapshot === undefined;
 }

@@ -1,10 +1,13 @@
-/** A voter's memory of its turn to stop (handlers/stopping.ts). Pure. */
+/**
+ * The leader allows one member at a time to stop its agent, which is that member's turn to stop
+ * (handlers/stopping.ts). Here a voter remembers that it has the turn. Pure.
+ */
 import type { Millis } from '../../base/clock.ts';
 import { mayHold } from '../membership/promotion.ts';
 import { memberById } from '../state/state.ts';
 import type { ClusterView } from '../view.ts';
 
-/** A voter that has not stopped by then counts again. */
+/** How long a turn lasts. If the voter has not stopped by then, the leader counts on it again. */
 export const RESERVED_MS: Millis = 30_000;
 
 export class OwnTurn {
@@ -26,7 +29,10 @@ export class OwnTurn {
     return true;
   }
 
-  /** `maintain` undrains the member when it is done. Returns whether that has ended the turn. */
+  /**
+   * Ends the turn when the member stops being drained, because `holdfast maintain` undrains it when
+   * the maintenance is over. Returns whether the turn has just ended.
+   */
   endsWithDrain(isDraining: boolean): boolean {
     const hasEnded = this.isActive && this.#wasDraining && !isDraining;
     this.#wasDraining = isDraining;

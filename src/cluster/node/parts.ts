@@ -33,7 +33,10 @@ export const PROPOSAL_TIMEOUT_MS: Millis = 5_000;
 export const SILENT_SUCCESSOR_MS: Millis = 2_000;
 /** How long a stopping leader keeps voting, so that a successor can be elected (rule R8). */
 export const STOP_TIMEOUT_MS: Millis = 1_000;
-/** How long it then keeps following, so that the successor can commit its first entry. */
+/**
+ * After the election, how long the stopping leader stays as a follower, so that its successor can
+ * commit its first entry.
+ */
 export const FIRST_COMMIT_TIMEOUT_MS: Millis = 200;
 /** The interval of periodic checks: leader tasks, the disk and the peer list. */
 export const SLOW_TICK_MS: Millis = 250;
@@ -51,9 +54,12 @@ export interface NodePorts {
   readonly onApplied?: (index: Index, state: ClusterState) => void;
   /** Called with each incoming message, after the core has stepped it. */
   readonly onMessage?: (message: Message) => void;
-  /** Whether the others could do without this leader, after each has probed its disk. */
+  /** Whether the other voters could do without this leader, after each has tested its disk. */
   readonly canStop?: () => Promise<Verdict>;
-  /** The log has diverged from the leader's. The next agent must get the option `isExcluded`. */
+  /**
+   * Called when this node stops taking part in Raft because its log has diverged from the leader's.
+   * After a restart, the agent must pass the option `isExcluded`, so that it stays out.
+   */
   readonly onExcluded?: () => void;
   readonly trace?: RaftConfig['trace'];
   /** The node has stopped on a broken invariant, a failed write or an unknown entry. */

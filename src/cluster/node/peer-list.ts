@@ -18,7 +18,7 @@ export class PeerList {
   readonly #transport: Transport;
   readonly #leaving = new Map<NodeId, { readonly member: Member; readonly until: Millis }>();
   #members: readonly Member[] = [];
-  /** Those that a joiner got with its admission. */
+  /** The peers' addresses as a joining node was told them when it was admitted. */
   #firstAddresses: ReadonlyMap<NodeId, string> | undefined;
 
   constructor(clock: Clock, selfId: NodeId, transport: Transport) {
@@ -62,7 +62,11 @@ export class PeerList {
     ]);
   }
 
-  /** A joiner replays history from before its admission, in which addresses may be outdated. */
+  /**
+   * The peers and their addresses. A joining node replays log entries from before its admission,
+   * whose addresses may be outdated. So until it finds itself among the members, it keeps the
+   * addresses that it was told at first.
+   */
   #currentPeers(state: ClusterState): readonly PeerAddress[] {
     const peers = peersOf(state.members, this.#selfId).map(addressOf);
     if (memberById(state, this.#selfId) !== undefined) return peers;

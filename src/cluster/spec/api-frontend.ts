@@ -2,7 +2,10 @@
 import { isKubernetesApi, KUBERNETES_PORT } from './defaults.ts';
 import type { FrontendSpec, Spec } from './spec.ts';
 
-/** Also a frontend with another name and port, as a migration from HAProxy leaves it. */
+/**
+ * Whether a frontend serves the Kubernetes API. A migration from HAProxy can leave it with another
+ * name and port, so its backends' port counts too.
+ */
 export function servesApi(frontend: FrontendSpec): boolean {
   const { members, static: servers } = frontend.backends;
   return isKubernetesApi(frontend) || (members ?? servers[0])?.port === KUBERNETES_PORT;

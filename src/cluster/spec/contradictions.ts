@@ -25,7 +25,7 @@ export interface ParseOptions {
   readonly vipProblem?: (address: string) => string | null;
 }
 
-/** A draft with null in place of each item that the schema rejected. */
+/** The parsed spec document, with null in place of each item that the schema rejected. */
 export interface SoundParts {
   readonly timing: Draft['timing'];
   readonly pools?: Draft['pools'];

@@ -12,7 +12,10 @@ export function credentialsOf(check: Draft): CredentialsSpec {
   );
 }
 
-/** Older versions would drop the fields and probe anonymously. */
+/**
+ * Whether any health check has credentials. Older versions would drop those fields and probe
+ * anonymously.
+ */
 export function usesCredentials({ frontends }: Spec): boolean {
   return frontends.some(({ healthCheck }) => credentialFields.some((key) => healthCheck[key]));
 }

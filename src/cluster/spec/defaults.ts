@@ -21,12 +21,16 @@ export const defaultHealthCheck: HealthCheckSpec = {
   serverName: null,
 };
 
-/** The default of state formats up to 6. It kept an API server with a hung etcd member in use. */
+/**
+ * The default path up to state format 6. Because it ignores etcd, an API server whose etcd member
+ * hung kept getting connections.
+ */
 const formerDefaultPath = '/readyz?exclude=etcd&exclude=etcd-readiness';
 
 /**
- * The check that is run for a stored one. The former default is replaced here and not in the log,
- * so each host is fixed when it is upgraded, and applying an old export does not undo that.
+ * The health check to run, given the one in the spec. The former default path is replaced here, and
+ * not in the stored spec. Each host thus uses the new path as soon as it is upgraded, even if
+ * someone applies a spec that was exported earlier.
  */
 export function effectiveHealthCheck(check: HealthCheckSpec): HealthCheckSpec {
   return check.path === formerDefaultPath ? { ...check, path: defaultHealthCheck.path } : check;

@@ -12,11 +12,11 @@ import { type BgpPeerSpec, peerScope } from './routing.ts';
 import type { FrontendSpec, PoolSpec, Spec, StaticBackend, VipSpec } from './spec.ts';
 import { findVip } from './vip-index.ts';
 
-/** Bounds both the reply and the work. */
+/** The most lines of a diff. This bounds both the size of the reply and the time to compute it. */
 export const MAX_DIFF_LINES = 2_000;
 
 export function sameSpec(left: Spec, right: Spec): boolean {
-  // Both checks avoid serializing a thousand VIPs.
+  // The next two checks find most differences early, without serializing up to a thousand VIPs.
   if (left.vips.length !== right.vips.length) return false;
   const changed = left.vips.find((vip) => !sameData(vip, findVip(right.vips, vip.address)));
   if (changed !== undefined && differ(onlyVip(left, changed), onlyVip(right, changed)))
@@ -58,14 +58,19 @@ export function* diffingSpecs(before: Spec, after: Spec): Work<string[]> {
   return [...lines.slice(0, MAX_DIFF_LINES), '… further changes are not shown'];
 }
 
-/** A part of both documents; undefined where it is missing. */
+/**
+ * One part of the spec document, before and after the change. A side that lacks it is undefined.
+ */
 interface Section {
   readonly root: string;
   readonly old: unknown;
   readonly now: unknown;
 }
 
-/** Each frontend is a section. Null stands for one that is certainly unchanged. */
+/**
+ * The parts of the document that may differ. Each frontend is a part of its own, and null is
+ * yielded in place of a frontend that is certainly unchanged.
+ */
 function* changedSections(before: Spec, after: Spec): Generator<Section | null> {
   const old = specBody({ ...before, frontends: [] });
   const now = specBody({ ...after, frontends: [] });
@@ -99,7 +104,10 @@ function bodyOf(frontend: FrontendSpec, other: FrontendSpec | undefined): unknow
   return { ...body, ...backupOrder(backends.static) };
 }
 
-/** The only order in a frontend that matters. */
+/**
+ * The order of the backup servers, as a field for the diff to compare. It is the only list in a
+ * frontend whose order matters.
+ */
 function backupOrder(backends: readonly StaticBackend[]): { readonly backupOrder?: string } {
   const backups = backends.filter(({ backup }) => backup === true);
   return backups.length < 2 ? {} : { backupOrder: backups.map(itemName).join(', ') };
@@ -168,7 +176,10 @@ function servesAllOf(next: PoolSpec, pool: PoolSpec): boolean {
   );
 }
 
-/** Compares lists of alternatives, of which an empty one allows everything. */
+/**
+ * Whether `next` allows everything that `before` allows. Each is a list of alternatives, and an
+ * empty list allows everything.
+ */
 function allowsAllOf(next: readonly unknown[] = [], before: readonly unknown[] = []): boolean {
   if (next.length === 0) return true;
   return before.length > 0 && before.every((it) => next.some((each) => sameData(each, it)));
@@ -186,7 +197,7 @@ function flatten(root: string, section: unknown): Map<string, string> {
     if (Array.isArray(value)) {
       for (const [index, item] of value.entries()) walk(`${path}[${itemName(item, index)}]`, item);
     } else if (typeof value === 'object' && value !== null) {
-      // An empty label selector matches everything.
+      // An empty object must show in the diff, because an empty label selector matches everything.
       if (path !== root && Object.keys(value).length === 0) leaves.set(path, '{}');
       for (const [key, inner] of Object.entries(value)) {
         walk(`${path}.${key}`, inner);

@@ -17,9 +17,9 @@ export class FrontendCache {
   readonly #codec: FrontendCodec;
   /** Bytes are kept as latin1 strings, which can be map keys. */
   readonly #encoded = new WeakMap<FrontendSpec, string>();
-  /** Those of the last spec. */
+  /** The frontends of the spec that was decoded last, by their encoding. */
   #decoded = new Map<string, FrontendSpec>();
-  /** Those of specs that have not been applied yet. */
+  /** The frontends of specs that are being proposed and are not applied yet, by their encoding. */
   readonly #prepared = new Map<string, FrontendSpec>();
 
   constructor(codec: FrontendCodec) {
@@ -37,13 +37,16 @@ export class FrontendCache {
     return entries.map(([, frontend]) => frontend);
   }
 
-  /** Does the work ahead of a proposal. */
+  /**
+   * Encodes and decodes the frontends in small steps before their spec is proposed, so that Raft
+   * later finds them in the cache.
+   */
   *prepare(frontends: readonly FrontendSpec[]): Work {
     yield* mapping(frontends, (frontend) => this.#prepare(this.#encode(frontend)));
   }
 
   #prepare(text: string): void {
-    // Entries that are never committed stay behind. The oldest go first.
+    // A spec that is never committed leaves its frontends in the map, so drop the oldest ones.
     for (const oldest of this.#prepared.keys()) {
       if (this.#prepared.size < PREPARED_MAX) break;
       this.#prepared.delete(oldest);

@@ -5,7 +5,9 @@ import type { FrontendSpec, HealthCheckSpec, Spec } from './spec.ts';
 
 const MAX_ALLOWED_SOURCES_IN_TOTAL = 4_096;
 
-/** Older versions would silently ignore these fields. */
+/**
+ * Whether the frontend uses a field of state format 7, which older versions would silently ignore.
+ */
 export function usesFormat7Options(frontend: FrontendSpec): boolean {
   const { proxyProtocol, allowedSources, healthCheck, backends } = frontend;
   return (

@@ -4,7 +4,10 @@ import { sameData } from '../../base/same-data.ts';
 import { type Announcement, type BgpPeerSpec, isAmong } from './routing.ts';
 import type { Spec } from './spec.ts';
 
-/** How long a router keeps the routes: enough to replace a pod, but also those of a halted host. */
+/**
+ * How long a router keeps a host's routes after the session has dropped. That is enough to replace
+ * the agent's pod, but the routes of a host that has halted stay just as long.
+ */
 export const RESTART_MS: Millis = 60_000;
 
 export function isSentTo(peer: BgpPeerSpec, { announce, peers }: Announcement): boolean {
@@ -12,8 +15,9 @@ export function isSentTo(peer: BgpPeerSpec, { announce, peers }: Announcement): 
 }
 
 /**
- * What the peer receives but must not keep, or null. Even in ECMP mode, a host does not serve a
- * control-plane VIP without its agent.
+ * Why graceful restart cannot be used with this peer, or null. The obstacle is a VIP or pool whose
+ * routes the peer receives, and must not keep while the agent is down. That includes a
+ * control-plane VIP even in ECMP mode, because a host does not serve it without its agent.
  */
 export function restartObstacle(peer: BgpPeerSpec, { vips, pools }: Spec): string | null {
   const vip = peer.owner === undefined && vips.find((it) => isSentTo(peer, it));

@@ -24,7 +24,7 @@ export interface SelectorDraft {
     | undefined;
 }
 
-/** Without its empty parts. */
+/** The selector that `draft` describes, without its empty parts. */
 export function selectorOf(draft: SelectorDraft): LabelSelector {
   const { matchLabels = {}, matchExpressions = [] } = draft;
   return {
@@ -39,7 +39,7 @@ export function selectorOf(draft: SelectorDraft): LabelSelector {
   };
 }
 
-/** Matches what both match. */
+/** A selector that matches only the labels that both `first` and `second` match. */
 export function bothSelectors(first: LabelSelector, second: LabelSelector): LabelSelector {
   const labels = { ...second.matchLabels, ...first.matchLabels };
   const overridden = Object.entries(second.matchLabels ?? {})

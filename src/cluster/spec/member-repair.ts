@@ -6,7 +6,10 @@ export interface MemberRepairSpec {
   readonly delayMs: number;
 }
 
-/** Longer than a restart of the agent, and shorter than the provisioning of the next machine. */
+/**
+ * The default delay is longer than a restart of the agent takes, and shorter than it takes to
+ * provision the next machine.
+ */
 export const defaultMemberRepair: MemberRepairSpec = { enabled: true, delayMs: 30_000 };
 
 /** The default is left out of the spec, so that older versions can still read it. */

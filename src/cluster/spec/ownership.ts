@@ -17,7 +17,9 @@ export interface SetResources extends Resources {
   readonly type: 'set-resources';
 }
 
-/** What a resource must not collide with. */
+/**
+ * The pools, peers and VIPs already in use, with which an AddressPool or BGPPeer must not collide.
+ */
 export interface Taken extends Resources {
   /** The control-plane VIPs. */
   readonly vips: readonly string[];

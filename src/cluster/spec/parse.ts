@@ -53,7 +53,10 @@ export function parseSpecDocument(document: unknown, options: ParseOptions): Par
 /** After so many problems, the remaining frontends are not checked. */
 const ENOUGH_PROBLEMS = 100;
 
-/** Whether the standby threads should run before this document is parsed. */
+/**
+ * Whether parsing this document could keep the main thread busy for too long. If so, the standby
+ * threads, which renew the lease meanwhile, should be started first.
+ */
 export function isLargeDocument(document: unknown): boolean {
   const { vips, frontends } = lists(document);
   const lengthOf = (list: unknown): number => (Array.isArray(list) ? list.length : 0);

@@ -8,7 +8,7 @@ import { reservedInSubnet, type Subnets, vipProblem } from './vip-address.ts';
 export interface Gateway {
   readonly family: IpFamily;
   readonly address: string;
-  /** Of the link's subnet, for hosts that have no address in it. */
+  /** The prefix length of the gateway's subnet, for hosts that have no address in that subnet. */
   readonly prefixLength: number | null;
 }
 
@@ -39,7 +39,10 @@ export function unlikelyRouter(
   return reservedInSubnet(address, subnets);
 }
 
-/** @param hostAddresses this member's, each as `ADDRESS/LENGTH` */
+/**
+ * Warns of each gateway of the pool that is probably no router.
+ * @param hostAddresses this member's own addresses, each as `ADDRESS/LENGTH`
+ */
 export function gatewayWarnings(pool: PoolSpec, hostAddresses: readonly string[]): string[] {
   const own = hostAddresses.flatMap((text) => parseGateway(text) ?? []);
   const ownAddresses = own.map(({ address }) => address);
@@ -59,8 +62,9 @@ export function gatewaysOf(pool: { readonly gateway?: readonly string[] | undefi
 export const MAX_SLOTS = 63;
 
 /**
- * By pool name, the number that selects its packet mark and routing table. It is a hash of the
- * name, so that it lasts through a restart and through the changes of other pools.
+ * Gives each pool that has a gateway a number, which selects the pool's packet mark and routing
+ * table. The number is a hash of the pool's name, so that it stays the same after a restart and
+ * when other pools change.
  */
 export function gatewaySlots(pools: readonly PoolSpec[] = []): ReadonlyMap<string, number> {
   const slots = new Map<string, number>();

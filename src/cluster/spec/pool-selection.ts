@@ -27,9 +27,11 @@ export interface PoolSelection {
   readonly serviceSelectors?: readonly LabelSelector[];
   /** The Nodes that may hold its VIPs. */
   readonly nodeSelectors?: readonly LabelSelector[];
-  /** Among those, the Nodes with the highest sum of matching weights come first. */
+  /**
+   * Among the Nodes that may hold a VIP, those with the highest sum of matching weights come first.
+   */
   readonly preferredNodeSelectors?: readonly NodePreference[];
-  /** Lower is tried first, and any before none. */
+  /** A pool with a lower number is tried first. Pools without a priority are tried last. */
   readonly priority?: number;
 }
 

@@ -109,7 +109,10 @@ export function subnetsAround(cidrs: readonly string[]): string[] {
   });
 }
 
-/** The addresses of a subnet that no host can have. A /31 or /127 has none. */
+/**
+ * The addresses that no host can have in a subnet: its first, and for IPv4 also its last. A /31 or
+ * /127 reserves no address.
+ */
 export function subnetBounds(subnet: string): readonly string[] {
   const range = parseRange(subnet);
   if (range === null || range.last - range.first < 2n) return [];
@@ -153,7 +156,7 @@ export function hasOnlySkippedAddresses(pool: Pool): boolean {
   return pool.addresses.length > 0 && poolSize(pool) === 0;
 }
 
-/** Completes a sentence about such a pool. */
+/** Follows the name of a pool for which {@link hasOnlySkippedAddresses} is true, in a message. */
 export const ONLY_SKIPPED =
   'has only addresses that end in .0, .255 or ::, which a Service gets only if it requests one';
 
@@ -202,7 +205,10 @@ export function isAggregated({ aggregationLength, aggregationLengthV6 }: Announc
   return (aggregationLength ?? aggregationLengthV6) !== undefined;
 }
 
-/** The pool fields since state format 9. Formats up to 10 are released, so their rows are final. */
+/**
+ * The state format that each newer pool field needs, from format 9 on. The rows of a format that
+ * has been released must not change.
+ */
 const laterFields: readonly (readonly [format: number, uses: (pool: PoolSpec) => boolean])[] = [
   [9, (it) => (it.spread ?? it.probe ?? it.shared ?? it.preferredNodeSelectors) !== undefined],
   [10, (it) => (it.rebalance ?? it.interfaces) !== undefined],

@@ -189,7 +189,10 @@ export function routingProblems(draft: RoutingDraft & AnnouncedDrafts): string[]
   return [...announced, ...aggregated, ...bootstrapProblems(draft, peers), ...peerProblems(peers)];
 }
 
-/** Labels are read from Kubernetes, which may itself need the control-plane VIP to start. */
+/**
+ * Refuses a control-plane VIP by BGP if every peer chooses its hosts only by Node labels. Labels
+ * are read from Kubernetes, which may itself need that VIP to start.
+ */
 function bootstrapProblems({ vips }: AnnouncedDrafts, peers: readonly BgpPeerSpec[]): string[] {
   const at = vips.findIndex(({ announce }) => announce === 'bgp');
   const needsLabels = ({ hosts, nodeSelectors }: BgpPeerSpec): boolean =>

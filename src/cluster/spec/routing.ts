@@ -31,7 +31,10 @@ export interface BfdSpec {
   readonly multiplier: number;
 }
 
-/** The password itself is never replicated (services/agent/password-store.ts). */
+/**
+ * Names the Secret that holds a peer's password. The password itself is never replicated
+ * (services/agent/password-store.ts).
+ */
 export interface SecretReference {
   readonly namespace: string;
   readonly name: string;
@@ -48,7 +51,10 @@ export interface BgpPeerSpec {
   readonly peerAs: number;
   /** Equal to `peerAs` for iBGP. */
   readonly localAs: number;
-  /** Names of the members that connect to this peer. Empty for all, without `nodeSelectors`. */
+  /**
+   * Names of the members that connect to this peer. If it is empty and there are no
+   * `nodeSelectors`, all members connect.
+   */
   readonly hosts: readonly string[];
   /** The members whose Node matches connect too. Absent rather than empty. */
   readonly nodeSelectors?: readonly LabelSelector[];
@@ -139,7 +145,10 @@ export function peerNeedsFormat10(peer: BgpPeerSpec): boolean {
 }
 
 export const holdTimeRangeMs = [3_000, 3_600_000] as const;
-/** In {@link Announcement.peers}: all peers that Kubernetes does not own. Never stored. */
+/**
+ * A placeholder in {@link Announcement.peers} that stands for all peers that Kubernetes does not
+ * own. It is never stored in the spec.
+ */
 export const specPeers = '<spec>';
 
 export const MAX_PEERS = 256;
@@ -166,7 +175,10 @@ export function usesEcmp({ vips, pools = [] }: Announced): boolean {
   return vips.some(({ ecmp }) => ecmp) || pools.some(({ ecmp }) => ecmp);
 }
 
-/** A host has one session with each address, so only the first of its peers there counts. */
+/**
+ * The peers that `host` connects to. A host has only one session with each address, so if several
+ * of its peers have the same address, only the first counts.
+ */
 export function peersOf(
   { bgp }: RoutingSpec,
   host: string,
@@ -187,12 +199,18 @@ export function peerScope({ hosts, nodeSelectors }: BgpPeerSpec): readonly strin
   return [...hosts, ...nodeSelectors.map((it) => scopeOfSelector(formatSelector(it)))];
 }
 
-/** No member's name contains a space. */
+/**
+ * Stands for a selector in a list of host names. It contains a space, so it cannot equal a member's
+ * name.
+ */
 function scopeOfSelector(text: string): string {
   return `Nodes ${text}`;
 }
 
-/** Whether two peers connect a host to one address, whatever the labels of the Nodes are. */
+/**
+ * Whether the two peers would both connect some host to the same address, whatever labels the Nodes
+ * have.
+ */
 export function isSameSession(first: BgpPeerSpec, second: BgpPeerSpec): boolean {
   if (first.address !== second.address) return false;
   const [a, b] = [new Set(peerScope(first)), new Set(peerScope(second))];

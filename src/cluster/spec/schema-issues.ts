@@ -5,7 +5,8 @@ type Issue = z.core.$ZodIssue;
 
 /** One line per problem, prefixed with the path of the offending key. */
 export function explain(issues: readonly Issue[], prefix: readonly PropertyKey[]): string[] {
-  // A string in place of a list is also measured by the list's bounds, which would mislead.
+  // If a string is given in place of a list, zod also checks its length against the list's bounds.
+  // That error would mislead, so a value of the wrong type gets only the type error.
   const isMistyped = ({ code }: Issue): boolean => code === 'invalid_type';
   const mistyped = new Set(issues.filter(isMistyped).map(({ path }) => pathText(path)));
   return issues
@@ -36,7 +37,9 @@ function explainOne(issue: Issue, prefix: readonly PropertyKey[]): string[] {
   }
 }
 
-/** The schema's only union: a profile's name, or an object of values. */
+/**
+ * Explains an error in `timing`, the schema's only union: a profile's name, or an object of values.
+ */
 function explainTiming(issue: Extract<Issue, { code: 'invalid_union' }>, path: PropertyKey[]) {
   const wantsObject = typeof issue.input === 'object' && issue.input !== null;
   const branch = issue.errors[wantsObject ? 1 : 0] ?? [];

@@ -17,9 +17,15 @@ export interface VipSpec extends Announcement {
   readonly onConflict: 'defend' | 'yield';
   /** The address is leased from a DHCP server, and is held only while that lease lasts. */
   readonly dhcp?: { readonly clientId: string };
-  /** The name that `address` was resolved from. A different answer is only reported. */
+  /**
+   * The DNS name that `address` was resolved from. If the name later resolves to another address,
+   * that is reported, and the VIP stays as it is.
+   */
   readonly dnsName?: string;
-  /** The Services that use its other ports, as `namespace/name`. Absent rather than empty. */
+  /**
+   * The Services that share this VIP, on ports that no frontend uses, as `namespace/name`. Absent
+   * rather than empty.
+   */
   readonly services?: readonly string[];
 }
 
@@ -47,7 +53,7 @@ export interface HealthCheckSpec extends CredentialsSpec {
   readonly host?: string;
   /** Probed instead of each backend's own port. */
   readonly port?: number;
-  /** Whether probes send the frontend's PROXY header. Absent: unless `port` is set. */
+  /** Whether probes send the frontend's PROXY header. If absent, they do unless `port` is set. */
   readonly proxyProtocol?: boolean;
   readonly path: string;
   readonly intervalMs: number;
@@ -91,7 +97,7 @@ export interface FrontendSpec {
   readonly scheduler: 'round-robin' | 'weighted' | 'least-connections' | 'source-hash';
   /** `local`: new connections go to the holder's own backend while it is eligible. */
   readonly prefer: 'any' | 'local';
-  /** Sent to backends. */
+  /** The version of the PROXY protocol header that is sent to backends; absent for no header. */
   readonly proxyProtocol?: 'v1' | 'v2';
   /** CIDRs of the only clients to serve. Never empty. */
   readonly allowedSources?: readonly string[];
@@ -124,9 +130,15 @@ export interface PoolSpec extends Announcement, PoolSelection {
   readonly namespaces: readonly string[];
   /** As {@link VipSpec.interface}. */
   readonly interface: string | null;
-  /** Instead of `interface`: at least two selectors. A holder answers on all that it has. */
+  /**
+   * Used instead of `interface` when there are two or more selectors. A holder answers on each of
+   * these interfaces that its host has.
+   */
   readonly interfaces?: readonly string[];
-  /** For the replies to routed clients: one router for each family (pool-gateway.ts). */
+  /**
+   * The routers through which replies go to clients in other subnets, one for each IP family
+   * (pool-gateway.ts).
+   */
   readonly gateway?: readonly string[];
   /** False: only for Services that request the pool or one of its addresses. */
   readonly autoAssign: boolean;
@@ -134,7 +146,10 @@ export interface PoolSpec extends Announcement, PoolSelection {
   readonly dhcp?: true;
   /** Services may have their ports forwarded by the UPnP gateway. */
   readonly upnp?: true;
-  /** Whether its VIPs outlast the quorum. Absent means `release`, but was not chosen. */
+  /**
+   * Whether the pool's VIPs stay up without a quorum. If absent, nobody has chosen a policy, and
+   * the pool behaves as with `release`.
+   */
   readonly onQuorumLoss?: QuorumLossPolicy;
   /** The holder spreads the connections of `Local` Services over the nodes with endpoints. */
   readonly spread?: true;

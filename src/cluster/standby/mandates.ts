@@ -1,4 +1,9 @@
-/** The main thread's side of rule R15: keeps the standby thread's mandate in step with the core. */
+/**
+ * While the main thread is busy, a standby thread keeps the lease alive (rule R15 of
+ * docs/design/lease.md). It needs a mandate for that: permission to extend one leader's lease in
+ * one term. This is the main thread's side, which issues and revokes mandates as the Raft core's
+ * state changes.
+ */
 import type { Millis } from '../../base/clock.ts';
 import { type Extension, type Mandate, sameMandate } from '../../raft/mandate.ts';
 import type { RawNode } from '../../raft/rawnode.ts';
@@ -8,14 +13,20 @@ import type { SharedLease } from './shared-lease.ts';
 export interface IssuedMandate extends Mandate {
   /** From 1, and never reused by this process. */
   readonly id: number;
-  /** They leave a hung leader less time. */
+  /**
+   * Whether the cluster uses short grants for Service VIPs. They run out sooner, so the standby
+   * thread covers for a hung leader for less time (`standbyLimitMs`).
+   */
   readonly hasShortGrants: boolean;
 }
 
 /** A running standby thread. */
 export interface Standby {
   readonly shared: Pick<SharedLease, 'read' | 'publish' | 'revoke' | 'setFenceOpen'>;
-  /** The mandate arrives later. The shared memory says whether it still applies then. */
+  /**
+   * Sends a mandate to the thread, which gets it some time later. The thread then checks in the
+   * shared memory whether the mandate still applies.
+   */
   send(mandate: IssuedMandate | null): void;
 }
 

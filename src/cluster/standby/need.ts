@@ -1,4 +1,7 @@
-/** Decides from the replicated state which members run a standby thread. */
+/**
+ * Decides from the replicated state which members run a standby thread, which renews the lease
+ * while the main thread is busy with a large configuration.
+ */
 
 import { STANDBY_FROM_ITEMS } from '../../base/thresholds.ts';
 import { supports } from '../features.ts';
@@ -10,7 +13,9 @@ export function isLarge(state: ClusterState): boolean {
   return hasLargeSpec(state, state.services?.allocations.size);
 }
 
-/** @param otherItems count in addition to the members and the spec */
+/**
+ * @param otherItems a number of further items, which is added to those of the members and the spec
+ */
 export function hasLargeSpec({ spec, members }: ClusterState, otherItems = 0): boolean {
   let items = otherItems + members.length + spec.vips.length + (spec.pools?.length ?? 0);
   for (const { backends, allowedSources = [] } of spec.frontends) {

@@ -1,7 +1,8 @@
 /**
- * The standby thread's side of rule R15. On the leader it starts heartbeat rounds of its own when
- * those of the main thread are overdue. On a follower it acknowledges them. It never votes, and
- * knows nothing of the log.
+ * The standby thread, which keeps the lease alive while the main thread is busy (rule R15 of
+ * docs/design/lease.md). It acts only under a mandate: the main thread's permission for one leader
+ * and term. On the leader it starts heartbeat rounds of its own when those of the main thread are
+ * overdue. On a follower it acknowledges them. It never votes, and knows nothing of the log.
  */
 import type { Clock, Millis, Timer } from '../../base/clock.ts';
 import { idleHeartbeatMs } from '../../raft/config.ts';
@@ -14,12 +15,16 @@ import type { IssuedMandate } from './mandates.ts';
 import type { SharedLease } from './shared-lease.ts';
 
 const LIMIT_MIN_MS: Millis = 250;
-/** A stalled main thread does not refresh the addresses, whose lifetime has 2 s to spare. */
+/**
+ * The longest that this thread covers for the main thread. Only the main thread refreshes the VIPs'
+ * lifetime in the kernel, and that lifetime has just 2 s to spare.
+ */
 const LIMIT_MAX_MS: Millis = 1_000;
 
 /**
- * A main thread that has had no round acknowledged for so long counts as hung. It renews no grants
- * meanwhile, so its successor must be elected before they run out.
+ * How long this thread covers for a main thread that gets none of its own heartbeat rounds
+ * acknowledged. After that, the main thread counts as hung. A hung leader renews no grants for
+ * Service VIPs, so its successor must be elected before they run out.
  */
 export function standbyLimitMs(timing: Timing, hasShortGrants = false): Millis {
   return Math.min(LIMIT_MAX_MS, Math.max(LIMIT_MIN_MS, grantSlackMs(timing, hasShortGrants)));
@@ -31,7 +36,7 @@ export interface StandbyMessage {
   readonly from: NodeId;
   readonly to: NodeId;
   readonly term: Term;
-  /** The leader's. Round numbers restart with each of its mandates. */
+  /** The ID of the leader's mandate. Round numbers restart with each mandate. */
   readonly mandateId: number;
   readonly round: number;
   readonly promiseMs: Millis;
@@ -49,7 +54,7 @@ interface Rounds {
   readonly mandate: IssuedMandate;
   readonly quorum: QuorumConfig;
   readonly lease: LeaderLease;
-  /** By voter, the newest round. */
+  /** For each voter, the newest round that it has acknowledged. */
   readonly acknowledged: Map<NodeId, number>;
 }
 

@@ -1,6 +1,9 @@
 /**
- * The memory that the main thread and the standby thread share (rule R15). Each method is atomic.
- * A leader's lease and a follower's promise use the same cell, since a mandate is for one of them.
+ * The memory that the main thread shares with the standby thread, which keeps the lease alive while
+ * the main thread is busy (rule R15 of docs/design/lease.md). Each method is atomic.
+ *
+ * The standby thread acts under a mandate, which permits it to extend either a leader's lease or a
+ * follower's promise not to vote. It is never both, so both deadlines use the cell `until`.
  */
 import { assert } from '../../base/assert.ts';
 import type { Clock, Millis } from '../../base/clock.ts';
@@ -11,7 +14,10 @@ const CELL_COUNT = Object.keys(Cell).length;
 const BYTES = LOCK_BYTES + CELL_COUNT * Float64Array.BYTES_PER_ELEMENT;
 const NO_MANDATE = 0;
 
-/** Counted in several waits, so that a process that was stopped as a whole does not give up. */
+/**
+ * A thread gives up on the lock after `LOCK_TIMEOUTS` waits of this length. A single long wait
+ * would run out while the whole process is suspended, although the other thread is not at fault.
+ */
 const LOCK_WAIT_MS: Millis = 100;
 const LOCK_TIMEOUTS = 50;
 
@@ -19,7 +25,7 @@ export interface SharedState {
   readonly until: Millis;
   /** When the main thread sent its newest round that a quorum acknowledged. */
   readonly ownProofAt: Millis;
-  /** The same for either thread. */
+  /** When either thread sent the newest round that a quorum acknowledged. */
   readonly provenAt: Millis;
 }
 
@@ -52,13 +58,16 @@ export class SharedLease {
     };
   }
 
-  /** Public for the case that the other thread has died, perhaps with the lock. */
+  /** Releases the lock. This is public because the other thread may die while it holds the lock. */
   unlock(): void {
     Atomics.store(this.#lock, 0, 0);
     Atomics.notify(this.#lock, 0);
   }
 
-  /** For the main thread: what it has achieved itself under a mandate, which may be a new one. */
+  /**
+   * For the main thread: records the deadline that it has reached without the standby thread's
+   * help. If the mandate is a new one, the times of the previous mandate are cleared.
+   */
   publish(mandateId: number, until: Millis, provenAt: Millis): void {
     this.#locked(() => {
       if (this.#get(Cell.mandate) !== mandateId) this.#cells.fill(0, Cell.until, Cell.provenAt + 1);
@@ -103,7 +112,11 @@ export class SharedLease {
     });
   }
 
-  /** The clock is read under the lock: the main thread may act on any expiry that it has seen. */
+  /**
+   * Extends the deadline unless it has passed. The clock is read under the lock, because the main
+   * thread may act on an expiry as soon as it has seen one, so an expired deadline must never
+   * return.
+   */
   #extend(mandateId: number, clock: Clock, until: Millis): boolean {
     if (this.#get(Cell.mandate) !== mandateId) return false;
     if (clock.now() >= this.#get(Cell.until)) return false;

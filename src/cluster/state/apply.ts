@@ -152,7 +152,10 @@ function setSpec(
   );
 }
 
-/** The revision belongs to the spec document, which this does not change. */
+/**
+ * Replaces the pools and peers that Kubernetes owns. They are not part of the spec document, so the
+ * document's revision stays the same.
+ */
 function setResources(state: ClusterState, resources: Resources, index: number): Applied {
   const spec = withResources(state.spec, resources);
   const conflict = ownerConflict(spec);
@@ -193,7 +196,11 @@ function setKubernetes(state: ClusterState, command: SetKubernetes, index: numbe
   );
 }
 
-/** An address under both the lease and a grant could have two holders. */
+/**
+ * Accepts `next`, unless an address would be both a control-plane VIP and a Service VIP, and so
+ * could have two holders. Also refuses a new collision between the ports of a frontend and a
+ * Service.
+ */
 function unlessVipsOverlap(state: ClusterState, next: ClusterState, index: number): Applied {
   const collision = frontendCollision(next);
   if (collision !== null && frontendCollision(state) === null) {

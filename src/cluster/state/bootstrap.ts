@@ -65,7 +65,8 @@ export function joinerSnapshot(admitted: AdmitResult): Snapshot {
       priority: 0,
       draining: false,
       version: '',
-      // An older leader does not say, and may have even older members.
+      // An older leader does not send the cluster's format, and other members may be older still,
+      // so assume the lowest.
       formatVersion: admitted.formatVersion ?? 1,
       certExpires: '',
       macs: [],

@@ -158,7 +158,7 @@ function addsDnsName(command: Command): boolean {
   return isHostName(command.address?.replace(/:\d+$/, '') ?? '');
 }
 
-/** Older versions lack the relay. */
+/** Whether the spec uses the data path `relay`, which older versions lack. */
 function needsFormat6({ frontends }: Spec): boolean {
   return frontends.some(({ dataPath }) => dataPath === 'relay');
 }

@@ -68,7 +68,10 @@ export interface AddMember {
   readonly replaces?: NodeId;
   /** The replaced member ran on the same host, which may still serve its connections. */
   readonly isSameHost?: true;
-  /** With `isSameHost`, since format 11: the joiner also inherits the facts about the host. */
+  /**
+   * Set with `isSameHost`, since format 11: the ID of the first member on this host. The joiner
+   * then also inherits what is known about the host's Node, endpoints and links (succession.ts).
+   */
   readonly hostId?: NodeId;
 }
 

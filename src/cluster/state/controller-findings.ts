@@ -19,11 +19,14 @@ export interface DeadEndpoints {
   readonly count: number;
   /** The first few of those VIPs. */
   readonly addresses: readonly string[];
-  /** Whether new connections avoid them. Since format 11. */
+  /** Whether new connections are steered away from the Node's pods. Since format 11. */
   readonly avoidance?: {
-    /** Why they do not on every node; empty if they do. */
+    /** Why some nodes still send new connections to those pods; empty if none does. */
     readonly problem: string;
-    /** The Services that have session affinity or no other endpoint. */
+    /**
+     * How many Services keep using those pods, because they have session affinity or no other
+     * endpoint.
+     */
     readonly keptServices: number;
     /** The Helm chart sets the controller's options. */
     readonly isChart: boolean;
@@ -75,7 +78,10 @@ export interface ControllerFindings {
   readonly noMemberIsNode?: true;
   /** Absent rather than empty. Since format 10. */
   readonly vipServices?: VipServices;
-  /** The ID of the connection under which kube-proxy is in IPVS mode. Since format 11. */
+  /**
+   * Set if kube-proxy was seen in IPVS mode. The value is the `id` of the connection to Kubernetes
+   * at that time, so that the finding does not carry over to a new connection. Since format 11.
+   */
   readonly ipvsSeenBy?: string;
 }
 

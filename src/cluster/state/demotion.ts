@@ -10,7 +10,10 @@ export interface DemoteMembers {
   readonly replacement: NodeId | null;
 }
 
-/** Null if the members no longer have the roles that the command expects, or no voter is left. */
+/**
+ * The members after the demotion. Null if they no longer have the roles that the command expects,
+ * or if no voter would be left.
+ */
 export function withDemoted(
   members: readonly Member[],
   { ids, replacement }: DemoteMembers,
@@ -22,7 +25,8 @@ export function withDemoted(
   const next = members.map((member): Member => {
     if (member === learner) return promoted(member);
     if (!ids.includes(member.id)) return member;
-    // A replacement that returns the vote has no claim to it.
+    // A demoted voter records who took its vote, so that it can get the vote back later. It does
+    // not if it was only standing in for the learner to which it now returns the vote.
     const hasClaim = learner !== undefined && learner.replacedBy !== member.id;
     return { ...member, role: 'learner', ...(hasClaim && { replacedBy: learner.id }) };
   });

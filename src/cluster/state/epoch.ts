@@ -1,8 +1,10 @@
 /**
- * Restarts a cluster with one voter: the survivor of a permanently lost quorum, or a host that
- * restores a snapshot. All other members are removed, and their IDs are refused from then on.
+ * Restarts a cluster with one voter, which begins a new "epoch". That voter is the survivor of a
+ * permanently lost quorum, or a host that restores a saved snapshot of the cluster's state. All
+ * other members are removed, and their IDs are refused from then on.
  *
- * The operator must confirm that they are shut down (`--fenced`), which this host cannot verify.
+ * This host cannot verify that those members are shut down. The operator must confirm it, by naming
+ * them in the flag `--fenced`.
  */
 import { OperatingError } from '../../base/errors.ts';
 import { type Entry, emptyConfig, type NodeId, type Snapshot } from '../../raft/types.ts';
@@ -73,7 +75,8 @@ export function newEpoch({ state, self, at }: Survivor, clusterId = state.cluste
   };
   const names = gone.map(({ name }) => name).filter((name) => name !== self.name);
   const { services } = state;
-  // With only former members in this list, no member could hold a Service VIP.
+  // `nodeIds` lists the members that are Kubernetes Nodes. If the removed members stayed in it and
+  // the survivor is not in it, no member could hold a Service VIP.
   const nodeIds = services?.nodeIds.filter((id) => id === self.id) ?? [];
   return {
     meta: { ...at, config: { ...emptyConfig, voters: [self.id] } },
@@ -90,7 +93,8 @@ export function newEpoch({ state, self, at }: Survivor, clusterId = state.cluste
 }
 
 /**
- * Refuses unless `fenced` names exactly the members other than `selfName`.
+ * Refuses unless `fenced`, the members that the operator confirms to be shut down, names exactly
+ * the members other than `selfName`. Speakers may be left out.
  *
  * @throws OperatingError `not-all-fenced`
  */
@@ -99,7 +103,7 @@ export function checkFenced(
   selfName: string,
   fenced: readonly string[],
 ): void {
-  // Speakers need no fencing: without a leader their grants expire.
+  // Speakers need not be shut down: without a leader, their grants expire.
   const others = withoutSpeakers(members)
     .map(({ name }) => name)
     .filter((name) => name !== selfName);

@@ -8,8 +8,9 @@ export interface FormerAddress {
   readonly uid: string;
   readonly address: string;
   /**
-   * Why the Service had to leave it: `pool` if the pool was gone, `sharing` if it could no longer
-   * share it. Such a Service moves back even from a working address. Otherwise empty.
+   * Why the Service had to leave the address: `pool` if the pool was gone, or `sharing` if it could
+   * no longer share the address with other Services. In these two cases the Service moves back when
+   * it can, even if its present address works. Otherwise empty.
    */
   readonly displacedBy: string;
   readonly atWallMs: number;

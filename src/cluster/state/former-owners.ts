@@ -10,16 +10,22 @@ import type { Millis, NodeId } from '../../raft/types.ts';
 /** How long a former owner serves its connections, unless it reports that some are still open. */
 export const HANDOVER_MS: Millis = 3_600_000;
 /**
- * A more recent record shows a planned move: no automatic one follows it yet, and the new holder
- * may skip its probe. A failover is recorded as this old, which members of all versions understand.
+ * While a former owner's record is younger than this, the VIP has just made a planned move. The VIP
+ * is then not moved again automatically, and its new holder may skip its probe. The record of a
+ * failover is backdated by this much, so that members of all versions do not take it for such a
+ * move.
  */
 export const FRESH_MOVE_MS: Millis = 30_000;
-/** A renewal to this time ends a handover, which members of all versions understand. */
+/**
+ * To end a handover, the leader sets the record's time to this value. Members of all versions then
+ * see the record as expired.
+ */
 export const ENDED_WALL_MS = 0;
 /**
- * The leader says whether an owner has failed by adding one of these fractions to the whole
- * milliseconds of the record's time. A record's age tells less, because it depends on two hosts'
- * clocks. The time is stored as a double, so members of all versions preserve the fraction.
+ * The leader marks whether an owner has failed by adding one of these fractions to the whole
+ * milliseconds of the record's time. That is more reliable than judging by the record's age, which
+ * depends on two hosts' clocks. The time is stored as a double, so members of all versions preserve
+ * the fraction.
  */
 const FAILURE_MARK_MS: Millis = 0.5;
 const PLANNED_MARK_MS: Millis = 0.25;
@@ -35,18 +41,27 @@ export interface FormerOwner {
 /** By address, the most recent first. */
 export type FormerOwners = ReadonlyMap<string, readonly FormerOwner[]>;
 
-/** Which of a command's revocations leave a former owner. */
+/**
+ * Of the VIPs that a command takes from their owners, those whose owner is recorded as a former
+ * owner.
+ */
 export interface PlannedMoves {
   readonly addresses: readonly string[];
   readonly nowWallMs: number;
 }
 
-/** The leader's clock may be ahead of this host's. */
+/**
+ * Whether the former owner may still serve connections. The record's time can be in the future,
+ * because the leader's clock may be ahead of this host's.
+ */
 export function isRecent({ releasedWallMs }: FormerOwner, nowWallMs: number): boolean {
   return Math.abs(nowWallMs - releasedWallMs) < HANDOVER_MS;
 }
 
-/** Whether the record is as old as that of a failover in the last seconds. */
+/**
+ * Whether the record seems to be of a failover in the last seconds. Such a record is backdated by
+ * `FRESH_MOVE_MS`, so it has about that age.
+ */
 export function isFreshFailover({ releasedWallMs }: FormerOwner, nowWallMs: number): boolean {
   return Math.abs(nowWallMs - releasedWallMs - FRESH_MOVE_MS) < CLOCK_SKEW_MS;
 }
@@ -57,9 +72,10 @@ export function plannedTime(nowWallMs: number): number {
 }
 
 /**
- * The time that the leader records for the revocations of one command, given whether each VIP's
- * owner has failed. The records share that time, so a command with both kinds gets no mark. Its
- * age then shows a failover: that can reset a drained host's clients, but lets no client hang.
+ * The time to record for the former owners of the VIPs that one command revokes, given whether each
+ * owner has failed. All records of a command share one time. If only some owners have failed, the
+ * time is backdated but gets neither fraction, so members judge by its age and see a failover for
+ * all. That can reset the clients of a host that was only drained, but lets no client hang.
  */
 export function revocationTime(nowWallMs: number, haveFailed: readonly boolean[]): number {
   if (!haveFailed.includes(true)) return plannedTime(nowWallMs);
@@ -67,8 +83,8 @@ export function revocationTime(nowWallMs: number, haveFailed: readonly boolean[]
 }
 
 /**
- * Whether the owner in a record that has just arrived has failed. Leaders before 0.12.0 mark no
- * record, so only the age can tell for theirs.
+ * Whether the owner in a record that has just arrived has failed. The fraction of the record's time
+ * says so. Leaders before 0.12.0 add no fraction, so for their records only the age can tell.
  */
 export function isFailover({ releasedWallMs }: FormerOwner, nowWallMs: number): boolean {
   const mark = releasedWallMs % 1;
@@ -81,7 +97,7 @@ export interface Renewal {
   readonly id: NodeId;
 }
 
-/** Whether the member is a former owner for which half of the time has passed. */
+/** Whether the member is a former owner of the VIP, and half of its `HANDOVER_MS` has passed. */
 export function needsRenewal(
   formers: FormerOwners | undefined,
   { address, id }: Renewal,
@@ -97,7 +113,10 @@ export interface Renewals {
   readonly nowWallMs: number;
 }
 
-/** Restarts the time of former owners that still have connections, or ends it. */
+/**
+ * Gives the records of the named former owners a new time. That extends the handover for those that
+ * still have connections, or ends it if the time is `ENDED_WALL_MS`.
+ */
 export function withRenewals(before: FormerOwners, renewed: Renewals | undefined): FormerOwners {
   if (renewed === undefined) return before;
   const after = new Map(before);
@@ -110,7 +129,9 @@ export function withRenewals(before: FormerOwners, renewed: Renewals | undefined
   return after;
 }
 
-/** Follows a host that has joined again as another member. */
+/**
+ * Replaces the ID `from` with `to` in all records, for a host that has joined again under a new ID.
+ */
 export function withSuccessor(before: FormerOwners, from: NodeId, to: NodeId): FormerOwners {
   const renamed = (owner: FormerOwner): FormerOwner =>
     owner.id === from ? { ...owner, id: to } : owner;
@@ -127,8 +148,10 @@ export function recentOwners(
 }
 
 /**
- * Records the revocations that `planned` names, and drops the owner in any other. Also drops
- * expired entries and those of freed addresses.
+ * Updates the former owners when VIPs are taken from their owners. For a VIP that `planned` names,
+ * the owner becomes its most recent former owner. For any other VIP, the owner is dropped from the
+ * list. Also drops the lists that have expired, and those of addresses that are no longer
+ * allocated.
  *
  * @param revoked the owner of each VIP that is revoked
  */

@@ -8,7 +8,10 @@ import type { ClusterState, JoinToken } from './state.ts';
 /** Before 0.7.0 this was the whole description, and the token was not renewed. */
 const prefix = 'made by add-speakers';
 const withSecret = new RegExp(`^${prefix} for ([a-z0-9-]+)/([a-z0-9.-]+)$`);
-/** The token lasts much longer, so that workers can still join if renewals fail for a while. */
+/**
+ * The age at which the token is replaced. It stays valid for much longer, so that workers can still
+ * join if renewals fail for a while.
+ */
 const RENEW_AFTER_MS = 15 * 24 * 3_600_000;
 
 export interface SecretName {
@@ -24,7 +27,10 @@ export function isInvitation({ description }: Pick<JoinToken, 'description'>): b
   return description.startsWith(prefix);
 }
 
-/** The Secret of the newest token, and when to replace that. A revoked one is replaced at once. */
+/**
+ * The Secret that holds the newest token, and when to replace that token. A revoked token is
+ * replaced at once.
+ */
 export function invitationOf({
   tokens,
 }: Pick<ClusterState, 'tokens'>): (SecretName & { readonly renewAtWallMs: number }) | undefined {

@@ -23,14 +23,17 @@ export interface KubernetesSettings {
   readonly marksDeadPods?: boolean | undefined;
   /** Lets new connections go to the endpoints of dead nodes. Since format 11. */
   readonly ignoresDeadNodes?: boolean | undefined;
-  /** The image of the pods that hold drains; absent unless drains are held. */
+  /**
+   * The image of the pods that make `kubectl drain` wait while the cluster needs the Node's voter.
+   * Absent unless that feature is on.
+   */
   readonly drainHoldImage?: string | undefined;
 }
 
 export interface DiscoveredServer {
   readonly address: string;
   readonly port: number;
-  /** Known to run on a host that is not a backend already by being a member. */
+  /** The server is known to run on a host that is not already a backend as a member. */
   readonly isExternal: boolean;
 }
 
@@ -38,7 +41,7 @@ export interface Discovery {
   readonly apiServers: readonly DiscoveredServer[];
   /** Names of the control-plane nodes that are not members. */
   readonly nonMemberNodes: readonly string[];
-  /** For the `nodeSelectors` of BGP peers. Since format 10. */
+  /** The members that each of the BGP peers' `nodeSelectors` matches. Since format 10. */
   readonly peerHosts?: readonly SelectedHosts[];
 }
 
@@ -54,7 +57,10 @@ export interface KubernetesConnection extends KubernetesSettings, Discovery {
   readonly id: string;
   /** Hex SHA-256 of the newest token. */
   readonly tokenHash: string;
-  /** Hints for member repair. Absent until a member's Node has been seen. */
+  /**
+   * The Node of each member, so that member repair can replace a voter whose Node is cordoned or
+   * deleted. Absent until a member's Node has been seen.
+   */
   readonly memberNodes?: readonly MemberNode[];
 }
 

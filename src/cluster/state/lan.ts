@@ -5,15 +5,15 @@
 import type { Spec } from '../spec/spec.ts';
 import type { ServiceState } from './services.ts';
 
-/** For Services; each VIP may have a lease in addition. */
+/** The most DHCP leases for Services. Each control-plane VIP may have a lease in addition. */
 export const MAX_DHCP_LEASES = 512;
 export const MAX_PORT_MAPPINGS = 256;
 
 export interface DhcpRequest {
   readonly clientId: string;
-  /** Empty for a VIP. */
+  /** The pool that the address is for; empty for a control-plane VIP. */
   readonly pool: string;
-  /** `namespace/name` of the Service that first needed it; empty for a VIP. */
+  /** `namespace/name` of the Service that first needed the lease; empty for a control-plane VIP. */
   readonly service: string;
   /** A selector; empty for the default. */
   readonly interface: string;
@@ -26,7 +26,7 @@ export interface DhcpRequest {
 }
 
 export interface DhcpLease extends DhcpRequest {
-  /** Only then may `address` be used. */
+  /** Whether a server has granted the lease. Only then may `address` be used. */
   readonly isBound: boolean;
   readonly server: string;
   readonly durationMs: number;
@@ -45,7 +45,10 @@ export interface MappingRequest {
 }
 
 export interface PortMapping extends MappingRequest {
-  /** Committed before the gateway is asked, so that any later leader can remove the mapping. */
+  /**
+   * The UPnP gateway. It is committed to the log before the gateway is asked for the mapping, so
+   * that any later leader can remove the mapping.
+   */
   readonly gateway: string;
   readonly isMapped: boolean;
   /** Empty if the gateway does not report it. */
@@ -104,10 +107,14 @@ function updated<T>(
   return [...byKey.values()];
 }
 
-/** Frees Service VIPs that have lost their lease. It must not depend on Kubernetes being up. */
+/**
+ * Frees the Service VIPs that have lost their DHCP lease. This is done here, and not by the
+ * controller, because it must happen even while Kubernetes is down.
+ */
 export function withoutUnleasedAllocations<T extends State>(state: T, before = noLan): T {
   const { spec, services, lan = noLan } = state;
-  // The allocations of a removed pool remain until the controller runs.
+  // A DHCP pool that was removed from the spec keeps its allocations until the controller runs, so
+  // the pools of the earlier leases count too.
   const pools = new Set(before.leases.map(({ pool }) => pool));
   for (const { name, dhcp } of spec.pools ?? []) {
     if (dhcp) pools.add(name);

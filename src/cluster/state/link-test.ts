@@ -5,12 +5,13 @@
 import type { NodeId } from '../../raft/types.ts';
 
 /**
- * The state stores each result as its position in this list, so only append to it.
+ * The possible results of a test from one member to another. The state stores each result as its
+ * position in this list, so only append to it.
  *
  * - `silent`: no packet arrives.
  * - `source`: only packets with the sender's own address arrive.
  * - `stateful`: the SYN arrives, but not the ACK. Connections that began elsewhere pass.
- * - `strict`: the same, and those do not pass either.
+ * - `strict`: as `stateful`, but connections that began elsewhere do not pass either.
  * - `mtu`: the sender cannot forward the largest segment that the receiver accepts.
  */
 export const pathResults = [
@@ -47,9 +48,12 @@ export interface PathFault {
 
 /** What a holder may forward to another member. */
 export interface Path {
-  /** Needs a test that has passed. */
+  /** Whether the holder may forward new connections. That needs a test that has passed. */
   readonly carriesNew: boolean;
-  /** Connections that the member already has. Only a test that has failed stops them. */
+  /**
+   * Whether the holder may forward the connections that the member already has. It may, unless a
+   * test has failed.
+   */
   readonly carriesEstablished: boolean;
   readonly fault: PathFault | null;
 }
@@ -80,7 +84,8 @@ export function pathBetween(
   if (paths === undefined || holder === member) return open;
   const link = linkOf(paths, subjectOf(vip));
   const there = resultOf(link, holder, member);
-  // A member returns the packets that are not its own. It never returns more than it received.
+  // The way back matters too, because a member returns the packets of connections that it does not
+  // have. They are no larger than those it received, so an `mtu` fault on that way is harmless.
   const reverse = resultOf(link, member, holder);
   const back = reverse === 'mtu' ? 'passed' : reverse;
   if (there === 'passed' && back === 'passed') return open;

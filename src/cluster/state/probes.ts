@@ -1,4 +1,7 @@
-/** The replicated findings of the Service probe (services/probe). Since state format 9. */
+/**
+ * The replicated findings of the Service probe (services/probe), which tests as a client whether
+ * each member serves the Service VIPs. Since state format 9.
+ */
 import { abridged } from '../../base/words.ts';
 import type { NodeId } from '../../raft/types.ts';
 
@@ -19,7 +22,10 @@ export interface ProbeFailure extends ProbeGroup {
   readonly addresses: readonly string[];
   /** The failure applies to all VIPs of the group, and not only to `addresses`. */
   readonly isGeneral: boolean;
-  /** A NetworkPolicy may explain this general failure, so it spares `Local` VIPs. */
+  /**
+   * The failure is general, but a NetworkPolicy may explain it, so it does not apply to the VIPs of
+   * `Local` Services that are not in `addresses`.
+   */
   readonly sparesLocal?: true;
 }
 
@@ -56,7 +62,8 @@ function hasTcp({ ports }: Tenant): boolean {
 function covers({ addresses, isGeneral, sparesLocal }: ProbeFailure, vip: PoolVip): boolean {
   if (addresses.includes(vip.address)) return true;
   if (!sparesLocal || vip.localMembers === null) return isGeneral;
-  // No probe would ever move a `Local` VIP without TCP, so it leaves if another node has a pod.
+  // A `Local` VIP without a TCP port cannot be probed, so no probe of its own would ever move it
+  // off this member. The failure therefore applies to it, if another node has one of its pods.
   return vip.localMembers.length > 1 && vip.services?.some(hasTcp) === false;
 }
 

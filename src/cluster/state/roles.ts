@@ -18,8 +18,8 @@ export function withoutSpeakers<T extends Pick<Member, 'role'>>(members: readonl
 }
 
 /**
- * The members that `selfId` connects to. Speakers do not connect to each other, and a joiner that
- * has not applied its own entry may turn out to be one.
+ * The members that `selfId` connects to. Speakers do not connect to each other. A joining node that
+ * is not yet in `members` may turn out to be a speaker, so it leaves the speakers out too.
  */
 export function peersOf<T extends Pick<Member, 'id' | 'role'>>(
   members: readonly T[],
