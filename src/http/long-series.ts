@@ -11,11 +11,16 @@ export interface Sample {
 }
 
 export interface Metric {
-  /** Without the common prefix; counters end in `_total`. */
+  /**
+   * The metric's name without the prefix that all metrics share. A counter's name ends in `_total`.
+   */
   readonly name: string;
   readonly help: string;
   readonly labels: readonly string[];
-  /** Its `vip` label names Service VIPs, which are not among the facts' `vips`. */
+  /**
+   * Set if the metric's `vip` label names Service VIPs. `HttpFacts.vips` does not list those, so
+   * such a metric cannot be rendered one VIP at a time.
+   */
   readonly isOfServices?: true;
   readonly samples: (facts: HttpFacts) => readonly Sample[];
 }
@@ -26,7 +31,10 @@ export function isLong({ labels }: Metric): boolean {
   return labels.includes('frontend') || labels.includes('vip');
 }
 
-/** The facts with one frontend or VIP at a time. */
+/**
+ * Yields copies of `facts` that each contain only one frontend or VIP, so that the caller can pause
+ * between them. A metric about Service VIPs gets all of `facts` at once.
+ */
 function* partsOf({ labels, isOfServices }: Metric, facts: HttpFacts): Generator<HttpFacts> {
   if (isOfServices) yield facts;
   else if (labels.includes('vip')) for (const vip of facts.vips) yield { ...facts, vips: [vip] };
@@ -55,7 +63,10 @@ export function* renderLong(prefix: string, metric: Metric, facts: HttpFacts): W
   return [...chunks, Buffer.from(lines.join(''))];
 }
 
-/** Like `Buffer.concat`, which takes a long turn to fault in ten megabytes of new memory. */
+/**
+ * Joins the chunks as `Buffer.concat` does, but pauses after each one. `Buffer.concat` would block
+ * the event loop while the kernel faults in ten megabytes of new memory.
+ */
 export function* join(chunks: readonly Buffer[]): Work<Buffer> {
   const whole = Buffer.allocUnsafe(chunks.reduce((bytes, { length }) => bytes + length, 0));
   let at = 0;

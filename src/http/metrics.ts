@@ -1,6 +1,7 @@
 /**
- * The table of metrics: name, unit, help text, and how each is derived from the facts. Values are
- * computed at scrape time, so there are no duplicate counters and no cost between scrapes.
+ * The table of metrics: name, unit, help text, and how each is derived from `HttpFacts`, the
+ * agent's description of its current state. Values are computed at scrape time, so there are no
+ * duplicate counters and no cost between scrapes.
  */
 import { monitorEventLoopDelay } from 'node:perf_hooks';
 import { Counter, collectDefaultMetrics, Gauge, Registry } from 'prom-client';
@@ -18,7 +19,10 @@ export const LOOP_DELAY = {
   help: 'Event-loop lag since the last scrape, 99th percentile',
 } as const;
 
-/** Ticks of the event-loop probe; at 50 ms they cost 0.14 % of a core, at 10 ms 0.6 %. */
+/**
+ * The period of the timer that measures the event loop's delay. At 50 ms the timer costs 0.14 % of
+ * a core, and at 10 ms it would cost 0.6 %.
+ */
 const LOOP_PROBE_MS = 50;
 /** States in which a backend may be, so that each has a series from the beginning. */
 const BACKEND_STATES = ['up', 'degraded', 'down', 'draining'] as const;
@@ -395,7 +399,8 @@ export class MetricsPage {
       help: LOOP_DELAY.help,
       registers: [this.#registry],
       collect() {
-        // The histogram holds the time from tick to tick, so an idle loop shows the probe's period.
+        // The histogram holds the time between two ticks of its timer. Even on an idle loop that is
+        // the timer's period, so only the excess is delay.
         const lateMs = histogram.percentile(99) / 1e6 - LOOP_PROBE_MS;
         this.set(Number.isFinite(lateMs) ? Math.max(0, lateMs) / 1_000 : 0);
         histogram.reset();
@@ -405,15 +410,18 @@ export class MetricsPage {
 }
 
 function registerProcessMetrics(registry: Registry): void {
-  // The library's own event-loop metrics contain the period of their probe and would wake this
-  // process 100 times a second; ours replaces them.
+  // prom-client's own event-loop metrics count the period of their timer as delay, and that timer
+  // would wake this process 100 times a second. So they are removed in favor of `LOOP_DELAY`.
   collectDefaultMetrics({ register: registry, eventLoopMonitoringPrecision: 60_000 });
   for (const { name } of registry.getMetricsAsArray()) {
     if (name.startsWith('nodejs_eventloop_lag')) registry.removeSingleMetric(name);
   }
 }
 
-/** `reset` alone leaves a series with the value 0 in a metric without labels. */
+/**
+ * Removes all series of `metric`. In a metric without labels, `reset` alone would leave a series
+ * with the value 0.
+ */
 function clear(metric: Counter | Gauge): void {
   metric.reset();
   metric.remove({});
@@ -446,7 +454,7 @@ function single(name: string, help: string, value: (facts: HttpFacts) => number 
   return { name, help, labels: [], samples: (facts) => [{ labels: {}, value: +value(facts) }] };
 }
 
-/** Without a value there is no series. */
+/** Defines a metric without labels, which has no series while `value` returns null. */
 function optional(name: string, help: string, value: (facts: HttpFacts) => number | null): Metric {
   const samples = (facts: HttpFacts): Sample[] => {
     const known = value(facts);

@@ -27,7 +27,7 @@ import type { PageSource, StatusPage } from './page/page.ts';
 
 export interface HttpServerDeps {
   readonly host: string;
-  /** 0: any. */
+  /** With 0, the kernel chooses a free port. */
   readonly port: number;
   readonly log: Logger;
   readonly facts: () => HttpFacts | Promise<HttpFacts>;
@@ -57,7 +57,10 @@ export class HttpServer {
   /** The scrape in progress, shared by concurrent requests. */
   #scrape: Promise<Buffer> | null = null;
 
-  /** Lets heartbeats pass between two steps of a request. */
+  /**
+   * Yields to the event loop between two steps of a request, so that Raft's heartbeats can be
+   * handled.
+   */
   readonly #pause = <T>(value: T): Promise<T> => sleep(this.#deps.page.clock, 0).then(() => value);
 
   constructor(deps: HttpServerDeps) {
@@ -194,7 +197,10 @@ export class HttpServer {
     return (await this.#page).answer(path);
   }
 
-  /** Assumes that all members are configured alike: if this one is remotely accessible, all are. */
+  /**
+   * The URL of the status page of the member at `address`. It assumes that all members serve HTTP
+   * as this one does, so it is null if this one listens only on loopback.
+   */
   #pageAt(address: string): string | null {
     const { host, port, access } = this.#deps;
     const scheme = access?.tls === undefined ? 'http' : 'https';

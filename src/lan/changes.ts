@@ -11,7 +11,10 @@ export function nextChange(committed: LanState, actual: LanState): SetLan | null
     : null;
 }
 
-/** The agent handles each command in one turn of the thread that renews the Raft lease. */
+/**
+ * Limits each list in a command. The agent handles a whole command without a pause, on the thread
+ * that also renews the Raft lease.
+ */
 const MAX_RECORDS = 64;
 
 function difference<T>(

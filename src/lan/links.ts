@@ -9,8 +9,9 @@ export function ipv4Subnets({ addresses }: Link): Link['addresses'] {
 }
 
 /**
- * The selected interface; else that of `address`, that of the default route, or the only one.
- * Both arguments may be empty.
+ * Finds the interface that `selector` matches. Without a selector, it takes the interface in the
+ * subnet of `address`, else the one with the default route, else the only usable one. Both
+ * `selector` and `address` may be empty.
  */
 export function findLink(
   links: readonly Link[],
@@ -31,7 +32,12 @@ export function findLink(
   );
 }
 
-/** The host's `interface` overrides a VIP's, but only stands in for that of a pool. */
+/**
+ * Chooses the interface selector for an address. An entry for the address in this host's
+ * `interfaces` (agent.yaml) always wins. Otherwise the host's `interface` overrides the interface
+ * that a VIP names. A pool's interface is overridden only if this host has no interface that
+ * matches it.
+ */
 export function selectorOf(
   wanted: { readonly address: string; readonly pool: string; readonly interface: string },
   host: Pick<LanConfig, 'interface' | 'interfaces'>,

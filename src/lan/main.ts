@@ -15,7 +15,10 @@ import type { FromLanClient, LanConfig, ToLanClient } from './protocol.ts';
 import { findGateway } from './upnp/discovery.ts';
 import { Mappings } from './upnp/mappings.ts';
 
-/** Bounds the rate of Raft entries and of requests. */
+/**
+ * The pause after each round of the main loop. It bounds the rate of Raft entries, and of requests
+ * to DHCP servers and gateways.
+ */
 const PAUSE_MS: Millis = 50;
 const TICK_MS: Millis = 1_000;
 

@@ -5,18 +5,24 @@ import type { LanRequests, LanState, SetLan } from '../cluster/state/lan.ts';
 export interface LanConfig {
   readonly wanted: LanRequests;
   readonly committed: LanState;
-  /** Leased addresses that a member may still hold for a Service, or a gateway forwards to. */
+  /**
+   * Leased addresses that a member may still hold for a Service, or that a UPnP gateway still
+   * forwards to. Their leases are not released yet.
+   */
   readonly inUse: readonly string[];
   /** Addresses of members and VIPs. */
   readonly reserved: readonly string[];
   readonly memberMacs: readonly string[];
   readonly pools: readonly PoolSpec[];
-  /** From `agent.yaml`. */
+  /** This field and the next are the host's settings of the same names in `agent.yaml`. */
   readonly interface: string | null;
   readonly interfaces: Readonly<Record<string, string>>;
 }
 
-/** `done` answers a change, whether or not it was committed, and follows the resulting `config`. */
+/**
+ * The agent answers each `change` with `done`, whether or not it could commit the change. If the
+ * change results in a new `config`, that message comes before `done`.
+ */
 export type ToLanClient =
   | { readonly kind: 'config'; readonly config: LanConfig }
   | { readonly kind: 'done' };

@@ -1,11 +1,15 @@
 /**
- * A frontend's source allow-list. The proxies check it themselves, because eBPF steering still
- * reaches them after `nft flush ruleset` has removed the kernel's filter. Pure.
+ * A frontend's list of allowed client addresses. The kernel filters by it, but the proxies check it
+ * too: after `nft flush ruleset` has removed the kernel's filter, the eBPF program that steers
+ * connections to the proxies still works. Pure.
  */
 import { parseSubnet, subnetContains } from '../base/subnet.ts';
 import type { DesiredFrontend } from './ports.ts';
 
-/** The list as enforced: entries of the VIP's family, and the VIP, which the holder sends from. */
+/**
+ * The list as it is enforced: the entries of the VIP's address family, plus the VIP itself, which
+ * clients on the holder may have as their source address.
+ */
 export function enforcedSources({
   address,
   allowedSources,

@@ -1,7 +1,8 @@
 /**
- * The agent's side of load balancing. Chooses each frontend's data path, has the directors
- * configure the workers and the kernel, and reports the result. It carries no traffic. A worker
- * that dies is restarted with the whole configuration.
+ * The agent's side of load balancing. It chooses each frontend's data path and reports the result,
+ * but carries no traffic. `WorkerDirector` configures the workers, which are the processes that run
+ * proxies and health checks, and `KernelDirector` configures the kernel. A worker that dies is
+ * restarted with the whole configuration.
  */
 
 import type { Clock, Millis } from '../base/clock.ts';
@@ -68,11 +69,13 @@ export class LbController {
   readonly #pacedJob: PacedJob;
   readonly #tally = new Tally();
   readonly #listeners = new Set<() => void>();
-  /** The first frontend that uses each endpoint; null until needed. */
+  /** For each backend's `address:port`, the first frontend that uses it; null until needed. */
   #firstUsers: Map<string, DesiredFrontend> | null = null;
-  /** The views of those frontends, cached until the next change. */
+  /** The views of the frontends in `#firstUsers`, cached until the next change. */
   readonly #views = new Map<DesiredFrontend, FrontendView>();
-  /** Why there are no reports, and since when. */
+  /**
+   * While the workers have not reported on the frontends, the view shows this reason and its time.
+   */
   #absence = 'the proxy worker is starting';
   #absentSinceWallMs: number;
   #started = false;
@@ -142,7 +145,10 @@ export class LbController {
     this.#workerDirector = new WorkerDirector(this.#state, this.#kernel, this.#pool);
   }
 
-  /** Starts reconciling, which also removes the previous agent's redirects. */
+  /**
+   * Starts installing the data paths. This also removes the rules by which the previous agent
+   * redirected clients to its proxies.
+   */
   start(): void {
     this.#started = true;
     this.#state.home = this.#readHome();
@@ -188,7 +194,7 @@ export class LbController {
     });
   }
 
-  /** A backend could serve, but no data path takes clients to one yet. */
+  /** Whether a backend of this frontend could serve, but no data path takes clients to one yet. */
   #isPending(name: string): boolean {
     if (this.#kernel.serves(name) || this.#state.isProxied(name)) return false;
     return this.#state.reports.get(name)?.backends.some(isServing) === true;
@@ -227,7 +233,10 @@ export class LbController {
     return () => this.#listeners.delete(listener);
   }
 
-  /** Resets the connections of a lost VIP, so that clients reconnect instead of timing out. */
+  /**
+   * Resets the connections of a VIP that this host no longer holds, so that clients reconnect
+   * instead of timing out.
+   */
   releaseClients(address: string): void {
     this.#pool.send({ kind: 'release', address });
     this.#kernelDirector.release(address);
@@ -265,13 +274,16 @@ export class LbController {
     this.#goneHosts.follow(this.#state.reports.values(), hosts.dead);
   }
 
-  /** While this host hears no other member, a silent backend may not be at fault. */
+  /**
+   * Records whether this host hears no other member. While that is so, a backend that does not
+   * respond may not be at fault.
+   */
   setCutOff(isCutOff: boolean): void {
     this.#relay.isCutOff = isCutOff;
     this.#pool.send({ kind: 'cut-off', isCutOff });
   }
 
-  /** The agent at this address has stopped, or cannot be reached. */
+  /** Call when the agent on the member at this address has stopped, or cannot be reached. */
   agentLost(address: string): void {
     this.#kernel.agentLost(address);
   }
@@ -291,13 +303,16 @@ export class LbController {
     this.#requestReconcile();
   }
 
-  /** The program nft has failed, or works again. */
+  /** Call when the `nft` program has begun to fail, or works again. */
   nftChanged(): void {
     this.#requestReconcile();
     this.hostChanged();
   }
 
-  /** This host's addresses without the VIPs. Queries the kernel, so the result is kept. */
+  /**
+   * This host's addresses without the VIPs, which `prefer: local` needs to find the local backends.
+   * This queries the kernel, so callers keep the result in `#state.home`.
+   */
   #readHome(): HomeAddresses {
     const { frontends } = this.#state;
     if (!frontends.some(({ prefer }) => prefer === 'local')) return new Set();
@@ -327,8 +342,9 @@ export class LbController {
   }
 
   /**
-   * Self-tests come first, because the proxy waits for their results. A frontend changes its path
-   * without a gap: the new one is installed before the old one is removed.
+   * Brings the workers and the kernel in line with the desired frontends. The self-tests of the
+   * kernel's data paths start first, because the proxy waits for their results. A frontend changes
+   * its path without a gap: the new one is installed before the old one is removed.
    */
   *#reconcile(): Work {
     const state = this.#state;
@@ -340,7 +356,8 @@ export class LbController {
     state.paths = new Map(paths);
     this.#firstUsers = null;
     yield* this.#kernelDirector.test();
-    // A worker that starts now requests its assignment itself.
+    // If `start` has just started the workers, the pool's `onStart` gives them their frontends, so
+    // they need not be assigned here.
     if (state.balanced().length === 0 || !this.#pool.start()) yield* this.#workerDirector.assign();
     yield;
     this.#steering.want(this.#workerDirector.redirects());

@@ -15,17 +15,17 @@ export interface ResolvedDataPath {
 type Asked = Pick<DesiredFrontend, 'dataPath' | 'scheduler'>;
 type Kernel = Forwarder['kind'];
 
-/** The most backends that the relay tries in turn. */
+/** The `relay` data path tries a frontend's backends in turn, and supports at most this many. */
 export const MEMBERS_MAX = 8;
 
-/** The result of a self-test through the kernel. */
+/** Whether a kernel data path may be used, according to its self-test on this host. */
 export interface Trust {
   readonly works: boolean;
   /** Shown to users after `auto: `. */
   readonly reason: string;
 }
 
-/** What this host offers. */
+/** Tells which kernel data paths this host can use. */
 export interface HostPaths {
   /** Why this host has no such path, or null. */
   unavailable(kind: Kernel): string | null;
@@ -68,7 +68,8 @@ export function resolveDataPath(frontend: DesiredFrontend, host: HostPaths): Res
   const refusal = unsupportedDataPath(frontend);
   if (refusal !== null) return { dataPath: 'none', reason: refusal };
   const fault = host.nftFault?.() ?? null;
-  // Its steering to the proxy would fail, and hold up that of the TCP frontends.
+  // UDP reaches the proxy only through nftables rules. Installing them would fail too, and would
+  // hold up the redirection of the TCP frontends to the proxy.
   if (fault !== null && frontend.protocol === 'udp') {
     return { dataPath: 'none', reason: `no data path for UDP works, because ${fault}` };
   }
@@ -87,7 +88,10 @@ export function resolveDataPath(frontend: DesiredFrontend, host: HostPaths): Res
     : { dataPath: 'none', reason: `dataPath ${dataPath} cannot be used here: ${problem}` };
 }
 
-/** Falls back if members cannot relay yet, as during an upgrade or with a new backend. */
+/**
+ * Resolves `dataPath: relay`. If the members cannot relay yet, as during an upgrade or with a new
+ * backend, it falls back to the path that `auto` would choose without the relay.
+ */
 function relayed(frontend: DesiredFrontend, host: HostPaths): ResolvedDataPath {
   const problem = relayProblem(frontend, host);
   if (problem === null) return { dataPath: 'relay', reason: 'as configured' };
@@ -153,7 +157,8 @@ function frontendProblem(frontend: DesiredFrontend): string | null {
   if (protocol !== 'tcp') return `${protocol} is not supported`;
   if (scheduler === 'least-connections') return 'least-connections is not supported';
   if (backends.length < 2) return 'there are fewer than two backends';
-  // Each member decides for its own backend, and would keep doing so with its agent stopped.
+  // In the relay, each member decides whether its own backend takes a connection. A member with a
+  // backup server would keep its last decision while its agent is stopped.
   if (backends.some(({ backup }) => backup === true)) return 'backup servers are not supported';
   if (backends.length > MEMBERS_MAX) return `there are more than ${MEMBERS_MAX} backends`;
   return outOfReach(frontend);

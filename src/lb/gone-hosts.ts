@@ -1,4 +1,7 @@
-/** Reports each backend host once when its established connections are given up. */
+/**
+ * Logs `host.gone` once for each backend host that has not responded for so long that its
+ * established connections are given up.
+ */
 import type { Logger } from '../base/log.ts';
 import type { FrontendReport } from './worker/protocol.ts';
 
@@ -10,7 +13,10 @@ export class GoneHosts {
     this.#log = log;
   }
 
-  /** @param dead the members that the leader has found gone before the health checks */
+  /**
+   * @param dead the addresses of the members that the leader already counts as gone, which it can
+   *   find out sooner than the health checks
+   */
   follow(reports: Iterable<Pick<FrontendReport, 'backends'>>, dead: ReadonlySet<string>): void {
     const addresses = new Set<string>();
     for (const { backends } of reports) {

@@ -3,7 +3,10 @@ import { readFileSync } from 'node:fs';
 import { stripTypeScriptTypes } from 'node:module';
 import { fileURLToPath } from 'node:url';
 
-/** In a build, both are next to this program. In the source tree, the script is TypeScript. */
+/**
+ * In a build, the stylesheet and the script are next to this program. In the source tree, the
+ * script is TypeScript, whose types must be stripped for the browser.
+ */
 const isBuilt = !import.meta.url.endsWith('.ts');
 
 export const style = read('./page.css');

@@ -38,7 +38,7 @@ export function body(shown: Shown): Html {
     </main>`;
 }
 
-/** Shown when the agent stops responding. */
+/** A notice that stays hidden until the page's script finds that the agent no longer responds. */
 function lost({ document, pageAt }: Shown): Html {
   const others = byName(withoutSpeakers(document.members))
     .filter(({ id }) => id !== document.self.id)

@@ -9,13 +9,17 @@ import { describeError } from '../../base/errors.ts';
 import type { Logger } from '../../base/log.ts';
 
 /**
- * Half of the port's connection limit, so that health probes can still connect. Above it the oldest
- * viewer is dropped: it may have left the network, and otherwise it reconnects.
+ * Each viewer keeps a connection open. Viewers may use half of the HTTP port's connection limit, so
+ * that health probes can still connect. A further viewer displaces the oldest one, which may have
+ * left the network, and which reconnects if it has not.
  */
 const MAX_VIEWERS = 32;
 /** Delays the update after a change, so that it does not compete with a VIP takeover. */
 const CHANGED_MS: Millis = 100;
-/** The upper bound for the first poll, even if the leader does not respond. */
+/**
+ * A new viewer is told to expect its first update within this time. The first poll takes no longer,
+ * even if the leader does not respond.
+ */
 const FIRST_MS: Millis = 2_000;
 /** A viewer that stops reading gets no updates until it resumes, and then only the latest. */
 const MAX_UNSENT_BYTES = 256 * 1024;
@@ -48,7 +52,7 @@ export class Live {
     this.#deps = deps;
   }
 
-  /** Takes the response over, which stays open. */
+  /** Adds a viewer. Its response stays open, and all updates are written to it. */
   join(response: ServerResponse): void {
     // A response that is already closed emits no further close event.
     if (response.destroyed) return;
@@ -100,7 +104,10 @@ export class Live {
     if (this.#viewers.size > 0) this.#renderAfter(this.#hasNews ? CHANGED_MS : restMs);
   }
 
-  /** Sends a message even without a change, with the time until the next one. */
+  /**
+   * Sends the viewer the time until the next message, and the body if that has changed. The message
+   * is sent even without a change, so that the viewer knows that the agent still responds.
+   */
   #notify(viewer: ServerResponse, { body, restMs }: PageSnapshot): void {
     if (viewer.writableLength > MAX_UNSENT_BYTES) return;
     const isNew = this.#viewers.get(viewer) !== body;

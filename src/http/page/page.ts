@@ -31,7 +31,10 @@ export interface StatusPageDeps extends PageSource, Pick<Shown, 'pageAt'> {
 /** If the leader takes longer, the page uses this member's own view. */
 const LEADER_WITHIN_MS: Millis = 1_000;
 const REST_MS: Millis = 1_000;
-/** Collecting and rendering backends takes CPU time from the process that holds the lease. */
+/**
+ * With many backends, the pause between two updates grows by this much per backend. Collecting and
+ * rendering them takes CPU time from the process that holds the lease.
+ */
 const REST_PER_BACKEND_MS: Millis = 2;
 
 /** Allows only our own files, and no inline scripts or styles. */
@@ -102,7 +105,10 @@ export class StatusPage {
     return body({ document, rateOf, pageAt, wallNowMs: clock.wallNow() }).toString();
   }
 
-  /** Falls back to the local view without a quorum, or if the leader does not respond. */
+  /**
+   * The status to show: the leader's, merged with this member's. Without a quorum, or if the leader
+   * does not respond, it is this member's alone.
+   */
   async #view(): Promise<StatusDocument> {
     const { selfId, statusOf, clock } = this.#deps;
     const here = await statusOf(selfId);

@@ -2,16 +2,25 @@
 import type { Millis } from '../../base/clock.ts';
 import type { StatusDocument } from '../../cluster/status/document.ts';
 
-/** Kernel counters are read every two seconds, so a shorter window would give erratic rates. */
+/**
+ * A rate is averaged over at least this window. Kernel counters are read only every two seconds, so
+ * a shorter window would give erratic rates.
+ */
 const OVER_MS: Millis = 5_000;
-/** After a gap this long, an average would not reflect the current rate. */
+/**
+ * Counters that were read longer ago than this are discarded, because an average over such a gap
+ * would not reflect the current rate.
+ */
 const FORGOTTEN_MS: Millis = 60_000;
 
 interface Totals {
   readonly atMs: Millis;
   /** The member that the counters came from. */
   readonly by: string | null;
-  /** By frontend. Only the few that are shown are ever searched. */
+  /**
+   * The backends' names and connection totals, by frontend. Arrays suffice, because only the few
+   * backends that the page shows are ever looked up.
+   */
   readonly of: ReadonlyMap<string, { readonly names: string[]; readonly totals: number[] }>;
 }
 
@@ -19,11 +28,14 @@ interface Totals {
 export type RateOf = (frontend: string, backend: string) => number | null;
 
 export class Rates {
-  /** The baseline, which is one to two windows old, and its successor. */
+  /**
+   * Rates are measured against the totals in `#base`, which are one to two `OVER_MS` old. The
+   * totals in `#next` replace them once they are `OVER_MS` old themselves.
+   */
   #base: Totals | null = null;
   #next: Totals | null = null;
 
-  /** The rates of this view, given those that were seen before. */
+  /** Returns the connection rates, by comparing the counters in `document` with earlier ones. */
   of(document: StatusDocument, nowMs: Millis): RateOf {
     const now = totalsOf(document, nowMs);
     const next = this.#next;
@@ -40,7 +52,7 @@ export class Rates {
       const before = totalOf(base, frontend, backend);
       const total = totalOf(now, frontend, backend);
       if (seconds < 1 || before === undefined || total === undefined) return null;
-      // The counter was reset by an agent restart.
+      // A total that has shrunk was reset by an agent restart, so the rate is unknown.
       return total < before ? null : (total - before) / seconds;
     };
   }

@@ -29,7 +29,10 @@ export function wholeView(here: StatusDocument, leader: StatusDocument | null): 
   };
 }
 
-/** Each member has only the transitions since its own start. */
+/**
+ * Returns the list of holder changes that reaches further back. The lists differ because each
+ * member knows only the changes since its own start.
+ */
 function longer(
   left: readonly TransitionStatus[],
   right: readonly TransitionStatus[],

@@ -1,4 +1,6 @@
-/** The events that a committed change of leases and port mappings stands for. Pure. */
+/**
+ * Derives the events to log from a committed change of DHCP leases and UPnP port mappings. Pure.
+ */
 import { type LanState, mappingKey, type SetLan } from '../../cluster/state/lan.ts';
 import type { Noted } from '../../events/agent/members.ts';
 

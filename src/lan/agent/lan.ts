@@ -1,4 +1,7 @@
-/** Runs the LAN client process on the leader, while there is a DHCP lease or a port mapping. */
+/**
+ * Runs the LAN client, a child process that obtains DHCP leases and UPnP port mappings. It runs
+ * only on the leader, and only while the cluster has or needs a lease or a mapping.
+ */
 
 import type { Alarm } from '../../base/alarm.ts';
 import type { Clock } from '../../base/clock.ts';
@@ -57,7 +60,10 @@ export class Lan {
     return [{ code: 'lan-client-failing', message }];
   }
 
-  /** For the Service controller. Omits what changes with each renewal. */
+  /**
+   * The leases and port mappings as the Service controller sees them. The fields of a lease that
+   * change with each renewal are left out.
+   */
   view(): LanView | undefined {
     const { clusterId, spec, lan = noLan } = this.#deps.node.view().state;
     const isAllowed = spec.pools?.some(({ dhcp, upnp }) => dhcp || upnp);
@@ -68,7 +74,10 @@ export class Lan {
     return { clusterId, leases, mappings: lan.mappings, requests: this.#requests };
   }
 
-  /** Takes all that the Services need. The process receives it within a second. */
+  /**
+   * Sets the complete list of leases and port mappings that the Services need. The LAN client
+   * process receives it within a second.
+   */
   request(requests: LanRequests): void {
     this.#requests = requests;
     this.#sent = null;
@@ -110,7 +119,11 @@ export class Lan {
     return leases.length + mappings.length > 0;
   }
 
-  /** The process polls, so that a busy cluster costs this thread no additional work. */
+  /**
+   * Handles a message from the LAN client process. A new configuration is sent only in reply to
+   * such a message, so that frequent changes of the cluster's state cost this thread no additional
+   * work.
+   */
   async #receive(child: Child<ToLanClient>, message: FromLanClient): Promise<void> {
     if (message.kind === 'change') await this.#commit(message.change);
     else if (message.isIdle && !this.#isNeeded()) this.#stopProcess();

@@ -4,7 +4,10 @@ import { type DhcpRequest, type LanRequests, noLan } from '../../cluster/state/l
 import { isServiceVip, noServices } from '../../cluster/state/services.ts';
 import { type ClusterState, clusterSupports } from '../../cluster/state/state.ts';
 
-/** @param ofServices null until this leader's controller has seen all Services */
+/**
+ * @param ofServices what the Services need; null until this leader's Service controller has seen
+ *   all Services. Until then, the committed leases and mappings stay wanted.
+ */
 export function wantedBy(state: ClusterState, ofServices: LanRequests | null): LanRequests {
   const { spec, kubernetes, services, lan = noLan } = state;
   const requests: LanRequests = kubernetes === undefined ? noLan : (ofServices ?? lan);
@@ -29,7 +32,10 @@ export function wantedBy(state: ClusterState, ofServices: LanRequests | null): L
   };
 }
 
-/** Leased addresses that the server must not give to another host yet. */
+/**
+ * The leased addresses that are still a Service VIP or the target of a port mapping. Their leases
+ * must not be released yet, or the DHCP server could give them to another host.
+ */
 export function leasesInUse({ services = noServices, lan = noLan }: ClusterState): string[] {
   const forwarded = new Set(lan.mappings.map(({ address }) => address));
   return lan.leases

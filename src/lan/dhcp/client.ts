@@ -1,4 +1,4 @@
-/** The exchanges of one DHCP client on one interface. Keeps no lease. */
+/** The message exchanges of one DHCP client on one interface. Leases are tracked in leases.ts. */
 
 import { randomInt } from 'node:crypto';
 import { type Clock, type Millis, sleep } from '../../base/clock.ts';
@@ -14,7 +14,10 @@ const waitsMs: readonly Millis[] = [2_000, 4_000, 4_000];
 const REBIND_WAIT_MS: Millis = 250;
 const POLL_MS: Millis = 25;
 const MIN_LEASE_SECONDS = 10;
-/** Three probes, as in RFC 5227, but within 1 s instead of about 7 s. */
+/**
+ * ARP probes check that a leased address is unused. There are three, as in RFC 5227, but within 1 s
+ * instead of about 7 s.
+ */
 const PROBES = 3;
 const PROBE_WAIT_MS: Millis = 300;
 /** The least time between a DHCPDECLINE and the next DHCPDISCOVER (RFC 2131, 3.1). */
@@ -73,12 +76,13 @@ export class DhcpClient {
   }
 
   /**
-   * Resolves with an ACK or a NAK. Extends the lease with a REBINDING request (RFC 2131, 4.4.5),
-   * from which a server also restores a lease that it has lost.
+   * Extends the lease with a REBINDING request (RFC 2131, 4.4.5), and resolves with an ACK or a
+   * NAK. A server that has lost the lease restores it from that request.
    *
-   * The ACK may go to another member, which holds the address. So each retransmission adds an
-   * INIT-REBOOT request, whose reply is a broadcast. An authoritative server refuses that one if it
-   * has lost the lease and missed the REBINDING request, so its first NAK does not count.
+   * The server may send its ACK to the leased address, which another member may hold. So each
+   * retransmission adds an INIT-REBOOT request, whose reply is a broadcast. An authoritative server
+   * that has lost the lease and missed the REBINDING request refuses the INIT-REBOOT request. So
+   * the first NAK for an INIT-REBOOT request is ignored.
    */
   renew(lease: Binding): Promise<Reply> {
     const rebind = this.#message('rebind', { address: lease.address, server: '' });
@@ -183,7 +187,10 @@ function offerProblem({ address, server }: Reply, link: Link): string | null {
   return isOffLink ? `is in no subnet of ${link.name}` : null;
 }
 
-/** A failover partner may extend a lease, but only the server that granted it may end it. */
+/**
+ * Why `reply` is not a valid answer for this lease, or null. An ACK may come from another server,
+ * such as a DHCP failover partner, but a NAK counts only from the server that granted the lease.
+ */
 function answerProblem(reply: Reply, { address, server }: Binding): string | null {
   if (reply.type === 'nak')
     return reply.server === server ? null : `sent a NAK for a lease from ${server}`;

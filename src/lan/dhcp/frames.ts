@@ -1,7 +1,9 @@
 /**
- * DHCP messages (RFC 2131, RFC 2132) as Ethernet frames. Pure.
- * Every request is a broadcast and asks for a broadcast reply: the leader keeps leases for
- * addresses that other members hold, and no server can direct it to another destination.
+ * Encodes and decodes DHCP messages (RFC 2131, RFC 2132) as Ethernet frames. Pure.
+ *
+ * Every request is a broadcast and asks for a broadcast reply, because the leader keeps leases for
+ * addresses that other members hold. As a result, no server can make the leader send to another
+ * destination.
  */
 import { formatIp, parseIp } from '../../base/ip.ts';
 import { serverText } from '../server-text.ts';
@@ -50,9 +52,9 @@ export interface Request {
   readonly xid: number;
   readonly clientId: string;
   readonly hostname?: string | undefined;
-  /** Empty for none. */
+  /** The IP address that is requested, renewed or given back; empty for none. */
   readonly address: string;
-  /** Empty for any. */
+  /** The address of the DHCP server that is meant; empty for any server. */
   readonly server: string;
 }
 
@@ -62,7 +64,7 @@ export interface Reply {
   readonly server: string;
   /** 0 if absent. */
   readonly leaseSeconds: number;
-  /** T1; 0 if absent. */
+  /** The time after which the server wants the lease renewed (T1 in RFC 2131); 0 if absent. */
   readonly renewalSeconds: number;
   readonly message: string;
 }

@@ -3,7 +3,10 @@ import { createHash } from 'node:crypto';
 import { formatMac, parseMac } from '../../vip/arp.ts';
 
 export interface Identity {
-  /** Each client has its own, because many servers ignore the client identifier. */
+  /**
+   * The hardware address in DHCP messages. Each client ID has its own, because many servers ignore
+   * the client identifier and tell clients apart by MAC.
+   */
   readonly mac: Buffer;
   /** The value of option 61: a type, then the MAC or the name (RFC 2132, 9.14). */
   readonly identifier: Buffer;
@@ -22,7 +25,10 @@ export function clientMac(clientId: string): string {
   return formatMac(identityOf(clientId).mac);
 }
 
-/** With what a reservation on the server needs. */
+/**
+ * Describes a client for messages, with the identifier and the MAC that an administrator needs to
+ * reserve an address for it on the DHCP server.
+ */
 export function clientText(clientId: string): string {
   const { mac, identifier } = identityOf(clientId);
   return `${clientId} (client identifier ${formatMac(identifier)}, MAC ${formatMac(mac)})`;

@@ -10,13 +10,22 @@ import type { Reply } from './frames.ts';
 import { clientText } from './identity.ts';
 
 const MAX_EXCHANGES = 16;
-/** Also bounds the rate of Raft entries that a server can cause. */
+/**
+ * The shortest time between two exchanges for one lease. Each result can become a Raft entry, so
+ * this also bounds the rate of entries that a DHCP server can cause.
+ */
 const MIN_INTERVAL_MS: Millis = 2_000;
 const MAX_RETRY_MS: Millis = 30_000;
 const MAX_RENEWAL_MS: Millis = 24 * 3_600_000;
-/** A new leader's wall clock may be ahead, so it asks the server before it expires a lease. */
+/**
+ * A lease that is inherited from the previous leader stays valid for at least this long. The new
+ * leader's wall clock may be ahead, so it needs time to ask the server before it expires the lease.
+ */
 const TAKEOVER_MS: Millis = 5_000;
-/** MAX_CONFLICTS and RATE_LIMIT_INTERVAL of RFC 5227. */
+/**
+ * After this many declined addresses, the next attempts are `CONFLICT_INTERVAL_MS` apart. These are
+ * MAX_CONFLICTS and RATE_LIMIT_INTERVAL of RFC 5227.
+ */
 const MAX_CONFLICTS = 10;
 const CONFLICT_INTERVAL_MS: Millis = 60_000;
 
@@ -42,10 +51,16 @@ export class Leases {
   readonly #deps: LeasesDeps;
   readonly #entries = new Map<string, Entry>();
   readonly #busy = new Set<Entry>();
-  /** Released once their removal is committed, so that no later leader takes them for valid. */
+  /**
+   * Leases that are no longer wanted, by client ID. Each is released only after its removal from
+   * the replicated state is committed, so that no later leader takes a released lease for valid.
+   */
   readonly #releasing = new Map<string, DhcpLease>();
 
-  /** Renews every inherited lease at once; from then on only the monotonic clock counts. */
+  /**
+   * Takes over the leases in the replicated state, and makes each due for renewal at once. Their
+   * expiry is converted from wall-clock time here; from then on only the monotonic clock counts.
+   */
   constructor(deps: LeasesDeps) {
     this.#deps = deps;
     for (const lease of deps.config().committed.leases) this.#add(lease);
@@ -162,13 +177,16 @@ export class Leases {
   async #checkUnused(entry: Entry, client: Client, ack: Reply): Promise<void> {
     const { clock, config } = this.#deps;
     const isSame = ack.address === entry.lease.address;
-    // The first lease of a named address continues its use by the cluster or by another tool.
+    // No check is needed for the first lease of an address that was asked for explicitly: the
+    // cluster or another tool may rightly be using that address already.
     if (isSame && entry.lease.server === '') return;
-    // A member may still hold the address of a lease that has just ended.
+    // If the previous lease has just ended and the same address comes back, a member may still hold
+    // it. That is no conflict, so the members' MACs are ignored.
     const user = await client.userOf(ack.address, isSame ? config().memberMacs : []);
     if (user === null) return;
     const conflict = `${ack.address} is in use by ${user}`;
-    // The server would block the only acceptable address: Kea does so for a day.
+    // A fixed address is never declined. The server would then block the only address that this
+    // lease can use, as Kea does for a day.
     if (entry.lease.isFixed) throw new Error(`${conflict}; remove the address from that host`);
     client.decline(ack);
     entry.lease = { ...entry.lease, address: '' };

@@ -1,6 +1,7 @@
 /**
- * Port mappings on one UPnP gateway. Every response is bounded in size and time, and no redirect
- * is followed. `@achingbrain/nat-port-mapper` does neither, supports only IGD version 2, and cannot
+ * Adds and removes port mappings on one UPnP gateway. Every response is bounded in size and time,
+ * and no HTTP redirect is followed. The library `@achingbrain/nat-port-mapper` is not used because
+ * it lacks both precautions, supports only version 2 of the gateway protocol (IGD), and cannot
  * remove a mapping that another process added.
  */
 import { type IncomingMessage, request } from 'node:http';
@@ -27,7 +28,10 @@ const Fault = {
 const permissionHint =
   'the gateway must allow this port, and mappings to other hosts (miniupnpd: secure_mode=no)';
 
-/** A refusal is an `OperatingError`; any other error means that the gateway is not usable. */
+/**
+ * If the gateway refuses a request, a method throws an `OperatingError`. Any other error means that
+ * the gateway is not usable.
+ */
 export class Gateway {
   readonly address: string;
   readonly #service: ConnectionService;
@@ -37,7 +41,10 @@ export class Gateway {
     this.#service = service;
   }
 
-  /** Of several WAN connections, prefers one that is up. */
+  /**
+   * Reads the gateway's description at `location`. If that lists several WAN connections, one that
+   * has an external address is preferred.
+   */
   static async at(location: URL): Promise<Gateway> {
     const { text } = await exchange(location);
     const gateways = connectionServices(text, location).map((service) => new Gateway(service));
@@ -46,14 +53,17 @@ export class Gateway {
     return gateways[0];
   }
 
-  /** Empty if unknown. */
+  /** The gateway's address on the WAN side; empty if it is unknown. */
   async externalAddress(): Promise<string> {
     const fields = await this.#call('GetExternalIPAddress', {}).catch(() => null);
     const address = canonicalIp(fields?.get('NewExternalIPAddress') ?? '') ?? '';
     return address === '0.0.0.0' ? '' : address;
   }
 
-  /** Adds or renews a mapping. Checks first, because some gateways overwrite another host's. */
+  /**
+   * Adds or renews a mapping. It first checks that the port is not forwarded to another host,
+   * because some gateways would overwrite that host's mapping.
+   */
   async map(mapping: MappingRequest, leaseSeconds: number): Promise<void> {
     const target = await this.#targetOf(mapping);
     if (target !== null && target !== mapping.address) {
@@ -128,7 +138,7 @@ async function exchange(
   try {
     const response = await new Promise<IncomingMessage>((resolve, reject) => {
       sent.on('response', resolve).on('error', reject);
-      // An unrequested protocol upgrade closes the request without either event.
+      // An unrequested protocol upgrade closes the request without a `response` or `error` event.
       sent.on('close', () => reject(new Error(`${url.host} closed the connection`))).end(body);
     });
     const { statusCode } = response;

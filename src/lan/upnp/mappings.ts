@@ -7,7 +7,10 @@ import type { LanConfig } from '../protocol.ts';
 import type { Gateway } from './gateway.ts';
 
 const LEASE_MS: Millis = 600_000;
-/** Much shorter than the lease, because a gateway forgets its mappings when it restarts. */
+/**
+ * Mappings are renewed long before they expire (`LEASE_MS`), because a gateway forgets its mappings
+ * when it restarts.
+ */
 const RENEWAL_MS: Millis = 60_000;
 const RETRY_MS: Millis = 10_000;
 
@@ -30,9 +33,12 @@ interface Entry {
 export class Mappings {
   readonly #deps: MappingsDeps;
   readonly #entries = new Map<string, Entry>();
-  /** By interface. */
+  /** The gateway that was found on each interface, by the interface's name. */
   readonly #gateways = new Map<string, GatewayPort>();
-  /** By interface. Spares the other mappings from waiting for the same timeout. */
+  /**
+   * The last failure to use a gateway, by interface name. Until `until`, all mappings on that
+   * interface fail at once with the same error, instead of each waiting for a timeout.
+   */
   readonly #outages = new Map<string, { readonly error: unknown; readonly until: Millis }>();
   #isBusy = false;
 

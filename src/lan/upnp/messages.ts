@@ -25,7 +25,10 @@ export interface ConnectionService {
 
 export type Arguments = Readonly<Record<string, string | number>>;
 
-/** A device can refer only to plain HTTP at its own address. */
+/**
+ * Parses a URL that a device has sent. Returns null unless it is plain HTTP, without credentials,
+ * at the device's own address `host`.
+ */
 function urlOn(host: string, text: string, base?: URL): URL | null {
   const url = text.length > MAX_URL_CHARS ? null : URL.parse(text, base?.href);
   return url?.protocol === 'http:' && url.hostname === host && url.username + url.password === ''
@@ -33,7 +36,9 @@ function urlOn(host: string, text: string, base?: URL): URL | null {
     : null;
 }
 
-/** The URL of the description, if this is a gateway's reply to a search. */
+/**
+ * If `reply` is a gateway's answer to an SSDP search, returns the URL of its device description.
+ */
 export function locationOf(reply: Buffer, sender: string): URL | null {
   const text = reply.toString('latin1', 0, MAX_SSDP_BYTES);
   if (!/^HTTP\/1\.[01] 200/.test(text) || !/^st:.*:InternetGatewayDevice:/im.test(text))

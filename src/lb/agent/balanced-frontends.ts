@@ -1,6 +1,7 @@
 /**
- * Gives the load balancer its frontends as they are on this host: with names resolved, and with the
- * interface of each VIP. Any of these can change at any time. A large spec is prepared in slices.
+ * Gives the load balancer its frontends as they are on this host: with host names resolved, and
+ * with the interface of each VIP. Any of these can change at any time. A large spec is prepared in
+ * short steps, between which the event loop runs.
  */
 
 import type { Clock, Timer } from '../../base/clock.ts';
@@ -19,7 +20,10 @@ export interface BalancedFrontendsDeps {
   readonly members: () => readonly Member[];
   readonly ipOf: IpOf;
   readonly placed: () => readonly PlacedVip[];
-  /** Whether new VIPs are still missing from `placed`. The owner calls `check` afterwards. */
+  /**
+   * Whether interfaces are still being chosen for new VIPs, so that `placed` is incomplete. Updates
+   * wait meanwhile, and the owner of this object calls `check` once `placed` is complete.
+   */
   readonly isPlacing?: () => boolean;
 }
 
@@ -34,7 +38,10 @@ export class BalancedFrontends {
     this.#deps = deps;
   }
 
-  /** @param isFirst the load balancer must have these before it starts */
+  /**
+   * @param isFirst whether these are the first frontends. They are passed on synchronously, because
+   *   the load balancer must have them before it starts.
+   */
   set(frontends: readonly FrontendDuty[], isFirst: boolean): void {
     this.#frontends = frontends;
     this.stop();
@@ -42,7 +49,10 @@ export class BalancedFrontends {
     else this.check();
   }
 
-  /** A name, an interface or a VIP's state may have changed. */
+  /**
+   * Prepares the frontends again. Call it when the address of a host name, an interface or a VIP's
+   * state may have changed.
+   */
   check(): void {
     this.#isOutdated = true;
     if (this.#isRunning || this.#deps.isPlacing?.() === true) return;

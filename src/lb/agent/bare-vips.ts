@@ -14,9 +14,14 @@ import type { Spec } from '../../cluster/spec/spec.ts';
 type Listens = (address: string, port: number) => Promise<boolean>;
 
 interface Group {
-  /** Of one address family, so a wildcard listener serves all or none. */
+  /**
+   * These VIPs are all of one address family, so a wildcard listener serves all or none of them.
+   */
   readonly vips: readonly string[];
-  /** `seen` stays, because clients fail just when the listener goes. */
+  /**
+   * Whether an API server was found listening behind these VIPs. `seen` is never reset, because the
+   * moment when that server stops is just when clients fail and the finding is needed.
+   */
   listener: 'none' | 'checking' | 'seen';
 }
 
@@ -29,7 +34,7 @@ export class BareVips {
     this.#listens = listens;
   }
 
-  /** Returns what is known, and looks for listeners again. */
+  /** Returns the findings from earlier checks, and starts another check for listeners. */
   alarms(spec: Spec): Detection[] {
     if (spec !== this.#spec) this.#regroup(spec);
     for (const group of this.#groups) void this.#check(group);
@@ -39,7 +44,8 @@ export class BareVips {
     return [
       {
         code: 'vip-without-frontend',
-        // Beside a VIP for the API, this one may be for something else.
+        // If another VIP already has a frontend for the API, the VIP without a frontend may be
+        // meant for something else, so the finding is only a warning.
         severity: spec.frontends.some(servesApi) ? 'advice' : 'degraded',
         message:
           `no frontend serves ${abridged(vips)}, ` +

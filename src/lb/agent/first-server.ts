@@ -1,8 +1,9 @@
 /**
- * Tracks whether the cluster is still waiting for its first API server. `init` and `join` create a
- * marker file, and the first healthy backend removes it permanently. Without the marker, a VIP that
- * does not respond is an outage. A host that was off meanwhile learns this from the leader. A spec
- * without an API server frontend never waits, because no health check would end the wait.
+ * Tracks whether a new cluster is still waiting for its first API server. `init` and `join` create
+ * a marker file, and the first healthy backend removes it permanently. Without the marker, a VIP
+ * that does not respond is an outage. A host that was off when the first server came up learns from
+ * the leader that the wait is over. A spec without an API server frontend never waits, because no
+ * health check would end the wait.
  */
 import { existsSync, readFileSync, rmSync } from 'node:fs';
 import type { Clock, Millis } from '../../base/clock.ts';
@@ -14,7 +15,7 @@ import type { FrontendSpec } from '../../cluster/spec/spec.ts';
 import type { StatusDocument } from '../../cluster/status/document.ts';
 import type { LbController } from '../controller.ts';
 
-/** Gives a new leader time to claim first. */
+/** A new leader is asked only after this delay, so that it can claim the VIPs first. */
 const ASK_AFTER_MS: Millis = 1_000;
 const RETRY_MS: Millis = 10_000;
 
@@ -27,7 +28,10 @@ export interface FirstServerDeps {
   readonly statusOf: (id: string) => Promise<Pick<StatusDocument, 'verdict' | 'waitingFor'>>;
 }
 
-/** The distribution's name, which set-up writes into the marker if it knows one. */
+/**
+ * The name of the Kubernetes distribution, which set-up writes into the marker file at the path
+ * `mark` if it knows one.
+ */
 export function awaitedDistribution(mark: string): string | undefined {
   try {
     return readFileSync(mark, 'utf8');
@@ -76,7 +80,8 @@ function askLeaders(deps: FirstServerDeps, onSeen: () => void): () => void {
     if (leader === null || leader === selfId) return;
     try {
       const { verdict, waitingFor } = await statusOf(leader);
-      // An older version omits the field, and a joiner does not know yet.
+      // Only an explicit null ends the wait. A leader of an older version omits `waitingFor`, and a
+      // host that is still joining has the verdict `unknown`.
       if (waitingFor === null && verdict !== 'unknown') onSeen();
     } catch {
       timer = clock.after(RETRY_MS, () => void ask());

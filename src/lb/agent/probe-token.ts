@@ -7,8 +7,9 @@ import type { DesiredFrontend, HealthCheck } from '../ports.ts';
 export type ProbeFiles = Required<Pick<HealthCheck, 'caFile' | 'tokenFile' | 'serverName'>>;
 
 /**
- * A check with TLS settings of its own stays as it is, and so does a frontend with only static
- * backends, which may be those of another cluster.
+ * Adds the credential files to the health checks of the API servers on members. A check with TLS
+ * settings of its own stays as it is. So does a frontend with only static backends, because those
+ * may belong to another cluster.
  */
 export function withProbeCredentials(
   frontends: readonly DesiredFrontend[],
@@ -20,7 +21,8 @@ export function withProbeCredentials(
   const apiPorts = new Set(
     onMembers.filter(isKubernetesApi).map((it) => it.backends.members?.port),
   );
-  // The check of RKE2's port for joins asks the API server.
+  // RKE2 has a second frontend, through which nodes join. Its health check asks the API server's
+  // port, so it needs the token too.
   const followsApi = (frontend: FrontendSpec): boolean =>
     startsWithKubernetes(frontend) && apiPorts.has(frontend.healthCheck.port);
   const names = new Set(
@@ -33,7 +35,10 @@ export function withProbeCredentials(
   );
 }
 
-/** Credentials require a CA, so a check without one has none. */
+/**
+ * Whether this is an ordinary HTTPS check without TLS settings. Such a check has no credentials
+ * either, because credentials require a CA.
+ */
 function isAnonymous({
   type,
   expectStatus,

@@ -1,4 +1,7 @@
-/** Derives this host's relay settings and the fence's exceptions for them. */
+/**
+ * Derives this host's settings for the `relay` data path, and the exceptions that the fence must
+ * make so that relayed packets reach a host that does not hold the VIP.
+ */
 import { sameMembers } from '../../base/sets.ts';
 import type { FrontendDuty } from '../../cluster/assign.ts';
 import type { Relayed } from '../../linux/fence/host-fence.ts';
@@ -9,8 +12,9 @@ import { asksToRelay, isRelayable } from '../data-path.ts';
 import type { DesiredFrontend } from '../ports.ts';
 
 /**
- * The relay uses the VIP's link. A host without that link does not relay, nor does one that has
- * yielded the VIP in an address conflict, although its lease continues.
+ * Adds to each frontend the interface on which it relays, or the reason why it cannot. The relay
+ * uses the VIP's link, so a host without that link does not relay. Nor does a host that has given
+ * the VIP up because another host claims it, even if this host's lease is still valid.
  */
 export function linked(
   frontends: readonly FrontendDuty[],
@@ -34,11 +38,11 @@ export function linked(
 }
 
 /**
- * What the fence lets through: only VIPs with a relayable frontend. A host that forwards would
- * route the packets for any other VIP back onto the link. Returns `before` if nothing has changed.
- *
- * @param before stays admitted, so that established connections survive a change of data path or
- *   this host's removal from the cluster
+ * The VIPs and the members' MACs for which the fence lets relayed packets through. Only VIPs with a
+ * frontend that can be relayed are included: a host with IP forwarding would route the packets for
+ * any other VIP back onto the link. Returns `before` if nothing has changed.
+ * @param before the previous result. Its VIPs stay included, so that established connections
+ *   survive a change of data path or this host's removal from the cluster.
  */
 export function relayedIn(frontends: readonly DesiredFrontend[], before: Relayed): Relayed {
   const vips = new Set(before.vips);
@@ -55,8 +59,10 @@ export function relayedIn(frontends: readonly DesiredFrontend[], before: Relayed
 }
 
 /**
- * The VIPs whose clients on the holder should use the host's address. Allow-lists always admit the
- * VIP as a source, so it remains their source if a list excludes the host.
+ * Decides the source address of clients that run on the holder itself. For a VIP that can be
+ * relayed, they should use the host's address instead of the VIP. The returned check of each such
+ * VIP tells whether all `allowedSources` lists admit a given host address. If not, the clients keep
+ * the VIP as their source, which every list admits.
  */
 export function sourceRoutedIn(
   frontends: readonly DesiredFrontend[],
@@ -64,7 +70,8 @@ export function sourceRoutedIn(
   const routed = new Map<string, SourceCheck>();
   for (const [vip, all] of Map.groupBy(frontends, ({ address }) => address)) {
     if (!all.some(isRelayable)) continue;
-    // Long lists are parsed only on the holder, and once.
+    // The lists can be long, so they are parsed only when the check is called, which happens on the
+    // holder, and only once per source address.
     const verdicts = new Map<string, boolean>();
     routed.set(vip, (source) => {
       const isAllowed =

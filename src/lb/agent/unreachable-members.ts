@@ -37,12 +37,16 @@ const CHECK_EVERY_MS: Millis = 100;
 /** A new leader has not had an ack from every member yet. */
 const NEW_LEADER_MS: Millis = 200;
 /**
- * A member whose kernel does not answer in this time gets no new connections. A later answer,
- * within {@link LATE_REPLY_MS}, still keeps its open connections from being reset.
+ * A member whose kernel does not answer a probe in this time gets no new connections. A later
+ * answer, within {@link LATE_REPLY_MS}, still keeps its open connections from being reset.
  */
 const PROBE_TIMEOUT_MS: Millis = 200;
 const PROBE_EVERY_MS: Millis = 100;
-/** A longer time without a leader was a stall of the network. */
+/**
+ * If this host was cut off from the others for longer than this, the network had stalled: an
+ * election would have been quicker. The unanswered heartbeats then do not count as a member's
+ * silence.
+ */
 const ELECTION_MS: Millis = 1_000;
 
 export class UnreachableMembers {

@@ -3,8 +3,9 @@ import type { Backend } from '../worker/backend.ts';
 import type { HealthState } from './health.ts';
 
 /**
- * @param backends in the spec's order, with their previous standings
- * @param healthStates of the same backends, by health alone
+ * Returns `healthStates` with the backups that are not needed marked as on standby.
+ * @param backends in the spec's order, each with its previous `healthState`
+ * @param healthStates the new states of the same backends, judged by health alone
  * @param allBackups use all healthy backups instead of the first
  */
 export function withStandby(
@@ -17,7 +18,8 @@ export function withStandby(
     if (backend?.desired.backup !== true || !healthState.usable) return healthState;
     const isPreceded = backends.some(({ desired, health }, other) => {
       if (desired.backup === true && (allBackups || other >= index)) return false;
-      // A backup must not get clients only because its first probe finished first.
+      // This other backend has no probe result yet, so an unused backup waits for it. A backup must
+      // not get clients only because its own first probe finished first.
       if (health.verdict === 'unknown') return !desired.draining && !backend.healthState.usable;
       return healthStates[other]?.usable === true && healthStates[other].bypassed !== true;
     });

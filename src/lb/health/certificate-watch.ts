@@ -35,7 +35,8 @@ export class CertificateWatch {
     try {
       summary = summarizeCertificate(certificate, { vip, dnsName, isVerified, wallNowMs });
     } catch {
-      // It has a date that cannot be parsed, and the server is judged by its responses alone.
+      // The certificate has a date that cannot be parsed. It is ignored, and the server is judged
+      // by its responses alone.
       return;
     }
     const before = this.of(server);

@@ -11,15 +11,18 @@ export interface ServerCertificate {
   readonly hasExpired: boolean;
   /** Identifies the CA's key. Empty if the probe has verified the certificate. */
   readonly authority: string;
-  /** Those of the VIP's address and DNS name that it is not valid for. */
+  /** Which of the VIP's address and the VIP's DNS name the certificate is not valid for. */
   readonly lacks: readonly string[];
 }
 
 export interface CertificateProblem {
   readonly reason: string;
-  /** False if the other servers may be the wrong ones. */
+  /** False if the servers merely differ, so that the fault may lie with the other servers. */
   readonly isCertain: boolean;
-  /** At least half of the servers have it, so clients probably use another name. */
+  /**
+   * Set if at least half of the servers lack the same name in their certificates. Clients then
+   * probably use another name.
+   */
   readonly isUsual?: boolean;
 }
 
@@ -51,7 +54,10 @@ export function summarizeCertificate(
   };
 }
 
-/** Every CA that kubeadm creates has the same name, so the key identifier comes first. */
+/**
+ * Identifies the CA that issued a certificate. Every CA that kubeadm creates has the same name, so
+ * the issuer's name is used only if the certificate has no authority key identifier.
+ */
 function authorityOf({ raw, issuer }: X509Certificate): string {
   const hex = raw.toString('hex');
   const found = AUTHORITY_KEY_ID.exec(hex);
@@ -66,8 +72,9 @@ interface Server {
 }
 
 /**
- * The problem of each server, or null. One that is down still counts toward the majority, but its
- * certificate may be outdated, so a difference counts only if a running server shows it.
+ * Returns the problem with each server's certificate, or null, by comparing it with the majority. A
+ * server that is down still counts toward the majority. Its certificate may be outdated, though, so
+ * a server is only blamed if it also differs from a server that is running.
  */
 export function certificateProblems(servers: readonly Server[]): (CertificateProblem | null)[] {
   const known = servers.flatMap(({ certificate }) => certificate ?? []);

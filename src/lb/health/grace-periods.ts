@@ -1,15 +1,18 @@
 /**
- * Times how long each backend has been failing while another one is up. Probes see a shared outage
- * begin and end at different moments: an API server queries etcd once a second, waits 2 s for the
- * reply, and serves the previous result meanwhile. Only a difference that outlasts the grace period
- * is attributed to one backend.
+ * Times how long each backend has been failing while another one is up. When all API servers lose
+ * etcd, probes see that outage begin and end at different moments: an API server queries etcd once
+ * a second, waits 2 s for the reply, and serves the previous result meanwhile. So a backend is only
+ * blamed if it differs from the others for longer than a grace period.
  */
 import type { Clock, Millis, Timer } from '../../base/clock.ts';
 import { type Health, isBrokenAlone, isOutage, isOutranked, type Member } from './health.ts';
 
 const MIN_GRACE_MS: Millis = 4_000;
 const GRACE_INTERVALS = 4;
-/** API servers reconnect to etcd with backoff, so after a long outage they return far apart. */
+/**
+ * API servers reconnect to etcd with backoff, so after a long outage they return far apart. The
+ * grace period therefore grows to the length of the outage, up to this limit.
+ */
 const MAX_RECOVERY_MS: Millis = 120_000;
 
 /** Each flag is set once its condition has held for a grace period, and cleared when it ends. */
@@ -22,10 +25,10 @@ export class GracePeriods<Backend extends { health: Health }> {
   readonly #clock: Clock;
   readonly #onExpiry: () => void;
   readonly #flags = FLAGS.map((each) => ({ ...each, timers: new Map<Backend, Timer>() }));
-  /** The current outage of all backends. */
+  /** Since when no backend has reached etcd; null if one does. */
   #outageSince: Millis | null = null;
 
-  /** @param onExpiry a flag has been set in the health of a backend */
+  /** @param onExpiry called when a grace period has ended and set a flag in a backend's `health` */
   constructor(clock: Clock, onExpiry: () => void) {
     this.#clock = clock;
     this.#onExpiry = onExpiry;

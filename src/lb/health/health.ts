@@ -10,8 +10,10 @@ import { certificateProblems, type ServerCertificate } from './certificates.ts';
 import { failsOnlyEtcd, SHUTDOWN_CHECK } from './kubernetes-checks.ts';
 
 /**
- * Best first. `unauthorized` (401, 403) is below `ready-except-etcd`, or a server that starts
- * during an etcd outage would evict all others. A `failing` backend is usable if it accepts TCP.
+ * The tiers of health, best first. `unauthorized` means that the server answers probes with 401 or
+ * 403, so its readiness is unknown. It ranks below `ready-except-etcd`; otherwise a server that
+ * starts during an etcd outage would take all new connections from the others. A `failing` backend
+ * is usable if it accepts TCP.
  */
 export const TIERS = ['ready', 'ready-except-etcd', 'unauthorized', 'failing'] as const;
 export type Tier = (typeof TIERS)[number];
@@ -30,7 +32,7 @@ export interface ProbeResult {
   readonly refused?: boolean;
   /** This host cannot run the check, for example because one of its files is missing. */
   readonly cannotProbe?: boolean;
-  /** Of an API server, as last seen; the same object for as long as it is equal. */
+  /** An API server's certificate as it was last seen. It stays the same object until it changes. */
   readonly certificate?: ServerCertificate;
   /** For display: `200 OK`, `connect refused`. */
   readonly reason: string;
@@ -42,7 +44,7 @@ export interface ProbeResult {
 
 /** A response that is still awaited after its probe has timed out. */
 export interface LateAnswer {
-  /** Whether it arrived before the extended timeout. */
+  /** Resolves with whether the response arrived before a second, much longer timeout. */
   readonly came: Promise<boolean>;
   /** Whether it has arrived with the status 200. */
   wasOk(): boolean;
@@ -70,7 +72,7 @@ export interface Health {
   readonly verdict: 'unknown' | 'up' | 'down';
   /** Refines the verdict; if absent, `ready` when up and `failing` otherwise. */
   readonly tier?: Tier;
-  /** Named by the last probe. */
+  /** The Kubernetes health checks that failed in the last probe. */
   readonly failingChecks?: readonly string[];
   /** The last probe connected and got no response. */
   readonly hung?: boolean;
@@ -84,13 +86,16 @@ export interface Health {
   readonly resetDue?: boolean;
   /** The last probe passed, whatever the verdict. */
   readonly passed?: boolean;
-  /** As in the last probe. */
+  /** The last probe could not be run, because of a problem on this host. */
   readonly cannotProbe?: boolean;
-  /** The last one that a probe saw. */
+  /** The last certificate that a probe saw. */
   readonly certificate?: ServerCertificate;
-  /** What the last probe or refusal showed. */
+  /**
+   * Whether the backend accepted the connection of the last probe. A client's refused connection
+   * also counts as a probe.
+   */
   readonly acceptsTcp: boolean;
-  /** The last connection failed: clients try it after the others. */
+  /** The last connection to this backend failed, so clients try the other backends first. */
   readonly suspect: boolean;
   /** Consecutive results that contradict the verdict. Invariant: less than the threshold. */
   readonly streak: number;
@@ -142,10 +147,13 @@ export function afterProbe(health: Health, result: ProbeResult, thresholds: Thre
   const verdict = healthy ? 'up' : 'down';
   const turned: Health = { ...base, verdict, tier, streak: 0, reason: result.reason };
   if (health.verdict === 'unknown' || tier === current) return unlessSame(health, turned);
-  // The server has already waited for etcd and caches the result: another probe adds nothing.
+  // A failure of only the etcd checks changes the tier at once. The server has already waited for
+  // etcd and caches the result, so another probe would add nothing.
   if (tier === 'ready-except-etcd' && result.timedOut !== true) return turned;
   const needed = TIERS.indexOf(tier) < TIERS.indexOf(current) ? thresholds.rise : thresholds.fall;
-  // Between tiers, a failure followed by a success must not add up to two successes.
+  // Below the tier `ready`, both a failed and a passed probe can contradict the current tier. The
+  // streak then restarts whenever the outcome flips, or a failure followed by a success would count
+  // as two successes.
   const streak = current !== 'ready' && health.passed !== healthy ? 1 : health.streak + 1;
   if (streak >= needed) return turned;
   const progress =
@@ -167,7 +175,8 @@ function presence(
   { acceptsTcp, late }: ProbeResult,
   fall: number,
 ): Pick<Health, 'misses' | 'gone'> {
-  // Without health checks, nothing would ever bring the backend back.
+  // An infinite `fall` means that health checks are off. The backend must then never count as gone,
+  // because no probe would bring it back.
   if (!Number.isFinite(fall)) return { misses: 0, gone: false };
   if (acceptsTcp) return { misses: 0, gone: late !== undefined && health.gone };
   const misses = Math.min(health.misses + 1, fall);
@@ -175,8 +184,9 @@ function presence(
 }
 
 /**
- * Whether established connections have nothing left to talk to. A host that refuses TCP is running:
- * either its server is finishing them in a graceful shutdown, or its kernel has closed them.
+ * Whether a backend's established connections have nothing left to talk to. That is not so if the
+ * host refuses new TCP connections, because that host is running: either its server is finishing
+ * the established connections in a graceful shutdown, or its kernel has closed them.
  */
 export function hasVanished(
   { gone, refuses }: { readonly gone: boolean; readonly refuses?: boolean },
@@ -226,9 +236,15 @@ export interface HealthState {
   readonly state: BackendState;
   /** May be given new connections. */
   readonly usable: boolean;
-  /** Usable, and not suspect: tried before those that are. */
+  /**
+   * The backend is usable, and neither suspect (its last connection failed) nor `bypassed`. Clients
+   * try such backends first.
+   */
   readonly preferred: boolean;
-  /** Fails etcd: still in service, but new connections go to the others. */
+  /**
+   * The backend fails its etcd check. It is still in service, but new connections go to the other
+   * backends.
+   */
   readonly bypassed?: boolean;
   /** A backup that is not needed now. */
   readonly standby?: boolean;
@@ -245,7 +261,7 @@ export interface Member {
   readonly health: Health;
 }
 
-/** The standing of each of `members`, in their order. */
+/** The eligibility of each of a frontend's backends, in the order of `members`. */
 export function healthStates(members: readonly Member[]): HealthState[] {
   if (members.every(({ health }) => health.certificate === undefined)) return byReadiness(members);
   const problems = certificateProblems(members.map(({ health }) => health));
@@ -288,7 +304,8 @@ function byReadiness(members: readonly Member[]): HealthState[] {
 function healthStateOf({ draining, health }: Member, best: Tier, mayBypass: boolean): HealthState {
   const { reason } = health;
   const tier = tierOf(health);
-  // From the first failure: the server may have hidden it behind cached results for 3 s already.
+  // A lack of etcd counts from the first failed probe, without waiting for the tier to change. The
+  // server may already have hidden the failure behind cached results for 3 s.
   const lacksEtcd = tier === 'ready-except-etcd' || failsOnlyEtcd(health.failingChecks ?? []);
   const bypassed = mayBypass && lacksEtcd && health.passed !== true;
   const preferred = !health.suspect && !bypassed;
@@ -320,7 +337,10 @@ export function isOutranked({ health }: Member, members: readonly Member[]): boo
   return best === 'ready' || best === 'unauthorized';
 }
 
-/** Whether `member` is broken while the others can take its clients. */
+/**
+ * Whether the backend `member` hangs or fails a named check, while the other backends are fit to
+ * take its clients.
+ */
 export function isBrokenAlone(member: Member, members: readonly Member[]): boolean {
   return isBroken(member.health) && isOutranked(member, members) && !isMajorityUnfit(members);
 }
@@ -330,22 +350,29 @@ export function isOutage(members: readonly Member[]): boolean {
   return bestTier(members) === 'ready-except-etcd';
 }
 
-/** The remaining backends could not take the clients of a majority. Nor could slow ones. */
+/**
+ * Whether most backends are broken or slow. The remaining backends could then not take over all
+ * their clients.
+ */
 function isMajorityUnfit(members: readonly Member[]): boolean {
   const unfit = members.filter(({ health }) => isBroken(health) || health.slow === true);
   return unfit.length * 2 > members.length;
 }
 
 /**
- * Whether even a server that never responds keeps its clients. Slow servers do not count here,
- * because they would serve those clients better.
+ * Whether most backends are broken, in which case even a server that never responds keeps its
+ * clients. Unlike in `isMajorityUnfit`, slow servers do not count as broken, because they would
+ * serve those clients better than a server that never responds.
  */
 export function isMajorityBroken(members: readonly Member[]): boolean {
   const broken = members.filter(({ health }) => isBroken(health) && health.slow !== true);
   return broken.length * 2 > members.length;
 }
 
-/** An error status that names no check does not count: many servers ask to be drained that way. */
+/**
+ * Whether a server hangs or names a failing check, other than in a graceful shutdown. An error
+ * status that names no check does not count, because many servers ask to be drained that way.
+ */
 function isBroken({ hung, stopping, failingChecks = [] }: Health): boolean {
   return stopping !== true && (hung === true || failingChecks.length > 0);
 }

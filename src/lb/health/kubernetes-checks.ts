@@ -7,10 +7,15 @@
 const FAILED_CHECK = /^\[-\]([\w./-]{1,80}) failed/gm;
 const MAX_CHECKS = 8;
 
-/** Fails from SIGTERM until the server closes its listener. */
+/**
+ * The name of the API server's check that fails from SIGTERM until the server closes its listener.
+ */
 export const SHUTDOWN_CHECK = 'shutdown';
 
-/** The checks that a response body reports as failed. `shutdown` comes first: it is never cut. */
+/**
+ * The checks that a response body reports as failed. `shutdown` comes first, so that the limit of
+ * `MAX_CHECKS` never cuts it off.
+ */
 export function failingChecksIn(body: string): readonly string[] {
   const names = new Set([...body.matchAll(FAILED_CHECK)].map(([, name = '']) => name));
   const first = names.delete(SHUTDOWN_CHECK) ? [SHUTDOWN_CHECK] : [];
@@ -27,7 +32,10 @@ export function pathWithoutEtcd(path: string): string | null {
   return `${path}${path.includes('?') ? '&' : '?'}verbose&exclude=etcd&exclude=etcd-readiness`;
 }
 
-/** Distinguishes an API server from a server that ignores the query of {@link pathWithoutEtcd}. */
+/**
+ * Whether the response confirms that the etcd check was skipped. That distinguishes an API server
+ * from a server that ignores the query of {@link pathWithoutEtcd}.
+ */
 export function excludedEtcd(body: string): boolean {
   return body.includes('[+]etcd excluded');
 }

@@ -7,7 +7,10 @@ import type { HealthCheck } from '../ports.ts';
 import type { ProbeResult } from './health.ts';
 import type { Prober } from './probe.ts';
 
-/** Per batch: connections, and checks that they answer. Handling a result has a cost too. */
+/**
+ * A batch opens at most `PROBES_MAX` connections. As checks can share a connection, and handling
+ * each result has a cost too, it also answers at most `CHECKS_MAX` checks.
+ */
 const PROBES_MAX = 50;
 const CHECKS_MAX = 320;
 const BATCH_EVERY_MS: Millis = 100;
@@ -32,7 +35,8 @@ export class ProbeQueue {
   }
 
   wrap(check: HealthCheck, prober: Prober): Prober {
-    // HTTP results refer to open connections, which belong to one frontend.
+    // Only TCP checks share a probe. The result of an HTTP probe refers to its open connection,
+    // which belongs to one frontend.
     const isShared = check.type === 'tcp';
     const settings = `${check.timeoutMs} ${check.port} ${check.proxyHeader}`;
     return (target, signal, way) => {

@@ -22,7 +22,10 @@ export interface ProbeScheduleDeps {
   readonly random: Prng;
   readonly createProber: (check: HealthCheck) => Prober;
   readonly onResult: (backend: Backend, result: ProbeResult, way: ConnectionReuse) => void;
-  /** A late response did not arrive within the extended timeout. */
+  /**
+   * Called when a probe has timed out, and its response has not arrived within a second, much
+   * longer timeout either.
+   */
   readonly onSilence: (backend: Backend) => void;
   readonly onLateSuccess: (backend: Backend) => void;
 }
@@ -90,11 +93,13 @@ export class ProbeSchedule {
     const nextWay = result.healthy ? 'any connection' : 'new connection';
     this.#probeAt(backend, this.#turnAfter(backend.probedAt), nextWay);
     void result.lost?.then(() => {
-      // Only if probing is still active and no other probe is running.
+      // The keep-alive connection has closed. Probe at once, unless probing has stopped or a probe
+      // is already running.
       if (backend.timer !== null && backend.probe === null) this.probeNow(backend);
     });
     if (result.late !== undefined) this.#waitFor(backend, result.late);
-    // One lost request says nothing about a server that has responded since.
+    // The server has responded to this probe, so stop waiting for the response to an earlier one.
+    // That request may just have been lost.
     else if (result.acceptsTcp) backend.late?.giveUp();
     onResult(backend, result, way);
   }

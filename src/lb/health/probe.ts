@@ -8,7 +8,8 @@
  * certificates are not verified.
  *
  * Certificates are verified only if the spec names a CA, because there is none before kubeadm has
- * run. Credentials require verification. Those of API servers are also compared (certificates.ts).
+ * run. A probe sends credentials only to a verified server. The certificates of API servers are
+ * also compared with each other (certificates.ts).
  */
 
 import type { X509Certificate } from 'node:crypto';
@@ -59,7 +60,7 @@ export type ProbeDeps = TrustDeps;
 const CHEAP_GROUPS = 'X25519:prime256v1';
 const NO_HTTP = 'connected, but the response is not HTTP';
 const NO_TLS = 'connected, but the response is not TLS';
-/** Backends of one frontend whose TLS sessions are remembered. */
+/** TLS sessions are remembered for at most this many backends of one frontend. */
 const SESSIONS_MAX = 100;
 /** A server that has not responded in this time is considered hung. */
 const HUNG_AFTER_MS: Millis = 30_000;
@@ -103,7 +104,10 @@ interface RequestOptions {
   readonly onCertificate?: (certificate: X509Certificate | undefined) => void;
 }
 
-/** A resumed TLS session does not show the server's certificate. */
+/**
+ * How a probe connects. `full handshake` opens a new connection without resuming a TLS session,
+ * because a resumed session does not show the server's certificate.
+ */
 type Connection = ConnectionReuse | 'full handshake';
 
 interface Agents {
@@ -143,7 +147,8 @@ function webProber(check: HealthCheck, clock: Clock, agents: Agents): Prober {
       if (result.reason !== NO_TLS || !agents.widen()) return result;
       return await probe(target, signal, 'new connection');
     } catch (error) {
-      // An unreadable CA file or an impossible path is no reason to refuse clients.
+      // The probe itself cannot run, for example with an unreadable CA file or an invalid path.
+      // That is no reason to refuse clients, so find out at least whether the backend accepts TCP.
       const { acceptsTcp } = await probeTcp(target, check, clock, signal);
       const reason = `cannot probe: ${describeError(error)}`;
       return { acceptsTcp, healthy: false, cannotProbe: true, reason };
@@ -305,7 +310,8 @@ function probeHttp(
         });
       }
       if (!way.keeps) lastProbes.add(socket);
-      // Closing after the first response only means that the server does not use keep-alive.
+      // Only the loss of a reused connection is reported. A close after the first response merely
+      // means that the server does not use keep-alive.
       else if (request.reusedSocket) lost = whenClosed(socket);
     });
     request.on('response', (response) => {
@@ -336,10 +342,10 @@ function probeHttp(
   });
 }
 
-/** Connections that have been asked to end. */
+/** Connections whose last probe has asked the server to close them. Their close is no loss. */
 const lastProbes = new WeakSet<Socket>();
 
-/** One for each connection, however many probes it carries. */
+/** The promise that each connection's loss resolves. All probes on a connection share it. */
 const losses = new WeakMap<Socket, Promise<void>>();
 
 function whenClosed(socket: Socket): Promise<void> {
@@ -353,7 +359,10 @@ function whenClosed(socket: Socket): Promise<void> {
   return promise;
 }
 
-/** A close without a response also counts as a sign of life; the next probe will show more. */
+/**
+ * Goes on waiting for the response to a probe that has timed out. If the server closes the
+ * connection without a response, that also counts as a sign of life; the next probe will show more.
+ */
 function lateAnswer(request: http.ClientRequest, clock: Clock): LateAnswer {
   const { promise: came, resolve } = Promise.withResolvers<boolean>();
   const timer = afterReading(clock, HUNG_AFTER_MS, () => {
@@ -384,8 +393,9 @@ function startRequest(
     path: check.path,
     agent,
     autoSelectFamily: false,
-    // A health endpoint is often a script, whose lines end in LF alone. The strict parser guards
-    // against request smuggling, which needs a response that is passed on to a client.
+    // A health endpoint is often a script, whose lines end in LF alone, and only the lenient parser
+    // accepts those. The strict parser guards against request smuggling, which is no risk here,
+    // because the response is never passed on to a client.
     insecureHTTPParser: true,
     ...(check.serverName !== null && { servername: check.serverName }),
     headers: {

@@ -17,7 +17,8 @@ export function withHeader(agent: Agent, check: HealthCheck): Agent {
   if (check.proxyHeader === undefined) return agent;
   const startTls = agent.createConnection.bind(agent);
   agent.createConnection = (options, done) => {
-    // The request cannot cancel this attempt. It has timed out well before.
+    // The probe's request cannot cancel this attempt to connect, so the attempt has a timeout of
+    // its own. By then, the probe has long timed out.
     const timeout = 2 * check.timeoutMs;
     const socket = connect({ host: options.host ?? '', port: Number(options.port), timeout });
     const fail = (error: Error): void => done?.(error, socket);

@@ -1,15 +1,19 @@
 /**
- * Keeps the connections of an unreachable backend through a short silence, and while no other
- * backend is reachable. A firewall that reloads drops every new connection for a while, but
- * established ones work throughout. So do the keep-alive connections of probes, which therefore do
- * not show that a backend is reachable.
+ * Prevents the reset of an unreachable backend's connections while the backend has been silent only
+ * briefly, and while no other backend is reachable either. The latter happens when a firewall
+ * reloads: it drops every new connection for a while, but established ones work throughout. The
+ * keep-alive connections of probes keep working too, so only a new connection shows that a backend
+ * is reachable.
  */
 import type { Clock, Millis } from '../../base/clock.ts';
 import { Silence } from '../../base/silence.ts';
 import type { ProbeResult } from './health.ts';
 import type { ConnectionReuse } from './probe.ts';
 
-/** After a shared outage, the backends return at different times. */
+/**
+ * After all backends were unreachable, they return at different times. So no connections are reset
+ * for this long after the first backend has returned.
+ */
 const RECOVERY_MS: Millis = 5_000;
 const MAX_COMPARED = 3;
 
@@ -21,7 +25,7 @@ export class ResetVeto<Backend extends { readonly probedAt: Millis }> {
   readonly #unreachableSince = new WeakMap<Backend, Millis>();
   /** When the latest new connection that got a response began. */
   #reachedAt: Millis = Number.NEGATIVE_INFINITY;
-  /** Infinite while all backends are unreachable. */
+  /** When the wait of `RECOVERY_MS` ends. Infinite while all backends are unreachable. */
   #recoveredAt: Millis = Number.NEGATIVE_INFINITY;
 
   /** @param probeNow probes a backend over a new connection */
@@ -31,7 +35,7 @@ export class ResetVeto<Backend extends { readonly probedAt: Millis }> {
     this.#probeNow = probeNow;
   }
 
-  /** Records the result of a probe of one of `all`. */
+  /** Records the result of a probe of `backend`. `all` are all the backends of its frontend. */
   observe(
     backend: Backend,
     result: ProbeResult,

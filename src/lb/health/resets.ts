@@ -9,7 +9,10 @@ import type { FrontendReport } from '../worker/protocol.ts';
 
 export const RESET_BATCH = 100;
 export const RESET_EVERY_MS: Millis = 500;
-/** After a batch that found nothing: listing connections is too expensive to keep up the pace. */
+/**
+ * The delay after a batch that found no connection to reset. Listing connections is too expensive
+ * to repeat every `RESET_EVERY_MS`.
+ */
 const RECHECK_MS: Millis = 10_000;
 
 export interface ResetsDeps {
@@ -34,7 +37,10 @@ export class Resets {
     this.#deps = deps;
   }
 
-  /** Resets the backends that `reports` mark for it, and stops for all others. */
+  /**
+   * Starts resetting the connections of each backend that `reports` show as `resetting`, and stops
+   * doing so for all other backends.
+   */
   follow(reports: readonly Pick<FrontendReport, 'name' | 'backends'>[]): void {
     const stale = new Set(this.#jobs.keys());
     for (const { name: frontend, backends } of reports) {

@@ -6,7 +6,10 @@ import type { ProbeResult } from './health.ts';
 import { excludedEtcd, failingChecksIn } from './kubernetes-checks.ts';
 
 const MAX_BODY_BYTES = 64 * 1024;
-/** Body chunks, or interim (1xx) responses: each takes a turn of what may be the agent's loop. */
+/**
+ * A probe reads at most this many body chunks, or interim (1xx) responses. Each takes a turn of the
+ * event loop, which may be that of the agent itself.
+ */
 export const MAX_PIECES = 64;
 
 export type Judgment = Pick<ProbeResult, 'healthy' | 'reason' | 'failingChecks' | 'unauthorized'>;
@@ -107,7 +110,7 @@ export class ResponseStart {
     this.#socket = socket.prependListener('data', this.#append);
   }
 
-  /** The socket may carry further probes. */
+  /** Stops watching the socket, which may go on to carry further probes. */
   stop(): void {
     this.#socket?.off('data', this.#append);
   }

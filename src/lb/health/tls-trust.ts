@@ -57,7 +57,8 @@ export function trustReader(trust: TlsTrust, deps: TrustDeps): () => Promise<Tru
       if (known?.content !== content) known = { options: optionsOf(trust, material), content };
       readAt = now;
     } catch (error) {
-      // A certificate and its key are not replaced atomically.
+      // A certificate and its key are not replaced atomically, so they may briefly not match. The
+      // previous credentials therefore stay in use for a while after an error.
       if (known === null || !hasCredentials || now >= readAt + CA_REREAD_MS) throw error;
     }
     return known.options;
@@ -79,7 +80,8 @@ function optionsOf(trust: TlsTrust, { ca, cert, key, token }: Material): TrustOp
   }
   const secureContext = createSecureContext({
     ca,
-    // With TLS 1.2, Node sends the client certificate before it has verified the server.
+    // A client certificate requires TLS 1.3, because with TLS 1.2, Node sends it before it has
+    // verified the server.
     ...(cert !== undefined && { cert, key, minVersion: 'TLSv1.3' }),
     ...(trust.groups !== undefined && { ecdhCurve: trust.groups }),
   });

@@ -40,8 +40,10 @@ export function createTableForwarder(
       if (table === 'ipvs' && plans.length > 0) turnOnSettings();
     },
     onPlans: (plans) => {
-      // After its last frontend has left the relay, that table keeps plans for the connections that
-      // are still open. The load balancer no longer checks the table then.
+      // A table that is marked as unused is rewritten if a firewall reload brings back a saved copy
+      // (linux/nftables/unused-tables.ts). The relay's table is always marked so: after its last
+      // frontend has left the relay, it keeps plans for the connections that are still open, and
+      // the load balancer no longer checks the table then.
       if (plans.length > 0 && table !== 'relay') markUsed('inet', TABLES[table]);
       else markUnused('inet', TABLES[table], () => forwarder.set(plans));
     },

@@ -1,7 +1,8 @@
 /**
- * An nftables or IPVS forwarder that moves to a helper process once its plans are large. Building
- * rules, starting nft, netlink requests and reading counters then cost the lease's thread nothing.
- * The helper takes over what is in the kernel, and connections continue.
+ * An nftables or IPVS forwarder that moves to a helper process once its plans, which say how to
+ * forward each frontend, are large. Building rules, starting nft, netlink requests and reading
+ * counters then cost nothing on the agent's thread, which renews the lease. The helper takes over
+ * what is in the kernel, and connections continue.
  */
 
 import type { Clock, Millis, Timer } from '../../base/clock.ts';
@@ -27,7 +28,9 @@ import {
 export interface OffloadedDeps {
   readonly clock: Clock;
   readonly table: TableName;
-  /** For the same table, in this process. */
+  /**
+   * The forwarder for the same table that runs in this process, and is used while plans are small.
+   */
   readonly local: Forwarder & Partial<VirtualServerForwarder>;
   readonly helpers: ChildHost;
   /** Sets the sysctls for these plans. Only the agent records their previous values. */
@@ -38,7 +41,7 @@ export interface OffloadedDeps {
 
 const HUNG_AFTER_MS: Millis = 60_000;
 
-/** In units of one round-robin backend. */
+/** Estimates the work of installing a plan. One backend of a round-robin frontend costs 1. */
 function costOf(
   { scheduler, backends, servers = backends }: ForwardPlan,
   table: TableName,
@@ -81,7 +84,8 @@ export class OffloadedForwarder implements Forwarder, PlanHost {
   installSelfTest(selfTestPlan: ForwardPlan): Promise<void> {
     return this.#enqueue(async () => {
       if (this.#helper === null) return this.#deps.local.installSelfTest?.(selfTestPlan);
-      // A helper without the plans would remove the frontends from the table.
+      // If the helper has died, its replacement gets the frontends' plans first. Without them, it
+      // would remove the frontends from the table.
       const helper = this.#running ?? (await this.#setInHelper());
       this.#deps.prepareHost([selfTestPlan]);
       return helper.call({ method: 'installSelfTest', selfTestPlan });
@@ -120,7 +124,7 @@ export class OffloadedForwarder implements Forwarder, PlanHost {
 
   clear(): Promise<void> {
     this.#deps.onPlans?.([]);
-    // This ends a change that waits for the helper.
+    // Killing the helper before queueing ends any earlier change that is still waiting for it.
     this.#helper?.kill();
     return this.#enqueue(() => {
       this.#helper?.kill();
@@ -129,7 +133,10 @@ export class OffloadedForwarder implements Forwarder, PlanHost {
     });
   }
 
-  /** Replaces a helper that has died; the rules outlive it. */
+  /**
+   * Sends the plans to the helper, and first starts one if none is running. If a helper has died,
+   * its rules have stayed in the kernel.
+   */
   async #setInHelper(): Promise<Helper> {
     this.#deps.prepareHost(this.#plans);
     const helper = this.#running ?? new Helper(this.#deps, this.#deps.local.handOver?.());
@@ -151,7 +158,7 @@ class Helper {
   readonly #requests = new Requests<Omit<Reply, 'id'>>();
   #sent: ReadonlyMap<string, ForwardPlan> = new Map();
   readonly #marks: Promise<Marks> | undefined;
-  /** Other calls wait until the first plans are on their way. */
+  /** Resolves once the first plans have been sent to the process. `call` waits for that. */
   readonly #hasPlans = Promise.withResolvers<void>();
   #isConfigured = false;
   #progress = 0;

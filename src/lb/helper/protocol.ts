@@ -28,7 +28,7 @@ export interface Reply {
   readonly error?: string;
 }
 
-/** The helper has completed a part of its work, so it does not hang. */
+/** The helper sends this during long work, so that the agent does not take it for hung. */
 export const PROGRESS = 'progress';
 
 export type FromHelper = Reply | typeof PROGRESS;

@@ -4,21 +4,24 @@
  */
 
 interface Message {
-  /** Absent where nothing has changed since the last one. */
+  /** The page's new HTML. Absent if it has not changed since the previous message. */
   readonly body?: string;
-  /** When the next message is due. */
+  /** The time until the agent's next message is due. */
   readonly restMs: number;
 }
 
 const POLL_EVERY_MS = 250;
-/** The tolerated delay of a message. */
+/** A message may be this much overdue before the connection counts as failed. */
 const LATE_MS = 1_500;
 /** Reconnect backoff. The first delay is long enough for a VIP to move. */
 const FIRST_WAIT_MS = 500;
 const LONGEST_WAIT_MS = 8_000;
 
 let source: EventSource | null = null;
-/** Consecutive failures. One may be a VIP move; after two, the agent counts as unreachable. */
+/**
+ * Counts consecutive failures of the connection. A single failure may only mean that the VIP has
+ * moved, so the agent is shown as unreachable after the second.
+ */
 let failures = 0;
 let waitMs = FIRST_WAIT_MS;
 /** The deadline for the next message. */

@@ -5,7 +5,9 @@ import type { Shown } from '../shown.ts';
 import { age, dot } from './words.ts';
 import { worstFirst } from './worst-first.ts';
 
-/** There may be a thousand; `status -o json` has them all. */
+/**
+ * The table shows at most this many VIPs, of perhaps a thousand. `status -o json` lists them all.
+ */
 const MAX_VIPS = 32;
 
 export function addresses({ document, wallNowMs }: Shown): Html | null {

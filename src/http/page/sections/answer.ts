@@ -13,7 +13,7 @@ import { type Html, html } from '../html.ts';
 import type { Shown } from '../shown.ts';
 import { age } from './words.ts';
 
-/** Addresses in the first sentence; a table below has them all. */
+/** The headline names at most this many VIPs per holder. The VIP table lists the rest. */
 const MAX_NAMED = 3;
 
 export function answer(shown: Shown): Html {

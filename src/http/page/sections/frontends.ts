@@ -8,7 +8,10 @@ import { worstFirst } from './worst-first.ts';
 
 type Backend = FrontendStatus['backends'][number];
 
-/** There may be a thousand, with sixteen thousand backends; `status -o json` has them all. */
+/**
+ * The page shows only this many frontends, and backends of each, because a spec may have a thousand
+ * frontends with sixteen thousand backends. `status -o json` lists them all.
+ */
 const MAX_FRONTENDS = 24;
 const MAX_BACKENDS = 24;
 

@@ -2,7 +2,10 @@
 import { span } from '../../../base/words.ts';
 import { type Html, html } from '../html.ts';
 
-/** Decorative: the adjacent text gives the same information. */
+/**
+ * A colored dot for good, bad or unknown. It is hidden from screen readers, because the adjacent
+ * text gives the same information.
+ */
 export function dot(isHealthy: boolean | null): Html {
   const kind = isHealthy === null ? 'unknown' : isHealthy ? 'good' : 'bad';
   return html`<i class="${kind}" aria-hidden="true"></i>`;
