@@ -22,8 +22,9 @@ import type { NodeTls } from './tls/material.ts';
 import { type Judgement, judgeClient, type MembershipLookup } from './tls/peer-identity.ts';
 
 /**
- * Slow hosts need seconds. With a much longer timeout, one silent client could block all other
- * non-members: the gate admits 5 handshakes per second and 32 at a time.
+ * A slow host needs seconds for a TLS handshake. But the timeout must not be much longer: the
+ * handshake gate lets one address start 5 handshakes per second, and lets all non-members together
+ * have 32 in progress. One client that connects and sends nothing could then fill all 32 places.
  */
 const HANDSHAKE_TIMEOUT_MS: Millis = 4_000;
 
@@ -41,14 +42,21 @@ export interface ListenerOptions {
   readonly gate: GateLimits;
   readonly refusals: Refusals;
   readonly membershipOf: MembershipLookup;
-  /** Resolves with this leader's backers, once `membershipOf` knows every committed admission. */
+  /**
+   * Confirms that this node is the leader, so that `membershipOf` knows every member that has been
+   * admitted. Resolves with the leader's backers: itself, and the members that can vote for no
+   * other leader.
+   */
   readonly confirmBackers?: (() => Promise<readonly string[]>) | undefined;
   readonly onMember: (socket: TLSSocket, judged: Extract<Judgement, { ok: true }>) => void;
   readonly onJoiner: (socket: TLSSocket) => void;
-  /** A client of API server discovery. */
+  /** Takes a connection from a worker that asks for the addresses of the API servers. */
   readonly onAsker: (socket: TLSSocket) => void;
   readonly onBootstrap?: (socket: TLSSocket) => void;
-  /** Takes a connection for the standby thread, which authenticates it. */
+  /**
+   * Takes a connection for the standby thread, which sends and answers heartbeats while the main
+   * thread is stalled. That thread authenticates the connection itself.
+   */
   readonly onStandby?: ((socket: Socket) => void) | undefined;
 }
 
@@ -137,7 +145,8 @@ function begin(handshake: {
     handshake.done();
     if (pending.get(key)?.succeed === succeed) pending.delete(key);
   };
-  // A TLS server does not close injected connections when their handshake times out.
+  // We hand connections to the TLS server ourselves, and it does not close such a connection when
+  // the handshake times out.
   const timer = handshake.clock.after(HANDSHAKE_TIMEOUT_MS, () => socket.destroy());
   pending.set(key, { succeed, fail: () => socket.destroy() });
   socket.once('close', succeed);
@@ -148,7 +157,8 @@ function tlsServer(options: ListenerOptions, pending: Pending): TlsServer {
     {
       ...options.tls.options,
       requestCert: true,
-      // Verified below: joiners have no certificate, and OpenSSL cannot check a pinned key.
+      // `admit` verifies the client instead. Joiners have no certificate, and OpenSSL cannot check
+      // that a member has the key that the cluster has recorded for it.
       rejectUnauthorized: false,
       ALPNProtocols: [plainProtocol, 'h2', serversProtocol, bootstrapProtocol],
       handshakeTimeout: HANDSHAKE_TIMEOUT_MS,
@@ -167,7 +177,8 @@ function tlsServer(options: ListenerOptions, pending: Pending): TlsServer {
   );
   server.on('tlsClientError', (error: Error, socket: TLSSocket) => {
     const why = errorCode(error) ?? error.message;
-    // Port checks and our peers' preflight connections close early, so do not log that.
+    // Port checks close before the handshake, and so does a peer that only tests whether this host
+    // is reachable. That is not worth a log line.
     if (why === 'ECONNRESET') options.refusals.count('hung-up');
     else options.refusals.note('handshake-failed', { from: socket.remoteAddress, why });
     pending.get(keyOf(socket))?.fail();
@@ -176,8 +187,10 @@ function tlsServer(options: ListenerOptions, pending: Pending): TlsServer {
 }
 
 /**
- * The cluster's CA has signed this client's certificate, so either this node's state is behind, or
- * the voters have lost the admission in a rollback. Only a confirmed leader can tell.
+ * Refuses a client that is not a member in this node's state, although the cluster's CA has signed
+ * its certificate. Either this node's state is behind, or the voters were rolled back to a time
+ * before the client joined. Only a leader that a quorum has confirmed can tell which, so only such
+ * a leader tells the client that it is unknown. Any other node just closes the connection.
  */
 async function refuseUnknown(socket: TLSSocket, options: ListenerOptions): Promise<void> {
   const certificate = socket.getPeerX509Certificate();

@@ -15,12 +15,16 @@ import { plainProtocol } from './raft/plain-stream.ts';
 import type { PeerIdentity } from './tls/peer-identity.ts';
 
 /**
- * Per member: three streams, a few admin connections, and stale ones from before a restart that
- * keepalive has not detected yet. Above the limit, the oldest is closed.
+ * The limit for one member. It needs three Raft streams and a few admin connections, and may have
+ * stale ones from before a restart that keepalive has not detected yet. Above the limit, the oldest
+ * connection is closed.
  */
 const MAX_CONNECTIONS = 24;
 
-/** Members, and nodes our CA signed that our state does not know yet. */
+/**
+ * There is a server for each member, and for each node that has a certificate from our CA but is
+ * not in our state yet.
+ */
 const MAX_SERVERS = 192;
 
 const serverOptions = {

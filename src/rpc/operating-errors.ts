@@ -12,7 +12,7 @@ import { MAX_ERROR_BYTES } from './limits.ts';
 const errorKey = 'holdfast-error-bin';
 const MAX_DETAILS_CHARS = 512;
 
-/** For the callback of a gRPC handler. */
+/** Converts an error into the status that a gRPC handler passes to its callback. */
 export function toStatus(error: unknown): Partial<StatusObject> {
   const { code, message, hint, facts } = asOperating(error);
   const metadata = new Metadata();

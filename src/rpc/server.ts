@@ -37,7 +37,10 @@ import {
   type PeerIdentity,
 } from './tls/peer-identity.ts';
 
-/** Observed source addresses of members, in addition to their advertised ones. */
+/**
+ * How many source addresses of members' connections are remembered. Like the advertised addresses,
+ * they get the members' higher rate limit for handshakes.
+ */
 const MAX_SEEN_ADDRESSES = 192;
 
 export interface RpcOptions {
@@ -53,7 +56,7 @@ export interface RpcOptions {
   readonly voterNames?: () => readonly string[];
   /** The local handlers. A request that fails with `not-leader` is forwarded. */
   readonly operations: Handlers;
-  /** The same for what another member forwarded; see {@link Forwarder}. */
+  /** The handlers for requests that another member has forwarded here; see {@link Forwarder}. */
   readonly forwarded: Handlers;
   /** Lists the API servers; throws unless the token permits that. */
   readonly apiServers: (token: string, ports?: readonly number[]) => ApiServers;
@@ -73,14 +76,27 @@ export interface RpcOptions {
     notice: MembershipNotice,
     backers: readonly NodeId[],
   ) => void;
-  /** Resolves with this leader's backers, once `membershipOf` knows every committed admission. */
+  /**
+   * Confirms that this node is the leader, so that `membershipOf` knows every member that has been
+   * admitted. Resolves with the leader's backers: itself, and the members that can vote for no
+   * other leader.
+   */
   readonly confirmBackers?: () => Promise<readonly NodeId[]>;
   readonly onSnapshotResult: (id: NodeId, ok: boolean) => void;
-  /** A member was accepted by its pinned key, with a certificate outside its validity period. */
+  /**
+   * A member was accepted because it has the key that the cluster has recorded for it, although its
+   * certificate is expired or not yet valid.
+   */
   readonly onTimeAlarm: TimeAlarm;
-  /** A copy of this member's disk was started on another host, and is not participating. */
+  /**
+   * Another host was started from a copy of the disk of member `id`, and takes no part in the
+   * cluster. `where` has that host's addresses.
+   */
   readonly onCopy?: (id: NodeId, where: string) => void;
-  /** Takes a connection from another member's standby thread, before its handshake. */
+  /**
+   * Takes a connection, before its TLS handshake, from another member's standby thread. That thread
+   * sends and answers heartbeats while the main thread is stalled.
+   */
   readonly onStandby?: (socket: Socket) => void;
   readonly gate?: GateLimits;
   /** Sets the TCP options of a connection to or from a member. */
@@ -247,7 +263,8 @@ export class Rpc {
     for (const peer of peers) this.#peers.set(peer.id, peer);
     this.#raft.setPeers(peers);
     this.#listener?.setMemberAddresses(this.#memberAddresses());
-    // After the caller is done: the state that it reports may not be the published one yet.
+    // Close the connections of former members, but only after the caller has returned. Until then,
+    // `membershipOf` may still read the state from before this change of peers.
     this.#options.clock.after(0, () => this.#members.recheck((peer) => this.#isAdmitted(peer)));
   }
 

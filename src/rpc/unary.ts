@@ -8,7 +8,10 @@ import { sameBytes } from './raft/service.ts';
 /** Marks a forwarded request, which the receiver must not forward again. */
 export const forwardedKey = 'holdfast-forwarded';
 
-/** Carries the addresses of a host that runs a copy of a member's data. */
+/**
+ * The metadata key with which a host that was started from a copy of a member's data directory says
+ * so. The value has that host's addresses.
+ */
 export const copyKey = 'holdfast-copy';
 
 export interface UnaryCall {
@@ -24,7 +27,7 @@ export interface UnaryCall {
   readonly explain: (error: ServiceError) => OperatingError;
 }
 
-/** @throws OperatingError the other side's, or `explain`'s, or `timeout` */
+/** @throws OperatingError the error that the server sent, the one from `explain`, or `timeout` */
 export function callUnary(options: UnaryCall): Promise<Uint8Array> {
   const metadata = new Metadata();
   if (options.forwarded === true) metadata.set(forwardedKey, '1');

@@ -25,7 +25,7 @@ import { callUnary } from '../unary.ts';
 import { fromJoinReply, toJoinRequest } from './codec.ts';
 import { judgeByCaHash } from './judge.ts';
 
-/** Until the member, or its leader, has answered. */
+/** How long to wait for an answer from the member, which may have to ask its leader. */
 const ANSWER_TIMEOUT_MS: Millis = 15_000;
 const CONNECT_TIMEOUT_MS: Millis = 3_000;
 
@@ -94,7 +94,10 @@ async function requestOnce(options: AdmissionOptions): Promise<AdmitResult> {
   }
 }
 
-/** The answer came from the right cluster; this guards against a broken one, not a hostile one. */
+/**
+ * Checks that the reply's certificates fit together. TLS has already proven that the reply comes
+ * from the right cluster, so this guards against a broken cluster, not a hostile one.
+ */
 function checkReply(result: AdmitResult, caHash: string): AdmitResult {
   const ca = loadCa({ certificate: result.caCertificate, key: result.caKey, wallNowMs: null });
   const [leaf] = parseCertificates(result.certificate) ?? [];

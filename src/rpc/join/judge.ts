@@ -13,9 +13,11 @@ export function issuerIn([leaf, ...issuers]: readonly X509Certificate[]):
 }
 
 /**
- * Null if the chain is trusted: `caHash` names the cluster CA, or the CA that issued it.
+ * Returns null if the server's certificate chain is trusted, or else the reason to reject it. The
+ * chain is trusted if `caHash` names the cluster CA, or the CA that issued the cluster CA.
  *
- * @param followsRotation also accept a successor of that CA; the caller must then pin it
+ * @param followsRotation also accept a CA that has replaced the named one in a rotation; the caller
+ *   must then trust the new CA's hash from now on
  */
 export function judgeByCaHash(
   chain: readonly X509Certificate[],

@@ -22,7 +22,7 @@ import type { Refusals } from '../refusals.ts';
 import { AddressBuckets, plainAddress } from '../tls/handshake-gate.ts';
 import { fromJoinRequest, toJoinReply } from './codec.ts';
 
-/** Concurrent joiners. */
+/** How many joining hosts may be connected at once. */
 const MAX_CONNECTIONS = 32;
 
 /** Tolerates typos, and limits guessing to ten attempts per minute. */

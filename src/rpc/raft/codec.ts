@@ -31,7 +31,7 @@ import {
   MESSAGE_FORMAT_VERSION,
 } from '../limits.ts';
 
-/** Everything but snapshots, which are sent in chunks. */
+/** Every Raft message except a snapshot, which snapshot-codec.ts sends in chunks. */
 export type WireableMessage = Exclude<Message, InstallSnapshot>;
 
 export type MessageClass = 'control' | 'log' | 'snapshot';
@@ -286,19 +286,29 @@ const entryTypes: ReadonlyMap<number, Entry['type']> = new Map([
   [WireEntryType.CONF_CHANGE, 'conf-change'],
 ]);
 
-/** A minute is far above any promise; the core validates the rest. */
+/**
+ * No valid duration in a message, such as the time for which a voter promises not to elect another
+ * leader, comes near a minute. The Raft core makes the finer checks.
+ */
 const MAX_DURATION_MS = 60_000;
 
 function validDuration(durationMs: number): boolean {
   return durationMs >= 0 && durationMs <= MAX_DURATION_MS;
 }
 
-/** An address, a pool's name or a code. These are logged and shown. */
+/**
+ * Whether the text is short, printable ASCII. Addresses, pool names and codes from a peer must be,
+ * because they are logged and shown.
+ */
 function isWord(text: string): boolean {
   return /^[ -~]{0,256}$/.test(text);
 }
 
-/** Any other order could move a VIP back and forth. */
+/**
+ * A route rank counts the BGP sessions that a member lacks. A member must rank no worse as a VIP's
+ * holder, and no better as its successor, than it currently does. Otherwise a VIP could move back
+ * and forth between two members.
+ */
 function isOrdered({ asHolder, current, asSuccessor }: RouteRank): boolean {
   return asHolder <= current && current <= asSuccessor;
 }

@@ -26,7 +26,8 @@ const FLOW_CONTROL_WINDOW_BYTES = 1024 * 1024;
 /** Starts an attempt. The peer's address must be valid (`parseHostPort`). */
 export function dialStream(options: DialOptions): DialedStream {
   if (options.kind !== 'control') return dialGrpc(options);
-  // Heartbeats dominate idle CPU use, so prefer the cheaper plain stream if the peer supports it.
+  // Heartbeats account for most of an idle agent's CPU use. So the control stream, which carries
+  // them, avoids gRPC if the peer supports the cheaper protocol of plain-stream.ts.
   const onOpen = (): void => options.onOpen(new Metadata());
   let stream = dialPlain({ ...options, onOpen }, () => {
     stream = dialGrpc(options);

@@ -7,7 +7,10 @@ export interface DialOptions extends ExpectedMember {
   readonly kind: MessageClass;
   /** `host:port` at which the peer can reach us. */
   readonly advertise: string;
-  /** The previous attempt got no response. */
+  /**
+   * Set if the previous attempt got no response. This attempt then gives up early unless the peer's
+   * host accepts a TCP connection quickly.
+   */
   readonly preflight: boolean;
   /** The peer has accepted the stream, with these headers. */
   readonly onOpen: (metadata: Metadata) => void;

@@ -1,10 +1,10 @@
 /**
- * The outbound link to one peer: separate connections for heartbeats and votes, for appends, and
- * for each snapshot.
+ * The outbound link to one peer. It has a control stream for heartbeats and votes, a log stream for
+ * appends, and a further connection for each snapshot.
  *
  * TCP takes many seconds to detect a peer that lost power or its link, and its retransmissions back
- * off. So when several messages have gone unanswered for a second, both streams reconnect. This
- * restores contact soon after the peer returns.
+ * off. So when several messages have gone unanswered for a second, the control and log streams
+ * reconnect. This restores contact soon after the peer returns.
  */
 import type { Clock, Millis } from '../../base/clock.ts';
 import type { Prng } from '../../base/prng.ts';
@@ -22,10 +22,13 @@ import { StreamLink } from './stream-link.ts';
 
 const SILENCE_MS: Millis = 1_000;
 
-/** Fewer unanswered messages than this prove nothing. */
+/** The streams reconnect only if at least this many messages have gone unanswered. */
 const SILENCE_MESSAGES = 3;
 
-/** A second and a half of heartbeats, or all votes of an election many times over. */
+/**
+ * The queue of the control stream holds a second and a half of heartbeats, which is also many times
+ * what an election needs.
+ */
 const MAX_PENDING_CONTROL_MESSAGES = 32;
 
 /** Appends queued for a slow peer. The core limits them too, and resends dropped ones. */
@@ -96,7 +99,7 @@ export class PeerLink {
     else this.#sendControl(encodeOpen(message, this.#control), message.term > 0);
   }
 
-  /** A message of this peer has arrived. */
+  /** Call when a message from this peer has arrived. */
   heard(): void {
     this.#lastHeard = this.#options.clock.now();
     this.#isRefused = false;
@@ -104,7 +107,7 @@ export class PeerLink {
     this.#unanswered = 0;
   }
 
-  /** The peer has just opened a stream to us, so it can be reached again. */
+  /** Call when the peer has opened a stream to us. It can be reached again, so dial it at once. */
   called(): void {
     this.#control.nudge();
     this.#log.nudge();
@@ -115,7 +118,10 @@ export class PeerLink {
     await Promise.all([this.#control.close(), this.#log.close()]);
   }
 
-  /** @param expectsTraffic false for a bare history report, which usually gets no answer */
+  /**
+   * @param expectsTraffic whether a lack of answers suggests a dead connection. It is false for a
+   *   message that only reports this node's log history, which usually gets no answer.
+   */
   #sendControl(bytes: Uint8Array | null, expectsTraffic: boolean): void {
     if (!this.#count('control', bytes, MAX_CONTROL_BYTES, this.#control) || !expectsTraffic) return;
     const now = this.#options.clock.now();
@@ -129,7 +135,8 @@ export class PeerLink {
   }
 
   #sendLog(bytes: Uint8Array | null): void {
-    // The core then probes instead of streaming on past the gap.
+    // If the append was dropped, tell the Raft core. It then finds out where the peer's log ends,
+    // instead of sending further entries that the peer would reject.
     if (!this.#count('log', bytes, MAX_MESSAGE_BYTES, this.#log)) this.#options.onUnreachable();
   }
 
@@ -178,7 +185,7 @@ export class PeerLink {
   }
 }
 
-/** Nothing is encoded for a stream that would drop it. */
+/** Encodes the message, or returns null to save that work if the stream would drop it anyway. */
 function encodeOpen(
   message: Exclude<Message, InstallSnapshot>,
   link: StreamLink,
@@ -186,7 +193,7 @@ function encodeOpen(
   return link.canSend ? encodeMessage(message) : null;
 }
 
-/** Whether both have the same address and key. */
+/** Whether the two peers have the same address and key. */
 export function samePeer(left: PeerAddress | undefined, right: PeerAddress | undefined): boolean {
   if (left === undefined || right === undefined) return false;
   return left.address === right.address && left.publicKeyHash === right.publicKeyHash;

@@ -1,7 +1,8 @@
 /**
- * The control stream without gRPC: framed messages on the same port and TLS handshake, selected by
- * ALPN. The client's first frame is its advertised address, and the server accepts with an empty
- * frame. Older members do not support this protocol, and use gRPC.
+ * Carries the control stream (heartbeats and votes) without gRPC, as length-prefixed frames. It
+ * uses the same port and TLS handshake as gRPC, and is selected by ALPN. The client's first frame,
+ * the greeting, is its advertised address. The server accepts with an empty frame. Older members do
+ * not support this protocol, and use gRPC.
  */
 import { connect } from 'node:net';
 import type { TLSSocket } from 'node:tls';
@@ -28,7 +29,10 @@ const GREETING_TIMEOUT_MS: Millis = 2_000;
 
 const acceptance = frameOf(new Uint8Array(0));
 
-/** Sent instead of the acceptance, with their meanings. Before 0.10.0 there is only `removed`. */
+/**
+ * What a server sends instead of the empty frame to a client that is not a member, and what each
+ * notice says about that server. Releases before 0.10.0 know only `removed`.
+ */
 const notices = {
   removed: 'it has removed this member',
   unknown: 'it leads with a quorum, and has no record of this member',
@@ -38,7 +42,7 @@ export type MembershipNotice = keyof typeof notices;
 
 export class NotMemberError extends Error {
   readonly notice: MembershipNotice;
-  /** As in a `DivergenceNotice`. */
+  /** The leader that sent the notice, and the members that can vote for no other leader. */
   readonly backers: readonly NodeId[];
 
   constructor(notice: MembershipNotice, backers: readonly NodeId[] = []) {
@@ -49,8 +53,11 @@ export class NotMemberError extends Error {
 }
 
 /**
- * Sends the notice and closes. Reads the greeting first, or the close would be a reset. The backers
- * follow in a TLS record of their own, because 0.10.0 compares the whole first one.
+ * Tells a client that it is not a member, and closes the connection. The client's greeting is read
+ * first, because closing with unread data would send a TCP reset.
+ *
+ * @param backers this leader, and the members that can vote for no other. They follow in a second
+ *   TLS record, because 0.10.0 recognizes a notice only if it is alone in the first record.
  */
 export function refuseWith(
   notice: MembershipNotice,
@@ -77,7 +84,9 @@ function backersIn(record: Buffer): NodeId[] {
 
 export interface PlainDialOptions extends Omit<DialOptions, 'kind' | 'onOpen'> {
   readonly onOpen: () => void;
-  /** Sent before the handshake, which then waits for the peer's answer. */
+  /**
+   * Bytes to send before the TLS handshake. The handshake starts once the peer has answered them.
+   */
   readonly preamble?: Uint8Array;
 }
 

@@ -21,16 +21,19 @@ export interface Unfinished {
   readonly header: SnapshotHeader;
   readonly data: Uint8Array;
   readonly received: number;
-  /** Over what was received. */
+  /** The running hash of the bytes received so far. */
   readonly hash: Hash;
 }
 
-/** Describes a partial snapshot: log position, size, checksum and bytes received. */
+/**
+ * The offer with which a receiver tells the sender where to resume. It has the partial snapshot's
+ * log position, size and checksum, and the number of bytes received.
+ */
 export function offerText({ header, received }: Unfinished): string {
   return `${identityOf(header)}/${received}`;
 }
 
-/** How many bytes of this snapshot the receiver already has, according to its offer. */
+/** How many bytes of this snapshot the receiver already has, according to its {@link offerText}. */
 export function offeredBytes(
   offer: string,
   message: InstallSnapshot,

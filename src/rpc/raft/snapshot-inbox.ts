@@ -7,7 +7,10 @@ import type { NodeId } from '../../raft/types.ts';
 import type { Route } from './codec.ts';
 import { SnapshotAssembler, type Unfinished } from './snapshot-codec.ts';
 
-/** A live sender retries within its stall timeout plus one election. */
+/**
+ * How long a partial snapshot is kept. A live sender retries sooner: it needs only to notice that
+ * the transfer has stalled, and perhaps to wait for one election.
+ */
 const KEPT_MS: Millis = 30_000;
 
 interface Arrival {
@@ -35,7 +38,8 @@ export class SnapshotInbox {
       this.ended(route.from, former.assembler, false);
       former.abandon();
     }
-    // Two calls must not write into the same partial snapshot.
+    // The new call takes the partial snapshot out of the inbox, so that no second call writes into
+    // it.
     const assembler = new SnapshotAssembler(route, this.#kept);
     this.#keep(null);
     this.#arriving.set(route.from, { assembler, abandon });

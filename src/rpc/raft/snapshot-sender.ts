@@ -19,7 +19,9 @@ const HASHED_AT_ONCE_BYTES = 4 * SNAPSHOT_CHUNK_BYTES;
 export interface SnapshotSenderOptions {
   readonly clock: Clock;
   readonly dial: (events: Pick<DialOptions, 'onOpen' | 'onEnd' | 'preflight'>) => DialedStream;
-  /** Reports whether a snapshot was delivered. A replaced one is not reported. */
+  /**
+   * Reports whether a snapshot was delivered. Not called for one that a later `send` has replaced.
+   */
   readonly onResult: (ok: boolean) => void;
   readonly onPart: (bytes: number) => void;
 }

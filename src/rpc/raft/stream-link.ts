@@ -12,8 +12,9 @@ import type { DialedStream, DialOptions } from './dialed-stream.ts';
 const redialDelays: BackoffOptions = { firstMs: 50, maxMs: 500 };
 
 /**
- * The delay after another node has answered at the peer's address. That node limits handshakes per
- * source, so faster attempts would keep this host from joining its cluster. If the peer returns, it
+ * The delay before the next attempt if a different node has answered at the peer's address. That
+ * node limits the handshakes from each source address. Faster attempts would use up this host's
+ * allowance, and keep this host from joining that node's cluster. If the real peer returns, it
  * connects to us, which ends the delay.
  */
 const OTHER_NODE_DELAY_MS: Millis = 10_000;
@@ -39,11 +40,11 @@ export interface StreamLinkOptions {
   readonly clock: Clock;
   readonly random: Prng;
   readonly dial: (events: StreamEvents) => DialedStream;
-  /** Handed to gRPC and not yet taken by the connection. */
+  /** Limits on the messages that have been written, but that the connection has not taken yet. */
   readonly maxPendingMessages: number;
   readonly maxPendingBytes: number;
   readonly onOpen: () => void;
-  /** It was open and no longer is. */
+  /** The stream was open and no longer is, so messages may have been lost. */
   readonly onLost: () => void;
   /** An attempt failed, or an open stream broke. */
   readonly onFailure: (error: Error) => void;
@@ -62,7 +63,10 @@ export class StreamLink {
   #pendingMessages = 0;
   #pendingBytes = 0;
   #dials = 0;
-  /** The last attempt timed out, so the next one starts with a preflight connection. */
+  /**
+   * Set when the peer has not answered. The next attempt then first checks, with a short timeout,
+   * that the peer's host accepts a TCP connection. That check is called the preflight.
+   */
   #preflightFirst = false;
   #openTimeoutMs = OPEN_TIMEOUT_MS;
   /**
@@ -81,7 +85,7 @@ export class StreamLink {
     return this.#state.kind === 'open';
   }
 
-  /** Whether {@link send} has a stream to the peer, even a suspect one. */
+  /** Whether {@link send} has a stream to the peer, even one that {@link redial} is replacing. */
   get canSend(): boolean {
     return this.#way !== null;
   }

@@ -3,9 +3,10 @@
  * open. Each message is decoded, checked against the sender's certificate and delivered
  * synchronously, so the receiver reads its clock after the message arrived.
  *
- * A node may have to reply to an unknown sender: after it has just joined, or if the leader joined
- * while it was down. Every stream therefore carries its sender's address. While such a stream is
- * open, we dial back and pin the key that the sender presented.
+ * A node may have to reply to a sender that it does not know: after the node has just joined, or if
+ * the leader joined while the node was down. Such a sender is called a guest. Every stream carries
+ * its sender's address. While a guest's stream is open, we dial back to that address, and accept
+ * only the key that the guest presented.
  */
 import type { TLSSocket } from 'node:tls';
 import {
@@ -36,7 +37,7 @@ import { addressKey, emptyAnswer, unfinishedKey } from './service.ts';
 import { offerText } from './snapshot-codec.ts';
 import { SnapshotInbox } from './snapshot-inbox.ts';
 
-/** Senders that get replies although they are not known peers. */
+/** How many senders can get replies although they are not known peers. */
 const MAX_GUESTS = 16;
 
 export interface RaftTransportOptions {
@@ -68,9 +69,9 @@ export interface PeerView {
   readonly id: NodeId;
   readonly address: string;
   readonly connected: boolean;
-  /** Its host is up, but refuses connections to the agent's port. */
+  /** The peer's host is up, but refuses connections to the agent's port. */
   readonly isRefused: boolean;
-  /** Since its last message; null for never. */
+  /** The time since the peer's last message; null if there has been none. */
   readonly lastHeardMs: Millis | null;
 }
 
@@ -120,7 +121,7 @@ export class RaftTransport implements Transport {
     }
   }
 
-  /** What the member server offers to `peer` under the Raft service. */
+  /** The gRPC handlers of the Raft service, for the streams that `peer` opens. */
   implementationFor(peer: PeerIdentity): UntypedServiceImplementation {
     return {
       control: (call: InboundStream, done: sendUnaryData<Uint8Array>) =>
@@ -132,7 +133,7 @@ export class RaftTransport implements Transport {
     };
   }
 
-  /** Receives a member's messages on a plain stream. */
+  /** Receives a member's control messages on a connection without gRPC; see plain-stream.ts. */
   acceptPlain(peer: PeerIdentity, socket: TLSSocket): void {
     if (this.#closed) {
       socket.destroy();
@@ -218,7 +219,10 @@ export class RaftTransport implements Transport {
     call.on('end', () => done(null, emptyAnswer));
   }
 
-  /** For refusing log data before it is decoded. The node checks every message again. */
+  /**
+   * The sender's role, which lets us refuse log entries and snapshots from a sender that may not
+   * send them before we decode them. The receiving node checks every message again.
+   */
   #roleOf({ nodeId }: PeerIdentity): Role {
     const membership = this.#options.membershipOf(nodeId);
     return membership.kind === 'member' ? membership.role : 'guest';
@@ -274,7 +278,11 @@ export class RaftTransport implements Transport {
     });
   }
 
-  /** @param offer reported to the sender of a snapshot; see {@link offerText}. */
+  /**
+   * Accepts an inbound gRPC stream.
+   *
+   * @param offer tells the sender of a snapshot how much of it has arrived in an earlier transfer
+   */
   #begin(
     peer: PeerIdentity,
     call: InboundStream,
@@ -302,14 +310,15 @@ export class RaftTransport implements Transport {
     this.#inbound.set(peer.nodeId, (this.#inbound.get(peer.nodeId) ?? 0) + 1);
   }
 
-  /** Makes sure that `peer` can be answered. */
+  /** Makes sure that there is a link on which to answer `peer`, even if it is not a known peer. */
   #ensureReplyLink(peer: PeerIdentity, address: string): void {
     const id = peer.nodeId;
     if (id === this.#self || this.#peers.has(id) || parseHostPort(address) === null) return;
     const guest = { id, address, publicKeyHash: peer.publicKeyHash };
     const link = this.#guests.get(id);
     if (samePeer(link?.peer, guest)) return;
-    // The control stream has supplied an IP address; a name would cost a lookup on every dial.
+    // Keep the existing link, whose IP address came from the control stream. Replacing that address
+    // with a DNS name would cost a lookup on every dial.
     if (link !== undefined && hasDnsName(address)) return;
     void link?.close();
     this.#guests.delete(id);

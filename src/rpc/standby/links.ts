@@ -1,6 +1,8 @@
 /**
- * The standby thread's connections: one to each other voter, and one from each. They use mutual TLS
- * with pinned keys, and are open before they are needed, since only a main thread can accept one.
+ * The connections of the standby thread, which sends and answers heartbeats while the main thread
+ * is stalled. There is one connection to each other voter, and one from each. They use mutual TLS,
+ * and accept only the key that the cluster has recorded for the peer. They are opened in advance,
+ * because only the main thread can accept a connection, and it cannot once it has stalled.
  */
 import type { Socket } from 'node:net';
 import { createServer, type Server, type TLSSocket } from 'node:tls';
@@ -41,12 +43,15 @@ export class StandbyLinks {
   readonly #deps: StandbyLinksDeps;
   readonly #server: Server;
   readonly #peers = new Map<NodeId, Peer>();
-  /** By the remote address and port, which a TLS socket shares with its connection. */
+  /**
+   * The timeouts of the handshakes in progress. The key is the remote address and port, which are
+   * the same for a TLS socket and for the TCP socket beneath it.
+   */
   readonly #handshakes = new Map<string, Timer>();
 
   constructor(deps: StandbyLinksDeps) {
     this.#deps = deps;
-    // The client is verified by its pinned key, which OpenSSL cannot do.
+    // `#identify` verifies the client instead, by its recorded key, which OpenSSL cannot do.
     const judged = { requestCert: true, rejectUnauthorized: false, ALPNProtocols: [plainProtocol] };
     this.#server = createServer({ ...deps.tls.options, ...judged }, (socket) =>
       this.#admit(socket),
@@ -74,7 +79,7 @@ export class StandbyLinks {
     this.#peers.get(message.to)?.link.send(encodeStandby(message));
   }
 
-  /** Takes a connection whose preamble the listener has read. */
+  /** Takes a connection from the listener, which has already read its first byte, the preamble. */
   accept(socket: Socket): void {
     socket.on('error', () => undefined);
     const key = keyOf(socket);
@@ -132,7 +137,10 @@ export class StandbyLinks {
     return judged.ok ? this.#peers.get(judged.peer.nodeId) : undefined;
   }
 
-  /** The main thread's connections to the same peer report failures and wrong clocks. */
+  /**
+   * Failures and wrong clocks are ignored here, because the main thread's connections to the same
+   * peer report them.
+   */
   #dial(peer: PeerAddress): StreamLink {
     const { tls, clock, random } = this.#deps;
     const common = { tls, clock, peer, advertise: '', preamble: standbyPreamble };

@@ -1,16 +1,20 @@
 /**
- * The protocol between the standby threads of two members. They use the members' port. A TLS
- * session cannot move between threads, so the caller sends one byte before the handshake. The
- * listener then passes the connection to its standby thread, which returns that byte.
+ * The protocol between the standby threads of two members. A standby thread sends and answers
+ * heartbeats while the main thread is stalled.
+ *
+ * These connections use the same port as all others between members, so the main thread accepts
+ * them. A TLS session cannot move between threads. The caller therefore sends one byte, the
+ * preamble, before the handshake. The listener then passes the connection to its standby thread,
+ * which sends the same byte back.
  */
 import type { StandbyMessage } from '../../cluster/standby/renewer.ts';
 import type { NodeId } from '../../raft/types.ts';
 
-/** No TLS record begins with it. */
+/** No TLS record begins with this byte, so the listener can tell it from a handshake. */
 export const standbyPreamble: Uint8Array = Uint8Array.of(0x53);
 
 const types = ['standby-heartbeat', 'standby-ack'] as const;
-/** After one byte for the type, each is a big-endian double. */
+/** A message is one byte for the type, followed by these fields as big-endian doubles. */
 const fields = ['term', 'mandateId', 'round', 'promiseMs'] as const;
 const MESSAGE_BYTES = 1 + 8 * fields.length;
 

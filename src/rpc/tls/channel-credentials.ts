@@ -1,10 +1,11 @@
 /**
  * gRPC channels over our own TLS. grpc-js leaves server verification to OpenSSL, which can neither
- * pin a key nor tolerate a wrong clock, so the handshake is made here and a callback verifies the
- * certificate.
+ * require one particular key nor tolerate a wrong clock. So the handshake is made here, and a
+ * callback verifies the certificate.
  *
- * grpc-js has no connect timeout, and connecting to a powered-off host hangs for two minutes. After
- * such a failure, a preflight connection with a short timeout must succeed before grpc-js starts.
+ * grpc-js has no connect timeout, and connecting to a powered-off host hangs for two minutes. So
+ * after an unanswered attempt, the caller can ask for a preflight: a bare TCP connection with a
+ * short timeout, which must succeed before grpc-js starts.
  */
 import { type Socket, connect as tcpConnect } from 'node:net';
 import type { SecureContext, TLSSocket } from 'node:tls';

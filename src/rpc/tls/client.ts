@@ -21,7 +21,10 @@ export const KEEP_ALIVE_OPTIONS = {
   keepAliveInitialDelay: 2_000,
 } as const;
 
-/** The timeout of the preflight connection that follows an unanswered attempt. */
+/**
+ * After an unanswered attempt, the next one first checks that the peer's host accepts a TCP
+ * connection. This is the timeout of that check.
+ */
 export const PREFLIGHT_TIMEOUT_MS: Millis = 500;
 
 export interface ExpectedMember {

@@ -17,7 +17,7 @@ export interface GateLimits {
   readonly nonMember: Rate;
   readonly nonMembers: Rate;
   readonly member: Rate;
-  /** Handshakes in progress. */
+  /** How many handshakes may be in progress at once. */
   readonly pendingNonMembers: number;
   readonly pendingMembers: number;
   /** How many addresses are tracked. The least recently seen one is evicted. */
@@ -27,7 +27,8 @@ export interface GateLimits {
 export const defaultGateLimits: GateLimits = {
   nonMember: { burst: 20, perSecond: 5 },
   nonMembers: { burst: 60, perSecond: 30 },
-  // A member that lost all its streams dials at most three times every 50 ms, for a moment.
+  // The burst covers a member that has lost all its streams, and briefly dials up to three times
+  // every 50 ms.
   member: { burst: 120, perSecond: 40 },
   pendingNonMembers: 32,
   pendingMembers: 64,

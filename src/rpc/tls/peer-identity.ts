@@ -1,10 +1,13 @@
 /**
  * Authenticates the peer of a TLS connection from its certificate.
  *
- * A member is identified by its id and its pinned key. The issuer and the validity period do not
- * matter, so neither a CA rotation nor a wrong clock can partition the cluster. A peer that is not
- * in the local state may be a leader that joined while this host was down. It is accepted, for
- * Raft only, if a current voter endorsed it.
+ * A member is identified by its id and by its pinned key, the public key that the replicated state
+ * records for it. The issuer and the validity period do not matter, so neither a CA rotation nor a
+ * wrong clock can partition the cluster.
+ *
+ * A peer that is not in the local state may be a leader that joined while this host was down. It is
+ * accepted, for Raft only, if a current voter endorsed it. An endorsement is a signature over the
+ * peer's key, which the leader that admits a member puts into that member's certificate.
  */
 import type { X509Certificate } from 'node:crypto';
 import type { Millis } from '../../base/clock.ts';
@@ -27,7 +30,10 @@ export type MembershipStatus =
       readonly name?: string;
     }
   | { readonly kind: 'removed' }
-  /** While older versions can admit members, a valid CA signature replaces the endorsement. */
+  /**
+   * `needsEndorsement` is not set while members of older versions, which do not endorse, can admit
+   * new members. A valid certificate from the cluster's CA is then enough.
+   */
   | { readonly kind: 'unknown'; readonly needsEndorsement?: boolean };
 
 export type MembershipLookup = (nodeId: string) => MembershipStatus;
@@ -55,7 +61,7 @@ export type Judgement =
   | {
       readonly ok: true;
       readonly peer: PeerIdentity;
-      /** In our state, with this key. */
+      /** Whether the local state lists the peer as a member, with this key. */
       readonly known: boolean;
       readonly time: TimeValidity;
       readonly certificate: NodeCertificate;
@@ -104,8 +110,10 @@ export function judgeServer(
 }
 
 /**
- * Rejecting removed endorsers costs no liveness: a state that contains a removal also contains
- * every member that the removed one admitted.
+ * Whether a current voter has endorsed the peer's key, directly or through a chain of endorsements.
+ * An endorsement by a removed member does not count. That locks nobody out: if our state already
+ * has the removal, it also has every member that the removed one admitted, and those need no
+ * endorsement.
  */
 export function isEndorsedByVoter(
   { nodeId: id, publicKeyHash, endorsement = '' }: PeerIdentity,

@@ -1,4 +1,7 @@
-/** Finds the pool addresses that must not be allocated: other hosts' and subnets' own addresses. */
+/**
+ * Finds the pool addresses that must not be given to a Service: those that another device uses, and
+ * the network and broadcast addresses of subnets.
+ */
 import type { Millis } from '../../base/clock.ts';
 import { subnetBounds } from '../../cluster/spec/pools.ts';
 import type { AnnounceLink } from '../../vip/ports.ts';
@@ -6,12 +9,16 @@ import type { AddressInUse, PoolAddress } from '../controller/protocol.ts';
 import type { PoolInterfaces } from '../holder/pool-interfaces.ts';
 
 /**
- * Three probes, as in RFC 5227. A late reply counts in a later round. The first round is short, so
- * that a run of addresses in use is skipped quickly.
+ * How long each of three rounds of probes waits for replies; RFC 5227 also sends three. A late
+ * reply counts in a later round. The first round is short, so that a run of addresses in use is
+ * skipped quickly.
  */
 const roundsMs: readonly Millis[] = [50, 250, 700];
 
-/** An address that this host cannot probe counts as free: its holder probes again. */
+/**
+ * An address that this host cannot probe counts as free, because the member that gets the VIP
+ * probes the address again.
+ */
 export async function findAddressesInUse(
   wire: Pick<AnnounceLink, 'probe'>,
   places: Pick<PoolInterfaces, 'place' | 'memberMacs' | 'subnets'>,

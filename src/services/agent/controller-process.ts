@@ -1,4 +1,7 @@
-/** Supervises the controller process for one term and one connection, and sends it the state. */
+/**
+ * Supervises the controller process, and sends it the cluster's state. An instance lasts for one
+ * Raft term and one connection to Kubernetes.
+ */
 
 import { type Millis, within } from '../../base/clock.ts';
 import { describeError } from '../../base/errors.ts';
@@ -22,7 +25,10 @@ import {
 } from '../controller/protocol.ts';
 
 const DESCRIBE_TIMEOUT_MS: Millis = 2_000;
-/** Enough for several hundred Services, and shorter than the timeout of a forwarded command. */
+/**
+ * Long enough to update the status of several hundred Services, and shorter than the timeout of a
+ * command that another member has forwarded to the leader.
+ */
 const WITHDRAW_TIMEOUT_MS: Millis = 5_000;
 
 export interface ControllerProcessDeps extends AddressProbesDeps, AnswerWatchDeps {
@@ -91,7 +97,10 @@ export class ControllerProcess {
     this.#sentConfig = text;
   }
 
-  /** Null if the controller has no view of Kubernetes, or does not answer. */
+  /**
+   * Asks the controller about a Service. Null if the controller has no view of Kubernetes, or does
+   * not answer.
+   */
   async describe(name: string): Promise<readonly ServiceDescription[] | null> {
     let sentId = 0;
     const reply = this.#descriptions.request((id) => {
@@ -103,7 +112,11 @@ export class ControllerProcess {
     return found;
   }
 
-  /** Makes the Services' conditions say that they are not announced, as far as it can in time. */
+  /**
+   * Before a disconnect from Kubernetes, has the controller write into each Service's status
+   * conditions that the Service is not announced. Waits only for a limited time, so some may remain
+   * unchanged.
+   */
   async withdraw(): Promise<void> {
     this.#withdrawal ??= Promise.withResolvers();
     this.sync();
@@ -124,7 +137,8 @@ export class ControllerProcess {
   #syncOwners(): void {
     const [sent, now] = [this.#sentAssignments, this.#deps.assignments()];
     if (sent === now) return;
-    // A revoked assignment still names the holder until the next one is made.
+    // While a VIP moves, its assignment is revoked, but names the old holder until the new
+    // assignment is made. The controller therefore sees one change of owner.
     const owners = [...new Set([...sent.keys(), ...now.keys()])]
       .filter((address) => sent.get(address)?.owner !== now.get(address)?.owner)
       .map((address) => [address, now.get(address)?.owner ?? null] as const);

@@ -1,7 +1,9 @@
 /**
- * The one owner of all that concerns dead nodes. It connects the parts of services/avoidance to the
- * cluster, and decides which nodes this member watches. While all members are heard, it only passes
- * the endpoint map on. See docs/design/dead-nodes.md.
+ * The agent's entry point for avoiding the pods of dead nodes. It connects the parts of
+ * services/avoidance to the cluster, and decides which nodes this member probes. While the leader
+ * hears all members, the only work is to send them the endpoint map, which lists each Service's
+ * endpoints and their nodes. When a node is down, the leader also sends them a plan, which names
+ * that node and the connections to avoid or reset. See docs/design/dead-nodes.md.
  */
 import type { Millis, Timer } from '../../base/clock.ts';
 import { OperatingError } from '../../base/errors.ts';
@@ -39,11 +41,20 @@ import { isPort, validatePlans } from '../avoidance/validate.ts';
 
 const MEMBER_CHECK_MS: Millis = 100;
 const TICK_MS: Millis = 250;
-/** Outlasts an election and the new leader's own probes. */
+/**
+ * How long a member follows a plan that the leader does not repeat. That is long enough for an
+ * election, and for the new leader to probe the node itself.
+ */
 const PLAN_LIFE_MS: Millis = 8_000;
-/** An election is over by then, so probes do not compete with it. */
+/**
+ * A member that has had no leader for this long probes the voters' nodes by itself. An election is
+ * normally over by then, so the probes do not compete with it.
+ */
 const LEADERLESS_MS: Millis = 250;
-/** A shorter outage may be a brief partition, which TCP connections survive. */
+/**
+ * Connections to a node's pods are reset only once the node has been confirmed dead for this long.
+ * A shorter outage may be a brief partition, which TCP connections survive.
+ */
 const RESET_AFTER_MS: Millis = 5_000;
 const noPlans: readonly NodePlan[] = [];
 const conditions = {
@@ -58,9 +69,9 @@ export interface DeadNodesDeps
     Pick<AvoidingMemberDeps, 'log' | 'kernel' | 'endTranslated' | 'proxyKind' | 'proxySettings'> {
   readonly node: Pick<ClusterNode, 'view' | 'onView' | 'raftStatus'>;
   readonly operationsOf: (id: string) => AvoidanceOperations;
-  /** Only the leader knows. */
+  /** Whether that member's agent is shutting down. Only the leader knows this. */
   readonly isStopping: (id: string) => boolean;
-  /** Present in a pod of the chart. */
+  /** The directory with the ServiceAccount's token. Set only in a pod of the Helm chart. */
   readonly accountDir?: string | undefined;
   readonly bootId: string;
   /** Resolves a member's DNS name from the cache. */
@@ -70,7 +81,7 @@ export interface DeadNodesDeps
 /** The Service controller, which runs on the leader. */
 export interface ControllerLink {
   readonly hasApi: () => boolean;
-  /** {@link DeadNodes.facts} has changed. */
+  /** Called when the result of {@link DeadNodes.facts} has changed. */
   readonly onChange: () => void;
 }
 
@@ -159,11 +170,11 @@ export class DeadNodes implements AvoidanceOperations {
     if (view.role !== 'leader') return;
     const heard = this.#heardIds();
     this.#share(view, heard);
-    // Probing and planning take too long for this turn.
+    // Only schedule the update. Probing and planning here would delay the renewal of the lease.
     if (!sameData(this.#unheard(view, heard), this.#silent)) this.#schedule();
   }
 
-  /** From this leader's controller. */
+  /** Takes the members' Nodes and kubelet addresses from this leader's controller. */
   setKubelets(kubelets: readonly MemberKubelet[]): void {
     this.#store.setKubelets(kubelets);
     this.#schedule();
@@ -175,7 +186,7 @@ export class DeadNodes implements AvoidanceOperations {
     this.#schedule();
   }
 
-  /** For this leader's controller. */
+  /** What this leader's controller needs to know about dead nodes. */
   facts(): DeadNodeFacts {
     const suspects = this.#member.suspects.filter((it) => isDown(it) || it.affectsClients);
     return {
@@ -198,7 +209,9 @@ export class DeadNodes implements AvoidanceOperations {
     return ids.length > 0 && this.#deps.node.view().state.kubernetes?.ignoresDeadNodes ? [] : ids;
   }
 
-  /** These need neither a leader nor the API. */
+  /**
+   * The findings about dead nodes. A member can raise them without a leader and without the API.
+   */
   alarms(): readonly Detection[] {
     const { leader, selfId, state: cluster } = this.#deps.node.view();
     const lacksMarks = cluster.kubernetes?.marksDeadPods !== true;
@@ -214,7 +227,8 @@ export class DeadNodes implements AvoidanceOperations {
         ...(state === 'returning' && {
           remedy: 'wait for its kubelet, which takes up to a minute',
         }),
-        // A leader that has rebooted does not know that its own pods are missed.
+        // A leader that has rebooted does not know that clients are still sent to its old pods, so
+        // the other members share their finding about the leader's node.
         isShared: leader === selfId || leader === id,
       }),
     );
@@ -249,7 +263,8 @@ export class DeadNodes implements AvoidanceOperations {
     validatePlans(plans);
     this.#received = { plans, until: this.#deps.clock.now() + PLAN_LIFE_MS };
     this.#schedule();
-    // Without a map, this member follows the plans, which need the drop rule.
+    // A member without an endpoint map cannot steer. It can only drop the first packet to each dead
+    // endpoint in the plans, which works only with kube-proxy's iptables or nftables rules.
     const lacksMap = this.#store.map === null;
     const follows = lacksMap && this.#deps.proxyKind().kind === 'rules';
     return { problem: follows ? '' : this.#member.problem, lacksMap };
@@ -266,7 +281,9 @@ export class DeadNodes implements AvoidanceOperations {
     return { reached: await reachesHost(this.#deps, kubelet, this.#memberPort(kubelet)) };
   }
 
-  /** Defers the work, so that it never runs between a Raft step and its messages. */
+  /**
+   * Defers the update to a timer, so that it never delays the messages that Raft is about to send.
+   */
   #schedule(): void {
     const isUsed = this.#store.kubelets.length + this.#received.plans.length > 0;
     if (!isUsed || this.#isUpdateDue || this.#unsubscribe === null) return;
@@ -285,7 +302,8 @@ export class DeadNodes implements AvoidanceOperations {
   #update(): void {
     const view = this.#deps.node.view();
     const { state, selfId, quorum, role } = view;
-    // A member that is catching up with the log can get the map before the connection.
+    // Clear everything only when a connection to Kubernetes has ended. A member that is catching up
+    // with the log can get the endpoint map before it has applied the entry with the connection.
     if (state.kubernetes === undefined && this.#wasConnected) this.#clear();
     this.#wasConnected = state.kubernetes !== undefined;
     if (state.kubernetes === undefined) return;
@@ -318,7 +336,8 @@ export class DeadNodes implements AvoidanceOperations {
       suspects.some(({ kubelet, state }) => kubelet.node === node && state === 'unreachable'),
     );
     this.#confirmations.setUnreachable(isOff(connection) ? [] : unreachable);
-    // That many failures at once point to the voters' own network rather than to the nodes.
+    // If more than half of the nodes seem dead, the voters' own network is the likelier cause, so
+    // no connections are reset.
     const isMost = 2 * this.#confirmations.confirmed().length > kubelets.length;
     this.#coordinator.update({
       suspects,
@@ -367,29 +386,39 @@ export class DeadNodes implements AvoidanceOperations {
     return peers.flatMap(({ id, recentlyActive }) => (recentlyActive ? id : []));
   }
 
-  /** Includes a stopping member, and a removed one, because the pods of its node outlast it. */
+  /**
+   * On the leader: the kubelets of the members that it does not hear. This includes a member that
+   * is stopping or has been removed, because the pods on its node are still endpoints.
+   */
   #unheard(view: ClusterView, heard: readonly string[]): readonly MemberKubelet[] {
     const { selfId, ownTermApplied } = view;
-    // A new leader has heard no member yet, and must first claim the VIPs.
+    // A leader that was only just elected has heard no member yet, so all would seem silent. It
+    // must also claim the VIPs first.
     if (!ownTermApplied) return [];
     return this.#store.kubelets.filter(
       ({ id }) => id !== selfId && (!heard.includes(id) || this.#deps.isStopping(id)),
     );
   }
 
-  /** The nodes that the leader names. Without a leader, any voter may be the one that has died. */
+  /**
+   * On a member other than the leader: the nodes to probe. Those are the nodes in the leader's
+   * plans. If there is no leader, they include all voters' nodes, because any voter may be the one
+   * that died.
+   */
   #named({ state, selfId }: ClusterView): readonly MemberKubelet[] {
     const { kubelets, isCurrent, map } = this.#store;
     const now = this.#deps.clock.now();
     const isLeaderless = map !== null && now - (this.#leaderlessSince ?? now) >= LEADERLESS_MS;
     const voters = isLeaderless ? state.members.filter(votes) : [];
-    // Without a map, nothing shows that a kubelet has ever listened there.
+    // The kubelets come with the endpoint map. For a node that is not among them, nothing shows
+    // that a kubelet has ever listened on the plan's port, so the port is marked as assumed.
     const planned = this.#received.plans.map(
       ({ node, address, port }) =>
         kubelets.find((it) => it.node === node) ?? { id: '', node, address, port, isAssumed: true },
     );
     return [
-      // A leader without a controller may not know the nodes at all.
+      // While no controller updates the map, the leader may not know the nodes at all, and so names
+      // none. Keep probing those that this member has already found to be down.
       ...(map === null || isCurrent ? [] : this.#member.suspects.filter(isDown)).map(
         (it) => it.kubelet,
       ),
@@ -398,7 +427,10 @@ export class DeadNodes implements AvoidanceOperations {
     ];
   }
 
-  /** A host without a known member is probed at this member's port number. */
+  /**
+   * The address and port of the agent on a kubelet's host. If no member is known on that host, its
+   * agent is assumed to use the same port number as this one.
+   */
   #memberPort({ address }: Kubelet): Target {
     const { node, ipOf } = this.#deps;
     const { state, selfId } = node.view();

@@ -1,4 +1,7 @@
-/** The leader's side of renewing the speakers' Secret: the controller writes what it prepares. */
+/**
+ * The leader's side of renewing the Kubernetes Secret with which speaker pods join the cluster. The
+ * leader prepares the contents, including a new join token, and the controller writes the Secret.
+ */
 import type { Operations } from '../../cluster/operations.ts';
 import { tokenTtlMs } from '../../cluster/requests.ts';
 import {
@@ -17,7 +20,7 @@ export interface InvitationDeps {
 
 export class Invitation {
   readonly #deps: InvitationDeps;
-  /** It becomes valid once the controller has stored it. */
+  /** The next join token. It becomes valid once the controller has stored it in the Secret. */
   #next: string | null = null;
 
   constructor(deps: InvitationDeps) {
@@ -32,12 +35,16 @@ export class Invitation {
     const voters = state.members.filter(({ role }) => role === 'voter' || role === 'learner');
     const peers = voters.map(({ address }) => address).join();
     const caHash = state.ca?.hash ?? this.#deps.caHash();
-    // A restore gives the cluster a new ID, and a pod deletes the data of any other cluster.
+    // The Secret must have the current cluster ID. Restoring a Holdfast backup gives the cluster a
+    // new ID, and a speaker pod deletes its data if that belongs to a cluster with any other ID.
     const facts = { clusterId: state.clusterId, peers, caHash };
     return { ...invitation, facts, nextToken: this.#next };
   }
 
-  /** Makes the stored token valid, and revokes its predecessors. */
+  /**
+   * Makes valid the token that the controller has stored in the Secret, and revokes the earlier
+   * ones.
+   */
   async register(state: ClusterState, token: string): Promise<void> {
     const invitation = invitationOf(state);
     if (invitation === undefined || token !== this.#next) throw new Error('the token is outdated');

@@ -48,7 +48,11 @@ import { hashToken, TokenStore, type TokenStoreDeps } from './token-store.ts';
 import { VipWatch, type VipWatchDeps } from './vip-watch.ts';
 
 const MAX_REQUEST_CHARS = 64 * 1024;
-/** Which members the VIP needs depends on their reachability, which changes no view. */
+/**
+ * How often the controller's configuration is refreshed while it can change without an `onView`
+ * event. For example, which members the control-plane VIP cannot spare depends on which are
+ * reachable.
+ */
 const NEEDED_REFRESH_MS = 500;
 const noToken = 'the leader has no token; start the other voters, or connect again';
 
@@ -186,7 +190,8 @@ export class Kubernetes implements KubernetesOperations {
     }
     await this.#write(async () => {
       const { state, selfId } = this.#deps.node.view();
-      // A witness leads only until it has handed over, and must not store the token.
+      // A witness is the leader only until it has handed that role to a voter, and must not store
+      // the token.
       if (memberById(state, selfId)?.joinsAs !== 'voter') throw notLeader(state, null);
       const known =
         state.kubernetes?.caCertificate === settings.caCertificate ? state.kubernetes : undefined;
@@ -201,7 +206,8 @@ export class Kubernetes implements KubernetesOperations {
         ...(memberNodes && { memberNodes }),
         ...(peerHosts && { peerHosts }),
       });
-      // An older leader would renew only the controller's token.
+      // The health checks get their own token only if all members support it. A leader of an older
+      // version would renew only the controller's token, and let this one expire.
       const isShared = clusterSupports(state, 'probe-token');
       this.#tokens.set({ ...settings, id }, { token, ...(isShared && { probeToken }) });
       this.#update();
@@ -209,7 +215,8 @@ export class Kubernetes implements KubernetesOperations {
   }
 
   async disconnectKubernetes(): Promise<void> {
-    // Afterward no controller could correct the conditions, and `kubectl wait` would succeed.
+    // First mark the Services as not announced. After the disconnect, no controller could correct
+    // their status conditions, and `kubectl wait` would succeed for a Service that is down.
     const process = this.#controller?.process;
     await process?.withdraw();
     await this.#write(() => this.#propose(null)).catch((error: unknown) => {
@@ -281,7 +288,9 @@ export class Kubernetes implements KubernetesOperations {
     return this.#controller?.process.report.error ?? null;
   }
 
-  /** Defers the work, so that it never runs between a Raft step and its messages. */
+  /**
+   * Defers the update to a timer, so that it never delays the messages that Raft is about to send.
+   */
   #schedule(): void {
     this.#tokens.update();
     this.#resources.passwords.update();
@@ -332,8 +341,9 @@ export class Kubernetes implements KubernetesOperations {
   }
 
   /**
-   * Whether the controller's configuration can change while the cluster view does not. The members
-   * that a drain must wait for, and the reason why a VIP has no holder, both come from replies.
+   * Whether the controller's configuration can change while the cluster view does not. Two parts of
+   * it come from the members' replies to heartbeats: the members that `kubectl drain` must wait
+   * for, and the reason why a VIP has no holder.
    */
   #changesWithoutView(): boolean {
     const { node, unserved } = this.#deps;

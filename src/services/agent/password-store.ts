@@ -1,7 +1,8 @@
 /**
- * This member's copies of the BGP passwords from Secrets. They stay out of the Raft log and of
- * snapshots: the state names a version, and members fetch it from a voter. Voters keep all
- * passwords, speakers only those of their own peers, and witnesses none.
+ * This member's copies of the BGP passwords that come from Kubernetes Secrets. They stay out of the
+ * Raft log and of its snapshots. The replicated state has only a random ID for each password, its
+ * version, and members fetch the password itself from a voter. Voters keep all passwords, speakers
+ * only those of their own BGP peers, and witnesses none.
  */
 import { randomBytes } from 'node:crypto';
 import { existsSync } from 'node:fs';
@@ -17,7 +18,11 @@ import { peersOf } from '../../cluster/spec/routing.ts';
 import { type ClusterState, memberById } from '../../cluster/state/state.ts';
 import { storedPasswordPath, storedPasswordsFolder } from '../../config/bgp-password.ts';
 
-/** Outlasts the commit of a version that was just stored, and the replay of the log at a start. */
+/**
+ * The delay before passwords that the state does not name are deleted. A password that was just
+ * stored is not named until its version is committed, and a starting agent first replays older
+ * states.
+ */
 const PRUNE_AFTER_MS: Millis = 30_000;
 
 export interface PasswordStoreDeps {
@@ -65,7 +70,10 @@ export class PasswordStore {
     this.#pruneTimer?.cancel();
   }
 
-  /** On the leader: the version under which the password is stored. `current` if it has it. */
+  /**
+   * On the leader: stores a password and returns its version. That is `current` if the password is
+   * already stored under that version.
+   */
   async store(password: string, current: string | undefined): Promise<string> {
     if (current !== undefined && (await this.#read(current)) === password) return current;
     const version = randomBytes(16).toString('hex');

@@ -1,4 +1,7 @@
-/** The leader's side of the custom resources: commits them, and counts their BGP sessions. */
+/**
+ * The leader's side of Holdfast's custom resources in Kubernetes. It commits the pools and BGP
+ * peers that they define, and counts each peer's established sessions.
+ */
 import { type Millis, type Timer, within } from '../../base/clock.ts';
 import { OperatingError } from '../../base/errors.ts';
 import { sameData } from '../../base/same-data.ts';
@@ -44,8 +47,8 @@ export class KubernetesResources {
   }
 
   /**
-   * For the controller; undefined until all members understand resources. The sessions are polled
-   * only while a controller asks for this.
+   * The BGP peers and their sessions, for the controller. Undefined until all members support
+   * custom resources. The members are polled for their sessions only while a controller calls this.
    */
   view(): ResourcesView | undefined {
     const { clock, node } = this.#deps;
@@ -61,7 +64,8 @@ export class KubernetesResources {
   async commit({ pools: listed, peers: wanted, passwords }: ResourcesChange): Promise<void> {
     const { node } = this.#deps;
     const current = resourcesOf(node.view().state.spec);
-    // A pool that was released in the meantime must not come back.
+    // A deleted AddressPool stays in the state while Services use it, until an operator releases
+    // it. If that has happened since the controller made this list, the pool must not come back.
     const pools = listed.filter(
       (it) => !it.deleted || current.pools.some(({ name }) => name === it.name),
     );
@@ -150,7 +154,11 @@ function countSessions(
   });
 }
 
-/** A session names the address that a gateway resolves to on its member. */
+/**
+ * Whether the session is the one with this peer. A peer's address may stand for "each host's
+ * default gateway". The session then has that gateway's real address, and is matched by AS number
+ * and family.
+ */
 function isSessionWith(
   { address, peerAs }: BgpPeerSpec,
   session: BgpSession,

@@ -34,9 +34,12 @@ interface Stored {
   readonly connectionId: string;
   readonly token: string;
   readonly hash: string;
-  /** For the health checks, with the CA of the servers that may receive it. */
+  /** The health checks' own token, and the CA of the API servers to which they may send it. */
   readonly probe?: { readonly token: string; readonly caCertificate: string };
-  /** A restarting agent replays older states, which must not make it delete the token. */
+  /**
+   * The applied log index when the token was stored. A restarting agent replays older states, which
+   * lack the connection to Kubernetes. States before this index must not make it delete the token.
+   */
   readonly appliedIndex: number;
 }
 
@@ -87,7 +90,7 @@ export class TokenStore {
     return this.#stored?.connectionId === id && this.#stored.probe !== undefined;
   }
 
-  /** Null until they are written. */
+  /** The files with the health checks' token and CA; null until they have been written. */
   probeFiles(): ProbePaths | null {
     return this.#written?.probe === undefined ? null : this.#probeFiles;
   }

@@ -1,6 +1,7 @@
 /**
- * The leader's evidence about Services on control-plane VIPs: kube-proxy's mode, and whether other
- * members get an answer from them. It runs only while the spec opens a VIP to Services.
+ * Checks on the leader whether the Services that share a control-plane VIP can work. It finds out
+ * kube-proxy's mode, and has other members probe those Services' ports on the VIP. It runs only
+ * while the spec lets Services share such a VIP.
  */
 import { type Clock, type Millis, type Timer, within } from '../../base/clock.ts';
 import type { ClusterNode } from '../../cluster/node/node.ts';
@@ -12,7 +13,10 @@ import type { OpenVips } from '../controller/protocol.ts';
 import { openVipsOf } from '../controller/vip-services.ts';
 
 const ROUND_MS: Millis = 2_000;
-/** Outlasts kube-proxy's delay for a new Service, and covers both probers. */
+/**
+ * A port is failing after this many failed probes in a row. That gives kube-proxy time to set up a
+ * new Service, and means that both probing members, which take turns, have tried.
+ */
 const MISSES_TO_FAIL = 3;
 const PROBERS = 2;
 
@@ -86,7 +90,8 @@ export class VipWatch {
     this.#misses = new Map(
       (prober ? wanted : []).map((probe, at) => {
         const outcome = reply?.outcomes[at];
-        // Without a rule of kube-proxy, the holder's own stack refuses the connection.
+        // A refusal is a failure too. If kube-proxy has no rule for the port, the holder's own TCP
+        // stack refuses the connection.
         const missed = Number(outcome === 'silent' || outcome === 'refused');
         const misses = outcome === 'answered' ? 0 : (before.get(keyOf(probe)) ?? 0) + missed;
         return [keyOf(probe), misses];

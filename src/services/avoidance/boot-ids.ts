@@ -1,6 +1,7 @@
 /**
- * The members' boot IDs, which tell a restart of the kubelet and the agent from a reboot. The
- * leader collects them from the replies to the endpoint map, and sends them with it. Pure.
+ * The boot IDs of the members' kernels. They show whether a host has rebooted, or has only
+ * restarted its kubelet and its agent. Each member reports its ID when it replies to the leader's
+ * message with the endpoint map, and the leader includes all IDs in that message. Pure.
  */
 import type { MemberBoot } from '../../cluster/avoidance.ts';
 import { MAX_MEMBERS, MAX_SPEAKERS } from '../../cluster/state/state.ts';
@@ -9,11 +10,14 @@ const MAX_ID_CHARS = 64;
 const MAX_BOOTS = MAX_MEMBERS + MAX_SPEAKERS;
 
 export class BootIds {
-  /** By member. Empty while the leader awaits its reply. */
+  /** The boot ID of each member that the leader hears; empty while the leader awaits its reply. */
   #current = new Map<string, string>();
-  /** Also of the members that are silent now. The latest report comes last. */
+  /**
+   * The last known boot ID of each member, even of one that is silent now. The oldest entry is
+   * first.
+   */
   readonly #last = new Map<string, string>();
-  /** Of the leader that has collected the current ones. */
+  /** The term of the leader that has collected `#current`. */
   #term = 0;
 
   list(): MemberBoot[] {
@@ -30,7 +34,9 @@ export class BootIds {
   }
 
   /**
-   * On the leader. Returns whether they have changed, so that the members must be asked and told.
+   * On the leader: sets which members are present, and forgets the current IDs of all others.
+   * Returns whether the set or the term has changed. The leader must then send the endpoint map
+   * again, to collect and distribute the IDs.
    *
    * @param ids the members that are heard, and are not stopping
    */
@@ -45,7 +51,7 @@ export class BootIds {
     return true;
   }
 
-  /** Returns whether this is news. */
+  /** Records a member's boot ID. Returns whether that has changed the current IDs. */
   report(id: string, reported: string): boolean {
     const bootId = reported.slice(0, MAX_ID_CHARS);
     if (bootId === '' || !this.#current.has(id) || this.#current.get(id) === bootId) return false;
@@ -57,7 +63,7 @@ export class BootIds {
     return true;
   }
 
-  /** From the leader of `term`. */
+  /** Takes the IDs that the leader of `term` has sent. */
   receive(boots: readonly MemberBoot[], term: number): void {
     this.#current = new Map(boots.slice(0, MAX_BOOTS).map(({ id }) => [id, '']));
     this.#term = term;

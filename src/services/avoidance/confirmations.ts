@@ -1,12 +1,14 @@
 /**
- * Marks and resets end connections, so the leader's own probes are not enough for them. A suspected
- * node is confirmed while another member fails to reach it too, and none that is asked succeeds.
+ * Gets a second opinion on the nodes that the leader cannot reach. Marking a node's pods as not
+ * ready and resetting their connections both end connections, so the leader's own probes are not
+ * enough for that. A node is confirmed as dead while another member fails to reach it too, and no
+ * member that is asked succeeds.
  */
 import { type Clock, type Millis, sleep, within } from '../../base/clock.ts';
 import type { Logger } from '../../base/log.ts';
 import type { Kubelet, MemberKubelet } from '../../cluster/avoidance.ts';
 
-/** Speakers that stand in for a second voter; two, in case one gives no answer. */
+/** If the leader hears no other voter, it asks speakers: two, in case one gives no answer. */
 const MAX_SPEAKERS = 2;
 /** A member that takes longer, including its connection setup, gives no evidence. */
 const REPLY_TIMEOUT_MS: Millis = 2_000;
@@ -17,14 +19,16 @@ export interface ConfirmationsDeps {
   readonly log: Logger;
   /** The other members that the leader hears. */
   readonly probers: () => readonly { readonly id: string; readonly votes: boolean }[];
-  /** Whether that member reaches the host. */
+  /**
+   * Has the member `id` probe the kubelet's host, and resolves with whether it reached that host.
+   */
   readonly probeFrom: (id: string, kubelet: Kubelet) => Promise<boolean>;
   readonly onChange: () => void;
 }
 
 export class Confirmations {
   readonly #deps: ConfirmationsDeps;
-  /** By node. */
+  /** For each node that other members are being asked about, since when it has been confirmed. */
   readonly #inquiries = new Map<string, { confirmedAt: Millis | null }>();
 
   constructor(deps: ConfirmationsDeps) {

@@ -1,6 +1,7 @@
 /**
- * The leader's part while a node is down: it names that node to every live member that is a Node,
- * at each change and then regularly, because the plans expire.
+ * The leader's part while a node is down. It sends every live member that is a Kubernetes Node a
+ * plan, which names the dead node, the endpoints to avoid and the connections to reset. It sends
+ * the plans at each change, and then regularly, because they expire on the members.
  */
 import type { Clock, Millis } from '../../base/clock.ts';
 import { describeError } from '../../base/errors.ts';
@@ -23,7 +24,7 @@ const MAX_PROBLEM_CHARS = 300;
 export interface CoordinatorDeps {
   readonly clock: Clock;
   readonly send: (memberId: string, plans: readonly NodePlan[]) => Promise<AvoidNodesReply>;
-  /** The problem may have changed. */
+  /** Called when {@link Coordinator.problem} may have changed. */
   readonly onChange: () => void;
 }
 
@@ -31,14 +32,17 @@ export interface CoordinatorInput {
   readonly suspects: readonly Suspect[];
   /** The nodes whose established connections may be reset. */
   readonly resetNodes: readonly string[];
-  /** If so, that applies to all their pods, and not only to the withdrawn ones. */
+  /**
+   * Whether `--mark-dead-pods` is set. If so, the connections to all pods of `resetNodes` are
+   * reset. Otherwise only those to the endpoints that Kubernetes has withdrawn are.
+   */
   readonly marksPods: boolean;
   /** The other members that the leader hears. */
   readonly members: readonly MemberKubelet[];
 }
 
 interface Delivery {
-  /** What the member may have. */
+  /** The plans last sent to the member, which may or may not have arrived. */
   plans: readonly NodePlan[];
   dueAt: Millis;
   isPending: boolean;
@@ -49,7 +53,10 @@ interface Delivery {
 export class Coordinator {
   readonly #deps: CoordinatorDeps;
   #plans: readonly NodePlan[] = [];
-  /** By node, for the members that have a plan or are about to lose it. */
+  /**
+   * By node name, for each member that has been sent plans and not yet the empty list that ends
+   * them.
+   */
   readonly #deliveries = new Map<string, Delivery>();
 
   constructor(deps: CoordinatorDeps) {
@@ -61,7 +68,7 @@ export class Coordinator {
     return this.#plans;
   }
 
-  /** What another member's rules do not cover; empty for nothing. */
+  /** Why some other member cannot avoid all dead endpoints; empty if all members can. */
   get problem(): string {
     const problems = [...this.#deliveries]
       .filter(([, { problem }]) => problem !== '')
@@ -112,7 +119,7 @@ export class Coordinator {
       delivery.problem = problem;
       delivery.isPending = false;
       delivery.dueAt = clock.now() + pauseMs;
-      // Plans that cannot be withdrawn expire.
+      // An empty list is sent only once. If it does not arrive, the member's plans expire anyway.
       if (plans.length === 0) this.#deliveries.delete(node);
       if (hasChanged) onChange();
     };
@@ -121,7 +128,8 @@ export class Coordinator {
         delivery.failures = 0;
         finish(problem, REPEAT_MS);
       },
-      // A member refuses a leader that it has not heard of yet, which is over in a moment.
+      // The first two failures are not reported. A member refuses a new leader until it has heard
+      // of that leader, which takes only a moment.
       (error: unknown) => {
         delivery.failures++;
         finish(delivery.failures > 2 ? describeError(error) : '', RETRY_MS);

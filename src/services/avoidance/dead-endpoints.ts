@@ -1,7 +1,8 @@
 /**
- * Remembers the endpoints that went down with their node. The map alone does not show them: a proxy
- * goes on using an endpoint that has left the map, and a node that has rebooted is listed with its
- * old pods until its kubelet reports. Pure.
+ * Remembers the endpoints that went down with their node. The current endpoint map, which lists
+ * what Kubernetes considers ready, is not enough for that. kube-proxy may go on using an endpoint
+ * that has left the map. And a node that has rebooted is listed with its old pods until its kubelet
+ * reports. Pure.
  */
 import type { Millis } from '../../base/clock.ts';
 import { ipFamily } from '../../base/ip.ts';
@@ -9,19 +10,24 @@ import type { Work } from '../../base/slices.ts';
 import type { Endpoint, EndpointMap, Pod, Route } from './endpoint-map.ts';
 
 /**
- * A proxy whose API server has died needs 45 s to notice that. After other recent failures,
- * client-go then backs off for up to 60 s before it lists again.
+ * How long a dead endpoint is still avoided after it has left the map. A kube-proxy whose API
+ * server has died needs 45 s to notice that. After other recent failures, client-go then backs off
+ * for up to 60 s before it lists the endpoints again.
  */
 export const LINGER_MS: Millis = 120_000;
-/** Long enough for the nudges. Later, a pod of no Service may have the address. */
+/**
+ * How long connections are reset to an address that a rebooted pod has left. That is enough to
+ * prompt idle clients to send a packet, which gets the reset. It must not be much longer: a pod
+ * that belongs to no Service may get the address, and the map would not show that.
+ */
 const VACATED_MS: Millis = 5_000;
 
 export interface DeadEndpoint extends Endpoint {
   readonly node: string;
-  /** By {@link routeKey}. */
+  /** The {@link routeKey} of the Service port to which this endpoint belongs. */
   readonly route: string;
   readonly protocol: string;
-  /** As it was when the endpoint was last listed. */
+  /** The endpoint's pod, as it was when the map last listed the endpoint. */
   readonly pod: Pod | undefined;
   /** When it left the map; null while it is listed. */
   readonly removedAt: Millis | null;

@@ -1,16 +1,18 @@
 /**
- * Which endpoints the service proxy chooses from for each port of each Service, and on which node
- * each one runs. The controller builds this map from Services and EndpointSlices. Pure.
+ * The endpoint map says which endpoints the service proxy chooses from for each port of each
+ * Service, and on which node each one runs. The controller builds it from Services and
+ * EndpointSlices. Pure.
  *
- * Voters of 0.7.0 read and write the map too. Theirs has no target ports, and so steers nothing.
+ * Voters of 0.7.0 read and write the map too. A map that they have built has no target ports, so
+ * members cannot steer connections by it.
  */
 import { ipFamily } from '../../base/ip.ts';
 import { fairShare, namespaceOf } from './fair-share.ts';
 import { portKey, type ServiceSummary, type SliceSummary } from './summaries.ts';
 
-/** Of the JSON. Parsing more would stall an agent. */
+/** The limit for the map as uncompressed JSON. Parsing more would stall an agent. */
 export const MAX_MAP_BYTES = 4 * 1024 * 1024;
-/** The rest is for the nodes' addresses. */
+/** The Services' share of the map. The remaining 256 KiB are for the nodes' addresses. */
 const MAX_SERVICES_BYTES = MAX_MAP_BYTES - 256 * 1024;
 const MAX_SERVICE_BYTES = 512 * 1024;
 /** Upper bounds of each record's JSON, without its names and addresses. */
@@ -30,7 +32,7 @@ export interface Endpoint {
 export interface Route {
   /** `namespace/name`. */
   readonly service: string;
-  /** Its cluster IP, load balancer addresses and external IPs. */
+  /** The Service's cluster IP, load balancer addresses and external IPs. */
   readonly addresses: readonly string[];
   readonly protocol: string;
   readonly port: number;
@@ -39,12 +41,12 @@ export interface Route {
   readonly clusterIp?: string | undefined;
   /** The load balancer addresses. Present if the external traffic policy is `Cluster`. */
   readonly vips?: readonly string[];
-  /** The same if it is `Local`. */
+  /** The load balancer addresses. Present if the external traffic policy is `Local`. */
   readonly localVips?: readonly string[];
   /** Present if only these clients may use the VIPs. */
   readonly sourceRanges?: readonly string[];
   readonly hasAffinity?: true;
-  /** The ready ones. */
+  /** Only the endpoints that are ready. */
   readonly endpoints: readonly Endpoint[];
 }
 
@@ -55,18 +57,24 @@ export interface Pod {
   readonly node: string | null;
   readonly id: string;
   readonly services: readonly string[];
-  /** It counts as an ingress controller, so its connections to dead pods may be redirected. */
+  /**
+   * The pod counts as an ingress controller, which connects to pods' own addresses. Its connections
+   * to a dead pod may be redirected to a live one.
+   */
   readonly isIngress?: true;
-  /** Any other such pod of its Services can take its place. */
+  /** The pod is interchangeable with the other pods of its Services that have this flag. */
   readonly isReplica?: true;
 }
 
 export interface NodeAddresses {
   readonly node: string;
-  /** Only with `--mark-dead-pods`. */
+  /** The addresses of the node's pods. Empty unless `--mark-dead-pods` is set. */
   readonly pods: readonly string[];
   readonly hosts: readonly string[];
-  /** Without `--mark-dead-pods`: the addresses that withdrawals.ts has found. */
+  /**
+   * The addresses whose open connections may be reset without `--mark-dead-pods`, because
+   * Kubernetes has withdrawn them from their Services; see withdrawals.ts.
+   */
   readonly withdrawn?: readonly string[] | undefined;
   /** How many Services with a ready endpoint here did not fit into the map. */
   readonly omitted?: number;
@@ -84,7 +92,7 @@ export interface MapInput {
   /** The name of the node that has each address. */
   readonly hosts: ReadonlyMap<string, string>;
   readonly listsPods: boolean;
-  /** By node. */
+  /** By node, the addresses for {@link NodeAddresses.withdrawn}. */
   readonly withdrawn?: ReadonlyMap<string, readonly string[]>;
 }
 
@@ -118,7 +126,10 @@ export function endpointMap(input: MapInput): EndpointMap {
   return { routes, pods, nodes };
 }
 
-/** The endpoints of the `kubernetes` Service name no node. */
+/**
+ * Fills in each endpoint's missing node from its address. The endpoints of the `kubernetes`
+ * Service, for example, name no node.
+ */
 export function withNodes(slice: SliceSummary, hosts: MapInput['hosts']): SliceSummary {
   const endpoints = slice.endpoints.map((it) =>
     it.node === null ? { ...it, node: hosts.get(it.address) ?? null } : it,
@@ -175,7 +186,11 @@ function routesOf(service: ServiceSummary, slices: readonly SliceSummary[]): Rou
   });
 }
 
-/** A Service that is not admitted adds no pod, but it still rules out redirects for its pods. */
+/**
+ * Lists the pods of the `admitted` Services, which are those that fit into the map. If a Service
+ * that does not fit also lists one of these pods, no connection from or to that pod is redirected
+ * to another pod.
+ */
 function podsOf(
   slices: readonly SliceSummary[],
   services: ReadonlyMap<string, ServiceSummary>,

@@ -1,4 +1,7 @@
-/** Keeps a member's rules in the kernel. They expire there, and so are renewed regularly. */
+/**
+ * Keeps in the kernel the nftables rules with which this member avoids dead nodes. The rules expire
+ * there, and so are renewed regularly.
+ */
 import type { Clock, Millis, Timer } from '../../base/clock.ts';
 import { describeError } from '../../base/errors.ts';
 import type { Logger } from '../../base/log.ts';
@@ -70,7 +73,9 @@ export class Enforcer {
     const { clock } = this.#deps;
     const expiresAt = clock.now() + RULE_LIFE_MS;
     this.#renewal = clock.after(RENEW_MS, () => {
-      // After a hang, new pods may have the dead ones' addresses. The member must catch up first.
+      // If the timer is this late, the agent has hung, and new pods may have the dead pods'
+      // addresses by now. Skip this renewal, so that the member can bring the rules up to date
+      // first.
       if (clock.now() > expiresAt) this.#repeatLater();
       else void this.#converge();
     });

@@ -1,10 +1,13 @@
-/** Probes a node at two ports, its kubelet's and its member's. A firewall may hide either. */
+/**
+ * Probes a node at two TCP ports, its kubelet's and its agent's, since a firewall may hide either.
+ */
 import { type Clock, type Millis, sleep, within } from '../../base/clock.ts';
 import type { MemberKubelet, Target } from '../../cluster/avoidance.ts';
 
 /**
- * How long a node has to answer a probe. New connections avoid a slower node. But if it answers
- * within the time of two attempts, its Node is not marked and its connections are not reset.
+ * How long a node has to answer a probe. New connections avoid a node that is slower. But if it
+ * answers within twice this time, its pods are not marked as not ready, and its connections are not
+ * reset.
  */
 export const ATTEMPT_MS: Millis = 400;
 /** One lost packet must not make a node unreachable. */
@@ -19,8 +22,8 @@ export interface ProbeDeps {
 }
 
 /**
- * `refusing`: the kernel runs, but neither the kubelet nor the agent does. `partial`: one of them
- * is not running, which does not harm the pods.
+ * `refusing`: the kernel runs, but neither the kubelet nor the agent does. `partial`: only one of
+ * the two is running, which does not harm the pods.
  */
 export type HostCondition = 'up' | 'partial' | 'refusing' | 'unreachable';
 
@@ -44,7 +47,11 @@ export async function probeHost(
   return answers[0] === 'refuses' && !hasAgent ? 'refusing' : 'partial';
 }
 
-/** For a confirmation, which can end connections: a late reply to the first attempt counts. */
+/**
+ * Whether the host answers at all, for a member that is asked to confirm that a node is dead. A
+ * confirmation can end connections, so the first attempt stays open during the second, and a late
+ * reply to it still counts.
+ */
 export async function reachesHost(
   deps: ProbeDeps,
   kubelet: Target,

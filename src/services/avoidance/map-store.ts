@@ -1,7 +1,10 @@
 /**
- * A member's copy of the endpoint map, and its age. The leader gets the map from its controller and
- * sends it to the other members beforehand, so that they can act without a leader and without the
- * API. The map ages only while endpoints can change unnoticed.
+ * A member's copy of the endpoint map, which lists each Service's endpoints and their nodes. The
+ * leader gets the map from its controller. It sends the map to the other members before any node
+ * fails, so that they can act without a leader and without the API.
+ *
+ * The copy has an age, and an older copy is trusted less. It ages only while endpoints can change
+ * unnoticed: while an API server runs, but no controller's updates arrive.
  */
 import type { Millis } from '../../base/clock.ts';
 import type {
@@ -18,12 +21,15 @@ import { ATTEMPT_MS, type ProbeDeps } from './host-probe.ts';
 const RESEND_MS: Millis = 60_000;
 /** A copy that has not been repeated for this long has missed an update. */
 const OVERDUE_MS: Millis = RESEND_MS + 10_000;
-/** Bounds the traffic while pods churn, and the retries. */
+/**
+ * The shortest pause between two sends to one member, which bounds the traffic while pods change
+ * quickly and after a failed send.
+ */
 const MIN_PAUSE_MS: Millis = 1_000;
 const SENDS_PER_TURN = 8;
 const API_PROBE_MS: Millis = 2_000;
 const MAX_API_SERVERS = 8;
-/** Fits the message's field. */
+/** The age stops here, so that it fits into the field of the message that carries it. */
 const MAX_AGE_MS: Millis = 2 ** 31;
 
 type Copy = Omit<SharedEndpoints, 'nodeId'>;
@@ -44,16 +50,19 @@ export class MapStore {
   readonly #deps: MapStoreDeps;
   #map: Uint8Array | null = null;
   #kubelets: readonly MemberKubelet[] = [];
-  /** Counts the changes that the other members need to know. */
+  /** Increases with each change that the other members need to know. */
   #revision = 0;
-  /** The term whose leader has promised updates, and when that promise lapses. */
+  /**
+   * The term of the leader that keeps this copy up to date, and the time by which its next update
+   * must arrive. Null if no leader does.
+   */
   #source: { readonly term: number; readonly until: Millis } | null = null;
   #isCurrent = false;
   #isFrozen = false;
   #ageMs = MAX_AGE_MS;
   #agedAt: Millis = 0;
   #probedAt = Number.NEGATIVE_INFINITY;
-  /** By member. */
+  /** The last attempt to send the map to each member, by member ID. */
   readonly #sent = new Map<string, Sent>();
 
   constructor(deps: MapStoreDeps) {
@@ -78,31 +87,35 @@ export class MapStore {
     return this.#isFrozen && this.#deps.clock.now() - this.#probedAt < 2 * API_PROBE_MS;
   }
 
-  /** As of the last {@link follow}. */
+  /** The age of this copy, as of the last call of {@link follow}. */
   get ageMs(): Millis {
     return this.#ageMs;
   }
 
-  /** From this member's own controller. */
+  /** Takes the members' kubelets from the controller that runs on this member. */
   setKubelets(kubelets: readonly MemberKubelet[]): void {
     this.#kubelets = kubelets;
     this.#revision++;
   }
 
-  /** From this member's own controller. */
+  /** Takes a map from the controller that runs on this member. */
   setMap(map: Uint8Array | null, term: number): void {
     this.#store(map, 0);
     this.#source = { term, until: Number.POSITIVE_INFINITY };
   }
 
-  /** On the leader. @param ids the other members that are heard, and are not stopping */
+  /**
+   * On the leader: sets the members whose boot IDs are collected.
+   *
+   * @param ids the other members that are heard, and are not stopping
+   */
   setPresent(self: MemberBoot, ids: readonly string[], term: number): void {
     if (!this.boots.setPresent([self.id, ...ids], term)) return;
     this.boots.report(self.id, self.bootId);
     this.#revision++;
   }
 
-  /** From the leader of `term`. */
+  /** Takes a copy that the leader of `term` has sent, unless this member's own copy is younger. */
   receive({ map, kubelets, ageMs, boots }: Copy, term: number): void {
     this.boots.receive(boots, term);
     this.follow(null);
@@ -114,10 +127,10 @@ export class MapStore {
   }
 
   /**
-   * Call whenever the argument may have changed, and before reading the age.
+   * Updates the age. Call whenever `term` may have changed, and before reading the age.
    *
-   * @param term that of the leader that this member hears; null if there is none, or if this member
-   * is the leader and its controller has no API
+   * @param term the term of the leader that this member hears; null if there is none, or if this
+   *   member is the leader and its controller cannot reach the API
    */
   follow(term: number | null): void {
     const now = this.#deps.clock.now();
@@ -134,7 +147,7 @@ export class MapStore {
     }
   }
 
-  /** Call repeatedly while the map is in use. */
+  /** Probes the API servers to update {@link isFrozen}. Call repeatedly while the map is in use. */
   checkApi(servers: readonly Target[]): void {
     const { clock, connect } = this.#deps;
     if (this.#isCurrent || clock.now() - this.#probedAt < API_PROBE_MS) return;
@@ -150,10 +163,10 @@ export class MapStore {
   }
 
   /**
-   * Call repeatedly on the leader. A member that was missing from `memberIds` may have restarted,
-   * so it gets the map again when it is back.
+   * Sends the map to the members that need it. Call repeatedly on the leader. A member that was
+   * missing from `memberIds` may have restarted, so it gets the map again when it is back.
    *
-   * @param isUrgent whether members are steering by the map
+   * @param isUrgent whether members are steering by the map, so that changes must be sent at once
    */
   share(memberIds: readonly string[], isUrgent: boolean): void {
     const { clock, send } = this.#deps;

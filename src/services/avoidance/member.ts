@@ -1,6 +1,7 @@
 /**
- * What every member does about silent nodes: it probes them, plans from its own copy of the map,
- * and installs the rules. Only the resets for an unreachable node are the leader's decision.
+ * What every member does about silent nodes: it probes them, works out nftables rules from its own
+ * copy of the endpoint map, and installs those rules. The leader decides only whether to reset the
+ * open connections to an unreachable node.
  */
 
 import type { Millis } from '../../base/clock.ts';
@@ -35,12 +36,15 @@ export interface AvoidingMemberDeps
 
 export interface Situation {
   readonly silent: readonly MemberKubelet[];
-  /** Whether the leader's probes of them have failed already. */
+  /** Whether the leader has already failed to reach the `silent` nodes. */
   readonly isCorroborated: boolean;
-  /** Undefined if this member is no Node, or has no map. */
+  /** This member's own Node; undefined if it is not a Kubernetes Node, or has no endpoint map. */
   readonly self: MemberKubelet | undefined;
   readonly avoids: boolean;
-  /** Besides those in the map, which an API server leaves when it shuts down. */
+  /**
+   * Further API servers to probe. The endpoint map lists API servers too, but one that shuts down
+   * is removed from it.
+   */
   readonly apiServers: readonly Target[];
 }
 
@@ -75,7 +79,7 @@ export class AvoidingMember {
     return this.#outcome.suspects;
   }
 
-  /** What this host's rules do not cover; empty for nothing. */
+  /** Why this host's rules do not avoid all dead endpoints; empty if they do. */
   get problem(): string {
     return this.#enforcer.failure || (this.suspects.find((it) => it.problem)?.problem ?? '');
   }
@@ -86,7 +90,8 @@ export class AvoidingMember {
     if (self !== undefined) this.#orphans.check(store.map, self.node);
     this.#watch.setSilent(silent, isCorroborated);
     const verdicts = this.#watch.verdicts();
-    // During the probes, so that the first rules can steer.
+    // Read kube-proxy's settings while the probes still run. Steering needs those settings, and
+    // should work from the first rules on.
     if (silent.length + verdicts.length > 0) this.#readProxy(avoids ? self : undefined);
     if (verdicts.length === 0) this.#dropPlan();
     else if (!this.#isPlanning) void this.#plan({ verdicts, self, proxy: this.#proxy, avoids });
@@ -94,7 +99,7 @@ export class AvoidingMember {
       store.checkApi([...this.#outcome.apiServers, ...apiServers]);
   }
 
-  /** @param plans the leader's */
+  /** @param plans what the leader has sent about each dead node */
   enforce(plans: readonly NodePlan[]): void {
     const outcome = this.#outcome;
     if (this.#enforced?.outcome === outcome && this.#enforced.plans === plans) return;
@@ -104,7 +109,8 @@ export class AvoidingMember {
       const plan = plans.find(({ node }) => isDown(suspect) && node === suspect.kubelet.node);
       const { resetPods = suspect.vacated, resetHosts = [] } =
         suspect.state === 'unreachable' && plan ? plan : {};
-      // A leader of 0.7.0 sends no map to speakers.
+      // Without an endpoint map, use the leader's list of what to avoid. A leader of 0.7.0 sends no
+      // map to speakers.
       const avoided = this.#deps.store.map === null ? (plan?.avoided ?? []) : suspect.avoided;
       return { ...suspect.kubelet, avoided: hasProxy ? avoided : [], resetPods, resetHosts };
     });
@@ -129,7 +135,10 @@ export class AvoidingMember {
     this.#outcome = noOutcome;
   }
 
-  /** In slices, because a large plan would otherwise delay the renewal of the lease. */
+  /**
+   * Plans in short slices of time, because a large plan would otherwise delay the renewal of the
+   * lease.
+   */
   async #plan(input: PlannerInput): Promise<void> {
     const { clock, log, store, onChange } = this.#deps;
     const planner = this.#planner ?? new Planner();
@@ -155,7 +164,8 @@ export class AvoidingMember {
     if (self === undefined || this.#proxy.kind === 'none') return;
     this.#proxyReadAt = clock.now();
     void proxySettings(self.address).then((settings) => {
-      // A kube-proxy that restarts during the outage leaves its rules as they are.
+      // If the settings cannot be read now, keep those that were read a moment ago. A kube-proxy
+      // that restarts during the outage leaves its rules as they are.
       if (settings === null && sinceMs < 2 * PROXY_REFRESH_MS) return;
       this.#proxy = { ...this.#proxy, settings };
       onChange();

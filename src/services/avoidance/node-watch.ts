@@ -1,19 +1,28 @@
 /**
  * One member's verdict on the nodes whose members are silent. Silence alone proves nothing: an
- * agent may be stopped while the pods serve. So each member probes for itself, and a wrong verdict
- * of the leader changes nothing here.
+ * agent may be stopped while the pods serve. So each member probes such a node itself, and does not
+ * treat it as down merely because the leader says so.
  */
 import { type Clock, type Millis, sleep } from '../../base/clock.ts';
 import type { MemberKubelet } from '../../cluster/avoidance.ts';
 import { ATTEMPT_MS, ATTEMPTS, type HostCondition } from './host-probe.ts';
 
-/** A host that shuts down stops its kubelet soon after its agent. */
+/**
+ * A node that is alive is probed frequently for this long after its agent falls silent, because a
+ * host that shuts down stops its kubelet soon after its agent.
+ */
 const FREQUENT_FOR_MS: Millis = 30_000;
 /** How long a returning node's kubelet may take to report its pods. */
 export const RETURN_TIMEOUT_MS: Millis = 60_000;
-/** Afterward: a live kubelet logs each probe, and its agent may stay stopped for long. */
+/**
+ * The pause between probes after `FREQUENT_FOR_MS`. It is long because a live kubelet logs each
+ * probe, and the agent on its node may stay stopped for a long time.
+ */
 const SLOW_PAUSE_MS: Millis = 3_000;
-/** A verdict outlasts the time that a new leader needs to reach its own. */
+/**
+ * A node that still fails its probes counts as down for this long after its member was last
+ * reported as silent. That gives a new leader time to probe the node and report it again.
+ */
 const KEEP_VERDICT_MS: Millis = 4_000;
 
 /** `returning`: the node answers again, but it may have rebooted, and lost its pods. */
@@ -26,7 +35,10 @@ export interface NodeWatchDeps {
   readonly isFrozen: () => boolean;
   /** Whether a returning node's kubelet has reported its pods. */
   readonly hasReported: (node: string) => boolean;
-  /** By member; see boot-ids.ts. */
+  /**
+   * A member's last known boot ID, and the one that it has reported since it was last silent. If
+   * the two are equal across an outage, its host has not rebooted.
+   */
   readonly lastBootId: (id: string) => string | undefined;
   readonly currentBootId: (id: string) => string | undefined;
   readonly onChange: () => void;
@@ -43,7 +55,7 @@ interface Entry {
   /** Consecutive probes without any answer. */
   misses: number;
   mayHaveRebooted: boolean;
-  /** From before it went down. */
+  /** The host's boot ID from before it went down. */
   bootId?: string | undefined;
   silentAt: Millis;
   downAt: Millis;
@@ -64,14 +76,17 @@ export class NodeWatch {
     this.#deps = deps;
   }
 
-  /** The nodes that are not simply alive, by name. */
+  /** The nodes whose state is not `alive`, sorted by name. */
   verdicts(): readonly Verdict[] {
     return [...this.#entries.values()]
       .flatMap(({ kubelet, state }) => (state === 'alive' ? [] : { kubelet, state }))
       .sort((a, b) => (a.kubelet.node < b.kubelet.node ? -1 : 1));
   }
 
-  /** @param isCorroborated whether the leader's probes have failed already */
+  /**
+   * @param isCorroborated whether the leader has already failed to reach these nodes. One
+   *   unanswered probe from here is then enough.
+   */
   setSilent(kubelets: readonly MemberKubelet[], isCorroborated: boolean): void {
     this.#silent = new Map(kubelets.map((it) => [it.node, it]));
     this.#missesNeeded = isCorroborated ? 1 : ATTEMPTS;
@@ -141,12 +156,14 @@ export class NodeWatch {
         return isProven ? condition : entry.state;
       }
     }
-    // A node that was only cut off returns with both its kubelet and its agent.
+    // A node that was only cut off returns with both its kubelet and its agent running. If one is
+    // missing, the node may have rebooted.
     const returnsPartly = isDown(entry) && condition !== 'up';
     if (returnsPartly) entry.mayHaveRebooted = true;
     const cannotReport = entry.mayHaveRebooted && this.#deps.isFrozen();
     if (cannotReport) entry.downAt = now;
-    // By then its kubelet has reported, or Kubernetes has given up on it.
+    // After this timeout, the node's kubelet has reported its pods, or Kubernetes has given up on
+    // it.
     const isOverdue = now - entry.downAt >= RETURN_TIMEOUT_MS;
     const hasSameBoot =
       !isSilent &&

@@ -1,6 +1,12 @@
 /**
- * Ends the redirected connections of which a former agent has left no record: 0.8.0 kept none, and
- * a flush of the ruleset removes it. Only a redirect translates one pod's address to another's.
+ * Ends redirected connections that an earlier agent on this host has left behind. A redirect sends
+ * an ingress controller's connection for a dead pod to a live pod. Such a connection must end
+ * before a new pod gets the dead pod's address, or requests for the new pod would reach the wrong
+ * one.
+ *
+ * Normally the nftables table records the redirects. But 0.8.0 kept no record, and a flush of the
+ * ruleset removes it. So this searches conntrack for connections that are translated from one pod's
+ * address to another's, which only a redirect does.
  */
 import type { Clock, Millis } from '../../base/clock.ts';
 import { describeError } from '../../base/errors.ts';
@@ -9,7 +15,10 @@ import type { Target } from '../../cluster/avoidance.ts';
 import type { EndpointMap } from './endpoint-map.ts';
 import { decodeMap } from './map-codec.ts';
 
-/** A client closes the idle connections to an address that no pod has well within this time. */
+/**
+ * How long the search is repeated. Well within this time, a client closes its idle connections to
+ * an address that no pod has.
+ */
 const WATCH_MS: Millis = 10 * 60_000;
 
 /** A connection whose destination `to` has been translated to `answers`. */
@@ -26,7 +35,10 @@ export class Orphans {
   readonly #deps: OrphansDeps;
   #checked: Uint8Array | null = null;
   #isSweeping = false;
-  /** The destinations that may have been a pod's, and may become one's again. Null at first. */
+  /**
+   * The original destinations of translated connections that no pod has at present. The search is
+   * repeated when a pod gets one of them. Null before the first search.
+   */
   #unassigned: ReadonlySet<string> | null = null;
   #until = Number.POSITIVE_INFINITY;
 
@@ -69,7 +81,7 @@ export class Orphans {
   }
 }
 
-/** What the service proxy translates. */
+/** The addresses that the service proxy translates: those of Services, and those of nodes. */
 function proxiedAddresses({ routes, nodes }: EndpointMap): ReadonlySet<string> {
   return new Set([...routes.flatMap((it) => it.addresses), ...nodes.flatMap((it) => it.hosts)]);
 }

@@ -1,10 +1,13 @@
 /**
  * Decides how one node keeps new connections away from dead endpoints. Pure.
  *
- * Where it is certain whom kube-proxy admits and whom it masquerades, a connection is steered to a
- * live endpoint. Any other is dropped if kube-proxy chooses a dead one, so that it chooses again. A
- * Service without a live endpoint is left as it is, so that it keeps working if the node is alive
- * after all. So is one with session affinity.
+ * Steering sends a connection straight to a live endpoint, and bypasses kube-proxy. So it is used
+ * only where it is certain which clients kube-proxy would admit and which it would masquerade.
+ * Other connections are left to kube-proxy. If it chooses a dead endpoint, a drop rule discards the
+ * first packet, and kube-proxy chooses again when the client retransmits.
+ *
+ * A Service without a live endpoint is left as it is, so that it keeps working if the node is alive
+ * after all. A Service with session affinity is left as it is too.
  */
 import { ipFamily } from '../../base/ip.ts';
 import { mapping, type Work } from '../../base/slices.ts';
@@ -22,36 +25,45 @@ import { fairShare } from './fair-share.ts';
 import type { ProxySettings } from './proxy-settings.ts';
 import { planRedirects } from './redirects.ts';
 
-/** Steering rules of a route, besides those for its VIPs: the cluster IP and the node port. */
+/** How many steering rules a Service port can need for its cluster IP and its node port. */
 const FIXED_ITEMS = 3;
 
 export interface PlanInput {
   readonly map: EndpointMap;
   readonly dead: readonly DeadEndpoint[];
-  /** The nodes that answer again. */
+  /** The nodes that were down and answer again, but may have lost their pods in a reboot. */
   readonly returning: readonly string[];
-  /** Of the node that gets the rules. */
+  /** The kubelet of the node that gets the rules. */
   readonly self: MemberKubelet | undefined;
   readonly proxy: ProxySettings | null;
-  /** False if the map may be out of date. */
+  /** Whether connections may be steered. False if the endpoint map may be out of date. */
   readonly steers: boolean;
 }
 
 export interface NodeOutcome {
   readonly avoided: Translation[];
-  /** The Services that have session affinity or no other endpoint. */
+  /**
+   * The Services that keep using the dead node, because they have session affinity or no other
+   * endpoint.
+   */
   readonly kept: Set<string>;
   /** The Services that do not fit into the plan. */
   readonly omitted: Set<string>;
-  /** The Services with an address that is not steered, although any client may use any pod. */
+  /**
+   * The Services that have the traffic policy `Cluster` at some address, so that kube-proxy may
+   * choose a dead pod there, but that have no steering rule for that address. Only the drop rule
+   * protects those connections.
+   */
   readonly unsteered: Set<string>;
 }
 
 export interface Plan {
   readonly steered: readonly Steering[];
-  /** The targets on this node, which may be steered to themselves. */
+  /**
+   * The live endpoints on this node. A connection from such a pod may be steered back to that pod.
+   */
   readonly hairpins: readonly string[];
-  /** For each node that has a dead endpoint. */
+  /** What the plan does about each node that has a dead endpoint, by node name. */
   readonly nodes: ReadonlyMap<string, NodeOutcome>;
 }
 
@@ -94,7 +106,8 @@ export function* planAvoidance(input: PlanInput): Work<Plan> {
     for (const { node, address: endpoint, zones = [] } of dead) {
       const outcome = nodes.get(node);
       if (!isSteered) outcome?.unsteered.add(service);
-      // Where kube-proxy has no other choice, only steering can help.
+      // If the dead endpoint's zone has no live one, kube-proxy would choose a dead one again after
+      // each drop. Only the addresses that are steered for all clients are then covered.
       const covered = coversZones(live, zones) ? all : own.filter((it) => it.sources === null);
       if (covered.length < all.length) outcome?.kept.add(service);
       for (const { address, port } of covered)
@@ -122,7 +135,9 @@ function affectedRoutes({ map, dead, returning }: PlanInput): Work<(Affected | [
     const own = byRoute.get(routeKey(route));
     if (own === undefined) return [];
     const strict = without(route, own);
-    // In a rolling reboot, an unconfirmed pod is better than one on a node that is down.
+    // In a rolling reboot, the only other pods may be on a node that has just come back, and whose
+    // kubelet has not reported yet. Such a pod may be gone, but is better than one on a node that
+    // is down.
     const certain = own.filter((it) => it.removedAt !== null || !returning.includes(it.node));
     return strict.live.length > 0 || certain.length === 0 ? strict : without(route, certain);
   });
@@ -133,7 +148,9 @@ function costOf({ route, dead, live }: Affected, hosts: readonly string[]): numb
   const { vips = [], localVips = [], sourceRanges = [] } = route;
   const steering =
     FIXED_ITEMS + vips.length + 2 * localVips.length + sourceRanges.length + live.length;
-  // Each dead endpoint has a drop for each entry, and may have a redirect.
+  // Each dead endpoint needs a drop rule for each address and port at which clients reach the
+  // Service. It may also need one rule that redirects connections from its own address to a live
+  // pod.
   return steering + dead.length * (entries(route, hosts).length + 1);
 }
 
@@ -148,7 +165,10 @@ function entries({ addresses, port, nodePort }: Route, hosts: readonly string[])
   ];
 }
 
-/** Whether kube-proxy has a choice in each zone. It uses zones only if all endpoints have some. */
+/**
+ * Whether kube-proxy has a live endpoint to choose in each of the zones. It ignores zones unless
+ * every endpoint has some, so an endpoint without zones counts for all of them.
+ */
 function coversZones(live: readonly Endpoint[], zones: readonly string[]): boolean {
   return zones.every((zone) => live.some((it) => it.zones?.includes(zone) ?? true));
 }
@@ -174,7 +194,10 @@ function steeringOf(
   return rules;
 }
 
-/** Except in IPVS mode, kube-proxy sends the cluster's own clients to the pods of all nodes. */
+/**
+ * The rules for the VIP of a `Local` Service, which steer only pods and the node itself. Except in
+ * IPVS mode, kube-proxy sends those clients to the pods of all nodes, and so perhaps to a dead one.
+ */
 function localVipRules(masqueraded: Steering, proxy: ProxySettings): Steering[] {
   if (proxy.isIpvs || proxy.podNetworks === null) return [];
   const ranges = masqueraded.sources ?? [

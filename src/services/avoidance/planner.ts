@@ -1,6 +1,7 @@
 /**
- * Turns a member's verdicts and its copy of the map into rules, and says what those leave out. It
- * decodes the map only while a node is suspected, and plans only when an input has changed.
+ * Turns a member's verdicts on nodes and its copy of the endpoint map into rules that avoid dead
+ * endpoints, and reports what the rules do not cover. It decodes the map only while a node is
+ * suspected to be down, and plans only when an input has changed.
  */
 import type { Millis } from '../../base/clock.ts';
 import { sameData } from '../../base/same-data.ts';
@@ -14,9 +15,16 @@ import { isDown, type Verdict } from './node-watch.ts';
 import { planAvoidance } from './plan.ts';
 import type { ProxySettings } from './proxy-settings.ts';
 
-/** Long enough for a new controller to list. An older map could name pods that have gone. */
+/**
+ * Connections are steered only by a map that is younger than this, because an older one could name
+ * pods that no longer exist. The time is enough for a new leader's controller to list the
+ * endpoints.
+ */
 const STEER_AGE_MS: Millis = 20_000;
-/** After this long, new pods may have the addresses of the dead ones. */
+/**
+ * A map of this age is not even used to drop packets to dead endpoints, because new pods may have
+ * their addresses by now.
+ */
 const DROP_AGE_MS: Millis = 5 * 60_000;
 const emptyMap: EndpointMap = { routes: [], nodes: [] };
 
@@ -25,7 +33,7 @@ export interface LocalProxy {
   /** `rules`: kube-proxy in its iptables or nftables mode. */
   readonly kind: 'rules' | 'ipvs' | 'none';
   readonly hasCilium: boolean;
-  /** Null if they cannot be read. */
+  /** kube-proxy's settings; null if they cannot be read. */
   readonly settings: ProxySettings | null;
 }
 
@@ -39,15 +47,23 @@ export interface PlannerInput {
 }
 
 export interface Suspect extends Verdict {
-  /** Whether proxies may still send connections to dead endpoints there. */
+  /** Whether service proxies may still send connections to dead endpoints on this node. */
   readonly affectsClients: boolean;
   readonly addresses: NodeAddresses | undefined;
   readonly avoided: readonly Translation[];
-  /** The addresses that its pods have just left behind in a reboot. */
+  /**
+   * The former addresses of this node's pods that have just restarted with new ones after a reboot.
+   */
   readonly vacated: readonly string[];
-  /** The Services that have session affinity or no other endpoint. */
+  /**
+   * How many Services keep using this node, because they have session affinity or no other
+   * endpoint.
+   */
   readonly keptServices: number;
-  /** What else this host's rules do not cover; empty for nothing. */
+  /**
+   * Any other reason why this host's rules do not avoid all of the node's endpoints; empty for
+   * none.
+   */
   readonly problem: string;
 }
 
@@ -60,7 +76,7 @@ export const noOutcome: Outcome = { suspects: [], steered: [], hairpins: [], api
 
 type Freshness = 'steers' | 'drops' | 'unusable';
 
-/** Lasts from the first suspicion until all nodes are alive again. */
+/** An instance lives from the first suspicion of a node until all nodes are alive again. */
 export class Planner {
   #bytes: Uint8Array | null = null;
   #map = emptyMap;
@@ -143,6 +159,7 @@ function problemOf(
   if (freshness === 'drops') return 'the list of the endpoints may be out of date';
   if (unsteered === 0) return '';
   if (proxy.settings === null) return 'kube-proxy does not serve its settings on port 10249';
-  // Elsewhere the drop rule covers them.
+  // Services that are not steered are a problem only in IPVS mode. In the other modes, a packet to
+  // a dead endpoint is dropped, and kube-proxy chooses again.
   return proxy.kind === 'ipvs' ? `IPVS still chooses for ${count(unsteered, 'Service')}` : '';
 }

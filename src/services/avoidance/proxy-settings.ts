@@ -14,7 +14,8 @@ export interface ProxySettings {
   readonly isIpvs: boolean;
   readonly masqueradesAll: boolean;
   /**
-   * Other clients of a cluster IP are masqueraded, if their family is listed. Null if kube-proxy
+   * The subnets by which kube-proxy recognizes pods. It masquerades a client of a cluster IP that
+   * is outside them, provided that a subnet of that address family is listed. Null if kube-proxy
    * recognizes pods in another way.
    */
   readonly podNetworks: readonly string[] | null;

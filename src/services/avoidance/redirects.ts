@@ -1,6 +1,7 @@
 /**
- * Redirects an ingress controller's new connections from a dead pod's own address to a live pod.
- * Other clients may mean that particular pod, and must never reach another. Pure.
+ * An ingress controller bypasses Services, and connects to pods' own addresses. This plans the
+ * rules that redirect its new connections from a dead pod's address to a live pod. Other clients of
+ * a pod's address may need that particular pod, and must never reach another. Pure.
  */
 import { ipFamily } from '../../base/ip.ts';
 import type { Work } from '../../base/slices.ts';
@@ -8,7 +9,10 @@ import type { Steering, Target } from '../../cluster/avoidance.ts';
 import type { DeadEndpoint } from './dead-endpoints.ts';
 import type { EndpointMap } from './endpoint-map.ts';
 
-/** A kubelet runs 110 pods by default. */
+/**
+ * The limit on ingress pods on one node. It is ample, as a kubelet runs at most 110 pods by
+ * default.
+ */
 const MAX_CLIENTS = 512;
 
 /**
@@ -30,7 +34,10 @@ export function* planRedirects(
     clients.map(({ address }) => address),
     ipFamily,
   );
-  /** By the routes that list a dead pod. Its replicas share the result. */
+  /**
+   * Caches the live pods that can replace a dead one. The key is the list of Service ports that
+   * have the dead pod as an endpoint, so dead replicas share one result.
+   */
   const known = new Map<string, readonly Target[]>();
   const targetsOf = (routes: readonly string[]): readonly Target[] => {
     const targets =
@@ -52,9 +59,11 @@ export function* planRedirects(
     const records = [...listings.map((it) => it.pod), pods.get(address) ?? pod];
     if (!records.every((it) => it?.isReplica)) continue;
     const targets = targetsOf(listings.map(({ route }) => route));
-    // A pod that is a route's last resort may be alive.
+    // A suspected pod is itself among the targets if its Service has no better endpoint. It may be
+    // alive, so its connections are not redirected.
     if (targets.length === 0 || targets.some((it) => it.address === address)) continue;
-    // The pods of one Service address each other as peers.
+    // Exclude the clients that share a Service with the dead pod. Such pods address each other as
+    // peers, and mean that particular pod.
     const services = new Set([...new Set(records)].flatMap((it) => it?.services ?? []));
     const sources = sourcesOf.get(ipFamily(address)) ?? [];
     const except = sources.filter((it) => pods.get(it)?.services.some((key) => services.has(key)));

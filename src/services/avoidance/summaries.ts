@@ -6,12 +6,18 @@ import { canonicalSubnet } from '../../base/subnet.ts';
 export const redirectAnnotation = 'holdfast/redirect-dead-pods';
 
 const webPorts: readonly number[] = [80, 443];
-/** A StatefulSet numbers its pods. A Deployment's random suffix can consist of digits too. */
+/**
+ * A pod name that ends in a number suggests a StatefulSet. But the random suffix of a Deployment's
+ * pod can consist of digits too, so the second pattern recognizes such names.
+ */
 const ordinal = /-\d+$/;
 const deploymentSuffix = /-[bcdf4-9]{8,10}-\d{5}$/;
-/** Enough to tell a pod from its successor at the same address. */
+/** This much of a pod's UID is enough to tell it from a later pod at the same address. */
 const POD_ID_CHARS = 8;
-/** The clients of further ranges are left to kube-proxy. */
+/**
+ * Only this many `loadBalancerSourceRanges` of a Service are used for steering. Clients in the
+ * remaining ranges are left to kube-proxy.
+ */
 const MAX_SOURCE_RANGES = 64;
 
 interface Port {
@@ -33,16 +39,22 @@ export interface ServiceSummary {
   readonly sourceRanges: readonly string[] | null;
   /** Whether kube-proxy sends the clients of its cluster IPs to the endpoints on all nodes. */
   readonly isInternalClusterWide: boolean;
-  /** Null if another proxy than kube-proxy serves it. */
+  /** The `externalTrafficPolicy`; null if a proxy other than kube-proxy serves the Service. */
   readonly externalPolicy: string | null;
   readonly hasAffinity: boolean;
   /** A LoadBalancer Service with port 80 or 443, as an ingress controller has. */
   readonly isWebEntry: boolean;
   /** A client that connects to one of its pods may mean that pod and no other. */
   readonly hasDistinctPods: boolean;
-  /** By {@link redirectAnnotation}. */
+  /**
+   * {@link redirectAnnotation} is present and not "true". Connections to the Service's dead pods
+   * are then not redirected to live pods, and are reset only with `--mark-dead-pods`.
+   */
   readonly isExempt: boolean;
-  /** By the same annotation: its pods are redirected as clients, whatever they are. */
+  /**
+   * {@link redirectAnnotation} is "true". The Service's pods then count as ingress controllers, so
+   * the connections that they open to a dead pod are redirected to a live one.
+   */
   readonly asksForRedirects: boolean;
 }
 
@@ -96,7 +108,7 @@ export function serviceSummary({ metadata = {}, spec = {}, status }: V1Service):
     isWebEntry: spec.type === 'LoadBalancer' && hasWebPort,
     hasDistinctPods:
       clusterIps.length === 0 || hasAffinity || spec.publishNotReadyAddresses === true,
-    // A misspelled "false" must exempt it too.
+    // Any value but "true" exempts the Service, so that a misspelled "false" does too.
     isExempt: redirects !== undefined && redirects !== 'true',
     asksForRedirects: redirects === 'true',
   };
@@ -106,10 +118,11 @@ export function sliceSummary({ metadata, endpoints, ports }: V1EndpointSlice): S
   const labels = metadata?.labels ?? {};
   const name = labels['kubernetes.io/service-name'];
   if (name === undefined) return null;
-  // Anybody who may write a slice can put any address in it.
+  // Trust only the slices that Kubernetes manages to describe pods. Anybody who may write a slice
+  // can put any address in it.
   const isFromPods =
     labels['endpointslice.kubernetes.io/managed-by'] === 'endpointslice-controller.k8s.io';
-  // The API server does not validate the number.
+  // The API server does not validate the port numbers of a slice.
   const valid = (port = 0): number | undefined => (port > 0 && port < 65_536 ? port : undefined);
   return {
     service: `${metadata?.namespace}/${name}`,

@@ -4,7 +4,10 @@ import { canonicalIp } from '../../base/ip.ts';
 import { MAX_PLAN_ITEMS, type NodePlan, type Rules, type Target } from '../../cluster/avoidance.ts';
 import { MAX_MEMBERS, MAX_SPEAKERS } from '../../cluster/state/state.ts';
 
-/** Enough to keep a value from being read as anything else. nft checks the rest. */
+/**
+ * Admits only the characters of an address or a subnet, so that nft cannot read the value as
+ * anything else. nft itself checks that the address is valid.
+ */
 const addressText = /^[\da-f]*[.:][\da-f.:]+(?:\/\d+)?$/;
 
 export function isPort(port: number): boolean {
@@ -42,7 +45,7 @@ export function validateRules(rules: Rules): void {
   );
 }
 
-/** Many rules share one list. */
+/** Joins the lists, taking each only once, because many rules refer to the same array. */
 function distinct<T>(lists: readonly (readonly T[])[]): T[] {
   return [...new Set(lists)].flat();
 }

@@ -1,6 +1,7 @@
 /**
- * Finds the addresses whose open connections may be reset without `--mark-dead-pods`: Kubernetes
- * has given up on their node and withdrawn them, and their Services have live endpoints. Pure.
+ * Finds the addresses on dead nodes whose open connections may be reset even without
+ * `--mark-dead-pods`. An address qualifies if Kubernetes has given up on its node and withdrawn the
+ * endpoint, and each of its Services has a live endpoint elsewhere. Pure.
  */
 import type { Millis } from '../../base/clock.ts';
 import { ipFamily } from '../../base/ip.ts';
@@ -9,11 +10,12 @@ import { type MapInput, withNodes } from './endpoint-map.ts';
 import type { SliceEndpoint } from './summaries.ts';
 
 /**
- * For how long a deleted endpoint counts. A pod that is deleted by force has no successor yet, but
- * later a pod of no Service may have its address.
+ * How long an endpoint is remembered after it has left its slice. A pod that is deleted by force
+ * leaves before its replacement is ready, and so before its connections may be reset. The time is
+ * limited because a pod that belongs to no Service may get the address unnoticed.
  */
 const REMEMBER_MS: Millis = 5 * 60_000;
-/** Of all nodes together. They fit into the part of the map that is reserved for nodes. */
+/** The limit for all nodes together. This many fit into the endpoint map's space for nodes. */
 const MAX_ADDRESSES = 4_096;
 
 /** What Kubernetes says about a Node. */
@@ -26,7 +28,7 @@ export interface WithdrawalInput extends Pick<MapInput, 'services' | 'slices' | 
 
 interface Listing extends SliceEndpoint {
   readonly service: string;
-  /** Present once it has left its slice. */
+  /** When the endpoint will be forgotten. Present once it has left its slice. */
   readonly expiresAt?: Millis;
 }
 
@@ -34,7 +36,7 @@ export class Withdrawals {
   /** The endpoints on suspected nodes. */
   #known: readonly Listing[] = [];
 
-  /** When the result can change by itself. */
+  /** When a remembered endpoint next expires, which can change the result of `update`. */
   get expiresAt(): Millis {
     return this.#known.reduce((at, it) => Math.min(at, it.expiresAt ?? at), Infinity);
   }
@@ -88,9 +90,11 @@ function groupOf({ service, address }: Listing): string {
 
 function isWithdrawn(listing: Listing, { suspects, hosts }: WithdrawalInput): boolean {
   const { address, node, podId, isReady } = listing;
-  // A slice that Kubernetes does not manage can name any address.
+  // The address must really be on the node: the node's own, or that of a pod. A slice that
+  // Kubernetes does not manage can name any address, and its endpoints have no `podId`.
   const isOnNode = hosts.has(address) ? hosts.get(address) === node : podId !== null;
   const readiness = suspects.get(node ?? '');
-  // A deleted Node is watched only for as long as it has a ready endpoint.
+  // On a deleted Node, an endpoint counts even while it is still ready. Waiting would not work,
+  // because a deleted Node is watched only for as long as it has a ready endpoint.
   return isOnNode && (readiness === 'deleted' || (readiness === 'not-ready' && !isReady));
 }

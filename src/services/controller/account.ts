@@ -9,7 +9,10 @@ const name = 'holdfast';
 const namespace = 'kube-system';
 export const holdNamespace = 'holdfast-drain';
 const rbac = 'rbac.authorization.k8s.io';
-/** A cluster that is off for longer has to be connected again. */
+/**
+ * The lifetime of a token. A cluster that is off for longer than this cannot renew its tokens, and
+ * needs `holdfast kubernetes connect` again.
+ */
 const TOKEN_SECONDS = 90 * 24 * 3_600;
 
 /** The health checks' account. It has no role, because every user may read /readyz. */
@@ -18,10 +21,16 @@ export const probeAccount: Account = { namespace, name: 'holdfast-probe' };
 /** A name in the certificate of every API server, whatever its address. */
 export const apiServerName = 'kubernetes.default.svc';
 
-/** What voter pods store in place of a token. It is not a credential. */
+/**
+ * What a voter that runs as a pod stores in place of a token, since it uses the token that
+ * Kubernetes mounts into the pod. This value is not a credential.
+ */
 export const projectedTokenMark = 'projected';
 
-/** On the ServiceAccount and the speakers' DaemonSet: the Holdfast cluster that uses them. */
+/**
+ * The key under which the ServiceAccount and the speakers' DaemonSet record the ID of the Holdfast
+ * cluster that uses them.
+ */
 export const clusterIdKey = 'holdfast.io/cluster-id';
 export const accountPath = `/api/v1/namespaces/${namespace}/serviceaccounts/${name}`;
 
@@ -58,7 +67,10 @@ const serviceAccount: AccountObject = {
   automountServiceAccountToken: false,
 };
 
-/** For `--hold-drain`. The Pod Security level keeps its pods away from the host. */
+/**
+ * The objects that `--hold-drain` needs for its pods, which make `kubectl drain` wait. The
+ * namespace's Pod Security level denies those pods any access to the host.
+ */
 export const holdObjects: readonly AccountObject[] = [
   {
     apiVersion: 'v1',
@@ -68,7 +80,8 @@ export const holdObjects: readonly AccountObject[] = [
       labels: { 'pod-security.kubernetes.io/enforce': 'restricted' },
     },
   },
-  // Pods are refused until it exists, and Kubernetes creates it only a moment later.
+  // Pods are refused until their namespace has the ServiceAccount `default`, and Kubernetes would
+  // create that only a moment after the namespace.
   { ...serviceAccount, metadata: { name: 'default', namespace: holdNamespace } },
   ...grant(
     'Role',
@@ -89,7 +102,8 @@ export function accountObjects({
     ...grant('ClusterRole', [
       { apiGroups: [''], resources: ['services', 'nodes', 'namespaces'], verbs: ['list', 'watch'] },
       { apiGroups: ['discovery.k8s.io'], resources: ['endpointslices'], verbs: ['list', 'watch'] },
-      // Only Cilium's, and in namespaces that use egress, to verify their endpoints.
+      // The controller reads only Cilium's pods, and the pods in namespaces whose Services send
+      // egress traffic from their VIP, to verify those Services' endpoints.
       { apiGroups: [''], resources: ['pods'], verbs: ['list', 'watch'] },
       {
         apiGroups: [''],

@@ -59,7 +59,7 @@ export class AddressChoice {
     return this.recall(claim, family, stays) ?? (stays ? current : undefined);
   }
 
-  /** A former address that the Service can have again. */
+  /** An address that the Service had before and can have again, if there is one. */
   recall({ service }: Claim, family: IpFamily, hasAddress: boolean): string | undefined {
     return this.#memory.of(service, family).find((record) => {
       const { address, uid } = record;
@@ -69,7 +69,8 @@ export class AddressChoice {
       if (pool === undefined || pool.shared || !fitsRequest(service, pool, family)) return false;
       if (!pool.autoAssign && service.pool === '' && uid !== service.uid) return false;
       if (!isShared) {
-        // The DHCP client has its own identity for each Service.
+        // An address from DHCP cannot be asked for again, because the DHCP client has a separate
+        // identity for each Service.
         if (pool.dhcp) return false;
         if (this.#ledger.published.has(address) && !service.ingress.includes(address)) return false;
         const hasPartner = (it: PoolSpec): boolean =>
@@ -104,7 +105,10 @@ export class AddressChoice {
     return common.length > 0 ? common : pools;
   }
 
-  /** Those with an address to share, or else those with a free one. */
+  /**
+   * The candidate pools with an address that the Service can share. If there are none, those with a
+   * free address.
+   */
   #poolsWithAddress(claim: Claim, family: IpFamily): PoolSpec[] {
     const pools = this.#candidates(claim.service, family);
     const shared = pools.filter((pool) => this.#shareable(claim.service, pool, family));
@@ -115,9 +119,11 @@ export class AddressChoice {
     const { service } = claim;
     let remembered: string | undefined;
     for (const [at, pool] of pools.entries()) {
-      // Sparing a former address must not override the pools' precedence.
+      // `remembered` is a free address that some Service had before. An address that none had is
+      // preferred, but not if it comes from DHCP or from a pool of lower precedence.
       if (remembered && (pool.dhcp || byPrecedence(pools[at - 1] ?? pool, pool) < 0)) break;
-      // An address from a later pool would be permanent.
+      // If it is not yet known whether the Service may use this pool, wait. An address from a later
+      // pool would stay with the Service for good.
       const undecided = this.#ledger.undecided(service, pool);
       if (undecided !== null) return undecided;
       const shared = this.#shareable(service, pool, family);

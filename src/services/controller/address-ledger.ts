@@ -25,9 +25,12 @@ export interface AllocatorInput {
   readonly pools: readonly PoolSpec[];
   /** Addresses that are never handed out. */
   readonly reserved: ReadonlySet<string>;
-  /** Without it, every address counts as free. */
+  /** The results of probing for other devices that use an address. If absent, all count as free. */
   readonly probes?: ProbeResults | undefined;
-  /** By the name of a pool, the load balancer that would announce or replace a new address. */
+  /**
+   * By pool name, another load balancer that would also announce a new address from that pool, or
+   * would replace it.
+   */
   readonly contestedPools?: ReadonlyMap<string, Contest>;
   readonly memory?: AddressMemory;
   /** Whether allocations may have a `selectorHash`, which needs state format 10. */
@@ -37,7 +40,10 @@ export interface AllocatorInput {
   /** By name, for the pools with node selectors: the members that match. */
   readonly selectedMembers?: ReadonlyMap<string, readonly string[]>;
   readonly membersWithEndpoint: (service: Service, address: string) => readonly string[];
-  /** Whether the members' service proxies should confirm the Service at its health check port. */
+  /**
+   * Whether each member should ask its own service proxy, at the Service's health check port, to
+   * confirm that the node has an endpoint.
+   */
   readonly isHealthChecked?: (service: Service, address: string) => boolean;
 }
 
@@ -48,14 +54,17 @@ export const tooManyAddresses: Problem = {
 
 export class AddressLedger {
   readonly dhcp: DhcpPools;
-  /** kube-proxy or a UPnP gateway still forwards them. */
+  /**
+   * The addresses in any Service's status or in a UPnP port mapping. kube-proxy or the UPnP gateway
+   * still forwards them, so they are not free.
+   */
   readonly published: ReadonlySet<string>;
   readonly #input: AllocatorInput;
   #users = new Map<string, readonly Service[]>();
   #awaited = new Set<string>();
-  /** In the status of a Service of another load balancer. */
+  /** The addresses in the status of Services that another load balancer serves. */
   readonly #foreign: ReadonlySet<string>;
-  /** The Services that only a finalizer keeps. */
+  /** The Services that have been deleted, but still exist because of a finalizer. */
   readonly #deleted: readonly Service[];
   readonly #retained = new Map<string, PoolSpec>();
 
@@ -78,7 +87,7 @@ export class AddressLedger {
     return this.#users;
   }
 
-  /** Set aside in `users` until a probe has finished. */
+  /** The addresses that are listed in `users` only to reserve them until a probe has finished. */
   get awaited(): ReadonlySet<string> {
     return this.#awaited;
   }
@@ -91,7 +100,7 @@ export class AddressLedger {
     };
   }
 
-  /** For an address that only a deleted pool still provides. */
+  /** Makes {@link poolOf} return a deleted pool for this address, so that its Services keep it. */
   retain(address: string, pool: PoolSpec): void {
     this.#retained.set(address, pool);
   }
@@ -104,8 +113,10 @@ export class AddressLedger {
   }
 
   /**
-   * An address in a Service's status is probed by `answer-watch.ts` instead, and a lease by the
-   * DHCP client. Another cluster answers for a shared pool.
+   * Whether the address must be probed for other devices before it is allocated. An address in a
+   * Service's status is probed by `answer-watch.ts` instead, and one from DHCP by the DHCP client.
+   * An address of a pool that is shared with another cluster is not probed, because that cluster
+   * answers.
    */
   needsProbe(address: string): boolean {
     const { probes, allocations } = this.#input;
@@ -182,7 +193,10 @@ export class AddressLedger {
     this.#users.set(address, [...(this.#users.get(address) ?? []), service]);
   }
 
-  /** A Service keeps its address while the labels of its namespace are unknown. */
+  /**
+   * Unknown labels of the namespace do not count as a denial, so that the Service keeps its address
+   * until they have been read.
+   */
   mayUse(service: Service, pool: PoolSpec | undefined): boolean {
     return pool !== undefined && poolAccess(service, pool, this.#input.namespaces) !== 'denied';
   }

@@ -1,4 +1,7 @@
-/** Records the addresses that Services leave, and offers them back. Pure. */
+/**
+ * Records the addresses that Services have had, so that a Service can get its former one back.
+ * Pure.
+ */
 import { type IpFamily, ipFamily } from '../../base/ip.ts';
 import { poolContains } from '../../cluster/spec/pools.ts';
 import type { PoolSpec } from '../../cluster/spec/spec.ts';
@@ -6,7 +9,10 @@ import type { FormerAddress, FormerAddressChanges } from '../../cluster/state/fo
 import type { Allocation, ServiceUse } from '../../cluster/state/services.ts';
 import { isExternalUse } from './external-ips.ts';
 
-/** After this long, clients are more likely to know the replacement than the former address. */
+/**
+ * A Service that lost its address along with its pool moves back if the pool returns within this
+ * time. Later, clients are more likely to know the new address than the former one.
+ */
 const MOVE_BACK_WITHIN_MS = 24 * 3_600_000;
 
 type Allocations = ReadonlyMap<string, Allocation>;
@@ -26,9 +32,11 @@ export function departures(
 }
 
 export class AddressMemory {
-  /** In the order in which other Services may take them: the longest unused first. */
+  /**
+   * All former addresses, in the order in which other Services may take them: longest unused first.
+   */
   readonly #addresses = new Set<string>();
-  /** Newest first. */
+  /** The records of each Service, by `namespace/name`, newest first. */
   readonly #byKey: ReadonlyMap<string, readonly FormerAddress[]>;
   readonly #wallNowMs: number;
 
@@ -45,12 +53,15 @@ export class AddressMemory {
     return this.#addresses.has(address);
   }
 
-  /** Newest first. */
+  /** The Service's former addresses in this family, newest first. */
   of({ key }: ServiceUse, family: IpFamily | null): FormerAddress[] {
     return this.#byKey.get(key)?.filter(({ address }) => ipFamily(address) === family) ?? [];
   }
 
-  /** Whether the Service should give up a working address for this one. */
+  /**
+   * Whether a Service should give up a working address to return to this former one. That depends
+   * on why it left: because it could no longer share the address, or because the pool was removed.
+   */
   isWorthMoving({ displacedBy, atWallMs }: FormerAddress, isShared: boolean): boolean {
     if (displacedBy === 'sharing') return isShared;
     return displacedBy === 'pool' && this.#wallNowMs < atWallMs + MOVE_BACK_WITHIN_MS;
@@ -71,7 +82,8 @@ export class AddressMemory {
         if (current === undefined) continue;
         remove.push(current);
         if (current.displacedBy === '') continue;
-        // A Service that is back has no reason to move to the addresses that it had in between.
+        // The Service is back at an address that it was forced to leave. It has no reason to move
+        // again to the addresses that it had in between.
         returned.add(`${use.key} ${ipFamily(address)}`);
         for (const other of records.filter((it) => it !== current && it.displacedBy !== ''))
           put.set(`${other.key} ${other.address}`, { ...other, displacedBy: '' });

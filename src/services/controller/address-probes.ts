@@ -6,7 +6,10 @@ import type { AddressInUse, PoolAddress } from './protocol.ts';
 const VALID_MS: Millis = 10_000;
 const BATCH_SIZE = 256;
 const MAX_BATCHES = 4;
-/** Ends the search through a large pool for which one device, such as an ARP proxy, answers. */
+/**
+ * Beyond this many addresses in use, further ones count as free. That ends the search through a
+ * large pool for all of which one device, such as an ARP proxy, answers.
+ */
 const MAX_IN_USE = 1_024;
 
 export interface AddressProbesDeps {

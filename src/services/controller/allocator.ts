@@ -1,8 +1,13 @@
 /**
- * Decides which Service gets which address. Pure.
- * Addresses that Holdfast has published come first, then its other allocations, then other
- * addresses in a Service's status, then requested ones, then former ones, then free ones. Within
- * each step, the older Service wins.
+ * Decides which Service gets which address. Pure. It hands out addresses in these steps, and within
+ * each step the older Service wins:
+ *
+ * 1. the addresses that Holdfast has published, that is, written into a Service's status
+ * 2. the other addresses that Holdfast has already allocated
+ * 3. the other addresses in a Service's status, such as those from another load balancer
+ * 4. the addresses that Services request
+ * 5. the addresses that Services had before
+ * 6. free addresses
  */
 
 import { ipFamily } from '../../base/ip.ts';
@@ -37,7 +42,7 @@ export function allocate(input: AllocatorInput): Plan {
 
 class Allocator {
   readonly #input: AllocatorInput;
-  /** By UID, oldest first. */
+  /** What each Service has been given so far in this run, by UID, oldest Service first. */
   readonly #claims = new Map<string, Claim>();
   readonly #pools: ReadonlyMap<string, PoolSpec>;
   readonly #ledger: AddressLedger;
@@ -95,7 +100,7 @@ class Allocator {
     return services.some(({ uid }) => this.#claims.get(uid)?.service.ingress.includes(address));
   }
 
-  /** Without the Services that shared the address, and whose status has a newer one. */
+  /** The allocation without those of its Services whose status already has another address. */
   #withoutMoved(allocation: Allocation): Allocation {
     const { address } = allocation;
     const services = allocation.services.filter(({ uid }) => {
@@ -137,8 +142,11 @@ class Allocator {
   }
 
   /**
-   * After a restore or a rollback, the status is newer than the allocations. Otherwise it differs
-   * only for a moment, while the Service leaves an address: on request, or with a record of that.
+   * The addresses that Holdfast has written into the Service's status, and that the Service should
+   * keep. After Holdfast's state has been restored or rolled back, the status is newer than the
+   * allocations, and must win. Otherwise the two differ only for a moment, while the Service leaves
+   * an address. That address is left out here: either the Service requests another, or `memory`
+   * records that it has left.
    */
   #published(service: Service): readonly string[] {
     if (!service.wroteIngress) return [];
@@ -212,7 +220,8 @@ class Allocator {
   #obstacle({ service, held }: Claim): Problem | null {
     const { invalid, ingress, wroteIngress, otherWriter, competitor, requested, pool } = service;
     if (invalid !== null) return { reason: 'InvalidRequest', message: invalid };
-    // A pool that was named to another load balancer is no request for a new address.
+    // `isYielded` means that the Service was left to another load balancer. Its pool annotation was
+    // then meant for that one, and is no request for a new address from Holdfast.
     const namesPool = pool !== '' && !service.isYielded;
     if (held.size > 0 || wroteIngress || requested.length > 0 || namesPool) return null;
     if (service.wantsDhcp || service.hasStaleIngress) return null;
@@ -230,7 +239,9 @@ class Allocator {
 
   #allocation(address: string, users: readonly Service[]): Allocation {
     const local = users.filter(({ localPods }) => localPods !== null);
-    // A Service without any endpoint must not take the address from those that share it.
+    // A shared address needs a member that has an endpoint of each of its `Local` Services. A
+    // Service without any endpoint is ignored, or it would take the address down for the others
+    // too.
     const [first = [], ...others] = local
       .map((service) => this.#input.membersWithEndpoint(service, address))
       .filter((ids) => ids.length > 0);
@@ -258,7 +269,8 @@ function adviseTakeover(claim: Claim): void {
   const { service, held, problem } = claim;
   if (!service.isYielded || service.competitor !== undefined || held.size > 0) return;
   if (problem?.reason !== 'AddressNotAllowed') return;
-  // In BGP mode, it serves addresses for which nothing answers ARP.
+  // The other load balancer may still serve the address although nothing answers ARP for it,
+  // because it may announce the address by BGP.
   const run = service.annotatedBy ? `unless ${service.annotatedBy} still serves it, run` : 'run';
   const message = `${problem.message}; for a new address, ${run} \`${takeoverCommand(service)}\``;
   claim.problem = { ...problem, message };
