@@ -56,11 +56,12 @@ export const connectSocket: (fd: number, address: Uint8Array, length: number) =>
   library.func('int connect(int, const void *, uint32_t)');
 type CallWithAddress = (fd: number, address: number, length: number, flags: number) => number;
 /**
- * Like {@link receive}, but takes a raw address, because marshaling a view would dominate the cost
- * of frequent calls. The result fits an int, which is also cheaper.
+ * Like {@link receive}, but takes the buffer's memory address, because converting a typed array for
+ * the C call would dominate the cost of frequent calls. The result is declared as an int, which is
+ * large enough and cheaper to convert than a long.
  */
 export const receiveAt: CallWithAddress = library.func('int recv(int, uintptr_t, size_t, int)');
-/** As {@link receiveAt}. */
+/** send(2), with the buffer's memory address as in {@link receiveAt}. */
 export const sendAt: CallWithAddress = library.func('int send(int, uintptr_t, size_t, int)');
 export const shutdownSocket: (fd: number, how: number) => number =
   library.func('int shutdown(int, int)');
@@ -197,8 +198,8 @@ const DATAGRAM_SOCKET = 2 | 0x80000;
 const [SOL_SOCKET, SO_BINDTODEVICE, SO_BINDTOIFINDEX] = [1, 25, 62];
 
 /**
- * The index of the interface with this name; 0 where there is none. For a missing name,
- * if_nametoindex(3) would wait while the kernel runs modprobe.
+ * The index of the interface with this name, or 0 if there is none. This avoids if_nametoindex(3),
+ * which for a missing name would wait while the kernel runs modprobe.
  */
 export function interfaceIndex(name: string): number {
   const bytes = Buffer.from(name);

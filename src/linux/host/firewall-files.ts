@@ -11,7 +11,10 @@ export interface SavedTables {
   readonly tables: readonly string[];
 }
 
-/** Of Debian, Ubuntu and Arch; Red Hat and Fedora; openSUSE; Alpine; and Gentoo. */
+/**
+ * The rule files of, in order: Debian, Ubuntu and Arch; Red Hat and Fedora; openSUSE; Alpine; and
+ * Gentoo.
+ */
 const BOOT_FILES: readonly string[] = [
   '/etc/nftables.conf',
   '/etc/sysconfig/nftables.conf',
@@ -22,7 +25,10 @@ const BOOT_FILES: readonly string[] = [
 const MAX_FILES = 256;
 const MAX_FILE_BYTES = 64 * 2 ** 20;
 
-/** Not every name with this prefix: an operator may have a table such as `holdfast_ports`. */
+/**
+ * Our tables are `holdfast`, and `holdfast_` with one of these suffixes. The prefix alone is not
+ * enough, because an operator may have a table such as `holdfast_ports`.
+ */
 const SUFFIXES = 'access|avoid|egress|forward|gateway|ipvs|kept|local|relay|trial';
 const OUR_TABLE = new RegExp(`^[ \\t]*table +\\w+ +(holdfast(?:_(?:${SUFFIXES}))?) *\\{`, 'gm');
 const INCLUDE = /^[ \t]*include[ \t]+"([^"\n]+)"/gm;

@@ -31,7 +31,10 @@ export function enableForwarding(family: IpFamily, log: Logger): void {
   log.warn('host.forwarding-enabled', { sysctl: name.replaceAll('/', '.'), why: 'it was off' });
 }
 
-/** The settings that writing the global switch overwrites, and that must be restored with it. */
+/**
+ * Writing the family's global forwarding sysctl also overwrites these settings, so they must be
+ * restored with it.
+ */
 function setAlong(family: IpFamily): readonly string[] {
   const folder = `net/ipv${family}/conf`;
   const forwarding = readdirSync(`/proc/sys/${folder}`)
@@ -42,8 +45,9 @@ function setAlong(family: IpFamily): readonly string[] {
 }
 
 /**
- * A client on the backends' link would get ICMP redirects to a path that bypasses NAT. It ignores
- * them, but they count against the rate limit for the ICMP errors that it needs.
+ * Stops this host from sending ICMP redirects. A client on the backends' link would get redirects
+ * to a path that bypasses NAT. The client ignores them, but they use up the kernel's rate limit for
+ * ICMP, which also applies to the errors that the client needs.
  */
 function stopRedirects(): void {
   for (const link of readdirSync('/proc/sys/net/ipv4/conf')) {

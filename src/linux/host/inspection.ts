@@ -73,7 +73,10 @@ export function clockSynchronized(): Inspected<boolean> {
   });
 }
 
-/** A number below /proc/sys, by its dotted name; null where this kernel has none. */
+/**
+ * Reads a numeric sysctl, given the parts of its path below /proc/sys. Null if this kernel lacks
+ * it.
+ */
 export function sysctl(name: readonly string[]): number | null {
   try {
     return Number(readFileSync(`/proc/sys/${name.join('/')}`, 'utf8').trim());
@@ -82,7 +85,10 @@ export function sysctl(name: readonly string[]): number | null {
   }
 }
 
-/** The stronger of `all` and the link's own, as the kernel takes them. */
+/**
+ * The value of a sysctl that applies to an interface. For IPv4, the kernel takes the higher of the
+ * interface's own value and that of `conf/all`.
+ */
 export function linkSysctl(family: 'ipv4' | 'ipv6', link: string, name: string): number {
   const own = sysctl(['net', family, 'conf', link, name]) ?? 0;
   // For IPv6, writing `all` only sets each interface's value; it is not an override.
@@ -132,7 +138,7 @@ function listeningSockets(table: string, ports: readonly number[]): ListeningSoc
   });
 }
 
-/** The kernel prints words in its own byte order. */
+/** Decodes an address from /proc/net/tcp, where each 32-bit word is in the host's byte order. */
 function addressText(hex: string): string {
   const words = hex.match(/.{8}/g) ?? [];
   const bytes = words.flatMap((word) => [...Buffer.from(word, 'hex')].reverse());
@@ -168,7 +174,10 @@ function descriptorsOf(pid: string): string[] {
   }
 }
 
-/** Uses the executable, because threads can rename themselves. All our processes run Node. */
+/**
+ * Names a process after its executable, because threads can rename themselves. The executable of
+ * all our processes is `node`, so those are recognized by their command line.
+ */
 function programName(pid: string): string {
   try {
     const name = basename(readlinkSync(`/proc/${pid}/exe`).replace(/ \(deleted\)$/, ''));
@@ -195,7 +204,7 @@ export function commandLines(names: readonly string[]): ReadonlyMap<string, read
       if (readlinkSync(`/proc/${pid}/ns/net`) !== here) continue;
       found.set(name, readFileSync(`/proc/${pid}/cmdline`, 'utf8').split('\0'));
     } catch {
-      // It has ended.
+      // The process has exited since it was listed.
     }
   }
   return found;
@@ -223,7 +232,10 @@ export function foreignChains(): Promise<Inspected<readonly BaseChain[]>> {
   });
 }
 
-/** How many TCX programs of others there are on each VIP's interface. */
+/**
+ * How many eBPF programs other software has attached to each VIP's interface with TCX, the kernel's
+ * successor to tc filters.
+ */
 export function foreignPrograms(
   vips: readonly VipPlacement[],
 ): Inspected<readonly { readonly interface: string; readonly count: number }[]> {

@@ -8,7 +8,7 @@ import { NETLINK_ROUTE } from '../netlink/rtnetlink.ts';
 import { NetlinkSocket } from '../netlink/socket.ts';
 import { DIRECTIONS, listFilters } from '../netlink/traffic-control.ts';
 
-/** A line for each, in the order in which they run. */
+/** Describes each TCX program of these interfaces in a line, in the order in which they run. */
 export function programsOn(links: readonly string[]): readonly string[] {
   using socket = new NetlinkSocket(NETLINK_ROUTE);
   const lines = (link: string, direction: Direction): readonly string[] => {

@@ -14,9 +14,15 @@ import { NetlinkSocket } from '../netlink/socket.ts';
 import { SocketDiag } from '../netlink/socket-diag.ts';
 import { SourceRoutes } from './source-routes.ts';
 
-/** Listing sockets takes milliseconds, so it waits until a handover is complete. */
+/**
+ * How long after a VIP's release its connections are aborted. Listing the sockets takes
+ * milliseconds, so it waits until the VIP's move is complete.
+ */
 const ABORT_AFTER_MS: Millis = 100;
-/** linux/if_addr.h: secondary or temporary, failed DAD, deprecated, tentative. */
+/**
+ * The flags that make an address unsuitable as a source (linux/if_addr.h): secondary or temporary,
+ * failed duplicate address detection, deprecated, and tentative.
+ */
 const UNSUITABLE = 0x01 | 0x08 | 0x20 | 0x40;
 
 /** For each VIP that should have a source route: whether its frontends admit a source address. */
@@ -41,12 +47,15 @@ export class LocalClients implements AddressListener {
     this.#log = log;
   }
 
-  /** @param vips all VIPs: a killed agent may have left connections to any of them */
+  /**
+   * @param vips all configured VIPs. Each one that is new here is checked for stranded connections,
+   *   because a killed agent may have left some to any VIP.
+   */
   set(vips: ReadonlySet<string>, wanted: RoutedVips): void {
     this.#abortLater([...vips.difference(this.#known)]);
     this.#known = vips;
     this.#wanted = wanted;
-    // Creating the device takes too long to do it during a failover.
+    // Create the routes' TUN device now, because that takes too long to do it during a failover.
     if (wanted.size > 0) this.#attempt(() => this.#device());
     for (const vip of this.#held.keys()) this.#attempt(() => this.#update(vip));
   }
@@ -56,7 +65,10 @@ export class LocalClients implements AddressListener {
     this.#attempt(() => this.#update(vip));
   }
 
-  /** Throws if a route remains, because the VIP is then not released. */
+  /**
+   * Throws if a VIP's source route cannot be deleted. That route makes the host answer for the VIP,
+   * so the VIP does not count as released.
+   */
   onRemove(vips: readonly string[]): void {
     for (const vip of vips) {
       this.#held.delete(vip);
@@ -134,8 +146,8 @@ export class LocalClients implements AddressListener {
 }
 
 /**
- * Aborts the TCP connections from each of these VIPs to itself, unless it is still on this host.
- * They can neither send nor receive, so they would hang until their own timeout.
+ * For each of these VIPs that has left this host, aborts the TCP connections that have the VIP at
+ * both ends. They can neither send nor receive, so they would hang until their own timeout.
  */
 export function* abortStranded(vips: readonly string[]): Work {
   if (vips.length === 0) return;

@@ -17,7 +17,10 @@ import { changeSetting, readSetting } from './sysctls.ts';
 const STRICT = 1;
 const LOOSE = 2;
 
-/** The change lasts until the host's settings are restored. */
+/**
+ * Changes a strict `rp_filter` to loose on the IPv4 VIPs' interfaces and on the default route's.
+ * The change lasts until Holdfast restores the sysctls that it has changed (sysctls.ts).
+ */
 export function setLooseRpFilter(vips: readonly VipPlacement[]): void {
   const links = vips.filter(({ address }) => !address.includes(':')).map((vip) => vip.interface);
   if (links.length === 0) return;
@@ -49,6 +52,6 @@ function set(link: string): void {
     changeSetting(nameOf(link), String(LOOSE));
   } catch {
     // A container may lack permission. Clients in the VIP's subnet are still served, and `doctor`
-    // reports the problem for the others.
+    // reports that clients elsewhere may not be.
   }
 }

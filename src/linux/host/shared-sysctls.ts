@@ -1,15 +1,22 @@
 /**
- * The sysctls that other programs on this host rely on. k3s, Docker, CNIs and kube-proxy set them
- * when they start, and leave no trace of that if the agent has set them first.
+ * Finds the sysctls that other programs on this host rely on, and that Holdfast must therefore not
+ * restore to their original values. k3s, Docker, CNIs and kube-proxy set them when they start. If
+ * the agent had already set the same value, the sysctl does not show that they need it too.
  */
 import { proxyKind } from '../avoidance/host.ts';
 import { tableExists } from '../nftables/nft.ts';
 
-/** With `accept_ra=1`, a host that forwards would lose its default route. */
+/**
+ * The sysctls that a forwarding host relies on. They include `accept_ra`, because with the value 1
+ * such a host ignores router advertisements and would lose its default route.
+ */
 const ofForwarding = /\/(?:ip_forward|forwarding|accept_ra|accept_redirects)$/;
 const ofIpvsMode = /\/(?:vs\/\w+|all\/arp_announce)$/;
 
-/** Returns a test for a path below /proc/sys. */
+/**
+ * Returns a function that says whether another program relies on a sysctl, given its path below
+ * /proc/sys.
+ */
 export function sysctlsInUse(): (name: string) => boolean {
   const { kind, hasCilium } = proxyKind();
   const forwards =

@@ -41,7 +41,8 @@ export class SourceRoutes {
 
   /** Idempotent. */
   add(vip: string, source: string): void {
-    // Without NLM_F_APPEND, an IPv4 route is inserted before its equals.
+    // Without NLM_F_APPEND, an IPv4 route is inserted before existing routes to the same
+    // destination, and so takes precedence over the kernel's own.
     const request = { type: RTM_NEWROUTE, flags: NLM_F_CREATE, what: `add a route to ${vip}` };
     for (const route of this.#routesTo(vip)) {
       const payload = Buffer.concat([route, attribute(RTA_PREFSRC, bytesOf(source))]);
@@ -62,8 +63,10 @@ export class SourceRoutes {
   }
 
   /**
-   * No IPv6 route can have a lower metric than the kernel's, but a source-specific one precedes it
-   * (CONFIG_IPV6_SUBTREES). It also hides it from other sources, so two routes cover all of them.
+   * Encodes the routes that take precedence over the kernel's local route to the VIP. IPv4 needs
+   * one. For IPv6, no route can have a lower metric than the kernel's, but a route for a source
+   * prefix wins (CONFIG_IPV6_SUBTREES). Such a route also hides the kernel's route from all other
+   * sources, so there are two, one for each half of the address space.
    */
   #routesTo(vip: string): readonly Buffer[] {
     const bytes = bytesOf(vip);

@@ -1,6 +1,7 @@
 /**
- * A temporary address on the loopback interface, for the moment between two owners. The kernel
- * keeps replying for it, and neither owner notices it. It expires unless it is removed first.
+ * Keeps an address on the loopback interface while it passes from one program to another, as when a
+ * migration is rolled back. The kernel keeps replying for the address in between, and neither
+ * program notices this copy. The copy expires unless it is removed first.
  */
 import { defined } from '../../base/assert.ts';
 import { parseIp } from '../../base/ip.ts';
@@ -12,7 +13,7 @@ const LOOPBACK = 'lo';
 /** IFA_F_NODAD | IFA_F_NOPREFIXROUTE */
 const FLAGS = 0x202;
 const SCOPE_GLOBAL = 0;
-/** No owner is recorded. */
+/** The address protocol (IFA_PROTO) says which program added an address. 0 names none. */
 const PROTOCOL = 0;
 
 export class StandIn {

@@ -28,7 +28,7 @@ const SYSCTL_DIRS = [
 const MASTERS = ['net/ipv4/ip_forward', 'net/ipv6/conf/all/forwarding'];
 
 interface Changed {
-  /** Before this program changed it for the first time. */
+  /** The value before Holdfast changed the setting for the first time. */
   readonly was: string;
   readonly set: string;
 }
@@ -42,7 +42,7 @@ interface Ledger {
 /** The file that records changes; null in processes that record none. */
 let file: string | null = null;
 
-/** To be called once, before anything is changed. */
+/** Names the file that records the original values. Call it once, before any sysctl is changed. */
 export function rememberSettingsIn(path: string): void {
   file = path;
 }
@@ -91,8 +91,8 @@ export function changeSetting(name: string, value: string, along: readonly strin
 }
 
 /**
- * For changes that cannot wait for the disk, such as during a VIP release. The change is recorded
- * in the next turn of the event loop.
+ * Like {@link changeSetting}, for changes that cannot wait for the disk, such as during a VIP
+ * release. The change is recorded afterwards, in the next turn of the event loop.
  */
 export function changeSettingAtOnce(name: string, value: string): void {
   const was = readSetting(name);
@@ -115,8 +115,9 @@ export interface Restored {
 }
 
 /**
- * Restores the settings recorded in `path`, and deletes the record. Skips those that were changed
- * since, whose value sysctl.d(5) configures, or that are in use.
+ * Restores the settings recorded in `path`, and deletes the record. A setting is left as it is if
+ * another program has changed it since, if a sysctl.d(5) file asks for the value that we set, or if
+ * `isInUse` says that another program relies on it.
  */
 export function restoreSettings(
   path: string,
@@ -124,7 +125,7 @@ export function restoreSettings(
 ): Restored {
   const ledger = readLedger(path);
   const changed = Object.entries(ledger?.settings ?? {});
-  // Read all before writing any, because one may overwrite another.
+  // Read all settings before writing any, because writing one may overwrite another.
   const ours = changed.filter(([name, { set }]) => settingOf(name) === set && !isWanted(name, set));
   ours.sort(([left], [right]) => Number(MASTERS.includes(right)) - Number(MASTERS.includes(left)));
   const restored: string[] = [];
@@ -157,7 +158,8 @@ function remember(
   const known = readLedger(file)?.settings ?? {};
   const changed = names.map((name): [string, Changed] => {
     const [now, former] = [wasOf(name), known[name]];
-    // If another program has changed it since, that becomes the value to restore.
+    // If another program has changed the setting since our last change, that program's value
+    // becomes the one to restore.
     const was = former === undefined || former.set !== now ? now : former.was;
     return [name, { was, set: next(name) }];
   });
@@ -176,8 +178,9 @@ function recordSideEffects(names: readonly string[]): void {
 }
 
 /**
- * Overwrites in place, padded with spaces: ext4 waits for the disk when a file is replaced or
- * truncated, and this runs on the lease's thread. The ledger need not survive a reboot.
+ * Overwrites the file in place, padded with spaces. Replacing or truncating it would make ext4 wait
+ * for the disk, and this runs on the thread that renews the lease. The record need not survive a
+ * reboot.
  */
 function write(path: string, settings: Ledger['settings']): void {
   const ledger: Ledger = { of: bootAndNetnsId(), settings };
@@ -218,7 +221,7 @@ function settingOf(name: string): string | null {
   }
 }
 
-/** Whether an administrator's file sets it to this very value. */
+/** Whether the administrator's sysctl configuration sets `name` to exactly `value`. */
 function isWanted(name: string, value: string): boolean {
   const files = SYSCTL_DIRS.flatMap((folder) => {
     try {

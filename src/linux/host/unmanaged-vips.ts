@@ -1,6 +1,7 @@
 /**
- * Records, for `cleanup`, the VIPs that other programs have configured on this host and that only
- * the fence blocks. The file exists only while there are any.
+ * Records the *unmanaged* VIPs: those that another program has also configured on this host, so
+ * that only the fence keeps the host from answering for them. `holdfast cleanup`, which removes the
+ * fence, reads the record. The file exists only while there are such VIPs.
  */
 
 import { readFileSync, rmSync } from 'node:fs';
@@ -29,7 +30,10 @@ export function notedUnmanaged(dataDir: string): readonly string[] {
   }
 }
 
-/** Those of them that are still here, or that a file will bring back. */
+/**
+ * The recorded addresses that another program still has on this host, or that a network
+ * configuration file names and would therefore bring back.
+ */
 export function recordedUnmanaged(dataDir: string): readonly string[] {
   const noted = notedUnmanaged(dataDir);
   if (noted.length === 0) return [];

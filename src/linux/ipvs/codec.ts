@@ -57,8 +57,8 @@ const METHODS = { masquerade: 0, tunnel: 2, direct: 3 } as const;
 /** The low three bits of the flags are the method. */
 const METHOD_MASK = 0x7;
 /**
- * IP_VS_SVC_F_SCHED1 and SCHED2: for sh and mh, look further when the chosen destination has
- * weight 0, and do not take the client's port into the hash.
+ * IP_VS_SVC_F_SCHED1, for the hashing schedulers sh and mh: try another destination when the chosen
+ * one has weight 0. SCHED2 stays unset, so the client's port is not part of the hash.
  */
 const HASH_FALLBACK = 0x8;
 const EMPTY = Buffer.alloc(0);
@@ -86,10 +86,13 @@ export interface IpvsDest extends IpvsDestKey {
 }
 
 export interface IpvsDestRow extends IpvsDest {
-  /** Established; and those that are opening, closing or waiting. */
+  /**
+   * `active` counts established connections, and `inactive` those that are opening, closing or
+   * waiting.
+   */
   readonly active: number;
   readonly inactive: number;
-  /** Ever scheduled to it. */
+  /** How many connections IPVS has ever sent to this destination. */
   readonly total: number;
 }
 

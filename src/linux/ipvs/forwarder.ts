@@ -1,11 +1,13 @@
 /**
- * The IPVS data path. Each VIP:port has its own service, selected by a mark that our nftables rules
- * set; see rules.ts for why.
+ * The IPVS data path. A *plan* lists the backends for one VIP and port. Each plan has its own IPVS
+ * service, whose destinations are those backends. The service is selected by a packet mark (fwmark)
+ * that our nftables rules set; see rules.ts for why.
  *
  * A destination that leaves a plan is kept with weight 0 until its last connection has ended.
  * Removing it would break its connections at their next packet, which `resetBackend` and `release`
  * do on purpose. Our services are read from the kernel each time. Those with marks that this
- * process did not assign belong to a previous agent, and go once their connections have ended.
+ * process did not assign belong to a previous agent, and are removed once their connections have
+ * ended.
  */
 
 import { defined } from '../../base/assert.ts';
@@ -36,10 +38,16 @@ import { settingMissing, turnOnSettings } from './settings.ts';
 import { type Installed, ipvsTransactions } from './transactions.ts';
 import { nextMark, VirtualServers } from './virtual-servers.ts';
 
-/** Matches conntrack's timeout. The IPVS default would drop an idle watch after 15 minutes. */
+/**
+ * The idle timeout of TCP connections, equal to conntrack's. The IPVS default would drop an idle
+ * connection, such as a Kubernetes watch, after 15 minutes.
+ */
 const IDLE_TCP_SECONDS = 432_000;
 
-/** The table forgets earlier self-tests once one of its sets has this many elements for them. */
+/**
+ * The nftables sets keep the elements of earlier self-tests, so that repeating a test changes
+ * nothing. Once one set has this many of them, those of all earlier tests are dropped.
+ */
 const SELF_TEST_ELEMENTS_MAX = 32_768;
 
 type Frontend = Pick<ForwardPlan, 'address' | 'port' | 'protocol'>;
@@ -58,7 +66,10 @@ export interface PlanHost {
   installSelfTest(selfTestPlan: ForwardPlan): Promise<void>;
 }
 
-/** What a successor needs to count and end the established connections. Plain JSON. */
+/**
+ * The packet mark of each plan's IPVS service, and the last mark that was assigned. A forwarder in
+ * another process needs them to count and end the established connections. Plain JSON.
+ */
 export interface Marks {
   readonly byPlan: readonly (readonly [string, number])[];
   readonly last: number | null;
@@ -85,16 +96,22 @@ class IpvsForwarder implements VirtualServerForwarder {
   #plans: readonly ForwardPlan[] = [];
   /** The latest self-test of each address family. They share one mark per family. */
   readonly #selfTestPlans = new Map<4 | 6, ForwardPlan>();
-  /** Of earlier self-tests too, so that repeating one changes no rule. */
+  /**
+   * The set elements for self-tests, including earlier ones, so that repeating a test does not
+   * change the table.
+   */
   #selfTestElements: IpvsElements = new Map();
-  /** The mark of each plan's server. */
+  /** The packet mark that selects each plan's IPVS service. */
   readonly #marks: Map<string, number>;
   #lastMark: number | null;
-  /** The backends that each plan has or had, as long as it is there. */
+  /**
+   * For each current plan, its present and former backends. Packets to a former backend must still
+   * be masqueraded.
+   */
   #targets = new Map<string, Map<string, ForwardBackend>>();
   /** The table's elements as this process set them; valid while the table is intact. */
   #rules: IpvsElements | null = null;
-  /** The VIPs whose release has not begun. */
+  /** The VIPs that are queued for release. Further VIPs can join them until the release begins. */
   #leaving: {
     readonly addresses: Set<string>;
     readonly ended: Promise<ReadonlyMap<string, number>>;
@@ -148,7 +165,8 @@ class IpvsForwarder implements VirtualServerForwarder {
       const rules = this.#check.verify() ? this.#rules : null;
       const earlier = this.#selfTestElements;
       if (rules !== null && includes(rules, own) && includes(earlier, own)) return;
-      // The self-tests of the other frontends follow, and would each need a transaction.
+      // Also add the ports of the other frontends. Their self-tests come next, and would otherwise
+      // each need an nftables transaction.
       const ports = new Set([selfTestPlan, ...this.#plans].map(({ port }) => port));
       const needed = await inSlices(this.#clock, on([...ports]));
       const isFull = [...earlier.values()].some(({ size }) => size >= SELF_TEST_ELEMENTS_MAX);
@@ -181,8 +199,10 @@ class IpvsForwarder implements VirtualServerForwarder {
   }
 
   /**
-   * Connections with no end on this host are only reset when a backend is being emptied: IPVS
-   * counts them as open until its destination is removed, which follows the last batch.
+   * Resets idle connections to a backend, at most `limit.connections` in one call. A connection
+   * with neither end on this host is reset only if the backend has left the plan and is to lose all
+   * its connections. IPVS goes on counting such a connection as open until its destination is
+   * removed, which happens after the last batch.
    */
   async endIdle(frontend: Frontend, backend: IpvsDestKey, limit: IdleLimit): Promise<number> {
     const isUsed = (): boolean =>
@@ -225,8 +245,9 @@ class IpvsForwarder implements VirtualServerForwarder {
   }
 
   /**
-   * Ends the connections of these VIPs, and counts them by VIP. A VIP may come back at any moment,
-   * so only services with connections are removed, and only after the table points to new ones.
+   * Ends the connections of these VIPs by removing their IPVS services, and counts them by VIP. A
+   * VIP may come back at any moment and must then work. So only services with connections are
+   * removed, and only after the nftables table points to new services that replace them.
    */
   async #replaceServersOf(addresses: ReadonlySet<string>): Promise<ReadonlyMap<string, number>> {
     const counts = new Map<string, number>();
@@ -253,7 +274,10 @@ class IpvsForwarder implements VirtualServerForwarder {
     return counts;
   }
 
-  /** Nothing to clear: IPVS tracks only the connections that it has scheduled. */
+  /**
+   * Called when a VIP arrives on this host. There are no stale connections to clear, because IPVS
+   * tracks only those that it has scheduled.
+   */
   async receive(): Promise<number> {
     return 0;
   }
@@ -333,7 +357,7 @@ class IpvsForwarder implements VirtualServerForwarder {
     // A host without IPVS has no services to remove, so that is not an error without plans.
     if (plans.length === 0 && !this.#isThere()) {
       this.#plans = plans;
-      // A saved ruleset brings the table back without loading IPVS.
+      // The nftables table may still exist: loading a saved ruleset restores it without IPVS.
       if (tableExists('inet', IPVS_TABLE)) await deleteTableLater('inet', IPVS_TABLE);
       return;
     }
@@ -385,7 +409,8 @@ class IpvsForwarder implements VirtualServerForwarder {
 
   async #syncRules(servers: VirtualServers): Promise<void> {
     const wanted = await inSlices(this.#clock, this.#elements());
-    // Without a NAT chain the kernel translates no packets, even of established connections.
+    // Keep the table while any IPVS service remains, even without plans. Without its NAT chain, the
+    // kernel would stop translating the packets of established connections too.
     const isNeeded = this.#plans.length > 0 || servers.services().length > 0;
     const before = readInstalled(this.#check, this.#rules);
     if (isNeeded) return this.#install(before, wanted);
@@ -404,7 +429,8 @@ class IpvsForwarder implements VirtualServerForwarder {
 
   /** Drains the destinations and services that no plan needs, and removes them once idle. */
   *#retire(servers: VirtualServers): Work {
-    // Until this process has set the table, it may point to any service.
+    // Until this process has written the nftables table, an earlier agent's rules may direct
+    // packets to any of the services, so none may be drained.
     if (this.#rules === null) return;
     const plans = new Map([
       ...this.#plans.map((plan) => [keyOf(plan), plan] as const),
@@ -419,7 +445,8 @@ class IpvsForwarder implements VirtualServerForwarder {
       for (const row of servers.destinations(service)) {
         if (backends.has(destOf(row)) || !retire(servers, service, row)) left++;
       }
-      // Packets whose mark has no service would reach this host's own server.
+      // A service whose plan has backends stays even if it is empty. The rules still set its mark,
+      // and without the service those packets would reach this host's own server.
       if (left > 0 || backends.size > 0) continue;
       this.#marks.delete(key);
       servers.removeService(service);

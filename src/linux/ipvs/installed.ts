@@ -1,4 +1,4 @@
-/** What the kernel has in the IPVS table. */
+/** Reads the state of the IPVS data path's nftables table from the kernel. */
 
 import { hasChain, querySocket, setIsEmpty, tableExists } from '../nftables/nft.ts';
 import { rulesIn, TableCheck } from '../nftables/table-check.ts';
@@ -8,7 +8,11 @@ import type { Installed } from './transactions.ts';
 
 const has = (chain: string): boolean => hasChain(querySocket(), 'inet', IPVS_TABLE, chain);
 
-/** Plans change no rule, so this also checks the table of a former agent. */
+/**
+ * Returns a check that the table has lost no rules. The number of rules does not depend on the
+ * frontends, which are set elements, so the check also works for a table that an earlier agent
+ * left.
+ */
 export function ipvsTableCheck(): TableCheck {
   const check = new TableCheck('inet', IPVS_TABLE);
   check.expectComputed(() => rulesIn(TABLE_BODY) + Object.values(RESET_CHAINS).filter(has).length);

@@ -4,10 +4,10 @@ import type { Connection } from '../netlink/conntrack.ts';
 import { ADDRESS_TYPE, addSet } from '../nftables/sets.ts';
 import { IPVS_TABLE } from './rules.ts';
 
-/** IPVS takes packets at priority 99. */
+/** The priority of these chains in the input hook, where IPVS takes packets at priority 99. */
 const BEFORE_IPVS = 96;
 
-/** Each has one rule, and a set of the same name. */
+/** The chain for each address family. Each has one rule, and a set of the same name. */
 export const RESET_CHAINS = { 4: 'resets4', 6: 'resets6' } as const;
 
 /**

@@ -19,18 +19,27 @@ import { ADDRESS_TYPE, declareMap, declareSet, endpointKey } from '../nftables/s
 /** Separate from our other tables, which are replaced for other reasons. */
 export const IPVS_TABLE = `${TABLE}_ipvs`;
 
-/** IPVS takes packets in at 99 in `input`, at -98 in `output` (net/netfilter/ipvs/ip_vs_core.c). */
+/**
+ * Hook priorities just before and after IPVS, which takes packets at 99 in `input` and at -98 in
+ * `output` (net/netfilter/ipvs/ip_vs_core.c).
+ */
 const BEFORE_INPUT = 97;
 const AFTER_INPUT = 101;
 const BEFORE_OUTPUT = -101;
-/** Packets that IPVS forwards traverse all of `output`. This runs before conntrack (-200). */
+/**
+ * A packet that IPVS forwards passes the whole `output` hook with our mark still set. The chain at
+ * this priority clears the mark first, even before conntrack (-200).
+ */
 const AT_OUTPUT = -350;
-/** Before kube-proxy's and others' `srcnat` (100): the first translation counts. */
+/**
+ * Our masquerading runs before the `srcnat` chains (100) of kube-proxy and others, because only the
+ * first translation of a connection takes effect.
+ */
 const SOURCE_PRIORITY = 90;
 
 export interface MarkedPlan {
   readonly plan: ForwardPlan;
-  /** Null: refuse. */
+  /** The packet mark of the plan's IPVS service, or null if connections are to be refused. */
   readonly mark: number | null;
   /** Includes removed backends, so that a connection just sent to one is still masqueraded. */
   readonly targets: readonly ForwardBackend[];
@@ -40,8 +49,8 @@ export interface MarkedPlan {
 export type IpvsElements = ReadonlyMap<string, ReadonlySet<string>>;
 
 /**
- * Plans change only the elements. Chains that come and go would cost the kernel far more, and
- * connections their translation meanwhile.
+ * The set and map elements for these plans. The chains are the same for all plans: adding and
+ * deleting chains would cost the kernel far more, and connections would go untranslated meanwhile.
  */
 export function* ipvsElements(plans: readonly MarkedPlan[]): Work<IpvsElements> {
   return new Map([
@@ -83,7 +92,10 @@ const declarations = [
   declareSet('marks', ['mark']),
 ];
 
-/** A table without this chain is of 0.8.0 or earlier, and its sets can crash an older nft. */
+/**
+ * A table without this chain was written by Holdfast 0.8.0 or earlier, and has sets that can crash
+ * an older nft.
+ */
 export const REFUSING_CHAIN = 'refusing';
 
 export const TABLE_BODY = `${declarations.join('')}  chain choose {

@@ -1,4 +1,4 @@
-/** Brings one virtual server in line with its plan. */
+/** Brings one IPVS service in line with its plan, which lists the backends for a VIP and port. */
 import type { ForwardBackend, ForwardPlan, Scheduler } from '../../lb/ports.ts';
 import { Errno, unless } from '../libc.ts';
 import type { IpvsDest, IpvsDestKey, IpvsDestRow, IpvsService, IpvsServiceKey } from './codec.ts';
@@ -30,7 +30,10 @@ export function offer(
   putDestinations(servers, plan, key);
 }
 
-/** Leaves the service with the plan's backends alone, and ends the connections of all others. */
+/**
+ * Makes the plan's backends the service's only destinations. Removing the other destinations ends
+ * their connections.
+ */
 export function replaceBackends(
   servers: VirtualServers,
   plan: ForwardPlan,
@@ -86,7 +89,10 @@ const destinationFor = ({ address, port, weight, mode }: ForwardBackend): IpvsDe
   method: mode,
 });
 
-/** Returns whether the destination has been removed. */
+/**
+ * Removes a destination that has no connections, and otherwise gives it weight 0, so that it gets
+ * no new ones. Returns whether it was removed.
+ */
 export function retire(servers: VirtualServers, service: IpvsService, row: IpvsDestRow): boolean {
   if (row.active + row.inactive === 0) {
     servers.removeDestination(service, row);

@@ -12,8 +12,10 @@ import { IPVS_TABLE, type IpvsElements, TABLE_BODY } from './rules.ts';
 const ELEMENTS_PER_TRANSACTION = 512;
 
 /**
- * `unknown`: the table is a former agent's, or an update has failed. `outdated`: it is of an older
- * version or has lost rules, and must be replaced.
+ * What the kernel's table contains: its elements if they are known, and otherwise one of these:
+ * - `missing`: there is no table.
+ * - `outdated`: the table is from an older version or has lost rules, and must be replaced.
+ * - `unknown`: the elements are unknown, because an earlier agent wrote them or an update failed.
  */
 export type Installed = IpvsElements | 'missing' | 'outdated' | 'unknown';
 
@@ -23,7 +25,9 @@ interface Change {
   readonly element: string;
 }
 
-/** None if the table is up to date. */
+/**
+ * The nft scripts that turn `before` into `after`, one per transaction. Empty if nothing differs.
+ */
 export function* ipvsTransactions(before: Installed, after: IpvsElements): Work<string[]> {
   const present: IpvsElements = typeof before === 'string' ? new Map() : before;
   const added = yield* difference('add', after, present);
@@ -34,7 +38,8 @@ export function* ipvsTransactions(before: Installed, after: IpvsElements): Work<
   if (before === 'unknown') {
     const sets = [...after.keys()];
     if (added.length <= ELEMENTS_PER_TRANSACTION) return [flushes(sets) + scriptOf(added)];
-    // The other sets may keep extra elements, which do no harm.
+    // The change is too large for one transaction, so only the sets that refuse or mark connections
+    // are flushed. The other sets may keep stale elements, which do no harm.
     return [...(yield* pack(singly(added))), flushes(sets.filter(isLookup)) + scriptOf(lookups)];
   }
   const frontends = Map.groupBy(lookups, keyOf).values();
@@ -43,7 +48,7 @@ export function* ipvsTransactions(before: Installed, after: IpvsElements): Work<
   return [replaceTable('inet', TABLE_BODY, IPVS_TABLE) + (scripts[0] ?? ''), ...scripts.slice(1)];
 }
 
-/** Whether the set decides what becomes of a frontend's connections. */
+/** Whether the set decides if a frontend's connections are refused or marked for IPVS. */
 function isLookup(set: string): boolean {
   return set.startsWith('refused') || isMap(set);
 }
@@ -66,7 +71,10 @@ function* difference(verb: Change['verb'], from: IpvsElements, not: IpvsElements
   return changes;
 }
 
-/** The changes of one step stay together. */
+/**
+ * Packs the changes into scripts of limited size. Each of `steps` is a group of changes that must
+ * be in the same script.
+ */
 function* pack(steps: readonly (readonly Change[])[]): Work<string[]> {
   const scripts: string[] = [];
   let changes: Change[] = [];

@@ -24,7 +24,10 @@ import {
   type IpvsServiceKey,
 } from './codec.ts';
 
-/** The upper half is "hf", the lower half a counter. No other known software uses this range. */
+/**
+ * Our range of packet marks. The upper 16 bits are "hf" in ASCII, and the lower 16 are a counter.
+ * No other known software uses this range.
+ */
 const FIRST_MARK = 0x6866_0001;
 const LAST_MARK = 0x6866_ffff;
 

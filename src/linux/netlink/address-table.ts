@@ -31,10 +31,16 @@ import {
 } from './rtnetlink.ts';
 import { NetlinkSocket } from './socket.ts';
 
-/** IFA_PROTO of ours; 0–3 are the kernel's, the rest is free for user space. */
+/**
+ * The address protocol (IFA_PROTO) of our addresses. The kernel uses 0–3, and the other values are
+ * free for user space.
+ */
 const OUR_PROTOCOL = 0x48;
 const OUR_LABEL = 'hf';
-/** "HF". No other software uses this metric, and our addresses have no prefix route. */
+/**
+ * The metric that identifies our addresses: "HF" in ASCII, which no other software uses. It does
+ * not affect routing, because it applies only to a prefix route, and our addresses have none.
+ */
 const OUR_METRIC = 0x4846;
 /** IFNAMSIZ without the zero byte. */
 const LABEL_MAX_CHARS = 15;
@@ -150,8 +156,9 @@ interface Layout {
   readonly scope: number;
   readonly hostAddresses: readonly AddressRow[];
   /**
-   * VIPs that have another scope, or that precede the host's own address because it came later
-   * (DHCP, a restarted network daemon). They are removed and added again.
+   * The VIPs whose scope differs from `scope`, or that precede the host's own address because that
+   * address was added later (by DHCP or a restarted network daemon). They are removed and added
+   * again.
    */
   readonly misplaced: ReadonlyMap<string, AddressRow>;
 }
@@ -239,7 +246,7 @@ function keepNeighbors(index: number): void {
   }
 }
 
-/** Every address that bears our marks. */
+/** Every address that has Holdfast's address protocol, metric or label. */
 export function listOurs(socket: NetlinkSocket): VipPlacement[] {
   const marked = listAddresses(socket).filter(isOurs);
   if (marked.length === 0) return [];
@@ -247,7 +254,10 @@ export function listOurs(socket: NetlinkSocket): VipPlacement[] {
   return marked.map((row) => ({ address: row.address, interface: names.get(row.index) ?? '' }));
 }
 
-/** Those of the addresses that are on this host without our marks. */
+/**
+ * Those of `addresses` that another program has put on this host: they lack Holdfast's address
+ * protocol, metric and label.
+ */
 export function listUnmanaged(addresses: readonly string[]): readonly string[] {
   using socket = new NetlinkSocket(NETLINK_ROUTE);
   return listAddresses(socket)

@@ -87,21 +87,30 @@ export interface Connection {
   readonly ends: Uint8Array;
 }
 
-/** More addresses than this always share one dump of the whole table. */
+/**
+ * A dump can be filtered for one address. With more addresses than this, one dump of the whole
+ * table is always used instead of a filtered dump for each.
+ */
 const MAX_FILTERED = 8;
-/** Each dump walks all hash buckets, which takes as long as skipping this many entries here. */
+/**
+ * The fixed cost of a dump, expressed in entries. Even a filtered dump makes the kernel walk all
+ * hash buckets, which takes as long as this process needs to skip this many unwanted entries.
+ */
 const ENTRIES_PER_DUMP = 4_000;
 
 type ConnectionTest = (connection: Connection, protocol: Protocol) => boolean;
 
-/** What the kernel can select by status. Kernels before 5.15 ignore that, and need `has`. */
+/**
+ * The filters on an entry's status bits that a dump can ask for. Kernels before 5.15 ignore them,
+ * so `has` repeats each test in this process.
+ */
 const selections = {
   answered: { mask: SEEN_REPLY, status: SEEN_REPLY, has: (it: Connection) => it.isAnswered },
   unanswered: { mask: SEEN_REPLY, status: 0, has: (it: Connection) => !it.isAnswered },
   translated: { mask: DST_NAT, status: DST_NAT, has: isTranslated },
 } as const;
 
-/** Whether DNAT has given it another address. */
+/** Whether DNAT has changed the connection's destination address. */
 export function isTranslated({ to, answers }: Connection): boolean {
   return to.address !== answers.address;
 }
@@ -121,7 +130,7 @@ export class Conntrack {
   readonly #ending = new NetlinkSocket(NETLINK_NETFILTER);
   /** Serializes dumps. */
   readonly #inTurn = serial();
-  /** By family and protocol. */
+  /** The dumps that have not started yet, by address family and protocol. */
   readonly #waiting = new Map<string, Listing>();
 
   /** Calls `onConnection` for each connection whose original destination is `address`. */
@@ -137,8 +146,8 @@ export class Conntrack {
   }
 
   /**
-   * Deletes and returns the matching connections to `address`. Let closed ones expire instead: a
-   * busy minute leaves thousands of them.
+   * Deletes and returns the connections to `address` that `fits` selects. Callers should leave
+   * closed connections to expire, because a busy minute leaves thousands of them.
    */
   async end(
     address: string,
@@ -167,7 +176,7 @@ export class Conntrack {
     });
   }
 
-  /** The matching TCP and UDP connections among those with a status. */
+  /** The TCP and UDP connections that have the status `among` and that `fits` selects. */
   find(
     family: IpFamily,
     among: keyof typeof selections,
@@ -226,7 +235,8 @@ export class Conntrack {
       return waiting.done;
     }
     const visitors = new Map([[address, visitor]]);
-    // Even an empty listing can take the kernel 10 ms.
+    // The dump gets its own turn of the event loop, because even an empty one can take the kernel
+    // 10 ms.
     const done = this.#inTurn(() =>
       inOwnTurn(() => {
         if (this.#waiting.get(key)?.visitors === visitors) this.#waiting.delete(key);
@@ -247,7 +257,8 @@ export class Conntrack {
       const payload = listRequest(group, wanted);
       const request = { type: IPCTNL_MSG_CT_GET, payload, what: 'list the connections of a VIP' };
       return this.#socket.dumpInTurns(request, (message) => {
-        // Also for one address, because kernels before 5.8 ignore the filter.
+        // Check the destination even if the kernel was asked to filter by it, because kernels
+        // before 5.8 ignore the filter.
         if (!listed.has(destinationOf(message.payload))) return;
         const connection = decodeConnection(message.payload, wanted);
         if (connection === null) return;
@@ -261,7 +272,10 @@ export class Conntrack {
   }
 }
 
-/** Like {@link Conntrack.endMatching}, for the start and the end of an agent. */
+/**
+ * Like {@link Conntrack.endMatching}, but blocks the thread. It is for use while an agent starts or
+ * stops. Returns how many entries were deleted.
+ */
 export function endMatchingSync(
   socket: NetlinkSocket,
   addresses: ReadonlySet<string>,
@@ -313,12 +327,16 @@ function sharesDump([first = '', ...others]: readonly string[]): boolean {
   }
 }
 
-/** The kernel can filter for one address only. */
+/**
+ * Encodes a dump request. The kernel can filter for only one destination address, so a request for
+ * several filters by protocol alone.
+ */
 function listRequest([address = '', ...others]: readonly string[], protocol: number): Buffer {
   const bytes = parseIp(address) ?? new Uint8Array(4);
   const isV4 = bytes.length === 4;
   const flags = Buffer.alloc(4);
-  // With an IPv6 address, kernels up to 6.18 at least list everything but what was asked for.
+  // Filter by address only for IPv4. Given an IPv6 address, kernels up to at least 6.18 invert the
+  // filter, and list all entries except the wanted ones.
   flags.writeUInt32LE(FILTER_PROTO_NUM | (isV4 && others.length === 0 ? FILTER_IP_DST : 0));
   return Buffer.concat([
     header(isV4 ? AF_INET : AF_INET6),
@@ -364,7 +382,7 @@ function destinationOf(bytes: Buffer): string {
   return destination;
 }
 
-/** Null for what is of another protocol, or not understood. */
+/** Null if the entry belongs to a protocol other than `protocol`, or cannot be decoded. */
 function decodeConnection(bytes: Buffer, protocol: number): Connection | null {
   if (bytes.length < 4) return null;
   const attributes = decodeAttributes(bytes.subarray(4));

@@ -86,8 +86,9 @@ function envelope(command: number, version: number, attributes: readonly Uint8Ar
 const requested = new Set<string>();
 
 /**
- * Asked by name for a missing family, the kernel runs modprobe and the caller waits. That happens
- * only the first time, when the agent starts.
+ * Looks up a family's ID. If the kernel is asked by name for a missing family, it runs modprobe,
+ * and the caller waits. So each family is requested by name only once, when the agent starts. The
+ * ID is then taken from the list of all families, which loads no module.
  */
 function familyId(socket: NetlinkSocket, name: string): number | null {
   const request = (attributes: readonly Uint8Array[]): NetlinkRequest => ({

@@ -17,7 +17,10 @@ export interface IdleConnections {
   readonly frontend: Pick<ForwardPlan, 'address' | 'port' | 'protocol'>;
   readonly backend: Pick<ForwardBackend, 'address' | 'port'>;
   readonly limit: IdleLimit;
-  /** Whether this host may send from the VIP, and deleting conntrack entries stops forwarding. */
+  /**
+   * Whether connections with both ends remote may be reset too. That requires that this host may
+   * send from the VIP, and that it can stop forwarding them.
+   */
   readonly mayNudge: boolean;
   /** Stops forwarding these connections, if deleting their conntrack entries does not. */
   readonly intercept?: (connections: readonly Connection[]) => Promise<void>;
@@ -65,9 +68,11 @@ async function endElsewhere(
 ): Promise<void> {
   await conntrack.drop(connections);
   nudge(connections);
-  // As after resetBackend(): else the same client's next connection would not be translated.
+  // Delete the entries that the provoked segments have created, as after resetBackend(). Otherwise
+  // the client's next connection from the same port would match one, and not be translated.
   conntrack.forget(connections);
-  // This conntrack entry is kept, so that a firewall accepts the server's reply.
+  // Now provoke the server's end. The conntrack entry that this creates is kept, so that a firewall
+  // accepts the server's reply.
   nudge(connections.map(({ answers, returnsTo }) => ({ to: returnsTo, client: answers })));
 }
 

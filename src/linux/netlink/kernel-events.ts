@@ -28,7 +28,7 @@ const NFT_SUBSYSTEM = 10;
 const NFT_REMOVALS: readonly number[] = [2, 5, 8];
 /** struct nfgenmsg, then the table's name as the first attribute of each of these messages. */
 const NFT_TABLE_NAME_AT = 4 + 4;
-/** The same, and their NEW…. */
+/** NFT_MSG_NEWTABLE, DELTABLE, NEWCHAIN, DELCHAIN, NEWRULE and DELRULE. */
 const NFT_CHANGES: readonly number[] = [0, 2, 3, 5, 6, 8];
 const NFT_MSG_DELTABLE = 2;
 /** NFT_MSG_NEWCHAIN, NEWRULE, NEWSET, NEWSETELEM and NEWOBJ. */
@@ -55,8 +55,9 @@ const BUSY_EVERY_MS: Millis = 20;
 const EVENTS_PER_POLL = 256;
 
 /**
- * Calls `onChange` from the event loop, once for all events that are there by then. Its argument
- * says whether the fence's tables have had a removal, or nftables events were lost.
+ * Calls `onChange` from the event loop, once for all events that have arrived by then. Its argument
+ * is true if something was removed from the fence's nftables tables, or if nftables events were
+ * lost, so that the fence may lack rules.
  */
 export function watchKernel(
   clock: Clock,
@@ -112,12 +113,14 @@ export function watchRules(clock: Clock, onChange: () => void): { close(): void 
 }
 
 /**
- * Ignores lifetime refreshes of addresses: ours are refreshed each second, others by DHCP. The
- * kernel drops those events, because a thousand would overflow the socket and count as a change.
+ * Listens for changes of links and addresses, but not for refreshes of an address's lifetime: ours
+ * are refreshed each second, and others by DHCP. A socket filter drops those events in the kernel,
+ * because a thousand of them would overflow the socket, and an overflow counts as a change.
  */
 function listenToLinks(): number {
   const fd = listen(NETLINK_ROUTE, ROUTE_GROUPS);
-  // In the attribute with struct ifa_cacheinfo.
+  // The offsets of two timestamps in the attribute with struct ifa_cacheinfo. If they differ, the
+  // address was only refreshed.
   const [createdAt, updatedAt] = [12, 16];
   attachFilter(fd, [
     [loadByte, 0, 0, Header.type],
@@ -161,7 +164,10 @@ function listenToNftables(): number {
   return fd;
 }
 
-/** IPv6 routes that may be a link's prefix (on-link.ts): no host routes, and none from daemons. */
+/**
+ * Listens for changes of IPv6 routes that may give a link's prefix (on-link.ts). A socket filter
+ * drops the events for host routes and for the routes of routing daemons.
+ */
 function listenToPrefixes(): number {
   const [RTMGRP_IPV6_ROUTE, RTPROT_RA, ifGreater] = [0x400, 9, 0x25];
   // In struct rtmsg.
@@ -222,7 +228,10 @@ function removesOurs(datagram: Buffer): boolean {
   return false;
 }
 
-/** Our own transactions change only tables of ours, and seldom remove one as a whole. */
+/**
+ * Whether the datagram reports a change to another program's table, or the removal of any table.
+ * The agent's own transactions rarely count: they change only our tables, and seldom remove one.
+ */
 function concernsOthers(datagram: Buffer): boolean {
   for (const { type, payload } of decodeMessages(datagram)) {
     if (type >> 8 !== NFT_SUBSYSTEM || !NFT_CHANGES.includes(type & 0xff)) continue;

@@ -16,7 +16,10 @@ export const Header = { type: 4, flags: 6, sequence: 8 } as const;
 
 const align = (length: number): number => (length + 3) & ~3;
 
-/** Buffer's own methods allocate on each call, unless TurboFan has compiled the caller. */
+/**
+ * Reads a little-endian 16-bit number. Buffer's own methods are avoided, because they allocate on
+ * each call unless V8's optimizing compiler has compiled the caller.
+ */
 export function u16At(bytes: Uint8Array, at: number): number {
   return (bytes[at] ?? 0) | ((bytes[at + 1] ?? 0) << 8);
 }

@@ -25,7 +25,10 @@ export function neighborMac(socket: NetlinkSocket, index: number, address: strin
   return [...mac].map((byte) => byte.toString(16).padStart(2, '0')).join(':');
 }
 
-/** A `static` entry belongs to an administrator or to a routing daemon. */
+/**
+ * How the kernel knows a neighbor's MAC. It is `static` if an administrator or a routing daemon has
+ * set the entry, and `learned` if it comes from ARP or NDP.
+ */
 export function neighborState(
   socket: NetlinkSocket,
   index: number,

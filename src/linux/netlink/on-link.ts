@@ -1,10 +1,16 @@
-/** DHCPv6 assigns a /128, and the link's prefix exists only as a route (RFC 5942). */
+/**
+ * Finds the subnet of an IPv6 address that was assigned as a /128, as DHCPv6 does. The link's
+ * prefix then exists only as a route (RFC 5942).
+ */
 import { inSubnet, parseIp } from '../../base/ip.ts';
 import type { LinkAddress } from '../../vip/ports.ts';
 import { type AddressRow, routeTo } from './rtnetlink.ts';
 import type { NetlinkSocket } from './socket.ts';
 
-/** Other software may put thousands of /128 on a link. */
+/**
+ * Limits the route lookups per link, because other software may put thousands of /128 addresses on
+ * it.
+ */
 const MAX_LOOKUPS = 8;
 
 /**
@@ -27,7 +33,11 @@ export function withOnLinkPrefixes(
   });
 }
 
-/** Looks up nearby addresses, because the address itself has a local route, as may a neighbor. */
+/**
+ * The prefix length of the on-link route that covers an address, or 128. A lookup of the address
+ * itself would find its local route, so nearby addresses are looked up instead. Several are tried,
+ * because a nearby address may have such a route too.
+ */
 function onLinkPrefixLength(socket: NetlinkSocket, { address, index }: AddressRow): number {
   for (const bit of [0x80, 0x08, 0x01]) {
     const nearby = parseIp(address)?.map((byte, at) => (at === 15 ? byte ^ bit : byte));

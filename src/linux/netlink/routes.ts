@@ -18,7 +18,10 @@ const ROUTE_DEVICE = 'holdfast-vip';
 const RTM_NEWROUTE = 24;
 const RTM_DELROUTE = 25;
 const RTA_PRIORITY = 6;
-/** Wins over a route to the same VIP that FRR (20) or BIRD (32) has learned from another host. */
+/**
+ * With this metric, our route wins over a route to the same VIP that FRR (metric 20) or BIRD
+ * (metric 32) has learned from another host.
+ */
 const METRIC = 1;
 
 interface RouteOptions {
@@ -26,7 +29,10 @@ interface RouteOptions {
   readonly protocol: number;
 }
 
-/** The device and its routes last as long as this process. */
+/**
+ * A TUN device that carries the host routes. The kernel deletes it, with its routes, when this
+ * process ends.
+ */
 export class RouteDevice {
   readonly #socket = new NetlinkSocket(NETLINK_ROUTE);
   readonly #options: RouteOptions;

@@ -22,7 +22,10 @@ const knownAttributes: ReadonlySet<number> = new Set([
   ...[FRA_SUPPRESS_PREFIXLEN, FRA_TABLE, FRA_FWMASK, FRA_PROTOCOL],
 ]);
 
-/** 0, '' and null stand for an absent attribute. Without `table` and `goto`, it does nothing. */
+/**
+ * A rule of `ip rule`. 0, '' and null stand for an absent attribute. A rule with neither `table`
+ * nor `goto` does nothing.
+ */
 export interface RoutingRule {
   readonly family: IpFamily;
   readonly priority: number;
@@ -40,7 +43,10 @@ export interface RoutingRule {
 
 export interface ListedRule extends RoutingRule {
   readonly isInverted: boolean;
-  /** Such as a port or a user ID. */
+  /**
+   * Whether the rule also matches on something that is not decoded here, such as a port or a user
+   * ID.
+   */
   readonly hasOtherSelectors: boolean;
 }
 
@@ -104,7 +110,10 @@ export function ruleSources(): readonly LinkAddress[] {
   return rules.flatMap(({ from, table, isInverted }) => (table !== 0 && !isInverted && from) || []);
 }
 
-/** Empty for a table that has never had a route, and for a family that the kernel lacks. */
+/**
+ * Lists the routes or rules of one address family, undecoded. The result is empty for a table that
+ * has never had a route, and for a family that the kernel lacks.
+ */
 export function dumpFamily(
   socket: NetlinkSocket,
   type: number,

@@ -286,7 +286,10 @@ interface ListedAddress {
   readonly row: AddressRow | null;
 }
 
-/** A holder lists up to a thousand VIPs several times a second. Only changes are decoded. */
+/**
+ * The previous listing, kept so that only changed addresses are decoded. A holder lists up to a
+ * thousand VIPs several times a second.
+ */
 let lastListed: readonly ListedAddress[] = [];
 
 export function listAddresses(socket: NetlinkSocket): AddressRow[] {
@@ -350,7 +353,10 @@ function decodeAddress(bytes: Buffer): AddressRow | null {
   };
 }
 
-/** Adds the address, or brings marks and lifetime of the same one up to date. */
+/**
+ * Adds the address. If it already exists, its lifetime and the attributes that identify it as ours
+ * are updated.
+ */
 export function addAddress(socket: NetlinkSocket, vip: VipPlacement, address: NewAddress): void {
   // struct ifa_cacheinfo: preferred, valid, created, updated. Preferred 0 is "deprecated": usable,
   // and never chosen as a source.

@@ -34,7 +34,10 @@ const INET_DIAG_REQ_BYTECODE = 1;
 const INET_DIAG_BC_JMP = 1;
 const INET_DIAG_BC_D_COND = 8;
 const OP_BYTES = 4;
-/** The kernel compares every socket with each of them. */
+/**
+ * Limits the addresses in one dump's filter, because the kernel compares every socket with each
+ * address.
+ */
 const ADDRESSES_PER_DUMP = 128;
 
 export class SocketDiag {

@@ -52,7 +52,10 @@ export const NLM_F_CREATE = 0x400;
 
 /** The kernel fills dumps in pages; 32 KiB is what iproute2 offers, too. */
 const RECEIVE_BYTES = 32 * 1024;
-/** After this many interrupted dumps, the last one is accepted as it is. */
+/**
+ * The kernel flags a dump as interrupted if the listed objects change meanwhile, and the dump is
+ * then repeated. After this many attempts, the last result is accepted as it is.
+ */
 const DUMP_ATTEMPTS = 5;
 /** Only a bug or a broken kernel leaves a request without an answer for so long. */
 const ANSWER_TIMEOUT_SECONDS = 2;
@@ -92,7 +95,8 @@ export class NetlinkSocket {
   /** As {@link acknowledge}, in one datagram between the messages that delimit a transaction. */
   transact(request: NetlinkRequest, begin: Delimiter, end: Delimiter): void {
     this.#sequence = (this.#sequence + 1) >>> 0;
-    // One number for all, because the kernel reports a failed commit as an error of the first.
+    // All three messages share one sequence number, because the kernel reports a failed commit as
+    // an error of `begin`, and the reader accepts only the current number.
     const encode = ({ type, payload }: Delimiter, flags = 0): Buffer =>
       encodeMessage({ type, flags: NLM_F_REQUEST | flags, sequence: this.#sequence }, payload);
     this.#write(

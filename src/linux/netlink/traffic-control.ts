@@ -49,7 +49,11 @@ const EVERY_PROTOCOL = 0x0300;
 export interface Filter {
   readonly name: string;
   readonly programName: string;
-  /** This handle and the next are used in turn. Other tools count from 1. */
+  /**
+   * The filter's tc handle. When the filter is moved to the front, the new copy needs another
+   * handle, so it alternates between this number and the next. Other tools count their handles from
+   * 1.
+   */
   readonly handle: number;
 }
 export const FENCE_FILTER: Filter = {
@@ -67,7 +71,10 @@ export const RESPONDER_FILTER: Filter = {
   programName: 'holdfast_svc',
   handle: 0x4856,
 };
-/** In the order in which they should run. The responder is attached last, so it is in front. */
+/**
+ * Our filters, in the order in which they should run. The responder, which answers ARP and NDP for
+ * Service VIPs, is attached last, and so ends up in front.
+ */
 export const OUR_FILTERS: readonly Filter[] = [RESPONDER_FILTER, FENCE_FILTER, RELAY_FILTER];
 
 export function predecessorsOf(filter: Filter): readonly Filter[] {
@@ -110,8 +117,9 @@ export function addClsact(socket: NetlinkSocket, index: number): void {
 }
 
 /**
- * Installs the program ahead of all foreign filters, replacing older copies without a gap. Changes
- * nothing if there is nothing to improve, because each change triggers another reconciliation.
+ * Installs the program ahead of all other software's filters, and replaces older copies of it
+ * without a gap. If the program is already in place, nothing is written, because each change raises
+ * a kernel event that makes the agent check the filters again.
  */
 export function putFilter(
   socket: NetlinkSocket,
@@ -166,8 +174,9 @@ function writeFilter(
 }
 
 /**
- * The legacy `ingress` qdisc excludes clsact. It would attach an egress filter to ingress, which
- * would drop traffic from the VIP to this host.
+ * Throws if the interface has no clsact qdisc after we tried to add one, which means that the
+ * legacy `ingress` qdisc has taken its place. That qdisc would attach our egress filter to ingress,
+ * where the filter would drop traffic from the VIP to this host.
  */
 function refuseIngress(socket: NetlinkSocket, index: number): void {
   if (interfacesWithClsact(socket).includes(index)) return;

@@ -1,15 +1,15 @@
 /**
- * Counters the weak host model: Linux answers ARP for any of its IPv4 addresses on any interface. A
- * static rule drops ARP requests for a VIP on all interfaces but its own. It needs no renewal, and
- * stays if the agent is killed. ARP replies pass, because this host resolves clients on any
- * interface.
+ * Keeps ARP for a VIP on the VIP's own interface. By default, Linux answers ARP for any of its IPv4
+ * addresses on any interface (the weak host model). A static rule drops ARP requests for a VIP on
+ * all interfaces but its own. The rule needs no renewal, and stays if the agent is killed. ARP
+ * replies pass, because this host resolves clients on any interface.
  *
  * Linux also uses the VIP as the sender of ARP requests on other interfaces. Strict neighbors,
  * including most routers, ignore those, and others would learn a wrong MAC for the VIP. So
  * arp_announce is set to use the interface's own address.
  *
- * IPv6 does neither. Its VIPs get an empty chain, so that a first IPv4 VIP is an update in the
- * background too.
+ * IPv6 has neither problem. A host with only IPv6 VIPs still gets the table, with an empty chain.
+ * Its first IPv4 VIP then only updates an existing table, which happens in the background.
  */
 
 import { Backoff } from '../../base/backoff.ts';
@@ -44,7 +44,10 @@ const BEST_LOCAL_ADDRESS = 2;
 const ARP_IGNORE = 'net/ipv4/conf/all/arp_ignore';
 /** With these values the kernel answers only for the addresses of the receiving interface. */
 const ownInterfaceOnly: readonly number[] = [1, 2];
-/** For a rejected rule. Each attempt spawns a process, and fails again without NF_TABLES_ARP. */
+/**
+ * The delays before retrying a rule that nft has rejected. They are long because each attempt
+ * spawns a process, and on a kernel without NF_TABLES_ARP every attempt fails.
+ */
 const FIRST_RETRY_MS: Millis = 10_000;
 const MAX_RETRY_MS: Millis = 10 * 60_000;
 
@@ -67,7 +70,11 @@ export class WeakHostRule {
   /** Set while a missing or damaged table is being created in the background. */
   #creation: 'normal' | 'urgent' | null = null;
 
-  /** If allowed, {@link set} waits for nft to create or remove the table, until it has one. */
+  /**
+   * Sets whether {@link set} may block the thread while nft creates or removes the table. The
+   * permission ends by itself once `set` has tried to create the table. Later changes run in the
+   * background.
+   */
   allowBlocking(isAllowed: boolean): void {
     this.#mayBlock = isAllowed;
   }
@@ -87,12 +94,13 @@ export class WeakHostRule {
     if (this.#refused?.body !== this.#wanted.body || mayRetry) this.#converge(mayWait);
   }
 
-  /** Counts the rules, so that the next {@link set} restores them. */
+  /** Checks whether the table has lost rules. If it has, the next {@link set} restores them. */
   verify(): void {
-    // An update in progress ends with this check.
+    // An update in progress runs the same check when it ends.
     if (!this.#updates.isIdle) return;
     this.#check.verify();
-    // Without a VIP, no further call of set() would remove a table that a saved ruleset has loaded.
+    // Loading a saved ruleset may bring the table back although there are no VIPs. set() is not
+    // called again in that case, so the table is removed here.
     if (this.#body === '') this.#converge(() => true);
   }
 
@@ -123,7 +131,8 @@ export class WeakHostRule {
 
   #writeSync(isInstalled: boolean, mayWait: () => boolean): void {
     const { body } = this.#wanted;
-    // An aborted creation may still take effect.
+    // A background creation of the table is aborted below, but its nft may still commit. The wanted
+    // state must then be written again afterwards.
     const mayReturn = this.#creation !== null;
     this.#creation = null;
     this.#updates.reset(null);
@@ -142,7 +151,10 @@ export class WeakHostRule {
     if (body !== '' || mayReturn) this.#updates.reset(this.#update(mayWait));
   }
 
-  /** Whether the rule for this VIP is still being installed. A retry is not waited for. */
+  /**
+   * Whether the rule for this VIP is still being installed. False once nft has rejected the rule,
+   * so that the VIP does not wait for the retries.
+   */
   lags(address: string): boolean {
     return this.#refused === null && this.#updates.lags(address);
   }
@@ -157,7 +169,8 @@ export class WeakHostRule {
         this.#creation = null;
         this.#check.expect(rulesIn(body));
         this.#check.verify();
-        // A table that was removed or flushed meanwhile brings no later call of set().
+        // Another program may have removed or flushed the table during the update. No later call of
+        // set() would follow from that, so check again now.
         if (body !== '' && body === this.#wanted.body) this.#converge(mayWait);
       },
       onFailure: (error) => this.#refuse(body, error),
@@ -172,7 +185,8 @@ export class WeakHostRule {
       await deleteTableLater('arp', TABLE, (script) => nftPatiently(script, signal));
     else if (this.#check.isDamaged) await replace();
     else {
-      // To delete the chain would drop packets in NFQUEUE.
+      // Flush the chain instead of replacing it. Deleting a chain would drop the packets that other
+      // software has waiting in NFQUEUE.
       const change = `flush chain arp ${TABLE} questions\ntable arp ${TABLE} {\n${body}}\n`;
       await nftPatiently(change, signal).catch(replace);
     }
@@ -188,7 +202,7 @@ export class WeakHostRule {
     this.#body = null;
     this.#creation = null;
     if (!(error instanceof OperatingError)) throw error;
-    // The old rules may name another interface.
+    // Remove the old rules, which may tie a VIP to an interface that it has left.
     if (isNftFault(error)) deleteTable('arp');
     const follows = 'this host answers ARP for its VIPs on every interface';
     const remedy = 'set net.ipv4.conf.all.arp_ignore to 1, or use a kernel with NF_TABLES_ARP';

@@ -1,6 +1,7 @@
 /**
- * Changes an installed table without blocking the lease's thread. Even a small change can take nft
- * long: it first reads the whole ruleset, and waits for the transactions of other programs.
+ * Changes an installed nftables table without blocking the thread that renews the lease. Even a
+ * small change can take nft long: it first reads the whole ruleset, and waits for the transactions
+ * of other programs. The table *covers* an address if it has the rules for that address.
  */
 
 /** `signal` aborts when the result is no longer wanted. */
@@ -8,13 +9,17 @@ export type Step = (signal: AbortSignal) => Promise<void>;
 
 export interface Update {
   /**
-   * Starts at once, and aborts a running update instead of waiting for it. Only another urgent step
-   * delays it. Its outcome is ignored, because `run` follows and must have the same effect.
+   * A step for a change that cannot wait. It starts at once, and aborts a running update instead of
+   * waiting for it. Only another urgent step delays it. Its outcome is ignored, because `run`
+   * follows and must have the same effect.
    */
   readonly urgent?: Step;
   /** Must replace the result of any earlier update. */
   readonly run: Step;
-  /** What the table covers afterwards: addresses, in whatever form the owner asks for them. */
+  /**
+   * The addresses that the table covers after this update, written as the caller will later pass
+   * them to `covers` and `lags`.
+   */
   readonly addresses: ReadonlySet<string>;
   /** Like `onFailure`, called only if nothing has superseded this update. */
   readonly onSuccess?: () => void;
@@ -34,7 +39,10 @@ export class BackgroundUpdates {
     return this.#running === null;
   }
 
-  /** Whether an update is in progress before, during or after which `address` is not covered. */
+  /**
+   * Whether `address` must wait: an update is running, and the table either does not cover the
+   * address yet or will not cover it afterwards.
+   */
   lags(address: string): boolean {
     return this.#running !== null && !this.covers(address);
   }
@@ -44,7 +52,7 @@ export class BackgroundUpdates {
     return this.#covered.has(address) && this.#running?.addresses.has(address) !== false;
   }
 
-  /** Replaces an update that has not begun. */
+  /** Queues an update. It replaces any queued update that has not begun. */
   request(update: Update): void {
     if (update.urgent !== undefined) {
       this.#current.abort();
@@ -62,9 +70,11 @@ export class BackgroundUpdates {
   }
 
   /**
-   * The owner has replaced or removed the table itself, or has found it missing.
+   * Tells this queue that its caller has replaced or removed the table directly, or has found it
+   * missing. Updates in progress are aborted.
    *
-   * @param current what the table holds now; repeated if a running update may overwrite it
+   * @param current describes what the table holds now. If an update was running, it may still
+   *   overwrite the table, so `current` is run after it.
    */
   reset(current: Update | null): void {
     this.#covered = current?.addresses ?? new Set();
@@ -91,13 +101,14 @@ export class BackgroundUpdates {
         while (this.#urgent !== null) await this.#urgent.done;
         signal.throwIfAborted();
         await update.run(signal);
-        // An aborted update may have run before the table was written in another way, or after.
+        // An aborted update may have committed before or after the write that superseded it, so
+        // only the addresses that both cover are certain.
         this.#covered = signal.aborted
           ? this.#covered.intersection(update.addresses)
           : update.addresses;
         if (!signal.aborted && this.#next === null) update.onSuccess?.();
       } catch (error) {
-        // It may have taken effect in part.
+        // The failed update may have taken effect in part.
         this.#covered = this.#covered.intersection(update.addresses);
         if (!signal.aborted && this.#next === null) update.onFailure(error);
       }

@@ -36,9 +36,13 @@ export async function catchVips(ports: readonly CaughtPort[]): Promise<void> {
   await runTool('nft', [caughtVipRules(ports)]);
 }
 
-/** Idempotent. It needs no nft, because a redirect without a listener would refuse the kubelet. */
+/**
+ * Removes the redirection; idempotent. It uses netlink instead of nft, which may be missing or
+ * fail: a redirection that outlived its listener would refuse the kubelet's connections.
+ */
 export async function releaseVips(): Promise<void> {
-  // Native code, which Windows lacks and the running proxy does not need.
+  // Imported only here, because it loads native code, which is not available on Windows and which
+  // the local proxy does not need while it runs.
   const { deleteTable } = await import('./removal.ts');
   deleteTable('inet', TABLE);
 }

@@ -5,7 +5,10 @@ import type { Outcome, Verdict } from './evaluate-rule.ts';
 export interface Drop {
   /** Identifies the rule within its table. */
   readonly rule: string;
-  /** `some`: depends on the client's address or interface. */
+  /**
+   * Which clients the rule drops. `some` means that this depends on a client's address or
+   * interface.
+   */
   readonly clients: 'some' | 'all';
 }
 
@@ -21,9 +24,12 @@ export interface Walk {
 /** The matches on the way to a rule, combined. */
 type Path = Pick<Outcome, 'matches' | 'filtersBySource'>;
 
-/** A firewall that needs more chains for one packet is assumed to restrict clients. */
+/** The walk gives up after this many chains, and assumes that the firewall drops some clients. */
 const MAX_CHAINS = 200;
-/** A block list may have thousands of rules, and this runs on the lease's thread. */
+/**
+ * The walk yields to the event loop after this many rules. A block list may have thousands, and
+ * this runs on the thread that renews the lease.
+ */
 const RULES_PER_TURN = 100;
 
 export async function walkChain(first: string, outcomesOf: ChainOutcomes): Promise<Walk> {
@@ -65,13 +71,15 @@ export async function walkChain(first: string, outcomesOf: ChainOutcomes): Promi
 }
 
 /**
- * Which clients have left a chain so far. firewalld follows the jump to a zone with a reject for
- * the same interface or source, which no client reaches if the zone accepts the port.
+ * Tracks which clients have already left a chain, so that later rules for the same clients are
+ * skipped. For example, firewalld jumps to a zone's chain for an interface or source, and follows
+ * that with a reject for the same interface or source. If the zone accepts the port, no client
+ * reaches the reject.
  */
 class ChainProgress {
   /** No client reaches the next rule. */
   isComplete = false;
-  /** Some may continue in the calling chain. */
+  /** Some clients may leave without a final verdict, and continue in the calling chain. */
   mayReturn = false;
   readonly #left = new Set<Outcome['selector']>();
 

@@ -9,7 +9,10 @@ import { declareSet, endpointKey } from './sets.ts';
 
 export type Frontend = Pick<ForwardPlan, 'address' | 'protocol' | 'port'>;
 
-/** For a table's body. If the dispatcher exists, its content stays. */
+/**
+ * Declares the dispatcher's chain and sets, for use in a table's body. If they exist already, they
+ * keep their content.
+ */
 export function declareDispatcher(name: string): string {
   const sets = ([4, 6] as const).map((family) => declareSet(name + family, endpointKey(family)));
   return `${sets.join('')}  chain ${name} {\n  }\n`;

@@ -29,13 +29,19 @@ export interface Verdict {
 export interface Outcome {
   readonly matches: 'yes' | 'maybe' | 'no';
   readonly filtersBySource: boolean;
-  /** Rules with equal selectors select the same clients. Null if those vary, as with a limit. */
+  /**
+   * Identifies the rule's tests of the client: rules with equal selectors match the same clients.
+   * Null if the matching clients vary over time, as with a rate limit.
+   */
   readonly selector: string | null;
-  /** Null for the next rule. */
+  /** Null if the rule has no verdict, so that the packet goes on to the next rule. */
   readonly verdict: Verdict | null;
 }
 
-/** What a register holds: known bytes, the client's address, its possible links, or anything. */
+/**
+ * What an nftables register holds: known bytes, the client's unknown address (`source`), one value
+ * for each interface on which the packet may arrive (an array), or something unknown (null).
+ */
 type Value = Buffer | 'source' | Buffer[] | null;
 type Attributes = ReadonlyMap<number, Buffer>;
 
@@ -78,7 +84,10 @@ export function evaluateRule(expressions: Buffer, packet: Packet): Outcome {
   return evaluation.outcome();
 }
 
-/** A list has many attributes of one type. */
+/**
+ * Yields the value of each attribute in a netlink list. `decodeAttributes` would keep only the
+ * last, because they all have the same type.
+ */
 function* elementsOf(list: Buffer): Generator<Buffer> {
   for (let offset = 0; offset + 4 <= list.length; ) {
     const length = list.readUInt16LE(offset);

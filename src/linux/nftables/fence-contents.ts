@@ -1,4 +1,8 @@
-/** What one table of the fence may hold, and the commands that clear it for new guards. Pure. */
+/**
+ * Tracks what one table of the nftables fence may contain, and builds the commands that clear it
+ * for new guards. A *guard* is a chain on an interface that drops the VIPs' frames while there is
+ * no lease. Pure.
+ */
 import type { VipPlacement } from '../../vip/ports.ts';
 import type { Direction } from '../bpf/fence-program.ts';
 import type { Relayed } from '../fence/host-fence.ts';
@@ -8,14 +12,17 @@ import { listedOf, removeFromSets } from './fence-sets.ts';
 /** The inputs of the fence's rules. */
 export interface Layout {
   readonly places: readonly VipPlacement[];
-  /** The names and indexes of their interfaces. One that was recreated has lost its rules. */
+  /**
+   * The names and indexes of the interfaces in `places`. The index matters, because an interface
+   * that was recreated under the same name has lost its rules.
+   */
   readonly links: string;
   readonly relayed: Relayed;
 }
 
 export class TableContents {
   readonly #table: string;
-  /** At least the addresses that are in the named sets. */
+  /** Every address that may be in the table's named sets. Some of them may not be there. */
   #listed: ReadonlySet<string> = new Set();
   /** The interfaces that have chains, as in {@link Layout}; null if that is uncertain. */
   #links: string | null = null;
@@ -35,7 +42,9 @@ export class TableContents {
   /** Notes that the guards are being changed, and returns the commands that must precede them. */
   change(layout: Layout, hooks: readonly Direction[]): string {
     const listed = this.#expect(layout);
-    // A chain cannot change its device. To delete one drops packets in NFQUEUE, so that is avoided.
+    // A chain cannot change its device, so the chains are deleted if the interfaces may have
+    // changed. Otherwise they are only flushed, because deleting a chain drops the packets that
+    // other software has waiting in NFQUEUE.
     const [count, verbs] =
       this.#links === null
         ? [this.#mostLinks, ['add', 'flush', 'delete']]

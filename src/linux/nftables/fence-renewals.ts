@@ -1,4 +1,7 @@
-/** The datagrams that open and close the nftables fence. The port selects the timeout. */
+/**
+ * Sends the loopback datagrams that open and close the nftables fence. An open fence lets the VIPs'
+ * frames pass until a timeout, which the datagram's destination port selects.
+ */
 
 import type { Millis } from '../../base/clock.ts';
 import { OperatingError } from '../../base/errors.ts';
@@ -14,7 +17,11 @@ import { RENEWAL_ADDRESS, RENEWAL_PRIORITY, SHUT_PORT, STEPS_MS } from './fence-
 const SOCKET_TYPE = 2 | 0x80000;
 const SO_PRIORITY = 12;
 
-/** Time daemons slew the kernel's clock against the agent's, and its timers count 4 ms ticks. */
+/**
+ * The share of the remaining time for which the fence is opened. The rest is a margin: time daemons
+ * change the rate of the kernel's clock relative to the agent's, and the kernel's timers count in
+ * ticks of 4 ms.
+ */
 const SLEW_SHARE = 0.9;
 
 export class FenceRenewals {
@@ -30,7 +37,10 @@ export class FenceRenewals {
     this.#to.set(parseIp(RENEWAL_ADDRESS) ?? [], 4);
   }
 
-  /** The rules ignore datagrams without this priority. */
+  /**
+   * Gives the socket the priority that authenticates renewals. The fence's rules ignore datagrams
+   * without it.
+   */
   setPriority(): void {
     const priority = u32(RENEWAL_PRIORITY.value);
     check(
@@ -59,7 +69,7 @@ export class FenceRenewals {
   }
 }
 
-/** A host firewall blocks the datagram. */
+/** The error for a host firewall that blocks the renewal datagrams. */
 export function unreachable(what: string): OperatingError {
   return new OperatingError({
     code: 'fence-unreachable',

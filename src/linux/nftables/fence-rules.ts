@@ -1,4 +1,8 @@
-/** The rules of the nftables fence. Pure text. */
+/**
+ * The rules of the nftables fence. Pure text. On each interface, *guard* chains drop the VIPs'
+ * frames unless the set `lease` has an element. That element expires unless the agent renews it, by
+ * sending a datagram to a loopback address.
+ */
 
 import type { Millis } from '../../base/clock.ts';
 import type { IpFamily } from '../../base/ip.ts';
@@ -23,15 +27,24 @@ import { declareSet, CONSTANT_KEY as KEY } from './sets.ts';
 export const RENEWAL_PRIORITY = { value: 0x4846_4846, text: '4846:4846' } as const;
 /** An otherwise unused loopback address ("HF"). */
 export const RENEWAL_ADDRESS = '127.72.70.1';
-/** The port is the command: this one closes the fence, and each later one selects a timeout. */
+/**
+ * A datagram's destination port says what to do. This port closes the fence, and each of the
+ * following ports opens it for one of the timeouts in {@link STEPS_MS}.
+ */
 export const SHUT_PORT = 7400;
-/** Steps of 3 %: from far below any lease to above the longest one (5 s). */
+/**
+ * The timeouts that a renewal can select. They grow in steps of 3%, from far below any lease to
+ * above the longest one (5 s).
+ */
 export const STEPS_MS: readonly Millis[] = Array.from({ length: 190 }, (_, step) =>
   Math.floor(20 * 1.03 ** step),
 );
 /** Before all other chains. */
 export const PRIORITY = -500;
-/** The kept table sees a renewal first, and lets the other one see it, too. */
+/**
+ * The priority of the fence's second table, which survives `nft flush ruleset` (table-owner.ts).
+ * That table sees a renewal first and accepts it, so that the main table sees it too.
+ */
 export const KEPT_PRIORITY = -501;
 
 export const SET = 'lease';
@@ -39,9 +52,15 @@ export const LEASE_SET = declareSet(SET, ['integer'], {
   settings: ['size 4', 'flags dynamic,timeout'],
 });
 const MEMBERS = 'members';
-/** Checks neighbor messages against many VIPs. Old versions of nft have no named set for that. */
+/**
+ * The chain that compares the target of an NDP message with the VIPs when there are many. The
+ * guards share this chain, because old versions of nft cannot use a named set for that comparison.
+ */
 export const TARGETS_CHAIN = 'targets';
-/** Ends each guard. Every VIP frame reaches it, and one rule is cheaper than a separate chain. */
+/**
+ * The end of each guard rule: drop the frame unless the lease's element exists. It is repeated in
+ * each rule because every VIP frame reaches it, and a jump to a shared chain would cost more.
+ */
 const UNLESS_LEASED = `${KEY} != @${SET} drop`;
 /** Sends renewals to the chain `renew`. It has exactly one rule. */
 export const LOOPBACK_CHAIN = 'loopback';
@@ -62,7 +81,10 @@ function renewals(verdict: 'accept' | 'drop'): string {
   }).join('');
 }
 
-/** Sets the MACs whose frames for relayed VIPs pass, in one transaction. */
+/**
+ * A script that replaces the set of the members' MACs, in one transaction. Frames from these MACs
+ * for the `relayed` VIPs pass the fence without a lease.
+ */
 export function membersAre(relayed: ReadonlySet<string>, macs: ReadonlySet<string>): string {
   if (relayed.size === 0) return '';
   const elements = [...macs].join(', ');
@@ -165,7 +187,7 @@ function relayRules(hook: Direction, family: IpFamily, addresses: readonly strin
   );
 }
 
-/** @param inline null if the addresses are in the named sets */
+/** @param inline the addresses to write into the rules, or null if they are in the named sets */
 function guardRules(hook: Direction, family: IpFamily, inline: readonly string[] | null): string[] {
   const [side, neighbor] = hook === 'ingress' ? ['daddr', '135'] : ['saddr', '136'];
   const vips = inline === null ? `@${VIP_SETS[family]}` : oneOf(inline);
@@ -174,7 +196,8 @@ function guardRules(hook: Direction, family: IpFamily, inline: readonly string[]
       inline === null ? `jump ${TARGETS_CHAIN}` : `${hasTarget(inline)} ${UNLESS_LEASED}`;
     return [`ip6 ${side} ${vips} ${UNLESS_LEASED}`, `icmpv6 type ${neighbor} ${check}`];
   }
-  // A gratuitous ARP needs no reply, and this host is also a client of the holder.
+  // An incoming gratuitous ARP passes the fence. It causes no reply, and this host needs it to
+  // learn the holder's MAC, because it is a client of the VIP too.
   const asks = hook === 'ingress' ? `${notGratuitous(inline)} ` : '';
   return [`ip ${side} ${vips} ${UNLESS_LEASED}`, `${asks}arp ${side} ip ${vips} ${UNLESS_LEASED}`];
 }

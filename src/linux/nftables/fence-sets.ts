@@ -1,10 +1,11 @@
 /**
  * How the rules of the nftables fence name their addresses. Pure text.
  *
- * A few are written into each rule, which is fastest per packet. Many are in named sets that all
- * interfaces share, like the eBPF fence's map. The kernel sends a notification for each element
- * that a transaction adds, and without preemption it keeps its CPU meanwhile. With a copy of 1,024
- * VIPs in each rule, that can outlast the lease.
+ * If there are few addresses, they are written into each rule, which is fastest per packet. If
+ * there are many, they go into named sets that all interfaces share. The reason is the cost of
+ * loading them: the kernel sends a notification for each element that a transaction adds, and
+ * without preemption it keeps its CPU meanwhile. With a copy of 1,024 VIPs in each rule, that can
+ * outlast the lease.
  */
 
 import { defined } from '../../base/assert.ts';
@@ -16,7 +17,10 @@ import { addSet, declareSet, type FieldType } from './sets.ts';
 const INLINE_MAX = 32;
 
 export const VIP_SETS: Readonly<Record<IpFamily, string>> = { 4: 'vips4', 6: 'vips6' };
-/** Each IPv4 VIP twice: the sender and target of a gratuitous ARP. */
+/**
+ * The set that recognizes a gratuitous ARP, whose sender and target are the same address. It has
+ * the pair `VIP . VIP` for each IPv4 VIP.
+ */
 export const PAIR_SET = 'gratuitous';
 
 interface NamedSet {
@@ -31,7 +35,10 @@ export function listedOf(places: readonly VipPlacement[]): readonly string[] {
   return addresses.size > INLINE_MAX ? [...addresses] : [];
 }
 
-/** For a table's body. Elements that are there already stay, and cost little. */
+/**
+ * Declares the named sets with these addresses, for use in a table's body. If a set exists, its
+ * elements stay, and declaring one of them again costs little.
+ */
 export function declareSets(addresses: readonly string[]): string {
   return setsOf(addresses)
     .map(({ name, key, elements }) => declareSet(name, key, { elements }))

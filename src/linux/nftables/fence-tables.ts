@@ -1,6 +1,8 @@
 /**
- * Writes the tables of the nftables fence. Without the eBPF fence there are two: one that outlives
- * the agent, and one that survives `nft flush ruleset` (table-owner.ts). A frame must pass both.
+ * Writes the tables of the nftables fence. The *main* table is an ordinary one, which outlives the
+ * agent. Without the eBPF fence there is also the *kept* table, which belongs to a helper process
+ * and so survives `nft flush ruleset` (table-owner.ts). A frame must pass both. In each table,
+ * *guard* chains drop the VIPs' frames unless a set holds the lease's element.
  *
  * The egress hook needs Linux 5.16. Without it, the rules cover only ingress and are used only in
  * addition to the eBPF fence, because they cannot stop a late gratuitous ARP.
@@ -50,7 +52,10 @@ export class FenceTables {
   readonly #netfilter = new NetlinkSocket(NETLINK_NETFILTER);
   readonly #main = new TableContents(TABLE);
   readonly #kept = new TableContents(KEPT_TABLE);
-  /** Of the main table. The kernel lets no other process change the kept one. */
+  /**
+   * Checks the main table for damage. The kept table needs no check, because the kernel lets only
+   * its owner change it.
+   */
   readonly #check = new TableCheck('netdev', TABLE, this.#netfilter);
   /** How many rules the latest script leaves in the main table. */
   #ruleCount = 0;
@@ -85,9 +90,10 @@ export class FenceTables {
   }
 
   /**
-   * Counts the main table's rules. No write may be in progress.
+   * Counts the main table's rules, to find out whether it is damaged. No write may be in progress.
    *
-   * @param isOutdated whether a difference has another cause, which the next update removes
+   * @param isOutdated whether missing rules have a harmless cause, such as a deleted interface,
+   *   which the next update deals with. The table then does not count as damaged.
    */
   verify(isOutdated: () => boolean): void {
     this.#check.verify();
@@ -151,8 +157,9 @@ export class FenceTables {
   }
 
   /**
-   * Like {@link update}, for tables in any state. A missing or damaged one is created and opened
-   * before it gets its guards, so that they never drop a leased frame.
+   * Like {@link update}, for tables in any state. A missing or damaged table is created and given
+   * the current lease before it gets its guards, so that they never drop a frame while the lease is
+   * valid.
    */
   async build(layout: Layout, signal: AbortSignal): Promise<void> {
     try {
@@ -173,7 +180,10 @@ export class FenceTables {
     await this.#changeKept(layout, signal);
   }
 
-  /** Fences `layout` in the main table by one transaction, which needs no later turn. */
+  /**
+   * Writes the rules for `layout` to the main table in a single transaction. nft starts at once, so
+   * it finishes even if this thread's event loop does not run again.
+   */
   async writeUrgently(layout: Layout, signal: AbortSignal): Promise<void> {
     if (this.#isOwn && this.#hasMain()) return nftUrgently(this.#change(layout), signal);
     await nftUrgently(this.#replacement(layout, this.#hooks), signal);
@@ -217,15 +227,17 @@ export class FenceTables {
   }
 
   /**
-   * Replaces everything in a saved copy except the lease's element, in one transaction. The fence
-   * therefore neither opens nor closes, and the holder keeps its VIPs.
+   * A firewall reload has loaded a saved copy of the main table. This replaces everything in that
+   * copy except the lease's element, in one transaction. The fence therefore neither opens nor
+   * closes, and the holder keeps its VIPs.
    */
   async #overwriteCopy(layout: Layout, signal: AbortSignal): Promise<void> {
     try {
       await nftPatiently(() => this.#overwriting(layout), signal);
     } catch {
       signal.throwIfAborted();
-      // The copy may be of a version with other declarations.
+      // The copy may come from a Holdfast version that declares its sets or chains differently, so
+      // replace the whole table.
       return this.#replaceMain(layout, signal);
     }
     signal.throwIfAborted();
@@ -265,7 +277,8 @@ export class FenceTables {
 
   #change(layout: Layout): string {
     const { vips, macs } = layout.relayed;
-    // nft 0.9.8 finds only the sets that this script declares. Their elements stay.
+    // nft 0.9.8 finds only the sets that the same script declares, so they are declared again. That
+    // keeps their elements.
     const sets = LEASE_SET + membersSet(vips);
     const body = sets + guardChains(layout.places, vips, this.#hooks, PRIORITY);
     const commands = this.#main.change(layout, this.#hooks);
@@ -288,7 +301,9 @@ export class FenceTables {
 
   #confirmMain(layout: Layout): void {
     this.#main.confirm(layout);
-    // A repair can cost the VIPs, which a trace rule or a ruleset that was loaded twice must not.
+    // Only missing rules count as damage, because this host can lose its VIPs during a repair.
+    // Extra rules, such as a trace rule or those of a ruleset that was loaded twice, must not cause
+    // that.
     this.#check.expectAtLeast(this.#ruleCount);
   }
 

@@ -4,10 +4,13 @@
  * transaction would keep `iptables-save` and `nft list` from finishing on a large ruleset.
  *
  * Only an agent that starts or stops waits for nft. Every other installation, change, repair and
- * removal runs in the background. It is urgent if an address on this host has to wait for it, which
- * the holder avoids by releasing its own addresses first.
+ * removal runs in the background. Such a change is *urgent*, and starts at once at high priority,
+ * if a VIP is on this host without a fence until it ends. The holder avoids that by releasing its
+ * own addresses first.
  *
  * The timeout is relative: a pause between reading the clock and sending extends the lease.
+ *
+ * This fence may run alone, or beside the eBPF fence, which the comments call "the other fence".
  */
 
 import type { Millis } from '../../base/clock.ts';
@@ -29,12 +32,17 @@ import { linksOf, SET } from './fence-rules.ts';
 import { FenceTables } from './fence-tables.ts';
 import { setIsEmpty } from './nft.ts';
 
-/** A loopback datagram may be queued. After this many attempts, a transaction closes the fence. */
+/**
+ * The datagram that closes the fence may be queued instead of taking effect at once. If the fence
+ * is still open after this many datagrams, a transaction closes it.
+ */
 const SHUT_ATTEMPTS = 3;
 
 /** Tables that are being created or repaired in the background, and may still lack their rules. */
 interface Build {
-  /** `resumed` follows {@link NftFence.suspend}. */
+  /**
+   * Why the tables are built: for the first time, after damage, or after {@link NftFence.suspend}.
+   */
   readonly kind: 'first' | 'repair' | 'resumed';
   isUrgent: boolean;
 }
@@ -49,19 +57,26 @@ export class NftFence implements HostFence {
   readonly #tables: FenceTables;
   readonly #weakHost: WeakHostRule | null;
   readonly #beside: boolean;
-  /** What the tables hold once the updates have ended; null before the first time. */
+  /**
+   * What the tables hold once the updates have ended; null before the first call of {@link arm}.
+   */
   #armed: Layout | null = null;
-  /** By address, each place of the VIP as {@link BackgroundUpdates} knows it. */
+  /**
+   * For each VIP, one key per interface on which it is fenced (see {@link keyOf}). {@link
+   * BackgroundUpdates} tracks these keys as its addresses.
+   */
   #placeKeys: ReadonlyMap<string, readonly string[]> = new Map();
   #mayWait = (): boolean => true;
   #mayBlock = true;
-  /** Whether a former agent's fences have been looked for. */
+  /**
+   * Whether the eBPF fences that an earlier agent may have left are dealt with (see `#takeOver`).
+   */
   #swept: boolean;
   #relayed: Relayed = { vips: new Set(), macs: new Set() };
   #build: Build | null = null;
   /** Why the last change failed, until one succeeds. A VIP may be without its rules meanwhile. */
   #failure: { readonly error: unknown } | null = null;
-  /** Null while closed. */
+  /** The time until which the fence is open; null while it is closed. */
   #deadline: Millis | null = null;
   #isSuspended = false;
 
@@ -79,7 +94,10 @@ export class NftFence implements HostFence {
     return this.#renewals.socket;
   }
 
-  /** Takes effect the next time the fence is armed. */
+  /**
+   * Sets the traffic of the `relay` data path that may pass without a lease. It takes effect at the
+   * next call of {@link arm}.
+   */
   admit(relayed: Relayed): void {
     this.#relayed = relayed;
   }
@@ -90,8 +108,9 @@ export class NftFence implements HostFence {
   }
 
   /**
-   * Returns whether it has begun to install its tables, which start closed. After a failure in the
-   * background it tries again, and throws until that has succeeded.
+   * Makes the tables guard these VIPs. Returns whether this call has begun to create or repair the
+   * tables, which start closed. If an earlier change has failed in the background, each call tries
+   * again, and throws until a try has succeeded.
    *
    * @param mayWait whether the VIPs are safe without this fence for a moment
    */
@@ -115,7 +134,9 @@ export class NftFence implements HostFence {
       if (before?.places.length !== 0 || (this.hasFailed() && this.#updates.isIdle)) this.#remove();
     } else if (this.#mayBlock && (isExposed || this.#build !== null)) this.#install(layout);
     else {
-      // Rules without the new exceptions must not land after the relay has passed its self-test.
+      // The new rules let more relayed VIPs pass. Abort an update that still has the old rules,
+      // because it could otherwise commit after the relay has passed its self-test, and block its
+      // traffic.
       if (before !== null && relaysMore(layout, before)) this.#updates.abortRunning();
       this.#request(layout, builds || isChanged, isExposed);
     }
@@ -124,7 +145,7 @@ export class NftFence implements HostFence {
     return builds;
   }
 
-  /** Whether there is any VIP among what is armed. */
+  /** Whether the latest call of {@link arm} named any VIP. */
   get #guards(): boolean {
     return this.#armed !== null && this.#armed.places.length > 0;
   }
@@ -133,7 +154,10 @@ export class NftFence implements HostFence {
     return this.#build === null && !this.intact();
   }
 
-  /** Whether an address that is on this host has no rules at all, or none on another link. */
+  /**
+   * Whether a VIP is on this host while the fence has no rules for it, either at all or on one of
+   * the further interfaces in `elsewhere`.
+   */
   #isExposed(vips: readonly VipPlacement[], elsewhere: readonly VipPlacement[]): boolean {
     const here = new Set(listAddresses(this.#route).map(({ address }) => address));
     if (vips.some(({ address }) => here.has(address) && !this.#placeKeys.has(address))) return true;
@@ -152,7 +176,8 @@ export class NftFence implements HostFence {
 
   lags(address: string): boolean {
     const keys = this.#placeKeys.get(address);
-    // The other fence has been guarding alone, so a claim need not wait for a retry.
+    // While this fence was suspended, the eBPF fence guarded the VIP alone. So claiming the VIP
+    // need not wait for this attempt to bring the tables back.
     if (keys !== undefined && this.#build?.kind === 'resumed') return false;
     if ((keys ?? [address]).some((key) => this.#updates.lags(key))) return true;
     return this.#weakHost?.lags(address) === true;
@@ -210,7 +235,10 @@ export class NftFence implements HostFence {
     };
   }
 
-  /** A table that is removed or flushed during an update brings no later call of {@link arm}. */
+  /**
+   * Begins a repair if another program has removed or flushed a table during an update, and returns
+   * whether it did. No later call of {@link arm} would follow from that damage.
+   */
   #repairIfBroken(layout: Layout): boolean {
     this.#verifyTables(layout);
     if (this.#tables.areIntact()) return false;
@@ -255,7 +283,7 @@ export class NftFence implements HostFence {
     return this.#build !== null;
   }
 
-  /** Whether it has been suspended, and its tables are not back yet. */
+  /** Whether {@link suspend} has been called, and the tables have not been rebuilt since. */
   get isSuspended(): boolean {
     return this.#isSuspended;
   }
@@ -310,12 +338,15 @@ export class NftFence implements HostFence {
     return this.#armed !== null && this.intact() ? [this.kind] : [];
   }
 
-  /** Its rules have no counters. */
+  /** The number of dropped frames is unknown, because this fence's rules have no counters. */
   drops(): null {
     return null;
   }
 
-  /** Returns whether enough time was left to open it. */
+  /**
+   * Lets the VIPs' frames pass until `deadline`. Returns false if too little time was left for
+   * that.
+   */
   open(deadline: Millis): boolean {
     this.#deadline = deadline;
     return this.#renewals.open(deadline);
@@ -324,7 +355,7 @@ export class NftFence implements HostFence {
   shut(): void {
     this.#deadline = null;
     if (this.#beside) {
-      // The other fence is already closed, so it does not matter when this datagram arrives.
+      // The eBPF fence is already closed, so it does not matter when this datagram arrives.
       this.#renewals.shut();
       return;
     }
@@ -338,7 +369,7 @@ export class NftFence implements HostFence {
 
   verify(): void {
     this.#weakHost?.verify();
-    // An update in progress ends with this check.
+    // An update in progress runs the same check when it ends.
     if (!this.#updates.isIdle) return;
     if (this.#armed !== null && this.#guards) this.#verifyTables(this.#armed);
     this.#replaceSavedCopy();
@@ -351,8 +382,10 @@ export class NftFence implements HostFence {
   }
 
   /**
-   * A saved copy guards the VIPs, and admits the members, of the day on which it was saved. It does
-   * not count as damage, because a repair can cost the VIPs. The other fence guards meanwhile.
+   * A firewall reload may load a copy of our table that was saved earlier, with the VIPs and
+   * members of that day. This updates or removes the copy. The copy is not treated as damage,
+   * because this host can lose its VIPs during a repair. Meanwhile the eBPF fence or the kept table
+   * (table-owner.ts) guards the VIPs.
    */
   #replaceSavedCopy(): void {
     if (!this.hasSavedCopy()) return;
@@ -360,12 +393,16 @@ export class NftFence implements HostFence {
       this.#updates.request(this.#removal(() => undefined));
       return;
     }
-    // A copy that was saved on a holder starts open. This sends the datagram that closes it.
+    // A copy that was saved on a holder includes the lease's element, and so starts open. maySend()
+    // sends the datagram that closes it.
     if (this.#deadline === null) this.maySend();
     if (this.intact()) this.#request(this.#armed, true, false);
   }
 
-  /** Older kernels delete an interface's chains with it, which leaves the others fenced. */
+  /**
+   * Checks the tables for missing rules. Older kernels delete an interface's chains along with the
+   * interface. That does not count as damage, because the other interfaces are still fenced.
+   */
   #verifyTables({ places, links }: Layout): void {
     this.#tables.verify(() => linksKey(linksOf(places), this.#linkIndexes()) !== links);
   }
@@ -375,11 +412,15 @@ export class NftFence implements HostFence {
     return this.#failure === null && this.#build === null && this.#tables.areIntact();
   }
 
-  /** Leaves the VIPs to the other fence. The table must go soon, or it would block them. */
+  /**
+   * Leaves the VIPs to the eBPF fence alone. The table is removed urgently, because without
+   * renewals it would soon block the VIPs.
+   */
   suspend(): void {
     const isHolder = this.#deadline !== null;
     const removal = this.#removal((error) => {
-      // The agent must end, so that another member gets the VIPs.
+      // The table could not be removed, and will block the VIPs. On a holder, the agent must
+      // therefore exit, so that another member gets them.
       if (isHolder) throw error;
     });
     this.#forget();
@@ -406,9 +447,13 @@ export class NftFence implements HostFence {
     this.#isSuspended = false;
   }
 
-  /** A previous agent's eBPF fences would block the VIPs permanently. */
+  /**
+   * Removes the eBPF fences that an earlier agent has left. Nothing renews them now, so they would
+   * block the VIPs permanently.
+   */
   #takeOver(): void {
-    // Without the privilege to list them, an agent like this one cannot have left any.
+    // If this agent lacks the privilege to list eBPF fences, an earlier agent with the same
+    // privileges cannot have installed any.
     unless([Errno.EPERM], () => {
       for (const index of fencedLinks(this.#route)) removeFence(this.#route, index);
     });

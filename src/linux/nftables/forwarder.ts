@@ -50,7 +50,10 @@ export function createNftForwarder(slots: SlotsOf, log: Logger = silentLogger): 
   return new NftForwarder(slots, log);
 }
 
-/** The connections that were open at a time, and the counters just before. */
+/**
+ * The result of a conntrack dump: the numbers of open connections at the time `at`, and the
+ * backends' counters just before the dump.
+ */
 interface Listed {
   readonly counters: string;
   readonly at: Millis;
@@ -67,7 +70,10 @@ export class NftForwarder implements Forwarder {
   readonly #netfilter = new NetlinkSocket(NETLINK_NETFILTER);
   readonly #route = new NetlinkSocket(NETLINK_ROUTE);
   readonly #conntrack = new Conntrack();
-  /** Reused, because closing one waits for the nftables transaction in progress. */
+  /**
+   * Spare netfilter sockets. They are reused, because closing one waits for any nftables
+   * transaction in progress.
+   */
   readonly #idleSockets: NetlinkSocket[] = [];
   #plans: readonly ForwardPlan[] = [];
   /** The rules as this process set them. */
@@ -75,9 +81,12 @@ export class NftForwarder implements Forwarder {
   readonly #check: TableCheck;
   /** Serializes transactions in call order. */
   readonly #inTurn = serial();
-  /** What was last listed; null where that may be outdated. */
+  /** The result of the last conntrack dump; null if a change here may have made it outdated. */
   #listed: Listed | null = null;
-  /** Kept for one tick, in which a whole batch of VIPs is handled. */
+  /**
+   * This host's addresses, cached until the next tick. A whole batch of VIPs is handled within one
+   * tick, and so needs only one listing.
+   */
   #localAddresses = new Set<string>();
 
   constructor(slots: SlotsOf, log: Logger, table = forwardTable) {
@@ -105,8 +114,10 @@ export class NftForwarder implements Forwarder {
       const fits = answers.address === backend.address && answers.port === backend.port;
       return fits && to.port === port && state === 'open';
     });
-    // Only the holder may nudge other hosts. The relay's connections to remote backends are those
-    // of local processes and pods, which would wait forever for a reply.
+    // nudge() resets idle clients by sending them a segment from the VIP, and only the holder may
+    // send that to other hosts. The relay's table is an exception: its connections to remote
+    // backends come from this host's own processes and pods, which would otherwise wait forever for
+    // a reply.
     const areLocal = this.#table !== forwardTable && !this.#isHere(backend.address);
     if (protocol === 'tcp' && (areLocal || this.#isHere(address))) {
       nudge(ended);
@@ -123,15 +134,17 @@ export class NftForwarder implements Forwarder {
     limit: IdleLimit,
   ): Promise<number> {
     this.#listed = null;
-    // With the relay, another member may still serve a connection that this host has deleted.
+    // In the relay's table, deleting a connection's entry may not end it, because another member
+    // may still serve it. So its remote ends are not reset from here.
     const mayNudge = this.#table === forwardTable && this.#isHere(frontend.address);
     return endIdle(this.#conntrack, { frontend, backend, limit, mayNudge });
   }
 
   async release(address: string, relayed: ReadonlySet<number> = new Set()): Promise<number> {
-    // Deletes the entries of every plan and process. That includes the proxy's: its sockets are
-    // reset after the address is gone, so their entries would last for days. It also includes
-    // entries that a backend has reset, which a client that still sends here would reopen.
+    // Deletes the VIP's conntrack entries, whichever frontend or process they belong to. That
+    // includes the entries of the `proxy` data path: its sockets are reset only after the address
+    // is gone, so their entries would last for days. It also includes entries that a backend has
+    // reset, which a client that still sends here would reopen.
     const ended: Connection[] = [];
     const isTransit = transitTest(this.#route);
     for (const protocol of ['tcp', 'udp'] as const) {
@@ -139,8 +152,9 @@ export class NftForwarder implements Forwarder {
         const { to, answers } = connection;
         if (!mayPass(connection)) return false;
         if (protocol !== 'tcp' || !relayed.has(to.port)) return true;
-        // These entries are another data path's. They would keep a relayed connection with the same
-        // client port from reaching the local backend.
+        // On a relayed port, only untranslated entries and those that pass through this host are
+        // deleted. Another data path has left them, and they would keep a relayed connection with
+        // the same client port from reaching the local backend.
         return isSame(to, answers) || isTransit(connection);
       };
       ended.push(...(await this.#conntrack.end(address, protocol, ends)));
@@ -157,7 +171,8 @@ export class NftForwarder implements Forwarder {
       const backends = plans.flatMap((plan) => (plan.address === address ? plan.backends : []));
       const isUnmanaged = ({ to, answers, isAnswered }: Connection): boolean => {
         if (!ports.has(to.port)) return false;
-        // Otherwise a client that keeps sending would stay on the proxy permanently.
+        // Delete every UDP entry that does not lead to a current backend. Otherwise a client that
+        // keeps sending would keep its entry, and stay on the `proxy` data path permanently.
         if (protocol === 'udp') return !backends.some((backend) => isSame(backend, answers));
         return !isAnswered && isSame(to, answers);
       };
@@ -189,8 +204,10 @@ export class NftForwarder implements Forwarder {
   }
 
   /**
-   * A conntrack dump takes 10 ms even if the table is nearly empty. If the counters are unchanged,
-   * no connection has opened since the last dump, although some may have closed.
+   * Counts the open connections, and reuses the last count if it can, because a conntrack dump
+   * takes 10 ms even if the table is nearly empty. If the backends' counters are unchanged, no
+   * connection has opened since the last dump. Some may have closed, so a count above zero is
+   * reused only for `mayLagMs`.
    */
   async #openAfter(
     counters: string,
@@ -224,7 +241,10 @@ export class NftForwarder implements Forwarder {
     return open;
   }
 
-  /** Uses a separate socket, because a socket is busy until its dump has ended. */
+  /**
+   * Reads the table's counters. Each call has a socket to itself, because a socket is busy until
+   * its dump has ended.
+   */
   async #counters(): Promise<ReadonlyMap<string, number>> {
     const socket = this.#idleSockets.pop() ?? new NetlinkSocket(NETLINK_NETFILTER);
     try {
@@ -269,7 +289,8 @@ export class NftForwarder implements Forwarder {
   async #replace(rules: ForwardRules): Promise<void> {
     const recreated = recreation(rules, this.#table);
     const chains = listChains(this.#netfilter, 'inet', this.#table.name);
-    // Up to 0.8.0 there were none, and the sets had declarations that crash an older nft.
+    // A table without dispatcher chains (dispatch.ts) was written by Holdfast 0.8.0 or earlier. It
+    // must be recreated, because its sets have declarations that crash an older nft.
     const hasDispatchers = [...rules.dispatchers.keys()].some((name) => chains.has(name));
     if (!hasDispatchers || (recreated.length === 1 && isSmall(chains))) return this.#run(recreated);
     const counters = new Set((await this.#counters()).keys());
@@ -278,7 +299,8 @@ export class NftForwarder implements Forwarder {
       await this.#run(replacement({ chains, counters, sets }, rules, this.#table));
     } catch (error) {
       if (errorCode(error) !== 'nft-failed') throw error;
-      // The table is of another version, or another program has changed it.
+      // The table cannot be updated in place: another Holdfast version wrote it, or another program
+      // has changed it.
       await this.#run(recreated);
     }
   }
@@ -292,14 +314,15 @@ export class NftForwarder implements Forwarder {
 
   #confirm(): void {
     const rules = this.#check.expectCurrent();
-    // The fixed chains have rules too, unless the table was flushed between two transactions.
+    // Subtracting the plans' rules from the count leaves those of the table's fixed chains. If none
+    // are left, another program flushed the table between two of our transactions.
     const { chains, dispatchers } = this.#rules;
     const planned = [...chains.values()]
       .map((chain) => chain.rules)
       .concat([...dispatchers.values()]);
     const fixed = rules - planned.flat().length;
-    // A saved ruleset that was loaded just after the update has added the fixed rules again. The
-    // next check must not take them for ours.
+    // If the fixed rules are there twice, a saved ruleset was loaded just after the update. Forget
+    // the count, so that the next check does not take the doubled rules for ours.
     if (fixed >= 2 * rulesIn(this.#table.frame)) this.#check.forget();
     if (fixed <= 0) {
       this.#check.forget();
@@ -328,7 +351,8 @@ export class NftForwarder implements Forwarder {
 }
 
 /**
- * Excludes connections that are only masqueraded: those of local pods to the VIP's new holder.
+ * Whether a connection's entry may be deleted when its VIP leaves this host. An entry that is only
+ * masqueraded must stay, because it belongs to a local pod's connection to the VIP's new holder.
  * Untranslated entries can always be deleted, because their next packet recreates them.
  */
 function mayPass({ client, to, answers, returnsTo, state }: Connection): boolean {

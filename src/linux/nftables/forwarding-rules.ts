@@ -1,5 +1,6 @@
 /**
- * The content of a forwarding table for a set of plans; transactions.ts installs it. Pure.
+ * The content of a forwarding table for a set of plans, each of which lists the backends of one
+ * frontend. transactions.ts installs it. Pure.
  *
  * Each frontend has a chain (dispatch.ts), so changing its backends changes one chain. DNAT runs
  * before that of other software (the first translation wins), only if the VIP is local, and only
@@ -20,16 +21,22 @@ import { TABLE } from './nft.ts';
 import { RETRY_CHAIN, retryChains, retryRule } from './retry-rules.ts';
 import { ADDRESS_TYPE, declareSet, endpointKey } from './sets.ts';
 
-/** Separate from the steering table, which is replaced whenever a redirect changes. */
+/**
+ * This table is separate from that of steering.ts, which redirects connections to the local proxies
+ * and is replaced whenever one of those redirections changes.
+ */
 export const FORWARD_TABLE = `${TABLE}_forward`;
 
-/** Before `dstnat` (-100), where kube-proxy translates, and before the steering (-110). */
+/**
+ * Only a connection's first translation takes effect, so our DNAT runs before `dstnat` (-100),
+ * where kube-proxy translates, and before the redirections of steering.ts (-110).
+ */
 export const NAT_PRIORITY = -111;
-/** Before `srcnat` (100), for the same reason. */
+/** Likewise, our masquerading runs before that of other software at `srcnat` (100). */
 const SOURCE_PRIORITY = 99;
-/** Before a host's own filter, whatever that one accepts. */
+/** Our filter chain runs before the host's own firewall (0), and applies whatever that accepts. */
 const FILTER_PRIORITY = -10;
-/** Every host hashes alike, so that clients keep their backend across a hand-over. */
+/** The seed is the same on every host, so that clients keep their backend when the VIP moves. */
 const HASH_SEED = '0x686f6c64';
 
 export const OPENS = 'tcp flags & (fin|syn|rst|ack) == syn';
@@ -37,9 +44,15 @@ export const OPENS = 'tcp flags & (fin|syn|rst|ack) == syn';
 /** Installed or desired table contents: rules and counters by chain, and elements by set. */
 export interface ForwardRules {
   readonly chains: ReadonlyMap<string, ChainRules>;
-  /** Includes removed backends, whose counts continue if they return. */
+  /**
+   * The names of each chain's counters. Those of removed backends stay, so that their counts
+   * continue if they return.
+   */
   readonly counters: ReadonlyMap<string, ReadonlySet<string>>;
-  /** The backend sets include removed backends. */
+  /**
+   * The elements of each set. The sets of backends also keep removed backends, whose last
+   * connections must still be masqueraded.
+   */
   readonly sets: ReadonlyMap<string, ReadonlySet<string>>;
   /** The rules of each dispatcher of the table. */
   readonly dispatchers: ReadonlyMap<string, readonly string[]>;
@@ -49,15 +62,21 @@ export interface ForwardRules {
 export interface ForwardTable {
   readonly name: string;
   readonly rulesOf: typeof forwardRules;
-  /** Its own sets and its base chains. */
+  /** The fixed part of the table's body, in nft's syntax: its own sets and its base chains. */
   readonly frame: string;
 }
 
-/** Assigns a backend to each slot of a scheduler's table. */
+/**
+ * Assigns a backend to each *slot*. The scheduler picks one slot for each new connection, so a
+ * backend's share of the slots is its share of the connections.
+ */
 export type SlotsOf = typeof slotsOf;
 
 export interface ChainRules {
-  /** The rules' content, ignoring the start of the rotation. */
+  /**
+   * The scheduler and the backends, as a string for comparison. It leaves out `turn`, which decides
+   * at which backend the rotation starts.
+   */
   readonly meaning: string;
   readonly turn: number;
   readonly rules: readonly string[];
@@ -208,7 +227,9 @@ function indexesOf(backend: ForwardBackend, slots: readonly ForwardBackend[]): n
   return indexes;
 }
 
-/** What {@link forwardRules} fills, in every forwarding table. */
+/**
+ * Declares the sets and the chain that {@link forwardRules} fills. Every forwarding table has them.
+ */
 export const DECLARATIONS = declareDispatcher('frontends') + declareSets(4) + declareSets(6);
 
 function declareSets(family: 4 | 6): string {
@@ -248,7 +269,7 @@ export const REFUSING = `  chain refusing {
 export const CHOOSING = `    tcp flags & (fin|syn|rst|ack) != syn return
 ${enterDispatcher('frontends')}`;
 
-/** For connections to a VIP on its holder. */
+/** The table of the `nftables` data path, which translates connections to a VIP on its holder. */
 export const forwardTable: ForwardTable = {
   name: FORWARD_TABLE,
   rulesOf: forwardRules,

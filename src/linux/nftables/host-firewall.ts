@@ -2,9 +2,10 @@
  * Inspects the host firewall for rules that the self-test's packets do not hit: `input` rules that
  * drop some clients, which DNAT would bypass, and `forward` rules that apply to one interface only.
  *
- * The rules of nftables, iptables-nft and iptables-legacy are evaluated for a SYN of which all but
- * the source is known. In doubt, a rule that tests the source is assumed to drop some client.
- * Rules for pods' interfaces do not count: a CNI enforces the same policy on forwarded packets.
+ * The rules of nftables, iptables-nft and iptables-legacy are evaluated for a SYN of which
+ * everything but the source is known. If the outcome is uncertain, a rule that tests the source is
+ * assumed to drop some client. Rules for pods' interfaces are ignored, because a CNI enforces the
+ * same policy on forwarded packets, so DNAT bypasses nothing there.
  */
 
 import { ipFamily, parseIp } from '../../base/ip.ts';
@@ -102,7 +103,10 @@ export class Firewall {
     return drop?.chain ?? null;
   }
 
-  /** The nftables input chains whose rules accept all of these packets that pass through them. */
+  /**
+   * The nftables input chains that accept every one of `syns` that they see. A chain does not see
+   * the packets of another address family.
+   */
   async chainsAccepting(syns: readonly Syn[]): Promise<readonly string[]> {
     await this.#refresh();
     const chains = new Set(this.#chains.filter(({ hook }) => hook === HOOKS.input).map(nameOf));
@@ -159,7 +163,10 @@ export class Firewall {
     }
   }
 
-  /** kube-proxy creates many chains, so they are listed only after a change. */
+  /**
+   * Lists the base chains again, but only if the ruleset has changed, because kube-proxy creates so
+   * many chains that listing them is slow.
+   */
   async #refresh(): Promise<void> {
     const ruleset = rulesetNumber(this.#socket);
     if (ruleset === this.#ruleset) return;

@@ -32,11 +32,17 @@ const IPT_SO_GET_INFO = 64;
 const IPT_SO_GET_ENTRIES = 65;
 const IPT_GETINFO = { hookEntry: 36, underflow: 56, size: 80, bytes: 84 } as const;
 const IPT_GET_ENTRIES = { size: 32, entries: 40 } as const;
-/** About 20,000 rules. Copying more would stall the event loop. */
+/**
+ * Larger tables are not read, because copying them would stall the event loop. This size holds
+ * about 20,000 rules.
+ */
 const MAX_TABLE_BYTES = 8 * 1024 * 1024;
 const READ_ATTEMPTS = 3;
 
-/** The built-in chains at a netfilter hook. Reads only loaded tables: a query would load others. */
+/**
+ * The built-in chains at a netfilter hook. Only tables that are already loaded are read, because
+ * asking for another would make the kernel load it.
+ */
 export function legacyChains(family: IpFamily, hook: number): readonly LegacyChain[] {
   const tables = loadedTables(family).filter((name) => FILTERING_TABLES.includes(name));
   if (tables.length === 0) return [];

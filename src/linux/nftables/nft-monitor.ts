@@ -1,7 +1,8 @@
 /**
- * Finds out whether nft works on this host. It can stop working at any time, because another
- * program's newer nft may add a set that ours crashes on (sets.ts). Only a fixed dry run decides,
- * so that a crash on one of our scripts does not cost the other tables.
+ * Finds out whether the `nft` program works on this host. It can stop working at any time, because
+ * another program's newer nft may add a set that ours crashes on (sets.ts). nft counts as broken
+ * only if a fixed dry run fails. If it crashes on just one of our scripts, it is still used for our
+ * other tables.
  */
 import type { Alarm } from '../../base/alarm.ts';
 import type { Clock, Millis } from '../../base/clock.ts';
@@ -20,7 +21,10 @@ import { isNftFault, nftCrashed } from './nft-errors.ts';
 
 const CHECK_MS: Millis = 30_000;
 const checked = 'holdfast_check';
-/** Each of these commands makes some version read the sets of all tables. */
+/**
+ * The test script. Each of its commands makes some version of nft read the sets of all tables,
+ * which is where nft crashes.
+ */
 const dryRun = `${removeTable('inet', checked)}add table inet ${checked}
 add chain inet ${checked} rules
 add rule inet ${checked} rules accept
@@ -48,7 +52,7 @@ export interface NftMonitorDeps {
   readonly clock: Clock;
   readonly log: Logger;
   readonly isPod?: boolean | undefined;
-  /** {@link NftMonitor.fault} has changed since the start. */
+  /** Called when {@link NftMonitor.fault} changes, except for the first check in `start`. */
   readonly onChange: () => void;
 }
 
@@ -73,7 +77,10 @@ export class NftMonitor implements FaultMonitor {
     this.#state = 'stopped';
   }
 
-  /** Call every few seconds. While nft works, it is run only after the ruleset has changed. */
+  /**
+   * Call this every few seconds. It repeats the dry run at most every 30 s, and while nft works,
+   * only if the ruleset has changed.
+   */
   poll(): void {
     if (this.#state !== 'idle' || this.#deps.clock.now() < this.#checkedAt + CHECK_MS) return;
     if (this.fault !== null || currentRuleset() !== this.#checkedRuleset) this.suspect();

@@ -32,8 +32,9 @@ export const TABLE = 'holdfast';
 /** Longest that a transaction may take before it counts as failed. */
 const TIMEOUT_MS = 10_000;
 /**
- * For a change of the fence, whose failure can cost the VIPs. nft runs at normal priority, and
- * rereads the ruleset each time another process has changed it.
+ * The longer timeout for a change of the fence, whose failure can make this host lose its VIPs.
+ * Such a change can be slow, because nft runs at normal priority, and rereads the ruleset each time
+ * another process has changed it.
  */
 export const PATIENT_TIMEOUT_MS = 120_000;
 
@@ -66,13 +67,16 @@ export const NftFamily = { inet: 1, ip: 2, arp: 3, netdev: 5, ip6: 10 } as const
 export type NftFamily = keyof typeof NftFamily;
 
 export const MFD_CLOEXEC = 1;
-/** EOPNOTSUPP and EINVAL: a kernel without nftables has no table either. */
+/**
+ * The errors that mean that a table is missing. A kernel without nftables returns EOPNOTSUPP or
+ * EINVAL, and has no table either.
+ */
 const ABSENT = [Errno.ENOENT, Errno.EINVAL, Errno.EOPNOTSUPP];
 
-/** See nft-monitor.ts. */
+/** Tracks whether the `nft` program works on this host (see nft-monitor.ts). */
 export interface FaultMonitor {
   readonly fault: OperatingError | null;
-  /** A script has found nft crashing or missing. */
+  /** Asks for a new check, because nft has crashed or was missing when a script was to run. */
   suspect(): void;
 }
 
@@ -87,7 +91,7 @@ export function nftFault(): OperatingError | null {
   return monitor?.fault ?? null;
 }
 
-/** Each further attempt would leave a core dump. */
+/** Refuses to run an nft that is known not to work, because each crash would leave a core dump. */
 function throwIfFaulty(): void {
   if (monitor?.fault) throw monitor.fault;
 }
@@ -118,12 +122,15 @@ interface RunOptions {
   readonly isDryRun?: boolean;
 }
 
-/** Runs `script` in a later turn. Resolves when it is active. */
+/** Runs `script` in a later turn of the event loop. Resolves when its rules are active. */
 export function nft(script: string): Promise<void> {
   return inOwnTurn(() => run(script, { timeoutMs: TIMEOUT_MS }));
 }
 
-/** Like {@link nft}, for a change of the fence. A function builds the script in that turn. */
+/**
+ * Like {@link nft}, with the longer timeout for a change of the fence. If `script` is a function,
+ * it is called only when nft is about to start.
+ */
 export function nftPatiently(script: Script, signal: AbortSignal): Promise<void> {
   return inOwnTurn(() => run(script, { timeoutMs: PATIENT_TIMEOUT_MS, signal }));
 }
@@ -203,8 +210,8 @@ export function nftInterface(name: string): string {
 let queries: { readonly namespace: string; readonly socket: NetlinkSocket } | undefined;
 
 /**
- * For synchronous queries. It stays open, because closing a netfilter socket waits for the nftables
- * transaction in progress, which can take seconds.
+ * A shared netfilter socket for synchronous queries. It stays open, because closing one waits for
+ * the nftables transaction in progress, which can take seconds.
  */
 export function querySocket(): NetlinkSocket {
   const namespace = readlinkSync('/proc/thread-self/ns/net');

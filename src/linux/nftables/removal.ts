@@ -1,4 +1,7 @@
-/** Deletes our tables and empties our sets through netlink, which works whatever nft does. */
+/**
+ * Deletes our tables and empties our sets through netlink, which works even if the `nft` program is
+ * missing or crashes.
+ */
 import { Errno, unless } from '../libc.ts';
 import { attribute, cString } from '../netlink/message.ts';
 import type { NetlinkRequest } from '../netlink/socket.ts';
@@ -31,7 +34,10 @@ export function deleteTable(family: NftFamily, name = TABLE): string[] {
   return [description];
 }
 
-/** Prefers nft, because netlink blocks this thread during the transactions of other programs. */
+/**
+ * Deletes a table in the background with nft. Netlink is used only if nft is missing or crashes,
+ * because it blocks this thread during the transactions of other programs.
+ */
 export async function deleteTableLater(
   family: NftFamily,
   name: string,

@@ -18,7 +18,7 @@ import type { IpFamily } from '../../base/ip.ts';
 /** An expression that is always 1, for a set with a single element. */
 export const CONSTANT_KEY = 'numgen inc mod 1 offset 1';
 
-/** For each type, any expression that has it. */
+/** For each type of field, an expression of that type, for use in `typeof` declarations. */
 const expressions = {
   ipv4_addr: 'ip daddr',
   ipv6_addr: 'ip6 daddr',
@@ -45,7 +45,7 @@ export function endpointKey(family: IpFamily): readonly FieldType[] {
   return [ADDRESS_TYPE[family], 'inet_proto', 'inet_service'];
 }
 
-/** For a table's body. If the set exists, its elements stay. */
+/** Declares a set, for use in a table's body. If the set exists, its elements stay. */
 export function declareSet(
   name: string,
   key: readonly FieldType[],
@@ -57,7 +57,11 @@ export function declareSet(
   return `  set ${name} { ${lines.join('; ')}; }\n`;
 }
 
-/** The same as a command. @param table its family and name */
+/**
+ * Like {@link declareSet}, but as an `add set` command that stands alone.
+ *
+ * @param table the table's family and name
+ */
 export function addSet(
   table: string,
   name: string,

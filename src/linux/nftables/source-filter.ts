@@ -1,6 +1,7 @@
 /**
- * The source allow-lists as an nftables table. It runs before conntrack and every data path, and on
- * every member, because members forward their own clients and receive relayed ones.
+ * Enforces the frontends' `allowedSources` lists with an nftables table. It runs before conntrack
+ * and every data path. Every member has the table, not only the holder, because members forward
+ * their own clients' connections and receive those that the holder relays.
  */
 
 import { ipFamily } from '../../base/ip.ts';
@@ -13,9 +14,10 @@ import { keepTable, type TableScript } from './table-keeper.ts';
 export const ACCESS_TABLE = `${TABLE}_access`;
 
 /**
- * The relay's self-test comes from a member that need not be listed. It consists of a SYN and a RST
- * without options or data, whose unused acknowledgment field is set. A forged one gets a SYN-ACK
- * but no connection, because every segment with ACK or data is dropped.
+ * Matches the packets of the relay's self-test, which must pass even if the sending member is not
+ * an allowed source. They are a SYN and a RST without options or data, whose otherwise unused
+ * acknowledgment field is set. Someone who forges such a SYN gets a SYN-ACK but no connection,
+ * because every segment with ACK or data is dropped.
  */
 const PROBE = 'tcp flags & ack == 0 tcp ackseq != 0 tcp sport 20000-29999';
 

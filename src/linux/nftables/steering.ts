@@ -1,11 +1,11 @@
 /**
- * Steering by nftables: redirects VIP:port to a local proxy port before the socket lookup, so an
- * API server may listen on the same port on all addresses. It uses a dedicated table, which is
- * always replaced as a whole.
+ * Uses nftables to redirect connections for VIP:port to the port of a local proxy. The code calls
+ * this steering. It happens before the socket lookup, so an API server may listen on the same port
+ * on all addresses. It uses a dedicated table, which is always replaced as a whole.
  *
  * The rules are installed on every member and match only on the holder (`fib daddr type local`), so
- * a claim changes no rules. Only the port is translated, so the proxy still sees which VIP a
- * connection was for.
+ * no rule changes when a VIP moves. Only the port is translated, so the proxy still sees which VIP
+ * a connection was for.
  */
 import { ipFamily } from '../../base/ip.ts';
 import type { Redirect, Steering } from '../../lb/ports.ts';
@@ -14,7 +14,7 @@ import { keepTable, type TableScript } from './table-keeper.ts';
 
 /** Before `dstnat` (-100), where kube-proxy and others translate: the first translation counts. */
 const NAT_PRIORITY = -110;
-/** Before a host's own filter, whatever that one accepts. */
+/** Our filter chain runs before the host's own firewall (0), and applies whatever that accepts. */
 const FILTER_PRIORITY = -10;
 
 /** Steering in the network namespace in which it is used. */
@@ -39,7 +39,7 @@ export function steeringRules(redirects: readonly Redirect[]): string {
   const translate = redirects.map(({ address, port, protocol, toPort }) => {
     const family = ipFamily(address) === 4 ? 'ip' : 'ip6';
     const match = `${family} daddr ${address} ${protocol} dport ${port}`;
-    // nft 0.9.8 cannot leave the address out.
+    // Only the port changes, but nft 0.9.8 requires an address, so the VIP is repeated.
     const host = family === 'ip' ? address : `[${address}]`;
     return `    ${match} fib daddr type local dnat ${family} to ${host}:${toPort}\n`;
   });

@@ -1,10 +1,12 @@
 /**
- * Whether a table still has the rules that its writer gave it. Other programs may delete or flush
- * all or part of it. The rules are counted at most once per generation of the ruleset.
+ * Checks whether an nftables table still has the rules that its *writer*, the code that installs
+ * it, gave it. Other programs may delete or flush all or part of it. The rules are counted again
+ * only after the ruleset has changed.
  *
- * A firewall reload may also bring a copy of the table that was saved earlier, with other backends.
- * If the file begins with `flush ruleset`, the copy may have the right number of rules, but it has
- * a new handle. If not, the copy's rules are appended to ours, which changes their number.
+ * A firewall reload may also load a copy of the table that was saved earlier, with other backends.
+ * If the saved file begins with `flush ruleset`, the copy may have the right number of rules, but
+ * it has a new handle, the number that the kernel gives each table that it creates. If the file
+ * does not flush, the copy's rules are appended to ours, which changes their number.
  */
 
 import { OperatingError } from '../../base/errors.ts';
@@ -45,7 +47,7 @@ export class TableCheck {
     this.#last = null;
   }
 
-  /** The table that exists now is the writer's own. */
+  /** Records the current table's handle as that of the writer's own table. */
   noteHandle(): void {
     this.#handle = unlessQueryFails(() => this.#readHandle(), null);
     this.#last = null;
@@ -113,7 +115,7 @@ export class TableCheck {
     return tableHandle(this.#socket ?? querySocket(), this.#family, this.#name);
   }
 
-  /** A missing table has none. */
+  /** Counts the rules of the table, or of one chain. A missing table has none. */
   #count(socket: NetlinkSocket, chain?: string): number {
     const payload = Buffer.concat([
       Uint8Array.of(NftFamily[this.#family], 0, 0, 0),
@@ -125,7 +127,10 @@ export class TableCheck {
   }
 }
 
-/** A failed query is no evidence of damage, and must not cost the VIPs. */
+/**
+ * Returns `otherwise` if the query fails. A failed query is no evidence of damage, and must not
+ * start a repair, during which this host can lose its VIPs.
+ */
 function unlessQueryFails<T>(query: () => T, otherwise: T): T {
   try {
     return query();

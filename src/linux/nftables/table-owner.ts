@@ -27,11 +27,15 @@ export const KEPT_TABLE = `${TABLE}_kept`;
 /** A nonexistent include path. nft ignores it, and it identifies keeper processes. */
 const MARK = '/holdfast/keeper';
 /**
- * Descriptor 3 is the script, and 4 the pipe that brings commands. nft also inherits the writing
- * end of that pipe, so its input does not end with the agent.
+ * The shell command that starts the keeper. Descriptor 3 is the script, and 4 the pipe that brings
+ * commands. nft also inherits the writing end of that pipe, so it sees no end of input when the
+ * agent exits.
  */
 const PROGRAM = 'nft -i -I "$0" <&4 >/dev/null 2>&1 &';
-/** Short enough to be written atomically. The included script is one transaction. */
+/**
+ * The command that makes the keeper run the script, as one transaction. It is short enough to be
+ * written to the pipe atomically.
+ */
 const RUN_SCRIPT = 'include "/proc/self/fd/3"\n';
 const O_CLOEXEC = 0x80000;
 /** How long the table may take to appear: nft has some thousand rules to read. */
@@ -44,7 +48,10 @@ export class TableOwner {
   readonly #script = check(createMemoryFile('nft-script', MFD_CLOEXEC), 'create a file for nft');
   /** Null once closed. */
   #commands: number | null = null;
-  /** nft confirms nothing, so each script leaves an empty chain that is named after this. */
+  /**
+   * The number of the latest script. The keeper sends no replies, so each script creates an empty
+   * chain with this number in its name, the *marker*. Once the marker exists, the script has run.
+   */
   #version = 0;
 
   /**
@@ -66,7 +73,8 @@ export class TableOwner {
     signal.throwIfAborted();
     await endTableOwnersLater();
     try {
-      // A keeper reports no errors. This table goes again with the process that creates it.
+      // A keeper reports no errors, so first test with an ordinary nft that owned tables are
+      // supported. The test table is deleted when that nft exits.
       await nftPatiently(`table netdev ${KEPT_TABLE} {\n  flags owner\n}\n`, signal);
     } catch (error) {
       if (signal.aborted || errorCode(error) !== 'nft-failed') throw error;
@@ -76,7 +84,8 @@ export class TableOwner {
       signal.throwIfAborted();
       return new TableOwner().#spawn(body);
     });
-    // The write fails once nft has ended, as one without an interactive mode does at once.
+    // Writing an empty line fails once nft has exited, which ends the wait. An nft that was built
+    // without an interactive mode exits at once.
     await wait(() => signal.aborted || tableOwner.#isCurrent() || !tableOwner.#write('\n'));
     if (!signal.aborted && tableOwner.#isCurrent()) return tableOwner;
     tableOwner.close();
@@ -90,7 +99,8 @@ export class TableOwner {
     this.#submit(`${commands}delete chain netdev ${KEPT_TABLE} ${this.#marker}\n`, body);
     await wait(() => !this.isOpen || !tableExists('netdev', KEPT_TABLE) || this.#isCurrent());
     if (this.isOpen && this.#isCurrent()) return;
-    // The script may still be read, so it must not be overwritten.
+    // The keeper may still read the script later, so close the connection before another update can
+    // overwrite it.
     this.close();
     throw new OperatingError({
       code: 'nft-failed',
@@ -102,7 +112,7 @@ export class TableOwner {
     return this.#commands !== null;
   }
 
-  /** The table stays. */
+  /** Closes the connection to the keeper. The keeper and its table stay. */
   close(): void {
     if (this.#commands === null) return;
     closeFd(this.#commands);

@@ -29,13 +29,22 @@ export interface Installed {
 
 const NOTHING_INSTALLED: Installed = { chains: new Set(), counters: new Set(), sets: new Set() };
 
-/** About 400 backends. Only a single step can be larger. */
+/**
+ * The size limit of a transaction's script, enough for about 400 backends. A single step that is
+ * larger is not split.
+ */
 const TRANSACTION_BYTES = 64 * 1_024;
 const ELEMENTS_PER_STEP = 512;
-/** What a flush or a set's deletion counts as: the kernel visits every rule or element. */
+/**
+ * A flush or a set's deletion counts as this many bytes toward the limit. The command is short, but
+ * the kernel visits every rule or element.
+ */
 const FLUSH_BYTES = 2_048;
 
-/** From the rules that this process has installed to others; none if they are the same. */
+/**
+ * The scripts that change the rules that this process has installed, `before`, into `after`. Empty
+ * if nothing differs.
+ */
 export function changes(
   before: ForwardRules,
   after: ForwardRules,
@@ -79,8 +88,9 @@ export function changes(
 }
 
 /**
- * From a table of unknown content, or from none. Frontends that it serves are served throughout.
- * The first transaction fails if the table has incompatible sets or hooks.
+ * The scripts that install `after` when the table is missing or its rules are unknown. Frontends
+ * that the existing table serves are served throughout. The first transaction fails if that table
+ * has incompatible sets or hooks.
  */
 export function replacement(installed: Installed, after: ForwardRules, of: ForwardTable): string[] {
   const table = `inet ${of.name}`;
@@ -180,7 +190,10 @@ function pack(steps: readonly Step[]): string[] {
   return script === '' ? scripts : [...scripts, script];
 }
 
-/** Extra elements in these sets do no harm, and missing ones break connections. */
+/**
+ * Whether the set selects the connections to masquerade. Extra elements in such a set do no harm,
+ * but missing ones break connections, so its elements are added first and deleted last.
+ */
 function isForMasquerade(set: string): boolean {
   return set.startsWith('backends') || set.startsWith('vips');
 }

@@ -11,7 +11,8 @@ import type { NetlinkSocket } from '../netlink/socket.ts';
 export function transitTest(socket: NetlinkSocket): (connection: Connection) => boolean {
   let links: Map<string, string | null> | undefined;
   const linkOf = (address: string): string | null => {
-    // The route to a local address also names an interface.
+    // This host's own addresses are entered with no interface, because a route lookup would name
+    // one for them too.
     links ??= new Map(listAddresses(socket).map((row) => [row.address, null]));
     if (!links.has(address)) links.set(address, linkTo(socket, address));
     return links.get(address) ?? null;

@@ -3,11 +3,12 @@
  *
  * Suppose that an operator saves the ruleset while a frontend uses `nftables`, switches the
  * frontend to `proxy`, and later reloads the firewall. The forwarding table is back, and would take
- * the proxy's clients to the backends of that earlier day. The table's writer does not notice,
- * because a writer checks its table only while it has rules to install.
+ * the proxy's clients to the backends of that earlier day. The table's *writer*, the code that
+ * installs it, does not notice, because a writer checks its table only while it has rules to
+ * install.
  *
- * A writer therefore says here when it has no use for its table. A table about which no writer has
- * spoken is left alone, because it may be one that the previous agent has left for this one.
+ * A writer therefore calls {@link markUnused} when it has no use for its table. Any other table is
+ * left alone, because it may be one that the previous agent has left for this one.
  */
 import { type NftFamily, tableExists } from './nft.ts';
 

@@ -1,6 +1,7 @@
 /**
- * Detects other hosts that claim a VIP (rule R12). Packet sockets on the VIPs' interfaces filter
- * for those addresses, so ordinary traffic never reaches this process.
+ * Detects other hosts that claim a VIP by ARP or NDP (rule R12 in docs/design/lease.md). Packet
+ * sockets on the VIPs' interfaces filter for those addresses, so ordinary traffic never reaches
+ * this process.
  */
 
 import { defined } from '../../base/assert.ts';
@@ -25,9 +26,15 @@ import {
   received,
 } from './packet-socket.ts';
 
-/** The polling interval during a stream of claims. A conflict lasts longer than this. */
+/**
+ * How often the sockets are read while claims keep arriving. This delay is acceptable, because a
+ * conflict over a VIP lasts longer.
+ */
 const BUSY_EVERY_MS: Millis = 40;
-/** A socket filter's size is limited. More addresses are matched as one range. */
+/**
+ * A socket filter's size is limited. With more addresses than this, the filter accepts the whole
+ * range from the lowest to the highest.
+ */
 const MAX_COMPARISONS = 128;
 const ACCEPT: FilterStep = [0x06, 0, 0, FRAME_BYTES];
 const REJECT: FilterStep = [0x06, 0, 0, 0];
@@ -41,7 +48,10 @@ interface ClaimListener {
   readonly addresses: ReadonlySet<string>;
 }
 
-/** One for the interface with this index, one family and these addresses. */
+/**
+ * A socket that is needed: it listens on one interface for claims of these addresses, all of one
+ * family.
+ */
 interface Wanted {
   readonly index: number;
   readonly family: 4 | 6;
@@ -107,7 +117,8 @@ class ConflictListeners implements ClaimSource {
     const { index, family, addresses } = wanted;
     const fd = openPacketSocket();
     const ethertype = family === 4 ? Ethertype.arp : Ethertype.ipv6;
-    // The interface may have just been deleted. Its event triggers another call.
+    // The interface may have just been deleted. The kernel's event for that leads to another call
+    // of listen().
     const heard = unless([Errno.ENODEV], () => listenOn(fd, index, ethertype, filterOf(wanted)));
     if (!heard) {
       closePacketSocket(fd);
@@ -165,7 +176,10 @@ function arpFilter(addresses: readonly string[]): readonly FilterStep[] {
   return [[0x20, 0, 0, ARP_SENDER], ...takeOneOf(addresses.map((address) => word(address, 0)))];
 }
 
-/** Neighbor advertisements whose target ends as one of the addresses does. */
+/**
+ * Accepts neighbor advertisements whose target has the same last four bytes as one of the
+ * addresses.
+ */
 function advertisementFilter(addresses: readonly string[]): readonly FilterStep[] {
   return [
     [0x30, 0, 0, 20], // load the byte "next header"
@@ -178,7 +192,10 @@ function advertisementFilter(addresses: readonly string[]): readonly FilterStep[
   ];
 }
 
-/** Accepts the frame if the loaded word is in `values`. Jumps are 8 bits, so they stay local. */
+/**
+ * Accepts the frame if the loaded word is in `values`. Each comparison has its own accept step,
+ * because a jump's offset has only 8 bits and might not reach a shared one.
+ */
 function takeOneOf(values: readonly number[]): FilterStep[] {
   if (values.length <= MAX_COMPARISONS) {
     return [...values.flatMap((value): FilterStep[] => [[0x15, 0, 1, value], ACCEPT]), REJECT];

@@ -14,8 +14,9 @@ const MAX_FRAME_BYTES = 1_514;
 const FRAMES_PER_READ = 128;
 
 /**
- * A socket for all protocols receives frames before tc does. Kea addresses its reply to a REBINDING
- * request to the leased address, where the responder drops it.
+ * The socket listens for all protocols, because it then receives frames before tc does. That is
+ * needed for the DHCP server Kea, which sends its reply to a REBINDING request to the leased
+ * address. Our responder, the tc program that answers for Service VIPs, would drop that reply.
  */
 const ETH_P_ALL = 3;
 

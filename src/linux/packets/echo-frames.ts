@@ -7,7 +7,11 @@ import { Ethertype, type FilterStep, FRAME_BYTES } from './packet-socket.ts';
 
 const ETHERNET_BYTES = 14;
 const ECHO_BYTES = 8;
-/** In the IPv4 identification or the flow label. The responder returns it, and Linux does not. */
+/**
+ * A value that requests carry in the IPv4 identification or the IPv6 flow label. Our responder, the
+ * eBPF program that answers for Service VIPs, returns it in its reply, and Linux does not. So the
+ * value shows which of the two replied.
+ */
 export const ECHO_MARK = 0x4846;
 /** A host that does not have the address must not forward the request. */
 export const ECHO_TTL = 1;
@@ -43,7 +47,10 @@ export function echoRequest(from: string, to: PingTarget, id: number, sequence: 
   return frame;
 }
 
-/** Accepts the replies with this identifier, and optionally only those of a responder. */
+/**
+ * A socket filter for the echo replies with this identifier. With `needsResponder`, it accepts only
+ * those that carry {@link ECHO_MARK}.
+ */
 export function echoFilter(isIpv6: boolean, id: number, needsResponder: boolean): FilterStep[] {
   const { protocolAt, protocol, markAt, icmpAt, reply } = layouts[isIpv6 ? 6 : 4];
   const [byte, halfWord] = [0x30, 0x28];

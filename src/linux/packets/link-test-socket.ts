@@ -1,6 +1,7 @@
 /**
- * The packet socket of the link self-test. It sends past tc and captures ahead of it, so that, as
- * with forwarded packets, a CNI's programs do not decide the result.
+ * The packet socket of the self-test that checks whether the link carries forwarded packets between
+ * members. Its frames bypass tc in both directions. Forwarded packets bypass a CNI's tc programs
+ * too, so those programs must not decide the test's result.
  */
 import { defined } from '../../base/assert.ts';
 import { parseIp } from '../../base/ip.ts';
@@ -27,14 +28,14 @@ export interface LinkTestSocket {
   mtuOf(name: string): number | null;
   /** A frame that cannot be sent counts as lost. */
   send(interfaceIndex: number, frame: Uint8Array): void;
-  /** The start of some waiting frames; empty if there are none. */
+  /** A batch of the waiting frames, each cut to its first bytes; empty if there are none. */
   receive(): readonly Buffer[];
   close(): void;
 }
 
 export interface LinkTestHost {
   open(): LinkTestSocket;
-  /** Removes what stays on the host between exchanges. */
+  /** Removes the test's blackhole routes, which stay on the host when a socket is closed. */
   release(): void;
 }
 
@@ -44,7 +45,10 @@ const SO_RCVBUFFORCE = 33;
 const SIOCGIFMTU = 0x8921;
 /** struct ifreq */
 const [IFREQ_BYTES, IFNAMSIZ] = [40, 16];
-/** An upper limit, for the packets of a hundred members with jumbo frames. */
+/**
+ * The limit for the socket's buffers. It fits the test packets of a hundred members with jumbo
+ * frames.
+ */
 const BUFFER_BYTES = 8 << 20;
 
 /** linux/rtnetlink.h */
@@ -52,7 +56,10 @@ const RTM_NEWROUTE = 24;
 const RTM_DELROUTE = 25;
 const RT_TABLE_LOCAL = 255;
 const RTN_BLACKHOLE = 6;
-/** Not assigned there, and not the default of routed VIPs, so it identifies these routes. */
+/**
+ * The protocol number that identifies the test's routes. linux/rtnetlink.h does not assign it, and
+ * it differs from the default for the routes of routed VIPs.
+ */
 const ROUTE_PROTOCOL = 73;
 
 const [LDW, LDH, JEQ, RET] = [0x20, 0x28, 0x15, 0x06];
@@ -81,7 +88,7 @@ export function createLinkTestHost(): LinkTestHost {
   let hasRoutes = false;
   return {
     open() {
-      // Each time, because a network manager may have removed them.
+      // Add the routes each time, because a network manager may have removed them.
       changeRoutes(RTM_NEWROUTE, NLM_F_CREATE);
       hasRoutes = true;
       return openSocket();
@@ -115,7 +122,7 @@ function changeRoutes(type: number, flags: number): void {
     try {
       socket.acknowledge({ type, flags, payload, what: `change the route to ${client}` });
     } catch (error) {
-      // It is already as wanted, or IPv6 is off. The test works either way.
+      // The route is already as wanted, or IPv6 is off. The test works either way.
       if (!(error instanceof KernelError)) throw error;
     }
   }
@@ -125,7 +132,8 @@ function openSocket(): LinkTestSocket {
   const fd = openPacketSocket();
   try {
     check(setSocketOption(fd, SOL_PACKET, PACKET_QDISC_BYPASS, u32(1), 4), 'bypass the qdisc');
-    // A user namespace refuses these, and the default sizes do for a few dozen members.
+    // In a user namespace, the kernel refuses these options. That is ignored, because the default
+    // buffer sizes are enough for a few dozen members.
     for (const option of [SO_SNDBUFFORCE, SO_RCVBUFFORCE])
       setSocketOption(fd, SOL_SOCKET, option, u32(BUFFER_BYTES), 4);
     listenOnAll(fd, toServerAddress());

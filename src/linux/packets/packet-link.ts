@@ -32,7 +32,10 @@ const POLL_EVERY_MS: Millis = 2;
 const FAST_POLL_WINDOW_MS: Millis = 6;
 const SLOW_POLL_MS: Millis = 10;
 const LATE_POLL_MS: Millis = 125;
-/** How long an ordinary ARP or NDP request waits for a second reply. */
+/**
+ * After the first reply to an ordinary ARP or NDP request, how long a probe waits for a second host
+ * to reply.
+ */
 const SECOND_ANSWER_MS: Millis = 20;
 /** Idle sockets kept per interface and family, for reuse by concurrent probes. */
 const IDLE_LISTENERS_MAX = 32;
@@ -54,8 +57,9 @@ export function createPacketLink(clock: Clock, codec: ProbeCodec): AnnounceLink 
 }
 
 /**
- * A pool of receiving sockets, which drop all frames while idle. Closing one blocks a thread of the
- * libuv pool, which an election needs to write votes.
+ * A pool of receiving sockets, which drop all frames while idle. They are reused because closing
+ * one blocks a thread of libuv's pool, and a Raft election needs those threads to write votes to
+ * disk.
  */
 class Listeners {
   readonly #idle = new Map<string, number[]>();
@@ -95,8 +99,9 @@ function openListener(index: number, ethertype: number, filter: readonly FilterS
 }
 
 /**
- * Also receives what this host sends, on any interface: a reply to its own address takes `lo`. The
- * kernel clones every outgoing packet for such a socket, so none is kept idle.
+ * Opens a socket that also receives what this host sends. It listens on all interfaces, because a
+ * reply to this host's own address goes through `lo`. The kernel clones every outgoing packet for
+ * such a socket, so it is closed after use instead of being pooled.
  */
 function openTap(ethertype: number, filter: readonly FilterStep[]): number {
   return openListener(0, ETH_P_ALL, [
@@ -276,7 +281,10 @@ async function readLate(
 interface EthernetLink {
   readonly index: number;
   readonly mac: string;
-  /** The MACs of all interfaces: a second NIC on the same switch is not a conflict. */
+  /**
+   * The MACs of all of this host's interfaces. A reply from one of them, such as a second NIC on
+   * the same switch, is not a conflict.
+   */
   readonly own: ReadonlySet<string>;
 }
 

@@ -34,7 +34,7 @@ export const FRAME_BYTES = 256;
 /** Frames read per poll, so that a flooded link cannot block the event loop. */
 const FRAMES_PER_POLL = 256;
 
-/** More than the buffer of a socket holds. */
+/** Bounds the loop that empties a socket. Its buffer holds fewer frames than this. */
 const WAITING_FRAMES_MAX = 4_096;
 
 export const Ethertype = { ipv4: 0x0800, arp: 0x0806, ipv6: 0x86dd } as const;
@@ -170,7 +170,8 @@ export function forget(fd: number): void {
   const from = Buffer.alloc(ADDRESS_BYTES);
   for (let frames = 0; frames < WAITING_FRAMES_MAX; frames++) {
     const length = receiveFrom(fd, buffer, buffer.length, 0, from, Uint32Array.of(from.length));
-    // Other errors report a link event once, and frames may still follow.
+    // Only EAGAIN means that the queue is empty. Another error reports a link event once, and
+    // frames may still follow it.
     if (length < 0 && lastErrno() === Errno.EAGAIN) return;
   }
 }

@@ -1,6 +1,7 @@
 /**
- * The packet socket of the Service probe. It listens on all interfaces, because a reply follows
- * the other host's routes, and ahead of tc and netfilter, to which the reply is unsolicited.
+ * The packet socket of the Service probe, which tests a Service VIP by sending it a SYN. The socket
+ * listens on all interfaces, because the reply follows the other host's routes. It receives ahead
+ * of tc and netfilter, which never saw the SYN as part of a connection and may drop the reply.
  */
 import {
   type Arrival,
@@ -15,9 +16,15 @@ import {
   WITHOUT_VLAN_ID,
 } from './packet-socket.ts';
 
-/** The upper half of a probe's sequence number, by which the filter recognizes the reply. */
+/**
+ * The upper 16 bits of a probe's TCP sequence number. The reply repeats them in its acknowledgment
+ * number, by which the socket's filter recognizes it.
+ */
 export const PROBE_MARK = 0x4846;
-/** The responder delivers such a packet locally, and never passes it to another member. */
+/**
+ * The TTL of a probe. The responder, the eBPF program that handles Service VIPs, delivers a packet
+ * with this TTL on its own host, and never passes it to another member.
+ */
 export const PROBE_TTL = 8;
 
 const [LDH, LDB, JEQ, JSET, RET] = [0x28, 0x30, 0x15, 0x45, 0x06];
@@ -52,7 +59,10 @@ const REPLIES: readonly FilterStep[] = [
 export interface ProbeSocket {
   /** Returns whether the frame was sent. */
   send(interfaceIndex: number, frame: Uint8Array): boolean;
-  /** The waiting ARP replies, neighbor advertisements and answers to marked SYNs. */
+  /**
+   * The waiting ARP replies, neighbor advertisements, and replies to SYNs that carry {@link
+   * PROBE_MARK}.
+   */
   receive(): Iterable<Arrival>;
   close(): void;
 }
@@ -60,7 +70,8 @@ export interface ProbeSocket {
 export function openProbeSocket(): ProbeSocket {
   const fd = openPacketSocket();
   try {
-    // A tagged frame for one of this host's VLAN interfaces arrives again there, without its tag.
+    // Frames with a VLAN ID are dropped. If this host has an interface for that VLAN, the socket
+    // receives the frame again on that interface, without its tag.
     listenOnAll(fd, [...WITHOUT_VLAN_ID, ...REPLIES]);
   } catch (error) {
     closePacketSocket(fd);

@@ -109,7 +109,8 @@ function start(name: string): void {
   const header = Buffer.alloc(16);
   header.writeInt32LE(interfaceIndex(name), 4);
   const mode = attribute(IFLA_INET6_ADDR_GEN_MODE, Uint8Array.of(IN6_ADDR_GEN_MODE_NONE));
-  // In a request of its own, because the kernel applies it after the flags.
+  // The link-local address is turned off in a request of its own. In a combined request, the kernel
+  // would bring the device up before it applied this setting.
   unless([EAFNOSUPPORT], () =>
     socket.acknowledge({
       type: RTM_NEWLINK,
@@ -123,7 +124,10 @@ function start(name: string): void {
   socket.acknowledge({ type: RTM_NEWLINK, payload, what: `bring up ${name}` });
 }
 
-/** In the `local` table, which routing daemons do not export. */
+/**
+ * Adds a host route on the device. It goes into the `local` table, which routing daemons do not
+ * export.
+ */
 function addRoute(socket: NetlinkSocket, address: string, type: number, scope: number): void {
   const bytes = defined(parseIp(address), `address ${address}`);
   const payload = Buffer.concat([

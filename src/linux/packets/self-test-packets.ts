@@ -21,7 +21,7 @@ export interface Segment {
   readonly flags: number;
   readonly sequence: number;
   readonly acknowledges: number;
-  /** Only for encoding, like the next one. The payload is all zeros. */
+  /** This field and `window` are used only for encoding. The payload is all zeros. */
   readonly payloadBytes?: number;
   readonly window?: number;
   /** The MSS option of a decoded segment. */
@@ -34,7 +34,10 @@ const TCP_BYTES = 20;
 const IPV4_BYTES = 20;
 const IPV6_BYTES = 40;
 const HOPS = 64;
-/** The relay program adds to the window of a probe, so it must not be near the maximum. */
+/**
+ * The default TCP window. The relay's eBPF program adds to the window of a self-test packet, so the
+ * value must leave room below the maximum.
+ */
 const WINDOW = 0x1000;
 const TCPOPT = { eol: 0, nop: 1, mss: 2 } as const;
 /** RFC 792 and RFC 4443: destination unreachable. */

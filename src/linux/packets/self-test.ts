@@ -44,20 +44,30 @@ const ADDRESSES = {
 const NAT_PRIORITY = -111;
 const SOURCE_PRIORITY = 99;
 
-/** One packet may be lost. */
+/** When the SYN is sent. It is repeated, so that one lost packet does not fail the test. */
 const SYN_AFTER_MS: readonly Millis[] = [0, 250, 500];
 const PATIENCE_MS: Millis = 1_000;
 const POLL_EVERY_MS: Millis = 5;
 /** Each backend gets one port on the self-test's address, up to this limit. */
 const MAX_TARGETS = 256;
-/** Where the synthetic clients' ports begin. Only the first range is DNATed. */
+/**
+ * The source port tells the rules which test a packet belongs to. These are the first ports of
+ * three ranges: for the nftables path, for the IPVS path, and for the test of whether the host
+ * firewall admits an arbitrary client. Only the first range is DNATed.
+ */
 const FIRST_PORT = 20_000;
 const IPVS_PORT = 30_000;
 const ARBITRARY_CLIENT_PORT = 50_000;
 const PORTS = 10_000;
-/** After the host's filters (0) and those of SELinux (50), before virtual servers (97). */
+/**
+ * The priority of the chain that counts the test packets that the host firewall has admitted. It
+ * runs after the host's filters (0) and those of SELinux (50), and before our rules for IPVS (97).
+ */
 const LET_IN_PRIORITY = 90;
-/** A longer list of the host's addresses is reused: a holder would read 1,024 for each VIP. */
+/**
+ * If the host has more addresses than this, their list is cached briefly. Otherwise a holder of
+ * 1,024 VIPs would read all 1,024 addresses once for each VIP.
+ */
 const SHORT_LIST = 64;
 const REUSE_LIST_MS: Millis = 200;
 
@@ -88,7 +98,10 @@ class TunSelfTest implements SelfTest {
   readonly #firewall = new Firewall(this.#netfilter, () => this.#recentLinks());
   #links: { readonly rows: readonly ClientLink[]; readonly until: Millis } | null = null;
   #device: SelfTestDevice | null = null;
-  /** Backends by their port at the self-test's address; the kernel's table holds the same. */
+  /**
+   * The backends under test. Port N of the self-test's address is DNATed to the Nth of them, by the
+   * rules in the kernel's table.
+   */
   #targets: Endpoint[] = [];
   readonly #queue = serial();
   #isClosed = false;
@@ -116,7 +129,7 @@ class TunSelfTest implements SelfTest {
       const from = arrivalLink(this.#ways, vip, this.#recentAddresses());
       if (from === null) return null;
       for (const backend of backends) {
-        // Each backend costs several netlink requests.
+        // Yield to the event loop, because each backend costs several netlink requests.
         await nextTurn();
         const to = linkTo(this.#ways, backend.address);
         const chain = to && (await this.#firewall.chainInBetween(backend, { from, to }));
@@ -188,7 +201,8 @@ class TunSelfTest implements SelfTest {
 
   async #run(backend: Endpoint, { kind, port }: Path): Promise<string | null> {
     const family = ipFamily(backend.address) ?? 4;
-    // The synthetic client arrives on its own interface, so it would miss this fault.
+    // Check separately for a bridge on the way to the backend that would break forwarding. The
+    // synthetic client arrives on its own interface, so it would not run into that fault.
     const bridge = bridgeInTheWay(this.#route, backend.address);
     if (bridge !== null) return bridge;
     const device = this.#deviceFor(family);

@@ -21,14 +21,20 @@ const NAMES: readonly string[] = (
 
 export const EVERY_RIGHT: Rights = new Set(NAMES);
 
-/** Any one of the names is enough: before Linux 5.8 CAP_BPF was part of CAP_SYS_ADMIN. */
+/**
+ * The capabilities that the agent needs. Any one in `anyOf` is enough, because before Linux 5.8,
+ * CAP_BPF was part of CAP_SYS_ADMIN.
+ */
 const NEEDED: readonly { readonly name: string; readonly anyOf: readonly string[] }[] = [
   { name: 'CAP_NET_ADMIN', anyOf: ['CAP_NET_ADMIN'] },
   { name: 'CAP_NET_RAW', anyOf: ['CAP_NET_RAW'] },
   { name: 'CAP_BPF', anyOf: ['CAP_BPF', 'CAP_SYS_ADMIN'] },
 ];
 
-/** The capabilities of the packaged unit, for hosts without an installed one. */
+/**
+ * The capabilities that the packaged systemd unit grants. They are assumed on hosts where no unit
+ * is installed.
+ */
 export const UNIT_RIGHTS: Rights = new Set([
   'CAP_NET_ADMIN',
   'CAP_NET_RAW',
@@ -40,7 +46,10 @@ export const UNIT_RIGHTS: Rights = new Set([
 
 /** struct __user_cap_header_struct: version 3, this thread. */
 const HEADER = Uint32Array.of(0x20080522, 0);
-/** Three sets for the low half of the numbers, and three for the high one. */
+/**
+ * The 32-bit words that capget(2) fills: effective, permitted and inheritable for capabilities 0 to
+ * 31, and the same for 32 to 63.
+ */
 const SETS = 6;
 
 /** The effective capabilities in a /proc/PID/status file. */

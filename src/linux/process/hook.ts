@@ -16,7 +16,10 @@ export interface HookCommand {
 const PATH = '/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin';
 const MAX_STDERR_CHARS = 4_096;
 const MAX_REASON_CHARS = 200;
-/** A background process of the hook may keep its standard error open. */
+/**
+ * How long to wait for a failed hook's standard error to close. The wait is limited, because a
+ * background process of the hook may keep it open.
+ */
 const DRAIN_MS: Millis = 500;
 
 /** Resolves with null on success, else with the reason. Calls `onStart` before it returns. */

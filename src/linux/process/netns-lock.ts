@@ -49,7 +49,8 @@ async function listen(name: string): Promise<Server> {
     server.on('error', reject).listen(`\0${name}`, resolve);
   });
   try {
-    // An agent that is not root proves its privilege with CAP_CHOWN.
+    // A lock counts for other users only if root owns the socket. So an agent that is not root
+    // gives the socket to root, which proves that it has CAP_CHOWN.
     fchownSync(socketDescriptor(server) ?? -1, 0, -1);
   } catch (error) {
     if (errorCode(error) !== 'EPERM') throw error;

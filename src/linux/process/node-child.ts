@@ -10,9 +10,15 @@ const PR_SET_PDEATHSIG = 1;
 
 /** systemd's variables are meant for the agent alone. */
 const NOT_INHERITED: readonly string[] = ['NOTIFY_SOCKET', 'WATCHDOG_USEC', 'WATCHDOG_PID'];
-/** The same as in bin/holdfast. With the default, garbage fills 30 MB before it is collected. */
+/**
+ * The same heap flag as in bin/holdfast. With V8's default, garbage fills 30 MB before it is
+ * collected.
+ */
 const SMALL_HEAP = '--max-semi-space-size=2';
-/** After the standard streams and the channel. */
+/**
+ * The descriptor under which the child inherits `listeners`. It follows the three standard streams
+ * and the message channel.
+ */
 const LISTENERS_FD = 4;
 
 export interface NodeChildOptions {
@@ -31,14 +37,17 @@ export function spawnNode(entry: string, options: NodeChildOptions): ChildProces
   });
 }
 
-/** In the child: {@link NodeChildOptions.listeners}. */
+/**
+ * Called in the child: the descriptor of {@link NodeChildOptions.listeners}, or null if none was
+ * passed.
+ */
 export function inheritedListeners(): Fd | null {
   return process.argv[2] === `${LISTENERS_FD}` ? LISTENERS_FD : null;
 }
 
 /**
- * In the child: the kernel kills it when the agent's main thread ends. If the agent has ended
- * before this call, the channel is closed instead.
+ * Called in the child: asks the kernel to kill this process when the agent's main thread ends. If
+ * the agent has already ended, no signal comes, but the child sees its message channel close.
  */
 export function endWithParent(): void {
   check(processControl(PR_SET_PDEATHSIG, SIGKILL), 'set the parent-death signal');

@@ -22,11 +22,16 @@ import { rightsIn } from './capabilities.ts';
 const SCHED_OTHER = 0;
 const SCHED_RR = 2;
 const SCHED_RESET_ON_FORK = 0x40000000;
-/** Above all ordinary work; below the kernel's own threads (50), which carry our frames. */
+/**
+ * The main thread's real-time priority. It is above all ordinary work, and below the kernel's own
+ * threads (50), which carry our frames.
+ */
 const PRIORITY = 10;
-/** The standby thread must preempt the main thread. */
+/**
+ * The standby thread, which steps in when the main thread is held up, must be able to preempt it.
+ */
 const STANDBY_PRIORITY = PRIORITY + 1;
-/** Below the main thread. */
+/** The file I/O threads run below the main thread. */
 const FILE_PRIORITY = 5;
 /** For an urgent child: above all ordinary work, and below all of the agent's. */
 const URGENT_PRIORITY = 1;
@@ -83,7 +88,10 @@ export function takeHighestPriority(): Granted {
   return { ...realTime, reason: `${realTime.reason}; running at ${level} instead` };
 }
 
-/** For the standby thread itself. A denial shows in the main thread's guard too. */
+/**
+ * Called by the standby thread to raise its own priority. A denial is not reported here, because
+ * the main thread is denied too and reports that.
+ */
 export function takeStandbyPriority(): void {
   const isRaised =
     collectsOwnGarbage() && [STANDBY_PRIORITY, PRIORITY].some((to) => raise(0, to).ok);
@@ -98,7 +106,10 @@ export function isRealTime(): boolean {
   return own?.policy === SCHED_RR;
 }
 
-/** For a helper that must be punctual, but must never delay the agent. False if it is denied. */
+/**
+ * Raises the nice level of a helper process that must be punctual, but must never delay the agent.
+ * Returns false if that is denied.
+ */
 export function takeRaisedPriority(): boolean {
   return renice(process.pid, HELPER_NICE);
 }
@@ -123,8 +134,9 @@ export type Stdio = Extract<StdioOptions, readonly unknown[]>;
 
 /**
  * Starts a child that runs at normal priority. `spawn` blocks until the child has called exec, so
- * up to then the child has this thread's priority. A shell then waits until it has been demoted:
- * a program that ran on would keep this thread off its CPU for a whole time slice of 100 ms.
+ * up to then the child has this thread's priority. The child is therefore a shell, which waits
+ * until this thread has lowered its priority, and only then runs `program`. A program that ran at
+ * once would keep this thread off its CPU for a whole time slice of 100 ms.
  *
  * With `isUrgent`, the child stays ahead of ordinary work, and this thread can preempt it.
  *
@@ -194,7 +206,8 @@ function explainDenial(): Denied {
       return denied(cause, 'raise the container’s rtprio limit to 20');
     }
   }
-  // The kernel rejects priority 0 with EINVAL before it checks permissions.
+  // Test for a seccomp filter. The kernel itself rejects priority 0 with EINVAL before it checks
+  // permissions, so EPERM here can only come from such a filter.
   setScheduler(0, SCHED_RR, Int32Array.of(0));
   if (lastErrno() === Errno.EPERM) {
     const remedy = 'remove RestrictRealtime= from the unit, or allow sched_setscheduler';

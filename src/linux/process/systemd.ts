@@ -45,7 +45,7 @@ export function createNotifier(path: string | undefined, watchdogFile?: string):
     status: (text) => notify(`STATUS=${text.replaceAll('\n', ' ')}`),
     watchdog: () => {
       notify('WATCHDOG=1');
-      // The probe reports a failure to write.
+      // A failed write is ignored here. The pod's liveness probe then fails, which reports it.
       if (watchdogFile !== undefined) writeFile(watchdogFile, '', () => undefined);
     },
   };
@@ -65,7 +65,10 @@ export function isHostShuttingDown(limitMs: Millis): Promise<boolean> {
   });
 }
 
-/** `@name` is in the abstract namespace, where the length counts; null for an invalid path. */
+/**
+ * Encodes a struct sockaddr_un; null for an invalid path. `@name` is in the abstract namespace,
+ * where every byte belongs to the name, so it gets no terminating NUL.
+ */
 function unixAddress(path: string): Buffer | null {
   if (!/^[/@]./.test(path)) return null;
   const bytes = Buffer.from(path);

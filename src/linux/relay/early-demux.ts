@@ -1,8 +1,11 @@
 /**
  * Works around a kernel bug that breaks connections whose source port conntrack has remapped.
+ * Conntrack does that when a new connection would otherwise have the same addresses and ports as an
+ * open one.
  *
- * TCP early demux picks a packet's socket before the input hook remaps the port. Before Linux 6.7
- * that choice is kept, so the packet goes to the open connection that it collided with.
+ * The kernel's "early demux" picks a TCP packet's socket before the input hook remaps the port.
+ * Before Linux 6.7 that choice is kept, so the packet goes to the socket of the other, open
+ * connection.
  */
 import { release } from 'node:os';
 import type { Logger } from '../../base/log.ts';
