@@ -14,14 +14,22 @@ export interface ClusterView {
   /** The replicated state up to `appliedIndex`. */
   readonly state: ClusterState;
   readonly lease: LeaseView;
-  /** Whether a leader's lease is valid, or a follower has had a heartbeat within the last E. */
+  /**
+   * On a leader, whether its lease is valid. On a follower, whether it has had a heartbeat within
+   * the last `promiseMs`.
+   */
   readonly quorum: boolean;
   readonly appliedIndex: number;
-  /** Rule R5: this node is leader and has applied an entry of the current term. */
+  /**
+   * This node is leader and has applied an entry of the current term, which it must do before it
+   * claims a VIP (rule R5 of docs/design/lease.md).
+   */
   readonly ownTermApplied: boolean;
   /** This node was removed from the cluster. It must release all VIPs and stop. */
   readonly removed: boolean;
-  /** Set while `state` may be of another history than the leader's. */
+  /**
+   * Set while this node's log may have diverged from the leader's, so that `state` may be wrong.
+   */
   readonly divergence?: Divergence | undefined;
   /** The instant of this view, on the node's clock. */
   readonly atMs: Millis;
@@ -31,7 +39,10 @@ export interface ViewInputs {
   readonly selfId: NodeId;
   readonly lease: LeaseView;
   readonly machine: StateMachine;
-  /** The machine's state, except after a removal and while a log is reloaded. */
+  /**
+   * The state of `machine`, except after this node has been told of its removal, and while a
+   * speaker fetches the log again after discarding its own.
+   */
   readonly state: ClusterState;
   readonly divergence: Divergence | undefined;
   readonly leaderHeardAt: Millis;
@@ -63,8 +74,9 @@ export function viewOf(from: ViewInputs): ClusterView {
 }
 
 /**
- * The state of a member that was offline when it was removed, and so never receives that entry.
- * Null if the notice does not count: it must come from a voter, while this node has no quorum.
+ * A member that was offline when it was removed never receives the log entry of its removal, so a
+ * peer tells it instead. This returns the state after that removal. It returns null if the notice
+ * does not count: it must come from a voter, while this node has no quorum.
  */
 export function stateAfterRemoval(view: ClusterView, noticeFrom: NodeId): ClusterState | null {
   const { state, selfId, quorum, removed } = view;

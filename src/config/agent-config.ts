@@ -39,7 +39,10 @@ export interface AgentConfig {
     /** Clients that present the token in this file get read access. */
     readonly tokenFile?: string | undefined;
   };
-  /** This host's interface for every VIP that `interfaces` does not name; null: by the subnet. */
+  /**
+   * This host's interface for every VIP that `interfaces` does not name. If null, the VIP's subnet
+   * decides.
+   */
   readonly interface: string | null;
   /** This host's interface for a VIP, by its canonical address. */
   readonly interfaces: Readonly<Record<string, string>>;
@@ -55,7 +58,10 @@ export interface AgentConfig {
 }
 
 export const apiVersion = 'holdfast/v1';
-/** Longer than a crash-looping host stays up. */
+/**
+ * The default is longer than a crash-looping host stays up, so that such a host does not get the
+ * VIP.
+ */
 export const DEFAULT_PREEMPT_DELAY_SECONDS = 30;
 const text = (rule: RegExp, words: string) => z.string().regex(rule, { error: `must be ${words}` });
 const id = text(/^[a-zA-Z0-9-]{1,64}$/, 'an id that init or join wrote');
@@ -76,7 +82,10 @@ function endpoint(defaultPort: number) {
   });
 }
 
-/** A relative path would depend on the agent's working directory. */
+/**
+ * A file's path must be absolute, because a relative one would depend on the agent's working
+ * directory.
+ */
 const file = text(/^\/[^\0]{1,4095}$/, 'an absolute file path');
 
 const http = z

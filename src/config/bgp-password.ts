@@ -4,7 +4,7 @@ import { basename, join } from 'node:path';
 import { errorCode, OperatingError } from '../base/errors.ts';
 import { decodeText } from './text.ts';
 
-/** TCP_MD5SIG_MAXKEYLEN */
+/** The kernel's limit for a TCP MD5 key, `TCP_MD5SIG_MAXKEYLEN`. */
 const MAX_PASSWORD_BYTES = 80;
 const MAX_FILE_BYTES = 1_024;
 

@@ -25,7 +25,10 @@ export const hooksSchema = z.strictObject({
 export type HookConfig = z.output<typeof hookSchema>;
 export type HooksConfig = z.output<typeof hooksSchema>;
 
-/** For support bundles: an argument may be a credential. */
+/**
+ * The hooks with their arguments blanked, for support bundles, because an argument may be a
+ * credential.
+ */
 export function withoutArguments(hooks: HooksConfig): HooksConfig {
   const entries = Object.entries(hooks).map(([event, hook]) => {
     const command = hook?.command.map((word, index) => (index === 0 ? word : '[removed]'));

@@ -5,7 +5,7 @@
 import { homedir } from 'node:os';
 import * as native from 'node:path';
 
-/** A member is a Linux host, also in a manifest that is written on Windows. */
+/** A member's paths are always Linux paths, even when the CLI writes a manifest on Windows. */
 const { dirname, join, resolve } = native.posix;
 
 export interface Paths {
@@ -26,22 +26,31 @@ export interface Paths {
   readonly given: string | null;
 }
 
-/** Exists until this host has seen the cluster's first API server healthy. */
+/** A file that exists until this host has seen the cluster's first API server healthy. */
 export function firstServerMark({ dataDir }: Pick<Paths, 'dataDir'>): string {
   return join(dataDir, 'awaits-first-server');
 }
 
-/** The operator's one-time permission for `bootstrap` to create a cluster. By default in /run. */
+/**
+ * A file that the operator creates to allow `holdfast bootstrap` to create a cluster once. By
+ * default it is in /run.
+ */
 export function createPermission({ socket }: Pick<Paths, 'socket'>): string {
   return join(dirname(socket), 'may-create');
 }
 
-/** Written when the VIP first answers `bootstrap`, which then never creates a cluster. */
+/**
+ * A file that `holdfast bootstrap` writes when it first gets an answer from the VIP. A cluster
+ * exists then, so `bootstrap` never creates one while this file is there.
+ */
 export function vipSeenMark({ dataDir }: Pick<Paths, 'dataDir'>): string {
   return join(dataDir, 'vip-seen');
 }
 
-/** In a voter pod: exists from before the host creates or joins a cluster until its agent runs. */
+/**
+ * A file that shows that no agent has used a voter pod's data yet. It is written before the host
+ * creates or joins a cluster, and removed when its agent starts.
+ */
 export function unusedMark({ dataDir }: Pick<Paths, 'dataDir'>): string {
   return join(dataDir, 'unused');
 }
@@ -83,7 +92,8 @@ export interface LocalPaths {
 
 export function localPathsFor(dataDir: string | null): LocalPaths {
   if (dataDir === null) {
-    // Windows ignores file modes, but keeps other users out of a profile.
+    // Windows ignores file modes, so the token goes into the home directory, which other users
+    // cannot read.
     if (process.platform !== 'linux') return localPathsFor(native.join(homedir(), '.holdfast'));
     return {
       settings: '/etc/holdfast/local.json',
@@ -102,7 +112,10 @@ export function localPathsFor(dataDir: string | null): LocalPaths {
   };
 }
 
-/** Lists the peers through which a removed voter joins again at the agent's next start. */
+/**
+ * A file that makes a removed voter join again at its agent's next start. It lists the peers to
+ * join through.
+ */
 export function rejoinMark(paths: Paths): string {
   return join(paths.dataDir, 'rejoin');
 }

@@ -1,6 +1,7 @@
 /**
- * The one YAML reader, with bounded time and memory. The library parses the syntax. Values are
- * built here, because its conversion is quadratic in keys and aliases and exponential in merges.
+ * The one YAML reader, with bounded time and memory. The `yaml` library parses the syntax. The
+ * values are built here, because the library's own conversion takes time that is quadratic in keys
+ * and aliases, and exponential in merges.
  */
 import { createReadStream } from 'node:fs';
 import {
@@ -19,7 +20,9 @@ import {
 } from 'yaml';
 import { decodeText } from './text.ts';
 
-/** A spec at all of its own limits stays within these. */
+/**
+ * The limits for any input. They are high enough for a spec that is as large as its schema allows.
+ */
 const limits = {
   bytes: 4 * 1024 * 1024,
   tokens: 1_200_000,
@@ -37,17 +40,21 @@ export interface Mistake {
   /** Counts from 1; null if it concerns the whole text. */
   readonly line: number | null;
   readonly text: string;
-  /** A limit is exceeded. Unlike a syntax error, the text then quotes nothing from the file. */
+  /**
+   * The mistake is an exceeded limit. `text` then quotes nothing from the file, as it may for a
+   * syntax error.
+   */
   readonly isLimit?: boolean;
-  /** The text has no document, or only comments. */
+  /** The input has no document, or only comments. */
   readonly isEmpty?: boolean;
 }
 
 export interface YamlDocument {
   readonly value: unknown;
   /**
-   * The line of a value by its keys or, if it is missing, of its nearest ancestor. A number after
-   * the keys of a `|` block selects one of its lines, counting from 1.
+   * The line of the value at a path of keys. If there is no such value, it is the line of the
+   * nearest ancestor. If the path leads to a `|` block, a further number selects one of the block's
+   * lines, counting from 1.
    */
   readonly lineOf: (path: readonly (string | number)[]) => number | null;
 }
@@ -134,7 +141,8 @@ class Reader {
 
   read(text: string): ParsedYamlStream {
     const composer = new Composer({ merge: true, uniqueKeys: false, logLevel: 'error' });
-    // The default handler keeps an Error with a stack trace for each of any number of problems.
+    // Replace the library's error handler, which keeps an Error with a stack trace for every
+    // problem, however many there are.
     Object.assign(composer, {
       onError: (at: ErrorSource, code: string, message: string, isWarning?: boolean): void => {
         const offset = typeof at === 'number' ? at : 'offset' in at ? at.offset : at[0];
@@ -169,7 +177,8 @@ class Reader {
     };
     let count = 0;
     for (const lexeme of new Lexer().lex(text)) {
-      // Counting is much cheaper than parsing, so do it once the text turns out to be large.
+      // Counting tokens is much cheaper than parsing them. So once the text turns out to be large,
+      // count them all first, to refuse an oversized text early.
       if (++count === limits.tokens / 100) refuseTooManyTokens(text);
       for (const token of parser.next(lexeme)) add(token);
       const limit = limitExceededBy(parser.stack);
@@ -295,7 +304,11 @@ class Reader {
 
 const nestingLimit = `${limits.depth} levels of nesting`;
 
-/** The library's YAML 1.1 schema would also read `64512:10` as a number, which kubectl does not. */
+/**
+ * The value of a YAML 1.1 boolean or octal number, as kubectl reads it; null for anything else. The
+ * library's YAML 1.1 schema is not used, because it would also read `64512:10` as a number, which
+ * kubectl does not.
+ */
 function olderScalar(node: unknown): boolean | number | null {
   if (!isScalar(node) || node.type !== 'PLAIN' || node.tag !== undefined) return null;
   const { source = '' } = node;

@@ -137,7 +137,8 @@ export class AddressBook {
       ...[...this.#names].flatMap((name) => this.#dnsAlarm(name) ?? []),
       ...vipNameAlarms(state.spec.vips, this.#dns),
     ];
-    // Peers can reach a member behind NAT at an address that none of its interfaces has.
+    // Peers can reach a member behind NAT at an address that none of its interfaces has. So a
+    // missing address raises no alarm while this member has a quorum with other voters.
     const isReachable = quorum && state.members.filter(votes).length > 1;
     if (this.#lostAddress === null || isReachable) return dnsAlarms;
     const cause = 'none of its interfaces has that address';

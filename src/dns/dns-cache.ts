@@ -9,9 +9,11 @@ import { describeError, errorCode } from '../base/errors.ts';
 import { canonicalIp } from '../base/ip.ts';
 import type { Logger } from '../base/log.ts';
 
-/** getaddrinfo(3) does not report TTLs. */
+/**
+ * How often a name is looked up again. This is fixed, because getaddrinfo(3) does not report TTLs.
+ */
 const REFRESH_MS: Millis = 10_000;
-/** For a name that has never resolved. */
+/** The shorter interval for a name that has never resolved. */
 const RETRY_MS: Millis = 2_000;
 const MAX_ADDRESSES = 64;
 

@@ -24,7 +24,10 @@ function isUnroutable(ip: string): boolean {
   return ip === '0.0.0.0' || ip === '::' || inSubnet(ip, 'fe80::', 10);
 }
 
-/** Backends keep their names; one without an address is left out. */
+/**
+ * Returns a function that replaces the DNS names in a frontend's backend addresses with IP
+ * addresses. Each backend keeps its `name`. A backend whose address does not resolve is left out.
+ */
 export function frontendResolver(
   members: readonly Pick<Member, 'address'>[],
   lookUp: IpOf,
@@ -39,7 +42,8 @@ export function frontendResolver(
     mode === 'masquerade' && ipOf(address) === address;
   return ({ backends, relay, ...frontend }) => ({
     ...frontend,
-    // Any other mode needs the VIP on the backend, which would make a member a second holder.
+    // A backend that resolves to a member gets the mode `masquerade`. Any other mode needs the VIP
+    // on the backend, which would make that member a second holder.
     backends: backends.every(isFinal)
       ? backends
       : resolveEach(backends, ipOf).map((backend) =>

@@ -10,7 +10,10 @@ export interface BudgetLimits {
   readonly refillMs: Millis;
 }
 
-/** More keys than a large cluster has. An evicted key starts with a full budget. */
+/**
+ * The most keys that are tracked, which is more than even a large cluster uses. Beyond it, all keys
+ * are forgotten, and start again with a full budget.
+ */
 const MAX_KEYS = 2_000;
 
 interface Allowance {
@@ -27,7 +30,10 @@ export class Budget {
     this.#limits = limits;
   }
 
-  /** How many such events were suppressed before this one; null if it is suppressed too. */
+  /**
+   * Spends one line of `key`'s budget on an event. Returns how many of the key's events were
+   * suppressed since the last recorded one, or null if this event must be suppressed too.
+   */
   spend(key: string, now: Millis): number | null {
     const { lines, refillMs } = this.#limits;
     if (!this.#allowances.has(key) && this.#allowances.size >= MAX_KEYS) this.#allowances.clear();

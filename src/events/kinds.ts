@@ -1,6 +1,7 @@
 /**
- * The recorded event kinds: which facts identify the same event across members, and how each is
- * formatted. Log events keep their names and fields.
+ * The kinds of events that are recorded. Each kind says which facts identify the same event in the
+ * records of several members, and how to describe it. An event that comes from a line of the
+ * agent's log has that line's name and fields.
  */
 import type { Millis } from '../base/clock.ts';
 import type { Fact, Facts } from './record.ts';
@@ -23,10 +24,16 @@ export interface Kind {
   readonly describe: (happening: Happening) => string;
 }
 
-/** Members detect failed probes and lost connections at different times. */
+/**
+ * Records of the same event this far apart are still merged, because members notice failed probes
+ * and lost connections at different times.
+ */
 const NOTICED_WITHIN_MS: Millis = 30_000;
 
-/** After one event of a pair, its opposite counts as new, whichever member reports it. */
+/**
+ * Pairs of events that undo each other. If a backend goes down, up and down again, the `backend.up`
+ * keeps the two `backend.down` from being merged, whichever members report them.
+ */
 export const opposites: Readonly<Record<string, string>> = {
   'member.unreachable': 'member.back',
   'member.back': 'member.unreachable',

@@ -23,8 +23,8 @@ export interface Seen {
 }
 
 /**
- * The largest plausible clock error. Events further apart than this belong to different clusters,
- * because a restored cluster restarts its terms.
+ * The largest plausible clock error. Terms do not reorder events that are further apart than this,
+ * because such events are from before and after a restore, which restarts the terms.
  */
 const STRAY_MS: Millis = 600_000;
 
@@ -81,7 +81,8 @@ class Line {
     const isBefore = (due: Due | null | undefined, term: number): boolean =>
       due != null && due.term < term && due.atWallMs - head.atWallMs < STRAY_MS;
     const elected = ownElection(head);
-    // An event recorded after it began may not have known the term at its start.
+    // A record has the term of the time when it was written. If the event began earlier than that,
+    // the term may be too new, so it is ignored.
     const known = isLate(head) ? 0 : (head.record.term ?? 0);
     if (elected === null) return isBefore(other.#elections[other.#at], known + 1);
     return (
@@ -130,8 +131,8 @@ function inTheirPlace(seen: readonly Seen[]): readonly Seen[] {
 }
 
 /**
- * The correction for each timestamp. A clock is assumed to be right after a step, so the same
- * process's earlier records were off by that step.
+ * What to add to each record's time to correct for steps of the member's clock. The clock is
+ * assumed to be right after a step, so the same process's earlier records were off by that step.
  */
 function corrections(records: readonly EventRecord[]): readonly Millis[] {
   const added: Millis[] = new Array(records.length).fill(0);

@@ -19,7 +19,10 @@ export interface TimelineEntry {
   readonly [fact: string]: unknown;
 }
 
-/** The VIPs move together, each with a line of its own in the log. */
+/**
+ * Control-plane VIPs move together, but each gets a record of its own. One member's records within
+ * this time are merged into one entry.
+ */
 const TOGETHER_MS: Millis = 1_000;
 
 interface Holder {
@@ -30,10 +33,13 @@ interface Holder {
 
 export class Timeline {
   #events: MergedEvent[] = [];
-  /** The latest event of each identity that several members may report. */
+  /**
+   * By the facts that identify an event, the latest such event, into which further members' records
+   * can still be merged.
+   */
   readonly #open = new Map<string, MergedEvent>();
   readonly #holders = new Map<string, Holder>();
-  /** Why a member handed over last. */
+  /** For each member, why it last handed over the leadership. */
   readonly #reasons = new Map<string, string>();
 
   add(seen: Seen): void {
@@ -57,7 +63,8 @@ export class Timeline {
   /** The entries that began before this instant and have not been returned yet. */
   flush(beforeWallMs: number = Number.POSITIVE_INFINITY): readonly TimelineEntry[] {
     const isDue = ({ atWallMs }: MergedEvent): boolean => atWallMs < beforeWallMs;
-    // The order is preserved even if timestamps contradict it.
+    // Take all entries up to the last one that is due, so that their order is kept even if their
+    // timestamps contradict it.
     const due = this.#events.findLastIndex(isDue) + 1;
     return this.#events.splice(0, due).map((merged) => merged.toEntry());
   }

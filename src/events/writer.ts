@@ -58,7 +58,10 @@ export class EventWriter {
   }
 }
 
-/** A process that stalled past the end of its lease reports that only when it resumes. */
+/**
+ * How long before its log line an event really happened. A process that stalls past the end of its
+ * lease reports the loss of the VIP only when it resumes, with a negative `leaseLeftMs`.
+ */
 function lateBy({ leaseLeftMs }: Fields): Millis {
   return typeof leaseLeftMs === 'number' ? Math.max(0, -leaseLeftMs) : 0;
 }

@@ -1,7 +1,10 @@
 /**
- * Schedules the acquire and release hooks: one at a time per VIP, for its latest transition only.
- * Retries start here and not in the runner, so a frozen agent cannot take a provider's address back
- * from its successor.
+ * Schedules the hooks: the operator's commands that run when this host acquires or releases a VIP,
+ * for example to move the address in a hosting provider's API. Each VIP runs one hook at a time,
+ * and only for its latest change.
+ *
+ * The agent starts each retry itself, and not the process that runs the hooks (runner.ts). So the
+ * retries stop if the agent freezes, and cannot take the address back from the next holder.
  */
 import type { Alarm } from '../base/alarm.ts';
 import { Backoff, type BackoffOptions } from '../base/backoff.ts';
@@ -15,10 +18,16 @@ import { HookRunner } from './runner.ts';
 
 export type VipKind = 'control-plane' | 'service';
 
-/** For each kind, so that Service VIPs never delay the control plane. */
+/**
+ * The most hooks that run at once for each kind of VIP. The kinds are counted apart, so that
+ * Service VIPs never delay the control plane.
+ */
 const MAX_RUNNING = 4;
 const retryDelays: BackoffOptions = { firstMs: 1_000, maxMs: 30_000 };
-/** A late release could undo the next holder's work, whereas a failed acquire is an outage. */
+/**
+ * An acquire hook is retried forever, because its failure is an outage. A release hook is retried
+ * only twice, because a late one could undo the next holder's work.
+ */
 const defaultRetries = { acquire: Number.POSITIVE_INFINITY, release: 2 };
 const RELEASE_WARNING_MS: Millis = 600_000;
 const STOP_WITHIN_MS: Millis = 5_000;
@@ -45,9 +54,14 @@ interface Job {
 export class Hooks {
   readonly #deps: HooksDeps;
   readonly #runner: Pick<HookRunner, 'run' | 'stop'>;
-  /** The epoch of each held VIP, which its release hook gets too. */
+  /**
+   * For each held VIP, its epoch: a number that is larger for each later holder. The release hook
+   * gets the same number as the acquire hook.
+   */
   readonly #epochs = new Map<string, number>();
-  /** By address, until it succeeds or is superseded. */
+  /**
+   * The hook job of each address, kept until it succeeds or a later change of the VIP replaces it.
+   */
   readonly #jobs = new Map<string, Job>();
   readonly #queue = new Set<Job>();
   readonly #running = new Map<string, { readonly job: Job; readonly kill: () => void }>();
@@ -59,7 +73,10 @@ export class Hooks {
     this.#runner = runner;
   }
 
-  /** Called during a claim or a withdrawal, so hooks start in a later turn. */
+  /**
+   * Queues the hook for a VIP's change. This is called in the middle of a claim or a withdrawal, so
+   * the hook starts only in a later turn of the event loop.
+   */
   note(kind: VipKind, transition: Omit<VipTransition, 'reason'>): void {
     const { address, held } = transition;
     const epoch = held ? transition.epoch : this.#epochs.get(address);

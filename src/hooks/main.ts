@@ -1,4 +1,7 @@
-/** Entry point of the hook runner. It forks the hooks, which would stall the agent. */
+/**
+ * Entry point of the hook runner, the process that starts the hooks for the agent. Forking in the
+ * agent itself would stall it.
+ */
 
 import { systemClock } from '../base/clock.ts';
 import { killGroup, runHook } from '../linux/process/hook.ts';
@@ -29,5 +32,6 @@ process.on('disconnect', () => {
   for (const pid of pids.values()) killGroup(pid);
 });
 ignoreStopSignals();
-// Hooks inherit this setting.
+// Give up the protection from the OOM killer that came from the agent, so that hooks do not inherit
+// it.
 dropOomProtection();

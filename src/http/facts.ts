@@ -16,7 +16,7 @@ export interface HttpFacts {
   readonly spareVoters: number | null;
   /** The safety mechanisms that apply to this host, and whether each is active. */
   readonly guards: readonly { readonly name: string; readonly isUp: boolean }[];
-  /** This host's own, without those that `status` repeats from other members. */
+  /** This host's own findings, without those that `status` repeats from other members. */
   readonly findings: readonly { readonly code: string; readonly severity: string }[];
   /** When this node's certificate expires, in wall-clock ms. */
   readonly certificateEndsWallMs: number;
@@ -55,14 +55,17 @@ export interface HttpFacts {
   /** Time until the lease ends by this node's clock; 0 without a lease. */
   readonly leaseRemainingMs: number;
   readonly timing: {
-    /** The promise duration E of the active timing. */
+    /** How long a follower promises not to vote after a heartbeat, in the active timing profile. */
     readonly promiseMs: number;
     /** 99.9th percentile of the quorum's ack latency; null without samples. */
     readonly delayMs: number | null;
     readonly changes: number;
   };
   readonly fence: FenceFacts;
-  /** `peers` is null without a standby thread. */
+  /**
+   * The thread that renews the lease while the main thread is busy. `peers` is null if it does not
+   * run.
+   */
   readonly standby: { readonly peers: number | null; readonly renewals: number };
   /** Gratuitous ARP and unsolicited NA frames sent. */
   readonly announcements: number;
@@ -80,7 +83,7 @@ export interface HttpFacts {
 
 export interface FenceFacts {
   readonly renewals: number;
-  /** Times that it was found missing or bypassed while holding. */
+  /** How often the fence was found missing or bypassed while this host held a VIP. */
   readonly misses: number;
   /** Leases that expired before this process released the VIP, so that the fence took effect. */
   readonly expiries: number;

@@ -104,10 +104,11 @@ export function placeVipsFromProto(command: pb.PlaceVips): PlaceVips {
 }
 
 /**
- * A failure that spares `Local` VIPs is stored twice in a row, both times as limited to its
- * addresses. Versions before 0.12.0 preserve both entries, so this needs no state format. They
- * would apply a general entry to `Local` VIPs too, and withdraw those routes. No other failure has
- * two entries.
+ * The message has no field for `sparesLocal`, which marks a failure that applies to all VIPs except
+ * those of `Local` Services. Such a failure is therefore stored as two equal entries in a row,
+ * which no other failure is. Versions before 0.12.0 preserve both entries, so this needs no new
+ * state format. The entries have `isGeneral: false`, because those versions would apply a general
+ * failure to `Local` VIPs too, and withdraw their routes.
  */
 function probesToProto({ failures, silent }: ProbeFindings): pb.ProbeFindings {
   return {

@@ -24,7 +24,10 @@ import {
 import type { ProbeFindings } from './probes.ts';
 
 export const MAX_ALLOCATIONS = 4_096;
-/** The length of grants until a leader commits another. Any shorter one follows rule G7. */
+/**
+ * The length of grants until a leader commits another length. Shorter grants are subject to rule
+ * G7.
+ */
 export const DEFAULT_GRANT_MS: Millis = 1_000;
 
 export interface ServicePort {
@@ -47,14 +50,20 @@ export interface Spread {
   readonly hasAffinity: boolean;
 }
 
-/** Source NAT to a VIP on its holder. All addresses are of the VIP's family. */
+/**
+ * Lets a Service's pods connect out from its VIP, by source NAT on the holder. All addresses are of
+ * the VIP's IP family.
+ */
 export interface Egress {
   readonly pods: readonly string[];
   /** Nodes, members and control-plane VIPs. Traffic to or through them is not translated. */
   readonly hosts: readonly string[];
   /** CIDRs to which traffic is not translated. */
   readonly networks: readonly string[];
-  /** The pods that are alone on their node, and so can keep a Service port. Since format 11. */
+  /**
+   * The pods that are the Service's only one on their node. Such a pod can keep a port of the
+   * Service as its source port. Since format 11.
+   */
   readonly singlePods?: readonly string[];
   /** While no pod is ready: the members that have one, and may hold the VIP. Since format 11. */
   readonly members?: readonly NodeId[];
@@ -74,13 +83,16 @@ export interface Allocation {
   readonly selectorHash?: number;
   /** The only one of the pool's `interfaces` on which it is announced. Since format 10. */
   readonly interface?: string;
-  /** The `healthCheckNodePort` at which the service proxies of `localMembers` confirm it. */
+  /**
+   * The Service's `healthCheckNodePort`, at which the service proxy of each of `localMembers`
+   * confirms that it has a local endpoint.
+   */
   readonly healthCheckPort?: number;
   /** The members whose Node matches the pool's `nodeSelectors`. Absent if it has none. */
   readonly selectedMembers?: readonly NodeId[];
   /** The members that match the pool's `preferredNodeSelectors`, with the sum of the weights. */
   readonly nodeScores?: readonly { readonly id: NodeId; readonly score: number }[];
-  /** It has no serving endpoint, and gets no holder so that another cluster can take over. */
+  /** No endpoint serves the VIP, so it gets no holder, and another cluster can take it over. */
   readonly isIdle?: true;
   /** Its pool allows rebalancing, and a planned move interrupts none of its traffic. */
   readonly isMovable?: true;
@@ -121,30 +133,48 @@ export type ForwardingFault = 'proxy-not-synced' | 'proxy-failing' | 'node-not-r
 export interface ImpairedMember {
   readonly id: NodeId;
   readonly fault: ForwardingFault | null;
-  /** VIPs with a local endpoint for which its service proxy has none. */
+  /**
+   * The VIPs that have an endpoint on this member's node, but whose endpoint its service proxy does
+   * not know.
+   */
   readonly unserved: readonly string[];
-  /** Better members have taken over, so it does not announce ECMP VIPs either. */
+  /** Healthier members have taken over its VIPs, so it does not announce ECMP VIPs either. */
   readonly isAvoided: boolean;
-  /** Its service proxy has failed only for as long as a restart may take. Since format 10. */
+  /** Its service proxy failed so recently that it may only be restarting. Since format 10. */
   readonly isRecent?: true;
 }
 
-/** The leader's findings, for the status of every member and for ECMP. */
+/**
+ * What the leader has found out about the members' forwarding of Service traffic. Every member uses
+ * it for `status`, and to decide whether to announce ECMP VIPs.
+ */
 export interface Forwarding {
-  /** The Kubernetes connection under which a service proxy's health endpoint answered, or empty. */
+  /**
+   * Once any member's service proxy has answered at its health endpoint, the `id` of the connection
+   * to Kubernetes at that time. Otherwise empty.
+   */
   readonly proxySeenBy: string;
   readonly impaired: readonly ImpairedMember[];
-  /** Shared VIPs that their owner leaves to another cluster. Absent rather than empty. */
+  /**
+   * The VIPs of shared pools that their owner does not answer for, because another cluster serves
+   * them. Absent rather than empty.
+   */
   readonly standingBy?: readonly string[];
   /** Absent rather than empty. Since format 11. */
   readonly egressFaults?: EgressFaults;
-  /** Members that may serve VIPs without an agent. Absent rather than empty. Format 11. */
+  /**
+   * Members whose agent is down, but whose host may still serve VIPs. Absent rather than empty.
+   * Since format 11.
+   */
   readonly unattendedIds?: readonly NodeId[];
   /** VIPs that no BGP session announces. Absent rather than empty. Since format 12. */
   readonly unrouted?: readonly string[];
 }
 
-/** VIPs whose pods do not connect out from them, although they run on the holder. */
+/**
+ * The VIPs whose pods should connect out from the VIP and run on its holder, but whose connections
+ * do not get the VIP as their source.
+ */
 export interface EgressFaults {
   /** The holder's default route uses another interface. */
   readonly bypassed: readonly string[];
@@ -152,11 +182,17 @@ export interface EgressFaults {
   readonly untranslated: readonly string[];
 }
 
-/** Outlives the allocation and the member, until the owner is known to have released the VIP. */
+/**
+ * Which member a Service VIP is assigned to. The record stays until that member is known to have
+ * released the VIP, even if the VIP's allocation or the member has been removed.
+ */
 export interface Assignment {
   readonly owner: NodeId;
   readonly revoked: boolean;
-  /** The entry that assigned or revoked it. Serves as the fencing epoch. */
+  /**
+   * The index of the log entry that assigned or revoked the VIP. It grows with each move, and so
+   * tells a later holder from an earlier one.
+   */
   readonly index: Index;
 }
 
@@ -165,7 +201,10 @@ export interface ServiceState {
   readonly allocations: ReadonlyMap<string, Allocation>;
   /** By address. */
   readonly assignments: ReadonlyMap<string, Assignment>;
-  /** The index of each member's latest revocation. It gets no grant until it has applied that. */
+  /**
+   * For each member, the index of the latest log entry that took a VIP from it. The member gets no
+   * grant until it has applied that entry.
+   */
   readonly revokedAt: ReadonlyMap<NodeId, Index>;
   /** Members that hold a Service VIP only if no other member can. */
   readonly excludedIds: readonly NodeId[];
@@ -213,7 +252,10 @@ export interface Reassignment {
   readonly address: string;
   /** Null leaves the VIP unassigned. */
   readonly owner: NodeId | null;
-  /** Index of the revocation that the leader has waited out; 0 for an unassigned VIP. */
+  /**
+   * The index of the entry that revoked the VIP from its previous owner, for whose release the
+   * leader has waited. 0 for a VIP that was unassigned.
+   */
   readonly after: Index;
 }
 
@@ -264,7 +306,10 @@ export function withAllocations(services: ServiceState, command: SetAllocations)
   };
 }
 
-/** Skips the steps that were decided on a state which has changed since. */
+/**
+ * Applies a command's revocations and assignments. It skips those that the leader decided on before
+ * the VIP's assignment changed.
+ */
 export function withPlacement(
   services: ServiceState,
   command: PlaceVips,

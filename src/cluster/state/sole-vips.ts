@@ -10,10 +10,14 @@ import type { ClusterState } from './state.ts';
 /** How long a sole VIP outlasts its agent, which covers an upgrade that has to pull an image. */
 export const SOLE_MS: Millis = 600_000;
 
-/** Finds the only member that can hold a sole VIP. Members that are down count as candidates. */
+/**
+ * Returns a function that gives the only member that can hold a VIP, or null if the VIP is not
+ * sole. A member that is down still counts as able to hold it.
+ */
 export function soleHolders(state: ClusterState): (vip: Allocation) => NodeId | null {
   const { nodeIds } = state.services ?? noServices;
-  // Routes end with the agent, and another cluster can take the address of a shared pool.
+  // Routed pools are left out, because their routes end with the agent. Shared pools are left out,
+  // because another cluster can take over their addresses.
   const pools = new Set(
     state.spec.pools
       ?.filter((it) => it.onQuorumLoss === 'keep' && (it.announce ?? it.shared) === undefined)

@@ -11,7 +11,10 @@ export interface SpreadNode {
   readonly endpoints: number;
   /** Why it gets no new connections; empty if it does. */
   readonly reason: string;
-  /** Whether the reason is a failure of the node, rather than of the network or a choice. */
+  /**
+   * Whether `reason` is a failure of the node itself. A fault of the network is not, nor is an
+   * operator's choice, such as a drain.
+   */
   readonly isFault: boolean;
 }
 
@@ -34,7 +37,7 @@ export function spreadNodes(
       : faultOf(state, vip, node.id);
     const path = pathBetween(state.paths, vip, holder ?? node.id, node.id);
     if (reason !== '' || path.carriesNew) return { ...node, reason, isFault: reason !== '' };
-    // The network's fault has a warning of its own.
+    // This is no fault of the node, and `status` reports a fault of the network separately.
     const result = path.fault === null ? 'has not passed the link self-test yet' : 'is blocked';
     return { ...node, reason: `the path from the holder ${result}`, isFault: false };
   });
@@ -49,7 +52,10 @@ export function spreadNodes(
   );
 }
 
-/** Whether new weights would move clients that are in the middle of a flow or session. */
+/**
+ * Whether leaving out a node would move clients to another pod in the middle of a flow or session.
+ * That is so with session affinity, and for protocols other than TCP.
+ */
 function pinsClients({ spread, services }: Allocation): boolean {
   const ports = services.flatMap((it) => it.ports);
   return spread?.hasAffinity === true || ports.some(({ protocol }) => protocol !== 'tcp');

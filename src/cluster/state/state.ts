@@ -20,7 +20,10 @@ export const MAX_MEMBERS = 16;
 export const MAX_SPEAKERS = 100;
 /** Includes expired and revoked tokens, which are deleted a week after their expiry. */
 export const MAX_TOKENS = 256;
-/** IDs are random 64-bit numbers, so the oldest can be forgotten without a risk of reuse. */
+/**
+ * How many IDs of removed members are remembered. IDs are random 64-bit numbers, so the oldest can
+ * be forgotten without a risk of reuse.
+ */
 export const MAX_REMOVED_IDS = 1024;
 /** MACs of former members stay known, because switches and neighbors may answer with them. */
 export const MAX_REMOVED_MACS = 256;
@@ -48,8 +51,9 @@ export interface Member {
   /** `aa:bb:cc:dd:ee:ff` of its VIP interfaces. */
   readonly macs: readonly string[];
   /**
-   * Those of `macs` that the relay does not use: of pool links and bond ports, or all while the
-   * host's nft does not work. Never empty.
+   * Those of `macs` that the `relay` data path does not use: the MACs of interfaces that only pools
+   * use, and of the ports of bonds. While nftables does not work on the host, it lists all of
+   * `macs`. Absent rather than empty.
    */
   readonly poolMacs?: readonly string[];
   /** Log index at which it was added. */
@@ -58,7 +62,7 @@ export interface Member {
   readonly restricted?: true;
   /** On a demoted member: the member that took its vote, and is to return it. */
   readonly replacedBy?: NodeId;
-  /** If it has succeeded a speaker on the same host: the ID of the first member there. */
+  /** Set if this member replaced a speaker on the same host: the ID of that host's first member. */
   readonly hostId?: NodeId;
 }
 
@@ -138,7 +142,10 @@ export function clusterSupports(state: ClusterState, feature: Feature): boolean 
   return supports(clusterFormatVersion(state), feature);
 }
 
-/** So that a later member of the same name is not drained. Returns `spec` itself if unchanged. */
+/**
+ * Removes the names of departed members from each frontend's `drainedMembers`, so that a later
+ * member of the same name does not start out drained. Returns `spec` itself if nothing changes.
+ */
 export function withoutDrainMarks(spec: Spec, names: readonly string[]): Spec {
   const isMarked = (name: string): boolean => names.includes(name);
   if (!spec.frontends.some((each) => each.backends.drainedMembers.some(isMarked))) return spec;

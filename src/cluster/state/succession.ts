@@ -6,7 +6,10 @@ import type { NodeId } from '../../raft/types.ts';
 import type { Allocation } from './services.ts';
 import type { ClusterState, Member } from './state.ts';
 
-/** Identifies a member's host across such changes. Spread connections are hashed to it. */
+/**
+ * An ID for the member's host that stays the same when a speaker joins again as a voter. The hash
+ * that spreads connections over the nodes uses this ID.
+ */
 export function hostIdOf({ id, hostId }: Pick<Member, 'id' | 'hostId'>): NodeId {
   return hostId ?? id;
 }
@@ -42,8 +45,10 @@ export function withHostFacts(state: ClusterState, from: NodeId, to: NodeId): Cl
 }
 
 /**
- * The controller may have computed a change just before it learned of a successor. Its IDs are
- * corrected, because even a moment with another hash can reset an idle connection.
+ * Replaces the former IDs of hosts that have joined again with their present ones. A former ID can
+ * come back in a change that the controller computed just before it learned of the new member. That
+ * would change the hash that spreads connections, and even a moment of that can reset an idle
+ * connection.
  */
 export function withoutPredecessors(state: ClusterState): ClusterState {
   let corrected = state;

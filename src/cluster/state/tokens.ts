@@ -2,8 +2,9 @@
  * Tokens, in kubeadm's form `abcdef.0123456789abcdef`: a public ID and a secret. Only a hash is
  * stored, so the log, a snapshot or a backup does not allow joining.
  *
- * A prefix limits the token: a role such as `voter-` to joining in that role, `local-` to listing
- * the API servers. The hash covers the prefix, and versions that predate a prefix reject the token.
+ * A prefix limits what the token is good for. With a role, such as `voter-`, it can only join in
+ * that role. With `local-`, it can only list the API servers. The hash covers the prefix, and
+ * versions that predate a prefix reject the token.
  */
 import { defined } from '../../base/assert.ts';
 import { OperatingError } from '../../base/errors.ts';

@@ -6,7 +6,10 @@ import type { Spec } from '../spec/spec.ts';
 import { findVip } from '../spec/vip-index.ts';
 import type { Allocation, ServiceState } from './services.ts';
 
-/** Shown in place of a pool's name. No pool can have it. */
+/**
+ * Shown in place of a pool's name for a Service on a control-plane VIP. It is not a valid pool
+ * name.
+ */
 export const controlPlanePool = '(control plane)';
 
 interface State {

@@ -10,7 +10,10 @@ import { caRemedy } from './ca-remedy.ts';
 import type { LocalBackend, LocalFacts, LocalFrontend } from './local-facts.ts';
 import { endpointOf } from './words.ts';
 
-/** kubeadm's certificates last a year, and nothing renews them between upgrades. */
+/**
+ * How early to warn that an API server's certificate expires. kubeadm's certificates last a year,
+ * and nothing renews them between upgrades.
+ */
 const EXPIRY_WARNING_MS = 30 * 24 * 3600 * 1000;
 
 /** The frontends whose backends should be ready by now. */
@@ -53,7 +56,7 @@ function downBackends(frontend: LocalFrontend): Detection[] {
   }));
 }
 
-/** They are in service, but their clients may see errors. */
+/** Reports the backends that still get connections, but whose clients may see errors. */
 function degradedBackends(frontend: LocalFrontend): Detection[] {
   return frontend.backends
     .filter(({ state, cannotProbe }) => state === 'degraded' && cannotProbe !== true)
@@ -84,7 +87,10 @@ function remedyFor(backend: LocalBackend): string {
   return isRunning ? `check its log on ${address}` : `start it on ${address}`;
 }
 
-/** As the holder, such a host would send clients to every backend that accepts TCP. */
+/**
+ * Reports the health checks that this host cannot run. If it became the holder, it would send
+ * clients to every backend that accepts a TCP connection.
+ */
 export function healthCheckFaults(local: LocalFacts): Detection[] {
   return judged(local).flatMap((frontend) => {
     const backend = frontend.backends.find((it) => it.cannotProbe && it.state === 'degraded');

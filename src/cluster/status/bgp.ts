@@ -60,7 +60,7 @@ export function bgpProblem({ peer, reason, detail, bfd, families }: BgpSession):
   };
 }
 
-/** @param sessions of one member */
+/** The findings about the BGP sessions of one member. */
 export function bgpFaults(sessions: readonly BgpSession[] = []): Detection[] {
   return sessions.flatMap((session) => {
     const problem = bgpProblem(session);

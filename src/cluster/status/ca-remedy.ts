@@ -3,14 +3,18 @@
  * its health check counts it as down until the check trusts both CAs. Pure.
  */
 
-/** From a check without a CA, which compares the servers' certificates with each other. */
+/**
+ * The reason that a health check gives if it has no CA to verify against, and so compares the
+ * servers' certificates with each other.
+ */
 const differsFromPeers = /its certificate is from another CA/;
 /** OpenSSL's reasons, from a check that verifies certificates. */
 const isNotTrusted =
   /unable to (verify the first|get (local )?issuer) cert|signature failure|in certificate chain/;
 
 /**
- * The remedy for a backend that fails for its CA, or null.
+ * The remedy for a backend whose check fails because its certificate is from another CA; null for
+ * any other failure.
  * @param reason the backend's reason in `status`, which may come from an agent of another version
  */
 export function caRemedy(reason: string): string | null {

@@ -19,7 +19,10 @@ export function areRelayed({ dataPath }: FrontendStatus): boolean {
 
 const BRIEF_BACKENDS = 1_024;
 
-/** If there are many backends, keeps only those that other members count. */
+/**
+ * Shortens a status for another member. If there are many backends, it keeps only those of `relay`
+ * frontends, because the other member needs their connection counts.
+ */
 export function briefly(document: StatusDocument): StatusDocument {
   const count = document.frontends.reduce((sum, { backends }) => sum + backends.length, 0);
   if (count <= BRIEF_BACKENDS) return document;
@@ -81,7 +84,10 @@ export function dataPathFaults(
   return [...faults, { code: 'data-path-pending', message }];
 }
 
-/** `frontends`, with the counts of relayed ones taken from `whole`. */
+/**
+ * `frontends`, in which those that use `relay` get their connection counts from `whole`, a status
+ * that has the counts of all members.
+ */
 export function countedAs(
   frontends: readonly FrontendStatus[],
   whole: StatusDocument,

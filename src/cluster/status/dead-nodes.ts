@@ -6,7 +6,7 @@ import type { LocalFacts } from './local-facts.ts';
 export interface DeadNodeRisk {
   readonly node: string;
   readonly cause: string;
-  /** Replaces the catalog's remedy. */
+  /** A remedy to show instead of the one that the finding's code normally has. */
   readonly remedy?: string;
 }
 
@@ -32,7 +32,10 @@ export function marksOption(isChart: boolean): string {
     : 'run `holdfast kubernetes set --mark-dead-pods` on a voter';
 }
 
-/** For an unreachable node, while marks are off. */
+/**
+ * The remedy for an unreachable node while `markDeadPods`, the option that marks such a node's pods
+ * as not ready, is off.
+ */
 export function marksRemedy(node: string, isSteered: boolean, isChart: boolean): string {
   const purpose = isSteered
     ? 'to cover open connections sooner, and clients that dial pods directly (a service mesh, ' +
@@ -48,7 +51,8 @@ export function deadNodeRisk(
 ): DeadNodeRisk {
   const cause = deadNodeCause(node, avoidance);
   if (avoidance?.problem === '') {
-    // The replicated finding is not updated while the controller has no API.
+    // The controller does not update the replicated finding while it cannot reach the Kubernetes
+    // API, so this host's own alarm about the node is preferred.
     const own = alarms.find(({ code, subject }) => code === 'node-unreachable' && subject === node);
     return { node, cause: own?.message ?? cause, ...(own?.remedy && { remedy: own.remedy }) };
   }

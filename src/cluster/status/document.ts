@@ -20,13 +20,18 @@ export interface StatusDocument extends LanStatus {
     readonly ageMs: number;
   };
   readonly verdict: 'healthy' | 'degraded' | 'down' | 'unknown';
-  /** `first-api-server` until one has been healthy, then null. Absent from older members. */
+  /**
+   * `first-api-server` until an API server has been healthy, then null. Absent from older members.
+   */
   readonly waitingFor?: 'first-api-server' | null;
   /** What is wrong; the verdict and the warnings follow from it. Absent from older members. */
   readonly findings?: readonly Finding[];
   /** The findings as text, with their remedies. */
   readonly warnings: readonly string[];
-  /** The shared faults as text, for older members to repeat. Absent if there are none. */
+  /**
+   * The faults that concern the clients of all members, as text. Older members, which do not read
+   * `findings`, repeat these in their own status. Absent if there are none.
+   */
   readonly sharedFaults?: readonly string[];
   readonly cluster: {
     readonly id: string;
@@ -36,7 +41,7 @@ export interface StatusDocument extends LanStatus {
     readonly term: number | null;
     readonly revision: number | null;
     readonly quorum: boolean | null;
-    /** How many more voters may fail before the quorum is lost. */
+    /** How many more voters may fail before the quorum is lost, or no voter could hold the VIP. */
     readonly failuresLeft: number | null;
     readonly timing: {
       readonly profile: string;
@@ -54,7 +59,10 @@ export interface StatusDocument extends LanStatus {
     readonly eligible: boolean | null;
     readonly reason: string;
     readonly fences: readonly string[];
-    /** This host's guards, including missing ones. Absent from an older agent. */
+    /**
+     * This host's guards, which are safety mechanisms such as the fences, including those that are
+     * missing. Absent from an older agent.
+     */
     readonly guards?: readonly GuardStatus[];
   };
   readonly members: readonly MemberStatus[];
@@ -73,7 +81,7 @@ export interface StatusDocument extends LanStatus {
 export interface GuardStatus {
   /** As named by `doctor`: `fence-ebpf`, `fence-nft`, `steering`, `real-time`, … */
   readonly name: string;
-  /** The effect and the cause of its absence; null if it is fully active. */
+  /** What the guard's absence means, and why it is absent; null if it is fully active. */
   readonly problem: string | null;
   /** The remedy; null if there is no problem. */
   readonly cure: string | null;
@@ -109,18 +117,24 @@ export interface VipStatus extends Announcement {
   readonly reason: string;
   /** Whether each other possible holder reaches the VIP, by name. */
   readonly observedBy: Readonly<Record<string, boolean | null>>;
-  /** Null where this host cannot tell; absent from an older agent. */
+  /** The VIP's downtime. Null where this host cannot tell; absent from an older agent. */
   readonly unanswered?: UnansweredStatus | null;
 }
 
-/** The VIP's downtime as this host observed it, and what others did while its agent was stopped. */
+/**
+ * The VIP's downtime as this host observed it, plus the outages that other members observed while
+ * this host's agent was stopped.
+ */
 export interface UnansweredStatus {
   readonly dayMs: number;
   readonly weekMs: number;
   readonly monthMs: number;
   /** The start of the observation, at most a month ago. */
   readonly since: string;
-  /** Earlier outages may be missing, because no agent that replied has run for longer. */
+  /**
+   * Outages before this time may be missing, because none of the agents that replied was running
+   * before it.
+   */
   readonly incompleteBefore?: string;
   /** The latest outages, newest first. */
   readonly newest: readonly {
@@ -162,7 +176,10 @@ export interface FrontendStatus {
     readonly badCertificate?: boolean;
     /** When the certificate of this API server expires. */
     readonly certExpires?: string;
-    /** It fails etcd and is not down yet: new connections go to the other backends. */
+    /**
+     * This API server fails its etcd check but does not count as down yet. New connections already
+     * go to the other backends.
+     */
     readonly bypassed?: boolean;
     /** A backup that gets no new connections now. */
     readonly standby?: boolean;
@@ -170,7 +187,10 @@ export interface FrontendStatus {
     readonly resetting?: boolean;
     readonly connections: number | null;
     readonly totalConnections: number | null;
-    /** Relayed by this host as the holder; absent if the frontend cannot use the relay. */
+    /**
+     * The TCP handshakes that this host, as the holder, has relayed to the backend. Absent if the
+     * frontend cannot use `relay`.
+     */
     readonly handshakes?: { readonly started: number; readonly completed: number };
   }[];
 }
@@ -216,7 +236,9 @@ export interface ServicesStatus {
     readonly node?: string;
     readonly remedy?: string;
   }[];
-  /** Services that cannot get their first address. Absent if there are none, like the next two. */
+  /**
+   * Services that cannot get their first address. This, `lost` and `refused` are absent if empty.
+   */
   readonly pending?: FindingList;
   /** Services that had an address, and cannot get one now. */
   readonly lost?: FindingList;
@@ -234,7 +256,10 @@ export interface ServicesStatus {
     readonly allocated: number;
     /** Its AddressPool is gone, and it only serves the addresses in use. */
     readonly deleted?: true;
-    /** Absent if the spec does not say, which means `release`. */
+    /**
+     * The pool's `shared` and `onQuorumLoss`, each absent if the spec does not set it. An absent
+     * `onQuorumLoss` means `release`.
+     */
     readonly shared?: 'primary' | 'standby';
     readonly onQuorumLoss?: 'keep' | 'release';
   }[];
@@ -248,7 +273,7 @@ export interface ServicesStatus {
   readonly impaired?: readonly {
     readonly name: string;
     readonly reason: string;
-    /** Its rules still forward, but may become outdated. */
+    /** The member's service proxy rules still forward traffic, but may become outdated. */
     readonly hasRules?: true;
   }[];
   /** This host's service proxy; absent unless the host is a node of a connected cluster. */
@@ -261,11 +286,16 @@ export interface ServicesStatus {
   readonly reversePath?: readonly ReversePathProblem[];
   /** Absent in older versions. */
   readonly returnPath?: readonly ReturnPathProblem[];
-  /** Those that clients cannot reach first; truncated unless all were requested. */
+  /**
+   * The Service VIPs, starting with those that clients cannot reach. The list is truncated unless
+   * all were requested.
+   */
   readonly vips: readonly ServiceVipStatus[];
 }
 
-/** An `rp_filter` on this host that drops the routed clients of a pool. */
+/**
+ * An `rp_filter` setting on this host that drops the packets of a pool's clients in other subnets.
+ */
 export interface ReversePathProblem {
   readonly pool: string;
   readonly interface: string;
@@ -273,10 +303,16 @@ export interface ReversePathProblem {
   readonly hint: string;
 }
 
-/** A pool whose replies to routed clients leave this host on another link, or not at all. */
+/**
+ * A pool whose replies to clients in other subnets leave this host on another link than the pool's,
+ * or not at all.
+ */
 export interface ReturnPathProblem extends ReversePathProblem {
   readonly family: 4 | 6;
-  /** The pool has a gateway, which does not work. Without one, all clients may be on the link. */
+  /**
+   * True if the pool has a gateway, which does not work. Without a gateway, the problem is not a
+   * certain fault, because all clients may be on the pool's link.
+   */
   readonly isFault: boolean;
 }
 
@@ -290,7 +326,10 @@ export interface ServiceVipStatus {
   readonly policy: 'Cluster' | 'Local';
   /** The nodes over which it is spread, if it is. */
   readonly spread?: readonly SpreadNodeStatus[];
-  /** `unknown`: without a quorum, this host cannot tell which member keeps it. */
+  /**
+   * `unknown` means that this host cannot tell which member holds the VIP, such as without a
+   * quorum.
+   */
   readonly state:
     | 'held'
     | 'standby'
@@ -303,7 +342,10 @@ export interface ServiceVipStatus {
   readonly holder: string | null;
   /** Why it has no holder or is not forwarded; empty otherwise. */
   readonly reason: string;
-  /** Its named state on the member that it is assigned to. Only that member reports it. */
+  /**
+   * The name of the VIP's internal state on the member that it is assigned to. Only that member
+   * reports it.
+   */
   readonly holderState?: string;
 }
 

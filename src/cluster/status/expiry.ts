@@ -6,13 +6,23 @@ import type { ClusterState } from '../state/state.ts';
 import { tokenUse } from '../state/tokens.ts';
 
 const DAY_MS = 86_400_000;
-/** For what takes work on every host to replace. */
+/**
+ * How early to warn about the CA and the workers' tokens, whose replacement takes work on every
+ * host.
+ */
 export const YEAR_AHEAD_MS = 365 * DAY_MS;
-/** For what lasts a year. Certificates are renewed at two thirds of that, so renewal has failed. */
+/**
+ * How early to warn about members' certificates and the speakers' token, which last a year. A
+ * certificate is renewed after two thirds of that, so one that is this close to its end has failed
+ * to renew.
+ */
 const MONTH_AHEAD_MS = 30 * DAY_MS;
 const MAX_TOKENS = 3;
 
-/** @param caEndsWallMs no certificate lasts longer, so renewing such a one gains nothing */
+/**
+ * @param caEndsWallMs when the cluster's CA expires. No certificate lasts longer, so a certificate
+ *   that ends with the CA gets no warning of its own: renewing it would gain nothing.
+ */
 export function expiryAdvice(
   { members, tokens }: ClusterState,
   wallNowMs: number,

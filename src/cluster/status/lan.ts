@@ -14,7 +14,7 @@ export interface LanStatus {
   readonly dhcpLeases?: readonly {
     /** Null until a server has assigned one. */
     readonly address: string | null;
-    /** Null for a VIP. */
+    /** The Service that the lease is for; null for a control-plane VIP. */
     readonly service: string | null;
     readonly clientId: string;
     readonly state: 'bound' | 'renewing' | 'unbound';

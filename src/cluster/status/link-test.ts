@@ -15,7 +15,7 @@ export interface NetworkProblem extends PathProblem {
   readonly pools: readonly string[];
 }
 
-/** @param faults all of the same kind */
+/** Describes `faults`, which must all be of the given kind, as one problem. */
 function describe(
   state: ClusterState,
   kind: PathFault['kind'],
@@ -59,7 +59,7 @@ export function describeFault(state: ClusterState, fault: PathFault): PathProble
   return describe(state, fault.kind, [fault]);
 }
 
-/** The members that may hold a VIP of the same pool, or serve its connections. */
+/** The members that may hold the VIPs of `vip`'s pool, or serve their connections. */
 export function poolMembers({ members, services }: ClusterState, vip: Allocation): NodeId[] {
   const { nodeIds = [] } = services ?? {};
   return members

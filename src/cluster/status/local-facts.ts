@@ -14,7 +14,7 @@ export interface OwnObservation extends Observation {
 export interface LocalVip {
   readonly address: string;
   readonly interface: string | null;
-  /** Which source decided the interface: `config`, `spec` or `subnet`. */
+  /** Which source decided the interface: `config`, `spec`, `subnet` or `uplink`. */
   readonly interfaceFrom: string | null;
   readonly heldHere: boolean;
   /** Wall-clock ms of the last change, if any. */
@@ -71,20 +71,23 @@ export interface LocalFacts {
   readonly isChartPod?: boolean | undefined;
   /** Runs in a pod, of the chart or not. */
   readonly isPod?: boolean | undefined;
-  /** The agent is too new to have tried all its peers. */
+  /** The agent has only just started, and may not have tried to reach all its peers yet. */
   readonly isStarting?: boolean | undefined;
   readonly name: string;
   readonly version: string;
   /** Whether this host could hold the VIPs, which needs their interfaces to be up. */
   readonly eligibility: Eligibility;
-  /** As in its heartbeat acks, which also say whether it is about to stop. */
+  /**
+   * The eligibility that this host reports to the leader, which also says whether it is about to
+   * stop.
+   */
   readonly reportedEligibility?: Eligibility | undefined;
   /** The kinds of active kernel fences. */
   readonly fences: readonly string[];
-  /** Including missing ones. */
+  /** This host's safety mechanisms, such as the fences, including those that are missing. */
   readonly guards?: readonly GuardStatus[];
   readonly vips: readonly LocalVip[];
-  /** For a VIP that is missing from `vips` because it has lost its DHCP lease. */
+  /** Gives the downtime of a VIP that is missing from `vips` because it has lost its DHCP lease. */
   readonly downtimeOf?: (address: string) => UnansweredStatus | null;
   readonly frontends: readonly LocalFrontend[];
   readonly serviceVips?: {
@@ -103,7 +106,7 @@ export interface LocalFacts {
     readonly returnPath?: (() => NonNullable<ServicesStatus['returnPath']>) | undefined;
   };
   readonly bgpSessions?: readonly BgpSessionStatus[];
-  /** From the transport. */
+  /** This host's contact with each peer, as the Raft transport knows it. */
   readonly contacts: ReadonlyMap<NodeId, PeerContact>;
   /** No API server has been healthy since the cluster was created, so none counts as down. */
   readonly awaitsFirstServer?: boolean;

@@ -11,7 +11,7 @@ export interface Observation {
   readonly reached: boolean;
   /** The error; empty if the VIP was reached. */
   readonly reason: string;
-  /** See reasons.ts. */
+  /** The code of `reason`, if it has one (reasons.ts). */
   readonly code?: string | undefined;
   /** Set with a failure if this member has reached the VIP since its agent started. */
   readonly reachedBefore?: boolean | undefined;
@@ -34,7 +34,10 @@ export interface Observed extends Observation {
 
 /** Members probe every ten seconds, so older reports are stale. */
 const FRESH_MS = 30_000;
-/** More than the member limit. Only each member's latest report is kept. */
+/**
+ * The most members whose report is kept, which is more than a cluster can have apart from its
+ * speakers. Only each member's latest report is kept.
+ */
 const MAX_REPORTERS = 64;
 const bounded = (text: string): string => printable(text, 200);
 

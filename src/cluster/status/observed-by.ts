@@ -31,7 +31,7 @@ export function ownObservations({ local }: StatusFacts): readonly OwnObservation
   );
 }
 
-/** The observations made since the current claim. */
+/** The members' observations of each VIP since this leader claimed it. Empty on a follower. */
 export function currentObservations({ view, local, observed }: StatusFacts): readonly Observed[] {
   if (view.leader !== view.selfId) return [];
   const vips = new Map(local.vips.map((vip) => [vip.address, vip]));

@@ -5,7 +5,10 @@ import { bgpFaults } from './bgp.ts';
 import { dataPathFaults } from './counts.ts';
 import type { StatusDocument } from './document.ts';
 
-/** An older agent has only text, whose first line explains its verdict. */
+/**
+ * The findings in a member's status. An older agent sends only warnings as text, of which the first
+ * explains its verdict. So the first gets the verdict's severity, and the rest count as advice.
+ */
 export function findingsIn({
   findings,
   warnings,
@@ -22,7 +25,8 @@ export function findingsIn({
 
 export function withFindings(here: StatusDocument, more: readonly Finding[]): StatusDocument {
   if (more.length === 0) return here;
-  // A follower may not have reconnected to a diverged member, whose remedy is another one.
+  // A member whose log has diverged from the leader's may also look unreachable to this follower.
+  // Drop that finding, because its remedy would be the wrong one.
   const diverged = more.filter(({ code }) => code === 'log-rolled-back').map((it) => it.subject);
   const own = findingsIn(here).filter(
     ({ code, subject }) => code !== 'member-unreachable' || !diverged.includes(subject),
@@ -31,8 +35,9 @@ export function withFindings(here: StatusDocument, more: readonly Finding[]): St
 }
 
 /**
- * The findings that one member sees, but that concern the clients of all. The leader's reply
- * includes what the other members last sent to it, which their own replies supersede.
+ * The findings that one member sees, but that concern the clients of all. The leader's status also
+ * repeats what the other members last sent to it. That copy is used only for members that did not
+ * reply themselves.
  *
  * @param voters the statuses of the voters that replied
  */

@@ -13,11 +13,17 @@ type Outage = UnansweredStatus['newest'][number];
 
 /** How many outages a status lists. */
 export const LISTED_OUTAGES = 5;
-/** Members time the same outage differently, and their clocks differ. */
+/**
+ * A missed outage shorter than this is ignored, because members time the same outage differently,
+ * and their clocks differ.
+ */
 const TOLERANCE_MS: Millis = 500;
 const DAY_MS: Millis = 86_400_000;
 
-/** With a large spec, replying would be too much work for every member. */
+/**
+ * Whether to ask the other members about the VIPs. With a large spec this is skipped, because the
+ * reply would be too much work for every member.
+ */
 export function needsPeerVips({ vips, frontends }: StatusDocument): boolean {
   return vips.length > 0 && vips.length <= MANY_VIPS && !hasManyBackends(frontends);
 }
@@ -54,7 +60,10 @@ export function withPeerVips(
   return withFindings({ ...here, vips }, faults);
 }
 
-/** Adds the record of the member that saw the most while this host's agent was not running. */
+/**
+ * Adds the outages that this host missed while its agent was not running. They are taken from the
+ * one member that recorded the most downtime in that time.
+ */
 function withMissedOutages(
   own: UnansweredStatus,
   peers: readonly { readonly name: string; readonly record: UnansweredStatus }[],
@@ -78,7 +87,8 @@ function withMissedOutages(
       reason: `${outage.reason} (recorded by ${name})`,
     })),
   ];
-  // A member whose first agent still runs has no gap.
+  // A member has missed nothing if its agent has never restarted. If it has also been observing
+  // since before this agent started, no outage is missing.
   const isCovered = peers.some(
     ({ record }) => record.incompleteBefore === undefined && record.since < startedAt,
   );

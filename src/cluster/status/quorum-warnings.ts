@@ -9,7 +9,7 @@ import type { StatusFacts } from './facts.ts';
 
 const majorityOf = (voters: readonly unknown[]): number => Math.floor(voters.length / 2) + 1;
 
-/** For a joiner that has not received the cluster's state. */
+/** The finding of a joining node that has not received the cluster's state yet. */
 export function joining({ view }: StatusFacts): Detection {
   const addresses = view.state.members.map(({ name, address }) => `${name} at ${address}`);
   const members = addresses.length === 0 ? 'the members' : abridged(addresses);
@@ -39,7 +39,10 @@ export function noQuorum(
   };
 }
 
-/** The last resort and its risk, only on a voter that has tried its peers and found too few. */
+/**
+ * Suggests `holdfast recover`, the last resort after a lost quorum, and states its risk. Only a
+ * voter suggests it, once it has tried to reach its peers and too few have answered.
+ */
 export function recoveryAdvice(
   { view, local }: StatusFacts,
   members: readonly MemberStatus[],
@@ -68,7 +71,10 @@ export function unreachableMembers(members: readonly MemberStatus[]): Detection[
     }));
 }
 
-/** Not a fault: workers come and go, and their Service VIPs move. */
+/**
+ * Reports unreachable speakers as advice, and not as a fault: workers come and go, and their
+ * Service VIPs move.
+ */
 export function speakerAdvice(members: readonly MemberStatus[]): Detection[] {
   const down = members.filter((member) => isSpeaker(member) && member.reachable === false);
   if (down.length === 0) return [];
@@ -77,7 +83,8 @@ export function speakerAdvice(members: readonly MemberStatus[]): Detection[] {
 }
 
 /**
- * Where few voters are a valid choice, only `doctor` mentions them.
+ * Advice about too few voters, or an even number of them. Few voters can be a valid choice, as with
+ * the Helm chart, and then only `doctor` mentions them.
  *
  * @param isKept whether the VIPs stay up without a quorum
  */

@@ -31,7 +31,7 @@ interface Facts extends Pick<StatusFacts, 'view'> {
 
 export interface Holding extends Pick<ServiceVipStatus, 'state' | 'holder' | 'reason'> {
   readonly isMoving?: true;
-  /** Why a VIP may fail although it is not known to. */
+  /** Set if the VIP is not known to fail, but might: why, and what to do. */
   readonly risk?: { readonly cause: string; readonly remedy?: string };
 }
 
@@ -46,7 +46,10 @@ export function impairmentReason({ fault }: ImpairedMember, unserved: readonly s
   return `its kube-proxy has no local endpoint for ${abridged(unserved)}`;
 }
 
-/** Where no member is a Node, a missing service proxy is expected, and not the cause. */
+/**
+ * Whether the member lacks a service proxy only because no member is a Kubernetes Node. That is
+ * then the cause to report, and not the missing proxy.
+ */
 export function isNoNode({ services }: ClusterState, { fault }: ImpairedMember): boolean {
   return services?.findings?.noMemberIsNode === true && fault === 'proxy-not-synced';
 }
@@ -165,7 +168,8 @@ function withoutQuorum(
   const mayBeKept =
     pools.get(vip.pool)?.onQuorumLoss === 'keep' &&
     members.some(({ id }) => id !== view.selfId && isEligible(id, vip));
-  // The owner's grant ends at about the same time as this host's.
+  // While this host's own grant is valid, the owner's may be too, because they end at about the
+  // same time.
   const assignment = services.assignments.get(vip.address);
   const mayBeGranted =
     local.serviceVips?.isGranted === true &&
@@ -225,7 +229,10 @@ function unattendedHoldings({
   };
 }
 
-/** A control-plane VIP stays with the leader, whether or not that can serve its Services. */
+/**
+ * The state of the Services on a control-plane VIP. The VIP stays with the leader, whether or not
+ * the leader can serve those Services.
+ */
 function leaderHolding(
   { view: { state, leader, quorum } }: Facts,
   vip: Allocation,
@@ -265,7 +272,8 @@ function forwardingOf(
   const impaired = (services.forwarding?.impaired ?? [])
     .filter(({ id }) => names.has(id))
     .map((it) => ({ ...it, ecmp: new Set(ecmpVipsOf(it.id, state)) }));
-  // A service proxy shows that a member is a node, even if no Node has its name or address.
+  // The controller may have found no Node with a member's name or address. But if a service proxy
+  // has answered on a member, that member is a Node all the same.
   const hasNoNode = services.findings?.noMemberIsNode === true && !hasSeenProxy(state);
   return (owner, vip) => {
     const { address } = vip;
@@ -286,7 +294,8 @@ function forwardingOf(
     if (culprit !== undefined) return dropped(culprit.id, impairmentReason(culprit, [address]));
     const failure = probeFailureOf(services, owner, vip);
     if (failure !== undefined) return dropped(owner, probeReason(failure));
-    // On a node, a NetworkPolicy could explain the silence.
+    // A VIP that answers no probe is blamed on its holder only while no member is known to be a
+    // Node. On a Node, a NetworkPolicy could explain the silence.
     if (hasNoNode || (services.nodeIds.length === 0 && silent.has(address))) return noNode(owner);
     const doubtful = suspects.find((it) => hasRules(it) && !it.isRecent);
     if (doubtful === undefined) return { state: 'held', holder, reason: '' };

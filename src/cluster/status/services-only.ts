@@ -14,7 +14,10 @@ export function areOnlyServicesDown(
   return failed > 0 && failed === vipCount - states['no-endpoints'] - states.unannounced;
 }
 
-/** What is missing before the cluster can serve anything. Also reveals a forgotten `--vip`. */
+/**
+ * What is missing before a cluster without a control-plane VIP can serve anything. This also alerts
+ * an operator who forgot `--vip` in `holdfast init`.
+ */
 export function setupAdvice({ spec, kubernetes }: ClusterState): Detection[] {
   if (spec.vips.length > 0) return [];
   if (kubernetes === undefined)

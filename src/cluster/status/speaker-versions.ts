@@ -1,4 +1,7 @@
-/** Speakers are upgraded separately from the voters, and are easily forgotten. Pure. */
+/**
+ * Warns of speakers that run an older version. They are upgraded separately from the voters, and
+ * are easily forgotten. Pure.
+ */
 import { abridged } from '../../base/words.ts';
 import type { Detection } from '../findings/finding.ts';
 import { isInvitation } from '../state/invitation.ts';
@@ -12,7 +15,10 @@ function isOlder(version: string, than: string): boolean {
   return at >= 0 && (left[at] ?? 0) < (right[at] ?? 0);
 }
 
-/** Only speakers that are older than every voter count, so that an upgrade in progress does not. */
+/**
+ * Reports only the speakers that are older than every voter, so that there is no warning while the
+ * voters are still being upgraded.
+ */
 export function olderSpeakers({ members, tokens }: ClusterState): Detection[] {
   const voters = members.filter((member) => !isSpeaker(member));
   const older = members.filter(

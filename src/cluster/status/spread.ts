@@ -16,7 +16,10 @@ function namedNodes({ view: { state }, local }: Facts, vip: Allocation) {
   }));
 }
 
-/** Without counts, which {@link withSpreadCounts} adds. */
+/**
+ * The nodes over which a VIP is spread. {@link withSpreadCounts} adds their connection counts
+ * later.
+ */
 export function vipSpread(facts: Facts, vip: Allocation): Pick<ServiceVipStatus, 'spread'> {
   if (vip.spread === undefined) return {};
   const spread = namedNodes(facts, vip).map(({ name, endpoints, reason }) => ({
@@ -39,7 +42,10 @@ export function spreadSummary(facts: Facts): Pick<ServicesStatus, 'spread'> {
   return { spread: { leftOut: [...leftOut.values()], here } };
 }
 
-/** Each member counts its own connections. One whose endpoints have gone may still have some. */
+/**
+ * Adds the connection counts from each member's reply, because each member counts only its own. A
+ * member that no longer has an endpoint is listed too, while it still has connections.
+ */
 export function withSpreadCounts(
   here: StatusDocument,
   replies: Iterable<StatusDocument | null>,

@@ -49,7 +49,7 @@ export function* buildingStatus(facts: StatusFacts): Work<StatusDocument> {
   };
 }
 
-/** The verdict and the warnings still cover the frontends. */
+/** The status with an empty list of frontends. The verdict and the warnings still cover them. */
 export function statusWithoutFrontends(facts: StatusFacts): StatusDocument {
   const { view, local } = facts;
   const { eligibility } = local;
@@ -110,7 +110,10 @@ function timingStatus({ name, timing, reason }: TimingView): StatusDocument['clu
   return { profile: name, heartbeatMs, promiseMs, reason };
 }
 
-/** From the spec alone: only a running agent knows the profile that `auto` has chosen. */
+/**
+ * The timing while no agent runs, from the spec alone. Only a running agent knows the profile that
+ * `auto` has chosen.
+ */
 function timingOffline({ spec }: ClusterState): StatusDocument['cluster']['timing'] {
   const { heartbeatMs, promiseMs } = timingOf(spec.timing);
   return { profile: timingName(spec.timing), heartbeatMs, promiseMs, reason: null };
@@ -143,7 +146,10 @@ function memberStatus(member: Member, facts: StatusFacts): MemberStatus {
   };
 }
 
-/** The leader uses heartbeat acks. Other members know only their transport's last contact. */
+/**
+ * Whether and when this host last heard a member. The leader judges by heartbeat acks. Other
+ * members know only their transport's last contact.
+ */
 function contactOf(peer: PeerStatus | undefined, facts: StatusFacts, id: string) {
   if (peer === undefined) return facts.local.contacts.get(id);
   const { recentlyActive, lastAckMs } = peer;
@@ -157,7 +163,8 @@ function countFailuresLeft(facts: StatusFacts, members: readonly MemberStatus[])
   if (!facts.view.quorum || voters.some((voter) => voter.reachable === null)) return null;
   const { view, raft, local } = facts;
   const own = local.reportedEligibility ?? local.eligibility;
-  // A follower knows only its connections. `status` replaces its count with the leader's.
+  // A follower gets no acks, so it presumes that each connected voter is well. `holdfast status`
+  // later replaces the follower's result with the leader's.
   const byConnection = (id: string): VoterReport => {
     if (id === view.selfId) return own;
     return voters.some((voter) => voter.id === id && voter.reachable) ? presumedWell : null;
@@ -206,7 +213,8 @@ function frontendStatuses(
   local: LocalFacts,
 ): Work<FrontendStatus[]> {
   const byName = new Map(local.frontends.map((each) => [each.name, each]));
-  // Formatting is the largest cost per backend, and many change state together.
+  // Formatting a time is the largest cost per backend. Many backends change state at the same time,
+  // so each time is formatted once.
   const times = new Map<number, string>();
   const format = (wallMs: number): string => {
     const text = times.get(wallMs) ?? isoTime(wallMs);
@@ -237,7 +245,10 @@ function frontendStatus(
   };
 }
 
-/** All control-plane VIPs move together, so a transition is listed only for the first ones. */
+/**
+ * A change of leader is listed once for each VIP, but for at most this many. That loses nothing,
+ * because all control-plane VIPs move together.
+ */
 const VIPS_PER_TRANSITION = 32;
 
 function transitionStatuses(facts: StatusFacts): TransitionStatus[] {

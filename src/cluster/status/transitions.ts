@@ -70,7 +70,10 @@ export class Transitions {
   }
 }
 
-/** A leader's heartbeat may arrive before the state that names it. */
+/**
+ * The member's name, or else its ID: a leader's heartbeat may arrive before the state that names
+ * it.
+ */
 function nameOf(state: ClusterState, id: NodeId | null): string | null {
   return id === null ? null : (memberById(state, id)?.name ?? id);
 }

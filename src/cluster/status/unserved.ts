@@ -29,7 +29,8 @@ export interface UnservedFacts {
 export function unservedVips({ view, local, problems, reports }: UnservedFacts): UnservedVips[] {
   const { state, selfId, term } = view;
   const { allocations, assignments } = state.services ?? noServices;
-  // Like any other member, this one counts as the holder from the moment of the assignment.
+  // Count this host as the holder of every VIP that is assigned to it, even before it has claimed
+  // the VIP. The other members are judged in the same way.
   const held = [...assignments].flatMap(([address, { owner }]) =>
     owner === selfId ? address : [],
   );

@@ -30,10 +30,16 @@ import { serviceAdvice, serviceFaults } from './services.ts';
 import { areOnlyServicesDown, outlivesQuorum, setupAdvice } from './services-only.ts';
 import { olderSpeakers } from './speaker-versions.ts';
 
-/** A single refusal may date from before a backend came up. */
+/**
+ * How many probes of a VIP in a row must have failed before a refused connection is reported. A
+ * single refusal may date from before a backend came up.
+ */
 const PERSISTENT_REFUSALS = 3;
 
-/** Only `doctor` reports these: the VIP and its clients are protected without them. */
+/**
+ * Guards are a host's safety mechanisms. If one of these is missing, only `doctor` reports it,
+ * because the VIP and its clients are protected without them.
+ */
 const advisoryGuards: ReadonlySet<string> = new Set([
   'arp-announce',
   'real-time',
@@ -73,7 +79,10 @@ export function hostFindings(
   return findingsOf([...local.alarms, ...missingGuards(local)], local);
 }
 
-/** The findings of a host that has no current cluster state; null if it has. */
+/**
+ * The findings of a host that has no current cluster state, for example because it was removed or
+ * is still joining. Null if it has the state.
+ */
 function withoutState(facts: StatusFacts): Detection[] | null {
   const { view, local } = facts;
   const rollback = local.alarms.filter(({ code }) => code === 'log-rolled-back');
@@ -98,7 +107,8 @@ function detect(
   const { view, local } = facts;
   const areServicesDown = areOnlyServicesDown(view.state, services);
   const isKept = outlivesQuorum(view.state.spec.vips, members, services);
-  // A diverged member runs, but its replies do not count.
+  // A member whose log has diverged from the leader's is running, but its replies do not count, so
+  // it looks unreachable. It has a finding of its own.
   const undiverged = members.filter(
     ({ name }) => !local.alarms.some((it) => it.code === 'log-rolled-back' && it.subject === name),
   );
@@ -207,7 +217,10 @@ function unreachedAdvice({ view, local: { unreached } }: StatusFacts): Detection
   return [{ code: 'vip-given-up', message: `this host gave up the VIP because ${unreached}` }];
 }
 
-/** Some kernels, such as Talos's, cannot have the ARP rule, and the eBPF fence holds without it. */
+/**
+ * Whether a missing guard needs no finding. Some kernels, such as Talos's, cannot have the fence's
+ * rule for ARP, and the eBPF fence is enough without it.
+ */
 export function isDispensable(name: string, guards: readonly GuardStatus[]): boolean {
   return (
     name === 'fence-arp' && guards.some((it) => it.name === 'fence-ebpf' && it.problem === null)
@@ -217,7 +230,8 @@ export function isDispensable(name: string, guards: readonly GuardStatus[]): boo
 function missingGuards({ guards = [] }: Pick<LocalFacts, 'guards'>): Detection[] {
   return guards.flatMap(({ name, problem, cure: remedy }, at) => {
     if (problem === null || advisoryGuards.has(name) || isDispensable(name, guards)) return [];
-    // A guard can have several gaps, such as one on each interface.
+    // One guard can be listed with several problems, such as one on each interface. Number them, so
+    // that each finding has a subject of its own.
     const nth = guards.slice(0, at).filter((it) => it.name === name).length;
     return {
       code: name === 'fence' ? 'fence-failed' : 'guard-missing',

@@ -38,7 +38,10 @@ export function noVipPhrase({ verdict, services }: StatusDocument): string {
   return `${served} ${verb(states.held)} served`;
 }
 
-/** The VIPs of which every known probe failed. None while a failure is too new to be a fault. */
+/**
+ * The VIPs of which every known probe failed. Empty while the verdict is healthy, because the
+ * failures are then too new to count as a fault.
+ */
 export function unreachableVips({ verdict, vips }: StatusDocument): readonly VipStatus[] {
   if (verdict === 'healthy') return [];
   return vips.filter(({ observedBy }) => {

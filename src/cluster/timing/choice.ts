@@ -1,15 +1,17 @@
 /**
- * Chooses the active timing: the spec's, or with `auto` the fastest that the leader measures to be
- * stable. This affects only availability: any timing within the bounds keeps the lease exclusive.
+ * Chooses the active timing profile: the spec's, or with `auto` the fastest that the leader
+ * measures to be stable. A profile sets the heartbeat interval and the promise, which is how long a
+ * follower refuses to vote after a heartbeat. The choice affects only availability: any timing
+ * within the bounds keeps the lease exclusive. Rules such as R2 are in docs/design/lease.md.
  *
- * The measured delay is the age of the last acknowledged round when the next is acknowledged, minus
- * the heartbeat interval. It includes everything that uses up a lease: the round trip, event-loop
- * lag on both sides and TCP retransmissions. Three times its 99.9th percentile must fit in the
- * tolerated delay.
+ * Each time that a quorum acknowledges a round of heartbeats, the leader measures a delay: the age
+ * of the previous acknowledged round, minus the heartbeat interval. It includes everything that
+ * uses up a lease: the round trip, event-loop lag on both sides and TCP retransmissions. Three
+ * times its 99.9th percentile must fit in the delay that the profile tolerates.
  *
- * One delay near the limit selects a slower profile, while a faster one needs a quiet period.
- * Followers adopt the leader's profile and keep it when they become leader. The profiles beyond
- * `wan` add seconds to each failover, so only an expired lease selects them.
+ * One delay near that limit selects a slower profile, while a faster one needs a quiet period.
+ * Followers adopt the leader's profile and keep it when they become leader. The profiles slower
+ * than `wan` add seconds to each failover, so only an expired lease selects them.
  */
 
 import type { Millis } from '../../base/clock.ts';
@@ -21,7 +23,7 @@ import { AGENT_MARGIN_MS, autoSteps, leaseMs, timingName, timingOf } from './tim
 export interface TimingLimits {
   /** The minimum time before a faster profile is tried. */
   readonly shortenAfterMs: Millis;
-  /** The minimum number of samples for that. */
+  /** The minimum number of measured delays before a faster profile is tried. */
   readonly delaysNeeded: number;
 }
 
@@ -44,14 +46,20 @@ export interface TimingView {
  */
 const ADOPT_SHORTER_AFTER_MS: Millis = 1_000;
 
-/** From the shortest to the longest. */
+/** The profiles of `auto`, from the shortest promise to the longest. */
 const ladder = ['lan', 'balanced', 'wan', 'slow', 'slowest'] as const;
 type Step = (typeof ladder)[number];
 const firstStep: Step = 'balanced';
-/** Followers must write a longer promise to disk before they can acknowledge it (rule R2). */
+/**
+ * The slowest profile that works while followers cannot write. They must write any longer promise
+ * to disk before they can acknowledge it (rule R2).
+ */
 const longestDisklessStep: Step = 'wan';
 
-/** How many times the percentile, and a single delay, must fit in the tolerated delay. */
+/**
+ * The tolerated delay must be at least `HEADROOM` times the percentile of the delays, and
+ * `SINGLE_HEADROOM` times any single delay.
+ */
 const HEADROOM = 3;
 const SINGLE_HEADROOM = 2;
 const PERCENTILE = 0.999;
@@ -160,7 +168,7 @@ export class TimingChoice {
    */
   holdLongestPromise(now: Millis): boolean {
     this.#settledAt = now;
-    // Suppress other changes meanwhile.
+    // Postpone the next evaluation, so that it does not switch away from this profile.
     this.#evaluateAt = now + EVALUATE_EVERY_MS;
     if (!this.#isAuto || this.#step === longestDisklessStep) return false;
     return this.#switchTo(
@@ -176,7 +184,8 @@ export class TimingChoice {
       name: this.#isAuto ? `${name} (${this.#step})` : name,
       timing: this.timing,
       reason: this.#isAuto ? this.#reason : 'set in the spec',
-      // It takes a sort, and the leader reads its timing for each message.
+      // This is a getter because computing it sorts the samples, and the leader calls `view` for
+      // each message.
       get delayMs() {
         return delayMs();
       },
@@ -189,7 +198,9 @@ export class TimingChoice {
   }
 
   /**
-   * With few samples the percentile is the maximum, which prevents a speedup but forces nothing.
+   * Chooses a slower or a faster profile by the percentile of the delays. With few samples, the
+   * percentile is just the largest one. It can then prevent a faster profile, but does not force a
+   * slower one.
    */
   #evaluate(now: Millis): boolean {
     const delayMs = this.#delay();

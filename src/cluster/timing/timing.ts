@@ -1,6 +1,7 @@
 /**
- * The timing profiles (docs/design/lease.md), which trade failover time against tolerance of slow
- * hosts and links.
+ * The timing profiles, which trade failover time against tolerance of slow hosts and links. A
+ * profile's main value is the promise: how long a follower refuses to vote after a heartbeat.
+ * docs/design/lease.md calls it E, and has the rules, such as R3.
  */
 import type { Timing } from '../../raft/types.ts';
 import type { TimingProfile } from '../spec/spec.ts';
@@ -14,7 +15,10 @@ export const promiseMsRange = { low: 100, high: 5000 } as const;
 /** How long before the deadline the agent releases the VIP (rule R10). */
 export const AGENT_MARGIN_MS = 60;
 
-/** The E of `wan`. With `auto`, a leader may need it when a majority cannot write (rule R2). */
+/**
+ * The promise of `wan`. With `auto`, a leader switches to it when a majority cannot write to disk,
+ * so followers record it on disk in advance (rule R2).
+ */
 const LONGEST_PROMISE_MS = 600;
 
 const profiles: Readonly<Record<Exclude<TimingProfile, 'auto'>, Timing>> = {
@@ -32,8 +36,8 @@ const profiles: Readonly<Record<Exclude<TimingProfile, 'auto'>, Timing>> = {
     jitterMs: 150,
     longestPromiseMs: LONGEST_PROMISE_MS,
   },
-  // Without `longestPromiseMs`, a follower would persist a leader's shorter promise and could not
-  // raise it again on a full disk.
+  // `wan` needs `longestPromiseMs` too. Without it, a follower would record a leader's shorter
+  // promise on disk, and could not raise that again once its disk is full.
   wan: {
     heartbeatMs: 75,
     idleIntervalMs: 150,
@@ -44,8 +48,9 @@ const profiles: Readonly<Record<Exclude<TimingProfile, 'auto'>, Timing>> = {
 };
 
 /**
- * The steps of `auto`. Those beyond `wan` keep its heartbeat rate: older versions honour any
- * promise in a heartbeat (rule R3), but report a missing leader after 600 ms of silence.
+ * The profiles that `auto` chooses from. Those slower than `wan` have longer promises, but keep its
+ * heartbeat rate for the sake of older versions. Those honour any promise in a heartbeat (rule R3),
+ * but report a missing leader after 600 ms of silence.
  */
 export const autoSteps = {
   ...profiles,
@@ -64,7 +69,10 @@ export function timingName(timing: TimingProfile | Timing): string {
   return typeof timing === 'string' ? timing : 'custom';
 }
 
-/** L(E): how long after *sending* a heartbeat a leader may rely on its promise of E. */
+/**
+ * The length of the lease: how long after *sending* a heartbeat a leader may rely on a promise of
+ * `promiseMs`, allowing for clock drift. The design calls it L(E).
+ */
 export function leaseMs(promiseMs: number): number {
   return Math.floor((promiseMs * (1 - CLOCK_DRIFT)) / (1 + CLOCK_DRIFT));
 }

@@ -36,7 +36,10 @@ export class TimingWatch {
   }
 
   /**
-   * @param provenAt see `LeaderLease.provenAt`; null unless this node is leader
+   * Call after each input to the Raft core, to measure the quorum's delay and notice elections.
+   *
+   * @param provenAt when this leader sent the newest round of heartbeats that a quorum
+   *   acknowledged; null unless this node is leader
    * @param extendedAt the same for the standby thread's rounds
    */
   proof(provenAt: Millis | null, now: Millis, extendedAt = Number.NEGATIVE_INFINITY): boolean {
@@ -63,7 +66,8 @@ export class TimingWatch {
 
   #deposedLeader(electedAt: Millis): { readonly id: NodeId; readonly until: Millis } | null {
     const { promiseMs } = this.#choice.timing;
-    // An election during the promise means that the old leader released the lease.
+    // Followers promise not to vote for `promiseMs` after a heartbeat. An earlier election means
+    // that the old leader released the lease, so it was not deposed.
     if (this.#heard === null || electedAt - this.#heard.at < promiseMs) return null;
     return { id: this.#heard.from, until: electedAt + 2 * promiseMs };
   }

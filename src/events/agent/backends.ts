@@ -8,10 +8,16 @@ export interface NotedAt extends Noted {
   readonly atWallMs: number;
 }
 
-/** A backend is down until its first probes have finished, so that is reported only after this. */
+/**
+ * A new backend counts as down until its first probes have finished. So it is reported as down only
+ * after this long.
+ */
 const FIRST_PROBES_MS: Millis = 10_000;
 
-/** Further changes wait for the next check, so that one outage does not flood the event log. */
+/**
+ * The most events of one check. Further changes wait for the next check, so that one outage does
+ * not flood the event log.
+ */
 const EVENTS_MAX = 256;
 
 interface Known {

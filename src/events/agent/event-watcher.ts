@@ -24,7 +24,10 @@ import { serviceChanges } from './services.ts';
 const EVERY_MS: Millis = 1_000;
 /** Consecutive checks without a leader before that is reported. */
 const LEADERLESS_CHECKS = 3;
-/** Guards are read from the kernel, so only at every fifth check. */
+/**
+ * Guards, the host's safety mechanisms such as the fences, are read from the kernel. So they are
+ * read only at every fifth check.
+ */
 const GUARDS_EVERY = 5;
 
 export interface EventWatcherDeps {
@@ -55,7 +58,10 @@ export class EventWatcher {
   #view: ClusterView;
   /** The state up to which changes of Service VIPs have been summarized. */
   #summarized: ClusterView['state'];
-  /** Entries up to this index are replayed, and an earlier process has recorded them. */
+  /**
+   * The log entries up to this index were committed before this agent started. They produce no
+   * events when they are replayed, because an earlier agent has recorded them.
+   */
   #knownIndex: number;
   /** The last known leader and its term. */
   #leadership: { readonly leader: string; readonly term: number } | null = null;
@@ -120,7 +126,10 @@ export class EventWatcher {
     }
   }
 
-  /** Only the leader records these: summaries of different intervals cannot be merged. */
+  /**
+   * Records how the Service VIPs have changed since the last summary. Only the leader does this,
+   * because members would summarize different intervals, which could not be merged.
+   */
   #summarizeServices(): void {
     const changes = serviceChanges(this.#summarized, this.#view.state, this.#deps.moveReason);
     this.#summarized = this.#view.state;

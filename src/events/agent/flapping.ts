@@ -11,8 +11,9 @@ import type { LeaderLiveness } from './leader-liveness.ts';
 const THRESHOLD = 4;
 const WINDOW_MINUTES = 5;
 /**
- * A successor's first heartbeat can overtake the old leader's release message. Without a release,
- * no timing profile allows an election this soon.
+ * A change of leader counts as unplanned only if the old leader was silent for this long. Its
+ * release message alone is no reliable sign, because the successor's first heartbeat can overtake
+ * it. Without a release, no timing profile allows an election this soon.
  */
 const MIN_SILENCE_MS: Millis = 200;
 

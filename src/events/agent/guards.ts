@@ -1,4 +1,6 @@
-/** Reports guards that this host has lost or regained. */
+/**
+ * Reports the guards, safety mechanisms such as the fences, that this host has lost or regained.
+ */
 import type { GuardStatus } from '../../cluster/status/document.ts';
 import type { Noted } from './members.ts';
 

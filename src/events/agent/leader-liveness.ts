@@ -3,7 +3,8 @@
  * thus whether the VIPs may be down. The lease guarantees that every election follows either a
  * handover or a long silence.
  *
- * It has no timers, which would wake an idle host. Callers notice the silence.
+ * It has no timers, which would wake an idle host. It notices a silence only when a caller asks, an
+ * election begins or the connection to the leader breaks.
  */
 import type { Clock, Millis } from '../../base/clock.ts';
 import type { Message } from '../../raft/message.ts';
@@ -34,7 +35,10 @@ interface KnownLeader {
   pauseMs: Millis;
 }
 
-/** Half a promise is at least two heartbeat intervals. */
+/**
+ * Heartbeats count as paused after this share of the `promiseMs` in the last one, the time for
+ * which followers do not vote. Half of that is at least two heartbeat intervals.
+ */
 const PAUSE_RATIO = 0.5;
 
 export class LeaderLiveness {
@@ -67,7 +71,7 @@ export class LeaderLiveness {
     }
   }
 
-  /** Accepts the next heartbeat, whatever its term. */
+  /** Forgets the known leader, so that the next heartbeat is accepted even if its term is lower. */
   forget(): void {
     this.#heard = null;
   }

@@ -7,7 +7,10 @@ export interface Noted {
   readonly facts: Facts;
 }
 
-/** None for a joiner, whose initial state is only a list of peers. */
+/**
+ * The events between two states. There are none if this member is not in `before`, because a
+ * joining node's initial state is only a list of peers.
+ */
 export function clusterChanges(
   before: ClusterState,
   after: ClusterState,

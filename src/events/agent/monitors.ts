@@ -63,7 +63,8 @@ export class Monitors {
       connect: async (address: string, port: number, timeoutMs: Millis) => {
         const why = await connectOnce(clock, address, port, timeoutMs);
         if (why !== null || vips.vip.holds(address)) return why;
-        // A member may balance its own clients, so a connection does not prove there is a holder.
+        // A member may forward its own connections to the VIP straight to a backend. So a
+        // connection does not prove that the VIP has a holder, and the link is probed too.
         const reason = await deps.wrongOnLink(address);
         return reason === null ? null : { reason };
       },

@@ -10,14 +10,20 @@ import type { Journal, JournalPage, JournalQuery } from '../../storage/journal.t
 import { decodeRecords } from '../record.ts';
 import { EventWriter, type Note } from '../writer.ts';
 
-/** Keeps the write out of an election and the VIP's move. */
+/**
+ * Events are written after this delay, so that the write does not slow down the election or the
+ * move of a VIP that they report.
+ */
 const WRITE_AFTER_MS: Millis = 1_000;
 const RETRY_MS: Millis = 30_000;
 /** While writes fail, the oldest events beyond this are dropped. */
 const MAX_WAITING = 200;
 /** How long a stopping agent waits for its last write. */
 const FINAL_WRITE_MS: Millis = 500;
-/** Enough for one whole line, even before one that a power failure has truncated. */
+/**
+ * How much of the journal's end is read to find its last event. It is enough for one whole line,
+ * even if that is followed by a line that a power failure has truncated.
+ */
 const LAST_LINES_BYTES = 16 * 1024;
 /** Normal drift, as a ratio of the elapsed time. More means that the clock was set. */
 const CLOCK_DRIFT = 0.001;
@@ -48,7 +54,10 @@ export class Recorder {
   /** The offset of the wall clock from the monotonic clock. */
   #wallOffset: { readonly ms: number; readonly at: Millis } | null = null;
   #timer: Timer | null = null;
-  /** Null until the data directory is known to be this agent's own. */
+  /**
+   * The latest write. It is null, and nothing is written, until `start` has been called, when the
+   * data directory is known to be this agent's own.
+   */
   #writing: Promise<void> | null = null;
   #isClosed = false;
 
@@ -72,9 +81,9 @@ export class Recorder {
   }
 
   /**
-   * Cheap, so that it cannot delay a claim.
+   * Buffers an event for a later write. This is cheap, so that it cannot delay the claim of a VIP.
    *
-   * @param atWallMs when it happened; by default now
+   * @param atWallMs when the event happened; by default now
    */
   note(event: string, fields: Fields, atWallMs?: number): void {
     if (this.#isClosed) return;
@@ -114,7 +123,7 @@ export class Recorder {
     try {
       this.#deps.journal.appendNow(this.#takeLines().join(''));
     } catch {
-      // The log has them as well.
+      // The events are lost here, but the agent's log has them as well.
     }
   }
 

@@ -49,7 +49,10 @@ export function serviceChanges(
     }));
 }
 
-/** An address that passed from one Service to another counts as freed and allocated. */
+/**
+ * The VIPs of `state`, each with only those Services that do not have it in `other`. An address
+ * that passed from one Service to another thus counts as both freed and allocated.
+ */
 function onlyIn(state: ServiceState, other: ServiceState): readonly Allocation[] {
   return [...state.allocations.values()].flatMap((vip) => {
     const known = other.allocations.get(vip.address);

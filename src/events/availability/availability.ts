@@ -25,7 +25,7 @@ import { OutageProber, type Target, type Unanswered } from './outage-prober.ts';
 
 /** The event kind. */
 const UNANSWERED = 'vip.unanswered';
-/** The longest possible line. */
+/** Enough bytes for the first line of a page of the event log, however long that line is. */
 const FIRST_LINE_BYTES = 8 * 1024;
 const HANDED_OVER = 'its holder handed over';
 const UNLEASED = 'it had no DHCP lease';
@@ -45,7 +45,10 @@ export interface AvailabilityDeps {
   readonly statusOf: (id: string) => Promise<Pick<StatusDocument, 'self' | 'vips'>>;
 }
 
-/** Outages are timed by frequent connections, so only for the first VIPs. All move together. */
+/**
+ * The most VIPs whose outages are timed, because that takes frequent connections. The first ones
+ * are enough, since all control-plane VIPs move together.
+ */
 const MAX_TARGETS = 32;
 const SAME_CHANGE_MS: Millis = 5;
 
@@ -91,9 +94,11 @@ export class Availability {
     let last: { readonly held: boolean; readonly at: Millis } | null = null;
     vip.onChange(
       catchAndLog(({ address, held, reason }) => {
-        // The other VIPs stay where they are when one is removed.
+        // A VIP that is released because it was removed from the spec means no outage of the
+        // others.
         if (!held && !this.#isInSpec(address)) return;
-        // Each call concerns all targets, and a thousand VIPs may change together.
+        // A thousand VIPs may change together, and each call below covers them all. So react only
+        // to the first change of such a burst.
         const at = clock.now();
         if (last?.held === held && at - last.at < SAME_CHANGE_MS) return;
         last = { held, at };
@@ -104,7 +109,8 @@ export class Availability {
   }
 
   /**
-   * Loads the recorded outages. If the quorum needs this host, the time it was stopped counts too.
+   * Loads the recorded outages. If the other voters have no quorum without this host, the VIP was
+   * down while the agent was stopped, so that time counts as an outage too.
    */
   async resume(former: FormerAgent | null): Promise<void> {
     const { clock, node, recorder } = this.#deps;
@@ -162,7 +168,7 @@ export class Availability {
     // Without a quorum, the state may be from before a restart.
     if (!quorum || (state.lan === undefined && this.#unleased.length === 0)) return;
     if (isSpeaker(memberById(state, selfId))) return;
-    // The wait for the first lease is no outage.
+    // Count only the VIPs that have had a DHCP lease. The wait for the first one is no outage.
     const unleased = unleasedVips(state).filter((vip) =>
       state.lan?.leases.some(({ address, server }) => address === vip && server !== ''),
     );

@@ -1,8 +1,9 @@
 /**
  * Decides whether failed probes mean an outage of the VIP or a problem of this host. Pure.
  *
- * A host that also lost the leader may be partitioned while the others continue. A candidate asks
- * every voter, so a host that received no vote request during the outage was partitioned.
+ * If this host also lost contact with the leader, either the leader failed or this host was cut
+ * off. A failed leader causes an election, in which a candidate asks every voter. So a voter that
+ * received no vote request during the outage was cut off.
  */
 
 export interface Evidence {

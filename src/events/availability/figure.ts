@@ -33,7 +33,10 @@ export class Figure {
     this.#sinceWallMs = wallNowMs;
   }
 
-  /** An earlier agent ran on this host, and saw nothing after it had ended. */
+  /**
+   * Notes that an earlier agent ran on this host. Outages between its end and this agent's start
+   * may be missing.
+   */
   noteRestart(): void {
     this.#hasGap = true;
   }
@@ -49,7 +52,8 @@ export class Figure {
       const unanswered = unansweredOf(record);
       if (unanswered === null) continue;
       this.add(unanswered);
-      // Rate-limited outages are summed in the next recorded one.
+      // Outages that the event log's rate limit left out are summed in `moreMs` of the next
+      // recorded one.
       const { moreMs } = record.facts;
       if (typeof moreMs === 'number') this.#count({ ...unanswered, forMs: moreMs });
     }

@@ -20,20 +20,30 @@ const MIN_INTERVAL_MS: Millis = 10;
 const MAX_INTERVAL_MS: Millis = 5_000;
 /** Added to the minimum interval for each VIP. */
 const PER_VIP_MS: Millis = 3;
-/** No probes for this long, so that they do not delay the next holder. */
+/**
+ * After the holder has released the VIPs, probes pause for up to this long, so that they do not
+ * delay the election of the next holder.
+ */
 const CAMPAIGN_MS: Millis = 100;
-/** By then a new leader has claimed the VIP and served the waiting clients. */
+/**
+ * Once a new leader is heard, the pause ends after this long. By then the leader has claimed the
+ * VIP and served the waiting clients.
+ */
 const SUCCESSION_MS: Millis = 20;
 /** The probe timeout, ample for a host on the same network. */
 const PROBE_TIMEOUT_MS: Millis = 250;
-/** A later timer means that this process stalled. */
+/** A timer that fires more than this late means that this process stalled. */
 const LATE_MS: Millis = 20;
 /**
- * Heartbeats must have resumed for this long before failed probes count as an outage, because the
- * kernel retries neighbor resolution only once a second.
+ * If this host lost the leader's heartbeats too, probes may fail for a while after those resume,
+ * because the kernel retries neighbor resolution only once a second. Only probes that still fail
+ * this long afterwards show that the VIP itself is down.
  */
 const RECOVERED_MS: Millis = 1_500;
-/** After this long, the other members' periodic probes cover the outage. */
+/**
+ * An outage that lasts longer than this spans a periodic probe of the other members, so they are
+ * asked whether they reached the VIP.
+ */
 const OTHERS_PROBE_MS: Millis = 15_000;
 /** After this host has seen the first API server, the holder may need this long to see it too. */
 const FIRST_SERVER_GRACE_MS: Millis = 15_000;
@@ -81,14 +91,20 @@ interface Leadership {
 
 interface Watch {
   suspicion: SuspectedOutage;
-  /** When the first API server was last awaited; null if the VIP is expected to answer. */
+  /**
+   * When this host was last still waiting for the cluster's first API server. Null once the VIP is
+   * expected to answer.
+   */
   awaitedAt: Millis | null;
   readonly target: Target;
   /** The leadership when probing began. */
   readonly leadership: Leadership | null;
   /** Why this host could not use the VIP's link, if that happened. */
   linkProblem: string | null;
-  /** Why the VIP was withdrawn, if that happened. Such an outage is never local to this host. */
+  /**
+   * Why no member was allowed to hold the VIP, if that happened. Such an outage is never blamed on
+   * this host.
+   */
   withdrawn?: string;
 }
 
@@ -99,7 +115,7 @@ export class OutageProber {
   #beganAt: Millis = 0;
   #timer: Timer | null = null;
   #dueAt: Millis = 0;
-  /** No probes during a handover. */
+  /** No probes are sent before this time, while the leader hands over. */
   #quietUntil: Millis = Number.NEGATIVE_INFINITY;
   #stopWatching: () => void = () => undefined;
   /** Read from the kernel once per round of probes. */
@@ -136,7 +152,8 @@ export class OutageProber {
   /** Heartbeats have stopped, so the VIPs may be down. */
   suspectSilence(): void {
     const { node, liveness } = this.#deps;
-    // A former leader's last received heartbeat is old, and it reports its own release.
+    // If this host was the leader, the last heartbeat that it received is from before its term, and
+    // says nothing about this outage. It reports its own release instead.
     const heardAt = this.#leadership?.leader === node.view().selfId ? null : liveness.heardAt;
     this.suspect((suspicion) => {
       if (heardAt !== null) suspicion.silentSince(heardAt);
@@ -239,7 +256,10 @@ export class OutageProber {
     );
   }
 
-  /** The wait for the first API server is no outage, even if a probe sees its end late. */
+  /**
+   * The wait for the cluster's first API server is no outage. Failed probes count only from
+   * `FIRST_SERVER_GRACE_MS` after that wait has ended.
+   */
   #trackFirstServer(watch: Watch, now: Millis, isAwaited: boolean): void {
     if (isAwaited) watch.awaitedAt = now;
     if (watch.awaitedAt === null || now - watch.awaitedAt < FIRST_SERVER_GRACE_MS) return;
@@ -262,7 +282,7 @@ export class OutageProber {
       return;
     }
     const outage = watch.suspicion.answered(sentAt);
-    // Without heartbeats, the VIP may still go down.
+    // Stop probing only once there is a steady leader. Until then, the VIP may still go down.
     if (this.#isLeader() || this.#deps.liveness.steadySince !== null) this.#watches.delete(address);
     const wasAwaited = watch.awaitedAt !== null;
     watch.awaitedAt = null;
