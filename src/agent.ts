@@ -39,19 +39,31 @@ import { QuietPeriod } from './vip/agent/quiet-period.ts';
 
 /** How long to wait for a `status` command that has the data directory open. */
 const LOCK_WAIT_MS = 2_000;
-/** By then peers are connected, workers run and the startup's garbage is collected. */
+/**
+ * How long the startup counts as lasting. By then the peers are connected, the worker processes
+ * run, and the startup's garbage has been collected.
+ */
 const STARTING_MS = 1_500;
-/** The claim and its announcements come first. */
+/**
+ * How long after claiming a VIP the agent tells its load balancer. The delay lets the claim and its
+ * announcements go first.
+ */
 const RECEIVE_AFTER_MS = 100;
-/** Closing thousands of connections occupies a CPU for a while. */
+/**
+ * How long after releasing a VIP the agent tells its load balancer. The load balancer then closes
+ * the VIP's connections, and closing thousands of them occupies a CPU for a while.
+ */
 const RELEASE_AFTER_MS = 200;
-/** For direct connections: those through the VIP end when it is released. */
+/**
+ * How long a stopping load balancer waits for connections to end. This matters only to connections
+ * that do not go through the VIP, because those that do have ended with its release.
+ */
 const DRAIN_MS = 100;
 
 export interface AgentOptions extends Pick<AgentDeps, 'prepareRejoin'> {
   readonly paths: Paths;
   readonly environment: Environment;
-  /** In a pod of the chart: the directory with its ServiceAccount's token. */
+  /** Set only in a pod of the Helm chart: the directory with the pod's ServiceAccount token. */
   readonly accountDir?: string | undefined;
   /** Called with each new view of the cluster. */
   readonly onQuorum?: ((hasQuorum: boolean) => void) | undefined;
@@ -70,7 +82,8 @@ export async function runAgent(config: AgentConfig, options: AgentOptions): Prom
   shareTurnsWith(clock, isRealTime);
   const lines = createLogger(config.log).child({ node: config.node.name });
   const { log, recorder } = recorded(lines, clock, paths.events);
-  // A broken invariant ends the process at once; the fence and the unit do the rest.
+  // A broken invariant ends the process at once. The fence then blocks the VIP, and systemd cleans
+  // up and restarts the agent.
   process.once('uncaughtExceptionMonitor', (error) => {
     log.error('agent.crashed', { why: describeError(error) });
     recorder.flushSync();
@@ -115,7 +128,7 @@ class Agent {
   readonly #components: Components;
   #loopWatch: { close(): void } | null = null;
   #ruleWatch: { close(): void } | null = null;
-  /** Whether it has requested real-time priority. */
+  /** Whether the agent has requested real-time priority. */
   #isPrioritized = false;
   #starting: Timer | null = null;
   #end: (exitCode: number) => void = () => undefined;
@@ -138,7 +151,7 @@ class Agent {
     const stop = (): void => this.#end(0);
     // In a host's shutdown, a pod gets SIGTERM both from systemd and from its container's PID 1.
     process.on('SIGTERM', stop).once('SIGINT', stop);
-    // Rule R11: first remove what a previous process left.
+    // First remove the VIPs that a previous agent has left (rule R11 in docs/design/lease.md).
     c.member.clean();
     c.addresses.hostChanged();
     const nftCheck = config.role === 'witness' ? null : c.nft.start();
@@ -177,8 +190,10 @@ class Agent {
   #begin(): void {
     const c = this.#components;
     const { notifier } = c.deps;
-    // First, so that the VIP follows a change before other listeners see it. Until then the node's
-    // state is stale, and applying it would undo the rules that the previous agent left.
+    // The member starts first, for two reasons. Its listeners are then called first, so the VIP
+    // follows a change before other components see it. And until it has started, the node's state
+    // is stale: a component that applied that state would undo the rules that the previous agent
+    // has left.
     c.member.start();
     c.standby.start();
     c.node.onView((view) => c.addresses.viewChanged(view));
@@ -186,7 +201,8 @@ class Agent {
     c.lb.start();
     c.node.onView((view) => c.unreachableMembers.viewChanged(view));
     c.monitors.start(version);
-    // A VIP that comes or goes changes a route.
+    // Claiming or releasing a VIP changes a route, which triggers a check of the host's rules. The
+    // quiet period postpones that check until the VIP's move is over.
     const ruleCheck = new QuietPeriod(c.deps.clock, CLAIM_MS, () => checkRules(c));
     this.#ruleWatch = watchRules(c.deps.clock, () => ruleCheck.act());
     c.vips.onChange(() => ruleCheck.begin());
@@ -205,7 +221,7 @@ class Agent {
     c.startedAt = c.deps.clock.now();
     this.#starting = c.deps.clock.after(STARTING_MS, () => {
       this.#raisePriority();
-      // Discard the delays of the startup.
+      // Reading the longest delay resets it, so the slow startup is not reported as lag.
       c.deps.delays.longest();
       this.#loopWatch = this.#watchLoop();
     });
@@ -222,7 +238,10 @@ class Agent {
     c.oldElection.start();
   }
 
-  /** Deferred, so that other processes on this host do not have to wait for the startup. */
+  /**
+   * Requests real-time priority. This waits until the startup is over or this node campaigns, so
+   * that the startup does not take the CPU from other processes on this host.
+   */
   #raisePriority(): void {
     const c = this.#components;
     if (this.#isPrioritized) return;
@@ -234,7 +253,9 @@ class Agent {
     if (!priority.ok) c.deps.log.warn('agent.no-real-time', { why: priority.reason });
   }
 
-  /** The VIP moves first, and the log closes last. */
+  /**
+   * Stops all components. The VIPs move to other members first, and the rest is stopped afterwards.
+   */
   async #stop(): Promise<void> {
     const c = this.#components;
     const { log, notifier } = c.deps;
@@ -259,7 +280,9 @@ class Agent {
     c.member.stopMonitoring();
     c.frontends.stop();
     await attempt(log, 'routing', () => c.routing.leave());
-    // Nobody takes over from a sole voter, so it keeps leading while it waits for the handover.
+    // The Service VIPs move away first. This host then forwards their clients' packets for a moment
+    // (`linger`). A sole voter does that before its node stops, because no other member would take
+    // over as leader.
     await attempt(log, 'grants', () => c.member.grants.leave(() => c.member.serviceVips.linger()));
     await attempt(log, 'node', () => c.node.stop());
     c.addresses.stop();
@@ -270,7 +293,8 @@ class Agent {
     await attempt(log, 'services', () => c.member.serviceVips.stop());
     await attempt(log, 'routes', () => c.routing.stop());
     await attempt(log, 'lb', () => c.lb.stop(DRAIN_MS));
-    // Late, because peers reconnect at once, which would slow down the successor.
+    // The RPC server closes late, because the peers try to reconnect at once, which would slow down
+    // the next leader.
     await attempt(log, 'rpc', () => c.rpc.close());
     // Late, because removing the fence is slow and a closed fence does no harm.
     await attempt(log, 'fence', () => c.vips.stop());
@@ -283,7 +307,10 @@ class Agent {
     log.info('agent.stopped');
   }
 
-  /** A slow turn of the event loop may use up the lease, less the agent's margin. */
+  /**
+   * Logs slow turns of the event loop. A turn may take as long as the lease minus the agent's
+   * safety margin before it costs the VIP.
+   */
   #watchLoop(): { close(): void } {
     const c = this.#components;
     const { clock, log, delays } = c.deps;

@@ -1,6 +1,7 @@
 /**
- * Authorization: of members by the replicated state, of local processes by their user, and of this
- * process by its capabilities.
+ * Decides who may do what. Other members are authorized by the replicated state, and local
+ * processes by their user and group. It also checks that the agent has the Linux capabilities that
+ * it needs.
  */
 import { OperatingError } from '../base/errors.ts';
 import { roleOf } from '../cluster/permissions.ts';
@@ -23,7 +24,9 @@ export function membershipOf(state: ClusterState, id: string): MembershipStatus 
   return { kind: 'unknown', needsEndorsement: clusterSupports(state, 'endorsements') };
 }
 
-/** Null if the host has no such group. */
+/**
+ * The ID of the group that may read through the local socket; null if the host has no such group.
+ */
 export function readersGid(): number | null {
   return groupId(READERS_GROUP);
 }

@@ -1,6 +1,7 @@
 /**
- * Connects the Raft node, its duties and this host's VIPs. The simulator and the warm-up run the
- * same class with their own kernel and network.
+ * Connects the Raft node to this host's VIPs and load balancer, through `Duties`, which derives
+ * what the host must do from the node's state. The simulator and the startup's warm-up (warm-up/)
+ * run the same class with a kernel and network of their own.
  */
 import type { Millis, Timer } from '../base/clock.ts';
 import { queueAfterRest } from '../base/slices.ts';
@@ -20,7 +21,10 @@ import { LocalVips, type LocalVipsDeps } from '../vip/agent/local-vips.ts';
 import { QuietPeriod } from '../vip/agent/quiet-period.ts';
 import { UnreachedHolder } from '../vip/agent/unreached-holder.ts';
 
-/** Host checks are deferred this long after a VIP changes, to leave the CPU to the successor. */
+/**
+ * After this host has claimed or released a VIP, checks of its interfaces and rules wait this long,
+ * to leave the CPU to the VIP's move.
+ */
 export const CLAIM_MS: Millis = 60;
 
 export interface ClusterMemberDeps
@@ -37,7 +41,7 @@ export interface ClusterMemberDeps
   readonly gatewayRanks?: () => readonly PoolRank[];
   /** Called with each lease before it is acted on. */
   readonly onLease?: (lease: LeaseView) => void;
-  /** Called after a change of this host has been processed. */
+  /** Called after a change of this host's interfaces, addresses or routing has been processed. */
   readonly onHostChange?: () => void;
   /** Calls back after this event-loop turn, before further input is handled. */
   readonly afterTurn: (callback: () => void) => void;
@@ -149,14 +153,17 @@ export class ClusterMember {
       else if (this.#queuedNotify === null) notify();
     };
     this.#hostCheck = new QuietPeriod(clock, CLAIM_MS, () => {
-      // Placing many VIPs takes a turn of its own.
+      // Choosing the interfaces of many VIPs is slow, so it gets its own turn of the event loop.
       if (this.vips.carried().length > MANY_VIPS)
         this.#queuedCheck ??= queueAfterRest(clock, check);
       else if (this.#queuedCheck === null) check();
     });
   }
 
-  /** Removes VIPs left by an earlier process (rule R11). Must precede any claim. */
+  /**
+   * Removes the VIPs that an earlier agent has left (rule R11 in docs/design/lease.md). Call this
+   * before any VIP is claimed.
+   */
   clean(): void {
     this.vips.start();
     this.serviceVips.start();
@@ -168,14 +175,16 @@ export class ClusterMember {
     this.node.onView((view) => this.unreached.viewChanged(view));
     this.node.onView(() => this.grants.update());
     table.watch(() => {
-      // Many VIPs come and go in batches, and each batch is an event.
+      // Many VIPs are added and removed in batches, and the kernel reports each batch as a change.
+      // The check is therefore postponed instead of run for each batch.
       if (this.vips.carried().length > MANY_VIPS) this.#hostCheck.actLater();
       else this.#hostCheck.act();
     });
     this.vips.vip.onChange(() => this.#hostCheck.begin());
     this.node.onView(({ role }) => {
-      // Probe for conflicts after this turn's vote requests, so as not to delay them. Any later, a
-      // sole voter would claim before it has probed.
+      // A candidate probes whether another host already answers for the VIPs. It does so just after
+      // this turn's vote requests have been sent, so as not to delay them. If it probed any later,
+      // a sole voter would win and claim the VIPs before it has probed.
       const campaigns = role === 'pre-candidate' || role === 'candidate';
       if (campaigns) afterTurn(() => this.vips.probeForConflicts());
     });

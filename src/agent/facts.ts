@@ -1,4 +1,4 @@
-/** Collects the components' views for `status` and the HTTP endpoints. */
+/** Collects the current state of the agent's components for `status` and the HTTP endpoints. */
 
 import type { Clock, Millis } from '../base/clock.ts';
 import { inSlices, mapping } from '../base/slices.ts';
@@ -33,7 +33,10 @@ import type { PlacedVip } from '../vip/agent/placement.ts';
 import type { VipController } from '../vip/controller.ts';
 import type { AnnouncementCounts } from '../vip/ports.ts';
 
-/** The backstop behind the fences: an address expires unless the agent refreshes it. */
+/**
+ * `status` lists the address's lifetime as one more fence: the kernel removes a VIP from its
+ * interface unless the agent keeps refreshing it.
+ */
 const ADDRESS_LIFETIME = 'lifetime';
 
 export interface FactSources {
@@ -62,13 +65,19 @@ export interface FactSources {
   readonly placed: () => readonly PlacedVip[];
   readonly eligibility: () => Eligibility;
   readonly alarms: () => readonly Detection[];
-  /** The other members' findings, so that the leader's metrics cover unscraped members. */
+  /**
+   * The findings that other members have sent to the leader. With them, the leader's metrics also
+   * cover members that Prometheus does not scrape.
+   */
   readonly reports?: StatusFacts['reports'];
   readonly awaitsFirstServer: () => boolean;
   readonly distribution?: string | undefined;
   /** This host's last probe of a VIP that another host holds; null if there is none. */
   readonly observed: (address: string) => OwnObservation | null;
-  /** Why this host has given the VIPs up, or null. */
+  /**
+   * Set if this host has given the VIPs up because other members could not reach them here. Returns
+   * the reason, or null.
+   */
   readonly unreached?: () => string | null;
   readonly availability: () => Pick<Availability, 'of' | 'shares'>;
   /** The number of address conflicts: competing claims, and non-members that answered a probe. */
@@ -179,7 +188,8 @@ function localVips({ vip, placed, observed, availability }: LocalSources): reado
 
 function contact({ connected, lastHeardMs }: PeerView): PeerContact {
   return {
-    // Followers exchange no messages, so an open connection is the only evidence.
+    // Followers exchange no messages with each other, so an open connection is the only evidence
+    // that a peer is reachable.
     reachable: connected,
     lastContactMs: lastHeardMs === null ? null : Math.round(lastHeardMs),
   };
@@ -193,7 +203,7 @@ export function httpFacts(from: FactSources, frontends?: LocalFacts['frontends']
   const isLeader = view.role === 'leader';
   const observers = new Map(status.vips.map(({ address, observedBy }) => [address, observedBy]));
   const vip = from.vip.counters();
-  // A VIP without its DHCP lease must keep its series, or no alert fires.
+  // A VIP that has no DHCP lease must still appear in the metrics, or no alert would fire for it.
   const unleased = unleasedVips(view.state).map((address) => ({
     address,
     heldHere: false,
@@ -226,7 +236,8 @@ export function httpFacts(from: FactSources, frontends?: LocalFacts['frontends']
     awaitsFirstServer: from.awaitsFirstServer(),
     vips: [...from.vip.view(), ...unleased].map(({ address, heldHere, transitions }) => ({
       address,
-      // Only the leader reports an ECMP VIP, so that a sum above 1 always means split-brain.
+      // Several members hold an ECMP VIP at once, but only the leader reports it as held. A sum
+      // above 1 over all members thus always means that a VIP wrongly has two holders.
       heldHere: heldHere && (isLeader || !ecmp.has(address)),
       transitions,
       isReached: observers.get(address)?.[from.name] ?? null,
@@ -316,7 +327,7 @@ export function readyz({ node }: FactSources): HealthReport {
 
 const MAX_NAMED_VIPS = 32;
 
-/** For `systemctl status`. */
+/** The line that `systemctl status` shows for the agent. */
 export function statusLine({ node, vip }: Pick<FactSources, 'node' | 'vip'>): string {
   const { role, leader, state } = node.view();
   const held = state.spec.vips.map(({ address }) => address).filter((it) => vip.holds(it));

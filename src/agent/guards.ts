@@ -1,4 +1,8 @@
-/** This host's active and missing guards, for `status` and `doctor`. */
+/**
+ * Tracks this host's *guards*: the mechanisms that keep a VIP safe and working, such as the fences,
+ * real-time priority and the systemd watchdog. `status` and `doctor` show which are missing. A
+ * *gap* is a missing guard with its remedy.
+ */
 import type { Logger } from '../base/log.ts';
 import type { GuardStatus } from '../cluster/status/document.ts';
 import type { Steering } from '../lb/ports.ts';
@@ -50,10 +54,16 @@ export class Guards {
   readonly fence: HostFence;
   readonly gate: ChosenFence['gate'];
   readonly steering: Steering;
-  /** The map in which proxies register their listeners; null if the kernel finds them by port. */
+  /**
+   * The eBPF map in which the proxy processes register their listening sockets. Null if the kernel
+   * finds those sockets by their port instead.
+   */
   readonly listeners: Fd | null;
   readonly #deps: GuardDeps;
-  /** Assumed until the agent requests the priority, late in its startup. */
+  /**
+   * Whether real-time priority was granted. The agent requests it only late in its startup, and
+   * until then assumes that it will get it.
+   */
   #realTime: Granted = { ok: true };
 
   constructor(deps: GuardDeps) {

@@ -1,4 +1,7 @@
-/** Loads the hooks only on a host that has some, and subscribes them to its VIPs. */
+/**
+ * Loads the code for hooks, the operator's commands that run when this host acquires or releases a
+ * VIP. A host that has no hooks configured does not load it.
+ */
 import type { ClusterView } from '../cluster/view.ts';
 import type { Hooks, HooksDeps } from '../hooks/hooks.ts';
 import type { ClusterMember } from './cluster-member.ts';
@@ -18,7 +21,8 @@ function followServiceVips(hooks: Hooks, { node, serviceVips }: ClusterMember): 
   serviceVips.onChange(({ address, held }) =>
     note(address, held ? epochOf(node.view(), address) : null),
   );
-  // While a VIP stays here, its pool can enter or leave ECMP mode, and an adopted one be assigned.
+  // A VIP's epoch (see `epochOf`) can change while the VIP stays on this host: its pool can enter
+  // or leave ECMP mode, or the leader can assign a VIP that this host had adopted without a quorum.
   let { state } = node.view();
   node.onView((view) => {
     if (view.state === state) return;
@@ -27,7 +31,10 @@ function followServiceVips(hooks: Hooks, { node, serviceVips }: ClusterMember): 
   });
 }
 
-/** Null unless this host is the only one that may hold the Service VIP. */
+/**
+ * The *epoch* that hooks are given for a Service VIP: the Raft log index at which the VIP was
+ * assigned to this host. Null unless this host is the only one that may hold the VIP.
+ */
 export function epochOf(
   { state, selfId }: Pick<ClusterView, 'state' | 'selfId'>,
   address: string,

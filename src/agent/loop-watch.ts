@@ -17,7 +17,7 @@ export interface LoopWatchDeps {
 const CHECK_EVERY_MS: Millis = 1_000;
 /** Lag above this fraction of the tolerated lag is logged. */
 const WARN_RATIO = 0.5;
-/** The minimum time between log lines. The metric has the details. */
+/** The minimum time between two warnings. The metrics show the lag in more detail. */
 const QUIET_MS: Millis = 10_000;
 
 export function watchLoop(deps: LoopWatchDeps): { close(): void } {

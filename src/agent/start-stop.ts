@@ -9,7 +9,10 @@ export function listenAt(address: string, defaultPort: number) {
   throw new OperatingError({ code: 'config-invalid', message: `${address} is not HOST:PORT` });
 }
 
-/** A component that fails to stop must not keep the others from stopping. */
+/**
+ * Runs `stop` and logs any error, so that one component's failure does not keep the others from
+ * stopping.
+ */
 export async function attempt(log: Logger, part: string, stop: () => unknown): Promise<void> {
   try {
     await stop();

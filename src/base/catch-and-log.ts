@@ -1,6 +1,6 @@
 /**
- * Isolates observers: an error in one ends neither the agent nor the event-loop turn that renews a
- * lease.
+ * Catches the errors of code that only observes the agent, such as its event monitors. An error
+ * there must end neither the agent nor the turn of the event loop that renews a lease.
  */
 import { describeError } from './errors.ts';
 import type { Logger } from './log.ts';
@@ -9,7 +9,7 @@ export type CatchAndLog = <Args extends readonly unknown[]>(
   act: (...args: Args) => void,
 ) => (...args: Args) => void;
 
-/** Wraps functions so that their errors are caught. Only the first is logged. */
+/** Returns a wrapper for functions, which catches their errors. Only the first error is logged. */
 export function catchAndLog(log: Logger): CatchAndLog {
   let isReported = false;
   return (act) =>

@@ -36,8 +36,9 @@ export function systemClock(now: () => Millis = () => performance.now()): Clock 
     now,
     wallNow: () => Date.now(),
     after(delayMs, callback) {
-      // Node.js truncates fractions, and counts from the start of the loop iteration. A timer that
-      // fires early must sleep again, and wakeups dominate idle CPU use.
+      // Node.js truncates fractions of a millisecond, and counts from the start of the loop
+      // iteration, so its timers can fire early. The caller would then have to sleep again, and
+      // wakeups dominate idle CPU use. The delay is therefore rounded up, and 1 ms is added.
       const handle = setTimeout(callback, delayMs > 0 ? Math.ceil(delayMs) + 1 : 0);
       return { cancel: () => clearTimeout(handle) };
     },
@@ -50,9 +51,10 @@ export function sleep(clock: Clock, delayMs: Millis): Promise<void> {
 }
 
 /**
- * Runs `callback` after `delayMs`, but only once the event loop has polled for I/O again. After a
- * stall, timers fire before pending I/O is read, so a plain one would blame the peer for our own
- * delay. A timer that is set during the timers phase runs after the next poll phase.
+ * Runs `callback` after `delayMs`, but only once the event loop has polled for I/O again. Use it
+ * for timeouts. After this process has stalled, timers fire before pending input is read, so a
+ * plain timer would blame the peer for our own delay. This sets a second timer from the first, and
+ * Node.js runs that one only after its next poll for I/O.
  */
 export function afterReading(clock: Clock, delayMs: Millis, callback: () => void): Timer {
   let timer = clock.after(delayMs, () => {
@@ -74,8 +76,8 @@ export function within<T>(clock: Clock, limitMs: Millis, work: Promise<T>): Prom
 }
 
 /**
- * Runs `callback` about `everyMs` from now, at a multiple of it. This aligns periodic tasks, so
- * that the CPU wakes once for all of them.
+ * Runs `callback` about `everyMs` from now, when the clock reads a multiple of `everyMs` (a
+ * *beat*). This aligns periodic tasks, so that the CPU wakes once for all of them.
  */
 export function atBeat(clock: Clock, everyMs: Millis, callback: () => void): Timer {
   const restMs = everyMs - (clock.now() % everyMs);

@@ -11,7 +11,10 @@ export type InterfaceSelector =
   | { readonly by: 'subnet'; readonly network: string; readonly prefixLength: number }
   | { readonly by: 'default-route' | 'subnet-or-route' };
 
-/** In place of an interface: no member may hold the VIP, because another tool announces it. */
+/**
+ * The value that stands in place of an interface if no member may hold the VIP, because another
+ * tool announces it.
+ */
 export const nowhere = 'none';
 
 /** The interface whose subnet contains the VIP, or else that of the default route. */

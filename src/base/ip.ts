@@ -116,7 +116,10 @@ function parseIpv4(text: string): Uint8Array | null {
   return bytes;
 }
 
-/** The 32 bits, signed. Allocates nothing: a large spec parses thousands in one turn. */
+/**
+ * An IPv4 address as a signed 32-bit number; null if `text` is not one. It allocates nothing,
+ * because a large spec has thousands of addresses that are parsed in one turn of the event loop.
+ */
 function ipv4Value(text: string): number | null {
   let bits = 0;
   let index = 0;
@@ -132,7 +135,8 @@ function ipv4Value(text: string): number | null {
       digits = 0;
       continue;
     }
-    // A leading zero is refused: some programs read it as octal, so it means two addresses.
+    // A leading zero is refused. Some programs read such a number as octal and others as decimal,
+    // so the text could mean two different addresses.
     if (code < ZERO || code > ZERO + 9 || (digits > 0 && value === 0)) return null;
     value = 10 * value + code - ZERO;
     digits++;

@@ -1,7 +1,14 @@
-/** Several remedies tell the operator to delete an address. None may name a link's only one. */
+/**
+ * Several remedies tell the operator to delete an address from an interface. They must not do so if
+ * it is the interface's only address, and this file detects that case.
+ */
 import { ipFamily, isLinkLocal6 } from './ip.ts';
 
-/** A member reports this in place of the arguments that `ip address del` would need. */
+/**
+ * A member that finds a Service's address on one of its interfaces tells the leader the arguments
+ * with which `ip address del` would remove it. If it is the interface's only address, the member
+ * sends this word instead.
+ */
 export const ONLY_ADDRESS = 'only';
 
 /**

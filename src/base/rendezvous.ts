@@ -1,7 +1,8 @@
 /**
- * Weighted rendezvous hashing (Thaler and Ravishankar 1998; weights as -w / ln h): the candidate
- * with the highest score gets a slot. A removed candidate's slots are shared among the others, and
- * no other slot moves. The same on every host.
+ * Weighted rendezvous hashing (Thaler and Ravishankar 1998; weights as -w / ln h). It distributes
+ * numbered slots over candidates, such as servers: each slot goes to the candidate with the highest
+ * score for it. When a candidate is removed, its slots are shared among the remaining candidates,
+ * and no other slot moves. Every host computes the same scores.
  */
 
 /** @param seed the {@link hashOf} of the candidate's key */

@@ -1,22 +1,32 @@
 /**
- * When a host counts as dead. A host is *silent* from its first unanswered probe: VIPs and new
- * connections leave it, but its established connections wait. They are reset once it is *gone*.
- * See "Silent hosts" in docs/design/connections.md. Pure.
+ * Decides when a host counts as dead. A host is *silent* from its first unanswered probe: VIPs and
+ * new connections leave it, but its established connections wait. After a few seconds it is *gone*,
+ * and those connections are reset. A *stall* is a time in which all other hosts are silent too, so
+ * that the network may be at fault. See "Silent hosts" in docs/design/connections.md. Pure.
  */
 import type { Millis } from './clock.ts';
 
-/** The longest silence that resets nothing. It ends before TCP's retransmission at about 3 s. */
+/**
+ * How long a host may be silent before it is gone. This ends before TCP's retransmission at about 3
+ * s.
+ */
 export const SILENCE_GRACE_MS: Millis = 2_500;
-/** The longest stall of the whole network in which no host is gone. */
+/** How long all other hosts may be silent at once without any of them counting as gone. */
 export const STALL_MS: Millis = 10_000;
-/** Outlasts an agent's restart. After that, its host is gone if its Node is not ready either. */
+/**
+ * How long a host's agent may be missing, which is longer than a restart takes. After this time,
+ * the host counts as gone if Kubernetes does not report its Node as ready either.
+ */
 export const AGENT_ABSENCE_MS: Millis = 10_000;
-/** A reply that a queue has delayed counts for this long after its probe. */
+/**
+ * A reply may be delayed in a queue. It still counts if it arrives within this time of its probe.
+ */
 export const LATE_REPLY_MS: Millis = 1_000;
 
 /**
- * One host's unanswered probes since its last reply. It is measured from one probe to another, so
- * time in which this process did not run adds nothing by itself.
+ * Tracks one host's unanswered probes since its last reply. The silence is measured from the first
+ * such probe to the latest, and not to the present. Time in which this process did not run
+ * therefore adds nothing by itself.
  */
 export class Silence {
   #firstAt: Millis | null = null;
@@ -24,16 +34,25 @@ export class Silence {
   #graceFrom: Millis | null = null;
   #wasCutOff = false;
 
-  /** @param isCutOff whether all other hosts are silent too, so the network may be at fault */
+  /**
+   * Records a probe that the host has not answered.
+   *
+   * @param isCutOff whether all other hosts are silent too, so the network may be at fault
+   */
   miss(sentAt: Millis, isCutOff: boolean): void {
     this.#firstAt ??= sentAt;
     this.#lastAt = Math.max(this.#lastAt, sentAt);
-    // The first probe that fails after a stall may have been sent during it.
+    // The grace period starts again after a stall, and only with the second probe that fails. The
+    // first one may have been sent while the stall still lasted.
     this.#graceFrom = isCutOff || this.#wasCutOff ? null : (this.#graceFrom ?? sentAt);
     this.#wasCutOff = isCutOff;
   }
 
-  /** Counts unanswered heartbeats, but leaves the host's kernel time to answer a probe. */
+  /**
+   * Records that the host has already been silent for `forMs`, because it has missed heartbeats for
+   * that long. The time is capped, so that the host's kernel can still answer a probe before the
+   * host counts as gone.
+   */
   presume(now: Millis, forMs: Millis): void {
     this.miss(now - Math.min(forMs, SILENCE_GRACE_MS - LATE_REPLY_MS), false);
   }

@@ -1,7 +1,9 @@
 /**
- * The scheduler for long work on the thread that renews the lease. Work that grows with the
- * configuration is a generator that yields wherever it may be interrupted. Its slices, and slow
- * system calls, share one queue, and the event loop runs between any two of them.
+ * Schedules long work on the thread that renews the lease, so that the work does not delay a
+ * renewal. Work that grows with the configuration is written as a generator, which yields wherever
+ * it may be interrupted. It runs in *slices* of a few milliseconds, with a pause, the *rest*, after
+ * each. All slices and slow system calls share one queue, and the event loop runs between any two
+ * of them.
  */
 import { type Clock, type Millis, systemClock, type Timer } from './clock.ts';
 
@@ -14,7 +16,10 @@ const SLICE_MS: Millis = 5;
 export const REST_MS: Millis = 5;
 const SHORT_REST_MS: Millis = 2;
 const BETWEEN_RUNS_MS: Millis = 250;
-/** A timer that is so late has waited for other work, so the thread has not rested. */
+/**
+ * If the queue's timer fires this late, the thread has been busy with other work instead of
+ * resting. The next slice then waits for another rest.
+ */
 const LATE_MS: Millis = 20;
 
 /** Runs `work` to its end without a pause. */
@@ -37,7 +42,10 @@ function runSlice<T>(clock: SliceClock, work: Work<T>): IteratorResult<void, T> 
   }
 }
 
-/** Work that fits in one slice runs without a timer. */
+/**
+ * Runs `work` in slices, and resolves with its result. Work that fits in one slice runs at once,
+ * without a timer.
+ */
 export function inSlices<T>(clock: SliceClock, work: Work<T>): Promise<T> {
   return new Promise((resolve, reject) => {
     function* settling(): Work {
@@ -67,8 +75,9 @@ export function queueSlice(clock: SliceClock, step: () => void): Timer {
 }
 
 /**
- * Like {@link queueSlice}, for a long step that follows from a long turn. Without a rest between
- * the two, the replies to a heartbeat would wait for both.
+ * Like {@link queueSlice}, but begins a rest first. Use it to queue a long step from a turn of the
+ * event loop that was itself long. Without a rest between the two, the replies to a heartbeat would
+ * wait for both.
  */
 export function queueAfterRest(clock: SliceClock, step: () => void): Timer {
   queueOf(clock).beginRest();
@@ -83,7 +92,10 @@ export function queueLater(clock: SliceClock, delayMs: Millis, step: () => void)
   return { cancel: () => timer.cancel() };
 }
 
-/** A clock that shares the queue of `clock`, and runs its timers and queued steps by `guard`. */
+/**
+ * Returns a clock that shares the queue of `clock`, but passes each timer callback and queued step
+ * to `guard`, which must run it.
+ */
 export function guardedClock(clock: Clock, guard: (callback: () => void) => void): Clock {
   const guarded: Clock = {
     now: () => clock.now(),
@@ -145,7 +157,10 @@ export class PacedJob {
 }
 
 let shared = { clock: systemClock(), isRealTime: (): boolean => false };
-/** The event loop's total idle time, and when that was first seen. */
+/**
+ * The event loop's total idle time, and when this value was first seen. While the total stays the
+ * same, the thread has been busy without a pause.
+ */
 let rested = { idleMs: 0, at: 0 };
 
 /** Sets the clock on which this process runs its slices. */
@@ -158,15 +173,18 @@ export function turnClock(): Clock {
   return shared.clock;
 }
 
-/** Queues a call that blocks for 10 ms or more, such as a fork. */
+/**
+ * Gives a call that blocks for 10 ms or more, such as a fork, its own place in the queue of slices.
+ */
 export function inOwnTurn<T>(start: () => Promise<T>): Promise<T> {
   const started = async (): Promise<T> => start();
   return new Promise((resolve) => queueSlice(shared.clock, () => resolve(started())));
 }
 
 /**
- * Lets the event loop turn during a long series of system calls. A real-time thread also sleeps now
- * and then: before Linux 6.5 its own packets may wait for ksoftirqd, which it would starve.
+ * Lets the event loop turn during a long series of system calls. A thread with real-time priority
+ * also sleeps now and then. Before Linux 6.5, that thread's own packets may wait for the kernel
+ * thread ksoftirqd, which gets no CPU while the real-time thread runs.
  */
 export function nextTurn(): Promise<void> {
   const { clock, isRealTime } = shared;
@@ -189,8 +207,9 @@ function queueOf(clock: SliceClock): Queue {
 }
 
 /**
- * Runs one slice at a time, each after a rest. However many jobs wait, they add one slice to a turn
- * of the event loop, and leave half of the CPU to what this real-time thread would starve.
+ * Runs one slice at a time, each after a rest. However many jobs wait, a turn of the event loop
+ * thus grows by only one slice. The rests also leave half of the CPU to other processes, which this
+ * real-time thread would otherwise starve.
  */
 class SliceQueue {
   readonly #clock: SliceClock;
@@ -242,7 +261,7 @@ class SliceQueue {
     if (next === undefined) return;
     const now = this.#clock.now();
     const needsRest = now - dueAt >= LATE_MS || this.#restedAt > Math.max(now, dueAt);
-    // Only once, so that a busy thread still makes progress.
+    // A slice is postponed for another rest only once, so that a busy thread still makes progress.
     this.#wasPostponed = needsRest && !this.#wasPostponed;
     if (this.#wasPostponed) {
       this.beginRest();

@@ -34,7 +34,7 @@ export async function probeTcp<Reply = never>(
     const outcome = (await within(clock, timeoutMs, handshake)) ?? { kind: 'timeout' };
     if (outcome.kind !== 'connected' || exchange === undefined) return outcome;
     const reply = exchange(socket);
-    // The race passes an error on.
+    // `within` turns an error into null. The race with `reply` itself passes the error on instead.
     return {
       kind: 'connected',
       reply: await Promise.race([reply, within(clock, timeoutMs, reply)]),
@@ -44,7 +44,10 @@ export async function probeTcp<Reply = never>(
   }
 }
 
-/** How a host answers a handshake. An error other than a refusal may come from a router. */
+/**
+ * How a host answers a TCP handshake. Any error other than a refusal counts as `silent`, because it
+ * may come from a router and not from the host.
+ */
 export async function tcpAnswer(
   clock: Clock,
   target: TcpTarget,

@@ -3,15 +3,23 @@
 /** Above this many control-plane VIPs, a pass over them gets its own turn of the event loop. */
 export const MANY_VIPS = 32;
 
-/** Above this many Service VIPs, placing and claiming them queues with other long work. */
+/**
+ * Above this many Service VIPs, choosing their interfaces and claiming them waits in the queue for
+ * long work (slices.ts).
+ */
 export const MANY_SERVICE_VIPS = 512;
 
-/** Above this many backends, the load balancer works in slices and in helper processes. */
+/**
+ * Above this many backends, the load balancer works in short slices (slices.ts) and in helper
+ * processes.
+ */
 export const MANY_BACKENDS = 256;
 
 /**
- * From this many members, VIPs, pools, frontends, backends and allowed sources, voters run a
- * standby thread. With fewer, no turn comes near the delay that the lease tolerates.
+ * Voters run a *standby thread*, which keeps the lease alive while the main thread is busy, once
+ * the configuration has this many items. Members, VIPs, pools, frontends, backends and allowed
+ * sources all count as items. With fewer, no turn of the event loop comes near the delay that the
+ * lease tolerates.
  */
 export const STANDBY_FROM_ITEMS = 100;
 

@@ -30,7 +30,9 @@ export type ExitCode = 0 | 1;
 /** What a command file exports: adds the command, whose action yields the exit status. */
 export type Register = (program: Command, context: Context, done: Done) => void;
 
-/** Wraps an action, so that its exit status becomes the program's. */
+/**
+ * Wraps a command's action, so that the exit status that the action returns becomes the program's.
+ */
 export type Done = <Args extends readonly unknown[]>(
   action: (...args: Args) => Promise<ExitCode>,
 ) => (...args: Args) => Promise<void>;
@@ -67,7 +69,7 @@ export function dataDirSuffix(paths: Paths): string {
   return paths.given === null ? '' : ` --data-dir ${paths.dataDir}`;
 }
 
-/** Long enough to distinguish a busy agent from a hung one. */
+/** The timeout for the agent's status. It is long enough to tell a busy agent from a hung one. */
 const STATUS_WITHIN_MS = 3_000;
 
 /** Runs `ask` with a connection to the local agent, and always closes it. */

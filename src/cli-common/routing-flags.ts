@@ -70,7 +70,10 @@ export function withRoutingFlags(command: Command): Command {
   return withPeerFlags(command);
 }
 
-/** The spec's validation checks the combination. */
+/**
+ * Parses the routing flags. Whether they may be combined is checked later, when the spec is
+ * validated.
+ */
 export function routingRequest(options: RoutingOptions): RoutingRequest {
   const peers = peersFrom(items(options.bgpPeer), options);
   const { announce = peers.length > 0 ? 'bgp' : 'arp', ecmp, localPreference, med } = options;
@@ -96,7 +99,7 @@ export function peersFrom(addresses: readonly string[], options: PeerOptions): B
   if (bgpAs === undefined || bgpPeerAs === undefined) {
     throw new UsageError('a BGP peer needs --bgp-as and --bgp-peer-as');
   }
-  // Not echoed, because it may be the password itself.
+  // The error does not repeat the value, because the user may have given the password itself.
   if (bgpPasswordFile?.startsWith('/') === false) {
     throw new UsageError('--bgp-password-file must be the absolute path of a file on each host');
   }

@@ -66,7 +66,10 @@ export async function applyEditBy(
   return (await prepareEdit(agent, how, edit))();
 }
 
-/** Reads and edits now, and applies later, so that applying takes only one call. */
+/**
+ * Reads and edits the spec now, and returns a function that applies the result. Unless the spec
+ * changes in between, that function needs only one call to the agent.
+ */
 export async function prepareEdit(
   agent: SpecOperations,
   { dryRun = false, yes = false }: Pick<EditOptions, 'dryRun' | 'yes'>,
@@ -99,9 +102,9 @@ export async function prepareEdit(
 }
 
 /**
- * Applies a document, and prints the leader's warnings about it. To print them before the change is
- * made takes a dry run, which is slow for a large spec. All warnings concern BGP, so only a
- * document that mentions BGP gets that dry run.
+ * Applies a document, and prints the leader's warnings about it. The warnings should appear before
+ * the change is made, which takes a dry run first. That is slow for a large spec. All warnings
+ * concern BGP, so only a document that mentions BGP gets the dry run.
  */
 export async function applyWithWarnings(
   { terminal }: Context,
@@ -123,7 +126,7 @@ export function changesText(result: ApplySpecResult, dryRun: boolean): string {
   return `${lines}\n${end}\n`;
 }
 
-/** Prints what is valid but probably not intended. */
+/** Warns of frontend settings that are valid but probably not intended. */
 export function warnOfFrontends({ terminal }: Context, frontends: readonly FrontendSpec[]): void {
   for (const warning of ignoredWeights(frontends)) terminal.err(`warning: ${warning}\n`);
 }

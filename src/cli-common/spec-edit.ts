@@ -25,7 +25,7 @@ export interface NewFrontend {
   readonly dataPath: FrontendSpec['dataPath'];
   readonly scheduler: FrontendSpec['scheduler'];
   readonly prefer: FrontendSpec['prefer'];
-  /** Port of every member; null for no member backends. */
+  /** The port on which every member serves as a backend; null if the members are no backends. */
   readonly memberPort: number | null;
   readonly healthCheck: HealthCheckSpec;
 }
@@ -74,7 +74,12 @@ export function removeVip(address: string): SpecEdit {
   };
 }
 
-/** @param defaults apply to a new pool; an existing one need not match them */
+/**
+ * Adds a pool. Adding an identical pool again changes nothing.
+ *
+ * @param defaults settings that a new pool gets unless `pool` has its own. An existing pool counts
+ *   as identical even if it differs from them.
+ */
 export function addPool(pool: PoolSpec, defaults: Pick<PoolSpec, 'onQuorumLoss'> = {}): SpecEdit {
   return (spec) => {
     const known = spec.pools?.find(({ name }) => name === pool.name);
@@ -148,7 +153,7 @@ export function addBackend(
     const frontend = frontendName === null ? onlyFrontend(spec) : frontendNamed(spec, frontendName);
     const known = frontend.backends.static.find((each) => isAt(each, backend));
     const added = { draining: false, ...known, ...backend };
-    // In place, because the order of backups matters.
+    // An existing backend keeps its position, because the order of backup backends matters.
     return withStatic(spec, [frontend.name], (all) =>
       known === undefined ? [...all, added] : all.with(all.indexOf(known), added),
     );

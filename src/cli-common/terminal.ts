@@ -62,7 +62,8 @@ async function ask(question: string): Promise<string> {
 }
 
 /**
- * Warns, and on a terminal asks whether to go on. A script is never stopped.
+ * Prints a warning, and on a terminal asks whether to go on. Without a terminal, as in a script,
+ * the command always goes on.
  *
  * @throws OperatingError `needs-confirmation`
  */

@@ -61,7 +61,10 @@ export function joined(value: string, before?: string): string {
   return before === undefined ? value : `${before},${value}`;
 }
 
-/** A Commander parser for a flag with only one value. By default, the last would silently win. */
+/**
+ * A Commander parser for a flag that may be given only once. Without it, Commander would silently
+ * use the last value.
+ */
 export function single(flag: string): (value: string, before?: string) => string {
   return (value, before) => {
     if (before === undefined) return value;

@@ -4,7 +4,10 @@ import { isHostName } from '../base/host-name.ts';
 import { canonicalIp, ipFamily } from '../base/ip.ts';
 import { vipProblem } from '../cluster/spec/vip-address.ts';
 
-/** The canonical name, or null. It needs a domain, so that a mistyped address is not looked up. */
+/**
+ * The canonical form of a DNS name; null if `text` is not one. The name must end in a domain such
+ * as `.example`, so that a mistyped IP address is not looked up as a name.
+ */
 export function vipNameOf(text: string): string | null {
   const name = text.toLowerCase().replace(/\.$/, '');
   return isHostName(text) && /\.[a-z][^.]*$/.test(name) ? name : null;

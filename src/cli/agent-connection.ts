@@ -8,10 +8,13 @@ import { errorCode, OperatingError } from '../base/errors.ts';
 import type { AgentConnection } from '../cli-common/context.ts';
 import type { Paths } from '../config/paths.ts';
 
-/** The startup time on a slow, busy host. */
+/** How long to wait for an agent that is starting. This covers its startup on a slow, busy host. */
 const PATIENCE_MS = 5_000;
 const AGAIN_MS = 50;
-/** For commands that cannot continue without the agent's status, even on a busy host. */
+/**
+ * The default timeout for the agent's status. It is generous, for commands that cannot continue
+ * without the status even on a busy host.
+ */
 const VIEW_PATIENCE_MS = 10_000;
 
 /** @throws OperatingError `agent-down`, `permission-denied`, here or from the first call */

@@ -8,7 +8,9 @@ import { clockBehind } from '../pki/validity.ts';
 import { chosenCa, type InitRequest } from '../prepare/init.ts';
 
 const POLL_MS: Millis = 250;
-/** After these errors the new CA is certainly not in the log. */
+/**
+ * After these errors, the new CA has certainly not entered the Raft log, so its key can be deleted.
+ */
 const refusals: readonly string[] = ['version-too-low', 'bad-request', 'ca-changed'];
 
 export interface RotationRequest {
@@ -62,7 +64,8 @@ async function start(
   { agent, clock, folder, printLine }: RotationContext,
 ): Promise<void> {
   const { ca: former, certificate } = readPki(folder);
-  // Workers that pinned the current CA follow only an endorsement made with its key.
+  // This host needs the key of the current CA, in order to sign (endorse) the new one. Workers that
+  // run `holdfast local` have pinned the current CA, and accept a new one only with that signature.
   const isOutdated = former.hash !== before.caHash && before.members.some((each) => each.current);
   if (former.key === null || isOutdated) {
     throw new OperatingError({

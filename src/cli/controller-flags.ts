@@ -32,7 +32,10 @@ export function withControllerFlags(command: Command): Command {
     );
 }
 
-/** Each in both forms and without a default, so that an absent flag changes nothing. */
+/**
+ * Adds the flags of `kubernetes set`. Each switch has both a `--X` and a `--no-X` form, and no flag
+ * has a default, so that an absent flag changes nothing.
+ */
 export function withChangeFlags(command: Command): Command {
   return command
     .option('--class <name>', 'loadBalancerClass to serve')

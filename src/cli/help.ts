@@ -156,7 +156,7 @@ export function examplesOf(path: string): readonly string[] {
   return helpOf[name]?.examples.filter((line) => `${line} `.startsWith(`holdfast ${path} `)) ?? [];
 }
 
-/** Adds them to the commands that `program` has. */
+/** Adds the group headings and examples to the commands that `program` has. */
 export function addHelp(program: Command): void {
   for (const command of program.commands) {
     const help = helpOf[command.name()];

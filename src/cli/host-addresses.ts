@@ -2,7 +2,10 @@
 import { networkInterfaces } from 'node:os';
 import type { Clock } from '../base/clock.ts';
 
-/** Each as `ADDRESS/PREFIX-LENGTH`. On Linux, a /128 has the length of its on-link route. */
+/**
+ * Lists each address as `ADDRESS/PREFIX-LENGTH`. On Linux, an IPv6 address that is configured as
+ * /128 gets the prefix length of its on-link route instead.
+ */
 export async function hostAddresses(clock: Clock): Promise<readonly string[]> {
   const all = Object.values(networkInterfaces()).flatMap((each = []) => each);
   const lacksPrefix = all.some(({ cidr, internal }) => !internal && cidr?.endsWith('/128'));

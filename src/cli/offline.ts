@@ -59,7 +59,8 @@ export async function readStatusOffline(
   const detections = [whyAway(aside, stalled), ...(stalled ? [] : left), ...unread];
   const document = offlineStatus({ ...disk, version, heldHere: kernel.held, detections, isPod });
   if (!stalled || document.vips.length > 0) return document;
-  // Its log is locked, so the VIPs are not known; but the kernel shows what this host holds.
+  // The unresponsive agent has locked the Raft log, so the spec's VIPs cannot be read. But the
+  // kernel shows which VIPs this host holds.
   return { ...document, vips: kernel.held.map(heldVip) };
 }
 
@@ -87,7 +88,10 @@ export async function readSpecOffline(paths: Paths): Promise<SpecDocument> {
   return specToDocument({ clusterName, revision, spec });
 }
 
-/** Why the last agent did not participate, and the remedy; null if it did. */
+/**
+ * Why the last agent on this host stayed out of the cluster, as when its disk is a copy, and the
+ * remedy. Null if it took part.
+ */
 export function whyAside(paths: Paths): string | null {
   return asideReason(paths.dataDir);
 }

@@ -1,6 +1,7 @@
 /**
- * What `snapshot restore` prints. The old speakers serve the Services until they are reset, so the
- * new cluster gets its controller first, and the speakers come last.
+ * The next steps that `holdfast snapshot restore` prints. The old cluster's speakers go on serving
+ * the Services until they are reset. The steps therefore start the new cluster's controller first,
+ * and rejoin the speakers last.
  */
 import { abridged } from '../base/words.ts';
 import { dataDirSuffix } from '../cli-common/context.ts';

@@ -22,7 +22,8 @@ const MISUSED = 2;
 export async function run(args: readonly string[], context: Context): Promise<number> {
   const { terminal } = context;
   const exitCode = await runCommand(spelledOut(args), context);
-  // A stalled log reader must not keep the agent from exiting.
+  // `holdfast agent` does not wait for its output to be flushed, because a stalled reader of its
+  // log must not keep it from exiting.
   if (args[0] === 'agent') return exitCode;
   try {
     await terminal.drain?.();
@@ -33,7 +34,10 @@ export async function run(args: readonly string[], context: Context): Promise<nu
   }
 }
 
-/** Maps the conventional flags of tools such as etcdctl and keepalived to their commands. */
+/**
+ * Turns `--version`, `-v` and `-V`, which users know from tools such as etcdctl and keepalived,
+ * into the command `version`.
+ */
 function spelledOut([first, ...rest]: readonly string[]): readonly string[] {
   if (first === undefined) return [];
   return [['--version', '-v', '-V'].includes(first) ? 'version' : first, ...rest];

@@ -3,7 +3,10 @@
 import { UsageError } from '../cli-common/usage.ts';
 import { type LabelSelector, parseSelector } from '../cluster/spec/label-selector.ts';
 
-/** Collects a flag's values whole, because a selector contains commas. */
+/**
+ * A Commander parser for a repeatable flag. It does not split values at commas, because a selector
+ * contains commas.
+ */
 export function repeated(value: string, before: readonly string[] = []): readonly string[] {
   return [...before, value];
 }

@@ -10,7 +10,7 @@ import { MAX_POOLS } from '../cluster/spec/pools.ts';
 import { MAX_PEERS } from '../cluster/spec/routing.ts';
 import type { Mistake, ParsedYaml } from './yaml.ts';
 
-/** In all frontends together; each may have 256. */
+/** The most static backends in all frontends together. One frontend may have 256. */
 const MAX_BACKENDS = 16_384;
 /** The maximum number of mistakes to print. */
 const MAX_SHOWN = 50;
@@ -57,7 +57,9 @@ export async function readSpecFile(terminal: Terminal, path: string): Promise<Sp
   };
 }
 
-/** A failed command leaves empty output in a redirect or pipe. */
+/**
+ * Refuses an empty document, which is what a failed command leaves in a redirected file or a pipe.
+ */
 function refuseEmpty(text: string, name: string): void {
   if (/^(?![^\S\n]*(?:#|---|\.\.\.|$))/m.test(text)) return;
   throw new OperatingError({
@@ -68,8 +70,9 @@ function refuseEmpty(text: string, name: string): void {
 }
 
 /**
- * Counts before parsing, which takes seconds for ten thousand entries. The cluster, each frontend
- * and each pool has a name; each VIP, static backend and BGP peer has an address.
+ * Refuses a file with far too many entries before it is parsed, because parsing takes seconds for
+ * ten thousand entries. It counts the keys `name` and `address` in the text. The cluster, each
+ * frontend and each pool has a name. Each VIP, static backend and BGP peer has an address.
  */
 function refuseExcess(text: string, name: string): void {
   const written = text.replace(/^[^\S\n]*#.*$/gm, '');
@@ -90,7 +93,10 @@ function refuseExcess(text: string, name: string): void {
   }
 }
 
-/** All problems, even if the agent's reply was truncated. */
+/**
+ * Lists all of the document's problems. If the agent's reply was truncated and lacks the list, the
+ * document is validated again here.
+ */
 async function problemsOf(error: OperatingError, document: unknown): Promise<readonly string[]> {
   const { problems } = error.facts;
   if (Array.isArray(problems)) return problems.map(String);
@@ -104,7 +110,10 @@ async function problemsOf(error: OperatingError, document: unknown): Promise<rea
   }
 }
 
-/** A problem begins with the path of its key: `spec.vips[0].address: …`. */
+/**
+ * Finds the line of the file that a problem concerns. A problem's text begins with the path of its
+ * key, as in `spec.vips[0].address: …`.
+ */
 function placed(text: string, parsed: ParsedYaml): Mistake {
   const [path = ''] = /^[^\s:]+(?=: )/.exec(text) ?? [];
   if (!parsed.ok || path === '') return { line: null, text };

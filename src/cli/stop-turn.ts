@@ -1,4 +1,7 @@
-/** Waits for a member's turn to stop (cluster/grants/stop-turns.ts). */
+/**
+ * Waits for a member's *turn* to stop: the leader's permission to stop its agent, which only one
+ * member has at a time (cluster/grants/stop-turns.ts).
+ */
 import { type Millis, sleep } from '../base/clock.ts';
 import { errorCode, OperatingError } from '../base/errors.ts';
 import type { Context } from '../cli-common/context.ts';
@@ -6,7 +9,10 @@ import type { Operations, Verdict } from '../cluster/operations.ts';
 import { votes } from '../cluster/state/roles.ts';
 
 const POLL_MS: Millis = 250;
-/** These end by themselves while other members restart. */
+/**
+ * Errors that can occur while other members restart, and then go away by themselves. They count as
+ * a reason to wait.
+ */
 const PASSING_ERRORS: ReadonlySet<string> = new Set([
   'not-leader',
   'no-quorum',
@@ -21,7 +27,7 @@ export async function requestTurn(agent: Operations, name: string): Promise<Verd
     return await agent.requestStopTurn({ name });
   } catch (error) {
     if (errorCode(error) !== 'not-supported') throw error;
-    // The leader is older than 0.5.0.
+    // A leader before 0.5.0 gives out no turns. The member may then stop if all members answer.
     const { members } = await agent.status({ linearizable: true, brief: true });
     const down = members.find(({ reachable }) => reachable === false);
     if (down === undefined) return { ok: true, reason: 'all members answer' };
@@ -51,7 +57,10 @@ function passingRefusal(error: unknown): Verdict {
   return { ok: false, reason: error.message };
 }
 
-/** A yes means that the cluster can spare the member, and that it has the turn. */
+/**
+ * Waits until the cluster can spare the member, and the member has the turn to stop. Only then is
+ * the verdict a yes.
+ */
 export async function reserveStop(
   context: Context,
   agent: Operations,
@@ -60,7 +69,8 @@ export async function reserveStop(
   const { self, members } = await agent.status({ linearizable: false, brief: true });
   const name = request.name ?? self.name;
   const member = members.find((each) => each.name === name);
-  // Waiting cannot help a voter that the quorum always needs.
+  // With fewer than three voters, the quorum needs each of them, so waiting would not help. The
+  // answer is then given at once, as it is for an unknown member.
   if (member === undefined || (votes(member) && members.filter(votes).length < 3)) {
     return agent.canStop(request.name);
   }

@@ -3,7 +3,9 @@ import type { Alarm } from '../base/alarm.ts';
 import type { Clock, Millis } from '../base/clock.ts';
 import type { Logger } from '../base/log.ts';
 
-/** A copy that keeps restarting reports itself again within this time. */
+/**
+ * How long a warning is kept. A copy that keeps restarting reports itself again within this time.
+ */
 const KEPT_MS: Millis = 600_000;
 
 export class Copies {

@@ -3,9 +3,12 @@
  * disk gives two hosts one identity, and they could vote twice and both hold the VIP.
  *
  * The replicated state lists the MACs of the machine that last ran this member. A machine with none
- * of them stays out of the cluster, also because a copy may lack the member's later promises. It
- * probes the member's address and asks the leader whether the member is reachable, which works with
- * any version. If neither finds it, an operator must confirm that the disk was moved.
+ * of those MACs stays out of the cluster. It does so even while the original is off, because the
+ * copy may lack promises that the member made to a leader after the disk was copied.
+ *
+ * Such a machine then looks for the original: it probes the member's address, and asks the leader
+ * whether the member is reachable, which works with a leader of any version. If the original is
+ * found, this host is a copy. If not, the disk may have been moved, which an operator must confirm.
  */
 import { type Clock, type Millis, sleep } from '../base/clock.ts';
 import { OperatingError } from '../base/errors.ts';
@@ -20,14 +23,20 @@ import { asideReason, consumeMoveMarker, moveMarkerPath, noteAside } from '../st
 
 const RETRY_MS: Millis = 1_000;
 const LOG_EVERY_MS: Millis = 60_000;
-/** Slows down systemd's restarts of a copy. */
+/**
+ * How long to wait before the check if it has failed before. This slows down systemd's restarts of
+ * a copy.
+ */
 const NEXT_START_MS: Millis = 5_000;
 
 export interface CopyCheckDeps {
   readonly clock: Clock;
   readonly log: Logger;
   readonly nodeId: string;
-  /** From the data directory; null for a joiner that the leader has not reached yet. */
+  /**
+   * The replicated state from the data directory; null on a host that has joined, but that the
+   * leader has not reached yet.
+   */
   readonly state: ClusterState | null;
   readonly macs: HostMacs;
   /** This host's addresses, without VIPs. */
@@ -87,7 +96,8 @@ async function findOther(
   if (duplicate !== null) return duplicate;
   const others = withoutSpeakers(state.members).filter(({ id }) => id !== self.id);
   const answers = await Promise.all(others.map((peer) => askLeader(deps, peer, self)));
-  // Only a contact since this check began cannot have been this host's previous process.
+  // A contact from before this check began may have been with this host's previous agent. Only a
+  // later one proves that another host runs as the member.
   const isAlive = answers.some((lastMs) => lastMs !== null && lastMs < elapsedMs);
   return isAlive ? self.address : null;
 }

@@ -1,7 +1,7 @@
 /**
- * Detects another host running as this member when MACs cannot tell them apart: a leader with a
- * quorum has had contact with the member since this host last heard from any leader. This works
- * with a leader of any version.
+ * Detects that another host runs as this member, even if the two have the same MACs and so pass the
+ * check at startup. The evidence is that a leader with a quorum has heard from "this member" more
+ * recently than this host has heard from any leader. This works with a leader of any version.
  */
 import { atBeat, type Clock, type Millis, type Timer } from '../base/clock.ts';
 import { OperatingError } from '../base/errors.ts';
@@ -11,7 +11,10 @@ import { withoutSpeakers } from '../cluster/state/roles.ts';
 import { memberById } from '../cluster/state/state.ts';
 
 const EVERY_MS: Millis = 2_000;
-/** Allows for a delayed reply. */
+/**
+ * The leader's contact must be this much more recent than this host's, to allow for a delayed
+ * reply.
+ */
 const MARGIN_MS: Millis = 1_000;
 /** Consecutive checks that must agree. */
 const CHECKS = 2;
@@ -69,7 +72,8 @@ export class DuplicateWatch {
   }
 
   /**
-   * Whether `member` is leader, and has had a reply from this member that this host did not send.
+   * Whether the peer `member` is the leader, and has had a reply under this host's identity that
+   * this host did not send.
    */
   async #seesDuplicate(member: Operations): Promise<boolean> {
     const { node } = this.#deps;

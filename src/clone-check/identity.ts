@@ -79,7 +79,7 @@ function storedState(storage: LogReader): ClusterState | null {
   try {
     return replay(snapshot, committed);
   } catch {
-    // The node reads it again and reports the error.
+    // The Raft node reads the same log when it starts, and reports the error then.
     return null;
   }
 }

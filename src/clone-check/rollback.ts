@@ -1,6 +1,7 @@
 /**
- * Keeps the cause for `status` and `doctor` while an agent whose disk was rolled back fails at each
- * start. The leader's first heartbeat reveals it, so no such agent runs for long.
+ * Explains why an agent keeps failing after its disk was rolled back, as by the restore of a VM
+ * snapshot. The leader's first heartbeat reveals the rollback, so such an agent exits soon after
+ * each start. The cause is therefore kept in a file, where `status` and `doctor` find it.
  */
 import { type Alarm, alarmFromLine } from '../base/alarm.ts';
 import { OperatingError } from '../base/errors.ts';
@@ -14,7 +15,10 @@ export interface RolledBackHost {
   readonly isChartPod: boolean;
 }
 
-/** Records a fatal error that shows a rollback, and adds its remedy. Others pass unchanged. */
+/**
+ * If `error` shows a rollback, records it in the data directory and returns it with a remedy. Any
+ * other error is returned unchanged.
+ */
 export function explainRollback(error: unknown, host: RolledBackHost): unknown {
   if (!(error instanceof LogRolledBack)) return error;
   const { dataDir, name, isChartPod } = host;
@@ -34,8 +38,9 @@ export function explainRollback(error: unknown, host: RolledBackHost): unknown {
 }
 
 /**
- * The record of an earlier agent, until this one follows a leader: a later leader does not know
- * what the node had acknowledged, and sends the entries again.
+ * Reports the rollback that an earlier agent has recorded, until this agent follows a leader. That
+ * can happen after an election: the new leader does not know which entries this node had
+ * acknowledged, and simply sends the lost ones again.
  */
 export function rollbackAlarms(
   dataDir: string,

@@ -10,7 +10,7 @@ import type {
   VipPlacement,
 } from '../../vip/ports.ts';
 
-/** Moves only in `advance`. */
+/** A clock whose time moves only when `advance` is called. */
 export class ManualClock implements Clock {
   #now: Millis = 0;
   #pending: { readonly at: Millis; readonly callback: () => void }[] = [];
@@ -50,7 +50,10 @@ export interface InMemoryHost {
   readonly config: Pick<AgentConfig, 'interface' | 'interfaces'>;
 }
 
-/** @param address of its only interface, in the VIP's subnet */
+/**
+ * Creates a fake host with one interface.
+ * @param address the address of that interface, which must be in the VIP's subnet
+ */
 export function inMemoryHost(address: string): InMemoryHost {
   let ours: readonly VipPlacement[] = [];
   const eth0: Link = {

@@ -1,7 +1,7 @@
 /**
- * Warms up the JIT compiler at startup with handovers between three in-memory nodes. A process's
- * first election and claim take 30 ms of CPU time and the tenth 8 ms, and clients wait for the
- * first.
+ * Warms up the JIT compiler at startup, by passing the leadership around between three in-memory
+ * nodes. A process needs 30 ms of CPU time for its first election and claim, but only 8 ms for its
+ * tenth. Without the warm-up, clients would wait for the slow first one in a real failover.
  *
  * The members, the codec and the logger are real. The disk, the network and the kernel are fakes.
  */
@@ -20,9 +20,12 @@ import { LogImage } from '../../storage/log-image.ts';
 import { ClusterMember } from '../cluster-member.ts';
 import { inMemoryHost, ManualClock } from './in-memory-host.ts';
 
-/** Further handovers gain less than the 10 ms that each adds to the startup. */
+/**
+ * How often the leadership is passed on. Each time adds 10 ms to the startup, and further times
+ * would save less than that.
+ */
 const HAND_OVERS = 5;
-/** In simulated time. */
+/** How long the warm-up waits for a holder, in simulated time. */
 const TIMEOUT_MS = 10_000;
 const STEP_MS = 10;
 
@@ -31,10 +34,11 @@ const NODES = ['192.0.2.1', '192.0.2.2', '192.0.2.3'] as const;
 const VIP = '192.0.2.100';
 
 /**
- * A failure is logged and does not prevent the startup.
+ * Runs the warm-up. A failure is logged and does not prevent the startup.
  *
- * @param options log lines are formatted with these, and discarded
- * @param readHost makes the system calls with which a claim reads the host
+ * @param options the fake members format their log lines with these options, and discard the lines
+ * @param readHost makes the system calls with which a real claim reads the host's interfaces, so
+ *   that this code is warmed up too
  */
 export async function warmUp(
   options: LogOptions,

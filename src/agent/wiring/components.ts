@@ -58,14 +58,17 @@ export interface AgentDeps {
   readonly notifier: SystemdNotifier;
   /** The systemd watchdog interval, or null if the watchdog is off. */
   readonly watchdogMs: number | null;
-  /** In a pod of the chart: the directory with its ServiceAccount's token. */
+  /** Set only in a pod of the Helm chart: the directory with the pod's ServiceAccount token. */
   readonly accountDir?: string | undefined;
-  /** In a pod, of the chart or not. */
+  /** Whether the agent runs in a pod of any kind, such as a static pod or one of the Helm chart. */
   readonly isPod?: boolean;
   readonly pki: ReturnType<typeof readPki>;
   readonly storage: Awaited<ReturnType<typeof openLogStorage>>;
   readonly recorder: Recorder;
-  /** Called if this member was removed while offline. Resolves with whether to restart. */
+  /**
+   * Called if this member was removed while it was offline. Resolves with true if the agent should
+   * restart in order to join again.
+   */
   readonly prepareRejoin?: ((peers: readonly string[]) => Promise<boolean>) | undefined;
   /** Stops the agent with exit status 1. */
   readonly onFatal: (error: unknown) => void;

@@ -24,7 +24,9 @@ export function wireHostSettings(c: Components): HostSettings {
     reversePath: () =>
       reversePathProblems(state(), places(), (link) => linkSysctl('ipv4', link, 'rp_filter')),
     podBridge: () => {
-      // The routing table is large on a node, so it is read only where a member's link has ports.
+      // Finding out whether a bridge drops the traffic for pods means reading the routing table,
+      // which is large on a Kubernetes node. So that is done only if the interface with this
+      // member's address has other interfaces as its ports, as a bridge does.
       const nodes = state().members.map(({ address }) => hostOf(address));
       const mayBeBridged = places().links.some(
         ({ carriers, addresses }) =>

@@ -32,7 +32,10 @@ import { connectOnce } from '../../vip/agent/reachability.ts';
 import { listenAt } from '../start-stop.ts';
 import type { Components } from './components.ts';
 
-/** The timeout of the direct connection that a data-path self-test is compared with. */
+/**
+ * When a data path is self-tested, the result is compared with a direct connection to the backend.
+ * This is the timeout of that direct connection.
+ */
 const DIRECT_CONNECT_MS = 1_000;
 
 export function wireLb(c: Components): LbController {
@@ -79,7 +82,7 @@ export function wireUnreachableMembers(c: Components): UnreachableMembers {
   const { port } = listenAt(config.listen, DEFAULT_GRPC_PORT);
   return new UnreachableMembers({
     clock,
-    // Only a host that relays needs to probe them.
+    // Only a host that uses the `relay` data path needs to probe whether the other members are up.
     heard: () => (c.relayed.vips.size === 0 ? null : membersHeard(c.node, c.addresses.ipOf)),
     unacknowledgedMs: () => {
       const { promiseMs, heartbeatMs, idleIntervalMs = heartbeatMs } = c.node.timing().timing;
@@ -92,7 +95,10 @@ export function wireUnreachableMembers(c: Components): UnreachableMembers {
   });
 }
 
-/** Ignores a removed member, whose relay keeps serving its backend's connections. */
+/**
+ * Tells the load balancer that the connection to a member's agent has failed. A member that has
+ * been removed is ignored, because the relay in its kernel keeps serving its backend's connections.
+ */
 export function reportAgentLost(c: Components, id: NodeId): void {
   const member = memberById(c.node.view().state, id);
   const address = member === undefined ? null : c.addresses.ipOf(hostOf(member.address));
@@ -125,7 +131,8 @@ function kernelDeps(c: Components): KernelDeps {
     nftFault: () => c.nft.fault?.message ?? null,
     handshakes: relay,
     sourceFilter: createSourceFilter(),
-    // Still the value that the previous agent left in the kernel.
+    // No frontends have been applied yet, so these are still the VIPs that the previous agent left
+    // relayed in the kernel.
     formerlyRelayed: c.relayed.vips,
     selfTest: createSelfTest({
       clock,
@@ -140,7 +147,10 @@ function kernelDeps(c: Components): KernelDeps {
   };
 }
 
-/** Updates the fence first, so that relayed packets do not wait for the load balancer. */
+/**
+ * Applies the frontends. The fence is told first which relayed traffic to admit, so that relayed
+ * packets do not wait for the load balancer's update.
+ */
 function balance(c: Components, frontends: readonly DesiredFrontend[]): void {
   const relayed = relayedIn(frontends, c.relayed);
   if (relayed !== c.relayed) admitRelayed(c, relayed);

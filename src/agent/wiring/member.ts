@@ -119,7 +119,8 @@ export function wireMember(c: Components, link: AnnounceLink): ClusterMember {
       c.kubernetes.deadNodes.checkMembers();
     },
     afterTurn: (callback) => void setImmediate(callback),
-    // The first turn reads what has arrived, the second runs after it.
+    // The callback waits for two turns of the event loop. The first turn reads the input that has
+    // arrived, and the callback runs in the second.
     yieldToIo: (callback) => void setImmediate(() => setImmediate(callback)),
     onHostChange: () => {
       c.addresses.hostChanged();
@@ -199,7 +200,9 @@ function ownMacs(c: Components): Pick<SelfReport, 'macs' | 'poolMacs'> {
   const ofPorts = links.flatMap(({ mac, portMacs }) => (ofLinks.has(mac ?? '') && portMacs) || []);
   const macs = [...ofLinks.union(new Set(ofPorts))].sort();
   if (!clusterSupports(c.node.view().state, 'pool-macs')) return { macs };
-  // The others then relay nothing to this host, and serve its own clients like any other.
+  // `poolMacs` lists the MACs that the `relay` data path must not use. While nft is broken, this
+  // host lists all of its MACs there. The other members then relay nothing to it, and treat
+  // connections that it opens like those of any outside client.
   if (c.nft.fault !== null) return { macs, poolMacs: macs };
   return { macs, poolMacs: macs.filter((mac) => !forVips.has(mac)) };
 }

@@ -152,7 +152,10 @@ function nameOf(c: Components, id: string): string {
   return memberById(c.node.view().state, id)?.name ?? id;
 }
 
-/** The VIPs with a backend that is up behind every frontend. None if listing them takes long. */
+/**
+ * The VIPs on which every frontend has at least one backend that is up. With very many backends,
+ * listing them would take too long, so the result is then empty.
+ */
 function vipsWithBackends(c: Components): ReadonlySet<string> {
   const { frontends } = c.node.view().state.spec;
   if (hasManyBackends(frontends.map(({ backends }) => ({ backends: backends.static })))) {

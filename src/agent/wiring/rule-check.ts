@@ -14,9 +14,11 @@ export function checkRules(c: Components): void {
 }
 
 /**
- * Returns a function to call every few seconds, because two kinds of load cause no event: a load at
- * boot, before the agent started, and some loads without `flush ruleset`. The kernel reports those
- * in datagrams that begin with an addition to our tables, and our socket filter drops them.
+ * Returns a function that looks for outdated copies of our tables. Call it every few seconds,
+ * because the agent gets no event for two ways of loading a saved ruleset. One is a load at boot,
+ * before the agent started. The other is some loads without `flush ruleset`: the kernel reports
+ * those in datagrams that begin with an addition to our tables, and our socket filter drops such
+ * datagrams.
  */
 export function pollSavedTables(c: Components): () => void {
   let cleanRuleset: number | null = null;
@@ -26,7 +28,10 @@ export function pollSavedTables(c: Components): () => void {
   };
 }
 
-/** Returns whether it has found a saved fence, which may need another attempt. */
+/**
+ * Removes or replaces outdated copies of our tables. Returns true if the fence's tables were among
+ * them, in which case the replacement may need another attempt.
+ */
 function replaceSavedTables(c: Components): boolean {
   // A witness writes no tables, and may lack the privilege to list them.
   if (c.deps.config.role === 'witness' || c.nft.fault !== null) return false;
@@ -44,7 +49,9 @@ function replaceSavedTables(c: Components): boolean {
 
 function replaceSavedFence({ guards: { fence }, vips }: Components): boolean {
   const isCopy = fence.hasSavedCopy?.() === true;
-  // A host without a control-plane VIP may never have armed its fence, so the fence cannot tell.
+  // A host without a control-plane VIP may never have installed its fence, and the fence then
+  // cannot recognize a saved copy of itself. On such a host, any table of the fence counts as a
+  // copy.
   const isUnarmed = vips.placed().length === 0;
   const isFound = isCopy || (isUnarmed && (tableExists('netdev') || tableExists('arp')));
   if (!isFound) return false;

@@ -48,7 +48,9 @@ export function wireServiceProbes(c: Components, link: AnnounceLink): ServicePro
 
 export function wireKubernetes(c: Components, link: AnnounceLink): Kubernetes {
   const { clock, log, paths } = c.deps;
-  // Only kube-proxy's own metrics show the first synchronization, which creates its IPVS device.
+  // In IPVS mode, kube-proxy creates the device kube-ipvs0 in its first synchronization. So a
+  // missing device rules out IPVS mode only after that synchronization, which only kube-proxy's own
+  // metrics show.
   const hasSynchronized = (): boolean =>
     c.member.proxyWatch.usesConntrack() && c.member.proxyWatch.report()?.health === 'ready';
   let avoidance: Promise<AvoidanceKernel> | undefined;

@@ -26,9 +26,15 @@ import type { Components } from './components.ts';
 import { wireHostSettings } from './host-settings.ts';
 import { pollSavedTables } from './rule-check.ts';
 
-/** Long enough to connect to every peer that is up, and for an election. */
+/**
+ * For this long after the startup, `status` says that the agent is starting. That is long enough to
+ * connect to every peer that is up, and for an election.
+ */
 const STARTING_MS = 4_000;
-/** VIPs have been claimed by then, so reports do not delay that. */
+/**
+ * How long after a change of leader or of Service VIPs this host sends its findings to the leader.
+ * The VIPs have been claimed by then, so the report does not delay their claim.
+ */
 const AFTER_CHANGE_MS = 500;
 
 export function wireSources(c: Components): FactSources {
@@ -133,7 +139,11 @@ export function wireMonitors(c: Components): Monitors {
   });
 }
 
-/** Returns the periodic check. A new leader or a change of Service VIPs does not wait for it. */
+/**
+ * Returns the function that periodically sends this host's findings to the leader. They are also
+ * sent shortly after the leader or the Service VIPs have changed, without waiting for the next
+ * period.
+ */
 function wireFindingsSender(c: Components): (guards: readonly GuardStatus[]) => void {
   const { log } = c.deps;
   const sender = new FindingsSender({
@@ -183,7 +193,8 @@ export function wireHttp(c: Components): HttpServer {
     page: {
       clock,
       selfId: config.node.id,
-      // `operations` also queries the other members.
+      // This host's status comes from `operations`, which also asks the other members for their
+      // part.
       statusOf: (id) => {
         const asked = id === config.node.id ? c.rpc.operations : c.rpc.operationsOf(id);
         return asked.status({ linearizable: false });

@@ -1,13 +1,22 @@
-/** Gives the Service controller what `status` finds about Service VIPs. */
+/**
+ * Tells the Service controller which Service VIPs are not served, and why, as `status` finds it.
+ */
 import type { Millis } from '../../base/clock.ts';
 import type { ClusterState } from '../../cluster/state/state.ts';
 import { type UnservedVips, unservedVips } from '../../cluster/status/unserved.ts';
 import type { Components } from './components.ts';
 
-/** The reasons for a missing holder also depend on reports, which do not change the state. */
+/**
+ * How often the result is computed again while a VIP is unserved. The reason why a VIP has no
+ * holder also depends on the members' reports, which arrive without a change of the replicated
+ * state.
+ */
 const REFRESH_MS: Millis = 1_000;
 
-/** The result is cached, because the controller's configuration is compared after every round. */
+/**
+ * Returns a function that lists the unserved VIPs. It caches its result, because the list is part
+ * of the controller's configuration, which is checked for changes after every heartbeat round.
+ */
 export function wireUnserved(c: Components): () => readonly UnservedVips[] {
   const { clock } = c.deps;
   let last: { state: ClusterState; at: Millis; vips: readonly UnservedVips[] } | null = null;
@@ -16,7 +25,8 @@ export function wireUnserved(c: Components): () => readonly UnservedVips[] {
     if (last?.state === view.state && (last.vips.length === 0 || view.atMs < last.at + REFRESH_MS))
       return last.vips;
     const problems = c.member.serviceVips.problems();
-    // Without its lease for a moment, this leader still knows the assignments.
+    // The quorum is taken as given: a leader whose lease has lapsed for a moment still knows which
+    // member each VIP is assigned to.
     const facts = { view: { ...view, quorum: true }, local: c.sources, problems };
     const vips = unservedVips({ ...facts, reports: c.hostReports });
     last = { state: view.state, at: clock.now(), vips };

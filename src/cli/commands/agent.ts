@@ -15,7 +15,9 @@ import type { PodSettings } from '../../pod/settings.ts';
 interface AgentOptions extends CommonOptions {
   readonly logLevel?: string;
   readonly logFormat?: string;
-  /** From `bootstrap --kubernetes --run`. */
+  /**
+   * The settings that `bootstrap --kubernetes --run` passes on when it starts the agent in a pod.
+   */
   readonly pod?: PodSettings;
 }
 
@@ -34,7 +36,8 @@ export const registerAgent: Register = (program, context, done) => {
         const loadRejoin = () => import('../../prepare/rejoin.ts');
         if (existsSync(rejoinMark(paths)))
           await (await loadRejoin()).rejoin(config, deps, program.args);
-        // A pod rejoins through Kubernetes.
+        // A member that was removed prepares here to join again. A pod of the chart does not,
+        // because it rejoins through Kubernetes.
         const prepareRejoin = async (peers: readonly string[]): Promise<boolean> =>
           options.pod === undefined && (await loadRejoin()).prepareRejoin(config, peers, deps);
         const { logLevel = config.log.level, logFormat = config.log.format } = options;

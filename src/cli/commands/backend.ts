@@ -113,7 +113,10 @@ async function memberNamesOf(context: Context, options: BackendOptions): Promise
   return members.map((member) => member.name);
 }
 
-/** Members are backends automatically, which is easy to overlook. */
+/**
+ * Refuses to remove a backend that is a member, and explains why. Members are backends
+ * automatically, which is easy to overlook.
+ */
 async function refuseMember(
   context: Context,
   options: BackendOptions,

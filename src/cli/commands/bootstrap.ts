@@ -142,7 +142,8 @@ async function prepare(
     return { config, already: false };
   }
   try {
-    // The key admits voters, so witnesses and speakers must not keep it.
+    // The key that is derived from the bootstrap secret lets a host join as a voter, so witnesses
+    // and speakers must not keep it.
     if (existing.config.role === 'voter') await storeBootstrapKey(paths.pki, await readKey());
   } catch (error) {
     // A member must start even if the secret file is gone.
@@ -161,7 +162,8 @@ async function preparePod(
   const { PodStart } = await import('../../pod/start.ts');
   const environment = { ...context.environment, token: null };
   const flags = await requestOf({ ...context, environment }, options);
-  // Null, because the defaults too replace what an earlier pod has set.
+  // Without `--agent-config`, null is passed, which stands for an empty file. The defaults then
+  // replace any settings that an earlier pod has left on this node.
   const request = await withSettings(context, flags, options.agentConfig ?? null);
   const printLine = (line: string): void => terminal.err(`${line}\n`);
   return {
@@ -183,7 +185,10 @@ async function withSettings(
   return { ...request, interface: settings.interface, settings };
 }
 
-/** PID 1 of a container ignores the signals for which it has no handler. */
+/**
+ * Rejects on SIGTERM or SIGINT if this process is PID 1 of a container. Such a process would
+ * otherwise ignore the signals, because it has no handler for them.
+ */
 function interrupted(): Promise<never> {
   return new Promise((_, reject) => {
     if (process.pid !== 1) return;

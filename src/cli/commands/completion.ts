@@ -4,7 +4,10 @@ import type { Register } from '../../cli-common/context.ts';
 import { type Shell, scripts } from '../completion/scripts.ts';
 import { wordsOf } from '../completion/words.ts';
 
-/** Every other command has to be registered as well. */
+/**
+ * The script is generated from the program's commands, so all other commands must have been
+ * registered before this one runs.
+ */
 export const registerCompletion: Register = (program, { terminal }, done) => {
   program
     .command('completion')

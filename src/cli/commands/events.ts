@@ -26,7 +26,10 @@ interface EventsOptions extends OutputOptions {
 }
 
 const POLL_EVERY_MS: Millis = 1_000;
-/** Members write events after a second, so by this time all have recorded them. */
+/**
+ * With `--follow`, an event is shown only once it is this old. Members write their events to disk
+ * after a second, so by this time all of them have recorded it.
+ */
 const SETTLED_MS: Millis = 3_000;
 
 export const registerEvents: Register = (program, context, done) => {

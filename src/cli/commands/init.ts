@@ -62,7 +62,9 @@ export interface InitOptions extends StartOptions, RoutingOptions {
 
 /** What `init -o json` prints; scripts depend on it. */
 interface InitResult {
-  /** Null if an earlier run printed it, because only its hash is stored. */
+  /**
+   * The join token. Null if an earlier run of `init` created it, because only its hash is stored.
+   */
   readonly token: string | null;
   readonly caHash: string;
   readonly joinCommand: string | null;
@@ -148,7 +150,8 @@ export const registerInit: Register = (program, context, done) => {
 };
 
 export async function requestOf(context: Context, options: InitOptions): Promise<InitRequest> {
-  // Loaded only if needed: `manifest` gives a name, and also runs without Linux.
+  // The code that reads the host name is loaded only if `--name` is missing. `holdfast manifest`
+  // also calls this function, always with a name, and must run on systems other than Linux.
   const loadHost = () => import('../../prepare/host.ts');
   const { givenToken } = await import('../../prepare/secrets.ts');
   const { tokenFile, caCert, caKey, httpListen } = options;
@@ -203,7 +206,10 @@ export async function requestOf(context: Context, options: InitOptions): Promise
   });
 }
 
-/** These flags describe a VIP, so they reveal a forgotten `--vip`. */
+/**
+ * Called without `--vip`. Refuses the flags that describe a VIP, because they show that `--vip` was
+ * forgotten.
+ */
 function refuseVipFlags(options: InitOptions): void {
   const [flag] =
     Object.entries({
@@ -222,8 +228,10 @@ function refuseVipFlags(options: InitOptions): void {
 }
 
 /**
- * Repeating the same `init` succeeds without changes. A different one is rejected. A distribution
- * may have been installed since the first run, so the request counts with or without its ports.
+ * Handles `init` on a host that is already a member. Repeating the same `init` succeeds without
+ * changes, and a different one is rejected. A Kubernetes distribution may have been installed since
+ * the first run, and `init` would now add its ports. So either form of the request may match the
+ * first run: with those detected ports, or without them.
  */
 async function already(
   { config, origin }: ExistingNode,

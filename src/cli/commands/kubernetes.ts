@@ -146,7 +146,10 @@ export const registerKubernetes: Register = (program, context, done) => {
     );
 };
 
-/** Connects again with the active options, of which the given ones, if any, are replaced. */
+/**
+ * `kubernetes set`: connects again with the options that are in effect, except for those that the
+ * command line changes.
+ */
 async function set(context: Context, options: SetOptions): Promise<ExitCode> {
   const { activeConnection } = await import('../kubernetes/connection.ts');
   const { refuseOtherCluster } = await import('../kubernetes/speaker-objects.ts');
@@ -199,7 +202,8 @@ async function connect(
   const { activeConnection, connectWarnings } = await import('../kubernetes/connection.ts');
   const { apiBackends, obtainProbeToken } = await import('../kubernetes/probe-token.ts');
   return withAgent(context, options, async (agent) => {
-    // Fails without a leader, before anything is created in Kubernetes.
+    // This call fails if there is no leader, so the command stops before it creates anything in
+    // Kubernetes.
     const before = await agent.kubernetesStatus();
     const active = await activeConnection(agent);
     if (active !== null && !options.yes) await refuseToLoseVips(active, kubeconfig);
@@ -244,7 +248,10 @@ function defaultPool({ pool, interface: link, gateway }: ConnectOptions): PoolSp
   throw new UsageError('--interface and --gateway need --pool');
 }
 
-/** Without a pool, the command may be for the health check alone, so it only warns. */
+/**
+ * Reports other load balancers that serve the same Services. Without `--pool`, the operator may be
+ * connecting only to get credentials for the health check, so a conflict is then only a warning.
+ */
 function reportConflicts(context: Context, conflicts: readonly Conflict[], refuses: boolean): void {
   for (const { message, hint } of conflicts) {
     if (refuses) {
@@ -258,7 +265,10 @@ function reportConflicts(context: Context, conflicts: readonly Conflict[], refus
   }
 }
 
-/** A pool that has these addresses already keeps the settings that the command does not give. */
+/**
+ * Adds the pool of `--pool`. If a pool with these addresses already exists, only the interface and
+ * gateway that the command gives are changed in it.
+ */
 async function addDefaultPool(context: Context, agent: Operations, pool: PoolSpec): Promise<void> {
   await applyEditBy(agent, {}, (spec) => {
     const same = spec.pools?.find(({ addresses }) => addresses.join() === pool.addresses.join());
@@ -363,7 +373,8 @@ function statusText(status: KubernetesStatus): string {
   const lines = facts
     .filter(([, value]) => value)
     .map(([name, value]) => `${`${name}:`.padEnd(13)}${value}\n`);
-  // Messages quote annotations, which must not control the terminal.
+  // A message can quote a Service's annotations. Control characters are replaced, so that an
+  // annotation cannot control the terminal.
   const rows = problems.map(({ service, reason, message }) => [
     service,
     reason,

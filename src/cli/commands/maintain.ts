@@ -120,7 +120,10 @@ async function takeTurn(context: Context, options: MaintainOptions, name: string
   if (!verdict.ok) throw refusal(verdict.reason, verdict.hint ?? 'see `holdfast status`');
 }
 
-/** One host at a time: while another is unavailable, this one is needed. */
+/**
+ * Why `name` cannot be taken out of service now; null if it can. Only one host may be out at a
+ * time, so no other member or API server may be down or drained.
+ */
 function missingOther(status: StatusDocument, name: string): Obstacle | null {
   const { members, frontends } = status;
   if (!members.some((member) => member.name === name)) {
@@ -177,7 +180,10 @@ async function drainMember(
   await withAgent(context, options, (agent) => agent.setMember(request));
 }
 
-/** Where its API server is behind no frontend, there is nothing to do. */
+/**
+ * Drains or undrains a member's API server. Does nothing if no frontend has that member as a
+ * backend.
+ */
 async function drainServer(
   context: Context,
   options: MaintainOptions,
@@ -221,7 +227,8 @@ async function putBack(
   const printLine = (text: string): void => context.terminal.err(`${text}\n`);
   await warnOnWitness(context, options);
   printLine(`waiting for the API server of ${name} …`);
-  // Until the checks have had time to fail, `up` may date from before the maintenance.
+  // First wait until the health checks have had time to fail. Before that, the state `up` may date
+  // from before the maintenance.
   const settleMs = await withAgent(context, options, detectionMs);
   await sleep(context.clock, settleMs);
   await drainServer(context, options, name, false);

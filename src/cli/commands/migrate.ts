@@ -126,7 +126,10 @@ async function planResources(context: Context, options: PlanOptions): Promise<Ex
   return 0;
 }
 
-/** In a file or a pipe, the findings are only comments that are easily missed. */
+/**
+ * Repeats the plan's findings on standard error if the output goes to a file or a pipe. In that
+ * output they are only YAML comments, which are easily missed.
+ */
 function reportFindings<T extends Pick<Plan, 'remarks'>>(
   { terminal }: Context,
   found: T,

@@ -1,6 +1,7 @@
 /**
- * `holdfast pre-stop`: the preStop hook of a pod. Kubernetes stops several pods at once, so each
- * waits for its turn (cluster/grants/stop-turns.ts).
+ * `holdfast pre-stop`: the preStop hook of a pod. Kubernetes stops several pods at once, which
+ * could reset connections. So each pod waits until the leader gives it the *turn* to stop, which
+ * only one member has at a time (cluster/grants/stop-turns.ts).
  */
 
 import { type Millis, sleep } from '../../base/clock.ts';
@@ -52,7 +53,10 @@ export const registerPreStop: Register = (program, context, done) => {
     );
 };
 
-/** The other members will not return then. */
+/**
+ * Whether Holdfast is being uninstalled, which the deletion of the pod's ServiceAccount shows. The
+ * other members will then not return, so waiting for them is pointless.
+ */
 async function isUninstalled({ environment }: Context): Promise<boolean> {
   const { isAccountDeleted, podApi } = await import('../../pod/api.ts');
   const access = { accountDir: defaultAccountDir, server: podServer(environment) };

@@ -1,7 +1,8 @@
 /**
- * `holdfast rebalance`: Kubernetes clients keep a connection for days, so a restarted API server
- * has none. This closes idle connections to the others, a few per second, so that their clients
- * reconnect. Exits with 0 if connections are now even, and 1 otherwise.
+ * `holdfast rebalance`: evens out the connections of the API servers. Kubernetes clients keep a
+ * connection for days, so an API server that has restarted is left with none. The command closes
+ * idle connections to the other API servers, a few per second, so that their clients reconnect.
+ * Exits with 0 if connections are now even, and 1 otherwise.
  */
 import { OperatingError } from '../../base/errors.ts';
 import {

@@ -1,6 +1,8 @@
 /**
- * `holdfast recover --force-new-cluster`: one survivor continues alone after permanent loss of
- * quorum. This is unsafe if another member still runs, so the operator must name each as fenced.
+ * `holdfast recover --force-new-cluster`: one survivor continues alone after the quorum is lost for
+ * good. This is unsafe if another member still runs. The operator must therefore list all other
+ * members in `--fenced`, which declares that they are permanently shut down. The flag has nothing
+ * to do with the kernel's fence.
  */
 import { OperatingError } from '../../base/errors.ts';
 import {

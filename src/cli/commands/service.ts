@@ -16,10 +16,16 @@ import type { ServiceCheck } from '../../cluster/service-probes.ts';
 import type { ServiceVipStatus } from '../../cluster/status/document.ts';
 import { serviceTable, spreadTable } from '../services-text.ts';
 
-/** Also lets the new holders claim one batch before the next begins. */
+/**
+ * The pause between two requests of `service rebalance`. It also lets the new holders claim one
+ * batch of VIPs before the next batch moves.
+ */
 const POLL_MS: Millis = 60;
 const PATIENCE_MS: Millis = 30_000;
-/** No probe can find this, because such a client is in another network namespace. */
+/**
+ * `service check` prints this note when it finds no problem. No probe can detect this case, because
+ * a client with a macvlan interface is in another network namespace.
+ */
 const macvlanNote =
   "note: a pod or VM with a macvlan interface on the holder's NIC cannot reach the VIP through it";
 

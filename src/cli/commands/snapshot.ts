@@ -37,7 +37,10 @@ interface RestoreOptions extends OutputOptions {
   readonly yes?: boolean;
 }
 
-/** More than the text of the largest state that one node sends to another. */
+/**
+ * The size limit for a file to restore. It is above the size that the largest state which one node
+ * can send to another has as text.
+ */
 const MAX_SNAPSHOT_BYTES = 256 * 1024 * 1024;
 
 export const registerSnapshot: Register = (program, context, done) => {
@@ -65,7 +68,10 @@ export const registerSnapshot: Register = (program, context, done) => {
   registerRestore(snapshot, context, done);
 };
 
-/** Saving works without a quorum, when it is needed most, but the state may be stale. */
+/**
+ * Saving works without a quorum, because a backup is then needed most. But this node's state may be
+ * stale.
+ */
 const behindWarning = 'warning: this node has no quorum: the snapshot may lack recent changes\n';
 
 /** Reads the state from the agent, or from disk if the agent is down. */

@@ -45,7 +45,7 @@ export const registerStatus: Register = (program, context, done) => {
     );
 };
 
-/** For this long, a new agent may still be starting or waiting for a leader. */
+/** An agent that has run for less than this may still be starting, or waiting for a leader. */
 const YOUNG_MS = 5_000;
 const AGAIN_MS = 100;
 
@@ -68,7 +68,10 @@ export async function readStatus(
   }
 }
 
-/** For the list commands. Warns if this node cannot provide the lists. */
+/**
+ * Reads the status for commands such as `member list`. Warns if this node does not know the
+ * cluster's state, so that the lists may be incomplete.
+ */
 export async function readLists(context: Context, options: OutputOptions): Promise<StatusDocument> {
   const document = await readStatus(context, options);
   const [why = 'this node has not received the cluster state yet'] = document.warnings;
@@ -81,7 +84,10 @@ function knowsCluster({ view, self, members }: StatusDocument): boolean {
   return view.kind !== 'offline' && (isRemoved || members.some(({ id }) => id === self.id));
 }
 
-/** The age of the agent's socket. Without a socket, the agent does not count as starting. */
+/**
+ * How long the agent has run, judged by the age of its socket. Infinite without a socket, so that
+ * the agent does not count as starting.
+ */
 function agentAgeMs({ clock }: Context, options: OutputOptions): number {
   const socket = statSync(pathsOf(options).socket, { throwIfNoEntry: false });
   return socket === undefined ? Number.POSITIVE_INFINITY : clock.wallNow() - socket.mtimeMs;
@@ -89,7 +95,7 @@ function agentAgeMs({ clock }: Context, options: OutputOptions): number {
 
 interface Answer {
   readonly document: StatusDocument;
-  /** True also if it timed out. */
+  /** Whether an agent runs on this host, even one that did not answer in time. */
   readonly agentRuns: boolean;
 }
 
@@ -114,7 +120,8 @@ function show(context: Context, options: StatusOptions, document: StatusDocument
   const now = context.clock.wallNow();
   const text = options.check === true ? `${headline(document, now)}\n` : statusText(document, now);
   print(context, options, document, text);
-  // Standard output stays one line, for scripts.
+  // With `--check`, the warnings go to standard error, so that standard output stays one line for
+  // scripts.
   const needsAction = document.verdict !== 'healthy' || document.waitingFor != null;
   if (options.check === true && options.output !== 'json' && needsAction) {
     context.terminal.err(warningsText(document));

@@ -23,10 +23,13 @@ interface CreateOptions extends OutputOptions {
 }
 
 const usualTtl = '24h';
-/** Ten years: the token reveals only addresses, and workers use it for their whole lifetime. */
+/**
+ * The default lifetime of a token for `holdfast local` is ten years. Such a token reveals only
+ * addresses, and a worker uses it for as long as the worker exists.
+ */
 const localTtl = '87600h';
 
-/** Far more than the number of hosts in any cluster. */
+/** The limit for `--uses`. It is far above the number of hosts in any cluster. */
 const MAX_USES = 10_000;
 
 export const registerToken: Register = (program, context, done) => {
@@ -101,7 +104,8 @@ async function create(agent: Operations, options: CreateOptions): Promise<Create
   try {
     return await agent.createToken({ ...request, token: generateToken(systemCrypto(), use) });
   } catch (error) {
-    // An older leader rejects the prefix, or the lifetime of a worker token with this message.
+    // A token's role is encoded in its prefix, which an older leader rejects as malformed. Such a
+    // leader may also reject the long lifetime of a `--local` token, with the message matched here.
     const code = errorCode(error);
     const rejectsTtl = local && code === 'bad-request' && /a token lives/.test(String(error));
     if (code !== 'token-malformed' && !rejectsTtl) throw error;

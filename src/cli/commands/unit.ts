@@ -6,9 +6,12 @@ import type { Register } from '../../cli-common/context.ts';
 
 /** Where a package puts the command. */
 const usual = '/usr/bin/holdfast';
-/** Upgrades replace these directories; PREFIX/bin/holdfast always links to the current one. */
+/**
+ * Matches the directory of an installed version. An upgrade replaces that directory, so the unit
+ * uses PREFIX/bin/holdfast, which always links to the current version.
+ */
 const versioned = /\/lib\/holdfast\/(?:package|versions\/[^/]+)$/;
-/** The unit's sandbox hides them (ProtectHome). */
+/** The directories that the unit's sandbox hides from the agent (ProtectHome). */
 const hidden = /^\/(?:home|root|run\/user)\//;
 
 export const registerUnit: Register = (program, { terminal }, done) => {

@@ -96,7 +96,12 @@ export const registerVip: Register = (program, context, done) => {
   );
 };
 
-/** @param check of an address from DHCP, as in `takeLease`; null takes no lease */
+/**
+ * Turns the command's argument, which is an address, a DNS name or `dhcp`, into the VIPs to add.
+ *
+ * @param check validates an address that a DHCP server offers, before the lease is taken, and
+ *   resolves with whether the VIP is new. Null in a dry run, which takes no lease.
+ */
 async function obtainVips(
   { clock, terminal }: Context,
   given: string,

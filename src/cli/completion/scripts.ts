@@ -39,7 +39,10 @@ function valued(words: Words): {
   return { choices, paths: [...paths], others: [...others] };
 }
 
-/** Shell lines, the same in bash and zsh, that leave the command's path in `$command`. */
+/**
+ * Shell lines, the same in bash and zsh, that find the command among the typed words and leave it
+ * in `$command`, for example `member list`.
+ */
 function walk(words: Words, given: string): readonly string[] {
   const paths = words.filter(({ path }) => path !== '').map(({ path }) => path);
   const patterns = paths.map((path) => quoted(path.includes(' ') ? path : ` ${path}`));

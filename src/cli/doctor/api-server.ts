@@ -12,7 +12,7 @@ import { type Check, ok, warn } from './check.ts';
 import type { ApiServerFacts, DoctorFacts } from './facts.ts';
 
 const PROGRAM = 'kube-apiserver';
-/** Where kubeadm keeps it. */
+/** Where kubeadm keeps the API server's static pod manifest. */
 const MANIFEST = '/etc/kubernetes/manifests/kube-apiserver.yaml';
 /** Below this fraction of its fair share, a server has clearly too few connections. */
 const FEW_SHARE = 0.5;
@@ -34,7 +34,10 @@ function manifestWords(): readonly string[] | null {
   }
 }
 
-/** The value may be a separate argument; 0 disables it. */
+/**
+ * Whether the API server's arguments turn on `--goaway-chance`. The flag's value may be a separate
+ * argument, and 0 turns it off.
+ */
 export function hasGoaway(words: readonly string[]): boolean {
   const flag = '--goaway-chance';
   const at = words.findIndex((word) => word === flag || word.startsWith(`${flag}=`));

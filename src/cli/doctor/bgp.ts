@@ -16,7 +16,11 @@ export function bgpChecks(facts: Pick<DoctorFacts, 'status'>): readonly Check[] 
   });
 }
 
-/** A router redirects clients that share a subnet with a route's next hop. */
+/**
+ * Warns of ICMP redirects for routed VIPs. If a client shares a subnet with the holder, the router
+ * tells the client to send to the holder directly. A client that caches this loses the VIP when it
+ * moves.
+ */
 export function redirectChecks(
   facts: Pick<DoctorFacts, 'status' | 'vips' | 'sharedLan'>,
 ): readonly Check[] {

@@ -1,4 +1,7 @@
-/** Says beforehand whether this node could steer connections away from a dead one. Pure. */
+/**
+ * Checks, before any node has died, whether this node could steer connections away from a dead
+ * node's pods. Pure.
+ */
 import { abridged } from '../../base/words.ts';
 import { marksOption } from '../../cluster/status/dead-nodes.ts';
 import { type Check, ok, warn } from './check.ts';
@@ -8,7 +11,9 @@ const name = 'dead-nodes';
 
 interface Remark {
   readonly message: string;
-  /** Null if the operator has done what can be done. */
+  /**
+   * The remedy. Null if nothing is wrong, or if the operator has already done all that can be done.
+   */
   readonly hint: string | null;
 }
 
@@ -21,7 +26,8 @@ export function deadNodeChecks({
     return [warn(name, `not checked: ${deadNodes.unknown}`, 'see `holdfast kubernetes status`')];
   const { avoids, marks, steering, filteredKubelets, nodesWithoutMember } = deadNodes.value;
   if (!avoids) return [ok(name, 'steering is turned off by --no-avoid-dead-nodes')];
-  // A pod need not be the chart's.
+  // In a pod, the hint names both the chart's value and the command, because the pod may not have
+  // been installed by the chart.
   const option = inPod ? `${marksOption(true)}, or ${marksOption(false)}` : marksOption(false);
   const remarks = [ownRemark(steering, marks ? null : option)];
   if (filteredKubelets.length > 0) {
@@ -45,7 +51,12 @@ export function deadNodeChecks({
   return [hint === '' ? ok(name, message) : warn(name, message, hint)];
 }
 
-/** @param marks how to turn on marks; null if they are on */
+/**
+ * Says whether this node can steer. One that cannot relies on *marks*: with `--mark-dead-pods`, the
+ * controller marks a dead node's pods as not ready in Kubernetes.
+ *
+ * @param marks how to turn that option on; null if it is on
+ */
 function ownRemark(steering: SteeringFacts | null, marks: string | null): Remark {
   if (steering === null)
     return { message: 'this host is no Node, so it need not steer', hint: null };

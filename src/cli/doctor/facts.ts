@@ -6,8 +6,8 @@ import type { GuardStatus, StatusDocument } from '../../cluster/status/document.
 import type { SavedTables } from '../../linux/host/firewall-files.ts';
 
 /**
- * A value, or why it is unknown. `cause` is set if its source is absent, denied access or timed
- * out.
+ * A value, or why it is unknown. `cause` is set if the source of the value is missing, denied
+ * access, crashed or timed out.
  */
 export type Found<T> =
   | { readonly value: T }
@@ -20,7 +20,10 @@ export interface AgentFacts {
   readonly agentRuns: boolean;
   /** Why a running agent did not respond; otherwise null. */
   readonly agentError?: string | null;
-  /** Why this host must not participate, and the remedy; null if it may. */
+  /**
+   * Why this host's agent stays out of the cluster, as when its disk is a copy, and the remedy;
+   * null if it takes part.
+   */
   readonly aside?: string | null;
 }
 
@@ -31,7 +34,7 @@ export interface DoctorFacts extends AgentFacts {
   readonly load?: number;
   readonly guards: GuardFacts;
   readonly missingCapabilities: readonly string[];
-  /** Bytes that may be locked; null for no limit. */
+  /** How many bytes a process may lock in memory (RLIMIT_MEMLOCK); null for no limit. */
   readonly lockableBytes: Found<number | null>;
   readonly kernelRelease: string;
   readonly vips: readonly VipFacts[];
@@ -62,9 +65,12 @@ export interface DoctorFacts extends AgentFacts {
   /** In the pod of `holdfast manifest`, where the kubelet replaces systemd. */
   readonly inPod?: boolean;
   readonly foreign: ForeignFacts;
-  /** Absent where none was found on this host. */
+  /** This host's Kubernetes API server; absent or null if none was found. */
   readonly apiServer?: ApiServerFacts | null;
-  /** Absent without a connection to Kubernetes. */
+  /**
+   * What `doctor` has found about steering around dead nodes; absent or null without a connection
+   * to Kubernetes.
+   */
   readonly deadNodes?: Found<DeadNodeFacts> | null;
 }
 
@@ -83,25 +89,32 @@ export interface SteeringFacts {
   readonly hasCilium: boolean;
   /** kube-proxy serves its `/configz`. */
   readonly hasSettings: boolean;
-  /** From a dry run of the rules. */
+  /** The error from a dry run of the nftables rules for steering; null if they would load. */
   readonly rulesError: string | null;
 }
 
 export interface ApiServerFacts {
-  /** Whether it occasionally makes HTTP/2 clients reconnect (`--goaway-chance`). */
+  /** Whether the API server occasionally makes HTTP/2 clients reconnect (`--goaway-chance`). */
   readonly sendsAway: boolean;
-  /** Frontends whose clients would then be spread. */
+  /**
+   * The frontends whose connections would even out if clients reconnected. Empty if `sendsAway` is
+   * set.
+   */
   readonly spread: readonly string[];
 }
 
 export interface GuardFacts {
-  /** `agent`: reported by the running agent. `probe`: tested with the unit's capabilities. */
+  /**
+   * Where the list of guards, such as the fences, comes from. `agent`: the running agent has
+   * reported it. `probe`: `doctor` has tested them itself, with the capabilities of the systemd
+   * unit.
+   */
   readonly from: 'agent' | 'probe';
   readonly list: readonly (GuardStatus & { readonly slow?: boolean })[];
 }
 
 export interface VipFacts {
-  /** ARP and NDP play no part in reaching it. */
+  /** The VIP is announced by a route, so ARP and NDP play no part in reaching it. */
   readonly isRouted?: true;
   readonly address: string;
   readonly interface: string | null;
@@ -109,15 +122,18 @@ export interface VipFacts {
   readonly problem: string | null;
   /** The MACs of other hosts that reply to a probe for it; unknown if no probe could be sent. */
   readonly answering: Found<readonly string[]>;
-  /** `net.ipv4.conf` and `net.ipv6.conf` of its interface, the stronger of `all` and its own. */
+  /**
+   * The settings under `net.ipv4.conf` or `net.ipv6.conf` that are in effect on the VIP's
+   * interface. Each is the stronger of the interface's own value and that of `all`.
+   */
   readonly sysctls: Readonly<Record<string, number>>;
   /** Other interfaces through which this host replies to some of the VIP's clients. */
   readonly otherWays?: readonly string[];
   /** The interface of the replies to routed clients, if it is not the VIP's. */
   readonly replyLink?: string | undefined;
-  /** Its interface has no address of the host itself in the same family. */
+  /** The VIP's interface has no address of the host itself in the same family. */
   readonly isOnlyAddress?: boolean;
-  /** It is in a subnet of its interface. */
+  /** The VIP is in a subnet of its interface. */
   readonly isInSubnet?: boolean;
 }
 

@@ -4,7 +4,10 @@ import { type Check, warn } from './check.ts';
 import type { DoctorFacts } from './facts.ts';
 import { known } from './host-checks.ts';
 
-/** For its own host, `doctor` checks these itself, which also works without an agent. */
+/**
+ * The findings that are skipped if they concern this host. `doctor` has checks of its own for them,
+ * which also work without an agent.
+ */
 const checkedHere: ReadonlySet<string> = new Set<FindingCode>([
   'bgp-session',
   'cannot-hold-services',
@@ -19,14 +22,18 @@ const checkedHere: ReadonlySet<string> = new Set<FindingCode>([
   'vip-unmanaged',
 ]);
 
-/** For a code whose remedy has no placeholders, and is the same in a pod. */
+/**
+ * The catalog's remedy for a code. Use it only where the remedy has no placeholders, and is the
+ * same under systemd and in a pod.
+ */
 export function remedyOf(code: FindingCode): string {
   return catalog[code].remedy.systemd;
 }
 
 /**
- * They are warnings, because `status` gives the verdict on them. Those of other hosts share one
- * name, so that a script that selects a check by its name still gets this host's result.
+ * Turns the agent's findings into checks. These only warn, because judging the findings is the job
+ * of `status`. The findings of other hosts all get the name `other-host`, so that a script that
+ * selects a check by its name still gets this host's result.
  */
 export function findingChecks(facts: Pick<DoctorFacts, 'status'>): readonly Check[] {
   const { findings = [], self } = known(facts.status) ?? {};

@@ -27,7 +27,8 @@ export async function openChains(
   const syns = targets.flatMap(({ address, port }): readonly Syn[] => {
     const link = links.find((it) => isNear(address, it))?.name ?? own.name;
     const peers = hosts.filter((it) => it !== own.address && ipFamily(it) === ipFamily(address));
-    // Without peers, the destination stands in for another host of its subnet.
+    // The firewall's rules are evaluated for a SYN from each peer. Without peers, the destination
+    // address also serves as the source, in place of another host of its subnet.
     return (peers.length > 0 ? peers : [address]).map((from) => ({ from, link, address, port }));
   });
   using socket = new NetlinkSocket(NETLINK_NETFILTER);

@@ -1,4 +1,7 @@
-/** Tries what the agent would need if a node died now. It changes nothing. */
+/**
+ * Tests whether the agent would have what it needs to steer connections if a node died now. The
+ * tests change nothing.
+ */
 import { type Clock, type Millis, within } from '../../base/clock.ts';
 import { describeError } from '../../base/errors.ts';
 import { atOnce } from '../../base/slices.ts';
@@ -71,7 +74,7 @@ async function trySteering(self: MemberKubelet): Promise<SteeringFacts> {
   return { hasProxy: kind !== 'none', hasCilium, hasSettings: settings !== null, rulesError };
 }
 
-/** Has every kind of rule. */
+/** A sample nftables script for the dry run, with every kind of steering rule. */
 function sampleScript(target: MemberKubelet): string {
   const addresses = [target.address];
   const steered = [

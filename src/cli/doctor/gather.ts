@@ -90,7 +90,8 @@ export async function gather(context: Context, paths: Paths): Promise<DoctorFact
   const unit = readUnit();
   const rights = unit === null ? UNIT_RIGHTS : rightsOfUnit(unit.text);
   const isRoot = process.geteuid?.() === 0;
-  // Other checks report a missing agent, quorum or privilege.
+  // The check for dead nodes needs root, an agent and a quorum. It is skipped silently without
+  // them, because other checks report which one is missing.
   const canAskLeader = isRoot && agent.agentRuns && !agent.agentError && document?.cluster.quorum;
   const [[guards, chains], answering, peers, disk, deadNodes] = await Promise.all([
     patiently(context, 'nft', Promise.all([guardsOf(document, rights), foreignChains()])),
@@ -174,7 +175,10 @@ export async function gather(context: Context, paths: Paths): Promise<DoctorFact
   };
 }
 
-/** Uses the running agent's own report. Without an agent, probes what one would get. */
+/**
+ * Lists the guards, such as the fences, as the running agent reports them. Without an agent, tests
+ * which guards an agent with these privileges would get.
+ */
 async function guardsOf(
   document: StatusDocument | null,
   rights: Rights,
@@ -216,7 +220,10 @@ function readHost(clock: Clock): Host {
 
 type Placed = Pick<VipFacts, 'address' | 'interface' | 'problem' | 'isRouted'>;
 
-/** As the agent would place them; before there is a spec, there are none. */
+/**
+ * The interface of each VIP, chosen as the agent would choose it. Empty while this host has no
+ * spec.
+ */
 function placements(
   document: StatusDocument | null,
   config: AgentConfig | null,
@@ -270,7 +277,10 @@ function sysctlsOf({ address, interface: link }: Placed): Readonly<Record<string
   return Object.fromEntries(names.map((name) => [name, linkSysctl(family, link, name)]));
 }
 
-/** The default route's link, and those that are in the VIP's subnet as well. */
+/**
+ * The interfaces other than the VIP's through which this host may reply to its clients: that of the
+ * default route, and any that are in the VIP's subnet too.
+ */
 function otherWaysOf({ address, interface: own }: Placed, links: readonly Link[]): string[] {
   const family = ipFamily(address);
   return links
@@ -413,7 +423,7 @@ function readUnit(): DoctorFacts['unit'] {
   }
 }
 
-/** VIPs that this host has without our mark. */
+/** The VIPs that another program has added to this host's interfaces. */
 function unmanaged(
   vips: readonly Placed[],
   { links, ours }: Host,

@@ -14,15 +14,17 @@ const FSYNC_FAIL_MS = 500;
 const LOCK_WANTED_BYTES = 256 * MIB;
 /** The oldest tested kernel. */
 const KERNEL_MINIMUM = [5, 10] as const;
-/** eBPF memory is charged to the cgroup instead of RLIMIT_MEMLOCK. */
+/** From this kernel on, eBPF memory is charged to the cgroup instead of RLIMIT_MEMLOCK. */
 const KERNEL_BPF_MEMCG = [5, 11] as const;
-/** The nftables egress hook. */
+/** The first kernel with the nftables egress hook. */
 const KERNEL_WANTED = [5, 16] as const;
-/** TCX. */
+/** The first kernel with TCX, a way of attaching eBPF programs to an interface. */
 const KERNEL_BEST = [6, 6] as const;
 /** The load average per CPU at which a host counts as overloaded. */
 const BUSY_LOAD = 2;
-/** A clock before this was never set: no certificate of ours is older. */
+/**
+ * A clock that shows a time before this was never set. No Holdfast certificate is valid that early.
+ */
 const FIRST_WALL_MS = Date.UTC(2024, 0, 1);
 
 export function hostChecks(facts: DoctorFacts): readonly Check[] {
@@ -45,7 +47,10 @@ const HEALTHY_GUARD_TEXT: Readonly<Record<string, string>> = {
   'real-time': 'the agent can use real-time priority',
   'fence-watchdog': WATCHED,
 };
-/** Without them a VIP may be guarded by one fence, or by none. */
+/**
+ * The guards whose absence is a failure and not a warning. Without them, a VIP may be protected by
+ * only one fence, or by none.
+ */
 const CRITICAL: ReadonlySet<string> = new Set(['fence', 'fence-nft']);
 const DENIED = /not permitted|permission denied|lacks CAP_/i;
 
@@ -60,7 +65,8 @@ function guardChecks(facts: DoctorFacts): readonly Check[] {
       return [warn(name, 'not checked', 'run `sudo holdfast doctor`')];
     if (isDispensable(name, guards.list))
       return [ok(name, `${problem}; if two of them are on the VIP's link, ${remedy}`)];
-    // A program that timed out is installed, so this is only a warning.
+    // If a program that the test ran has timed out, it is at least installed, so this is only a
+    // warning.
     if (slow === true)
       return [warn(name, problem, withLoadHint(load, remedy ?? 'run doctor again'))];
     const asRoot = isRoot || guards.from === 'agent' ? '' : 'run doctor as root to be sure; ';
@@ -106,7 +112,10 @@ function capabilities({ missingCapabilities, isRoot }: DoctorFacts): Check {
   return fail(name, message, 'add these capabilities to the container or unit');
 }
 
-/** The agent's limit is what matters; this shell's limit is only a fallback. */
+/**
+ * Checks how much memory the agent may lock. The systemd unit's limit counts first. The limit of
+ * the shell that runs `doctor` is used only if the unit does not lift it.
+ */
 function memoryLock({ lockableBytes, unit, inPod, kernelRelease }: DoctorFacts): Check {
   const name = 'memory-lock';
   if (unit !== null && /^LimitMEMLOCK=infinity$/m.test(unit.text)) {

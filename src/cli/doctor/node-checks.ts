@@ -18,17 +18,28 @@ import { savedFirewall } from './saved-firewall.ts';
 import { serviceChecks, servicesOnlyChecks } from './services.ts';
 
 const DAY_MS = 86_400_000;
-/** Certificates are renewed at two thirds of their lifetime, so by now renewal is overdue. */
+/**
+ * A certificate is renewed at two thirds of its lifetime, so at this fraction its renewal is
+ * overdue.
+ */
 const RENEWAL_OVERDUE_SHARE = 0.75;
-/** A watch may be idle for an hour, and Linux sends its first TCP keepalive after two. */
+/**
+ * How long conntrack should keep an idle connection. A Kubernetes watch may be idle for an hour,
+ * and Linux sends its first TCP keepalive after two.
+ */
 const IDLE_WANTED_SECONDS = 7_800;
 /** Above this utilization, the conntrack table is close to rejecting connections. */
 const CONNTRACK_SHARE = 0.8;
 /** The values of arp_ignore that can suppress replies for a VIP on its own interface. */
 const ARP_IGNORE = { otherSubnets: 2, hostScope: 3, all: 8 } as const;
-/** With lower values, the holder uses the VIP as the sender of ARP requests on other links. */
+/**
+ * With a lower arp_announce, the holder uses the VIP as the sender of ARP requests on other links.
+ */
 const ARP_ANNOUNCE_WANTED = 2;
-/** Strict mode drops packets that arrive on an interface other than that of the return route. */
+/**
+ * The value of rp_filter for strict mode, which drops a packet unless it arrives on the interface
+ * through which the reply would leave.
+ */
 const RP_FILTER_STRICT = 1;
 /** The directives that the unit needs for safety and hardening. */
 const UNIT_LINES = [
@@ -189,13 +200,17 @@ function arpChecks(vip: VipFacts, { agentRuns }: DoctorFacts): readonly Check[] 
 
 function answersArp({ isRouted, isInSubnet, isOnlyAddress }: VipFacts, ignore: number): boolean {
   if (ignore === ARP_IGNORE.all) return false;
-  // The router asks only for the host's own address.
+  // For a routed VIP, the router sends ARP requests only for the host's own address, and never for
+  // the VIP.
   if (isRouted) return true;
   if (ignore === ARP_IGNORE.otherSubnets) return isInSubnet === true;
   return ignore !== ARP_IGNORE.hostScope || isOnlyAddress !== true;
 }
 
-/** A running agent relaxes rp_filter itself, if it is permitted to. */
+/**
+ * Warns if strict rp_filter drops some clients. A running agent relaxes the setting itself if it is
+ * permitted to, so this warns only if the setting is still strict while an agent runs.
+ */
 function reversePathCheck(
   { interface: link, sysctls, otherWays = [] }: VipFacts,
   agentRuns: boolean,
@@ -225,7 +240,10 @@ function dataPaths({ status }: DoctorFacts): readonly Check[] {
   });
 }
 
-/** An older agent reports this only in the text of the reason. */
+/**
+ * Whether the frontend has `dataPath: none` on purpose. An older agent reports that only in the
+ * text of the reason.
+ */
 function requestsNoDataPath({ requestedDataPath, dataPathReason }: FrontendStatus): boolean {
   if (requestedDataPath === undefined) return dataPathReason.startsWith('as asked');
   return requestedDataPath === 'none';
@@ -322,7 +340,7 @@ function certificates(facts: DoctorFacts): readonly Check[] {
   }
   const caEnds = found.value.find(({ isCa }) => isCa)?.notAfterMs ?? Number.POSITIVE_INFINITY;
   return found.value.map(({ what, isCa, notBeforeMs, notAfterMs }) => {
-    // No certificate outlasts the CA.
+    // No certificate outlasts the CA. If this one ends with the CA, renewing it would not help.
     const remedy = notAfterMs >= caEnds ? 'holdfast cert rotate-ca' : 'holdfast cert renew';
     const days = Math.floor((notAfterMs - wallNowMs) / DAY_MS);
     const until = `${what} is valid until ${new Date(notAfterMs).toISOString()}, ${days} days`;

@@ -5,7 +5,9 @@
 import type { Millis } from '../../base/clock.ts';
 import type { Context } from '../../cli-common/context.ts';
 
-/** After this time, the source is reported as slow. */
+/**
+ * If the agent or another source of facts has not answered after this time, it is reported as slow.
+ */
 export const PATIENCE_MS: Millis = 10_000;
 /** The delay before a progress message. */
 const PRINT_AFTER_MS: Millis = 1_000;

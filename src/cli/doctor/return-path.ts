@@ -4,7 +4,12 @@ import type { Link, LinkAddress } from '../../vip/ports.ts';
 import { type Check, warn } from './check.ts';
 import type { VipFacts } from './facts.ts';
 
-/** @param ruleSources the `from` prefixes of the host's routing rules */
+/**
+ * The interface through which replies to a VIP's routed clients leave; undefined if that is the
+ * VIP's own interface, or if the check does not apply.
+ *
+ * @param ruleSources the `from` prefixes of the host's routing rules
+ */
 export function otherReplyLink(
   { address, interface: own, isRouted }: Pick<VipFacts, 'address' | 'interface' | 'isRouted'>,
   links: readonly Link[],

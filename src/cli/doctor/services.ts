@@ -44,7 +44,8 @@ export function serviceChecks(
   facts: Pick<DoctorFacts, 'status' | 'kubeIpvsArp' | 'podBridge'>,
 ): readonly Check[] {
   const status = known(facts.status);
-  // Without membership this may be a worker of a cluster that has pools.
+  // The checks are skipped if the cluster is known to serve no Services. A host that is no member
+  // is still checked, because it may be a worker of a cluster that has pools.
   if (status != null && status.services === undefined) return [];
   const checks = (status?.services?.problems ?? []).map((problem) =>
     warn('service-vips', problemText(problem), remedyOf('cannot-hold-services')),
@@ -83,7 +84,8 @@ export function serviceChecks(
 }
 
 function bridgeChecks({ vips }: ServicesStatus, cause: DoctorFacts['podBridge']): readonly Check[] {
-  // Without any Service it warns ahead, because `Cluster` is the default policy.
+  // Such a bridge harms only `Cluster` Services. The warning also appears while there is no Service
+  // yet, because `Cluster` is the default policy.
   const areAllLocal = vips.length > 0 && vips.every(({ policy }) => policy === 'Local');
   if (cause == null || areAllLocal) return [];
   return [warn('service-bridge', bridgeText(cause), remedyOf('service-bridge'))];

@@ -10,7 +10,7 @@ import { decodeRecords, type EventRecord } from '../../events/record.ts';
 
 export type ReadEvents = Operations['readEvents'];
 
-/** More than the largest event log has. */
+/** The most pages to read from one member at a time. Even the largest event log has fewer. */
 const MAX_PAGES = 64;
 
 /** Tracks the read position in each member's event log. */

@@ -10,7 +10,7 @@ const unitsMs: Readonly<Record<string, number>> = {
 };
 const timePattern = /^\d{4}-\d\d-\d\d(?:[T ]\d\d:\d\d(?::\d\d(?:\.\d{1,9})?)?(Z|[+-]\d\d:\d\d)?)?$/;
 
-/** In ms since 1970. */
+/** The time that `text` stands for, in ms since 1970. */
 export function sinceValue(text: string, wallNowMs: number): number {
   const match = /^(\d{1,6})([smhdw])$/.exec(text);
   if (match !== null) return wallNowMs - Number(match[1]) * (unitsMs[match[2] ?? ''] ?? 0);

@@ -1,4 +1,7 @@
-/** Formats events: the time, the first observer and the number of others, and the message. */
+/**
+ * Formats each event as one line: its time, the first member that saw it, the number of further
+ * members that saw it, and its message.
+ */
 import type { TimelineEntry } from '../../events/timeline.ts';
 
 /** Wide enough for most names, so that lines printed later stay aligned. */

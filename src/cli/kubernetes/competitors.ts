@@ -38,12 +38,19 @@ const remedies: Readonly<Record<Competitor['name'], string>> = {
   'kube-vip': takeOver,
 };
 
-/** ServiceLB has no pods until a Service exists, but a server's Node lists its arguments. */
+/**
+ * Detects ServiceLB, the load balancer of k3s and RKE2. It has no pods until a Service exists, but
+ * the Node of a k3s or RKE2 server lists the server's arguments, which show whether ServiceLB is
+ * on.
+ */
 export function competitorOnNode(node: V1Node): Competitor | null {
   return runsServiceLb(node) ? { ...serviceLb, evidence: `the Node ${node.metadata?.name}` } : null;
 }
 
-/** LB-IPAM is dormant until it has a pool. One competitor for each class that it serves. */
+/**
+ * Detects LB-IPAM, Cilium's allocator of Service addresses, which is dormant until it has a pool.
+ * Returns one competitor for each loadBalancerClass that it serves.
+ */
 export function lbIpamCompetitors(
   pools: readonly string[],
   configs: readonly CiliumConfig[],
@@ -92,7 +99,9 @@ export interface Conflict {
   readonly hint: string;
 }
 
-/** One for each implementation that would serve the same Services as Holdfast. */
+/**
+ * Returns one conflict for each other load balancer that would serve the same Services as Holdfast.
+ */
 export function conflictsWith(own: Scope, found: readonly Competitor[]): readonly Conflict[] {
   const conflicts = found.flatMap(
     ({ name, evidence, loadBalancerClass, isDefault }): Conflict[] => {

@@ -14,9 +14,11 @@ import {
 } from '../../services/controller/setup.ts';
 
 export interface ActiveConnection extends KubernetesConnection {
-  /** Of this Holdfast cluster. */
+  /** The ID of this Holdfast cluster. */
   readonly clusterId: string;
-  /** The voter pods of the chart have made it, and would undo a change. */
+  /**
+   * Whether the Helm chart's voter pods have made the connection. They would undo any change to it.
+   */
   readonly isOfChart: boolean;
   /** The Services that have VIPs. */
   readonly served: readonly { readonly key: string; readonly uid: string }[];
@@ -28,7 +30,10 @@ export async function clusterIdOf(agent: Operations): Promise<string> {
   return (await agent.status({ linearizable: false })).cluster.id;
 }
 
-/** Null unless connected. Needs a voter. */
+/**
+ * The settings with which Holdfast is connected to Kubernetes; null if it is not. `agent` must be a
+ * voter's.
+ */
 export async function activeConnection(agent: Operations): Promise<ActiveConnection | null> {
   const { kubernetes, services } = decodeState((await agent.saveSnapshot()).state);
   if (kubernetes === undefined) return null;
@@ -42,8 +47,9 @@ export async function activeConnection(agent: Operations): Promise<ActiveConnect
 }
 
 /**
- * The names of the Services with VIPs, if the kubeconfig's cluster has none of them; otherwise
- * null. A cluster's URL and CA can change, but the UIDs of its Services identify it.
+ * Detects a kubeconfig for the wrong cluster. If its cluster has none of the Services that now have
+ * VIPs, returns the names of those Services, and otherwise null. A cluster's URL and CA can change,
+ * but the UIDs of its Services identify it.
  */
 export async function missingServices(
   { served }: ActiveConnection,
@@ -64,7 +70,9 @@ export async function isSameCluster(
   const hasSameCa = caCertificate.trim() === active.caCertificate.trim();
   if (hasSameCa && server === active.server) return true;
   if (active.served.some(({ uid }) => uids.has(uid))) return true;
-  // Many clusters use the system's trust store, and some share a CA.
+  // The same CA alone proves nothing: many clusters use the system's trust store, and some share a
+  // CA. So the CA must be given explicitly, and the ServiceAccount must not belong to another
+  // Holdfast cluster.
   if (!hasSameCa || caCertificate === '') return false;
   return [undefined, active.clusterId].includes(await accountOwner(kubeconfig));
 }

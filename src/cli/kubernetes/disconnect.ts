@@ -67,7 +67,11 @@ export async function disconnect(context: Context, options: DisconnectOptions): 
   return 0;
 }
 
-/** A file that the command has found by itself must not keep it from disconnecting. */
+/**
+ * The kubeconfig with which to delete the ServiceAccount; null to leave the account. A wrong
+ * `--kubeconfig` is an error. A problem with a file that the command has found by itself is only a
+ * warning, and must not prevent the disconnect.
+ */
 async function usableKubeconfig(
   context: Context,
   agent: Operations,
@@ -86,7 +90,9 @@ async function usableKubeconfig(
     }
     return unlessTakenOver(context, active.clusterId, given);
   }
-  // Without a connection, nothing shows that the account there belongs to this Holdfast cluster.
+  // Without `--kubeconfig`, the account is left in two cases. If Holdfast is not connected, nothing
+  // shows that the account belongs to this Holdfast cluster. And the Helm chart's account belongs
+  // to the chart.
   if (active === null || active.isOfChart) return null;
   try {
     const found = findKubeconfig(context);
@@ -99,7 +105,10 @@ async function usableKubeconfig(
   return null;
 }
 
-/** The cluster that has connected since would lose its token with the account. */
+/**
+ * Returns the kubeconfig, or null if another Holdfast cluster has since connected with the same
+ * ServiceAccount. Deleting the account would invalidate that cluster's token.
+ */
 async function unlessTakenOver(
   { terminal }: Context,
   clusterId: string,
@@ -110,7 +119,10 @@ async function unlessTakenOver(
   return null;
 }
 
-/** Without a connection, only the objects in Kubernetes show whose account it is. */
+/**
+ * Checks that the ServiceAccount belongs to this Holdfast cluster, and returns the kubeconfig.
+ * Holdfast is no longer connected here, so only the objects in Kubernetes show whose account it is.
+ */
 async function checkedByOwner(
   { terminal }: Context,
   agent: Operations,

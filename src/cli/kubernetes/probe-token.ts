@@ -1,6 +1,6 @@
 /**
- * Obtains the health checks' token, where API servers refuse anonymous requests. It is used only
- * after a verified backend has accepted it.
+ * Obtains a token for the health checks if the API servers refuse anonymous requests. The token is
+ * used only after an API server whose certificate was verified has accepted it.
  */
 import { get } from 'node:https';
 import type { Millis } from '../../base/clock.ts';

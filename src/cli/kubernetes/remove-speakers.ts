@@ -46,7 +46,8 @@ export async function removeSpeakers(context: Context, options: SpeakerPlace): P
     await withAgent(context, options, async (agent) => {
       await refuseOtherSpeakers(agent, api, kubeconfig, daemonSet);
       if (!options.yes) throw unconfirmed(daemonSet);
-      // A repeated command no longer finds the ID in the Secret.
+      // The Secret that names the speakers' Holdfast cluster is deleted below. The cluster's ID is
+      // therefore noted on the DaemonSet, where a repeated command can still find it.
       await api.call('PATCH', daemonSetPath(namespace), ownedBy(await clusterIdOf(agent)));
     });
 
@@ -56,7 +57,8 @@ export async function removeSpeakers(context: Context, options: SpeakerPlace): P
     const { workloads = [], grants = [] } = Object.groupBy(objects, ({ kind }) =>
       kind === 'DaemonSet' ? 'workloads' : 'grants',
     );
-    // Without its account, a pod does not wait for its turn to stop.
+    // The ServiceAccount is deleted first. The pods take that as a sign of an uninstall, and stop
+    // at once instead of waiting for each other (`holdfast pre-stop`).
     const stored = { apiVersion: 'v1', kind: 'Secret', metadata: secret };
     await deleteObjects(api, [...renewalGrant(secret), ...grants, stored]);
     await startWiping(api, namespace, daemonSet, secret.name);
@@ -78,7 +80,10 @@ export async function removeSpeakers(context: Context, options: SpeakerPlace): P
   return 0;
 }
 
-/** Keeps the image, the volumes and the choice of nodes. In a merge patch, null deletes a field. */
+/**
+ * Replaces the agents with pods that delete each node's keys and data. The DaemonSet keeps its
+ * image, its volumes and its choice of nodes. In a merge patch, null deletes a field.
+ */
 async function startWiping(
   api: Api,
   namespace: string,
@@ -94,7 +99,10 @@ async function startWiping(
   });
 }
 
-/** Speakers under systemd stay. A pod's member has the name of its Node. */
+/**
+ * Revokes the pods' join tokens, and removes the speakers that ran as pods on `nodes`. Such a
+ * speaker has the name of its Node. Speakers that run under systemd stay.
+ */
 async function removeMembers(agent: Operations, nodes: readonly unknown[]): Promise<string[]> {
   for (const { id } of (await agent.listTokens()).filter(isInvitation)) await agent.revokeToken(id);
   const { members } = await agent.status({ linearizable: true });

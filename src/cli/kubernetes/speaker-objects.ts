@@ -46,7 +46,9 @@ export function daemonSetPath(namespace: string): string {
   return `/apis/apps/v1/namespaces/${namespace}/daemonsets/${speakerName}`;
 }
 
-/** Lets the controller renew the token. */
+/**
+ * The Role and RoleBinding that let the controller renew the speakers' join token in this Secret.
+ */
 export function renewalGrant({ namespace, name }: SecretName): readonly AccountObject[] {
   const rule = { apiGroups: [''], resources: ['secrets'], resourceNames: [name], verbs: ['patch'] };
   const apiGroup = 'rbac.authorization.k8s.io';
@@ -70,7 +72,11 @@ export function find<T>(api: Api, path: string): Promise<T | null> {
   });
 }
 
-/** @throws OperatingError if Helm has installed it */
+/**
+ * The speakers' DaemonSet; null if there is none.
+ *
+ * @throws OperatingError if Helm has installed it
+ */
 export async function findDaemonSet(api: Api, namespace: string): Promise<V1DaemonSet | null> {
   const existing = await find<V1DaemonSet>(api, daemonSetPath(namespace));
   if (existing?.metadata?.annotations?.['meta.helm.sh/release-name'] === undefined) return existing;
@@ -81,7 +87,10 @@ export async function findDaemonSet(api: Api, namespace: string): Promise<V1Daem
   });
 }
 
-/** Returns whether Holdfast is connected at all. */
+/**
+ * Throws if the kubeconfig names another Kubernetes cluster than the connected one. Otherwise
+ * returns whether Holdfast is connected at all.
+ */
 export async function refuseOtherCluster(agent: Operations, kubeconfig: string): Promise<boolean> {
   const active = await activeConnection(agent);
   if (active === null || (await isSameCluster(active, kubeconfig))) return active !== null;
@@ -107,12 +116,16 @@ export async function areOwnSpeakers(
       .trim();
   const clusterId = read('clusterId') || daemonSet?.metadata?.annotations?.[clusterIdKey];
   if (clusterId === (await clusterIdOf(agent))) return true;
-  // A Secret that was written by hand needs no cluster ID, and a restore changes the ID.
+  // The CA hash decides if the cluster ID does not match. A Secret that was written by hand need
+  // not have the ID, and `holdfast snapshot restore` changes the ID.
   if (read('caHash') !== '') return read('caHash') === (await agent.caStatus()).caHash;
   return clusterId ? false : null;
 }
 
-/** A cluster that has connected in place of another also takes over its speakers. */
+/**
+ * Throws if the speaker pods belong to another Holdfast cluster. They count as ours if this cluster
+ * has connected to Kubernetes in place of that one, because it then takes over the speakers too.
+ */
 export async function refuseOtherSpeakers(
   agent: Operations,
   api: Api,
@@ -123,12 +136,17 @@ export async function refuseOtherSpeakers(
   if (areOwn === true) return;
   const owner = await accountOwner(kubeconfig);
   if (owner === (await clusterIdOf(agent))) return;
-  // An older version has connected, so `refuseOtherCluster` has checked the kubeconfig.
+  // The ServiceAccount names no owner if version 0.7.0 or earlier has connected. As long as
+  // Holdfast is connected, `refuseOtherCluster` has already checked that the kubeconfig is the
+  // right one.
   if (owner === undefined && (await agent.kubernetesStatus()).connected) return;
   throw otherOwner(kubeconfig, 'the speakers');
 }
 
-/** A failed poll is repeated, because Kubernetes goes on with the rollout regardless. */
+/**
+ * Waits until the DaemonSet's pods are updated and ready, or until the timeout. A failed poll is
+ * repeated, because Kubernetes goes on with the rollout regardless.
+ */
 export async function untilRolledOut(
   { clock, terminal }: Context,
   api: Api,

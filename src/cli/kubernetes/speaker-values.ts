@@ -8,7 +8,11 @@ import { agentConfigKey } from '../manifest/installation.ts';
 import { agentContainer, wiping } from '../manifest/resources.ts';
 import { type Values, valuesSchema } from '../manifest/values.ts';
 
-/** Outlasts the flag, which the wiping pods of `remove-speakers` do not have. */
+/**
+ * The annotation on the DaemonSet that names the speakers' Secret. The name is normally in the
+ * pods' flag `--join-secret`, but `remove-speakers` replaces the pods with ones that lack this
+ * flag.
+ */
 export const joinSecretKey = 'holdfast.io/join-secret';
 
 export function joinSecretOf(daemonSet: V1DaemonSet | null): string | undefined {
@@ -30,7 +34,10 @@ export function runningValues(daemonSet: V1DaemonSet): Values {
   }
 }
 
-/** What is undefined gets its default. */
+/**
+ * The values that the DaemonSet shows, before validation. A value that is undefined here gets its
+ * default.
+ */
 function uncheckedValues(daemonSet: V1DaemonSet): object {
   const { template, updateStrategy } = daemonSet.spec ?? {};
   const { metadata, spec: pod } = template ?? {};

@@ -130,7 +130,10 @@ function notConnected(): OperatingError {
   });
 }
 
-/** The pods use the host network, host paths and capabilities. */
+/**
+ * Makes sure that the namespace exists and admits privileged pods. The speakers need the host's
+ * network, host paths and capabilities.
+ */
 async function prepareNamespace(api: Api, name: string, mayRelax: boolean): Promise<void> {
   const existing = await find<V1Namespace>(api, `/api/v1/namespaces/${name}`);
   if (existing !== null && (await admitsHostPods(api, name))) return;
@@ -147,7 +150,11 @@ async function prepareNamespace(api: Api, name: string, mayRelax: boolean): Prom
   await apply(api, { apiVersion: 'v1', kind: 'Namespace', metadata });
 }
 
-/** The level may be the cluster's default, which only a dry run reveals. */
+/**
+ * Whether Pod Security admits a pod with the host's network in this namespace. The namespace's
+ * labels do not tell, because its level may be the cluster's default. So this creates a pod as a
+ * dry run.
+ */
 async function admitsHostPods(api: Api, namespace: string): Promise<boolean> {
   const spec = { hostNetwork: true, containers: [{ name: 'holdfast', image: 'holdfast' }] };
   const pod = { metadata: { generateName: `${speakerName}-` }, spec };
@@ -175,7 +182,8 @@ async function invite(api: Api, agent: Operations, metadata: SecretName): Promis
       Buffer.from(value).toString('base64'),
     ]),
   );
-  // The Secret comes first, so that failing writes cannot fill the token table.
+  // The Secret is written before the token is registered. If the write keeps failing, repeated
+  // attempts then do not fill the cluster's table of tokens.
   await apply(api, { apiVersion: 'v1', kind: 'Secret', metadata, data });
   const description = invitationDescription(metadata);
   const request = { token, ttlMs: tokenTtlMs.high, uses: null, description };

@@ -41,7 +41,10 @@ export function surveyCluster(kubeconfig: string): Promise<Survey> {
   });
 }
 
-/** Cilium serves its pools as v2 from 1.18. */
+/**
+ * Looks for the pools of LB-IPAM, Cilium's allocator of Service addresses. Cilium serves them under
+ * the API version v2 from its release 1.18, and under v2alpha1 before.
+ */
 async function lbIpam(api: Api): Promise<Competitor[]> {
   for (const version of ['v2', 'v2alpha1']) {
     const pools = await listIfAllowed(api, {
@@ -53,7 +56,10 @@ async function lbIpam(api: Api): Promise<Competitor[]> {
   return [];
 }
 
-/** For kinds that the cluster may lack, and that connecting itself needs no permission on. */
+/**
+ * Lists objects, but returns none if the cluster lacks their kind or the kubeconfig may not read
+ * them. Connecting does not depend on these objects, so neither case is an error.
+ */
 function listIfAllowed<Raw extends KubernetesObject, Summary>(
   api: Api,
   resource: Resource<Raw, Summary>,
@@ -72,7 +78,10 @@ async function list<Raw extends KubernetesObject, Summary>(
 }
 
 export interface SpeakerNeed {
-  /** `required`: no Service works without. `recommended`: for `Local` ones and dead nodes. */
+  /**
+   * `required`: no Service works without speakers. `recommended`: speakers are needed only for
+   * `Local` Services with pods on workers, and to notice dead workers.
+   */
   readonly need: 'required' | 'recommended' | 'none';
   /** The Linux workers that run no member. */
   readonly nodes: readonly string[];

@@ -28,7 +28,7 @@ export function installationYaml(release: Release): string {
 }
 
 export interface ValuesFile {
-  /** With the defaults. */
+  /** The file's values, completed with the defaults. */
   readonly values: Values;
   readonly hasRepository: boolean;
 }
@@ -78,7 +78,7 @@ function checked(document: unknown, source: string): Values {
   throw new UsageError(`${source}: ${mistakes.join('; ')}`);
 }
 
-/** What the controller would refuse. */
+/** The mistakes in `addressRange` for which the controller would refuse the pool. */
 function rangeMistakes({ addressRange }: Values): readonly string[] {
   const addresses = splitRanges(addressRange);
   if (addresses.length > MAX_POOL_RANGES)
@@ -90,7 +90,7 @@ function rangeMistakes({ addressRange }: Values): readonly string[] {
   });
 }
 
-/** What the pods would refuse. */
+/** The mistakes in the agent's settings for which the pods would refuse to start. */
 function agentMistakes({ agentConfig, interface: link, metrics, port }: Values): readonly string[] {
   if (port === metrics.port) return ['port: must differ from metrics.port'];
   const selector = link === '' ? null : parseInterfaceSelector(link);

@@ -1,7 +1,7 @@
 /** Names that the container image and the manifests share. */
 import { version } from '../../config/version.ts';
 
-/** `make release` defines it in the bundle. */
+/** The repository of the published image. `make release` defines this constant in the bundle. */
 declare const PUBLISHED_REPOSITORY: string | undefined;
 
 /** Without `localhost/`, a node that lacks the image would pull it from a public registry. */

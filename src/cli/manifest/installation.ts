@@ -47,7 +47,11 @@ export const agentConfigKey = 'holdfast.io/agent-config';
 const agentConfigDirectory = '/run/settings';
 
 const takesTurnsKey = 'holdfast.io/takes-turns';
-/** The pods of 0.4.0 keep their connections only if they stop one at a time. */
+/**
+ * Whether this upgrade replaces speaker pods of 0.4.0. Newer pods wait for each other before they
+ * stop, and their DaemonSet has this annotation. The pods of 0.4.0 do not wait, so they keep their
+ * connections only if the rollout stops one at a time.
+ */
 const replacesOldPods = lacksAnnotation('holdfast-speaker', takesTurnsKey);
 const PRE_STOP_SECONDS = 120;
 const STOP_SECONDS = 20;
@@ -75,7 +79,10 @@ function grant(role: Role, kind: 'Role' | 'ClusterRole', rules: readonly unknown
   ];
 }
 
-/** For objects that the voters create. RBAC cannot restrict `create` by name. */
+/**
+ * The RBAC rules for objects that the voters create and then maintain. `create` has a rule of its
+ * own, because RBAC cannot restrict it by name.
+ */
 function ownObjectRules(group: string, resource: string, resourceNames: string[]): object[] {
   const kind = { apiGroups: [group], resources: [resource] };
   return [
@@ -138,9 +145,11 @@ function container(role: Role, flags: readonly unknown[]): Readonly<Record<strin
     // As a host port, it also keeps a voter and a speaker off the same node.
     ports: [{ name: 'http', containerPort: port }],
     resources: merged(dict({ requests }), value('resources')),
-    // A hung agent cannot take a turn.
+    // An agent that fails this probe hangs, and cannot ask the leader for its turn to stop. So it
+    // gets a short grace period, without the time for the preStop hook.
     livenessProbe: { ...agentContainer.livenessProbe, terminationGracePeriodSeconds: STOP_SECONDS },
-    // A rolling update replaces all unready pods at once, so a short loss of quorum must not count.
+    // The pod becomes unready only after five minutes of failures. A rolling update replaces all
+    // unready pods at once, so a short loss of quorum must not make them unready.
     readinessProbe: {
       httpGet: { host: '127.0.0.1', port, path: '/readyz' },
       periodSeconds: 2,
@@ -186,7 +195,10 @@ function placementOf(role: Role): object {
   };
 }
 
-/** Has the name of the agents' DaemonSet, so that each of its pods replaces an agent. */
+/**
+ * The DaemonSet for the value `wipe`, whose pods delete each node's keys and data. It has the name
+ * of the agents' DaemonSet, so that each of its pods replaces an agent.
+ */
 function wipingDaemonSet(role: Role): object {
   const { name, image, imagePullPolicy, securityContext, ports } = container(role, []);
   const own = { name, image, imagePullPolicy, securityContext, ports, ...wiping.container };
@@ -211,7 +223,8 @@ function daemonSet(role: Role, flags: readonly unknown[]): object {
     terminationGracePeriodSeconds: PRE_STOP_SECONDS + STOP_SECONDS,
     ...placementOf(role),
   };
-  // Unlike a ConfigMap, a changed annotation restarts the pods.
+  // The agent's settings are passed in an annotation. A change of it restarts the pods, which a
+  // change of a ConfigMap would not.
   const annotations = merged(
     value('podAnnotations'),
     dict({ [agentConfigKey]: json(agentConfig) }),
@@ -291,7 +304,7 @@ const pool = {
   },
 };
 
-/** Its job is named NAMESPACE/holdfast, which the alert rules match. */
+/** Prometheus names this monitor's job NAMESPACE/holdfast, and the alert rules match that name. */
 const podMonitor = {
   apiVersion: 'monitoring.coreos.com/v1',
   kind: 'PodMonitor',

@@ -1,6 +1,7 @@
 /**
- * The static pod and the DaemonSet, and the parts that the chart's pods share with them. They give
- * the agent what its systemd unit gives it. Pure.
+ * Builds the static pod and the DaemonSet of `holdfast manifest`, and the parts that the chart's
+ * pods share with them. These pods give the agent the same privileges and supervision as its
+ * systemd unit does. Pure.
  */
 import { dirname } from 'node:path';
 import type { Endpoint } from '../../config/endpoint.ts';
@@ -35,8 +36,9 @@ const metadata = { name: 'holdfast', namespace: 'kube-system', labels };
 const secretPath = '/run/bootstrap/secret';
 const agentConfigPath = '/run/bootstrap-settings.yaml';
 /**
- * The agent creates this file every 5 s and the liveness probe removes it. A probe of /livez would
- * kill a healthy agent once agent.yaml moved the HTTP port or required authentication.
+ * The agent creates this file every 5 s, and the liveness probe removes it. The probe thus fails if
+ * the agent has hung since the last probe. An HTTP probe of /livez is not used, because it would
+ * kill a healthy agent if agent.yaml moved the HTTP port or required authentication.
  */
 const watchdogFile = '/dev/shm/holdfast-alive';
 
@@ -84,7 +86,7 @@ function podSpec(workload: Workload, containerFields: object): object {
     imagePullPolicy: 'IfNotPresent',
     args: ['bootstrap', '--run', `--secret-file=${secretPath}`, ...bootstrapFlags, ...settingsFlag],
     env: agentEnv,
-    // No limits: CPU throttling would cost the lease.
+    // The container has no limits, because a throttled agent could not renew its lease in time.
     resources: { requests: { cpu: '250m', memory: '128Mi' } },
     ...containerFields,
   };
@@ -100,7 +102,8 @@ export function podWith(container: object, ownMounts: readonly Mount[]): object 
       mountPath: '/host/proc/sys/net',
       source: hostPath('/proc/sys/net', 'Directory'),
     },
-    // The directory, so that a node without /dev/net/tun lacks only the features that use it.
+    // The whole directory is mounted, and not the device. A node without /dev/net/tun then still
+    // starts the pod, and lacks only the features that use the device.
     { name: 'tun', mountPath: '/dev/net', source: hostPath('/dev/net', 'DirectoryOrCreate') },
     { name: 'tmp', mountPath: '/tmp', source: { emptyDir: {} } },
   ];
@@ -108,7 +111,8 @@ export function podWith(container: object, ownMounts: readonly Mount[]): object 
   return {
     hostNetwork: true,
     priorityClassName: 'system-node-critical',
-    // The value of that class. The kubelet does not look it up for a static pod.
+    // This is the value of system-node-critical. It is spelled out because the kubelet does not
+    // look up the class for a static pod.
     priority: 2_000_001_000,
     automountServiceAccountToken: false,
     enableServiceLinks: false,
@@ -136,7 +140,8 @@ export const agentContainer = {
     readOnlyRootFilesystem: true,
     seccompProfile: { type: 'RuntimeDefault' },
   },
-  // Bootstrap may wait a day for its peers.
+  // The startup probe allows a whole day, because `holdfast bootstrap` may have to wait for its
+  // peers.
   startupProbe: {
     exec: { command: ['ls', watchdogFile] },
     periodSeconds: 2,

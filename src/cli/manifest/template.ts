@@ -14,7 +14,7 @@ export interface Release {
 }
 
 export class Expression {
-  /** An operand of a Go template. */
+  /** The expression as text for a Go template, in a form that can be an argument of a function. */
   readonly helm: string;
   readonly evaluate: (release: Release) => unknown;
 
@@ -35,7 +35,10 @@ export class Conditional {
   }
 }
 
-/** An object or list is a constant, and cannot contain expressions. */
+/**
+ * An argument of an expression. An object or list that is passed as one is a constant, and cannot
+ * contain expressions.
+ */
 type Operand = Expression | string | number | object;
 
 /** The dotted paths of the settings. */
@@ -61,8 +64,9 @@ export function lacksAnnotation(daemonSet: string, key: string): Expression {
 }
 
 /**
- * Repeats the default, because Helm removes a key that is left blank, and `--reuse-values` omits
- * the keys that the previous chart did not have.
+ * The expression for one of the chart's values. The template repeats the value's default, because
+ * Helm removes a key that is left blank, and `--reuse-values` omits the keys that the previous
+ * chart did not have.
  */
 export function value(path: Path<Values>): Expression {
   const select = (parent: unknown, key: string): unknown =>
@@ -137,7 +141,7 @@ export function labelPart(label: Expression, index: 0 | 1): Expression {
 }
 
 export function json(operand: Expression): Expression {
-  // Go sorts the keys.
+  // Go's JSON encoder sorts the keys, so `render` must sort them too to give the same text.
   const sorted = (_: string, it: unknown): unknown =>
     isMapping(it)
       ? Object.fromEntries(Object.entries(it).sort(([a], [b]) => (a < b ? -1 : 1)))

@@ -48,7 +48,10 @@ const interfaceForms = [
 ];
 const port = z.int().min(1).max(65_535);
 
-/** For Helm's schema. `manifest install` checks `agentConfig` as the pods do. */
+/**
+ * The schema of the value `agentConfig`, used only for the chart's values.schema.json. `manifest
+ * install` instead checks that value with the parser that the pods use.
+ */
 export const agentSettingsSchema = agentSchema
   .omit({ node: true, cluster: true, role: true, listen: true, advertise: true })
   .partial();

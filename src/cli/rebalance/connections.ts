@@ -4,7 +4,10 @@ import type { Operations } from '../../cluster/operations.ts';
 import { withoutSpeakers } from '../../cluster/state/roles.ts';
 import { Members } from './members.ts';
 
-/** A lower bound: members that cannot report are not counted. */
+/**
+ * Counts the connections to `server` over all frontends. The result is a lower bound, because
+ * members that cannot report are not counted.
+ */
 export async function connectionsTo(agent: Operations, server: string): Promise<number> {
   const { self, members, frontends } = await agent.status({ linearizable: false });
   const names = withoutSpeakers(members).map(({ name }) => name);

@@ -5,7 +5,7 @@
 import { errorCode } from '../../base/errors.ts';
 import type { Carried, Operations, RebalanceRequest } from '../../cluster/operations.ts';
 
-/** Connections with more recent traffic count as active. */
+/** A connection counts as idle if it has had no traffic for this long. */
 const SILENT_MS = 2_000;
 
 export type Surplus = RebalanceRequest['surplus'];
@@ -38,7 +38,10 @@ export class Members {
     return sumOf(all.flat(), ({ connections }) => connections);
   }
 
-  /** Ends up to the surplus of idle connections, member by member; resolves with how many. */
+  /**
+   * Ends idle connections on one member after the other, for each server at most as many as
+   * `surplus` gives. Resolves with the number that was ended for each server.
+   */
   async end(
     frontend: string,
     members: readonly string[],

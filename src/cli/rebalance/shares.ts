@@ -11,7 +11,8 @@ export interface Share {
 }
 
 /**
- * Covers only eligible servers. The others keep their connections.
+ * Computes the share of each server that gets new connections. Other servers, such as drained ones,
+ * are left out and keep their connections.
  *
  * @param isWeighted whether the scheduler uses weights
  */
@@ -39,7 +40,8 @@ export function sharesOf(
 export function areEven(shares: readonly Share[]): boolean {
   return shares.every(({ fair, surplus, connections }) => {
     const chance = Math.sqrt(fair);
-    // One server's deficit can hide in small surpluses on several others.
+    // A server's deficit is checked too, because the connections that it lacks may be spread as
+    // small surpluses over several other servers.
     return surplus <= chance && fair - connections <= 2 * chance;
   });
 }

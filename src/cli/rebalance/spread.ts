@@ -12,7 +12,10 @@ import { areEven, type Share, sharesOf } from './shares.ts';
 const SETTLE_MS: Millis = 4_000;
 const SECOND_MS: Millis = 1_000;
 const PROGRESS_EVERY_MS: Millis = 10_000;
-/** With three servers, each pass leaves at most two thirds of the imbalance. */
+/**
+ * The most passes for one frontend. With three servers, each pass leaves at most two thirds of the
+ * imbalance, so little is left after this many.
+ */
 const PASSES_MAX = 20;
 /** Passes without progress are retried, because active connections may become idle. */
 const MAX_ROUNDS_WITHOUT_PROGRESS = 3;
@@ -35,7 +38,7 @@ export interface SpreadPlan {
 export interface Spread {
   readonly frontend: string;
   readonly isEven: boolean;
-  /** Why it is not, or null. */
+  /** Why the connections are still uneven; null if they are even. */
   readonly reason: string | null;
   readonly ended: number;
   readonly servers: readonly Share[];

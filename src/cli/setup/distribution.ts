@@ -27,7 +27,7 @@ export function distributionOption(): Option {
   ]);
 }
 
-/** The one that `--for` names, or else the only one that is installed. */
+/** The distribution that `--for` names, or else the only one that is installed. */
 export function chosenDistribution(
   flags: DistributionFlag,
   exists: Exists = existsSync,
@@ -55,7 +55,11 @@ export function withPortsOf(
   return { ...request, frontends: [...request.frontends, ...added] };
 }
 
-/** Detection leaves a request alone that lists its own frontends, or that gets none. */
+/**
+ * Adds the ports of the distribution that is installed on this host. Nothing is added if the
+ * request has no VIP, lists its own frontends, or leaves the VIP with another tool for now
+ * (`--beside`).
+ */
 export function withDetectedPorts(
   flags: DistributionFlag,
   request: InitRequest,
@@ -65,7 +69,9 @@ export function withDetectedPorts(
   return isOpen ? withPortsOf(chosenDistribution(flags, exists), request) : request;
 }
 
-/** Empty unless detection has added frontends. */
+/**
+ * The note that tells the user which ports `withDetectedPorts` has added; empty if it added none.
+ */
 export function detectionNote(given: InitRequest, detected: InitRequest): string {
   const ports = detected.frontends.slice(given.frontends.length).map(({ port }) => port);
   if (ports.length === 0) return '';

@@ -23,7 +23,10 @@ export interface StartOptions extends OutputOptions, DistributionFlag {
 
 const unit = 'holdfast.service';
 const START_MS: Millis = 90_000;
-/** A host without its API server stays DEGRADED, so a better verdict is awaited only this long. */
+/**
+ * Once the member serves, the command waits this long for the verdict HEALTHY. It cannot wait for
+ * ever, because a host whose API server is not running stays DEGRADED.
+ */
 const SETTLE_MS: Millis = 5_000;
 const POLL_MS: Millis = 250;
 
@@ -61,7 +64,11 @@ export function startText(options: StartOptions): string {
   return `Now start it on this host:\n  ${command}\n`;
 }
 
-/** @param created the endpoint, if this host has just created the cluster */
+/**
+ * Starts the agent if `--now` was given, and prints the distribution's next steps.
+ *
+ * @param created the API's endpoint on the VIP, if this host has just created the cluster
+ */
 export async function finishSetup(
   context: Context,
   options: StartOptions,
@@ -91,11 +98,15 @@ export async function finishSetup(
     printSection(nextStepsText(distribution, api, isFirst));
 }
 
-/** Lets `status` name this distribution's next step, while the first API server is awaited. */
+/**
+ * Writes the distribution's name into the marker file that exists until the cluster's first API
+ * server is healthy. `status` can then name that distribution's next step.
+ */
 async function noteDistribution(options: StartOptions, name: string): Promise<void> {
   const { socket, ...paths } = pathsOf(options);
   const mark = firstServerMark(paths);
-  // A running agent may delete the mark at any moment, and it must not come back.
+  // The file is written only while no agent runs. An agent may delete it at any moment, and this
+  // write must not create it again.
   if (existsSync(mark) && !existsSync(socket)) await writeFile(mark, name);
 }
 
@@ -117,7 +128,8 @@ export async function untilServing(
   const deadline = clock.now() + START_MS;
   let settledAt = deadline;
   for (;;) {
-    // The offline status would lock the data directory that the agent is about to open.
+    // Only the agent is asked. The usual fallback of reading the status from disk would lock the
+    // data directory that the agent is about to open.
     const status = await withAgent(context, options, (agent) =>
       agent.status({ linearizable: false }),
     ).catch(describeError);

@@ -26,10 +26,13 @@ export interface Gathered {
   readonly missing: string | null;
 }
 
-/** Per part, in characters. The sources have lower limits, and truncate more selectively. */
+/**
+ * The most characters in one part. This is a last resort: the functions that read the parts have
+ * lower limits, and choose better what to cut.
+ */
 export const MAX_PART = 4 * 1024 * 1024;
 
-/** Sequential, because the host may already be overloaded. */
+/** Reads the parts one after the other, because the host may already be overloaded. */
 export async function gatherParts(parts: readonly Part[]): Promise<readonly Gathered[]> {
   const gathered: Gathered[] = [];
   for (const { name, what, read } of parts) {

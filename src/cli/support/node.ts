@@ -14,7 +14,10 @@ import { redactUnit } from './redact.ts';
 import { command, sections } from './sections.ts';
 
 const UNIT = 'holdfast.service';
-/** Excludes the unit's environment, which may contain secrets. */
+/**
+ * The unit's properties that go into the bundle. Its environment is left out, because it may
+ * contain secrets.
+ */
 const UNIT_STATE = [
   ...['ActiveState', 'SubState', 'Result', 'StatusText', 'UnitFileState', 'NeedDaemonReload'],
   ...['NRestarts', 'MainPID', 'ExecMainStartTimestamp', 'ExecMainExitTimestamp'],

@@ -4,7 +4,10 @@ import { runTool } from '../../linux/process/tool.ts';
 
 export type Question = readonly [heading: string, ask: () => Promise<string> | string];
 
-/** Per section: a control plane may have thousands of routes and chains. */
+/**
+ * The most bytes of one command's output. A control-plane host may have thousands of routes and
+ * chains.
+ */
 const MAX_ANSWER = 512 * 1024;
 
 /** @throws the first failure, if all queries fail */
