@@ -17,7 +17,10 @@ export interface ApiServer {
   readonly draining: boolean;
   /** Whether its health check passes on the replying member. */
   readonly ready: boolean;
-  /** It stayed broken while others were healthy: its connections are to be reset. */
+  /**
+   * Set if this server has stayed broken while others were healthy. Its connections are then to be
+   * reset.
+   */
   readonly resetting?: true;
 }
 
@@ -33,7 +36,10 @@ export interface ApiServers {
   /** `host:port` of each member, for later requests. */
   readonly members: readonly string[];
   readonly ports: readonly ServedPort[];
-  /** Set by the client: the CA to pin instead of the configured one, after a rotation. */
+  /**
+   * Set only by the client that has asked: after a CA rotation, the hash of the new CA, which it
+   * should pin instead of the configured one.
+   */
   readonly caHash?: string;
 }
 
@@ -67,7 +73,10 @@ export function listApiServers(
   return apiServersOf({ ...state, spec: { ...state.spec, frontends } }, isDown, isResetting);
 }
 
-/** The `http` data path terminates TLS, so workers cannot bypass it. */
+/**
+ * Lists the servers that a worker may connect to directly, without the VIP. Frontends with the
+ * `http` data path are left out: that path terminates TLS, so workers cannot bypass it.
+ */
 export function apiServersOf(
   state: ClusterState,
   isDown: (server: Place) => boolean,
@@ -76,7 +85,7 @@ export function apiServersOf(
   const ports = new Map<number, ServedPort>();
   for (const frontend of state.spec.frontends) {
     if (frontend.protocol !== 'tcp' || frontend.dataPath === 'http') continue;
-    // These servers expect a header that workers do not send.
+    // The backends of this frontend expect a PROXY protocol header, which workers do not send.
     if (frontend.proxyProtocol !== undefined) continue;
     const { address: vip, port, backends } = frontendDuty(frontend, state);
     const servers = backends.map(({ address, port, ...backend }) => {
@@ -85,13 +94,15 @@ export function apiServersOf(
       return isResetting?.(server) === true ? { ...server, resetting: true as const } : server;
     });
     const known = ports.get(port);
-    // A worker's local address can serve only one frontend per port: the first.
+    // A worker serves each port on one local address, so it can serve only one frontend per port:
+    // the first. A later frontend adds its VIP only if it has the same servers.
     if (known === undefined) ports.set(port, { port, vips: [vip], servers });
     else if (JSON.stringify(known.servers) === JSON.stringify(servers)) {
       ports.set(port, { ...known, vips: [...known.vips, vip] });
     }
   }
-  // Workers use the first member that answers, and a witness runs no health checks.
+  // Witnesses are listed last, because workers use the first member that answers, and a witness
+  // runs no health checks.
   const members = withoutSpeakers(state.members).toSorted(
     (a, b) => Number(a.joinsAs === 'witness') - Number(b.joinsAs === 'witness'),
   );

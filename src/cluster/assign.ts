@@ -1,6 +1,6 @@
 /**
- * Derives this host's duties from its view of the cluster: whether to hold the VIPs, and which
- * frontends to load-balance. Pure.
+ * Derives this host's *duties* from its view of the cluster: whether to hold the control-plane
+ * VIPs, and which frontends to load-balance. Rules such as R5 are in docs/design/lease.md. Pure.
  */
 
 import type { Millis } from '../base/clock.ts';
@@ -34,9 +34,12 @@ export interface AssignSelf {
 
 export interface VipDuty {
   readonly vips: readonly VipSpec[];
-  /** Null to hold nothing. The epoch is the term, so a later holder's is larger (rule R5). */
+  /**
+   * Until when the VIPs may be held; null to hold none. `epoch` is the leader's Raft term, so a
+   * later holder has a larger epoch (rule R5).
+   */
   readonly hold: { readonly epoch: number; readonly deadline: Millis } | null;
-  /** For operators. */
+  /** Why the VIPs are held or not, in words for operators. */
   readonly reason: string;
 }
 
@@ -50,16 +53,20 @@ export interface BackendDuty {
   readonly mode: StaticBackend['mode'];
 }
 
-/** A member to which this host's path has not passed the link self-test. */
+/**
+ * A member to which this host is not known to be able to relay packets, because the network's
+ * self-test between the two has failed or has not run yet.
+ */
 export interface UnprovenPath extends Pick<Path, 'carriesEstablished'> {
   readonly address: string;
-  /** Null while the path is untested. */
+  /** Why the self-test has failed; null if it has not run yet. */
   readonly problem: string | null;
 }
 
 /**
- * The MACs of all possible holders on the VIP's link, and the addresses of those that have not
- * reported one yet; or why the relay cannot be used.
+ * What the `relay` data path needs, or the `problem` that rules it out. `macs` are the MACs of all
+ * possible holders on the VIP's link. `awaited` are the addresses of the possible holders that have
+ * not reported such a MAC yet.
  */
 export type RelayDuty =
   | {
@@ -91,7 +98,10 @@ export interface FrontendDuty extends Pick<FrontendSpec, 'proxyProtocol' | 'allo
 
 export interface Assignment {
   readonly vip: VipDuty;
-  /** The same on every possible holder, so that the load balancer is ready before a failover. */
+  /**
+   * The frontends to load-balance. Every possible holder gets them, and not only the leader, so
+   * that its load balancer is ready before a failover.
+   */
   readonly lb: { readonly frontends: readonly FrontendDuty[]; readonly reason: string };
 }
 
@@ -99,7 +109,10 @@ export function assign(view: ClusterView, self: AssignSelf, now: Millis): Assign
   return { vip: vipDuty(view, self, now), lb: atOnce(lbDuty(view)) };
 }
 
-/** The part of {@link assign} whose cost does not depend on the frontends. */
+/**
+ * Decides whether this host holds the VIPs. Unlike the rest of {@link assign}, this is fast however
+ * many frontends there are.
+ */
 export function vipDuty(view: ClusterView, self: AssignSelf, now: Millis): VipDuty {
   const refusal = refuseHold(view, self, now);
   const { lease, term, state } = view;
@@ -160,7 +173,11 @@ export function* lbDuty(view: ClusterView): Work<Assignment['lb']> {
   return { frontends, reason: 'every member that may hold a VIP is ready to balance' };
 }
 
-/** @param selfId the member that would relay */
+/**
+ * Turns a frontend of the spec into what the load balancer needs.
+ *
+ * @param selfId the member that would relay the frontend's packets
+ */
 export function frontendDuty(
   spec: FrontendSpec,
   state: ClusterState,
@@ -181,14 +198,20 @@ export function frontendDuty(
   };
 }
 
-/** As in HAProxy, a separate check port gets the PROXY header only on request. */
+/**
+ * The frontend's health check. If the frontend uses the PROXY protocol, the check sends that header
+ * too. As in HAProxy, a check with a port of its own sends it only if it is configured to.
+ */
 function checkDuty({ healthCheck, proxyProtocol }: FrontendSpec): FrontendDuty['healthCheck'] {
   const check = effectiveHealthCheck(healthCheck);
   const sendsHeader = check.proxyProtocol ?? check.port === undefined;
   return sendsHeader && proxyProtocol ? { ...check, proxyHeader: proxyProtocol } : check;
 }
 
-/** Only where the check sees the certificate that the API's clients see. */
+/**
+ * The names that the health check should look for in an API server's certificate: the VIP and its
+ * DNS name. They are given only if the check sees the same certificate as the API's clients.
+ */
 function certificateNames(
   frontend: FrontendSpec,
   { spec }: ClusterState,
@@ -200,9 +223,13 @@ function certificateNames(
   return { apiVip: vip, ...(apiDnsName && { apiDnsName }) };
 }
 
-/** Every possible holder must support the relay, or a handover would break connections. */
+/**
+ * Why the frontend cannot use the `relay` data path; null if it can. Every possible holder must
+ * support the relay, or a move of the VIP would break connections.
+ */
 export function relayProblem(frontend: FrontendSpec, state: ClusterState): string | null {
-  // The relay forwards by MAC address, and members that use routers need not share a link.
+  // The relay forwards by MAC address, which needs a shared link. The holders of a routed VIP need
+  // not share one.
   if (findVip(state.spec.vips, frontend.vip)?.announce) return 'the VIP is routed';
   const members = state.members.filter(({ joinsAs }) => joinsAs === 'voter');
   const own = new Set(members.map(({ address }) => hostOf(address)));
@@ -214,7 +241,8 @@ export function relayProblem(frontend: FrontendSpec, state: ClusterState): strin
   }
   const older = members.find((member) => !supports(member.formatVersion, 'relay'));
   if (older !== undefined) return `${older.name} runs an older version`;
-  // It may reply on any of its NICs, but the relay is attached to only one.
+  // A member with several NICs on these networks may reply on any of them, but the relay is
+  // attached to only one.
   const several = members.find((member) => relayMacs(member).length > 1);
   if (several !== undefined && frontend.dataPath === 'auto') {
     return `${several.name} has several NICs on the VIP networks`;
@@ -234,7 +262,8 @@ function relayDuty(frontend: FrontendSpec, state: ClusterState, selfId?: NodeId)
   const awaited = members.filter((member) => relayMacs(member).length === 0);
   const unproven = members.flatMap((member) => {
     const { id, name, address, macs } = member;
-    // Only another data path can reach its backend.
+    // This member has reported its MACs, but none that the relay can use. Only another data path
+    // can reach its backend.
     if (macs.length > 0 && awaited.includes(member)) {
       const problem = `${name} cannot relay: it lacks a working nft or the VIP's interface`;
       return { address: hostOf(address), carriesEstablished: false, problem };
@@ -254,7 +283,10 @@ function relayDuty(frontend: FrontendSpec, state: ClusterState, selfId?: NodeId)
 
 const knownBackends = new WeakMap<FrontendSpec['backends'], readonly BackendDuty[]>();
 
-/** Returns the same array as long as it is equal, so that later comparisons can skip it. */
+/**
+ * Lists a frontend's backends. As long as they stay the same, it returns the same array, so that
+ * later comparisons can skip the array's contents.
+ */
 function backendDuties(frontend: FrontendSpec, state: ClusterState): readonly BackendDuty[] {
   const backends = [...memberBackends(frontend, state), ...staticBackends(frontend, state)];
   const known = knownBackends.get(frontend.backends);
@@ -280,8 +312,9 @@ function memberBackends(frontend: FrontendSpec, state: ClusterState): BackendDut
 }
 
 /**
- * Direct server return needs the VIP on the backend, which would make a member a second holder. A
- * backend that has since joined the cluster therefore uses NAT, like every member.
+ * The backends that the spec lists by address. Their modes `direct` and `tunnel` need the VIP to be
+ * configured on the backend, which would make a member a second holder. A backend that has since
+ * joined the cluster therefore uses NAT (`masquerade`), like every member.
  */
 function staticBackends(frontend: FrontendSpec, state: ClusterState): BackendDuty[] {
   const members = new Set(state.members.map(({ address }) => hostOf(address)));

@@ -11,39 +11,54 @@ export interface Target {
 export type Kubelet = Target;
 
 export interface MemberKubelet extends Kubelet {
-  /** Of the member. */
+  /** The ID of the member that runs on this Node. */
   readonly id: string;
   readonly node: string;
-  /** No kubelet has reported this port, so a refused connection means nothing. */
+  /**
+   * Set if `port` is only a guess, because the kubelet has not reported its port. A refused
+   * connection then says nothing about the node.
+   */
   readonly isAssumed?: boolean | undefined;
 }
 
 export interface DeadNodesView {
-  /** What the controller last reported. */
+  /** The kubelets of the members' Nodes, as the controller last reported them. */
   readonly kubelets: readonly MemberKubelet[];
-  /** The nodes among them whose member the leader does not hear. */
+  /** The Nodes in `kubelets` whose member the leader does not hear. */
   readonly silent: readonly string[];
   /** The nodes whose pods the leader takes for dead. */
   readonly suspected: readonly string[];
-  /** The suspected nodes that two members cannot reach, so that their pods may be marked. */
+  /**
+   * The suspected nodes that two members cannot reach. With `--mark-dead-pods`, the controller may
+   * mark their pods as not ready.
+   */
   readonly confirmed: readonly string[];
 }
 
-/** What a member must know beforehand, in case the leader is the one that dies. */
+/**
+ * The Services' endpoints, which the leader sends to the members before any node dies. A member
+ * needs its own copy, because the node that dies may be the leader's.
+ */
 export interface SharedEndpoints {
-  /** Of the leader. */
+  /** The ID of the leader that sends this. */
   readonly nodeId: string;
   readonly kubelets: readonly MemberKubelet[];
-  /** Encoded by services/avoidance/map-codec.ts. */
+  /**
+   * The *endpoint map*, which lists the endpoints of each Service. It is encoded by
+   * services/avoidance/map-codec.ts.
+   */
   readonly map: Uint8Array;
   /** For how long endpoints may have changed unnoticed; 0 while the controller watches them. */
   readonly ageMs: number;
-  /** Of the members that have replied since the leader last missed them. */
+  /** The boot IDs of the members that have replied since the leader last missed them. */
   readonly boots: readonly MemberBoot[];
 }
 
 export interface ShareEndpointsReply {
-  /** Changes when the host reboots. Empty from 0.8.0 and earlier. */
+  /**
+   * The ID of the host's current boot, which changes when the host reboots. Empty if the member
+   * runs 0.8.0 or earlier.
+   */
   readonly bootId: string;
 }
 
@@ -62,52 +77,71 @@ export interface Translation {
 /** New connections to this address and port are translated to one of the targets. */
 export interface Steering extends Target {
   readonly protocol: string;
-  /** The addresses or networks of the clients that this applies to; null for all. */
+  /** The addresses or networks of the clients that this rule applies to; null for all. */
   readonly sources: readonly string[] | null;
-  /** The sources that are left out. */
+  /** The clients that this rule does not apply to, even if they are in `sources`. */
   readonly except?: readonly string[];
-  /** The address is a pod's, so the connections must not outlive this rule. */
+  /**
+   * Set if `address` is a pod's address and not a Service's, so that the rule diverts that pod's
+   * connections to other pods. Such connections must not outlive the rule.
+   */
   readonly isRedirect?: true;
   /** Applies only to this host's own connections, and after all other rules. */
   readonly isFromHost?: boolean;
-  /** The mark that makes kube-proxy masquerade them, or 0. */
+  /** The packet mark that makes kube-proxy masquerade these connections; 0 for none. */
   readonly mark: number;
   readonly targets: readonly Target[];
 }
 
-/** What one member installs. */
+/** The nftables rules that one member installs to keep connections away from dead nodes. */
 export interface Rules {
-  /** The first match wins. */
+  /** The rules that send new connections to live endpoints. The first one that matches applies. */
   readonly steered: readonly Steering[];
-  /** The targets on this node. */
+  /**
+   * The addresses of the targets that run on this node. Such a pod's own connection may be steered
+   * back to the pod.
+   */
   readonly hairpins: readonly string[];
-  /** New connections with these translations are dropped, so that the proxy chooses again. */
+  /**
+   * New connections for which the service proxy has made one of these choices are dropped. The
+   * proxy then chooses again when the client retries.
+   */
   readonly avoided: readonly Translation[];
   /** TCP connections to these addresses of pods are reset. */
   readonly resetPods: readonly string[];
-  /** The node's own addresses. Only the connections that a Service has sent there are reset. */
+  /**
+   * The dead node's own addresses. Of the connections to them, only those that a Service has sent
+   * there are reset.
+   */
   readonly resetHosts: readonly string[];
 }
 
 /**
- * A node that is down, which each member then probes itself. Only a member without a map, or one of
- * 0.7.0, uses `avoided`.
+ * What the leader tells the members about a node that is down. Each member then probes that node
+ * itself. A member normally computes `avoided` from its endpoint map. It uses the list in this plan
+ * only if it has no map, or runs 0.7.0.
  */
 export interface NodePlan extends Kubelet, Pick<Rules, 'avoided' | 'resetPods' | 'resetHosts'> {
   readonly node: string;
 }
 
 export interface AvoidNodesRequest {
-  /** Of the leader. */
+  /** The ID of the leader that sends this. */
   readonly nodeId: string;
-  /** Replaces the previous plans, and expires unless it is repeated. */
+  /**
+   * One plan for each node that is down. The list replaces the previous one, and expires unless the
+   * leader repeats it.
+   */
   readonly plans: readonly NodePlan[];
 }
 
 export interface AvoidNodesReply {
   /** Why this member cannot keep connections away; empty if it can. */
   readonly problem: string;
-  /** Its agent has restarted since it last got the endpoint map. */
+  /**
+   * Whether this member needs the endpoint map again, because its agent has restarted since it last
+   * got one.
+   */
   readonly lacksMap: boolean;
 }
 
@@ -115,7 +149,9 @@ export interface AvoidNodesReply {
 export interface AvoidanceReport {
   /** Why new connections are not kept away on every node; empty if they are. */
   readonly problem: string;
-  /** By suspected node, how many Services still send connections there. */
+  /**
+   * For each node that the leader takes for dead, how many Services still send connections there.
+   */
   readonly keptServices: Readonly<Record<string, number>>;
 }
 
@@ -128,5 +164,8 @@ export interface AvoidanceOperations {
   probeKubelet(kubelet: Kubelet): Promise<{ readonly reached: boolean }>;
 }
 
-/** Of each list of all plans together. A node runs about a hundred pods. */
+/**
+ * The most items in a list such as `resetPods`, counted over all plans together. For comparison, a
+ * node runs about a hundred pods.
+ */
 export const MAX_PLAN_ITEMS = 8_192;

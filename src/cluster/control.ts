@@ -292,7 +292,10 @@ export class Control implements Operations {
     return this.#ports.node.view().state;
   }
 
-  /** Precedes each `leaderOnly` operation (rpc/admin/operations.ts). Throws `not-leader`. */
+  /**
+   * Throws `not-leader` unless this node leads. It is called before each operation that
+   * rpc/admin/operations.ts marks as `leaderOnly`.
+   */
   requireLeader(): Member {
     return requireLeader(this.#ports);
   }

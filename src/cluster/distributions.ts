@@ -19,19 +19,29 @@ export interface Distribution {
   /** The TCP ports that the VIP must serve in addition to the API's. */
   readonly ports: readonly number[];
   /**
-   * A server listens on those ports before it has joined, and could get its own join request back
-   * from the VIP. Their health check then probes the API server, which starts after the join.
+   * Set if this distribution's server listens on `ports` before it has joined Kubernetes. The VIP
+   * could then send the server's join request back to that same server. To prevent this, the health
+   * check for those ports probes the API server, which starts only after the join.
    */
   readonly listensBeforeJoin?: true;
   /** The administrator's kubeconfig on a control-plane host. */
   readonly kubeconfig: string;
-  /** One phrase that makes the VIP its endpoint. */
+  /**
+   * One phrase that tells the operator how to install the distribution with the VIP as its API
+   * endpoint.
+   */
   readonly summary: (api: ApiEndpoint) => string;
   /** The commands for the first control-plane host. */
   readonly first: (api: ApiEndpoint) => readonly string[];
-  /** The commands for the others. `…` stands for a secret that the first host has printed. */
+  /**
+   * The commands for each further control-plane host. `…` stands for a secret that the first host
+   * has printed.
+   */
   readonly others: (api: ApiEndpoint) => readonly string[];
-  /** How to turn off a load balancer that it runs by default, which only Services need. */
+  /**
+   * How to turn off a load balancer that the distribution runs by default. That is needed only if
+   * Holdfast is to serve Services.
+   */
   readonly beforeServices?: string;
 }
 
@@ -109,7 +119,10 @@ function k0sAddress(api: ApiEndpoint): string {
   return `externalAddress: "${api.port === K0S_API_PORT ? api.host : hostPort(api)}"`;
 }
 
-/** The endpoint reconciler would point the `kubernetes` Service, and so every pod, at the VIP. */
+/**
+ * The commands that install k0s. They disable its endpoint reconciler, which would point the
+ * `kubernetes` Service, and so every pod, at the VIP.
+ */
 function k0sSteps(api: ApiEndpoint, flags: string): readonly string[] {
   const lines = [
     'apiVersion: k0s.k0sproject.io/v1beta1',
@@ -150,7 +163,10 @@ export function distributionOf({ frontends }: Pick<Spec, 'frontends'>): Distribu
   return distributions.find(({ ports }) => ports.length > 0 && ports.every(isServed)) ?? kubeadm;
 }
 
-/** Whether a frontend's backends start only with Kubernetes. */
+/**
+ * Whether a frontend's backends are part of Kubernetes, and so are down until it is installed. This
+ * covers the API, and the ports that `init` adds for a distribution.
+ */
 export function startsWithKubernetes(frontend: {
   readonly name: string;
   readonly port: number;

@@ -1,6 +1,7 @@
 /**
- * Delivers the assignment (assign.ts): synchronously to the VIP controller, and to the load
- * balancer when the state changes. Lease renewals happen every round, so they take a fast path.
+ * Passes on what this host must do, as computed by assign.ts. The VIP controller is told
+ * synchronously whether to hold the VIPs. The load balancer gets its frontends when the replicated
+ * state changes. The lease is renewed in every heartbeat round, so a renewal skips the computation.
  */
 
 import type { Clock, Millis, Timer } from '../base/clock.ts';
@@ -21,7 +22,10 @@ import { unleasedVips } from './state/lan.ts';
 import type { ClusterState } from './state/state.ts';
 import type { ClusterView } from './view.ts';
 
-/** Applies a duty to the kernel. A withdrawal is complete when the call returns. */
+/**
+ * Adds the VIPs to the kernel or removes them, as a `VipDuty` says. A removal is complete when the
+ * call returns.
+ */
 export interface VipHolder {
   take(duty: VipDuty): void;
   /** Extends the current hold until `deadline`. */
@@ -36,9 +40,15 @@ export interface DutiesDeps {
   readonly balance: (frontends: readonly FrontendDuty[]) => void;
   /** Why this host cannot hold the VIPs; null if it can. */
   readonly problem: (state: ClusterState) => string | null;
-  /** Why it can hold only some of them. It then leads only if no other member can do better. */
+  /**
+   * Why this host can hold only some of the VIPs, or null. Such a host leads only if no other
+   * member can do better.
+   */
   readonly impairment?: () => string | null;
-  /** This host's BGP sessions for the VIPs; undefined for the best rank. */
+  /**
+   * How well this host's BGP sessions connect it to the routers for the VIPs. Undefined stands for
+   * the best rank.
+   */
   readonly routeRank?: () => RouteRank | undefined;
 }
 
@@ -64,8 +74,10 @@ export class Duties implements LeaseSink {
   }
 
   /**
-   * Call once the node has replayed its log. A load balancer that started with the frontends of an
-   * older state would remove the previous agent's relay, and with it that backend's connections.
+   * Gives the load balancer its frontends at once, instead of over several turns. Call this once
+   * the node has replayed its log. If the load balancer started with the frontends of an older
+   * state, it would remove the relay that the previous agent has left in the kernel, and so break
+   * the connections to this host's backend.
    */
   finishBalancing(): void {
     this.#balancing?.cancel();
@@ -101,7 +113,8 @@ export class Duties implements LeaseSink {
     if (this.#state === null || affectsDuties(this.#state, view.state)) {
       this.#state = view.state;
       this.#checkHost(view);
-      // A large spec takes several turns, and a newer state replaces it meanwhile.
+      // Computing the frontends of a large spec takes several turns of the event loop. If the
+      // computation for an older state is still running, it is abandoned.
       this.#balancing?.cancel();
       this.#balancing = startSlices(this.#deps.clock, this.#balance(view));
     }
@@ -124,7 +137,12 @@ export class Duties implements LeaseSink {
     });
   }
 
-  /** @param view taken just now, since the lease may have been extended during earlier work */
+  /**
+   * Decides whether to hold the VIPs, and tells the VIP controller.
+   *
+   * @param view must have been taken just now, because the lease may have been extended during
+   *   earlier work
+   */
   #act(view: ClusterView): void {
     const vip = vipDuty(view, this.#self, view.atMs);
     this.#held = vip.hold === null ? null : { term: vip.hold.epoch, state: view.state };
@@ -132,7 +150,10 @@ export class Duties implements LeaseSink {
   }
 }
 
-/** Service VIPs change the state often, and no duty depends on them. */
+/**
+ * Whether a change of the state can change this host's duties. Most changes concern only Service
+ * VIPs, on which no duty depends.
+ */
 function affectsDuties(before: ClusterState, after: ClusterState): boolean {
   return (
     before.spec !== after.spec ||

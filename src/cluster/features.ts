@@ -1,6 +1,8 @@
 /**
- * The state format from which members understand each feature. A feature starts once the oldest
- * member has that format. `state/command-format.ts` enforces this for replicated commands. Pure.
+ * Lists the features that all members must understand before the cluster uses them. Each member
+ * reports a *state format*, a number that grows with the releases. A feature is used once the
+ * oldest member has the format that is listed for it. `state/command-format.ts` enforces this for
+ * replicated commands. Pure.
  */
 
 const formats = [

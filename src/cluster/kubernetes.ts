@@ -2,11 +2,14 @@
 import type { AvoidanceOperations, Kubelet, MemberKubelet } from './avoidance.ts';
 import type { Discovery, KubernetesSettings } from './state/kubernetes.ts';
 
-/** They are issued, renewed and fetched together. */
+/** Holdfast's tokens for the Kubernetes API. They are issued, renewed and fetched together. */
 export interface KubernetesTokens {
-  /** The controller's. */
+  /** The token of the Service controller. */
   readonly token: string;
-  /** The health checks', if the API servers refuse anonymous requests. Since format 10. */
+  /**
+   * The token of the health checks, if the API servers refuse anonymous requests. It exists since
+   * state format 10.
+   */
   readonly probeToken?: string | undefined;
 }
 
@@ -28,14 +31,14 @@ export interface ReleasePoolRequest {
 }
 
 export interface ReleasedPool {
-  /** Those that had its addresses, as `namespace/name`. */
+  /** The Services that had addresses of the pool, as `namespace/name`. */
   readonly services: readonly string[];
 }
 
 export interface ServiceProblem {
   /** `namespace/name`. */
   readonly service: string;
-  /** The reason of the Event. */
+  /** The `reason` field of the Kubernetes Event that reports the problem. */
   readonly reason: string;
   readonly message: string;
 }
@@ -45,7 +48,10 @@ export type { Kubelet };
 export interface DeadNodeReport {
   readonly name: string;
   readonly markedPods: number;
-  /** Endpoints that a guard leaves ready. */
+  /**
+   * How many of the dead node's pods were not marked as not ready, for the safety reason in
+   * `keptBecause`.
+   */
   readonly keptPods: number;
   readonly keptBecause: 'last-endpoints' | 'most-nodes' | null;
 }
@@ -59,18 +65,21 @@ export interface ControllerReport {
   readonly tokenExpires: string | null;
   readonly services: number;
   readonly problemCount: number;
-  /** The first few. */
+  /** The first few problems. `problemCount` counts all of them. */
   readonly problems: readonly ServiceProblem[];
   /** The Services that are left to other load balancers, if any are. Absent up to 0.9.0. */
   readonly otherBalancers?: {
     readonly names: readonly string[];
-    /** The members and Nodes that answer. Absent up to 0.10.0. */
+    /** The members and Nodes that answer for those Services' addresses. Absent up to 0.10.0. */
     readonly hosts?: readonly string[];
     readonly services: number;
   };
   /** Present only with `--mark-dead-pods`. */
   readonly deadNodes?: readonly DeadNodeReport[];
-  /** The first 100 Nodes whose death no member would notice. Absent up to 0.8.0. */
+  /**
+   * The first 100 Nodes that run no member, so that Holdfast would not notice their death. Absent
+   * up to 0.8.0.
+   */
   readonly nodesWithoutMember?: readonly string[];
   /** The Nodes whose drain is waiting. Present only with `--hold-drain`. */
   readonly heldDrains?: readonly string[];
@@ -80,12 +89,15 @@ export interface ConnectedStatus extends Discovery {
   readonly connected: true;
   readonly loadBalancerClass: string;
   readonly isDefault: boolean;
-  /** Absent if the leader is an older version, as is the next. */
+  /**
+   * Whether `--mark-dead-pods` is on. This field and `holdsDrains` are absent if the leader's
+   * version is too old for them.
+   */
   readonly marksDeadPods?: boolean;
   readonly holdsDrains?: boolean;
   /** Absent if the leader is older than 0.7.0. */
   readonly avoidsDeadNodes?: boolean;
-  /** Those of the members' Nodes. Absent if the leader is 0.8.0 or older. */
+  /** The kubelets of the members' Nodes. Absent if the leader is 0.8.0 or older. */
   readonly kubelets?: readonly MemberKubelet[];
   /** The health checks have a token. Absent if the leader is an older version. */
   readonly hasProbeToken?: boolean;
@@ -102,8 +114,11 @@ export interface KubernetesOperations extends AvoidanceOperations {
   /** Stops serving the addresses of a deleted AddressPool. */
   releasePool(request: ReleasePoolRequest): Promise<ReleasedPool>;
   kubernetesStatus(): Promise<KubernetesStatus>;
-  /** For voters only: the token with this hash. */
+  /** Returns the tokens that have this hash. Only voters may ask. */
   fetchKubernetesToken(request: KubernetesTokenRequest): Promise<KubernetesTokens>;
-  /** For voters, and for speakers that connect to the peer: a password from a Secret. */
+  /**
+   * Returns a BGP peer's password, which comes from a Kubernetes Secret. Voters may ask, and so may
+   * speakers that connect to that peer.
+   */
   fetchBgpPassword(request: BgpPasswordRequest): Promise<{ readonly password: string }>;
 }

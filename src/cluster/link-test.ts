@@ -1,15 +1,21 @@
-/** The operation behind the link self-test. The leader calls it on each member, step by step. */
+/**
+ * The operation behind the link self-test, which finds out whether the network delivers the packets
+ * that members forward to each other. The leader calls it on each member, step by step.
+ */
 import type { NodeId } from '../raft/types.ts';
 
 export const MAX_TESTED_VIPS = 1_024;
-/** With the next one, as many as a packet's sequence number can tell apart. */
+/**
+ * The most links in one test. A test packet's sequence number encodes its link and its hosts, and
+ * has room for this many links with `MAX_LINK_HOSTS` hosts each.
+ */
 export const MAX_TESTED_LINKS = 256;
-/** More than a cluster has members. */
+/** The most hosts on one tested link. No cluster has this many members. */
 export const MAX_LINK_HOSTS = 128;
 
 export interface TestedVip {
   readonly address: string;
-  /** Empty for a control-plane VIP. */
+  /** The name of the VIP's pool; empty for a control-plane VIP. */
   readonly pool: string;
 }
 
@@ -21,7 +27,10 @@ export interface TestedInterface {
 }
 
 export interface TestedLink {
-  /** The position of one of its VIPs in the `listen` step. */
+  /**
+   * Identifies the link by one of its VIPs: this is that VIP's index in the `vips` of the `listen`
+   * step.
+   */
   readonly vip: number;
   /** One of that VIP's ports, which a firewall in front of the hosts must admit. */
   readonly port: number;
@@ -44,9 +53,12 @@ export interface LinkTestRequest {
 }
 
 export interface LinkTestReply {
-  /** After `listen`, for each VIP. */
+  /** The result of the `listen` step: this host's interface for each of the request's `vips`. */
   readonly interfaces: readonly TestedInterface[];
-  /** After `report`, for each host of each link: a bit for each kind of packet that arrived. */
+  /**
+   * The result of the `report` step. It has one number for each host of each link, with a bit for
+   * each kind of packet that has arrived from that host.
+   */
   readonly received: readonly number[];
 }
 

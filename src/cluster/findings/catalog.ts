@@ -5,7 +5,7 @@ import { memberCodes } from './member-codes.ts';
 import { serviceCodes } from './service-codes.ts';
 import { vipCodes } from './vip-codes.ts';
 
-/** By the heading on the reference page. */
+/** The codes, grouped under their headings in docs/reference/findings.md. */
 export const catalogSections = {
   Members: memberCodes,
   Hosts: hostCodes,

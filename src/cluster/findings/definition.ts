@@ -6,7 +6,7 @@
  */
 export type Severity = 'down' | 'unknown' | 'degraded' | 'advice';
 
-/** How the agent is run. Each needs its own commands. */
+/** How the agent is run. A remedy names different commands for each platform. */
 export type Platform = 'systemd' | 'pod';
 
 export interface Definition {
@@ -14,11 +14,12 @@ export interface Definition {
   /** `host`: it concerns the member that reports it. `cluster`: any member may report the same. */
   readonly scope: 'host' | 'cluster';
   /**
-   * Whose report the other members repeat. Omit it if every member can find this by itself, or if
-   * no client is affected.
+   * Whether the other members also show this finding in their `status`: when `any` member reports
+   * it, or only when the `leader` does. Omit it if every member can detect the problem by itself,
+   * or if no client is affected.
    */
   readonly sharedBy?: 'any' | 'leader';
-  /** For the reference page. */
+  /** What the finding means, as docs/reference/findings.md explains it. */
   readonly meaning: string;
   /** `{subject}` stands for the finding's subject, and `{host}` for the member that reports it. */
   readonly remedy: Readonly<Record<Platform, string>>;
@@ -31,7 +32,11 @@ export function anywhere(remedy: string): Definition['remedy'] {
   return { systemd: remedy, pod: remedy };
 }
 
-/** A host that was restored to before the rightful holder joined takes it for a non-member. */
+/**
+ * Added to remedies that blame a non-member for using a VIP. Suppose that the reporting host was
+ * restored from a backup made before the rightful holder joined. It then wrongly takes that holder
+ * for a non-member.
+ */
 export const unlessRolledBack =
   'but if that host has joined this cluster, the reporting host may have been rolled back, as to ' +
   'a VM snapshot, so stop its agent instead';

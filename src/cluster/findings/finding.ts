@@ -7,16 +7,21 @@ import type { Definition, Severity } from './definition.ts';
 export interface Finding {
   /** A {@link FindingCode}, or one that only a newer member knows. */
   readonly code: string;
-  /** Tells findings with the same code apart. `*` stands for those that are not listed. */
+  /**
+   * What the finding concerns, such as a VIP or a member's name. It tells findings with the same
+   * code apart. The subject `*` stands for all subjects that are not listed on their own.
+   */
   readonly subject: string;
   readonly severity: Severity;
   readonly scope: Definition['scope'];
   /** The name of the member that reports it. */
   readonly host: string;
-  /** Whether the other members repeat it. */
+  /** Whether the other members also show this finding in their `status`. */
   readonly shared: boolean;
   readonly message: string;
-  /** For the way in which that member is run. */
+  /**
+   * What to do, with the commands that fit the reporting member: those for systemd, or for a pod.
+   */
   readonly remedy: string;
 }
 
@@ -25,7 +30,10 @@ export interface Detection extends Alarm<FindingCode> {
   readonly severity?: Severity;
   /** Replaces the catalog's scope. */
   readonly scope?: Definition['scope'];
-  /** The other members need this one, although the catalog does not share its code. */
+  /**
+   * Makes the other members show this finding too, even if the catalog has no `sharedBy` for its
+   * code.
+   */
   readonly isShared?: boolean;
 }
 
@@ -33,9 +41,15 @@ export interface Detection extends Alarm<FindingCode> {
 export interface Reporter {
   readonly name: string;
   readonly isLeader?: boolean | undefined;
-  /** Its agent runs in a pod of any kind. This selects the remedies for the host itself. */
+  /**
+   * Whether its agent runs in a pod of any kind. Findings about the host itself then get the remedy
+   * for pods.
+   */
   readonly isPod?: boolean | undefined;
-  /** The chart runs all members. This selects the remedies for the cluster. */
+  /**
+   * Whether its agent runs in a pod of the Helm chart. All members are then pods, so findings about
+   * the cluster get the remedy for pods too.
+   */
   readonly isChartPod?: boolean | undefined;
 }
 

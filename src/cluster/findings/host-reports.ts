@@ -10,7 +10,10 @@ export interface ReportedFinding extends Pick<Finding, 'code' | 'subject' | 'mes
   readonly isAdvice: boolean;
 }
 
-/** All of a member's shared findings. It replaces the previous report. */
+/**
+ * All of a member's findings that the other members should show too. Each report replaces the
+ * member's previous one.
+ */
 export interface FindingsReport {
   readonly nodeId: NodeId;
   readonly findings: readonly ReportedFinding[];
@@ -42,7 +45,10 @@ export class HostReports {
     else this.#reports.set(nodeId, bounded(findings));
   }
 
-  /** A member can report only on itself, and cannot make the cluster's verdict DOWN. */
+  /**
+   * The findings that a member has reported in this term. Their host, scope and severity are set
+   * here, so that a member can report only on itself, and cannot make the cluster's verdict DOWN.
+   */
   of({ id, name }: { readonly id: NodeId; readonly name: string }, term: Term): Finding[] {
     const findings = (term === this.#term && this.#reports.get(id)) || [];
     return findings.map(({ code, subject, isAdvice, message, remedy }) => ({

@@ -1,6 +1,7 @@
 /**
- * Finds the kernel settings of this host that fail its clients now. `doctor` checks the same ones
- * ahead of need. A setting is read only while a VIP depends on it, because this runs periodically.
+ * Finds the kernel settings of this host that make clients fail right now. `doctor` checks the same
+ * settings before any VIP depends on them. This code runs periodically, so it reads a setting only
+ * while a VIP does depend on it.
  */
 
 import { ipFamily } from '../../base/ip.ts';
@@ -67,13 +68,17 @@ function affected(vips: readonly Allocation[]): string {
 
 const isV4 = ({ address }: { readonly address: string }): boolean => ipFamily(address) === 4;
 
-/** kube-proxy binds every Service VIP to kube-ipvs0. NDP ignores the addresses of other links. */
+/**
+ * Finds the VIPs that this node wrongly answers ARP for. In IPVS mode, kube-proxy adds every
+ * Service VIP to the device kube-ipvs0, and without strictARP the kernel answers for them on other
+ * interfaces too. IPv6 is not affected, because NDP answers only for an interface's own addresses.
+ */
 function kubeProxyArp({ state }: View, host: HostSettings): Detection[] {
   const { allocations } = state.services ?? noServices;
   if (allocations.size === 0 || !host.hasKubeIpvsDevice()) return [];
   const isStrict = (link: string): boolean =>
     isStrictArp(host.sysctl(link, 'arp_ignore'), host.sysctl(link, 'arp_announce'));
-  // It covers every link, and is what strictARP sets.
+  // The settings of `all` apply to every interface, and they are the ones that strictARP changes.
   if (isStrict('all')) return [];
   const byLink = Map.groupBy([...allocations.values()].filter(isV4), host.linkOf);
   const vips = [...byLink].flatMap(([link, some]) => (link === null || isStrict(link) ? [] : some));
@@ -100,9 +105,13 @@ function reversePath(served: readonly Allocation[], host: HostSettings): Detecti
 }
 
 /**
- * The state does not say where the pods of a `Cluster` Service run. But the probe fails a member
- * only if another one answers every SYN. If it has failed all other Nodes, that one is this host,
- * which behind such a bridge means that it has all the pods.
+ * Reports the `Cluster` Services that this host holds while its bridge keeps it from forwarding
+ * clients to other nodes' pods. A Service is not affected if all of its pods run on this host.
+ *
+ * The replicated state does not say where the pods run, so that is inferred from the SYN probes
+ * with which the members test each other. A member fails this test only if another member answers
+ * every SYN. If all other Nodes have failed, the member that answers is this host. With such a
+ * bridge, it can answer every SYN only if it has all the pods.
  */
 function bridge(
   { state, selfId }: View,
@@ -125,7 +134,11 @@ function bridge(
   return [{ code: 'service-bridge', message: `${bridgeText(cause)}; ${affected(vips)}` }];
 }
 
-/** The other members need the reasons that leave a VIP without a holder, or this host useless. */
+/**
+ * Picks those of this host's reasons for not holding Service VIPs that the other members should
+ * show too. These are the reasons that concern a VIP without a holder, or that keep this host from
+ * holding any VIP (the subject `*`).
+ */
 function missedVips({ state, selfId }: View, host: HostSettings): Detection[] {
   const problems = host.serviceProblems();
   if (problems.length === 0) return [];

@@ -1,6 +1,6 @@
 /**
- * Sends this host's shared findings to the leader when they change, and to each new leader. A host
- * whose findings stay the same sends nothing.
+ * Sends the leader those findings of this host that the other members should show too. They are
+ * sent when they change, and to each new leader. A host whose findings stay the same sends nothing.
  */
 import type { ClusterView } from '../view.ts';
 import type { Finding } from './finding.ts';
@@ -15,7 +15,10 @@ export interface SenderDeps {
 
 export class FindingsSender {
   readonly #deps: SenderDeps;
-  /** The last report. Null if the leader may have another, such as that of a previous agent. */
+  /**
+   * The last report that was sent. Null if the leader may have a different one, such as that of
+   * this host's previous agent.
+   */
   #sent: { readonly term: number; readonly text: string } | null = null;
   #isSending = false;
 
@@ -26,7 +29,8 @@ export class FindingsSender {
   /** @param own called only if there is a leader to send the result to */
   check(own: () => readonly Finding[]): void {
     const { selfId: nodeId, leader, term, quorum } = this.#deps.view();
-    // A leader whose disk was rolled back may return in the same term.
+    // After a loss of quorum, a report with findings is sent again. The leader may return in the
+    // same term without it, if its disk was rolled back.
     if (!quorum && this.#sent?.text !== '[]') this.#sent = null;
     if (this.#isSending || !quorum || leader === null || leader === nodeId) return;
     const findings = bounded(

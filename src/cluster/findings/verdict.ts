@@ -25,7 +25,11 @@ export function judge(all: readonly Finding[], self: string): Judgement {
   return { verdict: worst ?? 'healthy', findings, warnings: warningsOf(findings, self) };
 }
 
-/** A holder hears only that another host answers. That host may know that kube-proxy is why. */
+/**
+ * Whether another finding already gives this one's cause, so that this one can be left out. A
+ * holder notices only that another host answers for its VIP too. That host may itself have reported
+ * the cause, which is kube-proxy without strictARP.
+ */
 function isExplained({ code, subject }: Finding, all: readonly Finding[]): boolean {
   return (
     code === 'service-vip-answered-twice' &&

@@ -19,11 +19,15 @@ const NEED_QUORUM: ReadonlySet<string> = new Set<FindingCode>([
   'vip-given-up',
   'vip-without-frontend',
   'worker-token-expiring',
-  // A reset would also destroy a log that a recovery may need.
+  // This remedy resets a member, which would also destroy a Raft log that a recovery of the quorum
+  // may need.
   'log-rolled-back',
 ]);
 
-/** Of these, only the first part of the remedy works. */
+/**
+ * The usual remedy of these findings also suggests removing the member, which needs a quorum. These
+ * texts replace that remedy.
+ */
 const FIRST_STEPS: Readonly<Record<string, string>> = {
   'member-unreachable': 'check its host, its agent and its network',
   'speakers-unreachable': 'check their hosts, their agents and their network',

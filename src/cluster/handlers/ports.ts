@@ -27,21 +27,34 @@ export interface ControlPorts extends ParseOptions {
   readonly clock: Clock;
   readonly crypto: Crypto;
   readonly signer: CertificateSigner;
-  /** The slow part of the local facts. It is collected first, so that the rest is current. */
+  /**
+   * Collects the state of the frontends, which is the slow part of `localFacts`. It is called
+   * first, so that the other facts are not stale by the time it ends.
+   */
   readonly frontendFacts?: () => Promise<LocalFacts['frontends']>;
   readonly localFacts: (frontends?: LocalFacts['frontends']) => LocalFacts;
   /** Returns undefined on a host without hooks. */
   readonly hookFailures?: () => readonly string[] | undefined;
   /**
-   * A client for another member; null to forward nothing. Otherwise two followers that each take
-   * the other for the leader would forward to each other until the caller times out.
+   * Returns a client for another member. Null if this instance must forward nothing, because it
+   * handles requests that were already forwarded. Two followers that each take the other for the
+   * leader would otherwise pass a request back and forth until the caller times out.
    */
   readonly peer: ((id: NodeId) => Operations) | null;
-  /** A voter, which may be this node. Without it, only heartbeat acks count. */
+  /**
+   * Returns a client with which the leader asks a voter, possibly itself, whether it can still
+   * vote. If this is absent, the leader judges the voters only by their replies to heartbeats.
+   */
   readonly voter?: (id: NodeId) => Pick<Operations, 'checkVoter'>;
-  /** A member's address after `member renumber`, which may have freed its old one for another. */
+  /**
+   * A member's current address. After `holdfast member renumber`, that may differ from the address
+   * in the replicated state, which another member may then use.
+   */
   readonly endpointOf?: (member: { readonly id: string; readonly address: string }) => string;
-  /** The members' reachability reports and findings, shared by all instances for this node. */
+  /**
+   * What the members have reported about reaching the VIPs, and in `hostReports` their findings.
+   * All `Control` instances of this node share these two objects.
+   */
   readonly observations: Observations;
   readonly hostReports?: HostReports;
   /** This host's event log. */

@@ -10,7 +10,10 @@ export function stateOf({ node }: ControlPorts): ClusterState {
   return node.view().state;
 }
 
-/** A joiner that has no state yet must not report an empty cluster. */
+/**
+ * The replicated state. Throws `not-leader` on a host that has joined but has not received the
+ * state yet, because it would otherwise report an empty cluster.
+ */
 export function knownState(ports: ControlPorts): ClusterState {
   const { state, selfId, leader, removed } = ports.node.view();
   if (!removed && memberById(state, selfId) === undefined) throw notLeader(state, leader);
@@ -23,7 +26,10 @@ export function requireLeader(ports: ControlPorts): Member {
   return defined(memberById(state, selfId), 'the leader among the members');
 }
 
-/** For operations that depend on which members are reachable. */
+/**
+ * Requires that this node leads, and waits until it knows which members are reachable. A new leader
+ * takes all of them for unreachable until they have answered a heartbeat.
+ */
 export async function requireKnowingLeader(ports: ControlPorts): Promise<void> {
   requireLeader(ports);
   await ports.node.membersHeard();

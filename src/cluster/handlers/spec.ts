@@ -39,7 +39,8 @@ export async function applySpec(
   const options = { ...ports, vipProblem };
   if (isLargeDocument(request.document)) await ports.expectLargeSpec?.();
   const parsed = await inSlices(ports.clock, parsingSpec(request.document, options));
-  // Leadership may have moved between slices.
+  // Parsing a large spec takes several turns of the event loop, and the leader may have changed
+  // meanwhile.
   requireLeader(ports);
   for (let attempt = 1; ; attempt++) {
     const state = stateOf(ports);

@@ -17,9 +17,15 @@ import { buildingStatus } from '../status/status.ts';
 import type { ControlPorts } from './ports.ts';
 import { leaderElsewhere } from './preconditions.ts';
 
-/** A slower member's reply is not awaited. */
+/**
+ * How long to wait for another member's status, which has its connection counts, for example. A
+ * member that takes longer is left out.
+ */
 const COUNTS_WITHIN_MS = 300;
-/** The leader's reply has the faults of all hosts, so it gets longer. */
+/**
+ * How long to wait for the leader's status. It gets more time, because it has the faults of all
+ * hosts.
+ */
 const LEADER_WITHIN_MS = 1_000;
 
 export async function wholeStatus(
@@ -94,7 +100,10 @@ async function withPeerFacts(ports: ControlPorts, here: StatusDocument): Promise
   return needsCounts ? withBgpSessionsOf(withCountsOf(whole, replies), replies) : whole;
 }
 
-/** Only the leader knows which voters cannot write or are about to stop. */
+/**
+ * Lowers the number of further failures that the cluster survives to the leader's figure. Only the
+ * leader knows which voters cannot write to their disks, or are about to stop.
+ */
 function withLeaderCount(here: StatusDocument, leader: StatusDocument | undefined): StatusDocument {
   const theirs = leader?.cluster.failuresLeft ?? null;
   if (theirs === null) return here;

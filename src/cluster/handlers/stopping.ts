@@ -1,7 +1,8 @@
 /**
- * Answers whether a member can stop, and gives it the turn. Before a yes, every other voter writes
- * to its disk. A voter remembers its own turn, which thus outlasts the leader and ends with the
- * voter's agent.
+ * Answers whether a member can stop, and gives it the *turn*: the permission to stop, which only
+ * one member has at a time. Before the leader says yes, every other voter proves that it can still
+ * write to its disk. A voter also remembers that it has the turn. The turn thus survives a change
+ * of leader, and ends when that voter's agent stops.
  */
 import { defined } from '../../base/assert.ts';
 import { type Millis, within } from '../../base/clock.ts';
@@ -53,13 +54,17 @@ export async function requestStopTurn(ports: ControlPorts, name: string): Promis
   if (isRunning && (await ask(ports, member.id, true)) === null) {
     return { ok: false, reason: `${name} does not answer` };
   }
-  // Another leader may have counted on this voter before it knew of its turn.
+  // The turn is refused if the term has changed meanwhile. Another leader may have let a second
+  // voter stop, counting on this voter before this voter had learned of its own turn.
   return ports.node.view().term === term
     ? verdict
     : { ok: false, reason: 'the leader has changed' };
 }
 
-/** A voter's answer to the leader. */
+/**
+ * A voter's answer to the leader's check. With `hasTurn`, the voter notes that it is about to stop.
+ * Otherwise it tests whether it can write to its disk.
+ */
 export async function checkVoter(
   { node, clock }: ControlPorts,
   hasTurn: boolean,
@@ -72,7 +77,10 @@ export async function checkVoter(
   return { eligible, reason, code };
 }
 
-/** The voters, after all that `member` would leave behind have been asked afresh. */
+/**
+ * The state of all voters. If `member` votes, each other voter that is believed to be available is
+ * first asked again, because the quorum would depend on them.
+ */
 export async function checkedVoters(ports: ControlPorts, member: Member): Promise<Voter[]> {
   const asked = votes(member) ? knownVoters(ports.node) : [];
   const answers = asked
@@ -81,7 +89,8 @@ export async function checkedVoters(ports: ControlPorts, member: Member): Promis
   const fresh = new Map(await Promise.all(answers));
   requireLeader(ports);
   const latest = acked(ports);
-  // A voter may have got a turn or failed since it answered, so the worse report counts.
+  // A voter may have got the turn to stop, or have failed, since it answered. So each voter's
+  // answer is compared with the leader's latest knowledge, and the worse of the two counts.
   const known = knownVoters(ports.node);
   const checked = votersOf(stateOf(ports), (id) =>
     fresh.has(id) ? (fresh.get(id) ?? null) : latest(id),
@@ -100,7 +109,8 @@ async function ask(ports: ControlPorts, id: NodeId, hasTurn: boolean): Promise<V
   const { clock, voter, stopTurns } = ports;
   if (voter === undefined) return acked(ports)(id);
   const call = (): Promise<VoterCheck> => voter(id).checkVoter({ hasTurn });
-  // The first call may find that an idle connection has been closed.
+  // The call is tried twice, because the first one may find that an idle connection has been
+  // closed.
   const answer = call()
     .catch(call)
     .catch((error: unknown): VoterReport => {

@@ -1,4 +1,7 @@
-/** What `status` says about members whose histories differ. Pure. */
+/**
+ * What `status` says about members whose Raft logs contradict each other, as after the restore of a
+ * VM snapshot. Such logs are said to have different *histories* (docs/design/rollback.md). Pure.
+ */
 import type { NodeId } from '../../raft/types.ts';
 import { readLog } from '../findings/definition.ts';
 import type { Detection } from '../findings/finding.ts';
@@ -13,7 +16,10 @@ const cause = 'as after the restore of a VM snapshot or a backup';
 export interface OtherHistories {
   /** The other members that have reported another history. */
   readonly diverged: readonly DivergedPeer[];
-  /** The leaders whose notices this member does not obey. */
+  /**
+   * The leaders that have told this member that its history differs, but that it does not obey
+   * (disputes.ts).
+   */
   readonly disputedIds: readonly NodeId[];
 }
 
@@ -39,7 +45,11 @@ export function historyAlarms(facts: HistoryFacts): Detection[] {
     .map((peer) => ({ ...peerAlarm(peer, facts), isShared: true }));
 }
 
-/** A leader may itself be the restored host, so it advises a reset only once its peer agrees. */
+/**
+ * The leader's finding about a member with another history. The leader may itself be the host that
+ * was restored. So it plainly advises a reset of the member only once that member has accepted its
+ * exclusion, and until then describes both possibilities.
+ */
 function peerAlarm({ id, report }: DivergedPeer, facts: HistoryFacts): Detection {
   const { view, name, isChartPod = false } = facts;
   const member = memberById(view.state, id);

@@ -1,13 +1,14 @@
 /**
- * The checksums of a log's entries. A snapshot keeps those of the entries that it replaces, in a
- * field that is no part of the state, and that older versions skip. Pure.
+ * The checksums of the Raft log's entries, by which members compare their logs. When a Raft
+ * snapshot replaces old entries, it keeps their checksums. They are in a field of their own, which
+ * is no part of the replicated state, and which older versions skip. Pure.
  */
 import { crc32 } from 'node:zlib';
 import { CompactedEntries } from '../../../proto/gen/state.ts';
 import { MAX_CHECKSUMS } from '../../raft/message.ts';
 import type { Entry, Index, LogReader, Snapshot } from '../../raft/types.ts';
 
-/** They add up to 128 KiB to a snapshot. */
+/** The most checksums that a Raft snapshot keeps. They make it up to 128 KiB larger. */
 export const MAX_COMPACTED_CHECKSUMS = 32_768;
 const CHECKSUM_BYTES = 4;
 
@@ -23,7 +24,10 @@ export function checksumOf(entry: Entry): number {
   return checksum;
 }
 
-/** Of the entries up to `index`, newest first, as far as they are known. */
+/**
+ * The checksums of the last `limit` entries up to `index`, newest first. The list is shorter if the
+ * older ones are no longer known.
+ */
 export function checksumsUpTo(log: LogReader, index: Index, limit = MAX_CHECKSUMS): number[] {
   if (index > log.lastIndex()) return [];
   const first = Math.max(log.firstIndex(), index - limit + 1);
@@ -40,7 +44,7 @@ export function checksumsUpTo(log: LogReader, index: Index, limit = MAX_CHECKSUM
   return checksums;
 }
 
-/** For a snapshot that is about to replace a part of `log`. */
+/** Returns the snapshot with the checksums of the entries that it is about to replace in `log`. */
 export function withChecksums(snapshot: Snapshot, log: LogReader): Snapshot {
   const { meta, data } = snapshot;
   const all = checksumsUpTo(log, meta.index, MAX_COMPACTED_CHECKSUMS);

@@ -1,22 +1,37 @@
 /**
- * Rules H8 and H9 (docs/design/rollback.md). Voters that are restored to before a membership change
- * can be a quorum of their own, so a member weighs a notice against the voters that it knows. Pure.
+ * Decides whether a member obeys a *notice*: a leader's message that the member's Raft log
+ * contradicts the leader's. Voters that were restored from a backup made before others joined can
+ * be a quorum by their own records, and send notices too. A notice therefore lists the leader's
+ * *backers*, the members that support it, and the receiver weighs them against the voters that it
+ * knows. See rules H8 and H9 in docs/design/rollback.md. Pure.
  */
 import type { Millis } from '../../base/clock.ts';
 import type { NodeId, Role } from '../../raft/types.ts';
 import { votes } from '../state/roles.ts';
 import type { ClusterState } from '../state/state.ts';
 
-/** Longer than the pause between two reports, each of which brings another notice. */
+/**
+ * A dispute ends this long after the last notice. That is longer than the pause between two of this
+ * member's reports of its log, each of which brings another notice.
+ */
 const DISPUTE_MS: Millis = 3_000;
-/** Long enough for running voters to elect a leader. */
+/**
+ * How long a member waits for another leader before it obeys a notice that lists no backers. It is
+ * long enough for running voters to elect one.
+ */
 const PATIENCE_MS: Millis = 5_000;
 
 export interface Claim {
   readonly from: NodeId;
-  /** See `PeerHistories.backers`. Empty if the sender runs 0.10.0. */
+  /**
+   * The members that support the sender (see `PeerHistories.backers`). Empty if the sender runs
+   * 0.10.0.
+   */
   readonly backers: readonly NodeId[];
-  /** Whether another leader's notice can undo what this one demands. */
+  /**
+   * Whether another leader's notice can undo the effect of obeying this one. That is so for a
+   * speaker, which only reloads its log.
+   */
   readonly isReversible: boolean;
 }
 
@@ -30,7 +45,7 @@ interface Receiver {
 }
 
 interface Dispute {
-  /** Since when this member has had no other leader. */
+  /** Since when this member has followed no leader other than the disputed one. */
   readonly since: Millis;
   readonly lastAt: Millis;
   readonly isMinority: boolean;
@@ -61,7 +76,11 @@ export class Disputes {
     return this.#byLeader.get(id)?.isOpen === true;
   }
 
-  /** Whether that leader has fewer backers than this member's quorum. It cannot be mutual. */
+  /**
+   * Whether the disputed leader `id` has fewer backers than a quorum of the voters that this member
+   * knows. Two sides can never both find this of each other, because a leader's backers include its
+   * own quorum.
+   */
   isMinority(id: NodeId): boolean {
     return this.has(id) && this.#byLeader.get(id)?.isMinority === true;
   }
@@ -70,7 +89,10 @@ export class Disputes {
     return [...this.#byLeader.keys()].filter((id) => this.has(id));
   }
 
-  /** The wait for another leader outlasts a short pause in the notices. */
+  /**
+   * Ends the disputes whose notices have stopped. Their records are kept a little longer, so that a
+   * short pause in the notices does not restart the wait for another leader.
+   */
   expire(now: Millis): void {
     for (const [id, dispute] of this.#byLeader) {
       dispute.isOpen = now - dispute.lastAt < DISPUTE_MS;

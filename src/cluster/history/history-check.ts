@@ -1,6 +1,9 @@
 /**
- * Stands between the transport and the Raft core, which assumes that no disk was rolled back. It
- * drops what comes from another history, and carries out a leader's notice of that.
+ * Checks each message before the Raft core sees it, because the core assumes that no disk was ever
+ * rolled back. After a rollback, two members' logs can contradict each other: they have different
+ * *histories*. This check drops the messages that come from another history. It also carries out a
+ * *notice*, in which a leader tells this member that their histories differ. See
+ * docs/design/rollback.md.
  */
 import type { Millis } from '../../base/clock.ts';
 import type { Logger } from '../../base/log.ts';
@@ -12,7 +15,10 @@ import { type ClusterState, emptyState, memberById } from '../state/state.ts';
 import { OwnHistory, type OwnHistoryOptions } from './own-history.ts';
 import { PeerHistories, type PeerHistoriesDeps } from './peer-histories.ts';
 
-/** Longer than an election usually takes. */
+/**
+ * How often a member without a leader reports its log to the voters unasked. This is longer than an
+ * election usually takes.
+ */
 const REPORT_EVERY_MS: Millis = 2_000;
 
 const leaderTypes: ReadonlySet<MessageType> = new Set([
@@ -25,7 +31,10 @@ const leaderTypes: ReadonlySet<MessageType> = new Set([
 
 export interface HistoryCheckDeps extends PeerHistoriesDeps {
   readonly log: Logger;
-  /** Replaces this node's whole log and its term. False while a write is outstanding. */
+  /**
+   * Replaces this node's whole log and its term. Returns false, and does nothing, while a write is
+   * outstanding.
+   */
   readonly replaceLog: (snapshot: Snapshot) => boolean;
   /** Makes this leader forget what a speaker has acknowledged. */
   readonly resetProgress: (id: NodeId) => void;
@@ -67,7 +76,9 @@ export class HistoryCheck {
     const report = 'history' in message ? message.history : undefined;
     if (report === undefined) return message;
     if (!this.peers.check(from, report)) {
-      // A leader must step down at once if it was deposed, and cannot tell that from a rollback.
+      // A reply from another history must not count as an ack or a vote, but a refusal still gets
+      // through. A leader that was replaced must step down at once, and it also lacks the sender's
+      // entries, so it cannot tell that case from a rollback.
       const isRefusal = 'granted' in message ? !message.granted : message.term > view().term;
       return isRefusal ? message : null;
     }
@@ -77,8 +88,10 @@ export class HistoryCheck {
   }
 
   /**
-   * Call periodically. No leader contacts a member whose admission the voters have lost, so it
-   * reports unasked. Such a speaker cannot connect, and gets its notice with the refusal.
+   * Call periodically. A member without a leader reports its log to the voters unasked: if they
+   * were restored to a time before it joined, no leader would ever contact it. A speaker does not
+   * report. The voters would refuse its connection in that case, and the refusal serves as its
+   * notice.
    */
   tick(): void {
     const { state, selfId, quorum, atMs } = this.#deps.view();
@@ -97,7 +110,9 @@ export class HistoryCheck {
     const { type, from } = message;
     const hasLostEntries =
       type === 'heartbeat' && message.term >= term && message.commit > storage.lastIndex();
-    // After an exit (H7), it could lead its former voters again before that leader reconnects.
+    // This member has lost entries that it had acknowledged, and would normally exit (rule H7). But
+    // its restored state does not list this leader as a voter. After a restart, it could lead its
+    // former voters again before the leader has reconnected. So it is excluded instead.
     if (hasLostEntries && !this.own.isSpeaker && !isVoterIn(state, from)) {
       this.#exclude(from, storage.lastIndex());
       return null;
@@ -117,7 +132,9 @@ export class HistoryCheck {
     const view = this.#deps.view();
     const { index } = report.position;
     if (!own.disputes.accepts({ from, backers, isReversible: own.isSpeaker }, view)) {
-      // Neither side outnumbers the other, and no higher term ends either leadership.
+      // This member does not obey the notice. If both lead in the same term and neither side
+      // outnumbers the other, no higher term would ever end either leadership, so this one steps
+      // down.
       const isTied = term === view.term && !own.disputes.isMinority(from);
       if (isTied && view.role === 'leader') stepDown();
     } else if (!own.isSpeaker) {
@@ -130,7 +147,8 @@ export class HistoryCheck {
 
   #exclude(leader: NodeId, index: Index): void {
     const { log, view, onExcluded } = this.#deps;
-    // A leader must release the VIP, and a candidate's pending vote could still elect it.
+    // An excluded member takes no more part in Raft, so it steps down first. As a leader it must
+    // release the VIP, and as a candidate it could still be elected by a vote that is on its way.
     this.#deps.stepDown();
     this.own.end('excluded');
     log.error('node.diverged', { leader: nameIn(view().state, leader), index });
@@ -146,7 +164,11 @@ function nameIn(state: ClusterState, id: NodeId): string {
   return memberById(state, id)?.name ?? id;
 }
 
-/** Like a joiner's first snapshot, so that a crash during the reload leaves no assignment. */
+/**
+ * The snapshot with which a speaker replaces its log. Like that of a host that has just joined, it
+ * has only the cluster's identity and the members that are no speakers. If the agent crashes during
+ * the reload, it thus finds no VIP assigned to it.
+ */
 function peersOnly({ clusterId, clusterName, members }: ClusterState): Snapshot {
   return {
     meta: { index: 0, term: 0, config: emptyConfig },

@@ -1,6 +1,8 @@
 /**
- * A member's side of the comparison of histories (docs/design/rollback.md): it reports its log with
- * every reply, keeps another history out of that log, and acts on a leader's notice. Pure.
+ * A member's side of the check for rolled-back disks (docs/design/rollback.md). Two Raft logs that
+ * contradict each other have different *histories*. The member describes its log in every reply,
+ * and keeps entries of another history out of that log. It also tracks the effect of a *notice*, in
+ * which a leader tells it that their histories differ. Pure.
  */
 import type { Millis } from '../../base/clock.ts';
 import type {
@@ -17,10 +19,16 @@ import { checksumsUpTo } from './checksums.ts';
 import { Disputes } from './disputes.ts';
 import { committedIndex, conflictIndex, positionAt, samePosition } from './positions.ts';
 
-/** A leader repeats a conflicting append, so a conflict that is not renewed has ended. */
+/**
+ * How long a conflict between an append and this log is remembered. A leader repeats an append that
+ * got no answer, so a conflict that has not recurred in this time has ended.
+ */
 const CONFLICT_MS: Millis = 2_000;
 
-/** Why a member asks for no grant. */
+/**
+ * How far a member's log is known to differ from the leader's. In each of these states, the member
+ * asks for no grant.
+ */
 export type Divergence =
   /** Its log contradicts the leader's messages, and no notice has arrived. */
   | 'suspected'
@@ -28,13 +36,15 @@ export type Divergence =
   | 'reloading'
   /** A speaker joined in a part of the history that the voters have lost. */
   | 'forgotten'
-  /** Any other member keeps its log, and takes no part in Raft. */
+  /**
+   * A voter, witness or learner has obeyed a notice. It keeps its log, and takes no part in Raft.
+   */
   | 'excluded';
 
 export interface OwnHistoryOptions {
   readonly selfId: NodeId;
   readonly isSpeaker?: boolean;
-  /** An earlier agent was excluded with this log. */
+  /** Whether an earlier agent on this host was excluded from Raft, and left this log. */
   readonly isExcluded?: boolean;
 }
 
@@ -62,7 +72,10 @@ export class OwnHistory {
     return this.#conflict !== null || this.#isIncomplete ? 'suspected' : undefined;
   }
 
-  /** The state from before a reload. It stays in effect, or the replay would drop every VIP. */
+  /**
+   * While a speaker reloads its log, the state from before the reload; otherwise null. That state
+   * stays in effect meanwhile, because replaying the log from its start would drop every VIP.
+   */
   get keptState(): ClusterState | null {
     return this.#reload?.state ?? null;
   }
@@ -82,7 +95,10 @@ export class OwnHistory {
     }
   }
 
-  /** A report that acknowledges nothing. The Raft core of every version ignores term 0. */
+  /**
+   * A heartbeat reply that only describes this member's log, and acknowledges nothing. It has term
+   * 0, so that the Raft core of every version ignores it.
+   */
   bareReport(to: NodeId): HeartbeatReply {
     return {
       type: 'heartbeat-reply',
@@ -130,14 +146,21 @@ export class OwnHistory {
     if (this.#conflict !== null && now >= this.#conflict.until) this.#conflict = null;
   }
 
-  /** A voter that has lost acknowledged entries must stop, which the Raft core sees to. */
+  /**
+   * Handles a heartbeat whose commit index shows that this member has lost entries that it had
+   * acknowledged. A voter must then stop, and the Raft core sees to that. A speaker may continue,
+   * so the commit index is hidden from its core.
+   */
   #admitHeartbeat(heartbeat: Heartbeat): Heartbeat {
     if (this.#conflict?.from !== heartbeat.from) this.#conflict = null;
     this.#isIncomplete = this.isSpeaker && heartbeat.commit > this.#log.lastIndex();
     return this.#isIncomplete ? { ...heartbeat, commit: 0 } : heartbeat;
   }
 
-  /** A leader before 0.10.0 would answer a rejection with the same append at once. */
+  /**
+   * Drops an append that contradicts this log. The append is not rejected, because a leader before
+   * 0.10.0 would answer a rejection with the same append at once.
+   */
   #admitAppend(append: Append, now: Millis): Append | null {
     if (this.#isIncomplete) return null;
     const index = conflictIndex(this.#log, append);
@@ -150,7 +173,11 @@ export class OwnHistory {
     return append;
   }
 
-  /** A conflict may lie in entries whose commit this member has not learned. */
+  /**
+   * Describes this log to a peer, normally at the commit index. During a conflict it describes the
+   * conflicting entry instead, because this member may not have learned yet that the entry is
+   * committed.
+   */
   #report(to: NodeId): HistoryReport {
     const log = this.#log;
     const conflict = this.#conflict?.index ?? 0;

@@ -1,7 +1,12 @@
 /**
- * Compares the histories that other members report with this node's log (docs/design/rollback.md).
- * A deposed leader lacks their entries too. So a leader notifies a member only after a quorum has
- * confirmed its leadership, in a round that began after the report arrived.
+ * Compares the Raft logs that other members describe in their replies with this node's log. If a
+ * member has entries that the leader lacks, a disk may have been rolled back. The two then have
+ * different *histories*, and the leader tells the member so in a *notice*
+ * (docs/design/rollback.md).
+ *
+ * But a leader that has just been replaced also lacks such entries. So a leader sends a notice only
+ * after a quorum has confirmed its leadership, in a heartbeat round that began after the member's
+ * report arrived.
  */
 import type { Clock, Millis } from '../../base/clock.ts';
 import type { HistoryReport, Message } from '../../raft/message.ts';
@@ -12,9 +17,15 @@ import { memberById } from '../state/state.ts';
 import type { ClusterView } from '../view.ts';
 import { committedIndex, lacks } from './positions.ts';
 
-/** Each confirmation costs a heartbeat round, whose replies would start the next one. */
+/**
+ * The pause between two confirmations of the leadership. Each costs a heartbeat round, and without
+ * a pause the replies in that round would start the next one.
+ */
 const CONFIRM_PAUSE_MS: Millis = 50;
-/** Outlasts the longest pause between two campaigns. */
+/**
+ * How long a member stays listed as diverged after its last report. This outlasts the longest pause
+ * between two election campaigns.
+ */
 const LISTED_MS: Millis = 12_000;
 
 export interface PeerHistoriesDeps {
@@ -28,17 +39,20 @@ export interface PeerHistoriesDeps {
 
 export interface DivergedPeer {
   readonly id: NodeId;
-  /** Its latest one. */
+  /** The member's latest report of its log. */
   readonly report: HistoryReport;
 }
 
 export class PeerHistories {
   readonly #deps: PeerHistoriesDeps;
-  /** When each diverged member last showed that it is. */
+  /** The members with another history, each with the time of the last report that showed it. */
   readonly #diverged = new Map<NodeId, DivergedPeer & { readonly at: Millis }>();
   /** The members whose version compares histories. */
   readonly #reporting = new Set<NodeId>();
-  /** Diverged members that get no notice, because they could not weigh it. */
+  /**
+   * The members with another history that get no notice. They run 0.10.0, and would obey it without
+   * checking that a majority supports this leader.
+   */
   readonly #spared = new Set<NodeId>();
   #unconfirmed = new Map<NodeId, HistoryReport>();
   #isConfirming = false;
@@ -71,7 +85,10 @@ export class PeerHistories {
     return !differs;
   }
 
-  /** Heartbeats would keep such a member from electing another leader. It reports unasked. */
+  /**
+   * Whether to hold a message back. A member in `#spared` gets no heartbeats, because they would
+   * keep it from electing another leader. It goes on reporting its log without them.
+   */
   withholds({ type, to }: Message): boolean {
     return type === 'heartbeat' && this.#spared.has(to);
   }
@@ -84,8 +101,9 @@ export class PeerHistories {
   }
 
   /**
-   * This leader, and the members that can vote for no other. That includes its learners, which
-   * may be voters in the other history, and those that are excluded.
+   * The members that a notice lists as this leader's supporters: the leader itself, and the members
+   * that can vote for no other leader. Those include the learners that follow it, which may be
+   * voters in the other history, and the members that are excluded from Raft.
    */
   backers({ id: selfId, peers }: RaftStatus): readonly NodeId[] {
     const following = peers.filter(
@@ -99,7 +117,11 @@ export class PeerHistories {
       .filter((id) => ids.has(id));
   }
 
-  /** A speaker learns terms only from leaders, and no voter adopts its term. */
+  /**
+   * Whether a report shows another history. A speaker's term that is higher than this node's also
+   * counts: a speaker learns terms only from leaders, so that term must come from the other
+   * history. No voter adopts a speaker's term, so the difference would never go away by itself.
+   */
   #differs(from: NodeId, report: HistoryReport, { state, term }: ClusterView): boolean {
     if (report.term > term && isSpeaker(memberById(state, from))) return true;
     return lacks(this.#deps.storage, report.position);
@@ -126,7 +148,9 @@ export class PeerHistories {
     const isMember = memberById(view.state, to) !== undefined;
     if (isMember && !this.#differs(to, report, view)) return;
     if (isMember) this.#diverged.set(to, { id: to, report, at: clock.now() });
-    // 0.10.0 obeys any notice, and only a speaker recovers from a wrong one.
+    // A member that runs 0.10.0 obeys any notice, and only a speaker recovers from a wrong one.
+    // Other members of that version therefore get no notice from a leader that is its own only
+    // backer.
     const obeysBlindly = report.disputes === undefined && !isSpeaker(memberById(view.state, to));
     if (obeysBlindly && backers.length === 1) {
       this.#spared.add(to);

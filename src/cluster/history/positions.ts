@@ -1,6 +1,8 @@
 /**
- * Compares two members' logs by content. Raft assumes that an index and a term identify an entry,
- * but a voter whose disk was rolled back can write other entries under the same ones. Pure.
+ * Compares two members' Raft logs by content. Raft assumes that an index and a term identify an
+ * entry, but a voter whose disk was rolled back can write a different entry with the same index and
+ * term. A *position* therefore has an index, its term, and the checksums of the last entries up to
+ * that index. Pure.
  */
 import type { Append, LogPosition } from '../../raft/message.ts';
 import type { Index, LogReader } from '../../raft/types.ts';
@@ -32,8 +34,9 @@ export function lacks(log: LogReader, position: LogPosition): boolean {
 }
 
 /**
- * The first index at which a current leader's append shows a history that Raft cannot reconcile
- * with this log; null if there is none. Raft replaces an uncommitted entry of another term.
+ * The first index at which a current leader's append contradicts this log in a way that Raft cannot
+ * repair; null if there is none. An uncommitted entry of another term is no such conflict, because
+ * Raft simply replaces it.
  */
 export function conflictIndex(log: LogReader, append: Append): Index | null {
   const committed = committedIndex(log);

@@ -59,10 +59,13 @@ export async function admit(ports: AdmissionPorts, request: AdmitRequest): Promi
   const publicKeyHash = await signer.publicKeyHashOf(request.csr);
   const replaced = memberToReplace(node, request, publicKeyHash);
   const others = view.state.members.filter((it) => it !== replaced && it.name !== request.name);
-  // An equal address is a conflict for every role, and has its own message.
+  // A speaker may not share a host with another member. That check is skipped if even the port is
+  // equal: such an address is a conflict for every role, and is reported below with its own
+  // message.
   if (!others.some(({ address }) => address === request.address))
     refuseForeignHost(request.role, request.address, others);
-  // A speaker becomes a voter by joining again, and its host keeps its connections meanwhile.
+  // A speaker becomes a voter by joining again and replacing itself. The command then notes that
+  // the host is the same, so that the host keeps its connections meanwhile.
   const staysOnHost =
     replaced?.joinsAs === 'speaker' &&
     isSameHost(replaced.address, request.address) &&
@@ -86,13 +89,15 @@ export async function admit(ports: AdmissionPorts, request: AdmitRequest): Promi
   };
   await freeCapacity(node, request, joiner);
   if (replaced !== null && commandFormat(joiner) > clusterFormatVersion(view.state)) {
-    // The oldest member, possibly the replaced one, cannot apply this as a single command.
+    // The member with the oldest version, which may be the replaced one, cannot apply a replacement
+    // as a single command. So the removal and the addition are proposed separately.
     await node.propose({ type: 'remove-member', id: replaced.id }, ADMIT_TIMEOUT_MS);
     const { replaces: _, ...alone } = joiner;
     const { changed } = await node.propose(alone, ADMIT_TIMEOUT_MS);
     return answer(ports, request, { changed, publicKeyHash });
   }
-  // Proposed even if the key is known: only the log can tell whether this join is a retry.
+  // The command is proposed even if a member already has this public key. Only applying it in the
+  // Raft log can tell whether this join is a retry.
   const { changed } = await node.propose(joiner, ADMIT_TIMEOUT_MS);
   return answer(ports, request, { changed, publicKeyHash });
 }
@@ -109,7 +114,8 @@ async function answer(
     throw badRequest(`the member ${request.name} was removed while it was joining`);
   }
   const { clusterId, clusterName, spec } = state;
-  // Read together with the start of signing, in case the CA is rotated meanwhile.
+  // The CA is read in the same turn in which the signing starts. The reply thus has the CA that
+  // signed the certificate, even if the CA is rotated meanwhile.
   const { caCertificate, caKey } = signer;
   const certificate = await signer.sign({
     csr: request.csr,
@@ -127,7 +133,7 @@ async function answer(
     caCertificate,
     caKey: member.joinsAs === 'voter' && request.role === 'voter' ? caKey : null,
     vips: spec.vips,
-    // The joiner trusts these as voters until it has the state.
+    // The joining host trusts these members as voters until it has received the replicated state.
     members: withoutSpeakers(state.members)
       .filter((each) => each.id !== member.id)
       .map(({ id, name, address, publicKeyHash }) => ({ id, name, address, publicKeyHash })),
@@ -167,7 +173,12 @@ function memberToReplace(
   return replaced;
 }
 
-/** @throws OperatingError the joiner's conflict with the members, unless one removal resolves it */
+/**
+ * Checks that the joining host does not conflict with the members, as by its name or because the
+ * cluster is full. If removing one unreachable learner resolves the conflict, removes that learner.
+ *
+ * @throws OperatingError the conflict, if it remains
+ */
 async function freeCapacity(
   node: ClusterNode,
   request: AdmitRequest,
@@ -189,9 +200,10 @@ async function freeCapacity(
 }
 
 /**
- * An unreachable learner whose removal would admit a joining voter: the oldest one if the member
- * table is full, or the one with the name of a host that replaces the member at its address.
- * Without Kubernetes, nothing else removes the members of deleted machines.
+ * Finds an unreachable learner whose removal would admit a joining voter. If the cluster is full,
+ * that is the oldest such learner. If the joining host replaces the member at its address, but a
+ * learner has its name, it is that learner. Without Kubernetes, nothing else removes the members of
+ * machines that were deleted.
  */
 async function learnerInTheWay(
   node: ClusterNode,
@@ -211,7 +223,8 @@ async function learnerInTheWay(
     if (member.role !== 'learner' || member.joinsAs !== 'voter') return false;
     if (peer === undefined || peer.recentlyActive) return false;
     if (needsName) return member.name === name;
-    // The newest member may not have started its agent yet.
+    // A learner that has never answered is spared if it is the newest member, because it may not
+    // have started its agent yet.
     return peer.lastAckMs === null ? member !== byAge.at(-1) : peer.lastAckMs >= delayMs;
   });
 }
@@ -226,7 +239,10 @@ function unknownReplacement(state: ClusterState, name: string): OperatingError {
   });
 }
 
-/** A bound token admits only its role, and only a voter token replaces another role. */
+/**
+ * Checks a token that was created with `--role`. Such a token admits only hosts with that role.
+ * Only a voter's token may also replace a member that has a different role.
+ */
 function checkRole(state: ClusterState, { token, role, replace }: AdmitRequest): void {
   const bound = tokenRole(token);
   const replaced = (replace === null ? undefined : memberByName(state, replace))?.joinsAs ?? role;

@@ -37,8 +37,9 @@ export async function rotateCa(node: ClusterNode, request: RotateCaRequest): Pro
 }
 
 /**
- * The key of the current CA, for a voter. A member that has not applied the rotation refuses,
- * because it may also have missed the removal that preceded it.
+ * Returns the key of the current CA, for a voter that asks for it. This member refuses if it has
+ * not yet applied the rotation to that CA. It may then also have missed a removal that preceded the
+ * rotation, and would give the key to the removed host.
  *
  * @throws OperatingError `permission-denied`, `ca-key-missing`
  */

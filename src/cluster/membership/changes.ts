@@ -111,15 +111,19 @@ export async function setMember(
 }
 
 /**
- * Moves the VIP first, so that no failover waits for this node's lease. The `not-leader` error
- * makes the client repeat its request on the successor.
+ * Transfers the leadership and the VIP before this leader is removed or drained, so that clients
+ * need not wait for its lease to expire. Then throws `not-leader`, which makes the command repeat
+ * its request on the new leader.
  */
 async function handOver(node: ClusterNode, why: string): Promise<never> {
   const leader: NodeId = await node.transfer(null, why);
   throw notLeader(node.view().state, leader);
 }
 
-/** A member reports its own address. An operator may set it only while it is unreachable. */
+/**
+ * Checks an operator's change of a member's address. A running member reports its own address, so
+ * an operator may set it only while the member is unreachable.
+ */
 function checkMove(node: ClusterNode, member: Member, address: string): void {
   const problem = addressProblem(address);
   if (problem !== null) throw badRequest(problem);

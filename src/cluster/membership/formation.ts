@@ -1,17 +1,21 @@
 /**
  * The decisions of `holdfast bootstrap` on a host without data: wait, join, or create the cluster.
  *
- * A silent VIP proves nothing, because its holder may be down. So a host needs one of two grounds
- * to create the cluster, and neither counts once the host has seen the VIP answer:
+ * A VIP that does not answer is no proof that there is no cluster, because its holder may be down.
+ * So a host needs one of two grounds to create the cluster, and neither counts once the host has
+ * seen the VIP answer:
  *
- * - Without a peer list, the operator's one-time permission.
- * - With one, it sorts first and all peers were unconfigured at one instant. A majority would not
- *   do: wiped hosts forget, and could outvote an unreachable member. Probes are not simultaneous,
- *   so the proof is two consecutive rounds with the same sessions. A host ends its session before
- *   it tries to join or create a cluster.
+ * - Without a list of peers (`--peers`), it needs the operator's one-time permission.
+ * - With such a list, its own entry must sort first, and all peers must have been *unconfigured*,
+ *   without data, at one instant. A majority would not do: hosts that were wiped have forgotten the
+ *   cluster, and could outvote a member that is unreachable.
  *
- * In a pod the peers are the voter Nodes, and the holder of a Lease takes the place of the host
- * that sorts first. It creates the cluster only while Kubernetes has no record of one.
+ * The peers cannot all be probed at one instant. So each unconfigured host reports a *session* ID,
+ * and ends that session before it tries to join or create a cluster. If two consecutive rounds of
+ * probes find the same sessions, all peers were unconfigured between the rounds.
+ *
+ * In a pod, the peers are the voter Nodes, and the holder of a Kubernetes Lease takes the place of
+ * the host that sorts first. It creates the cluster only while Kubernetes has no record of one.
  */
 
 export interface UnconfiguredPeer {
@@ -48,7 +52,10 @@ export interface VipAnswer {
 
 /** What Kubernetes knows about the cluster. */
 export type Registration =
-  /** `founder` is the name of the Lease's holder. */
+  /**
+   * Kubernetes has no record of a cluster. `founder` is the host that holds the Kubernetes Lease,
+   * and so may create one.
+   */
   | { readonly kind: 'vacant'; readonly founder: string | null }
   | {
       readonly kind: 'recorded';
@@ -59,16 +66,18 @@ export type Registration =
     };
 
 export interface Observation {
-  /** Empty without a peer list. */
+  /** The latest round of probes of the peers; empty without a peer list. */
   readonly peers: Round;
-  /** Null if every VIP was silent. */
+  /** The answer of a VIP; null if no VIP has answered. */
   readonly answer: VipAnswer | null;
   /** Whether a VIP has ever answered this host, across restarts. */
   readonly hasSeenVip: boolean;
   readonly hasPermission: boolean;
-  /** Only in a pod. */
+  /** What Kubernetes has recorded about the cluster. Present only in a pod. */
   readonly registration?: Registration;
-  /** The recorded peers that are not among `peers`. */
+  /**
+   * The probes of the peers that the record in Kubernetes lists, but that are not among `peers`.
+   */
   readonly formerPeers?: Round;
 }
 
@@ -77,7 +86,10 @@ export interface JoinStep {
   /** The address that this host advertises. */
   readonly address: string;
   readonly via: string;
-  /** The member that had this host's address, or else its name. */
+  /**
+   * The member that this host replaces: the one that has this host's address, or else the one that
+   * has its name. Null if there is none.
+   */
   readonly replace: MemberPeer['members'][number] | null;
 }
 
@@ -89,7 +101,7 @@ export type Action =
 export type Step =
   | Action
   | { readonly kind: 'wait'; readonly reason: string }
-  /** Probe again at once. */
+  /** Probe the peers again at once, to confirm that their sessions have not changed. */
   | { readonly kind: 'confirm' }
   /** Wait: the VIP is silent, and this host may not create the cluster. */
   | { readonly kind: 'forbidden'; readonly because: 'vip-seen' | 'no-permission' };

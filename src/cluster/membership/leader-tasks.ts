@@ -1,7 +1,8 @@
 /**
- * The leader's own tasks, checked a few times a second. It hands over if it may not hold the VIP
- * (rule R7) or a preferred host is ready, promotes learners that have caught up, and repairs the
- * membership (rule R16).
+ * The leader's own tasks, checked a few times a second. It transfers the leadership if it may not
+ * hold the VIP (rule R7), or if a host with a higher priority is ready. It also promotes learners
+ * that have caught up, and repairs the membership (rule R16). The rules are in
+ * docs/design/lease.md.
  */
 
 import type { Millis } from '../../base/clock.ts';
@@ -20,11 +21,15 @@ import { ableToLead, bestSuccessor, isImpaired, learnersToPromote } from './prom
 import { nextRepair, type Repair, withoutLeaving } from './repair.ts';
 
 /**
- * The lease depends on new voters at once, but a process that has just started is busy. A learner
- * is therefore promoted only after its acks have been steady for this long.
+ * Once a learner is promoted, the lease depends on its replies to heartbeats. But an agent that has
+ * just started is busy, and may reply late. A learner is therefore promoted only after its replies
+ * have been steady for this long.
  */
 const STEADY_MS: Millis = 1_000;
-/** After this long it is promoted anyway, because a lone voter tolerates no failure. */
+/**
+ * After this long, a learner is promoted even if its replies are not steady, because a lone voter
+ * tolerates no failure.
+ */
 const MAX_WAIT_MS: Millis = 10_000;
 
 export interface LeaderTaskPorts {
@@ -58,7 +63,8 @@ export class LeaderTasks {
   check(status: RaftStatus, state: ClusterState, eligibility: Eligibility, now: Millis): void {
     if (this.#busy || status.role !== 'leader' || status.transferTarget !== null) return;
     if (this.#leading?.term !== status.term) this.#leading = { term: status.term, since: now };
-    // A handover would leave no leader, and no change could be committed.
+    // While no election could succeed, the leader does nothing. Giving up the leadership would
+    // leave no leader, and no change of the membership could be committed.
     if (isElectionBlocked(status, false)) return;
     const { routeRank } = eligibility;
     const isBetter = (peer: PeerStatus): boolean =>
@@ -92,7 +98,11 @@ export class LeaderTasks {
     }
   }
 
-  /** Disks on shared storage fail together, and idle followers may not have noticed yet. */
+  /**
+   * Transfers the leadership to `to`. If the reason is that this leader's disk has failed, the
+   * other voters test their disks first (`canStop`). Disks on shared storage fail together, and
+   * idle followers may not have noticed yet.
+   */
   #handOn(to: NodeId, why: string, own: Eligibility): Promise<unknown> {
     const { handOn, canStop } = this.#ports;
     if (canStop === undefined || !isDiskIneligible(own)) return handOn(to, why);

@@ -1,4 +1,7 @@
-/** Transfers leadership and the VIP (rule R8), on request or because this node is stopping. */
+/**
+ * Transfers the leadership and the VIP, on request or because this node is stopping (rule R8 in
+ * docs/design/lease.md).
+ */
 import { type Clock, type Millis, sleep } from '../../base/clock.ts';
 import { describeError } from '../../base/errors.ts';
 import type { Logger } from '../../base/log.ts';
@@ -25,7 +28,7 @@ export interface LeadershipTransferDeps {
   /** Null once the node has stopped. */
   readonly lease: () => LeaseView | null;
   readonly timing: () => Timing;
-  /** Runs one input and processes the core's output. */
+  /** Runs `input`, which calls the Raft core, and then processes the core's output. */
   readonly run: (input: () => void) => void;
   /** Removes the VIP and releases the lease, with or without a successor. */
   readonly releaseVip: () => void;
@@ -93,12 +96,15 @@ export class LeadershipTransfer {
     if (await this.#transferWithRetry()) return;
     if (!this.#isLeader()) return;
     this.#deps.releaseVip();
-    // The other voters may need this node's vote.
+    // Stay until another leader is elected, because the other voters may need this node's vote.
     if (machine.config.voters.length <= 1) return;
     await this.#wait(STOP_TIMEOUT_MS, ({ leader }) => leader !== null && leader !== selfId);
   }
 
-  /** The successor may need this node to commit its first entry, before it can claim. */
+  /**
+   * Waits until the new leader has committed the first entry of its term. It cannot claim the VIP
+   * before that, and may need this node's acknowledgment for the commit.
+   */
   async #awaitFirstCommit(): Promise<void> {
     const lease = this.#deps.lease();
     if (lease === null || lease.leader === null) return;
@@ -106,7 +112,11 @@ export class LeadershipTransfer {
     await this.#wait(FIRST_COMMIT_TIMEOUT_MS, () => machine.appliedTerm >= lease.term);
   }
 
-  /** Retries for up to E, since a briefly unresponsive successor is faster than an election. */
+  /**
+   * Tries to transfer the leadership, and returns whether that worked. It retries for up to
+   * `promiseMs`, the time for which voters refuse to elect another leader. Waiting for a successor
+   * that is briefly unresponsive is faster than an election.
+   */
   async #transferWithRetry(): Promise<boolean> {
     const { clock, log, machine } = this.#deps;
     const { heartbeatMs, promiseMs } = this.#deps.timing();

@@ -13,7 +13,9 @@ function canonicalHost(address: string): string {
 }
 
 /**
- * Members are matched to Nodes and neighbors by IP address, and speakers are not trusted.
+ * Refuses a speaker whose address is on another member's host. Members are matched to Kubernetes
+ * Nodes and to neighbors on the link by their IP address. Speakers are not trusted, so one must not
+ * be able to pass for another member in this way.
  *
  * @param others the members without the one that wants this address
  * @throws OperatingError `address-taken` if a speaker would be on another member's host

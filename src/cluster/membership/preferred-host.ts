@@ -1,8 +1,12 @@
 /**
- * Decides when a preferred host gets leadership and the VIP back. A move can break connections, so
- * a flapping host is damped: one leader must see it eligible for a whole hold-down, which doubles
- * with each of its consecutive short tenures. Every node counts those, because any may be the next
- * leader. A restart resets the counts.
+ * Decides when a *preferred* host, one with a higher priority than the leader's, gets the
+ * leadership and the VIP back. A move can break connections, so a host that keeps failing must not
+ * get them at once. One leader must first see that host eligible for a whole waiting time, the
+ * *hold-down*.
+ *
+ * The hold-down doubles each time in a row that the host's time as leader, its *tenure*, was short.
+ * Every node counts these short tenures, because any node may be the next leader. A restart of the
+ * agent resets its counts.
  */
 import type { Millis } from '../../base/clock.ts';
 import type { RaftStatus } from '../../raft/rawnode.ts';
@@ -13,13 +17,16 @@ import { ableToLead, isImpaired, isLevel } from './promotion.ts';
 
 export interface HoldDown {
   readonly holdMs: Millis;
-  /** The limit of the doubling. */
+  /** The longest hold-down that the doubling can reach. */
   readonly maxHoldMs: Millis;
 }
 
 export const defaultHoldDown: HoldDown = { holdMs: 30_000, maxHoldMs: 3_600_000 };
 
-/** A tenure of this many base hold-downs resets the doubling. */
+/**
+ * A tenure counts as short unless it lasts this many times `holdMs`. A longer one resets the
+ * doubling.
+ */
 const STEADY_HOLDS = 20;
 
 interface Tenure {
