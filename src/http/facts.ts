@@ -12,7 +12,10 @@ export interface HttpFacts {
   readonly raft: RaftFacts;
   /** As the leader sees them; empty elsewhere. */
   readonly members: readonly MemberFacts[];
-  /** How many more voters may fail before the quorum is lost; null where only the leader knows. */
+  /**
+   * How many more voters may fail before the quorum is lost, or no voter could hold the VIP. Only
+   * the leader knows this, so it is null on the other members.
+   */
   readonly spareVoters: number | null;
   /** The safety mechanisms that apply to this host, and whether each is active. */
   readonly guards: readonly { readonly name: string; readonly isUp: boolean }[];
