@@ -11,10 +11,16 @@ import { publicKeyHash } from './inspect.ts';
 
 export const endorsementScheme = 'holdfast-endorsement:';
 
-/** Older links are dropped. A verifier needs one link per generation that it has missed. */
+/**
+ * The longest chain; older links are dropped. A verifier needs one link for each successive signer
+ * that it does not know, such as one for each CA rotation that it has missed.
+ */
 export const MAX_ENDORSEMENT_LINKS = 16;
 
-/** The scope, and the id of every party, in a chain of CAs. Members use the cluster id. */
+/**
+ * Every signature covers a scope and the subject's id. A chain of CAs uses this value for both. A
+ * chain of members uses the cluster's id as its scope.
+ */
 export const caScope = 'ca';
 
 export interface Party {
@@ -61,7 +67,10 @@ export function endorsementOf(certificate: X509Certificate): string {
   return new RegExp(`URI:${endorsementScheme}(\\S+)`).exec(certificate.infoAccess ?? '')?.[1] ?? '';
 }
 
-/** Whether the nearest signer that the verifier knows is trusted, and each link up to it valid. */
+/**
+ * Follows the chain from `subject` to the first signer that the verifier knows. True if that signer
+ * is trusted, and every link up to it is valid.
+ */
 export function isEndorsed(
   endorsement: string,
   scope: string,
@@ -71,7 +80,8 @@ export function isEndorsed(
   const path: { readonly link: Link; readonly subject: Party }[] = [];
   for (const link of linksOf(endorsement).map(parseLink)) {
     if (path.length > 0 && !link.mayEndorse) return false;
-    // Verified from the trusted end, so that an invented chain costs one signature check.
+    // The links are collected in reverse, so that verification begins at the trusted signer. An
+    // invented chain then fails at the first signature check.
     path.unshift({ link, subject: path[0]?.link.signer ?? subject });
     const trust = trustIn(link.signer);
     if (trust === 'unknown') continue;

@@ -14,7 +14,10 @@ import { type Ca, loadCa } from './ca.ts';
 import { isSignedBy, parseCertificates, publicKeyHash } from './inspect.ts';
 
 const FOLDER_MODE = 0o700;
-/** Holds the files of a CA switch until all of them are in place. */
+/**
+ * When the CA is replaced, this file holds the new CA and node certificate until each has been
+ * written to its own file, so that the replacement can be completed after a crash.
+ */
 const journalName = 'ca-switch.json';
 const stagedPrefix = 'staged-ca-';
 
@@ -97,7 +100,10 @@ function loadOwnCa(paths: PkiPaths, certificate: string, key: string | null): Ca
   }
 }
 
-/** The node's key (PEM), or null where none was written yet: a repeated join uses the same one. */
+/**
+ * The node's key (PEM), or null if none was written yet. A repeated `join` reads it, so that it
+ * presents the same key as the first attempt.
+ */
 export function readNodeKey(folder: string): string | null {
   const path = pkiPaths(folder).key;
   const key = readTextIfThere(path);

@@ -2,8 +2,9 @@
  * Reads and verifies certificates: node, cluster, validity period and issuer. It is synchronous and
  * uses only `node:crypto`, because every handshake calls it. Signing is in issue.ts.
  *
- * The signature and the time are checked separately. A member whose certificate expired while it
- * was off is still identified by its key, and only the caller knows the pinned keys.
+ * The signature and the validity period are reported separately. A member whose certificate expired
+ * while it was off is still accepted if its public key is the one that the cluster has recorded for
+ * it, and only the caller knows those keys.
  */
 import { createHash, type KeyObject, X509Certificate } from 'node:crypto';
 import type { Millis } from '../base/clock.ts';
@@ -52,7 +53,7 @@ export function publicKeyHash(key: KeyObject): string {
   return createHash('sha256').update(spki).digest('hex');
 }
 
-/** The hash that joiners pin, in kubeadm's format: `sha256:HEX` of the CA's public key. */
+/** The value of `join --ca-hash`, in kubeadm's format: `sha256:HEX` of the CA's public key. */
 export function caHashOf(certificate: X509Certificate): string {
   return `sha256:${publicKeyHash(certificate.publicKey)}`;
 }

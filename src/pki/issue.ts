@@ -51,10 +51,12 @@ export async function createCa(options: {
   const key = createKey();
   const keys = await keyPair(key);
   const keyHash = publicKeyHash(createPublicKey(key));
-  // Through DER, so that a private key in the same PEM file cannot end up in the bundle.
+  // The parent's certificate is parsed and passed on as DER, so that a private key in the same PEM
+  // file cannot end up in the bundle.
   const issuer = parent && new x509.X509Certificate(new X509Certificate(parent.certificate).raw);
   const signing = await signingKey(parent?.key ?? key);
-  // Unique, because the parent may be a former CA of the same cluster.
+  // The key's hash makes the name unique. The parent may be a former CA of the same cluster, which
+  // would otherwise have the same name.
   const subject = commonName(`holdfast-ca ${keyHash.slice(0, 8)} ${options.clusterName}`);
   const certificate = await x509.X509CertificateGenerator.create({
     serialNumber: serialNumber(),
@@ -79,7 +81,11 @@ export async function createCa(options: {
   return { certificate: pem(certificate) + (issuer === undefined ? '' : pem(issuer)), key };
 }
 
-/** The name constraints keep a stolen intermediate from impersonating the operator's servers. */
+/**
+ * The extensions of a cluster CA that the operator's own CA has signed. They restrict it to names
+ * under `holdfast`, so that its key, if stolen, cannot be used to impersonate the operator's
+ * servers.
+ */
 function intermediateExtensions(issuer: x509.X509Certificate): x509.Extension[] {
   // NameConstraints (RFC 5280 4.2.1.10), for which the library has no class.
   const tag = { sequence: 0x30, permitted: 0xa0, excluded: 0xa1, dnsName: 0x82, ipAddress: 0x87 };
@@ -114,7 +120,10 @@ function endorsementExtensions(endorsement = ''): x509.Extension[] {
   return [new x509.AuthorityInfoAccessExtension({ caIssuers: endorsementScheme + endorsement })];
 }
 
-/** An endorsement is verified by its own signatures, so it is safe to copy from a request. */
+/**
+ * The endorsement (see endorsement.ts) that a certificate request carries. It can be copied into
+ * the certificate unchecked, because whoever relies on it verifies its own signatures.
+ */
 function requestedEndorsement(request: x509.Pkcs10CertificateRequest): string | undefined {
   const access = request.extensions.find(
     (each) => each instanceof x509.AuthorityInfoAccessExtension,
@@ -243,7 +252,7 @@ async function keyPair(privatePem: string): Promise<webcrypto.CryptoKeyPair> {
   };
 }
 
-/** A CA's key, which may be an operator's own: EC or RSA. */
+/** Imports a CA's private key for signing. It may be the operator's own, and so EC or RSA. */
 async function signingKey(privatePem: string): Promise<{
   readonly key: webcrypto.CryptoKey;
   readonly algorithm: { readonly name: string; readonly hash: string };

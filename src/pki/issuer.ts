@@ -26,10 +26,16 @@ export interface IssuerReply {
   readonly result: string | OperatingErrorInit;
 }
 
-/** Joins tend to come together. After that the thread's memory is freed. */
+/**
+ * The thread ends after this long without a call, which frees its memory. It does not end at once,
+ * because hosts tend to join together.
+ */
 const IDLE_MS: Millis = 3_000;
 
-/** Loads the library on the calling thread, which blocks it for longer than a lease may last. */
+/**
+ * Runs the X.509 library on the calling thread. Loading the library can block that thread for
+ * longer than a lease lasts, so a running agent uses {@link IssuerThread} instead.
+ */
 export const inlineIssuer: Issuer = async (operation, input) =>
   (await import('./issue.ts'))[operation](input as never);
 

@@ -24,7 +24,10 @@ export interface RenewalDeps {
   readonly keys: NodeKeys;
   readonly name: string;
   readonly issuer?: Issuer;
-  /** The CA on disk. The agent could not start with a certificate from another one. */
+  /**
+   * The CA on disk. A renewed certificate that another CA has signed is refused, because the agent
+   * could not start with it.
+   */
   readonly ca?: () => Ca;
   /** Whether the wall clock is right even though the certificate is dated in the future. */
   readonly isClockConfirmed?: () => boolean;
@@ -96,7 +99,9 @@ export class Renewal {
   async #check(): Promise<void> {
     const { clock, log, folder, isClockConfirmed } = this.#deps;
     const { certificate } = this;
-    // A clock in the past (no RTC) would replace a good certificate with an expired one.
+    // If the certificate is not valid yet, this host's clock is probably in the past, as without a
+    // hardware clock. A renewal dated by that clock would replace a good certificate with an
+    // expired one, so it happens only if the clock is confirmed to be right.
     const isEarly = clock.wallNow() < certificate.notBeforeMs;
     let delayMs = isEarly ? RETRY_MS : CHECK_EVERY_MS;
     try {

@@ -11,8 +11,9 @@ export const NODE_LIFE_MS: Millis = 365 * DAY_MS;
 export const backdateMs: Millis = DAY_MS;
 
 /**
- * A certificate dated in the future means that this clock is behind, or that the signer's clock
- * was ahead. This clock is right if most other members' certificates are valid by it.
+ * Whether this host's clock appears to be right. If its own certificate is dated in the future,
+ * either its clock is behind or the signer's clock was ahead. Its clock counts as right if most
+ * other members' certificates are valid at the time that it shows.
  */
 export function peersConfirmClock(peerExpiries: readonly Millis[], wallNowMs: Millis): boolean {
   const valid = peerExpiries.filter((notAfterMs) => {

@@ -45,7 +45,7 @@ export function podApi(
   { accountDir, server }: Pick<PodSettings, 'accountDir' | 'server'>,
   { timeoutMs = 10_000, keepAlive = false } = {},
 ): PodApi {
-  // The kubelet renews both files.
+  // The kubelet renews the token and the CA certificate, so their files are read whenever needed.
   const token = (): string => readAccountFile(accountDir, 'token').trim();
   const target = (): Target => ({
     server,
@@ -63,7 +63,8 @@ export function podApi(
     try {
       return await client.call<T>(method, path, body, { signal: AbortSignal.timeout(timeoutMs) });
     } catch (cause) {
-      // The CA may have changed.
+      // The request failed without an answer from the API, perhaps because its CA has changed. The
+      // next call makes a new client, which reads the CA again.
       if (!(cause instanceof ApiError)) client = null;
       const message = `the Kubernetes API at ${server} failed: ${describeError(cause)}`;
       throw new OperatingError({ code: 'kubernetes-failed', message, cause });
@@ -91,7 +92,11 @@ export function isAccountDeleted(api: PodApi): Promise<boolean> {
   return api.call('GET', '/api').then(() => false, onStatus(401, true));
 }
 
-/** An uninstall deletes the pod's role at once, while its token may work for 10 s more. */
+/**
+ * Whether the API no longer lets the pod read its join Secret. This shows an uninstall sooner than
+ * {@link isAccountDeleted}: the pod's RBAC role is deleted at once, while its token may work for 10
+ * s more.
+ */
 export function hasLostRole(api: PodApi, joinSecret: string): Promise<boolean> {
   return api
     .get('secrets', joinSecret)

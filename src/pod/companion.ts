@@ -1,6 +1,8 @@
 /**
- * A pod's periodic work, in the agent's process and through its admin socket. Nothing waits for it,
- * so a failure of the Kubernetes API delays only this work. It must not block the event loop.
+ * The periodic work of a Holdfast pod, such as keeping its Kubernetes objects current and noticing
+ * that its member was removed. It runs in the agent's process, and calls the agent through the
+ * admin socket. Nothing waits for it, so a failure of the Kubernetes API delays only this work. It
+ * must not block the event loop.
  */
 import { type Millis, sleep } from '../base/clock.ts';
 import { describeError, errorCode, OperatingError } from '../base/errors.ts';
@@ -44,19 +46,26 @@ export class Companion {
   start(): void {
     void this.#run().then((why) => {
       this.#deps.log.warn('pod.restarts', { why });
-      // The agent hands over and exits, and the kubelet starts the container again.
+      // On SIGTERM, the agent hands its VIPs over and exits. The kubelet then restarts the
+      // container.
       process.emit('SIGTERM');
     });
   }
 
-  /** Whether no pod will follow this one. False if the Kubernetes API does not answer. */
+  /**
+   * Whether Holdfast is being uninstalled, so that no pod will replace this one. False if the
+   * Kubernetes API does not answer.
+   */
   isUninstalled(): Promise<boolean> {
     const { settings } = this.#deps;
     const api = podApi(settings, { timeoutMs: UNINSTALL_CHECK_MS });
     return hasLostRole(api, settings.joinSecret).catch(() => false);
   }
 
-  /** Resolves with the reason why the container must restart and look at its data again. */
+  /**
+   * Repeats the periodic work until the container must restart, and resolves with the reason. At
+   * its start, the container decides again whether to keep the host's data (decision.ts).
+   */
   async #run(): Promise<string> {
     const { clock, config, paths } = this.#deps;
     const steadyAt = clock.now() + ISOLATION_MS;
@@ -100,7 +109,10 @@ export class Companion {
     return isIsolated && (await isVoterRemoved(this.#deps, record)) ? this.#left() : null;
   }
 
-  /** The Node no longer matches the voter selector. The leader refuses if that costs the quorum. */
+  /**
+   * Removes this voter from the cluster, because its Node no longer matches the voter selector and
+   * now runs a speaker pod. The leader refuses if the removal would cost the quorum.
+   */
   async #resign(agent: Operations, { members, self }: StatusDocument): Promise<string> {
     try {
       const others = members.filter(({ id }) => id !== self.id);

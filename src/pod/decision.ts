@@ -1,6 +1,10 @@
 /**
- * What a starting pod does with the data on its host. Pure. A speaker's data can be replaced at any
- * time. A voter's is deleted only if it has never been used or its member has been removed.
+ * Decides what a starting pod does with the member data on its host. Pure. A speaker's data can be
+ * replaced at any time. A voter's is deleted only if it has never been used or its member has been
+ * removed.
+ *
+ * The *record* is the ConfigMap `holdfast-cluster`, which names the cluster that the pods belong
+ * to.
  */
 import type { PodRole } from './settings.ts';
 
@@ -15,9 +19,12 @@ export interface HostData {
   readonly hasAddress: boolean;
 }
 
-/** Which cluster Kubernetes names: in the record for voters, in the join Secret for speakers. */
+/**
+ * The ID of the Holdfast cluster as stored in Kubernetes. A voter reads it from the record, and a
+ * speaker from the Secret with which it joins.
+ */
 export type Recorded =
-  /** Null for the Secret of a cluster that runs outside Kubernetes. */
+  /** The ID is null in a Secret that an operator has made for a cluster outside Kubernetes. */
   | { readonly kind: 'cluster'; readonly clusterId: string | null }
   | { readonly kind: 'absent' }
   | { readonly kind: 'unreachable'; readonly reason: string };
@@ -33,7 +40,8 @@ export function startStep(role: PodRole, data: HostData, recorded: Recorded): St
   if (data.role === 'speaker') return withSpeakerData(role, data, recorded);
   if (data.isUnused && role === 'speaker') return { kind: 'wipe', reason: 'it is a speaker now' };
   if (recorded.kind === 'unreachable') {
-    // A founder may have lost the race for the record. Any other member needs no API.
+    // Unused data may be of a cluster that this host has just created, while another host's cluster
+    // got into the record first. Only the API can tell. Used data needs no such check.
     return data.isUnused ? { kind: 'wait', reason: recorded.reason } : { kind: 'run' };
   }
   if (recorded.kind === 'absent') return { kind: role === 'voter' ? 'record' : 'run' };
@@ -58,7 +66,8 @@ function withSpeakerData(role: PodRole, data: HostData, recorded: Recorded): Sta
   }
   if (recorded.kind === 'cluster') return { kind: 'wipe', reason: 'it is a voter now' };
   if (recorded.kind === 'unreachable') return { kind: 'wait', reason: recorded.reason };
-  // Its data is the only sign here that a cluster exists.
+  // The pod is a voter now, but there is no record. The speaker's data is the only sign on this
+  // host that a cluster exists, so it is not wiped.
   return {
     kind: 'refuse',
     reason: `this host is a speaker of cluster ${data.clusterId}, which no voter has recorded`,

@@ -1,4 +1,7 @@
-/** Elects the founder through a Kubernetes Lease. It is used only while no cluster is recorded. */
+/**
+ * Elects the voter pod that creates the Holdfast cluster (the founder), through a Kubernetes Lease.
+ * It is used only until the ConfigMap `holdfast-cluster` names a cluster.
+ */
 import type { V1Lease } from '@kubernetes/client-node';
 import type { Clock, Millis } from '../base/clock.ts';
 import type { PodApi } from './api.ts';

@@ -1,4 +1,7 @@
-/** The objects that pods keep in Kubernetes: the cluster's record, and one Secret for each role. */
+/**
+ * The objects that Holdfast's pods keep in Kubernetes: a ConfigMap with the cluster's ID and its
+ * voters' addresses (the record), and one Secret each for voters and speakers to join with.
+ */
 import type { V1ConfigMap, V1NodeList, V1Secret } from '@kubernetes/client-node';
 import { OperatingError } from '../base/errors.ts';
 import { MAX_MEMBERS } from '../cluster/state/state.ts';
@@ -11,7 +14,10 @@ const voterSecretName = 'holdfast-voter';
 
 export interface ClusterRecord {
   readonly clusterId: string;
-  /** The voters' addresses, which may outlast their Nodes' labels. */
+  /**
+   * The voters' addresses. A voter stays listed while it is a member, even if its Node has lost the
+   * label that selects voters.
+   */
   readonly peers: readonly Endpoint[];
   readonly stored: V1ConfigMap;
 }
@@ -33,7 +39,10 @@ export async function readRecord(api: PodApi): Promise<ClusterRecord | null> {
   throw invalid(api, `ConfigMap ${recordName}`, 'clusterId', 'delete it; the voters restore it');
 }
 
-/** The record's creation is atomic, so only one cluster is ever recorded. */
+/**
+ * Creates the record unless it exists. Kubernetes lets only the first creation succeed, so only one
+ * cluster is ever recorded.
+ */
 export async function createRecord(api: PodApi, clusterId: string, peer: string): Promise<void> {
   await api.put('configmaps', recordName, { data: { clusterId, peers: peer } }, null);
 }
@@ -67,7 +76,8 @@ export function secretValues({ data = {} }: V1Secret): Partial<Record<string, st
 
 /** The addresses of the Nodes that run voter pods. */
 export async function voterNodes(api: PodApi, selector: string, port: number): Promise<Endpoint[]> {
-  // Unlike `=linux`, this also matches a Node whose kubelet has not set its labels yet.
+  // `!=windows` is used instead of `=linux`, because it also matches a Node whose kubelet has not
+  // set its labels yet.
   const labelSelector = `${selector},kubernetes.io/os!=windows`;
   const query = new URLSearchParams({ labelSelector, limit: `${MAX_MEMBERS + 1}` });
   const { items } = await api.call<V1NodeList>('GET', `/api/v1/nodes?${query}`);

@@ -26,7 +26,10 @@ export async function isVoterRemoved(
   return lists.length > 0 && !lists.flat().some(({ name }) => name === config.node.name);
 }
 
-/** Repeats the join, which changes nothing for a member and otherwise yields a new ID. */
+/**
+ * Finds out by joining again with this speaker's key. If the speaker is still a member, that
+ * changes nothing and returns its ID. If it was removed, it is given a new ID.
+ */
 export async function isSpeakerRemoved(deps: DutyDeps): Promise<boolean> {
   const { api, settings, config, paths, clock } = deps;
   const invitation = await readInvitation(api, settings.joinSecret);

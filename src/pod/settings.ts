@@ -1,4 +1,7 @@
-/** What a pod's flags decide. `bootstrap --kubernetes` passes it on to the agent's companion. */
+/**
+ * The settings from a pod's flags. `bootstrap --kubernetes` passes them on to the periodic work
+ * that runs beside the agent (companion.ts).
+ */
 import type { KubernetesSettings } from '../cluster/state/kubernetes.ts';
 
 export const defaultAccountDir = '/var/run/secrets/kubernetes.io/serviceaccount';

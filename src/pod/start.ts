@@ -39,7 +39,9 @@ import type { PodSettings } from './settings.ts';
 
 const RETRY_MS = 1_000;
 const REJOIN_MS = 5_000;
-/** A member waits no longer than this for the API. */
+/**
+ * A host that is already a member waits no longer than this for the Kubernetes API at its start.
+ */
 const LOOKUP_MS = 3_000;
 
 export class PodStart {
@@ -60,7 +62,10 @@ export class PodStart {
     this.#election = new FounderElection(this.#api, deps.clock, request.name);
   }
 
-  /** Waits rather than fails, so that an operator can run commands in the pod. */
+  /**
+   * Retries after an error instead of exiting, so that the container stays up and an operator can
+   * run commands in it.
+   */
   async run(): Promise<AgentConfig> {
     for (;;) {
       try {
@@ -102,7 +107,8 @@ export class PodStart {
       case 'wipe':
         printLine(`deleting the data of ${config.node.name} to join again: ${step.reason}`);
         await this.#wipe();
-        // If the Secret names another cluster than its peers belong to, each join ends here.
+        // If the join Secret has the ID of one cluster and the addresses of another, every join is
+        // followed by another wipe. The pause slows that loop down.
         if (this.#wipes++ > 0) await sleep(clock, REJOIN_MS);
         return null;
       case 'wait':
@@ -137,7 +143,7 @@ export class PodStart {
     return config;
   }
 
-  /** The lock proves that no agent is using the data. */
+  /** Deletes this host's member data, under the lock that a running agent would hold. */
   async #wipe(): Promise<void> {
     const lock = await lockNamespace();
     const { paths, clock, printLine } = this.#deps;
@@ -197,7 +203,8 @@ export class PodStart {
     }
     const { token, caHash } = invitation;
     const request = { ...this.#request, token, caHash, peer, advertise: null, replace: null };
-    // An agent that is installed on this host must not be replaced by its namesake.
+    // An agent that is installed on the host itself has the same member name as this pod. Its lock
+    // makes the join fail, which would otherwise replace that member.
     const lock = await lockNamespace();
     await joinReplacing({ ...request, port, role: 'speaker' }, this.#deps).finally(() =>
       lock.release(),

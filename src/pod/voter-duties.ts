@@ -1,4 +1,7 @@
-/** What a voter pod keeps up while its agent runs: the objects, and the controller's connection. */
+/**
+ * What a voter pod maintains while its agent runs: the ConfigMap that names the cluster (the
+ * record), the Secrets for joining, and the controller's connection to Kubernetes.
+ */
 import type { V1Secret } from '@kubernetes/client-node';
 import type { Clock, Millis } from '../base/clock.ts';
 import type { Logger } from '../base/log.ts';
@@ -39,7 +42,10 @@ export interface DutyDeps {
 export class VoterDuties {
   readonly #deps: DutyDeps;
   #secret: string | null = null;
-  /** Each pod applies its options once, so that a rolling update does not alternate them. */
+  /**
+   * Each pod applies its controller options only once. During a rolling update, old and new pods
+   * would otherwise keep overwriting each other's options.
+   */
   #hasAppliedOptions = false;
   #connectedAt: Millis = Number.NEGATIVE_INFINITY;
 
@@ -47,7 +53,7 @@ export class VoterDuties {
     this.#deps = deps;
   }
 
-  /** Restores a deleted record. Needs no quorum. */
+  /** Returns the record, and creates it again if it was deleted. Needs no quorum. */
   async record(): Promise<ClusterRecord> {
     const { api, config } = this.#deps;
     for (;;) {
@@ -57,7 +63,10 @@ export class VoterDuties {
     }
   }
 
-  /** Deleting the Secret therefore changes the bootstrap secret. Needs no quorum. */
+  /**
+   * Keeps this host's bootstrap key in line with the voters' Secret. A missing Secret is generated
+   * anew, so deleting it changes the bootstrap secret. Needs no quorum.
+   */
   async followSecret(): Promise<void> {
     const secret = await obtainVoterSecret(this.#deps.api);
     if (secret === this.#secret) return;
@@ -101,7 +110,8 @@ export class VoterDuties {
     const { caHash } = await agent.caStatus();
     const stringData = { clusterId: config.cluster.id, peers, caHash, token };
     if (Object.entries(stringData).every(([key, value]) => values[key] === value)) return;
-    // The Secret comes first, so that failing writes cannot fill the token table.
+    // The Secret is written before the token is created. Otherwise each failed write of the Secret
+    // would leave an unused token behind, until the cluster's token table is full.
     const isStored = await api.put('secrets', settings.joinSecret, { stringData }, stored);
     if (!isStored || current !== undefined) return;
     const description = tokenDescription;
@@ -109,7 +119,10 @@ export class VoterDuties {
     for (const { id } of own) await agent.revokeToken(id);
   }
 
-  /** Connecting restarts the controller and discards what is known about the service proxies. */
+  /**
+   * Whether the cluster is already connected with this pod's options. Connecting again is avoided,
+   * because it restarts the controller and discards what is known about the service proxies.
+   */
   async #hasOwnOptions(agent: Operations): Promise<boolean> {
     const { api, settings } = this.#deps;
     const { kubernetes: active } = decodeState((await agent.saveSnapshot()).state);
@@ -126,7 +139,10 @@ export class VoterDuties {
     );
   }
 
-  /** After `kubernetes disconnect`, or if the controller cannot start. */
+  /**
+   * Whether the pod must connect Holdfast to Kubernetes again: after `kubernetes disconnect`, or if
+   * the controller cannot start.
+   */
   async #isDisconnected(agent: Operations): Promise<boolean> {
     if (this.#deps.clock.now() - this.#connectedAt < RECONNECT_MS) return false;
     const status = await agent.kubernetesStatus();

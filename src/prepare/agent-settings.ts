@@ -37,7 +37,8 @@ export function parseAgentSettings(text: string, path: string, flags: SettingFla
     throw invalid(path, `${refused} cannot be set here, only ${fields.join(', ')}`);
   }
   const { http = {} } = given;
-  // A complete document, so that the agent's own validation applies.
+  // The settings are completed with placeholders to a whole `agent.yaml`, so that the agent's own
+  // validation can check them.
   const document = {
     apiVersion,
     kind: 'Agent',

@@ -1,4 +1,7 @@
-/** What `bootstrap` does: probes the peers and the VIP, and follows `nextStep` until it joins. */
+/**
+ * Implements `holdfast bootstrap`, which creates or joins a cluster without an operator. It probes
+ * the peers and the VIP in rounds, and does what `nextStep` decides, until this host is a member.
+ */
 import { defined } from '../base/assert.ts';
 import { type Millis, sleep } from '../base/clock.ts';
 import { OperatingError } from '../base/errors.ts';
@@ -33,10 +36,13 @@ import { existingNode, hasCreatePermission, hasSeenVip, noteVipSeen } from './no
 import { withoutRepeats } from './progress.ts';
 
 const RETRY_MS: Millis = 1_000;
-/** Allows for one lost SYN or ARP request. Every round takes this long while the VIP is silent. */
+/**
+ * Allows for one lost SYN or ARP request. While nothing answers for the VIP, every round of probes
+ * takes this long.
+ */
 const VIP_CONNECT_MS: Millis = 1_500;
 
-/** Reads the cluster's record in Kubernetes. Its errors end {@link Bootstrap.run}. */
+/** In a pod, reads the ConfigMap that names the cluster. Its errors end {@link Bootstrap.run}. */
 type Registry = () => Promise<Registration>;
 
 export class Bootstrap {
@@ -47,7 +53,10 @@ export class Bootstrap {
   readonly #peers: ReadonlyMap<string, Endpoint>;
   readonly #port: number;
   readonly #registry: Registry | undefined;
-  /** Kept across attempts, so that a host that cannot join does not fill the token table. */
+  /**
+   * The join token is kept across attempts. Otherwise a host that cannot join would request one
+   * token after another, and fill the cluster's token table.
+   */
   #credentials: { readonly token: string; readonly caHash: string } | null = null;
 
   /** @param request its `peers`, if any, include this host and all have the same port */
@@ -81,7 +90,10 @@ export class Bootstrap {
     }
   }
 
-  /** One session: this host answers as unconfigured until it has something to do. */
+  /**
+   * Probes in rounds until this host can join or create a cluster. Meanwhile it answers the probes
+   * of other hosts as `unconfigured`, under a new random session ID.
+   */
   async #decide(): Promise<Action> {
     const self = this.#newSession();
     const at = { host: await freeListenHost(this.#port), port: this.#port };
@@ -151,7 +163,8 @@ export class Bootstrap {
     const index = sources.findIndex((source) => source !== null);
     const [host, source] = [vips[index], sources[index]];
     if (host === undefined || typeof source !== 'string') return null;
-    // A VIP that was left on this host's own interface says nothing about other hosts.
+    // Once the VIP has answered, a cluster exists, so a file notes that this host must never create
+    // one. That does not apply if the VIP is a leftover on this host's own interface.
     if (source !== host) await noteVipSeen(paths);
     return {
       vip: formatEndpoint({ host, port }),
@@ -173,7 +186,8 @@ export class Bootstrap {
     } catch (error) {
       if (!(error instanceof OperatingError)) throw error;
       if (/^(token|ca-hash)-/.test(error.code)) this.#credentials = null;
-      // An ARP or NDP reply is an answer too: a firewall may hide the holder's port.
+      // If another host has answered ARP or NDP for the VIP, that also shows that a cluster exists,
+      // although a firewall may have blocked the TCP probe of the VIP.
       if (error.code === 'vip-in-use' && 'mac' in error.facts) await noteVipSeen(this.#deps.paths);
       await this.#wait(explain(error));
     }
@@ -205,12 +219,17 @@ export class Bootstrap {
     }
     const request = { ...this.#request, ...this.#credentials, peer, advertise };
     const former = replace?.name ?? null;
-    // Probes do not list speakers, and a pod's Node may have been one.
+    // In a pod, this Node may have been a speaker before. The replies to probes do not list
+    // speakers, so `joinReplacing` replaces such a member when the join reports the conflict.
     const enter = this.#registry === undefined ? joinHost : joinReplacing;
     await enter({ ...request, role: 'voter', replace: former }, this.#deps);
   }
 
-  /** The leader takes a short stall for a failure, and retries would eventually hit one. */
+  /**
+   * Refuses to replace a member with this host's name while that member still accepts connections
+   * at its own address. The leader checks this too, but takes a short stall of that member for a
+   * failure, and the retries would eventually coincide with such a stall.
+   */
   async #refuseDuplicateName({ name, address }: NonNullable<JoinStep['replace']>): Promise<void> {
     const connecting = ownAddressTowards(endpointOf(address), this.#deps.clock);
     if ((await connecting.catch(() => null)) === null) return;

@@ -16,7 +16,9 @@ export interface Conflict {
   readonly clusterId: string;
 }
 
-/** getaddrinfo(3): the name does not exist, or no DNS server responded. */
+/**
+ * Whether a getaddrinfo(3) error says that the name does not exist, or that DNS did not respond.
+ */
 export function isUnresolved(code: string | undefined): boolean {
   return code === 'ENOTFOUND' || code?.startsWith('EAI_') === true;
 }

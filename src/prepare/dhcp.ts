@@ -1,4 +1,4 @@
-/** Gets the address of a new VIP from DHCP. The leader keeps the lease from then on. */
+/** Gets the address of a new VIP from DHCP. The leader renews the DHCP lease from then on. */
 import { type Clock, sleep } from '../base/clock.ts';
 import { describeError, OperatingError } from '../base/errors.ts';
 import { DECLINE_WAIT_MS, DhcpClient, nakText } from '../lan/dhcp/client.ts';
@@ -32,8 +32,10 @@ interface OfferOptions {
 }
 
 /**
- * Declines addresses that are in use only with a random client ID. A given one may have a
- * reservation or a running holder, and the server would block that address.
+ * Asks the DHCP server for an address. With a random client ID, an offered address that is already
+ * in use is declined, and another is requested. With a client ID that the user gave, it is not
+ * declined: the address may be reserved for that ID or held by a running cluster, and the server
+ * would block it.
  *
  * @param vip `dhcp` or `dhcp:CLIENT-ID`
  * @throws OperatingError `dhcp-failed`
@@ -90,10 +92,11 @@ function vipOffer(client: DhcpClient, offer: Reply, clientId: string): VipOffer 
 }
 
 /**
- * Takes a lease on the first offer that passes `check`. An offer reserves nothing, so the server
- * may give its address to another client meanwhile, and is then asked for another.
+ * Takes a DHCP lease on an offered address. An offer reserves nothing, so the server may give the
+ * address to another client meanwhile. The server is then asked for another offer.
  *
- * @param check resolves with whether the VIP is new; the cluster itself answers for one that is not
+ * @param check rejects to refuse the offer, and otherwise resolves with whether the address is a
+ *   new VIP. Only a new VIP must be unused, because the cluster itself answers for an existing one.
  */
 export async function takeLease(
   request: () => Promise<VipOffer>,

@@ -1,7 +1,7 @@
 /**
- * Checks the operator's claim that the other members are permanently off: none may respond on its
- * port, and no host may reply for a VIP. A reply disproves the claim, but silence does not prove
- * it.
+ * Checks the operator's claim, made with `--fenced` in `recover` or `snapshot restore`, that the
+ * other members are permanently off. None of them may respond on its port, and no host may reply
+ * for a VIP. A reply disproves the claim, but silence does not prove it.
  */
 import type { Clock } from '../base/clock.ts';
 import { OperatingError } from '../base/errors.ts';

@@ -18,7 +18,7 @@ import type { Link, VipPlacement } from '../vip/ports.ts';
 /** Two probes, because one may be lost. A neighbor replies within milliseconds. */
 const PROBE_ROUNDS = 2;
 const PROBE_WAIT_MS = 300;
-/** For callers that poll until a VIP is released. */
+/** The shorter wait of {@link vipAnswers}, whose callers poll until a VIP is released. */
 const QUICK_ANSWER_MS = 15;
 
 export function hostLinks(clock: Clock): readonly Link[] {
@@ -31,8 +31,9 @@ export function hostLinks(clock: Clock): readonly Link[] {
 }
 
 /**
- * Adds the qdisc that the fence needs before clients use this host, because adding it briefly
- * pauses transmission on the interface. Failures are left to the agent.
+ * Adds the `clsact` qdisc, to which the fence is attached. Adding it briefly pauses transmission on
+ * the interface, so it is done before clients use this host. A failure is ignored here and left to
+ * the agent.
  */
 export function readyLink({ index }: Link): void {
   using socket = new NetlinkSocket(NETLINK_ROUTE);
@@ -149,7 +150,9 @@ export async function freeListenHost(port: number): Promise<string> {
   });
 }
 
-/** Null, or the error's code. */
+/**
+ * Tries to listen on the port. Resolves with null on success, and otherwise with the error code.
+ */
 function tryListen(host: string, port: number): Promise<string | null> {
   return new Promise((resolve) => {
     const server: Server = createServer();

@@ -68,7 +68,7 @@ export interface InitRequest {
   /** The files of the operator's CA; null generates one. */
   readonly ca: { readonly certificate: string; readonly key: string } | null;
   readonly peers: readonly Endpoint[];
-  /** Another tool still holds the VIPs, so the cluster starts without them. */
+  /** `--beside`: another tool still holds the VIPs, so the cluster starts without them. */
   readonly isBeside: boolean;
   readonly routing?: RoutingRequest;
   readonly settings?: AgentSettings;
@@ -160,11 +160,13 @@ export async function inspectHost(
   const advertise = request.advertise ?? ownEndpoint(placements, links);
   const listenHost = await freeListenHost(advertise.port);
   if (isBeside) {
-    // Prepare the interfaces now, instead of during a VIP handover.
+    // Preparing an interface for the fence briefly pauses its traffic. Do that now, and not while
+    // the VIP is being taken over from the other tool.
     const carriers = new Set(placements.map((vip) => vip.interface));
     for (const link of links.filter(({ name }) => carriers.has(name))) readyLink(link);
   } else {
-    // A router with proxy ARP would answer for a routed VIP.
+    // A routed VIP outside this host's subnets is not probed, because a router with proxy ARP would
+    // answer for it and make it look taken.
     const onLink = placements.filter(
       ({ address }) => !routed.includes(address) || links.some((link) => isNear(address, link)),
     );
@@ -371,7 +373,10 @@ async function refuseConflicts(
   });
 }
 
-/** A new cluster CA. The operator's key only signs it as an intermediate and is never stored. */
+/**
+ * Creates a cluster CA. If the operator has given a CA of their own, that one signs the new CA as
+ * an intermediate, and its key is never stored.
+ */
 export async function chosenCa(
   { ca: files, clusterName }: Pick<InitRequest, 'ca' | 'clusterName'>,
   clock: Clock,

@@ -159,7 +159,8 @@ function likelyCarrier(
 }
 
 function refuseMissing(wanted: string, links: readonly Link[]): void {
-  // Whether the other selectors find one depends on the VIP, which is not known yet.
+  // Only a plain interface name is checked here. What a selector of the form `KIND:VALUE` finds can
+  // depend on the VIP, which is not known yet.
   if (wanted.includes(':') || links.some(({ name }) => name === wanted)) return;
   const names = links.filter((link) => !link.loopback).map(({ name }) => name);
   throw new OperatingError({
@@ -170,7 +171,10 @@ function refuseMissing(wanted: string, links: readonly Link[]): void {
   });
 }
 
-/** A node that cannot hold a VIP can still vote, so this only warns. */
+/**
+ * Warns of VIPs that this host cannot hold, or that another tool has configured here. These are not
+ * errors, because such a host can still vote.
+ */
 function warnOfVips(
   admitted: AdmitResult,
   request: JoinHostRequest,

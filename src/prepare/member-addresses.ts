@@ -15,7 +15,8 @@ const TIMEOUT_MS: Millis = 1_500;
 const MAX_TESTED = 9;
 
 /**
- * Warns of members that do not answer. A refusal only means that an agent is not running.
+ * Warns of members that do not answer at their address. A refused connection gets no warning: the
+ * host is reachable, and only its agent is not running.
  *
  * @throws OperatingError `member-address-local` if a member's address is also one of this host's
  */

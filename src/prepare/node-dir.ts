@@ -1,7 +1,7 @@
 /**
- * Manages a node's files during `init` and `join`. A node exists once its identity file does, which
- * is written last. Until then, a marker shows that no agent has used the files, so they may be
- * overwritten.
+ * Manages the files of a node, which here means this host's member, during `init` and `join`. A
+ * node exists once its identity file does, which is written last. Until then, the marker file
+ * `preparing` shows that no agent has used the files, so they may be overwritten.
  */
 import { mkdir, readdir, readFile, rename, rm, rmdir, stat, writeFile } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
@@ -82,7 +82,8 @@ export function differences(before: Origin, now: Origin): string[] {
 export async function beginNode(paths: Paths, origin: Origin): Promise<void> {
   const marker = join(paths.dataDir, markerName);
   const former = await readRecord(marker);
-  // A repeated join must present the same key, or it would conflict with its own name.
+  // The files of an interrupted attempt are removed only if another command wrote them. A repeated
+  // `join` must present the same key, or the cluster would refuse its name as taken.
   if (former !== null && former.command !== origin.command) await removeAll(nodeFiles(paths));
   await writeInDataDir(paths, async () => {
     await writeFile(marker, JSON.stringify(origin), { mode: 0o600 });
@@ -94,7 +95,10 @@ export function hasSeenVip(paths: Paths): Promise<boolean> {
   return isThere(vipSeenMark(paths));
 }
 
-/** The mark survives a power cut. Only {@link wipeNode} removes it. */
+/**
+ * Records in a file that the VIP has answered, after which `bootstrap` never creates a cluster on
+ * this host. The file survives a power cut. Only {@link wipeNode} removes it.
+ */
 export async function noteVipSeen(paths: Paths): Promise<void> {
   if (await hasSeenVip(paths)) return;
   await writeInDataDir(paths, async () => writeWhole(vipSeenMark(paths), ''));
@@ -108,7 +112,11 @@ export async function hasCreatePermission(paths: Paths): Promise<boolean> {
   return (await stat(createPermission(paths)).catch(() => null))?.isFile() === true;
 }
 
-/** @throws OperatingError `data-not-writable`: a permission that stays could be used twice */
+/**
+ * Deletes the file with which the operator allows `bootstrap` to create a cluster once.
+ * @throws OperatingError `data-not-writable`, because a file that stays would allow a second
+ *   cluster
+ */
 export async function removeCreatePermission(paths: Paths): Promise<void> {
   if (!(await hasCreatePermission(paths))) return;
   const path = createPermission(paths);
@@ -148,12 +156,17 @@ export async function finishNode(paths: Paths, awaitsFirstServer = false): Promi
   if (awaitsFirstServer) await writeFile(mark, '', { mode: 0o600 });
   else await rm(mark, { force: true });
   await rm(join(paths.dataDir, markerName), { force: true });
-  // A mark that stayed, or came back after a power cut, would erase a log that has been used.
+  // The rejoin file tells the agent of a removed voter to erase its Raft log at the next start and
+  // to join again (see rejoin.ts). If the file stayed, or came back after a power cut, the agent
+  // would erase the new log too. So the file is removed, and the directory is synced.
   await rm(rejoinMark(paths), { force: true });
   syncDirectory(paths.dataDir);
 }
 
-/** Moves the Raft log aside, where it stays until a reset. Null if there is no log. */
+/**
+ * Renames the Raft log's directory, and returns the new path, or null if there is no log. The
+ * renamed log stays until `holdfast reset`.
+ */
 export async function setLogAside(paths: Paths, clock: Clock): Promise<string | null> {
   if (!(await isThere(paths.raft))) return null;
   const time = new Date(clock.wallNow()).toISOString().replaceAll(/[-:.]/g, '');
@@ -168,7 +181,10 @@ export async function wipeLogsSetAside({ raft }: Paths): Promise<string[]> {
   return removeAll(logs.map((name) => join(dirname(raft), name)));
 }
 
-/** A diverged log may have the only copy of a change. Null for any other log. */
+/**
+ * Sets the Raft log aside if it has diverged from the leader's, as after a member's disk was
+ * restored, because it may have the only copy of a change. Returns null for any other log.
+ */
 export async function setDivergedLogAside(paths: Paths, clock: Clock): Promise<string | null> {
   return hasDiverged(paths.raft) ? setLogAside(paths, clock) : null;
 }
@@ -229,7 +245,10 @@ export async function hasLeft(paths: Paths): Promise<boolean> {
   }
 }
 
-/** Avoids Node's recursive mkdir, which loops forever if the kernel returns ENOENT (/proc). */
+/**
+ * Creates a directory and its parents. Node's recursive mkdir is avoided, because it loops forever
+ * if the kernel keeps returning ENOENT, as it does under /proc.
+ */
 async function makeFolder(path: string): Promise<void> {
   const above = dirname(path);
   if ((await missingFor(path)) === null) return;
@@ -264,7 +283,10 @@ async function remainsOf(paths: Paths): Promise<string | null> {
   return null;
 }
 
-/** An empty directory does not count: systemd and configuration tools create them in advance. */
+/**
+ * Whether a file or directory exists. By default, an empty directory does not count, because
+ * systemd and configuration tools create those in advance.
+ */
 async function isThere(path: string, evenEmpty = false): Promise<boolean> {
   try {
     return (await readdir(path)).length > 0 || evenEmpty;
@@ -279,7 +301,7 @@ async function readRecord(path: string): Promise<Origin | null> {
     if (typeof parsed !== 'object' || parsed === null) return {};
     return Object.fromEntries(Object.entries(parsed).map(([key, value]) => [key, String(value)]));
   } catch (error) {
-    // A truncated marker still counts.
+    // A file that exists but cannot be parsed, as after a crash, still counts as present.
     return errorCode(error) === 'ENOENT' ? null : {};
   }
 }

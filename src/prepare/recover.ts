@@ -24,13 +24,18 @@ export interface Recovered {
   readonly clusterName: string;
   readonly nodeName: string;
   readonly term: number;
-  /** The members that are permanently excluded. */
+  /** The names of the members that the operator has declared dead (`--fenced`), now removed. */
   readonly fenced: readonly string[];
-  /** How long the agent waits before it claims the VIP (rule R2). */
+  /**
+   * How long the agent waits before it claims the VIP, so that any earlier leader's lease has ended
+   * (rule R2 in docs/design/lease.md).
+   */
   readonly waitMs: number;
 }
 
-/** A concurrent `status` holds the lock only briefly. */
+/**
+ * How long to wait for the lock on the Raft log, which a concurrent `status` holds only briefly.
+ */
 const LOCK_WAIT_MS = 2_000;
 
 /** @throws OperatingError if a precondition fails, before anything is written */
@@ -49,7 +54,8 @@ export async function recoverNode(fenced: readonly string[], deps: Deps): Promis
     checkFenced(state.members, self.name, fenced);
     printLine('checking that the other members are down …');
     await verifyMembersFenced(state, others, config, clock);
-    // Cancels a pending rejoin, which would erase the recovered log.
+    // If this voter was removed from its cluster, a file may tell its agent to erase the log and
+    // join again at the next start. `finishNode` deletes that file, to keep the recovered log.
     if (existsSync(rejoinMark(paths))) await finishNode(paths);
     await rewriteLog(paths.raft, { clock, maxMs: LOCK_WAIT_MS }, (found) =>
       newEpoch(survivorIn(found)),
@@ -69,7 +75,10 @@ export async function recoverNode(fenced: readonly string[], deps: Deps): Promis
   }
 }
 
-/** How long a starting node must honor the longest promise that it ever made. */
+/**
+ * How long a starting node must wait before it votes. Before it stopped, it may have promised a
+ * leader not to vote for `promiseMaxMs`. The wait adds a margin for clock drift.
+ */
 export function owedMs(promiseMaxMs: number): number {
   return Math.ceil(promiseMaxMs * (1 + 2 * CLOCK_DRIFT));
 }

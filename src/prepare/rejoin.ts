@@ -1,7 +1,7 @@
 /**
- * A voter that was removed while offline joins again with its bootstrap key. The running agent
- * leaves a mark and exits, and the next one joins. Keys and settings stay, so an interrupted
- * attempt can be repeated.
+ * A voter that was removed while offline joins again, with the key that `holdfast bootstrap` has
+ * stored. The running agent writes its peers into a file (`rejoinMark`) and exits. The next agent
+ * finds that file and joins. Keys and settings stay, so an interrupted attempt can be repeated.
  */
 import { existsSync } from 'node:fs';
 import { readFile } from 'node:fs/promises';
@@ -22,8 +22,9 @@ import { leftMark } from './node-dir.ts';
 const RETRY_MS: Millis = 5_000;
 
 /**
- * Waits until one of `peers` has a quorum, and leaves the mark. False without
- * the key, after `holdfast leave`, or if another member has taken this one's name or address.
+ * Waits until one of `peers` has a quorum, and writes the file that makes the next agent join.
+ * Returns false instead if this host has no bootstrap key, if it has left with `holdfast leave`, or
+ * if another member has taken its name or address.
  */
 export async function prepareRejoin(
   config: AgentConfig,
@@ -46,7 +47,10 @@ export async function prepareRejoin(
   }
 }
 
-/** Joins under a new ID, then executes `command`. A failure is slow, to pace the restarts. */
+/**
+ * Joins under a new ID, then executes `command`. After a failure it waits before it throws, so that
+ * the agent is not restarted in a tight loop.
+ */
 export async function rejoin(
   config: AgentConfig,
   deps: Deps,

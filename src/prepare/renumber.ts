@@ -21,7 +21,8 @@ export interface Move extends AddressOverride {
 type KnownCluster = Pick<StatusDocument, 'members' | 'vips'>;
 
 /**
- * Replaces the overrides of any earlier run, so a mistake is corrected by running it again.
+ * Stores the new addresses in a local file, which overrides the addresses in the Raft log. Each run
+ * replaces the whole file, so a mistake is corrected by running the command again.
  *
  * @param assignments each `NAME=HOST[:PORT]`
  */
@@ -73,7 +74,10 @@ function refuseDuplicates(moves: readonly Move[], { members }: KnownCluster): vo
   }
 }
 
-/** Listeners bound to the old advertised host or port follow it. */
+/**
+ * The configuration with a new advertised address. A listen address that used the old advertised
+ * host or port gets the new one.
+ */
 function movedConfig(config: AgentConfig, advertise: string): AgentConfig {
   const from = split(config.advertise);
   const to = split(advertise);

@@ -41,11 +41,17 @@ export interface Restored {
   readonly nodeName: string;
   readonly dataDir: string;
   readonly caHash: string;
-  /** How long the agent waits before it claims the VIP (rule R2). */
+  /**
+   * How long the agent waits before it claims the VIP, so that any earlier leader's lease has ended
+   * (rule R2 in docs/design/lease.md).
+   */
   readonly waitMs: number;
   /** Where a log that could not be read was moved. */
   readonly damagedLog: string | null;
-  /** Whether the saved cluster was connected. Its token is not part of a snapshot. */
+  /**
+   * Whether the saved cluster was connected to Kubernetes. The token for that connection is not
+   * part of the snapshot file.
+   */
   readonly hasKubernetes: boolean;
   /** The names of the saved members that must join again. Witnesses are among the voters. */
   readonly voters: readonly string[];
@@ -57,7 +63,10 @@ interface Ground {
   readonly config: AgentConfig;
   readonly ca: Ca;
   readonly key: string;
-  /** The longest promise that may still be outstanding. */
+  /**
+   * The longest time for which this host may still owe an earlier leader a promise not to vote. The
+   * new node waits that long before it leads.
+   */
   readonly promiseMaxMs: number;
   readonly isLogDamaged?: boolean;
 }
@@ -82,7 +91,8 @@ export async function formerConfig(paths: Paths): Promise<AgentConfig | null> {
 export async function restoreSnapshot(request: RestoreRequest, deps: Deps): Promise<Restored> {
   const { paths } = deps;
   const file = decodeSnapshotFile(request.text);
-  // The new cluster uses this host's CA, not the one that the saved cluster rotated to.
+  // The saved state names a CA if the cluster had rotated its CA. That entry is dropped, because
+  // the new cluster uses this host's CA.
   const { ca: _, ...state } = decodeState(file.state);
   const lock = await lockNamespace();
   try {
@@ -93,7 +103,7 @@ export async function restoreSnapshot(request: RestoreRequest, deps: Deps): Prom
         : await formerGround(former, request, state, deps);
     const { config, ca, promiseMaxMs } = ground;
     await beginNode(paths, { command: 'restore', name: config.node.name });
-    // From here on there is no node until the last file is written.
+    // Once the Raft log is removed, this host has no node until the last file below is written.
     const damagedLog = ground.isLogDamaged ? await setLogAside(paths, deps.clock) : null;
     await rm(paths.raft, { recursive: true, force: true });
     const founder = await writeKeys(config, { ca, key: ground.key }, deps);
@@ -143,7 +153,10 @@ function firstSnapshot(
   return newEpoch({ state, self, at }, config.cluster.id);
 }
 
-/** For a stopped node, whose log knows the latest members, unless it is damaged. */
+/**
+ * The configuration and keys for a host that has a stopped node. The members that must be down are
+ * taken from that node's log, which is more current than the snapshot, unless it is damaged.
+ */
 async function formerGround(
   former: AgentConfig,
   request: RestoreRequest,
@@ -171,7 +184,7 @@ async function formerGround(
   };
 }
 
-/** A host on which there is no node. */
+/** The configuration and keys for a host that has no node. They are created as by `init`. */
 async function emptyGround(
   request: RestoreRequest,
   state: ClusterState,
@@ -196,7 +209,8 @@ async function emptyGround(
     preemptDelaySeconds: DEFAULT_PREEMPT_DELAY_SECONDS,
     log: { level: 'info', format: 'text' },
   };
-  // This host's earlier promises are unknown, so assume the saved cluster's timing.
+  // It is not known for how long this host has promised an earlier leader not to vote, so assume
+  // the promise length of the saved cluster.
   const { promiseMs: promiseMaxMs } = timingOf(state.spec.timing);
   return { config: renewed(config, state.clusterName), ca, key: createKey(), promiseMaxMs };
 }

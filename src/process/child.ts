@@ -11,7 +11,7 @@ export interface Child<To = unknown, From = unknown> {
 
 export interface ChildHost {
   spawn(): Child;
-  /** The child may take any time to send its first message. */
+  /** If set, the supervisor waits indefinitely for the child's first message. */
   readonly isPatient?: boolean;
 }
 

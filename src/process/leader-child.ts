@@ -3,7 +3,10 @@ import { type EntryName, entryPath } from './entries.ts';
 import { processHost } from './process-host.ts';
 import { Supervisor, type SupervisorDeps } from './supervisor.ts';
 
-/** Also delays the first start: a new leader claims and announces the control-plane VIP first. */
+/**
+ * The delays before a restart. `firstMs` also delays the first start, so that a new leader can
+ * claim and announce the control-plane VIP before it starts a process.
+ */
 const restart = { firstMs: 300, maxMs: 30_000 };
 const watchdog = { tickMs: () => 5_000, limitMs: 60_000 };
 const nodeFlags = ['--max-old-space-size=160', '--optimize-for-size'];

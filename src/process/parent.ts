@@ -19,12 +19,15 @@ export function parentChannel<In, Out>(): Parent<In, Out> {
   };
 }
 
-/** systemd signals the whole group, but the agent needs its children while it hands over. */
+/**
+ * On a stop, systemd signals all processes of the unit. A child ignores that signal, because the
+ * agent still needs its children while it hands its VIPs over.
+ */
 export function ignoreStopSignals(): void {
   for (const signal of ['SIGTERM', 'SIGINT']) process.on(signal, () => undefined);
 }
 
-/** A child inherits the agent's protection from the OOM killer. */
+/** Gives up the protection from the OOM killer that a child inherits from the agent. */
 export function dropOomProtection(): void {
   writeFile('/proc/self/oom_score_adj', '0').catch(() => undefined);
 }

@@ -9,7 +9,8 @@ export function processHost(entry: string, options: NodeChildOptions = {}): Chil
     child.once('exit', (code, signal) => {
       exited(signal === null ? `exited with status ${code}` : `was terminated by ${signal}`);
     });
-    // A failed start has no exit event; a failed `send` is followed by one.
+    // A process that could not be started emits no `exit` event, so its error is reported as the
+    // exit. The error of a failed `send` is ignored, because an `exit` event follows it.
     child.on('error', (error) => {
       if (child.pid === undefined) exited(`could not be started: ${error.message}`);
     });

@@ -5,10 +5,16 @@ import { describeError } from '../base/errors.ts';
 import type { Prng } from '../base/prng.ts';
 import { type Child, type ChildHost, spawn } from './child.ts';
 
-/** A host that needs more than a few seconds would only get slower from repeated starts. */
+/**
+ * How long a child may take to send its first message. The limit is generous, because a host on
+ * which a start takes more than a few seconds would only get slower from repeated starts.
+ */
 const START_LIMIT_MS: Millis = 60_000;
 
-/** Silence is counted in ticks, so that a stall of the agent is not blamed on the child. */
+/**
+ * Detects a child that sends no messages. Its silence is counted in ticks of a timer and not by the
+ * clock, so that a stall of the agent itself is not blamed on the child.
+ */
 export interface Watchdog {
   readonly tickMs: () => Millis;
   /** The longest silence allowed after the child's first message. */
@@ -53,7 +59,7 @@ export class Supervisor<To, From> {
     return this.#child;
   }
 
-  /** Includes attempts that failed. */
+  /** How often the child was started, including attempts that failed. */
   get starts(): number {
     return this.#starts;
   }
@@ -65,7 +71,9 @@ export class Supervisor<To, From> {
     return true;
   }
 
-  /** Replaces a scheduled start. Does nothing while a child runs. */
+  /**
+   * Schedules a start, in place of any that is already scheduled. Does nothing while a child runs.
+   */
   startAfter(delayMs: Millis): void {
     if (this.#child === null) this.#setTimer(delayMs, () => this.#spawn());
   }
@@ -84,7 +92,7 @@ export class Supervisor<To, From> {
     return child;
   }
 
-  /** Schedules the restart without waiting for the child's exit. */
+  /** Treats the child as failed, and schedules the restart without waiting for it to exit. */
   fail(reason: string): void {
     const { clock, restart, steadyMs = restart.maxMs, onFailure } = this.#deps;
     const hadChild = this.release() !== null;

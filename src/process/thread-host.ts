@@ -3,7 +3,10 @@ import { Worker } from 'node:worker_threads';
 import { describeError } from '../base/errors.ts';
 import { type Child, type ChildHost, exitEvent } from './child.ts';
 
-/** The young generation is as small as the agent's. Only a leak would reach the other limit. */
+/**
+ * The heap limits of the thread. The young generation is as small as that of the agent's main
+ * thread. Only a leak would reach the limit of the old generation.
+ */
 const LIMITS = { maxYoungGenerationSizeMb: 6, maxOldGenerationSizeMb: 256 };
 
 /**

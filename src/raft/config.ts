@@ -9,7 +9,10 @@ export interface RaftConfig {
   readonly timing: Timing;
   /** ρ: bound on the rate error of any member's monotonic clock, for example 0.01. */
   readonly clockDrift: number;
-  /** Limits one append, and the committed entries of one Ready. A single entry may exceed it. */
+  /**
+   * Limits the size of one append message, and of the committed entries that one `Ready` hands out.
+   * A single entry may exceed it.
+   */
   readonly maxMessageBytes: number;
   readonly maxInflightMessages: number;
   readonly maxInflightBytes: number;
@@ -19,7 +22,10 @@ export interface RaftConfig {
   readonly priority: number;
   /** Uniform in [0, 1). The core's only source of randomness. */
   readonly rng: () => number;
-  /** Rule R15: how far the current mandate has been extended. Called after each clock reading. */
+  /**
+   * Returns how far the standby thread has extended the lease or promise while the main thread was
+   * busy (see extension.ts). The core calls it after each clock reading.
+   */
   readonly extension?: () => Extension | null;
   /** Receives every event, for external verification; see trace.ts. */
   readonly trace?: (event: TraceEvent) => void;
@@ -49,7 +55,9 @@ export type TransferResult =
   | {
       readonly ok: false;
       readonly reason: string;
-      /** The target has not responded recently, so its next ack may change the result. */
+      /**
+       * Set if the target has not responded recently. The transfer may succeed after its next ack.
+       */
       readonly isSilent?: true;
     };
 
@@ -57,7 +65,10 @@ export type ReadIndexResult =
   | { readonly ok: true }
   | { readonly ok: false; readonly reason: 'not-leader' | 'not-ready' };
 
-/** A transfer's target must have acknowledged a heartbeat within this many rounds (rule R8). */
+/**
+ * The target of a leadership transfer must have acknowledged a heartbeat within this many heartbeat
+ * intervals (rule R8 in docs/design/lease.md).
+ */
 export const TRANSFER_RECENCY_ROUNDS = 2;
 
 /** The heartbeat interval after an acknowledged round. */
@@ -65,10 +76,10 @@ export function idleHeartbeatMs({ heartbeatMs, idleIntervalMs = heartbeatMs }: T
   return idleIntervalMs;
 }
 
-/** The largest ρ for which the lease's arithmetic is valid. */
+/** The upper bound for `clockDrift`. Beyond it, the lease's arithmetic is not valid. */
 export const CLOCK_DRIFT_LIMIT = 0.2;
 
-/** How long to wait on this clock to outlast `ms` on any other member's (rules R2, R4). */
+/** How long to wait on this clock to be sure that `ms` have passed on any other member's clock. */
 export function outlasting(ms: Millis, drift: number): Millis {
   return ms * (1 + 2 * drift);
 }

@@ -5,6 +5,9 @@
  * There are two outgoing queues. `messages` may be sent at once. `afterAppend` holds replies that
  * depend on state that is not durable yet, so that no vote or append is acknowledged before its
  * fsync.
+ *
+ * A *promise* is a follower's commitment to the leader not to vote for a time E after a heartbeat.
+ * The leader's lease rests on these promises. The rules (R1, R2, …) are in docs/design/lease.md.
  */
 import { assert } from '../base/assert.ts';
 import { CLOCK_DRIFT_LIMIT, type RaftConfig } from './config.ts';
@@ -38,7 +41,7 @@ export interface Transfer {
 export interface Leadership {
   readonly lease: LeaderLease;
   readonly reads: ReadQueue;
-  /** Rule R4. */
+  /** The leader claims no VIP before this time, when its voters' older promises have ended (R4). */
   readonly claimNotBefore: Millis;
   /** See {@link LeaseView.leaderlessSince}. */
   readonly leaderlessSince: Millis;
@@ -51,7 +54,10 @@ export interface Leadership {
   heardAt: Millis;
   transfer: Transfer | null;
   uncommittedBytes: number;
-  /** The last log entry removes this node from the voters; see membership.ts. */
+  /**
+   * Whether the last log entry removes this node from the voters. The leader then appends nothing
+   * more; membership.ts says why.
+   */
   retiring: boolean;
   /** Followers may lack entries or the commit index. Checked once per Ready. */
   flushDue: boolean;
@@ -60,11 +66,11 @@ export interface Leadership {
 /** State that exists only while the node is a candidate or pre-candidate. */
 export interface Campaign {
   readonly since: Millis;
-  /** The remaining promise of each voter that refused only because of it. */
+  /** For each voter that refused only because of a promise: how long that promise still lasts. */
   readonly owed: Map<NodeId, Millis>;
   /** The longest remaining promise that a granted vote carried (rule R4). */
   grantedPromiseMs: Millis;
-  /** No voter that granted its vote has had a leader since. */
+  /** Since this time, none of the voters that granted their vote has had a leader. */
   leaderlessSince: Millis;
 }
 
@@ -84,14 +90,23 @@ export class Core {
   term: Term;
   vote: NodeId | null;
   leader: NodeId | null = null;
-  /** When this node last led or heard from a leader. Initially its start, as it may have before. */
+  /**
+   * When this node last led or heard from a leader. Initially this is the time of its start,
+   * because it may have had a leader until just before then.
+   */
   leaderSeenAt: Millis;
   promiseMaxMs: Millis;
-  /** The hard state known to be on disk. Its `promiseMaxMs` is a lower bound. */
+  /**
+   * The term, vote and other hard state that is known to be on disk. The `promiseMaxMs` on disk may
+   * be larger than the one here.
+   */
   durable: HardState;
   leadership: Leadership | null = null;
   campaign: Campaign | null = null;
-  /** The newest known release. It never expires, so every vote request carries it. */
+  /**
+   * The newest known statement by a former leader that it has given up the VIP and cancels the
+   * promises made to it. Such a release never expires, so every vote request carries it.
+   */
   release: Release | null = null;
   /** Indices of configuration changes handed to the driver and not yet applied or rejected. */
   unappliedConfChanges: Index[] = [];
@@ -197,7 +212,8 @@ export class Core {
   /** Restarts the timer with new jitter, on a role change or after granting a vote. */
   restartElectionTimer(): void {
     this.#timerDraw = this.config.rng();
-    // A leader without a quorum requests short promises (R9), but a retry waits a full E.
+    // The timer has the E of the last heartbeat, and a leader that is losing its quorum asks for
+    // ever shorter promises (R9). A restarted timer waits at least the configured E.
     this.refreshElectionTimer(Math.max(this.#timerPromiseMs, this.timing.promiseMs));
   }
 
@@ -208,7 +224,10 @@ export class Core {
     this.#retryAt = Number.POSITIVE_INFINITY;
   }
 
-  /** The standby thread has acknowledged the leader's heartbeats, promising `until`. */
+  /**
+   * The standby thread has acknowledged heartbeats for this node, with a promise that ends at
+   * `until`. The election timer is moved as if the main thread had received those heartbeats.
+   */
   extendElectionTimer(until: Millis): void {
     if (until <= this.promise.until) return;
     this.#timerFrom = Math.max(this.#timerFrom, until - this.#timerPromiseMs);
@@ -220,8 +239,9 @@ export class Core {
   }
 
   /**
-   * The leader closed its connections, so its process has probably died. The promise still binds,
-   * but no heartbeat can be late, so the jitter only needs to prevent split votes.
+   * The leader closed its connections, so its process has probably died. This node must still wait
+   * for its promise to end. But no delayed heartbeat can arrive now, so the random wait after that
+   * is cut to what is needed to prevent split votes.
    */
   leaderDisconnected(): void {
     const timeout = this.#electionTimeout(Math.min(this.timing.jitterMs, RETRY_SPREAD_MS));
@@ -285,7 +305,10 @@ export class Core {
     if (previous !== 'follower') this.restartElectionTimer();
   }
 
-  /** Ends a leadership. Unless it was released, the lease still binds this node's vote (R1). */
+  /**
+   * Ends a leadership. Unless it has released its lease, this node must not vote before the lease
+   * ends, so the lease becomes a promise to itself (R1).
+   */
   #resign(): void {
     if (this.leadership === null) return;
     const { lease, reads } = this.leadership;

@@ -1,4 +1,6 @@
-/** A `ConfChangeError` is the core's only expected error. Any other ends the process. */
+/**
+ * The errors of the Raft core. Only a `ConfChangeError` is expected. Any other ends the process.
+ */
 import { InvariantViolation } from '../base/assert.ts';
 
 /** The log lacks entries that this node has acknowledged, as after the restore of a VM snapshot. */

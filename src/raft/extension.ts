@@ -1,6 +1,10 @@
 /**
- * Rule R15 in the core. The standby thread extends only an unexpired lease or promise. The core
- * reads its clock before it adopts the extension, so what it finds expired stays expired.
+ * While the agent's main thread is busy, a second thread, the *standby thread*, can send and
+ * acknowledge heartbeats in its place. That extends a leader's lease, or a follower's promise not
+ * to vote (rule R15 in docs/design/lease.md). This file is the core's side of that.
+ *
+ * The standby thread extends only a lease or promise that has not expired. The core reads its clock
+ * before it adopts the extension, so what it finds expired stays expired.
  */
 import type { Core } from './core.ts';
 import type { Extension } from './mandate.ts';
@@ -16,7 +20,9 @@ export function extensible(core: Core): Extension | null {
   }
   const until = core.promise.madeTo(term, leader);
   if (until === 0 || !core.isHardStateDurable()) return null;
-  // Also bounded by the timing, or extending a long promise would keep it on disk indefinitely.
+  // The standby thread may promise no more than the length that is stored on disk, and no more than
+  // the timing calls for. Without the second limit, it could keep renewing an unusually long
+  // promise, and that length would have to stay on disk indefinitely.
   const usualMs = Math.max(timing.promiseMs, timing.longestPromiseMs ?? 0);
   const promiseLimitMs = Math.min(core.promiseMaxMs, usualMs);
   return { mandate: { term, leader, timing, quorum: null, promiseLimitMs }, until, provenAt: 0 };
@@ -32,7 +38,8 @@ export function adoptExtension(core: Core, { mandate, until, provenAt }: Extensi
     return;
   }
   const { leadership } = core;
-  // A different quorum has not made these promises; see `LeaderLease.reconsider`.
+  // If the voters have changed since the standby thread got its mandate, the new voters have not
+  // made the promises behind this extension, so it is ignored. See `LeaderLease.reconsider`.
   if (leadership === null || core.term !== term || core.tracker.quorum !== quorum) return;
   leadership.lease.extend(until, provenAt);
   leadership.heardAt = Math.max(leadership.heardAt, provenAt);

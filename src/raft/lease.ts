@@ -1,9 +1,12 @@
 /**
- * The two sides of the quorum lease, each measured on its own node's clock.
+ * The two sides of the lease, each measured on its own node's clock. A follower that acknowledges a
+ * heartbeat *promises* not to vote for the time E that the heartbeat names. A *round* is one
+ * heartbeat to all members. The rules (R1, R2, …) are in docs/design/lease.md.
  *
- * `LeaderLease`: heartbeat round k is sent at s_k and requests a promise of E_k. Once a quorum has
- * acknowledged k, no other leader can be elected before s_k + L(E_k), because each of those members
- * began its promise after s_k. Counting from the send makes network delay irrelevant.
+ * `LeaderLease`: round k is sent at s_k and requests a promise of E_k. Once a quorum has
+ * acknowledged k, no other leader can be elected before s_k + L(E_k), where L is `leaseLength`,
+ * because each of those members began its promise after s_k. Counting from the send makes network
+ * delay irrelevant.
  *
  * `VotePromise`: until when, and to which leader, this node has promised not to vote.
  */
@@ -31,10 +34,10 @@ export function leaseLength(promiseMs: Millis, drift: number): Millis {
 }
 
 /**
- * Rule R9: the promise that a round requests, `silent` ms after the last quorum. It shrinks from E
- * to a minimum that spans two rounds. Otherwise a leader that can send but not receive would bind
- * its followers for another E after its last round. A shorter promise only shortens that round's
- * lease.
+ * Rule R9: the length of the promise that a round requests, `silent` ms after a quorum last
+ * acknowledged one. It shrinks from E to a minimum that spans two rounds. Otherwise a leader that
+ * can send but not receive would keep its followers from voting for another E after its last round.
+ * A shorter promise is safe, because the lease from that round is shorter too.
  */
 export function promiseWithoutQuorum(timing: Timing, silent: Millis): Millis {
   const { promiseMs, heartbeatMs } = timing;
@@ -47,7 +50,9 @@ interface Round {
   readonly sentAt: Millis;
   /** When the round's promise has expired, so that an ack is useless. */
   readonly uselessAt: Millis;
-  /** The deadline that this round proves. Never later than that of any later round. */
+  /**
+   * The end of the lease if a quorum acknowledges this round. Never later than for a later round.
+   */
   expiresAt: Millis;
 }
 
@@ -108,7 +113,8 @@ export class LeaderLease {
     assert(now >= this.#electedAt, 'a round before its election');
     this.#forget(now);
     const expiresAt = now + leaseLength(promiseMs, this.#drift);
-    // An ack also counts for earlier rounds, whose longer promises the follower may have missed.
+    // An ack of this round also counts for earlier rounds. But the follower may have missed those,
+    // and then has made only this round's promise. So no earlier round may give a longer lease.
     for (let i = this.#rounds.length - 1; i >= 0; i--) {
       const earlier = this.#rounds[i];
       if (earlier === undefined || earlier.expiresAt <= expiresAt) break;
@@ -135,7 +141,7 @@ export class LeaderLease {
     this.#deadline = Math.min(this.#deadline, proven);
   }
 
-  /** Rule R8: final for this leadership. */
+  /** Gives up the lease for the rest of this leadership (rule R8). */
   release(): void {
     this.#released = true;
   }
@@ -163,7 +169,10 @@ export class VotePromise {
   #until: Millis = 0;
   #term: Term = 0;
   #leader: NodeId | null = null;
-  /** Promises that a restart must honour. Each is shorter than the previous and ends later. */
+  /**
+   * The acknowledged promises that may still run, which this node would have to honor after a
+   * restart. Each is shorter than the one before it in the list, and ends later.
+   */
   #acked: AckedPromise[] = [];
 
   /** `maxMs` is the stored `promiseMaxMs`. */
@@ -182,7 +191,7 @@ export class VotePromise {
     return now < this.#restartUntil;
   }
 
-  /** In whole ms, rounded up. */
+  /** How long the promise still lasts, in whole ms, rounded up. */
   remaining(now: Millis): Millis {
     return Math.max(0, Math.ceil(this.until - now));
   }

@@ -3,7 +3,7 @@ import type { Core } from './core.ts';
 import { wantsRelease } from './roles/transfer.ts';
 import type { LeaseView } from './types.ts';
 
-/** The view before the first Ready. */
+/** The view of a node that holds no lease, which applies before the core's first output. */
 export const idleLease: LeaseView = {
   role: 'follower',
   term: 0,

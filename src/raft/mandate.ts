@@ -1,4 +1,8 @@
-/** Rule R15: what the core permits the standby thread to do, and what that thread has done. */
+/**
+ * While the agent's main thread is busy, the standby thread can extend a leader's lease or a
+ * follower's promise not to vote. A *mandate* is the core's permission to do so for one leader and
+ * term, and an *extension* is the result (rule R15 in docs/design/lease.md).
+ */
 import type { QuorumConfig } from './membership/quorum.ts';
 import type { Millis, NodeId, Term, Timing } from './types.ts';
 
@@ -8,7 +12,10 @@ export interface Mandate {
   /** On a leader, the voters whose acks extend its lease. Null on a follower. */
   readonly quorum: QuorumConfig | null;
   readonly timing: Timing;
-  /** The longest promise that a follower may make, because that much is on disk (rule R2). */
+  /**
+   * The longest promise that the standby thread may make on a follower. The follower has stored
+   * this length on disk, and so would honor the promise after a restart (rule R2).
+   */
   readonly promiseLimitMs: Millis;
 }
 

@@ -1,4 +1,9 @@
-/** The messages between Raft cores. The RPC codec validates their shape, bounds and sender. */
+/**
+ * The messages between Raft cores. The RPC codec validates their shape, bounds and sender.
+ *
+ * A *promise* is a follower's commitment to the leader not to vote for a time E after a heartbeat.
+ * The leader's lease rests on these promises. The rules (R1, R2, …) are in docs/design/lease.md.
+ */
 import type {
   Eligibility,
   Entry,
@@ -18,7 +23,10 @@ interface Envelope {
   readonly term: Term;
 }
 
-/** A former leader's statement that it has released the VIP (rule R8). Never expires. */
+/**
+ * A former leader's statement that it has given up the VIP, which cancels the promises made to it
+ * in that term (rule R8). It never expires.
+ */
 export interface Release {
   readonly term: Term;
   readonly leader: NodeId;
@@ -30,30 +38,45 @@ export interface VoteRequest extends Envelope {
   readonly lastTerm: Term;
   /** The newest release that the candidate knows of. It cancels promises to that leader. */
   readonly release: Release | null;
-  /** Affects timers and pre-vote ties, but no vote: the candidate may be the only viable one. */
+  /**
+   * The candidate's priority. It affects election timers and ties between pre-votes, but never a
+   * real vote, because a candidate with a low priority may be the only one that can win.
+   */
   readonly priority: number;
 }
 
 /** Bounds the checksums of a {@link LogPosition} and of an append. */
 export const MAX_CHECKSUMS = 16;
 
-/** A place in a log, identified by its content too. */
+/**
+ * A place in a log. It has checksums too, because after a member's disk was restored, two logs can
+ * have different entries with the same index and term.
+ */
 export interface LogPosition extends EntryId {
-  /** Of the entries up to there, newest first. */
+  /** The checksums of the last entries up to this position, newest first. */
   readonly checksums: readonly number[];
 }
 
-/** Carried by every reply. The Raft core ignores it; see cluster/history. */
+/**
+ * What a member tells the leader about its log in every reply, so that the leader can detect a disk
+ * that was restored to an earlier state. The Raft core ignores it; see cluster/history.
+ */
 export interface HistoryReport {
   /** The member's last committed entry, or one that contradicts the leader's. */
   readonly position: LogPosition;
-  /** Its current term. */
+  /** The member's current term. */
   readonly term: Term;
-  /** It lacks entries that it has acknowledged to this leader. */
+  /** Whether the member lacks entries that it has acknowledged to this leader. */
   readonly isIncomplete: boolean;
-  /** It has had a {@link DivergenceNotice}, and keeps its log. */
+  /**
+   * Whether the member has obeyed a {@link DivergenceNotice}. It then keeps its log, but takes no
+   * further part in the cluster.
+   */
   readonly isExcluded: boolean;
-  /** It does not obey the receiver's notice. Absent in 0.10.0, which obeys any. */
+  /**
+   * Whether the member refuses to obey the receiver's {@link DivergenceNotice}, because too few
+   * members back the receiver. Absent in 0.10.0, which obeys any notice.
+   */
   readonly disputes?: boolean;
 }
 
@@ -67,7 +90,7 @@ export interface VoteReply extends Reply {
   readonly granted: boolean;
   /** The voter's remaining promise to an older leader; 0 for none (rules R1, R4). */
   readonly promiseRemainingMs: Millis;
-  /** In a granted vote: how long the voter has had no leader, at least. Absent rather than 0. */
+  /** In a granted vote: the voter has had no leader for at least this long. Omitted if it is 0. */
   readonly leaderlessMs?: Millis;
 }
 
@@ -75,7 +98,7 @@ export interface Append extends Envelope {
   readonly type: 'append';
   readonly prevIndex: Index;
   readonly prevTerm: Term;
-  /** As in a {@link LogPosition} at `prevIndex`. The Raft core ignores them. */
+  /** The checksums of the last entries up to `prevIndex`, newest first. The core ignores them. */
   readonly prevChecksums?: readonly number[];
   readonly entries: readonly Entry[];
   readonly commit: Index;
@@ -83,7 +106,7 @@ export interface Append extends Envelope {
 
 export interface AppendReply extends Reply {
   readonly type: 'append-reply';
-  /** Accepted: the last index known to match. Rejected: the `prevIndex` that did not. */
+  /** If accepted, the last index known to match. If rejected, the append's `prevIndex`. */
   readonly index: Index;
   readonly rejected: boolean;
   /** If rejected: the last position at which the logs may match. */
@@ -97,46 +120,65 @@ export const MAX_REFUSALS = 512;
 /** What a member has seen of its node's service proxy. See cluster/grants/forwarding.ts. */
 export interface ProxyReport {
   readonly health: string;
-  /** VIPs with an endpoint on this node for which the proxy has none. */
+  /** VIPs that have an endpoint on this node, although the service proxy knows of none. */
   readonly unserved: readonly string[];
 }
 
-/** Carried by a heartbeat ack. The Raft core ignores it; see cluster/grants. */
+/**
+ * A member's request for a grant, carried by its heartbeat ack. The Raft core ignores it; see
+ * cluster/grants.
+ */
 export interface GrantRequest {
   /** Identifies the requesting process. */
   readonly incarnation: number;
-  /** On the member's clock. */
+  /** When the request was made, on the member's clock. */
   readonly askedAt: Millis;
   readonly applied: Index;
   /** Addresses and pools that the member cannot hold. */
   readonly refuses: readonly string[];
   readonly proxy?: ProxyReport | undefined;
-  /** Omits the pools for which the member has the best rank. */
+  /** How many BGP sessions the member lacks for each pool. Pools that lack none are omitted. */
   readonly poolRanks?: readonly PoolRank[];
-  /** Whether its service proxy keeps connections in netfilter's table, if that is known. */
+  /**
+   * Whether the member's service proxy tracks connections in netfilter's conntrack table. Undefined
+   * if that is not known.
+   */
   readonly usesConntrack?: boolean | undefined;
   readonly vips?: VipReport | undefined;
 }
 
-/** Omitted while all lists are empty. */
+/** What a member reports about its Service VIPs. It is omitted while all lists are empty. */
 export interface VipReport {
-  /** Shared VIPs that are assigned to the member, and that another cluster serves. */
+  /**
+   * VIPs of a pool shared with another cluster, which are assigned to the member but which the
+   * other cluster serves at present.
+   */
   readonly standingBy: readonly string[];
-  /** VIPs that it held earlier and still has connections to. */
+  /** VIPs that the member held earlier and still has connections to. */
   readonly connected: readonly string[];
-  /** VIPs that it held earlier, has no connections to, and whose packets it may drop. */
+  /**
+   * VIPs that the member held earlier and has no connections to. It may drop the packets that the
+   * new holder passes on to it.
+   */
   readonly unused?: readonly string[];
-  /** Held VIPs with egress whose interface is not that of the default route. */
+  /**
+   * Held VIPs that pods use as their source address (egress), but whose interface is not that of
+   * the default route.
+   */
   readonly bypassed?: readonly string[];
   /** Held VIPs whose egress rules could not be installed. */
   readonly untranslated?: readonly string[];
 }
 
-/** See cluster/grants/notices.ts. */
+/**
+ * Added to a heartbeat when the log cannot tell a member what to do. See cluster/grants/notices.ts.
+ */
 export interface GrantNotice {
   /**
-   * `stalled`: the leader cannot commit a move. `behind`: the member has missed a revocation.
-   * `returned`: a former owner is back, and `keep` names the VIPs to announce again.
+   * - `stalled`: the leader cannot commit the move of a Service VIP.
+   * - `behind`: the member has not applied an entry that takes VIPs away from it.
+   * - `returned`: a former holder is back after a silence, and may have misled clients. `keep`
+   *   names the VIPs that the member must announce again.
    */
   readonly kind: string;
   /** With `behind`, the VIPs that no other member has taken over. */
@@ -159,12 +201,15 @@ export interface Heartbeat extends Envelope {
   readonly type: 'heartbeat';
   /** Increases within a term. The ack returns it, so only the leader's clock is needed. */
   readonly round: number;
-  /** E of this round (rule R3). */
+  /** E: for how long the receiver is asked to promise not to vote (rule R3). */
   readonly promiseMs: Millis;
   readonly commit: Index;
   readonly grant?: Grant;
   readonly notice?: GrantNotice;
-  /** Asks voters to run their standby threads; the Raft core ignores it. */
+  /**
+   * Asks voters to run their standby threads, which renew the lease while the main thread is busy.
+   * The Raft core ignores it.
+   */
   readonly wantsStandby?: true;
 }
 
@@ -194,11 +239,17 @@ export interface LeaseRelease extends Envelope {
 /** Bounds the backers of a {@link DivergenceNotice}. */
 export const MAX_BACKERS = 16;
 
-/** A leader's answer to a report that is not of its history. The Raft core ignores it. */
+/**
+ * A leader's answer to a {@link HistoryReport} which shows that the member's log and its own have
+ * diverged, as after the restore of a disk. The Raft core ignores it.
+ */
 export interface DivergenceNotice extends Envelope {
   readonly type: 'divergence';
   readonly report: HistoryReport;
-  /** The sender, and the members that can vote for no other leader. Absent in 0.10.0. */
+  /**
+   * The members that support the sender: itself, and those that can vote for no other leader. The
+   * receiver obeys only if they outnumber the remaining voters. Absent in 0.10.0.
+   */
   readonly backers?: readonly NodeId[];
 }
 

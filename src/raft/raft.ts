@@ -1,8 +1,10 @@
 /**
  * Dispatches every input: first the term rules, which are common to all roles, then the role. A
- * higher term is adopted, with two exceptions. A member that is bound by a promise keeps its term
- * on a vote request (R1), which keeps the lease exclusive. A pre-vote and its grant name a term
- * that has not begun.
+ * node adopts any higher term that it sees in a message, with two exceptions:
+ *
+ * - While a node has promised a leader not to vote, a vote request does not change its term (rule
+ *   R1 in docs/design/lease.md). This keeps the lease exclusive.
+ * - A pre-vote and the reply that grants it name a term that has not begun.
  */
 import { assert, unreachable } from '../base/assert.ts';
 import type { Core } from './core.ts';
@@ -103,9 +105,12 @@ function leaderOf(m: Message): NodeId | null {
 }
 
 /**
- * Tells the sender of a stale message the current term. Otherwise an old leader would keep sending
- * heartbeats to a node that can neither follow it nor be elected. No promise is made, so the reply
- * omits the round: a re-elected leader could count it in its new term (R1).
+ * Tells the sender of a message from an old term the current term. Otherwise an old leader would
+ * keep sending heartbeats to a node that can neither follow it nor be elected.
+ *
+ * The node makes no promise for such a heartbeat, so its reply omits the heartbeat's round number.
+ * Rounds start at 1 in each term, and a leader that has since been re-elected could mistake the
+ * reply for an ack of a new round (R1).
  */
 function answerStale(core: Core, m: Message): void {
   const head = { from: core.id, to: m.from, term: core.term };

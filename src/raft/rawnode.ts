@@ -11,6 +11,10 @@
  *
  * Step 5 may precede step 3 if `committed` contains no configuration change. `ready` may be called
  * again before `advance`; nothing is returned twice.
+ *
+ * The *driver* is the code that calls this class and does the I/O. A *promise* is a follower's
+ * commitment to the leader not to vote for a time E after a heartbeat. The leader's lease rests on
+ * these promises. The rules (R1, R2, …) are in docs/design/lease.md.
  */
 import { assert } from '../base/assert.ts';
 import type { ProposeResult, RaftConfig, ReadIndexResult, TransferResult } from './config.ts';
@@ -76,7 +80,7 @@ export class RawNode {
   readonly #core: Core;
   readonly #tracer: Tracer | null;
   readonly #batches: Batch[] = [];
-  /** The values in the last Ready. */
+  /** The hard state and the lease view as the last Ready reported them. */
   #hard: HardState;
   #lease: LeaseView;
 
@@ -117,7 +121,9 @@ export class RawNode {
     return this.#core.leadership?.lease.provenAt ?? null;
   }
 
-  /** The same for the standby thread's rounds (rule R15). */
+  /**
+   * When the standby thread sent the newest of its rounds that a quorum acknowledged (rule R15).
+   */
   get extendedAt(): Millis {
     return this.#core.leadership?.lease.extendedAt ?? Number.NEGATIVE_INFINITY;
   }
@@ -174,7 +180,10 @@ export class RawNode {
     return extensible(this.#core);
   }
 
-  /** Adopts the extension without an input. Must be called after a mandate is revoked. */
+  /**
+   * Takes over what the standby thread has added to the lease or promise, as every input also does.
+   * Must be called after that thread's permission to extend (its mandate) is revoked.
+   */
   collectExtension(): void {
     this.#advanceTo(this.#core.now);
   }
@@ -215,7 +224,9 @@ export class RawNode {
     tracker.resetLearner(id, log.lastIndex());
   }
 
-  /** A leader uses it from the next round. A running election timer keeps its E. */
+  /**
+   * A leader uses the new timing from its next round. A running election timer keeps its length.
+   */
   setTiming(timing: Timing): void {
     this.#core.setTiming(timing);
   }
@@ -301,8 +312,9 @@ export class RawNode {
     if (batch.repeats > 0) batch.repeats -= 1;
     else this.#batches.shift();
     if (batch.hard !== null) this.#updateDurable(batch.hard);
-    // A later term may have overwritten these entries and then restored them during the write. Only
-    // the ack of the later write counts then, and it covers this batch too.
+    // If the term has changed during the write, a new leader may have overwritten these entries,
+    // and another may have put them back. They would then look durable while a later write is still
+    // replacing them. So only the ack of the later write counts, and it covers this batch too.
     const current = batch.term === core.term;
     if (current && batch.lastId !== null) core.log.unstable.stableTo(batch.lastId);
     if (batch.snapshotIndex !== null) this.#snapshotDurable(batch.snapshotIndex);
@@ -346,7 +358,10 @@ export class RawNode {
     for (const message of [...messages, ...afterAppend]) this.#tracer.sent(message);
   }
 
-  /** Any pending write may be the one on disk, so assume the shortest promise among them. */
+  /**
+   * Records the hard state that is on disk. A pending write may already have replaced `known`, so
+   * the stored promise length is taken to be the shortest of `known` and all pending writes.
+   */
   #updateDurable(known: HardState): void {
     const pending = this.#batches.map(({ hard }) => hard?.promiseMaxMs ?? known.promiseMaxMs);
     const promiseMaxMs = Math.min(known.promiseMaxMs, ...pending);
@@ -392,10 +407,12 @@ export class RawNode {
     const last = this.#hard;
     const { log, config } = this.#core;
     if (hard === null) return false;
-    // A node that forgot this commit would wait for the votes of members that have left.
+    // A new commit index normally needs no sync, but one that commits a membership change does. A
+    // node that forgot it in a crash would wait for the votes of members that have left.
     if (hard.commit > last.commit && log.hasUnappliedConfChange(config.maxMessageBytes))
       return true;
-    // Losing a write that shortens the promise is safe: a restart only waits longer.
+    // A write that only lowers `promiseMaxMs` needs no sync. If it is lost, the node only waits
+    // longer after a restart.
     return (
       hard.term !== last.term || hard.vote !== last.vote || hard.promiseMaxMs > last.promiseMaxMs
     );

@@ -1,4 +1,4 @@
-/** The core's output: the work of one turn, to be processed in the order given in rawnode.ts. */
+/** The core's output. The caller must process its parts in the order given in rawnode.ts. */
 
 import type { ReadState } from './log/readonly.ts';
 import type { Message } from './message.ts';
@@ -11,7 +11,10 @@ export interface Ready {
   readonly entries: readonly Entry[];
   /** To persist, and to restore the state machine from before any later entry is applied. */
   readonly snapshot?: Snapshot;
-  /** Whether the batch must be synced. A commit needs a sync only if it changes the membership. */
+  /**
+   * Whether the write of `hard`, `entries` and `snapshot` must be synced. A new commit index needs
+   * a sync only if it commits a membership change.
+   */
   readonly mustSync: boolean;
   /** May be sent at once. */
   readonly messages: readonly Message[];

@@ -11,11 +11,14 @@ export interface PeerStatus {
   readonly next: Index;
   readonly state: ProgressState;
   readonly isLearner: boolean;
-  /** Whether it replied within the last E. */
+  /** Whether it has replied within the last `timing.promiseMs`. */
   readonly recentlyActive: boolean;
   /** Time since its last heartbeat ack; null for none in this term. */
   readonly lastAckMs: Millis | null;
-  /** The same, but without an ack it counts from the election, or from a later join. */
+  /**
+   * Like `lastAckMs`, but never null. Without an ack, it counts from this leader's first heartbeat
+   * to the member.
+   */
   readonly silentMs: Millis;
   /** How long its acks have been regular enough to sustain a lease. */
   readonly steadyMs: Millis;

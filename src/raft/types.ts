@@ -1,6 +1,9 @@
 /**
  * The data types of the Raft core. Terms and indices are safe integers. They are validated where
  * they enter the process (the RPC codec and the store), and only asserted here.
+ *
+ * A *promise* is a follower's commitment to the leader not to vote for a time E after a heartbeat.
+ * The leader's lease rests on these promises. The rules (R1, R2, …) are in docs/design/lease.md.
  */
 
 /** A member's identity. Never reused, so a host with a wiped disk is a new member. */
@@ -11,7 +14,7 @@ export type Index = number;
 /** A monotonic instant or a duration in ms. Instants of different hosts are never compared. */
 export type Millis = number;
 
-/** `normal`: opaque to the core, empty in a new leader's first entry. */
+/** A `normal` entry is opaque to the core. A new leader's first entry is one without data. */
 export type EntryType = 'normal' | 'conf-change';
 
 export interface Entry {
@@ -83,8 +86,8 @@ export interface Timing {
   /** The heartbeat interval after a round that no quorum has acknowledged yet. */
   readonly heartbeatMs: Millis;
   /**
-   * The interval after an acknowledged round (default: `heartbeatMs`). An idle host thus wakes less
-   * often, while a lost packet still costs only `heartbeatMs` of the lease.
+   * The interval after an acknowledged round (default: `heartbeatMs`). A longer value lets an idle
+   * host wake less often. A lost heartbeat is still repeated after only `heartbeatMs`.
    */
   readonly idleIntervalMs?: Millis;
   /** E: how long a follower that acknowledges a heartbeat promises not to vote. 100 to 5,000. */
@@ -92,8 +95,9 @@ export interface Timing {
   /** The election timer is promiseMs + U(0, jitterMs). */
   readonly jitterMs: Millis;
   /**
-   * The longest E that the leader may switch to automatically (default: E). Followers persist it in
-   * advance, because their disks may be full by then (rule R2).
+   * The longest E that the leader may switch to automatically (default: E). A follower must store a
+   * promise's length before it makes that promise (rule R2). It stores this length in advance,
+   * because its disk may be full when the leader switches.
    */
   readonly longestPromiseMs?: Millis;
 }
@@ -109,13 +113,17 @@ export interface LeaseView {
    * unless this node is leader.
    */
   readonly deadline: Millis;
-  /** Rule R4: no claim before this instant, because of a voter's promise to an older leader. */
+  /** No VIP is claimed before this instant, when the voters' promises to older leaders end (R4). */
   readonly claimNotBefore: Millis;
-  /** When the newest round that a quorum acknowledged was sent, without the standby thread's. */
+  /**
+   * When the newest round that a quorum acknowledged was sent. Rounds of the standby thread, which
+   * renews the lease while the main thread is busy, do not count.
+   */
   readonly provenAt: Millis;
   /**
-   * No earlier leader has sent a round since that a quorum acknowledged, because that quorum and
-   * the one that elected this node share a voter. 0 unless this node is leader.
+   * Since this instant, no earlier leader has sent a round that a quorum acknowledged. None of the
+   * voters that elected this node has had a leader since then, and any quorum includes one of them.
+   * 0 unless this node is leader.
    */
   readonly leaderlessSince: Millis;
   /** Rule R5: an entry of this term is committed and was handed out to be applied. */
@@ -135,16 +143,22 @@ export interface Eligibility {
   readonly reason: string;
   /** Identifies a reason that the leader acts on. Opaque to the Raft core. */
   readonly code?: string;
-  /** For the control-plane VIPs. Absent for the best rank. */
+  /** The member's rank for the control-plane VIPs. Absent if it lacks no BGP session. */
   readonly routeRank?: RouteRank;
 }
 
 /** How many BGP sessions a member lacks. Opaque to the Raft core; see cluster/route-rank.ts. */
 export interface RouteRank {
   readonly current: number;
-  /** Without recent losses. */
+  /**
+   * The number that counts while the member holds a VIP. A session that was just lost is still
+   * counted as up.
+   */
   readonly asHolder: number;
-  /** Without recent gains. */
+  /**
+   * The number that counts when a new holder is chosen. A session that has just come up is still
+   * counted as down.
+   */
   readonly asSuccessor: number;
 }
 

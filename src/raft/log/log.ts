@@ -1,7 +1,7 @@
 /**
  * The Raft log: a stable part behind `LogReader` and an unstable part in memory.
  *
- * Invariant: handed <= committed <= lastIndex. `handed` is the last index handed to the driver to
+ * Invariant: handed <= committed <= lastIndex. `handed` is the last index handed to the caller to
  * be applied. Only durable entries are handed out.
  */
 import { assert, defined } from '../../base/assert.ts';
@@ -107,7 +107,7 @@ export class RaftLog {
     assert(high <= this.lastIndex() + 1, 'slice beyond the end');
     const { offset } = this.unstable;
     const stored = low < offset ? this.#storage.entries(low, Math.min(high, offset), maxBytes) : [];
-    // Pending entries may follow only where that leaves no gap.
+    // If `maxBytes` has cut the stored part short, adding entries from memory would leave a gap.
     const next = low + stored.length;
     if (next < offset) return stored;
     const all = stored.concat(this.unstable.slice(next, high));

@@ -29,7 +29,10 @@ interface Flow {
   readonly state: ProgressState;
   /** The index up to which the member's log was assumed to match when the flow began. */
   readonly origin: Index;
-  /** The same assumption now: the next append follows this index, unless `match` is higher. */
+  /**
+   * The index up to which the member's log is assumed to match now. The next append follows this
+   * index, unless `match` is higher.
+   */
   assumed: Index;
   awaitsReply: boolean;
 }
@@ -119,9 +122,12 @@ export class Progress {
 
   /**
    * Records that the member's log does not match at `rejected`, and matches at most up to `hint`.
-   * Returns false if that refutes no current assumption. A pipeline assumes every index above
-   * `match` and falls back to probing; the other states assume only one index. No probe goes below
-   * `match`, so a rejection there would only cause the same append again.
+   * Returns false for an outdated rejection, which is ignored.
+   *
+   * In the state `replicate`, appends for any index above `match` may be in flight, so a rejection
+   * of any of them counts, and probing begins. In the other states, only a rejection of the index
+   * before `next` counts. A rejection at or below `match` never counts: no probe goes below
+   * `match`, so the same append would only be sent again.
    */
   maybeDecrease(rejected: Index, hint: Index): boolean {
     const isPipelined = this.state === 'replicate';

@@ -3,7 +3,7 @@ import type { ProposeResult } from '../config.ts';
 import type { Core, Leadership } from '../core.ts';
 import type { Entry, EntryType } from '../types.ts';
 
-/** Appends one entry to the leader's log; replication follows with the next Ready. */
+/** Appends one entry to the leader's log. It is sent to the followers with the next `Ready`. */
 export function appendEntry(
   core: Core,
   leadership: Leadership,
@@ -26,7 +26,8 @@ export function propose(core: Core, type: EntryType, data: Uint8Array): ProposeR
   }
   if (leadership.retiring) return { ok: false, reason: 'conf-change-pending', leader };
   const size = leadership.uncommittedBytes + data.length;
-  // The first proposal is always admitted, so that a large one is not refused forever.
+  // While nothing is uncommitted, a proposal of any size is admitted. Otherwise one that exceeds
+  // the limit by itself would be refused forever.
   if (leadership.uncommittedBytes > 0 && size > core.config.maxUncommittedBytes) {
     return { ok: false, reason: 'too-much-uncommitted', leader };
   }
@@ -34,7 +35,10 @@ export function propose(core: Core, type: EntryType, data: Uint8Array): ProposeR
   return { ok: true, index, term };
 }
 
-/** Until then, the leader may not know the latest commit index or configuration. */
+/**
+ * Whether the leader has committed an entry of its own term. Before that, it may not know the
+ * latest commit index or configuration.
+ */
 export function hasCommittedOwnTerm(core: Core, leadership: Leadership): boolean {
   return core.log.committed >= leadership.ownTermIndex;
 }

@@ -13,7 +13,7 @@ export interface ReadState {
   readonly index: Index;
 }
 
-/** Further reads are refused, and the caller must retry. */
+/** While this many reads wait, further ones are refused, and the caller must retry. */
 export const MAX_WAITING_READS = 4_096;
 
 interface SentRead extends ReadState {

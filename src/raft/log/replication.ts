@@ -1,5 +1,6 @@
 /**
- * The leader's side of log replication. A rejected probe skips whole terms on both sides, so the
+ * The leader's side of log replication. To find where a follower's log matches its own, the leader
+ * sends one append at a time (a *probe*). After a rejection, both sides skip whole terms, so the
  * number of probes is bounded by the number of terms in which the logs differ.
  */
 import { assert } from '../../base/assert.ts';
@@ -34,9 +35,10 @@ export function sendAppend(core: Core, peer: Progress, evenIfEmpty: boolean): bo
 }
 
 /**
- * After a heartbeat ack from a member that is behind, assumes that appends in flight may be lost. A
- * pipeline continues, with one empty append if its window is full. An unanswered probe is repeated
- * without its entries, because its reply may only be waiting for the member's disk.
+ * Called after a heartbeat ack. If the member's log is behind, the appends in flight may have been
+ * lost, so sending resumes. In the state `replicate`, the next append is sent, without entries if
+ * too many are in flight. An unanswered probe is repeated without its entries, because its reply
+ * may only be waiting for the member's disk.
  */
 export function resumeAppends(core: Core, peer: Progress): void {
   const unanswered = peer.state === 'probe' && peer.isPaused;
@@ -91,7 +93,10 @@ export function handleAppendReply(core: Core, leadership: Leadership, m: AppendR
   }
 }
 
-/** No entry with a term above the follower's hint can match. Term 0 means that it is unknown. */
+/**
+ * After a rejection, the last index at which the follower's log can match. No entry of the leader
+ * with a term above the follower's `hintTerm` can. A `hintTerm` of 0 means that it is unknown.
+ */
 function lastPossibleMatch({ log }: Core, { hintIndex, hintTerm }: AppendReply): Index {
   return hintTerm === 0 ? hintIndex : log.findConflictByTerm(hintIndex, hintTerm).index;
 }
@@ -99,8 +104,8 @@ function lastPossibleMatch({ log }: Core, { hintIndex, hintTerm }: AppendReply):
 /** Returns whether the acknowledgement changed the member's progress. */
 function recordAck({ log }: Core, peer: Progress, index: Index): boolean {
   const advanced = peer.maybeUpdate(index);
-  // A probe ends with any current ack. A snapshot ends once the log can take over, however the
-  // member got there.
+  // Probing ends with any ack that is not outdated. The wait for a snapshot ends once the member
+  // has everything before the leader's first entry, whether or not it came from that snapshot.
   const startsPipeline =
     (peer.state === 'probe' && index === peer.match) ||
     (peer.state === 'snapshot' && advanced && index >= log.firstIndex() - 1);

@@ -1,12 +1,12 @@
 /**
  * Configuration changes, as pure functions that return a new configuration or throw a
  * `ConfChangeError`. A simple change affects at most one voter, so every old majority overlaps
- * every new one. Larger changes use a joint configuration, which needs both majorities (Raft
- * dissertation, section 4.3).
+ * every new one. Larger changes use a joint configuration, which needs a majority of the old
+ * (*outgoing*) voters and a majority of the new ones (Raft dissertation, section 4.3).
  *
  * A configuration is determined by each member's target role and by the outgoing voters. A future
  * learner is in `learnersNext` while it is still an outgoing voter, and in `learners` otherwise.
- * Only a joint configuration can have `autoLeave`.
+ * Only a joint configuration can have `autoLeave`, which makes the leader end it automatically.
  */
 import { unreachable } from '../../base/assert.ts';
 import { ConfChangeError } from '../errors.ts';
@@ -37,7 +37,9 @@ export function enterJoint(
   throw new ConfChangeError('no-voters', 'a config without voters cannot become joint');
 }
 
-/** The same roles without the outgoing half. */
+/**
+ * Ends a joint configuration: the members keep their target roles, and the old voters are dropped.
+ */
 export function leaveJoint(config: MemberConfig): MemberConfig {
   const roles = rolesOf(config);
   if (isJoint(config)) return configOf(roles, [], false);

@@ -3,9 +3,9 @@
  * conditions: a node with an unapplied change does not campaign; a leader proposes no change before
  * it has committed in its own term; and no change is proposed before the previous one is applied.
  *
- * A leader that proposes its own removal from the voters appends nothing after that entry. The
- * others may need its vote before they learn that the entry is committed, and with a longer log it
- * would always refuse them.
+ * A leader that proposes its own removal from the voters appends nothing after that entry. Until
+ * the remaining voters learn that the entry is committed, they may need the old leader's vote to
+ * elect a new one. If its log were longer than theirs, it would always refuse that vote.
  */
 
 import type { ProposeResult } from '../config.ts';
@@ -71,12 +71,15 @@ export function applyConfChange(core: Core, change: ConfChange): MemberConfig {
     core.becomeFollower(core.term, null);
     return config;
   }
-  // A new learner changes no quorum, and `reconsider` would discard an extension (R15).
+  // `reconsider` cuts the lease to what the new voters have promised. It is skipped if only
+  // learners have changed, because it would also discard any time by which the standby thread has
+  // extended the lease (rule R15 in docs/design/lease.md).
   if (!sameVoters(before, config)) leadership.lease.reconsider(core.tracker.ackedRound());
   if (leadership.transfer !== null && !config.voters.includes(leadership.transfer.to)) {
     leadership.transfer = null;
   }
-  // A smaller quorum may have stored more, and new members need their first append.
+  // If the quorum has become smaller, more entries may count as committed now. New members also
+  // need their first append.
   maybeCommit(core);
   leadership.flushDue = true;
   maybeAutoLeave(core);

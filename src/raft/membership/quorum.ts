@@ -1,4 +1,8 @@
-/** Majority arithmetic for a simple or joint configuration: votes, log indices and rounds. */
+/**
+ * Majority arithmetic for votes, log indices and heartbeat rounds. While several voters change, the
+ * configuration is *joint* and has two halves: the new (`incoming`) and the old (`outgoing`)
+ * voters. A quorum then needs a majority of each half.
+ */
 import type { Index, MemberConfig, NodeId } from '../types.ts';
 
 /** `outgoing` is empty unless the configuration is joint. */

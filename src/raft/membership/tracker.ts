@@ -61,7 +61,10 @@ export class ProgressTracker {
     this.#sort();
   }
 
-  /** Discards the progress of an earlier leadership. `own` is durable up to `stableIndex`. */
+  /**
+   * Discards the progress of an earlier leadership. `own` is this node, whose log is on disk up to
+   * `stableIndex`.
+   */
   resetProgress(own: NodeId, stableIndex: Index, lastIndex: Index): void {
     for (const { id, isLearner } of this.#all) {
       this.#add(id, isLearner, id === own ? stableIndex : 0, lastIndex);
@@ -69,7 +72,10 @@ export class ProgressTracker {
     this.#sort();
   }
 
-  /** Probes a learner's log from `lastIndex` again. No commit has depended on its acks. */
+  /**
+   * Forgets how much of a learner's log matches, and searches again from `lastIndex`. That is safe,
+   * because a learner's acks never count towards a commit.
+   */
   resetLearner(id: NodeId, lastIndex: Index): void {
     if (this.#progress.get(id)?.isLearner !== true) return;
     this.#add(id, true, 0, lastIndex);

@@ -1,9 +1,13 @@
 /**
- * The candidate. A pre-vote comes first and changes no state, so a node that cannot win does not
- * disrupt the cluster. A transfer's target skips it and presents the old leader's release.
+ * The candidate. It first asks for pre-votes, which change no state, so that a node that cannot win
+ * does not disrupt the cluster. The target of a leadership transfer skips that step. Its vote
+ * requests carry the old leader's release, which cancels the promises made to that leader.
  *
  * A candidate advertises only its durable log, and becomes leader only once its own vote is
  * durable. The votes that it received therefore remain valid after a crash.
+ *
+ * A *promise* is a follower's commitment to the leader not to vote for a time E after a heartbeat.
+ * The leader's lease rests on these promises. The rules (R1, R2, …) are in docs/design/lease.md.
  */
 import { defined } from '../../base/assert.ts';
 import type { Core } from '../core.ts';
@@ -45,7 +49,8 @@ function begin(core: Core): void {
   core.leader = null;
   core.tracker.resetVotes();
   core.restartElectionTimer();
-  // Its own vote is certain, so `retryAfter` may count it.
+  // `owed` says when each voter will be free to vote. This node's own vote is certain, so it is
+  // entered with no wait, and `retryAfter` counts it towards the quorum.
   const owed = new Map([[core.id, 0]]);
   core.campaign = {
     since: core.now,
@@ -99,8 +104,9 @@ export function handleVoteReply(core: Core, m: VoteReply): void {
 }
 
 /**
- * A voter refused, so the vote may be split, and with unreachable voters it would never be decided.
- * Retries soon, after allowing time for slower replies.
+ * A voter refused, so the vote may be split between candidates. If other voters are unreachable,
+ * the election would never be decided. So the node retries soon, after allowing time for slower
+ * replies.
  */
 function retrySplitVote(core: Core): void {
   const { heartbeatMs, jitterMs } = core.timing;
@@ -129,7 +135,8 @@ function countVotes(core: Core): void {
     becomeLeader(core, current);
   } else if (result === 'lost') {
     core.becomeFollower(core.term, null);
-    // After a lost pre-vote, members with more complete logs should campaign first.
+    // Only a lost election is retried early. After a lost pre-vote the node waits a full timeout,
+    // so that members with more complete logs campaign first.
     if (!isPreVote) retrySplitVote(core);
   }
 }

@@ -1,7 +1,8 @@
 /**
- * Election timeouts, as pure functions. The timeout is E + U(0, jitter) after the last heartbeat. A
- * node that may not hold a VIP waits E/2 longer, so that an eligible one campaigns first. A
- * preferred node uses an earlier part of the jitter.
+ * Election timeouts, as pure functions. E is the time for which a follower promises not to vote
+ * after a heartbeat. The timeout is E plus a random part of the jitter. A node that may not hold a
+ * VIP waits E/2 longer, so that an eligible one campaigns first. A node with a higher priority uses
+ * an earlier part of the jitter.
  */
 import { type QuorumConfig, voteResult } from '../membership/quorum.ts';
 import type { Millis, NodeId } from '../types.ts';
@@ -9,7 +10,9 @@ import type { Millis, NodeId } from '../types.ts';
 /** Priorities are clamped to this, so that they delay an election by at most the jitter. */
 export const PRIORITY_LIMIT = 10;
 
-/** The jitter of a retry at a known time, which prevents split votes. */
+/**
+ * The random delay of a retry that several nodes may make at the same time, to avoid split votes.
+ */
 export const RETRY_SPREAD_MS: Millis = 20;
 
 export interface TimeoutInput {

@@ -1,6 +1,9 @@
 /**
  * The follower: appends the leader's entries and acknowledges its heartbeats. Before an ack is
  * sent, its promise is made (R1) and the longest unexpired promise is on disk (R2).
+ *
+ * A *promise* is a follower's commitment to the leader not to vote for a time E after a heartbeat.
+ * The leader's lease rests on these promises. The rules (R1, R2, …) are in docs/design/lease.md.
  */
 import { assert, unreachable } from '../../base/assert.ts';
 import type { Core } from '../core.ts';
@@ -59,7 +62,8 @@ function follow(core: Core, leader: NodeId): void {
 }
 
 function handleHeartbeat(core: Core, m: Heartbeat): void {
-  // No promise or ack for an E out of bounds (R3), or for a leader that has released (R8).
+  // The heartbeat gets neither a promise nor an ack if it asks for a promise whose length is out of
+  // bounds (R3), or if its leader has already given up its lease (R8).
   if (!isPromiseInBounds(m.promiseMs) || core.isReleased(m.term, m.from)) return;
   core.refreshElectionTimer(m.promiseMs);
   core.promise.make(core.now + m.promiseMs, m.term, m.from);
@@ -72,7 +76,9 @@ function handleHeartbeat(core: Core, m: Heartbeat): void {
     to: m.from,
     term: core.term,
     round: m.round,
-    // A member bound by R2 cannot campaign, so a transfer to it would leave the VIP down.
+    // After a restart, a member cannot campaign until any promise that it made before has ended
+    // (R2). It reports itself as ineligible meanwhile, or a transfer to it would leave the VIP
+    // down.
     eligibility: core.promise.isBoundByRestart(core.now) ? justStarted : core.eligibility,
   });
 }
@@ -80,13 +86,15 @@ function handleHeartbeat(core: Core, m: Heartbeat): void {
 function handleAppend(core: Core, m: Append): void {
   const { log } = core;
   const slice = { prev: { term: m.prevTerm, index: m.prevIndex }, entries: m.entries };
-  // Committed entries match every leader's log, unless a disk was rolled back (cluster/history).
+  // An append that begins below the commit index is answered with that index, without a comparison:
+  // committed entries match every leader's log. cluster/history detects the exception, a disk that
+  // was restored to an earlier state.
   const matched = m.prevIndex < log.committed ? log.committed : log.maybeAppend(slice, m.commit);
   if (matched === undefined) reject(core, m);
   else accept(core, m.from, matched);
 }
 
-/** The hint is the last position at which the two logs can still match. */
+/** Rejects an append, with a hint: the last position at which the two logs can still match. */
 function reject(core: Core, m: Append): void {
   const { log } = core;
   const hint = log.findConflictByTerm(Math.min(m.prevIndex, log.lastIndex()), m.prevTerm);

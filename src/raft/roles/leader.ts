@@ -2,6 +2,10 @@
  * The leader: renews the lease with heartbeat rounds, replicates entries and confirms reads. It
  * steps down after E without a quorum (rule R9). Otherwise a leader that can send but not receive
  * would renew its followers' promises indefinitely and could not be replaced.
+ *
+ * A *round* is one heartbeat to all members. A *promise* is a follower's commitment to the leader
+ * not to vote for a time E after a heartbeat. The leader's lease rests on these promises. The rules
+ * (R1, R2, …) are in docs/design/lease.md.
  */
 import { assert, unreachable } from '../../base/assert.ts';
 import { idleHeartbeatMs, outlasting, type ReadIndexResult } from '../config.ts';
@@ -32,7 +36,8 @@ export function becomeLeader(core: Core, { grantedPromiseMs, leaderlessSince }: 
     claimNotBefore: owed > 0 ? core.now + outlasting(owed, core.config.clockDrift) : 0,
     leaderlessSince,
     ownTermIndex: lastIndex + 1,
-    // The uncommitted tail of the log may contain a configuration change.
+    // The uncommitted tail of the log may contain a configuration change, so no new one is proposed
+    // until the whole present log is applied.
     pendingConfIndex: lastIndex,
     heartbeatDueAt: core.now,
     heardAt: core.now,
@@ -63,8 +68,9 @@ export function leaderDeadline(core: Core, leadership: Leadership): Millis {
 }
 
 /**
- * Rule R9: E after the newest round that a quorum acknowledged was sent, or after the election. A
- * sole voter cannot lose its quorum, however long it stalls.
+ * When the leader must step down (rule R9): one promise length after it sent the newest round that
+ * a quorum acknowledged, or after its election if there is none. A sole voter cannot lose its
+ * quorum, however long it stalls.
  */
 export function stepDownAt(core: Core, leadership: Leadership): Millis {
   if (core.tracker.isSoleVoter(core.id)) return Number.POSITIVE_INFINITY;
@@ -89,7 +95,8 @@ export function startRound(core: Core, leadership: Leadership): void {
       continue;
     }
     peer.firstHeartbeatAt ??= core.now;
-    // Beyond `match`, the member's entries may be missing or in conflict.
+    // The member may commit only up to `match`. Beyond that, its entries may be missing, or may
+    // differ from the leader's.
     const commit = Math.min(peer.match, core.log.committed);
     core.messages.push({
       type: 'heartbeat',
@@ -159,7 +166,10 @@ function handleHeartbeatReply(core: Core, leadership: Leadership, m: HeartbeatRe
   resumeAppends(core, peer);
 }
 
-/** The longest gap between a peer's acks that safely sustains a lease that depends on them. */
+/**
+ * The longest gap between a member's heartbeat acks at which the leader would safely keep its lease
+ * if it depended on that member.
+ */
 export function maxSteadyAckGap({ timing }: Core): Millis {
   return timing.promiseMs / 2;
 }
@@ -169,7 +179,8 @@ export function readIndex(core: Core, context: number): ReadIndexResult {
   const { leadership } = core;
   if (leadership === null) return { ok: false, reason: 'not-leader' };
   const { lease, reads } = leadership;
-  // Until then, the commit index may be behind what an earlier leader committed.
+  // Until the leader has committed an entry of its own term, its commit index may be behind what an
+  // earlier leader committed.
   if (!hasCommittedOwnTerm(core, leadership) || lease.released || reads.full) {
     return { ok: false, reason: 'not-ready' };
   }

@@ -1,6 +1,7 @@
 /**
- * Leadership transfer (rule R8). The leader brings the target up to date and asks the driver to
- * remove the VIP. Only then does it release the promises and tell the target to campaign. A
+ * Leadership transfer (rule R8 in docs/design/lease.md). The leader brings the target's log up to
+ * date, and asks the code that drives the core to remove the VIP. Only then does it send a
+ * *release*, which cancels the members' promises not to vote, and tell the target to campaign. A
  * transfer can be abandoned before the release, but not after it.
  */
 import { idleHeartbeatMs, TRANSFER_RECENCY_ROUNDS, type TransferResult } from '../config.ts';
@@ -10,7 +11,7 @@ import { sendAppend } from '../log/replication.ts';
 import { hasPendingConfChange } from '../membership/membership.ts';
 import type { NodeId } from '../types.ts';
 
-/** Starts a transfer to `to`. A transfer to this node cancels the one in progress. */
+/** Starts a transfer to `to`. If `to` is the leader itself, cancels the transfer in progress. */
 export function transferLeader(core: Core, to: NodeId): TransferResult {
   const { leadership } = core;
   if (leadership === null) return refused('this node is not the leader');
@@ -86,7 +87,8 @@ export function repeatRelease(core: Core, leadership: Leadership): void {
   const release = { term: core.term, leader: core.id };
   leadership.heartbeatDueAt = core.now + core.timing.heartbeatMs;
   const target = leadership.transfer?.to;
-  // The target goes first, because its vote requests also carry the release.
+  // The target is told first, to save time. The other members need not have the release before its
+  // vote requests arrive, because those carry the release too.
   const peers = core.tracker.all.filter(({ id }) => id !== core.id);
   for (const peer of peers.sort((a, b) => Number(b.id === target) - Number(a.id === target))) {
     const type = peer.id === target ? 'timeout-now' : 'lease-release';

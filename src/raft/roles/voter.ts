@@ -1,6 +1,7 @@
 /**
  * Handles vote requests: one vote per term, only for a log that is at least as up to date, and
- * never during a promise (rule R1). Learners vote too, since their configuration may be outdated.
+ * never while this node has promised a leader not to vote (rule R1 in docs/design/lease.md).
+ * Learners vote too, because one may have been promoted without knowing it yet.
  */
 import type { Core } from '../core.ts';
 import { PROMISE_LIMIT_MS } from '../lease.ts';
@@ -8,7 +9,7 @@ import type { VoteRequest } from '../message.ts';
 import type { Millis } from '../types.ts';
 import { stepDownAt } from './leader.ts';
 
-/** A refusal because of a promise does not even adopt the request's term. */
+/** If this node refuses because of a promise, it does not adopt the request's term either. */
 export function handleVoteRequest(core: Core, m: VoteRequest): void {
   if (m.term < core.term) {
     refuse(core, m, 0);
@@ -43,8 +44,10 @@ export function handleVoteRequest(core: Core, m: VoteRequest): void {
 }
 
 /**
- * Breaks the tie between simultaneous pre-candidates with equal logs, which would split the vote.
- * It applies for one heartbeat interval only, so that a node that cannot win does not block others.
+ * Whether this node refuses a pre-vote because it is campaigning too and should go first. Two
+ * pre-candidates with equal logs would otherwise grant each other's requests, and split the vote.
+ * It refuses only in the first heartbeat interval of its campaign, so that a node that cannot win
+ * does not block others.
  */
 function winsTieBreak(core: Core, m: VoteRequest): boolean {
   const { campaign, log, priority, id } = core;
@@ -59,7 +62,8 @@ function winsTieBreak(core: Core, m: VoteRequest): boolean {
 function blockedForMs(core: Core, m: VoteRequest): Millis {
   const owed = core.owedMs();
   if (owed > 0 || core.leadership === null || core.leadership.lease.released) return owed;
-  // A leader without a lease yields to a vote, but does not invite one by granting a pre-vote.
+  // This node still leads, but has no lease. It lets a real vote request depose it. It refuses a
+  // pre-vote until it would step down anyway, because granting that would start an election.
   if (m.type === 'vote') return 0;
   return Math.max(
     1,

@@ -1,4 +1,7 @@
-/** Finds the aggregates that would attract traffic which this member drops. Pure. */
+/**
+ * A pool can be announced by BGP as aggregates: prefixes that each cover several VIPs. This finds
+ * the aggregates that would attract traffic which this member drops. Pure.
+ */
 import { aggregateOf } from '../../cluster/spec/aggregation.ts';
 import { isAggregated, poolContains } from '../../cluster/spec/pools.ts';
 import { probeFailureOf } from '../../cluster/state/probes.ts';
@@ -6,8 +9,9 @@ import type { ClusterState } from '../../cluster/state/state.ts';
 import type { NodeId } from '../../raft/types.ts';
 
 /**
- * For these it announces host routes instead. They contain a VIP whose probes it fails, or a
- * `Local` one that the controller has not yet moved out of the pool.
+ * The aggregates in place of which this member must announce a route for each VIP. Such an
+ * aggregate contains a VIP for which the member fails the TCP probes, or the VIP of a `Local`
+ * Service that the controller has not yet moved out of the pool.
  */
 export function unsafeAggregates(
   { spec, services }: Pick<ClusterState, 'spec' | 'services'>,

@@ -1,4 +1,7 @@
-/** Supervises the BGP process, sends it peers and routes, and proves that the agent is alive. */
+/**
+ * Supervises the BGP process, and sends it peers and routes. It also sends heartbeats, because the
+ * process withdraws routes when the agent is silent.
+ */
 
 import { type Clock, type Millis, within } from '../../base/clock.ts';
 import type { Logger } from '../../base/log.ts';
@@ -24,13 +27,18 @@ import { SessionTracker } from './session-tracker.ts';
 const HUNG_AFTER_MS: Millis = 4 * REPORT_EVERY_MS;
 const STOP_LIMIT_MS: Millis = 500;
 const HEARTBEATS_PER_STALL_LIMIT = 4;
-/** On a busy host, BFD would otherwise wait for GC threads that run at normal priority. */
+/**
+ * The BGP process has a raised priority, but the threads of its garbage collector would not. On a
+ * busy host, BFD would have to wait for them, so the collector runs on the main thread.
+ */
 const nodeFlags = ['--single-threaded-gc', '--max-old-space-size=128'];
 
 export interface BgpProcessDeps {
   readonly clock: Clock;
   readonly log: Logger;
-  /** A session's state has changed. Never called from within a method of the announcer. */
+  /**
+   * A session's state has changed. Never called from within a public method of {@link BgpProcess}.
+   */
   readonly onChange: () => void;
 }
 

@@ -1,8 +1,11 @@
 /**
- * Announces one controller's VIPs as the spec says: by BGP, kernel route, or ARP and NDP.
+ * Announces the VIPs that this host holds under one lease or grant, in the way that the spec says:
+ * by BGP, kernel route, or ARP and NDP.
  *
- * The routes of `keep` pools in ECMP mode are *lasting*. They exclude no other host, and the kernel
- * forwards their traffic after the deadline, so they outlast a short stall of the agent.
+ * A route is normally withdrawn at the deadline of that lease or grant. The routes of `keep` pools
+ * in ECMP mode are *lasting*: they stay a little longer, to outlast a short stall of the agent.
+ * That is safe, because other hosts announce the same VIP anyway, and the kernel still forwards its
+ * traffic after the deadline.
  */
 import type { Clock, Millis, Timer } from '../../base/clock.ts';
 import { SILENCE_GRACE_MS } from '../../base/silence.ts';
@@ -14,7 +17,7 @@ import type { BgpAnnouncer, BgpRoute } from '../bgp/ports.ts';
 
 type Method = NonNullable<Announcement['announce']>;
 
-/** Routes that share a sink and a deadline. */
+/** Routes that go to the same process (BGP or kernel routes) and share a deadline. */
 interface Channel {
   readonly method: Method;
   readonly isLasting: boolean;
@@ -50,7 +53,10 @@ interface Held {
 export class RouteAnnouncer implements VipAnnouncer {
   readonly #deps: RouteAnnouncerDeps;
   readonly #held = new Map<string, Held>();
-  /** Lasting routes whose VIP the controller has released, and is about to claim again. */
+  /**
+   * Lasting routes whose VIP this host has released, although the cluster state still has it
+   * announce the VIP. It is about to claim the VIP again, so the route stays for a grace period.
+   */
   readonly #lapsed = new Map<string, Held & { readonly timer: Timer }>();
   /** The channels that have routes. */
   readonly #active = new Set<Channel>();
@@ -107,7 +113,8 @@ export class RouteAnnouncer implements VipAnnouncer {
 
   renew(deadline: Millis): void {
     this.#deadline = deadline;
-    // A pending withdrawal must reach the sink before a later deadline does.
+    // A change of the routes is waiting to be sent. Sending the new deadline first would extend a
+    // route that is being withdrawn, so `#publish` sends the deadline after the change.
     if (this.#isDirty) return;
     for (const channel of this.#active) {
       const { method, isLasting } = channel;
@@ -157,7 +164,10 @@ export class RouteAnnouncer implements VipAnnouncer {
     if (starting.length > 0) neighbors.begin(starting);
   }
 
-  /** Coalesces a turn's changes. Exclusion depends on the fence, not on the order of routes. */
+  /**
+   * Sends all changes of this turn of the event loop together. The delay is safe, because the
+   * fence, and not the order of route updates, keeps two hosts from serving a VIP.
+   */
   #publishSoon(): void {
     if (this.#isDirty) return;
     this.#isDirty = true;

@@ -23,14 +23,14 @@ export interface RouteProcessDeps {
 
 export class RouteProcess {
   readonly #deps: RouteProcessDeps;
-  /** Each group's routes, for the next process. */
+  /** The latest routes of each group, which are sent again when the process is restarted. */
   readonly #routes = new Map<string, ToRouteProcess>();
   readonly #supervisor: Supervisor<ToRouteProcess, FromRouteProcess>;
   #spec: RoutesSpec | null = null;
   #state = STARTING;
   /** The error that the process reported before it exited. */
   #failure: string | null = null;
-  /** The previous process still has the device. */
+  /** True while the previous process is exiting, and still owns the TUN device of the routes. */
   #isExiting = false;
 
   constructor(deps: RouteProcessDeps) {
@@ -56,7 +56,7 @@ export class RouteProcess {
     });
   }
 
-  /** Null ends the process, which removes its routes. */
+  /** Restarts the process if the settings have changed. Null ends it, which removes its routes. */
   configure(spec: RoutesSpec | null): void {
     if (isDeepStrictEqual(spec, this.#spec)) return;
     this.#spec = spec;
@@ -64,7 +64,8 @@ export class RouteProcess {
     this.#failure = null;
     const previous = this.#supervisor.release();
     if (previous !== null) {
-      // The next process needs the device's name, so it starts after this one has exited.
+      // The next process creates a TUN device of the same name, so it starts only after this one
+      // has exited.
       this.#isExiting = true;
       previous.onExit(() => {
         this.#isExiting = false;

@@ -1,6 +1,8 @@
 /**
- * Routed VIPs on this host: its BGP peers, its uplinks, and the announcers that turn held VIPs into
- * routes. It starts no timer and no process until the spec uses routing.
+ * Routed VIPs on this host: its BGP peers, its *uplinks* (the interfaces on which routed traffic
+ * can arrive), and the announcers that turn held VIPs into routes. It also reports the host's
+ * *rank*, the number of BGP sessions that it lacks, by which the leader chooses holders. It starts
+ * no timer and no process until the spec uses routing.
  */
 import type { Alarm } from '../../base/alarm.ts';
 import { atBeat, type Clock, type Millis, sleep, type Timer, within } from '../../base/clock.ts';
@@ -36,13 +38,22 @@ import type { RouteProcess } from './route-process.ts';
 import { SessionRanks } from './session-ranks.ts';
 import { Uplinks, type UplinksDeps } from './uplinks.ts';
 
-/** Polled, because a host with a routing daemon may see thousands of route events a second. */
+/**
+ * How often the host's routes are read. They are polled instead of watched, because a host with a
+ * routing daemon may see thousands of route events a second.
+ */
 const POLL_MS: Millis = 1_000;
 /** How long routers get to prefer other hosts before ECMP routes are withdrawn. */
 const GRACEFUL_SHUTDOWN_MS: Millis = 500;
-/** After a start, the log has caught up by then, and the leader has judged the service proxy. */
+/**
+ * A starting agent tells routers that its routes are complete (End-of-RIB) no sooner than this. By
+ * then its log has caught up, and the leader has checked its service proxy.
+ */
 const MIN_RESTART_MS: Millis = 3_000;
-/** By then a host has claimed all VIPs that it can, even without a quorum. */
+/**
+ * It sends End-of-RIB no later than this. By then the host has claimed all VIPs that it can, even
+ * without a quorum.
+ */
 const MAX_RESTART_MS: Millis = 15_000;
 
 type RoutingAlarm = Alarm<'bgp-no-gateway' | 'bgp-peer-ignored' | 'bgp-graceful-restart-off'>;
@@ -55,7 +66,7 @@ export interface RoutingDeps extends UplinksDeps {
   readonly ipOf: (host: string) => string | null;
   /** The file in which this member keeps a version of a password from a Secret. */
   readonly passwordFileOf: (version: string) => string;
-  /** False if that is unknown after `limitMs`. */
+  /** Whether the whole host is shutting down. False if that is still unknown after `limitMs`. */
   readonly isHostShuttingDown: (limitMs: Millis) => Promise<boolean>;
   /** The uplinks, the peers or the ranks have changed. */
   readonly onChange: () => void;
@@ -75,11 +86,17 @@ export class Routing {
   readonly #deps: RoutingDeps;
   readonly #uplinks: Uplinks;
   readonly #announcers = new Map<string, RouteAnnouncer>();
-  /** Kept while the default route is missing, so that the session reports why it is down. */
+  /**
+   * For peers that are configured as the default gateway: the last known address. It is kept while
+   * the default route is missing, so that the session stays and reports why it is down.
+   */
   readonly #gateways = new Map<string, string>();
   /** This host's peers in the spec. */
   #peers: readonly BgpPeerSpec[] = [];
-  /** Peers that Kubernetes owns wait until the control-plane VIPs' routes exclude them. */
+  /**
+   * Whether sessions with the peers from Kubernetes BGPPeer resources may start. Those peers must
+   * not get the control-plane VIPs, so they wait until those routes are limited to the other peers.
+   */
   #admitsResources = false;
   #unsafeAggregates: ReadonlySet<string> = new Set();
   #alarms: RoutingAlarm[] = [];
@@ -118,7 +135,10 @@ export class Routing {
     else if (!this.#admitsResources) queueMicrotask(() => this.#admitResources());
   }
 
-  /** @param group names the lease or grant under which the controller holds its VIPs */
+  /**
+   * Returns a factory for the announcer of the VIPs that are held under one lease or grant.
+   * @param group the name of that lease or grant
+   */
   announcer(group: string): AnnouncerFactory {
     return (neighbors) => {
       const announcer = new RouteAnnouncer({
@@ -139,22 +159,24 @@ export class Routing {
   }
 
   /**
-   * Why this host cannot announce the address, or null. A session that is down only lowers the
-   * host's rank, because the router may have kept its routes.
+   * Why this host cannot announce the address, or null. A session that is down is normally no such
+   * reason, because the router may have kept the routes. It only worsens the host's rank.
    */
   problem(address: string, { announce, ecmp, arp, peers }: Announcement): string | null {
-    // With ECMP, other hosts have their own routes, and clients on the link need none.
+    // A pool with both ECMP and ARP can be held without a BGP session: other hosts announce their
+    // own routes, and clients on the link need none.
     if (announce === undefined || (ecmp && arp && announce === 'bgp')) return null;
     const family = ipFamily(address) ?? 4;
     if (announce === 'route') return this.#deps.route.problem(family);
-    // A graceful restart closes the sessions while the VIPs are still served.
+    // A stopping agent closes its sessions for a graceful restart, but still serves its VIPs.
     if (this.#isLeaving) return null;
     const only = peers ?? this.#vips.get(address)?.peers;
     const wanted = only && this.#sessionsWith(only);
     const sessions = this.#deps.bgp.sessions().filter(({ peer }) => wanted?.includes(peer) ?? true);
     if (sessions.length === 0) return `this host has no BGP peer${peers ? ' of this pool' : ''}`;
     if (sessions.some(({ families }) => families.includes(family))) return null;
-    // Older leaders ignore ranks.
+    // If the session is merely down, the host's rank tells the leader so. Older leaders ignore
+    // ranks, so until all members support them, the missing session is reported as a problem.
     const isRanked = clusterSupports(this.#deps.view().state, 'route-ranks');
     if (isRanked && this.#sessionRanks.awaitsSession(family, wanted)) return null;
     return `no BGP session for IPv${family} is established (see \`holdfast bgp status\`)`;
@@ -179,12 +201,13 @@ export class Routing {
   }
 
   /**
-   * Begins a graceful restart where that applies, and marks all other routes for graceful shutdown
-   * (RFC 8326). The VIPs are still served afterwards.
+   * Prepares the routers for the agent's stop. Where graceful restart applies, routers keep this
+   * host's routes. All other routes get the graceful shutdown community (RFC 8326), so that routers
+   * prefer other hosts. The VIPs are still served afterwards.
    *
-   * A host that is shutting down begins no graceful restart, because routers would send it clients
-   * for a minute after it is off. Asking for that uses the time that routers get to react to the
-   * mark, so it never delays the handover that follows.
+   * If the whole host is shutting down, no graceful restart begins, because routers would send it
+   * clients for a minute after it is off. Finding that out runs within the wait that routers get to
+   * switch to other hosts, so it never delays the handover that follows.
    */
   async leave(): Promise<void> {
     const { bgp, clock, view } = this.#deps;
@@ -202,7 +225,8 @@ export class Routing {
     if (kept.size > 0 && !isShutdown) bgp.beginRestart();
     bgp.setGracefulShutdown(true);
     await routersHaveSwitched;
-    // From the spec alone, the leader would expect their routes to stay.
+    // The spec enables graceful restart for the `lost` pools, so the leader would expect their
+    // routes to stay. They will not, so this host reports the worst rank for those pools.
     this.#ranks = { ...this.#ranks, pools: [...this.#ranks.pools, ...lost.flatMap(unroutedRanks)] };
   }
 
@@ -212,7 +236,10 @@ export class Routing {
     return (await within(clock, GRACEFUL_SHUTDOWN_MS, answer)) === true;
   }
 
-  /** False if no router of the pool has offered graceful restart. */
+  /**
+   * Whether a router of the pool may keep its routes in a restart. False if all its sessions are
+   * established and no router has offered graceful restart.
+   */
   #mayKeep({ peers }: PoolSpec): boolean {
     const wanted = peers && this.#sessionsWith(peers);
     return this.sessions().some(
@@ -267,7 +294,12 @@ export class Routing {
     return this.#uplinks.find([...addresses, ...voters], interfaces) || hasOtherPeers;
   }
 
-  /** End-of-RIB makes a router drop the routes that it has kept, unless they were sent again. */
+  /**
+   * After the agent's start, decides when to tell routers that its routes are complete
+   * (End-of-RIB). A router then drops each route that it has kept through the restart and has not
+   * been sent again. So this waits, up to a limit, until the host holds all VIPs that it should
+   * announce.
+   */
   #checkRestart(): void {
     const { clock, bgp, view } = this.#deps;
     const { state, quorum } = view();
@@ -280,7 +312,7 @@ export class Routing {
     const isComplete = ageMs >= MIN_RESTART_MS && quorum && !addresses.some(isMissing);
     if (!isComplete && ageMs < MAX_RESTART_MS) return;
     this.#isRestarting = false;
-    // After the routes that this turn has yet to publish.
+    // End-of-RIB must follow the routes that the announcers have queued in earlier microtasks.
     queueMicrotask(() => bgp.endRestart());
   }
 
@@ -293,7 +325,10 @@ export class Routing {
     return rule(selfId, vip);
   }
 
-  /** Both also change while the spec does not. Returns whether the peers have changed. */
+  /**
+   * Stores this host's peers, and the aggregate prefixes that it must not announce. Both can change
+   * while the spec does not. Returns whether the peers have changed.
+   */
   #select(peers: readonly BgpPeerSpec[], unsafe: ReadonlySet<string>): boolean {
     const hasOtherPeers = !sameData(peers, this.#peers);
     const hasOtherAggregates = unsafe.symmetricDifference(this.#unsafeAggregates).size > 0;
@@ -342,7 +377,10 @@ export class Routing {
   #resolve(specs: readonly BgpPeerSpec[], spec: Spec): readonly BgpPeer[] {
     const { vips } = spec;
     const peers = new Map<string, BgpPeer>();
-    /** The spec's peers come first, and are never replaced by a resource. */
+    /**
+     * The addresses of the peers that Kubernetes does not own. They come first in `specs`, and a
+     * BGPPeer resource with the same address never replaces one.
+     */
     const ofSpec = new Set<string>();
     this.#alarms = [];
     for (const each of specs) {
@@ -362,7 +400,8 @@ export class Routing {
           message: `the BGPPeer ${name} is ignored: ${address} is a peer in the spec`,
         });
       } else if (address === peer.address || !peers.has(address)) {
-        // A peer that is named by its address overrides the same router as a gateway.
+        // One router may be configured twice: by its address, and as the default gateway. The entry
+        // with the address wins.
         const holdTimeSeconds = Math.floor(holdTimeMs / 1_000);
         if (owner === undefined) ofSpec.add(address);
         const obstacle = gracefulRestart && restartObstacle(each, spec);

@@ -1,7 +1,11 @@
 /**
- * Ranks this host by its BGP sessions. When a router restarts, its sessions end and return at
- * slightly different times on each host, which must not move a VIP: the router may have kept its
- * routes. A holder's loss therefore counts after a delay, and so does a successor's gain. Pure.
+ * Computes this host's *rank*: the number of BGP sessions that it lacks. The leader moves VIPs to
+ * members that lack fewer. Pure.
+ *
+ * When a router restarts, its sessions end and return at slightly different times on each host.
+ * That must not move a VIP, because the router may have kept its routes. So a lost session counts
+ * against a holder only after a delay, and a new session counts for a possible successor only after
+ * a delay.
  */
 import type { Millis } from '../../base/clock.ts';
 import type { IpFamily } from '../../base/ip.ts';
@@ -9,15 +13,18 @@ import { UNROUTED } from '../../cluster/route-rank.ts';
 import type { RouteRank } from '../../raft/types.ts';
 import type { BgpPeer, BgpSessionStatus } from '../bgp/ports.ts';
 
-/** Long enough for the other members to report the same loss. */
+/** The delay before a lost session counts. It lets the other members report the same loss. */
 export const LOSS_COUNTS_AFTER_MS: Millis = 1_000;
-/** Longer than the delay between connection attempts. */
+/**
+ * The delay before a new session counts. It is longer than the pause between connection attempts,
+ * so that the other members can reconnect too.
+ */
 export const GAIN_COUNTS_AFTER_MS: Millis = 5_000;
 
 interface Entry {
   readonly peer: BgpPeer;
   readonly isUp: boolean;
-  /** Those that it carried when it was last up. */
+  /** The address families that the session carried when it was last up. */
   readonly families: readonly IpFamily[];
   /** When its last change of state begins to count. */
   readonly countsAt: Millis;
@@ -26,7 +33,9 @@ interface Entry {
 export class SessionRanks {
   #entries: readonly Entry[] = [];
 
-  /** Returns the next time at which a rank may change by itself, or infinity. */
+  /**
+   * Records the sessions' states. Returns when the next delay ends, or infinity if none is running.
+   */
   observe(peers: readonly BgpPeer[], sessions: readonly BgpSessionStatus[], now: Millis): Millis {
     const known = new Map(this.#entries.map((entry) => [entry.peer.address, entry]));
     const byPeer = new Map(sessions.map((session) => [session.peer, session]));
@@ -69,13 +78,19 @@ export class SessionRanks {
   }
 }
 
-/** After a graceful restart, the router has the routes before the first session is up. */
+/**
+ * The entry for a new peer. With graceful restart, the router may still have the routes of the
+ * previous agent, so for a while the missing session does not count against a holder.
+ */
 function firstEntry(peer: BgpPeer, now: Millis): Entry {
   if (peer.restartMs === undefined) return { peer, isUp: false, families: [], countsAt: now };
   return { peer, isUp: false, families: [4, 6], countsAt: now + GAIN_COUNTS_AFTER_MS };
 }
 
-/** The members' hold timers expire up to one keepalive interval apart. */
+/**
+ * The delay before a lost session counts. If a router goes silent, the members' hold timers expire
+ * up to one keepalive interval (a third of the hold time) apart, so that interval is added.
+ */
 function lossDelayMs(peer: BgpPeer, session: BgpSessionStatus | undefined): Millis {
   const skewMs = session?.reason === 'hold-timer-expired' ? (peer.holdTimeSeconds * 1_000) / 3 : 0;
   return LOSS_COUNTS_AFTER_MS + skewMs;

@@ -1,4 +1,4 @@
-/** The state of each BGP session, kept across restarts of the BGP process, and its events. */
+/** Keeps the state of each BGP session across restarts of the BGP process, and logs its changes. */
 import type { Clock } from '../../base/clock.ts';
 import type { Logger } from '../../base/log.ts';
 import type { BgpDownReason, BgpPeer, BgpSessionStatus } from '../bgp/ports.ts';

@@ -1,10 +1,11 @@
 /**
- * Finds the interfaces on which routed traffic can arrive: those with a default route, or a route
- * to a BGP peer or a voter. Others must not be fenced, because pods reach the VIP through them.
+ * Finds the *uplinks*, the interfaces on which routed traffic can arrive: those with a default
+ * route, or a route to a BGP peer or a voter. The fence for routed VIPs is attached to these. Other
+ * interfaces must not get it, because pods reach the VIP through them.
  */
 import type { AddressTable, Link } from '../../vip/ports.ts';
 
-/** Documentation addresses, which only a default route covers. */
+/** Addresses reserved for documentation. Looking up their routes finds the default routes. */
 const ANYWHERE = ['192.0.2.1', '2001:db8::1'];
 
 export interface UplinksDeps {
@@ -15,7 +16,10 @@ export interface UplinksDeps {
 
 export class Uplinks {
   readonly #deps: UplinksDeps;
-  /** An uplink that loses its routes stays fenced: its router may still send to it. */
+  /**
+   * The uplinks found so far. One that loses its routes stays in the set and keeps its fence,
+   * because its router may still send to it.
+   */
   readonly #indexes = new Set<number>();
   #addressed: readonly Link[] = [];
 
@@ -50,7 +54,8 @@ export class Uplinks {
     for (const { index, name } of names.length > 0 ? table.links() : []) {
       if (names.includes(name)) this.#indexes.add(index);
     }
-    // A lookup finds a backup default route only if it names the interface.
+    // The lookup above finds only the preferred default route. A backup default route is found only
+    // by a lookup that names its interface.
     for (const { index, name } of this.#addressed) {
       if (this.#indexes.has(index)) continue;
       if (table.defaultRoute(4, name) ?? table.defaultRoute(6, name)) this.#indexes.add(index);

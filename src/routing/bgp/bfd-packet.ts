@@ -45,7 +45,7 @@ export function encodeBfd(packet: BfdPacket): Buffer {
   return bytes;
 }
 
-/** Null for a packet that section 6.8.6 says to discard. */
+/** Returns null for a packet that RFC 5880, section 6.8.6, says to discard. */
 export function decodeBfd(bytes: Buffer): BfdPacket | null {
   const [first = 0, flags = 0, multiplier = 0, length = 0] = bytes;
   if (first >> 5 !== VERSION || length < PACKET_BYTES || length > bytes.length) return null;

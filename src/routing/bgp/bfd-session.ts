@@ -1,9 +1,10 @@
 /**
  * One BFD session in asynchronous mode and the active role (RFC 5880, section 6.8).
  *
- * It stays up through a graceful restart, because BIRD 2.0 drops the routes even on AdminDown. The
- * stopping process lengthens the router's detection time (RFC 5882, section 4.3.2.2), and the next
- * one continues the session with the discriminator that the router still sends.
+ * The session must stay up while the agent restarts with BGP graceful restart, because BIRD 2.0
+ * drops the routes even if the session ends in the planned way (AdminDown). So the stopping process
+ * *pauses* it, by lengthening the router's detection time (RFC 5882, section 4.3.2.2). The next
+ * process *resumes* it, with the session ID (discriminator) that the router still sends.
  */
 import type { Clock, Millis, Timer } from '../../base/clock.ts';
 import { intBetween, type Prng } from '../../base/prng.ts';
@@ -15,8 +16,8 @@ const SLOW_INTERVAL_MS: Millis = 1_000;
 /**
  * A new session begins with a packet in state Down. If the router still has the previous process's
  * session, that packet would end it, and the routes with it. So a session that may be resumed first
- * listens for this many intervals. The router's first packet ends the wait. A passive router
- * without a session sends none, and only a packet in state Down would make it begin.
+ * listens for this many intervals. The router's first packet ends the wait. The wait is limited,
+ * because a passive router without a session sends nothing until it gets a packet in state Down.
  */
 const LISTEN_INTERVALS = 3;
 const Diagnostic = { none: 0, expired: 1, neighborDown: 3, pathDown: 5, adminDown: 7 } as const;
@@ -34,7 +35,7 @@ export class BfdSession {
   readonly #deps: BfdDeps;
   #discriminator: number;
   #isListening: boolean;
-  /** Replaces the transmit interval that the peer is told. */
+  /** While the session is paused: the longer transmit interval that is advertised to the peer. */
   #pausedTxMs: Millis | null = null;
   #state: BfdState = 'down';
   #diagnostic: number = Diagnostic.none;
@@ -83,7 +84,10 @@ export class BfdSession {
     if (this.#intervalMs() !== previousIntervalMs) this.#schedule();
   }
 
-  /** Lets the peer wait this long for a packet. They are still sent, in case one is lost. */
+  /**
+   * Makes the peer wait `forMs` for a packet before it declares a failure. Packets are still sent
+   * at the usual rate, in case the one that advertises the longer interval is lost.
+   */
   pause(forMs: Millis): void {
     this.#pausedTxMs = Math.max(this.#desiredTxMs(), Math.ceil(forMs / this.#settings.multiplier));
     this.#isPolling = this.isUp;
@@ -105,7 +109,8 @@ export class BfdSession {
     const hasFailed = this.isUp && this.#remote?.state !== 'admin-down';
     this.#state = state;
     this.#diagnostic = diagnostic;
-    // Leaving the slow interval is a parameter change, which needs a poll sequence.
+    // A session that comes up changes from the slow transmit interval to the configured one. BFD
+    // requires a poll sequence to confirm such a change.
     this.#isPolling = this.isUp;
     this.#transmit();
     this.#deps.onChange(hasFailed);
@@ -128,7 +133,8 @@ export class BfdSession {
     const intervalMs = this.#intervalMs();
     this.#transmitTimer?.cancel();
     if (intervalMs === null) return;
-    // 75 to 90% of the interval is valid jitter for every multiplier.
+    // RFC 5880 requires a random 75 to 100% of the interval, and at most 90% if the multiplier is
+    // 1. Using 75 to 90% is valid for every multiplier.
     const dueAt = this.#sentAt + intervalMs * (0.75 + 0.15 * random());
     this.#transmitTimer = clock.after(Math.max(0, dueAt - clock.now()), () => this.#transmit());
   }

@@ -1,11 +1,13 @@
 /**
- * The core of the BGP process: announces each group of routes until its deadline, and only while
- * the agent is alive.
+ * The core of the BGP process: announces each group of routes until the deadline of its lease or
+ * grant, and only while the agent is alive.
  *
- * When the agent is silent for the BFD detection time, all routes are withdrawn by UPDATE. BFD and
- * the sessions go down a second later. Routers penalize a lost session (BIRD with a minute by
- * default), which would turn a short stall into a long outage. Lasting routes, which the
- * kernel serves without the agent, stay until their deadline, and keep the sessions up until then.
+ * When the agent is silent for the BFD detection time, its routes are withdrawn by UPDATE. BFD and
+ * the sessions go down only a second later, because routers refuse a lost session for a while (BIRD
+ * for a minute by default), which would turn a short stall into a long outage.
+ *
+ * The agent marks a group as *lasting* if the kernel serves its VIPs without the agent. Such routes
+ * stay until their deadline, and keep the sessions up until then.
  */
 import type { Clock, Millis, Timer } from '../../base/clock.ts';
 import type { Prng } from '../../base/prng.ts';
@@ -22,7 +24,7 @@ import {
 import { type Path, type RouteTable, routesFor } from './rib-out.ts';
 import { CLOSE_DELAY_MS } from './session.ts';
 
-/** Timers fire slightly late, so deadlines are moved forward by this much. */
+/** Timers fire slightly late, so deadlines are made earlier by this much. */
 const TIMER_SLACK_MS: Millis = 5;
 const CLOSE_AFTER_STALL_MS: Millis = 1_000;
 const MAX_TIMER_MS: Millis = 60_000;
@@ -36,7 +38,9 @@ export interface DaemonDeps {
 
 export class BgpDaemon {
   readonly #deps: DaemonDeps;
-  /** By the peer's complete configuration. */
+  /**
+   * The key is the peer's whole configuration as JSON, so any change of it makes a new neighbor.
+   */
   readonly #neighbors = new Map<string, Neighbor>();
   readonly #groups = new Map<string, readonly RouteBatch[]>();
   readonly #deadlines = new Map<string, Millis>();
@@ -82,7 +86,8 @@ export class BgpDaemon {
         const deadline = message.deadline - TIMER_SLACK_MS;
         this.#deadlines.set(message.group, deadline);
         if (message.isLasting) this.#lastingGroups.add(message.group);
-        // The pending timer covers the common case, an extension.
+        // Usually a renewal only postpones a deadline that has not passed. The timer that is
+        // already set then fires early enough, and nothing else needs doing.
         if (previous > now && deadline >= previous) return;
         break;
       }
@@ -171,7 +176,10 @@ export class BgpDaemon {
     this.#reconcileAt(Math.min(now + MAX_TIMER_MS, ...pending));
   }
 
-  /** A timer even for the present instant, so that a burst of messages is applied at once. */
+  /**
+   * Schedules `#reconcile`. It uses a timer even if `at` is now, so that a burst of messages is
+   * applied in one pass.
+   */
   #reconcileAt(at: Millis): void {
     if (at >= this.#dueAt) return;
     const { clock } = this.#deps;
@@ -202,7 +210,7 @@ function buildTable(batches: readonly RouteBatch[], isShuttingDown: boolean): Ro
   return table;
 }
 
-/** RFC 8326 */
+/** Marks a route for graceful shutdown (RFC 8326), so that routers prefer other hosts' routes. */
 function withGracefulShutdown(attributes: RouteAttributes): RouteAttributes {
   const communities = [...(attributes.communities ?? []), 'graceful-shutdown'];
   return { ...attributes, communities, localPreference: 0 };

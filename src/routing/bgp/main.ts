@@ -34,7 +34,7 @@ function inputFirst(clock: Clock): Clock {
 }
 
 function main(): void {
-  // The kernel then closes the sessions as soon as the agent dies.
+  // This process is killed when the agent dies, so that the kernel closes the sessions at once.
   endWithParent();
   takeRaisedPriority();
   const clock = inputFirst(systemClock(rawNow));

@@ -75,7 +75,7 @@ export const notifications = {
   bfdDown: { code: 6, subcode: 10 },
 } as const;
 
-/** By code, or by code and subcode. */
+/** The names of NOTIFICATION errors, by code or by `code/subcode`. */
 const errorNames: Readonly<Record<string, string>> = {
   '1': 'message header error',
   '2': 'OPEN message error',
@@ -110,7 +110,7 @@ export class ProtocolError extends Error {
   }
 }
 
-/** Printable ASCII, including the operator's shutdown message (RFC 9003). */
+/** Describes a NOTIFICATION in printable ASCII, with the operator's shutdown message (RFC 9003). */
 export function describeNotification({ code, subcode, data }: Notification): string {
   const id = `${code}/${subcode}`;
   const name = `${errorNames[id] ?? errorNames[code] ?? 'unknown error'} (${id})`;
@@ -135,8 +135,9 @@ export function encodeNotification({ code, subcode, data = Buffer.of() }: Notifi
 }
 
 /**
- * The kernel forwards without the agent, so the forwarding state is always preserved. Without the N
- * bit of RFC 8538, a NOTIFICATION or an expired hold timer still ends the routes.
+ * Encodes the graceful restart capability. It always says that the forwarding state is preserved,
+ * because the kernel forwards without the agent. The N bit of RFC 8538 is not set, so a
+ * NOTIFICATION or an expired hold timer still makes the router drop the routes.
  */
 function encodeRestart(
   { seconds, isRestarting }: GracefulRestart,

@@ -16,7 +16,10 @@ import { type Failure, Session } from './session.ts';
 const retry = { firstMs: 250, maxMs: 3_000, factor: 1.5 };
 /** A session that lasted this long resets the backoff. */
 const STABLE_AFTER_MS: Millis = 3_000;
-/** After an AS mismatch, routers refuse connections for a while, which would hide the cause. */
+/**
+ * After an AS mismatch, routers refuse connections for a while. For this long, the mismatch stays
+ * the reported failure, because "refused" would hide the cause.
+ */
 const KEEP_MISMATCH_MS: Millis = 300_000;
 const BFD_RETRY_MS: Millis = 5_000;
 
@@ -38,14 +41,20 @@ export class Neighbor {
   #changedAt: Millis = 0;
   readonly #delays: Backoff;
   #retryTimer: Timer;
-  /** Outlives BGP sessions: restarting it would make the router drop the next one. */
+  /**
+   * The BFD session, which is kept when BGP reconnects. Restarting it would make the router drop
+   * the new BGP session.
+   */
   #bfd: {
     readonly session: BfdSession;
     readonly socket: BfdSocket;
     /** The addresses of both ends. */
     readonly ends: string;
   } | null = null;
-  /** Decided at once, because the restart can end before the first connection starts BFD. */
+  /**
+   * Whether the previous process may have left a BFD session up for a graceful restart. This is
+   * decided in the constructor, because the restart can end before the first connection starts BFD.
+   */
   readonly #mayResumeBfd: boolean;
   #bfdError: { readonly message: string; readonly retryTimer: Timer } | null = null;
 
@@ -75,7 +84,10 @@ export class Neighbor {
     this.#session?.sync();
   }
 
-  /** Closes without a NOTIFICATION, if that makes the router keep the routes. */
+  /**
+   * Begins a graceful restart: closes the session without a NOTIFICATION, so that the router keeps
+   * the routes. Does nothing if either side does not use graceful restart.
+   */
   beginRestart(): void {
     const { restartMs } = this.#peer;
     if (restartMs === undefined || this.report().gracefulRestart === false) return;
@@ -86,7 +98,7 @@ export class Neighbor {
     this.#failure = connecting;
   }
 
-  /** @param failure why, unless the stop is planned. */
+  /** @param failure the reason for the stop; absent if the stop is planned */
   stop(failure?: Failure): void {
     this.#retryTimer.cancel();
     this.#session?.close(failure ? notifications.bfdDown : notifications.shutdown);

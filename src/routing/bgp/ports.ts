@@ -30,11 +30,14 @@ export interface BgpPeer {
   /** Holds the TCP MD5 key (RFC 2385). Only the BGP process reads it, before each connection. */
   readonly passwordFile?: string;
   readonly bfd?: BfdSettings;
-  /** Its BFD timing does not limit how long the agent may stall, which would affect all routes. */
+  /**
+   * If set, this peer's BFD detection time is left out of `stallLimitMs`, the silence of the agent
+   * after which routes are withdrawn. That limit applies to the routes of all peers.
+   */
   readonly ignoresStalls?: true;
   /** Offers graceful restart (RFC 4724), in which the router keeps the routes for this long. */
   readonly restartMs?: Millis;
-  /** Default: both. */
+  /** The address families to announce. Default: both. */
   readonly families?: readonly IpFamily[];
 }
 
@@ -44,7 +47,10 @@ export interface RouteAttributes {
   /** Sent to iBGP peers only. Default: 100. */
   readonly localPreference?: number;
   readonly med?: number;
-  /** Loses to another cluster's route: by a longer AS path, or half the local preference. */
+  /**
+   * Makes routers prefer another cluster's route to the same address. The route gets a longer AS
+   * path in eBGP, and half the local preference in iBGP.
+   */
   readonly isBackup?: true;
   /** The addresses of the only peers that get the route. Default: all. */
   readonly peers?: readonly string[];
@@ -83,7 +89,10 @@ export interface BgpSessionStatus {
   /** Families that both sides support and this host has a next hop for. Empty while down. */
   readonly families: readonly IpFamily[];
   readonly bfd: 'off' | 'down' | 'up';
-  /** Whether the router supports it. Only on an established session that offers it. */
+  /**
+   * Whether the router supports graceful restart. Present only if the session is established and
+   * this host has offered graceful restart.
+   */
   readonly gracefulRestart?: boolean;
   /** The number of prefixes announced on this session. */
   readonly prefixes: number;
@@ -91,7 +100,10 @@ export interface BgpSessionStatus {
   readonly drops: number;
 }
 
-/** Safe on the lease's thread: no call blocks, and a call that changes nothing sends nothing. */
+/**
+ * The agent calls this on the thread that renews the lease. So no call blocks, and a call that
+ * changes nothing sends nothing to the BGP process.
+ */
 export interface BgpAnnouncer {
   /** Starts the process with the first peer and stops it with the last. */
   setPeers(peers: readonly BgpPeer[]): void;
@@ -101,12 +113,17 @@ export interface BgpAnnouncer {
    */
   setRoutes(group: string, routes: readonly BgpRoute[]): void;
   /**
-   * The group is withdrawn at `deadline` on the agent's clock, even if the agent hangs.
+   * Sets the time, on the agent's clock, at which the group's routes are withdrawn, even if the
+   * agent hangs.
    *
-   * @param isLasting it is withdrawn no earlier, although BFD limits how long the agent may stall
+   * @param isLasting keeps the routes until the deadline in any case. Otherwise they are withdrawn
+   *   earlier if the agent is silent for the BFD detection time.
    */
   renew(group: string, deadline: Millis, isLasting?: boolean): void;
-  /** All routes have been set, so routers may drop the others that they kept through a restart. */
+  /**
+   * The agent has set all its routes since it started. Routers may now drop any other route that
+   * they kept through its graceful restart.
+   */
   endRestart(): void;
   /** Ends the sessions with graceful restart so that their routes stay. Precedes {@link stop}. */
   beginRestart(): void;

@@ -1,4 +1,7 @@
-/** Messages between the agent and its BGP process. Both read CLOCK_MONOTONIC_RAW. */
+/**
+ * Messages between the agent and its BGP process. Deadlines can be passed as they are, because both
+ * processes read CLOCK_MONOTONIC_RAW.
+ */
 import type { Millis } from '../../base/clock.ts';
 import type { BgpPeer, BgpSessionStatus, RouteAttributes } from './ports.ts';
 
@@ -29,13 +32,18 @@ export type SessionReport = Pick<
 export type FromBgp =
   /** Sent at the start, after each change, and every {@link REPORT_EVERY_MS}. */
   | { readonly kind: 'sessions'; readonly sessions: readonly SessionReport[] }
-  /** The agent is back after a stall, during which all but the lasting routes were withdrawn. */
+  /**
+   * The agent is back after a stall, during which all groups without `isLasting` were withdrawn.
+   */
   | { readonly kind: 'stalled'; readonly forMs: Millis };
 
 export const REPORT_EVERY_MS: Millis = 500;
 export const connecting = { reason: 'connecting', detail: 'connecting' } as const;
 
-/** How long the agent may be silent: the shortest BFD detection time, or infinity without BFD. */
+/**
+ * How long the agent may be silent before its routes are withdrawn: the shortest BFD detection time
+ * of the peers, or infinity without BFD.
+ */
 export function stallLimitMs(peers: readonly BgpPeer[]): Millis {
   const limiting = peers.filter(({ ignoresStalls }) => !ignoresStalls);
   return Math.min(...limiting.flatMap(({ bfd }) => (bfd ? [bfd.intervalMs * bfd.multiplier] : [])));

@@ -4,7 +4,7 @@ import type { RouteAttributes } from './ports.ts';
 import { encodeAnnouncements, encodeWithdrawals, type PathContext } from './updates.ts';
 
 export interface Path {
-  /** Equal for equal attributes. */
+  /** The attributes as text, so that paths can be compared. */
   readonly key: string;
   readonly attributes: RouteAttributes;
 }
@@ -29,7 +29,7 @@ export function routesFor(peer: string, current: () => RouteTable): () => RouteT
 export class RibOut {
   readonly family: IpFamily;
   #sent: ReadonlyMap<string, Path> = new Map();
-  /** Null if all routes must be sent again. */
+  /** The next hop of the routes that were sent. Null if all routes must be sent again. */
   #nextHop: string | null = null;
 
   constructor(family: IpFamily) {

@@ -24,13 +24,18 @@ import type { BgpDownReason, BgpPeer } from './ports.ts';
 import { RibOut, type RouteTable } from './rib-out.ts';
 import { encodeEndOfRib, type PathContext } from './updates.ts';
 
-/** Longer than a failing ARP resolution, which gives a more precise error. */
+/**
+ * Longer than an ARP resolution takes to fail, so that the kernel's more precise error comes first.
+ */
 const CONNECT_TIMEOUT_MS: Millis = 4_000;
 const OPEN_TIMEOUT_MS: Millis = 30_000;
-/** Bounds the work that a peer can cause with ROUTE-REFRESH. */
+/** A peer's ROUTE-REFRESH requests are answered at most this often, which bounds the work. */
 const REFRESH_DELAY_MS: Millis = 500;
 const NEXT_HOP_CHECK_MS: Millis = 2_000;
-/** A router that sees the connection end before it reads the NOTIFICATION assumes a restart. */
+/**
+ * The delay between a NOTIFICATION and the close, if graceful restart is in use. A router that sees
+ * the connection end before it reads the NOTIFICATION assumes a restart, and keeps the routes.
+ */
 export const CLOSE_DELAY_MS: Millis = 200;
 
 export interface Failure {
@@ -62,7 +67,10 @@ export class Session {
   #nextHops: NextHops;
   #holdMs: Millis = 0;
   #fourByteAsn = false;
-  /** Offered until the peer's OPEN arrives, and negotiated afterwards. */
+  /**
+   * Whether IPv4 routes may have an IPv6 next hop (RFC 8950). Until the peer's OPEN arrives, this
+   * is what was offered, and afterwards what was agreed.
+   */
   #extendedNextHop: boolean;
   #ribs: readonly RibOut[] = [];
   #keepsRoutes = false;
@@ -151,11 +159,12 @@ export class Session {
     else close();
   }
 
-  /** Null if this host has none for the family. */
+  /** The next hop for routes of this address family. Null if this host has no address for that. */
   #nextHop(family: IpFamily): Pick<PathContext, 'nextHop' | 'linkLocalNextHop'> | null {
     const { ip, zone } = splitZone(this.localAddress);
     const { 4: ipv4, 6: ipv6 } = this.#nextHops;
-    // A link-local peer need not have a route to this host's IPv4 address.
+    // IPv4 routes get an IPv6 next hop, if the peer allows it, when this host has no IPv4 address
+    // or the peer is link-local. Such a peer may have no route to this host's IPv4 address.
     const usesIpv6 = family === 6 || (this.#extendedNextHop && (zone !== null || ipv4 === null));
     if (usesIpv6 && zone !== null) return { nextHop: ipv6 ?? ip, linkLocalNextHop: ip };
     const nextHop = usesIpv6 ? ipv6 : ipv4;
@@ -222,7 +231,10 @@ export class Session {
     this.#deps.onEstablished();
   }
 
-  /** A next hop other than the local address can appear or change while the session is up. */
+  /**
+   * Sends the routes, and checks their next hops periodically. A next hop other than the session's
+   * own local address, such as an IPv6 address for an IPv4 session, can appear or change meanwhile.
+   */
   #followNextHops(): void {
     this.sync();
     if (this.#ribs.every(({ family }) => this.#nextHops[family] === this.localAddress)) return;

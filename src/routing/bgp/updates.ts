@@ -42,9 +42,9 @@ export interface PathContext {
   readonly localAsn: number;
   readonly isInternal: boolean;
   readonly fourByteAsn: boolean;
-  /** Of the routes' family, or IPv6 for IPv4 routes (RFC 8950). */
+  /** An address of the routes' own family, or an IPv6 address for IPv4 routes (RFC 8950). */
   readonly nextHop: string;
-  /** Follows an IPv6 next hop (RFC 2545). */
+  /** A link-local address that is sent after an IPv6 `nextHop` (RFC 2545). */
   readonly linkLocalNextHop?: string;
 }
 
@@ -87,7 +87,10 @@ function withdrawal(family: IpFamily, nlri: Buffer): Buffer {
   return update(empty, attribute('mpUnreach', unicast(6), nlri), empty);
 }
 
-/** Also loses where the other cluster is two more AS hops away, as in a leaf-spine network. */
+/**
+ * The length of a backup route's AS path, where a normal route has 1. The backup thus loses to
+ * another cluster's route even if that one crosses two more ASes, as in a leaf-spine network.
+ */
 const BACKUP_PATH_LENGTH = 4;
 
 function pathAttributes(route: RouteAttributes, context: PathContext): Buffer {

@@ -2,10 +2,10 @@
 import type { Millis } from '../../base/clock.ts';
 
 export interface RouteTable {
-  /** Both are idempotent. */
+  /** Both `add` and `remove` are idempotent. */
   add(address: string): void;
   remove(address: string): void;
-  /** The agent has failed to release these VIPs in time. */
+  /** Called for VIPs that the agent has not released by their deadline, before their routes go. */
   expire(addresses: readonly string[]): void;
 }
 

@@ -17,7 +17,8 @@ import type { FromRouteProcess, ToRouteProcess } from './protocol.ts';
 /** How late this process may be before it counts as hung. */
 const KILL_GRACE_MS: Millis = 2_000;
 
-// On a busy host, adding a thousand routes at normal priority outlasts the kill timer.
+// At normal priority on a busy host, adding a thousand routes takes so long that the kernel timer
+// would kill this process.
 takeRaisedPriority();
 
 const parent = parentChannel<ToRouteProcess, FromRouteProcess>();

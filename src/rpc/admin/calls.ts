@@ -14,7 +14,9 @@ import {
   operationsBy,
 } from './operations.ts';
 
-/** Long enough for a proposal that waits for a quorum until it gives up, forwarding included. */
+/**
+ * Long enough for a change that is forwarded to the leader, waits there for a quorum, and gives up.
+ */
 const DEFAULT_TIMEOUT_MS: Millis = 10_000;
 
 /** `status` never waits for a quorum, and a stalled agent must not make it slow. */

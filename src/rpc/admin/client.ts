@@ -60,7 +60,7 @@ function connectError(error: Error, socketPath: string): OperatingError {
       cause: error,
     });
   }
-  // The accept queue is full: the agent is running, but does not accept connections.
+  // EAGAIN means that the accept queue is full: the agent runs, but does not accept connections.
   if (code === 'EAGAIN') {
     return new OperatingError({
       code: 'timeout',

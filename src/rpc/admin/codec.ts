@@ -58,7 +58,10 @@ function read<T>(decode: () => T): T {
   }
 }
 
-/** The reply to `status`, which lists every backend and so can have several megabytes. */
+/**
+ * Encodes the reply to `status` in small steps, between which other work can run. The reply lists
+ * every backend, and so can have several megabytes.
+ */
 export function* writingStatus(document: StatusDocument): Work<Uint8Array> {
   const parts: Uint8Array[] = [];
   const add = (text: string): unknown => parts.push(Buffer.from(text));

@@ -9,7 +9,10 @@ export interface AdminOptions {
   readonly clock: Clock;
   /** For every call except the local status. */
   readonly timeoutMs?: Millis;
-  /** For the local status; short by default, because callers have an offline fallback. */
+  /**
+   * The timeout for the local status. It is short by default, because callers can read the state
+   * from disk instead.
+   */
   readonly statusTimeoutMs?: Millis;
 }
 

@@ -99,7 +99,10 @@ export class Forwarder {
     this.#connections.clear();
   }
 
-  /** Null if there was no leader, or it had stepped down. The operation then had no effect. */
+  /**
+   * Sends the operation to the leader that `error` names. Returns null if no leader is known, or if
+   * it is unreachable or has stepped down. The operation then had no effect.
+   */
   async #askLeader<K extends OperationName>(
     name: K,
     args: OperationArgs<K>,

@@ -16,7 +16,7 @@ import { adminService } from './service.ts';
 /** Concurrent connections; further ones are closed. */
 const MAX_CONNECTIONS = 64;
 
-/** sockaddr_un of sys/un.h, less the final NUL. */
+/** The size of `sun_path` in `sockaddr_un` (sys/un.h), less the final NUL. */
 const MAX_PATH_BYTES = 107;
 
 /** The credentials of a connected process. */
@@ -95,7 +95,10 @@ function grpcServers(forwarder: Forwarder) {
   return { all: serve('root'), read: serve('reader'), none: serve('nobody') };
 }
 
-/** Until this call only the owner can connect, and its credentials are checked as usual. */
+/**
+ * Sets the socket's mode, and gives the group access if there is one. Before this call only the
+ * owner can connect, and such a connection is checked like any other.
+ */
 function grant(path: string, gid: number | null): void {
   if (gid === null) {
     chmodSync(path, 0o600);
@@ -105,7 +108,7 @@ function grant(path: string, gid: number | null): void {
   chmodSync(path, 0o660);
 }
 
-/** A killed agent leaves a socket file without a listener. */
+/** Removes the socket file that a killed agent has left. Throws if an agent still listens there. */
 async function removeStale(path: string): Promise<void> {
   const found = await probeSocket(path);
   if (found === 'ENOENT') return;

@@ -28,12 +28,18 @@ const CONNECT_TIMEOUT_MS: Millis = 1_000;
 /** A host that accepted the connection is alive, but may need seconds for TLS if it is busy. */
 const HANDSHAKE_TIMEOUT_MS: Millis = 5_000;
 const CALL_TIMEOUT_MS: Millis = 9_000;
-/** The other end cannot have timed a connection out that had a reply more recently than this. */
+/**
+ * For this long after a reply, a connection is used without a ping, because the other end cannot
+ * have closed it for a timeout yet.
+ */
 const TRUSTED_FOR_MS: Millis = 2_000;
 /** No version serves this method, so every version rejects it at once and does nothing. */
 const PING_PATH = '/holdfast.Connection/Ping';
 const PING_ATTEMPTS = 3;
-/** Longer than the intervals of periodic requests, which thus keep their connection. */
+/**
+ * An idle connection is closed after this time. Periodic requests come more often, and so keep
+ * theirs.
+ */
 const CLOSE_IDLE_MS: Millis = 60_000;
 
 export interface MemberClientOptions {
@@ -41,7 +47,10 @@ export interface MemberClientOptions {
   readonly clock: Clock;
   readonly peer: PeerAddress;
   readonly onTimeAlarm: (nodeId: string, time: TimeValidity) => void;
-  /** This host's addresses, if it runs a copy of the member's data. */
+  /**
+   * This host's addresses, if it has found that its data is a copy of another member's, as in a
+   * cloned virtual machine. They are sent along, so that the cluster can report the copy.
+   */
   readonly copy?: string | null;
 }
 
@@ -54,7 +63,8 @@ export function memberClient(options: MemberClientOptions): MemberConnection {
   const { tls, clock, peer } = options;
   const credentials = new TlsChannelCredentials({
     context: () => tls.context,
-    // A connection broken by a partition must not be reused for the next command.
+    // `tune` sets the socket's timeouts, so that a connection that a partition has broken is not
+    // reused for the next command.
     tune: tls.tune,
     preflight: null,
     judge: judgeMember(options),
@@ -72,7 +82,8 @@ export function memberClient(options: MemberClientOptions): MemberConnection {
     const isIdle =
       clock.now() - repliedAt >= TRUSTED_FOR_MS &&
       client.getChannel().getConnectivityState(false) === connectivityState.READY;
-    // Periodic probes are repeated anyway, and a ping would double their cost.
+    // An idle connection is tested with a ping first, except for the periodic `observe` operations.
+    // Those are repeated anyway, and a ping would double their cost.
     const needsPing = isIdle && operations[name].access !== 'observe';
     await (needsPing ? pinged : connected)(client, credentials, options);
     const wire = wireOf(name);
@@ -99,8 +110,9 @@ export function memberClient(options: MemberClientOptions): MemberConnection {
 }
 
 /**
- * A partition can close a connection at the other end only. The next request is then lost, with an
- * unknown outcome. So a request without an effect goes first, and its failure makes gRPC reconnect.
+ * Connects, and tests the connection. After a network partition, the other end may have closed a
+ * connection that still looks open here. The next request would be lost, with an unknown outcome.
+ * So a request without any effect goes first, and its failure makes gRPC reconnect.
  */
 async function pinged(
   client: Client,
@@ -131,7 +143,8 @@ function connected(
 ): Promise<void> {
   return new Promise((resolve, reject) => {
     const giveUp = (): void => reject(unreachable(peer));
-    // gRPC's deadline is on the wall clock; ours ends the wait whatever that clock does.
+    // gRPC's own deadline is on the wall clock, which can jump. This timer uses the monotonic
+    // clock, and so ends the wait in any case.
     let timer = clock.after(CONNECT_TIMEOUT_MS, () => {
       if (!credentials.hasReached) return giveUp();
       timer = clock.after(HANDSHAKE_TIMEOUT_MS - CONNECT_TIMEOUT_MS, giveUp);

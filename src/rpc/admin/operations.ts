@@ -12,7 +12,10 @@ export type OperationName = keyof Operations;
 export type OperationArgs<K extends OperationName> = Parameters<Operations[K]>;
 export type OperationResult<K extends OperationName> = Awaited<ReturnType<Operations[K]>>;
 
-/** The generated types have mutable arrays, which encoding only reads. */
+/**
+ * A deeply read-only `T`. The generated message types have mutable arrays, although encoding only
+ * reads them.
+ */
 type Frozen<T> = T extends Uint8Array ? T : { readonly [K in keyof T]: Frozen<T[K]> };
 
 /** Converts between a value and its protobuf message. */
@@ -33,11 +36,14 @@ interface OperationRecord<K extends OperationName> {
 const toJson = (value: unknown): Uint8Array => Buffer.from(JSON.stringify(value));
 const fromJson = (bytes: Uint8Array): unknown => JSON.parse(Buffer.from(bytes).toString('utf8'));
 
-/** Requests: no argument, or one that has the shape of the message. */
+/** Codecs for requests: `none` for no argument, `single` for one with the shape of the message. */
 const none = { write: () => ({}), read: (): [] => [] };
 const single = { write: <T>([value]: [T]): T => value, read: <T>(wire: T): [T] => [wire] };
 
-/** Replies: no result, one that has the shape of the message, or a JSON `Document`. */
+/**
+ * Codecs for replies: `empty` for no result, `same` for one with the shape of the message, and
+ * `json` for one that is sent as a JSON `Document`.
+ */
 const empty = { write: () => ({}), read: (): void => undefined };
 const same = { write: <T>(value: T): T => value, read: <T>(wire: T): T => wire };
 const json = {
@@ -239,7 +245,7 @@ export function operationsBy(
   return Object.fromEntries(methods) as unknown as Operations;
 }
 
-/** Calls one operation. TypeScript cannot tell that a method fits its own arguments. */
+/** Calls one operation. The cast is needed because TypeScript cannot tell that `args` fits it. */
 export function call<K extends OperationName>(
   target: Operations,
   name: K,

@@ -22,9 +22,12 @@ import type { Forwarder } from './leader-forwarder.ts';
 import { type OperationName, operationNames, operations } from './operations.ts';
 
 const MAX_COPY_CHARS = 200;
-/** For a member that may not change the cluster: its requests cannot fill the proposal queue. */
+/**
+ * The most open requests of a member that may not change the cluster, such as a speaker. The limit
+ * keeps that member from filling the leader's queue of proposals.
+ */
 const MAX_RESTRICTED_CALLS = 16;
-/** Fits an observation of every VIP. */
+/** The largest request of such a member. It is enough for an `observe` request about every VIP. */
 const MAX_RESTRICTED_BYTES = 512 * 1024;
 
 export interface Caller {
@@ -32,9 +35,11 @@ export interface Caller {
   readonly identity: () => { readonly role: Role; readonly name?: string };
   /** Absent for a local user. */
   readonly nodeId?: string;
-  /** The names of the members on which every command works. */
+  /** The names of the voters. A refusal lists them as the hosts on which the command would work. */
   readonly voterNames?: () => readonly string[];
-  /** Reports the host on which a copy of this member's disk has made a request. */
+  /**
+   * Called if the caller says that it runs on a copy of a member's disk, with its host's addresses.
+   */
   readonly onCopy?: (where: string) => void;
 }
 
@@ -82,7 +87,8 @@ async function answer<K extends OperationName>(
   const wire = wireOf(name);
   const { access } = operations[name];
   const { role, name: ownName } = caller.identity();
-  // Nothing is decoded for a caller that is denied whatever the request says.
+  // This first check assumes that the request is about the caller itself, which needs the fewest
+  // rights. A caller that fails even so is refused before its request is decoded.
   if (!mayCall(role, access, true)) throw notPermitted(caller, role, access);
   const isExcessive =
     openCalls > MAX_RESTRICTED_CALLS || call.request.length > MAX_RESTRICTED_BYTES;
@@ -100,7 +106,8 @@ async function answer<K extends OperationName>(
   const mayForward = call.metadata.get(forwardedKey).length === 0;
   const result = await forwarder.perform(name, args, mayForward);
   if (name === 'status') return inSlices(forwarder.clock, writingStatus(result as StatusDocument));
-  // A voter that joins through such a member fetches the CA key from another voter instead.
+  // A joining host's request may be forwarded by a member that must not see secrets, such as a
+  // witness. The reply then omits the CA key, and a new voter fetches it from another voter.
   const withholdsKey = name === 'admit' && !mayCall(role, 'secrets');
   return wire.writeReply(withholdsKey ? Object.assign({}, result, { caKey: null }) : result);
 }

@@ -27,7 +27,7 @@ export async function callPeer(
     port,
     minVersion: 'TLSv1.3',
     ALPNProtocols: [bootstrapProtocol],
-    // The HMAC authenticates the server.
+    // The certificate is not verified, because the HMAC on the reply authenticates the server.
     ca: [],
     rejectUnauthorized: false,
   });

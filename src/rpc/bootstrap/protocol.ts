@@ -1,8 +1,10 @@
 /**
  * The messages of `holdfast bootstrap`: one line each way over TLS on the members' port.
  *
- * A new host cannot verify a certificate. Each line therefore carries an HMAC of the sender's side,
- * the TLS exporter value and the message, which is valid on that one connection only.
+ * A new host does not know the cluster's CA, and so cannot verify a certificate. Each line
+ * therefore carries an HMAC, with the key derived from the bootstrap secret. The HMAC covers the
+ * message, whether the client or the server sends it, and a value that is unique to the TLS
+ * connection (its exporter value). So a line is valid on that one connection only.
  */
 import { createHmac } from 'node:crypto';
 import type { TLSSocket } from 'node:tls';
@@ -11,12 +13,12 @@ import { systemCrypto } from '../../pki/crypto.ts';
 import { parseLine } from '../discovery/protocol.ts';
 
 export const EXCHANGE_TIMEOUT_MS = 4_000;
-/** Sent in place of a reply, without an HMAC. */
+/** Sent in place of a reply, without an HMAC, if the server does not accept the request's HMAC. */
 export const refusalLine = 'refused';
 
 const MAX_LINE_CHARS = 16 * 1024;
 const MAC_CHARS = 64;
-/** No control characters, because it is printed. */
+/** A text in a reply. It may have no control characters, because it is printed. */
 const text = z.string().regex(/^\P{Cc}{1,1024}$/u);
 
 const replySchema = z.discriminatedUnion('kind', [

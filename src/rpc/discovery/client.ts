@@ -1,6 +1,6 @@
 /**
- * Queries the members in turn for the list of API servers. Before the token is sent, a member must
- * present the pinned CA.
+ * Asks the members in turn for the list of API servers, for a host that is not a member. The token
+ * is sent only to a member whose certificate chain matches the CA hash that this host was given.
  */
 import { connect, type Socket } from 'node:net';
 import { createSecureContext } from 'node:tls';
@@ -24,7 +24,7 @@ export interface AskOptions {
   readonly caHash: string;
   readonly clock: Clock;
   readonly watch?: Watch;
-  /** Lets the member leave out all other ports. */
+  /** The frontend ports of interest. The member may leave all others out of its answer. */
   readonly onlyPorts?: readonly number[];
 }
 
@@ -94,7 +94,10 @@ function askMember(address: string, options: AskOptions): Promise<ApiServers> {
   });
 }
 
-/** The new pin comes from the verified certificate chain, never from the reply. */
+/**
+ * Puts the hash of the cluster's new CA into the answer, if the CA was rotated. The caller takes
+ * that hash from the verified certificate chain; any hash in the member's reply is dropped.
+ */
 function withPin({ caHash: _, ...servers }: ApiServers, caHash: string | null): ApiServers {
   return caHash === null ? servers : { ...servers, caHash };
 }
@@ -112,7 +115,7 @@ function requestServers(
   socket: Socket,
   { address, token, ports, judge, end, watch }: Conversation,
 ): void {
-  // Only the member's chain is verified, so the system trust store is not loaded.
+  // `judge` compares the member's chain with the CA hash, so the system trust store is not loaded.
   const context = createSecureContext({ ca: [], minVersion: 'TLSv1.3' });
   const secure = beginTls(socket, context, [serversProtocol]);
   secure.on('error', (error) => {

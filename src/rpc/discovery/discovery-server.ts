@@ -11,12 +11,15 @@ import { AddressBuckets, plainAddress } from '../tls/handshake-gate.ts';
 import { type Answer, MAX_QUESTION_BYTES, parseQuestion, type Question } from './protocol.ts';
 import { Watchers } from './watchers.ts';
 
-/** Concurrent clients. Further ones try another member, or retry. */
+/** The most concurrent clients. Further ones are disconnected, and try another member or retry. */
 const MAX_CONNECTIONS = 64;
-/** From the handshake until the reply is delivered. */
+/** The time that a client gets from its TLS handshake until the reply is delivered. */
 const WITHIN_MS: Millis = 5_000;
 
-/** Allows the periodic retries of a host with a revoked token, but not guessing. */
+/**
+ * The rate limit for invalid tokens from one address. It allows the periodic retries of a host with
+ * a revoked token, but is too low for guessing.
+ */
 const failedTokens = { burst: 10, perSecond: 1 / 6 };
 const MAX_ADDRESSES = 1_024;
 
@@ -39,7 +42,8 @@ export class DiscoveryServer {
       try {
         return lineOf({ servers: options.serversFor(token, ports), watching: true });
       } catch {
-        // The worker reconnects, and is given the reason then.
+        // The token is no longer accepted. Null closes the watcher's connection, and the client is
+        // told the reason when it reconnects.
         return null;
       }
     });

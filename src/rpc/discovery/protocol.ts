@@ -8,17 +8,19 @@ import type { ApiServer, ApiServers, ServedPort } from '../../cluster/api-server
 /** The ALPN protocol name. */
 export const serversProtocol = 'holdfast-servers/1';
 
-/** This many fit in a request. */
+/** The most ports that a request may list, so that it stays within `MAX_QUESTION_BYTES`. */
 export const MAX_QUESTION_PORTS = 100;
 export const MAX_QUESTION_BYTES = 1_024;
-/** An answer names every server of every frontend. */
+/** The limit is large, because an answer names every server of every frontend. */
 export const MAX_ANSWER_BYTES = 4 * 1024 * 1024;
 
 export interface Question {
   readonly token: string;
-  /** Ignored by members of state format 6 and older. */
+  /** Requests a watch. Members whose version has state format 6 or older ignore it. */
   readonly watch?: true;
-  /** Limits the answer to these frontend ports. Older members ignore it too. */
+  /**
+   * Limits the answer to these frontend ports. Older members ignore it, and answer with all ports.
+   */
   readonly ports?: readonly number[];
 }
 

@@ -1,12 +1,17 @@
-/** Workers that keep their connection open, and get a new answer whenever it changes. */
+/**
+ * Worker hosts that have asked for the list of API servers and keep their connection open. Each
+ * gets a new answer whenever the list changes.
+ */
 
 import type { Socket } from 'node:net';
 import type { Clock, Millis, Timer } from '../../base/clock.ts';
 import type { Question } from './protocol.ts';
 
-/** Further workers only poll. */
+/** Beyond this many, a worker gets one answer and has to poll for changes. */
 const MAX_WATCHERS = 1_024;
-/** Workers reconnect every minute; an older connection was abandoned. */
+/**
+ * Workers reconnect every minute, so a connection of this age has been abandoned, and is closed.
+ */
 const LIFETIME_MS: Millis = 120_000;
 /** Updates are written in batches, because this thread also renews the lease. */
 const BATCH_SIZE = 32;
