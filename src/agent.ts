@@ -45,8 +45,8 @@ const LOCK_WAIT_MS = 2_000;
  */
 const STARTING_MS = 1_500;
 /**
- * How long after claiming a VIP the agent tells its load balancer. The delay lets the claim and its
- * announcements go first.
+ * How long after claiming a VIP the load balancer deletes the VIP's old conntrack entries. The
+ * delay lets the claim and its announcements go first.
  */
 const RECEIVE_AFTER_MS = 100;
 /**

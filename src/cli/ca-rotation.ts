@@ -65,7 +65,7 @@ async function start(
 ): Promise<void> {
   const { ca: former, certificate } = readPki(folder);
   // This host needs the key of the current CA, in order to sign (endorse) the new one. Workers that
-  // run `holdfast local` have pinned the current CA, and accept a new one only with that signature.
+  // have pinned the current CA accept a new one only with that signature.
   const isOutdated = former.hash !== before.caHash && before.members.some((each) => each.current);
   if (former.key === null || isOutdated) {
     throw new OperatingError({

@@ -26,7 +26,7 @@ export function wireHostSettings(c: Components): HostSettings {
     podBridge: () => {
       // Finding out whether a bridge drops the traffic for pods means reading the routing table,
       // which is large on a Kubernetes node. So that is done only if the interface with this
-      // member's address has other interfaces as its ports, as a bridge does.
+      // member's address sits on top of other interfaces, as a bridge does.
       const nodes = state().members.map(({ address }) => hostOf(address));
       const mayBeBridged = places().links.some(
         ({ carriers, addresses }) =>

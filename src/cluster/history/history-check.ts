@@ -31,10 +31,7 @@ const leaderTypes: ReadonlySet<MessageType> = new Set([
 
 export interface HistoryCheckDeps extends PeerHistoriesDeps {
   readonly log: Logger;
-  /**
-   * Replaces this node's whole log and its term. Returns false, and does nothing, while a write is
-   * outstanding.
-   */
+  /** Replaces this node's whole log and its term. Returns false while a write is outstanding. */
   readonly replaceLog: (snapshot: Snapshot) => boolean;
   /** Makes this leader forget what a speaker has acknowledged. */
   readonly resetProgress: (id: NodeId) => void;

@@ -63,8 +63,8 @@ export class LeaderTasks {
   check(status: RaftStatus, state: ClusterState, eligibility: Eligibility, now: Millis): void {
     if (this.#busy || status.role !== 'leader' || status.transferTarget !== null) return;
     if (this.#leading?.term !== status.term) this.#leading = { term: status.term, since: now };
-    // While no election could succeed, the leader does nothing. Giving up the leadership would
-    // leave no leader, and no change of the membership could be committed.
+    // While too many voters cannot write to their disks, no election can succeed. Giving up the
+    // leadership would then leave no leader, and no change could be committed either.
     if (isElectionBlocked(status, false)) return;
     const { routeRank } = eligibility;
     const isBetter = (peer: PeerStatus): boolean =>
