@@ -1,13 +1,18 @@
 /**
- * Marker files in the data directory: why the node is not participating, for `status` without
- * an agent, and the operator's confirmation that the data's previous machine is permanently off.
+ * Small marker files in the data directory. `aside` and `rolled-back` say why this node takes no
+ * part in the cluster, so that `status` can report that without an agent. An operator creates
+ * `moved` after moving the data to another machine, to confirm that the previous machine is
+ * permanently off.
  */
 import { existsSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 
 const NOTE = 'aside';
 const WORD = 'moved';
-/** Unlike the note, it outlasts the start of the next agent, which will fail in the same way. */
+/**
+ * Unlike the file `aside`, this one is not cleared when the next agent starts, because that agent
+ * will fail in the same way.
+ */
 const ROLLBACK = 'rolled-back';
 
 /** The names of these files, for wiping a node. */
@@ -27,12 +32,18 @@ export function noteAside(dataDir: string, reason: string | null): void {
   write(join(dataDir, NOTE), reason);
 }
 
-/** Records that the log was rolled back, and the remedy. Null clears the record. */
+/**
+ * Records that the Raft log was rolled back to an earlier state, as by a restore of the disk, and
+ * the remedy. Null clears the record.
+ */
 export function noteRollback(dataDir: string, reason: string | null): void {
   write(join(dataDir, ROLLBACK), reason);
 }
 
-/** In the directory of the Raft log, so that it goes wherever that log goes. */
+/**
+ * This marker is in the directory of the Raft log, so that it is moved or deleted along with that
+ * log.
+ */
 const DIVERGED = 'diverged';
 
 /** Whether the log has entries that the cluster has lost, and must stay as it is. */

@@ -43,9 +43,9 @@ export async function openStore(dir: string, createIfMissing: boolean): Promise<
       keyEncoding: 'utf8',
       valueEncoding: 'view',
       createIfMissing,
-      // Values are small; saves a millisecond a write.
+      // Values are small, and not compressing them saves a millisecond on each write.
       compression: false,
-      // Everything is read once, at the start.
+      // The cache can be small, because everything is read only once, at the start.
       cacheSize: 256 * 1024,
       writeBufferSize: 1024 * 1024,
     });
@@ -61,7 +61,8 @@ export async function openStore(dir: string, createIfMissing: boolean): Promise<
  *
  * @param bootstrap the first snapshot of a new cluster; null for a joiner, which gets its own from
  *   the leader.
- * @param owed the longest promise that this host may have made before; none by default
+ * @param owed if this host was a voter before, the longest time for which it may have promised a
+ *   leader not to vote for another; none by default
  * @throws OperatingError data-exists, data-foreign, data-not-writable, data-unusable
  */
 export async function createDataDir(

@@ -1,16 +1,19 @@
 /**
- * Handles a full disk. After ENOSPC, LevelDB would keep appending after a possibly torn record. So
- * the store is closed immediately and reopened when space is free, which repairs the end of its
- * journal as after a crash. Unacknowledged writes are then repeated.
+ * Handles a full disk. After ENOSPC, LevelDB would keep appending after a record that may be
+ * incomplete. So the store is closed immediately and reopened when space is free, which repairs the
+ * end of its journal as after a crash. Unacknowledged writes are then repeated.
  *
- * This applies only to a full disk: after any other sync failure, the on-disk state is unknown.
+ * Only a full disk is retried like this. After any other failed sync, the state on disk is unknown.
  */
 import { statfs } from 'node:fs/promises';
 import { type Clock, type Millis, sleep } from '../base/clock.ts';
 import { errorCode, OperatingError } from '../base/errors.ts';
 import { openStore, type Store } from './data-dir.ts';
 
-/** What opening may write: a journal as a table, and a MANIFEST. */
+/**
+ * The space that LevelDB may need to open a store: it rewrites its journal as a table, and writes a
+ * new MANIFEST.
+ */
 export const NEEDED_BYTES = 4 * 1024 * 1024;
 const POLL_EVERY_MS: Millis = 500;
 
@@ -52,7 +55,7 @@ export async function openWithFreeSpace(
   }
 }
 
-/** A disk that was found full. It counts as full until the store could be opened again. */
+/** A disk that was found full. It counts as full until it has enough space to reopen the store. */
 export class Shortage {
   readonly #dir: string;
   #leastFreeBytes = Number.POSITIVE_INFINITY;
@@ -67,7 +70,11 @@ export class Shortage {
     return shortage;
   }
 
-  /** `bavail` omits the blocks that are reserved for root, so freed space counts as well. */
+  /**
+   * Whether enough space is available, or has been freed since the disk was fullest. The second
+   * test is needed because `bavail` omits the blocks that are reserved for root, so it can stay at
+   * zero although files have been deleted.
+   */
   async hasEnded(): Promise<boolean> {
     const { bavail, bfree, bsize } = await statfs(this.#dir);
     this.#leastFreeBytes = Math.min(this.#leastFreeBytes, bfree * bsize);

@@ -30,17 +30,20 @@ const defaultLimits: JournalLimits = {
   keptMs: 90 * DAY_MS,
 };
 
-/** Small enough that encrypting one delays a heartbeat by microseconds. */
+/**
+ * The size of one page that a reader gets. It is small enough that encrypting a page to send it
+ * delays a heartbeat by only microseconds.
+ */
 const PAGE_BYTES = 64 * 1024;
 
 export interface JournalQuery {
-  /** The page that follows this position; null for the one that ends at `before`. */
+  /** Asks for the page that follows this position. If null, the page ends at `before` instead. */
   readonly after: number | null;
-  /** Null for the end. */
+  /** The position at which the page ends; null for the end of the journal. */
   readonly before: number | null;
 }
 
-/** Whole lines. */
+/** A part of the journal, which consists of whole lines. */
 export interface JournalPage {
   readonly lines: Uint8Array;
   readonly start: number;

@@ -79,13 +79,17 @@ export class LogImage implements LogReader {
     return this.#snapshot;
   }
 
-  /** Applies the writes of a Ready; returns the range of entries that they invalidated. */
+  /**
+   * Applies a batch of writes from the Raft core. Returns the range of old entries that it
+   * replaced.
+   */
   change(batch: LogBatch): IndexRange {
     const last = this.lastIndex();
     let voidFrom = last + 1;
     if (batch.hard !== undefined) this.#hard = batch.hard;
     if (batch.snapshot !== undefined) {
-      // Later entries may conflict with the leader's log, so discard the entire old log.
+      // Entries after the leader's snapshot may conflict with the leader's log, so discard the
+      // entire old log.
       voidFrom = this.firstIndex();
       this.#snapshot = batch.snapshot;
       this.#entries = [];

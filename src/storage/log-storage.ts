@@ -1,8 +1,10 @@
 /**
- * The durable log on LevelDB. Reads are answered from memory; each write is one atomic batch (hard
- * state, entries, deletions and snapshot together), because a crash between two of them could leave
- * a new prefix with a stale suffix. One batch is in flight at a time, and what arrives meanwhile
- * goes into the next one: under load many appends share one fsync.
+ * The durable Raft log on LevelDB. Reads are answered from memory. Each write is one atomic batch
+ * with the term, vote and commit index (the hard state), the entries, the deletions and the
+ * snapshot. With separate writes, a crash could leave new entries followed by stale ones.
+ *
+ * One batch is in flight at a time, and what arrives meanwhile goes into the next one. Under load,
+ * many appends thus share one fsync.
  */
 
 import { type Clock, sleep } from '../base/clock.ts';
@@ -35,7 +37,10 @@ export interface OpenOptions {
   readonly expected: Pick<Identity, 'clusterId' | 'nodeId'> | null;
   /** How long to wait for another process, such as `status`, to release the lock. */
   readonly lockWait?: { readonly clock: Clock; readonly maxMs: number };
-  /** Lets writes wait for free space. Without it, a full disk fails this and all later writes. */
+  /**
+   * The clock on which writes wait for free space. Without it, a write to a full disk fails, and so
+   * do all later writes.
+   */
   readonly freeSpaceWait?: Clock;
 }
 

@@ -1,15 +1,19 @@
 /**
- * Reads the list of a store's files from LevelDB's MANIFEST, so that we can check for them. LevelDB
- * ignores a missing journal, and treats a truncated MANIFEST as an older one. In both cases it
- * would silently open a store that has lost recent writes.
+ * Reads the list of a store's files from LevelDB's MANIFEST, so that we can check that they exist.
+ * LevelDB ignores a missing journal (its write-ahead log), and treats a truncated MANIFEST as an
+ * older one. In both cases it would silently open a store that has lost recent writes.
  *
- * Format: a record file; each record is a change to the set of files (db/version_edit.cc).
+ * Format: a record file (see record-log.ts), in which each record is a change to the set of files
+ * (LevelDB's db/version_edit.cc).
  */
 import { dataCorrupt } from './refusals.ts';
 import { VarintReader } from './varint-reader.ts';
 
 export interface StoreFiles {
-  /** The oldest journal that is not yet in the tables; it exists as long as it is named. */
+  /**
+   * The number of the oldest journal whose writes are not yet in the tables. That file must exist
+   * for as long as the MANIFEST names it.
+   */
   readonly journal: number;
   /** Tables in use. A crash may leave others behind, unlisted and possibly incomplete. */
   readonly tables: ReadonlySet<number>;
@@ -65,7 +69,7 @@ export function readManifest(records: readonly Uint8Array[]): StoreFiles {
   return { journal, tables };
 }
 
-/** A level, a number, a size, and the first and last key. */
+/** Reads a table's level, number, size, first key and last key, and returns the number. */
 function newTable(reader: VarintReader): number {
   reader.number();
   const table = reader.number();

@@ -19,7 +19,10 @@ const LAST = 4;
 export interface RecordLog {
   /** The whole records, in order. */
   readonly records: readonly Uint8Array[];
-  /** The offset of the first corrupt fragment; null if there is none. A torn end does not count. */
+  /**
+   * The offset of the first corrupt fragment; null if there is none. A last record that a crash has
+   * cut short does not count.
+   */
   readonly damagedAt: number | null;
 }
 

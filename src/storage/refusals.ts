@@ -1,7 +1,10 @@
 /** The errors for a data directory that cannot be opened, each with a remedy. */
 import { errorCode, OperatingError } from '../base/errors.ts';
 
-/** The data directory is corrupt. Voting with it could break the node's earlier promises. */
+/**
+ * The data directory is corrupt. A node that voted with it could contradict the votes that it has
+ * cast and the entries that it has acknowledged.
+ */
 export function dataCorrupt(detail: string, cause?: unknown): OperatingError {
   return new OperatingError({
     code: 'data-corrupt',

@@ -8,8 +8,9 @@ import { openUnlocked, readStore, type StoreContents } from './log-storage.ts';
 import { encodeHardState, encodeSnapshot, entryKey, hardKey, snapshotKey } from './records.ts';
 
 /**
- * Replaces the whole log in `dir` by the snapshot that `renew` derives from it. The node's promises
- * remain binding (rule R2).
+ * Replaces the whole log in `dir` by the snapshot that `renew` derives from it. `promiseMaxMs` is
+ * kept, because the node may still be bound by its promise to a leader not to vote for another
+ * (rule R2 of docs/design/lease.md).
  *
  * @throws OperatingError as `openLogStorage` does, and whatever `renew` throws: nothing is changed
  */

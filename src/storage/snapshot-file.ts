@@ -1,6 +1,7 @@
 /**
- * The snapshot file format. PEM-style armor lets it survive terminals and email. Inside is a
- * checksummed envelope with a format version, which distinguishes newer files from corrupt ones.
+ * The format of the backup that `holdfast snapshot save` writes. It is base64 between PEM-style
+ * lines, so that it survives terminals and email. Inside is a checksummed envelope with a format
+ * version, which distinguishes newer files from corrupt ones.
  */
 import { Record as Envelope, SnapshotRecord } from '../../proto/gen/state.ts';
 import { OperatingError } from '../base/errors.ts';

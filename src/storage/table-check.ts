@@ -1,7 +1,7 @@
 /**
  * Verifies the checksums of a LevelDB table (.ldb), which LevelDB does only when it compacts. Our
- * values have their own, but the keys and sequence numbers between them do not: a bit flipped there
- * could bring back an older value of a key, such as a vote.
+ * values have checksums of their own, but LevelDB's keys and sequence numbers between them do not.
+ * A bit flipped in those could bring back an older value of a key, such as a vote.
  *
  * Format: blocks, each followed by a type (1 byte) and a masked CRC-32C (4); a footer of 48 bytes
  * with the locations of two index blocks and a magic number (LevelDB's doc/table_format.md).

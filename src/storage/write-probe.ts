@@ -1,7 +1,8 @@
 /**
- * Tests with a small file whether the log's disk is writable. An idle node would otherwise find out
- * only when a critical write, its vote, fails. Free space alone does not tell: a full ext4 still
- * reports some, and a read-only one, a quota or a lack of inodes do not show in it.
+ * Tests with a small file whether the Raft log's disk is writable. An idle node would otherwise
+ * find out only when a critical write, its vote, fails. The reported free space is not enough to
+ * tell. A full ext4 still reports some, and a read-only file system, a quota or a lack of inodes
+ * does not show in it.
  */
 import { open, rm, statfs } from 'node:fs/promises';
 import { join } from 'node:path';
@@ -9,13 +10,16 @@ import type { Clock, Millis } from '../base/clock.ts';
 import { describeError } from '../base/errors.ts';
 import { isNoSpace, NEEDED_BYTES, NO_SPACE, Shortage } from './free-space.ts';
 
-/** With less space than this, a few more entries fill the disk. */
+/** The size of the test file. With less space than this, a few more log entries fill the disk. */
 const PROBE_BYTES = 64 * 1024;
 export const PROBE_EVERY_MS: Millis = 60_000;
 const RETRY_MS: Millis = 1_000;
 /** A probe that takes longer counts as failed until it ends. */
 const HUNG_AFTER_MS: Millis = 10_000;
-/** An upper bound on how fast a disk fills up. */
+/**
+ * An upper bound on how fast a disk fills up. The free space is read again before the disk could be
+ * full at this rate.
+ */
 const FILLED_BYTES_PER_MS = 8 * 1024 * 1024;
 const MAX_REST_MS: Millis = 5_000;
 /** ext4 reports up to 16 MB as free that no file can use. */
@@ -32,7 +36,7 @@ export class WriteProbe {
   #syncedAt: Millis = Number.NEGATIVE_INFINITY;
   #freeBytes = 0;
 
-  /** @param dir has just been written to */
+  /** @param dir the directory to test. It has just been written to, so no probe is due yet. */
   constructor(dir: string, clock: Pick<Clock, 'now'>) {
     this.#dir = dir;
     this.#clock = clock;
@@ -50,7 +54,10 @@ export class WriteProbe {
     return this.#problem;
   }
 
-  /** Probes now. Scripts may ask in a loop, so at most one probe per minute is synced. */
+  /**
+   * Probes now. Scripts may call this in a loop, so while the disk works, at most one probe per
+   * minute is synced to it.
+   */
   async check(): Promise<void> {
     await this.settled();
     await this.#run(() => this.#probe(this.#clock.now() - this.#syncedAt >= PROBE_EVERY_MS));
@@ -60,7 +67,10 @@ export class WriteProbe {
     await this.#running?.done;
   }
 
-  /** Callers that have waited for the same check share the next one. */
+  /**
+   * Starts `work` unless a check is running. Callers that have waited for the same check thus share
+   * the next one.
+   */
   #run(work: () => Promise<void>): Promise<void> {
     this.#running ??= {
       since: this.#clock.now(),
@@ -102,7 +112,11 @@ export class WriteProbe {
   }
 }
 
-/** Without a sync, the data is deleted before it reaches the disk, which spares flash storage. */
+/**
+ * Writes a file that has already been unlinked. Without a sync, the data is discarded before it
+ * reaches the disk, which spares flash storage. The write still tests the file system, which must
+ * create the file and reserve the space.
+ */
 async function writeAndDelete(path: string, syncs: boolean): Promise<void> {
   await using file = await open(path, 'w', 0o600);
   await rm(path, { force: true });

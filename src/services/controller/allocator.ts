@@ -220,8 +220,8 @@ class Allocator {
   #obstacle({ service, held }: Claim): Problem | null {
     const { invalid, ingress, wroteIngress, otherWriter, competitor, requested, pool } = service;
     if (invalid !== null) return { reason: 'InvalidRequest', message: invalid };
-    // `isYielded` means that the Service was left to another load balancer. Its pool annotation was
-    // then meant for that one, and is no request for a new address from Holdfast.
+    // If another load balancer's address takes precedence (`isYielded`), the pool annotation was
+    // meant for that load balancer, and is no request for a new address from Holdfast.
     const namesPool = pool !== '' && !service.isYielded;
     if (held.size > 0 || wroteIngress || requested.length > 0 || namesPool) return null;
     if (service.wantsDhcp || service.hasStaleIngress) return null;

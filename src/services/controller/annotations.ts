@@ -10,7 +10,7 @@ const cilium = (name: string): string[] => [
 
 export const kubeVipAddresses = 'kube-vip.io/loadbalancerIPs';
 
-/** By setting. In each list, the first annotation that is set wins. */
+/** The annotations that can make each setting. In each list, the first one that is set wins. */
 export const annotationNames = {
   addresses: [
     'holdfast/addresses',
@@ -36,10 +36,13 @@ export type Setting = keyof typeof annotationNames;
 
 const readNames: readonly string[] = [...Object.values(annotationNames).flat(), redirectAnnotation];
 const checkedPrefix = /^(?:holdfast|holdfast\.io|kube-vip\.io|metallb\.io|metallb\.universe\.tf)\//;
-/** kube-vip and MetalLB write these themselves. */
+/** kube-vip and MetalLB write these annotations themselves, so they get no warning. */
 const outputName =
   /\/(?:vipHost|requestedIP|active-endpoint.*|egress-nftables-table|ip-allocated-from-pool)$/;
-/** They ask kube-vip for what Holdfast always does: to use nftables, and to translate IPv6. */
+/**
+ * These annotations get no warning either. They ask kube-vip for what Holdfast's egress always
+ * does: to use nftables, and to translate IPv6.
+ */
 const redundantName = /^kube-vip\.io\/egress-(?:internal|ipv6)$/;
 const MAX_WARNINGS = 8;
 /** Kubernetes allows 63 characters after the prefix. */
@@ -53,7 +56,10 @@ export function annotatingBalancer(
   return 'kube-vip.io/vipHost' in annotations ? 'kube-vip' : undefined;
 }
 
-/** Whether a user has addressed the annotation to a load balancer, and it has no effect. */
+/**
+ * Whether the annotation has the prefix of Holdfast, kube-vip or MetalLB, so that a user presumably
+ * expects an effect, but Holdfast does not read it.
+ */
 export function isUnread(name: string): boolean {
   if (outputName.test(name) || redundantName.test(name)) return false;
   return checkedPrefix.test(name) && !readNames.includes(name);

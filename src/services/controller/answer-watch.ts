@@ -1,6 +1,7 @@
 /**
- * Has the agent probe the addresses of other load balancers, until they fall silent.
- * One address of each load balancer is probed often, and all are once that one misses a probe.
+ * Has the agent probe, by ARP or NDP, the addresses that other load balancers have given to
+ * Services. Holdfast takes such an address over only once no host answers for it. One address of
+ * each load balancer is probed often. When that address misses a probe, all addresses are probed.
  */
 import { type Millis, sleep } from '../../base/clock.ts';
 import { sameData } from '../../base/same-data.ts';
@@ -17,14 +18,19 @@ const PAUSE_MS: Millis = 400;
 /** All addresses are probed this often, or less often if there are many. */
 const SWEEP_MS: Millis = 5_000;
 const SWEEP_PER_ADDRESS_MS: Millis = 50;
-/** A load balancer that answers for other addresses may only be moving this one to another node. */
+/**
+ * While a load balancer answers for some of its addresses, another must be unanswered for this long
+ * to count as silent. The load balancer may only be moving that address to another node.
+ */
 const FAILOVER_MS: Millis = 10_000;
 
 export type AnswerWatchDeps = NodeMacsDeps;
 
 interface Watched {
   target: ForeignAddress;
-  /** Without regard to the other addresses. */
+  /**
+   * The result for this address alone, before its load balancer's other addresses are considered.
+   */
   answer: Answer;
   /** The unanswered probes in a row, from the start of the first to the end of the last. */
   missed: { readonly count: number; readonly from: Millis; readonly to: Millis } | null;
@@ -55,7 +61,8 @@ export class AnswerWatch {
     for (const target of targets) {
       const known = before.get(target.address);
       const isSame = known?.target.pool === target.pool && known.target.isIdle === target.isIdle;
-      // Silence under other circumstances proves nothing.
+      // If the address has changed its pool, or its Service has gained or lost its endpoints,
+      // earlier silence proves nothing. An earlier answer still counts.
       const answer = typeof known?.answer === 'object' ? known.answer : 'checking';
       const watched: Watched = isSame ? known : { target, answer, missed: null };
       watched.target = target;

@@ -6,13 +6,16 @@ import type { Allocation } from '../../cluster/state/services.ts';
 import type { AddressMemory } from './address-memory.ts';
 import type { Change, ControllerConfig, LanView } from './protocol.ts';
 
-/** The agent handles each change in one turn of the thread that renews the lease. */
+/**
+ * Limits on one change. The agent handles each change without a break, on the thread that renews
+ * the lease.
+ */
 const BATCH_CHARS = 16 * 1024;
 const BATCH_ITEMS = 256;
 
 const empty = { type: 'set-allocations', put: [], remove: [], excludedIds: null } as const;
 
-/** What is undefined stays as it is. */
+/** The state that the controller wants. A field that is undefined stays as it is. */
 export interface Desired
   extends Pick<
     ControllerConfig,
@@ -47,7 +50,11 @@ export function* changesTo(
   if (differs(requests, config.lan?.requests)) yield { type: 'lan-requests', requests };
 }
 
-/** An address is recorded before it is freed, and forgotten only once it is allocated again. */
+/**
+ * The order keeps a Service's address from being forgotten if the changes stop halfway. An address
+ * is recorded as a former address before it is freed, and that record is removed only after the
+ * address is allocated again.
+ */
 function* allocationChanges(
   { allocations, former }: Desired,
   current: ReadonlyMap<string, Allocation>,

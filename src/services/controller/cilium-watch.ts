@@ -1,6 +1,10 @@
 /**
- * Mirrors Cilium's configuration and agents once a Service depends on its address's other ports.
- * It fails apart from the session, because the account of an older `connect` may not read them.
+ * Watches Cilium's configuration and its agents' pods. Cilium can drop packets to all ports of a
+ * Service's address that no Service has. That matters, and so the watches start, only if a Service
+ * uses egress or may share a control-plane VIP.
+ *
+ * A failure here does not end the controller's session with the API server. A ServiceAccount from
+ * an older `holdfast kubernetes connect` lacks the permission to read these objects.
  */
 import { type Clock, type Millis, sleep } from '../../base/clock.ts';
 import {
@@ -45,7 +49,10 @@ export class CiliumWatch {
     this.#deps = deps;
   }
 
-  /** Resolves after the first attempt to list. The watches last as long as the session. */
+  /**
+   * Resolves after the first attempt to list. The watches last as long as the controller's session
+   * with this API server.
+   */
   async start(): Promise<void> {
     const { api } = this.#deps;
     this.#started ??= Promise.all([

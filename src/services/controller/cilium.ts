@@ -1,6 +1,8 @@
 /**
- * What Cilium means for Services: those of its Gateway and Ingress have no pods, its LB-IPAM
- * competes for addresses, and from 1.19 it can drop all other ports of a Service's address. Pure.
+ * The three ways in which Cilium affects Services. Pure.
+ * - The Services of its Gateway and Ingress have no pods.
+ * - Its address allocator, LB-IPAM, competes with Holdfast to give Services their addresses.
+ * - From 1.19, it can drop packets to a Service's address on any port that no Service has.
  */
 import type { V1ConfigMap, V1Pod } from '@kubernetes/client-node';
 import type { PortDrop, Service } from './service.ts';
@@ -21,21 +23,26 @@ const FIRST_DROPPING_MINOR = 19;
 
 export interface CiliumConfig {
   readonly namespace: string;
-  /** RFC 3339. */
+  /** When the ConfigMap was last changed, in RFC 3339. */
   readonly changed: string;
   readonly replacesKubeProxy: boolean;
   /** LB-IPAM is responsible for Services without a class. */
   readonly isDefaultIpam: boolean;
   readonly hasLbIpam: boolean;
-  /** False if the drop of other ports is turned off altogether. */
+  /**
+   * False if Cilium is set never to drop packets to the ports of an address that no Service has.
+   */
   readonly hasWildcards: boolean;
 }
 
 export interface CiliumAgent {
   readonly namespace: string;
-  /** RFC 3339. A pod reads the configuration only when it starts. */
+  /** When the pod was created, in RFC 3339. A pod reads the configuration only when it starts. */
   readonly created: string;
-  /** Whether its version can drop other ports; null if the image's tag does not say. */
+  /**
+   * Whether its version can drop packets to the ports of an address that no Service has; null if
+   * the image's tag does not say.
+   */
   readonly canDrop: boolean | null;
 }
 
@@ -56,7 +63,10 @@ export function summarizeCiliumConfig({ metadata, data = {} }: V1ConfigMap): Cil
   };
 }
 
-/** Any tenant can give a pod Cilium's label, but not the host network. */
+/**
+ * Null unless the pod is a running Cilium agent. It must use the host network, because any user can
+ * give a pod Cilium's label, but cannot normally give it that network.
+ */
 export function summarizeCiliumAgent({ metadata, spec, status }: V1Pod): CiliumAgent | null {
   const agent = spec?.containers.find(({ name }) => name === 'cilium-agent');
   const hasEnded = ['Succeeded', 'Failed'].includes(status?.phase ?? '');
@@ -70,8 +80,11 @@ export function summarizeCiliumAgent({ metadata, spec, status }: V1Pod): CiliumA
 }
 
 /**
- * @param view null if it cannot be read
- * @param isOnNodes a Node's conditions show that Cilium has run there
+ * Whether Cilium drops packets to the unused ports of the address of a Service with this class.
+ * Null if it does not.
+ *
+ * @param view Cilium's settings and pods; null if they cannot be read
+ * @param isOnNodes whether a Node's conditions show that Cilium has run there
  */
 export function portDropOf(
   view: CiliumView | null,
@@ -114,7 +127,10 @@ export function portDropOf(
   return found;
 }
 
-/** Marks the Services that LB-IPAM competes for, and those whose other ports Cilium drops. */
+/**
+ * Sets `competitor` on the Services whose status LB-IPAM writes, and `portDrop` on those at whose
+ * address Cilium may drop the unused ports.
+ */
 export function withCilium(
   services: readonly Service[],
   view: CiliumView | null | undefined,
@@ -139,8 +155,10 @@ export function withCilium(
 }
 
 /**
- * Envoy on every node serves a Gateway or Ingress, whatever its `externalTrafficPolicy` is. Its
- * only endpoint is an IPv4 placeholder, and some versions create none.
+ * Treats the Service of a Cilium Gateway or Ingress as having an endpoint everywhere. Cilium's
+ * Envoy serves such a Service on every node, whatever its `externalTrafficPolicy` is. Its
+ * EndpointSlices do not show that: they have only an IPv4 placeholder, and some versions of Cilium
+ * create none.
  */
 export function withEnvoyServices(
   services: readonly Service[],

@@ -11,7 +11,10 @@ import type { KubernetesSettings } from '../../cluster/state/kubernetes.ts';
 
 const CONNECT_TIMEOUT_MS = 3_000;
 const IDLE_TIMEOUT_MS = 15_000;
-/** By default, an API server ends a request after a minute. */
+/**
+ * The timeout of a write that may wait for admission webhooks. It is a little longer than the
+ * minute after which an API server ends a request by default.
+ */
 const ADMISSION_TIMEOUT_MS = 65_000;
 const WATCH_SECONDS = 300;
 const MAX_RETRY_AFTER_SECONDS = 60;
@@ -38,7 +41,7 @@ export class TooLargeError extends Error {
 
 export interface CallOptions {
   readonly signal?: AbortSignal;
-  /** Of the response. By default, enough for any single object. */
+  /** The limit on the size of the response. The default is enough for any single object. */
   readonly maxChars?: number;
 }
 
@@ -62,7 +65,10 @@ export type Target = Pick<KubernetesSettings, 'server' | 'serverName' | 'caCerti
 
 export type ClientConfig = Pick<KubeConfig, 'applyToHTTPSOptions' | 'getCurrentCluster'>;
 
-/** Does without the library, which would stay in the memory of the controller and of every pod. */
+/**
+ * A configuration that authenticates with a token. It is built without the Kubernetes client
+ * library, which, once loaded, would stay in the memory of the controller and of each Holdfast pod.
+ */
 export function tokenConfig(target: Target, token: () => string): ClientConfig {
   const { server, serverName, caCertificate } = target;
   const agent = new Agent({
@@ -81,9 +87,12 @@ export function tokenConfig(target: Target, token: () => string): ClientConfig {
 export interface ClientOptions {
   /** True by default. Otherwise each request opens a new connection. */
   readonly keepAlive?: boolean;
-  /** Writes wait as long as admission webhooks can take, so only a read notices a hung server. */
+  /**
+   * Whether writes wait for as long as admission webhooks can take. Reads keep the short timeout,
+   * so only they notice a hung server quickly.
+   */
   readonly awaitsAdmission?: boolean;
-  /** Also names the field manager. */
+  /** The API server also uses this as the name of the field manager of a write. */
   readonly userAgent?: string;
 }
 
@@ -176,7 +185,7 @@ function bounded(text: string, maxChars = MAX_DOCUMENT_CHARS): string {
   return text;
 }
 
-/** The error of `JSON.parse` quotes its input, which can contain a token. */
+/** Replaces the error of `JSON.parse`, because that quotes its input, which can contain a token. */
 function parse<T>(text: string): T {
   try {
     return JSON.parse(text) as T;

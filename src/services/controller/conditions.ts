@@ -12,7 +12,11 @@ import { type Condition, conditionTypes } from './ingress.ts';
 import type { Outcome } from './outcome.ts';
 import type { ControllerConfig, MemberHost } from './protocol.ts';
 
-/** Not the manager of the addresses, which would mark them as Holdfast's to change. */
+/**
+ * The field manager under which the conditions are written. It differs from the one for addresses,
+ * because that one's presence in a Service's status is taken to mean that Holdfast may change the
+ * addresses.
+ */
 export const conditionManager = 'holdfast-conditions';
 const { allocated, announced } = conditionTypes;
 const allMembers = '(ECMP)';
@@ -28,11 +32,15 @@ export interface Holders {
   readonly owners: ReadonlyMap<string, string>;
 }
 
-/** While a condition is true, its message has only names: of the pools, or of the nodes. */
+/**
+ * The conditions that a Service should have. While a condition is true, its message consists only
+ * of names: the pools' for `Allocated`, and the holders' for `Announced`.
+ */
 export function conditionsOf(outcome: Outcome, holders: Holders): Condition[] {
   const { service, addresses, problem, isParked } = outcome;
   if (service.isOtherClass) return otherClassConditions(service, holders);
-  // A migration that is pending or rolled back leaves the other load balancer's status alone.
+  // A parked address is one that another tool announces, as before a migration to Holdfast or after
+  // its rollback. If that tool wrote the Service's status, add no conditions to it.
   const isForeign = !service.wroteIngress || service.otherWriter !== undefined;
   if (!service.isManaged || (isParked && isForeign)) return [];
   if (addresses.length === 0) {
@@ -59,8 +67,10 @@ export function conditionsOf(outcome: Outcome, holders: Holders): Condition[] {
 }
 
 /**
- * Corrects a Service that this cluster served until its class was narrowed. Conditions that name
- * no member are those of another Holdfast cluster, which serves that class.
+ * The conditions for a Service of a class that this cluster does not serve. If they name one of our
+ * members as the holder, this cluster served the Service until its class settings changed, and they
+ * are corrected. Otherwise they are left alone, since they come from another Holdfast cluster that
+ * serves that class.
  */
 function otherClassConditions(service: Outcome['service'], { config }: Holders): Condition[] {
   const { conditions = [], ingress } = service;
@@ -122,7 +132,9 @@ function unmet(type: string, reason: string, message: string): Condition {
   return { type, status: 'False', reason, message };
 }
 
-/** A new Service passes through these within moments, which is not worth a write. */
+/**
+ * Whether a new Service normally has this condition only for a moment, which is not worth a write.
+ */
 export function isTransient({ reason }: Condition): boolean {
   return ['Pending', 'DhcpPending', 'NoHolder', 'NotForwarded'].includes(reason);
 }

@@ -1,6 +1,7 @@
 /**
- * The Service controller. A session lists and watches on one API server; any failure ends it, and
- * the next starts from complete lists. An address is committed to Raft before it is published.
+ * The Service controller. It works in sessions, each of which lists and watches on one API server.
+ * Any failure ends the session, and the next starts from complete lists. An address is committed to
+ * Raft before it is written into a Service's status.
  */
 
 import type { V1Service } from '@kubernetes/client-node';
@@ -58,7 +59,10 @@ export interface ControllerDeps extends AddressProbesDeps, AnswerWatchDeps {
   readonly former?: () => readonly FormerAddress[];
   /** Resolves once `config` and `allocations` include the change. */
   readonly commit: (change: Change) => Promise<void>;
-  /** Called while disconnecting, once no condition says that a Service is announced. */
+  /**
+   * Called while Holdfast disconnects from Kubernetes, once no Service's condition says any longer
+   * that the Service is announced.
+   */
   readonly onWithdrawn?: () => void;
   readonly connect: (target: Target) => Api & { close(): void };
 }
@@ -71,7 +75,7 @@ interface Session {
   readonly resources: ResourceSync;
   isOpen: boolean;
   observe?: () => Observed;
-  /** Of the last reconciliation. */
+  /** What the last reconciliation found about each Service's egress. */
   egress?: Reconciled['egress'];
 }
 
@@ -90,7 +94,10 @@ export class Controller {
   #changed = Promise.withResolvers<void>();
   #error: string | null = null;
   #renewalError: string | null = null;
-  /** Renewing at each start needs no wall clock, and reveals a missing permission early. */
+  /**
+   * When the token is next renewed. The first renewal is at the controller's start, so that it does
+   * not depend on the wall clock, and reveals a missing permission early.
+   */
   #renewAt: Millis = 0;
   #tokenExpires: string | null = null;
 
@@ -146,7 +153,7 @@ export class Controller {
     };
   }
 
-  /** Null without a session. */
+  /** Describes the Services of this name. Null while there is no session with an API server. */
   describe(name: string): readonly ServiceDescription[] | null {
     const { observe, publisher, egress } = this.#session ?? {};
     if (observe === undefined || publisher === undefined) return null;
@@ -166,7 +173,8 @@ export class Controller {
       for (const target of targetsOf(config())) {
         const startedAt = clock.now();
         const error = await this.#runSession(target).catch((thrown: unknown) => thrown);
-        // An API server's own answer explains more than another's refused connection.
+        // Report the most useful failure. An error that one API server has returned explains more
+        // than a connection that another has refused.
         if (failure === null || error instanceof ApiError || isOtherCa(error))
           failure = explain(target, error);
         hasWorked ||= this.#session !== null && clock.now() - startedAt > PROBE_MS;
@@ -217,7 +225,9 @@ export class Controller {
       const nodes = await mirror(api, { path: '/api/v1/nodes', summarize: summarizeNode });
       const slices = await mirror(api, {
         ...sliceResource,
-        // The pods of headless Services are never redirected, and connections to them are reset.
+        // Avoiding dead nodes also needs the slices of headless Services, which the usual query
+        // leaves out. Connections to their dead pods are reset, and must never be redirected to
+        // another pod.
         ...(feed.isUsed && { query: {} }),
         summarize: summarizeSlice,
         onObject: (uid, slice) => feed.noteSlice(uid, slice),
@@ -345,7 +355,10 @@ export class Controller {
     }
   }
 
-  /** Apart from all writes, which may wait for admission webhooks. */
+  /**
+   * Ends the session if its API server stops working. This has a loop of its own, so that it is not
+   * held up by writes, which may wait for admission webhooks.
+   */
   async #checkServer(session: Session): Promise<void> {
     while (session.isOpen) {
       await sleep(this.#deps.clock, PROBE_MS);
@@ -377,7 +390,10 @@ export class Controller {
   }
 }
 
-/** The kubeconfig's URL comes last, because it usually points at the VIP. */
+/**
+ * The API servers to try, in order. The kubeconfig's URL comes last, because it usually points at
+ * the VIP.
+ */
 function targetsOf({ servers, connection }: ControllerConfig): Target[] {
   const urls = servers.map(
     ({ address, port }) => `https://${address.includes(':') ? `[${address}]` : address}:${port}`,

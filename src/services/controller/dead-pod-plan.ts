@@ -30,11 +30,13 @@ export function summarizePodSlice(slice: V1EndpointSlice): PodSlice | null {
   const { namespace = '', labels } = slice.metadata ?? {};
   const service = labels?.['kubernetes.io/service-name'];
   if (service === undefined) return null;
-  // In other slices, the node name and the readiness need not be those of the pod.
+  // Only Kubernetes' own slices are trusted. In any other slice, an endpoint's node name and
+  // readiness need not be those of the pod that it names.
   const isFromPods =
     labels?.['endpointslice.kubernetes.io/managed-by'] === 'endpointslice-controller.k8s.io';
   const endpoints = (slice.endpoints ?? [])
-    // With `publishNotReadyAddresses`, only `serving` follows the pod.
+    // With `publishNotReadyAddresses`, `ready` is always true, and only `serving` shows whether the
+    // pod is ready.
     .filter(({ conditions }) => conditions?.ready !== false && conditions?.serving !== false)
     .map(({ nodeName, targetRef }): ReadyEndpoint => {
       const { kind, name, uid } = targetRef ?? {};
@@ -63,7 +65,8 @@ export function planDeadPods(
       if (!hasSurvivor) last.add(pod.uid);
     }
   }
-  // That many failures at once point to the voters' own network rather than to the nodes.
+  // If more than half of the nodes seem dead, the voters' own network is the likelier cause, so no
+  // pod is marked.
   const isMost = 2 * deadNodes.size > memberNodes;
   const all = [...candidates.values()];
   const isKept = ({ uid }: PodRef): boolean => isMost || last.has(uid);

@@ -27,7 +27,10 @@ export interface DeadPodsDeps {
 export class DeadPods {
   readonly #deps: DeadPodsDeps;
   #changed = Promise.withResolvers<void>();
-  /** UIDs by node. One mark per pod and outage, so that a live kubelet can undo a wrong one. */
+  /**
+   * The UIDs of the pods that have been marked as not ready, by node. A pod is marked only once in
+   * an outage, so that its kubelet, if it is alive after all, can make it ready again for good.
+   */
   #marked = new Map<string, Set<string>>();
   /** By UID, how often the API server has rejected the update. */
   readonly #failures = new Map<string, number>();
@@ -54,10 +57,11 @@ export class DeadPods {
     this.#changed.resolve();
   }
 
-  /** Runs until the session closes or a watch fails. */
+  /** Runs until the controller's session with this API server closes, or a watch fails. */
   async run(api: Api, isOpen: () => boolean): Promise<void> {
     const { clock, config } = this.#deps;
-    // Unlike the allocator, this needs the pods of the slices, and those of headless Services.
+    // This has its own watch. Unlike the allocator, it needs to know each endpoint's pod, and needs
+    // the slices of headless Services too.
     const slices = await mirror(api, {
       ...sliceResource,
       query: {},
@@ -76,12 +80,15 @@ export class DeadPods {
     await Promise.race([slices.follow(clock, () => this.wake()), keepMarked()]);
   }
 
-  /** Marks one batch, so that the next starts from fresh evidence. True if nothing is left. */
+  /**
+   * Marks only one batch of pods as not ready, so that the next batch is planned from fresh
+   * evidence. Returns true if no pod was left to mark.
+   */
   async #carryOut(api: Api, { pods, nodes }: DeadPodPlan): Promise<boolean> {
     this.#nodes = nodes;
     this.#marked = new Map(nodes.map(({ name }) => [name, this.#marked.get(name) ?? new Set()]));
     const due = pods.filter(({ node, uid }) => !this.#marked.get(node)?.has(uid));
-    // Pods whose update is rejected must not fill every batch.
+    // Pods whose update has been rejected go last, so that they cannot fill every batch.
     const order = ({ uid }: Pod): number => this.#failures.get(uid) ?? 0;
     const batch = due.toSorted((a, b) => order(a) - order(b)).slice(0, CONCURRENCY);
     if (due.length === 0) this.#failures.clear();
@@ -95,7 +102,7 @@ export class DeadPods {
     const now = new Date(this.#deps.clock.wallNow()).toISOString();
     const message = `Holdfast cannot reach the node ${node}`;
     const ready = { type: 'Ready', status: 'False', reason, message, lastTransitionTime: now };
-    // The UID protects a new pod of the same name.
+    // With the UID, the patch fails if the pod has been replaced by a new one of the same name.
     const patch = { metadata: { uid }, status: { conditions: [ready] } };
     const prefix = `/api/v1/namespaces/${encodeURIComponent(namespace)}`;
     try {

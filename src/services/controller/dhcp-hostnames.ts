@@ -1,6 +1,7 @@
 /**
- * Withholds the DHCP host names that a Service must not have. DHCP servers publish a client's name
- * in DNS, where these would attract the traffic of other hosts. Pure.
+ * Withholds the DHCP host names that a Service must not have, such as a Node's name. DHCP servers
+ * publish a client's name in DNS, so the Service would get traffic that is meant for another host.
+ * Pure.
  */
 import type { Problem } from './outcome.ts';
 import type { Service } from './service.ts';
@@ -10,7 +11,7 @@ const specialNames = ['wpad', 'isatap', 'localhost'];
 
 export interface CheckedHostnames {
   readonly services: readonly Service[];
-  /** For those of `services` that have lost their name. */
+  /** A warning for each of `services` whose DHCP host name has been removed. */
   readonly warnings: ReadonlyMap<Service, Problem>;
 }
 
@@ -35,7 +36,7 @@ export function withoutReservedHostnames(
   return { services, warnings };
 }
 
-/** Servers replace or remove the domain. */
+/** Only the first label is compared, because DHCP servers replace or remove the domain. */
 function firstLabel(name: string): string {
   return name.toLowerCase().replace(/\..*/, '');
 }

@@ -73,10 +73,13 @@ export class DhcpPools {
       address: inherited ?? '',
       ...(hostname && { hostname }),
     };
-    // Only for the address in its status: an annotation must not take over another host's lease.
+    // kube-vip's annotation names the MAC under which it leased the address. Use that MAC only to
+    // keep the address that is already in the status. Otherwise anyone could take over another
+    // host's lease by annotation.
     if (inherited !== undefined && dhcpMac !== undefined && this.#isAvailable(dhcpMac))
       return { ...common, clientId: dhcpMac, isFixed: true };
-    // A Service that stops sharing its address leaves its first lease to the others.
+    // A Service that stops sharing its address leaves its first lease to the Services that still
+    // use that address. It then needs a second client ID, which gets a number.
     const base = `${this.#clusterId.slice(0, 8)}/${pool.name}/${key}`;
     let clientId = base;
     for (let number = 2; !this.#isAvailable(clientId); number++) clientId = `${base}/${number}`;

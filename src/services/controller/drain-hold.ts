@@ -1,7 +1,8 @@
 /**
- * `connect --hold-drain`: makes the drain of a control-plane Node wait until the VIP no longer
- * depends on it. A drain ends when each evicted Pod is gone, so the controller keeps an idle Pod
- * with a finalizer on each of these Nodes.
+ * `holdfast kubernetes connect --hold-drain` makes `kubectl drain` of a control-plane Node wait
+ * until the control-plane VIP no longer depends on that Node. A drain ends when each evicted Pod is
+ * gone. So the controller keeps an idle Pod with a finalizer on each of these Nodes, and removes
+ * the finalizer when the drain may end.
  */
 import type { V1Pod, V1PodList } from '@kubernetes/client-node';
 import { type Clock, type Millis, sleep } from '../../base/clock.ts';
@@ -73,7 +74,10 @@ export class DrainHold {
     return this.#error;
   }
 
-  /** Runs until the session closes. Its errors do not stop the allocation of addresses. */
+  /**
+   * Runs until the controller's session with this API server closes. Errors here do not stop the
+   * allocation of addresses.
+   */
   async run(api: Api, nodes: () => readonly KubeNode[], isOpen: () => boolean): Promise<void> {
     const image = this.#config().connection.drainHoldImage;
     while (image !== undefined && isOpen()) {

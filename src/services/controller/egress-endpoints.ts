@@ -1,7 +1,8 @@
 /**
- * The addresses of pods, which only egress needs. Their watches start when the first Service asks
- * for egress. A namespace's users may be able to write any address into an EndpointSlice, so each
- * is compared with the Pods of that namespace, whose addresses only the kubelet writes.
+ * Watches the addresses of pods for egress, the feature with which a Service's pods connect out
+ * from its VIP. The watches start when the first Service asks for egress. A namespace's users may
+ * be able to write any address into an EndpointSlice. So each endpoint is compared with the Pods of
+ * that namespace, whose addresses only the kubelet writes.
  */
 import type { V1EndpointSlice, V1Pod } from '@kubernetes/client-node';
 import type { Clock, Millis } from '../../base/clock.ts';
@@ -18,12 +19,15 @@ const sliceController = 'endpointslice-controller.k8s.io';
 export interface Endpoint {
   /** `namespace/name` of the Service. */
   readonly service: string;
-  /** Of the pod, or else its address. */
+  /** The name of the endpoint's pod, or its address if it names no pod. */
   readonly name: string;
   readonly address: string;
   readonly node: string;
   readonly isTerminating: boolean;
-  /** Its slice says that Kubernetes wrote it for a pod of this namespace, which proves nothing. */
+  /**
+   * Whether its slice says that Kubernetes wrote it for a pod of this namespace. That is no proof,
+   * since anyone who can write a slice can say so.
+   */
   readonly isGenerated: boolean;
 }
 
@@ -127,7 +131,10 @@ export class EgressEndpoints {
     );
   }
 
-  /** The account of an older `holdfast kubernetes connect` may not list pods. */
+  /**
+   * Tolerates a denial, because a ServiceAccount from an older `holdfast kubernetes connect` lacks
+   * the permission to list pods.
+   */
   async #watchPods(namespace: string): Promise<PodWatch> {
     try {
       const path = `/api/v1/namespaces/${namespace}/pods`;

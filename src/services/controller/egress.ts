@@ -13,7 +13,7 @@ import type { ControllerConfig } from './protocol.ts';
 import { byAge, type Service } from './service.ts';
 import type { KubeNode, Topology } from './topology.ts';
 
-/** Per VIP. They bound the size of an allocation. */
+/** These limits apply to each VIP, and bound the size of its allocation in the replicated state. */
 const MAX_PODS = 256;
 const MAX_DESTINATIONS = 2_048;
 const onControlPlaneVip = 'it needs an address from a pool, not a control-plane VIP';
@@ -71,14 +71,17 @@ export function withEgress(owned: ReadonlyMap<string, Allocation>, input: Egress
   return { allocations: planner.allocations, warnings, descriptions };
 }
 
-/** A pod's source, and whether it deserves an Event if that is not the VIP. */
+/**
+ * The source address of a pod's outgoing connections. If that is not the VIP, `isTransient` says
+ * that the cause will pass, and deserves no Event.
+ */
 type Judged = PodSource & { readonly isTransient: boolean };
 
 class Planner {
   readonly allocations: Map<string, Allocation>;
   readonly #input: EgressInput;
   readonly #hosts: readonly string[];
-  /** By pod address, for the pods that a rule names. */
+  /** The pods that some VIP's egress rule already names, by pod address. */
   readonly #covered = new Map<string, { readonly vip: string; readonly node: string }>();
 
   constructor(owned: ReadonlyMap<string, Allocation>, input: EgressInput) {
@@ -129,7 +132,11 @@ class Planner {
     };
   }
 
-  /** Any Service that has the address makes Cilium drop its other ports. */
+  /**
+   * Why Cilium would drop the replies to connections from this address, or null. Cilium drops
+   * packets to the ports of an address that no Service has. One Service can cause that for all
+   * others that share its address.
+   */
   #dropObstacle(own: Service, address: string): string | null {
     const { service } =
       this.#input.outcomes.find(
@@ -140,7 +147,10 @@ class Planner {
     return `replies would be lost, as ${which}${service.portDrop.message}`;
   }
 
-  /** Gives both families one holder, because only the pods on a VIP's holder are covered. */
+  /**
+   * Makes a dual-stack Service's IPv6 VIP follow its IPv4 VIP to the same holder, because only the
+   * pods on a VIP's holder connect out from that VIP.
+   */
   pair(addresses: readonly string[]): void {
     const [first, second] = [4, 6].map((family) =>
       this.allocations.get(addresses.find((it) => ipFamily(it) === family) ?? ''),
@@ -166,7 +176,9 @@ class Planner {
       return { name, source: null, reason, isTransient };
     };
     if (pod?.usesHostNetwork || this.#hosts.includes(address)) return usual('on the host network');
-    // The watch of the pods can be a moment ahead of the slices, or behind them.
+    // An endpoint must be a pod of the namespace, unless the pods cannot be read. A mismatch in a
+    // slice that Kubernetes wrote counts as transient, because the watch of the pods can be a
+    // moment ahead of the slices, or behind them.
     if (pod === undefined && !(known === null && isGenerated))
       return usual(`not a pod of the namespace ${namespace}`, isGenerated || known === undefined);
     const other = this.#covered.get(address)?.vip ?? vip;
@@ -191,7 +203,7 @@ class Planner {
     return holder && topology.nodeOf(holder.name);
   }
 
-  /** The fields of state format 11. */
+  /** The fields of an allocation's `egress` that need state format 11. */
   #laterFields(
     vip: Allocation,
     pods: readonly string[],
@@ -199,7 +211,9 @@ class Planner {
   ): Pick<Egress, 'singlePods' | 'members' | 'follows'> {
     const byNode = Map.groupBy(pods, (it) => this.#covered.get(it)?.node ?? '');
     const singlePods = [...byNode.values()].filter((it) => it.length === 1).flat();
-    // Without a ready pod, a shared pool's address belongs to the other cluster.
+    // If no pod is ready, `members` lists the nodes of the unready pods, so that the VIP can still
+    // have a holder. A pool that is shared with another cluster is the exception: without a ready
+    // pod, its address belongs to that cluster.
     const isUnserved = vip.localMembers?.length === 0 && pool?.shared === undefined;
     const members = isUnserved ? this.#input.topology.idsOn([...byNode.keys()]) : [];
     const { follows } = vip.egress ?? {};

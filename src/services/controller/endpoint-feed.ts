@@ -1,6 +1,7 @@
 /**
- * Keeps the leader's agent supplied with the endpoint map. It reads the Services and EndpointSlices
- * that the controller watches anyway, so it costs the API server nothing.
+ * Keeps the leader's agent supplied with the endpoint map, which lists each Service's endpoints and
+ * their nodes so that the members can avoid a dead node. The map is built from the controller's
+ * watches of Services and EndpointSlices, and needs no watch of its own.
  */
 
 import { isDeepStrictEqual } from 'node:util';
@@ -39,7 +40,7 @@ interface NodeFacts {
   readonly suspects: ReadonlyMap<string, NodeReadiness>;
 }
 
-/** For one session with an API server. */
+/** An instance lasts for one session of the controller with an API server. */
 export class EndpointFeed {
   readonly #deps: EndpointFeedDeps;
   readonly #services = new Map<string, ServiceSummary>();
@@ -53,7 +54,10 @@ export class EndpointFeed {
     this.#deps = deps;
   }
 
-  /** Whether the options need the map at all. They do not change while a controller runs. */
+  /**
+   * Whether the map is needed, which it is for avoiding dead nodes and for `--mark-dead-pods`.
+   * Those options do not change while a controller runs.
+   */
   get isUsed(): boolean {
     const { ignoresDeadNodes, marksDeadPods } = this.#deps.config().connection;
     return ignoresDeadNodes !== true || marksDeadPods === true;
@@ -139,7 +143,8 @@ function factsOf(nodes: readonly KubeNode[], config: ControllerConfig): NodeFact
     if (node === undefined) return 'deleted';
     return node.isNotReady ? 'not-ready' : 'ready';
   };
-  // With marks, resets do not wait for Kubernetes.
+  // The map needs the suspected nodes only to list the endpoints that Kubernetes has withdrawn from
+  // them, whose connections are then reset. With `--mark-dead-pods`, resets do not wait for that.
   const suspected = config.connection.marksDeadPods ? [] : (config.deadNodes?.suspected ?? []);
   return {
     hosts: hostsOf(nodes, config),
@@ -147,7 +152,10 @@ function factsOf(nodes: readonly KubeNode[], config: ControllerConfig): NodeFact
   };
 }
 
-/** The node of each host address. The watched kubelets include those of deleted Nodes. */
+/**
+ * The node of each host address. The kubelets that the leader watches are read too, because they
+ * include those of Nodes that have been deleted.
+ */
 function hostsOf(nodes: Iterable<KubeNode>, config: ControllerConfig): Map<string, string> {
   const hosts = new Map<string, string>();
   for (const { id, node, address } of config.deadNodes?.kubelets ?? []) {
@@ -157,7 +165,7 @@ function hostsOf(nodes: Iterable<KubeNode>, config: ControllerConfig): Map<strin
   }
   for (const { name, addresses } of nodes)
     for (const address of addresses) hosts.set(address, name);
-  // A kubelet may list the VIP that its node holds, or once held.
+  // A VIP belongs to no node, although a kubelet may list one that its node holds, or once held.
   for (const vip of config.vips) hosts.delete(vip);
   return hosts;
 }

@@ -10,7 +10,10 @@ import { consentProblem, portName } from './sharing.ts';
 /** These ports take no address from a pool, so nothing else bounds their number. */
 const MAX_EXTERNAL_PORTS = 4_096;
 const MAX_EXTERNAL_PORTS_PER_NAMESPACE = 1_024;
-/** Under its own UID, the allocator would take the Service for an owner of the address. */
+/**
+ * Appended to a Service's UID where an allocation lists its external ports. Under its plain UID,
+ * the allocator would take the Service for an owner of the address.
+ */
 const uidSuffix = '/externalIPs';
 
 export function isExternalUse({ uid }: ServiceUse): boolean {
@@ -85,7 +88,10 @@ export function withExternalPorts(
   return { allocations, warnings };
 }
 
-/** A Service that Holdfast does not manage gets an outcome only for the Event. */
+/**
+ * Adds the warnings to the outcomes. A Service that Holdfast does not manage has no outcome, and
+ * gets one here only so that its warning becomes an Event.
+ */
 export function withWarnings(
   outcomes: readonly Outcome[],
   warnings: ExternalPorts['warnings'],

@@ -27,7 +27,7 @@ export interface FindingsInput {
   readonly outcomes: readonly Outcome[];
   readonly allocations: ReadonlyMap<string, Allocation>;
   readonly memory: AddressMemory;
-  /** Undefined while the resources cannot be read. */
+  /** The AddressPools and BGPPeers that are not in effect. Undefined while they cannot be read. */
   readonly refused: readonly ControllerFinding[] | undefined;
   readonly pools: readonly PoolSpec[];
   readonly reserved: ReadonlySet<string>;
@@ -43,7 +43,8 @@ export function findingsOf(input: FindingsInput): ControllerFindings {
     if (missing.length === 0 || (addresses.length > 0 && !service.needsAllFamilies)) continue;
     const wasListed = ({ first }: FindingList): ControllerFinding | undefined =>
       first.find(({ subject }) => subject === service.key);
-    // Without a problem it awaits a probe, which changes nothing until it has finished.
+    // A Service with neither an address nor a problem is waiting for an address to be probed. Keep
+    // its previous finding until the probe has finished.
     const finding = problem
       ? { subject: service.key, message: problem.message }
       : (wasListed(before.lost) ?? wasListed(before.pending));
@@ -95,7 +96,8 @@ export function nodeFindings(
   { hasNodes, unreachable, config }: NodeEvidence,
 ): Pick<ControllerFindings, 'deadEndpoints' | 'noMemberIsNode'> {
   const deadEndpoints = unreachable.flatMap((node) => {
-    // With the policy Local too: kube-proxy sends clients inside the cluster to any endpoint.
+    // This includes `Local` Services, because kube-proxy sends their clients inside the cluster to
+    // any endpoint.
     const affected = [...allocations.values()].filter(({ address, services }) =>
       services.some(({ key }) => topology.hasReadyEndpointOn(node, key, address)),
     );
@@ -109,7 +111,7 @@ export function nodeFindings(
   };
 }
 
-/** Messages quote annotations, which must not control a terminal. */
+/** Replaces control characters, because messages quote annotations and are printed on terminals. */
 function listOf(all: readonly ControllerFinding[]): FindingList {
   const first = all.slice(0, MAX_LISTED).map(({ subject, message }) => ({
     subject,

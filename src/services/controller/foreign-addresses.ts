@@ -4,16 +4,21 @@ import type { Answerer } from '../../cluster/service-probes.ts';
 /** An address in a Service's status that this cluster does not serve. */
 export interface ForeignAddress {
   readonly address: string;
-  /** Empty if it is in none. */
+  /** The name of the Holdfast pool that contains the address; empty if none does. */
   readonly pool: string;
   /** The name of the load balancer that has assigned it. */
   readonly balancer: string;
-  /** It has no endpoint, so even a running load balancer may not answer for it. */
+  /**
+   * Its Service has no endpoint, so even a running load balancer may not answer for the address.
+   */
   readonly isIdle: boolean;
 }
 
 export interface Answered extends Answerer {
-  /** The address is silent, but may return: the host answers for this one of its load balancer. */
+  /**
+   * Set if nothing answers for the address itself, but the host answers for this other address of
+   * the same load balancer. That load balancer may thus still run, and answer for both again.
+   */
   readonly insteadOf?: string;
 }
 

@@ -1,4 +1,7 @@
-/** Times how long each Service has waited for a load balancer that may no longer run. */
+/**
+ * While another load balancer may still run, it gets a head start: Holdfast waits before it gives a
+ * Service an address, so that the other one can serve the Service first. This times those waits.
+ */
 import type { Clock, Millis, Timer } from '../../base/clock.ts';
 
 export const HEAD_START_MS: Millis = 25_000;
@@ -6,7 +9,7 @@ export const HEAD_START_MS: Millis = 25_000;
 export class HeadStart {
   readonly #clock: Clock;
   readonly #onEnd: () => void;
-  /** By UID. */
+  /** When each Service's wait ends, by UID. */
   #endsAt = new Map<string, Millis>();
   #timer: Timer | null = null;
 

@@ -7,16 +7,27 @@ import { faultAt, leaderAt } from './conditions.ts';
 import type { Outcome } from './outcome.ts';
 import type { ControllerConfig } from './protocol.ts';
 
-/** Also lets a move finish before it is reported. */
+/**
+ * The pause between two passes over the Services. It also lets a move finish before it is reported.
+ */
 const PAUSE_MS: Millis = 500;
-/** Kubernetes deletes an Event after an hour. */
+/** An unchanged Event is repeated this often, because Kubernetes deletes an Event after an hour. */
 const REPEAT_MS: Millis = 45 * 60_000;
 const CHECK_MS: Millis = 60_000;
-/** Covers an agent's restart, whose stop alone can take 3 s. A new VIP has a holder much sooner. */
+/**
+ * How long a VIP may lack a holder before an Event says so. This outlasts an agent's restart, whose
+ * stop alone can take 3 s. A new VIP has a holder much sooner.
+ */
 const UNHELD_EVENT_DELAY_MS: Millis = 10_000;
-/** The longest wait for members that are starting, which includes the pull of their image. */
+/**
+ * While members are starting, a Service's first warning is put off for at most this long. A start
+ * can include the pull of the image.
+ */
 const STARTUP_MS: Millis = 120_000;
-/** Covers the time between two checks, and a new member's first probe of its service proxy. */
+/**
+ * The time that a starting member is given after it was last seen starting. It covers the time
+ * between two checks, and the member's first probe of its service proxy.
+ */
 const SETTLE_MS: Millis = 15_000;
 
 export interface HolderEventsDeps {
@@ -34,9 +45,9 @@ export class HolderEvents {
   readonly #deps: HolderEventsDeps;
   #outcomes: readonly Outcome[] = [];
   #nodeCount = 0;
-  /** By UID. */
+  /** The last Event of each Service, by UID. */
   #sent = new Map<string, { readonly message: string; readonly at: Millis }>();
-  /** When each Service that is not served was first seen so. */
+  /** Since when each Service has lacked a holder that forwards its traffic, by UID. */
   #unheldSince = new Map<string, Millis>();
   /** When the members that were last seen to be starting should be ready. */
   #settledAt: Millis = Number.NEGATIVE_INFINITY;
@@ -121,7 +132,10 @@ export class HolderEvents {
     return fault?.state === 'not-forwarded' ? fault.reason : undefined;
   }
 
-  /** A cause that lies in Kubernetes, and so does not pass when an agent has restarted. */
+  /**
+   * Why no member may hold the VIP, if the cause lies in Kubernetes, such as the lack of a ready
+   * pod. Unlike an agent's restart, such a cause does not pass by itself.
+   */
   #whyNoCandidate(address: string): string | null {
     const { config, allocations } = this.#deps;
     const vip = allocations.get(address);

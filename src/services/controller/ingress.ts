@@ -16,15 +16,21 @@ export const conditionTypes = {
 export type Condition = Pick<V1Condition, 'type' | 'status' | 'reason' | 'message'>;
 
 export interface Ingress {
-  /** The addresses and host names. */
+  /** The addresses and host names in `status.loadBalancer.ingress`. */
   readonly ingress: readonly string[];
-  /** Holdfast has written or adopted them, perhaps in an earlier installation. */
+  /**
+   * Holdfast has written these addresses, or has taken them over from another load balancer,
+   * perhaps in an earlier installation.
+   */
   readonly wroteIngress: boolean;
-  /** kube-proxy writes no rules for an address with `ipMode: Proxy`. */
+  /** An address has `ipMode: Proxy`, so kube-proxy writes no rules for it. */
   readonly isProxied?: boolean;
-  /** The other field manager that wrote them. */
+  /** The name of a field manager other than Holdfast that wrote the addresses. */
   readonly otherWriter?: string;
-  /** Unless `wroteIngress`: the entries, which an adoption must repeat exactly. */
+  /**
+   * The entries as they are, unless `wroteIngress`. To take them over, Holdfast must write exactly
+   * the same entries under its own field manager.
+   */
   readonly foreignEntries?: readonly V1LoadBalancerIngress[];
 }
 

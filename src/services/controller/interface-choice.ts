@@ -7,13 +7,17 @@ function offers(pool: PoolSpec | undefined, name: string): boolean {
   return pool?.interface === name || pool?.interfaces?.includes(name) === true;
 }
 
-/** Those of the pools that have the Service's interface, or else all. */
+/** The pools that have the interface that the Service asks for, or all pools if none has it. */
 export function preferringInterface({ interface: name }: Service, pools: PoolSpec[]): PoolSpec[] {
   const offering = name === undefined ? [] : pools.filter((pool) => offers(pool, name));
   return offering.length > 0 ? offering : pools;
 }
 
-/** The Services that share an address must agree. A pool's `interfaces` imply state format 10. */
+/**
+ * The interface to record in an allocation, if all Services that share the address ask for the same
+ * one. The field needs state format 10, but so does a pool with `interfaces`, so the format need
+ * not be checked.
+ */
 export function chosenInterface(
   users: readonly Service[],
   pool: PoolSpec | undefined,

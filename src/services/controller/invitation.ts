@@ -1,7 +1,8 @@
 /**
- * Keeps the Secret of `kubernetes add-speakers` usable: the cluster's ID, the voters' addresses,
- * the CA hash and a recent token. A failure is only retried. The token stays valid for months, and
- * `status` warns before it expires.
+ * Keeps up to date the Secret with which the speakers of `holdfast kubernetes add-speakers` join:
+ * the cluster's ID, the voters' addresses, the CA hash and a recent join token. A failure is
+ * retried but not reported. The old token stays valid for months, and `status` warns before it
+ * expires.
  */
 import { isDeepStrictEqual } from 'node:util';
 import { Backoff } from '../../base/backoff.ts';
@@ -17,10 +18,13 @@ export interface InvitationKeeperDeps {
 
 export class InvitationKeeper {
   readonly #deps: InvitationKeeperDeps;
-  /** `kubernetes remove-speakers` leaves a revoked token, for which every attempt fails. */
+  /**
+   * The pause grows to an hour, because every attempt fails after `holdfast kubernetes
+   * remove-speakers`, which leaves only a revoked token behind.
+   */
   readonly #retry = new Backoff({ firstMs: 5_000, maxMs: 3_600_000 });
   #retryAt: Millis = 0;
-  /** What the last attempt was about, apart from the token. */
+  /** The contents that the last attempt tried to store, apart from the token. */
   #attempted: unknown = null;
   #isStored = false;
 
@@ -42,7 +46,8 @@ export class InvitationKeeper {
     const isDue = clock.wallNow() >= renewAtWallMs;
     if ((this.#isStored && !isDue) || clock.now() < this.#retryAt) return;
     try {
-      // The Secret comes first, so that failing writes cannot fill the token table.
+      // Write the Secret before registering the token. Otherwise each failed write would add an
+      // unused token to the cluster's table.
       const stringData = { ...facts, ...(isDue && { token }) };
       await api.call('PATCH', `/api/v1/namespaces/${namespace}/secrets/${name}`, { stringData });
       if (isDue) await commit({ type: 'speaker-token', token });

@@ -15,7 +15,10 @@ import type { AddressInUse, ControllerConfig, FromController, ToController } fro
 
 const REPORT_MS = 1_000;
 
-/** The kubelet replaces the file before the token expires. */
+/**
+ * In a pod, the token is read anew each time, because the kubelet replaces the file before the
+ * token expires.
+ */
 function tokenOf({ pod, token }: ControllerConfig): string {
   return pod === undefined ? token : readFileSync(join(pod.accountDir, 'token'), 'utf8').trim();
 }

@@ -1,9 +1,15 @@
-/** Derives the hints for member repair: each member's Node, and whether it is cordoned or gone. */
+/**
+ * Finds each member's Node, and whether that Node is cordoned or deleted. The leader uses this when
+ * it repairs the membership.
+ */
 import type { MemberNode } from '../../cluster/state/kubernetes.ts';
 import type { MemberHost } from './protocol.ts';
 import type { KubeNode, Topology } from './topology.ts';
 
-/** Only a Node that was seen can be deleted: a member may join before its kubelet, or have none. */
+/**
+ * A member's Node counts as deleted only if it was seen before, in `known`. A member without a Node
+ * may merely have joined before its kubelet, or have no kubelet.
+ */
 export function memberNodesOf(
   members: readonly MemberHost[],
   nodes: readonly KubeNode[],

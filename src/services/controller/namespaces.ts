@@ -1,6 +1,7 @@
 /**
- * Mirrors the labels of namespaces once a pool selects by them. It fails apart from the session,
- * because the account of an older `connect` may not list them, and other pools must still work.
+ * Watches the labels of namespaces once a pool selects by them. A failure here does not end the
+ * controller's session with the API server. A ServiceAccount from an older `holdfast kubernetes
+ * connect` lacks the permission to list namespaces, and the other pools must still work.
  */
 import type { V1Namespace } from '@kubernetes/client-node';
 import { type Clock, type Millis, sleep } from '../../base/clock.ts';
@@ -42,7 +43,7 @@ export class Namespaces {
     await new Promise<void>((resolve) => void this.#run(resolve));
   }
 
-  /** Empty while the watch is down: labels may have changed since. */
+  /** Empty while the watch is down, because the labels that it last saw may have changed. */
   labels(): NamespaceLabels {
     return new Map(this.#mirror?.items.values());
   }

@@ -1,7 +1,10 @@
 /** Reads the arguments that a server of k3s or RKE2 lists on its Node. Pure. */
 import type { V1Node } from '@kubernetes/client-node';
 
-/** Undefined for a Node that is no such server. */
+/**
+ * Whether the Node runs ServiceLB, the built-in load balancer of k3s and RKE2. Undefined for a Node
+ * that is not a server of either.
+ */
 export function runsServiceLb({ metadata }: V1Node): boolean | undefined {
   const { annotations = {} } = metadata ?? {};
   const k3s = wordsOf(annotations['k3s.io/node-args']);

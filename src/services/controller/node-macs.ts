@@ -2,7 +2,7 @@
 import type { Clock, Millis } from '../../base/clock.ts';
 import type { AddressReply } from '../../cluster/service-probes.ts';
 
-/** More at once would use up the link's budget. */
+/** More probes at once would use up the agent's limit on ARP and NDP packets per second. */
 const PROBES_PER_STEP = 2;
 const REPEAT_MS: Millis = 5 * 60_000;
 const RETRY_MS: Millis = 60_000;
@@ -21,7 +21,10 @@ export interface NodeHost {
 
 export class NodeMacs {
   readonly #deps: NodeMacsDeps;
-  /** By address. Members come last, because the agent knows most of their MACs. */
+  /**
+   * The nodes' addresses in the order of probing. Members come last, because the agent already
+   * knows most of their MACs.
+   */
   #hosts = new Map<string, { node: NodeHost; mac: string; dueAt: Millis }>();
 
   constructor(deps: NodeMacsDeps) {
@@ -37,7 +40,10 @@ export class NodeMacs {
     }
   }
 
-  /** Their MACs on other links than that of their addresses stay unknown. */
+  /**
+   * Whether some Node runs no member. An unknown MAC may then still be a node's, because probes
+   * find only the MACs of the interfaces that have the Node's listed addresses.
+   */
   hasNonMembers(): boolean {
     return [...this.#hosts.values()].some(({ node }) => !node.runsMember);
   }

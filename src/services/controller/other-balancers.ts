@@ -17,7 +17,10 @@ import type { LeftTo, Service } from './service.ts';
 import type { KubeNode, Topology } from './topology.ts';
 import { answeredProblem, contestedPoolProblem, unverifiedProblem } from './wait-problems.ts';
 
-/** For this long after a Service got its address, no client is assumed to depend on that. */
+/**
+ * For this long after Holdfast gave a Service its address, no client is assumed to depend on that
+ * address yet. Holdfast then yields if another load balancer replaces it.
+ */
 const NEW_FOR_MS = 5 * 60_000;
 const MAX_NAME_CHARS = 64;
 const defaultClass = 'holdfast';
@@ -30,35 +33,47 @@ export interface OtherBalancersInput {
   readonly topology: Pick<Topology, 'hasEndpoint' | 'isServing' | 'runsMember'>;
   readonly nodes: readonly KubeNode[];
   readonly wallNowMs: number;
-  /** Without it, every address counts as silent. */
+  /** Looks up who answers ARP or NDP for the addresses. If absent, nobody is assumed to answer. */
   readonly answersFor?:
     | ((
         addresses: readonly ForeignAddress[],
         nodes: readonly NodeHost[],
       ) => ReadonlyMap<string, Answer>)
     | undefined;
-  /** Those of these UIDs whose head start has not ended (`head-start.ts`). */
+  /**
+   * Returns the UIDs of those Services that must still wait, to let another load balancer give them
+   * an address first; see `head-start.ts`.
+   */
   readonly stillWaiting?: ((uids: readonly string[]) => ReadonlySet<string>) | undefined;
-  /** Whether Holdfast has already replaced another controller's address in its status once. */
+  /**
+   * Whether another controller has overwritten the Service's status before, and Holdfast has
+   * written its own address back.
+   */
   readonly wasRestored?: ((service: Service) => boolean) | undefined;
 }
 
 /** Another load balancer would announce or replace a new address of a pool. */
 export interface Contest {
-  /** It is known to run. Otherwise it only gets a head start. */
+  /**
+   * The other load balancer is known to run. If not, Holdfast only waits a while for it to serve a
+   * new Service, and then goes ahead.
+   */
   readonly isCertain: boolean;
-  /** The answer may be a node's, and so that of a load balancer in the cluster. */
+  /**
+   * The ARP or NDP answer that revealed it may come from a node, and so from a load balancer in
+   * this cluster.
+   */
   readonly isFromNode: boolean;
   readonly problem: Problem;
 }
 
 export interface OtherBalancers {
   readonly services: readonly Service[];
-  /** By name. */
+  /** The pools that another load balancer competes for, by name. */
   readonly contestedPools: ReadonlyMap<string, Contest>;
 }
 
-/** An address that is not known to be silent. */
+/** Another load balancer's address for which a host answers, or may answer. */
 interface Occupied extends ForeignAddress {
   readonly answer: Exclude<Answer, 'silent'>;
 }
@@ -84,8 +99,9 @@ export function withOtherBalancers(
     if (!foreign.has(plain)) return service;
     const own = occupiedOf(service);
     const marked = { ...service, wroteIngress: false, occupied: own.map(({ address }) => address) };
-    // One write does not show that its writer runs. A second does, and so does a node's answer.
-    // MetalLB always writes again, and could choose another address then.
+    // Is the other load balancer still running? That it has written the status once does not show
+    // that. A second write does, and so does a node that answers for its address. MetalLB is
+    // assumed to run: it always writes again, and could choose another address then.
     const isRunning =
       service.annotatedBy === 'MetalLB' ||
       input.wasRestored?.(service) ||
@@ -100,9 +116,10 @@ export function withOtherBalancers(
 }
 
 /**
- * The UIDs of the Services whose head start has not ended. kube-vip serves a new Service only once
- * it has a ready endpoint, however long its pod takes to start. While a node answers, the head
- * start of a Service without an address therefore begins with that endpoint.
+ * The UIDs of the Services that must still wait, to give another load balancer a head start in
+ * serving them. kube-vip serves a new Service only once it has a ready endpoint, however long its
+ * pod takes to start. So while a node answers for another load balancer, the wait of a Service
+ * without an address is timed from its first ready endpoint.
  */
 function waitingAmong(
   needy: readonly Service[],
@@ -123,7 +140,8 @@ function occupiedAmong(
 ): Map<string, Occupied> {
   const hosts = (targets.length === 0 ? [] : nodes).map(({ name, addresses }) => ({
     name,
-    // Its member would report an address in a pool as one that a Service waits for.
+    // These addresses are probed to learn the nodes' MACs. Leave out a member's address that lies
+    // in a pool, or that member would report it as an address that a Service is waiting for.
     addresses: addresses.filter(
       (it) => !topology.runsMember(name) || !config.pools.some((pool) => poolContains(pool, it)),
     ),
@@ -147,12 +165,14 @@ function contestsOf(
     const { answer, pool, balancer } = target;
     if (typeof answer === 'string') continue;
     const isMetalLb = balancer === 'MetalLB';
-    // MetalLB answers from user space, so it leaves nothing behind that could answer.
+    // An answer for MetalLB's address proves that MetalLB runs. It answers from user space, so
+    // unlike kube-vip it leaves no address on an interface when it stops.
     const isCertain = isMetalLb && answer.host !== undefined && answer.configured === undefined;
     const isFromNode = !isOutsider(answer);
     const evidence = { ...target, address: answer.insteadOf ?? target.address };
-    // MetalLB replaces every address outside its ranges. If its controller finds one as it starts,
-    // it can choose the address of a Service that it has not read yet, and renumber that one too.
+    // MetalLB competes for all pools, because it replaces every address outside its own ranges. If
+    // its controller finds such an address as it starts, it can choose as the replacement the
+    // address of a Service that it has not read yet, and so renumber that Service too.
     for (const { name } of config.pools.filter((it) => isMetalLb || it.name === pool)) {
       const known = contests.get(name);
       const isStronger = (isCertain && !known?.isCertain) || (isFromNode && !known?.isFromNode);
@@ -171,7 +191,8 @@ function mustWaitFor(service: Service, target: Occupied): boolean {
   const { answer, pool } = target;
   if (answer === 'checking') return true;
   if (answer === 'unknown') return pool !== '' && !asksToLeave(service, target);
-  // The request may be meant for the other load balancer, which therefore has its head start.
+  // A Service that asks for another address need not wait for a device that is not a node. But its
+  // request may be meant for the other load balancer, so it first gives that one a head start.
   return !(isOutsider(answer) && asksToLeave(service, target) && !service.givesHeadStart);
 }
 
@@ -187,7 +208,10 @@ function allocatedUids({ allocations }: OtherBalancersInput): Set<string> {
   return new Set([...allocations.values()].flatMap((it) => it.services.map(({ uid }) => uid)));
 }
 
-/** Those whose status is another controller's, unless Holdfast has served them for a while. */
+/**
+ * The Services whose status has an address from another controller, except those that Holdfast has
+ * served for a while.
+ */
 function foreignServices(services: readonly Service[], input: OtherBalancersInput): Set<Service> {
   const { config, allocations, memory, wallNowMs } = input;
   const candidates = services.filter((service) => {
@@ -206,7 +230,8 @@ function foreignServices(services: readonly Service[], input: OtherBalancersInpu
     const { uid, ingress, wroteIngress, allocatedWallMs } = service;
     const isNew = wallNowMs < (allocatedWallMs ?? wallNowMs) + NEW_FOR_MS;
     if (uids.has(uid)) return !wroteIngress && isNew && !hasOwnClass(service, input);
-    // A field manager outlives its installation, so only this cluster's own record counts.
+    // Holdfast's field manager in the status may be from an earlier installation. So the address
+    // counts as ours only if this cluster has recorded it as the Service's former address.
     const isLeaving = ingress.some((address) =>
       memory.of(service, ipFamily(address)).some((it) => it.uid === uid && it.address === address),
     );
@@ -216,8 +241,9 @@ function foreignServices(services: readonly Service[], input: OtherBalancersInpu
 }
 
 /**
- * Whether only Holdfast serves the Service's class. Another controller may serve any class but the
- * default one. That shows when it is a known load balancer, or writes the status a second time.
+ * Whether only Holdfast serves the Service's class. That is certain for the class `holdfast`.
+ * Another controller may serve a custom class too. This is assumed if a known load balancer has
+ * left its traces on the Service, or if the status has been overwritten a second time.
  */
 function hasOwnClass(service: Service, { wasRestored }: OtherBalancersInput): boolean {
   const { loadBalancerClass, annotatedBy, competitor } = service;
@@ -245,7 +271,11 @@ function foreignAddresses(
   return targets;
 }
 
-/** The holders of a shared pool take turns with whoever else answers. */
+/**
+ * Whether an address in this pool is taken over only once no other host answers for it. That does
+ * not apply to a pool without ARP or NDP. Nor does it apply to a pool that is shared with another
+ * cluster, whose holders take turns with whoever else answers.
+ */
 function needsSilence(pool: PoolSpec): boolean {
   const usesArp = pool.announce === undefined || pool.arp === true;
   return usesArp && pool.interface !== nowhere && pool.shared === undefined;

@@ -44,9 +44,12 @@ export interface Outcome {
   readonly problem: Problem | null;
   /** Its pool has `interface: none`, so another tool announces it, if any does. */
   readonly isParked?: boolean;
-  /** Why it did not get the first unallocated address. Only in the plan that allocates one. */
+  /**
+   * Why the Service did not get the first unallocated address, such as a device that uses it. Set
+   * only in the run of the allocator that gives the Service its address.
+   */
   readonly skipped?: string;
-  /** What the status should have. Absent leaves the conditions unchanged. */
+  /** The conditions that the status should have. If absent, they are left unchanged. */
   readonly conditions?: readonly Condition[];
 }
 
@@ -107,10 +110,14 @@ export function withCleanups(
   return [...outcomes, ...cleanups];
 }
 
-/** A load balancer that has been removed no longer takes its finalizer off a deleted Service. */
+/**
+ * The problem of a Service that wants an address which a deleted Service still has. That happens
+ * when the finalizer's load balancer has been uninstalled, and so never removes it.
+ */
 export function keptByFinalizer(address: string, claimant: Service, deleted: Service): Problem {
   const { namespace, name, keptBy = [] } = deleted;
-  // The Event is readable in the claimant's namespace, which must not learn of another's Services.
+  // The Event is readable in the namespace of the Service that wants the address, so it must not
+  // name a Service of another namespace.
   const isNear = namespace === claimant.namespace;
   const which = isNear ? `the deleted Service ${name}` : 'a deleted Service in another namespace';
   const edit = isNear ? `kubectl edit service -n ${namespace} ${name}` : 'kubectl edit service';
@@ -120,7 +127,10 @@ export function keptByFinalizer(address: string, claimant: Service, deleted: Ser
   return { reason: 'AddressNotReleased', message };
 }
 
-/** Only for the annotation: a pool's `spread` is a default for those Services that it fits. */
+/**
+ * Why the annotation `holdfast/spread` has no effect, or null. A pool's `spread` causes no warning,
+ * because it is only a default for those Services that can be spread.
+ */
 function spreadProblem(
   { spread, localPods }: Service,
   [pool]: readonly PoolSpec[],

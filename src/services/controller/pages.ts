@@ -9,7 +9,10 @@ export interface Page<Item> {
   readonly metadata?: { readonly resourceVersion?: string; readonly continue?: string };
 }
 
-/** Kubernetes limits a page only by count, so a page that is too large is requested in parts. */
+/**
+ * Kubernetes limits a page only by its number of objects. So a page that has too many bytes is
+ * requested again with a lower number.
+ */
 export async function* pages<Item>(
   get: (search: URLSearchParams, options: CallOptions) => Promise<Page<Item>>,
   query: Readonly<Record<string, string>> = {},

@@ -1,10 +1,13 @@
-/** Adds to each allocation what placement must know of its endpoints, Nodes and Services. Pure. */
+/**
+ * Adds to each allocation the facts about endpoints, Nodes and Services that the leader needs to
+ * choose the VIP's holder. Pure.
+ */
 import type { PoolSpec } from '../../cluster/spec/spec.ts';
 import type { Allocation } from '../../cluster/state/services.ts';
 import type { Service } from './service.ts';
 import type { Topology } from './topology.ts';
 
-/** The fields need state format 9. */
+/** Returns a function that adds the facts. Use it only with state format 9, which they need. */
 export function placementFacts(
   pools: readonly PoolSpec[],
   services: readonly Service[],
@@ -24,7 +27,8 @@ export function placementFacts(
     const isIdle =
       (announce ?? shared) !== undefined &&
       !vip.services.some(({ key }) => topology.isServing(key, vip.address));
-    // The handover covers TCP within one link, and each node's kube-proxy has its own affinities.
+    // Whether a move leaves the clients undisturbed. Connection handover covers only TCP, within
+    // one link. And a move breaks session affinity, which each node's kube-proxy keeps for itself.
     const isHandedOver = vip.services.every(
       ({ key, ports }) => !withAffinity.has(key) && ports.every((it) => it.protocol === 'tcp'),
     );

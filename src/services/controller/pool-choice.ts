@@ -27,7 +27,10 @@ export function poolAccess(
   return matchesAny(namespaceSelectors, known) ? 'allowed' : 'denied';
 }
 
-/** An aggregate would also lead a `Local` Service's clients to the nodes without its pods. */
+/**
+ * Whether the Service cannot use this pool because the pool is announced as one aggregated route.
+ * That route would also lead a `Local` Service's clients to the nodes without its pods.
+ */
 export function needsHostRoute({ localPods }: Pick<Service, 'localPods'>, pool: PoolSpec): boolean {
   return localPods !== null && isAggregated(pool);
 }
@@ -55,7 +58,10 @@ export function candidatePools(
   return preferringInterface(service, pools).sort(byPrecedence);
 }
 
-/** By rising priority, then the other pools for certain Services, then the pools for all. */
+/**
+ * Orders pools by their `priority`, lowest first, and those without one last. Among equals, a pool
+ * that is restricted to certain Services comes before a pool for all.
+ */
 export function byPrecedence(a: PoolSpec, b: PoolSpec): number {
   return rankOf(a) - rankOf(b);
 }

@@ -28,7 +28,10 @@ export interface MemberHost {
   readonly id: string;
   readonly name: string;
   readonly address: string;
-  /** Its API server is a backend without discovery. */
+  /**
+   * The member joined as a voter, so its API server is a backend even if it has not been discovered
+   * through Kubernetes.
+   */
   readonly isBackend: boolean;
 }
 
@@ -41,7 +44,7 @@ export interface LanView {
 }
 
 export interface ResourcesView {
-  /** Of both owners. */
+  /** All BGP peers, whether they are defined in the spec or by BGPPeer resources. */
   readonly peers: readonly BgpPeerSpec[];
   readonly sessions: readonly PeerSessions[];
 }
@@ -59,26 +62,32 @@ export interface OpenVip {
   readonly services: readonly string[];
   /** The ports that no Service may have, and what uses each. */
   readonly taken: readonly (ServicePort & { readonly user: string })[];
-  /** Another tool still holds it. */
+  /** Another tool still holds this VIP, so Holdfast does not announce it. */
   readonly isParked: boolean;
 }
 
 export interface OpenVips {
   readonly vips: readonly OpenVip[];
   readonly holderId: string;
-  /** Of the holder's kube-proxy; null while that is not known to have synchronized. */
+  /**
+   * Whether kube-proxy on the VIPs' holder is in IPVS mode. Null while the mode is unknown, because
+   * that kube-proxy may not have written its rules yet.
+   */
   readonly isIpvsMode: boolean | null;
   /** The Service ports at which other members cannot connect. */
   readonly failing: readonly { readonly address: string; readonly port: number }[];
 }
 
-/** The Secret of `kubernetes add-speakers`, and what belongs in it. */
+/**
+ * The Secret with which the speakers of `holdfast kubernetes add-speakers` join, and what belongs
+ * in it.
+ */
 export interface InvitationView {
   readonly namespace: string;
   readonly name: string;
   readonly facts: { readonly clusterId: string; readonly peers: string; readonly caHash: string };
   readonly renewAtWallMs: number;
-  /** The token to store from then on. */
+  /** The join token to store in the Secret once `renewAtWallMs` has passed. */
   readonly nextToken: string;
 }
 
@@ -88,16 +97,17 @@ export interface ControllerConfig {
   /** The health checks have a token too, which needs renewal. */
   readonly hasProbeToken?: boolean;
   /**
-   * In a pod, the controller uses the projected token instead. `keepsToken`: a member of an older
-   * version still needs the stored one.
+   * Set if Holdfast runs in a pod. The controller then ignores `token`, and uses the one that
+   * Kubernetes mounts in `accountDir`. `keepsToken` is true while a member of an older version
+   * still needs the stored token.
    */
   readonly pod?: { readonly accountDir: string; readonly keepsToken: boolean } | undefined;
-  /** In the order in which to try them. */
+  /** The API servers, in the order in which to try them. */
   readonly servers: readonly { readonly address: string; readonly port: number }[];
   readonly pools: readonly PoolSpec[];
   readonly members: readonly MemberHost[];
   readonly vips: readonly string[];
-  /** Absent unless the spec opens one of them to Services. */
+  /** Absent unless the spec lets Services share one of the control-plane VIPs in `vips`. */
   readonly openVips?: OpenVips | undefined;
   /** Addresses of static backends. */
   readonly backends: readonly string[];
@@ -111,7 +121,10 @@ export interface ControllerConfig {
   readonly findings?: ControllerFindings | undefined;
   /** The state format of the oldest member. */
   readonly format: number;
-  /** Shared VIPs that their owner leaves to another cluster. */
+  /**
+   * The VIPs of shared pools that their assigned member does not announce, because the other
+   * cluster serves them.
+   */
   readonly standingBy?: readonly string[] | undefined;
   /** What the holders report about egress. */
   readonly egressFaults?: EgressFaults | undefined;
@@ -119,7 +132,7 @@ export interface ControllerConfig {
   readonly unserved?: readonly UnservedVips[] | undefined;
   /** All VIPs are about to be released, because Holdfast is being disconnected. */
   readonly isDisconnecting?: boolean | undefined;
-  /** The members that the VIP depends on. Absent without `--hold-drain`. */
+  /** The members that the control-plane VIP cannot spare now. Absent without `--hold-drain`. */
   readonly neededIds?: readonly string[] | undefined;
   /** Absent unless DHCP or UPnP is used. */
   readonly lan?: LanView | undefined;
@@ -153,7 +166,10 @@ export type Change =
   | { readonly type: 'member-nodes'; readonly memberNodes: readonly MemberNode[] }
   | ({ readonly type: 'token' } & KubernetesTokens);
 
-/** The first `config` follows all allocations, and `done` follows the state that it changed. */
+/**
+ * The agent sends all allocations before the first `config`. It answers a change with `done` only
+ * after it has sent the state that results from that change.
+ */
 export type ToController =
   | {
       readonly kind: 'allocations';
@@ -169,7 +185,7 @@ export type ToController =
   | { readonly kind: 'describe'; readonly id: number; readonly name: string }
   | { readonly kind: 'done'; readonly error: string | null };
 
-/** Changes are answered in order. */
+/** The agent answers `change` messages in the order in which they were sent. */
 export type FromController =
   | { readonly kind: 'change'; readonly change: Change }
   | { readonly kind: 'find-answers'; readonly id: number; readonly addresses: readonly string[] }
@@ -179,7 +195,10 @@ export type FromController =
       readonly id: number;
       readonly found: readonly ServiceDescription[] | null;
     }
-  /** While it is disconnecting: no Service's condition says any longer that it is announced. */
+  /**
+   * While Holdfast disconnects from Kubernetes: no Service's condition says any longer that the
+   * Service is announced.
+   */
   | { readonly kind: 'withdrawn' }
   | { readonly kind: 'report'; readonly report: ControllerReport };
 

@@ -12,17 +12,20 @@ import type { LeftTo, Service } from './service.ts';
 
 const CONCURRENCY = 4;
 const RETRY_MS: Millis = 4_000;
-/** Kubernetes deletes an Event after an hour. */
+/** A lasting warning is repeated this often, because Kubernetes deletes an Event after an hour. */
 const REPEAT_WARNING_MS: Millis = 30 * 60_000;
 /** Once another controller has overwritten the status twice, each correction waits longer. */
 const FIRST_BACKOFF_MS: Millis = 5_000;
 const MAX_BACKOFF_MS: Millis = 60_000;
 /** A status that stays correct for this long ends a conflict. */
 const SETTLED_MS: Millis = 30_000;
-/** A new Service has its address and a holder long before this. */
+/**
+ * For this long, a new Service gets no condition that says it is still waiting. It normally has its
+ * address and a holder much sooner.
+ */
 const NEW_SERVICE_MS: Millis = 5_000;
 
-/** A merge patch gets its field manager from the user agent. */
+/** The field manager of each kind of write. A merge patch gets it from the user agent. */
 const managerQueries = {
   PATCH: '',
   APPLY: `?fieldManager=${fieldManager}`,
@@ -40,18 +43,26 @@ interface Written {
 interface Progress {
   readonly firstSeenAt: Millis;
   isBusy: boolean;
-  /** The resource version that is known to be outdated: the watch brings the next one. */
+  /**
+   * The resource version on which the last write was based. Nothing more is written to the status
+   * until the watch brings a newer one.
+   */
   outdatedVersion?: string;
   written?: Written;
   /** The resource version in which another controller's address was last replaced. */
   restoredVersion?: string | undefined;
-  /** Its conditions say that it has another class. Whoever serves that may overwrite them. */
+  /**
+   * Holdfast has written conditions which say that it no longer serves the Service's class. They
+   * are written only once, because the controller that serves the class may overwrite them.
+   */
   isDisowned?: true;
   /** Set while another controller keeps overwriting the status. */
   conflict?: string | undefined;
-  /** Reported with the next address. */
+  /**
+   * Why an address of the pool was passed over. It is reported when the Service gets its address.
+   */
   skipped?: string | undefined;
-  /** The unread annotations that have had their Event. */
+  /** The annotations that Holdfast does not read, and about which it has already sent an Event. */
   reportedAnnotations?: readonly string[];
   warning?: { readonly message: string; readonly at: Millis } | undefined;
   failure?: { readonly message: string; readonly at: Millis } | undefined;
@@ -154,7 +165,7 @@ export class Publisher {
     const { reportedAnnotations: reported = [] } = progress;
     const annotation = unread?.find((it) => !reported.includes(it));
     if (unread === undefined || annotation === undefined) return null;
-    // With a fixed name, the next leader cannot repeat the Event.
+    // With a fixed name, the API server rejects the Event if the next leader sends it again.
     const metadata = { name: `${name}.${hashOf(uid + annotation).toString(16)}` };
     return this.#event(service, 'Warning', 'UnknownAnnotation', unreadWarning(annotation), metadata)
       .catch((error: unknown) => {
@@ -167,7 +178,10 @@ export class Publisher {
       });
   }
 
-  /** They follow the addresses, so that a client that waits for them finds those in the status. */
+  /**
+   * The conditions are written only after the addresses, so that a client that waits for a
+   * condition then finds the addresses in the status.
+   */
   #updateConditions(outcome: Outcome, progress: Progress, now: Millis): Promise<void> | null {
     const { service, addresses, conditions: wanted } = outcome;
     const { resourceVersion, conditions: actual = [] } = service;
@@ -212,8 +226,10 @@ export class Publisher {
   }
 
   /**
-   * Becomes a field manager of an adopted address, which marks it as Holdfast's to change. Undoes
-   * that in a parked pool, so that a rolled-back migration leaves the status alone.
+   * When Holdfast takes over an address from another load balancer, it becomes a field manager of
+   * that address, which records that it may change it. It gives that up again while another tool
+   * announces the address (`isParked`), so that it leaves the status alone after a migration has
+   * been rolled back.
    */
   #updateOwnership({ service, isParked }: Outcome, progress: Progress): Promise<void> | null {
     const { namespace, name, resourceVersion, foreignEntries: ingress } = service;
@@ -269,7 +285,8 @@ export class Publisher {
     // The resource version keeps a former leader from overwriting what its successor wrote.
     const patch = { metadata: { resourceVersion }, status: { loadBalancer: { ingress } } };
     const { restoredVersion } = progress;
-    // The watch can bring the other controller's next write before the reply to this one.
+    // Record this before the write, because the watch can bring the other controller's next write
+    // before the reply to this one.
     if (service.foreignEntries !== undefined) progress.restoredVersion = resourceVersion;
     let isWritten = false;
     try {

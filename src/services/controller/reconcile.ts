@@ -47,12 +47,14 @@ export interface Observed
   readonly services: readonly Service[];
   readonly nodes: readonly KubeNode[];
   readonly slices: Iterable<Slice>;
-  /** Absent while no Service depends on it, and null if it cannot be read. */
+  /**
+   * Cilium's settings and pods. Absent while no Service depends on them, and null if unreadable.
+   */
   readonly cilium?: CiliumView | null | undefined;
   readonly namespaces?: NamespaceLabels;
   readonly probes?: ProbeResults;
   readonly former?: readonly FormerAddress[] | undefined;
-  /** The resources that are not in effect, if known. */
+  /** The AddressPools and BGPPeers that are not in effect, if known. */
   readonly refused?: readonly ControllerFinding[] | undefined;
   readonly wallNowMs?: number;
 }
@@ -71,7 +73,7 @@ interface Situation extends Omit<Observed, 'slices'>, Pick<Desired, 'discovery'>
   readonly topology: Topology;
   readonly reserved: ReadonlySet<string>;
   readonly memory: AddressMemory;
-  /** The Services whose DHCP host name is reserved. */
+  /** The Services whose DHCP host name has been removed, because it is reserved. */
   readonly renamed: Warnings;
 }
 

@@ -16,7 +16,7 @@ export interface Resource<Raw, Summary> {
   readonly trim?: (object: Raw) => void;
   /** Null for an object that is of no interest. */
   readonly summarize: (object: Raw) => Summary | null;
-  /** Sees every object too, and null for one that was deleted. */
+  /** Also called for every object, with null for one that was deleted. */
   readonly onObject?: (uid: string, object: Raw | null) => void;
 }
 
@@ -33,7 +33,10 @@ interface WatchEvent<Raw> {
 export interface Mirror<Summary> {
   /** By UID. */
   readonly items: ReadonlyMap<string, Summary>;
-  /** Keeps `items` current until the watch fails, or is due for renewal after `end`. */
+  /**
+   * Keeps `items` current until the watch fails. Once `end` is aborted, it also stops, but only
+   * when the server next ends the watch.
+   */
   follow(clock: Clock, onChange: () => void, end?: AbortSignal): Promise<never>;
 }
 

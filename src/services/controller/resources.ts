@@ -88,7 +88,10 @@ export class ResourceSync {
     this.#changed.resolve();
   }
 
-  /** Resolves after the first copy, so that Services keep the addresses of these pools. */
+  /**
+   * Resolves after the first attempt to copy the resources into the replicated state. The allocator
+   * must wait for that, or Services would lose their addresses from the AddressPools.
+   */
   async start(): Promise<void> {
     for (const kind of kinds) void this.#follow(kind, await this.#list(kind));
     await this.#attempt(() => this.#copy(this.#objects()));
@@ -114,7 +117,7 @@ export class ResourceSync {
   async #follow(kind: Kind, firstDelayMs: Millis | null): Promise<void> {
     const { clock, isOpen } = this.#deps;
     for (let delayMs = firstDelayMs; isOpen(); delayMs = await this.#list(kind)) {
-      // The next list reports why a watch has failed.
+      // A failed watch is not reported here. If its cause persists, the next list reports it.
       const watch = delayMs === null ? this.#mirrors.get(kind) : undefined;
       await watch?.follow(clock, () => this.wake()).catch(() => undefined);
       await sleep(clock, delayMs ?? RETRY_MS);
@@ -151,7 +154,10 @@ export class ResourceSync {
     return resourcesOf({ pools, bgp: { peers: resources?.peers ?? [] } });
   }
 
-  /** A snapshot, so that no status describes a version that the plan has not seen. */
+  /**
+   * Copies the current objects, so that the plan and the statuses written from it refer to the same
+   * versions.
+   */
   #objects(): Objects {
     const of = (kind: Kind): Summary[] => [...(this.#mirrors.get(kind)?.items.values() ?? [])];
     return { pools: of('AddressPool'), peers: of('BGPPeer') };
@@ -213,7 +219,7 @@ export class ResourceSync {
     if (!isFresh) this.#secretsExpireAt = clock.now() + SECRET_POLL_MS;
   }
 
-  /** By the peer's name. */
+  /** The passwords that could be read, by the peer's name. */
   #passwordsOf({ peers }: Resources): Record<string, string> {
     return Object.fromEntries(
       peers.flatMap(({ name, passwordSecret }) => {
@@ -251,7 +257,8 @@ export class ResourceSync {
     const { api, clock } = this.#deps;
     const now = new Date(clock.wallNow()).toISOString().replace(/\.\d+/, '');
     const status = stamped(wanted, object, now);
-    // A CRD that has not been upgraded drops this field, which must not cause endless writes.
+    // A CRD that has not been upgraded drops `observedGeneration`. Once the status has been
+    // written, assume that the field is there, or the write would be repeated forever.
     const { observedGeneration = this.#written.has(object) ? object.generation : 0 } =
       object.status;
     if (sameData(status, { ...object.status, observedGeneration })) return;
@@ -272,7 +279,10 @@ function summarize({ metadata = {}, spec = {}, status = {} }: Raw): Summary {
   return { name, created: String(creationTimestamp), spec, generation, resourceVersion, status };
 }
 
-/** Only the agent assigns the versions of passwords. */
+/**
+ * The resources without the version IDs of their passwords, for comparison. Only the agent assigns
+ * those IDs, so a new plan lacks them.
+ */
 function unversioned({ pools, peers }: Resources): unknown {
   const withoutVersions = peers.map((peer) => ({
     ...peer,

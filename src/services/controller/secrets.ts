@@ -6,9 +6,12 @@ import type { V1Secret } from '@kubernetes/client-node';
 import type { SecretReference } from '../../cluster/spec/routing.ts';
 import { type Api, ApiError } from './client.ts';
 
-/** Keeps a BGPPeer from using other credentials, such as a token, as its password. */
+/**
+ * A Secret must have this type. That keeps a BGPPeer from using other credentials, such as a token,
+ * as its password.
+ */
 const secretType = 'kubernetes.io/basic-auth';
-/** TCP_MD5SIG_MAXKEYLEN */
+/** The kernel's limit for a TCP MD5 key, TCP_MD5SIG_MAXKEYLEN. */
 const MAX_PASSWORD_BYTES = 80;
 
 export type SecretResult = { readonly password: string } | { readonly problem: string };

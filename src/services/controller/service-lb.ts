@@ -10,7 +10,10 @@ export const serviceLbRemedy =
   'on every server, add `disable: [servicelb]` to /etc/rancher/k3s/config.yaml and restart ' +
   'k3s (on RKE2, remove `enable-servicelb`)';
 
-/** Marks the Services that ServiceLB competes for, or has left something in. */
+/**
+ * Flags the Services that a running ServiceLB competes for, or in which a disabled one has left its
+ * addresses or its finalizer.
+ */
 export function withServiceLb(
   services: readonly Service[],
   nodes: readonly KubeNode[],
@@ -24,7 +27,8 @@ export function withServiceLb(
     if (!isManaged || loadBalancerClass !== undefined) return service;
     if (isRunning)
       return { ...service, competitor: { name: 'ServiceLB', remedy: serviceLbRemedy } };
-    // Cilium's Node IPAM publishes the same addresses, and may be what has replaced ServiceLB.
+    // Addresses that Cilium wrote are not stale. Its Node IPAM also publishes the Nodes' addresses,
+    // and may be what has replaced ServiceLB.
     const isStale =
       !wroteIngress &&
       !otherWriter.startsWith('cilium') &&

@@ -26,7 +26,10 @@ const sourceRangesAnnotation = 'service.beta.kubernetes.io/load-balancer-source-
 /** As in kube-vip, requesting this address requests one from DHCP. */
 const dhcpAddress = '0.0.0.0';
 
-/** Kubernetes' own controller for load balancers adds it, on behalf of ServiceLB. */
+/**
+ * Kubernetes' own controller for load balancers adds this finalizer on behalf of ServiceLB, the
+ * load balancer of k3s and RKE2.
+ */
 export const cleanupFinalizer = 'service.kubernetes.io/load-balancer-cleanup';
 
 const MAX_FINALIZERS = 8;
@@ -43,11 +46,11 @@ export interface EgressRequest {
 /** Cilium drops, or may drop, packets to a Service's address on any port that no Service has. */
 export interface PortDrop {
   readonly isCertain: boolean;
-  /** With the remedy. */
+  /** Says what Cilium does, and what to do about it. */
   readonly message: string;
 }
 
-/** Why Holdfast has not adopted the address in a Service's status. */
+/** Why Holdfast has not taken over the address that another load balancer gave a Service. */
 export interface WaitProblem {
   readonly reason: 'OtherLoadBalancer' | 'AddressUnverified' | 'AddressInUse';
   readonly message: string;
@@ -56,13 +59,16 @@ export interface WaitProblem {
 /** The load balancer that may still serve a Service. */
 export interface LeftTo {
   readonly name: string;
-  /** The member or Node that answers. */
+  /** The member or Node that answers ARP or NDP for the Service's address. */
   readonly host?: string | undefined;
-  /** Null until the first probes end. */
+  /** Null until the first probes of the Service's address have ended. */
   readonly problem: WaitProblem | null;
 }
 
-/** What other software means for a Service (`cilium.ts`, `service-lb.ts`, `other-balancers.ts`). */
+/**
+ * What other software means for a Service. These fields are set by `cilium.ts`, `service-lb.ts` and
+ * `other-balancers.ts`.
+ */
 interface Surroundings {
   /** Another load balancer that serves it too. */
   readonly competitor?: { readonly name: string; readonly remedy: string };
@@ -71,11 +77,18 @@ interface Surroundings {
   /** Another controller's address in its status takes precedence over an allocation. */
   readonly isYielded?: boolean;
   readonly leftTo?: LeftTo;
-  /** Addresses in its status that it must not adopt, because a host may answer for them. */
+  /**
+   * Addresses in its status that Holdfast must not take over, because a host may answer for them.
+   */
   readonly occupied?: readonly string[];
-  /** Its status is not restored until the address in it has been probed. */
+  /**
+   * Another controller has replaced the address in its status. Holdfast does not write its own back
+   * until that address has been probed.
+   */
   readonly keepsStatus?: boolean;
-  /** A load balancer that may still run has the first turn to give it an address. */
+  /**
+   * Holdfast is waiting, so that a load balancer that may still run can give it an address first.
+   */
   readonly givesHeadStart?: boolean;
   readonly hasStaleFinalizer?: boolean;
   readonly portDrop?: PortDrop;
@@ -108,14 +121,14 @@ export interface Service extends ServiceUse, Ingress, Surroundings {
   readonly dhcpMac?: string;
   readonly dhcpHostname?: string;
   readonly wantsUpnp?: boolean;
-  /** Empty for any. */
+  /** The name of the pool that it asks for; empty for any. */
   readonly pool: string;
-  /** It names the pool to Holdfast, and not to another load balancer. */
+  /** It names the pool with `holdfast/pool`, and not with another load balancer's annotation. */
   readonly namesOwnPool?: true;
   /** The one interface of its pool on which it wants to be announced. */
   readonly interface?: string;
   readonly sharingKey: string;
-  /** The other namespaces with which it may share; absent for all. */
+  /** The other namespaces with whose Services it may share an address; absent for all. */
   readonly sharesWith?: readonly string[];
   /** With `externalTrafficPolicy: Local`, identifies the pods that it selects; else null. */
   readonly localPods: string | null;
@@ -129,7 +142,7 @@ export interface Service extends ServiceUse, Ingress, Surroundings {
   readonly invalid: string | null;
   readonly externalIps?: readonly string[];
   readonly unreadAnnotations?: readonly string[];
-  /** Holdfast's own, as the status has them. */
+  /** The conditions in its status that Holdfast has written. */
   readonly conditions?: readonly Condition[];
   readonly allocatedWallMs?: number;
   /** The other load balancer that has left an annotation on it. */
@@ -312,7 +325,7 @@ function optionsOf({
     wantsUpnp,
     pool,
     ...(annotations['holdfast/pool'] && { namesOwnPool: true as const }),
-    // With `auto`, kube-vip chooses by subnet, as a pool does.
+    // kube-vip's value `auto` chooses the interface by subnet, which a pool does anyway.
     ...(link !== '' && link !== 'auto' && { interface: link }),
     ...((spread === 'true' || spread === 'false') && { spread: spread === 'true' }),
     ...(egress && { egress }),
@@ -342,7 +355,10 @@ function trafficOf(
   };
 }
 
-/** kube-vip has no sharing key: its Services share an address by requesting the same one. */
+/**
+ * The key under which a Service may share its address. kube-vip has no such key: its Services share
+ * an address by requesting the same one. They therefore get an implicit key, `kube-vip/NAMESPACE`.
+ */
 function sharingOf(
   read: (setting: Setting) => string,
   namespace: string,
@@ -352,7 +368,8 @@ function sharingOf(
   const unrestricted = read('sharingKey');
   const key = unrestricted || read('ciliumSharingKey');
   if (key === '') return { sharingKey: isOfKubeVip ? implicit : '' };
-  // Annotations are trimmed, so the space keeps it apart from another namespace's implicit key.
+  // A Service must not get another namespace's implicit key by spelling it out. A leading space
+  // makes such a key differ, and no annotation can have one, because they are trimmed.
   const sharingKey = key.startsWith('kube-vip/') && key !== implicit ? ` ${key}` : key;
   if (unrestricted !== '') return { sharingKey };
   const sharesWith = read('sharesWith').split(/\s*,\s*/);

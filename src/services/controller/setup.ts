@@ -38,7 +38,7 @@ export function createAccount(
   });
 }
 
-/** A merge patch. */
+/** A merge patch that records which Holdfast cluster uses an object. */
 export function ownedBy(clusterId: string): object {
   return { metadata: { annotations: { [clusterIdKey]: clusterId } } };
 }
@@ -72,7 +72,10 @@ export function deleteAccount(kubeconfig: string): Promise<void> {
   );
 }
 
-/** Deletes what `--hold-drain` created, the permission first so that no pod comes back. */
+/**
+ * Deletes what `--hold-drain` created. The controller's permission goes first, so that it cannot
+ * create the pods again.
+ */
 export function deleteDrainHold(kubeconfig: string): Promise<void> {
   return withKubeconfig(kubeconfig, 'delete the drain hold', async (api) => {
     await deleteObjects(api, holdObjects.toReversed());
@@ -89,7 +92,7 @@ export async function deleteObjects(api: Api, objects: readonly AccountObject[])
   }
 }
 
-/** @param purpose completes "cannot …" */
+/** @param purpose what the action does, worded to follow "cannot" in an error message */
 export async function withKubeconfig<T>(
   file: string,
   purpose: string,
@@ -132,7 +135,7 @@ function unusable(file: string, why: string, code = 'bad-kubeconfig'): Operating
   });
 }
 
-/** @param code of the error for a YAML file that is not a usable kubeconfig */
+/** @param code the error code to use if the file is YAML, but not a usable kubeconfig */
 export async function loadKubeconfig(
   file: string,
   code?: string,
@@ -161,7 +164,7 @@ export async function loadKubeconfig(
   return { config, target: { server, serverName, caCertificate } };
 }
 
-/** The client library would read a file of any size. */
+/** Checks the file first, because the client library would read a file of any size. */
 function checkCredentialFile(path: string): void {
   const stats = statSync(path);
   if (stats.isFile() && stats.size <= 1024 * 1024) return;

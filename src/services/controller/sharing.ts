@@ -33,7 +33,10 @@ function admits({ namespace, sharesWith }: Service, other: Service): boolean {
   return namespace === other.namespace || sharesWith?.includes(other.namespace) !== false;
 }
 
-/** Whether the Service shares on the terms that the allocation recorded, with these ports. */
+/**
+ * Whether the Service still has the sharing key, traffic policy and selector that the allocation
+ * recorded, and these ports. If not, it has been edited.
+ */
 export function hasSameTerms(
   service: Service,
   { sharingKey, localMembers, selectorHash }: Allocation,
@@ -47,7 +50,10 @@ export function hasSameTerms(
   );
 }
 
-/** Recorded only where it decides which of several Services has been edited. */
+/**
+ * The hash of the pod selector, recorded only if several `Local` Services share an address. If
+ * their selectors later differ, it shows which Service has been edited.
+ */
 export function sharedSelector([first, second]: readonly Service[]): Pick<
   Allocation,
   'selectorHash'

@@ -4,7 +4,7 @@ import type { Allocation } from '../../cluster/state/services.ts';
 import type { Service } from './service.ts';
 import { nonMember, type Topology } from './topology.ts';
 
-/** Services that share an address are spread only if all of them are to be. */
+/** An address that several Services share is spread only if spreading is on for all of them. */
 export function withSpread(
   allocations: ReadonlyMap<string, Allocation>,
   services: readonly Service[],
@@ -15,9 +15,11 @@ export function withSpread(
   const result = new Map(allocations);
   for (const [address, allocation] of allocations) {
     const pool = pools.find(({ name }) => name === allocation.pool);
-    // Members that announce to routers need not share a link.
+    // Only `Local` Services are spread, and not in a routed pool. Spreading needs the members to
+    // share a link, which members that announce to routers may not do.
     if (allocation.localMembers === null || pool?.announce !== undefined) continue;
-    // A packet would reach its node on another link than its client's.
+    // Nor is a pool with several interfaces spread, because a packet could be forwarded to its node
+    // on another link than the one that its client is on.
     if (pool?.interfaces !== undefined) continue;
     const users = allocation.services.flatMap(({ uid }) => byUid.get(uid) ?? []);
     const local = users.filter(({ isManaged, localPods }) => isManaged && localPods !== null);

@@ -1,8 +1,11 @@
-/** Repeats requests that an overloaded API server rejects: a relist would add to its load. */
+/**
+ * Repeats the requests that an overloaded API server rejects with HTTP 429. Giving up would make
+ * the controller list everything again, which would add to the load.
+ */
 import { type Clock, sleep } from '../../base/clock.ts';
 import { type Api, ApiError } from './client.ts';
 
-/** After these, the session moves to another API server. */
+/** After this many rejections, the controller moves to another API server. */
 export const MAX_ATTEMPTS = 10;
 
 type Connection = Api & { close(): void };

@@ -11,7 +11,10 @@ import { runsServiceLb } from './node-args.ts';
 import type { MemberHost } from './protocol.ts';
 import { trimSlice } from './trim.ts';
 
-/** Stands in `localMembers` for ready endpoints on other nodes, which `status` reports. */
+/**
+ * Takes the place of a member ID in an allocation's `localMembers` if the only ready endpoints are
+ * on nodes that run no member. `status` reports that.
+ */
 export const nonMember = 'non-member';
 
 const MAX_DISCOVERED = 32;
@@ -25,14 +28,17 @@ export interface KubeNode {
   readonly uid: string;
   readonly addresses: readonly string[];
   readonly labels?: Labels;
-  /** CIDRs. Some CNIs assign others. */
+  /** The Node's pod CIDRs. Some CNIs give pods addresses outside them. */
   readonly podNetworks?: readonly string[];
   readonly isControlPlane: boolean;
   readonly isExcluded: boolean;
   readonly isCordoned: boolean;
   /** Its kubelet is not ready or does not report, or its network is unavailable. */
   readonly isNotReady: boolean;
-  /** Absent unless it is a server of k3s or RKE2. */
+  /**
+   * Whether it runs ServiceLB, the load balancer of k3s and RKE2. Absent unless it is a server of
+   * one of those.
+   */
   readonly runsServiceLb?: boolean;
   /** Cilium has run on it. */
   readonly hasCilium?: true;
@@ -46,7 +52,7 @@ export interface Slice {
   readonly addressType: string;
   /** The node of each ready endpoint. */
   readonly readyNodes: readonly string[];
-  /** A ready endpoint is on no node. */
+  /** A ready endpoint is on no node, such as a server outside the cluster. */
   readonly hasExternalEndpoint?: boolean;
   /** Nodes with a terminating endpoint that still serves. */
   readonly terminatingNodes: readonly string[];
@@ -63,7 +69,8 @@ export function summarizeNode(node: V1Node): KubeNode {
   const labels = metadata?.labels ?? {};
   const ofType = (wanted: string): string | undefined =>
     status?.addresses?.find(({ type }) => type === wanted)?.address;
-  // Not the member's address: Holdfast may use another network than the pods.
+  // The kubelet is probed at the Node's own address, and not at its member's, because Holdfast may
+  // use another network than the pods.
   const address = canonicalIp(ofType('InternalIP') ?? ofType('ExternalIP') ?? '');
   const port = status?.daemonEndpoints?.kubeletEndpoint?.Port;
   const endpoint = port ? { port } : assumedPort;
@@ -139,7 +146,10 @@ export class Topology {
   readonly #slices: ReadonlyMap<string, readonly Slice[]>;
   readonly #memberByNode = new Map<string, MemberHost>();
 
-  /** A member's node has its address, or else its name, or else its name without the domain. */
+  /**
+   * Matches each member to a Node: by its address, or else by its name, or else by its name without
+   * the domain.
+   */
   constructor(members: readonly MemberHost[], nodes: readonly KubeNode[], slices: Iterable<Slice>) {
     this.#members = members;
     this.#nodes = nodes;
@@ -202,7 +212,7 @@ export class Topology {
     return slices.some(({ readyNodes }) => readyNodes.length > 0) ? [nonMember] : [];
   }
 
-  /** By member id. */
+  /** The number of ready endpoints on each member's node, by member ID. */
   readyEndpoints(service: string, address: string): ReadonlyMap<string, number> {
     const counts = new Map<string, number>();
     for (const name of this.#slicesOf(service, address).flatMap(({ readyNodes }) => readyNodes)) {
@@ -212,7 +222,10 @@ export class Topology {
     return counts;
   }
 
-  /** Whether a member has an endpoint that a health check port counts: one that is ready. */
+  /**
+   * Whether some member's node has a ready endpoint. Terminating endpoints are ignored, because the
+   * Service's health check port does not count them.
+   */
   hasReadyEndpoint(service: string, address: string): boolean {
     return this.#slicesOf(service, address).some(({ readyNodes }) =>
       readyNodes.some((name) => this.#memberByNode.has(name)),
@@ -232,7 +245,9 @@ export class Topology {
     return slices.some((it) => it.hasExternal || it.readyNodes.length > 0);
   }
 
-  /** The members that match a preference, with the sum of the weights. */
+  /**
+   * Each member whose Node matches one of the preferences, with the sum of the matching weights.
+   */
   scores(preferences: readonly NodePreference[]): readonly { id: string; score: number }[] {
     const sums = new Map<string, number>();
     for (const { weight, preference } of preferences) {
@@ -260,7 +275,8 @@ export class Topology {
 
   discover(former: readonly DiscoveredServer[], vips: readonly string[]): Discovery {
     const listed = (this.#slices.get(apiService) ?? []).flatMap(({ apiServers }) => apiServers);
-    // A restarting API server leaves the list. Health checks cover that without a reconfiguration.
+    // An API server leaves the EndpointSlice while it restarts. Keep it as a backend if its Node
+    // still exists: health checks cover the restart, without a change of the configuration.
     const kept = former.filter(
       ({ address }) => listed.length === 0 || this.#nodeAt(address)?.isControlPlane,
     );
@@ -268,14 +284,18 @@ export class Topology {
     const backends = this.#members
       .filter(({ isBackend }) => isBackend)
       .map(({ address }) => address);
-    // A dead host that was removed as a member must not return as a backend.
+    // An external server becomes a backend although it is not a member. One that is no longer
+    // listed counts only if it was external before. Otherwise a dead host that was removed as a
+    // member would return as a backend.
     const candidates = [...listed, ...kept.filter((server) => server.isExternal)];
     const isExternal = (address: string): boolean => {
       if (backends.includes(address)) return false;
       if (!candidates.some((server) => server.address === address)) return false;
       const node = this.#nodeAt(address);
       if (node !== undefined) return this.#memberByNode.get(node.name)?.isBackend !== true;
-      // If the API servers advertise another network, this may be a member's second address.
+      // No Node has this address. If the API servers advertise another network than the members
+      // use, it may be a member's second address. So it counts as external only if some member's
+      // own address is among the servers, which shows that the networks are the same.
       return backends.some((each) => servers.has(each));
     };
     return {

@@ -1,13 +1,13 @@
 /**
- * Cuts the fields that the controller keeps and Kubernetes does not bound. Any namespace can fill
- * them with a megabyte per object, which would exhaust the controller's heap.
+ * Shortens the fields that the controller keeps and Kubernetes does not bound. A user of any
+ * namespace can fill them with a megabyte per object, which would exhaust the controller's heap.
  */
 import type { V1EndpointSlice, V1Service } from '@kubernetes/client-node';
 import { MAX_PORTS_PER_ADDRESS } from './service.ts';
 
 const MAX_ENTRIES = 256;
 const MAX_CHARS = 253;
-/** One more than allowed, so that the excess is still reported. */
+/** One more port than allowed is kept, so that a Service with too many is still reported. */
 const MAX_PORTS = MAX_PORTS_PER_ADDRESS + 1;
 
 export function trimService({ metadata = {}, spec = {}, status }: V1Service): void {

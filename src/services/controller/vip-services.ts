@@ -20,9 +20,12 @@ const MAX_PROBES = 32;
 
 export interface VipTerms {
   readonly vips: readonly OpenVip[];
-  /** Why no Service can use them. */
+  /** Why no Service at all can use these VIPs. */
   readonly refusal?: string | undefined;
-  /** Why no further Service can. One that already has the address keeps it, and gets a warning. */
+  /**
+   * Why no further Service can use these VIPs. A Service that already has the address keeps it, and
+   * gets a warning.
+   */
   readonly obstacle?: string | undefined;
   /** The Services that had the VIPs at the last reconciliation, with their ports. */
   readonly recorded?: VipServices['vips'] | undefined;
@@ -55,7 +58,10 @@ export function openVipsOf(
   });
 }
 
-/** After a reboot, nothing shows kube-proxy's mode for a while, so the recorded one counts. */
+/**
+ * Whether kube-proxy is in IPVS mode. After a reboot, nothing shows its mode for a while, so the
+ * mode that was recorded earlier counts.
+ */
 export function isIpvsMode({ openVips, findings, connection }: ControllerConfig): boolean {
   const wasSeen = findings?.ipvsSeenBy !== undefined && findings.ipvsSeenBy === connection.id;
   return openVips?.isIpvsMode ?? wasSeen;
@@ -84,13 +90,17 @@ export function vipTermsOf(config: ControllerConfig, topology: Topology): VipTer
       'Kubernetes Node and so cannot forward to pods; run a kubelet and kube-proxy on every voter';
     return { vips, obstacle, recorded };
   }
-  // Until then kube-proxy may not have started, so its mode is unknown.
+  // Until the holder's Node is ready, its kube-proxy may not have started, and may yet turn out to
+  // be in IPVS mode.
   if (topology.notReadyIds().includes(openVips.holderId))
     return { vips, obstacle: "its holder's Node is not ready", recorded };
   return { vips, recorded };
 }
 
-/** The allocator serves the families that no control-plane VIP does. */
+/**
+ * Gives control-plane VIPs to the Services that the spec names. The allocator then supplies pool
+ * addresses for all other Services, and for the address families that such a VIP does not cover.
+ */
 export function allocateWithVips(input: AllocatorInput, terms: VipTerms): VipPlan {
   const vipUsers = new Map<string, readonly Service[]>();
   if (terms.vips.length === 0) return { ...allocate(input), vipUsers };
@@ -98,7 +108,8 @@ export function allocateWithVips(input: AllocatorInput, terms: VipTerms): VipPla
   const named = input.services
     .map((service) => ({ service, vips: vipsFor(service, terms.vips) }))
     .filter(({ vips }) => vips.length > 0);
-  // As in a pool, an edit that causes a conflict costs the edited Service the address.
+  // Unchanged Services go first, then those that have added a port, then new ones. So if an edit
+  // causes a conflict, the edited Service is the one that loses the address, as in a pool.
   const turn = ({ service, vips }: (typeof named)[number]): number => {
     if (vips.some(({ address }) => !service.ingress.includes(address))) return 2;
     return vips.every(({ address }) => addsNoPort(service, address, terms)) ? 0 : 1;
@@ -139,7 +150,10 @@ function addsNoPort({ uid, ports }: Service, address: string, { recorded }: VipT
   return ports.every((it) => before.has(portName(it)));
 }
 
-/** A Service that requests another address of the family keeps that choice. */
+/**
+ * The control-plane VIPs that the Service should get, at most one for each family. It gets none in
+ * a family in which it requests another address.
+ */
 function vipsFor(service: Service, vips: readonly OpenVip[]): OpenVip[] {
   if (!service.isManaged) return [];
   return service.families.flatMap((family) => {
@@ -167,7 +181,11 @@ function refusalOf(
   return why === undefined ? null : unusable([vip], 'cannot be used', why);
 }
 
-/** Mere doubt does not take the address away: had it been justified, the API would be down. */
+/**
+ * Refuses the VIP if Cilium may then drop its other ports, including the API's. A Service that
+ * already has the VIP loses it only if that is certain. If Cilium did drop those ports, the API
+ * would be down already.
+ */
 function dropProblem({ portDrop }: Service, isPublished: boolean): string | undefined {
   if (portDrop === undefined || (isPublished && !portDrop.isCertain)) return undefined;
   return `the API could become unreachable, as ${portDrop.message}`;
@@ -194,8 +212,9 @@ function unusable([vip]: readonly OpenVip[], what: string, why: string): Problem
 }
 
 /**
- * What is left for the allocator. A refused Service requests the reserved address there, so that it
- * keeps a pool address that it has, and gets no new one.
+ * The Service as the allocator should see it, without the families that a control-plane VIP covers.
+ * A Service that was refused the VIP is made to request that VIP, which the allocator never hands
+ * out. It thus keeps a pool address that it has, and gets no new one.
  */
 function remainder(service: Service, decision: Decision | undefined): Service {
   if (decision === undefined) return service;
@@ -212,7 +231,10 @@ function remainder(service: Service, decision: Decision | undefined): Service {
   };
 }
 
-/** What every member's status needs to know. Undefined if no Service uses such a VIP. */
+/**
+ * What every member's `status` needs to know about the Services on control-plane VIPs. Undefined if
+ * there are none.
+ */
 export function vipServicesOf(
   { vipUsers }: VipPlan,
   { openVips }: Pick<ControllerConfig, 'openVips'>,
@@ -246,7 +268,10 @@ export function vipServicesOf(
   return { vips, probes: probes.slice(0, MAX_PROBES) };
 }
 
-/** The VIP does not follow the pods, so a `Local` Service needs one wherever it can move. */
+/**
+ * Warns about `Local` Services on a control-plane VIP. That VIP follows the leader and not the
+ * pods, so such a Service needs a pod on every voter.
+ */
 export function withEndpointWarnings(
   plan: VipPlan,
   { members }: Pick<ControllerConfig, 'members'>,

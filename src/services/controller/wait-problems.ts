@@ -72,7 +72,10 @@ function removalStep(address: string, configured: string, host: string): string 
     : `run \`ip address del ${address}/${configured}\` on ${host}`;
 }
 
-/** Makes a Service leave the address in its status, and any request that leads to no pool. */
+/**
+ * The kubectl command that gets a Service a new address from Holdfast. It clears the address in the
+ * status. If the Service requests an address or a pool, it overrides that request instead.
+ */
 export function takeoverCommand({ namespace, name, pool, requested }: Service): string {
   const kubectl = `kubectl -n ${namespace}`;
   if (pool !== '' || requested.length > 0)

@@ -7,11 +7,12 @@ import type { ControllerConfig } from './protocol.ts';
 import { assumedPort, type KubeNode, type Topology } from './topology.ts';
 
 /**
- * Those of the members' Nodes. An operator who deletes a dead Node, or removes its member, does not
- * remove its pods from their Services: Kubernetes takes another minute. So such a node stays on the
- * list for as long as it has a ready endpoint.
+ * The kubelets of the members' Nodes. An operator who deletes a dead Node, or removes its member,
+ * does not remove its pods from their Services: Kubernetes takes another minute. So such a node
+ * stays on the list for as long as it has a ready endpoint.
  *
- * @param hasServices whether a Service has a VIP, so that `status` needs the evidence
+ * @param hasServices whether any Service has a VIP. If so, `status` reports dead nodes, so they are
+ *   probed even if avoiding them is turned off.
  */
 export function watchedKubelets(
   { connection, deadNodes, members, format }: ControllerConfig,
@@ -23,7 +24,8 @@ export function watchedKubelets(
   if (!avoids && !hasServices && connection.marksDeadPods !== true) return [];
   const current = topology.kubelets();
   const known = deadNodes?.kubelets ?? [];
-  // A leader whose agent has restarted since the deletion knows only the member's address.
+  // If the leader's agent has restarted since a Node was deleted, it has forgotten that Node's
+  // kubelet. It then assumes the kubelet's default port at the member's address.
   const forgotten = (connection.memberNodes ?? []).flatMap(({ id, node }) => {
     const address = members.find((it) => it.id === id)?.address ?? '';
     const isKnown = known.some((it) => it.node === node);

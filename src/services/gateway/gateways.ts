@@ -1,7 +1,8 @@
 /**
- * Routes the replies of pools with a gateway, on every member that has the pool's interface: with
- * spreading and connection handover, it is not only the holder that replies. A network manager or
- * a firewall may remove the rules at any time, so they are checked twice a second.
+ * A pool can name a gateway, through which the replies from its VIPs must leave. This installs the
+ * rules for that on every member that has the pool's interface: with spreading and connection
+ * handover, it is not only the holder that replies. A network manager or a firewall may remove the
+ * rules at any time, so they are checked twice a second.
  */
 import type { Clock, Millis, Timer } from '../../base/clock.ts';
 import { describeError } from '../../base/errors.ts';
@@ -47,7 +48,7 @@ export class Gateways {
   #routes: readonly GatewayRoute[] = [];
   /** What the routes were derived from. Null before the first check. */
   #inputs: readonly unknown[] | null = null;
-  /** By gateway and interface. */
+  /** Whether each gateway answers this host, by gateway address and interface index. */
   #liveness: ReadonlyMap<string, Liveness> = new Map();
   #confirmAt: Millis = 0;
   #facts: readonly RouteFacts[] = [];
@@ -59,7 +60,10 @@ export class Gateways {
     this.#deps = deps;
   }
 
-  /** Call once the state is current, because it removes what that state does not have. */
+  /**
+   * Call only once the replicated state is current, because this removes the rules for any gateway
+   * that the state lacks.
+   */
   start(): void {
     this.#phase = 'waiting';
     void this.#check();
@@ -79,7 +83,10 @@ export class Gateways {
     this.#deps.kernel.close();
   }
 
-  /** For the leader. Omits the pools for which this host has the best rank. */
+  /**
+   * Tells the leader for which pools this host is a worse choice of holder, because their gateway
+   * does not answer it reliably. Pools without such a problem are left out.
+   */
   ranks(): readonly PoolRank[] {
     return this.#routes.flatMap((route) => {
       const rank = rankOf(this.#liveness.get(keyOf(route)));
@@ -97,7 +104,7 @@ export class Gateways {
     return [{ code: 'service-gateway-failing', message: failureText(this.#failure) }, ...alarms];
   }
 
-  /** The same by pool, for `service check` and `doctor`. */
+  /** The problems that {@link alarms} reports, listed by pool for `service check` and `doctor`. */
   problems(): readonly ReturnPathProblem[] {
     const failure = this.#failure;
     const failed = this.#routes.flatMap((route): GatewayProblem[] => {
@@ -151,7 +158,8 @@ export class Gateways {
     if (count > gatewaySlots(pools).size) failure ??= `at most ${MAX_SLOTS} pools can have one`;
     if (failure !== null && this.#failure === null)
       log.warn('services.gateway-failed', { reason: failure });
-    // A host that uses no gateway may lack nftables or routing rules, which is no fault.
+    // If no pool has a gateway, a failure is no fault. Such a host need not support nftables or
+    // routing rules.
     this.#failure = count > 0 ? failure : null;
     this.#phase = 'waiting';
     if (this.#failure !== null) this.#checkAfter(RETRY_MS);

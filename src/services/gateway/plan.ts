@@ -13,14 +13,15 @@ const MAX_SUBNETS = 16;
 
 type Places = Pick<PoolInterfaces, 'place' | 'links'>;
 
-/** @param ownAddress the one at which the other members reach this host */
+/** @param ownAddress the address at which the other members reach this host */
 export function gatewayRoutes(
   state: ClusterState,
   places: Places,
   ownAddress: string | null,
 ): GatewayRoute[] {
   const slots = gatewaySlots(state.spec.pools);
-  // The first match applies, and the addresses of a deleted pool may lie within another pool.
+  // Deleted pools go first. The first rule that matches applies, and the addresses that Services
+  // still have from a deleted pool may lie within another pool.
   const pools = state.spec.pools?.toSorted((a, b) => Number(!a.deleted) - Number(!b.deleted)) ?? [];
   return pools.flatMap((pool) =>
     gatewaysOf(pool).flatMap((gateway): GatewayRoute[] => {
@@ -59,14 +60,18 @@ function rangesOf({ services }: ClusterState, pool: PoolSpec): readonly string[]
 
 const firstOf = (range: string): string => range.split('-')[0] ?? '';
 
-/** If the ranges are on several links, the one in the gateway's subnet. */
+/**
+ * The link on which the pool's addresses are. If they are on several, the one in the gateway's
+ * subnet.
+ */
 function linkOf(
   places: Places,
   pool: PoolSpec,
   ranges: readonly string[],
   gateway: Gateway,
 ): Link | undefined {
-  // A range may begin or end with an address of this host, which has no place.
+  // Try both ends of each range. One may be this host's own address, for which `place` returns no
+  // interface.
   const ends = ranges.flatMap((range) => range.split('-'));
   const names = new Set(ends.map((address) => places.place(address, pool.name).interface));
   const links = places.links.filter(({ name }) => names.has(name));

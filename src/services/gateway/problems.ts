@@ -42,7 +42,7 @@ export function missingSubnet({ route, hasSubnet }: RouteFacts): GatewayProblem[
   return [{ route, code: 'service-gateway-setting', message, remedy }];
 }
 
-/** @param members their addresses */
+/** @param members the members' addresses, none of which is likely to be a router's */
 export function wrongAddress(route: GatewayRoute, members: readonly string[]): GatewayProblem[] {
   const what = unlikelyRouter(route.gateway, route.subnets, members);
   if (what === null) return [];

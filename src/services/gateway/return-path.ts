@@ -6,7 +6,10 @@ import type { ClusterState } from '../../cluster/state/state.ts';
 import type { ReturnPathProblem } from '../../cluster/status/document.ts';
 import type { PoolInterfaces } from '../holder/pool-interfaces.ts';
 
-/** One for each pool and IP family. A routed pool has its routers' routes, and none. */
+/**
+ * Returns at most one problem for each pool and IP family. A routed pool is not checked, because
+ * its replies follow the routes to its routers.
+ */
 export function returnPathProblems(
   { spec, services }: ClusterState,
   places: Pick<PoolInterfaces, 'place' | 'links' | 'otherLinks'>,

@@ -1,4 +1,7 @@
-/** On the leader: names the members that answer for addresses, and asks where they have them. */
+/**
+ * On the leader: finds out which members are the hosts that answer ARP or NDP for another load
+ * balancer's addresses, and asks each of them on which interface it has the address.
+ */
 import { type Clock, type Millis, within } from '../../base/clock.ts';
 import { ONLY_ADDRESS } from '../../base/only-address.ts';
 import type { Operations } from '../../cluster/operations.ts';
@@ -9,7 +12,10 @@ import type { NodeId } from '../../raft/types.ts';
 const REPLY_TIMEOUT_MS: Millis = 500;
 const REPEAT_MS: Millis = 10_000;
 const FORGET_MS: Millis = 60_000;
-/** A speaker's reply becomes part of a command that the operator runs. */
+/**
+ * A member's reply must look like `32 dev eth0`. It may come from a speaker, which is trusted less
+ * than a voter, and it becomes part of a command that the operator runs.
+ */
 const configuredPattern = /^\d{1,3} dev [\w.@-]{1,15}$/;
 
 export interface AnswerersDeps {
@@ -19,14 +25,14 @@ export interface AnswerersDeps {
 
 export class Answerers {
   readonly #deps: AnswerersDeps;
-  /** By the member's ID and the address. */
+  /** The members' last replies, by member ID and address. */
   readonly #known = new Map<string, { readonly configured: string; readonly at: Millis }>();
 
   constructor(deps: AnswerersDeps) {
     this.#deps = deps;
   }
 
-  /** Completes the replies in place. */
+  /** Adds the member's name and interface to each reply that has a member's MAC. */
   async identify(replies: Map<string, AddressReply>, members: readonly Member[]): Promise<void> {
     const now = this.#deps.clock.now();
     for (const [key, { at }] of this.#known) if (now - at > FORGET_MS) this.#known.delete(key);

@@ -1,6 +1,7 @@
 /**
  * Finds out whether any host answers ARP or NDP for an address that Holdfast has not allocated.
- * Members count, and so does this host, because another load balancer runs on the same nodes.
+ * Answers from members count, and so do this host's own, because another load balancer would run on
+ * the same nodes.
  */
 import type { Millis } from '../../base/clock.ts';
 import { describeError } from '../../base/errors.ts';
@@ -34,12 +35,13 @@ export async function findAnswers(
   const linkOf = (address: string): Link | undefined => {
     const usable = places.links.filter(({ mac, up, loopback }) => mac !== null && up && !loopback);
     const pool = poolOf(address);
-    // An address that kube-vip has added to this host has no place, but is near its link.
+    // `place` returns no interface for an address that this host has itself, as when kube-vip has
+    // added it. Such an address is probed on the link whose subnet contains it.
     const name = pool === undefined ? null : places.place(address, pool).interface;
     return usable.find((link) => (name === null ? isNear(address, link) : link.name === name));
   };
   const probe = async (link: string, group: readonly string[], isIpv6: boolean): Promise<void> => {
-    // MetalLB ignores a solicitation without a source.
+    // MetalLB ignores an IPv6 neighbor solicitation that has no source address.
     const source = isIpv6 ? places.linkLocals.get(link) : undefined;
     if (isIpv6 && source === undefined) return;
     try {
@@ -51,9 +53,9 @@ export async function findAnswers(
         ...(source !== undefined && { source }),
       });
       for (const [address, macs] of answers) {
-        // The order of the replies must not change who is named.
+        // Sort the MACs, so that the order of the replies does not change which host is reported.
         const sorted = macs.toSorted();
-        // A host can answer on several NICs, of which only one is known as a member's.
+        // Prefer a member's MAC. A host can answer on several NICs, of which only one may be known.
         const mac = sorted.find((it) => places.memberMacs.has(it)) ?? sorted[0];
         outcomes.set(address, mac === undefined ? 'silent' : { mac });
       }

@@ -29,17 +29,17 @@ import { passes, type Result } from './comparison.ts';
 export interface VipEvidence {
   readonly status: ServiceVipStatus;
   readonly holder: NodeId | null;
-  /** Why that member holds it. */
+  /** Why the leader has chosen that member as the holder. */
   readonly placement?: string;
   readonly usesArp: boolean;
-  /** Of ARP probes, and of SYN probes to the holder and to a few other members. */
+  /** The results of ARP probes, and of SYN probes to the holder and to a few other members. */
   readonly results: readonly Result[];
-  /** From the holder; null if it did not answer. */
+  /** What the holder reports about itself; null if it did not answer. */
   readonly host: {
     readonly proxy: string | undefined;
-    /** The VIP's named state there. */
+    /** The name of the VIP's state on the holder. */
     readonly state?: string;
-    /** Undefined if its version does not check this. */
+    /** The `rp_filter` settings that drop clients. Undefined if the holder is too old to check. */
     readonly reversePath: readonly Omit<ReversePathProblem, 'interface'>[] | undefined;
     readonly returnPath?: Pick<ReturnPathProblem, 'message' | 'hint' | 'isFault'>;
   } | null;
@@ -62,7 +62,7 @@ const skipped = (message: string): StepResult => ({ status: 'skipped', message, 
 const warn = (message: string, hint: string): StepResult => ({ status: 'warn', message, hint });
 const fail = (message: string, hint: string): StepResult => ({ status: 'fail', message, hint });
 
-/** By the reason of the Service's Event. */
+/** Remedies, by the reason in the Service's Event. */
 const poolRemedies: Readonly<Record<string, string>> = {
   NoPool: "add a pool for the Service's namespace, labels and IP family",
   PoolExhausted: 'add addresses to the pool, or add another pool',
@@ -82,7 +82,7 @@ const addressRemedies: Readonly<Record<string, string>> = {
   StaleFinalizer: 'run that command',
   UpdateFailed: 'check the admission webhooks for Services',
 };
-/** Later steps report these. */
+/** The address step ignores problems with these reasons, because later steps report them. */
 const holderReasons = ['NoLocalEndpoint', 'NoSelectedNode', ...egressReasons];
 const egressRemedies: Readonly<Record<EgressReason, string>> = {
   EgressNotApplied: 'correct that, or remove the annotation holdfast/egress',
@@ -177,7 +177,8 @@ function holderStep(
   const name = namesOf(state, [holder]);
   if (state.services?.forwarding?.unrouted?.includes(status.address))
     return fail(status.reason, 'see `holdfast bgp status` for why the sessions are down');
-  // Another Service on the same address may be the one that fails.
+  // A control-plane VIP is reported as not forwarded if any Service on it fails. So this Service
+  // fails only if its own probes go unanswered too.
   const isLeaderAtFault = status.pool === controlPlanePool && status.state === 'not-forwarded';
   if (isLeaderAtFault && !synsTo(holder, results).some(passes))
     return fail(status.reason, 'every voter needs kube-proxy, and a pod of each Local Service');
@@ -193,7 +194,8 @@ function holderStep(
 function arpStep(vip: VipEvidence, { state, findings = [] }: Evidence): StepResult {
   const { status, holder, usesArp, results } = vip;
   if (!usesArp) return skipped('the VIP is routed; see `holdfast bgp`');
-  // A reply alone does not show that only the holder replies.
+  // Look at the findings first. A reply to a probe does not show that the holder is the only host
+  // that replies.
   const others = findings.filter(
     ({ code, subject, host, message }) =>
       (code === 'service-vip-conflict' && subject === status.address) ||
@@ -283,7 +285,8 @@ function endpointsStep(
     );
   }
   if (dead.length === 0) {
-    // A prober that gets no answer at all may be the one that is cut off or not admitted.
+    // Count only the probes from members that got at least one answer. Any other member may itself
+    // be cut off, or may not be among the clients that the Service admits.
     const sent = own.filter(({ prober }) => answered.some((it) => it.prober === prober));
     if (sent.length === answered.length) return ok(`the pods accept connections to ${ports(own)}`);
     return warn(
@@ -336,9 +339,10 @@ function nodesStep({ status }: VipEvidence, { state, description }: Evidence): S
 }
 
 /**
- * Null unless a member is in a graceful restart. Its agent cannot withdraw a route meanwhile, so
- * routers still send it clients if its last pod leaves, or if it is drained. The state does not
- * record what it had announced, so this warns for all VIPs of its pools.
+ * Null unless a member is in a BGP graceful restart, in which routers keep its routes while its
+ * agent is stopped. That agent cannot withdraw a route, so routers still send it clients if its
+ * last pod leaves, or if it is drained. The state does not record what the member had announced, so
+ * this warns for all VIPs of its pools.
  */
 function keptRoutesStep({ status }: VipEvidence, { state }: Evidence): StepResult | null {
   const restarting = (state.services?.forwarding?.unattendedIds ?? []).filter((id) =>
@@ -353,7 +357,7 @@ function keptRoutesStep({ status }: VipEvidence, { state }: Evidence): StepResul
   );
 }
 
-/** What concerns the whole VIP, and then the source of each pod. */
+/** One step for any egress problem of the whole VIP, and one for the source address of each pod. */
 function egressSteps({ address, problem, pods }: EgressDescription): StepResult[] {
   const sorted = pods.toSorted(
     (a, b) =>

@@ -11,8 +11,10 @@ import type { NodeId } from '../../raft/types.ts';
 import { type ProbedVip, probeOf } from './groups.ts';
 
 /**
- * With some pods broken, each SYN fails at random. That a healthy node loses all 26 while another
- * answers all 13 then has a probability below 2e-11, whatever the share of broken pods.
+ * The comparison must not blame a healthy node by chance. If some pods are broken, each SYN fails
+ * at random. With the first SYN and these confirmations, each of two probers sends 13. The chance
+ * that a healthy node loses all 26, while another node answers all 13 from one prober, is below
+ * 2e-11, whatever the share of broken pods.
  */
 const CONFIRMATIONS = 3;
 const SYNS_PER_CONFIRMATION = 4;
@@ -31,7 +33,10 @@ export interface Probers {
   readonly run: RunProbes;
 }
 
-/** A reset passes too: it shows that the node has forwarded the SYN or has a rule for it. */
+/**
+ * Whether a probe has succeeded. A TCP reset counts too: it shows that the node has forwarded the
+ * SYN, or has a rule for it.
+ */
 export function passes({ outcome }: Result): boolean {
   return outcome === 'answered' || outcome === 'refused';
 }
@@ -47,7 +52,7 @@ export async function fromAll({ ids, run }: Probers, probes: readonly Probe[]): 
   return (await Promise.all(batches)).flat();
 }
 
-/** Whether this many probers got no answer, and none got one. */
+/** Whether at least `witnesses` probers got no answer, and no prober got one. */
 function isSilent(results: readonly Result[], witnesses = 2): boolean {
   const sent = results.filter(({ outcome }) => outcome !== 'unknown');
   return (
@@ -56,15 +61,16 @@ function isSilent(results: readonly Result[], witnesses = 2): boolean {
   );
 }
 
-/** A member that is silent to a prober whose identical probe another member answers. */
+/** A member that does not answer a probe, although another member answers the same probe. */
 export interface Suspect {
   readonly failed: Result;
   readonly reference: Result;
 }
 
 /**
- * @param results of SYN probes for one VIP
- * @param isPair two members probe each other, and the answer cannot depend on the source address
+ * @param results the results of SYN probes for one VIP
+ * @param isPair there are only two members, which probe each other. Set only if the answer cannot
+ *   depend on the source address, since the results of different probers are then compared.
  */
 export function suspectsIn(results: readonly Result[], isPair: boolean): Suspect[] {
   const passed = results.filter(passes);
@@ -80,7 +86,10 @@ export function suspectsIn(results: readonly Result[], isPair: boolean): Suspect
     );
 }
 
-/** The suspects that never answer while their reference always does. */
+/**
+ * Repeats the probes. Returns the suspects that never answer, while the member that each is
+ * compared with always does.
+ */
 export async function confirm(
   probers: Probers,
   vip: ProbedVip,
@@ -106,8 +115,8 @@ export async function confirm(
 
 /**
  * Whether the holder keeps ignoring ARP or NDP requests from probers on the VIP's link. Silence
- * counts only while the holder confirms that it holds the VIP and some control probe is answered,
- * which rules out a move and a prober that is cut off.
+ * counts only while the holder confirms that it holds the VIP, which rules out a move. Some other
+ * probe from the probers must also be answered, which rules out that they are cut off.
  */
 export async function ignoresArp(
   probers: Probers,

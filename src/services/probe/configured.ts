@@ -7,7 +7,7 @@ import type { Clock, Millis } from '../../base/clock.ts';
 import { isOnlyAddress, ONLY_ADDRESS } from '../../base/only-address.ts';
 import type { Link } from '../../vip/ports.ts';
 
-/** While a Service waits, the leader asks again within this time. */
+/** While a Service waits for an address, the leader asks about it again within this time. */
 const AWAITED_MS: Millis = 60_000;
 
 export interface ConfiguredDeps {
@@ -17,14 +17,20 @@ export interface ConfiguredDeps {
 
 export class ConfiguredAddresses {
   readonly #deps: ConfiguredDeps;
-  /** When the leader last asked for each of those that Holdfast would adopt. */
+  /**
+   * When the leader last asked about each address that this host has, and that Holdfast would
+   * otherwise take over for a Service.
+   */
   readonly #askedAt = new Map<string, Millis>();
 
   constructor(deps: ConfiguredDeps) {
     this.#deps = deps;
   }
 
-  /** For each address, `Answerer.configured` or an empty string. */
+  /**
+   * For each address, where this host has it, in the form of `Answerer.configured`, such as `32 dev
+   * eth0`. The string is empty if this host does not have the address.
+   */
   find(addresses: readonly string[], isAdoptable: (address: string) => boolean): string[] {
     const own = this.#read();
     for (const address of addresses) {
@@ -34,7 +40,7 @@ export class ConfiguredAddresses {
     return addresses.map((it) => own.get(it) ?? '');
   }
 
-  /** Names one address at a time. */
+  /** Reports at most one address on this host that a Service is waiting for. */
   alarms(): readonly Alarm<'service-address-on-host'>[] {
     if (this.#askedAt.size === 0) return [];
     const own = this.#read();
@@ -55,7 +61,8 @@ export class ConfiguredAddresses {
   }
 
   #read(): Map<string, string> {
-    // In IPVS mode, kube-proxy has the addresses of all Services there, and would restore them.
+    // Ignore `kube-ipvs0`. In IPVS mode, kube-proxy puts the addresses of all Services on that
+    // interface, and would add one again if the operator removed it.
     const links = this.#deps.links().filter(({ name }) => name !== 'kube-ipvs0');
     return new Map(
       links.flatMap((link) =>

@@ -24,7 +24,10 @@ import {
 const MAX_PORTS = 4;
 const MAX_OTHER_MEMBERS = 3;
 const REPEATS = 4;
-/** The holder's replies to all probers count against its switch port. */
+/**
+ * ARP probes are repeated less often, because the holder's replies to all probers count against any
+ * ARP rate limit on its switch port.
+ */
 const ARP_REPEATS = 2;
 const MAX_TEXT_CHARS = 512;
 
@@ -139,7 +142,10 @@ function repeated<T>(items: readonly T[], length: number): T[] {
   return Array.from({ length }, () => items).flat();
 }
 
-/** The reply may come from a speaker, so its text is bounded and cleaned. */
+/**
+ * The holder may be a speaker, which is trusted less than a voter. So the text of its reply is
+ * shortened and made printable.
+ */
 function hostFacts(
   { proxy, reversePath, returnPath, vips }: ServicesStatus,
   { address, pool }: Allocation,

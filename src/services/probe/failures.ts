@@ -8,11 +8,14 @@ import type { ProbeFailure, ProbeGroup } from '../../cluster/state/probes.ts';
 import type { NodeId } from '../../raft/types.ts';
 import type { Scope } from './generalization.ts';
 
-/** Only a holder answers ARP, so a member that has lost its VIPs cannot be tested again. */
+/**
+ * How long a failure to answer ARP or NDP counts against a member. Only a holder answers, so a
+ * member that has lost its VIPs cannot be tested again.
+ */
 export const ARP_PENALTY_MS: Millis = 600_000;
 
 interface SynFailure {
-  /** For each VIP, whether a NetworkPolicy could explain the failure. */
+  /** The VIPs that the member has failed, each with whether a NetworkPolicy could explain that. */
   readonly addresses: Map<string, boolean>;
   /** Whether it has answered for another VIP since it last failed. */
   answersOthers: boolean;
@@ -79,7 +82,10 @@ export class Failures {
     return failure !== undefined && (failure.scope !== 'failed' || failure.addresses.has(address));
   }
 
-  /** Whether the member's silence for this VIP is no news. Other silence may widen the scope. */
+  /**
+   * Whether the member's silence for this VIP is already covered by a known failure. Any other
+   * silence must be investigated, and may extend the failure to more VIPs.
+   */
   explains(id: NodeId, address: string): boolean {
     const failure = this.#syn.get(id);
     return failure !== undefined && (failure.scope === 'all' || failure.addresses.has(address));
@@ -103,12 +109,15 @@ export class Failures {
     if (failure.addresses.size === 0) this.#syn.delete(id);
   }
 
-  /** Decides again which SYN failures apply to all VIPs of the group. */
+  /** Decides again which SYN failures apply to all VIPs of the pool and address family. */
   generalize(scopeOf: (id: NodeId, answersOthers: boolean) => Scope): void {
     for (const [id, failure] of this.#syn) failure.scope = scopeOf(id, failure.answersOthers);
   }
 
-  /** Also extends the others' penalties, so that VIPs do not circle among members that all fail. */
+  /**
+   * Records that a holder does not answer ARP or NDP. This also extends the other members' failures
+   * of that kind, so that VIPs do not circle among members that all fail.
+   */
   arpFailed(id: NodeId, address: string, now: Millis): void {
     if (!this.#arp.has(id)) this.#arp.set(id, { addresses: [address], until: 0 });
     for (const failure of this.#arp.values()) failure.until = now + ARP_PENALTY_MS;
@@ -118,7 +127,7 @@ export class Failures {
     this.#arp.delete(id);
   }
 
-  /** Drops the findings that have expired or that no probe could lift. */
+  /** Drops the failures that have expired, and those that no probe could show to have ended. */
   prune(
     now: Millis,
     isTestable: (id: NodeId, address: string, isGeneral: boolean) => boolean,

@@ -12,38 +12,52 @@
 import { tenantOf } from '../../cluster/state/probes.ts';
 import type { Allocation } from '../../cluster/state/services.ts';
 
-/** This many failed tenants, or VIPs of the only tenant, count even if other VIPs answer. */
+/**
+ * A member that fails for this many namespaces is taken to fail for all VIPs, even if it answers
+ * for others. If the group has only one namespace, the number applies to its VIPs.
+ */
 const MANY_FAILURES = 8;
-/** Bounds the findings. Each namespace has its own share, so that none can crowd out another. */
+/**
+ * How many failed VIPs are recorded for one member and namespace. The limit is per namespace, so
+ * that none can crowd out another.
+ */
 const MAX_FAILURES_PER_TENANT = 64;
 
 /** What is known of one member. */
 export interface Evidence {
   /** The VIPs of the group. */
   readonly all: readonly Allocation[];
-  /** Those that can be probed on the member, and are known to answer. */
+  /** The group's VIPs that can be probed on the member, and are known to answer somewhere. */
   readonly testable: readonly Allocation[];
-  /** Those for which the member is silent while another member answers. */
+  /** The VIPs for which the member is silent while another member answers. */
   readonly failed: readonly Allocation[];
   /** Whether the member has answered for another VIP since it last failed. */
   readonly answersOthers: boolean;
   /**
-   * Its node has all pods of each failed VIP. A NetworkPolicy then sees the prober's address only
-   * through this node, because the others masquerade it first.
+   * All pods of each failed VIP are on the member's node, so a NetworkPolicy could explain the
+   * failure. The policy sees the prober's address only in a probe through this node, and may reject
+   * it. The other nodes masquerade the probe first.
    */
   readonly mayBePolicy: boolean;
-  /** Its node has a pod of a `Local` Service, so there is a VIP to spare. */
+  /**
+   * The member's node has a pod of a `Local` Service, so the scope `all-but-local` makes a
+   * difference.
+   */
   readonly hasLocal: boolean;
 }
 
-/** Which VIPs a member's failure covers: those that it has failed, or its whole group. */
+/**
+ * Which VIPs a member is taken to fail for: only those that it has failed, all of its group except
+ * those of `Local` Services, or all of its group.
+ */
 export type Scope = 'failed' | 'all-but-local' | 'all';
 
 /**
- * A node that has all pods and answers for no VIP is either broken, or has a NetworkPolicy that
- * excludes the probers. Its `Cluster` VIPs move in both cases, because a needless move costs
- * little. Its `Local` VIPs may have nowhere to go, and under a policy would be reported as failing
- * although their clients are served. They are spared until many VIPs have failed.
+ * Suppose that a node has all pods of the VIPs that it fails, and answers for no VIP. It is either
+ * broken, or has a NetworkPolicy that excludes the probers. Its `Cluster` VIPs move in both cases,
+ * because a needless move costs little. Its `Local` VIPs may have nowhere to go, and under a
+ * NetworkPolicy would be reported as failing although their clients are served. So the failure is
+ * not extended to them until many VIPs have failed.
  */
 export function scopeOf(evidence: Evidence): Scope {
   const { failed, answersOthers, mayBePolicy, hasLocal } = evidence;
@@ -57,7 +71,8 @@ function isGeneral({ all, testable, failed, answersOthers }: Evidence): boolean 
   const isOnlyTenant = tenants.size === 1 && all.every(hasFailedTenant);
   if ((isOnlyTenant ? failed.length : tenants.size) >= MANY_FAILURES) return true;
   if (answersOthers) return false;
-  // With the policy Cluster, the other nodes reach the same pods, so the node is the likely cause.
+  // For a `Cluster` Service, the other nodes reach the same pods and get answers. So this node is
+  // the likely cause, and not the pods.
   const isNodeLikely = failed.some(({ localMembers }) => localMembers === null);
   return isOnlyTenant || tenants.size > 1 || (isNodeLikely && testable.every(hasFailedTenant));
 }

@@ -17,7 +17,7 @@ export interface Snapshot {
 }
 
 export interface ProbedVip extends Allocation {
-  /** Null while it moves or has no holder. */
+  /** Null while the VIP moves or has no holder. */
   readonly holder: NodeId | null;
   readonly assignedAt: Index;
   /** Its first TCP port, or 0. */
@@ -26,7 +26,7 @@ export interface ProbedVip extends Allocation {
 
 export interface Group extends ProbeGroup {
   readonly usesArp: boolean;
-  /** By address, the latest assignment first. */
+  /** The group's VIPs by address, the most recently assigned one first. */
   readonly vips: ReadonlyMap<string, ProbedVip>;
 }
 
@@ -55,7 +55,7 @@ export function groupsOf({
   return groups;
 }
 
-/** Another cluster may be the one that serves a shared pool. */
+/** A shared pool is not probed, because another cluster may be the one that serves it. */
 export function isProbed({ probe, shared }: PoolSpec): boolean {
   return probe !== false && shared === undefined;
 }
@@ -78,7 +78,7 @@ export function probeOf(
   return { kind, address, port, target };
 }
 
-/** Whether placement could give the VIP to this member now. */
+/** Whether the leader could assign the VIP to this member now. */
 export function isCandidate({ state, hosts }: Snapshot, id: NodeId, vip: Allocation): boolean {
   const { nodeIds } = state.services ?? noServices;
   const host = hosts.get(id);
@@ -92,10 +92,15 @@ export function isCandidate({ state, hosts }: Snapshot, id: NodeId, vip: Allocat
 }
 
 /**
- * The three members that send a pool's probes, so that each member is probed by two others. Those
- * that the pool selects are on its link, voters are trusted most, and the leader needs no RPC.
+ * Chooses three members to send a pool's probes, so that each member is probed by at least two
+ * others. In this order, it prefers:
  *
- * @param failedAt when the probes of a member last went unanswered, or 0
+ * 1. members that the pool selects, because they are on its link
+ * 2. members whose own probes have not gone unanswered lately
+ * 3. voters, because they are trusted most
+ * 4. the leader, because it needs no RPC
+ *
+ * @param failedAt when all probes that a member sent last went unanswered, or 0
  */
 export function chooseProbers(
   { state, hosts, selfId }: Snapshot,

@@ -1,6 +1,8 @@
 /**
- * The leader's side of the Service probe: starts each group's rounds and commits the findings.
- * Inactive without Service VIPs, and until every member can run probes (state format 9).
+ * The leader's side of the Service probe, which sends SYNs for Service VIPs through each node as a
+ * client would. This starts the rounds of probes for each pool and IP family, and commits the
+ * findings. It is inactive without Service VIPs, and until every member can run probes (state
+ * format 9).
  */
 import { atBeat, type Millis, type Timer } from '../../base/clock.ts';
 import { describeError } from '../../base/errors.ts';
@@ -31,7 +33,7 @@ export class Monitor {
   #rounds = 0;
   #isCommitting = false;
 
-  /** Runs for one term. */
+  /** An instance runs for one Raft term. */
   constructor(deps: MonitorDeps) {
     this.#deps = deps;
     this.#timer = atBeat(deps.clock, ROUND_MS, () => this.#tick());
@@ -111,7 +113,7 @@ export class Monitor {
     for (const id of before?.keys() ?? []) {
       if (!after?.has(id)) log.info('services.probe-cleared', { target: nameOf(id) });
     }
-    // Another group may have finished its round in the meantime.
+    // Check again, because another group's round may have ended during this commit.
     this.#deps.clock.after(1, () => void this.#commit());
   }
 }

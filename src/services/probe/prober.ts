@@ -1,6 +1,6 @@
 /**
- * Sends probes from this member as a client would, and matches the replies. It addresses only
- * allocated VIPs, their ports and members, whatever a request names.
+ * Sends probes from this member as a client would, and matches the replies. Whatever a request asks
+ * for, it sends only to allocated VIPs, to their Services' ports, and through members.
  */
 import { type Clock, type Millis, sleep, type Timer } from '../../base/clock.ts';
 import { hostOf, inSubnet, ipFamily } from '../../base/ip.ts';
@@ -22,10 +22,16 @@ import { tcpPortsOf } from './groups.ts';
 /** The pauses before each read of the replies. Their sum is the timeout. */
 const READ_AFTER_MS: readonly Millis[] = [3, 30, 120, 200];
 const PROBES_PER_TURN = 16;
-/** ARP and NDP probes that the link's budget has not admitted by then have no result. */
+/**
+ * How long an ARP or NDP probe may wait for the agent's rate limit on such packets. A probe that
+ * could not be sent by then has no result.
+ */
 const MAX_BUDGET_WAIT_MS: Millis = 1_100;
 const CLOSE_AFTER_MS: Millis = 10_000;
-/** Above Linux's ephemeral ports. Each probe has its own, so that it meets no conntrack entry. */
+/**
+ * The source ports are above Linux's ephemeral ports. Each probe has its own port, so that it
+ * matches no existing conntrack entry.
+ */
 const FIRST_PORT = 61_000;
 const PORTS = 65_536 - FIRST_PORT;
 const ETHERNET_BYTES = 14;
@@ -56,7 +62,7 @@ interface Attempt {
 
 export class Prober {
   readonly #deps: ProberDeps;
-  /** By `VIP port` of a SYN. */
+  /** The handler for the reply to each pending SYN, by VIP and source port. */
   readonly #syns = new Map<string, (fromMac: string, isReset: boolean) => void>();
   readonly #resolutions = new Set<(frame: Uint8Array, interfaceIndex: number) => void>();
   /** Which of a member's MACs answered last, by interface index. */
@@ -129,7 +135,7 @@ export class Prober {
     const link = places.links.find(({ name }) => name === place.interface);
     if (link?.mac == null || !link.up) return null;
     const path = { link, mac: link.mac };
-    // The holders of a routed pool need not share a link.
+    // In a routed pool, the target may be on another link, where its MAC cannot be reached.
     if (place.isRouted && !(targetIp !== null && isNear(targetIp, link))) return null;
     if (kind === 'neighbor') {
       return targetIp === null
@@ -137,10 +143,12 @@ export class Prober {
         : this.#resolve(path, targetIp, sourceOn(link, targetIp), target.macs);
     }
     const onLink = sourceOn(link, address);
-    // Without an address on the link, the probe is that of a routed client.
+    // If this host has no address on the link, it uses one of another link. The probe then looks
+    // like a packet from a routed client.
     const source = onLink ?? this.#otherSource(places.links, address);
-    // In ARP, another link's address could redirect that link's traffic. In NDP it cannot, and a
-    // solicitation without a source would be answered to all hosts.
+    // An ARP request must not have another link's address as its source, because receivers could
+    // then send that address's traffic to this link. NDP has no such effect, and needs a source,
+    // because a solicitation without one would be answered to all hosts.
     if (kind === 'arp')
       return this.#resolve(path, address, ipFamily(address) === 4 ? onLink : source);
     if (kind !== 'syn' || source === undefined || !tcpPortsOf(vip).includes(probe.port))
@@ -153,7 +161,9 @@ export class Prober {
     return member === undefined ? null : this.#deps.ipOf(hostOf(member.address));
   }
 
-  /** From the link by which the other members reach this one. */
+  /**
+   * A source address in the VIP's family, from the link by which the other members reach this one.
+   */
   #otherSource(links: readonly Link[], vip: string): string | undefined {
     const own = this.#ipOf(memberById(this.#deps.state(), this.#deps.selfId));
     if (own !== null && ipFamily(own) === ipFamily(vip)) return own;
@@ -183,7 +193,9 @@ export class Prober {
     return attempt;
   }
 
-  /** Tries each of the target's MACs until one is known to be on this link. */
+  /**
+   * Sends a SYN to each of the target's MACs, or only to the one that has answered on this link.
+   */
   #connect(
     path: Path,
     { address, port, source }: Probe & { readonly source: string },
@@ -222,7 +234,7 @@ export class Prober {
         if (holder !== target && holder?.macs.includes(fromMac)) attempt.outcome = 'relayed';
         else attempt.outcome = isReset ? 'refused' : 'answered';
       });
-      // Also without an answer, so that no conntrack entry stays behind.
+      // Send a reset even if there was no answer, so that no conntrack entry stays behind.
       resets.push(() => {
         this.#syns.delete(key);
         send(TcpFlag.rst, first + 1);

@@ -9,8 +9,9 @@ import type { PoolInterfaces } from '../holder/pool-interfaces.ts';
 const STRICT = 1;
 
 /**
- * The kernel checks the source after DNAT, so an `ip rule` for the VIP as source does not help. On
- * a link without an IPv4 address, loose mode acts like strict mode (`__fib_validate_source`).
+ * `rp_filter` drops a packet if the route back to its source uses another link. The kernel checks
+ * that after DNAT has replaced the VIP, so an `ip rule` for the VIP as source does not help. On a
+ * link without an IPv4 address, loose mode acts like strict mode (`__fib_validate_source`).
  *
  * @param rpFilterOf the value that is in effect on a link
  */

@@ -66,7 +66,7 @@ export interface SamplerDeps {
 
 /** What the earlier rounds have shown about one VIP. */
 interface History {
-  /** The assignment under which it was last probed. */
+  /** The log index of the assignment to a holder under which the VIP was last probed. */
   readonly assignedAt: Index;
   /** The consecutive tries in which no member answered. */
   readonly misses: number;
@@ -146,7 +146,8 @@ export class Sampler {
       ]),
     ]);
     for (const { holder, address } of arpFailures.flat()) {
-      // A member that is off the link fails both probes, and the SYN shows when it is back.
+      // A member that is cut off from the link fails both the ARP and the SYN probe. Record only
+      // the SYN failure, which ends as soon as the member is back.
       if (holder === null || this.#failures.failsSyn(holder, address)) continue;
       this.#failures.arpFailed(holder, address, this.#deps.clock.now());
     }
@@ -239,7 +240,10 @@ export class Sampler {
     );
   }
 
-  /** Sends each probe from one prober. One that gets no answer at all makes way for another. */
+  /**
+   * Sends each probe from one prober. A prober that gets no answer at all is replaced by another
+   * member in the next rounds, if there is one.
+   */
   async #sample({ probers }: Round, probes: readonly Probe[]): Promise<Result[]> {
     const batches = Map.groupBy(probes, ({ target }) => probers.ids.find((id) => id !== target));
     const send = async (id: NodeId): Promise<readonly Result[]> => {
@@ -273,14 +277,20 @@ export class Sampler {
     return assignment?.owner === id && !assignment.revoked;
   }
 
-  /** The VIP, if its holder does not answer ARP or NDP for it. */
+  /**
+   * Returns the VIP in a list if its holder does not answer ARP or NDP for it, or else an empty
+   * list.
+   */
   async #confirmArp({ probers }: Round, vip: ProbedVip): Promise<ProbedVip[]> {
     const holder = vip.holder ?? '';
     const fails = this.#failures.failsArp(holder) || (await ignoresArp(probers, vip, holder));
     return fails && this.#stillHolds(holder, vip.address) ? [vip] : [];
   }
 
-  /** Steps 2 and 3. A verdict is dropped if its member or VIP has changed meanwhile. */
+  /**
+   * Compares and cross-checks the silent VIPs, which are steps 2 and 3 at the top of this file. A
+   * failure is not recorded if the member can no longer hold the VIP by then.
+   */
   async #investigate(round: Round, vips: readonly ProbedVip[]): Promise<void> {
     const first = await Promise.all(vips.map((vip) => this.#compare(round, vip)));
     const suspectIds = new Set(
@@ -343,7 +353,8 @@ export class Sampler {
     );
     this.#notePasses(round, results);
     if (!results.some(passes)) await this.#noteMiss(snapshot, vip, results);
-    // With the policy Cluster, the pod never sees the prober's address.
+    // Two members that probe each other send from different addresses. Their results are comparable
+    // only for a `Cluster` Service, whose pods never see the prober's address.
     const isPair =
       probers.ids.length === 2 &&
       vip.localMembers === null &&
@@ -362,7 +373,9 @@ export class Sampler {
     const retryAt = clock.now() + Math.min(MAX_RETRY_MS, (misses - 1) * 500);
     this.#history.set(address, { assignedAt, misses, retryAt });
     if (misses < MISSES_TO_REPORT) return;
-    // Where no probe can be sent, a host without a Node and a service proxy cannot answer either.
+    // Normally a VIP is reported only if a probe was sent and went unanswered. But if no member is
+    // a Node or has ever had a service proxy, the VIP cannot work, even where no probe could be
+    // sent.
     const isOutside = state.services?.nodeIds.length === 0 && !hasSeenProxy(state);
     const isSilent =
       (isOutside || results.some(({ outcome }) => outcome === 'silent')) &&

@@ -1,7 +1,8 @@
 /**
- * Notices a program on another member's host that answers for a Service VIP which this host holds.
- * Its frames look like that member's own, so only their persistence tells it from a former holder.
- * It need not announce anything, so the holder sends an ARP or NDP probe for each VIP in turn.
+ * Notices a program on another member's host, such as a leftover load balancer, that also answers
+ * for a Service VIP which this host holds. Such a program need not announce anything, so the holder
+ * sends an ARP or NDP probe for each VIP in turn. The program's replies have that member's MAC, as
+ * a former holder's would. They differ only in that they do not stop.
  */
 import type { Alarm } from '../../base/alarm.ts';
 import { atBeat, type Clock, type Millis, type Timer } from '../../base/clock.ts';
@@ -21,11 +22,16 @@ const ROUND_MS: Millis = 5_000;
  * probed in every round.
  */
 const ROUNDS_PER_SWEEP = 6;
-/** Few VIPs are probed together, so that most rounds have nothing to do. */
+/**
+ * Up to this many VIPs are all probed in the same round, so that most rounds have nothing to do.
+ */
 const MIN_BATCH = 8;
-/** Later replies count too, but are polled for less often. */
+/** How long a probe waits for replies. Later replies count too, but are polled for less often. */
 const WAIT_MS: Millis = 2;
-/** After its grant, a member can keep a VIP this long (docs/design/without-quorum.md). */
+/**
+ * A former holder can keep a VIP this long after its grant has ended; see
+ * docs/design/without-quorum.md.
+ */
 const OVERLAP_MS: Millis = 10_000;
 const MAX_MISSES = 2;
 const MAX_SUSPECTS = 3;
@@ -100,7 +106,8 @@ export class SecondAnswers {
 
   async #round(): Promise<void> {
     const round = ++this.#rounds;
-    // A new VIP waits for a round, which leaves the link's budget to its announcements.
+    // A new VIP waits for a round, so that its announcements need not share the rate limit on ARP
+    // and NDP with this probe.
     this.#dueIn = new Map(this.#watched().map((it) => [it, this.#dueIn.get(it) ?? round + 1]));
     for (const [name, { address, misses }] of this.#suspects)
       if (misses >= MAX_MISSES || !this.#dueIn.has(address)) this.#suspects.delete(name);
@@ -123,7 +130,10 @@ export class SecondAnswers {
     );
   }
 
-  /** The VIPs for which only this host may answer. Without a grant, a reply would make it yield. */
+  /**
+   * The VIPs for which only this host may answer. There are none while it lacks a grant, because a
+   * reply to its probe would then make it give the VIP up.
+   */
   #watched(): readonly string[] {
     const { state, selfId, held, isGranted } = this.#deps;
     if (!isGranted()) return [];
@@ -139,7 +149,7 @@ export class SecondAnswers {
   async #probe(name: string | null, addresses: readonly string[], isIpv6: boolean): Promise<void> {
     const { clock, link, places, lacksStrictArp } = this.#deps;
     const startedAt = clock.now();
-    // MetalLB ignores a solicitation without a source.
+    // MetalLB ignores an IPv6 neighbor solicitation that has no source address.
     const source = isIpv6 ? places().linkLocals.get(name ?? '') : undefined;
     let done = addresses;
     if (name !== null && (isIpv6 || !lacksStrictArp(name))) {
@@ -161,7 +171,7 @@ export class SecondAnswers {
       if (suspect.lastAt < startedAt && done.includes(suspect.address)) suspect.misses++;
   }
 
-  /** A non-member's reply also reaches the responder, which reports it (`other-claims.ts`). */
+  /** Ignores a reply from a non-member, because `other-claims.ts` also sees that and reports it. */
   readonly #hear = (address: string, mac: string): void => {
     const { clock, state, selfId } = this.#deps;
     const member = state().members.find(({ id, macs }) => id !== selfId && macs.includes(mac));

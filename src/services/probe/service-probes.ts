@@ -1,4 +1,7 @@
-/** The agent's side of the Service probe: its operations, and the leader's monitor. */
+/**
+ * The agent's side of the Service probe, which sends SYNs for Service VIPs through each node as a
+ * client would. This has the operations that members call, and runs the monitor on the leader.
+ */
 import type { Alarm } from '../../base/alarm.ts';
 import { type Millis, within } from '../../base/clock.ts';
 import { OperatingError } from '../../base/errors.ts';
@@ -32,10 +35,10 @@ import { Prober, type ProberDeps } from './prober.ts';
 import { SecondAnswers, type SecondAnswersDeps } from './second-answers.ts';
 
 const REPLY_TIMEOUT_MS: Millis = 2_000;
-/** The probes may have to wait for the link's budget. */
+/** This is long because the probes may have to wait for the rate limit on ARP and NDP. */
 const ANSWERS_TIMEOUT_MS: Millis = 10_000;
 const STATUS_TIMEOUT_MS: Millis = 4_000;
-/** Any member may ask for a check, and each one sends packets. */
+/** Checks are limited because any member may ask for one, and each check sends packets. */
 const MAX_CONCURRENT_CHECKS = 4;
 const macPattern = /^([0-9a-f]{2}:){5}[0-9a-f]{2}$/;
 
@@ -60,7 +63,10 @@ export class ServiceProbes implements ServiceProbeOperations {
   #current: { readonly term: Term; readonly monitor: Monitor } | null = null;
   #unsubscribe: (() => void) | null = null;
   #checks = 0;
-  /** The member that last probed a link for this one. */
+  /**
+   * The member that last probed addresses on a link that this one lacks. It is asked first next
+   * time.
+   */
   #lastHelper: NodeId | null = null;
 
   constructor(deps: ServiceProbesDeps) {

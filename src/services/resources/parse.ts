@@ -6,7 +6,7 @@ import type { BgpPeerSpec } from '../../cluster/spec/routing.ts';
 import { apiVersion } from '../../cluster/spec/schema.ts';
 import type { PoolSpec, Spec } from '../../cluster/spec/spec.ts';
 
-/** As with `holdfast pool add`. */
+/** The same default as that of `holdfast pool add`. */
 export const poolDefaults = { onQuorumLoss: 'keep' } as const;
 
 export const secretReference = z.strictObject({
@@ -21,7 +21,7 @@ interface Source {
   readonly spec: Readonly<Record<string, unknown>>;
 }
 
-/** @param peers those that the pool may refer to */
+/** @param peers the BGP peers that the pool may refer to */
 export function parsePool({ name, spec }: Source, peers: readonly BgpPeerSpec[]): Parsed<PoolSpec> {
   const known = spec.announce === 'bgp' ? peers.map(referenceTo) : [];
   const body = { pools: [{ ...poolDefaults, ...spec, name }], bgp: { peers: known } };
@@ -39,7 +39,10 @@ export function parsePeer({ name, spec }: Source): Parsed<BgpPeerSpec> {
   return { value: { ...parsed.value, passwordSecret: { ...data, version: '' } } };
 }
 
-/** A valid peer with the same name and address, which cannot collide with the others. */
+/**
+ * A stand-in for a BGP peer, so that a pool's reference to it can be validated. It has the peer's
+ * name and address. Its other fields are valid, and cannot collide with another stand-in's.
+ */
 function referenceTo({ name, address }: BgpPeerSpec, at: number): object {
   return { ...(name && { name }), address, peerAs: 1, localAs: 1, hosts: [`host${at}`] };
 }

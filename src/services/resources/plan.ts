@@ -1,6 +1,7 @@
 /**
- * Decides which version of each resource takes effect. A version that is invalid or collides is
- * refused, and the version in the replicated state stays. Pure.
+ * Decides which version of each AddressPool and BGPPeer takes effect. A new version is refused if
+ * it is invalid or conflicts with another pool or peer. The version in the replicated state then
+ * stays. Pure.
  */
 
 import { sameData } from '../../base/same-data.ts';
@@ -38,7 +39,7 @@ export interface PlanInput {
   readonly taken: Taken;
   /** The state format of the oldest member; by default, no setting is too new. */
   readonly format?: number;
-  /** The pools that have Services, and therefore outlast their resources. */
+  /** The pools whose addresses Services use. Such a pool stays after its AddressPool is deleted. */
   readonly usedPools?: readonly string[];
   /** Why the password cannot be read, or null. */
   readonly secretProblem: (secret: SecretReference) => string | null;
@@ -103,7 +104,7 @@ function needsVersion(version: string): Refusal {
   return { reason: 'Invalid', message };
 }
 
-/** The Secrets of these objects, and of the versions in effect. */
+/** The Secrets that these BGPPeers name, and those that the peers now in effect name. */
 export function secretsOf(
   objects: readonly ResourceObject[],
   current: readonly BgpPeerSpec[],
@@ -144,7 +145,7 @@ function admit<T extends { readonly name?: string }>(
       item,
       [...items].flatMap(([other, each]) => (other === name ? [] : [each])),
     );
-  // All edits at once, so that two pools can exchange addresses.
+  // First try all edits at once, so that two pools can exchange addresses.
   const edited = new Map([...active].map(([name, last]) => [name, wanted.get(name) ?? last]));
   if ([...edited].every(([name, it]) => !wanted.has(name) || !refusalAmong(edited, name, it))) {
     for (const [name, item] of edited) {
@@ -152,7 +153,8 @@ function admit<T extends { readonly name?: string }>(
       wanted.delete(name);
     }
   }
-  // Otherwise what is in effect has precedence. An accepted edit may make room for another.
+  // Then accept the remaining changes one by one, unless they conflict with what is in effect.
+  // Repeat that, because an accepted edit may make room for another.
   for (let pending = Number.POSITIVE_INFINITY; wanted.size < pending; ) {
     pending = wanted.size;
     for (const [name, item] of wanted) {
